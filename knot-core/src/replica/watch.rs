@@ -150,7 +150,7 @@ mod tests {
     fn watches_learn_of_a_change_in_the_order_of_their_creation() {
         let watches = Watches::default();
         let (mut first, mut second) = (watches.watch(&[]), watches.watch(&[]));
-        let change = Changed::Document(Id::<Space>::random().into());
+        let change = Changed::Document(Id::<Space>::default().into());
         std::thread::scope(|scope| {
             // Whoever notifies the watches cannot get past the second one.
             let second_queue = second.shared.queue.lock();
