@@ -210,6 +210,18 @@ impl<E> fmt::Debug for Id<E> {
     }
 }
 
+impl<E> Serialize for Id<E> {
+    fn serialize<S: serde::Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        self.uuid().serialize(serializer)
+    }
+}
+
+impl<'de, E> Deserialize<'de> for Id<E> {
+    fn deserialize<D: serde::Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        Uuid::deserialize(deserializer).map(Self::from_uuid)
+    }
+}
+
 impl<E> FromStr for Id<E> {
     type Err = ParseError;
 

@@ -25,6 +25,7 @@ const LUCIDE: &[(&str, &str)] = &[
     ("more", "ellipsis"),
     ("ok", "circle-check"),
     ("out", "arrow-up-right"),
+    ("passkey", "fingerprint-pattern"),
     ("plus", "plus"),
     ("restart", "rotate-cw"),
     ("right", "chevron-right"),

@@ -79,7 +79,7 @@ impl Log {
         let work = async {
             let export = async {
                 if let Some(to) = &syslog {
-                    export::run(&self, to).await;
+                    export::run(&self, &*peers, to).await;
                 }
             };
             tokio::join!(

@@ -26,7 +26,9 @@ mod list;
 mod offers;
 mod pages;
 mod ports;
+mod providers;
 mod roles;
+mod scim;
 mod seal;
 mod serve;
 mod servers;
@@ -71,6 +73,7 @@ pub fn router(app: App) -> Router {
         .route("/health", get(health::health))
         .route("/sign-in/link", get(sign_in::link))
         .merge(api)
+        .nest(scim::PATH, scim::router())
         .merge(pages::router())
         .route("/ports/enter", get(crate::ports::enter::enter))
         .route("/agent/{file}", get(agent::archive))
@@ -104,7 +107,7 @@ pub fn openapi() -> utoipa::openapi::OpenApi {
     components(schemas(
         types::Problem, types::exec::Open, types::exec::ClientMessage, types::exec::ServerMessage,
         types::terminals::View, types::terminals::ClientMessage, types::terminals::ServerMessage,
-        types::SpaceDeleted, types::TemplateDeleted
+        types::SpaceDeleted, types::TemplateDeleted, spaces::diagnostics::LogKind
     )),
     security(("token" = []), ("session" = [])),
     modifiers(&Common)
@@ -129,6 +132,9 @@ impl Modify for Common {
 fn described() -> (Router<App>, utoipa::openapi::OpenApi) {
     let api = OpenApiRouter::new()
         .routes(routes!(sign_in::sign_in))
+        .routes(routes!(sign_in::code::enter))
+        .routes(routes!(sign_in::passkey::begin))
+        .routes(routes!(sign_in::passkey::finish))
         .routes(routes!(sign_in::sign_out))
         .routes(routes!(account::password::accept))
         .routes(routes!(sign_in::me, sign_in::edit_me))
@@ -138,6 +144,9 @@ fn described() -> (Router<App>, utoipa::openapi::OpenApi) {
         .routes(routes!(account::create_token))
         .routes(routes!(account::delete_token))
         .routes(routes!(account::password::change))
+        .routes(routes!(account::passkeys::begin))
+        .routes(routes!(account::passkeys::add))
+        .routes(routes!(account::passkeys::remove))
         .routes(routes!(account::second_factor::set_up))
         .routes(routes!(account::second_factor::remove))
         .routes(routes!(account::second_factor::renew_codes))
@@ -159,6 +168,12 @@ fn described() -> (Router<App>, utoipa::openapi::OpenApi) {
         .routes(routes!(users::credentials::end_session))
         .routes(routes!(users::credentials::delete_token))
         .routes(routes!(users::credentials::remove_key))
+        .routes(routes!(users::credentials::remove_passkey))
+        .routes(routes!(providers::list, providers::add))
+        .routes(routes!(providers::edit, providers::delete))
+        .routes(routes!(providers::users::add))
+        .routes(routes!(providers::tokens::add))
+        .routes(routes!(providers::tokens::delete))
         .routes(routes!(roles::list))
         .routes(routes!(roles::set, roles::delete))
         .routes(routes!(roles::require_second_factor))
@@ -228,15 +243,26 @@ fn described() -> (Router<App>, utoipa::openapi::OpenApi) {
         )
         .content("application/problem+json", problem)
         .build();
-    for item in openapi.paths.paths.values_mut() {
-        let operations =
-            [&mut item.get, &mut item.put, &mut item.post, &mut item.patch, &mut item.delete]
-                .into_iter()
-                .flatten();
-        for operation in operations {
+    for (path, item) in &mut openapi.paths.paths {
+        let operations = [
+            ("get", &mut item.get),
+            ("put", &mut item.put),
+            ("post", &mut item.post),
+            ("patch", &mut item.patch),
+            ("delete", &mut item.delete),
+        ];
+        for (method, operation) in operations {
+            let Some(operation) = operation else { continue };
+            operation.operation_id = Some(operation_id(method, path));
             operation.responses.responses.insert("default".to_owned(), problem.clone().into());
         }
     }
     list::describe(&mut openapi);
     (router, openapi)
+}
+
+/// Returns a unique name for a route, such as `post_spaces_space_start`. Many handlers share a name.
+fn operation_id(method: &str, path: &str) -> String {
+    let words = path.trim_start_matches("/api/v1").split(|c: char| !c.is_ascii_alphanumeric());
+    words.filter(|word| !word.is_empty()).fold(method.to_owned(), |id, word| id + "_" + word)
 }

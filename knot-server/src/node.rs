@@ -109,6 +109,7 @@ pub struct Node {
     keys: auth::Keys,
     data: PathBuf,
     freshness: knot_spaces::freshness::DataFreshness,
+    restored: access::RestoreGate,
     activity: activity::Log,
 }
 
@@ -159,16 +160,17 @@ pub async fn run(config: &Config, stop: CancellationToken) -> Result<(), Error> 
         net: net.clone(),
         keys: keys.clone(),
         data: config.data.clone(),
+        restored: access::RestoreGate::new(freshness.clone()),
         freshness,
         activity: activity.clone(),
     };
     let stop_log = CancellationToken::new();
-    let peers = Arc::new(peer_queries::LogPeers(net.clone()));
+    let peers = Arc::new(peer_queries::LogPeers { net: net.clone(), replica: replica.clone() });
     let logging =
         tokio::spawn(activity.clone().run(peers, config.syslog.clone(), stop_log.clone()));
     if let Some(streams) = net.take_app_streams() {
         let (spaces, stop) = (spaces.query_server(), stop_log.clone());
-        tokio::spawn(peer_queries::serve(streams, spaces, activity.clone(), stop));
+        tokio::spawn(peer_queries::serve(streams, spaces, activity.clone(), replica.clone(), stop));
     }
     if config.http_allow_plain && config.trusted_proxies.is_empty() {
         tracing::warn!(
@@ -186,6 +188,7 @@ pub async fn run(config: &Config, stop: CancellationToken) -> Result<(), Error> 
         cluster: Arc::new(api_backend::Cluster::new(node.clone(), engines)),
         drain: drain.clone(),
         removed: net.removed(),
+        restored: node.restored.clone(),
         activity,
     });
     let options = config.ssh.then(|| ssh::Options {
@@ -207,6 +210,8 @@ pub async fn run(config: &Config, stop: CancellationToken) -> Result<(), Error> 
     let router = https::strict_transport_security(ports::router(&app, router), acceptor.as_ref());
     let proxies = config.trusted_proxies.clone();
     let apart = https::strict_transport_security(ports::apart(&app), acceptor.as_ref());
+    let controlling = tokio::spawn(control_socket::serve(control, node, drain.clone()));
+    stop.run_until_cancelled(app.restored.wait_for_peer(&app.replica)).await;
     let serving_ports = ports_listener.map(|listener| {
         tokio::spawn(api::serve_with(
             listener,
@@ -221,7 +226,6 @@ pub async fn run(config: &Config, stop: CancellationToken) -> Result<(), Error> 
         let stop = stop.clone();
         tokio::spawn(async move { stop.run_until_cancelled(one.reload_on_change()).await })
     });
-    let controlling = tokio::spawn(control_socket::serve(control, node, drain.clone()));
     tracing::info!(name = config.name, http = %config.http_listen, quic = %config.quic_listen, "server up");
 
     stop.cancelled().await;

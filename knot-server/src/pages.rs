@@ -17,6 +17,7 @@ mod invitation;
 mod local_path;
 mod new_space;
 mod people;
+mod providers;
 mod second_factor;
 mod servers;
 mod sign_in;
@@ -43,9 +44,10 @@ pub use headers::security_headers;
 pub use invitation::InvitationPage;
 pub use local_path::LocalPath;
 pub use new_space::{ChosenTemplate, NewSpacePage, TemplateChoice};
+pub use providers::ProvidersPage;
 pub use second_factor::{QrImage, SecondFactorPage};
 pub use servers::{ServerRow, ServersPage};
-pub use sign_in::SignInPage;
+pub use sign_in::{SignInCodePage, SignInPage};
 pub use spaces::{Conflict, ConflictingValue, SpaceRights, SpaceRow, SpacesPage};
 pub use templates::{
     FieldRow, HistoryPage, Invalid, OutdatedSpace, RevisionRow, SavedTemplate, TemplatePage,

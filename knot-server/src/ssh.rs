@@ -94,6 +94,7 @@ async fn serve(app: App, options: Options, tracker: TaskTracker) {
     };
     let listener = listen(options.listen).await;
     announce(&app, options.advertise).await;
+    app.restored.wait_for_peer(&app.replica).await;
     tracing::info!(ssh = %options.listen, "SSH gateway up");
     let limits = Limits::default();
     let mut config = server_config(&key);

@@ -22,6 +22,8 @@ crate::entity! {
         provider: Field<Option<Id<Provider>>>,
         /// The id of the group at the identity provider.
         external_id: Field<String>,
+        /// The name of the group at the identity provider.
+        external_name: Field<String>,
         /// A description for users.
         description: Field<String>,
         /// The members.

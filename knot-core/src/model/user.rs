@@ -34,6 +34,9 @@ crate::entity! {
         external_id: Field<String>,
         /// The name of the user at the identity provider, often an email address.
         external_name: Field<String>,
+        /// Whether the identity provider last wrote the user without SCIM's attribute `active`.
+        /// Responses must then leave it out too.
+        active_omitted: Field<bool>,
         /// The full name, for display.
         display_name: Field<String>,
         /// The email address. knot identifies no user by it.
@@ -88,6 +91,11 @@ impl User {
     /// factor.
     pub fn totp_secret(&self) -> Option<&Sealed> {
         self.totp.get(&self.basis()).filter(|secret| !secret.is_empty())
+    }
+
+    /// Returns whether the user can sign in with two factors: with an authenticator app or a passkey.
+    pub fn has_second_factor(&self) -> bool {
+        self.totp_secret().is_some() || self.valid_passkeys().next().is_some()
     }
 
     /// Returns the hashes of the recovery codes that the user can still use.
@@ -324,7 +332,8 @@ pub struct SignIn {
     /// The user's session basis when the session began. With another one, it has ended.
     #[serde(default)]
     pub basis: Basis,
-    /// How the user signed in: `password`, `code` (with a password), `recovery-code` or `link`.
+    /// How the user signed in: `password`, `code` (with a password), `recovery-code`, `link`, `openid`
+    /// or `passkey`.
     pub method: String,
     /// The client's IP address; empty if unknown.
     pub address: String,

@@ -49,6 +49,9 @@ pub struct User {
     pub disabled: Option<String>,
     /// The IANA time zone in which the schedules of the user's spaces apply.
     pub time_zone: String,
+    /// The identity provider that the account belongs to; null if admins manage it.
+    #[serde(default)]
+    pub provider: Option<String>,
 }
 
 /// The users of the cluster.
@@ -107,7 +110,7 @@ pub struct ResetUser {
     /// Whether the user's SSH keys stay valid.
     #[serde(default)]
     pub keep_keys: bool,
-    /// Whether the user keeps the second factor.
+    /// Whether the user keeps the second factor and the passkeys.
     #[serde(default)]
     pub keep_second_factor: bool,
 }
@@ -147,8 +150,45 @@ pub struct Credentials {
     pub tokens: Vec<Token>,
     /// SSH keys.
     pub keys: Vec<SshKey>,
+    /// Passkeys, oldest first.
+    #[serde(default)]
+    pub passkeys: Vec<Passkey>,
     /// The second factor.
     pub second_factor: SecondFactor,
+}
+
+/// A passkey: a key on a user's phone, computer or security key, with which a browser signs in.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct Passkey {
+    /// The id that the device has chosen.
+    pub id: String,
+    /// The user's name for it.
+    pub label: String,
+    /// When the user added it.
+    pub created: String,
+}
+
+/// What a browser needs for using a passkey.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, ToSchema)]
+pub struct PasskeyOptions {
+    /// The options for `navigator.credentials`, in the JSON form that WebAuthn defines.
+    pub options: serde_json::Value,
+}
+
+/// The answer of a user's device to a sign-in with a passkey.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, ToSchema)]
+pub struct PasskeyAnswer {
+    /// The result of `navigator.credentials.get`, in the JSON form that WebAuthn defines.
+    pub answer: serde_json::Value,
+}
+
+/// A passkey to add.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, ToSchema)]
+pub struct AddPasskey {
+    /// The user's name for it.
+    pub label: String,
+    /// The result of `navigator.credentials.create`, in the JSON form that WebAuthn defines.
+    pub answer: serde_json::Value,
 }
 
 /// The second factor of a user.
@@ -193,7 +233,8 @@ pub struct RecoveryCodes {
 pub struct Session {
     /// The session's identifier.
     pub id: String,
-    /// How the user signed in: `password`, `code` (with a password), `recovery-code` or `link`.
+    /// How the user signed in: `password`, `code` (with a password), `recovery-code`, `link`, `openid`
+    /// or `passkey`.
     pub method: String,
     /// The client's IP address; empty if unknown.
     pub address: String,
@@ -319,6 +360,9 @@ pub struct Group {
     pub members: Vec<String>,
     /// The names of the roles that its members have.
     pub roles: Vec<String>,
+    /// The identity provider that manages its members; null if admins do.
+    #[serde(default)]
+    pub provider: Option<String>,
 }
 
 /// The groups that the caller may see: with the permission `users` all of them, or else the
@@ -340,6 +384,18 @@ pub struct CreateGroup {
     /// The names of the roles that its members have.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub roles: Vec<String>,
+    /// The group of an identity provider whose members it has. They become members when they sign in.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub source: Option<GroupSource>,
+}
+
+/// A group of an identity provider.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct GroupSource {
+    /// The provider's name.
+    pub provider: String,
+    /// The group's id there, as it is in the provider's claim.
+    pub external_id: String,
 }
 
 /// A space that its owner wants to give to the caller.

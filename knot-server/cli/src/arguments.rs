@@ -9,8 +9,8 @@ use super::context::GlobalOptions;
 use super::failure::Failure;
 use super::host_policy;
 use super::{
-    activity, authorities, cp, groups, keys, limits, login, offers, port_forward, ports, roles,
-    sessions, spaces, ssh_config, ssh_dial, templates, tokens, users, variables, volumes,
+    activity, authorities, cp, groups, keys, limits, login, offers, port_forward, ports, providers,
+    roles, sessions, spaces, ssh_config, ssh_dial, templates, tokens, users, variables, volumes,
 };
 
 const AFTER_HELP: &str = "\
@@ -101,6 +101,9 @@ pub(crate) enum Command {
     /// Manage roles, which grant permissions to users and groups
     #[command(subcommand, visible_alias = "roles")]
     Role(roles::Command),
+    /// Manage identity providers, which sign users in or manage their accounts
+    #[command(subcommand, visible_alias = "providers")]
+    Provider(providers::Command),
     /// Show the resource usage of your spaces and your limits, and set limits for all users
     #[command(visible_alias = "limit")]
     Limits(limits::OwnLimits),

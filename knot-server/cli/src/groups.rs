@@ -10,7 +10,7 @@ use super::context::Context;
 use super::failure::Failure;
 use super::limits;
 use super::text::{clean, table};
-use knot_api::{CreateGroup, Group, Groups};
+use knot_api::{CreateGroup, Group, GroupSource, Groups};
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {
@@ -24,6 +24,12 @@ pub(crate) enum Command {
         /// Give all members a role (repeatable)
         #[arg(long = "role", value_name = "ROLE")]
         roles: Vec<String>,
+        /// Identity provider that manages the members
+        #[arg(long, value_name = "PROVIDER", requires = "external_id")]
+        provider: Option<String>,
+        /// Id of the group at the provider: users whose sign-in names it become members
+        #[arg(long, value_name = "ID", requires = "provider")]
+        external_id: Option<String>,
     },
     /// List groups
     #[command(visible_alias = "list")]
@@ -76,8 +82,11 @@ pub(crate) enum Command {
 pub(crate) async fn run(context: &Context, command: Command) -> Result<(), Failure> {
     let client = context.client()?;
     match command {
-        Command::Create { name, description, roles } => {
-            let request = CreateGroup { name, description, roles };
+        Command::Create { name, description, roles, provider, external_id } => {
+            let source = provider.zip(external_id);
+            let source =
+                source.map(|(provider, external_id)| GroupSource { provider, external_id });
+            let request = CreateGroup { name, description, roles, source };
             let response: ApiResponse<Group> =
                 client.send(Method::POST, &["groups"], Body::Json(&request)).await?;
             context

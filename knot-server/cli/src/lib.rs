@@ -45,6 +45,7 @@ mod port_forward;
 mod ports;
 mod progress;
 mod prompt;
+mod providers;
 mod roles;
 mod sessions;
 mod socket;
@@ -115,6 +116,7 @@ async fn run(arguments: Arguments) -> Result<u8, Failure> {
         Command::Activity(options) => activity::run(&context, options).await,
         Command::Key(command) => keys::run(&context, command).await,
         Command::Authority(command) => authorities::run(&context, command).await,
+        Command::Provider(command) => providers::run(&context, command).await,
         Command::SshConfig(options) => ssh_config::run(&context, options).await,
         Command::SshDial(options) => ssh_dial::run(options).await,
         Command::Volume(command) => volumes::run(&context, command).await,

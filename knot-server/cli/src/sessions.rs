@@ -12,7 +12,7 @@ use super::keys::key_table;
 use super::text::{clean, table};
 use super::time::age;
 use super::tokens::token_table;
-use knot_api::{Credentials, SecondFactor, Session};
+use knot_api::{Credentials, Passkey, SecondFactor, Session};
 
 #[derive(Debug, Args)]
 pub(crate) struct Sessions {
@@ -22,7 +22,7 @@ pub(crate) struct Sessions {
 
 #[derive(Debug, Subcommand)]
 enum Command {
-    /// List sign-in sessions, API tokens and SSH keys (default)
+    /// List sign-in sessions, API tokens, SSH keys and passkeys (default)
     #[command(visible_alias = "list")]
     Ls {
         #[command(flatten)]
@@ -39,6 +39,14 @@ enum Command {
         #[command(flatten)]
         owner: Owner,
     },
+    /// Remove a passkey, so that it begins no further sessions
+    RemovePasskey {
+        /// Id of the passkey
+        #[arg(allow_hyphen_values = true)]
+        id: String,
+        #[command(flatten)]
+        owner: Owner,
+    },
 }
 
 /// Runs a subcommand; without one, lists the caller's own credentials.
@@ -46,6 +54,11 @@ pub(crate) async fn run(context: &Context, sessions: Sessions) -> Result<(), Fai
     match sessions.command {
         None => list(context, &Owner::default()).await,
         Some(Command::Ls { owner }) => list(context, &owner).await,
+        Some(Command::RemovePasskey { id, owner }) => {
+            context.client()?.delete(&owner.path(&["passkeys", &id])).await?;
+            let result = json!({ "passkey": id, "state": "gone" });
+            context.output.show(&result, |_| format!("Removed passkey {}\n", clean(&id)))
+        }
         Some(Command::End { id: Some(id), owner, .. }) => {
             context.client()?.delete(&owner.path(&["sessions", &id])).await?;
             let result = json!({ "session": id, "state": "gone" });
@@ -65,7 +78,7 @@ async fn list(context: &Context, owner: &Owner) -> Result<(), Failure> {
         context.client()?.get(&owner.path(&["credentials"])).await?;
     context.output.show(&response.raw, |colour| {
         let (credentials, now) = (response.value, response.now);
-        let Credentials { sessions, tokens, keys, second_factor } = credentials;
+        let Credentials { sessions, tokens, keys, passkeys, second_factor } = credentials;
         let section = |title: &str, is_empty: bool, table: String| match is_empty {
             true => format!("{title}: none\n"),
             false => format!("{title}:\n{table}"),
@@ -74,6 +87,7 @@ async fn list(context: &Context, owner: &Owner) -> Result<(), Failure> {
             section("Sign-in sessions", sessions.is_empty(), session_table(sessions, now, colour)),
             section("API tokens", tokens.is_empty(), token_table(tokens, now, colour)),
             section("SSH keys", keys.is_empty(), key_table(keys, colour)),
+            section("Passkeys", passkeys.is_empty(), passkey_table(passkeys, now, colour)),
             format!("Second factor: {}\n", describe(&second_factor)),
         ]
         .join("\n")
@@ -95,6 +109,13 @@ fn describe(second_factor: &SecondFactor) -> String {
         }
         None => state,
     }
+}
+
+fn passkey_table(passkeys: Vec<Passkey>, now: Option<i64>, colour: bool) -> String {
+    let rows = passkeys.into_iter().map(|passkey| {
+        [passkey.label.into(), age(&passkey.created, now).into(), passkey.id.into()]
+    });
+    table(["NAME", "AGE", "ID"], rows.collect(), colour)
 }
 
 fn session_table(sessions: Vec<Session>, now: Option<i64>, colour: bool) -> String {

@@ -27,9 +27,9 @@ const RESTORED_MARKER: &str = "restored";
 const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long to wait before trying the peers again, if no link changes.
 const RETRY_INTERVAL: Duration = Duration::from_secs(2);
-/// How long after its start a server may wait for a peer before it starts spaces. While the server
-/// was down, a space may have moved to another home. If no peer responds in time, the server starts
-/// its spaces anyway.
+/// How long after its start a server may wait for a peer before it starts spaces and admits users.
+/// While the server was down, a space may have moved, or a user may have left. If no peer responds in
+/// time, the server continues anyway.
 const STARTUP_GRACE: Duration = Duration::from_secs(5);
 
 /// How up to date the database is.
@@ -94,8 +94,8 @@ impl DataFreshness {
     }
 
     /// Waits until the database is current. Returns at once if this server has no peers, and at the
-    /// latest [`STARTUP_GRACE`] after the server's start.
-    pub(super) async fn wait_for_peer(&self, replica: &Replica) {
+    /// latest five seconds after the server's start.
+    pub async fn wait_for_peer(&self, replica: &Replica) {
         if self.awaits_peer(replica) {
             let mut freshness = self.watch();
             let current = freshness.wait_for(|freshness| *freshness == Freshness::Current);

@@ -17,6 +17,9 @@ use super::{
     client_address::Network,
     cluster::{ClusterControl, Reachability},
     index::Index,
+    lookup::server_id,
+    openid::OpenId,
+    restored::RestoreGate,
     validation_cache::ValidationCache,
 };
 use crate::activity::Log;
@@ -41,6 +44,8 @@ pub struct Parts {
     pub drain: CancellationToken,
     /// Whether this server was removed from its cluster.
     pub removed: watch::Receiver<bool>,
+    /// Keeps users out after a restore.
+    pub restored: RestoreGate,
     /// The activity log.
     pub activity: Log,
 }
@@ -66,6 +71,8 @@ pub struct Inner {
     parts: Parts,
     pub passwords: Passwords,
     pub(crate) limiter: Limiter,
+    /// The identity providers that sign users in.
+    pub(crate) openid: OpenId,
     /// The current revision of each template.
     pub(crate) validations: ValidationCache,
     /// Held while a handler checks that a name is free and assigns it, so that two requests to this
@@ -115,12 +122,21 @@ impl App {
             parts,
             passwords: Passwords::default(),
             limiter: Limiter::default(),
+            openid: OpenId::default(),
             names: Mutex::new(()),
             quotas: Mutex::new(()),
             sign_ins: Mutex::new(()),
             ports: OnceLock::new(),
             sessions: TaskTracker::new(),
         }))
+    }
+
+    /// Returns the configured address of this server's pages, without a final slash. Links must not
+    /// use the address in a request, whose sender could name another host.
+    pub(crate) fn address(&self) -> String {
+        let server = self.replica.get(server_id(self.replica.me()));
+        let address = server.map(|server| server.http.clone()).unwrap_or_default();
+        address.trim_end_matches('/').to_owned()
     }
 
     /// Sets where ports of spaces are served. Only the first call has an effect.

@@ -70,6 +70,9 @@ impl Caller {
             };
             Self::with(app, credential)
         };
+        if let Err(restored) = app.restored.check(None) {
+            return attempt().map_err(|_| restored);
+        }
         settled(app, attempt).await.map_err(|rejection| match rejection {
             Rejection::Behind => Problem {
                 retry_after: Some(1),
@@ -98,6 +101,7 @@ impl Caller {
     /// The credential is not valid, or this server cannot tell.
     pub(crate) fn with(app: &App, credential: Credential) -> Result<Self, Rejection> {
         let user = credential.check(&app.replica, Timestamp::now())?;
+        app.restored.check(Some(user.id())).map_err(|_| Rejection::Behind)?;
         note_user(user.id(), &user.name, credential.kind());
         let rights = Rights::of(&app.replica, &user);
         let permissions = rights.permissions(credential.has_second_factor(&user));

@@ -4,6 +4,7 @@ use futures_util::future::BoxFuture;
 use knot_core::{
     clock::Timestamp,
     id::{Author, ServerId},
+    replica::CausalityToken,
 };
 use tokio::sync::watch;
 
@@ -36,6 +37,9 @@ pub trait ClusterControl: Send + Sync {
     /// Creates an invitation for a new server with this name, and returns its join token.
     fn join_token(&self, name: String, by: Author)
     -> BoxFuture<'_, Result<String, JoinTokenError>>;
+
+    /// Waits until all members that this server is connected to hold these changes, for a limited time.
+    fn spread<'a>(&'a self, changes: &'a CausalityToken) -> BoxFuture<'a, ()>;
 
     /// Asks Nomad whether it accepts a job specification. Returns `Ok` if this server uses no
     /// Nomad.

@@ -49,6 +49,12 @@ pub(crate) fn natural_id<E: Entity>(replica: &Replica, id_of: impl Fn(u32) -> Id
     (0..MAX_INCARNATIONS).map(&id_of).find(|id| !is_deleted(id)).unwrap_or_else(|| id_of(0))
 }
 
+/// Returns the first id that neither a live nor a deleted document has; see [`natural_id`].
+pub(crate) fn unused_id<E: Entity>(replica: &Replica, id_of: impl Fn(u32) -> Id<E>) -> Id<E> {
+    let is_unused = |id: &Id<E>| replica.tombstone(*id).is_none() && replica.get(*id).is_none();
+    (0..MAX_INCARNATIONS).map(&id_of).find(is_unused).unwrap_or_else(|| id_of(MAX_INCARNATIONS))
+}
+
 /// Returns the problem for a name that matches no document, or several.
 pub(crate) fn lookup_problem(what: &str, error: &LookupError) -> Problem {
     match error {

@@ -96,8 +96,8 @@ codes! {
     /// The volume's state does not allow this, for example because it is attached or belongs to a
     /// template.
     VolumeInUse = "volume_in_use", CONFLICT, "The volume is in use";
-    /// The engine does not support this.
-    NotSupported = "not_supported", CONFLICT, "Not supported by the engine";
+    /// The engine or the server does not support this.
+    NotSupported = "not_supported", CONFLICT, "Not supported";
     /// The space is not running.
     NotRunning = "not_running", CONFLICT, "The space is not running";
     /// A server cannot remove itself.
@@ -124,7 +124,7 @@ codes! {
     AgentUnreachable = "agent_unreachable", BAD_GATEWAY, "The space is unreachable";
     /// No program listens on the port.
     NotListening = "not_listening", BAD_GATEWAY, "Nothing listens on the port";
-    /// The program on the port did not respond, or uses another protocol.
+    /// The program on the port or the identity provider did not respond, or uses another protocol.
     UpstreamFailed = "upstream_failed", BAD_GATEWAY, "No valid response";
     /// The space is starting.
     Starting = "starting", SERVICE_UNAVAILABLE, "The space is starting";

@@ -21,9 +21,10 @@ use super::{
     problem::{Code, Problem},
 };
 
-/// How long a server remembers a code: longer than any is valid, even if clocks differ. There is one
-/// code every 30 seconds, so this also limits their number.
+/// How long a server remembers a code: longer than any is valid, even if clocks differ.
 const MEMORY: Duration = Duration::from_secs(5 * 60);
+/// Maximum number of one-time values of a user that a server accepts within [`MEMORY`].
+const MAX_REMEMBERED: usize = 50;
 
 /// What a user has entered as the second factor.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -55,6 +56,9 @@ pub(crate) enum CodeError {
     /// A server has accepted it before.
     #[error("this code was already used: wait until your authenticator app shows the next one")]
     Used,
+    /// The server cannot remember further values of this user.
+    #[error("you have signed in too often: try again in five minutes")]
+    TooMany,
     /// It is valid by the clock of another server.
     #[error(
         "this server cannot check the code, because its clock differs from another server's by {0} \
@@ -74,6 +78,7 @@ impl CodeError {
     pub(crate) fn into_problem(self, wrong: Code) -> Problem {
         match self {
             Self::Wrong | Self::Used => Problem::new(wrong, self.to_string()).of_field("code"),
+            Self::TooMany => Problem::new(Code::TooManyAttempts, self.to_string()),
             Self::Clock(_) => Problem::new(Code::ClockWrong, self.to_string()).of_field("code"),
             Self::Secret(error) => {
                 tracing::error!(%error, "cannot open the secret of an authenticator app");
@@ -122,7 +127,15 @@ pub(crate) async fn accept_from(
         let seconds = clock_difference(app, authenticator, code, now);
         return Err(seconds.map_or(CodeError::Wrong, CodeError::Clock));
     };
-    let value = format!("totp {step}");
+    use_once(app, user, format!("totp {step}")).await
+}
+
+/// Records that a value has signed a user in, so that it does not do so again.
+///
+/// # Errors
+/// A server has accepted the value before, or its use could not be recorded.
+pub(crate) async fn use_once(app: &App, user: Id<User>, value: String) -> Result<(), CodeError> {
+    let now = Timestamp::now();
     let _guard = app.sign_ins.lock().await;
     let (me, mut own, mut others) = (app.replica.me(), SignIns::default(), Vec::new());
     for (server, record) in app.replica.all_records::<SignIns>(user) {
@@ -132,6 +145,9 @@ pub(crate) async fn accept_from(
         return Err(CodeError::Used);
     }
     own.used.retain(|used| is_remembered(used, &others, now));
+    if own.used.len() >= MAX_REMEMBERED {
+        return Err(CodeError::TooMany);
+    }
     own.used.push(UsedOnce { value, at: now });
     Ok(app.replica.publish_record(user, &own).await?)
 }

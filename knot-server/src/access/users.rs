@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use base64::{Engine as _, prelude::BASE64_URL_SAFE_NO_PAD};
 use knot_core::{
     id::{Author, Id},
-    model::{Basis, User, UserKey},
+    model::{Basis, Passkey, User, UserKey},
     names::{Names, Purpose},
     replica::{Committed, Doc, EditError, Replica},
 };
@@ -30,6 +30,9 @@ pub enum Error {
          with a letter or digit"
     )]
     Name(String),
+    /// An identity provider manages the user, and could undo the change.
+    #[error("an identity provider manages the user {0}: choose another name for the admin")]
+    Provided(String),
     /// The password is invalid, or could not be hashed.
     #[error(transparent)]
     Password(#[from] PasswordError),
@@ -73,6 +76,7 @@ pub async fn ensure_admin(
 ) -> Result<Id<User>, Error> {
     let author = Author::Server(replica.me());
     let user = match find(replica, name) {
+        Some(user) if user.provider.is_some() => return Err(Error::Provided(name.to_owned())),
         Some(user) => user.id(),
         None => {
             create(replica, Id::from_uuid(uuid::Uuid::now_v7()), name, BTreeSet::new(), author)
@@ -104,7 +108,7 @@ pub struct Reset {
     pub password: Option<String>,
     /// Whether the user's SSH keys stay valid.
     pub keep_keys: bool,
-    /// Whether the user keeps the second factor.
+    /// Whether the user keeps the second factor and the passkeys.
     pub keep_second_factor: bool,
     /// The basis that the user must still have, so that an old password or link cannot override a
     /// later reset; `None` for any.
@@ -156,6 +160,10 @@ pub async fn reset(
         let kept = edit.keys.clone().into_iter().filter(|(_, key)| key.basis == before);
         for (fingerprint, key) in kept.filter(|_| reset.keep_keys) {
             edit.put(User::keys, &fingerprint, UserKey { basis: after, ..key });
+        }
+        let kept = edit.passkeys.clone().into_iter().filter(|(_, key)| key.basis == before);
+        for (id, passkey) in kept.filter(|_| reset.keep_second_factor) {
+            edit.put(User::passkeys, &id, Passkey { basis: after, ..passkey });
         }
         let old = edit.totp.keys().filter(|basis| **basis != after).copied();
         for basis in old.collect::<Vec<_>>() {

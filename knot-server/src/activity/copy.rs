@@ -29,6 +29,9 @@ pub trait Peers: Send + Sync {
     /// Returns the servers that can be asked now.
     fn linked(&self) -> Vec<ServerId>;
 
+    /// Returns the servers whose entries this one exports: itself, and perhaps removed ones.
+    fn to_export(&self) -> Vec<ServerId>;
+
     /// Sends a query to a server. The error is for this server's log.
     fn ask(&self, peer: ServerId, query: LogQuery) -> BoxFuture<'_, Result<LogReply, String>>;
 }

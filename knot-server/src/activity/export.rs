@@ -1,4 +1,4 @@
-//! Sends this server's own entries to a syslog server: RFC 5424 over TCP, with the framing of RFC
+//! Sends entries to a syslog server: RFC 5424 over TCP, with the framing of RFC
 //! 6587. Each message is an entry as JSON.
 //!
 //! Syslog has no confirmations, so entries can be lost if the connection breaks. The numbers in their
@@ -13,7 +13,7 @@ use tokio::{
     time::{sleep, timeout},
 };
 
-use super::Log;
+use super::{Log, Peers};
 
 /// Maximum number of entries to send at once.
 const MAX_ENTRIES: i64 = 500;
@@ -29,20 +29,23 @@ const INFORMATIONAL: u8 = 13 * 8 + 6;
 const WARNING: u8 = 13 * 8 + 4;
 
 /// Exports entries, until the future is dropped.
-pub(super) async fn run(log: &Log, to: &str) {
+pub(super) async fn run(log: &Log, peers: &dyn Peers, to: &str) {
     loop {
-        if let Err(error) = send(log, to).await {
+        if let Err(error) = send(log, peers, to).await {
             tracing::warn!(to, %error, "cannot export the activity log, will try again");
         }
         sleep(RETRY_DELAY).await;
     }
 }
 
-async fn send(log: &Log, to: &str) -> io::Result<()> {
+async fn send(log: &Log, peers: &dyn Peers, to: &str) -> io::Result<()> {
     let mut stream = timeout(SEND_TIMEOUT, TcpStream::connect(to)).await??;
     loop {
-        let unexported = log.with_store(|store| store.unexported(MAX_ENTRIES)).await;
-        let unexported = unexported.map_err(io::Error::other)?;
+        let mut unexported = Vec::new();
+        for server in peers.to_export() {
+            let entries = log.with_store(move |store| store.unexported(server, MAX_ENTRIES)).await;
+            unexported.extend(entries.map_err(io::Error::other)?);
+        }
         // Writing to a connection that the other side has closed succeeds once.
         if matches!(stream.try_read(&mut [0]), Ok(0)) {
             return Err(io::ErrorKind::ConnectionAborted.into());

@@ -301,15 +301,19 @@ impl Store {
         Ok(Page { entries, older: None, latest: cursor(&positions) })
     }
 
-    /// Returns up to `limit` of this server's entries that were not exported yet, with their chains
+    /// Returns up to `limit` of a server's entries that this one has not exported, with their chains
     /// and numbers.
-    pub(super) fn unexported(&self, limit: i64) -> Result<Vec<(i64, i64, Body)>, Error> {
+    pub(super) fn unexported(
+        &self,
+        server: ServerId,
+        limit: i64,
+    ) -> Result<Vec<(i64, i64, Body)>, Error> {
         let mut select = self.connection.prepare_cached(
             "SELECT e.time, e.body, e.chain, e.number FROM chains c
              JOIN entries e ON e.chain = c.chain AND e.number > c.exported
              WHERE c.server = ?1 ORDER BY e.chain, e.number LIMIT ?2",
         )?;
-        let found = select.query_map(params![self.me.0.into_bytes(), limit], |row| {
+        let found = select.query_map(params![server.0.into_bytes(), limit], |row| {
             Ok((row.get(2)?, row.get(3)?, body(row)?))
         })?;
         Ok(found.collect::<Result<_, _>>()?)

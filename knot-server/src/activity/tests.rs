@@ -22,6 +22,10 @@ impl Peers for Reachable {
         self.peers.iter().map(|(server, _)| *server).collect()
     }
 
+    fn to_export(&self) -> Vec<ServerId> {
+        vec![self.me]
+    }
+
     fn ask(&self, peer: ServerId, query: LogQuery) -> BoxFuture<'_, Result<LogReply, String>> {
         let (_, log) = self.peers.iter().find(|(server, _)| *server == peer).unwrap();
         log.answer(self.me, query).map(Ok).boxed()

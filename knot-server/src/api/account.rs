@@ -3,6 +3,7 @@
 //! An API token can use these routes only with the scope `account`. Otherwise, a stolen token could
 //! create another one that may do more.
 
+pub(super) mod passkeys;
 pub(super) mod password;
 pub(super) mod second_factor;
 

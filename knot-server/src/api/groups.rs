@@ -4,7 +4,8 @@ use std::collections::BTreeSet;
 
 use axum::{Json, extract::State, http::StatusCode, response::Response};
 use knot_core::{
-    model::{self, Template, User},
+    id::Id,
+    model::{self, Provider, Template, User},
     replica::Doc,
     schema::Edit,
 };
@@ -14,14 +15,15 @@ use super::{
     caller::PathParam,
     causality::{WithToken, document_token, recent, tombstone_token},
     list::ListQuery,
-    roles,
-    types::{CreateGroup, Group, Groups},
+    providers, roles,
+    types::{CreateGroup, Group, GroupSource, Groups},
 };
 use crate::access::{
     App, Caller, Code, Problem,
     lookup::find_user,
     names,
     permissions::{self, Action, Permission, role_names},
+    provider_accounts,
 };
 
 type GroupResult = Result<WithToken<Json<Group>>, Problem>;
@@ -70,14 +72,23 @@ pub(super) async fn create(
         )
         .of_field("name"));
     }
-    let id = names::natural_id(&app.replica, |incarnation| {
-        model::Group::id_of(&wanted.name, incarnation)
-    });
+    let source = wanted.source.map(|source| check_source(&app, source)).transpose()?;
+    let id = match &source {
+        Some((provider, key)) => provider_accounts::new_id(&app.replica, *provider, key),
+        None => names::natural_id(&app.replica, |incarnation| {
+            model::Group::id_of(&wanted.name, incarnation)
+        }),
+    };
     let committed = app
         .replica
         .put::<model::Group, _>(id, caller.author(), move |edit| {
             edit.set(model::Group::name, wanted.name);
             edit.set(model::Group::description, wanted.description);
+            if let Some((provider, external_id)) = source {
+                edit.set(model::Group::provider, Some(provider));
+                edit.set(model::Group::external_name, external_id.clone());
+                edit.set(model::Group::external_id, external_id);
+            }
             for role in &roles {
                 edit.insert(model::Group::roles, role);
             }
@@ -133,7 +144,7 @@ pub(super) async fn add(
     caller: Caller,
     PathParam((group, user)): PathParam<(String, String)>,
 ) -> GroupResult {
-    let group = find_to_change(&app, &caller, &group)?;
+    let group = find_to_change_members(&app, &caller, &group)?;
     let user = find_user(&app, &user)?.id();
     change(&app, &caller, &group, move |edit| edit.insert(model::Group::members, &user)).await
 }
@@ -153,7 +164,7 @@ pub(super) async fn remove(
     caller: Caller,
     PathParam((group, user)): PathParam<(String, String)>,
 ) -> GroupResult {
-    let group = find_to_change(&app, &caller, &group)?;
+    let group = find_to_change_members(&app, &caller, &group)?;
     let user = find_user(&app, &user)?.id();
     change(&app, &caller, &group, move |edit| edit.remove(model::Group::members, &user)).await
 }
@@ -232,6 +243,43 @@ pub(super) fn find_to_change(
     Ok(group)
 }
 
+/// Returns the provider and the id there, if no group has this source yet.
+fn check_source(app: &App, source: GroupSource) -> Result<(Id<Provider>, String), Problem> {
+    let GroupSource { provider, external_id } = source;
+    let provider = providers::find(app, &provider);
+    let provider = provider.map_err(|problem| problem.of_field("source/provider"))?.id();
+    let invalid = |code, detail: &str| Problem::new(code, detail).of_field("source/external_id");
+    if external_id.is_empty() || external_id.len() > provider_accounts::MAX_TEXT_LEN {
+        let detail = "invalid id: enter the one that the provider has for the group";
+        return Err(invalid(Code::InvalidValue, detail));
+    }
+    match provider_accounts::find::<model::Group>(&app.replica, provider, &external_id) {
+        Some(group) => {
+            Err(invalid(Code::NameTaken, &format!("the group {} has this id", group.name)))
+        }
+        None => Ok((provider, external_id)),
+    }
+}
+
+/// Returns the group with this name, if the caller may change its members.
+pub(super) fn find_to_change_members(
+    app: &App,
+    caller: &Caller,
+    name: &str,
+) -> Result<Doc<model::Group>, Problem> {
+    let group = find_to_change(app, caller, name)?;
+    let Some(provider) = provider_name(app, group.provider) else { return Ok(group) };
+    let detail = format!(
+        "the identity provider {provider} manages the members of {name}: change them there"
+    );
+    Err(Problem::new(Code::Forbidden, detail))
+}
+
+/// Returns the name of the identity provider that an account or a group belongs to, if it exists.
+pub(super) fn provider_name(app: &App, provider: Option<Id<Provider>>) -> Option<String> {
+    Some(app.replica.get(provider?)?.name.clone())
+}
+
 /// Returns the group with this name, without checking permissions.
 pub(super) fn find(app: &App, name: &str) -> Result<Doc<model::Group>, Problem> {
     let mut groups = app.replica.list::<model::Group>();
@@ -248,5 +296,6 @@ fn show(app: &App, group: &Doc<model::Group>, users: &[Doc<User>]) -> Group {
         description: group.description.clone(),
         members: members.into_iter().collect(),
         roles: role_names(&app.replica, &group.roles),
+        provider: provider_name(app, group.provider),
     }
 }

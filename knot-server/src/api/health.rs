@@ -5,20 +5,30 @@ use serde::Serialize;
 
 use super::servers;
 use crate::access::{App, Reachability, Rights, permissions::Permission};
-use knot_core::{id::ServerId, model::User, replica::Doc};
+use knot_core::{
+    id::ServerId,
+    model::{ProviderTrust, User},
+    replica::Doc,
+};
 
 /// `GET /livez`: 200 while the process responds.
 pub(super) async fn live() -> &'static str {
     "live\n"
 }
 
-/// `GET /readyz`: 200, or 503 once the server drains. A server without reachable peers stays ready.
-pub(super) async fn ready(State(app): State<App>) -> (StatusCode, &'static str) {
-    if app.drain.is_cancelled() {
-        (StatusCode::SERVICE_UNAVAILABLE, "draining\n")
-    } else {
-        (StatusCode::OK, "ready\n")
+/// `GET /readyz`: 200, or 503 while the server drains or waits after a restore. A server
+/// without reachable peers stays ready.
+pub(super) async fn ready(State(app): State<App>) -> (StatusCode, String) {
+    match not_ready(&app) {
+        Some(reason) => (StatusCode::SERVICE_UNAVAILABLE, format!("{reason}\n")),
+        None => (StatusCode::OK, "ready\n".to_owned()),
     }
+}
+
+/// Returns why load balancers should avoid this server, if they should.
+fn not_ready(app: &App) -> Option<&'static str> {
+    let draining = app.drain.is_cancelled().then_some("draining");
+    draining.or(app.restored.check(None).is_err().then_some("restored"))
 }
 
 /// The server's state. Anyone can read it without signing in, so it names no servers.
@@ -39,12 +49,14 @@ pub(super) async fn health(State(app): State<App>) -> Json<Health> {
         .iter()
         .filter(|server| app.reachability(ServerId(server.id().uuid())) == Reachability::Reachable);
     let is_admin = |user: &Doc<User>| {
-        let second_factor = user.totp_secret().is_some();
+        let provider = user.provider.and_then(|provider| app.replica.get(provider));
+        let second_factor = user.has_second_factor()
+            || provider.is_some_and(|one| one.trusted_with.contains(&ProviderTrust::SecondFactor));
         let permissions = Rights::of(&app.replica, user).permissions(second_factor);
         user.disabled.is_empty() && permissions.contains(Permission::Users)
     };
     Json(Health {
-        status: if app.drain.is_cancelled() { "draining" } else { "ready" },
+        status: not_ready(&app).unwrap_or("ready"),
         version: env!("CARGO_PKG_VERSION"),
         servers_reachable: reachable.count(),
         servers: servers.len(),

@@ -1,6 +1,6 @@
 //! The SSH keys of a user, and the host key and addresses of the cluster's SSH gateways.
 
-use axum::{Json, extract::State, http::StatusCode};
+use axum::{Json, extract::State, http::StatusCode, response::Response};
 use knot_core::{
     model::{self, User, UserKey},
     replica::{Committed, Doc},
@@ -10,6 +10,7 @@ use super::{
     body::Body,
     caller::PathParam,
     causality::{WithToken, document_token},
+    list::ListQuery,
     servers,
     types::{AddKey, Gateway, Gateways, SshKey, SshKeys},
 };
@@ -30,9 +31,10 @@ const MAX_KEYS: usize = 64;
 pub(super) async fn list(
     State(app): State<App>,
     caller: Caller,
-) -> Result<WithToken<Json<SshKeys>>, Problem> {
+    query: ListQuery,
+) -> Result<WithToken<Response>, Problem> {
     let user = own_account(&app, &caller)?;
-    Ok(caller.answer(Json(SshKeys { keys: of_user(&user) }), &document_token(&user)))
+    query.answer(&caller, &SshKeys { keys: of_user(&user) }, &document_token(&user))
 }
 
 /// Returns the SSH keys that sign a user in.

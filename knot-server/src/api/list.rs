@@ -44,26 +44,31 @@ pub(super) trait List: Serialize {
 }
 
 macro_rules! lists {
-    ($( $path:literal: $list:ident { $name:ident: $item:ident } by $order:expr; )+) => {
+    ($( $( $path:literal ),+: $( $list:ident )::+ { $name:ident: $( $item:ident )::+ } by $order:expr; )+) => {
         $(
-            impl List for types::$list {
-                type Item = types::$item;
+            impl List for types$( ::$list )+ {
+                type Item = types$( ::$item )+;
                 const NAME: &'static str = stringify!($name);
                 const ORDER: &'static [&'static str] = &$order;
             }
         )+
 
         /// The paths of the lists.
-        const PATHS: &[&str] = &[$( $path ),+];
+        const PATHS: &[&str] = &[$( $( $path ),+ ),+];
     };
 }
 
 lists! {
-    "/api/v1/authorities": SshKeys { keys: SshKey } by ["fingerprint"];
+    "/api/v1/authorities", "/api/v1/me/keys": SshKeys { keys: SshKey } by ["fingerprint"];
     "/api/v1/groups": Groups { groups: Group } by ["name"];
+    "/api/v1/me/offers": Offers { offers: Offer } by ["name", "space"];
+    "/api/v1/providers": Providers { providers: Provider } by ["name"];
     "/api/v1/roles": Roles { roles: Role } by ["name"];
     "/api/v1/servers": Servers { servers: Server } by ["name", "id"];
     "/api/v1/spaces": Spaces { spaces: Space } by ["name", "id"];
+    "/api/v1/spaces/{space}/generations": Generations { generations: GenerationLogs } by ["generation"];
+    "/api/v1/spaces/{space}/ports": ports::Ports { ports: ports::Port } by ["number", "name"];
+    "/api/v1/spaces/{space}/terminals": terminals::TerminalList { terminals: terminals::Terminal } by ["since", "id"];
     "/api/v1/templates": Templates { templates: Template } by ["name", "id"];
     "/api/v1/users": Users { users: User } by ["name", "id"];
     "/api/v1/variables": Variables { variables: Variable } by ["name", "id"];

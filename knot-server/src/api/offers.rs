@@ -3,7 +3,7 @@
 //! Accepting begins a new ownership. Shares, public ports and other offers name the old one, so they
 //! end, even if another server grants them at the same time.
 
-use axum::{Json, extract::State, http::StatusCode};
+use axum::{Json, extract::State, http::StatusCode, response::Response};
 use knot_core::{
     id::Id,
     model::{Ownership, Space, User},
@@ -15,6 +15,7 @@ use super::{
     body::Body,
     caller::PathParam,
     causality::{WithToken, document_token, recent},
+    list::ListQuery,
     spaces::{self, views::SpaceViews},
     types::{self, AcceptedSpace, ForUser, Offer, Offers},
 };
@@ -33,7 +34,11 @@ const WARNING: &str = "The volumes still contain the previous owner's files, may
 
 /// Lists the spaces that others want to give to the caller.
 #[utoipa::path(get, path = "/me/offers", tag = "spaces", responses((status = 200, body = Offers)))]
-pub(super) async fn list(State(app): State<App>, caller: Caller) -> WithToken<Json<Offers>> {
+pub(super) async fn list(
+    State(app): State<App>,
+    caller: Caller,
+    query: ListQuery,
+) -> Result<WithToken<Response>, Problem> {
     let lookup = Lookup::new(&app);
     let mut spaces = lookup.all_spaces();
     spaces.retain(|space| caller.may(Permission::OwnSpaces) && space.is_offered_to(caller.user));
@@ -45,7 +50,7 @@ pub(super) async fn list(State(app): State<App>, caller: Caller) -> WithToken<Js
     let mut offers: Vec<_> = offers.collect();
     offers.sort_by(|a, b| (&a.name, &a.space).cmp(&(&b.name, &b.space)));
     let token = recent::<Space>(&app.replica, |id| spaces.iter().any(|space| space.id() == id));
-    caller.answer(Json(Offers { offers }), &token)
+    query.answer(&caller, &Offers { offers }, &token)
 }
 
 /// Offers a space to a user, with its volumes. It changes hands once the other user accepts.

@@ -27,12 +27,14 @@ use serde::Deserialize;
 use self::frame::chrome;
 use super::{
     caller::{QueryParams, clear_seen_if_behind},
+    providers,
+    sign_in::{code, openid},
     types,
 };
 use crate::{
-    access::{App, Caller, Code, Problem},
+    access::{App, Caller, Code, Problem, passkeys},
     pages::{
-        Chrome, Conflict, ConflictingValue, ErrorPage, LocalPath, SignInPage, html,
+        Chrome, Conflict, ConflictingValue, ErrorPage, LocalPath, SignInCodePage, SignInPage, html,
         security_headers, static_router,
     },
 };
@@ -42,6 +44,9 @@ pub(super) fn router() -> Router<App> {
     Router::new()
         .route("/", get(spaces::page))
         .route("/sign-in", get(sign_in))
+        .route("/sign-in/code", get(sign_in_code))
+        .route("/sign-in/with/{provider}", get(openid::begin))
+        .route(openid::CALLBACK, get(openid::callback))
         .route("/invitation", get(invitation::page))
         .route("/account", get(account::page))
         .route("/account/second-factor", get(second_factor::page))
@@ -60,6 +65,7 @@ pub(super) fn router() -> Router<App> {
         .route("/users/{user}", get(users::user))
         .route("/groups", get(users::groups))
         .route("/roles", get(users::roles))
+        .route("/providers", get(users::providers))
         .merge(static_router())
         .fallback(not_found)
         .layer(middleware::map_response(security_headers))
@@ -75,7 +81,8 @@ impl FromRequestParts<App> for Visitor {
     type Rejection = Response;
 
     async fn from_request_parts(parts: &mut Parts, app: &App) -> Result<Self, Response> {
-        if Caller::identify(app, &parts.headers).await.is_err() {
+        let identified = Caller::identify(app, &parts.headers).await;
+        if identified.is_err_and(|problem| problem.code == Code::Unauthenticated) {
             return Err(to_sign_in(&parts.uri));
         }
         match Caller::admit(parts, app).await {
@@ -128,21 +135,42 @@ fn in_query(text: &str) -> String {
         .collect()
 }
 
+/// The query that names the page to open after signing in.
 #[derive(Deserialize)]
-struct Next {
+pub(super) struct Next {
     next: Option<String>,
+}
+
+impl Next {
+    /// Returns the page if it is on this server, or else the first page.
+    pub(super) fn path(&self) -> LocalPath {
+        self.next.as_deref().and_then(LocalPath::parse).unwrap_or_else(LocalPath::root)
+    }
 }
 
 async fn sign_in(
     State(app): State<App>,
-    QueryParams(Next { next }): QueryParams<Next>,
+    QueryParams(next): QueryParams<Next>,
     parts: Parts,
 ) -> Response {
-    let next = next.and_then(|next| LocalPath::parse(&next)).unwrap_or_else(LocalPath::root);
+    let next = next.path();
     if Caller::identify(&app, &parts.headers).await.is_ok() {
         return Redirect::to(&next.to_string()).into_response();
     }
-    html(&SignInPage { chrome: chrome(&app, None), next })
+    html(&SignInPage {
+        chrome: chrome(&app, None),
+        next,
+        passkeys: passkeys::are_possible(&app),
+        providers: providers::for_sign_in(&app),
+    })
+}
+
+async fn sign_in_code(State(app): State<App>, parts: Parts) -> Response {
+    let confirmed = code::confirmed(&app, &parts.headers);
+    match confirmed.and_then(|confirmed| LocalPath::parse(&confirmed.next)) {
+        Some(next) => html(&SignInCodePage { chrome: chrome(&app, None), next }),
+        None => Redirect::to("/sign-in").into_response(),
+    }
 }
 
 /// Responds to paths that do not exist: with a page for browsers, with a problem for programs.
@@ -169,6 +197,20 @@ pub(super) fn bad_link(app: &App, detail: &str) -> Response {
         detail: detail.to_owned(),
     }
     .into_response()
+}
+
+/// Returns the page for a sign-in at an identity provider that failed.
+pub(super) fn not_signed_in(app: &App, problem: Problem) -> Response {
+    let page = ErrorPage {
+        chrome: chrome(app, None),
+        status: problem.code.status(),
+        title: "You are not signed in".to_owned(),
+        detail: problem.detail,
+    };
+    let mut response = page.into_response();
+    // The activity log recognises failed sign-ins by their code.
+    response.extensions_mut().insert(problem.code);
+    response
 }
 
 /// Returns a field with conflicting values as pages show it.

@@ -20,6 +20,7 @@ use super::{
     caller::{PathParam, QueryParams},
     causality::{WithToken, document_token},
     exec::Upgrade,
+    list::ListQuery,
     spaces::change,
     types::{
         Space,
@@ -51,9 +52,10 @@ pub(super) async fn list(
     State(app): State<App>,
     caller: Caller,
     PathParam(key): PathParam,
-) -> Result<WithToken<Json<Ports>>, Problem> {
+    query: ListQuery,
+) -> Result<WithToken<Response>, Problem> {
     let space = Lookup::new(&app).find(&caller, &key, Purpose::Reading)?;
-    Ok(caller.answer(Json(of_space(&app, &space).await), &document_token(&space)))
+    query.answer(&caller, &of_space(&app, &space).await, &document_token(&space))
 }
 
 /// Returns the ports of a space.

@@ -1,5 +1,9 @@
 //! Signing in and out, and the caller's own account.
 
+pub(super) mod code;
+pub(super) mod openid;
+pub(super) mod passkey;
+
 use std::{net::IpAddr, time::Duration};
 
 use axum::{
@@ -60,6 +64,7 @@ pub(super) async fn sign_in(
     // The account or its password may be new to this server.
     causality::catch_up(&app.replica, &causality::seen(&headers, app.https)?).await?;
     let holders = users::holders(&app.replica, &name);
+    app.restored.check(holders.first().map(Doc::id))?;
     let mark = cookie(&headers, browser_cookie_name(app.https)).filter(|mark| {
         let user = auth::marked_user(&app.keys, mark);
         user.is_some_and(|user| holders.iter().any(|holder| holder.id() == user))
@@ -241,6 +246,7 @@ pub(super) async fn with_session(
     client: Client,
     body: impl IntoResponse,
 ) -> Result<Response, Problem> {
+    app.restored.check(Some(user.id()))?;
     let now = Timestamp::now();
     let session = auth::start_session(&app.keys, user, factors, now)?;
     {

@@ -66,7 +66,7 @@ pub(super) async fn list(
 /// The file describes the complete template: fields that it leaves out are emptied.
 #[utoipa::path(
     put, path = "/templates", tag = "templates",
-    request_body(content = String, content_type = "application/yaml"),
+    request_body(content = Object, content_type = "application/yaml"),
     responses((status = 200, body = AppliedTemplate))
 )]
 pub(super) async fn apply(
@@ -138,7 +138,7 @@ pub(super) async fn get(
 /// Applying the file produces the same template.
 #[utoipa::path(
     get, path = "/templates/{template}/file", tag = "templates",
-    responses((status = 200, content_type = "text/yaml", body = String)),
+    responses((status = 200, content_type = "text/yaml", body = Object)),
     params(("template" = String, Path, description = "The template's name or id."))
 )]
 pub(super) async fn file(

@@ -6,7 +6,6 @@ mod input;
 use std::time::Duration;
 
 use axum::{
-    Json,
     extract::State,
     http::StatusCode,
     response::{IntoResponse as _, Response},
@@ -24,7 +23,9 @@ use self::bridge::Bridge;
 use super::{
     body::Body,
     caller::PathParam,
+    causality::{WithToken, document_token},
     exec::Upgrade,
+    list::ListQuery,
     types::terminals::{EditTerminal, Terminal, TerminalList, TerminalSize},
 };
 use crate::access::{
@@ -46,7 +47,8 @@ pub(super) async fn list(
     State(app): State<App>,
     caller: Caller,
     PathParam(key): PathParam,
-) -> Result<Json<TerminalList>, Problem> {
+    query: ListQuery,
+) -> Result<WithToken<Response>, Problem> {
     let space = find(&app, &caller, &key).await?;
     let mut reader = request_agent(&app, &space, &Open::Terminals).await?;
     let read = timeout(RESPONSE_TIMEOUT, wire::read_frame(&mut reader, MAX_AGENT_FRAME)).await;
@@ -55,7 +57,8 @@ pub(super) async fn list(
         return Err(Problem::new(Code::AgentUnreachable, detail));
     };
     let list: Vec<TerminalInfo> = list;
-    Ok(Json(TerminalList { terminals: list.into_iter().map(to_api).collect() }))
+    let terminals = list.into_iter().map(to_api).collect();
+    query.answer(&caller, &TerminalList { terminals }, &document_token(&space))
 }
 
 /// Renames a terminal.

@@ -100,7 +100,8 @@ pub(super) async fn create(
     check_name(&app, &wanted.name, None)?;
     let roles = wanted.roles.unwrap_or_else(|| vec![users::DEFAULT_ROLE.to_owned()]);
     let roles = roles::find_to_give(&app, &caller, &roles)?;
-    let groups = wanted.groups.iter().map(|name| groups::find_to_change(&app, &caller, name));
+    let groups =
+        wanted.groups.iter().map(|name| groups::find_to_change_members(&app, &caller, name));
     let groups = groups.collect::<Result<Vec<_>, _>>();
     let groups = groups.map_err(|problem| problem.of_field("groups"))?;
     let id = key.unwrap_or_else(|| Id::from_uuid(Uuid::now_v7()));
@@ -232,7 +233,11 @@ fn check_other(caller: &Caller, user: &Doc<model::User>, what: &str) -> Result<(
 }
 
 /// Returns an error if a name is invalid, or if a user other than `except` has it.
-fn check_name(app: &App, name: &str, except: Option<Id<model::User>>) -> Result<(), Problem> {
+pub(super) fn check_name(
+    app: &App,
+    name: &str,
+    except: Option<Id<model::User>>,
+) -> Result<(), Problem> {
     users::check_name(name)
         .map_err(|error| Problem::new(Code::InvalidName, error.to_string()).of_field("name"))?;
     let found = users::names(&app.replica).find(&(), name, Purpose::Reading);
@@ -267,5 +272,6 @@ pub(super) fn to_api(app: &App, user: &Doc<model::User>) -> User {
         permissions: permissions.iter().map(|one| one.as_str().to_owned()).collect(),
         disabled: user.disabled.values().next().cloned(),
         time_zone,
+        provider: groups::provider_name(app, user.provider),
     }
 }

@@ -20,6 +20,7 @@ use knot_core::{
     id::{Author, Id, ServerId},
     model::{ObservedState, Space, SpaceStatus},
     net::{AgentRoute, Net, OpenError, OpenStreamError},
+    replica::CausalityToken,
 };
 use tokio::{
     io::{AsyncRead, DuplexStream, ReadBuf},
@@ -27,7 +28,10 @@ use tokio::{
 };
 use tokio_util::task::AbortOnDropHandle;
 
-use super::{Node, peer_queries::ask_home};
+use super::{
+    Node,
+    peer_queries::{ask_home, wait_for_members},
+};
 use crate::access::{
     AgentConnector, AgentReader, AgentWriter, ClusterControl, Code, JoinTokenError, Problem,
     ReachError, Reachability,
@@ -171,6 +175,10 @@ impl ClusterControl for Cluster {
 
     fn check_job<'a>(&'a self, job: &'a str) -> BoxFuture<'a, Result<(), String>> {
         Box::pin(self.engines.check_job(job))
+    }
+
+    fn spread<'a>(&'a self, changes: &'a CausalityToken) -> BoxFuture<'a, ()> {
+        Box::pin(wait_for_members(&self.node.net, changes))
     }
 
     fn changes(&self) -> watch::Receiver<u64> {

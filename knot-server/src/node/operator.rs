@@ -170,6 +170,7 @@ impl Node {
 
     async fn admin(&self, name: &str) -> Result<AdminAccess, String> {
         let (user, password) = admin(&self.replica, name).await?;
+        self.restored.exempt(user);
         let user = self.replica.get(user);
         let link = user.and_then(|user| {
             // Without a session key, the password must do.

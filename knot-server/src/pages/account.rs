@@ -17,6 +17,10 @@ pub struct AccountPage {
     pub usage: Vec<ResourceUsage>,
     /// Everything that the user can sign in with, except the password.
     pub credentials: Credentials,
+    /// Whether the user has a password. Users of an identity provider usually have none.
+    pub has_password: bool,
+    /// Whether browsers can use passkeys at this server's address.
+    pub passkeys: bool,
     /// The permissions that the user can give an API token.
     pub scopes: Vec<String>,
 }

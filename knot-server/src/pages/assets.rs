@@ -39,6 +39,7 @@ const OWN_FILES: &[(&str, &[u8])] = embed![
     "new-space.js",
     "page.js",
     "pages.css",
+    "passkeys.js",
     "people.js",
     "queries.js",
     "random.js",

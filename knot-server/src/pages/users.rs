@@ -36,6 +36,10 @@ pub struct UserRow {
     pub disabled: Option<String>,
     /// Whether the user has chosen a password.
     pub has_password: bool,
+    /// The name of the identity provider that manages the account.
+    pub provider: Option<String>,
+    /// The full name and the email address, as far as the identity provider has sent them.
+    pub contact: String,
 }
 
 impl UserRow {
@@ -45,7 +49,7 @@ impl UserRow {
 
     /// Returns what is unusual about the account.
     pub(super) fn status(&self) -> Option<Status> {
-        match (&self.disabled, self.has_password) {
+        match (&self.disabled, self.has_password || self.provider.is_some()) {
             (Some(_), _) => Some(Status::DISABLED),
             (None, false) => Some(Status::INVITED),
             (None, true) => (!self.excess().is_empty()).then_some(Status::OVER_LIMIT),
@@ -134,6 +138,8 @@ pub struct GroupRow {
     pub members: Vec<String>,
     /// Names of the roles that all members have.
     pub roles: Vec<String>,
+    /// The name of the identity provider that manages the members.
+    pub provider: Option<String>,
     /// The templates that are restricted to this group, as id and name.
     pub templates: Vec<(String, String)>,
 }

@@ -11,6 +11,7 @@
 )]
 
 pub mod engine;
+pub mod haproxy;
 pub mod leftovers;
 pub mod logs;
 pub mod nomad;
@@ -19,4 +20,5 @@ pub mod ports;
 pub mod registry;
 pub mod screen;
 pub mod terminal_user;
+pub mod tools;
 pub mod wait;

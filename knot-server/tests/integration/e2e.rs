@@ -10,7 +10,8 @@
 )]
 
 mod bad_input;
-mod browser;
+pub(crate) mod browser;
+mod description;
 mod dev;
 mod files;
 pub(crate) mod fixture;

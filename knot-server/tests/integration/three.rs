@@ -21,3 +21,4 @@ mod random;
 #[path = "three/registry.rs"]
 mod registry_images;
 mod schedules;
+mod team;

@@ -1,6 +1,9 @@
 // The page of the user's own account.
 
-import "./forms.js";
+import { actions } from "./forms.js";
+import { addPasskey } from "./passkeys.js";
+
+actions.set("add-passkey", (_, { label }) => addPasskey(label));
 
 // Browsers know the names of all time zones.
 const zones = ["UTC", ...Intl.supportedValuesOf("timeZone")];

@@ -1,29 +1,39 @@
-// Sends the sign-in form as JSON, and shows errors next to it. Asks for a code if the user has a second factor.
+// Signs in with the form or with a passkey, and shows errors in the form. Asks for a code if the user has a second factor.
 
 import { call } from "./api.js";
+import { signInWithPasskey } from "./passkeys.js";
 
 const form = document.querySelector("#sign-in");
 const problem = form.querySelector("#problem");
-const button = form.querySelector("button");
+const passkey = document.querySelector("#passkey");
+
+passkey?.addEventListener("click", () => signIn(passkey, signInWithPasskey));
 
 form.addEventListener("submit", async (event) => {
   event.preventDefault();
+  const body = { ...Object.fromEntries(new FormData(form)), code: form.code.value.trim() || undefined };
+  const error = await signIn(form.querySelector("button"), () => call("POST", form.dataset.path, body));
+  if (!error) return;
+  const control = (error.field !== "code" && form.password) || form.code;
+  control.closest(".field").hidden = false;
+  control.value = "";
+  control.focus();
+});
+
+// Opens the next page if `attempt` succeeds. Otherwise shows the error, and returns it.
+async function signIn(button, attempt) {
   button.disabled = true;
   problem.hidden = true;
   try {
-    const code = form.code.value.trim();
-    await call("POST", "/api/v1/sign-in", { user: form.user.value, password: form.password.value, ...(code && { code }) });
+    await attempt();
     // The server has checked that this path is on the same server.
     location.assign(form.dataset.next);
   } catch (error) {
-    const control = error.field === "code" ? form.code : form.password;
-    if (control === form.code) form.querySelector("#second-factor").hidden = false;
     problem.querySelector("span").textContent = error.message;
     // The new field says enough.
     problem.hidden = error.code === "second_factor_required";
-    control.value = "";
-    control.focus();
+    return error;
   } finally {
     button.disabled = false;
   }
-});
+}

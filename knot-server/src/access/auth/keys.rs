@@ -8,7 +8,7 @@ use knot_core::{
     replica::Doc,
     secrets::{Keyring, SessionKeys, SigningKey},
 };
-use sha2::Sha256;
+use sha2::{Digest as _, Sha256};
 use uuid::Uuid;
 
 use super::{Rejection, known};
@@ -31,6 +31,7 @@ pub(super) enum Purpose {
     Browser,
     PortTicket,
     PortPass,
+    SignInState,
 }
 
 impl Purpose {
@@ -42,6 +43,7 @@ impl Purpose {
             Self::Invitation => b"knot invitation 1\0",
             Self::Browser => b"knot browser 1\0",
             Self::PortTicket => b"knot port ticket 3\0",
+            Self::SignInState => b"knot sign-in state 1\0",
             Self::PortPass => b"knot port pass 3\0",
         }
     }
@@ -81,6 +83,17 @@ impl Keys {
     /// Returns the keyring with which this server seals and opens secrets.
     pub fn keyring(&self) -> &Keyring {
         self.0.keyring()
+    }
+
+    /// Returns the signature for the state of a sign-in, which can have any length.
+    pub(crate) fn sign_state(&self, state: &str) -> Result<String, NoKey> {
+        self.sign(Purpose::SignInState, &Sha256::digest(state))
+    }
+
+    /// Returns whether a key that is not retired has signed the state of a sign-in.
+    pub(crate) fn has_signed_state(&self, state: &str, signature: &str) -> bool {
+        let signed = self.verify(Purpose::SignInState, signature);
+        signed.is_ok_and(|hash| hash == Sha256::digest(state).as_slice())
     }
 
     /// Signs a payload with the newest key. The result consists of the payload, the key's id and

@@ -101,6 +101,7 @@ pub(in crate::api) async fn accept(
     Body(request): Body<AcceptInvitation, MAX_ANONYMOUS_SIZE>,
 ) -> Result<Response, Problem> {
     let AcceptInvitation { code, password } = request;
+    app.restored.check(None)?;
     causality::catch_up(&app.replica, &causality::seen(&headers, app.https)?).await?;
     let mark = match idempotency_key(&headers)? {
         Some(key) => Reset::mark_of(&[code.as_bytes(), b"\0", key].concat()),

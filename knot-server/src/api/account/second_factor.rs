@@ -28,6 +28,7 @@ use crate::access::{
     App, Caller, Code, Problem,
     auth::{Authenticator, Credential, Factors, recovery_code_hash, recovery_codes},
     lookup::own_account,
+    permissions::Permissions,
     second_factor, users,
 };
 
@@ -54,7 +55,7 @@ pub(in crate::api) async fn set_up(
             "you have an authenticator app: remove it first",
         ));
     }
-    check_may_set_up(&caller)?;
+    check_may_set_up(&caller, &user)?;
     let authenticator = Authenticator::parse(&secret).ok_or_else(|| {
         let detail = "invalid secret: expected 20 bytes in Base32";
         Problem::new(Code::InvalidValue, detail).of_field("secret")
@@ -72,10 +73,18 @@ pub(in crate::api) async fn set_up(
     with_session(&app, &user, Factors::Two, client("code", address, &headers), Json(codes)).await
 }
 
-/// Returns an error if the caller may not set up the first second factor.
-pub(in crate::api) fn check_may_set_up(caller: &Caller) -> Result<(), Problem> {
+/// Returns an error if the caller may not add an authenticator app or a passkey. A thief who has only
+/// the password must not be able to add one.
+pub(in crate::api) fn check_may_set_up(caller: &Caller, user: &Doc<User>) -> Result<(), Problem> {
     let from_link = matches!(caller.credential, Credential::Session { factors: Factors::Link, .. });
-    if from_link || !caller.withheld.is_administrative() {
+    if from_link || caller.withheld == Permissions::default() {
+        return Ok(());
+    }
+    if user.has_second_factor() {
+        let detail = "you already have a second factor: sign in with it before you add another one";
+        return Err(Problem::new(Code::Forbidden, detail));
+    }
+    if !caller.withheld.is_administrative() {
         return Ok(());
     }
     let detail = "your role has administrative permissions, so a password is not enough to set up a \

@@ -18,6 +18,8 @@ const ACTIONS: &[(&str, &str)] = &[
     ("PATCH /me", "change-account"),
     ("POST /me/keys", "add-key"),
     ("DELETE /me/keys/{key}", "remove-key"),
+    ("POST /me/passkeys", "add-passkey"),
+    ("DELETE /me/passkeys/{id}", "remove-passkey"),
     ("POST /me/password", "change-password"),
     ("PUT /me/second-factor", "set-up-second-factor"),
     ("POST /me/second-factor/recovery-codes", "renew-recovery-codes"),
@@ -26,12 +28,20 @@ const ACTIONS: &[(&str, &str)] = &[
     ("POST /me/sign-out-everywhere", "sign-out-everywhere"),
     ("POST /me/tokens", "create-token"),
     ("DELETE /me/tokens/{id}", "delete-token"),
+    ("POST /providers", "add-provider"),
+    ("DELETE /providers/{provider}", "delete-provider"),
+    ("PATCH /providers/{provider}", "change-provider"),
+    ("POST /providers/{provider}/tokens", "create-scim-token"),
+    ("DELETE /providers/{provider}/tokens/{label}", "delete-scim-token"),
+    ("POST /providers/{provider}/users", "create-user"),
     ("PUT /roles/{role}", "set-role"),
     ("DELETE /roles/{role}", "delete-role"),
     ("PUT /roles/{role}/second-factor", "require-second-factor"),
     ("DELETE /servers/{server}", "remove-server"),
     ("POST /servers/tokens", "invite-server"),
     ("POST /sign-in", "sign-in"),
+    ("POST /sign-in/code", "sign-in"),
+    ("POST /sign-in/passkey", "sign-in"),
     ("POST /sign-out", "sign-out"),
     ("POST /spaces", "create-space"),
     ("DELETE /spaces/{space}", "delete-space"),
@@ -69,6 +79,7 @@ const ACTIONS: &[(&str, &str)] = &[
     ("POST /users/{user}/disable", "disable-user"),
     ("POST /users/{user}/enable", "enable-user"),
     ("DELETE /users/{user}/keys/{fingerprint}", "remove-key"),
+    ("DELETE /users/{user}/passkeys/{id}", "remove-passkey"),
     ("PATCH /users/{user}/limits", "set-user-limits"),
     ("POST /users/{user}/reset", "reset-user"),
     ("DELETE /users/{user}/sessions/{id}", "end-session"),
@@ -85,16 +96,28 @@ const ACTIONS: &[(&str, &str)] = &[
     ("POST /volumes/{volume}/reattach", "reattach-volume"),
 ];
 
+/// Changes by identity providers over SCIM, like [`ACTIONS`].
+const PROVIDER_ACTIONS: &[(&str, &str)] = &[
+    ("POST /scim/v2/Users", "create-user"),
+    ("PUT /scim/v2/Users/{user}", "change-user"),
+    ("PATCH /scim/v2/Users/{user}", "change-user"),
+    ("DELETE /scim/v2/Users/{user}", "delete-user"),
+    ("POST /scim/v2/Groups", "create-group"),
+    ("PUT /scim/v2/Groups/{group}", "change-group"),
+    ("PATCH /scim/v2/Groups/{group}", "change-group"),
+    ("DELETE /scim/v2/Groups/{group}", "delete-group"),
+];
+
 /// Returns the name of the action behind a route: the route itself if it has none, as for pages and
 /// lists.
 pub(super) fn name(method: &str, route: &str) -> String {
     match (method, route) {
-        ("GET", "/sign-in/link") => return "sign-in".to_owned(),
+        ("GET", "/sign-in/link" | "/sign-in/callback") => return "sign-in".to_owned(),
         ("GET", "/ports/enter") => return "open-port".to_owned(),
         _ => {}
     }
     let route = format!("{method} {}", route.strip_prefix("/api/v1").unwrap_or(route));
-    let named = ACTIONS.iter().find(|(of, _)| *of == route);
+    let named = ACTIONS.iter().chain(PROVIDER_ACTIONS).find(|(of, _)| *of == route);
     named.map_or(route, |(_, name)| (*name).to_owned())
 }
 

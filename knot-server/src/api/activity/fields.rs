@@ -28,12 +28,26 @@ const MAX_DELAY: Duration = Duration::from_secs(30);
 /// What the log shows instead of a value that the caller may not see.
 const CHANGED: &str = "changed";
 /// The fields of users that contain no secrets.
-const PLAIN_USER_FIELDS: &[&str] = &["name", "roles", "disabled", "time_zone", "limits", "keys"];
+const PLAIN_USER_FIELDS: &[&str] = &[
+    "name",
+    "roles",
+    "disabled",
+    "time_zone",
+    "limits",
+    "keys",
+    "display_name",
+    "email",
+    "external_id",
+    "external_name",
+];
+/// The fields of identity providers that contain no secrets.
+const PLAIN_PROVIDER_FIELDS: &[&str] =
+    &["name", "issuer", "client_id", "id_claim", "groups_claim", "trusted_with", "roles"];
 
 /// Adds the changed fields to all entries. Leaves out what this server cannot read.
 pub(super) async fn add(app: &App, caller: &Caller, entries: &mut [ActivityEntry]) {
     for entry in entries {
-        let user = entry.user.as_ref().map(|user| user.id.clone()).unwrap_or_default();
+        let user = entry.user.clone().unwrap_or_default();
         for object in &mut entry.objects {
             let visible = Visible::to(caller, &object.kind);
             let fields = read(app, object, visible, user.clone(), entry.time.clone()).await;
@@ -46,7 +60,7 @@ async fn read(
     app: &App,
     object: &ActivityObject,
     visible: Visible,
-    user: String,
+    user: ActivityObject,
     time: String,
 ) -> Option<Vec<FieldDifference>> {
     let digits = object.change.clone()?;
@@ -68,12 +82,16 @@ fn states(
     history: &History,
     doc: DocId,
     change: &str,
-    user: &str,
+    user: &ActivityObject,
     time: &str,
 ) -> Option<(Fields, Fields)> {
     let hash = *history.find_by_prefix(change).first()?;
     let change = history.change(&hash)?;
-    let is_author = matches!(change.author, Some(Author::User(id)) if id.to_string() == user);
+    let is_author = match change.author? {
+        Author::User(id) => id.to_string() == user.id,
+        // Servers write the changes of identity providers.
+        Author::Server(_) => user.kind == "provider",
+    };
     // Times in this format sort like text.
     if !is_author || change.time.plus(MAX_DELAY).to_string().as_str() < time {
         return None;
@@ -99,6 +117,7 @@ impl Visible {
             "space" | "volume" => (Permission::SeeSpaces, Self::All),
             "template" => (Permission::Templates, Self::All),
             "user" => (Permission::Users, Self::Only(PLAIN_USER_FIELDS)),
+            "provider" => (Permission::Users, Self::Only(PLAIN_PROVIDER_FIELDS)),
             "group" | "role" | "token" | "default-limits" => (Permission::Users, Self::All),
             _ => return Self::Only(&[]),
         };

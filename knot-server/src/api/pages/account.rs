@@ -8,7 +8,7 @@ use knot_core::model::Token;
 
 use super::Visitor;
 use crate::{
-    access::{App, lookup::own_account},
+    access::{App, lookup::own_account, passkeys},
     api::{
         causality::{document_token, recent},
         limits,
@@ -29,6 +29,8 @@ pub(super) async fn page(State(app): State<App>, visitor: Visitor) -> Response {
         user: to_api(&app, &user),
         usage: limits::of(&app, &user).usage,
         credentials: credentials::show(&app, &caller, &user),
+        has_password: user.password().is_some(),
+        passkeys: passkeys::are_possible(&app),
         scopes: scopes.collect(),
     });
     let mut token = document_token(&user);

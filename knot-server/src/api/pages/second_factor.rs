@@ -9,18 +9,14 @@ use knot_core::replica::CausalityToken;
 
 use super::Visitor;
 use crate::{
-    access::{
-        App, Problem,
-        auth::Authenticator,
-        lookup::{own_account, server_id},
-    },
+    access::{App, Problem, auth::Authenticator, lookup::own_account},
     api::account::second_factor::check_may_set_up,
     pages::{QrImage, SecondFactorPage, html},
 };
 
 pub(super) async fn page(State(app): State<App>, visitor: Visitor) -> Response {
     let user = own_account(&app, &visitor.caller);
-    let user = match user.and_then(|user| check_may_set_up(&visitor.caller).map(|()| user)) {
+    let user = match user.and_then(|user| check_may_set_up(&visitor.caller, &user).map(|()| user)) {
         Ok(user) => user,
         Err(problem) => return visitor.show_problem(problem),
     };
@@ -36,8 +32,7 @@ pub(super) async fn page(State(app): State<App>, visitor: Visitor) -> Response {
 
 /// Returns the host name of this server. It tells the clusters in an authenticator app apart.
 fn host(app: &App) -> String {
-    let server = app.replica.get(server_id(app.replica.me()));
-    let address = server.and_then(|server| server.http.parse::<Uri>().ok());
+    let address = app.address().parse::<Uri>().ok();
     let host = address.as_ref().and_then(Uri::host);
     // The brackets of an IPv6 address would have to be escaped.
     host.filter(|host| !host.starts_with('[')).unwrap_or("knot").to_owned()

@@ -5,7 +5,7 @@ use axum::{
     response::{IntoResponse as _, Response},
 };
 use knot_core::{
-    model::{Group, Role, Template, Token, User},
+    model::{Group, Provider, Role, Template, Token, User},
     replica::{CausalityToken, Doc, Replica},
 };
 
@@ -21,11 +21,13 @@ use crate::{
     api::{
         caller::PathParam,
         causality::recent,
-        groups as api_groups, limits, roles as api_roles,
+        groups as api_groups, limits, providers as api_providers, roles as api_roles,
+        sign_in::openid,
         users::{credentials, to_api},
     },
     pages::{
-        GroupRow, GroupsPage, RoleChoice, RoleRow, RolesPage, UserPage, UserRow, UsersPage, html,
+        GroupRow, GroupsPage, ProvidersPage, RoleChoice, RoleRow, RolesPage, UserPage, UserRow,
+        UsersPage, html,
     },
 };
 
@@ -48,6 +50,8 @@ pub(super) async fn users(State(app): State<App>, visitor: Visitor) -> Response 
 
 fn user_row(app: &App, user: &Doc<User>) -> UserRow {
     let shown = to_api(app, user);
+    let mut contact = vec![user.display_name.as_str(), user.email.as_str()];
+    contact.retain(|part| !part.is_empty());
     UserRow {
         id: shown.id,
         name: shown.name,
@@ -56,6 +60,8 @@ fn user_row(app: &App, user: &Doc<User>) -> UserRow {
         usage: limits::of(app, user).usage,
         disabled: shown.disabled,
         has_password: user.password().is_some(),
+        provider: shown.provider,
+        contact: contact.join(", "),
     }
 }
 
@@ -76,8 +82,13 @@ fn granted(names: &[String]) -> Permissions {
     names.iter().filter_map(|name| Permission::from_name(name)).collect()
 }
 
+/// Returns the groups whose members admins manage.
 fn group_names(app: &App, caller: &Caller) -> Vec<String> {
-    api_groups::all(app, caller).into_iter().map(|group| group.name).collect()
+    api_groups::all(app, caller)
+        .into_iter()
+        .filter(|group| group.provider.is_none())
+        .map(|group| group.name)
+        .collect()
 }
 
 /// Returns the token for everything that decides what users may do.
@@ -131,6 +142,7 @@ pub(super) async fn groups(State(app): State<App>, visitor: Visitor) -> Response
             description: group.description,
             members: group.members,
             roles: group.roles,
+            provider: group.provider,
         })
         .collect();
     let roles = roles_to_give(&app, &caller, &[]).into_iter().map(|role| role.name).collect();
@@ -181,4 +193,19 @@ pub(super) async fn roles(State(app): State<App>, visitor: Visitor) -> Response 
     let grantable = caller.permissions.iter().map(|permission| permission.as_str().to_owned());
     let page = html(&RolesPage { chrome, roles: rows.collect(), grantable: grantable.collect() });
     caller.answer(page, &recent_changes(&app.replica)).into_response()
+}
+
+pub(super) async fn providers(State(app): State<App>, visitor: Visitor) -> Response {
+    if let Err(problem) = permissions::check(&visitor.caller, Action::Users) {
+        return visitor.show_problem(problem);
+    }
+    let Visitor { caller, chrome } = visitor;
+    let page = html(&ProvidersPage {
+        chrome,
+        providers: api_providers::all(&app),
+        roles: api_roles::all(&app).into_iter().map(|role| role.name).collect(),
+        redirect_uri: format!("{}{}", app.address(), openid::CALLBACK),
+        may_change: api_providers::check_change(&caller).is_ok(),
+    });
+    caller.answer(page, &recent::<Provider>(&app.replica, |_| true)).into_response()
 }

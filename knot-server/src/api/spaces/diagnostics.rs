@@ -31,6 +31,8 @@ use crate::{
     },
     api::{
         caller::{PathParam, QueryParams},
+        causality::{WithToken, document_token},
+        list::ListQuery,
         types::{GenerationLogs, Generations, SpaceUsage, UsageSample},
     },
 };
@@ -156,13 +158,15 @@ pub(crate) async fn usage(
     get, path = "/spaces/{space}/generations", tag = "spaces", responses((status = 200, body = Generations)),
     params(("space" = String, Path, description = "The space's name or id."))
 )]
-pub(crate) async fn generations(
+pub(in crate::api) async fn generations(
     State(app): State<App>,
     caller: Caller,
     PathParam(key): PathParam,
-) -> Result<Json<Generations>, Problem> {
+    query: ListQuery,
+) -> Result<WithToken<Response>, Problem> {
     let space = Lookup::new(&app).find(&caller, &key, Purpose::Reading)?;
-    generations_of(&app, &space).await.map(|generations| Json(Generations { generations }))
+    let generations = generations_of(&app, &space).await?;
+    query.answer(&caller, &Generations { generations }, &document_token(&space))
 }
 
 /// Returns the generations whose logs the home of a space has kept, newest first.

@@ -12,6 +12,7 @@ use knot_core::{
 
 use super::{
     super::{
+        account::passkeys,
         caller::PathParam,
         causality::{WithToken, document_token, recent, tombstone_token},
         keys,
@@ -96,6 +97,23 @@ pub(in crate::api) async fn remove_key(
     keys::remove_from(&app, &caller, &user, &key).await
 }
 
+/// Removes a passkey from a user. Requires the permission `users`, and all permissions of the user.
+#[utoipa::path(
+    delete, path = "/users/{user}/passkeys/{id}", tag = "users", responses((status = 204)),
+    params(
+        ("user" = String, Path, description = "The user's name or id."),
+        ("id" = String, Path, description = "The passkey's id."),
+    )
+)]
+pub(in crate::api) async fn remove_passkey(
+    State(app): State<App>,
+    caller: Caller,
+    PathParam((user, passkey)): PathParam<(String, String)>,
+) -> Result<WithToken<StatusCode>, Problem> {
+    let user = find_to_change(&app, &caller, &user)?;
+    passkeys::remove_of(&app, &caller, &user, passkey).await
+}
+
 /// Returns the response that shows a user's credentials.
 pub(in crate::api) fn answer(
     app: &App,
@@ -128,6 +146,7 @@ pub(in crate::api) fn show(app: &App, caller: &Caller, user: &Doc<model::User>) 
         sessions: sessions.collect(),
         tokens: tokens(app, user).iter().map(show_token).collect(),
         keys: keys::of_user(user),
+        passkeys: passkeys::of(user),
         second_factor: SecondFactor {
             enabled: user.totp_secret().is_some(),
             required: Rights::of(&app.replica, user).need_second_factor(),

@@ -26,7 +26,6 @@ use super::{
 use crate::access::{
     App, Caller, Problem,
     auth::{self, Invitation},
-    lookup::server_id,
     users::{self, Reset},
 };
 
@@ -43,10 +42,7 @@ pub(super) fn password_link(
     let expires = Timestamp::now().plus(LINK_LIFETIME);
     let invitation = Invitation { user: user.id(), basis, by: caller.user };
     let path = auth::invitation(&app.keys, invitation, LINK_LIFETIME)?;
-    // The address is not from the request, whose sender could name another host.
-    let server = app.replica.get(server_id(app.replica.me()));
-    let address = server.map(|server| server.http.clone()).unwrap_or_default();
-    let url = format!("{}{path}", address.trim_end_matches('/'));
+    let url = format!("{}{path}", app.address());
     Ok(PasswordLink { user: to_api(app, user), url, expires: expires.to_string() })
 }
 

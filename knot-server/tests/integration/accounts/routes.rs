@@ -13,8 +13,16 @@ use crate::api::fixture::{Client, within};
 /// The methods, in the order of the table.
 const METHODS: [Method; 5] =
     [Method::GET, Method::POST, Method::PUT, Method::PATCH, Method::DELETE];
-/// Routes that fail for admins too: this server has no SSH gateway.
-const UNAVAILABLE: [&str; 1] = ["GET /ssh"];
+/// Routes that fail for admins too. This server has no SSH gateway, and the others need a browser:
+/// the modules `passkeys` and `openid` test them.
+const UNAVAILABLE: [&str; 6] = [
+    "GET /ssh",
+    "GET /me/passkeys/options",
+    "POST /me/passkeys",
+    "GET /sign-in/passkey/options",
+    "POST /sign-in/passkey",
+    "POST /sign-in/code",
+];
 /// The column for requests without credentials.
 const NOBODY: &str = "nobody";
 /// The first lines of the table.

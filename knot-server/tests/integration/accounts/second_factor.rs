@@ -32,7 +32,7 @@ impl Phone {
 
     /// Sets up an app for a user. Returns it with the client, whose session now has a second factor
     /// if it is a browser.
-    async fn set_up(client: &Client) -> (Self, Client) {
+    pub(super) async fn set_up(client: &Client) -> (Self, Client) {
         let mut phone = Self::new();
         let response = client.put("/me/second-factor", phone.request()).await;
         let cookies = response.cookies();
@@ -43,10 +43,16 @@ impl Phone {
 
     /// Returns the code that the app shows now, or the one `later` codes after it. Servers accept
     /// the current code and the next one.
-    fn code(&self, later: u64) -> String {
+    pub(super) fn code(&self, later: u64) -> String {
         let now = u64::try_from(Timestamp::now().0 / 1_000).unwrap();
         self.totp.generate(now + 30 * later).to_string()
     }
+}
+
+/// Makes the role `user` require a second factor. The admin `root` needs one for that.
+pub(super) async fn require_for_users(server: &Server) {
+    let (_, root) = Phone::set_up(&server.sign_in_browser("root").await).await;
+    root.put("/roles/user/second-factor", json!({"required": true})).await.ok();
 }
 
 async fn sign_in_with(server: &Server, user: &str, code: &str) -> HttpResponse {

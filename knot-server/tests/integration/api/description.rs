@@ -1,6 +1,6 @@
 //! Compares the committed OpenAPI description and template schema with the code.
 
-use std::{env, fs, path::Path};
+use std::{collections::BTreeSet, env, fs, path::Path};
 
 use crate::api::fixture::start_server;
 
@@ -18,6 +18,17 @@ async fn the_committed_openapi_description_matches_the_handlers() {
     );
     let served = start_server().await.anonymous().get("/openapi.json").await;
     assert_eq!(served.text + "\n", generated);
+}
+
+#[test]
+fn references_resolve_and_operations_have_unique_ids() {
+    let description = knot_server::api::openapi();
+    let text = description.to_json().unwrap();
+    let after = |start| text.split(start).skip(1).map(|rest| rest.split('"').next().unwrap());
+    let schemas = description.components.unwrap().schemas;
+    after("#/components/schemas/").for_each(|name| assert!(schemas.contains_key(name), "{name}"));
+    let mut ids = BTreeSet::new();
+    after(r#""operationId":""#).for_each(|id| assert!(ids.insert(id), "{id}"));
 }
 
 #[test]

@@ -17,13 +17,14 @@ use knot_core::{
 };
 use knot_server::{
     access::{
-        App, Parts,
+        App, Parts, RestoreGate,
         auth::{self, Keys, NewToken, Passwords},
         users::{self, Reset},
     },
     activity::{self, Log},
     api::{router, serve},
 };
+use knot_spaces::freshness::DataFreshness;
 use serde_json::json;
 use tokio::{
     net::TcpListener,
@@ -110,6 +111,7 @@ pub(crate) async fn start_server_named(name: &str, platforms: &[&str]) -> Server
         cluster: peers.clone(),
         drain,
         removed: watch::Sender::new(false).subscribe(),
+        restored: RestoreGate::new(DataFreshness::new(directory.path())),
         activity: Log::open(&directory.path().join(activity::DATABASE), me, name).unwrap(),
     });
     let stop = CancellationToken::new();

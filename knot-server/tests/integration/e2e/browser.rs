@@ -162,11 +162,15 @@ impl Browser {
 
     /// Opens a page of the cluster, and signs in as `admin`.
     pub(crate) async fn sign_in(&mut self, cluster: &DevCluster, url: &str) {
+        self.sign_in_as(url, "admin", cluster.info["admin"]["password"].as_str().unwrap()).await;
+    }
+
+    /// Opens a page, and signs in with a password.
+    pub(crate) async fn sign_in_as(&mut self, url: &str, user: &str, password: &str) {
         self.open(url).await;
         self.loaded("input[type=password]").await;
-        self.fill("input[name=user]", "admin").await;
-        let password = cluster.info["admin"]["password"].as_str().unwrap().to_owned();
-        self.fill("input[name=password]", &password).await;
+        self.fill("input[name=user]", user).await;
+        self.fill("input[name=password]", password).await;
         self.click("form button[type=submit]").await;
         self.until("document.querySelector('#live') && !document.querySelector('#sign-in')").await;
     }

@@ -152,6 +152,8 @@ pub(crate) fn every_page() -> Vec<String> {
     };
     let sign_in = SignInPage {
         chrome: entrance(),
+        passkeys: true,
+        providers: vec![HOSTILE.to_owned()],
         next: LocalPath::parse("/templates?q=\"><script>").expect("a local path"),
     };
     let templates = TemplatesPage {

@@ -10,21 +10,22 @@ use std::{
     time::{Duration, Instant},
 };
 
-use parking_lot::{Mutex, MutexGuard};
 use reqwest::{Method, StatusCode};
 use serde_json::{Value, json};
 use tempfile::TempDir;
-use tokio::runtime::Runtime;
+use tokio::{
+    runtime::Runtime,
+    sync::{Semaphore, SemaphorePermit},
+};
 
-use crate::three::forward::Forwarder;
+use crate::{api::fixture::Client, three::forward::Forwarder};
 use knot_test_support::leftovers::kill_all_below;
 use knot_test_support::logs::print_if_failed;
 use knot_test_support::ports::port;
 use knot_test_support::wait::{TIMEOUT, eventually};
 
-/// Only one cluster exists at a time, so the tests of this program run one after the other: three
-/// servers are enough for a small machine.
-static CLUSTER_LOCK: Mutex<()> = Mutex::new(());
+/// Limits the clusters that exist at a time: six servers are enough for a small machine.
+static CLUSTERS: Semaphore = Semaphore::const_new(2);
 
 pub(crate) struct TestCluster {
     pub(crate) servers: Vec<Server>,
@@ -32,7 +33,7 @@ pub(crate) struct TestCluster {
     runtime: Runtime,
     http: reqwest::Client,
     token: String,
-    _lock: MutexGuard<'static, ()>,
+    _turn: SemaphorePermit<'static>,
 }
 
 pub(crate) struct Server {
@@ -81,7 +82,8 @@ impl TestCluster {
     /// Like [`TestCluster::start`], with settings for each server by its name.
     pub(crate) fn start_each(settings: impl Fn(&str) -> String) -> Self {
         rustls::crypto::ring::default_provider().install_default().ok();
-        let lock = CLUSTER_LOCK.lock();
+        let runtime = Runtime::new().unwrap();
+        let turn = runtime.block_on(CLUSTERS.acquire()).unwrap();
         let directory = tempfile::tempdir().unwrap();
         let mut servers: Vec<Server> = ["alpha", "beta", "gamma"]
             .map(|name| Server::prepare(directory.path(), name, &settings(name)))
@@ -97,21 +99,14 @@ impl TestCluster {
             knot_server(&["join", &first_peer, token.trim(), "--data", path(&servers[n].data)]);
             servers[n].run();
         }
-        let password = knot_server(&["admin", "admin", "--data", path(&servers[0].data)]);
-        let runtime = Runtime::new().unwrap();
         let http = reqwest::Client::builder()
             .tls_certs_only([])
             .timeout(Duration::from_secs(20))
             .build()
             .unwrap();
         let token = String::new();
-        let mut cluster = Self { servers, directory, runtime, http, token, _lock: lock };
-        cluster.token = eventually("a sign-in", || {
-            let credentials =
-                json!({"user": "admin", "password": password.trim(), "token_name": "t"});
-            let response = cluster.try_request(0, Method::POST, "/sign-in", Some(credentials))?;
-            Some(response.body["token"].as_str()?.to_owned())
-        });
+        let mut cluster = Self { servers, directory, runtime, http, token, _turn: turn };
+        cluster.sign_in_as_operator(0);
         eventually("all servers to reach each other", || {
             let all = (0..3).all(|n| cluster.reachable_servers(n) == Some(3));
             all.then_some(())
@@ -125,14 +120,41 @@ impl TestCluster {
         cluster
     }
 
+    /// Resets the admin on a server's machine, and uses a new API token from then on.
+    pub(crate) fn sign_in_as_operator(&mut self, n: usize) {
+        let password = knot_server(&["admin", "admin", "--data", path(&self.servers[n].data)]);
+        self.token = eventually("a sign-in", || {
+            let credentials =
+                json!({"user": "admin", "password": password.trim(), "token_name": "t"});
+            let response = self.try_request(n, Method::POST, "/sign-in", Some(credentials))?;
+            Some(response.body["token"].as_str()?.to_owned())
+        });
+    }
+
+    /// Returns an asynchronous client of a server, with the admin's API token.
+    pub(crate) fn admin(&self, n: usize) -> Client {
+        let (base, http) = (format!("http://{}", self.http(n)), self.http.clone());
+        Client { base, http, token: Some(self.token()), cookies: String::new() }
+    }
+
+    /// Runs requests of asynchronous clients.
+    pub(crate) fn block_on<T>(&self, requests: impl Future<Output = T>) -> T {
+        self.runtime.block_on(requests)
+    }
+
+    /// Starts a killed server as after a restore, where it reaches no peer.
+    pub(crate) fn run_restored(&mut self, n: usize) {
+        (0..3).filter(|other| *other != n).for_each(|other| self.set_blocked(n, other, true));
+        knot_spaces::freshness::mark_restored(&self.servers[n].data).unwrap();
+        self.run(n);
+    }
+
     /// Returns the HTTP address of a server.
-    #[allow(dead_code, reason = "for tests/terminals.rs")]
     pub(crate) fn http(&self, n: usize) -> SocketAddr {
         self.servers[n].http
     }
 
     /// Returns the admin's API token.
-    #[allow(dead_code, reason = "for tests/terminals.rs")]
     pub(crate) fn token(&self) -> String {
         self.token.clone()
     }

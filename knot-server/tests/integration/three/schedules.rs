@@ -268,11 +268,9 @@ fn old_data_fencing() {
 
     // The server starts from the backup, and reaches no peer.
     cluster.kill(0);
-    cluster.set_blocked(0, 1, true);
-    cluster.set_blocked(0, 2, true);
     restore_database(&backup, &cluster.servers[0].data);
-    fs::write(cluster.servers[0].data.join("restored"), "").unwrap();
-    cluster.run(0);
+    cluster.run_restored(0);
+    cluster.sign_in_as_operator(0);
     cluster.stop_space(0, &old).ok();
     // Once the server publishes its platforms, it has read the state of both spaces from its
     // engine.
@@ -313,10 +311,8 @@ fn a_restored_server_acts_after_trust_data() {
     let mut cluster = TestCluster::start();
     let id = cluster.create_running_space("dev", 0);
     cluster.kill(0);
-    cluster.set_blocked(0, 1, true);
-    cluster.set_blocked(0, 2, true);
-    fs::write(cluster.servers[0].data.join("restored"), "").unwrap();
-    cluster.run(0);
+    cluster.run_restored(0);
+    cluster.sign_in_as_operator(0);
     cluster.stop_space(0, &id).ok();
     let instance = single_instance(&cluster, &id);
     knot_server(&["trust-data", "--data", path(&cluster.servers[0].data)]);

@@ -125,6 +125,13 @@ impl Requests {
             "group" => {
                 self.root.post("/groups", json!({"name": name})).await.ok();
             }
+            "provider" => {
+                self.root.post("/providers", json!({"name": name})).await.ok();
+            }
+            "label" => {
+                let tokens = format!("/providers/{}/tokens", earlier["provider"]);
+                self.root.post(&tokens, json!({"label": name})).await.ok();
+            }
             "role" => {
                 let role = json!({"permissions": ["own-spaces"]});
                 self.root.put(&format!("/roles/{name}"), role).await.ok();
@@ -150,6 +157,18 @@ impl Requests {
                 let token = json!({"name": "ci", "scopes": ["account"]});
                 return field(owner.post("/me/tokens", token).await.ok(), "id");
             }
+            "id" if route.path.contains("/passkeys/") => {
+                let (user, id) = (field(owner.get("/me").await.ok(), "id"), name.clone());
+                let add = move |edit: &mut Edit<'_, model::User>| {
+                    edit.put(model::User::passkeys, &id, model::Passkey::default());
+                    Ok(())
+                };
+                self.server
+                    .replica
+                    .edit(user.parse().unwrap(), self.server.author(), add)
+                    .await
+                    .unwrap();
+            }
             "id" if route.path.contains("/sessions/") => {
                 let user = field(owner.get("/me").await.ok(), "name");
                 self.server.sign_in_browser(&user).await;
@@ -167,12 +186,18 @@ impl Requests {
         let space = format!("/spaces/{}", object("space"));
         match &*route.name() {
             "POST /authorities" | "POST /me/keys" => json!({"key": new_key()}),
-            "POST /groups" | "POST /servers/tokens" | "POST /users" => json!({"name": name}),
+            "POST /groups" | "POST /providers" | "POST /servers/tokens" | "POST /users" => {
+                json!({"name": name})
+            }
             "POST /invitations/accept" => {
                 let link = self.root.post("/users", json!({"name": name})).await.ok();
                 let (_, code) = link["url"].as_str().unwrap().split_once("code=").unwrap();
                 json!({"code": code, "password": PASSWORD})
             }
+            "POST /providers/{provider}/tokens" => json!({"label": name}),
+            "POST /providers/{provider}/users" => json!({"external_id": name, "name": name}),
+            "POST /me/passkeys" | "POST /sign-in/passkey" => json!({"label": name, "answer": {}}),
+            "POST /sign-in/code" => json!({"code": "000000"}),
             "POST /me/password" => json!({"current": PASSWORD, "new": "another horse"}),
             "PUT /me/second-factor" => Phone::new().request(),
             "POST /me/second-factor/remove" | "POST /me/second-factor/recovery-codes" => {

@@ -1,4 +1,4 @@
-//! User input other than the keyboard: the mouse, the clipboard and other windows.
+//! User input other than the keyboard: the mouse, the clipboard, passkeys and other windows.
 
 use std::time::{Duration, Instant};
 
@@ -22,6 +22,22 @@ impl Browser {
             self.call_browser("Browser.setPermission", permission).await;
         }
         self.call("Emulation.setFocusEmulationEnabled", json!({"enabled": true})).await;
+    }
+
+    /// Adds a device for passkeys, whose user confirms every request.
+    pub(crate) async fn add_authenticator(&mut self) {
+        let options = json!({
+            "protocol": "ctap2", "transport": "internal", "hasResidentKey": true,
+            "hasUserVerification": true, "isUserVerified": true,
+        });
+        self.call("Emulation.setFocusEmulationEnabled", json!({"enabled": true})).await;
+        self.call("WebAuthn.enable", json!({})).await;
+        self.call("WebAuthn.addVirtualAuthenticator", json!({"options": options})).await;
+    }
+
+    /// Deletes all cookies, as if the user had opened another browser.
+    pub(crate) async fn clear_cookies(&mut self) {
+        self.call("Network.clearBrowserCookies", json!({})).await;
     }
 
     /// Moves the mouse over the left end of an element until `condition` is true in the page, then

@@ -1,9 +1,13 @@
 //! Sample data for the pages of accounts: the user's own, and those of all users, groups and roles.
 
-use knot_api::{Credentials, Limits, ResourceUsage, SecondFactor, Session, SshKey, Token, User};
+use knot_api::{
+    Credentials, Limits, Passkey, Provider, ResourceUsage, SecondFactor, Session, SshKey, Token,
+    User,
+};
 use knot_server::pages::{
     AccountPage, ActivityPage, ActivityRow, FieldRow, GroupRow, GroupsPage, InvitationPage,
-    QrImage, RoleChoice, RoleRow, RolesPage, SecondFactorPage, UserPage, UserRow, UsersPage,
+    LocalPath, ProvidersPage, QrImage, RoleChoice, RoleRow, RolesPage, SecondFactorPage,
+    SignInCodePage, UserPage, UserRow, UsersPage,
 };
 
 use super::{HOSTILE, chrome, entrance, pair, rendered};
@@ -32,6 +36,7 @@ fn credentials() -> Credentials {
         sessions: vec![session(true), session(false)],
         tokens: vec![Token { id: text(), name: text(), scopes: texts(), created, expires: None }],
         keys: vec![SshKey { fingerprint: text(), kind: text(), label: text() }],
+        passkeys: vec![Passkey { id: text(), label: text(), created: text() }],
         second_factor: SecondFactor {
             enabled: true,
             required: true,
@@ -61,6 +66,8 @@ fn row() -> UserRow {
         usage: usage(),
         disabled: Some(text()),
         has_password: true,
+        provider: Some(text()),
+        contact: text(),
     }
 }
 
@@ -80,7 +87,7 @@ pub(crate) fn user() -> UserPage {
 
 pub(crate) fn users() -> UsersPage {
     let enabled = UserRow { disabled: None, ..row() };
-    let invited = UserRow { has_password: false, ..enabled.clone() };
+    let invited = UserRow { has_password: false, provider: None, ..enabled.clone() };
     let users = vec![row(), enabled, invited];
     UsersPage { chrome: chrome(), users, roles: roles(), groups: texts() }
 }
@@ -94,9 +101,18 @@ pub(crate) fn account() -> AccountPage {
         permissions: texts(),
         disabled: None,
         time_zone: text(),
+        provider: Some(text()),
     };
     let scopes = vec!["own-spaces".to_owned(), text()];
-    AccountPage { chrome: chrome(), user, usage: usage(), credentials: credentials(), scopes }
+    AccountPage {
+        chrome: chrome(),
+        user,
+        usage: usage(),
+        credentials: credentials(),
+        has_password: true,
+        passkeys: true,
+        scopes,
+    }
 }
 
 pub(crate) fn invitation(user: Option<String>) -> InvitationPage {
@@ -118,6 +134,29 @@ pub(crate) fn role(name: &str, permissions: &[&str]) -> RoleRow {
 
 pub(crate) fn roles_page(roles: Vec<RoleRow>) -> RolesPage {
     RolesPage { chrome: chrome(), roles, grantable: vec!["users".to_owned(), text()] }
+}
+
+fn providers() -> ProvidersPage {
+    let provider = Provider {
+        name: text(),
+        issuer: text(),
+        client_id: text(),
+        id_claim: text(),
+        groups_claim: text(),
+        new_users: true,
+        second_factor: true,
+        roles: texts(),
+        scim_tokens: texts(),
+        redirect_uris: texts(),
+        scim_url: text(),
+    };
+    ProvidersPage {
+        chrome: chrome(),
+        providers: vec![provider],
+        roles: texts(),
+        redirect_uri: text(),
+        may_change: true,
+    }
 }
 
 fn activity() -> ActivityPage {
@@ -150,6 +189,7 @@ pub(super) fn every_page() -> Vec<String> {
         members: texts(),
         roles: texts(),
         templates: vec![pair()],
+        provider: None,
     };
     let second_factor = SecondFactorPage {
         chrome: chrome(),
@@ -168,6 +208,8 @@ pub(super) fn every_page() -> Vec<String> {
         rendered(&invitation(Some(text()))),
         rendered(&invitation(None)),
         rendered(&users()),
+        rendered(&providers()),
+        rendered(&SignInCodePage { chrome: entrance(), next: LocalPath::root() }),
         rendered(&user()),
         rendered(&UserPage { may_change: false, ..user() }),
         rendered(&UserPage { is_self: true, ..user() }),

@@ -1,0 +1,196 @@
+//! `knot provider`: manages identity providers, which sign users in or manage their accounts.
+
+use clap::{Args, Subcommand};
+use reqwest::Method;
+use serde_json::json;
+
+use super::client::{ApiResponse, Body};
+use super::context::Context;
+use super::failure::Failure;
+use super::login::read_secret;
+use super::text::{clean, table};
+use knot_api::{
+    AddProvider, AddProviderUser, AddScimToken, AddedScimToken, EditProvider, Provider, Providers,
+    User,
+};
+
+#[derive(Debug, Subcommand)]
+pub(crate) enum Command {
+    /// Add a provider; it signs users in with OpenID Connect if you name its issuer
+    Add {
+        /// Name of the provider: users see it when they sign in
+        name: String,
+        /// URL of the issuer
+        #[arg(long, value_name = "URL", requires = "client_id")]
+        issuer: Option<String>,
+        /// Id under which the provider knows this cluster
+        #[arg(long, value_name = "ID", requires = "issuer")]
+        client_id: Option<String>,
+        #[command(flatten)]
+        settings: Settings,
+    },
+    /// List providers, with the addresses to register there
+    #[command(visible_alias = "list")]
+    Ls,
+    /// Change a provider; what you leave out stays as it is
+    Set {
+        /// Name of the provider
+        name: String,
+        #[command(flatten)]
+        settings: Settings,
+    },
+    /// Delete a provider; its users keep their accounts, but can no longer sign in there
+    #[command(visible_alias = "rm")]
+    Delete {
+        /// Name of the provider
+        name: String,
+    },
+    /// Create the account of a provider's user, if a first sign-in does not create accounts
+    AddUser {
+        /// Name of the provider
+        name: String,
+        /// Id of the user at the provider
+        id: String,
+        /// Name of the user here
+        user: String,
+    },
+    /// Create a token with which the provider manages accounts (SCIM), and print it
+    AddToken {
+        /// Name of the provider
+        name: String,
+        /// Label that distinguishes the token from others
+        label: String,
+    },
+    /// Delete a token of the provider
+    DeleteToken {
+        /// Name of the provider
+        name: String,
+        /// Label of the token
+        label: String,
+    },
+}
+
+/// Everything that can change later.
+#[derive(Debug, Args)]
+pub(crate) struct Settings {
+    /// Read the secret that belongs to the client id from stdin
+    #[arg(long)]
+    client_secret_stdin: bool,
+    /// Claim with the id of a user; it must equal the externalId of SCIM [default: sub]
+    #[arg(long, value_name = "CLAIM")]
+    id_claim: Option<String>,
+    /// Claim with the user's groups; empty if sign-ins do not change groups
+    #[arg(long, value_name = "CLAIM")]
+    groups_claim: Option<String>,
+    /// Whether a first sign-in creates an account [default: false]
+    #[arg(long, value_name = "BOOL", num_args = 0..=1, default_missing_value = "true")]
+    new_users: Option<bool>,
+    /// Whether the provider's sign-ins count as ones with a second factor [default: false]
+    #[arg(long, value_name = "BOOL", num_args = 0..=1, default_missing_value = "true")]
+    second_factor: Option<bool>,
+    /// Role that users get with their account (repeatable) [default: user]
+    #[arg(long = "role", value_name = "ROLE")]
+    roles: Vec<String>,
+}
+
+impl Settings {
+    fn read(self) -> Result<EditProvider, Failure> {
+        let secret = self.client_secret_stdin.then(|| read_secret("secret")).transpose()?;
+        Ok(EditProvider {
+            client_secret: secret,
+            id_claim: self.id_claim,
+            groups_claim: self.groups_claim,
+            new_users: self.new_users,
+            second_factor: self.second_factor,
+            roles: (!self.roles.is_empty()).then_some(self.roles),
+        })
+    }
+}
+
+/// Runs a subcommand.
+pub(crate) async fn run(context: &Context, command: Command) -> Result<(), Failure> {
+    let client = context.client()?;
+    match command {
+        Command::Add { name, issuer, client_id, settings } => {
+            let (issuer, client_id) = (issuer.unwrap_or_default(), client_id.unwrap_or_default());
+            let request = AddProvider { name, issuer, client_id, settings: settings.read()? };
+            let response: ApiResponse<Provider> =
+                client.send(Method::POST, &["providers"], Body::Json(&request)).await?;
+            let Provider { name, redirect_uris, .. } = &response.value;
+            context.output.show(&response.raw, |_| {
+                let mut text = clean(&format!("Added provider {name}")) + "\n";
+                if !redirect_uris.is_empty() {
+                    text.push_str("Register these addresses there, to which it returns users:\n");
+                }
+                redirect_uris.iter().for_each(|uri| text.push_str(&format!("  {}\n", clean(uri))));
+                text
+            })
+        }
+        Command::Ls => list(context).await,
+        Command::Set { name, settings } => {
+            let path = ["providers", name.as_str()];
+            let request = settings.read()?;
+            let response: ApiResponse<Provider> =
+                client.send(Method::PATCH, &path, Body::Json(&request)).await?;
+            context.output.show(&response.raw, |_| format!("Changed provider {}\n", clean(&name)))
+        }
+        Command::Delete { name } => {
+            client.delete(&["providers", &name]).await?;
+            let result = json!({ "name": name, "state": "gone" });
+            context.output.show(&result, |_| format!("Deleted provider {}\n", clean(&name)))
+        }
+        Command::AddUser { name, id, user } => {
+            let request = AddProviderUser { external_id: id, name: user };
+            let path = ["providers", name.as_str(), "users"];
+            let response: ApiResponse<User> =
+                client.send(Method::POST, &path, Body::Json(&request)).await?;
+            context.output.show(&response.raw, |_| {
+                clean(&format!("Created user {}, who signs in at {name}", response.value.name))
+                    + "\n"
+            })
+        }
+        Command::AddToken { name, label } => {
+            let path = ["providers", name.as_str(), "tokens"];
+            let response: ApiResponse<AddedScimToken> =
+                client.send(Method::POST, &path, Body::Json(&AddScimToken { label })).await?;
+            let AddedScimToken { secret, scim_url } = &response.value;
+            context.output.show(&response.raw, |_| format!("{}\n", clean(secret)))?;
+            if context.shows_progress() {
+                let url = clean(scim_url);
+                eprintln!("knot: the token is not shown again; enter it at the provider for {url}");
+            }
+            Ok(())
+        }
+        Command::DeleteToken { name, label } => {
+            client.delete(&["providers", &name, "tokens", &label]).await?;
+            let result = json!({ "label": label, "state": "gone" });
+            context.output.show(&result, |_| format!("Deleted token {}\n", clean(&label)))
+        }
+    }
+}
+
+async fn list(context: &Context) -> Result<(), Failure> {
+    let response: ApiResponse<Providers> = context.client()?.get(&["providers"]).await?;
+    context.output.show(&response.raw, |colour| {
+        if response.value.providers.is_empty() {
+            return "There are no identity providers; add one with `knot provider add NAME --issuer \
+                    URL --client-id ID`\n"
+                .to_owned();
+        }
+        let yes = |set: bool| if set { "yes" } else { "no" };
+        let rows = response.value.providers.into_iter().map(|provider| {
+            [
+                provider.name.into(),
+                provider.issuer.into(),
+                yes(provider.new_users).into(),
+                yes(provider.second_factor).into(),
+                provider.roles.join(", ").into(),
+                provider.scim_tokens.join(", ").into(),
+                provider.redirect_uris.join(" ").into(),
+            ]
+        });
+        let heading =
+            ["NAME", "ISSUER", "NEW USERS", "SECOND FACTOR", "ROLES", "TOKENS", "RETURNS TO"];
+        table(heading, rows.collect(), colour)
+    })
+}

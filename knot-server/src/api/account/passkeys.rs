@@ -1,0 +1,149 @@
+//! The caller's passkeys.
+
+use std::time::Duration;
+
+use axum::{
+    Json,
+    extract::State,
+    http::{HeaderMap, StatusCode, header},
+    response::{IntoResponse as _, Response},
+};
+use knot_core::{
+    clock::Timestamp,
+    model::{Passkey, User},
+    replica::{CausalityToken, Doc, EditError},
+};
+
+use super::{
+    super::{
+        body::Body,
+        caller::PathParam,
+        causality::WithToken,
+        types::{self, AddPasskey, PasskeyOptions},
+    },
+    second_factor::check_may_set_up,
+};
+use crate::access::{
+    App, Caller, Code, Problem, lookup::own_account, passkeys, sealed_cookie::SealedCookie, users,
+};
+
+const COOKIE: SealedCookie<'_> =
+    SealedCookie { name: "new_passkey", lifetime: Duration::from_secs(5 * 60) };
+/// Maximum length of a label, in bytes.
+const MAX_LABEL_LEN: usize = 100;
+/// Maximum number of passkeys of a user.
+const MAX_PASSKEYS: usize = 20;
+
+/// Begins to add a passkey to the caller's account.
+///
+/// A passkey counts as two factors. So if it gives the caller administrative permissions, the current
+/// session must have begun with a second factor, or with a link from an admin.
+#[utoipa::path(
+    get, path = "/me/passkeys/options", tag = "account",
+    responses((status = 200, body = PasskeyOptions))
+)]
+pub(in crate::api) async fn begin(
+    State(app): State<App>,
+    caller: Caller,
+) -> Result<WithToken<Response>, Problem> {
+    let user = check(&app, &caller)?;
+    let (options, state) = passkeys::begin_adding(&app, &user)?;
+    let cookie = COOKIE.store(&app, &state)?;
+    let response = ([(header::SET_COOKIE, cookie)], Json(PasskeyOptions { options }));
+    Ok(caller.answer(response.into_response(), &CausalityToken::new()))
+}
+
+fn check(app: &App, caller: &Caller) -> Result<Doc<User>, Problem> {
+    let user = own_account(app, caller)?;
+    if !super::is_browser(caller) {
+        // A passkey begins sessions, which no scope limits.
+        let detail = "an API token cannot add a passkey: use the page Account";
+        return Err(Problem::new(Code::Forbidden, detail));
+    }
+    check_may_set_up(caller, &user)?;
+    if user.valid_passkeys().count() < MAX_PASSKEYS {
+        return Ok(user);
+    }
+    let detail = format!("you have {MAX_PASSKEYS} passkeys: remove one first");
+    Err(Problem::new(Code::InvalidValue, detail))
+}
+
+/// Adds a passkey to the caller's account, with the answer of the caller's authenticator.
+#[utoipa::path(
+    post, path = "/me/passkeys", tag = "account", request_body = AddPasskey,
+    responses((status = 201, body = types::Passkey))
+)]
+pub(in crate::api) async fn add(
+    State(app): State<App>,
+    caller: Caller,
+    headers: HeaderMap,
+    Body(AddPasskey { label, answer }): Body<AddPasskey>,
+) -> Result<WithToken<(StatusCode, Json<types::Passkey>)>, Problem> {
+    let user = check(&app, &caller)?;
+    if label.trim().is_empty() || label.len() > MAX_LABEL_LEN || label.contains(char::is_control) {
+        let detail = format!("invalid name: expected 1 to {MAX_LABEL_LEN} printable characters");
+        return Err(Problem::new(Code::InvalidValue, detail).of_field("label"));
+    }
+    let state = COOKIE.read(&app, &headers).ok_or_else(|| {
+        let detail = "this took too long, or did not begin in this browser: try again";
+        Problem::new(Code::InvalidValue, detail)
+    })?;
+    let added = passkeys::finish_adding(&app, &user, &state, answer)?;
+    let (basis, created) = (user.basis(), Timestamp::now());
+    let shown =
+        types::Passkey { id: added.id.clone(), label: label.clone(), created: created.to_string() };
+    let edit = app.replica.edit(user.id(), caller.author(), move |edit| {
+        users::check_basis(edit, basis)?;
+        let passkey = Passkey { basis, created, credential: added.credential, label };
+        edit.put(User::passkeys, &added.id, passkey);
+        Ok(())
+    });
+    let committed = edit.await?;
+    tracing::info!(user = %user.id(), "passkey added");
+    Ok(caller.answer((StatusCode::CREATED, Json(shown)), &committed.token()))
+}
+
+/// Removes a passkey of the caller. Sessions that began with it continue.
+#[utoipa::path(
+    delete, path = "/me/passkeys/{id}", tag = "account", responses((status = 204)),
+    params(("id" = String, Path, description = "The passkey's id."))
+)]
+pub(in crate::api) async fn remove(
+    State(app): State<App>,
+    caller: Caller,
+    PathParam(id): PathParam,
+) -> Result<WithToken<StatusCode>, Problem> {
+    let user = own_account(&app, &caller)?;
+    remove_of(&app, &caller, &user, id).await
+}
+
+/// Removes a passkey of a user.
+pub(in crate::api) async fn remove_of(
+    app: &App,
+    caller: &Caller,
+    user: &Doc<User>,
+    id: String,
+) -> Result<WithToken<StatusCode>, Problem> {
+    if !user.passkeys.contains_key(&id) {
+        return Err(Problem::not_found("passkey", &id));
+    }
+    let edit = app.replica.edit(user.id(), caller.author(), move |edit| {
+        edit.remove_entry(User::passkeys, &id);
+        Ok::<_, EditError>(())
+    });
+    let committed = edit.await?;
+    tracing::info!(user = %user.id(), by = %caller.user, "passkey removed");
+    Ok(caller.answer(StatusCode::NO_CONTENT, &committed.token()))
+}
+
+/// Returns a user's passkeys as the API shows them, oldest first.
+pub(in crate::api) fn of(user: &User) -> Vec<types::Passkey> {
+    let mut passkeys: Vec<_> = user.valid_passkeys().collect();
+    passkeys.sort_by_key(|(id, passkey)| (passkey.created, *id));
+    let show = |(id, passkey): (&str, &Passkey)| types::Passkey {
+        id: id.to_owned(),
+        label: passkey.label.clone(),
+        created: passkey.created.to_string(),
+    };
+    passkeys.into_iter().map(show).collect()
+}

@@ -1,0 +1,75 @@
+//! Signing in with a passkey. The first request gets a random challenge, and the second one contains
+//! the answer of the user's authenticator.
+
+use std::time::Duration;
+
+use axum::{
+    Json,
+    extract::State,
+    http::{HeaderMap, HeaderValue, header},
+    response::{IntoResponse as _, Response},
+};
+
+use super::{FromOwnPages, client, with_session};
+use crate::{
+    access::{
+        App, Code, Problem, auth::Factors, passkeys, sealed_cookie::SealedCookie, second_factor,
+    },
+    api::{
+        body::{Body, MAX_ANONYMOUS_SIZE},
+        caller::ClientAddress,
+        causality,
+        types::{PasskeyAnswer, PasskeyOptions, SignedIn},
+        users::to_api,
+    },
+};
+
+const COOKIE: SealedCookie<'_> =
+    SealedCookie { name: "passkey", lifetime: Duration::from_secs(2 * 60) };
+
+/// Begins a sign-in with a passkey.
+#[utoipa::path(
+    get, path = "/sign-in/passkey/options", tag = "sessions",
+    responses((status = 200, body = PasskeyOptions)), security(())
+)]
+pub(in crate::api) async fn begin(State(app): State<App>) -> Result<Response, Problem> {
+    let (options, state) = passkeys::begin_sign_in(&app)?;
+    let no_store = HeaderValue::from_static("no-store");
+    let headers =
+        [(header::SET_COOKIE, COOKIE.store(&app, &state)?), (header::CACHE_CONTROL, no_store)];
+    Ok((headers, Json(PasskeyOptions { options })).into_response())
+}
+
+/// Signs a user in with a passkey. The response sets a session cookie.
+#[utoipa::path(
+    post, path = "/sign-in/passkey", tag = "sessions", request_body = PasskeyAnswer,
+    responses((status = 200, body = SignedIn)), security(())
+)]
+pub(in crate::api) async fn finish(
+    State(app): State<App>,
+    ClientAddress(address): ClientAddress,
+    headers: HeaderMap,
+    _: FromOwnPages,
+    Body(PasskeyAnswer { answer }): Body<PasskeyAnswer, MAX_ANONYMOUS_SIZE>,
+) -> Result<Response, Problem> {
+    // The account or its passkey may be new to this server.
+    causality::catch_up(&app.replica, &causality::seen(&headers, app.https)?).await?;
+    let state = COOKIE.read(&app, &headers).ok_or_else(|| {
+        let detail = "this sign-in took too long, or did not begin in this browser: try again";
+        Problem::new(Code::InvalidCredentials, detail)
+    })?;
+    let passkeys::Confirmed { user, once } = passkeys::finish_sign_in(&app, state, answer)?;
+    if !user.disabled.is_empty() {
+        return Err(Problem::new(Code::Forbidden, "your account is disabled: ask an admin"));
+    }
+    let used = second_factor::use_once(&app, user.id(), once).await;
+    used.map_err(|error| error.into_problem(Code::InvalidCredentials))?;
+    tracing::info!(user = %user.id(), ?address, "signed in with a passkey");
+    let client = client("passkey", address, &headers);
+    let body = Json(SignedIn { user: to_api(&app, &user), token: None });
+    let mut response = with_session(&app, &user, Factors::Two, client, body).await?;
+    if let Some(cookie) = COOKIE.clear(&app) {
+        response.headers_mut().append(header::SET_COOKIE, cookie);
+    }
+    Ok(response)
+}

@@ -1,0 +1,22 @@
+//! The page of identity providers, for admins.
+
+use askama::Template;
+use knot_api::Provider;
+
+use super::Chrome;
+
+/// `/providers`: each identity provider with its settings, and a form that adds one.
+#[derive(Template)]
+#[template(path = "providers.html")]
+pub struct ProvidersPage {
+    /// The frame of the page.
+    pub chrome: Chrome,
+    /// The providers, sorted by name.
+    pub providers: Vec<Provider>,
+    /// Names of all roles.
+    pub roles: Vec<String>,
+    /// The address to which providers return this server's users.
+    pub redirect_uri: String,
+    /// Whether the visitor may change providers.
+    pub may_change: bool,
+}
