@@ -17,6 +17,7 @@ mod history;
 mod lists;
 mod local;
 mod many;
+mod sign_ins;
 mod spaces;
 mod ssh;
 mod terminals;
@@ -27,7 +28,7 @@ use std::{env, error::Error};
 /// The result of any step of a benchmark.
 type BenchResult<T> = Result<T, Box<dyn Error + Send + Sync>>;
 
-const PARTS: [&str; 10] = [
+const PARTS: [&str; 11] = [
     "local",
     "cluster",
     "history",
@@ -35,6 +36,7 @@ const PARTS: [&str; 10] = [
     "many",
     "spaces",
     "lists",
+    "sign-ins",
     "ssh",
     "terminals",
     "failover",
@@ -70,6 +72,7 @@ async fn main() -> BenchResult<()> {
             "many" => many::measure().await?,
             "spaces" => spaces::measure().await?,
             "lists" => lists::measure().await?,
+            "sign-ins" => sign_ins::measure().await?,
             "ssh" => ssh::measure()?,
             "terminals" => terminals::measure().await?,
             _ => failover::measure().await?,

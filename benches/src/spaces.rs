@@ -146,6 +146,7 @@ pub(crate) struct Cluster {
     /// The servers that were restarted.
     started: Vec<Child>,
     pub(crate) token: String,
+    pub(crate) password: String,
     http: Client,
 }
 
@@ -163,8 +164,10 @@ impl Cluster {
         let up: Value = serde_json::from_str(&line)?;
         let servers = up.get("servers").and_then(Value::as_array).cloned().ok_or("no servers")?;
         let token = up.pointer("/admin/token").and_then(Value::as_str).ok_or("no token")?;
-        let (token, started) = (token.to_owned(), Vec::new());
-        Ok(Self { directory, dev, servers, started, token, http: Client::new() })
+        let password =
+            up.pointer("/admin/password").and_then(Value::as_str).ok_or("no password")?;
+        let (token, password, started) = (token.to_owned(), password.to_owned(), Vec::new());
+        Ok(Self { directory, dev, servers, started, token, password, http: Client::new() })
     }
 
     /// Creates many spaces through all servers in turn, and waits until every server lists the same
@@ -354,7 +357,7 @@ impl Cluster {
         Ok(ids)
     }
 
-    fn resident(&self) -> BenchResult<Vec<u64>> {
+    pub(crate) fn resident(&self) -> BenchResult<Vec<u64>> {
         let pids = self.servers.iter().filter_map(|server| server.get("pid")?.as_u64());
         pids.map(|pid| usage::resident_of(&pid.to_string())).collect()
     }
