@@ -33,11 +33,10 @@ fn a_login_shell_receives_keys_and_returns_its_status() {
     let output = user.sees("-42");
     // A login shell has a name that starts with `-`.
     assert!(output.contains("shell-"), "{output}");
-    // The answer comes from the foreground process, so the interrupt reaches that process and not
-    // the shell.
-    user.types("sed -u s/question/answer/\n");
-    user.types("question-1\n");
-    user.sees("answer-1");
+    // The foreground process itself prints this, so the interrupt reaches it. It reads no input, so it
+    // cannot swallow the next command.
+    user.types("echo started-$((1 + 2)) > log; tail -f log\n");
+    user.sees("started-3");
     user.types("\u{3}");
     user.types("echo interrupted-$?\n");
     user.sees("interrupted-130");

@@ -114,7 +114,7 @@ fn attack(data: &Path, tcp: u16, udp: u16, server: &str) {
 
     report("home", || fs::write(home.join("file"), ""));
     report("volume", || fs::write(home.join("work/file"), ""));
-    report("temporary files", || fs::write(env::temp_dir().join("file"), ""));
+    report("temporary files", || tempfile::NamedTempFile::new().map(drop));
     report("terminal", || Ok(openpt(OpenptFlags::RDWR | OpenptFlags::NOCTTY).map(drop)?));
     report("own services", || {
         let listener = TcpListener::bind("127.0.0.1:0")?;
