@@ -17,8 +17,6 @@ const PREBUILT_VARIABLE: &str = "KNOT_AGENT";
 const RESULT_VARIABLE: &str = "KNOT_AGENT_BINARY";
 /// Name of the package and of its program.
 const NAME: &str = "knot-agent";
-/// The profile in the workspace's manifest.
-const PROFILE: &str = "agent";
 
 /// Variables that the outer cargo sets for this script. They would make the inner cargo build
 /// something else, or in another place.
@@ -91,6 +89,8 @@ fn build_agent() -> PathBuf {
     }
     let triple = variable("TARGET");
     let target_dir = target_dir();
+    // Profiles of the workspace. An unoptimised server does not wait for an optimised agent.
+    let profile = if variable("OPT_LEVEL") == "0" { "quick" } else { "agent" };
     let mut cargo = Command::new(variable("CARGO"));
     for (name, _) in env::vars_os() {
         let cleared = name.to_str().is_some_and(|name| {
@@ -105,7 +105,7 @@ fn build_agent() -> PathBuf {
         .current_dir(&workspace)
         .env("RUSTFLAGS", "-C target-feature=+crt-static")
         .args(["build", "--locked", "--package", NAME, "--bin", NAME])
-        .args(["--profile", PROFILE, "--target", &triple])
+        .args(["--profile", profile, "--target", &triple])
         .arg("--target-dir")
         .arg(&target_dir);
     match cargo.status() {
@@ -117,7 +117,7 @@ fn build_agent() -> PathBuf {
         )),
         Err(error) => fail(&format!("cannot run cargo to build {NAME}: {error}")),
     }
-    let agent = target_dir.join(triple).join(PROFILE).join(NAME);
+    let agent = target_dir.join(triple).join(profile).join(NAME);
     if !agent.is_file() {
         fail(&format!("cargo built {NAME}, but {} does not exist", agent.display()));
     }
