@@ -1,4 +1,4 @@
-//! What a change does to a document.
+//! The effect of a change on a document.
 
 use std::sync::Arc;
 

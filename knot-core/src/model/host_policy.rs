@@ -6,10 +6,10 @@ use super::template::is_path;
 use crate::{id::Id, schema::MapKey};
 
 crate::entity! {
-    /// What templates may ask of the machines that run containers. There is only one policy, with
+    /// The access that templates may have to the hosts of containers. There is only one policy, with
     /// the id [`HostPolicy::id`]. Without it, templates may ask for nothing.
     pub struct HostPolicy("host-policy", 1) {
-        /// What templates may ask for.
+        /// The access that templates may request.
         allowed: Set<HostAccess> [RemovalWins],
     }
 }

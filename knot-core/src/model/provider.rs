@@ -26,7 +26,7 @@ crate::entity! {
         id_claim: Field<String>,
         /// The claim with the names of the user's groups; empty if sign-ins do not change groups.
         groups_claim: Field<String>,
-        /// What the cluster trusts the provider with.
+        /// The decisions that the cluster leaves to the provider.
         trusted_with: Set<ProviderTrust> [RemovalWins],
         /// The roles that users get with their account.
         roles: Set<String> [RemovalWins],

@@ -274,7 +274,7 @@ pub struct Passkey {
     pub basis: Basis,
     /// When the user added it.
     pub created: Timestamp,
-    /// What the authenticator returned when the user added it, as JSON.
+    /// The public key and the authenticator's properties, as JSON.
     pub credential: String,
     /// The user's name for it.
     pub label: String,
@@ -359,7 +359,7 @@ crate::entity! {
         hash: Field<String>,
         /// The user's basis when the token was created.
         basis: Field<Basis>,
-        /// What the token may be used for: names of permissions, or `all`. Nothing if empty.
+        /// The scopes of the token: names of permissions, or `all`. Nothing if empty.
         scopes: Set<String> [RemovalWins],
         /// The creation time.
         created: Field<Timestamp>,

@@ -1,9 +1,9 @@
-//! What templates may ask of the machines that run containers.
+//! The access that templates may have to the hosts of containers.
 
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
-/// What templates may ask of the machines that run containers.
+/// The access that templates may have to the hosts of containers.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct HostPolicy {
     /// Everything that is allowed, sorted.

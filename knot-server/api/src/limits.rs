@@ -43,7 +43,7 @@ impl Limits {
     }
 }
 
-/// What the spaces of a user use, and how much they may.
+/// The resource usage of a user's spaces, and the user's limits.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct UserLimits {
     /// The user's own limits. For everything else, the largest limit of the user's groups applies, or
@@ -53,7 +53,7 @@ pub struct UserLimits {
     pub usage: Vec<ResourceUsage>,
 }
 
-/// What the spaces of a user use of one resource.
+/// A user's usage of one resource.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct ResourceUsage {
     /// `spaces`, `running`, `cpus`, `memory` or `disk`.

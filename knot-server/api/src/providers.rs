@@ -91,7 +91,7 @@ pub struct AddProviderUser {
 /// A token to create, with which an identity provider manages accounts.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct AddScimToken {
-    /// What distinguishes it from the provider's other tokens.
+    /// A label that none of the provider's other tokens has.
     pub label: String,
 }
 

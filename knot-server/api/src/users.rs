@@ -43,7 +43,7 @@ pub struct User {
     pub roles: Vec<String>,
     /// The names of the user's groups.
     pub groups: Vec<String>,
-    /// What the user may do, through all roles.
+    /// The permissions from all of the user's roles.
     pub permissions: Vec<String>,
     /// Why the user may not sign in; null if the user may.
     pub disabled: Option<String>,
@@ -168,7 +168,7 @@ pub struct Passkey {
     pub created: String,
 }
 
-/// What a browser needs for using a passkey.
+/// The challenge and the settings with which a browser uses a passkey.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, ToSchema)]
 pub struct PasskeyOptions {
     /// The options for `navigator.credentials`, in the JSON form that WebAuthn defines.
@@ -415,7 +415,7 @@ pub struct AcceptedSpace {
     /// The space.
     #[serde(flatten)]
     pub space: Space,
-    /// What the new owner should know about its volumes.
+    /// A warning for the new owner about its volumes.
     pub warning: String,
 }
 

@@ -173,7 +173,7 @@ pub(crate) fn rights(replica: &Replica, user: &Doc<User>) -> (Permissions, BTree
     (rights.with_second_factor, rights.groups)
 }
 
-/// What the roles of a user and of the user's groups grant.
+/// The permissions from the roles of a user and of the user's groups.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Rights {
     /// Permissions from the roles that require no second factor.

@@ -175,7 +175,7 @@ pub(crate) fn check_space(
     }
 }
 
-/// What became of the offer to give a space to a user.
+/// The state of the offer to give a space to a user.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum OfferState {
     /// The user may accept it.

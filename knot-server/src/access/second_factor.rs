@@ -26,7 +26,7 @@ const MEMORY: Duration = Duration::from_secs(5 * 60);
 /// Maximum number of one-time values of a user that a server accepts within [`MEMORY`].
 const MAX_REMEMBERED: usize = 50;
 
-/// What a user has entered as the second factor.
+/// The kind of code that a user has entered as the second factor.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Accepted {
     /// A code of the authenticator app.

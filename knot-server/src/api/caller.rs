@@ -54,7 +54,7 @@ impl FromRequestParts<App> for Caller {
     }
 }
 
-/// What the caller of a request was allowed to do when its headers arrived.
+/// The rights that the caller of a request had when its headers arrived.
 ///
 /// The body can arrive much later. Without another check, an attacker could begin requests in
 /// advance, and complete them after losing access.

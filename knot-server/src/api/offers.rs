@@ -28,7 +28,7 @@ use crate::access::{
 
 type SpaceResult = Result<WithToken<(StatusCode, Json<types::Space>)>, Problem>;
 
-/// What a new owner should know about the volumes.
+/// The warning for a new owner about the volumes.
 const WARNING: &str = "The volumes still contain the previous owner's files, maybe with keys and \
                        passwords: delete what you should not have, and replace the secrets that you use.";
 

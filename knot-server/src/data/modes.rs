@@ -12,7 +12,7 @@ use rustix::process::{Uid, geteuid};
 
 use super::OpenError;
 
-/// What other users may do with an entry of the data directory.
+/// The access of other users to an entry of the data directory.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Access {
     /// Nothing.

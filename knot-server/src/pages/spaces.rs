@@ -24,7 +24,7 @@ pub struct SpacesPage {
     pub offers: Vec<Offer>,
     /// The user's id.
     pub user_id: String,
-    /// What the user may do with other users' spaces in the list.
+    /// The user's rights to other users' spaces in the list.
     pub may_with_others: SpaceRights,
 }
 
@@ -61,7 +61,7 @@ pub struct SpaceRow {
     pub observed: Observed,
     /// Result of the health check; `None` without a health check.
     pub health: Option<Health>,
-    /// What the user may do with the space.
+    /// The user's rights to the space.
     pub may: SpaceRights,
     /// Why the space failed or waits.
     pub cause: Option<String>,
@@ -150,7 +150,7 @@ impl SpaceRow {
     }
 }
 
-/// What a user may do with a space.
+/// A user's rights to a space.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct SpaceRights {
     /// Open terminals.

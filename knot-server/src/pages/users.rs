@@ -84,7 +84,7 @@ impl UserRow {
 pub struct RoleChoice {
     /// The role's name.
     pub name: String,
-    /// What the role is for.
+    /// The purpose of the role.
     pub description: String,
     /// Whether it is chosen.
     pub chosen: bool,
@@ -168,7 +168,7 @@ impl RolesPage {
 pub struct RoleRow {
     /// The role's name.
     pub name: String,
-    /// What the role is for; may be empty.
+    /// The purpose of the role; may be empty.
     pub description: String,
     /// Names of the permissions that it grants.
     pub permissions: Vec<String>,

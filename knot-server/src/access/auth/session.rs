@@ -25,7 +25,7 @@ const MAX_RECORDED: usize = 20;
 /// Maximum length of a browser's name in a record, in characters.
 const MAX_BROWSER_LEN: usize = 200;
 
-/// What a server records about the client of a sign-in.
+/// The client of a sign-in, as a server records it.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Client {
     /// How the user signed in.

@@ -32,7 +32,7 @@ const OWN_SPACES: u8 = 2;
 pub struct NewToken {
     /// The purpose of the token.
     pub name: String,
-    /// What it may be used for: names of permissions, or `all`.
+    /// The token's scopes: names of permissions, or `all`.
     pub scopes: BTreeSet<String>,
     /// When it expires; `None` for never.
     pub expires: Option<Timestamp>,

@@ -6,7 +6,7 @@ use serde_json::{Map, Value};
 
 use super::{OpenIdError, Registration};
 
-/// What a provider says about a user.
+/// A user, as a provider describes one.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Identity {
     /// The user's id, which never changes.

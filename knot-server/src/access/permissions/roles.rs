@@ -132,7 +132,7 @@ impl FromIterator<Permission> for Permissions {
 pub(crate) struct BuiltIn {
     /// The name, which no other role can have.
     pub(crate) name: &'static str,
-    /// What the role is for.
+    /// The purpose of the role.
     pub(crate) description: &'static str,
     /// What it grants.
     pub(crate) permissions: &'static [Permission],

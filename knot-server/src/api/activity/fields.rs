@@ -25,7 +25,7 @@ use crate::{
 /// How long a request may take between its change and its entry. An older change is not its own: the
 /// request left the document as it was.
 const MAX_DELAY: Duration = Duration::from_secs(30);
-/// What the log shows instead of a value that the caller may not see.
+/// The text that the log shows instead of a value that the caller may not see.
 const CHANGED: &str = "changed";
 /// The fields of users that contain no secrets.
 const PLAIN_USER_FIELDS: &[&str] = &[

@@ -1,4 +1,4 @@
-//! What the event streams show, computed once for all of them.
+//! The items that event streams show, computed once for all of them.
 //!
 //! Spaces, templates and servers look the same to every user. So a server keeps one [`Board`] with
 //! all of them, and each stream selects what its caller may see. After a change, only the items

@@ -5,7 +5,7 @@ use serde_json::{Map, Value};
 
 use super::filter::{Filter, Path, get};
 
-/// What an operation does with the attribute at its path.
+/// The effect of an operation on the attribute at its path.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Operator {
     Add,

@@ -67,7 +67,7 @@ impl Resource for User {
     }
 }
 
-/// What a provider says about a user.
+/// A user, as a provider describes one.
 #[derive(Debug)]
 struct Wanted {
     name: String,

@@ -75,7 +75,7 @@ pub(in crate::api) async fn begin(
     }
 }
 
-/// What a provider adds to the address to which it returns a user.
+/// The query with which a provider sends a user back.
 #[derive(Deserialize)]
 pub(in crate::api) struct Answer {
     #[serde(default)]

@@ -1,4 +1,4 @@
-//! What requests write to the activity log.
+//! The entries that requests write to the activity log.
 
 use serde_json::{Value, json};
 

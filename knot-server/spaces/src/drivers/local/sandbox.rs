@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 
 use super::{agent::AgentCommand, isolation::Level, launcher};
 
-/// What the launcher must know to start the agent of a space.
+/// The settings with which the launcher starts the agent of a space.
 ///
 /// The server writes it to the launcher's stdin. As arguments, it would show the agent's enrolment
 /// secret to all users of the machine. As environment variables, those that a template sets would

@@ -39,7 +39,7 @@ const PROGRAM: &str = env!("CARGO_BIN_EXE_knot-isolation-test");
 const ORDINARY: &str = "KNOT_TEST_ORDINARY_USER";
 /// The id of that user. It needs no account.
 const ORDINARY_ID: u32 = 54_321;
-/// What a space needs at every level.
+/// The attempts that must succeed at every level.
 const NEEDED: [&str; 6] =
     ["home", "volume", "temporary files", "terminal", "own services", "a process that hides"];
 /// What a space can do at level `files`, or might on older kernels.

@@ -41,7 +41,7 @@ pub(super) static ROLES: [Role; 5] = [
     Role { name: "admin", has_spaces: true, foreign: [200, 200], lists: [200, 200, 200] },
 ];
 
-/// What all users have experienced so far.
+/// The number of requests of all users, by outcome.
 #[derive(Debug, Default)]
 pub(super) struct Tally {
     pub(super) answers: AtomicUsize,
