@@ -6,7 +6,6 @@ mod cluster;
 mod group;
 mod host_policy;
 mod limits;
-mod platform;
 mod provider;
 mod space;
 mod template;
@@ -17,7 +16,6 @@ pub use cluster::{DataKey, HostKey, LocalIsolation, Server, ServerStatus, Sessio
 pub use group::{Group, Role};
 pub use host_policy::{HostAccess, HostPolicy, ParseHostAccessError};
 pub use limits::{Amount, Amounts, DefaultLimits, Resource};
-pub use platform::{ParsePlatformError, Platform};
 pub use provider::{Provider, ProviderTrust};
 pub use space::{
     DesiredState, Forward, Move, Notice, NoticeKind, ObservedState, Ownership, Placement,
@@ -25,8 +23,7 @@ pub use space::{
     StandInStatus, Volume, VolumeStatus,
 };
 pub use template::{
-    Parameter, ParameterKind, ParsePartError, Port, Protocol, Template, TimeRange, Violation,
-    check_path,
+    Parameter, ParameterKind, ParsePartError, Port, Protocol, Template, TimeRange, is_path,
 };
 pub use user::{Authority, Basis, Passkey, SignIn, SignIns, Token, UsedOnce, User, UserKey};
 pub use variable::Variable;

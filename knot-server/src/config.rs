@@ -10,7 +10,7 @@ use std::{
 
 use knot_spaces::{
     self,
-    drivers::{IsolationSettings, RequiredIsolation},
+    drivers::config::{DriverConfig, DriverFlags, InvalidSetting},
 };
 
 use crate::access::Network;
@@ -18,7 +18,6 @@ use crate::access::Network;
 mod check;
 mod file;
 pub mod https;
-pub mod nomad;
 mod proxies;
 
 /// Name of the configuration file in a data directory.
@@ -46,6 +45,9 @@ pub enum Error {
         /// The line and what is wrong there.
         why: String,
     },
+    /// A setting of a driver is invalid.
+    #[error(transparent)]
+    Driver(#[from] InvalidSetting),
     /// A value is invalid.
     #[error("invalid `{key}`: {why}")]
     Value {
@@ -113,22 +115,9 @@ pub struct Flags {
     /// Public URL of --ports-listen [default: http:// or https:// and the address]
     #[arg(long, env = "KNOT_PORTS_URL", value_name = "URL")]
     pub ports_url: Option<String>,
-    /// Isolation of local spaces: full or files to require at least that, none to disable it
-    /// [default: the highest level that this machine offers]
-    #[arg(long, env = "KNOT_LOCAL_ISOLATION", value_name = "LEVEL")]
-    pub local_isolation: Option<RequiredIsolation>,
-    /// Address of the Docker engine [default: the local socket]
-    #[arg(long, env = "KNOT_DOCKER_HOST", value_name = "URL")]
-    pub docker_host: Option<String>,
-    /// Address of Podman's service [default: this user's socket, or that of root]
-    #[arg(long, env = "KNOT_PODMAN_HOST", value_name = "URL")]
-    pub podman_host: Option<String>,
-    /// URL of a Nomad server's HTTP API [default: no Nomad]
-    #[arg(long, env = "KNOT_NOMAD_ADDRESS", value_name = "URL")]
-    pub nomad_address: Option<String>,
-    /// Nomad ACL token
-    #[arg(long, env = "KNOT_NOMAD_TOKEN", hide_env_values = true)]
-    pub nomad_token: Option<String>,
+    /// The flags of drivers.
+    #[command(flatten)]
+    pub drivers: DriverFlags,
 }
 
 /// The complete configuration of a server, with defaults filled in.
@@ -166,22 +155,8 @@ pub struct Config {
     pub ports_listen: Option<SocketAddr>,
     /// Public URL of `ports_listen`; always set if that is.
     pub ports_url: Option<String>,
-    /// Whether spaces may run as processes on this machine.
-    pub local: bool,
-    /// How to isolate these spaces.
-    pub isolation: IsolationSettings,
-    /// Whether spaces may run on the Docker engine.
-    pub docker: bool,
-    /// The Docker engine's address; the local socket if there is none.
-    pub docker_host: Option<String>,
-    /// Whether spaces may run on Podman.
-    pub podman: bool,
-    /// Podman's address; this user's socket, or that of root, if there is none.
-    pub podman_host: Option<String>,
-    /// The Nomad cluster that spaces may run on.
-    pub nomad: Option<nomad::Nomad>,
-    /// Whether users may start agents by hand.
-    pub manual: bool,
+    /// The platforms that spaces may run on, and their settings.
+    pub drivers: DriverConfig,
     /// The syslog server that receives the activity log, `HOST:PORT`.
     pub syslog: Option<String>,
     /// Settings for running spaces.
@@ -212,7 +187,7 @@ impl Config {
             .clone()
             .or(file.http.url)
             .unwrap_or_else(|| format!("{scheme}://{http_listen}"));
-        let nomad = nomad::load(flags, file.nomad, &http_url)?;
+        let drivers = file.drivers.load(flags.drivers.clone(), &http_url)?;
         let ports_listen = flags.ports_listen.or(file.ports.listen);
         let ports_url = flags.ports_url.clone().or(file.ports.url);
         let config = Self {
@@ -246,17 +221,7 @@ impl Config {
                 .clone()
                 .or(file.ssh.advertise)
                 .unwrap_or_else(|| dialable_address(ssh_listen)),
-            local: file.local.enabled.unwrap_or(true),
-            isolation: IsolationSettings {
-                required: flags.local_isolation.or(file.local.isolation),
-                users: file.local.users.unwrap_or_default(),
-            },
-            docker: file.docker.enabled.unwrap_or(true),
-            docker_host: flags.docker_host.clone().or(file.docker.host),
-            podman: file.podman.enabled.unwrap_or(true),
-            podman_host: flags.podman_host.clone().or(file.podman.host),
-            nomad,
-            manual: file.manual.enabled.unwrap_or(true),
+            drivers,
             syslog: file.activity.syslog,
             spaces: knot_spaces::Options {
                 start_deadline: seconds(
@@ -362,6 +327,7 @@ mod tests {
             ("[ports]\nlisten = '0.0.0.0:3001'", "ports.listen"),
             ("[ports]\nlisten = '127.0.0.1:3001'\nurl = 'http://127.0.0.1:3000/'", "ports.url"),
             ("[local]\nisolation = 'high'", "line 2"),
+            ("[docker]\nhots = 'x'", "hots"),
             ("[local]\nusers = '7'", "FIRST-LAST"),
             ("[nomad]\naddress = 'nomad'", "nomad.address"),
             ("[nomad]\naddress = 'http://n:4646'\ntoken_file = '/nonexistent'", "nomad.token_file"),

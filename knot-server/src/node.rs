@@ -37,19 +37,15 @@ use tokio_util::sync::CancellationToken;
 use crate::{
     access::{self, App, auth},
     activity, api,
-    config::{self, Config},
+    config::Config,
     data::{self, removal_marker},
     https::{self, Certificate},
     ports, ssh,
 };
-use knot_agent_binary as agent_binary;
 use knot_spaces::{
     self, Engines,
     desired_changes::HeldDesiredChanges,
-    drivers::{
-        self, Archive, Docker, Driver, Isolation, IsolationError, Local, Manual, Nomad, Owner,
-        launcher,
-    },
+    drivers::{Driver, Isolation, IsolationError, Owner},
 };
 
 /// How long terminals and requests may continue when the server stops.
@@ -142,7 +138,7 @@ pub async fn run(config: &Config, stop: CancellationToken) -> Result<(), Error> 
         .map_err(|source| Error::Control { dir: config.data.clone(), source })?;
     update_own_document(config, &identity, &replica).await?;
 
-    let isolation = local_isolation(config).await?;
+    let isolation = config.drivers.isolation(&config.data).await?;
     let engines = Engines::new(enabled_drivers(config, &identity, &replica, isolation));
     let freshness = knot_spaces::freshness::DataFreshness::new(&config.data);
     let spaces = knot_spaces::Service::start(
@@ -259,15 +255,6 @@ pub(crate) fn make_private(dir: &Path) -> io::Result<()> {
     std::fs::DirBuilder::new().recursive(true).mode(0o700).create(dir)
 }
 
-/// Finds out how far this machine isolates local spaces.
-async fn local_isolation(config: &Config) -> Result<Isolation, IsolationError> {
-    if !config.local {
-        return Ok(Isolation::none("`local.enabled` is `false`"));
-    }
-    let (this_program, agent) = (Path::new(launcher::THIS_PROGRAM), agent_binary::bytes());
-    Isolation::detect(this_program, config.isolation, &config.data, agent).await
-}
-
 fn enabled_drivers(
     config: &Config,
     identity: &Identity,
@@ -275,43 +262,8 @@ fn enabled_drivers(
     isolation: Isolation,
 ) -> Vec<Arc<dyn Driver>> {
     let owner = Owner { cluster: identity.cluster, home: identity.server.0 };
-    let agent = agent_binary::bytes();
-    let mut drivers: Vec<Arc<dyn Driver>> = Vec::new();
-    if config.local {
-        drivers.push(Arc::new(Local::new(owner, config.data.clone(), agent, isolation)));
-    }
-    if config.docker {
-        drivers.push(Arc::new(Docker::new(owner, config.docker_host.clone(), agent)));
-    }
-    if config.podman {
-        drivers.push(Arc::new(Docker::podman(owner, config.podman_host.clone(), agent)));
-    }
-    if config.manual {
-        drivers.push(Arc::new(Manual::new(owner, &config.data)));
-    }
-    if let Some(nomad) = &config.nomad {
-        match nomad_driver(owner, nomad, replica) {
-            Ok(driver) => drivers.push(Arc::new(driver)),
-            Err(error) => tracing::error!(%error, "cannot use Nomad"),
-        }
-    }
-    drivers
-}
-
-fn nomad_driver(
-    owner: Owner,
-    config: &config::nomad::Nomad,
-    replica: &Replica,
-) -> Result<Nomad, drivers::Error> {
-    let archive = Archive::own().cloned().ok_or_else(|| drivers::Error::Unknown {
-        platform: drivers::Platform::Nomad,
-        action: "pack the agent",
-        cause: "not enough memory".to_owned(),
-    })?;
-    let wishes = Arc::new(HeldDesiredChanges(replica.clone()));
-    // An error means that a default provider is installed already.
-    let _ = rustls::crypto::ring::default_provider().install_default();
-    Nomad::new(owner, config.settings(), archive, wishes)
+    let desired = Arc::new(HeldDesiredChanges(replica.clone()));
+    config.drivers.drivers(owner, &config.data, isolation, desired)
 }
 
 /// Updates the name, zone and addresses in this server's own document if they have changed.

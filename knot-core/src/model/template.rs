@@ -2,15 +2,12 @@
 
 mod parameters;
 mod parts;
-mod rules;
 
 use sha2::{Digest, Sha256};
 
-pub(super) use self::rules::is_path;
 pub use self::{
     parameters::{Parameter, ParameterKind},
     parts::{ParsePartError, Port, Protocol, TimeRange},
-    rules::{Violation, check_path},
 };
 use super::Group;
 use crate::{id::Id, sealing::Sealed};
@@ -117,7 +114,23 @@ crate::entity! {
     }
 }
 
+/// Returns whether this is an absolute path other than `/`, without empty parts, `.` or `..`.
+pub fn is_path(path: &str) -> bool {
+    let inner = path.strip_prefix('/').unwrap_or_default();
+    !inner.is_empty()
+        && !inner.split('/').any(|part| matches!(part, "" | "." | ".."))
+        && !inner.contains('\0')
+}
+
 impl Template {
+    /// Returns whether the template allows its spaces in a zone.
+    pub fn allows_zone(&self, zone: &str) -> bool {
+        let mut included = self.zones.iter().filter(|zone| !zone.starts_with('!')).peekable();
+        let excluded = self.zones.iter().filter_map(|zone| zone.strip_prefix('!'));
+        (included.peek().is_none() || included.any(|name| name == zone))
+            && !excluded.into_iter().any(|name| name == zone)
+    }
+
     /// Returns a hash of the fields that a start uses, as 16 hexadecimal digits. If it differs from
     /// the hash in a space's status, an update is available for the space.
     pub fn config_hash(&self) -> String {

@@ -4,12 +4,12 @@
 
 use knot_core::{
     id::ChangeHash,
-    model::{self, Template, Violation},
+    model::{self, Template},
     replica::{Doc, HistoryError, Replica},
     schema::Entity as _,
 };
 
-use super::validity;
+use super::{rules::Violation, validity};
 
 /// Maximum number of changes to search for a valid state. Every server must use the same number, or
 /// servers select different revisions.

@@ -9,6 +9,7 @@
 //! So a driver lists only what carries its own [`Owner`], and it stops an instance only if all
 //! labels match those that the caller names.
 
+pub mod config;
 mod docker;
 mod error;
 mod fence;
@@ -17,6 +18,7 @@ mod local;
 mod locks;
 mod manual;
 mod nomad;
+mod platform;
 mod run;
 mod shared;
 mod volumes;
@@ -26,8 +28,6 @@ use std::{sync::Arc, time::Duration};
 use futures_util::future::BoxFuture;
 use knot_core::model::LocalIsolation;
 use uuid::Uuid;
-
-pub use knot_core::model::Platform;
 
 pub use self::{
     docker::Docker,
@@ -39,6 +39,7 @@ pub use self::{
     },
     manual::Manual,
     nomad::{Archive, Nomad, Settings as NomadSettings},
+    platform::{ParsePlatformError, Platform},
     run::{
         BindMount, INSTANCE_VARIABLE, InstanceSpec, InvalidSpec, MilliCpus, Mount, RegistryAuth,
         VolumeSpec,

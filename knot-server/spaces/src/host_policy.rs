@@ -1,9 +1,11 @@
 //! Checks what a template asks of the machine that runs its containers, such as bind mounts.
 
 use knot_core::{
-    model::{HostAccess, HostPolicy, Platform, Template, Violation},
+    model::{HostAccess, HostPolicy, Template},
     replica::Replica,
 };
+
+use crate::{drivers::Platform, rules::Violation};
 
 /// Returns the current policy, which allows nothing until an admin has changed it.
 pub fn current(replica: &Replica) -> HostPolicy {
@@ -40,7 +42,7 @@ pub(super) fn is_needed(template: &Template) -> bool {
 
 /// Returns everything that a template asks of the host, each with the field that asks for it.
 fn requests(template: &Template) -> Vec<(String, HostAccess)> {
-    if Platform::from_name(&template.platform).is_some_and(|platform| !platform.runs_containers()) {
+    if template.platform.parse::<Platform>().is_ok_and(|platform| !platform.runs_containers()) {
         return Vec::new();
     }
     let mounts = template

@@ -20,6 +20,7 @@ pub mod render;
 pub mod rendezvous;
 pub mod resolved_template;
 pub mod restart;
+pub mod rules;
 pub mod schedule;
 mod service;
 pub mod stand_in;

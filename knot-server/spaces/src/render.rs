@@ -10,10 +10,11 @@ mod names;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use knot_core::model::{Template, Violation};
+use knot_core::model::Template;
 
 use self::expression::{Piece, pieces};
 pub use self::names::{Named, Names};
+use crate::rules::{self, Violation};
 
 /// Maximum length of one rendered text, in bytes.
 const MAX_TEXT_LEN: usize = 256 << 10;
@@ -113,7 +114,7 @@ pub fn render(template: &Template, names: &Names) -> Result<Template, Violation>
         let at = renderer.text(&field, path)?;
         filled.mounts.insert(at, renderer.text(&field, source)?);
     }
-    match filled.violations().into_iter().next() {
+    match rules::violations(&filled).into_iter().next() {
         None => Ok(filled),
         Some(violation) if renderer.quotes_secret(&violation) => Err(Violation {
             message: "its expressions have an invalid value (not shown: it contains a secret)"

@@ -6,9 +6,7 @@ use std::{collections::BTreeMap, ops::Deref};
 use knot_core::{
     generation::Generation,
     id::{Id, ServerId},
-    model::{
-        HostPolicy, Parameter, ParameterKind, Server, Space, Template, User, Variable, Violation,
-    },
+    model::{HostPolicy, Parameter, ParameterKind, Server, Space, Template, User, Variable},
     replica::{CausalityToken, Doc, Replica},
     secrets::{Keyring, Sealed, SecretLocation},
 };
@@ -17,6 +15,7 @@ use super::{
     drivers::RegistryAuth,
     host_policy,
     render::{self, Named, Names},
+    rules::Violation,
     validity,
 };
 

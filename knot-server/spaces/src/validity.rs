@@ -1,17 +1,20 @@
 //! Validates templates, as far as that is possible without an engine. Applied files, merges and
 //! starts all use these rules.
 
-use knot_core::model::{ParameterKind, Template, Violation};
+use knot_core::model::{ParameterKind, Template};
 use regex::Regex;
 
-use super::render;
+use super::{
+    render,
+    rules::{self, Violation},
+};
 
 /// Maximum size of a compiled pattern, in bytes.
 const MAX_PATTERN_SIZE: usize = 1 << 20;
 
 /// Returns every rule that a template violates, including the rules for expressions and patterns.
 pub fn violations(template: &Template) -> Vec<Violation> {
-    let mut broken = template.violations();
+    let mut broken = rules::violations(template);
     broken.extend(render::violations(template));
     for (name, parameter) in template.declared() {
         if let Err(why) = compile(&parameter.pattern) {

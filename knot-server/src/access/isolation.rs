@@ -4,9 +4,10 @@
 
 use knot_core::{
     id::{Id, ServerId},
-    model::{LocalIsolation, Platform, Server, ServerStatus, Space, Template},
+    model::{LocalIsolation, Server, ServerStatus, Space, Template},
     replica::Replica,
 };
+use knot_spaces::drivers::Platform;
 
 use super::{
     app::App,

@@ -7,11 +7,12 @@ use knot_api::{ResourceUsage, amount};
 use knot_core::{
     id::{Author, Id},
     model::{
-        Amount, Amounts, DefaultLimits, DesiredState, Group, Platform, Resource, Space,
-        SpaceStatus, Template, User,
+        Amount, Amounts, DefaultLimits, DesiredState, Group, Resource, Space, SpaceStatus,
+        Template, User,
     },
     replica::{Doc, Replica},
 };
+use knot_spaces::drivers::Platform;
 use tokio::sync::MutexGuard;
 
 use super::{

@@ -5,10 +5,11 @@ use std::{collections::BTreeMap, sync::Arc};
 
 use knot_core::{
     id::ChangeHash,
-    model::{Template, Violation},
+    model::Template,
     replica::{Changed, Doc, Replica},
     schema::Entity as _,
 };
+use knot_spaces::rules::Violation;
 use parking_lot::Mutex;
 use tokio::{sync::watch, task::AbortHandle};
 use uuid::Uuid;

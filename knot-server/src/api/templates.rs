@@ -14,12 +14,13 @@ use axum::{
 };
 use knot_core::{
     id::Id,
-    model::{self, Group, Space, Variable, Violation},
+    model::{self, Group, Space, Variable},
     names::{LookupError, Names, Purpose},
     replica::{CausalityToken, Committed, Doc},
     schema::{Edit, MapKey, Set},
     secrets::{Sealed, SecretLocation},
 };
+use knot_spaces::rules::Violation;
 use uuid::Uuid;
 
 use self::file::Password;

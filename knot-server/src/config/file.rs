@@ -8,10 +8,14 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use knot_spaces::drivers::{RequiredIsolation, UserRange};
+use knot_spaces::drivers::{Platform, config::DriverConfig};
 use serde::{Deserialize, Serialize};
+use toml::{
+    Spanned,
+    de::{DeTable, Deserializer},
+};
 
-use super::{Config, Error, FILE, nomad};
+use super::{Config, Error, FILE};
 use crate::access::Network;
 
 /// Content of the configuration file. All keys are optional.
@@ -24,11 +28,8 @@ pub(super) struct File {
     pub(super) quic: Quic,
     pub(super) ssh: Ssh,
     pub(super) ports: Ports,
-    pub(super) local: Local,
-    pub(super) manual: Manual,
-    pub(super) docker: Docker,
-    pub(super) podman: Docker,
-    pub(super) nomad: nomad::File,
+    #[serde(skip)]
+    pub(super) drivers: DriverConfig,
     pub(super) activity: Activity,
     pub(super) spaces: Spaces,
 }
@@ -69,27 +70,6 @@ pub(super) struct Ports {
 
 #[derive(Clone, Debug, Default, Deserialize, Serialize)]
 #[serde(deny_unknown_fields, default)]
-pub(super) struct Local {
-    pub(super) enabled: Option<bool>,
-    pub(super) isolation: Option<RequiredIsolation>,
-    pub(super) users: Option<UserRange>,
-}
-
-#[derive(Clone, Debug, Default, Deserialize, Serialize)]
-#[serde(deny_unknown_fields, default)]
-pub(super) struct Manual {
-    pub(super) enabled: Option<bool>,
-}
-
-#[derive(Clone, Debug, Default, Deserialize, Serialize)]
-#[serde(deny_unknown_fields, default)]
-pub(super) struct Docker {
-    pub(super) enabled: Option<bool>,
-    pub(super) host: Option<String>,
-}
-
-#[derive(Clone, Debug, Default, Deserialize, Serialize)]
-#[serde(deny_unknown_fields, default)]
 pub(super) struct Activity {
     pub(super) syslog: Option<String>,
 }
@@ -113,7 +93,22 @@ pub(super) fn read(named: Option<&Path>, data: &Path) -> Result<File, Error> {
         }
         Err(source) => return Err(Error::Unreadable { path, source }),
     };
-    toml::from_str(&text).map_err(|error| Error::Wrong { path, why: error.to_string() })
+    parse(&text).map_err(|mut error| {
+        error.set_input(Some(&text));
+        Error::Wrong { path, why: error.to_string() }
+    })
+}
+
+/// Parses the sections of drivers separately. With serde's `flatten`, errors would name no line.
+fn parse(text: &str) -> Result<File, toml::de::Error> {
+    let all = DeTable::parse(text)?;
+    let span = all.span();
+    let (drivers, own): (Vec<_>, Vec<_>) = all
+        .into_inner()
+        .into_iter()
+        .partition(|(key, _)| key.get_ref().parse::<Platform>().is_ok());
+    let part = |keys| Deserializer::from(Spanned::new(span.clone(), DeTable::from_iter(keys)));
+    Ok(File { drivers: DriverConfig::deserialize(part(drivers))?, ..File::deserialize(part(own))? })
 }
 
 impl Config {
@@ -161,15 +156,7 @@ impl Config {
                 listen: self.ports_listen,
                 url: self.ports_url.clone(),
             },
-            local: Local {
-                enabled: Some(self.local),
-                isolation: self.isolation.required,
-                users: Some(self.isolation.users),
-            },
-            docker: Docker { enabled: Some(self.docker), host: self.docker_host.clone() },
-            podman: Docker { enabled: Some(self.podman), host: self.podman_host.clone() },
-            nomad: self.nomad.as_ref().map(nomad::Nomad::to_file).unwrap_or_default(),
-            manual: Manual { enabled: Some(self.manual) },
+            drivers: self.drivers.clone(),
             activity: Activity { syslog: self.syslog.clone() },
             spaces: Spaces {
                 start_deadline_seconds: Some(self.spaces.start_deadline.as_secs()),
@@ -178,6 +165,8 @@ impl Config {
                 stop_on_exit: Some(self.spaces.stop_on_exit),
             },
         };
-        toml::to_string(&file).unwrap_or_default()
+        [toml::to_string(&file), toml::to_string(&file.drivers)]
+            .map(Result::unwrap_or_default)
+            .join("\n")
     }
 }

@@ -32,7 +32,7 @@ pub(crate) async fn stop_leftovers(config: &Config) -> Result<(), String> {
     let drivers = enabled_drivers(config, &identity, &replica, isolation).into_iter();
     // Engines that several servers share are left alone: other servers manage what runs there.
     // Users stop by hand what they started by hand.
-    let here = |on: Platform| matches!(on, Platform::Local | Platform::Docker | Platform::Podman);
+    let here = |on: Platform| !on.is_shared() && on != Platform::Manual;
     let mut failed = Ok(());
     for driver in drivers.filter(|driver| here(driver.platform())) {
         // If an engine does not respond, its instances cannot be stopped.

@@ -134,7 +134,8 @@ mod tests {
             quic_advertise: Some("127.0.0.1:9".to_owned()),
             ..Flags::default()
         };
-        let config = Config { docker: false, ..Config::load(&flags).unwrap() };
+        let drivers = toml::from_str("docker.enabled = false").unwrap();
+        let config = Config { drivers, ..Config::load(&flags).unwrap() };
         node::init(&config).await.unwrap();
         config
     }

@@ -23,8 +23,7 @@ use crate::{
     data,
     ssh::host_key,
 };
-use knot_agent_binary as agent_binary;
-use knot_spaces::drivers::{Docker, Driver as _, Owner, Platform};
+use knot_spaces::drivers::{Driver as _, Owner, Platform};
 
 /// How long a new server waits for its own document, and then for the rest of the data.
 const SYNC_TIMEOUT: Duration = Duration::from_secs(20);
@@ -142,7 +141,7 @@ async fn create_cluster(
     SessionKeys::new(keyring).add(author).await?;
     let shell = "A shell on the server's own machine";
     create_sample_template(replica, author, "shell", shell, Platform::Local, "").await?;
-    if config.docker && docker_responds(config, identity).await {
+    if docker_responds(config, identity).await {
         let debian = "Debian in a container";
         create_sample_template(
             replica,
@@ -180,7 +179,7 @@ async fn create_sample_template(
 
 async fn docker_responds(config: &Config, identity: &Identity) -> bool {
     let owner = Owner { cluster: identity.cluster, home: identity.server.0 };
-    let docker = Docker::new(owner, config.docker_host.clone(), agent_binary::bytes());
+    let Some(docker) = config.drivers.docker(owner) else { return false };
     timeout(PROBE_TIMEOUT, docker.probe()).await.is_ok_and(|answer| answer.is_ok())
 }
 

@@ -54,7 +54,7 @@ pub struct Parameter {
 
 impl Parameter {
     /// The names of the parts.
-    pub(super) const PARTS: [&'static str; 8] =
+    pub const PARTS: [&'static str; 8] =
         ["type", "description", "default", "choices", "pattern", "min", "max", "required"];
 
     /// Returns the entries for the template's field `parameters`.

@@ -11,6 +11,7 @@
 mod api;
 mod archive;
 mod cause;
+pub(super) mod config;
 mod found;
 mod identity;
 mod job;

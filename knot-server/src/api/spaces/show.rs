@@ -3,8 +3,9 @@
 use knot_core::{
     generation::Generation,
     id::{Id, ServerId},
-    model::{self, Platform, ServerStatus, SpaceStatus, StandInStatus, Template},
+    model::{self, ServerStatus, SpaceStatus, StandInStatus, Template},
 };
+use knot_spaces::drivers::Platform;
 
 use crate::{
     access::Reachability,

@@ -12,7 +12,8 @@ mod schema;
 
 pub(crate) use convert::Password;
 pub(crate) use fields::size;
-use knot_core::model::{Template, Violation};
+use knot_core::model::Template;
+use knot_spaces::rules::Violation;
 pub(crate) use schema::schema;
 use serde::{
     Deserialize as _,

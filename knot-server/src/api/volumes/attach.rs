@@ -70,7 +70,7 @@ pub(in crate::api) async fn attach(
             ),
         ));
     }
-    model::check_path("a volume", &path)
+    knot_spaces::rules::check_path("a volume", &path)
         .map_err(|why| Problem::new(Code::InvalidValue, why).of_field("path"))?;
     if let Some(other) = mounted_at(&app, &space, &path).await {
         return Err(Problem::new(

@@ -299,7 +299,7 @@ impl Fixture {
         let stand_in = self.data.join("stand-in");
         fs::write(&stand_in, agent_bytes()).unwrap();
         let instructions = json!({
-            "platform": self.platform, "owner": self.owner, "data": self.data,
+            "platform": self.platform.as_str(), "owner": self.owner, "data": self.data,
             "space": self.space, "volume": self.volume, "step": step, "n": n,
             "nomad": self.nomad.as_ref().map(|nomad| nomad.address),
         });
@@ -341,7 +341,7 @@ pub(crate) fn killed_server() {
     let Ok(instructions) = std::env::var(KILLED_SERVER) else { return };
     let instructions: serde_json::Value = serde_json::from_str(&instructions).unwrap();
     let field = |key: &str| instructions[key].clone();
-    let platform = serde_json::from_value(field("platform")).unwrap();
+    let platform = field("platform").as_str().unwrap().parse().unwrap();
     let owner = serde_json::from_value(field("owner")).unwrap();
     let data: PathBuf = serde_json::from_value(field("data")).unwrap();
     let (step, n) = (instructions["step"].as_u64().unwrap(), instructions["n"].as_u64().unwrap());

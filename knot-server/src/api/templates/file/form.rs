@@ -24,8 +24,7 @@ pub(crate) struct Form {
     /// A description for users. Changing it does not make spaces outdated.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) description: Option<String>,
-    /// The platform that runs the spaces: `docker`, `podman`, `nomad`, `local` or `manual`.
-    #[schema(pattern = "^(docker|podman|nomad|local|manual)$")]
+    /// The platform that runs the spaces.
     pub(super) platform: String,
     /// The container image; the default tag is `latest`. Not for `local` and `manual`. Supports expressions.
     #[serde(skip_serializing_if = "Option::is_none")]

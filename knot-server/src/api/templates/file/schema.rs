@@ -1,5 +1,6 @@
 //! The published schema of template files (JSON Schema 2020-12), generated from [`Form`].
 
+use knot_spaces::drivers::Platform;
 use serde_json::{Map, Value, json};
 use utoipa::{PartialSchema as _, ToSchema as _};
 
@@ -18,6 +19,9 @@ pub(crate) fn schema() -> Value {
         schema.insert("$schema".to_owned(), json!("https://json-schema.org/draft/2020-12/schema"));
         schema.insert("title".to_owned(), json!("knot template"));
         schema.insert("$defs".to_owned(), Value::Object(definitions));
+    }
+    if let Some(Value::Object(platform)) = schema.pointer_mut("/properties/platform") {
+        platform.insert("enum".to_owned(), json!(Platform::ALL.map(Platform::as_str)));
     }
     make_references_local(&mut schema);
     schema

@@ -1,7 +1,8 @@
 //! Valid and invalid templates.
 
+use knot_core::model::TimeRange;
+
 use super::*;
-use crate::model::TimeRange;
 
 fn valid() -> Template {
     Template {
@@ -28,12 +29,12 @@ fn a_valid_template_has_no_violations() {
         memory: Some(6 << 20),
         ..valid()
     };
-    assert_eq!(full.violations(), []);
+    assert_eq!(violations(&full), []);
     let local = Template { platform: text("local"), image: String::new(), ..valid() };
-    assert_eq!(local.violations(), []);
+    assert_eq!(violations(&local), []);
     let job =
         Template { platform: text("nomad"), image: String::new(), job: text("job {}"), ..valid() };
-    assert_eq!(job.violations(), []);
+    assert_eq!(violations(&job), []);
 }
 
 #[test]
@@ -78,7 +79,7 @@ fn each_violation_names_its_field() {
         (parameter("choices", "x\n"), "parameters/size/choices"),
         (parameter("colour", "x"), "parameters/size/colour"),
     ] {
-        let violations = template.violations();
+        let violations = violations(&template);
         assert_eq!(
             violations.iter().map(|violation| violation.field.as_str()).collect::<Vec<_>>(),
             [field]
@@ -88,7 +89,7 @@ fn each_violation_names_its_field() {
 
 #[test]
 fn health_checks_must_be_ones_that_the_agent_supports() {
-    let of = |check: &str| Template { health: text(check), ..valid() }.violations();
+    let of = |check: &str| violations(&Template { health: text(check), ..valid() });
     for check in ["tcp:80", "http://localhost:80/", "https://localhost/x", "exec:true"] {
         assert_eq!(of(check), [], "{check}");
     }
@@ -106,12 +107,12 @@ fn scripts_are_limited_to_the_length_that_the_agent_accepts() {
     let longest = text(&"x".repeat(32 << 10));
     let fits =
         Template { startup_script: longest.clone(), shutdown_script: longest.clone(), ..valid() };
-    assert_eq!(fits.violations(), []);
+    assert_eq!(violations(&fits), []);
     let longer = longest + "x";
     let startup = Template { startup_script: longer.clone(), ..valid() };
     let shutdown = Template { shutdown_script: longer, ..valid() };
     for (template, field) in [(startup, "startup_script"), (shutdown, "shutdown_script")] {
-        let [violation] = template.violations().try_into().unwrap();
+        let [violation] = violations(&template).try_into().unwrap();
         assert_eq!(violation.field, field);
         assert!(violation.message.contains("more than 32768 bytes"), "{violation}");
     }
@@ -121,7 +122,7 @@ fn scripts_are_limited_to_the_length_that_the_agent_accepts() {
 fn two_valid_edits_can_merge_into_an_invalid_template() {
     let merged =
         Template { volumes: [(text("a"), text("/x")), (text("b"), text("/x"))].into(), ..valid() };
-    assert_eq!(merged.violations().len(), 1);
+    assert_eq!(violations(&merged).len(), 1);
 }
 
 #[test]

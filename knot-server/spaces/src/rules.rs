@@ -13,16 +13,16 @@ use std::{
     collections::{BTreeMap, BTreeSet},
 };
 
-pub(in crate::model) use self::values::is_path;
+use knot_core::{
+    agent::{AGENT_LINKS_RANGE, FAILURES_RANGE, INTERVAL_RANGE, Probe, TIMEOUT_RANGE},
+    model::{Parameter, ParameterKind, Template},
+    names::check_name,
+};
+
 use self::values::{
     bind_source, capability, device, external_name, image, job, path, script, variable, volume_kind,
 };
-use super::{Parameter, ParameterKind, Template};
-use crate::{
-    agent::{AGENT_LINKS_RANGE, FAILURES_RANGE, INTERVAL_RANGE, Probe, TIMEOUT_RANGE},
-    model::Platform,
-    names::check_name,
-};
+use crate::drivers::Platform;
 
 /// Maximum number of entries in a list or map.
 const MAX_ENTRIES: usize = 500;
@@ -49,27 +49,17 @@ pub struct Violation {
     pub message: String,
 }
 
-impl Template {
-    /// Returns all violations. If there are none, spaces can be created from the template.
-    pub fn violations(&self) -> Vec<Violation> {
-        let mut validator = Validator { template: self, violations: Vec::new() };
-        validator.names();
-        validator.image();
-        validator.limits();
-        validator.entries();
-        validator.mount_points();
-        validator.parameters();
-        validator.lifecycle();
-        validator.violations
-    }
-
-    /// Returns whether the template allows its spaces in a zone.
-    pub fn allows_zone(&self, zone: &str) -> bool {
-        let mut included = self.zones.iter().filter(|zone| !zone.starts_with('!')).peekable();
-        let excluded = self.zones.iter().filter_map(|zone| zone.strip_prefix('!'));
-        (included.peek().is_none() || included.any(|name| name == zone))
-            && !excluded.into_iter().any(|name| name == zone)
-    }
+/// Returns the violations of these rules. [`crate::validity`] adds those of expressions and patterns.
+pub(crate) fn violations(template: &Template) -> Vec<Violation> {
+    let mut validator = Validator { template, violations: Vec::new() };
+    validator.names();
+    validator.image();
+    validator.limits();
+    validator.entries();
+    validator.mount_points();
+    validator.parameters();
+    validator.lifecycle();
+    validator.violations
 }
 
 /// Checks the mount point of something in a space, such as a volume. `what` names it in the
@@ -148,7 +138,7 @@ impl Validator<'_> {
 
     /// Returns whether the platform runs containers. An invalid platform counts as one that does.
     fn containers(&self) -> bool {
-        Platform::from_name(&self.template.platform).is_none_or(Platform::runs_containers)
+        self.template.platform.parse().ok().is_none_or(Platform::runs_containers)
     }
 
     fn image(&mut self) {

@@ -1,29 +1,36 @@
 //! Container platforms, by their names in templates and settings.
 
-use std::str::FromStr;
+use std::{fmt, str::FromStr};
 
-use crate::model::string_enum;
-
-string_enum! {
-    /// A platform that runs spaces.
-    pub enum Platform {
-        /// None: users start the agent themselves.
-        #[default]
-        Manual = "manual",
-        /// Child processes of the server itself.
-        Local = "local",
-        /// Docker.
-        Docker = "docker",
-        /// Podman.
-        Podman = "podman",
-        /// Nomad.
-        Nomad = "nomad",
-    }
+/// A platform that runs spaces.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub enum Platform {
+    /// None: users start the agent themselves.
+    Manual,
+    /// Child processes of the server itself.
+    Local,
+    /// Docker.
+    Docker,
+    /// Podman.
+    Podman,
+    /// Nomad.
+    Nomad,
 }
 
 impl Platform {
     /// All platforms.
     pub const ALL: [Self; 5] = [Self::Manual, Self::Local, Self::Docker, Self::Podman, Self::Nomad];
+
+    /// Returns the name in templates and records, and of the section in the configuration file.
+    pub const fn as_str(self) -> &'static str {
+        match self {
+            Self::Manual => "manual",
+            Self::Local => "local",
+            Self::Docker => "docker",
+            Self::Podman => "podman",
+            Self::Nomad => "nomad",
+        }
+    }
 
     /// Returns whether the engine can limit the size of a volume.
     #[must_use]
@@ -37,7 +44,10 @@ impl Platform {
     /// Returns whether servers in different partitions can use the same engine.
     #[must_use]
     pub fn is_shared(self) -> bool {
-        self == Self::Nomad
+        match self {
+            Self::Nomad => true,
+            Self::Manual | Self::Local | Self::Docker | Self::Podman => false,
+        }
     }
 
     /// Returns whether the platform runs containers, rather than processes of the server or the
@@ -51,6 +61,12 @@ impl Platform {
     }
 }
 
+impl fmt::Display for Platform {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(self.as_str())
+    }
+}
+
 /// A string that does not name a platform.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("invalid platform `{0}`: expected one of {names}", names = Platform::ALL.map(Platform::as_str).join(", "))]
@@ -60,7 +76,8 @@ impl FromStr for Platform {
     type Err = ParsePlatformError;
 
     fn from_str(word: &str) -> Result<Self, ParsePlatformError> {
-        Self::from_name(word).ok_or_else(|| ParsePlatformError(word.to_owned()))
+        let found = Self::ALL.into_iter().find(|platform| platform.as_str() == word);
+        found.ok_or_else(|| ParsePlatformError(word.to_owned()))
     }
 }
 

@@ -1,6 +1,6 @@
 //! Validation rules for single values.
 
-use crate::agent::MAX_SCRIPT;
+use knot_core::{agent::MAX_SCRIPT, model::is_path};
 
 /// Maximum length of a Nomad job, in bytes.
 const MAX_JOB_LEN: usize = 256 << 10;
@@ -113,14 +113,6 @@ pub(super) fn bind_source(at: &str, source: &str) -> Result<(), String> {
         "invalid host directory `{source}` for the mount at {at}: expected an absolute path, such as /srv/data or \
          /srv/data:ro"
     ))
-}
-
-/// Returns whether this is an absolute path other than `/`, without empty parts, `.` or `..`.
-pub(in crate::model) fn is_path(path: &str) -> bool {
-    let inner = path.strip_prefix('/').unwrap_or_default();
-    !inner.is_empty()
-        && !inner.split('/').any(|part| matches!(part, "" | "." | ".."))
-        && !inner.contains('\0')
 }
 
 /// Checks the kind of a volume.

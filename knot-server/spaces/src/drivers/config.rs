@@ -1,0 +1,143 @@
+//! The flags and settings of all drivers, and the drivers that they enable.
+
+use std::{path::Path, sync::Arc};
+
+use serde::{Deserialize, Serialize};
+
+use super::{
+    DesiredChanges, Docker, Driver, Isolation, IsolationError, IsolationSettings, Local, Manual,
+    Owner, RequiredIsolation, UserRange, launcher, nomad,
+};
+
+/// The flags and environment variables that override settings of drivers.
+#[derive(Clone, Debug, Default, clap::Args)]
+pub struct DriverFlags {
+    /// Isolation of local spaces: full or files to require at least that, none to disable it
+    /// [default: the highest level that this machine offers]
+    #[arg(long, env = "KNOT_LOCAL_ISOLATION", value_name = "LEVEL")]
+    pub local_isolation: Option<RequiredIsolation>,
+    /// Address of the Docker engine [default: the local socket]
+    #[arg(long, env = "KNOT_DOCKER_HOST", value_name = "URL")]
+    pub docker_host: Option<String>,
+    /// Address of Podman's service [default: this user's socket, or that of root]
+    #[arg(long, env = "KNOT_PODMAN_HOST", value_name = "URL")]
+    pub podman_host: Option<String>,
+    /// URL of a Nomad server's HTTP API [default: no Nomad]
+    #[arg(long, env = "KNOT_NOMAD_ADDRESS", value_name = "URL")]
+    pub nomad_address: Option<String>,
+    /// Nomad ACL token
+    #[arg(long, env = "KNOT_NOMAD_TOKEN", hide_env_values = true)]
+    pub nomad_token: Option<String>,
+}
+
+/// The drivers' sections of the configuration file. Each has the name of its platform.
+#[derive(Clone, Debug, Default, Deserialize, Serialize)]
+#[serde(deny_unknown_fields, default)]
+pub struct DriverConfig {
+    local: LocalSection,
+    manual: ManualSection,
+    docker: EngineSection,
+    podman: EngineSection,
+    nomad: nomad::config::Section,
+}
+
+#[derive(Clone, Debug, Default, Deserialize, Serialize)]
+#[serde(deny_unknown_fields, default)]
+struct LocalSection {
+    enabled: Enabled,
+    isolation: Option<RequiredIsolation>,
+    users: UserRange,
+}
+
+#[derive(Clone, Debug, Default, Deserialize, Serialize)]
+#[serde(deny_unknown_fields, default)]
+struct ManualSection {
+    enabled: Enabled,
+}
+
+#[derive(Clone, Debug, Default, Deserialize, Serialize)]
+#[serde(deny_unknown_fields, default)]
+struct EngineSection {
+    enabled: Enabled,
+    host: Option<String>,
+}
+
+/// Whether spaces may run on a platform; `true` by default.
+#[derive(Clone, Copy, Debug, Deserialize, Serialize)]
+struct Enabled(bool);
+
+impl Default for Enabled {
+    fn default() -> Self {
+        Self(true)
+    }
+}
+
+/// A setting of a driver is invalid.
+#[derive(Debug, thiserror::Error)]
+#[error("invalid `{key}`: {why}")]
+pub struct InvalidSetting {
+    pub(super) key: &'static str,
+    pub(super) why: String,
+}
+
+impl DriverConfig {
+    /// Applies flags, and validates the result. `http_url` is the server's public address.
+    ///
+    /// # Errors
+    /// A setting is invalid.
+    pub fn load(mut self, flags: DriverFlags, http_url: &str) -> Result<Self, InvalidSetting> {
+        self.local.isolation = flags.local_isolation.or(self.local.isolation);
+        self.docker.host = flags.docker_host.or(self.docker.host);
+        self.podman.host = flags.podman_host.or(self.podman.host);
+        self.nomad.load(flags.nomad_address, flags.nomad_token, http_url)?;
+        Ok(self)
+    }
+
+    /// Finds out how far this machine isolates the local spaces of a data directory.
+    ///
+    /// # Errors
+    /// The machine offers less than the settings require.
+    pub async fn isolation(&self, data: &Path) -> Result<Isolation, IsolationError> {
+        let LocalSection { enabled: Enabled(true), isolation: required, users } = self.local else {
+            return Ok(Isolation::none("`local.enabled` is `false`"));
+        };
+        let (program, agent) = (Path::new(launcher::THIS_PROGRAM), knot_agent_binary::bytes());
+        Isolation::detect(program, IsolationSettings { required, users }, data, agent).await
+    }
+
+    /// Creates the driver for Docker, if it is enabled.
+    pub fn docker(&self, owner: Owner) -> Option<Docker> {
+        let EngineSection { enabled, host } = self.docker.clone();
+        enabled.0.then(|| Docker::new(owner, host, knot_agent_binary::bytes()))
+    }
+
+    /// Creates the drivers of all enabled platforms.
+    pub fn drivers(
+        &self,
+        owner: Owner,
+        data: &Path,
+        isolation: Isolation,
+        desired: Arc<dyn DesiredChanges>,
+    ) -> Vec<Arc<dyn Driver>> {
+        let agent = knot_agent_binary::bytes();
+        let mut drivers: Vec<Arc<dyn Driver>> = Vec::new();
+        if self.local.enabled.0 {
+            drivers.push(Arc::new(Local::new(owner, data.to_owned(), agent, isolation)));
+        }
+        if let Some(docker) = self.docker(owner) {
+            drivers.push(Arc::new(docker));
+        }
+        if self.podman.enabled.0 {
+            drivers.push(Arc::new(Docker::podman(owner, self.podman.host.clone(), agent)));
+        }
+        if self.manual.enabled.0 {
+            drivers.push(Arc::new(Manual::new(owner, data)));
+        }
+        match self.nomad.driver(owner, desired) {
+            Ok(Some(nomad)) => drivers.push(Arc::new(nomad)),
+            Ok(None) => {}
+            Err(error) => tracing::error!(%error, "cannot use Nomad"),
+        }
+        drivers
+    }
+}

@@ -1,0 +1,93 @@
+//! Configuration of the Nomad cluster that runs spaces.
+
+use std::{fmt, path::PathBuf, sync::Arc, time::Duration};
+
+use reqwest::Url;
+use serde::{Deserialize, Serialize};
+
+use super::{Archive, Nomad, Settings};
+use crate::drivers::{DesiredChanges, Error, Owner, Platform, config::InvalidSetting};
+
+/// How long Nomad may take to release the claim on a volume.
+const CLAIM_RELEASE_TIMEOUT: Duration = Duration::from_secs(60);
+
+/// The `[nomad]` section of the file. It has no key for the token itself, so knot never writes the
+/// token to a file.
+#[derive(Clone, Default, Deserialize, Serialize)]
+#[serde(deny_unknown_fields, default)]
+pub(in crate::drivers) struct Section {
+    address: Option<String>,
+    token_file: Option<PathBuf>,
+    region: Option<String>,
+    datacenters: Option<Vec<String>>,
+    namespace: Option<String>,
+    namespace_per_user: Option<bool>,
+    agent_url: Option<String>,
+    /// The result of [`Section::load`]; `None` without an address.
+    #[serde(skip)]
+    settings: Option<Settings>,
+}
+
+impl fmt::Debug for Section {
+    /// Leaves out the token.
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Section").field("address", &self.address).finish_non_exhaustive()
+    }
+}
+
+impl Section {
+    /// Applies the flags `address` and `token`, fills in the defaults, and reads the token's file.
+    pub(in crate::drivers) fn load(
+        &mut self,
+        address: Option<String>,
+        token: Option<String>,
+        http_url: &str,
+    ) -> Result<(), InvalidSetting> {
+        self.address = address.or(self.address.take());
+        let Some(address) = &self.address else { return Ok(()) };
+        // `Url::join` replaces everything after the last slash.
+        let address = match Url::parse(&format!("{}/", address.trim_end_matches('/'))) {
+            Ok(url) if matches!(url.scheme(), "http" | "https") => url,
+            _ => {
+                let why = format!("`{address}` must be an http:// or https:// URL");
+                return Err(InvalidSetting { key: "nomad.address", why });
+            }
+        };
+        let token = match (token, &self.token_file) {
+            (None, Some(path)) => {
+                let text = std::fs::read_to_string(path).map_err(|error| InvalidSetting {
+                    key: "nomad.token_file",
+                    why: format!("{}: {error}", path.display()),
+                })?;
+                Some(text.trim().to_owned())
+            }
+            (token, _) => token,
+        };
+        self.settings = Some(Settings {
+            address,
+            token,
+            region: self.region.clone(),
+            datacenters: self.datacenters.get_or_insert_with(|| vec!["*".to_owned()]).clone(),
+            namespace: self.namespace.get_or_insert_with(|| "default".to_owned()).clone(),
+            namespace_per_user: *self.namespace_per_user.get_or_insert(false),
+            agent_url: self.agent_url.clone().unwrap_or_else(|| http_url.to_owned()),
+            release: CLAIM_RELEASE_TIMEOUT,
+        });
+        Ok(())
+    }
+
+    /// Creates the driver, if there is an address.
+    pub(in crate::drivers) fn driver(
+        &self,
+        owner: Owner,
+        desired: Arc<dyn DesiredChanges>,
+    ) -> Result<Option<Nomad>, Error> {
+        let Some(settings) = self.settings.clone() else { return Ok(None) };
+        let archive = Archive::own().cloned().ok_or_else(|| Error::Unknown {
+            platform: Platform::Nomad,
+            action: "pack the agent",
+            cause: "not enough memory".to_owned(),
+        })?;
+        Nomad::new(owner, settings, archive, desired).map(Some)
+    }
+}
