@@ -114,7 +114,11 @@ fn attack(data: &Path, tcp: u16, udp: u16, server: &str) {
 
     report("home", || fs::write(home.join("file"), ""));
     report("volume", || fs::write(home.join("work/file"), ""));
-    report("temporary files", || tempfile::NamedTempFile::new().map(drop));
+    report("temporary files", || {
+        // Without isolation, all tests and users share this directory.
+        let file = env::temp_dir().join(uuid::Uuid::new_v4().to_string());
+        fs::write(&file, "").and_then(|()| fs::remove_file(&file))
+    });
     report("terminal", || Ok(openpt(OpenptFlags::RDWR | OpenptFlags::NOCTTY).map(drop)?));
     report("own services", || {
         let listener = TcpListener::bind("127.0.0.1:0")?;
