@@ -127,6 +127,18 @@ pub enum Error {
         /// The newest format that this version knows.
         known: i64,
     },
+    /// Another process has taken over the database. This one must stop, and must not be restarted
+    /// automatically.
+    #[error(
+        "another process has taken over the database {0}; give each server a database of its own"
+    )]
+    Taken(String),
+    /// The database server cannot be reached. The store keeps trying to connect.
+    #[error("cannot reach the database")]
+    Away(#[source] Box<dyn StdError + Send + Sync>),
+    /// The database has lost data that it had acknowledged. Repeating the operation does not help.
+    #[error("the database is damaged")]
+    Damaged(#[source] Box<dyn StdError + Send + Sync>),
     /// Reading or writing the database failed.
     #[error("database error while {what}")]
     Failed {
@@ -156,6 +168,12 @@ pub trait Store: Send {
     /// Does maintenance that is not urgent. Called when the replica is idle; may be killed at any
     /// moment.
     fn maintain(&mut self) -> Result<(), Error>;
+
+    /// Checks that a commit would succeed. Called once a second, so it must be cheap as long as
+    /// nothing has failed.
+    fn check(&mut self) -> Result<(), Error> {
+        Ok(())
+    }
 }
 
 impl<S: Store + ?Sized> Store for Box<S> {
@@ -177,6 +195,10 @@ impl<S: Store + ?Sized> Store for Box<S> {
 
     fn maintain(&mut self) -> Result<(), Error> {
         (**self).maintain()
+    }
+
+    fn check(&mut self) -> Result<(), Error> {
+        (**self).check()
     }
 }
 
