@@ -17,6 +17,8 @@ mod instance;
 mod local;
 mod locks;
 mod manual;
+mod netlink;
+mod nftables;
 mod nomad;
 mod platform;
 mod run;

@@ -7,6 +7,7 @@
 mod container;
 mod failure;
 mod find;
+mod firewall;
 mod flavour;
 mod image;
 mod network;

@@ -18,6 +18,7 @@ use uuid::Uuid;
 use super::{
     OPERATION_TIMEOUT, RESPONSE_TIMEOUT,
     failure::{EngineResult, engine_message, is_status, with_timeout},
+    firewall,
     flavour::{Client, Flavour},
 };
 use crate::drivers::{
@@ -78,6 +79,8 @@ pub(super) async fn ensure(
     if let Some(name) = &spec.network {
         return Ok(Network { mode: name.clone(), host: None });
     }
+    // At each start, because reloading a firewall can delete all tables.
+    firewall::separate_users().await;
     let user = spec.user.unwrap_or_default();
     let network = UserNetwork { flavour: client.flavour, cluster: owner.cluster, user };
     let name = network.name();

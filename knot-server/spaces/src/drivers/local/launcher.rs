@@ -15,7 +15,6 @@
 mod allowed_files;
 mod gateway;
 mod handover;
-mod netlink;
 mod network;
 mod privileges;
 mod root;

@@ -135,20 +135,37 @@ async fn only_spaces_of_the_same_user_reach_each_other(fixture: &Fixture) {
     let (network, address) = network_of(fixture, &first).await;
     assert_eq!(network_of(fixture, &second).await.0, network);
     assert_ne!(network_of(fixture, &other).await.0, network);
+    let _gap = Gap::open(&address);
     // Nothing listens on the port, so a machine that can be reached refuses the connection.
     let connect = format!("exec 3<>/dev/tcp/{address}/9");
     for (from, is_reached) in [(&second, true), (&other, false)] {
-        let mut output = run_on_network(fixture, from, &connect).await;
-        // This checks only the lasting rules. A connection can get through while other tests change
-        // the engine's networks: a known gap, which `docs/SECURITY.md` lists.
-        for _ in 0..4 {
-            if !is_reached && String::from_utf8_lossy(&output.stderr).contains("refused") {
-                eprintln!("a connection reached another user's space");
-                output = run_on_network(fixture, from, &connect).await;
-            }
-        }
+        let output = run_on_network(fixture, from, &connect).await;
         let message = String::from_utf8_lossy(&output.stderr).into_owned();
         assert_eq!(message.contains("refused"), is_reached, "{output:?}");
+    }
+}
+
+/// Suspends the engine's own isolation of an address, as Docker does while it creates a network.
+struct Gap<'a>(&'a str);
+
+impl<'a> Gap<'a> {
+    fn open(address: &'a str) -> Self {
+        let gap = Self(address);
+        assert!(gap.change_rules("--insert"));
+        gap
+    }
+
+    fn change_rules(&self, how: &str) -> bool {
+        ["--source", "--destination"].into_iter().all(|side| {
+            let rule = ["--wait", how, "FORWARD", side, self.0, "--jump", "ACCEPT"];
+            Command::new("iptables").args(rule).status().unwrap().success()
+        })
+    }
+}
+
+impl Drop for Gap<'_> {
+    fn drop(&mut self) {
+        self.change_rules("--delete");
     }
 }
 

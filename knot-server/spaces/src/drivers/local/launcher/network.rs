@@ -16,9 +16,10 @@ use std::{
     os::fd::OwnedFd,
 };
 
-use rustix::net::netlink::NETFILTER;
-
-use super::netlink::{APPEND, CREATE, Request, attribute, nested};
+use crate::drivers::{
+    netlink::{CREATE, Request, attribute, nested},
+    nftables::{Chain, Hook, equals, expression, number},
+};
 
 const LOCALHOST: Ipv4Addr = Ipv4Addr::LOCALHOST;
 /// The port of DNS.
@@ -81,47 +82,18 @@ fn enable_loopback() -> io::Result<()> {
 
 /// Redirects outgoing TCP connections to a port of this network namespace.
 fn redirect_to(port: u16) -> io::Result<()> {
-    const BEGIN: u16 = 16;
-    const END: u16 = 17;
-    // The upper byte is the number of the subsystem, nf_tables.
-    const NEW_TABLE: u16 = 0x0a00;
-    const NEW_CHAIN: u16 = 0x0a03;
-    const NEW_RULE: u16 = 0x0a06;
     const TCP: u8 = 6;
-    // The address family, the version, and the subsystem.
-    let [batch, ip] = [0, 2].map(|family| [family, 0, 0, 0x0a]);
-    let (table, chain) = (b"knot\0", b"out\0");
     let rule = [
         // The first byte of the destination, at offset 16 of the IP header, is not 127,
         expression("payload", &[number(1, 1), number(2, 1), number(3, 16), number(4, 1)]),
         expression("cmp", &[number(1, 1), number(2, 1), nested(3, &[attribute(1, &[127])])]),
         // and the protocol is TCP:
         expression("meta", &[number(1, 1), number(2, 16)]),
-        expression("cmp", &[number(1, 1), number(2, 0), nested(3, &[attribute(1, &[TCP])])]),
+        equals(&[TCP]),
         // redirect to the port.
         expression("immediate", &[number(1, 1), nested(2, &[attribute(1, &port.to_be_bytes())])]),
         expression("redir", &[number(1, 1)]),
     ];
     // Before packets are routed, with the priority of destination NAT.
-    let hook = nested(4, &[number(1, 3), number(2, -100)]);
-    let new_chain = [attribute(1, table), attribute(3, chain), hook, attribute(7, b"nat\0")];
-    let new_rule = [attribute(1, table), attribute(2, chain), nested(4, &rule)];
-    Request::default()
-        .marker(BEGIN, &batch)
-        .message(NEW_TABLE, CREATE, &ip, &[attribute(1, table)])
-        .message(NEW_CHAIN, CREATE, &ip, &new_chain)
-        .message(NEW_RULE, CREATE | APPEND, &ip, &new_rule)
-        .marker(END, &batch)
-        .send(Some(NETFILTER))
-}
-
-/// Returns one expression of a rule. Attributes 1 and 2 are its name and its parameters.
-fn expression(name: &str, parameters: &[Vec<u8>]) -> Vec<u8> {
-    let name = [name.as_bytes(), &[0]].concat();
-    nested(1, &[attribute(1, &name), nested(2, parameters)])
-}
-
-/// Returns an attribute with a number in network byte order.
-fn number(kind: u16, value: i32) -> Vec<u8> {
-    attribute(kind, &value.to_be_bytes())
+    Chain { name: "out", kind: "nat", hook: Hook::Output, priority: -100 }.set_rule(&rule)
 }
