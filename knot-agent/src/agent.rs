@@ -88,7 +88,7 @@ pub async fn run(settings: Settings) -> Result<(), Error> {
     let (config_updates, config) = watch::channel(MonitorConfig::default());
     let (startup_updates, startup) = watch::channel(Startup::default());
     let version = env!("CARGO_PKG_VERSION").to_owned();
-    let hello = Hello { space: launch.space, generation: launch.generation, version };
+    let hello = Hello { space: launch.space, generation: launch.generation, version, protocol: Protocols::AGENT };
     tracing::info!(space = %launch.space, generation = %launch.generation, "agent started");
     let server_links = ServerLinks::default();
     let forwards = Forwards {

@@ -14,7 +14,7 @@ use knot_protocol::{
         KeyFingerprint, KeyPair, dial_socket, keys,
         tls::{self, Accept, KeyStatus, client_config},
     },
-    wire::{self, MAX_AGENT_FRAME, read_frame, write_frame},
+    wire::{self, MAX_AGENT_FRAME, read_known_frame, write_frame},
 };
 use quinn::{Endpoint, TokioRuntime, VarInt};
 use rustix::{
@@ -165,7 +165,7 @@ impl Dialler {
         let _guard = self.server_links.add(server.id, connection.0.clone());
         let welcomes = async {
             while let Some(welcome) =
-                read_frame::<_, Welcome>(&mut receive, MAX_AGENT_FRAME).await?
+                read_known_frame::<_, Welcome>(&mut receive, MAX_AGENT_FRAME).await?
             {
                 self.apply_config(welcome.monitor).await;
                 self.notify(Event::Listed(server.id, welcome.servers)).await;
@@ -224,7 +224,7 @@ impl Dialler {
         let connection = Connected(connecting.await?);
         let (mut send, mut receive) = connection.0.open_bi().await?;
         write_frame(&mut send, &self.hello, MAX_AGENT_FRAME).await?;
-        let welcome = read_frame::<_, Welcome>(&mut receive, MAX_AGENT_FRAME).await;
+        let welcome = read_known_frame::<_, Welcome>(&mut receive, MAX_AGENT_FRAME).await;
         // The close reason explains a rejection better than the stream's error.
         let welcome = match (welcome, connection.0.close_reason()) {
             (Ok(Some(welcome)), _) => welcome,

@@ -87,10 +87,11 @@
 pub use causes::with_causes;
 /// The fingerprint of a public key, which documents contain also without feature `net`.
 pub use knot_protocol::net::KeyFingerprint;
-pub use knot_protocol::{agent, clock, generation, wire};
+pub use knot_protocol::{agent, clock, generation, version, wire};
 
 mod causes;
 pub mod doc;
+pub mod file;
 pub mod id;
 pub mod membership;
 pub mod model;

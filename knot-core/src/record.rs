@@ -21,6 +21,14 @@ pub struct Tombstone {
     pub deleted_at: Timestamp,
 }
 
+impl Tombstone {
+    /// Returns a replacement for the lost tombstone of a document that is stored as deleted `since`.
+    pub(crate) fn replacement(doc: DocId, since: Timestamp, by: ServerId) -> Option<Self> {
+        // In SQLite, a flipped bit can turn the null of a live document into 0 or 1.
+        (since.0 > 1).then_some(Self { doc, deleted_by: Author::Server(by), deleted_at: since })
+    }
+}
+
 /// What one server publishes about a subject. Only that server writes it; a larger (`run`, `n`)
 /// replaces a smaller one.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -10,6 +10,8 @@ mod durable;
 mod history;
 mod import;
 mod index;
+mod inventory;
+mod statistics;
 mod recent;
 mod records;
 mod service;
@@ -23,7 +25,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::{
     fmt,
     ops::{Deref, RangeInclusive},
-    sync::Arc,
+    sync::{Arc, Weak},
 };
 
 pub use authored::{ChangeKind, ServerChange, ServerChanges};
@@ -31,6 +33,9 @@ pub use changes::{Changes, Event};
 pub use durable::DurableError;
 pub use history::HistoryError;
 pub use import::{ImportError, Imported};
+pub use inventory::InventoryItem;
+pub use records::UnreadableRecord;
+pub use statistics::Statistics;
 pub use service::{Link, Outbox, ReplicaTask, Service};
 pub use token::{CausalityToken, MAX_DOCUMENTS, ParseTokenError};
 use tokio::{
@@ -51,7 +56,7 @@ use crate::{
     doc,
     id::{Author, ChangeHash, DocId, Id, Kind, ServerId},
     record::Tombstone,
-    schema::{Conflict, Edit, Entity, Fields, Schema},
+    schema::{Conflict, Edit, Entity, Field, FieldValue, Fields, Schema},
     store::Error as StoreError,
     sync::Fingerprint,
 };
@@ -79,7 +84,8 @@ impl From<StoreError> for CommitError {
     }
 }
 
-/// An error that prevented an edit. The document is unchanged.
+/// An error that prevented an edit. The document is unchanged, unless a commit failed: the store
+/// may still have written it.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum EditError {
@@ -110,7 +116,8 @@ pub struct Doc<E> {
 
 impl<E: Entity> Doc<E> {
     fn new(id: Id<E>, entry: Entry) -> Option<Self> {
-        let value = entry.read()?;
+        // A document has no heads if its first change is damaged.
+let value = entry.read().filter(|_| !entry.heads.is_empty())?;
         Some(Self { id, value, entry })
     }
 
@@ -130,7 +137,12 @@ impl<E: Entity> Doc<E> {
         self.entry.view.conflicts.iter().map(|(key, conflict)| (key.as_str(), conflict))
     }
 
-    /// Returns whether this server holds changes that its version could not apply.
+    /// Returns whether a field has a value that this version does not know. It reads as its default.
+pub fn is_unknown<T: FieldValue>(&self, field: Field<E, T>) -> bool {
+    self.entry.view.fields.get(field.key()).is_some_and(|value| T::from_scalar(value).is_none())
+}
+
+/// Returns whether this server holds changes that its version could not apply.
     pub fn is_behind(&self) -> bool {
         self.entry.view.unapplied > 0
     }
@@ -178,6 +190,8 @@ pub struct Replica {
     began: Instant,
     shown: Arc<Shown>,
     inputs: mpsc::Sender<service::Command>,
+/// Set if callers may commit on their own thread.
+runner: Weak<parking_lot::Mutex<service::Runner>>,
 }
 
 impl fmt::Debug for Replica {
@@ -191,7 +205,7 @@ impl Replica {
     /// Returns a read-only handle to a simulated core. Writes fail with [`CommitError::Stopped`].
     pub(crate) fn reader(me: ServerId, run: u64, schema: Schema, shown: Arc<Shown>) -> Self {
         let (inputs, _) = mpsc::channel(1);
-        Self { me, run, schema: schema.into(), began: Instant::now(), shown, inputs }
+        Self { me, run, schema: schema.into(), began: Instant::now(), shown, inputs, runner: Weak::new() }
     }
 
     /// Returns everything that is held: documents with their heads, tombstones and records.
@@ -415,7 +429,8 @@ impl Replica {
         input: impl FnOnce(core::Reply) -> Input,
     ) -> Result<Vec<ChangeHash>, EditError> {
         let (reply, response) = oneshot::channel();
-        self.send(input(Box::new(move |outcome| drop(reply.send(outcome))))).await?;
+        let input = input(Box::new(move |outcome| drop(reply.send(outcome))));
+if let Some(input) = self.process_if_idle(input) { self.send(input).await?; }
         response.await.map_err(|_| CommitError::Stopped)?
     }
 

@@ -41,7 +41,10 @@ pub trait Entity: Clone + fmt::Debug + Send + Sync + Sized + 'static {
     /// The version of the declaration. Increase it with every change: views that an earlier version
     /// computed are then rebuilt.
     const VERSION: u32;
-    /// Returns the fields whose rule is not [`MergeRule::Register`].
+    /// The declaration of each field, as text. Tests can find out from it whether a change lacks a new
+/// version.
+const FIELDS: &'static [&'static str];
+/// Returns the fields whose rule is not [`MergeRule::Register`].
     fn rules() -> Vec<(&'static str, MergeRule)>;
     /// Reads the declared fields. A field that is missing or has another type gets its default.
     fn read(fields: &Fields) -> Self;
@@ -115,6 +118,7 @@ pub struct Schema {
 #[derive(Clone, Debug)]
 struct KindSchema {
     version: u32,
+fields: &'static [&'static str],
     rules: Vec<(&'static str, MergeRule)>,
 }
 
@@ -127,10 +131,15 @@ impl Schema {
     /// Adds the type `E`.
     #[must_use]
     pub fn with<E: Entity>(mut self) -> Self {
-        let kind = KindSchema { version: E::VERSION, rules: E::rules() };
+        let kind = KindSchema { version: E::VERSION, fields: E::FIELDS, rules: E::rules() };
         self.kinds.insert(E::KIND, kind);
         self
     }
+
+/// Returns each kind with its [`Entity::VERSION`] and [`Entity::FIELDS`].
+pub fn declarations(&self) -> impl Iterator<Item = (Kind, u32, &'static [&'static str])> {
+self.kinds.iter().map(|(kind, schema)| (*kind, schema.version, schema.fields))
+}
 
     /// Returns the version of the declaration for `kind`, or 0 for an unknown kind.
     pub(crate) fn version(&self, kind: Kind) -> u32 {
@@ -199,6 +208,8 @@ macro_rules! entity {
         impl $crate::schema::Entity for $name {
             const KIND: $crate::id::Kind = $crate::id::Kind::new($kind);
             const VERSION: u32 = $version;
+            const FIELDS: &'static [&'static str] =
+                &[$( stringify!($field: $shape<$($part),+> $([$rule])?), )+];
 
             fn rules() -> Vec<(&'static str, $crate::schema::MergeRule)> {
                 vec![$( $( (stringify!($field), $crate::schema::MergeRule::$rule), )? )+]

@@ -9,7 +9,7 @@ use std::{error::Error as StdError, sync::Arc};
 use crate::{
     clock::Timestamp,
     doc::{Compaction, Stored, StoredChange},
-    id::{ChangeHash, DocId},
+    id::{ChangeHash, DocId, ServerId},
     record::{Record, Tombstone},
     schema::View,
 };
@@ -47,6 +47,8 @@ pub struct Contents {
     pub tombstones: Vec<Tombstone>,
     /// All records.
     pub records: Vec<Record>,
+/// The subjects and servers of the records that were left out because they are damaged.
+pub damaged_records: Vec<(DocId, ServerId)>,
     /// The documents that were committed or deleted last, newest last. About 256 are enough;
     /// duplicates are allowed.
     pub recent: Vec<DocId>,
@@ -150,7 +152,7 @@ pub enum Error {
     },
 }
 
-/// A durable store. Calls block, and all come from one thread.
+/// A durable store. Calls block, and come one at a time.
 pub trait Store: Send {
     /// Returns everything that a replica needs to start. Each call begins a new run.
     fn open(&mut self) -> Result<Contents, Error>;
@@ -174,6 +176,10 @@ pub trait Store: Send {
     fn check(&mut self) -> Result<(), Error> {
         Ok(())
     }
+
+/// Returns whether calls wait for nothing but a local disk. An idle replica then commits an edit
+/// on the thread of its caller.
+fn is_local(&self) -> bool { false }
 }
 
 impl<S: Store + ?Sized> Store for Box<S> {
@@ -200,6 +206,8 @@ impl<S: Store + ?Sized> Store for Box<S> {
     fn check(&mut self) -> Result<(), Error> {
         (**self).check()
     }
+
+fn is_local(&self) -> bool { (**self).is_local() }
 }
 
 #[cfg(test)]

@@ -5,7 +5,7 @@ use std::{convert::Infallible, future::pending, time::Duration};
 use bytes::{Bytes, BytesMut};
 use knot_protocol::{
     agent::{CommandSpec, Exit, FromAgent, MAX_CHUNK, ToAgent},
-    wire::{MAX_AGENT_FRAME, read_raw, write_data_frame},
+    wire::{self, MAX_AGENT_FRAME, read_raw, write_data_frame},
 };
 use quinn::{RecvStream, SendStream};
 use rustix::process::Signal;
@@ -198,7 +198,8 @@ async fn receive_frames(
     let mut chunks = Some(chunks);
     while let Some(frame) = read_raw(receive, MAX_AGENT_FRAME).await? {
         activity.touch();
-        match ToAgent::from_frame(&frame)? {
+        let message = match ToAgent::from_frame(&frame) { Err(wire::Error::Unknown(_)) => continue, other => other? };
+match message {
             ToAgent::Stdin(bytes) => {
                 if let Some(chunks) = &chunks {
                     // The receiver outlives this loop, so this cannot fail.

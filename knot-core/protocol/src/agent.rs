@@ -41,7 +41,7 @@ pub use self::{
         TerminalInfo, ToTerminal,
     },
 };
-use crate::{generation::Generation, net::KeyFingerprint};
+use crate::{generation::Generation, net::KeyFingerprint, version::Protocols};
 
 /// ALPN protocol name of an agent's connection.
 pub const ALPN: &[u8] = b"knot-agent/1";
@@ -166,6 +166,9 @@ pub struct Hello {
     pub generation: Generation,
     /// Version of the agent. For display only.
     pub version: String,
+/// Protocol numbers that the agent supports.
+#[serde(default)]
+pub protocol: Protocols,
 }
 
 /// Reply to [`Hello`], sent again whenever its content changes.
@@ -180,6 +183,9 @@ pub struct Welcome {
     /// connection until the server closes it.
     #[serde(default)]
     pub draining: bool,
+/// Protocol numbers that the server supports.
+#[serde(default)]
+pub protocol: Protocols,
 }
 
 /// Health check, idle timeout and forwarded ports of a space, as its template and document define

@@ -87,6 +87,9 @@ string_enum! {
         Deleting = "deleting",
         /// The space was deleted, and at most volumes within their retention are left.
         Gone = "gone",
+        /// A newer version has recorded a state that this one does not know.
+        #[serde(other)]
+        Unknown = "unknown",
     }
 }
 
@@ -316,6 +319,10 @@ pub struct SpaceStatus {
     /// larger changes.
     #[serde(default)]
     pub disk: u64,
+/// The number above which the next generation must be. A rebuilt database may have forgotten
+/// starts, so the home then skips numbers.
+#[serde(default)]
+pub skipped_to: u64,
 }
 
 impl SpaceStatus {
@@ -351,6 +358,9 @@ pub enum NoticeKind {
     Waiting,
     /// Another partition manages the space on an engine that servers share.
     ManagedElsewhere,
+/// A kind from a newer version.
+#[serde(other)]
+Unknown,
 }
 
 /// The state of a space on a shared engine, as seen by a stand-in for its home.

@@ -15,7 +15,7 @@ use crate::{id::Id, sealing::Sealed};
 crate::entity! {
     /// The configuration from which spaces are created. Each setting is a field of its own, so that
     /// concurrent edits merge.
-    pub struct Template("template", 5) {
+    pub struct Template("template", 6) {
         /// The name.
         name: Field<String>,
         /// A description for users.
@@ -111,6 +111,8 @@ crate::entity! {
         /// Whether a request to a port of a stopped space starts it, even if the visitor may only
         /// open the port.
         start_on_visit: Field<bool>,
+        /// Features that a home must have; see [`Template::FEATURES`].
+        needs: Set<String>,
     }
 }
 
@@ -123,6 +125,12 @@ pub fn is_path(path: &str) -> bool {
 }
 
 impl Template {
+/// The elements of `needs` that this version knows.
+///
+/// An older home ignores fields that it does not know. If that is not safe for a new field, add
+/// its name here, and to the `needs` of each template that sets the field.
+pub const FEATURES: &[&str] = &[];
+
     /// Returns whether the template allows its spaces in a zone.
     pub fn allows_zone(&self, zone: &str) -> bool {
         let mut included = self.zones.iter().filter(|zone| !zone.starts_with('!')).peekable();

@@ -23,7 +23,7 @@ use crate::{
     id::{DocId, Id, ServerId},
     model::{Space, Template},
     replica::{Changed, Replica},
-    schema::Entity as _,
+    schema::Entity as _, version::Protocols,
     wire::{self, MAX_AGENT_FRAME},
 };
 
@@ -45,6 +45,9 @@ pub struct AgentPresence {
     /// Whether the server is draining. Other routes to the agent are then preferred.
     #[serde(default)]
     pub draining: bool,
+/// The newest protocol number that the agent supports.
+#[serde(default)]
+pub protocol: u32,
 }
 
 /// Route from this server to the agent of a space.
@@ -136,10 +139,11 @@ impl Agents {
     }
 
     /// Asks the connected agents to connect to other servers, because this one is about to stop.
-    /// Their connections stay up until then.
-    pub fn drain(&self) {
-        self.draining.send_replace(true);
-    }
+    /// Their connections stay up until then. `false` withdraws the request.
+pub fn set_draining(&self, draining: bool) { self.draining.send_replace(draining); }
+
+/// Returns the spaces whose agents are connected to this server.
+pub fn spaces(&self) -> Vec<Uuid> { self.linked.lock().keys().copied().collect() }
 
     /// Waits until each agent that is connected to this server is connected to another one too, but
     /// at most for `limit`. Returns at once if no other server is reachable.
@@ -155,16 +159,16 @@ impl Agents {
         }
     }
 
-    /// Returns the spaces whose agents are connected to no other reachable server.
-    fn linked_only_here(&self) -> Vec<Uuid> {
-        let linked: Vec<_> = {
-            let linked = self.linked.lock();
-            linked.keys().copied().collect()
-        };
-        linked.into_iter().filter(|space| self.holders(*space).is_empty()).collect()
-    }
+    /// Returns the spaces whose agents are connected to this server, and to no other one that is
+/// reachable and not draining.
+pub fn linked_only_here(&self) -> Vec<Uuid> {
+    let stays = |(server, agent): &(ServerId, AgentPresence)| *server != self.replica.me() && !agent.draining;
+    let mut spaces = self.spaces();
+    spaces.retain(|space| !self.replica.presence(subject(*space)).iter().any(stays));
+    spaces
+}
 
-    /// Returns the current route from this server to the agent of a space.
+/// Returns the current route from this server to the agent of a space.
     pub fn route(&self, space: Id<Space>) -> AgentRoute {
         if self.current(space.uuid()).is_some() {
             return AgentRoute::Direct;
@@ -254,10 +258,10 @@ impl Agents {
     /// Serves the connection of one agent until it ends.
     pub(super) async fn run(&self, connection: Connection, space: Uuid, generation: Generation) {
         let handshake = self.handshake(&connection, space, generation);
-        let (sent, control, reports) = match timeout(OPEN_TIMEOUT, handshake).await {
+        let (protocol, sent, control, reports) = match timeout(OPEN_TIMEOUT, handshake).await {
             Ok(Some(streams)) => streams,
             _ => {
-                connection.close(CLOSE_REFUSED, b"the key belongs to another agent");
+                connection.close(CLOSE_REFUSED, b"wrong agent, or unsupported protocol");
                 return;
             }
         };
@@ -267,11 +271,12 @@ impl Agents {
             older.connection.close(CLOSE_REFUSED, b"replaced by a newer connection");
         }
         tracing::info!(%space, %generation, "agent connected");
-        self.publish(space, self.presence(generation, None)).await;
+        let presence = watch::Sender::new(AgentPresence { generation, protocol, ..AgentPresence::default() });
         tokio::select! {
             _ = connection.closed() => {}
             () = self.send_updates(space, sent, control) => {}
-            () = self.receive_reports(&connection, space, generation, reports) => {}
+            () = receive_reports(reports, &presence) => {}
+            () = self.publish(&connection, space, presence.subscribe()) => {}
             () = self.accept_streams(&connection, space, generation) => {}
         }
         self.remove(space, &connection).await;
@@ -282,15 +287,19 @@ impl Agents {
         connection: &Connection,
         space: Uuid,
         generation: Generation,
-    ) -> Option<(Welcome, SendStream, RecvStream)> {
+    ) -> Option<(u32, Welcome, SendStream, RecvStream)> {
         let (mut send, mut receive) = connection.accept_bi().await.ok()?;
         let hello: Hello = wire::read_frame(&mut receive, MAX_AGENT_FRAME).await.ok()??;
         if (hello.space, hello.generation) != (space, generation) {
             return None;
         }
-        let welcome = self.current_welcome(space);
+        if Protocols::AGENT.common(hello.protocol).is_none() {
+tracing::warn!(%space, protocols = %hello.protocol, "unsupported agent: restart its space");
+return None;
+}
+let welcome = self.current_welcome(space);
         wire::write_frame(&mut send, &welcome, MAX_AGENT_FRAME).await.ok()?;
-        Some((welcome, send, receive))
+        Some((hello.protocol.newest, welcome, send, receive))
     }
 
     /// Returns the current content of an agent's [`Welcome`].
@@ -302,18 +311,25 @@ impl Agents {
         let forwards = space.as_ref().map(|space| space.forwards.keys());
         monitor.forwards =
             forwards.into_iter().flatten().filter_map(|port| port.parse().ok()).collect();
-        Welcome { servers, monitor, draining: *self.draining.borrow() }
+        Welcome { servers, monitor, draining: *self.draining.borrow(), protocol: Protocols::AGENT }
     }
 
-    fn presence(&self, generation: Generation, report: Option<Report>) -> AgentPresence {
-        AgentPresence { generation, report, draining: *self.draining.borrow() }
-    }
-
-    async fn publish(&self, space: Uuid, presence: AgentPresence) {
+    /// Publishes an agent's presence after each change, until its connection is replaced.
+async fn publish(&self, connection: &Connection, space: Uuid, mut reported: watch::Receiver<AgentPresence>) {
+    let mut draining = self.draining.subscribe();
+    let is_this = |linked: Linked| linked.connection.stable_id() == connection.stable_id();
+    while self.linked(space).is_some_and(is_this) {
+        let presence = AgentPresence { draining: *draining.borrow_and_update(), ..reported.borrow_and_update().clone() };
         self.replica.publish_presence(subject(space), Some(&presence)).await.ok();
+            tokio::select! {
+                Ok(()) = reported.changed() => {}
+                Ok(()) = draining.changed() => {}
+                else => return,
+            }
     }
+}
 
-    /// Sends the agent a new [`Welcome`] whenever its content changes, until the connection ends.
+/// Sends the agent a new [`Welcome`] whenever its content changes, until the connection ends.
     async fn send_updates(&self, space: Uuid, mut sent: Welcome, mut control: SendStream) {
         let (mut servers, mut draining) = (self.servers.clone(), self.draining.subscribe());
         let mut changes = self.replica.watch(&[Space::KIND, Template::KIND]);
@@ -348,28 +364,6 @@ impl Agents {
         }
     }
 
-    /// Publishes the agent's reports until its connection ends or is replaced.
-    async fn receive_reports(
-        &self,
-        connection: &Connection,
-        space: Uuid,
-        generation: Generation,
-        mut reports: RecvStream,
-    ) {
-        while let Ok(Some(report)) =
-            wire::read_frame::<_, Report>(&mut reports, MAX_AGENT_FRAME).await
-        {
-            let current = self.linked(space);
-            if current
-                .is_none_or(|current| current.connection.stable_id() != connection.stable_id())
-            {
-                return;
-            }
-            self.publish(space, self.presence(generation, Some(report.bounded()))).await;
-            tokio::time::sleep(MIN_REPORT_INTERVAL).await;
-        }
-    }
-
     /// Queues the streams that an agent opens, until its connection ends.
     async fn accept_streams(&self, connection: &Connection, space: Uuid, generation: Generation) {
         while let Ok((send, receive)) = connection.accept_bi().await {
@@ -400,6 +394,14 @@ impl Agents {
             linked.remove(&space);
         }
         was_linked
+    }
+}
+
+/// Puts an agent's reports into its presence, until its stream ends.
+async fn receive_reports(mut reports: RecvStream, presence: &watch::Sender<AgentPresence>) {
+    while let Ok(Some(report)) = wire::read_known_frame::<_, Report>(&mut reports, MAX_AGENT_FRAME).await {
+        presence.send_modify(|presence| presence.report = Some(report.bounded()));
+        tokio::time::sleep(MIN_REPORT_INTERVAL).await;
     }
 }
 

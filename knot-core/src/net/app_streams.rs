@@ -7,7 +7,7 @@ use parking_lot::Mutex;
 use quinn::{RecvStream, SendStream};
 use tokio::{sync::mpsc, time::timeout};
 
-use super::{links::PeerLinks, peer::Open};
+use super::{links::PeerLinks, origin::Origin, peer::Open};
 use crate::{
     id::ServerId,
     wire::{self, MAX_UNAUTHENTICATED_FRAME},
@@ -25,6 +25,8 @@ const OPEN_TIMEOUT: Duration = Duration::from_secs(5);
 pub struct AppStream {
     /// The server that opened the stream.
     pub peer: ServerId,
+/// The request for which it did so.
+pub origin: Origin,
     /// Half of the stream that goes to the peer.
     pub send: SendStream,
     /// Half of the stream that comes from the peer.
@@ -84,8 +86,8 @@ pub(super) async fn open(
     let connection = links.connection(peer).ok_or(OpenStreamError::NotLinked)?;
     let opened = timeout(OPEN_TIMEOUT, async {
         let (mut send, receive) = connection.open_bi().await.map_err(io::Error::from)?;
-        let open =
-            wire::write_frame(&mut send, &Open::Application, MAX_UNAUTHENTICATED_FRAME).await;
+        let open = Open::Application { origin: Origin::current() };
+let open = wire::write_frame(&mut send, &open, MAX_UNAUTHENTICATED_FRAME).await;
         open.map_err(io::Error::other)?;
         Ok((send, receive))
     });

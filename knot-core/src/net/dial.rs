@@ -87,7 +87,8 @@ pub(super) fn dial_peers(
 fn superseded(shared: &Shared, server: &Server) -> bool {
     let accepted = server.accepted();
     let next_accepted = shared.own_keys.next().is_some_and(|next| accepted.contains(&next));
-    !accepted.is_empty() && !accepted.contains(&shared.own_keys.current()) && !next_accepted
+    // During a rebuild, the document may lack the latest keys.
+!shared.replica.is_rebuilding() && !accepted.is_empty() && !accepted.contains(&shared.own_keys.current()) && !next_accepted
 }
 
 /// Dials a peer whenever there is no link to it, until `stop` is cancelled.

@@ -20,7 +20,7 @@ use crate::{
     agent::{Enrol, Enrolled},
     generation::Generation,
     id::{DocId, Id, Kind},
-    model::{Space, SpaceStatus},
+    model::{ObservedState, Space, SpaceStatus},
     replica::Replica,
     wire::{self, MAX_UNAUTHENTICATED_FRAME},
 };
@@ -101,14 +101,12 @@ impl Enrolling {
         let EnrolRequest { space, secret_key, enrol: Enrol { generation, key } } = request;
         let _guard = self.lock.lock().await;
         let (id, me) = (Id::<Space>::from_uuid(space), self.replica.me());
-        let status: Option<SpaceStatus> = self.replica.record(id, me);
-        if status.is_none_or(|status| {
-            (status.generation, status.agent) != (generation, Some(secret_key))
-        }) {
-            return Enrolled::StaleGeneration;
-        }
-        let record = AgentKey { generation, key };
-        match self.replica.record::<AgentKey>(subject(space), me) {
+        if self.replica.is_rebuilding() { return Enrolled::HomeUnreachable; }
+let is_current = |status: &SpaceStatus| (status.generation, status.agent) == (generation, Some(secret_key));
+let Some(status) = self.replica.record(id, me).filter(is_current) else { return Enrolled::StaleGeneration };
+let record = AgentKey { generation, key };
+        let known = self.replica.try_record::<AgentKey>(subject(space), me);
+match known.unwrap_or_default() {
             Some(known) if known == record => Enrolled::Accepted,
             Some(known) if known.generation == generation => {
                 tracing::error!(
@@ -118,7 +116,11 @@ impl Enrolling {
                 );
                 Enrolled::SecretUsed
             }
-            _ => match self.replica.publish_record(subject(space), &record).await {
+            _ if status.skipped_to > generation.n || (known.is_err() && status.state == ObservedState::Running) => {
+tracing::error!(%space, "the agent's key may have been lost: restart the space");
+Enrolled::SecretUsed
+}
+_ => match self.replica.publish_record(subject(space), &record).await {
                 Ok(()) => Enrolled::Accepted,
                 Err(error) => {
                     tracing::error!(%space, %error, "failed to store an agent's key");

@@ -219,25 +219,8 @@ impl Identity {
         };
         let path = data_dir.join(FILE_NAME);
         let bytes = wire::encode(&stored).map_err(|_| Error::Damaged(path.clone()))?;
-        write_private(&path, &bytes).map_err(|source| Error::File { path, source })
+        crate::file::replace(&path, &bytes).map_err(|source| Error::File { path, source })
     }
-}
-
-/// Writes a file atomically. Only its owner can read it.
-fn write_private(path: &Path, bytes: &[u8]) -> io::Result<()> {
-    use std::os::unix::fs::OpenOptionsExt as _;
-    let temporary = path.with_extension("new");
-    let mut file = fs::OpenOptions::new()
-        .write(true)
-        .create(true)
-        .truncate(true)
-        .mode(0o600)
-        .open(&temporary)?;
-    file.write_all(bytes)?;
-    file.sync_all()?;
-    fs::rename(&temporary, path)?;
-    let parent = path.parent().unwrap_or(Path::new("."));
-    fs::File::open(parent)?.sync_all()
 }
 
 #[cfg(test)]

@@ -1,6 +1,6 @@
 //! A running link to a peer: replica messages, SWIM datagrams, and the streams that the peer opens.
 
-use std::{
+use std::{convert::Infallible,
     sync::{
         Arc,
         atomic::{AtomicUsize, Ordering},
@@ -9,17 +9,18 @@ use std::{
 };
 
 use bytes::Bytes;
-use quinn::{Connection, SendStream, VarInt};
-use tokio::{sync::mpsc, time::timeout};
+use quinn::{Connection, RecvStream, SendStream, VarInt};
+use serde::Serialize;
+use tokio::{sync::mpsc, time::{sleep, timeout}};
 
 use super::{
     app_streams::AppStream,
-    peer::{CLOSE_REFUSED, Error, Established, HANDSHAKE_TIMEOUT, Open},
+    catch_up::send_inventory, peer::{self, Standing, CLOSE_REFUSED, Error, Established, HANDSHAKE_TIMEOUT, Open},
     shared::Shared,
     swim::{self, Swim},
 };
 use crate::{
-    id::ServerId,
+    clock::Timestamp, id::ServerId,
     membership,
     replica::{Link, Outbox},
     sync::Message,
@@ -34,6 +35,8 @@ const MAX_QUEUED_BYTES: usize = 16 << 20;
 /// Number of streams that a peer may open at the same time. Most are sessions in spaces. Visitors
 /// of web ports can take up to 2,048 of them, which leaves room for everything else.
 const MAX_STREAMS: VarInt = VarInt::from_u32(3_072);
+/// How often to compare the clocks.
+const CLOCK_INTERVAL: Duration = Duration::from_secs(30);
 
 /// Runs a link until its connection ends.
 pub(super) async fn run(
@@ -53,7 +56,7 @@ pub(super) async fn run(
     let Ok(link) = shared.replica.link(hello.server, Box::new(outbox)).await else { return Ok(()) };
     let read = async {
         while let Some(message) =
-            wire::read_frame::<_, Message>(&mut receive, MAX_PEER_FRAME).await?
+            wire::read_known_frame::<_, Message>(&mut receive, MAX_PEER_FRAME).await?
         {
             if link.receive(message).await.is_err() {
                 break;
@@ -68,6 +71,7 @@ pub(super) async fn run(
         result = read => result,
         result = accept_streams(&connection, hello.server, shared) => result,
         result = receive_datagrams(&connection, hello.server, &link, &shared.swim) => result,
+        never = compare_clocks(&connection, hello.server, shared) => match never {},
     };
     link.close().await;
     result
@@ -93,42 +97,54 @@ async fn accept_streams(
     shared: &Shared,
 ) -> Result<(), Error> {
     loop {
-        let (mut send, mut receive) = connection.accept_bi().await?;
-        let (agents, links) = (shared.agents.clone(), shared.links.clone());
-        let key_registry = Arc::clone(&shared.key_registry);
-        let (app_streams, enrolling) = (shared.app_streams.clone(), shared.enrolling.clone());
-        // The connection limits the number of streams, and ends these tasks when it closes.
-        tokio::spawn(async move {
-            let open = timeout(
-                HANDSHAKE_TIMEOUT,
-                wire::read_frame(&mut receive, MAX_UNAUTHENTICATED_FRAME),
-            )
-            .await;
-            match open {
-                Ok(Ok(Some(Open::Relay(space)))) => agents.relay(space, send, receive).await,
-                Ok(Ok(Some(Open::Reach(server)))) => {
-                    let reaches = swim::reaches(&links, server).await;
-                    wire::write_frame(&mut send, &reaches, MAX_UNAUTHENTICATED_FRAME).await.ok();
-                }
-                Ok(Ok(Some(Open::Echo))) => {
-                    wire::write_frame(&mut send, &true, MAX_UNAUTHENTICATED_FRAME).await.ok();
-                }
-                Ok(Ok(Some(Open::Keys))) => {
-                    let accepted = key_registry.keys_of(peer);
-                    wire::write_frame(&mut send, &accepted, MAX_UNAUTHENTICATED_FRAME).await.ok();
-                    send.finish().ok();
-                }
-                Ok(Ok(Some(Open::Enrol(request)))) => {
-                    let reply = enrolling.register(request).await;
-                    wire::write_frame(&mut send, &reply, MAX_UNAUTHENTICATED_FRAME).await.ok();
-                    send.finish().ok();
-                }
-                Ok(Ok(Some(Open::Application))) => {
-                    app_streams.put(AppStream { peer, send, receive })
-                }
-                _ => tracing::debug!("a peer opened a stream without a valid first frame"),
+        let (send, receive) = connection.accept_bi().await?;
+// The connection limits the number of streams, and ends these tasks when it closes.
+tokio::spawn(serve_stream(shared.clone(), peer, send, receive));
+}
+}
+
+async fn serve_stream(shared: Shared, peer: ServerId, mut send: SendStream, mut receive: RecvStream) {
+    let open = wire::read_frame(&mut receive, MAX_UNAUTHENTICATED_FRAME);
+    let Ok(Ok(Some(open))) = timeout(HANDSHAKE_TIMEOUT, open).await else {
+        return tracing::debug!(%peer, "a peer opened a stream without a known first frame");
+    };
+    match open {
+        Open::Relay { space, origin } => {
+            if !origin.request.is_empty() {
+                tracing::info!(%peer, %space, request = origin.request, "relaying a session");
             }
-        });
+            shared.agents.relay(space, send, receive).await;
+        }
+        Open::Reach { server } => reply(send, swim::reaches(&shared.links, server).await).await,
+        Open::Echo => reply(send, true).await,
+        Open::Keys => reply(send, shared.key_registry.keys_of(peer)).await,
+        Open::Enrol(request) => reply(send, shared.enrolling.register(request).await).await,
+        Open::Application { origin } => shared.app_streams.put(AppStream { peer, origin, send, receive }),
+        Open::Standing => {
+            let standing = Standing {
+                now: Timestamp::now(),
+                rebuilding: shared.replica.is_rebuilding(),
+                root: shared.replica.root().sum(),
+                removed: *shared.removed.borrow(),
+            };
+            reply(send, standing).await;
+        }
+        Open::Inventory => drop(send_inventory(&shared.replica, &mut send).await),
+    }
+}
+
+/// Sends the only frame of a stream. If that fails, the peer no longer waits for it.
+async fn reply(mut send: SendStream, reply: impl Serialize) {
+    wire::write_frame(&mut send, &reply, MAX_UNAUTHENTICATED_FRAME).await.ok();
+}
+
+/// Measures the difference between the peer's clock and this server's, again and again.
+async fn compare_clocks(connection: &Connection, peer: ServerId, shared: &Shared) -> Infallible {
+    loop {
+        sleep(CLOCK_INTERVAL).await;
+        if let Ok(Standing { now, .. }) = peer::request(connection, &Open::Standing).await {
+            shared.links.set_clock(peer, now);
+        }
     }
 }
 

@@ -1,6 +1,6 @@
 //! Links to peers, and the reachability of all other members.
 
-use std::{collections::BTreeMap, sync::Arc};
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use parking_lot::Mutex;
 use quinn::Connection;
@@ -20,8 +20,8 @@ pub struct PeerStatus {
     pub up: bool,
     /// Time of the last change between reachable and unreachable, by this server's clock.
     pub since: Timestamp,
-    /// Clock difference in milliseconds when the member last connected: positive if its clock was
-    /// ahead of this server's. The latency of its first frame is included.
+    /// Clock difference in milliseconds at the last measurement: positive if its clock was
+    /// ahead of this server's. The latency of one frame is included.
     pub ahead: i64,
 }
 
@@ -34,6 +34,15 @@ pub struct Traffic {
     pub received: u64,
 }
 
+/// Figures about the current link to a peer.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct LinkStatistics {
+/// The estimated round-trip time.
+pub round_trip: Duration,
+/// Bytes of UDP payload sent to the peer.
+pub sent: u64,
+}
+
 /// Clock difference above which a warning is reported, in milliseconds.
 pub const MAX_CLOCK_SKEW_MS: u64 = 60_000;
 
@@ -43,10 +52,8 @@ impl PeerStatus {
     pub fn is_skewed(&self) -> bool {
         self.ahead.unsigned_abs() > MAX_CLOCK_SKEW_MS
     }
-}
 
-impl PeerStatus {
-    /// Returns whether the member is reachable, directly or through other members.
+/// Returns whether the member is reachable, directly or through other members.
     pub fn is_reachable(&self) -> bool {
         self.linked || self.up
     }
@@ -118,7 +125,16 @@ impl PeerLinks {
         })
     }
 
-    /// Returns the connection of the link to a peer.
+    /// Returns figures about the link to a peer, if there is one.
+pub fn statistics(&self, peer: ServerId) -> Option<LinkStatistics> {
+let stats = self.connection(peer)?.stats();
+Some(LinkStatistics { round_trip: stats.path.rtt, sent: stats.udp_tx.bytes })
+}
+
+/// Returns the peers to which there is a link.
+pub fn linked(&self) -> Vec<ServerId> { self.lock().keys().copied().collect() }
+
+/// Returns the connection of the link to a peer.
     pub(super) fn connection(&self, peer: ServerId) -> Option<Connection> {
         self.lock().get(&peer).map(|link| link.connection.clone())
     }
@@ -152,21 +168,33 @@ impl PeerLinks {
             }
             current.connection.close(CLOSE_DUPLICATE, b"replaced by another link");
         }
-        let ahead = link.hello.now.0.saturating_sub(Timestamp::now().0);
-        links.insert(peer, link);
-        drop(links);
-        self.set_linked(peer, true, Some(ahead));
-        if ahead.unsigned_abs() > MAX_CLOCK_SKEW_MS {
-            tracing::warn!(
-                %peer, ahead_ms = ahead,
-                "the clocks of this server and a peer differ by more than a minute: check their \
-                 time synchronisation"
-            );
-        }
-        Ok(())
-    }
+        let now = link.hello.now;
+links.insert(peer, link);
+drop(links);
+self.set_linked(peer, true);
+self.set_clock(peer, now);
+Ok(())
+}
 
-    /// Removes a connection from the table, if it is the link to its peer. Returns whether it was.
+/// Records the time that a peer's clock has just shown. Notifies watchers only if the clock has
+/// become wrong or right.
+pub(super) fn set_clock(&self, peer: ServerId, now: Timestamp) {
+    self.statuses.send_if_modified(|statuses| {
+        let Some(status) = statuses.get_mut(&peer) else { return false };
+        let was_skewed = status.is_skewed();
+        status.ahead = now.0.saturating_sub(Timestamp::now().0);
+        if status.is_skewed() && !was_skewed {
+                tracing::warn!(
+                    %peer, ahead_ms = status.ahead,
+                    "the clocks of this server and a peer differ by more than a minute: check their \
+                     time synchronisation"
+                );
+        }
+        status.is_skewed() != was_skewed
+    });
+}
+
+/// Removes a connection from the table, if it is the link to its peer. Returns whether it was.
     pub(super) fn remove(&self, peer: ServerId, connection: &Connection) -> bool {
         let mut links = self.lock();
         let is_link = links
@@ -175,7 +203,7 @@ impl PeerLinks {
         if is_link {
             links.remove(&peer);
             drop(links);
-            self.set_linked(peer, false, None);
+            self.set_linked(peer, false);
         }
         is_link
     }
@@ -214,7 +242,7 @@ impl PeerLinks {
         self.refused_runs.lock().remove(&peer);
     }
 
-    fn set_linked(&self, peer: ServerId, linked: bool, ahead: Option<i64>) {
+    fn set_linked(&self, peer: ServerId, linked: bool) {
         self.statuses.send_if_modified(|statuses| {
             // A peer can connect before its document arrives, so add it here. But a removed server
             // must not return when its link ends.
@@ -224,10 +252,7 @@ impl PeerLinks {
                 statuses.entry(peer).or_insert(new);
             }
             statuses.get_mut(&peer).is_some_and(|status| {
-                change(status, |status| {
-                    status.linked = linked;
-                    status.ahead = ahead.unwrap_or(status.ahead);
-                })
+                change(status, |status| status.linked = linked)
             })
         });
         self.waiter(peer).notify_waiters();

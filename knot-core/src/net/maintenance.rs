@@ -89,7 +89,7 @@ fn sooner(rng: &mut StdRng, due: Option<Instant>) -> Instant {
 }
 
 async fn run_once(shared: &Shared) -> Result<(), EditError> {
-    if *shared.removed.borrow() {
+    if *shared.removed.borrow() || shared.replica.is_rebuilding() {
         return Ok(());
     }
     announce(shared).await?;
@@ -131,7 +131,7 @@ async fn poll_peers(shared: &Shared) {
     let peers = shared.peers();
     for peer in peers.keys().filter(|peer| !shared.own_keys.has_confirmed(**peer)) {
         let Some(connection) = shared.links.connection(*peer) else { continue };
-        match peer::query_accepted_keys(&connection).await {
+        match peer::request::<Vec<_>>(&connection, &peer::Open::Keys).await {
             Ok(keys) => record_accepted_keys(shared, *peer, &keys),
             Err(error) => {
                 tracing::debug!(%peer, %error, "a peer did not report which keys it accepts")

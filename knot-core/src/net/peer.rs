@@ -4,15 +4,15 @@
 use std::time::Duration;
 
 use quinn::{Connection, ConnectionError, RecvStream, SendStream, VarInt};
-use serde::{Deserialize, Serialize};
+use serde::{Deserialize, Serialize, de::DeserializeOwned};
 use tokio::time::timeout;
 use uuid::Uuid;
 
-use super::keys::KeyFingerprint;
+use super::{keys::KeyFingerprint, origin::Origin};
 use crate::{
     agent::Enrol,
     clock::Timestamp,
-    id::ServerId,
+    id::ServerId, version::Protocols,
     wire::{self, MAX_UNAUTHENTICATED_FRAME},
 };
 
@@ -45,15 +45,38 @@ pub(super) struct Hello {
     pub(super) accepts: Vec<KeyFingerprint>,
     /// The sender's clock, to report clock skew. It decides nothing.
     pub(super) now: Timestamp,
+#[serde(default)]
+pub(super) protocol: Protocols,
 }
 
-/// First frame of every later stream, from the server that opens it.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+impl Hello {
+/// Returns an error if this server and the sender have no protocol in common.
+fn check_protocol(&self) -> Result<(), Error> {
+    let (ours, theirs) = (Protocols::PEER, self.protocol);
+    ours.common(theirs).map(drop).ok_or(Error::Protocol { ours, theirs })
+}
+}
+
+/// Reply to [`Open::Standing`].
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+pub(super) struct Standing {
+/// The sender's clock.
+pub(super) now: Timestamp,
+/// The sum in the fingerprint of everything that the sender holds.
+pub(super) root: [u64; 4],
+pub(super) rebuilding: bool,
+/// Whether the sender knows that it is no longer a member.
+pub(super) removed: bool,
+}
+
+/// First frame of every later stream, from the server that opens it. Variants have named fields, so
+/// that later versions can add some. A server closes a stream whose variant it does not know.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) enum Open {
     /// Opens a session with the agent of this space, which is connected to the receiver.
-    Relay(Uuid),
+    Relay { space: Uuid, origin: Origin },
     /// Asks whether the receiver can reach this server now. The reply is a boolean.
-    Reach(ServerId),
+    Reach { server: ServerId },
     /// Asks for a sign of life. The reply is `true`.
     Echo,
     /// Asks which of the sender's keys the receiver accepts. The reply is a list of them.
@@ -62,7 +85,11 @@ pub(super) enum Open {
     /// [`crate::agent::Enrolled`].
     Enrol(EnrolRequest),
     /// Opens a stream for the application. Everything that follows is defined by the application.
-    Application,
+Application { origin: Origin },
+/// Asks for the receiver's [`Standing`].
+Standing,
+/// Asks for a list of everything that the receiver holds.
+Inventory,
 }
 
 /// Request to the home of a space to register an agent's key.
@@ -92,6 +119,8 @@ pub(super) enum Error {
          of it; this run is rejected until the other one stops"
     )]
     SecondRun(String),
+#[error("one server speaks protocols {ours}, the other {theirs}: upgrade the older one")]
+Protocol { ours: Protocols, theirs: Protocols },
     #[error(transparent)]
     Wire(#[from] wire::Error),
 }
@@ -121,7 +150,9 @@ pub(super) async fn connect_handshake(
         let (mut send, mut receive) = connection.open_bi().await?;
         wire::write_frame(&mut send, &own, MAX_UNAUTHENTICATED_FRAME).await?;
         let hello = wire::read_frame(&mut receive, MAX_UNAUTHENTICATED_FRAME).await?;
-        Ok(Established { hello: hello.ok_or(Error::Handshake)?, send, receive })
+        let hello: Hello = hello.ok_or(Error::Handshake)?;
+hello.check_protocol()?;
+Ok(Established { hello, send, receive })
     };
     timeout(HANDSHAKE_TIMEOUT, handshake).await.map_err(|_| Error::Timeout)?
 }
@@ -137,7 +168,8 @@ pub(super) async fn accept_handshake(
         let hello: Option<Hello> =
             wire::read_frame(&mut receive, MAX_UNAUTHENTICATED_FRAME).await?;
         let hello = hello.ok_or(Error::Handshake)?;
-        check(&hello).await?;
+        hello.check_protocol()?;
+check(&hello).await?;
         wire::write_frame(&mut send, &own, MAX_UNAUTHENTICATED_FRAME).await?;
         Ok(Established { hello, send, receive })
     };
@@ -176,16 +208,14 @@ pub(super) async fn query(connection: &Connection, question: &Open) -> Result<bo
     Ok(answer.unwrap_or(false))
 }
 
-/// Asks the peer which of this server's keys it accepts.
-pub(super) async fn query_accepted_keys(
-    connection: &Connection,
-) -> Result<Vec<KeyFingerprint>, Error> {
-    let reply = async {
+/// Sends a request to the peer, and returns its reply.
+pub(super) async fn request<T: DeserializeOwned>(connection: &Connection, request: &Open) -> Result<T, Error> {
+let reply = async {
         let (mut send, mut receive) = connection.open_bi().await?;
-        wire::write_frame(&mut send, &Open::Keys, MAX_UNAUTHENTICATED_FRAME).await?;
+        wire::write_frame(&mut send, request, MAX_UNAUTHENTICATED_FRAME).await?;
         send.finish().ok();
-        let keys = wire::read_frame(&mut receive, MAX_UNAUTHENTICATED_FRAME).await?;
-        keys.ok_or(Error::Handshake)
+        let reply = wire::read_frame(&mut receive, MAX_UNAUTHENTICATED_FRAME).await?;
+        reply.ok_or(Error::Handshake)
     };
     timeout(HANDSHAKE_TIMEOUT, reply).await.map_err(|_| Error::Timeout)?
 }

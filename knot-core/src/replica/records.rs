@@ -10,6 +10,17 @@ use crate::{
     wire,
 };
 
+/// A record exists, but cannot be read.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum UnreadableRecord {
+    /// The stored record is damaged, and no peer has sent it since.
+    #[error("the record is damaged")]
+    Damaged,
+    /// The value has another form than expected, probably because a newer version wrote it.
+    #[error("the record is from a newer version")]
+    Unknown,
+}
+
 impl Replica {
     /// Replaces this server's record about a subject.
     ///
@@ -30,12 +41,23 @@ impl Replica {
         subject: impl Into<DocId>,
         by: ServerId,
     ) -> Option<T> {
-        let key = (subject.into(), by);
-        let value = self.shown.read(|index| index.records.get(&key)?.value.clone())?;
-        wire::decode(&value).ok()
-    }
+        self.try_record(subject, by).ok().flatten()
+}
 
-    /// Returns the latest record of each server about a subject. Skips records that cannot be
+/// Like [`Replica::record`], but tells a missing record from an unreadable one.
+///
+/// # Errors
+/// The record is damaged or cannot be decoded.
+pub fn try_record<T: DeserializeOwned>(&self, subject: impl Into<DocId>, by: ServerId) -> Result<Option<T>, UnreadableRecord> {
+    let key = (subject.into(), by);
+    let value = self.shown.read(|index| match index.records.get(&key) {
+        None if index.damaged_records.contains(&key) => Err(UnreadableRecord::Damaged),
+        record => Ok(record.and_then(|record| record.value.clone())),
+    })?;
+    value.map(|value| wire::decode(&value).map_err(|_| UnreadableRecord::Unknown)).transpose()
+}
+
+/// Returns the latest record of each server about a subject. Skips records that cannot be
     /// decoded.
     pub fn all_records<T: DeserializeOwned>(
         &self,

@@ -2,15 +2,16 @@
 
 use std::{
     collections::{BTreeMap, BTreeSet},
-    fmt,
+fmt, future::poll_fn, sync::{Arc, Weak},
     thread::{self, JoinHandle},
     time::Duration,
 };
 
 use bytes::Bytes;
+use parking_lot::Mutex;
 use rand::Rng as _;
 use tokio::{
-    runtime,
+runtime::{self, Handle, RuntimeFlavor}, task::block_in_place,
     sync::{mpsc, oneshot},
     time::{Instant, Interval, MissedTickBehavior, interval, sleep_until},
 };
@@ -59,6 +60,10 @@ pub(super) enum Command {
 
 /// A replica that runs on its own thread. Dropping this does not stop the thread; [`Service::stop`]
 /// does.
+///
+/// While the replica is idle and its store [is local](Store::is_local), callers on a multi-threaded
+/// runtime commit their edits themselves, within [`block_in_place`]. That saves two thread switches,
+/// but rules out edits from a `LocalSet` on such a runtime.
 #[derive(Debug)]
 pub struct Service {
     replica: Replica,
@@ -77,7 +82,9 @@ impl Service {
     ) -> Result<(Self, Replica), StoreError> {
         let mut seed = [0; 32];
         rand::rng().fill_bytes(&mut seed);
-        let (task, replica) = ReplicaTask::open(me, schema, store, seed)?;
+        let is_local = store.is_local();
+let (task, mut replica) = ReplicaTask::open(me, schema, store, seed)?;
+if is_local { replica.runner = Arc::downgrade(&task.runner); }
         let thread = thread::Builder::new()
             .name("knot-replica".to_owned())
             .spawn(move || run_task(task))
@@ -104,19 +111,26 @@ impl Service {
 /// A commit blocks the task until the store returns. Dropping the task between two calls of
 /// [`ReplicaTask::run_once`] simulates a crash: only committed data remains.
 pub struct ReplicaTask {
+runner: Arc<Mutex<Runner>>,
+/// Set by the first [`ReplicaTask::run_once`].
+ticks: Option<Interval>,
+}
+
+/// The core with its queue and links. The order in which threads lock it is the order of commits,
+/// watches and messages.
+pub(super) struct Runner {
     core: Core,
     queue: mpsc::Receiver<Command>,
     links: BTreeMap<ServerId, (u64, Box<dyn Outbox>)>,
     /// When the replica was opened; its internal clock counts from here.
     began: Instant,
-    /// Set by the first [`ReplicaTask::run_once`].
-    ticks: Option<Interval>,
     /// When the core next needs the time, if that is before the next tick.
     wake: Option<Duration>,
     /// When the round-trip times of the links were last measured.
     measured: Duration,
     /// Peers for which a frame was dropped in the last round.
     missed: BTreeSet<ServerId>,
+/// Dropped after the core, which tells [`Service::stop`] that the store is closed.
     stopped: Option<oneshot::Sender<()>>,
 }
 
@@ -142,33 +156,29 @@ impl ReplicaTask {
         let core = Core::open(me, schema.clone(), store, seed, Timestamp::now(), layering)?;
         let (run, shown, began) = (core.run(), core.shown(), Instant::now());
         let (inputs, queue) = mpsc::channel(INPUT_QUEUE_CAPACITY);
-        let task = Self {
+        let runner = Runner {
             core,
             queue,
             links: BTreeMap::new(),
             began,
-            ticks: None,
+            
             wake: None,
             measured: Duration::ZERO,
             missed: BTreeSet::new(),
             stopped: None,
         };
-        Ok((task, Replica { me, run, schema: schema.into(), began, shown, inputs }))
+        let task = Self { runner: Arc::new(runner.into()), ticks: None };
+Ok((task, Replica { me, run, schema: schema.into(), began, shown, inputs, runner: Weak::new() }))
     }
 
     /// Runs the replica until it is stopped or its last handle is dropped.
     pub async fn run(mut self) {
         while self.run_once().await {}
-        let Self { mut core, stopped, .. } = self;
         // Saves the next start from repeating this work.
-        core.maintain();
-        drop(core);
-        if let Some(done) = stopped {
-            done.send(()).ok();
-        }
-    }
+self.runner.lock().core.maintain();
+}
 
-    /// Waits for an input, and processes it together with all that are queued, in one commit.
+/// Waits for an input, and processes it together with all that are queued, in one commit.
     ///
     /// Returns `false` once there can be no more inputs. Cancelling it while it waits loses
     /// nothing.
@@ -176,21 +186,31 @@ impl ReplicaTask {
     /// Must be called within a tokio runtime with timers enabled.
     pub async fn run_once(&mut self) -> bool {
         let ticks = self.ticks.get_or_insert_with(ticks);
-        let wake = self.began + self.wake.unwrap_or_default();
-        // `biased` keeps this deterministic, and ticks come first so that a full queue cannot delay
-        // them.
-        let first = tokio::select! {
+        let wake = self.runner.lock().wake();
+// The lock is held from receiving to committing, so that no caller overtakes the queue.
+let received = poll_fn(|context| {
+    let mut runner = self.runner.lock();
+    runner.queue.poll_recv(context).map(|first| first.map(|first| runner.process(first)))
+});
+// `biased` keeps this deterministic, and ticks come first so that a full queue cannot delay
+// them.
+tokio::select! {
             biased;
-            _ = ticks.tick() => Command::Input(Input::Tick(Timestamp::now())),
-            () = sleep_until(wake), if self.wake.is_some() => {
-                Command::Input(Input::Tick(Timestamp::now()))
-            }
-            command = self.queue.recv() => match command {
-                Some(command) => command,
-                None => return false,
-            },
-        };
-        let now = self.began.elapsed();
+            _ = ticks.tick() => {}
+            () = sleep_until(wake.unwrap_or_else(Instant::now)), if wake.is_some() => {}
+            processed = received => return processed.is_some(),
+        }
+self.runner.lock().process(Command::Input(Input::Tick(Timestamp::now())));
+true
+}
+}
+
+impl Runner {
+fn wake(&self) -> Option<Instant> { self.wake.map(|wake| self.began + wake) }
+
+/// Processes a command together with those that are queued, in one commit.
+fn process(&mut self, first: Command) {
+let now = self.began.elapsed();
         let mut inputs: Vec<_> =
             std::mem::take(&mut self.missed).into_iter().map(Input::Missed).collect();
         if now >= self.measured + ROUND_TRIP_INTERVAL {
@@ -211,7 +231,6 @@ impl ReplicaTask {
         let effects = self.core.step(now, inputs);
         self.wake = effects.wake;
         self.missed = deliver(&mut self.links, effects);
-        true
     }
 }
 
@@ -238,7 +257,23 @@ pub struct Link {
 }
 
 impl Replica {
-    /// Links a peer. A later link to the same peer replaces this one.
+    /// Processes an input on this thread if that is allowed and nothing waits. Otherwise returns it.
+pub(super) fn process_if_idle(&self, input: Input) -> Option<Input> {
+    let may_block = Handle::try_current().is_ok_and(|runtime| runtime.runtime_flavor() == RuntimeFlavor::MultiThread);
+    let runner = self.runner.upgrade().filter(|_| may_block);
+    let runner = runner.as_deref().and_then(Mutex::try_lock);
+    let idle = runner.filter(|runner| runner.queue.is_empty() && !runner.queue.is_closed());
+    let Some(mut runner) = idle else { return Some(input) };
+    let wake = runner.wake;
+    // Other tasks move to another thread, so a stalled disk does not stop them.
+    block_in_place(|| runner.process(Command::Input(input)));
+    if runner.wake != wake {
+        self.inputs.try_send(Command::Input(Input::Tick(Timestamp::now()))).ok();
+    }
+    None
+}
+
+/// Links a peer. A later link to the same peer replaces this one.
     ///
     /// # Errors
     /// Fails if the replica has been stopped.

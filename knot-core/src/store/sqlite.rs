@@ -5,8 +5,12 @@
 //! stay in memory. From time to time, both are merged into the tables that are indexed by document;
 //! see `tail.rs`.
 
+mod checksum;
+mod pages;
 mod read;
+mod salvage;
 mod tail;
+mod wal;
 mod write;
 
 use std::{
@@ -14,7 +18,8 @@ use std::{
     time::Duration,
 };
 
-use rusqlite::{Connection, ErrorCode, TransactionBehavior};
+use rusqlite::{Connection, ErrorCode, TransactionBehavior, config::DbConfig};
+pub use salvage::{Salvaged, salvage};
 use tail::Tail;
 
 use super::{Contents, Error, Store, Transaction};
@@ -23,11 +28,13 @@ use crate::{
     id::{DocId, Kind},
 };
 
-/// The format of the tables below. Formats 1 and 2 were never released.
-const FORMAT: i64 = 3;
+/// The format of the tables below. Formats 1 to 3 were never released.
+///
+/// A later version may add tables, and columns with defaults, without raising it. So every statement
+/// names its columns.
+const FORMAT: i64 = 4;
 
-/// Every row except a change has a checksum, so that a damaged row is detected and skipped. A
-/// change needs none: its hash is part of its bytes.
+/// Every row has a checksum that also covers its document; see `checksum.rs`.
 const TABLES: &str = "
     CREATE TABLE documents (
         key           INTEGER PRIMARY KEY,
@@ -45,6 +52,7 @@ const TABLES: &str = "
         number   INTEGER NOT NULL,
         layer    INTEGER NOT NULL,
         bytes    BLOB NOT NULL,
+        sum      BLOB NOT NULL,
         PRIMARY KEY (document, number)
     ) WITHOUT ROWID;
     CREATE TABLE tail (
@@ -53,7 +61,8 @@ const TABLES: &str = "
         uuid   BLOB NOT NULL,
         number INTEGER NOT NULL,
         layer  INTEGER NOT NULL,
-        bytes  BLOB NOT NULL
+        bytes  BLOB NOT NULL,
+        sum    BLOB NOT NULL
     );
     CREATE TABLE chunks (
         document INTEGER NOT NULL,
@@ -101,6 +110,8 @@ pub struct SqliteStore {
     log: PathBuf,
     tail: Tail,
     commits: u64,
+/// Whether the last write failed.
+failing: bool,
 }
 
 impl SqliteStore {
@@ -117,7 +128,9 @@ impl SqliteStore {
         };
         let connection = Connection::open(path).map_err(in_use)?;
         connection.busy_timeout(Duration::ZERO).map_err(failed("opening the file"))?;
-        // Exclusive: the file is locked until the process ends, and WAL needs no shared memory.
+        // A database that is refused or damaged must stay as it is.
+checkpoint_on_close(&connection, false)?;
+// Exclusive: the file is locked until the process ends, and WAL needs no shared memory.
         connection
             .execute_batch(
                 "PRAGMA locking_mode = EXCLUSIVE;
@@ -127,18 +140,20 @@ impl SqliteStore {
                  PRAGMA checkpoint_fullfsync = ON;
                  PRAGMA wal_autocheckpoint = 0;
                  PRAGMA cache_size = -4096;
+                 PRAGMA secure_delete = ON;
                  PRAGMA temp_store = MEMORY;
                  BEGIN EXCLUSIVE;
                  COMMIT;",
             )
             .map_err(in_use)?;
         connection.set_prepared_statement_cache_capacity(32);
-        let mut log = path.as_os_str().to_owned();
-        log.push("-wal");
-        let mut store = Self { connection, log: log.into(), tail: Tail::default(), commits: 0 };
-        store.prepare()?;
-        store.tail = Tail::read(&store.connection).map_err(failed("reading the newest changes"))?;
-        Ok(store)
+        let log = wal::path_of(path);
+wal::check(&log)?;
+let mut store = Self { connection, log, tail: Tail::default(), commits: 0, failing: false };
+store.prepare()?;
+store.tail = Tail::read(&store.connection).map_err(failed("reading the newest changes"))?;
+        checkpoint_on_close(&store.connection, true)?;
+Ok(store)
     }
 
     fn prepare(&mut self) -> Result<(), Error> {
@@ -196,9 +211,19 @@ impl SqliteStore {
         }
         write::other_parts(&tx, transaction)?;
         tx.commit()?;
-        self.tail.committed(transaction, merge_tail);
+        self.failing = false;
+self.tail.committed(transaction, merge_tail);
         Ok(())
     }
+
+fn write_failed(&mut self, what: &'static str, source: write::Failure) -> Error {
+    self.tail.mark_in_doubt();
+    self.failing = true;
+    match source.downcast() {
+        Ok(error) => failed(what)(*error),
+        Err(source) => Error::Failed { what, source },
+    }
+}
 }
 
 impl Store for SqliteStore {
@@ -227,10 +252,7 @@ impl Store for SqliteStore {
     fn commit(&mut self, transaction: &Transaction) -> Result<(), Error> {
         self.resolve_in_doubt()?;
         let merge_tail = self.tail.must_merge(transaction);
-        self.write(transaction, merge_tail).map_err(|source| {
-            self.tail.mark_in_doubt();
-            Error::Failed { what: "committing", source }
-        })?;
+        self.write(transaction, merge_tail).map_err(|source| self.write_failed("committing", source))?;
         self.commits += 1;
         if self.commits.is_multiple_of(1_024)
             && self.log_is_longer_than(FORCED_CHECKPOINT_SIZE)
@@ -245,13 +267,22 @@ impl Store for SqliteStore {
     fn maintain(&mut self) -> Result<(), Error> {
         self.resolve_in_doubt()?;
         if self.tail.is_due() {
-            self.write(&Transaction::default(), true).map_err(|source| {
-                self.tail.mark_in_doubt();
-                Error::Failed { what: "merging the newest changes", source }
-            })?;
+            self.write(&Transaction::default(), true).map_err(|source| self.write_failed("merging the newest changes", source))?;
         }
         if self.log_is_longer_than(IDLE_CHECKPOINT_SIZE) { self.checkpoint() } else { Ok(()) }
     }
+
+fn check(&mut self) -> Result<(), Error> {
+    if self.failing {
+        // The smallest commit there is: it writes one page.
+        let written = self.connection.pragma_update(None, "user_version", FORMAT);
+        written.map_err(failed("committing"))?;
+        self.failing = false;
+    }
+    Ok(())
+}
+
+fn is_local(&self) -> bool { true }
 }
 
 fn doc_id(kind: String, uuid: Vec<u8>) -> Option<DocId> {
@@ -259,6 +290,22 @@ fn doc_id(kind: String, uuid: Vec<u8>) -> Option<DocId> {
     Some(DocId { kind, uuid: uuid::Uuid::from_slice(&uuid).ok()? })
 }
 
+fn checkpoint_on_close(connection: &Connection, enabled: bool) -> Result<(), Error> {
+    let set = connection.set_db_config(DbConfig::SQLITE_DBCONFIG_NO_CKPT_ON_CLOSE, !enabled);
+    set.map(drop).map_err(failed("opening the file"))
+}
+
 fn failed(what: &'static str) -> impl Fn(rusqlite::Error) -> Error {
-    move |source| Error::Failed { what, source: source.into() }
+    move |source| match is_damage(&source) {
+        true => Error::Damaged(source.into()),
+        false => Error::Failed { what, source: source.into() },
+    }
+}
+
+/// Returns whether the file's content causes an error. A full or failing disk is no damage.
+fn is_damage(error: &rusqlite::Error) -> bool {
+    use rusqlite::Error::{IntegralValueOutOfRange, InvalidColumnType, QueryReturnedNoRows, Utf8Error};
+    let code = error.sqlite_error_code();
+    matches!(code, Some(ErrorCode::DatabaseCorrupt | ErrorCode::NotADatabase))
+        || matches!(error, IntegralValueOutOfRange(..) | InvalidColumnType(..) | QueryReturnedNoRows | Utf8Error(..))
 }

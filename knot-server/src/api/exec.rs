@@ -260,7 +260,7 @@ pub(super) async fn read_frames<T: DeserializeOwned>(
     frames: mpsc::Sender<Result<T, wire::Error>>,
 ) {
     loop {
-        let frame = match wire::read_frame(&mut reader, MAX_AGENT_FRAME).await {
+        let frame = match wire::read_known_frame(&mut reader, MAX_AGENT_FRAME).await {
             Ok(Some(frame)) => Ok(frame),
             Ok(None) => return,
             Err(error) => Err(error),

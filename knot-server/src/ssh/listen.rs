@@ -294,7 +294,7 @@ impl ForwardAcceptor {
     /// Accepts connections until the listener's stream ends.
     async fn accept_loop(&self, connection: &Arc<Connection>, mut reader: AgentReader) {
         while let Ok(Some(incoming)) =
-            wire::read_frame::<_, Incoming>(&mut reader, MAX_AGENT_FRAME).await
+            wire::read_known_frame::<_, Incoming>(&mut reader, MAX_AGENT_FRAME).await
         {
             // This task must run to its end. If it gave up while a channel is being opened, a
             // refusal from the client would end the entire connection.

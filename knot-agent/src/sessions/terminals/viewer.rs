@@ -5,7 +5,7 @@ use std::{convert::Infallible, sync::Arc, time::Instant};
 
 use knot_protocol::{
     agent::{Answer, Attach, FromTerminal, MAX_VIEWERS, Refusal, ToTerminal},
-    wire::{MAX_AGENT_FRAME, read_frame, write_frame},
+    wire::{MAX_AGENT_FRAME, read_known_frame, write_frame},
 };
 use quinn::{RecvStream, SendStream};
 use uuid::Uuid;
@@ -94,7 +94,7 @@ impl Attachment {
         receive: &mut RecvStream,
         activity: &Activity,
     ) -> Result<Infallible, Disconnected> {
-        while let Some(frame) = read_frame(receive, MAX_AGENT_FRAME).await? {
+        while let Some(frame) = read_known_frame(receive, MAX_AGENT_FRAME).await? {
             activity.touch();
             match frame {
                 ToTerminal::Resize(size) => {

@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
 use crate::{
-    net::peer::Open,
+    net::{origin::Origin, peer::Open},
     wire::{self, MAX_UNAUTHENTICATED_FRAME},
 };
 
@@ -33,7 +33,8 @@ pub(super) async fn open(
 ) -> Result<Option<(SendStream, RecvStream)>, io::Error> {
     let (mut send, mut receive) = connection.open_bi().await?;
     let failed = |error: wire::Error| io::Error::other(error);
-    wire::write_frame(&mut send, &Open::Relay(space), MAX_UNAUTHENTICATED_FRAME)
+    let open = Open::Relay { space, origin: Origin::current() };
+wire::write_frame(&mut send, &open, MAX_UNAUTHENTICATED_FRAME)
         .await
         .map_err(failed)?;
     let relayed =

@@ -35,7 +35,7 @@ pub(super) struct Batch {
     /// Records, each with the peer that sent it, or `None` if this server published it.
     pub(super) records: BTreeMap<(DocId, ServerId), (Record, Option<ServerId>)>,
     /// Changes and tombstones that originated on this server.
-    own_changes: Vec<(DocId, Bytes)>,
+    pub(super) own_changes: Vec<(DocId, Bytes)>,
     own_tombstones: Vec<Tombstone>,
     /// Peers that sent changes with missing dependencies, each with the document.
     pub(super) missing: BTreeSet<(ServerId, DocId)>,
@@ -224,10 +224,7 @@ impl Core {
         }
         let document = match cache.get_for(&mut **store, doc, shown, &changes) {
             Ok(document) => document,
-            Err(error) => {
-                tracing::error!(%doc, %error, "dropping changes: cannot read the document");
-                return;
-            }
+            Err(error) => return self.outage.note(&error),
         };
         let receipt = document.receive(changes);
         if !receipt.forks.is_empty() {
@@ -240,7 +237,11 @@ impl Core {
         if receipt.held.is_empty() {
             return;
         }
-        let view = document.view(doc.kind, schema);
+        if document.is_damaged() {
+// Stored changes may have waited for these ones.
+self.unread.insert(doc);
+}
+let view = document.view(doc.kind, schema);
         batch.entries.insert(doc, Entry::new(doc.kind, schema, document.heads(), view));
         batch.compact(doc, document.compact());
         batch.changes.extend(receipt.held.into_iter().map(|held| (doc, held)));
@@ -284,7 +285,7 @@ impl Core {
         batch.record(renewed, None);
     }
 
-    fn is_deleted(&self, batch: &Batch, doc: DocId) -> bool {
+    pub(super) fn is_deleted(&self, batch: &Batch, doc: DocId) -> bool {
         batch.tombstones.contains_key(&doc)
             || self.read(|index| index.tombstones.contains_key(&doc))
     }

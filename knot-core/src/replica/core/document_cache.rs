@@ -265,7 +265,7 @@ impl Core {
                 parts.collect()
             }
             Err(error) => {
-                tracing::error!(%doc, %error, "cannot answer a peer's request");
+                self.outage.note(&error);
                 Vec::new()
             }
         }

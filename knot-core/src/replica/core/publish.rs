@@ -16,9 +16,9 @@ impl Core {
                 batch.reply_all(Ok(()));
             }
             Err(error) => {
-                let error = CommitError::Store(Arc::new(error));
-                tracing::error!(%error, "commit failed: discarding the batch");
-                self.recover(now, &batch, effects);
+                self.outage.note(&error);
+let error = CommitError::Store(Arc::new(error));
+                                self.recover(now, &batch, effects);
                 batch.reply_all(Err(error));
             }
         }
@@ -42,7 +42,10 @@ impl Core {
                 index.documents.insert(*doc, entry.clone());
                 changed.insert(Changed::Document(*doc));
             }
-            for (record, _) in batch.records.values() {
+            if let Some((doc, _)) = batch.own_changes.last() && let Some(entry) = batch.entries.get(doc) {
+index.last_edit = Some((*doc, Arc::clone(&entry.heads)));
+}
+for (record, _) in batch.records.values() {
                 index.records.insert((record.subject, record.server), record.clone());
                 changed.insert(Changed::Record(record.subject));
             }

@@ -12,6 +12,8 @@ use crate::{
 /// How often to check a document for damage while idle. With 10,000 documents, each is checked
 /// every three hours.
 const SCRUB_INTERVAL: Duration = Duration::from_secs(1);
+/// The same while the replica is busy.
+const BUSY_SCRUB_INTERVAL: Duration = Duration::from_secs(10);
 
 impl Core {
     /// Rereads the documents of a batch whose commit failed or is in doubt. Their state in memory
@@ -39,13 +41,26 @@ impl Core {
                     found.entries.insert(*doc, entry);
                 }
                 Ok(_) => {}
-                Err(error) => tracing::error!(%doc, %error, "cannot reread a document"),
+                Err(error) => { self.outage.note(&error); self.unread.insert(*doc); }
             }
         }
         self.publish(now, &found, effects);
     }
 
-    /// Shows what remains of damaged documents. Their fingerprints then differ from those of peers,
+    /// Shows the stored state of the documents that are due to be read again, as far as the store
+/// responds.
+pub(super) fn show_unread(&mut self, batch: &mut Batch) {
+    while let Some(&doc) = self.unread.first() {
+        let Ok(entry) = self.reread(doc) else { return };
+        self.unread.remove(&doc);
+        let shown = self.entry(batch, doc).map(|shown| shown.heads).unwrap_or_default();
+        if shown != entry.heads && !self.is_deleted(batch, doc) {
+            batch.entries.insert(doc, entry);
+        }
+    }
+}
+
+/// Shows what remains of damaged documents. Their fingerprints then differ from those of peers,
     /// which triggers anti-entropy.
     pub(super) fn show_damaged(&mut self, batch: &mut Batch) {
         for doc in self.cache.take_damaged() {
@@ -64,7 +79,7 @@ impl Core {
                         batch.entries.insert(doc, entry);
                     }
                 }
-                Err(error) => tracing::error!(%doc, %error, "cannot reread a document"),
+                Err(error) => self.outage.note(&error),
             }
         }
         // Ignores the damage that the reads above have found again.
@@ -73,8 +88,8 @@ impl Core {
 
     /// Checks the next document for damage, including its cold layers, so that damage is found
     /// while peers can still repair it.
-    pub(super) fn scrub(&mut self, now: Duration, effects: &mut Effects) {
-        if now < self.scrubbed.0 + SCRUB_INTERVAL {
+    pub(super) fn scrub(&mut self, now: Duration, idle: bool, effects: &mut Effects) {
+        if now < self.scrubbed.0 + if idle { SCRUB_INTERVAL } else { BUSY_SCRUB_INTERVAL } {
             return;
         }
         let last = self.scrubbed.1;
@@ -93,7 +108,7 @@ impl Core {
                 let peer = self.anti_entropy.peers().next().into_iter().collect();
                 effects.sends.push((peer, Message::Pull { number: 0, wants }));
             }
-            Err(error) => tracing::error!(%doc, %error, "cannot read a document"),
+            Err(error) => self.outage.note(&error),
         }
     }
 

@@ -7,15 +7,15 @@ use rusqlite::{Connection, OptionalExtension as _, Row, params};
 use serde::de::DeserializeOwned;
 
 use super::{
-    doc_id,
+    checksum, doc_id,
     tail::Tail,
-    write::{STALE, sum},
+    write::STALE,
 };
 use crate::{
     clock::Timestamp,
     doc::{Stored, StoredChange},
-    id::DocId,
-    record::{Record, Tombstone},
+    id::{DocId, ServerId},
+    record::Tombstone,
     store::{Contents, DeletedDocument, StoredDocument},
     wire,
 };
@@ -27,12 +27,13 @@ pub(super) fn contents(
 ) -> Result<Contents, rusqlite::Error> {
     let mut contents = Contents {
         tombstones: bodies::<Tombstone>(connection, "tombstones")?,
-        records: bodies::<Record>(connection, "records")?,
+        
         recent: tail.recent(),
         run,
         ..Contents::default()
     };
-    let mut missing: std::collections::BTreeSet<_> = tail.documents().collect();
+    records(connection, &mut contents)?;
+let mut missing: std::collections::BTreeSet<_> = tail.documents().collect();
     let mut query = connection
         .prepare("SELECT kind, uuid, heads, view, schema, sum, deleted_since FROM documents")?;
     let mut rows = query.query([])?;
@@ -61,7 +62,7 @@ fn document(row: &Row<'_>, doc: DocId, stale: bool) -> Result<StoredDocument, ru
         return Ok(unread);
     }
     let (heads, view): (Vec<u8>, Vec<u8>) = (row.get(2)?, row.get(3)?);
-    let intact = sum(&[&heads, &view, &schema.to_be_bytes()]) == row.get::<_, Vec<u8>>(5)?;
+    let intact = checksum::of_document(doc, &heads, &view, schema) == row.get::<_, Vec<u8>>(5)?;
     if intact && let (Ok(heads), Ok(view)) = (wire::decode(&heads), wire::decode(&view)) {
         return Ok(StoredDocument { doc, heads, view: Some(std::sync::Arc::new(view)), schema });
     }
@@ -83,13 +84,33 @@ fn bodies<T: DeserializeOwned>(
     let mut rows = query.query([])?;
     let mut bodies = Vec::new();
     while let Some(row) = rows.next()? {
-        let (body, stored): (Vec<u8>, Vec<u8>) = (row.get(0)?, row.get(1)?);
-        match wire::decode(&body) {
-            Ok(decoded) if sum(&[&body]) == stored => bodies.push(decoded),
-            _ => tracing::error!(table, "damaged row, which is skipped"),
+        bodies.extend(body(row, table)?);
+}
+Ok(bodies)
+}
+
+fn records(connection: &Connection, contents: &mut Contents) -> Result<(), rusqlite::Error> {
+    let mut query = connection.prepare("SELECT body, sum, kind, uuid, server FROM records")?;
+    let mut rows = query.query([])?;
+    while let Some(row) = rows.next()? {
+        if let Some(record) = body(row, "records")? {
+            contents.records.push(record);
+        } else {
+            let server = uuid::Uuid::from_slice(&row.get::<_, Vec<u8>>(4)?).ok().map(ServerId);
+            contents.damaged_records.extend(doc_id(row.get(2)?, row.get(3)?).zip(server));
         }
     }
-    Ok(bodies)
+    Ok(())
+}
+
+/// Decodes a row that begins with a body and its checksum. Returns `None` if it is damaged.
+fn body<T: DeserializeOwned>(row: &Row<'_>, table: &str) -> Result<Option<T>, rusqlite::Error> {
+    let (body, sum): (Vec<u8>, Vec<u8>) = (row.get(0)?, row.get(1)?);
+    let decoded = wire::decode(&body).ok().filter(|_| checksum::of_body(&body) == sum);
+    if decoded.is_none() {
+        tracing::error!(table, "damaged row, which is skipped");
+    }
+    Ok(decoded)
 }
 
 pub(super) fn has_tombstone(connection: &Connection, doc: DocId) -> Result<bool, rusqlite::Error> {
@@ -110,38 +131,43 @@ pub(super) fn stored(
         .query_row(params![doc.kind.as_str(), doc.uuid.as_bytes()], |row| row.get(0))
         .optional()?;
     let Some(key) = key else { return Ok(stored) };
-    let base = base(connection, key)?;
+    let base = base(connection, doc, key)?;
     stored.first = base.as_ref().map_or(0, |(first, _)| *first);
     let base = base.filter(|_| !all_layers);
     let first = base.as_ref().map_or(0, |(first, _)| *first);
     stored.base = base.map(|(_, bytes)| bytes);
-    (stored.chunks, stored.damaged) = chunks(connection, key, first)?;
+    (stored.chunks, stored.damaged) = chunks(connection, doc, key, first)?;
     let mut query = connection.prepare_cached(
-        "SELECT number, layer, bytes FROM changes WHERE document = ?1 AND layer >= ?2
+        "SELECT number, layer, bytes, sum FROM changes WHERE document = ?1 AND layer >= ?2
          ORDER BY number",
     )?;
     let rows = query.query_map(params![key, first], |row| {
         let bytes = Bytes::from(row.get::<_, Vec<u8>>(2)?);
-        Ok(StoredChange { number: row.get(0)?, layer: row.get(1)?, bytes })
+        let mut change = StoredChange { number: row.get(0)?, layer: row.get(1)?, bytes };
+if checksum::of_change(doc, &change) != row.get::<_, Vec<u8>>(3)? {
+// An empty change is invalid, but keeps its number in use.
+change.bytes.clear();
+}
+Ok(change)
     })?;
     stored.changes = rows.collect::<Result<_, _>>()?;
     Ok(stored)
 }
 
 /// Returns the summary of the cold layers. If it is missing or damaged, all layers must be read.
-fn base(connection: &Connection, key: i64) -> Result<Option<(u32, Bytes)>, rusqlite::Error> {
+fn base(connection: &Connection, doc: DocId, key: i64) -> Result<Option<(u32, Bytes)>, rusqlite::Error> {
     let row = connection
         .prepare_cached("SELECT first, bytes, sum FROM bases WHERE document = ?1")?
         .query_row([key], |row| Ok((row.get(0)?, row.get(1)?, row.get(2)?)))
         .optional()?;
     let intact =
-        row.filter(|(_, bytes, stored): &(u32, Vec<u8>, Vec<u8>)| sum(&[bytes]) == *stored);
+        row.filter(|(first, bytes, stored): &(u32, Vec<u8>, Vec<u8>)| checksum::of_base(doc, *first, bytes) == *stored);
     Ok(intact.map(|(first, bytes, _)| (first, bytes.into())))
 }
 
 /// Returns the chunks of the layers from `first` on, and whether any chunk is damaged.
 fn chunks(
-    connection: &Connection,
+    connection: &Connection, doc: DocId,
     key: i64,
     first: u32,
 ) -> Result<(BTreeMap<u32, Bytes>, bool), rusqlite::Error> {
@@ -152,7 +178,7 @@ fn chunks(
     let (mut chunks, mut damaged) = (BTreeMap::new(), false);
     while let Some(row) = rows.next()? {
         let (bytes, stored): (Vec<u8>, Vec<u8>) = (row.get(1)?, row.get(2)?);
-        if sum(&[&bytes]) == stored {
+        if checksum::of_chunk(doc, row.get(0)?, &bytes) == stored {
             chunks.insert(row.get(0)?, bytes.into());
         } else {
             damaged = true;

@@ -10,7 +10,7 @@ use bytes::Bytes;
 use rusqlite::{Connection, params};
 
 use super::{
-    doc_id, read,
+    checksum, doc_id, read,
     write::{self, Failure},
 };
 use crate::{
@@ -42,16 +42,21 @@ impl Tail {
     /// Reads the tail from the database.
     pub(super) fn read(connection: &Connection) -> Result<Self, rusqlite::Error> {
         let mut query = connection
-            .prepare_cached("SELECT kind, uuid, number, layer, bytes FROM tail ORDER BY row")?;
+            .prepare_cached("SELECT kind, uuid, number, layer, bytes, sum FROM tail ORDER BY row")?;
         let mut rows = query.query([])?;
         let mut tail = Self { recent: read::recent(connection)?.into(), ..Self::default() };
         while let Some(row) = rows.next()? {
             let Some(doc) = doc_id(row.get(0)?, row.get(1)?) else { continue };
             let bytes = Bytes::from(row.get::<_, Vec<u8>>(4)?);
-            tail.touch([doc]);
-            tail.push(doc, StoredChange { number: row.get(2)?, layer: row.get(3)?, bytes });
-        }
-        Ok(tail)
+            let change = StoredChange { number: row.get(2)?, layer: row.get(3)?, bytes };
+if checksum::of_change(doc, &change) == row.get::<_, Vec<u8>>(5)? {
+tail.touch([doc]);
+tail.push(doc, change);
+} else {
+tracing::error!(%doc, "damaged change, which is skipped");
+}
+}
+Ok(tail)
     }
 
     fn push(&mut self, doc: DocId, change: StoredChange) {
@@ -116,14 +121,15 @@ impl Tail {
     pub(super) fn append(&self, tx: &Connection, transaction: &Transaction) -> Result<(), Failure> {
         for (doc, change) in &transaction.changes {
             tx.prepare_cached(
-                "INSERT INTO tail (kind, uuid, number, layer, bytes) VALUES (?1, ?2, ?3, ?4, ?5)",
+                "INSERT INTO tail (kind, uuid, number, layer, bytes, sum)
+                 VALUES (?1, ?2, ?3, ?4, ?5, ?6)",
             )?
             .execute(params![
                 doc.kind.as_str(),
                 doc.uuid.as_bytes(),
                 change.number,
                 change.layer,
-                change.bytes.as_ref()
+                change.bytes.as_ref(), checksum::of_change(*doc, change)
             ])?;
         }
         Ok(())

@@ -4,8 +4,8 @@ use std::error::Error as StdError;
 
 use rusqlite::{Connection, OptionalExtension as _, params};
 use serde::Serialize;
-use sha2::{Digest, Sha256};
 
+use super::checksum;
 use crate::{
     clock::Timestamp,
     doc::{Compaction, StoredChange},
@@ -42,7 +42,7 @@ pub(super) fn document(tx: &Connection, document: &StoredDocument) -> Result<(),
     let StoredDocument { doc, heads, view, schema } = document;
     let Some(view) = view else { return mark_stale(tx, doc) };
     let (heads, view) = (wire::encode(heads)?, wire::encode(&**view)?);
-    let sum = sum(&[&heads, &view, &schema.to_be_bytes()]);
+    let sum = checksum::of_document(*doc, &heads, &view, *schema);
     tx.prepare_cached(
         "INSERT INTO documents (kind, uuid, heads, view, schema, sum) VALUES (?1, ?2, ?3, ?4, ?5, ?6)
          ON CONFLICT (kind, uuid) DO UPDATE
@@ -65,15 +65,15 @@ pub(super) fn mark_stale(tx: &Connection, doc: &DocId) -> Result<(), Failure> {
 /// Writes a change. The document must have a row.
 pub(super) fn change(tx: &Connection, doc: &DocId, change: &StoredChange) -> Result<(), Failure> {
     tx.prepare_cached(
-        "INSERT OR REPLACE INTO changes (document, number, layer, bytes)
-         SELECT key, ?3, ?4, ?5 FROM documents WHERE kind = ?1 AND uuid = ?2",
+        "REPLACE INTO changes (document, number, layer, bytes, sum)
+         SELECT key, ?3, ?4, ?5, ?6 FROM documents WHERE kind = ?1 AND uuid = ?2",
     )?
     .execute(params![
         doc.kind.as_str(),
         doc.uuid.as_bytes(),
         change.number,
         change.layer,
-        change.bytes.as_ref()
+        change.bytes.as_ref(), checksum::of_change(*doc, change)
     ])?;
     Ok(())
 }
@@ -83,7 +83,7 @@ pub(super) fn recent(tx: &Connection, docs: &[DocId]) -> Result<(), Failure> {
     let excess = docs.len().saturating_sub(MAX_RECENT_DOCUMENTS.into());
     let (body, sum) = body(&docs.get(excess..).unwrap_or_default())?;
     tx.prepare_cached("DELETE FROM recent")?.execute([])?;
-    tx.prepare_cached("INSERT INTO recent VALUES (?1, ?2)")?.execute(params![body, sum])?;
+    tx.prepare_cached("INSERT INTO recent (body, sum) VALUES (?1, ?2)")?.execute(params![body, sum])?;
     Ok(())
 }
 
@@ -96,8 +96,8 @@ fn key(tx: &Connection, doc: &DocId) -> Result<Option<i64>, rusqlite::Error> {
 fn compact(tx: &Connection, doc: &DocId, compaction: &Compaction) -> Result<(), Failure> {
     let Some(key) = key(tx, doc)? else { return Ok(()) };
     for chunk in &compaction.chunks {
-        let sum = sum(&[&chunk.bytes]);
-        tx.prepare_cached("INSERT OR REPLACE INTO chunks VALUES (?1, ?2, ?3, ?4)")?
+        let sum = checksum::of_chunk(*doc, chunk.layer, &chunk.bytes);
+        tx.prepare_cached("REPLACE INTO chunks (document, layer, bytes, sum) VALUES (?1, ?2, ?3, ?4)")?
             .execute(params![key, chunk.layer, chunk.bytes.as_ref(), sum])?;
         for number in &chunk.replaces {
             tx.prepare_cached("DELETE FROM changes WHERE document = ?1 AND number = ?2")?
@@ -105,8 +105,8 @@ fn compact(tx: &Connection, doc: &DocId, compaction: &Compaction) -> Result<(), 
         }
     }
     if let Some((first, bytes)) = &compaction.base {
-        tx.prepare_cached("INSERT OR REPLACE INTO bases VALUES (?1, ?2, ?3, ?4)")?
-            .execute(params![key, first, bytes.as_ref(), sum(&[bytes])])?;
+        tx.prepare_cached("REPLACE INTO bases (document, first, bytes, sum) VALUES (?1, ?2, ?3, ?4)")?
+            .execute(params![key, first, bytes.as_ref(), checksum::of_base(*doc, *first, bytes)])?;
     }
     Ok(())
 }
@@ -118,7 +118,7 @@ fn delete(tx: &Connection, tombstone: &Tombstone, since: Timestamp) -> Result<()
     )?
     .execute(params![kind, uuid, since.0])?;
     let (body, sum) = body(tombstone)?;
-    tx.prepare_cached("INSERT OR REPLACE INTO tombstones VALUES (?1, ?2, ?3, ?4)")?
+    tx.prepare_cached("REPLACE INTO tombstones (kind, uuid, body, sum) VALUES (?1, ?2, ?3, ?4)")?
         .execute(params![kind, uuid, body, sum])?;
     Ok(())
 }
@@ -135,23 +135,14 @@ fn purge(tx: &Connection, doc: &DocId) -> Result<(), Failure> {
 fn put_record(tx: &Connection, record: &Record) -> Result<(), Failure> {
     let (kind, uuid) = (record.subject.kind.as_str(), record.subject.uuid.as_bytes());
     let (body, sum) = body(record)?;
-    tx.prepare_cached("INSERT OR REPLACE INTO records VALUES (?1, ?2, ?3, ?4, ?5)")?
+    tx.prepare_cached("REPLACE INTO records (kind, uuid, server, body, sum) VALUES (?1, ?2, ?3, ?4, ?5)")?
         .execute(params![kind, uuid, record.server.0.as_bytes(), body, sum])?;
     Ok(())
 }
 
 fn body<T: Serialize>(value: &T) -> Result<(Vec<u8>, Vec<u8>), wire::Error> {
     let body = wire::encode(value)?;
-    let sum = sum(&[&body]);
+    let sum = checksum::of_body(&body);
     Ok((body, sum))
 }
 
-/// Returns the checksum of a row: the first 8 bytes of the SHA-256 of its parts.
-pub(super) fn sum(parts: &[&[u8]]) -> Vec<u8> {
-    let mut hash = Sha256::new();
-    for part in parts {
-        hash.update(u64::try_from(part.len()).unwrap_or(u64::MAX).to_be_bytes());
-        hash.update(part);
-    }
-    hash.finalize().into_iter().take(8).collect()
-}

@@ -69,7 +69,7 @@ impl SpaceFixture {
 
     fn hello(&self) -> Hello {
         let version = "test".to_owned();
-        Hello { space: self.id.uuid(), generation: self.generation, version }
+        Hello { space: self.id.uuid(), generation: self.generation, version, protocol: Default::default() }
     }
 
     /// Connects as the agent with this key, as soon as the server accepts the key.
@@ -243,7 +243,7 @@ async fn a_draining_server_notifies_agents_and_other_routes_are_preferred() {
             .then_some(())
     })
     .await;
-    home.net.agents().drain();
+    home.net.agents().set_draining(true);
     while !first.next_welcome().await.draining {}
     // The presence that the server publishes with the agent's next report says so too.
     let report = agent::Report::default();

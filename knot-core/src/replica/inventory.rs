@@ -1,0 +1,59 @@
+//! Inventories: lists of what a replica holds, with which another one finds out whether it has
+//! caught up. Under constant edits, the roots of two replicas are almost never equal.
+
+use std::sync::atomic::Ordering::Relaxed;
+
+use serde::{Deserialize, Serialize};
+
+use super::{EditError, Replica};
+use crate::id::{ChangeHash, DocId, ServerId};
+
+/// A document, tombstone or record in the state in which a replica held it.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct InventoryItem(Item);
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+enum Item {
+    Document { doc: DocId, heads: Vec<ChangeHash> },
+    Record { subject: DocId, server: ServerId, number: (u64, u64) },
+}
+
+impl Replica {
+    /// Lists everything that this replica holds now.
+    pub fn inventory(&self) -> Vec<InventoryItem> {
+        self.shown.read(|index| {
+            let live = index.documents.iter().map(|(doc, entry)| (*doc, entry.heads.to_vec()));
+            let deleted = index.tombstones.keys().map(|doc| (*doc, vec![ChangeHash::TOMBSTONE]));
+            let documents = live.chain(deleted).map(|(doc, heads)| Item::Document { doc, heads });
+            let records = index.records.iter().map(|(&(subject, server), record)| {
+                Item::Record { subject, server, number: (record.run, record.n) }
+            });
+            documents.chain(records).map(InventoryItem).collect()
+        })
+    }
+
+    /// Returns whether this replica holds an item of another one, in that state or a later one.
+    ///
+    /// # Errors
+    /// Fails if the replica has been stopped.
+    pub async fn holds_item(&self, item: &InventoryItem) -> Result<bool, EditError> {
+        match &item.0 {
+            Item::Document { doc, heads } => self.holds(*doc, heads).await,
+            Item::Record { subject, server, number } => Ok(self.shown.read(|index| {
+                let held = index.records.get(&(*subject, *server));
+                held.is_some_and(|held| (held.run, held.n) >= *number)
+            })),
+        }
+    }
+
+    /// Marks this replica as one that has lost data and not yet caught up, or removes the mark.
+    /// Until then, it acknowledges no edits to its peers, and none of them relies on its inventory.
+    pub fn set_rebuilding(&self, rebuilding: bool) {
+        self.shown.rebuilding.store(rebuilding, Relaxed);
+    }
+
+    /// Returns the mark of [`Replica::set_rebuilding`].
+    pub fn is_rebuilding(&self) -> bool {
+        self.shown.rebuilding.load(Relaxed)
+    }
+}

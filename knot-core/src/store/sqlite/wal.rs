@@ -1,0 +1,80 @@
+//! Reads SQLite's write-ahead log directly. <https://sqlite.org/fileformat2.html> has the format.
+//!
+//! SQLite takes a frame with a wrong checksum for the end of the log, and silently drops all later
+//! commits. That is right only for the last commit, which a crash may have interrupted.
+
+use std::{fs, io, path::{Path, PathBuf}};
+
+use bytes::{Buf as _, Bytes};
+
+use crate::store::Error;
+
+/// SQLite's default, in bytes. A damaged file cannot be asked for it.
+pub(super) const PAGE_SIZE: usize = 4_096;
+const HEADER_LEN: usize = 32;
+const FRAME_HEADER_LEN: usize = 24;
+
+/// One version of a page.
+pub(super) struct Frame {
+    pub(super) number: u32,
+    pub(super) page: Bytes,
+    /// Whether this is the last frame of a commit.
+    commits: bool,
+    /// Whether the checksum follows from that of the frame before.
+    intact: bool,
+}
+
+/// Returns the path of a database's log.
+pub(super) fn path_of(database: &Path) -> PathBuf {
+    let mut log = database.as_os_str().to_owned();
+    log.push("-wal");
+    log.into()
+}
+
+/// Returns an error if SQLite would drop commits that were acknowledged.
+pub(super) fn check(log: &Path) -> Result<(), Error> {
+    match hides_commits(&frames(log)?) {
+        true => Err(Error::Damaged("a frame of the write-ahead log has a wrong checksum".into())),
+        false => Ok(()),
+    }
+}
+
+/// Returns whether more than the last commit follows a damaged frame.
+pub(super) fn hides_commits(frames: &[Frame]) -> bool {
+    let hidden = frames.iter().skip_while(|frame| frame.intact);
+    // Each commit that fails on a full disk overwrites the one before, so what is left of several
+    // such commits is not intact from one's end to the next one's end.
+    hidden.collect::<Vec<_>>().split_inclusive(|frame| frame.commits).skip(1).any(|commit| {
+        commit.iter().all(|frame| frame.intact) && commit.last().is_some_and(|frame| frame.commits)
+    })
+}
+
+/// Returns all frames, oldest first; none if there is no log. Checkpoints truncate the log, which
+/// limits its size and leaves no obsolete frames.
+pub(super) fn frames(log: &Path) -> Result<Vec<Frame>, Error> {
+    let mut bytes = match fs::read(log) {
+        Ok(bytes) if bytes.len() >= HEADER_LEN => Bytes::from(bytes),
+        Err(error) if error.kind() != io::ErrorKind::NotFound => {
+            return Err(Error::Failed { what: "reading the write-ahead log", source: error.into() });
+        }
+        _ => return Ok(Vec::new()),
+    };
+    let header = bytes.split_to(HEADER_LEN);
+    let (mut previous, mut frames) = (checksum((0, 0), &header.slice(..24)), Vec::new());
+    while bytes.len() >= FRAME_HEADER_LEN + PAGE_SIZE {
+        let begun = checksum(previous, &bytes.slice(..8));
+        let (number, commits, _salt) = (bytes.get_u32(), bytes.get_u32() > 0, bytes.get_u64());
+        previous = (bytes.get_u32(), bytes.get_u32());
+        let page = bytes.split_to(PAGE_SIZE);
+        frames.push(Frame { number, commits, intact: checksum(begun, &page) == previous, page });
+    }
+    Ok(frames)
+}
+
+fn checksum(start: (u32, u32), bytes: &[u8]) -> (u32, u32) {
+    let pairs = bytes.as_chunks::<4>().0.as_chunks::<2>().0;
+    pairs.iter().fold(start, |(a, b), [first, second]| {
+        let a = a.wrapping_add(u32::from_ne_bytes(*first)).wrapping_add(b);
+        (a, b.wrapping_add(u32::from_ne_bytes(*second)).wrapping_add(a))
+    })
+}
