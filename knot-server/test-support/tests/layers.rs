@@ -23,6 +23,7 @@ fn modules_form_layers() {
     let crates = [
         "knot-core/protocol",
         "knot-core",
+        "knot-core/stores",
         "knot-agent",
         "knot-server/api",
         "knot-server/cli",

@@ -1,0 +1,253 @@
+//! The URL of a database. It may list several hosts, which general URL parsers reject.
+
+use std::{
+    fmt, fs,
+    path::{Path, PathBuf},
+    str::FromStr,
+};
+
+use percent_encoding::percent_decode_str;
+
+use crate::failure::Failure;
+
+/// The location of a MySQL or Redis database, and the credentials for it.
+///
+/// The form is `SCHEME://[USER[:PASSWORD]@]HOST[:PORT][,HOST…][/NAME][?OPTION=VALUE&…]`. `Display`
+/// and `Debug` hide the password, so their output cannot replace the original string.
+#[derive(Clone, PartialEq, Eq)]
+pub struct StoreUrl {
+    pub(crate) product: Product,
+    pub(crate) hosts: Vec<Host>,
+    pub(crate) user: Option<String>,
+    password: Option<String>,
+    options: Options,
+    redacted: String,
+}
+
+/// The kind of database server.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) enum Product {
+    MySql { database: String },
+    Redis(Topology),
+}
+
+/// The way to find the Redis server that accepts writes.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) enum Topology {
+    Direct { database: u16 },
+    Sentinel { master: String },
+    Cluster,
+}
+
+/// The address of one database server.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Host {
+    pub(crate) name: String,
+    pub(crate) port: u16,
+}
+
+#[derive(Clone, Default, PartialEq, Eq)]
+struct Options {
+    tls: Option<bool>,
+    ca_file: Option<PathBuf>,
+    password_file: Option<PathBuf>,
+    sentinel_password_file: Option<PathBuf>,
+    prefix: Option<String>,
+}
+
+/// An invalid [`StoreUrl`]. The message quotes no input, because any part may be the password.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("invalid database URL: expected {0}")]
+pub struct ParseUrlError(&'static str);
+
+const SCHEME: ParseUrlError =
+    ParseUrlError("mysql://, redis://, redis+sentinel:// or redis+cluster://");
+const HOST: ParseUrlError = ParseUrlError("HOST[:PORT], or several separated by commas");
+const OPTION: ParseUrlError = ParseUrlError(
+    "the options tls, ca_file, password_file, prefix (Redis) or sentinel_password_file (Sentinel), \
+     each as NAME=VALUE",
+);
+
+impl StoreUrl {
+    /// Returns the password. Each call reads the password file, so a rotation needs no restart.
+    pub(crate) fn password(&self) -> Result<Option<String>, Failure> {
+        Ok(read(self.options.password_file.as_deref())?.or_else(|| self.password.clone()))
+    }
+
+    pub(crate) fn sentinel_password(&self) -> Result<Option<String>, Failure> {
+        read(self.options.sentinel_password_file.as_deref())
+    }
+
+    pub(crate) fn uses_tls(&self) -> bool {
+        self.options.tls.unwrap_or(self.options.ca_file.is_some())
+    }
+
+    /// Returns the certificate authorities that replace the public ones, as PEM.
+    pub(crate) fn authorities(&self) -> Result<Option<Vec<u8>>, Failure> {
+        Ok(read(self.options.ca_file.as_deref())?.map(String::into_bytes))
+    }
+
+    /// Returns the name that all keys in Redis start with.
+    pub(crate) fn prefix(&self) -> &str {
+        self.options.prefix.as_deref().unwrap_or("knot")
+    }
+
+    /// Returns the parts that select the data, without credentials and TLS options.
+    pub(crate) fn location(&self) -> String {
+        let hosts: Vec<_> = self.hosts.iter().map(Host::to_string).collect();
+        let name = match &self.product {
+            Product::MySql { database } => database.clone(),
+            Product::Redis(Topology::Direct { database }) => database.to_string(),
+            Product::Redis(Topology::Sentinel { master }) => master.clone(),
+            Product::Redis(Topology::Cluster) => String::new(),
+        };
+        format!("{}/{name}/{}", hosts.join(","), self.prefix())
+    }
+}
+
+impl FromStr for StoreUrl {
+    type Err = ParseUrlError;
+
+    fn from_str(url: &str) -> Result<Self, Self::Err> {
+        let (scheme, rest) = url.split_once("://").ok_or(SCHEME)?;
+        let (credentials, public) = rest.rsplit_once('@').unwrap_or(("", rest));
+        if credentials.contains(['/', '?']) {
+            return Err(ParseUrlError("%2F, %3F and %40 for /, ? and @ in passwords and options"));
+        }
+        let (user, password) = split(credentials, ':');
+        let (location, query) = split(public, '?');
+        let (hosts, name) = split(location, '/');
+        let product = Product::parse(scheme, decode(name)?)?;
+        let options = Options::parse(query, &product)?;
+        match (password.is_empty(), &options.password_file, &product) {
+            (false, Some(_), _) => {
+                return Err(ParseUrlError("a password or password_file, not both"));
+            }
+            // `redis-cli` reads a single word as the password, so it must not be shown as the user.
+            (true, None, Product::Redis(_)) if !user.is_empty() => {
+                return Err(ParseUrlError("USER:PASSWORD@ or :PASSWORD@"));
+            }
+            _ => {}
+        }
+        let hosts = hosts.split(',').map(|host| Host::parse(host, product.default_port()));
+        Ok(Self {
+            hosts: hosts.collect::<Option<_>>().ok_or(HOST)?,
+            product,
+            user: decode(user)?,
+            password: decode(password)?,
+            options,
+            redacted: match password {
+                "" => url.to_owned(),
+                _ => format!("{scheme}://{user}:***@{public}"),
+            },
+        })
+    }
+}
+
+impl fmt::Display for StoreUrl {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.redacted)
+    }
+}
+
+impl fmt::Debug for StoreUrl {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.redacted)
+    }
+}
+
+impl Product {
+    fn parse(scheme: &str, name: Option<String>) -> Result<Self, ParseUrlError> {
+        match (scheme, name) {
+            ("mysql", Some(database)) => Ok(Self::MySql { database }),
+            ("mysql", None) => Err(ParseUrlError("mysql://USER:PASSWORD@HOST/DATABASE")),
+            ("redis", number) => match number.map_or(Ok(0), |number| number.parse()) {
+                Ok(database) => Ok(Self::Redis(Topology::Direct { database })),
+                Err(_) => Err(ParseUrlError("redis://HOST or redis://HOST/NUMBER")),
+            },
+            ("redis+sentinel", Some(master)) => Ok(Self::Redis(Topology::Sentinel { master })),
+            ("redis+sentinel", None) => Err(ParseUrlError("redis+sentinel://HOST,HOST/MASTER")),
+            ("redis+cluster", None) => Ok(Self::Redis(Topology::Cluster)),
+            ("redis+cluster", _) => Err(ParseUrlError("redis+cluster://HOST,HOST without a path")),
+            _ => Err(SCHEME),
+        }
+    }
+
+    fn default_port(&self) -> u16 {
+        match self {
+            Self::MySql { .. } => 3306,
+            Self::Redis(Topology::Sentinel { .. }) => 26379,
+            Self::Redis(_) => 6379,
+        }
+    }
+}
+
+impl Host {
+    fn parse(host: &str, default_port: u16) -> Option<Self> {
+        let (name, port) = match host.rsplit_once(':') {
+            Some((name, port)) if !host.ends_with(']') => (name, port.parse().ok()?),
+            _ => (host, default_port),
+        };
+        let name = match name.strip_prefix('[') {
+            Some(address) => address.strip_suffix(']')?,
+            None => is_name(name).then_some(name)?,
+        };
+        Some(Self { name: name.to_owned(), port })
+    }
+}
+
+impl fmt::Display for Host {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}:{}", self.name, self.port)
+    }
+}
+
+impl Options {
+    fn parse(query: &str, product: &Product) -> Result<Self, ParseUrlError> {
+        let mut options = Self::default();
+        for (name, value) in query.split_terminator('&').map(|option| split(option, '=')) {
+            let value = decode(value)?.ok_or(OPTION)?;
+            match (name, product) {
+                ("tls", _) => {
+                    let tls = value.parse().map_err(|_| ParseUrlError("tls=true or tls=false"))?;
+                    options.tls = Some(tls);
+                }
+                ("ca_file", _) => options.ca_file = Some(value.into()),
+                ("password_file", _) => options.password_file = Some(value.into()),
+                ("prefix", Product::Redis(_)) => options.prefix = Some(value),
+                ("sentinel_password_file", Product::Redis(Topology::Sentinel { .. })) => {
+                    options.sentinel_password_file = Some(value.into());
+                }
+                _ => return Err(OPTION),
+            }
+        }
+        if !options.prefix.as_deref().is_none_or(is_name) {
+            return Err(ParseUrlError("a prefix of letters, digits, `.`, `-` and `_`"));
+        }
+        Ok(options)
+    }
+}
+
+fn is_name(name: &str) -> bool {
+    !name.is_empty() && name.chars().all(|c| c.is_ascii_alphanumeric() || ".-_".contains(c))
+}
+
+fn split(string: &str, separator: char) -> (&str, &str) {
+    string.split_once(separator).unwrap_or((string, ""))
+}
+
+/// Decodes a percent-encoded part of a URL. Returns `None` if the part is empty.
+fn decode(part: &str) -> Result<Option<String>, ParseUrlError> {
+    let decoded = percent_decode_str(part).decode_utf8();
+    let decoded = decoded.map_err(|_| ParseUrlError("percent-encoded UTF-8"))?;
+    Ok((!decoded.is_empty()).then(|| decoded.into_owned()))
+}
+
+/// Reads the file that an option names, without the last line ending.
+fn read(path: Option<&Path>) -> Result<Option<String>, Failure> {
+    let Some(path) = path else { return Ok(None) };
+    match fs::read_to_string(path) {
+        Ok(content) => Ok(Some(content.trim_end_matches(['\r', '\n']).to_owned())),
+        Err(error) => Err(Failure::Refused(format!("cannot read {}: {error}", path.display()))),
+    }
+}
