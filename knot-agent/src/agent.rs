@@ -13,6 +13,7 @@ use knot_protocol::agent::{
     Command, CommandSpec, Hello, MonitorConfig, Report, SHUTDOWN_LIMIT, STARTUP_LIMIT,
     ServerAddress, Startup,
 };
+use knot_protocol::version::Protocols;
 use rand::RngExt as _;
 use tokio::{
     signal::unix::{SignalKind, signal},
@@ -88,7 +89,12 @@ pub async fn run(settings: Settings) -> Result<(), Error> {
     let (config_updates, config) = watch::channel(MonitorConfig::default());
     let (startup_updates, startup) = watch::channel(Startup::default());
     let version = env!("CARGO_PKG_VERSION").to_owned();
-    let hello = Hello { space: launch.space, generation: launch.generation, version, protocol: Protocols::AGENT };
+    let hello = Hello {
+        space: launch.space,
+        generation: launch.generation,
+        version,
+        protocol: Protocols::AGENT,
+    };
     tracing::info!(space = %launch.space, generation = %launch.generation, "agent started");
     let server_links = ServerLinks::default();
     let forwards = Forwards {

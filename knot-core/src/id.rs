@@ -238,7 +238,7 @@ pub struct ServerId(pub Uuid);
 impl ServerId {
     /// Returns the id of the server's document. If this document is deleted, the server was removed
     /// from the cluster.
-    pub(crate) fn document(self) -> DocId {
+    pub fn document(self) -> DocId {
         const KIND: Kind = Kind::new("server");
         DocId { kind: KIND, uuid: self.0 }
     }

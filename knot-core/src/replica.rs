@@ -11,10 +11,10 @@ mod history;
 mod import;
 mod index;
 mod inventory;
-mod statistics;
 mod recent;
 mod records;
 mod service;
+mod statistics;
 mod token;
 mod undelete;
 mod wait;
@@ -35,8 +35,8 @@ pub use history::HistoryError;
 pub use import::{ImportError, Imported};
 pub use inventory::InventoryItem;
 pub use records::UnreadableRecord;
-pub use statistics::Statistics;
 pub use service::{Link, Outbox, ReplicaTask, Service};
+pub use statistics::Statistics;
 pub use token::{CausalityToken, MAX_DOCUMENTS, ParseTokenError};
 use tokio::{
     sync::{mpsc, oneshot},
@@ -117,7 +117,7 @@ pub struct Doc<E> {
 impl<E: Entity> Doc<E> {
     fn new(id: Id<E>, entry: Entry) -> Option<Self> {
         // A document has no heads if its first change is damaged.
-let value = entry.read().filter(|_| !entry.heads.is_empty())?;
+        let value = entry.read().filter(|_| !entry.heads.is_empty())?;
         Some(Self { id, value, entry })
     }
 
@@ -138,11 +138,11 @@ let value = entry.read().filter(|_| !entry.heads.is_empty())?;
     }
 
     /// Returns whether a field has a value that this version does not know. It reads as its default.
-pub fn is_unknown<T: FieldValue>(&self, field: Field<E, T>) -> bool {
-    self.entry.view.fields.get(field.key()).is_some_and(|value| T::from_scalar(value).is_none())
-}
+    pub fn is_unknown<T: FieldValue>(&self, field: Field<E, T>) -> bool {
+        self.entry.view.fields.get(field.key()).is_some_and(|value| T::from_scalar(value).is_none())
+    }
 
-/// Returns whether this server holds changes that its version could not apply.
+    /// Returns whether this server holds changes that its version could not apply.
     pub fn is_behind(&self) -> bool {
         self.entry.view.unapplied > 0
     }
@@ -190,8 +190,8 @@ pub struct Replica {
     began: Instant,
     shown: Arc<Shown>,
     inputs: mpsc::Sender<service::Command>,
-/// Set if callers may commit on their own thread.
-runner: Weak<parking_lot::Mutex<service::Runner>>,
+    /// Set if callers may commit on their own thread.
+    runner: Weak<parking_lot::Mutex<service::Runner>>,
 }
 
 impl fmt::Debug for Replica {
@@ -205,7 +205,15 @@ impl Replica {
     /// Returns a read-only handle to a simulated core. Writes fail with [`CommitError::Stopped`].
     pub(crate) fn reader(me: ServerId, run: u64, schema: Schema, shown: Arc<Shown>) -> Self {
         let (inputs, _) = mpsc::channel(1);
-        Self { me, run, schema: schema.into(), began: Instant::now(), shown, inputs, runner: Weak::new() }
+        Self {
+            me,
+            run,
+            schema: schema.into(),
+            began: Instant::now(),
+            shown,
+            inputs,
+            runner: Weak::new(),
+        }
     }
 
     /// Returns everything that is held: documents with their heads, tombstones and records.
@@ -430,7 +438,9 @@ impl Replica {
     ) -> Result<Vec<ChangeHash>, EditError> {
         let (reply, response) = oneshot::channel();
         let input = input(Box::new(move |outcome| drop(reply.send(outcome))));
-if let Some(input) = self.process_if_idle(input) { self.send(input).await?; }
+        if let Some(input) = self.process_if_idle(input) {
+            self.send(input).await?;
+        }
         response.await.map_err(|_| CommitError::Stopped)?
     }
 

@@ -42,9 +42,9 @@ pub trait Entity: Clone + fmt::Debug + Send + Sync + Sized + 'static {
     /// computed are then rebuilt.
     const VERSION: u32;
     /// The declaration of each field, as text. Tests can find out from it whether a change lacks a new
-/// version.
-const FIELDS: &'static [&'static str];
-/// Returns the fields whose rule is not [`MergeRule::Register`].
+    /// version.
+    const FIELDS: &'static [&'static str];
+    /// Returns the fields whose rule is not [`MergeRule::Register`].
     fn rules() -> Vec<(&'static str, MergeRule)>;
     /// Reads the declared fields. A field that is missing or has another type gets its default.
     fn read(fields: &Fields) -> Self;
@@ -118,7 +118,7 @@ pub struct Schema {
 #[derive(Clone, Debug)]
 struct KindSchema {
     version: u32,
-fields: &'static [&'static str],
+    fields: &'static [&'static str],
     rules: Vec<(&'static str, MergeRule)>,
 }
 
@@ -136,10 +136,10 @@ impl Schema {
         self
     }
 
-/// Returns each kind with its [`Entity::VERSION`] and [`Entity::FIELDS`].
-pub fn declarations(&self) -> impl Iterator<Item = (Kind, u32, &'static [&'static str])> {
-self.kinds.iter().map(|(kind, schema)| (*kind, schema.version, schema.fields))
-}
+    /// Returns each kind with its [`Entity::VERSION`] and [`Entity::FIELDS`].
+    pub fn declarations(&self) -> impl Iterator<Item = (Kind, u32, &'static [&'static str])> {
+        self.kinds.iter().map(|(kind, schema)| (*kind, schema.version, schema.fields))
+    }
 
     /// Returns the version of the declaration for `kind`, or 0 for an unknown kind.
     pub(crate) fn version(&self, kind: Kind) -> u32 {

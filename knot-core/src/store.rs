@@ -47,8 +47,8 @@ pub struct Contents {
     pub tombstones: Vec<Tombstone>,
     /// All records.
     pub records: Vec<Record>,
-/// The subjects and servers of the records that were left out because they are damaged.
-pub damaged_records: Vec<(DocId, ServerId)>,
+    /// The subjects and servers of the records that were left out because they are damaged.
+    pub damaged_records: Vec<(DocId, ServerId)>,
     /// The documents that were committed or deleted last, newest last. About 256 are enough;
     /// duplicates are allowed.
     pub recent: Vec<DocId>,
@@ -177,9 +177,11 @@ pub trait Store: Send {
         Ok(())
     }
 
-/// Returns whether calls wait for nothing but a local disk. An idle replica then commits an edit
-/// on the thread of its caller.
-fn is_local(&self) -> bool { false }
+    /// Returns whether calls wait for nothing but a local disk. An idle replica then commits an edit
+    /// on the thread of its caller.
+    fn is_local(&self) -> bool {
+        false
+    }
 }
 
 impl<S: Store + ?Sized> Store for Box<S> {
@@ -207,7 +209,9 @@ impl<S: Store + ?Sized> Store for Box<S> {
         (**self).check()
     }
 
-fn is_local(&self) -> bool { (**self).is_local() }
+    fn is_local(&self) -> bool {
+        (**self).is_local()
+    }
 }
 
 #[cfg(test)]

@@ -35,6 +35,7 @@ pub use app::{App, Inner, Parts, PortSettings};
 pub(crate) use caller::{Caller, Rights, rights};
 pub(crate) use client_address::client_address;
 pub use client_address::{Network, ParseNetworkError};
+pub(crate) use cluster::left_on_drained;
 pub use cluster::{ClusterControl, JoinTokenError, Reachability};
 pub(crate) use drain::DrainReason;
 pub(crate) use features::{Feature, TurnedOff, check_feature, starts_on_connect, template};

@@ -62,7 +62,14 @@ impl Log {
     /// # Errors
     /// The database cannot be read or written, or a newer version of knot has written it.
     pub fn open(path: &Path, server: ServerId, name: &str) -> Result<Self, Error> {
-        let store = Store::open(path, server)?;
+        let store = match Store::open(path, server) {
+            Err(error) if error.is_damage() => {
+                tracing::error!(%error, "replacing the activity log by the copies on other servers");
+                set_aside(path)?;
+                Store::open(path, server)
+            }
+            opened => opened,
+        }?;
         let server = object("server", server.to_string(), name);
         Ok(Self(Arc::new(Inner {
             server,
@@ -168,6 +175,18 @@ impl Log {
         let done = tokio::task::spawn_blocking(move || work(&mut inner.store.lock())).await;
         done.unwrap_or(Err(Error::Interrupted))
     }
+}
+
+/// Renames a damaged database together with its write-ahead log.
+fn set_aside(path: &Path) -> std::io::Result<()> {
+    let now = Timestamp::now().0;
+    for end in ["db-wal", "db"].into_iter().filter(|end| path.with_extension(end).exists()) {
+        knot_core::file::rename(
+            &path.with_extension(end),
+            &path.with_extension(format!("damaged-{now}.{end}")),
+        )?;
+    }
+    Ok(())
 }
 
 #[cfg(test)]

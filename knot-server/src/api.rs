@@ -53,6 +53,7 @@ use utoipa::{
 use utoipa_axum::{router::OpenApiRouter, routes};
 
 use crate::access::{App, Code, Problem, cookies::SESSION_COOKIE};
+pub(crate) use health::{close_if_draining, unavailable};
 pub use serve::serve;
 pub(crate) use serve::serve_with;
 
@@ -68,19 +69,18 @@ pub fn router(app: App) -> Router {
         .layer(Extension(events::feed::Feed::default()))
         .layer(middleware::from_fn_with_state(etag::Conditions::new(app.clone()), etag::check));
     Router::new()
-        .route("/livez", get(health::live))
-        .route("/readyz", get(health::ready))
         .route("/health", get(health::health))
         .route("/sign-in/link", get(sign_in::link))
         .merge(api)
         .nest(scim::PATH, scim::router())
-        .merge(pages::router())
+        .merge(pages::router(&app))
         .route("/ports/enter", get(crate::ports::enter::enter))
         .route("/agent/{file}", get(agent::archive))
         .layer(DefaultBodyLimit::max(body::MAX_BODY_SIZE))
         .layer(middleware::from_fn_with_state(app.clone(), activity::record))
-        .layer(middleware::from_fn(trace::trace))
-        .with_state(app)
+        .layer(middleware::from_fn_with_state(app.clone(), trace::trace))
+        .with_state(app.clone())
+        .merge(health::probes(app.health.clone()))
 }
 
 /// Responds to paths that do not exist.

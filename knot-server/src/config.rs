@@ -19,11 +19,18 @@ mod check;
 mod file;
 pub mod https;
 mod proxies;
+mod store;
+
+pub use store::StoreLocation;
 
 /// Name of the configuration file in a data directory.
 pub const FILE: &str = "knot.toml";
 /// The default data directory.
 const DEFAULT_DATA_DIR: &str = "/var/lib/knot";
+/// The default port for metrics.
+pub(crate) const METRICS_PORT: u16 = 7390;
+/// HAProxy's default checks need 6 seconds.
+const DEFAULT_DRAIN_NOTICE: Duration = Duration::from_secs(15);
 
 /// The configuration is invalid. Each message names the file or the key.
 #[derive(Debug, thiserror::Error)]
@@ -73,6 +80,9 @@ pub struct Flags {
     /// Failure domain of this server [default: default]
     #[arg(long, env = "KNOT_ZONE")]
     pub zone: Option<String>,
+    /// Database of this server: `sqlite`, or the URL of MySQL or Redis [default: sqlite]
+    #[arg(long, env = "KNOT_STORE", value_name = "URL", hide_env_values = true)]
+    pub store: Option<String>,
     /// Address to serve HTTP on [default: 127.0.0.1:3000]
     #[arg(long, env = "KNOT_HTTP_LISTEN", value_name = "ADDR")]
     pub http: Option<SocketAddr>,
@@ -115,6 +125,12 @@ pub struct Flags {
     /// Public URL of --ports-listen [default: http:// or https:// and the address]
     #[arg(long, env = "KNOT_PORTS_URL", value_name = "URL")]
     pub ports_url: Option<String>,
+    /// Time that a stopping server gives load balancers to notice [default: 15]
+    #[arg(long, env = "KNOT_HTTP_DRAIN_SECONDS", value_name = "SECONDS")]
+    pub http_drain_seconds: Option<u64>,
+    /// Address to serve Prometheus metrics on [default: 127.0.0.1:7390]
+    #[arg(long, env = "KNOT_METRICS_LISTEN", value_name = "ADDR")]
+    pub metrics: Option<SocketAddr>,
     /// The flags of drivers.
     #[command(flatten)]
     pub drivers: DriverFlags,
@@ -129,6 +145,8 @@ pub struct Config {
     pub name: String,
     /// The server's failure domain (zone).
     pub zone: String,
+    /// The server's database.
+    pub store: StoreLocation,
     /// Address that serves the web interface and the API.
     pub http_listen: SocketAddr,
     /// Public URL of this server.
@@ -155,6 +173,10 @@ pub struct Config {
     pub ports_listen: Option<SocketAddr>,
     /// Public URL of `ports_listen`; always set if that is.
     pub ports_url: Option<String>,
+    /// How long a draining server continues to serve requests, so that load balancers notice.
+    pub drain_notice: Duration,
+    /// Address that serves metrics.
+    pub metrics_listen: SocketAddr,
     /// The platforms that spaces may run on, and their settings.
     pub drivers: DriverConfig,
     /// The syslog server that receives the activity log, `HOST:PORT`.
@@ -190,7 +212,21 @@ impl Config {
         let drivers = file.drivers.load(flags.drivers.clone(), &http_url)?;
         let ports_listen = flags.ports_listen.or(file.ports.listen);
         let ports_url = flags.ports_url.clone().or(file.ports.url);
+        let store =
+            flags.store.as_ref().or(file.store.as_ref()).map(|text| text.parse::<StoreLocation>());
+        let store = store
+            .transpose()
+            .map_err(|error| Error::Value { key: "store", why: error.to_string() })?;
         let config = Self {
+            store: store.unwrap_or_default(),
+            drain_notice: seconds(
+                flags.http_drain_seconds.or(file.http.drain_seconds),
+                DEFAULT_DRAIN_NOTICE,
+            ),
+            metrics_listen: flags
+                .metrics
+                .or(file.metrics.listen)
+                .unwrap_or(SocketAddr::from(([127, 0, 0, 1], METRICS_PORT))),
             ports_domain: flags
                 .ports_domain
                 .clone()
@@ -233,6 +269,10 @@ impl Config {
                     file.spaces.volume_retention_hours.map(|hours| hours.saturating_mul(3_600)),
                     defaults.volume_retention,
                 ),
+                memory: file
+                    .spaces
+                    .memory_gib
+                    .map_or(defaults.memory, |gib| gib.saturating_mul(1 << 30)),
                 stop_on_exit: file.spaces.stop_on_exit.unwrap_or(defaults.stop_on_exit),
             },
         };
@@ -310,6 +350,7 @@ mod tests {
         for (file, expected) in [
             ("nmae = 'a'", "nmae"),
             ("name = 7", "line 1"),
+            ("store = 'oracle://x'", "invalid `store`"),
             ("name = 'a b'", "invalid `name`"),
             ("[http]\nlisten = '0.0.0.0:3000'", "http.allow_plain"),
             ("[http]\nurl = 'ftp://x'", "http.url"),

@@ -7,7 +7,7 @@
 mod data;
 
 use std::{
-    io,
+    fmt, io,
     path::{Path, PathBuf},
     time::Duration,
 };
@@ -21,6 +21,7 @@ use tokio::{
 };
 
 pub use self::data::{Change, Changes, DataReply, DataRequest, Import, Reverted};
+use crate::health::Overview;
 
 /// Name of the socket in the data directory.
 pub(crate) const SOCKET_NAME: &str = "control.sock";
@@ -37,6 +38,15 @@ const LONG_TIMEOUT: Duration = Duration::from_secs(30 * 60);
 pub enum Request {
     /// Return the server's status.
     Status,
+    /// Return the state of all servers.
+    Overview,
+    /// Drain the server. The reply comes when it is about to end.
+    Drain {
+        /// How long to wait for SSH connections to end.
+        ssh_wait: Duration,
+    },
+    /// Make a draining server ready again.
+    CancelDrain,
     /// Create a join token for a new server.
     JoinToken,
     /// Remove a server from the cluster.
@@ -45,6 +55,9 @@ pub enum Request {
         server: String,
         /// Whether somebody else may have the server's disk or a copy of it.
         compromised: bool,
+        /// Whether to give up the spaces and volumes of a drained server.
+        #[serde(default)]
+        abandon: bool,
     },
     /// Add a new key to this server.
     RotateKey,
@@ -69,10 +82,14 @@ pub enum Request {
 
 impl Request {
     /// Returns the action for the activity log, and what it concerns; `None` if the request changes
-    /// nothing.
+    /// nothing, or is recorded before it runs.
     pub(crate) fn action(&self) -> Option<(&'static str, &str)> {
         Some(match self {
-            Self::Status | Self::Data(DataRequest::Changes { .. }) => return None,
+            Self::CancelDrain => ("cancel-drain", ""),
+            Self::Status
+            | Self::Overview
+            | Self::Drain { .. }
+            | Self::Data(DataRequest::Changes { .. }) => return None,
             Self::JoinToken => ("invite-server", ""),
             Self::Remove { server, .. } => ("remove-server", server),
             Self::RotateKey | Self::FinishKeyRotation { .. } => ("rotate-server-key", ""),
@@ -86,14 +103,22 @@ impl Request {
         })
     }
 
-    /// Whether answering the request reads the entire database.
+    /// Whether answering the request can take minutes.
     pub(crate) fn is_long(&self) -> bool {
-        matches!(self, Self::Data(DataRequest::Import { .. } | DataRequest::Changes { .. }))
+        matches!(
+            self,
+            Self::Drain { .. }
+                | Self::Data(DataRequest::Import { .. } | DataRequest::Changes { .. })
+        )
     }
 
     /// Returns the time limit for answering the request.
     pub(crate) fn reply_timeout(&self) -> Duration {
-        if self.is_long() { LONG_TIMEOUT } else { EXCHANGE_TIMEOUT }
+        match self {
+            Self::Drain { ssh_wait } => LONG_TIMEOUT.saturating_add(*ssh_wait),
+            _ if self.is_long() => LONG_TIMEOUT,
+            _ => EXCHANGE_TIMEOUT,
+        }
     }
 }
 
@@ -103,6 +128,12 @@ impl Request {
 pub enum Reply {
     /// Replies to [`Request::Status`].
     Status(Status),
+    /// Replies to [`Request::Overview`].
+    Overview(Overview),
+    /// Replies to [`Request::Drain`].
+    Drained(Handover),
+    /// Replies to [`Request::CancelDrain`].
+    DrainCancelled,
     /// Replies to [`Request::JoinToken`] with the token.
     JoinToken(String),
     /// Replies to [`Request::Remove`].
@@ -141,6 +172,30 @@ pub enum Reply {
     Data(DataReply),
     /// The request failed. Contains the message for users.
     Refused(String),
+}
+
+/// What a drained server has handed over.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Handover {
+    /// The name of a healthy server that holds all of its edits.
+    pub held_by: Option<String>,
+    /// Names of the spaces whose agents are connected to no other server.
+    pub unreachable: Vec<String>,
+}
+
+impl fmt::Display for Handover {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match &self.held_by {
+            Some(peer) => write!(f, "{peer} holds all edits of this server"),
+            None => {
+                write!(f, "no other server has confirmed the latest edits: keep this server's data")
+            }
+        }?;
+        if !self.unreachable.is_empty() {
+            write!(f, "; no other server reaches these spaces: {}", self.unreachable.join(", "))?;
+        }
+        Ok(())
+    }
 }
 
 /// How an admin can sign in again.

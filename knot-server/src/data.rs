@@ -4,8 +4,15 @@
 //! The commands work whether the server is running or not.
 
 mod audit;
+mod database;
 mod import;
+mod lock;
+pub(crate) mod members;
+mod migrate;
 mod modes;
+mod monitored;
+mod notes;
+pub(crate) mod rebuild;
 pub(crate) mod removal_marker;
 
 use std::{
@@ -13,21 +20,19 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use knot_core::{
-    id::Author,
-    model,
-    net::identity::Identity,
-    replica::{self, Replica},
-    store::{self, sqlite::SqliteStore},
-    with_causes,
-};
+use knot_core::{id::Author, net::identity::Identity, replica::Replica, store, with_causes};
 
 use crate::{
     config::Config,
     control::{self, DataReply, DataRequest, Reply, Request},
 };
 
+pub(crate) use database::{Database, create, open, open_or_salvage};
+pub use lock::Lock;
+pub use migrate::migrate;
 pub(crate) use modes::protect;
+pub(crate) use monitored::StoreState;
+pub use rebuild::request_rebuild;
 
 /// Name of the database in the data directory.
 pub(crate) const DATABASE: &str = "knot.db";
@@ -86,27 +91,45 @@ pub enum OpenError {
     /// The database is in use, or cannot be read.
     #[error(transparent)]
     Store(#[from] store::Error),
+    /// A file next to the database cannot be read or written.
+    #[error("cannot use {path}: {source}")]
+    File {
+        /// Path of the file.
+        path: PathBuf,
+        /// The cause.
+        source: io::Error,
+    },
+    /// A new server was given a database with data in it.
+    #[error("the database {0} is not empty: give each server a database of its own")]
+    NotEmpty(String),
+    /// Only a running server can do what is necessary.
+    #[error("the database must be rebuilt first: start the server with `knot-server run`")]
+    NeedsRebuild,
+    /// There is nothing to rebuild the database from.
+    #[error(
+        "the database is missing or empty, and this server knows no other one: put the database \
+         back, or copy members.json from another server of the cluster; if you changed `store`, run \
+         `knot-server store migrate`"
+    )]
+    NoSource,
+    /// The hardware is probably failing.
+    #[error(
+        "{0}, for the second time within a week: check this machine's disk, cables and memory, then \
+         run `knot-server rebuild`"
+    )]
+    DamagedAgain(String),
+    /// The damaged files are kept, so a rebuild needs room for a second database.
+    #[error("cannot rebuild the database: that needs {} of free disk space", knot_api::size(*.0))]
+    NoRoom(u64),
+    /// The data could not be copied to another database.
+    #[error(transparent)]
+    Migrate(#[from] knot_stores::MigrateError),
 }
 
-/// Opens the database of a server, and makes the data directory private.
-///
-/// # Errors
-/// The directory cannot be made private, or the database is in use or cannot be read.
-pub(crate) fn open(
-    config: &Config,
-    identity: &Identity,
-) -> Result<(replica::Service, Replica), OpenError> {
-    protect(&config.data)?;
-    let database = config.data.join(DATABASE);
-    // SQLite would let others read a new database. Its log gets the mode of the database.
-    match modes::private_file().create_new(true).open(&database) {
-        Err(source) if source.kind() != io::ErrorKind::AlreadyExists => {
-            return Err(OpenError::Mode { path: database, source });
-        }
-        _ => {}
+impl OpenError {
+    fn file(path: &Path) -> impl Fn(io::Error) -> Self {
+        move |source| Self::File { path: path.to_owned(), source }
     }
-    let store = SqliteStore::open(&database)?;
-    Ok(replica::Service::start(identity.server, model::schema(), Box::new(store))?)
 }
 
 /// Handles a request with the database of a server.

@@ -224,7 +224,7 @@ async fn bring_up(
     let mut ports = ports::Ports::new(http);
     for n in 1..=wanted.max(state.servers.len()) {
         let name = state.servers.get(n - 1).cloned().unwrap_or_else(|| format!("knot-{n}"));
-        let config = servers::configure(dir, &name, &mut ports)?;
+        let config = servers::configure(dir, &name, n - 1, &mut ports)?;
         if state.servers.len() < n {
             if n == 1 {
                 state.password = node::init(&config).await?.password;

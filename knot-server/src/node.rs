@@ -2,10 +2,16 @@
 
 mod api_backend;
 mod control_socket;
+mod drain;
+mod exporter;
+mod http;
 mod leftovers;
+mod monitor;
 mod operator;
 mod peer_queries;
+mod rebuild;
 mod recover;
+mod services;
 mod setup;
 
 use std::{
@@ -14,46 +20,41 @@ use std::{
     os::unix::fs::DirBuilderExt as _,
     path::{Path, PathBuf},
     sync::Arc,
-    time::Duration,
 };
 
+pub use drain::Stop;
 use knot_core::{
-    id::{Author, Id},
-    model::Server,
     net::{
         self, Net,
         identity::{self, Identity},
     },
     replica::{EditError, Replica},
     secrets::SessionKeys,
+    store,
+};
+use knot_spaces::{
+    desired_changes::HeldDesiredChanges,
+    drivers::{Driver, Isolation, IsolationError, Owner},
+    freshness::DataFreshness,
 };
 pub(crate) use leftovers::stop_leftovers;
 pub use operator::{reset_admin, rotate_key};
 pub use recover::{RecoverError, Recovered, recover_alone};
 pub use setup::{InitError, JoinError, NewCluster, init, join_cluster};
-use tokio::net::TcpListener;
-use tokio_util::sync::CancellationToken;
+use tokio::{sync::watch, task::block_in_place};
+use tokio_util::{sync::CancellationToken, task::AbortOnDropHandle};
 
+use self::{drain::Drain, services::Services};
 use crate::{
-    access::{self, App, auth},
-    activity, api,
+    access::{RestoreGate, auth},
+    activity,
     config::Config,
-    data::{self, removal_marker},
-    https::{self, Certificate},
-    ports, ssh,
-};
-use knot_spaces::{
-    self, Engines,
-    desired_changes::HeldDesiredChanges,
-    drivers::{Driver, Isolation, IsolationError, Owner},
+    data::{self, Database, OpenError, StoreState, rebuild::Cause, removal_marker},
+    health::Health,
+    https,
 };
 
-/// How long terminals and requests may continue when the server stops.
-const DRAIN_TIMEOUT: Duration = Duration::from_secs(10);
-/// How long agents may take to connect to another server when this one stops.
-const HANDOVER_TIMEOUT: Duration = Duration::from_secs(2);
-
-/// The server could not be started.
+/// The server could not be started, or cannot continue.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum Error {
@@ -62,7 +63,13 @@ pub enum Error {
     Identity(#[from] identity::Error),
     /// The database cannot be opened.
     #[error(transparent)]
-    Data(#[from] data::OpenError),
+    Data(#[from] OpenError),
+    /// Another process has taken over the database.
+    #[error("{0}")]
+    Taken(String),
+    /// The thread of the replica has panicked.
+    #[error("the replica has ended unexpectedly: see the log, and start the server again")]
+    ReplicaEnded,
     /// The activity log cannot be opened.
     #[error(transparent)]
     Activity(#[from] activity::Error),
@@ -96,158 +103,133 @@ pub enum Error {
     Edit(#[from] EditError),
 }
 
+impl Error {
+    /// Returns whether an automatic restart would be useless or harmful.
+    pub fn needs_operator(&self) -> bool {
+        use OpenError::{DamagedAgain, NoSource, Store};
+        use store::Error::{Taken, TooNew, TooOld};
+        matches!(
+            self,
+            Self::Taken(_)
+                | Self::Data(
+                    DamagedAgain(_) | NoSource | Store(Taken(_) | TooNew { .. } | TooOld { .. })
+                )
+        )
+    }
+}
+
+/// How a run has ended.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum End {
+    /// The server has stopped, as it was told to.
+    Stopped,
+    /// The database is damaged. Drop the runtime with its tasks, and call [`run`] again to rebuild it.
+    Damaged,
+}
+
 /// Handle to a running server, for the control socket and the API. Cheap to clone.
 #[derive(Clone)]
 pub struct Node {
+    config: Arc<Config>,
     identity: Arc<Identity>,
     replica: Replica,
+    store: watch::Receiver<StoreState>,
     net: Net,
     keys: auth::Keys,
-    data: PathBuf,
-    freshness: knot_spaces::freshness::DataFreshness,
-    restored: access::RestoreGate,
+    freshness: DataFreshness,
+    restored: RestoreGate,
     activity: activity::Log,
+    health: Health,
+    drain: Drain,
 }
 
-/// Runs the server of a data directory until `stop` is cancelled, then shuts it down in order.
+/// Runs the server of a data directory until it has drained. Needs a multi-threaded runtime.
 ///
 /// # Errors
-/// The server could not be started.
-pub async fn run(config: &Config, stop: CancellationToken) -> Result<(), Error> {
+/// The server could not be started, or has lost its database.
+pub async fn run(config: &Config, stop: &Stop) -> Result<End, Error> {
     let identity = Arc::new(Identity::load(&config.data)?);
-    let (replica_service, replica) = data::open(config, &identity)?;
-    let activity =
-        activity::Log::open(&config.data.join(activity::DATABASE), identity.server, &config.name)?;
-    let certificate = config.https.clone().map(Certificate::load).transpose()?;
-    let acceptor = certificate.as_ref().map(Certificate::acceptor).transpose()?;
-    let http = TcpListener::bind(config.http_listen)
-        .await
-        .map_err(|source| Error::Http { address: config.http_listen, source })?;
-    let ports_listener = match config.ports_listen {
-        Some(address) => {
-            let bound = TcpListener::bind(address).await;
-            Some(bound.map_err(|source| Error::Http { address, source })?)
-        }
-        None => None,
-    };
+    data::protect(&config.data)?;
+    let _lock = data::Lock::take(&config.data)?;
+    let health = Health::default();
+    let listeners = http::Listeners::bind(config, &health).await?;
+    let (database, replica) = block_in_place(|| data::open_or_salvage(config, &identity))?;
     let socket = net::bind(config.quic_listen)?;
-    let net_service = net::Service::start(Arc::clone(&identity), replica.clone(), socket)?;
-    let net = net_service.net();
-    let removal_watcher = removal_marker::watch(&config.data, &net);
+    let network = net::Service::start(Arc::clone(&identity), replica.clone(), socket)?;
+    let node = Node::new(config, identity, &database, replica, network.net(), health)?;
+    let _removal = AbortOnDropHandle::new(removal_marker::watch(&config.data, &node.net));
+    let _monitor = monitor::start(node.clone()).await;
+    let _exporter = AbortOnDropHandle::new(tokio::spawn(exporter::run(node.clone())));
+
+    let ended = CancellationToken::new();
     let control = control_socket::bind(&config.data)
         .map_err(|source| Error::Control { dir: config.data.clone(), source })?;
-    update_own_document(config, &identity, &replica).await?;
-
-    let isolation = config.drivers.isolation(&config.data).await?;
-    let engines = Engines::new(enabled_drivers(config, &identity, &replica, isolation));
-    let freshness = knot_spaces::freshness::DataFreshness::new(&config.data);
-    let spaces = knot_spaces::Service::start(
-        config.spaces,
-        &config.data,
-        freshness.clone(),
-        replica.clone(),
-        net.clone(),
-        engines.clone(),
-    );
-    let keys = auth::Keys::new(SessionKeys::new(net.keyring().clone()));
-    let node = Node {
-        identity: Arc::clone(&identity),
-        replica: replica.clone(),
-        net: net.clone(),
-        keys: keys.clone(),
-        data: config.data.clone(),
-        restored: access::RestoreGate::new(freshness.clone()),
-        freshness,
-        activity: activity.clone(),
+    let control = tokio::spawn(control_socket::serve(control, node.clone(), ended.clone()));
+    let end = tokio::select! {
+        served = node.serve(listeners, stop) => served.map(|()| End::Stopped),
+        lost = node.lose_database() => lost,
     };
-    let stop_log = CancellationToken::new();
-    let peers = Arc::new(peer_queries::LogPeers { net: net.clone(), replica: replica.clone() });
-    let logging =
-        tokio::spawn(activity.clone().run(peers, config.syslog.clone(), stop_log.clone()));
-    if let Some(streams) = net.take_app_streams() {
-        let (spaces, stop) = (spaces.query_server(), stop_log.clone());
-        tokio::spawn(peer_queries::serve(streams, spaces, activity.clone(), replica.clone(), stop));
-    }
-    if config.http_allow_plain && config.trusted_proxies.is_empty() {
-        tracing::warn!(
-            "http.trusted_proxies is empty: all clients behind a proxy share its address and its limits"
-        );
-    }
-    let drain = CancellationToken::new();
-    let app = App::new(access::Parts {
-        replica,
-        keys,
-        name: config.name.clone(),
-        https: config.http_url.starts_with("https://"),
-        trusted_proxies: config.trusted_proxies.clone(),
-        reach: Arc::new(api_backend::Agents { node: node.clone(), answers: spaces.query_server() }),
-        cluster: Arc::new(api_backend::Cluster::new(node.clone(), engines)),
-        drain: drain.clone(),
-        removed: net.removed(),
-        restored: node.restored.clone(),
-        activity,
-    });
-    let options = config.ssh.then(|| ssh::Options {
-        listen: config.ssh_listen,
-        advertise: config.ssh_advertise.clone(),
-    });
-    let gateway = ssh::Gateway::start(app.clone(), options);
-    if config.ports_domain.is_some() || config.ports_url.is_some() {
-        app.open_ports(access::PortSettings {
-            domain: config.ports_domain.clone(),
-            url: config.ports_url.clone(),
-            main: config.http_url.clone(),
-        });
-    }
-    if let Some(calls) = net.take_agent_streams() {
-        tokio::spawn(ports::space_to_space::serve(app.clone(), calls));
-    }
-    let router = api_backend::refuse_writes_if_removed(api::router(app.clone()), &net);
-    let router = https::strict_transport_security(ports::router(&app, router), acceptor.as_ref());
-    let proxies = config.trusted_proxies.clone();
-    let apart = https::strict_transport_security(ports::apart(&app), acceptor.as_ref());
-    let controlling = tokio::spawn(control_socket::serve(control, node, drain.clone()));
-    stop.run_until_cancelled(app.restored.wait_for_peer(&app.replica)).await;
-    let serving_ports = ports_listener.map(|listener| {
-        tokio::spawn(api::serve_with(
-            listener,
-            acceptor.clone(),
-            proxies.clone(),
-            apart,
-            drain.clone(),
-        ))
-    });
-    let serving = tokio::spawn(api::serve_with(http, acceptor, proxies, router, drain.clone()));
-    let renewing = certificate.map(|one| {
-        let stop = stop.clone();
-        tokio::spawn(async move { stop.run_until_cancelled(one.reload_on_change()).await })
-    });
-    tracing::info!(name = config.name, http = %config.http_listen, quic = %config.quic_listen, "server up");
+    ended.cancel();
+    control.await.ok();
+    network.stop().await;
+    database.stop().await;
+    end
+}
 
-    stop.cancelled().await;
-    tracing::info!(name = config.name, "server stopping");
-    drain.cancel();
-    net.agents().drain();
-    tokio::join!(
-        app.sessions_ended(DRAIN_TIMEOUT),
-        gateway.ended(DRAIN_TIMEOUT),
-        net.agents().wait_for_handover(HANDOVER_TIMEOUT)
-    );
-    tokio::time::timeout(DRAIN_TIMEOUT, serving).await.ok();
-    if let Some(serving) = serving_ports {
-        tokio::time::timeout(DRAIN_TIMEOUT, serving).await.ok();
+impl Node {
+    fn new(
+        config: &Config,
+        identity: Arc<Identity>,
+        database: &Database,
+        replica: Replica,
+        net: Net,
+        health: Health,
+    ) -> Result<Self, Error> {
+        let (freshness, log) =
+            (DataFreshness::new(&config.data), config.data.join(activity::DATABASE));
+        Ok(Self {
+            config: Arc::new(config.clone()),
+            store: database.state.clone(),
+            keys: auth::Keys::new(SessionKeys::new(net.keyring().clone())),
+            restored: RestoreGate::new(freshness.clone()),
+            activity: activity::Log::open(&log, identity.server, &config.name)?,
+            drain: Drain::new(&config.data),
+            identity,
+            replica,
+            net,
+            freshness,
+            health,
+        })
     }
-    if let Some(renewing) = renewing {
-        renewing.await.ok();
+
+    /// Serves users and runs spaces, from the end of any rebuild until the server has drained.
+    async fn serve(&self, listeners: http::Listeners, stop: &Stop) -> Result<(), Error> {
+        let Some(rebuilt) = stop.requested.run_until_cancelled(self.finish_rebuild()).await else {
+            return Ok(());
+        };
+        rebuilt?;
+        let services = Services::start(self, listeners, stop).await?;
+        let Config { name, http_listen, quic_listen, .. } = &*self.config;
+        tracing::info!(name, http = %http_listen, quic = %quic_listen, "server up");
+        let by_operator = self.drain.wait(stop, self.config.drain_notice).await;
+        tracing::info!(name, "server stopping");
+        services.stop().await;
+        self.hand_over(by_operator).await;
+        Ok(())
     }
-    controlling.await.ok();
-    stop_log.cancel();
-    logging.await.ok();
-    spaces.stop().await;
-    net_service.stop().await;
-    removal_watcher.abort();
-    replica_service.stop().await;
-    Ok(())
+
+    /// Waits until this run can no longer use its database. Spaces then keep running.
+    async fn lose_database(&self) -> Result<End, Error> {
+        let mut store = self.store.clone();
+        match store.wait_for(StoreState::is_final).await.map(|state| state.clone()) {
+            Ok(StoreState::Damaged(error)) => {
+                data::rebuild::begin(&self.config, Cause::Damaged(error))?;
+                Ok(End::Damaged)
+            }
+            Ok(StoreState::Taken(error)) => Err(Error::Taken(error)),
+            _ => Err(Error::ReplicaEnded),
+        }
+    }
 }
 
 /// Creates a directory that only its owner can enter.
@@ -264,29 +246,4 @@ fn enabled_drivers(
     let owner = Owner { cluster: identity.cluster, home: identity.server.0 };
     let desired = Arc::new(HeldDesiredChanges(replica.clone()));
     config.drivers.drivers(owner, &config.data, isolation, desired)
-}
-
-/// Updates the name, zone and addresses in this server's own document if they have changed.
-async fn update_own_document(
-    config: &Config,
-    identity: &Identity,
-    replica: &Replica,
-) -> Result<(), EditError> {
-    let own = Id::<Server>::from_uuid(identity.server.0);
-    if replica.get(own).is_none() {
-        // The server was removed, or its document has not arrived yet.
-        return Ok(());
-    }
-    let Config { name, zone, quic_advertise, http_url, ssh, .. } = config.clone();
-    let edit = replica.edit(own, Author::Server(identity.server), move |server| {
-        server.set(Server::name, name);
-        server.set(Server::zone, zone);
-        server.set(Server::quic, quic_advertise);
-        server.set(Server::http, http_url);
-        if !ssh {
-            server.set(Server::ssh, String::new());
-        }
-        Ok(())
-    });
-    edit.await.map(drop)
 }

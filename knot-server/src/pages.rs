@@ -35,6 +35,7 @@ use axum::response::{Html, IntoResponse, Response};
 
 pub use account::AccountPage;
 pub use activity::{ActivityPage, ActivityRow};
+pub(crate) use assets::{asset, asset_set, foreign_asset};
 pub use assets::{static_router, static_url};
 pub use chrome::{Allowed, Chrome, RunningSpace, Viewer};
 pub use details::{Chart, Dependency, MoveTargets, Settings, Sharing, SpaceFacts, SpacePage};
@@ -46,7 +47,7 @@ pub use local_path::LocalPath;
 pub use new_space::{ChosenTemplate, NewSpacePage, TemplateChoice};
 pub use providers::ProvidersPage;
 pub use second_factor::{QrImage, SecondFactorPage};
-pub use servers::{ServerRow, ServersPage};
+pub use servers::ServersPage;
 pub use sign_in::{SignInCodePage, SignInPage};
 pub use spaces::{Conflict, ConflictingValue, SpaceRights, SpaceRow, SpacesPage};
 pub use templates::{

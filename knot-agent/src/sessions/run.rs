@@ -198,8 +198,11 @@ async fn receive_frames(
     let mut chunks = Some(chunks);
     while let Some(frame) = read_raw(receive, MAX_AGENT_FRAME).await? {
         activity.touch();
-        let message = match ToAgent::from_frame(&frame) { Err(wire::Error::Unknown(_)) => continue, other => other? };
-match message {
+        let message = match ToAgent::from_frame(&frame) {
+            Err(wire::Error::Unknown(_)) => continue,
+            other => other?,
+        };
+        match message {
             ToAgent::Stdin(bytes) => {
                 if let Some(chunks) = &chunks {
                     // The receiver outlives this loop, so this cannot fail.

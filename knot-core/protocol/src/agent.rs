@@ -166,9 +166,9 @@ pub struct Hello {
     pub generation: Generation,
     /// Version of the agent. For display only.
     pub version: String,
-/// Protocol numbers that the agent supports.
-#[serde(default)]
-pub protocol: Protocols,
+    /// Protocol numbers that the agent supports.
+    #[serde(default)]
+    pub protocol: Protocols,
 }
 
 /// Reply to [`Hello`], sent again whenever its content changes.
@@ -183,9 +183,9 @@ pub struct Welcome {
     /// connection until the server closes it.
     #[serde(default)]
     pub draining: bool,
-/// Protocol numbers that the server supports.
-#[serde(default)]
-pub protocol: Protocols,
+    /// Protocol numbers that the server supports.
+    #[serde(default)]
+    pub protocol: Protocols,
 }
 
 /// Health check, idle timeout and forwarded ports of a space, as its template and document define

@@ -34,9 +34,9 @@ pub enum Error {
     #[error("malformed CBOR: {0}")]
     Malformed(#[source] serde_cbor::Error),
     /// The item has a variant that this version does not know.
-#[error("message from a newer version: {0}")]
-Unknown(#[source] serde_cbor::Error),
-/// The value cannot be written as CBOR.
+    #[error("message from a newer version: {0}")]
+    Unknown(#[source] serde_cbor::Error),
+    /// The value cannot be written as CBOR.
     #[error("not encodable as CBOR: {0}")]
     Unencodable(#[source] serde_cbor::Error),
     /// The frame is longer than the limit.
@@ -60,9 +60,13 @@ pub fn encode<T: Serialize>(value: &T) -> Result<Vec<u8>, Error> {
 /// Decodes one value, which must span all of `bytes` and may borrow from them.
 pub fn decode<'a, T: Deserialize<'a>>(bytes: &'a [u8]) -> Result<T, Error> {
     serde_cbor::from_slice(bytes).map_err(|error| {
-// serde reports the kind of an error only in its message.
-if error.to_string().starts_with("unknown variant") { Error::Unknown(error) } else { Error::Malformed(error) }
-})
+        // serde reports the kind of an error only in its message.
+        if error.to_string().starts_with("unknown variant") {
+            Error::Unknown(error)
+        } else {
+            Error::Malformed(error)
+        }
+    })
 }
 
 /// Encodes one value as a frame.
@@ -237,19 +241,30 @@ mod tests {
     }
 
     #[tokio::test]
-async fn unknown_variants_are_skipped_but_malformed_ones_are_not() {
-    #[derive(Serialize)]
-    enum Newer { Unit, Content(u8), Known { added: u8 }, Changed(u8) }
-    #[derive(Debug, Deserialize)]
-    enum Older { Known {}, Changed {} }
-    let frames = [Newer::Unit, Newer::Content(1), Newer::Known { added: 1 }, Newer::Changed(1)];
-    let bytes = frames.map(|frame| encode_frame(&frame, 64).unwrap()).concat();
-    let mut stream = bytes.as_slice();
-    assert!(matches!(read_known_frame(&mut stream, 64).await, Ok(Some(Older::Known {}))));
-    assert!(matches!(read_known_frame::<_, Older>(&mut stream, 64).await, Err(Error::Malformed(_))));
-}
+    async fn unknown_variants_are_skipped_but_malformed_ones_are_not() {
+        #[derive(Serialize)]
+        enum Newer {
+            Unit,
+            Content(u8),
+            Known { added: u8 },
+            Changed(u8),
+        }
+        #[derive(Debug, Deserialize)]
+        enum Older {
+            Known {},
+            Changed {},
+        }
+        let frames = [Newer::Unit, Newer::Content(1), Newer::Known { added: 1 }, Newer::Changed(1)];
+        let bytes = frames.map(|frame| encode_frame(&frame, 64).unwrap()).concat();
+        let mut stream = bytes.as_slice();
+        assert!(matches!(read_known_frame(&mut stream, 64).await, Ok(Some(Older::Known {}))));
+        assert!(matches!(
+            read_known_frame::<_, Older>(&mut stream, 64).await,
+            Err(Error::Malformed(_))
+        ));
+    }
 
-#[test]
+    #[test]
     fn deep_nesting_is_rejected() {
         let bytes = vec![0x81; 100_000];
         assert!(matches!(decode::<Vec<u8>>(&bytes), Err(Error::Malformed(_))));

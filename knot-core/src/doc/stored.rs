@@ -111,9 +111,11 @@ impl Document {
     }
 
     /// Returns whether [`Self::load`] left something out, and the document was not compacted since.
-pub(crate) fn is_damaged(&self) -> bool { self.damaged }
+    pub(crate) fn is_damaged(&self) -> bool {
+        self.damaged
+    }
 
-fn load_chunk(&mut self, number: u32, chunk: &[u8]) -> bool {
+    fn load_chunk(&mut self, number: u32, chunk: &[u8]) -> bool {
         let Some(layer) = Layer::from_chunk(chunk, |change| change.layer == number) else {
             return false;
         };

@@ -132,21 +132,31 @@ pub struct ServerStatus {
     pub stale_spaces: BTreeSet<Uuid>,
     /// How far the server isolates the spaces of platform `local`.
     #[serde(default, deserialize_with = "default_if_unknown")]
-pub local_isolation: LocalIsolation,
-/// The memory that the server offers to spaces, in bytes.
-#[serde(default)]
-pub memory: u64,
-/// The server's [`Template::FEATURES`](super::Template::FEATURES).
-#[serde(default)]
-pub features: BTreeSet<String>,
+    pub local_isolation: LocalIsolation,
+    /// The memory that the server offers to spaces, in bytes.
+    #[serde(default)]
+    pub memory: u64,
+    /// The server's [`Template::FEATURES`](super::Template::FEATURES).
+    #[serde(default)]
+    pub features: BTreeSet<String>,
 }
 
 /// Decodes a value, so that one from a newer version does not make the whole record unreadable.
-fn default_if_unknown<'de, D, T>(deserializer: D) -> Result<T, D::Error> where D: Deserializer<'de>, T: Deserialize<'de> + Default {
+fn default_if_unknown<'de, D, T>(deserializer: D) -> Result<T, D::Error>
+where
+    D: Deserializer<'de>,
+    T: Deserialize<'de> + Default,
+{
     #[derive(Deserialize)]
     #[serde(untagged)]
-    enum Value<T> { Known(T), Unknown(IgnoredAny) }
-    Ok(match Value::deserialize(deserializer)? { Value::Known(value) => value, Value::Unknown(_) => T::default() })
+    enum Value<T> {
+        Known(T),
+        Unknown(IgnoredAny),
+    }
+    Ok(match Value::deserialize(deserializer)? {
+        Value::Known(value) => value,
+        Value::Unknown(_) => T::default(),
+    })
 }
 
 /// How far a server isolates the spaces on its own machine from each other, from itself, and from

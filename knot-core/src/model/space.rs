@@ -319,10 +319,10 @@ pub struct SpaceStatus {
     /// larger changes.
     #[serde(default)]
     pub disk: u64,
-/// The number above which the next generation must be. A rebuilt database may have forgotten
-/// starts, so the home then skips numbers.
-#[serde(default)]
-pub skipped_to: u64,
+    /// The number above which the next generation must be. A rebuilt database may have forgotten
+    /// starts, so the home then skips numbers.
+    #[serde(default)]
+    pub skipped_to: u64,
 }
 
 impl SpaceStatus {
@@ -358,9 +358,9 @@ pub enum NoticeKind {
     Waiting,
     /// Another partition manages the space on an engine that servers share.
     ManagedElsewhere,
-/// A kind from a newer version.
-#[serde(other)]
-Unknown,
+    /// A kind from a newer version.
+    #[serde(other)]
+    Unknown,
 }
 
 /// The state of a space on a shared engine, as seen by a stand-in for its home.

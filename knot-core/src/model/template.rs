@@ -125,11 +125,11 @@ pub fn is_path(path: &str) -> bool {
 }
 
 impl Template {
-/// The elements of `needs` that this version knows.
-///
-/// An older home ignores fields that it does not know. If that is not safe for a new field, add
-/// its name here, and to the `needs` of each template that sets the field.
-pub const FEATURES: &[&str] = &[];
+    /// The elements of `needs` that this version knows.
+    ///
+    /// An older home ignores fields that it does not know. If that is not safe for a new field, add
+    /// its name here, and to the `needs` of each template that sets the field.
+    pub const FEATURES: &[&str] = &[];
 
     /// Returns whether the template allows its spaces in a zone.
     pub fn allows_zone(&self, zone: &str) -> bool {

@@ -14,6 +14,7 @@ use parking_lot::Mutex;
 use quinn::{Connection, RecvStream, SendStream};
 use serde::{Deserialize, Serialize};
 use tokio::{sync::watch, time::timeout};
+use tokio_util::task::TaskTracker;
 use uuid::Uuid;
 
 use super::{app_streams::AppStreams, links::PeerLinks, peer::CLOSE_REFUSED};
@@ -23,7 +24,8 @@ use crate::{
     id::{DocId, Id, ServerId},
     model::{Space, Template},
     replica::{Changed, Replica},
-    schema::Entity as _, version::Protocols,
+    schema::Entity as _,
+    version::Protocols,
     wire::{self, MAX_AGENT_FRAME},
 };
 
@@ -45,9 +47,9 @@ pub struct AgentPresence {
     /// Whether the server is draining. Other routes to the agent are then preferred.
     #[serde(default)]
     pub draining: bool,
-/// The newest protocol number that the agent supports.
-#[serde(default)]
-pub protocol: u32,
+    /// The newest protocol number that the agent supports.
+    #[serde(default)]
+    pub protocol: u32,
 }
 
 /// Route from this server to the agent of a space.
@@ -82,6 +84,7 @@ pub struct Agents {
     servers: watch::Receiver<Vec<ServerAddress>>,
     draining: Arc<watch::Sender<bool>>,
     streams: AppStreams<AgentStream>,
+    relays: TaskTracker,
 }
 
 /// Stream that an agent has opened. It begins with an [`crate::agent::Outgoing`]. The agent is
@@ -112,7 +115,15 @@ impl Agents {
         servers: watch::Receiver<Vec<ServerAddress>>,
     ) -> Self {
         let streams = AppStreams::new();
-        Self { replica, links, linked: Arc::default(), servers, draining: Arc::default(), streams }
+        Self {
+            replica,
+            links,
+            linked: Arc::default(),
+            servers,
+            draining: Arc::default(),
+            streams,
+            relays: TaskTracker::new(),
+        }
     }
 
     /// Returns whether an agent of this generation of a space, or of a later one, is connected to
@@ -140,10 +151,19 @@ impl Agents {
 
     /// Asks the connected agents to connect to other servers, because this one is about to stop.
     /// Their connections stay up until then. `false` withdraws the request.
-pub fn set_draining(&self, draining: bool) { self.draining.send_replace(draining); }
+    pub fn set_draining(&self, draining: bool) {
+        self.draining.send_if_modified(|now| std::mem::replace(now, draining) != draining);
+    }
 
-/// Returns the spaces whose agents are connected to this server.
-pub fn spaces(&self) -> Vec<Uuid> { self.linked.lock().keys().copied().collect() }
+    /// Returns the spaces whose agents are connected to this server.
+    pub fn spaces(&self) -> Vec<Uuid> {
+        self.linked.lock().keys().copied().collect()
+    }
+
+    /// Returns the number of sessions that this server relays for its peers.
+    pub fn relayed(&self) -> usize {
+        self.relays.len()
+    }
 
     /// Waits until each agent that is connected to this server is connected to another one too, but
     /// at most for `limit`. Returns at once if no other server is reachable.
@@ -160,15 +180,17 @@ pub fn spaces(&self) -> Vec<Uuid> { self.linked.lock().keys().copied().collect()
     }
 
     /// Returns the spaces whose agents are connected to this server, and to no other one that is
-/// reachable and not draining.
-pub fn linked_only_here(&self) -> Vec<Uuid> {
-    let stays = |(server, agent): &(ServerId, AgentPresence)| *server != self.replica.me() && !agent.draining;
-    let mut spaces = self.spaces();
-    spaces.retain(|space| !self.replica.presence(subject(*space)).iter().any(stays));
-    spaces
-}
+    /// reachable and not draining.
+    pub fn linked_only_here(&self) -> Vec<Uuid> {
+        let stays = |(server, agent): &(ServerId, AgentPresence)| {
+            *server != self.replica.me() && !agent.draining
+        };
+        let mut spaces = self.spaces();
+        spaces.retain(|space| !self.replica.presence(subject(*space)).iter().any(stays));
+        spaces
+    }
 
-/// Returns the current route from this server to the agent of a space.
+    /// Returns the current route from this server to the agent of a space.
     pub fn route(&self, space: Id<Space>) -> AgentRoute {
         if self.current(space.uuid()).is_some() {
             return AgentRoute::Direct;
@@ -245,7 +267,7 @@ pub fn linked_only_here(&self) -> Vec<Uuid> {
             None => None,
         };
         if let Some(agent) = opened {
-            relay::copy((send, receive), agent).await;
+            self.relays.track_future(relay::copy((send, receive), agent)).await;
             return;
         }
         relay::refuse(&mut send).await;
@@ -271,7 +293,8 @@ pub fn linked_only_here(&self) -> Vec<Uuid> {
             older.connection.close(CLOSE_REFUSED, b"replaced by a newer connection");
         }
         tracing::info!(%space, %generation, "agent connected");
-        let presence = watch::Sender::new(AgentPresence { generation, protocol, ..AgentPresence::default() });
+        let presence =
+            watch::Sender::new(AgentPresence { generation, protocol, ..AgentPresence::default() });
         tokio::select! {
             _ = connection.closed() => {}
             () = self.send_updates(space, sent, control) => {}
@@ -294,10 +317,10 @@ pub fn linked_only_here(&self) -> Vec<Uuid> {
             return None;
         }
         if Protocols::AGENT.common(hello.protocol).is_none() {
-tracing::warn!(%space, protocols = %hello.protocol, "unsupported agent: restart its space");
-return None;
-}
-let welcome = self.current_welcome(space);
+            tracing::warn!(%space, protocols = %hello.protocol, "unsupported agent: restart its space");
+            return None;
+        }
+        let welcome = self.current_welcome(space);
         wire::write_frame(&mut send, &welcome, MAX_AGENT_FRAME).await.ok()?;
         Some((hello.protocol.newest, welcome, send, receive))
     }
@@ -315,21 +338,29 @@ let welcome = self.current_welcome(space);
     }
 
     /// Publishes an agent's presence after each change, until its connection is replaced.
-async fn publish(&self, connection: &Connection, space: Uuid, mut reported: watch::Receiver<AgentPresence>) {
-    let mut draining = self.draining.subscribe();
-    let is_this = |linked: Linked| linked.connection.stable_id() == connection.stable_id();
-    while self.linked(space).is_some_and(is_this) {
-        let presence = AgentPresence { draining: *draining.borrow_and_update(), ..reported.borrow_and_update().clone() };
-        self.replica.publish_presence(subject(space), Some(&presence)).await.ok();
+    async fn publish(
+        &self,
+        connection: &Connection,
+        space: Uuid,
+        mut reported: watch::Receiver<AgentPresence>,
+    ) {
+        let mut draining = self.draining.subscribe();
+        let is_this = |linked: Linked| linked.connection.stable_id() == connection.stable_id();
+        while self.linked(space).is_some_and(is_this) {
+            let presence = AgentPresence {
+                draining: *draining.borrow_and_update(),
+                ..reported.borrow_and_update().clone()
+            };
+            self.replica.publish_presence(subject(space), Some(&presence)).await.ok();
             tokio::select! {
                 Ok(()) = reported.changed() => {}
                 Ok(()) = draining.changed() => {}
                 else => return,
             }
+        }
     }
-}
 
-/// Sends the agent a new [`Welcome`] whenever its content changes, until the connection ends.
+    /// Sends the agent a new [`Welcome`] whenever its content changes, until the connection ends.
     async fn send_updates(&self, space: Uuid, mut sent: Welcome, mut control: SendStream) {
         let (mut servers, mut draining) = (self.servers.clone(), self.draining.subscribe());
         let mut changes = self.replica.watch(&[Space::KIND, Template::KIND]);
@@ -399,7 +430,9 @@ async fn publish(&self, connection: &Connection, space: Uuid, mut reported: watc
 
 /// Puts an agent's reports into its presence, until its stream ends.
 async fn receive_reports(mut reports: RecvStream, presence: &watch::Sender<AgentPresence>) {
-    while let Ok(Some(report)) = wire::read_known_frame::<_, Report>(&mut reports, MAX_AGENT_FRAME).await {
+    while let Ok(Some(report)) =
+        wire::read_known_frame::<_, Report>(&mut reports, MAX_AGENT_FRAME).await
+    {
         presence.send_modify(|presence| presence.report = Some(report.bounded()));
         tokio::time::sleep(MIN_REPORT_INTERVAL).await;
     }

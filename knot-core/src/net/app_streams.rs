@@ -25,8 +25,8 @@ const OPEN_TIMEOUT: Duration = Duration::from_secs(5);
 pub struct AppStream {
     /// The server that opened the stream.
     pub peer: ServerId,
-/// The request for which it did so.
-pub origin: Origin,
+    /// The request for which it did so.
+    pub origin: Origin,
     /// Half of the stream that goes to the peer.
     pub send: SendStream,
     /// Half of the stream that comes from the peer.
@@ -87,7 +87,7 @@ pub(super) async fn open(
     let opened = timeout(OPEN_TIMEOUT, async {
         let (mut send, receive) = connection.open_bi().await.map_err(io::Error::from)?;
         let open = Open::Application { origin: Origin::current() };
-let open = wire::write_frame(&mut send, &open, MAX_UNAUTHENTICATED_FRAME).await;
+        let open = wire::write_frame(&mut send, &open, MAX_UNAUTHENTICATED_FRAME).await;
         open.map_err(io::Error::other)?;
         Ok((send, receive))
     });

@@ -6,7 +6,10 @@ use std::time::Duration;
 use quinn::{Connection, SendStream};
 use tokio::time::{sleep, timeout};
 
-use super::{peer::{self, Open, Standing}, shared::Shared};
+use super::{
+    peer::{self, Open, Standing},
+    shared::Shared,
+};
 use crate::{
     id::ServerId,
     replica::{InventoryItem, Replica},
@@ -38,7 +41,8 @@ pub(super) async fn catch_up(shared: &Shared, peer: ServerId) -> Result<(), Catc
     let connection = shared.links.connection(peer).ok_or(CatchUpError::Interrupted)?;
     // Asked first: a peer that finishes its rebuild later has more than its inventory lists.
     let standing = peer::request(&connection, &Open::Standing).await;
-    let Standing { rebuilding, removed, root, .. } = standing.map_err(|_| CatchUpError::Interrupted)?;
+    let Standing { rebuilding, removed, root, .. } =
+        standing.map_err(|_| CatchUpError::Interrupted)?;
     if removed {
         return Err(CatchUpError::Removed);
     }
@@ -61,7 +65,8 @@ async fn wait_for_inventory(replica: &Replica, connection: &Connection) -> Optio
     let (mut send, mut receive) = connection.open_bi().await.ok()?;
     wire::write_frame(&mut send, &Open::Inventory, MAX_UNAUTHENTICATED_FRAME).await.ok()?;
     loop {
-        let items: Vec<InventoryItem> = wire::read_frame(&mut receive, MAX_PEER_FRAME).await.ok()??;
+        let items: Vec<InventoryItem> =
+            wire::read_frame(&mut receive, MAX_PEER_FRAME).await.ok()??;
         if items.is_empty() {
             return Some(());
         }
@@ -74,7 +79,10 @@ async fn wait_for_inventory(replica: &Replica, connection: &Connection) -> Optio
 }
 
 /// Answers [`Open::Inventory`]. An empty frame marks the end.
-pub(super) async fn send_inventory(replica: &Replica, send: &mut SendStream) -> Result<(), wire::Error> {
+pub(super) async fn send_inventory(
+    replica: &Replica,
+    send: &mut SendStream,
+) -> Result<(), wire::Error> {
     for items in replica.inventory().chunks(ITEMS_PER_FRAME).chain([&[][..]]) {
         wire::write_frame(send, &items, MAX_PEER_FRAME).await?;
     }

@@ -88,7 +88,10 @@ fn superseded(shared: &Shared, server: &Server) -> bool {
     let accepted = server.accepted();
     let next_accepted = shared.own_keys.next().is_some_and(|next| accepted.contains(&next));
     // During a rebuild, the document may lack the latest keys.
-!shared.replica.is_rebuilding() && !accepted.is_empty() && !accepted.contains(&shared.own_keys.current()) && !next_accepted
+    !shared.replica.is_rebuilding()
+        && !accepted.is_empty()
+        && !accepted.contains(&shared.own_keys.current())
+        && !next_accepted
 }
 
 /// Dials a peer whenever there is no link to it, until `stop` is cancelled.

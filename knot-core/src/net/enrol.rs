@@ -101,12 +101,18 @@ impl Enrolling {
         let EnrolRequest { space, secret_key, enrol: Enrol { generation, key } } = request;
         let _guard = self.lock.lock().await;
         let (id, me) = (Id::<Space>::from_uuid(space), self.replica.me());
-        if self.replica.is_rebuilding() { return Enrolled::HomeUnreachable; }
-let is_current = |status: &SpaceStatus| (status.generation, status.agent) == (generation, Some(secret_key));
-let Some(status) = self.replica.record(id, me).filter(is_current) else { return Enrolled::StaleGeneration };
-let record = AgentKey { generation, key };
+        if self.replica.is_rebuilding() {
+            return Enrolled::HomeUnreachable;
+        }
+        let is_current = |status: &SpaceStatus| {
+            (status.generation, status.agent) == (generation, Some(secret_key))
+        };
+        let Some(status) = self.replica.record(id, me).filter(is_current) else {
+            return Enrolled::StaleGeneration;
+        };
+        let record = AgentKey { generation, key };
         let known = self.replica.try_record::<AgentKey>(subject(space), me);
-match known.unwrap_or_default() {
+        match known.unwrap_or_default() {
             Some(known) if known == record => Enrolled::Accepted,
             Some(known) if known.generation == generation => {
                 tracing::error!(
@@ -116,11 +122,13 @@ match known.unwrap_or_default() {
                 );
                 Enrolled::SecretUsed
             }
-            _ if status.skipped_to > generation.n || (known.is_err() && status.state == ObservedState::Running) => {
-tracing::error!(%space, "the agent's key may have been lost: restart the space");
-Enrolled::SecretUsed
-}
-_ => match self.replica.publish_record(subject(space), &record).await {
+            _ if status.skipped_to > generation.n
+                || (known.is_err() && status.state == ObservedState::Running) =>
+            {
+                tracing::error!(%space, "the agent's key may have been lost: restart the space");
+                Enrolled::SecretUsed
+            }
+            _ => match self.replica.publish_record(subject(space), &record).await {
                 Ok(()) => Enrolled::Accepted,
                 Err(error) => {
                     tracing::error!(%space, %error, "failed to store an agent's key");

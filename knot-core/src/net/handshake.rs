@@ -20,7 +20,8 @@ use super::{
 use crate::{
     clock::Timestamp,
     id::{Id, ServerId},
-    model::Server, version::Protocols,
+    model::Server,
+    version::Protocols,
 };
 
 /// How long the linked run of a server may take to respond when another run of it connects.
@@ -33,7 +34,8 @@ pub(super) fn hello(shared: &Shared, to: ServerId) -> Hello {
         run: shared.run,
         process: shared.process,
         accepts: shared.key_registry.keys_of(to),
-        now: Timestamp::now(), protocol: Protocols::PEER,
+        now: Timestamp::now(),
+        protocol: Protocols::PEER,
     }
 }
 

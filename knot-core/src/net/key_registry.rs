@@ -43,8 +43,8 @@ struct Keys {
     roles: HashMap<KeyFingerprint, Role>,
     by_subject: HashMap<DocId, Vec<KeyFingerprint>>,
     /// Keys of members whose documents may be missing or incomplete.
-introduced: HashMap<ServerId, Vec<KeyFingerprint>>,
-/// Keys of former members, and why they are rejected. The TLS alert tells their holders.
+    introduced: HashMap<ServerId, Vec<KeyFingerprint>>,
+    /// Keys of former members, and why they are rejected. The TLS alert tells their holders.
     rejected: HashMap<KeyFingerprint, KeyStatus>,
 }
 
@@ -88,20 +88,22 @@ impl KeyRegistry {
     }
 
     /// Accepts the keys of a server until the data says otherwise.
-pub(super) fn introduce(&self, replica: &Replica, server: ServerId, keys: &[KeyFingerprint]) {
-    self.0.write().introduced.insert(server, keys.to_vec());
-    self.follow(replica, server.document());
-}
+    pub(super) fn introduce(&self, replica: &Replica, server: ServerId, keys: &[KeyFingerprint]) {
+        self.0.write().introduced.insert(server, keys.to_vec());
+        self.follow(replica, server.document());
+    }
 
-/// Returns the introduced keys of a server that its document does not mention yet.
-fn introduced_roles(&self, replica: &Replica, id: Id<Server>) -> Vec<(KeyFingerprint, Role)> {
-    let (server, mentioned) = (ServerId(id.uuid()), replica.get(id).as_ref().map(all_keys));
-    let mut keys = self.0.read().introduced.get(&server).cloned().unwrap_or_default();
-    keys.retain(|key| replica.tombstone(id).is_none() && !mentioned.iter().flatten().any(|other| other == key));
-    keys.into_iter().map(|key| (key, Role::Peer(server))).collect()
-}
+    /// Returns the introduced keys of a server that its document does not mention yet.
+    fn introduced_roles(&self, replica: &Replica, id: Id<Server>) -> Vec<(KeyFingerprint, Role)> {
+        let (server, mentioned) = (ServerId(id.uuid()), replica.get(id).as_ref().map(all_keys));
+        let mut keys = self.0.read().introduced.get(&server).cloned().unwrap_or_default();
+        keys.retain(|key| {
+            replica.tombstone(id).is_none() && !mentioned.iter().flatten().any(|other| other == key)
+        });
+        keys.into_iter().map(|key| (key, Role::Peer(server))).collect()
+    }
 
-/// Updates the keys of one document or record. Returns whether a key has lost its role.
+    /// Updates the keys of one document or record. Returns whether a key has lost its role.
     pub(super) fn follow(&self, replica: &Replica, subject: DocId) -> bool {
         let roles = if subject == DocId::from(Id::<Server>::from_uuid(subject.uuid)) {
             let id = Id::<Server>::from_uuid(subject.uuid);
@@ -193,7 +195,8 @@ fn agent_roles(replica: &Replica, id: Id<Space>) -> Vec<(KeyFingerprint, Role)> 
         ObservedState::Provisioning
             | ObservedState::Starting
             | ObservedState::Running
-            | ObservedState::Stopping | ObservedState::Unknown
+            | ObservedState::Stopping
+            | ObservedState::Unknown
     );
     if !runs || generation.term != space.placement.term {
         return Vec::new();

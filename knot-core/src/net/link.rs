@@ -1,6 +1,7 @@
 //! A running link to a peer: replica messages, SWIM datagrams, and the streams that the peer opens.
 
-use std::{convert::Infallible,
+use std::{
+    convert::Infallible,
     sync::{
         Arc,
         atomic::{AtomicUsize, Ordering},
@@ -11,16 +12,21 @@ use std::{convert::Infallible,
 use bytes::Bytes;
 use quinn::{Connection, RecvStream, SendStream, VarInt};
 use serde::Serialize;
-use tokio::{sync::mpsc, time::{sleep, timeout}};
+use tokio::{
+    sync::mpsc,
+    time::{sleep, timeout},
+};
 
 use super::{
     app_streams::AppStream,
-    catch_up::send_inventory, peer::{self, Standing, CLOSE_REFUSED, Error, Established, HANDSHAKE_TIMEOUT, Open},
+    catch_up::send_inventory,
+    peer::{self, CLOSE_REFUSED, Error, Established, HANDSHAKE_TIMEOUT, Open, Standing},
     shared::Shared,
     swim::{self, Swim},
 };
 use crate::{
-    clock::Timestamp, id::ServerId,
+    clock::Timestamp,
+    id::ServerId,
     membership,
     replica::{Link, Outbox},
     sync::Message,
@@ -98,12 +104,17 @@ async fn accept_streams(
 ) -> Result<(), Error> {
     loop {
         let (send, receive) = connection.accept_bi().await?;
-// The connection limits the number of streams, and ends these tasks when it closes.
-tokio::spawn(serve_stream(shared.clone(), peer, send, receive));
-}
+        // The connection limits the number of streams, and ends these tasks when it closes.
+        tokio::spawn(serve_stream(shared.clone(), peer, send, receive));
+    }
 }
 
-async fn serve_stream(shared: Shared, peer: ServerId, mut send: SendStream, mut receive: RecvStream) {
+async fn serve_stream(
+    shared: Shared,
+    peer: ServerId,
+    mut send: SendStream,
+    mut receive: RecvStream,
+) {
     let open = wire::read_frame(&mut receive, MAX_UNAUTHENTICATED_FRAME);
     let Ok(Ok(Some(open))) = timeout(HANDSHAKE_TIMEOUT, open).await else {
         return tracing::debug!(%peer, "a peer opened a stream without a known first frame");
@@ -119,7 +130,9 @@ async fn serve_stream(shared: Shared, peer: ServerId, mut send: SendStream, mut 
         Open::Echo => reply(send, true).await,
         Open::Keys => reply(send, shared.key_registry.keys_of(peer)).await,
         Open::Enrol(request) => reply(send, shared.enrolling.register(request).await).await,
-        Open::Application { origin } => shared.app_streams.put(AppStream { peer, origin, send, receive }),
+        Open::Application { origin } => {
+            shared.app_streams.put(AppStream { peer, origin, send, receive })
+        }
         Open::Standing => {
             let standing = Standing {
                 now: Timestamp::now(),

@@ -37,10 +37,10 @@ pub struct Traffic {
 /// Figures about the current link to a peer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct LinkStatistics {
-/// The estimated round-trip time.
-pub round_trip: Duration,
-/// Bytes of UDP payload sent to the peer.
-pub sent: u64,
+    /// The estimated round-trip time.
+    pub round_trip: Duration,
+    /// Bytes of UDP payload sent to the peer.
+    pub sent: u64,
 }
 
 /// Clock difference above which a warning is reported, in milliseconds.
@@ -53,7 +53,7 @@ impl PeerStatus {
         self.ahead.unsigned_abs() > MAX_CLOCK_SKEW_MS
     }
 
-/// Returns whether the member is reachable, directly or through other members.
+    /// Returns whether the member is reachable, directly or through other members.
     pub fn is_reachable(&self) -> bool {
         self.linked || self.up
     }
@@ -126,15 +126,17 @@ impl PeerLinks {
     }
 
     /// Returns figures about the link to a peer, if there is one.
-pub fn statistics(&self, peer: ServerId) -> Option<LinkStatistics> {
-let stats = self.connection(peer)?.stats();
-Some(LinkStatistics { round_trip: stats.path.rtt, sent: stats.udp_tx.bytes })
-}
+    pub fn statistics(&self, peer: ServerId) -> Option<LinkStatistics> {
+        let stats = self.connection(peer)?.stats();
+        Some(LinkStatistics { round_trip: stats.path.rtt, sent: stats.udp_tx.bytes })
+    }
 
-/// Returns the peers to which there is a link.
-pub fn linked(&self) -> Vec<ServerId> { self.lock().keys().copied().collect() }
+    /// Returns the peers to which there is a link.
+    pub fn linked(&self) -> Vec<ServerId> {
+        self.lock().keys().copied().collect()
+    }
 
-/// Returns the connection of the link to a peer.
+    /// Returns the connection of the link to a peer.
     pub(super) fn connection(&self, peer: ServerId) -> Option<Connection> {
         self.lock().get(&peer).map(|link| link.connection.clone())
     }
@@ -169,17 +171,17 @@ pub fn linked(&self) -> Vec<ServerId> { self.lock().keys().copied().collect() }
             current.connection.close(CLOSE_DUPLICATE, b"replaced by another link");
         }
         let now = link.hello.now;
-links.insert(peer, link);
-drop(links);
-self.set_linked(peer, true);
-self.set_clock(peer, now);
-Ok(())
-}
+        links.insert(peer, link);
+        drop(links);
+        self.set_linked(peer, true);
+        self.set_clock(peer, now);
+        Ok(())
+    }
 
-/// Records the time that a peer's clock has just shown. Notifies watchers only if the clock has
-/// become wrong or right.
-pub(super) fn set_clock(&self, peer: ServerId, now: Timestamp) {
-    self.statuses.send_if_modified(|statuses| {
+    /// Records the time that a peer's clock has just shown. Notifies watchers only if the clock has
+    /// become wrong or right.
+    pub(super) fn set_clock(&self, peer: ServerId, now: Timestamp) {
+        self.statuses.send_if_modified(|statuses| {
         let Some(status) = statuses.get_mut(&peer) else { return false };
         let was_skewed = status.is_skewed();
         status.ahead = now.0.saturating_sub(Timestamp::now().0);
@@ -192,9 +194,9 @@ pub(super) fn set_clock(&self, peer: ServerId, now: Timestamp) {
         }
         status.is_skewed() != was_skewed
     });
-}
+    }
 
-/// Removes a connection from the table, if it is the link to its peer. Returns whether it was.
+    /// Removes a connection from the table, if it is the link to its peer. Returns whether it was.
     pub(super) fn remove(&self, peer: ServerId, connection: &Connection) -> bool {
         let mut links = self.lock();
         let is_link = links
@@ -251,9 +253,9 @@ pub(super) fn set_clock(&self, peer: ServerId, now: Timestamp) {
                     PeerStatus { linked: false, up: false, since: Timestamp::now(), ahead: 0 };
                 statuses.entry(peer).or_insert(new);
             }
-            statuses.get_mut(&peer).is_some_and(|status| {
-                change(status, |status| status.linked = linked)
-            })
+            statuses
+                .get_mut(&peer)
+                .is_some_and(|status| change(status, |status| status.linked = linked))
         });
         self.waiter(peer).notify_waiters();
     }

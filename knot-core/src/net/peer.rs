@@ -12,7 +12,8 @@ use super::{keys::KeyFingerprint, origin::Origin};
 use crate::{
     agent::Enrol,
     clock::Timestamp,
-    id::ServerId, version::Protocols,
+    id::ServerId,
+    version::Protocols,
     wire::{self, MAX_UNAUTHENTICATED_FRAME},
 };
 
@@ -45,28 +46,28 @@ pub(super) struct Hello {
     pub(super) accepts: Vec<KeyFingerprint>,
     /// The sender's clock, to report clock skew. It decides nothing.
     pub(super) now: Timestamp,
-#[serde(default)]
-pub(super) protocol: Protocols,
+    #[serde(default)]
+    pub(super) protocol: Protocols,
 }
 
 impl Hello {
-/// Returns an error if this server and the sender have no protocol in common.
-fn check_protocol(&self) -> Result<(), Error> {
-    let (ours, theirs) = (Protocols::PEER, self.protocol);
-    ours.common(theirs).map(drop).ok_or(Error::Protocol { ours, theirs })
-}
+    /// Returns an error if this server and the sender have no protocol in common.
+    fn check_protocol(&self) -> Result<(), Error> {
+        let (ours, theirs) = (Protocols::PEER, self.protocol);
+        ours.common(theirs).map(drop).ok_or(Error::Protocol { ours, theirs })
+    }
 }
 
 /// Reply to [`Open::Standing`].
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 pub(super) struct Standing {
-/// The sender's clock.
-pub(super) now: Timestamp,
-/// The sum in the fingerprint of everything that the sender holds.
-pub(super) root: [u64; 4],
-pub(super) rebuilding: bool,
-/// Whether the sender knows that it is no longer a member.
-pub(super) removed: bool,
+    /// The sender's clock.
+    pub(super) now: Timestamp,
+    /// The sum in the fingerprint of everything that the sender holds.
+    pub(super) root: [u64; 4],
+    pub(super) rebuilding: bool,
+    /// Whether the sender knows that it is no longer a member.
+    pub(super) removed: bool,
 }
 
 /// First frame of every later stream, from the server that opens it. Variants have named fields, so
@@ -85,11 +86,11 @@ pub(super) enum Open {
     /// [`crate::agent::Enrolled`].
     Enrol(EnrolRequest),
     /// Opens a stream for the application. Everything that follows is defined by the application.
-Application { origin: Origin },
-/// Asks for the receiver's [`Standing`].
-Standing,
-/// Asks for a list of everything that the receiver holds.
-Inventory,
+    Application { origin: Origin },
+    /// Asks for the receiver's [`Standing`].
+    Standing,
+    /// Asks for a list of everything that the receiver holds.
+    Inventory,
 }
 
 /// Request to the home of a space to register an agent's key.
@@ -119,8 +120,8 @@ pub(super) enum Error {
          of it; this run is rejected until the other one stops"
     )]
     SecondRun(String),
-#[error("one server speaks protocols {ours}, the other {theirs}: upgrade the older one")]
-Protocol { ours: Protocols, theirs: Protocols },
+    #[error("one server speaks protocols {ours}, the other {theirs}: upgrade the older one")]
+    Protocol { ours: Protocols, theirs: Protocols },
     #[error(transparent)]
     Wire(#[from] wire::Error),
 }
@@ -151,8 +152,8 @@ pub(super) async fn connect_handshake(
         wire::write_frame(&mut send, &own, MAX_UNAUTHENTICATED_FRAME).await?;
         let hello = wire::read_frame(&mut receive, MAX_UNAUTHENTICATED_FRAME).await?;
         let hello: Hello = hello.ok_or(Error::Handshake)?;
-hello.check_protocol()?;
-Ok(Established { hello, send, receive })
+        hello.check_protocol()?;
+        Ok(Established { hello, send, receive })
     };
     timeout(HANDSHAKE_TIMEOUT, handshake).await.map_err(|_| Error::Timeout)?
 }
@@ -169,7 +170,7 @@ pub(super) async fn accept_handshake(
             wire::read_frame(&mut receive, MAX_UNAUTHENTICATED_FRAME).await?;
         let hello = hello.ok_or(Error::Handshake)?;
         hello.check_protocol()?;
-check(&hello).await?;
+        check(&hello).await?;
         wire::write_frame(&mut send, &own, MAX_UNAUTHENTICATED_FRAME).await?;
         Ok(Established { hello, send, receive })
     };
@@ -209,8 +210,11 @@ pub(super) async fn query(connection: &Connection, question: &Open) -> Result<bo
 }
 
 /// Sends a request to the peer, and returns its reply.
-pub(super) async fn request<T: DeserializeOwned>(connection: &Connection, request: &Open) -> Result<T, Error> {
-let reply = async {
+pub(super) async fn request<T: DeserializeOwned>(
+    connection: &Connection,
+    request: &Open,
+) -> Result<T, Error> {
+    let reply = async {
         let (mut send, mut receive) = connection.open_bi().await?;
         wire::write_frame(&mut send, request, MAX_UNAUTHENTICATED_FRAME).await?;
         send.finish().ok();

@@ -22,7 +22,8 @@ use super::{
     addresses::server_addresses,
     agents::{AgentStream, Agents},
     app_streams::{self, AppStream, AppStreams, OpenStreamError},
-    catch_up::{CatchUpError, catch_up}, dial::{Dialler, dial_peers, keep_linked},
+    catch_up::{CatchUpError, catch_up},
+    dial::{Dialler, dial_peers, keep_linked},
     enrol::{self, Enrolling},
     error::Error,
     handshake::accept_peer,
@@ -251,23 +252,23 @@ impl Net {
     /// join.
     pub fn introduce(&self, peer: &ServerAddress) {
         self.introduce_at(ServerId(peer.id), peer.address.to_string(), &peer.keys);
-}
+    }
 
-/// Like [`Net::introduce`], with an address that is resolved at each attempt: `HOST:PORT`.
-pub fn introduce_at(&self, peer: ServerId, address: String, keys: &[KeyFingerprint]) {
-    self.shared.key_registry.introduce(&self.shared.replica, peer, keys);
-    let (shared, stop) = (self.shared.clone(), self.shared.stop.clone());
-    tokio::spawn(async move { keep_linked(&shared, peer, &address, &stop).await });
-}
+    /// Like [`Net::introduce`], with an address that is resolved at each attempt: `HOST:PORT`.
+    pub fn introduce_at(&self, peer: ServerId, address: String, keys: &[KeyFingerprint]) {
+        self.shared.key_registry.introduce(&self.shared.replica, peer, keys);
+        let (shared, stop) = (self.shared.clone(), self.shared.stop.clone());
+        tokio::spawn(async move { keep_linked(&shared, peer, &address, &stop).await });
+    }
 
-/// Waits until this server holds everything that a linked peer holds now. Unlike
-/// [`Replica::wait_until_equal`], it also succeeds while edits continue.
-///
-/// # Errors
-/// That did not happen within `bound`, or the peer's own data is not complete.
-pub async fn catch_up(&self, peer: ServerId, bound: Duration) -> Result<(), CatchUpError> {
-    timeout(bound, catch_up(&self.shared, peer)).await.unwrap_or(Err(CatchUpError::Interrupted))
-}
+    /// Waits until this server holds everything that a linked peer holds now. Unlike
+    /// [`Replica::wait_until_equal`], it also succeeds while edits continue.
+    ///
+    /// # Errors
+    /// That did not happen within `bound`, or the peer's own data is not complete.
+    pub async fn catch_up(&self, peer: ServerId, bound: Duration) -> Result<(), CatchUpError> {
+        timeout(bound, catch_up(&self.shared, peer)).await.unwrap_or(Err(CatchUpError::Interrupted))
+    }
 }
 
 async fn accept(shared: Shared) {
@@ -309,9 +310,9 @@ async fn serve(shared: &Shared, connection: Connection, role: Role, protocol: &[
     match role {
         Role::Peer(id) if protocol == peer::ALPN => accept_peer(shared, connection, id).await,
         Role::Agent { .. } | Role::EnrollingAgent(_) if shared.replica.is_rebuilding() => {
-connection.close(CLOSE_STOPPING, b"this server is rebuilding its database");
-}
-Role::Agent { space, generation } if protocol == agent::ALPN => {
+            connection.close(CLOSE_STOPPING, b"this server is rebuilding its database");
+        }
+        Role::Agent { space, generation } if protocol == agent::ALPN => {
             shared.agents.run(connection, space, generation).await;
         }
         Role::EnrollingAgent(space) if protocol == agent::ENROL_ALPN => {

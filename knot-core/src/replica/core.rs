@@ -16,7 +16,14 @@ mod recovery;
 #[cfg(feature = "sim")]
 mod snapshot;
 
-use std::{collections::{BTreeMap, BTreeSet}, sync::{Arc, atomic::{AtomicBool, Ordering::Relaxed}}, time::Duration};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering::Relaxed},
+    },
+    time::Duration,
+};
 
 use acks::Acks;
 pub(crate) use acks::DurableReply;
@@ -108,12 +115,12 @@ pub(crate) struct Shown {
     index: RwLock<Index>,
     watches: Watches,
     root: RwLock<Fingerprint>,
-/// See [`Replica::set_rebuilding`](super::Replica::set_rebuilding).
-pub(super) rebuilding: AtomicBool,
-/// Number of items that anti-entropy has requested from each peer.
-pub(super) pulled: RwLock<BTreeMap<ServerId, u64>>,
-/// How often updates for each peer were dropped.
-pub(super) missed: RwLock<BTreeMap<ServerId, u64>>,
+    /// See [`Replica::set_rebuilding`](super::Replica::set_rebuilding).
+    pub(super) rebuilding: AtomicBool,
+    /// Number of items that anti-entropy has requested from each peer.
+    pub(super) pulled: RwLock<BTreeMap<ServerId, u64>>,
+    /// How often updates for each peer were dropped.
+    pub(super) missed: RwLock<BTreeMap<ServerId, u64>>,
 }
 
 impl Shown {
@@ -154,9 +161,9 @@ pub(crate) struct Core {
     /// Tombstones that a failed commit may have written. The next commit includes them again.
     in_doubt: BTreeMap<DocId, Tombstone>,
     /// Documents of which the store may hold more than readers see.
-unread: BTreeSet<DocId>,
-outage: Outage,
-rng: StdRng,
+    unread: BTreeSet<DocId>,
+    outage: Outage,
+    rng: StdRng,
     run: u64,
     /// The number of this run at the start. `run` rises further if a peer returns a record
     /// of a later run.
@@ -202,7 +209,9 @@ impl Core {
             gossip,
             pending: Pending::default(),
             acks: Acks::default(),
-            in_doubt: BTreeMap::new(), unread: BTreeSet::new(), outage: Outage::default(),
+            in_doubt: BTreeMap::new(),
+            unread: BTreeSet::new(),
+            outage: Outage::default(),
             rng,
             run: contents.run,
             first_run: 0,
@@ -226,7 +235,7 @@ impl Core {
             index.records.insert((record.subject, record.server), record);
         }
         index.damaged_records.extend(contents.damaged_records);
-core.first_run = core.run;
+        core.first_run = core.run;
         let mut rebuilt = Vec::new();
         for stored in contents.documents {
             if index.tombstones.contains_key(&stored.doc) {
@@ -237,15 +246,17 @@ core.first_run = core.run;
             core.put_item(Item::Document(doc), heads_digest(&entry.heads));
             rebuilt.extend(new.then(|| entry.to_stored(doc, &core.schema)));
             index.documents.insert(doc, entry);
-core.cache.trim();
+            core.cache.trim();
         }
         for DeletedDocument { document, since } in contents.deleted_documents {
             let doc = document.doc;
             index.add_deleted(doc, core.entry_of(document)?.0, since);
-if !index.tombstones.contains_key(&doc) && let Some(tombstone) = Tombstone::replacement(doc, since, me) {
-index.tombstones.insert(doc, tombstone);
-core.in_doubt.insert(doc, tombstone);
-}
+            if !index.tombstones.contains_key(&doc)
+                && let Some(tombstone) = Tombstone::replacement(doc, since, me)
+            {
+                index.tombstones.insert(doc, tombstone);
+                core.in_doubt.insert(doc, tombstone);
+            }
         }
         // The store knows only that these deletions were among the last commits, not when they
         // arrived.
@@ -294,13 +305,13 @@ core.in_doubt.insert(doc, tombstone);
     /// Inputs that only read come after the commit, so that no reply depends on data that may still
     /// fail to commit.
     pub(crate) fn step(&mut self, now: Duration, mut inputs: Vec<Input>) -> Effects {
-self.check_store(now);
-inputs.retain(|input| !self.outage.drops(input));
+        self.check_store(now);
+        inputs.retain(|input| !self.outage.drops(input));
         let mut effects = Effects::default();
         let mut batch = Batch::default();
         batch.tombstones = std::mem::take(&mut self.in_doubt);
         self.show_unread(&mut batch);
-let only_time = inputs.iter().all(|input| matches!(input, Input::Tick(_)));
+        let only_time = inputs.iter().all(|input| matches!(input, Input::Tick(_)));
         let was_busy = std::mem::replace(&mut self.busy, !only_time);
         let idle = only_time && !was_busy;
         let mut others = Vec::new();
@@ -342,8 +353,8 @@ let only_time = inputs.iter().all(|input| matches!(input, Input::Tick(_)));
         self.cache.trim();
         if idle {
             self.maintain();
-            }
-self.scrub(now, idle, &mut effects);
+        }
+        self.scrub(now, idle, &mut effects);
         effects.wake = self.gossip.wake();
         effects
     }
@@ -392,8 +403,11 @@ self.scrub(now, idle, &mut effects);
             Input::Message(peer, Message::Graft(wants)) => self.receive_graft(peer, wants, effects),
             Input::Message(peer, Message::Prune) => self.gossip.prune(now, peer),
             Input::RoundTrip(peer, time) => self.gossip.round_trip(now, peer, time),
-            Input::Missed(peer) => { *self.shown.missed.write().entry(peer).or_default() += 1; self.sync_input(now, SyncInput::Missed(peer), effects); }
-Input::Message(_, Message::AckRequest(_)) if self.shown.rebuilding.load(Relaxed) => {}
+            Input::Missed(peer) => {
+                *self.shown.missed.write().entry(peer).or_default() += 1;
+                self.sync_input(now, SyncInput::Missed(peer), effects);
+            }
+            Input::Message(_, Message::AckRequest(_)) if self.shown.rebuilding.load(Relaxed) => {}
             Input::Message(peer, Message::AckRequest(edits)) => {
                 self.receive_ack_request(now, peer, edits, effects);
             }
@@ -438,7 +452,7 @@ Input::Message(_, Message::AckRequest(_)) if self.shown.rebuilding.load(Relaxed)
                 SyncOutput::Send(peer, message) => effects.sends.push((vec![peer], message)),
                 SyncOutput::Pull(peer, number, keys) => {
                     *self.shown.pulled.write().entry(peer).or_default() += keys.len() as u64;
-let wants = self.wants(keys);
+                    let wants = self.wants(keys);
                     effects.sends.push((vec![peer], Message::Pull { number, wants }));
                 }
             }

@@ -75,10 +75,10 @@ pub(super) struct Index {
     learned_order: VecDeque<DocId>,
     pub(super) records: Records,
     pub(super) presence: Records,
-/// The records that were damaged when the store was opened.
-pub(super) damaged_records: BTreeSet<(DocId, ServerId)>,
-/// The last edit that was made on this server.
-pub(super) last_edit: Option<(DocId, Arc<[ChangeHash]>)>,
+    /// The records that were damaged when the store was opened.
+    pub(super) damaged_records: BTreeSet<(DocId, ServerId)>,
+    /// The last edit that was made on this server.
+    pub(super) last_edit: Option<(DocId, Arc<[ChangeHash]>)>,
     pub(super) recent: Recent,
 }
 

@@ -25,8 +25,10 @@ impl Replica {
             let live = index.documents.iter().map(|(doc, entry)| (*doc, entry.heads.to_vec()));
             let deleted = index.tombstones.keys().map(|doc| (*doc, vec![ChangeHash::TOMBSTONE]));
             let documents = live.chain(deleted).map(|(doc, heads)| Item::Document { doc, heads });
-            let records = index.records.iter().map(|(&(subject, server), record)| {
-                Item::Record { subject, server, number: (record.run, record.n) }
+            let records = index.records.iter().map(|(&(subject, server), record)| Item::Record {
+                subject,
+                server,
+                number: (record.run, record.n),
             });
             documents.chain(records).map(InventoryItem).collect()
         })

@@ -42,22 +42,26 @@ impl Replica {
         by: ServerId,
     ) -> Option<T> {
         self.try_record(subject, by).ok().flatten()
-}
+    }
 
-/// Like [`Replica::record`], but tells a missing record from an unreadable one.
-///
-/// # Errors
-/// The record is damaged or cannot be decoded.
-pub fn try_record<T: DeserializeOwned>(&self, subject: impl Into<DocId>, by: ServerId) -> Result<Option<T>, UnreadableRecord> {
-    let key = (subject.into(), by);
-    let value = self.shown.read(|index| match index.records.get(&key) {
-        None if index.damaged_records.contains(&key) => Err(UnreadableRecord::Damaged),
-        record => Ok(record.and_then(|record| record.value.clone())),
-    })?;
-    value.map(|value| wire::decode(&value).map_err(|_| UnreadableRecord::Unknown)).transpose()
-}
+    /// Like [`Replica::record`], but tells a missing record from an unreadable one.
+    ///
+    /// # Errors
+    /// The record is damaged or cannot be decoded.
+    pub fn try_record<T: DeserializeOwned>(
+        &self,
+        subject: impl Into<DocId>,
+        by: ServerId,
+    ) -> Result<Option<T>, UnreadableRecord> {
+        let key = (subject.into(), by);
+        let value = self.shown.read(|index| match index.records.get(&key) {
+            None if index.damaged_records.contains(&key) => Err(UnreadableRecord::Damaged),
+            record => Ok(record.and_then(|record| record.value.clone())),
+        })?;
+        value.map(|value| wire::decode(&value).map_err(|_| UnreadableRecord::Unknown)).transpose()
+    }
 
-/// Returns the latest record of each server about a subject. Skips records that cannot be
+    /// Returns the latest record of each server about a subject. Skips records that cannot be
     /// decoded.
     pub fn all_records<T: DeserializeOwned>(
         &self,

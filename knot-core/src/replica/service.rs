@@ -2,7 +2,9 @@
 
 use std::{
     collections::{BTreeMap, BTreeSet},
-fmt, future::poll_fn, sync::{Arc, Weak},
+    fmt,
+    future::poll_fn,
+    sync::{Arc, Weak},
     thread::{self, JoinHandle},
     time::Duration,
 };
@@ -11,8 +13,9 @@ use bytes::Bytes;
 use parking_lot::Mutex;
 use rand::Rng as _;
 use tokio::{
-runtime::{self, Handle, RuntimeFlavor}, task::block_in_place,
+    runtime::{self, Handle, RuntimeFlavor},
     sync::{mpsc, oneshot},
+    task::block_in_place,
     time::{Instant, Interval, MissedTickBehavior, interval, sleep_until},
 };
 
@@ -83,8 +86,10 @@ impl Service {
         let mut seed = [0; 32];
         rand::rng().fill_bytes(&mut seed);
         let is_local = store.is_local();
-let (task, mut replica) = ReplicaTask::open(me, schema, store, seed)?;
-if is_local { replica.runner = Arc::downgrade(&task.runner); }
+        let (task, mut replica) = ReplicaTask::open(me, schema, store, seed)?;
+        if is_local {
+            replica.runner = Arc::downgrade(&task.runner);
+        }
         let thread = thread::Builder::new()
             .name("knot-replica".to_owned())
             .spawn(move || run_task(task))
@@ -111,9 +116,9 @@ if is_local { replica.runner = Arc::downgrade(&task.runner); }
 /// A commit blocks the task until the store returns. Dropping the task between two calls of
 /// [`ReplicaTask::run_once`] simulates a crash: only committed data remains.
 pub struct ReplicaTask {
-runner: Arc<Mutex<Runner>>,
-/// Set by the first [`ReplicaTask::run_once`].
-ticks: Option<Interval>,
+    runner: Arc<Mutex<Runner>>,
+    /// Set by the first [`ReplicaTask::run_once`].
+    ticks: Option<Interval>,
 }
 
 /// The core with its queue and links. The order in which threads lock it is the order of commits,
@@ -130,7 +135,7 @@ pub(super) struct Runner {
     measured: Duration,
     /// Peers for which a frame was dropped in the last round.
     missed: BTreeSet<ServerId>,
-/// Dropped after the core, which tells [`Service::stop`] that the store is closed.
+    /// Dropped after the core, which tells [`Service::stop`] that the store is closed.
     stopped: Option<oneshot::Sender<()>>,
 }
 
@@ -161,24 +166,27 @@ impl ReplicaTask {
             queue,
             links: BTreeMap::new(),
             began,
-            
+
             wake: None,
             measured: Duration::ZERO,
             missed: BTreeSet::new(),
             stopped: None,
         };
         let task = Self { runner: Arc::new(runner.into()), ticks: None };
-Ok((task, Replica { me, run, schema: schema.into(), began, shown, inputs, runner: Weak::new() }))
+        Ok((
+            task,
+            Replica { me, run, schema: schema.into(), began, shown, inputs, runner: Weak::new() },
+        ))
     }
 
     /// Runs the replica until it is stopped or its last handle is dropped.
     pub async fn run(mut self) {
         while self.run_once().await {}
         // Saves the next start from repeating this work.
-self.runner.lock().core.maintain();
-}
+        self.runner.lock().core.maintain();
+    }
 
-/// Waits for an input, and processes it together with all that are queued, in one commit.
+    /// Waits for an input, and processes it together with all that are queued, in one commit.
     ///
     /// Returns `false` once there can be no more inputs. Cancelling it while it waits loses
     /// nothing.
@@ -187,30 +195,32 @@ self.runner.lock().core.maintain();
     pub async fn run_once(&mut self) -> bool {
         let ticks = self.ticks.get_or_insert_with(ticks);
         let wake = self.runner.lock().wake();
-// The lock is held from receiving to committing, so that no caller overtakes the queue.
-let received = poll_fn(|context| {
-    let mut runner = self.runner.lock();
-    runner.queue.poll_recv(context).map(|first| first.map(|first| runner.process(first)))
-});
-// `biased` keeps this deterministic, and ticks come first so that a full queue cannot delay
-// them.
-tokio::select! {
+        // The lock is held from receiving to committing, so that no caller overtakes the queue.
+        let received = poll_fn(|context| {
+            let mut runner = self.runner.lock();
+            runner.queue.poll_recv(context).map(|first| first.map(|first| runner.process(first)))
+        });
+        // `biased` keeps this deterministic, and ticks come first so that a full queue cannot delay
+        // them.
+        tokio::select! {
             biased;
             _ = ticks.tick() => {}
             () = sleep_until(wake.unwrap_or_else(Instant::now)), if wake.is_some() => {}
             processed = received => return processed.is_some(),
         }
-self.runner.lock().process(Command::Input(Input::Tick(Timestamp::now())));
-true
-}
+        self.runner.lock().process(Command::Input(Input::Tick(Timestamp::now())));
+        true
+    }
 }
 
 impl Runner {
-fn wake(&self) -> Option<Instant> { self.wake.map(|wake| self.began + wake) }
+    fn wake(&self) -> Option<Instant> {
+        self.wake.map(|wake| self.began + wake)
+    }
 
-/// Processes a command together with those that are queued, in one commit.
-fn process(&mut self, first: Command) {
-let now = self.began.elapsed();
+    /// Processes a command together with those that are queued, in one commit.
+    fn process(&mut self, first: Command) {
+        let now = self.began.elapsed();
         let mut inputs: Vec<_> =
             std::mem::take(&mut self.missed).into_iter().map(Input::Missed).collect();
         if now >= self.measured + ROUND_TRIP_INTERVAL {
@@ -258,22 +268,23 @@ pub struct Link {
 
 impl Replica {
     /// Processes an input on this thread if that is allowed and nothing waits. Otherwise returns it.
-pub(super) fn process_if_idle(&self, input: Input) -> Option<Input> {
-    let may_block = Handle::try_current().is_ok_and(|runtime| runtime.runtime_flavor() == RuntimeFlavor::MultiThread);
-    let runner = self.runner.upgrade().filter(|_| may_block);
-    let runner = runner.as_deref().and_then(Mutex::try_lock);
-    let idle = runner.filter(|runner| runner.queue.is_empty() && !runner.queue.is_closed());
-    let Some(mut runner) = idle else { return Some(input) };
-    let wake = runner.wake;
-    // Other tasks move to another thread, so a stalled disk does not stop them.
-    block_in_place(|| runner.process(Command::Input(input)));
-    if runner.wake != wake {
-        self.inputs.try_send(Command::Input(Input::Tick(Timestamp::now()))).ok();
+    pub(super) fn process_if_idle(&self, input: Input) -> Option<Input> {
+        let may_block = Handle::try_current()
+            .is_ok_and(|runtime| runtime.runtime_flavor() == RuntimeFlavor::MultiThread);
+        let runner = self.runner.upgrade().filter(|_| may_block);
+        let runner = runner.as_deref().and_then(Mutex::try_lock);
+        let idle = runner.filter(|runner| runner.queue.is_empty() && !runner.queue.is_closed());
+        let Some(mut runner) = idle else { return Some(input) };
+        let wake = runner.wake;
+        // Other tasks move to another thread, so a stalled disk does not stop them.
+        block_in_place(|| runner.process(Command::Input(input)));
+        if runner.wake != wake {
+            self.inputs.try_send(Command::Input(Input::Tick(Timestamp::now()))).ok();
+        }
+        None
     }
-    None
-}
 
-/// Links a peer. A later link to the same peer replaces this one.
+    /// Links a peer. A later link to the same peer replaces this one.
     ///
     /// # Errors
     /// Fails if the replica has been stopped.

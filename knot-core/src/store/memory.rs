@@ -67,7 +67,8 @@ impl Store for MemoryStore {
             tombstones: self.tombstones.values().copied().collect(),
             records: self.records.values().cloned().collect(),
             recent: self.recent.iter().copied().collect(),
-            run: self.run, damaged_records: Vec::new(),
+            run: self.run,
+            damaged_records: Vec::new(),
         })
     }
 

@@ -110,8 +110,8 @@ pub struct SqliteStore {
     log: PathBuf,
     tail: Tail,
     commits: u64,
-/// Whether the last write failed.
-failing: bool,
+    /// Whether the last write failed.
+    failing: bool,
 }
 
 impl SqliteStore {
@@ -129,8 +129,8 @@ impl SqliteStore {
         let connection = Connection::open(path).map_err(in_use)?;
         connection.busy_timeout(Duration::ZERO).map_err(failed("opening the file"))?;
         // A database that is refused or damaged must stay as it is.
-checkpoint_on_close(&connection, false)?;
-// Exclusive: the file is locked until the process ends, and WAL needs no shared memory.
+        checkpoint_on_close(&connection, false)?;
+        // Exclusive: the file is locked until the process ends, and WAL needs no shared memory.
         connection
             .execute_batch(
                 "PRAGMA locking_mode = EXCLUSIVE;
@@ -148,12 +148,12 @@ checkpoint_on_close(&connection, false)?;
             .map_err(in_use)?;
         connection.set_prepared_statement_cache_capacity(32);
         let log = wal::path_of(path);
-wal::check(&log)?;
-let mut store = Self { connection, log, tail: Tail::default(), commits: 0, failing: false };
-store.prepare()?;
-store.tail = Tail::read(&store.connection).map_err(failed("reading the newest changes"))?;
+        wal::check(&log)?;
+        let mut store = Self { connection, log, tail: Tail::default(), commits: 0, failing: false };
+        store.prepare()?;
+        store.tail = Tail::read(&store.connection).map_err(failed("reading the newest changes"))?;
         checkpoint_on_close(&store.connection, true)?;
-Ok(store)
+        Ok(store)
     }
 
     fn prepare(&mut self) -> Result<(), Error> {
@@ -212,18 +212,18 @@ Ok(store)
         write::other_parts(&tx, transaction)?;
         tx.commit()?;
         self.failing = false;
-self.tail.committed(transaction, merge_tail);
+        self.tail.committed(transaction, merge_tail);
         Ok(())
     }
 
-fn write_failed(&mut self, what: &'static str, source: write::Failure) -> Error {
-    self.tail.mark_in_doubt();
-    self.failing = true;
-    match source.downcast() {
-        Ok(error) => failed(what)(*error),
-        Err(source) => Error::Failed { what, source },
+    fn write_failed(&mut self, what: &'static str, source: write::Failure) -> Error {
+        self.tail.mark_in_doubt();
+        self.failing = true;
+        match source.downcast() {
+            Ok(error) => failed(what)(*error),
+            Err(source) => Error::Failed { what, source },
+        }
     }
-}
 }
 
 impl Store for SqliteStore {
@@ -252,7 +252,8 @@ impl Store for SqliteStore {
     fn commit(&mut self, transaction: &Transaction) -> Result<(), Error> {
         self.resolve_in_doubt()?;
         let merge_tail = self.tail.must_merge(transaction);
-        self.write(transaction, merge_tail).map_err(|source| self.write_failed("committing", source))?;
+        self.write(transaction, merge_tail)
+            .map_err(|source| self.write_failed("committing", source))?;
         self.commits += 1;
         if self.commits.is_multiple_of(1_024)
             && self.log_is_longer_than(FORCED_CHECKPOINT_SIZE)
@@ -267,22 +268,25 @@ impl Store for SqliteStore {
     fn maintain(&mut self) -> Result<(), Error> {
         self.resolve_in_doubt()?;
         if self.tail.is_due() {
-            self.write(&Transaction::default(), true).map_err(|source| self.write_failed("merging the newest changes", source))?;
+            self.write(&Transaction::default(), true)
+                .map_err(|source| self.write_failed("merging the newest changes", source))?;
         }
         if self.log_is_longer_than(IDLE_CHECKPOINT_SIZE) { self.checkpoint() } else { Ok(()) }
     }
 
-fn check(&mut self) -> Result<(), Error> {
-    if self.failing {
-        // The smallest commit there is: it writes one page.
-        let written = self.connection.pragma_update(None, "user_version", FORMAT);
-        written.map_err(failed("committing"))?;
-        self.failing = false;
+    fn check(&mut self) -> Result<(), Error> {
+        if self.failing {
+            // The smallest commit there is: it writes one page.
+            let written = self.connection.pragma_update(None, "user_version", FORMAT);
+            written.map_err(failed("committing"))?;
+            self.failing = false;
+        }
+        Ok(())
     }
-    Ok(())
-}
 
-fn is_local(&self) -> bool { true }
+    fn is_local(&self) -> bool {
+        true
+    }
 }
 
 fn doc_id(kind: String, uuid: Vec<u8>) -> Option<DocId> {
@@ -304,8 +308,16 @@ fn failed(what: &'static str) -> impl Fn(rusqlite::Error) -> Error {
 
 /// Returns whether the file's content causes an error. A full or failing disk is no damage.
 fn is_damage(error: &rusqlite::Error) -> bool {
-    use rusqlite::Error::{IntegralValueOutOfRange, InvalidColumnType, QueryReturnedNoRows, Utf8Error};
+    use rusqlite::Error::{
+        IntegralValueOutOfRange, InvalidColumnType, QueryReturnedNoRows, Utf8Error,
+    };
     let code = error.sqlite_error_code();
     matches!(code, Some(ErrorCode::DatabaseCorrupt | ErrorCode::NotADatabase))
-        || matches!(error, IntegralValueOutOfRange(..) | InvalidColumnType(..) | QueryReturnedNoRows | Utf8Error(..))
+        || matches!(
+            error,
+            IntegralValueOutOfRange(..)
+                | InvalidColumnType(..)
+                | QueryReturnedNoRows
+                | Utf8Error(..)
+        )
 }

@@ -44,6 +44,9 @@ pub enum Observed {
     Gone,
     /// The server that sent the response cannot reach the space's home.
     Unreachable,
+    /// A state from a newer version of knot.
+    #[serde(other)]
+    Unknown,
 }
 
 impl fmt::Display for Desired {
@@ -67,6 +70,7 @@ impl fmt::Display for Observed {
             Self::Failed => "failed",
             Self::Deleting => "deleting",
             Self::Gone => "gone",
+            Self::Unknown => "unknown",
             Self::Unreachable => "unreachable",
         })
     }

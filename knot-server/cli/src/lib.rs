@@ -65,6 +65,8 @@ mod volumes;
 mod wait;
 mod websocket;
 
+pub use text::plain_table;
+
 /// Runs the command that the program's arguments name, and returns its exit code.
 pub fn main() -> ExitCode {
     let arguments = match arguments::parse(std::env::args_os()) {

@@ -327,7 +327,7 @@ fn state(space: &Space) -> Cell {
             Some(Colour::Busy)
         }
         Observed::Failed | Observed::Unreachable => Some(Colour::Bad),
-        Observed::Created | Observed::Stopped | Observed::Gone => None,
+        Observed::Created | Observed::Stopped | Observed::Gone | Observed::Unknown => None,
     };
     Cell::coloured(space.observed.to_string(), colour)
 }

@@ -82,6 +82,11 @@ pub(crate) fn table<const N: usize>(
     lines(std::iter::once(heading).chain(rows).map(Vec::from).collect(), colour)
 }
 
+/// Formats rows below a heading, in aligned columns and without colours.
+pub fn plain_table<const N: usize>(heading: [&str; N], rows: Vec<[String; N]>) -> String {
+    table(heading, rows.into_iter().map(|row| row.map(Cell::from)).collect(), false)
+}
+
 /// Formats names and values, one pair per line. Omits pairs with an empty value.
 pub(crate) fn details(pairs: Vec<(&str, Cell)>, colour: bool) -> String {
     let rows = pairs

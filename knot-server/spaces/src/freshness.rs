@@ -6,13 +6,14 @@
 //! confirms that there is no peer.
 
 use std::{
-    fs, io,
+    io,
     path::{Path, PathBuf},
     sync::Arc,
     time::Duration,
 };
 
 use knot_core::{
+    file,
     id::Id,
     model::Server,
     net::Net,
@@ -23,6 +24,10 @@ use tokio_util::sync::CancellationToken;
 
 /// Name of the marker file that a restore leaves in the data directory.
 const RESTORED_MARKER: &str = "restored";
+/// Name of the marker file that a rebuild leaves if no peer can supply what was lost.
+const INCOMPLETE_MARKER: &str = "incomplete";
+const MARKERS: [(&str, Freshness); 2] =
+    [(RESTORED_MARKER, Freshness::Restored), (INCOMPLETE_MARKER, Freshness::Incomplete)];
 /// How long to wait to catch up with one peer before trying the next.
 const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long to wait before trying the peers again, if no link changes.
@@ -37,6 +42,9 @@ const STARTUP_GRACE: Duration = Duration::from_secs(5);
 pub enum Freshness {
     /// The database was restored: the server acts on no engine.
     Restored,
+    /// The database was rebuilt with losses, and there is no peer. The server acts on no engine, but
+    /// admits users.
+    Incomplete,
     /// The server has not caught up with a peer since this process started. It acts on what it
     /// knows, and waits if an engine knows more.
     Unchecked,
@@ -45,20 +53,32 @@ pub enum Freshness {
     Current,
 }
 
+impl Freshness {
+    /// Returns whether the server may act on its engines.
+    pub fn may_act(self) -> bool {
+        matches!(self, Self::Unchecked | Self::Current)
+    }
+}
+
 /// The [`Freshness`] of a server's database; clones share it.
 #[derive(Clone, Debug)]
 pub struct DataFreshness {
     freshness: Arc<watch::Sender<Freshness>>,
-    marker: PathBuf,
+    directory: PathBuf,
     started: Instant,
 }
 
 impl DataFreshness {
     /// Reads the freshness of the database in a data directory.
     pub fn new(directory: &Path) -> Self {
-        let marker = directory.join(RESTORED_MARKER);
-        let freshness = if marker.exists() { Freshness::Restored } else { Freshness::Unchecked };
-        Self { freshness: Arc::new(watch::Sender::new(freshness)), marker, started: Instant::now() }
+        let marked = MARKERS.into_iter().find(|(name, _)| directory.join(name).exists());
+        let freshness =
+            watch::Sender::new(marked.map_or(Freshness::Unchecked, |(_, marked)| marked));
+        Self {
+            freshness: Arc::new(freshness),
+            directory: directory.to_owned(),
+            started: Instant::now(),
+        }
     }
 
     /// Returns the current freshness.
@@ -66,7 +86,7 @@ impl DataFreshness {
         *self.freshness.borrow()
     }
 
-    /// Marks the database as current: it equals a peer's, or an operator confirmed that there is no
+    /// Marks the database as current: it has caught up with a peer, or an operator confirmed that there is no
     /// peer.
     ///
     /// # Errors
@@ -74,10 +94,18 @@ impl DataFreshness {
     /// stops.
     pub fn confirm(&self) -> io::Result<()> {
         self.freshness.send_replace(Freshness::Current);
-        match fs::remove_file(&self.marker) {
-            Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error),
-            _ => Ok(()),
+        MARKERS.into_iter().try_for_each(|(name, _)| file::remove(&self.directory.join(name)))
+    }
+
+    /// Marks the database as [`Freshness::Incomplete`], unless it already counts as restored.
+    ///
+    /// # Errors
+    /// The marker file cannot be written.
+    pub fn mark_incomplete(&self) -> io::Result<()> {
+        if self.now() != Freshness::Restored {
+            self.freshness.send_replace(Freshness::Incomplete);
         }
+        file::replace(&self.directory.join(INCOMPLETE_MARKER), &[])
     }
 
     pub(super) fn watch(&self) -> watch::Receiver<Freshness> {
@@ -104,13 +132,13 @@ impl DataFreshness {
     }
 
     /// Marks the database as current once this server has caught up with a peer.
-    pub(super) async fn follow_peers(self, replica: Replica, net: Net, stop: CancellationToken) {
+    pub(super) async fn follow_peers(self, net: Net, stop: CancellationToken) {
         let mut links = net.links().watch();
         while self.now() != Freshness::Current {
             let reach = links.borrow_and_update().clone();
             let linked = reach.into_iter().filter(|(_, reach)| reach.linked).map(|(peer, _)| peer);
             for peer in linked {
-                let caught_up = replica.wait_until_equal(peer, CATCH_UP_TIMEOUT);
+                let caught_up = net.catch_up(peer, CATCH_UP_TIMEOUT);
                 match stop.run_until_cancelled(caught_up).await {
                     None => return,
                     Some(Err(_)) => {}
@@ -118,7 +146,7 @@ impl DataFreshness {
                         if let Err(error) = self.confirm() {
                             tracing::warn!(
                                 %error,
-                                path = %self.marker.display(),
+                                directory = %self.directory.display(),
                                 "restore marker not removed: delete the file"
                             );
                         }
@@ -141,5 +169,5 @@ impl DataFreshness {
 /// # Errors
 /// The marker file cannot be written.
 pub fn mark_restored(directory: &Path) -> io::Result<()> {
-    fs::write(directory.join(RESTORED_MARKER), "")
+    file::replace(&directory.join(RESTORED_MARKER), &[])
 }

@@ -14,6 +14,7 @@ pub mod freshness;
 pub mod home_queries;
 pub mod host_policy;
 pub mod logs;
+pub mod placement;
 pub mod plan;
 pub mod policy;
 pub mod render;
@@ -47,6 +48,8 @@ pub struct Options {
     /// Whether to stop all spaces when the server stops. Their desired state does not change, so
     /// they start again with the server.
     pub stop_on_exit: bool,
+    /// The memory that this server offers to spaces, in bytes.
+    pub memory: u64,
 }
 
 impl Default for Options {
@@ -56,6 +59,12 @@ impl Default for Options {
             stop_grace: Duration::from_secs(10),
             volume_retention: Duration::from_secs(24 * 60 * 60),
             stop_on_exit: false,
+            memory: machine_memory(),
         }
     }
+}
+
+fn machine_memory() -> u64 {
+    let machine = rustix::system::sysinfo();
+    u64::try_from(u128::from(machine.totalram) * u128::from(machine.mem_unit)).unwrap_or(u64::MAX)
 }

@@ -138,7 +138,7 @@ impl Cause {
 
 /// Returns the next step for a space.
 pub fn next_step(inputs: &Inputs<'_>) -> Step {
-    if inputs.freshness == Freshness::Restored {
+    if !inputs.freshness.may_act() {
         return Step::Idle;
     }
     if inputs.engine_unresponsive {
@@ -365,7 +365,7 @@ fn target_generation(inputs: &Inputs<'_>, space: &Space) -> Generation {
     let engine_is_ahead = on_engine > Some(status.generation);
     if never_ran || restart_requested || retry_due || half_started || is_stopped || engine_is_ahead
     {
-        newest.next(term)
+        Generation { n: newest.n.max(status.skipped_to), ..newest }.next(term)
     } else {
         status.generation
     }

@@ -8,10 +8,22 @@ use uuid::Uuid;
 ///
 /// When a server joins or leaves, only the subjects that it acts for change hands.
 pub fn choose(subject: Uuid, servers: impl IntoIterator<Item = ServerId>) -> Option<ServerId> {
-    let weight = |server: &ServerId| {
-        Id::<()>::from_natural_key(&[subject.as_bytes(), server.0.as_bytes()]).uuid()
+    servers.into_iter().max_by_key(|server| hash(subject, *server))
+}
+
+/// Orders servers by their preference for `subject`. Each server is first for a share of all subjects
+/// that is proportional to its weight.
+pub fn rank<T>(subject: Uuid, servers: &mut [T], id_and_weight: impl Fn(&T) -> (ServerId, u64)) {
+    let score = |server: &T| {
+        let (id, weight) = id_and_weight(server);
+        let uniform = (f64::from(hash(subject, id).as_fields().0) + 0.5) / 2_f64.powi(32);
+        -uniform.ln() / weight.max(1) as f64
     };
-    servers.into_iter().max_by_key(weight)
+    servers.sort_by(|a, b| score(a).total_cmp(&score(b)));
+}
+
+fn hash(subject: Uuid, server: ServerId) -> Uuid {
+    Id::<()>::from_natural_key(&[subject.as_bytes(), server.0.as_bytes()]).uuid()
 }
 
 #[cfg(test)]

@@ -5,6 +5,7 @@ use std::{
     collections::{BTreeSet, HashMap},
     path::Path,
     sync::Arc,
+    time::Duration,
 };
 
 use knot_core::{
@@ -27,7 +28,7 @@ use super::{
     drivers::Platform,
     engines::{EngineSnapshot, Engines},
     failure::Failure,
-    freshness::{DataFreshness, Freshness},
+    freshness::DataFreshness,
     home_queries::HomeQueryServer,
     logs::Logs,
     usage::Usages,
@@ -37,6 +38,8 @@ use super::{
 
 /// Maximum number of spaces that are provisioned at the same time.
 const MAX_CONCURRENT_STARTS: usize = 8;
+/// How often to check that this server's record is published. A commit may have failed.
+const REPUBLISH_INTERVAL: Duration = Duration::from_secs(60);
 
 /// The background tasks that run this server's spaces.
 pub struct Service {
@@ -74,7 +77,7 @@ impl Service {
         let (freshness, usages) = (context.freshness.clone(), context.usages.clone());
         let (replica, net, stop) =
             (context.replica.clone(), context.net.clone(), context.stop.clone());
-        tasks.spawn(freshness.follow_peers(replica.clone(), net.clone(), stop.clone()));
+        tasks.spawn(freshness.follow_peers(net.clone(), stop.clone()));
         tasks.spawn(publish_status(Arc::clone(&context)));
         tasks.spawn(usages.record_samples(replica, net, stop));
         Self { context, tasks }
@@ -247,7 +250,7 @@ async fn publish_status(context: Arc<Context>) {
     let mut snapshots = context.engines.watch();
     let mut freshness = context.freshness.watch();
     loop {
-        let restored = *freshness.borrow_and_update() == Freshness::Restored;
+        let restored = !freshness.borrow_and_update().may_act();
         let local = context.engines.driver(Platform::Local);
         let status = {
             let snapshot = snapshots.borrow_and_update();
@@ -258,6 +261,8 @@ async fn publish_status(context: Arc<Context>) {
                 engines: engines.map(|(on, id)| (on.to_string(), id.clone())).collect(),
                 orphan_volumes: snapshot.orphan_volumes.clone(),
                 restored,
+                memory: context.options.memory,
+                features: Template::FEATURES.iter().map(ToString::to_string).collect(),
                 stale_spaces: snapshot.stale_spaces.clone(),
                 local_isolation: local.map(|driver| driver.isolation()).unwrap_or_default(),
             }
@@ -272,7 +277,7 @@ async fn publish_status(context: Arc<Context>) {
             () = context.stop.cancelled() => return,
             Ok(()) = snapshots.changed() => {}
             Ok(()) = freshness.changed() => {}
-            else => return,
+            () = tokio::time::sleep(REPUBLISH_INTERVAL) => {}
         }
     }
 }
@@ -290,7 +295,7 @@ fn unfinished_starts(context: &Context) -> Vec<(Platform, Uuid)> {
 /// Stops every instance that carries this server's labels. The desired state of the spaces does not
 /// change.
 async fn stop_all(context: &Arc<Context>) {
-    if context.freshness.now() == Freshness::Restored {
+    if !context.freshness.now().may_act() {
         return;
     }
     // A start that was dropped with its worker may have created an instance that no snapshot shows.

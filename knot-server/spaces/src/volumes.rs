@@ -181,7 +181,7 @@ pub(super) async fn reconcile(context: Arc<Context>) {
         let refresh = async {
             tokio::time::sleep(DEBOUNCE).await;
             while changes.try_next().is_some() {}
-            if context.freshness.now() == super::freshness::Freshness::Restored {
+            if !context.freshness.now().may_act() {
                 return Ok(());
             }
             let volumes = EngineVolumes::refresh(&context).await;

@@ -105,7 +105,10 @@ impl Worker {
             Action::Plan(_) | Action::End => "recording a step failed",
         };
         self.carry_out(action, seen).await.unwrap_or_else(|error| {
-            tracing::error!(space = %self.space, %error, "{failure}");
+            // The replica logs a failing store once for all spaces.
+            if !matches!(error, EditError::Commit(_)) {
+                tracing::error!(space = %self.space, %error, "{failure}");
+            }
             Next::WaitAtMost(RETRY_DELAY)
         })
     }
@@ -151,6 +154,11 @@ impl Worker {
         status: SpaceStatus,
         found: &[(Platform, Instance)],
     ) -> Result<Next, EditError> {
+        if let (Step::Start(_) | Step::Stop(_), Some(space)) = (&step, &space) {
+            // The server that accepted the request has logged the same change with the request's id.
+            let change = space.heads().first().map(ToString::to_string);
+            tracing::info!(space = %self.space, change, desired = %space.desired, "acting on a change");
+        }
         match step {
             Step::Idle => return Ok(Next::Wait),
             Step::IdleFor(limit) => return Ok(Next::WaitAtMost(limit)),

@@ -22,7 +22,7 @@ use super::{
     restored::RestoreGate,
     validation_cache::ValidationCache,
 };
-use crate::activity::Log;
+use crate::{activity::Log, health::Health};
 
 /// The parts that an [`App`] is created from.
 pub struct Parts {
@@ -40,7 +40,9 @@ pub struct Parts {
     pub reach: Arc<dyn AgentConnector>,
     /// The other members of the cluster.
     pub cluster: Arc<dyn ClusterControl>,
-    /// Cancelled when this server starts to drain: `/readyz` then returns 503, and streams end.
+    /// The results of the readiness checks.
+    pub health: Health,
+    /// Cancelled when a draining server closes its listeners: streams then end.
     pub drain: CancellationToken,
     /// Whether this server was removed from its cluster.
     pub removed: watch::Receiver<bool>,

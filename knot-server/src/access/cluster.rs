@@ -1,12 +1,16 @@
 //! The other members of the cluster, as handlers see them.
 
+use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use knot_core::{
     clock::Timestamp,
     id::{Author, ServerId},
-    replica::CausalityToken,
+    model::{Server, Space, Volume},
+    replica::{CausalityToken, Doc, Replica},
 };
 use tokio::sync::watch;
+
+use crate::health::{Contact, Overview, was_drained};
 
 /// Whether this server can reach another one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -41,12 +45,38 @@ pub trait ClusterControl: Send + Sync {
     /// Waits until all members that this server is connected to hold these changes, for a limited time.
     fn spread<'a>(&'a self, changes: &'a CausalityToken) -> BoxFuture<'a, ()>;
 
+    /// Fetches a static file of another release from a member that runs it. `set` is its hash.
+    fn asset<'a>(&'a self, set: &'a str, name: &'a str) -> BoxFuture<'a, Option<Bytes>>;
+
     /// Asks Nomad whether it accepts a job specification. Returns `Ok` if this server uses no
     /// Nomad.
     fn check_job<'a>(&'a self, job: &'a str) -> BoxFuture<'a, Result<(), String>> {
         let _ = job;
         Box::pin(std::future::ready(Ok(())))
     }
+}
+
+impl dyn ClusterControl {
+    /// Returns the state of all servers.
+    pub(crate) fn overview(&self, replica: &Replica) -> Overview {
+        Overview::collect(replica, |server| match self.reachability(server) {
+            Reachability::Reachable => Contact::Online { skew: self.skew(server) },
+            Reachability::Unreachable { since } => Contact::Offline { since },
+        })
+    }
+}
+
+/// Returns what would be given up by removing a drained server, as a sentence. Unlike a server that
+/// is lost, it can still hand over its spaces.
+pub(crate) fn left_on_drained(replica: &Replica, server: &Doc<Server>) -> Option<String> {
+    let id = ServerId(server.id().uuid());
+    let spaces = replica.list::<Space>().into_iter().filter(|one| one.placement.server == id);
+    let volumes = replica.list::<Volume>().into_iter().filter(|one| one.server == server.id());
+    let spaces = spaces.map(|space| format!("space {}", space.name));
+    let left: Vec<_> =
+        spaces.chain(volumes.map(|volume| format!("volume {}", volume.name))).collect();
+    (was_drained(replica, id) && !left.is_empty())
+        .then(|| format!("{} still has {}: start it and move them", server.name, left.join(", ")))
 }
 
 /// No join token could be created.

@@ -9,7 +9,7 @@ use std::{
 use knot_core::{
     clock::Timestamp,
     id::{Id, ServerId},
-    model::{Space, User},
+    model::{Space, Template, User},
     names::{LookupError, Named, Names, Purpose, Status},
     replica::{Changed, Doc, Replica, Watch},
     schema::Entity as _,
@@ -26,7 +26,7 @@ pub(super) struct Index {
     owners: BTreeMap<Id<User>, Owned>,
     shared: BTreeMap<Id<User>, BTreeSet<Uuid>>,
     stored: HashMap<String, BTreeSet<Uuid>>,
-    homes: BTreeMap<ServerId, usize>,
+    homes: BTreeMap<ServerId, BTreeMap<Id<Template>, u64>>,
     /// Deleted spaces whose content this server never had, with the time of deletion. They may have
     /// had any name.
     nameless: BTreeMap<Uuid, Timestamp>,
@@ -39,6 +39,7 @@ struct Entry {
     shares: BTreeSet<Id<User>>,
     alt_names: BTreeSet<String>,
     home: ServerId,
+    template: Id<Template>,
     /// When this server learned that it was deleted, if it was.
     deleted_at: Option<Timestamp>,
 }
@@ -51,6 +52,7 @@ impl Entry {
             shares: space.shared_with().collect(),
             alt_names: space.alt_names.keys().cloned().collect(),
             home: space.placement.server,
+            template: space.template,
             deleted_at,
         }
     }
@@ -102,9 +104,9 @@ impl Index {
         all
     }
 
-    /// Returns the number of spaces per home.
-    pub(super) fn homes(&self) -> &BTreeMap<ServerId, usize> {
-        &self.homes
+    /// Returns how many live spaces of each template a home has.
+    pub(super) fn templates_on(&self, home: ServerId) -> BTreeMap<Id<Template>, u64> {
+        self.homes.get(&home).cloned().unwrap_or_default()
     }
 
     /// Returns the display name of a live space.
@@ -240,7 +242,7 @@ impl Index {
         }
         self.stored.entry(entry.name.clone()).or_default().insert(id);
         if entry.deleted_at.is_none() {
-            *self.homes.entry(entry.home).or_default() += 1;
+            *self.homes.entry(entry.home).or_default().entry(entry.template).or_default() += 1;
         }
         self.spaces.insert(id, entry);
     }
@@ -263,7 +265,8 @@ impl Index {
             }
         }
         if entry.deleted_at.is_none()
-            && let Some(placed) = self.homes.get_mut(&entry.home)
+            && let Some(placed) =
+                self.homes.get_mut(&entry.home).and_then(|home| home.get_mut(&entry.template))
         {
             *placed = placed.saturating_sub(1);
         }

@@ -1,7 +1,5 @@
 //! Finds users, spaces, templates and servers by name or id, and returns their display names.
 
-use std::collections::BTreeMap;
-
 use knot_core::{
     clock::Timestamp,
     id::{Id, ServerId},
@@ -247,9 +245,14 @@ impl<'a> Lookup<'a> {
         Ok(space)
     }
 
-    /// Returns the number of spaces per home.
-    pub(crate) fn homes(&self) -> BTreeMap<ServerId, usize> {
-        self.index().homes().clone()
+    /// Returns the memory that the spaces of a home reserve, in bytes. Stopped spaces count, because
+    /// they start on the same server.
+    pub(crate) fn reserved(&self, home: ServerId) -> u64 {
+        let reserved = self.index().templates_on(home).into_iter().map(|(template, count)| {
+            knot_spaces::placement::reservation(self.app.replica.get(template).as_deref())
+                .saturating_mul(count)
+        });
+        reserved.fold(0, u64::saturating_add)
     }
 
     /// Returns the display name of a space.

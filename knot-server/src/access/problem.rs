@@ -100,6 +100,8 @@ codes! {
     NotSupported = "not_supported", CONFLICT, "Not supported";
     /// The space is not running.
     NotRunning = "not_running", CONFLICT, "The space is not running";
+    /// The server is still the home of spaces or volumes.
+    ServerInUse = "server_in_use", CONFLICT, "The server has spaces";
     /// A server cannot remove itself.
     CannotRemoveSelf = "cannot_remove_self", CONFLICT, "A server cannot remove itself";
     /// The request is too large.
@@ -134,13 +136,15 @@ codes! {
     Behind = "behind", SERVICE_UNAVAILABLE, "This server is behind";
     /// The server is overloaded.
     Busy = "busy", SERVICE_UNAVAILABLE, "The server is busy";
+    /// The server does not have its data yet, and has not processed the request.
+    Rebuilding = "rebuilding", SERVICE_UNAVAILABLE, "The server is not ready";
     /// The server is stopping.
     Draining = "draining", SERVICE_UNAVAILABLE, "The server is stopping";
     /// The server was removed from its cluster.
     ServerRemoved = "server_removed", SERVICE_UNAVAILABLE, "The server was removed from its \
                                                             cluster";
-    /// The database failed, and nothing was changed.
-    StorageFailed = "storage_failed", SERVICE_UNAVAILABLE, "Nothing was saved";
+    /// The database failed. The change may or may not have been saved.
+    StorageFailed = "storage_failed", SERVICE_UNAVAILABLE, "Saving failed";
 }
 
 /// The location of an error in an uploaded file.
@@ -252,10 +256,12 @@ impl From<EditError> for Problem {
                 Self::new(Code::TooLarge, error.to_string())
             }
             EditError::Commit(error) => {
-                tracing::error!(error = &error as &dyn std::error::Error, "write failed");
+                // The replica logs this too, at a limited rate.
+                tracing::debug!(error = &error as &dyn std::error::Error, "write failed");
                 Self::new(
                     Code::StorageFailed,
-                    "this server could not save the change: try again, or use another server",
+                    "this server's database failed, so the change may or may not have been saved: \
+                     check that, then try again or use another server",
                 )
             }
             error => {

@@ -1,39 +1,73 @@
 //! Health endpoints for supervisors and load balancers.
 
-use axum::{Json, extract::State, http::StatusCode};
+use axum::{
+    Json, Router,
+    extract::{RawQuery, Request, State},
+    http::{HeaderValue, StatusCode, Version, header},
+    middleware::{self, Next},
+    routing::get,
+};
 use serde::Serialize;
 
 use super::servers;
-use crate::access::{App, Reachability, Rights, permissions::Permission};
+use crate::{
+    access::{App, Code, Problem, Reachability, Rights, permissions::Permission},
+    health::{Check, Fault, Health},
+};
 use knot_core::{
     id::ServerId,
     model::{ProviderTrust, User},
     replica::Doc,
 };
 
-/// `GET /livez`: 200 while the process responds.
-pub(super) async fn live() -> &'static str {
-    "live\n"
+/// Returns the routes for probes. `/livez` returns 200 while the process responds.
+pub(super) fn probes(health: Health) -> Router {
+    Router::new().route("/livez", get("live\n")).route("/readyz", get(ready)).with_state(health)
 }
 
-/// `GET /readyz`: 200, or 503 while the server drains or waits after a restore. A server
-/// without reachable peers stays ready.
-pub(super) async fn ready(State(app): State<App>) -> (StatusCode, String) {
-    match not_ready(&app) {
-        Some(reason) => (StatusCode::SERVICE_UNAVAILABLE, format!("{reason}\n")),
-        None => (StatusCode::OK, "ready\n".to_owned()),
+/// Returns the routes of a server that does not have its data yet. With 401 or 404, users would
+/// doubt their passwords, and programs would create things again.
+pub(crate) fn unavailable() -> Router {
+    let health = Health::from(Fault::Rebuilding);
+    let detail = "this server is rebuilding its database: wait, or use another server";
+    probes(health).fallback(async move || Problem {
+        retry_after: Some(5),
+        ..Problem::new(Code::Rebuilding, detail)
+    })
+}
+
+/// `GET /readyz`: 200 or 503. With `?verbose`, it also lists each check.
+async fn ready(State(health): State<Health>, RawQuery(query): RawQuery) -> (StatusCode, String) {
+    let readiness = health.readiness();
+    let mut text = format!("{}\n", readiness.summary());
+    if query.is_some_and(|query| query.contains("verbose")) {
+        for check in Check::ALL {
+            let result =
+                readiness.faults.get(&check).map(|fault| format!("failed: this server {fault}"));
+            text += &format!("{}: {}\n", check.name(), result.as_deref().unwrap_or("ok"));
+        }
     }
+    (if readiness.is_ready() { StatusCode::OK } else { StatusCode::SERVICE_UNAVAILABLE }, text)
 }
 
-/// Returns why load balancers should avoid this server, if they should.
-fn not_ready(app: &App) -> Option<&'static str> {
-    let draining = app.drain.is_cancelled().then_some("draining");
-    draining.or(app.restored.check(None).is_err().then_some("restored"))
+/// Ends each HTTP/1.1 connection after its response while the server drains. Otherwise a load
+/// balancer would reuse a connection just as the server closes it.
+pub(crate) fn close_if_draining(router: Router, health: Health) -> Router {
+    let close = async |State(health): State<Health>, request: Request, next: Next| {
+        let version = request.version();
+        let mut response = next.run(request).await;
+        let is_reusable = version == Version::HTTP_11 && !response.status().is_informational();
+        if is_reusable && health.readiness().faults.contains_key(&Check::Draining) {
+            response.headers_mut().insert(header::CONNECTION, HeaderValue::from_static("close"));
+        }
+        response
+    };
+    router.layer(middleware::from_fn_with_state(health, close))
 }
 
 /// The server's state. Anyone can read it without signing in, so it names no servers.
 #[derive(Serialize)]
-pub(super) struct Health {
+pub(super) struct Summary {
     status: &'static str,
     version: &'static str,
     servers: usize,
@@ -43,7 +77,7 @@ pub(super) struct Health {
 }
 
 /// `GET /health`: the state for operators, with the number of members that this server can reach.
-pub(super) async fn health(State(app): State<App>) -> Json<Health> {
+pub(super) async fn health(State(app): State<App>) -> Json<Summary> {
     let servers = servers::all(&app);
     let reachable = servers
         .iter()
@@ -55,8 +89,8 @@ pub(super) async fn health(State(app): State<App>) -> Json<Health> {
         let permissions = Rights::of(&app.replica, user).permissions(second_factor);
         user.disabled.is_empty() && permissions.contains(Permission::Users)
     };
-    Json(Health {
-        status: not_ready(&app).unwrap_or("ready"),
+    Json(Summary {
+        status: app.health.readiness().summary(),
         version: env!("CARGO_PKG_VERSION"),
         servers_reachable: reachable.count(),
         servers: servers.len(),

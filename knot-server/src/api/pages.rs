@@ -40,7 +40,7 @@ use crate::{
 };
 
 /// Returns the routes of the pages and their static files.
-pub(super) fn router() -> Router<App> {
+pub(super) fn router(app: &App) -> Router<App> {
     Router::new()
         .route("/", get(spaces::page))
         .route("/sign-in", get(sign_in))
@@ -66,7 +66,10 @@ pub(super) fn router() -> Router<App> {
         .route("/groups", get(users::groups))
         .route("/roles", get(users::roles))
         .route("/providers", get(users::providers))
-        .merge(static_router())
+        .merge(static_router().route_layer(middleware::from_fn_with_state(
+            app.clone(),
+            cluster::asset_of_other_release,
+        )))
         .fallback(not_found)
         .layer(middleware::map_response(security_headers))
 }

@@ -6,10 +6,14 @@
 mod connection;
 mod open_files;
 
-use std::{net::SocketAddr, sync::Arc, time::Duration};
+use std::{io, net::SocketAddr, sync::Arc, time::Duration};
 
 use axum::Router;
-use tokio::{net::TcpListener, time::Instant};
+use rustix::net::{SocketFlags, accept_with};
+use tokio::{
+    net::{TcpListener, TcpStream},
+    time::Instant,
+};
 use tokio_rustls::TlsAcceptor;
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
 
@@ -38,8 +42,7 @@ impl Holder for Client {
 /// Serves plain HTTP until `stop` is cancelled. Returns once all connections have ended, at most
 /// ten seconds later.
 ///
-/// Streams end when the `drain` token of their [`App`](crate::access::App) is cancelled. Cancel it before
-/// `stop` or at the same time; a load balancer needs some time in between to notice.
+/// Streams end when the `drain` token of their [`App`](crate::access::App) is cancelled.
 pub async fn serve(listener: TcpListener, router: Router, stop: CancellationToken) {
     serve_with(listener, None, Vec::new(), router, stop).await;
 }
@@ -74,9 +77,23 @@ pub(crate) async fn serve_with(
             None => warn_of_rejection(peer, &mut last_warning),
         }
     }
+    // Closing the listener would reset the connections that the kernel has already accepted.
+    for _ in 0..CAPACITY {
+        let Ok((stream, peer)) = accept_waiting(&listener) else { break };
+        if let Some(connection) = shared.admit(stream, peer) {
+            connections.spawn(connection.run());
+        }
+    }
     drop(listener);
     connections.close();
     connections.wait().await;
+}
+
+/// Accepts a connection without waiting, even if the runtime has not noticed it yet.
+fn accept_waiting(listener: &TcpListener) -> io::Result<(TcpStream, SocketAddr)> {
+    let socket = accept_with(listener, SocketFlags::CLOEXEC | SocketFlags::NONBLOCK)?;
+    let stream = TcpStream::from_std(socket.into())?;
+    stream.peer_addr().map(|peer| (stream, peer))
 }
 
 fn warn_of_rejection(peer: SocketAddr, last: &mut Option<Instant>) {

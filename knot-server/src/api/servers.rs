@@ -11,13 +11,13 @@ use knot_core::{
 
 use super::{
     body::Body,
-    caller::PathParam,
+    caller::{PathParam, QueryParams},
     causality::{WithToken, recent, tombstone_token},
     list::ListQuery,
     types::{Invitation, Invite, Server, ServerState, Servers},
 };
 use crate::access::{
-    App, Caller, Code, Problem, Reachability,
+    App, Caller, Code, Problem, Reachability, left_on_drained,
     lookup::{find_server, server_names},
     names,
     permissions::{self, Action},
@@ -67,17 +67,27 @@ pub(super) async fn invite(
     Ok(caller.answer((StatusCode::CREATED, Json(Invitation { token })), &shown))
 }
 
+/// Options of a removal.
+#[derive(Debug, serde::Deserialize, utoipa::IntoParams)]
+#[into_params(parameter_in = Query)]
+pub(super) struct DeleteQuery {
+    /// Whether to give up the spaces and volumes of a drained server.
+    #[serde(default)]
+    abandon: bool,
+}
+
 /// Removes a server from the cluster, or revokes an invitation. Requires admin rights.
 ///
 /// Removal is permanent. Drain the server first, or the changes that only it holds are lost.
 #[utoipa::path(
     delete, path = "/servers/{server}", tag = "servers", responses((status = 204)),
-    params(("server" = String, Path, description = "The server's name or id."))
+    params(DeleteQuery, ("server" = String, Path, description = "The server's name or id."))
 )]
 pub(super) async fn delete(
     State(app): State<App>,
     caller: Caller,
     PathParam(key): PathParam,
+    QueryParams(query): QueryParams<DeleteQuery>,
 ) -> Result<WithToken<StatusCode>, Problem> {
     permissions::check(&caller, Action::DeleteServer)?;
     let server = find_server(&app, &key)?;
@@ -85,6 +95,12 @@ pub(super) async fn delete(
         return Err(Problem::new(
             Code::CannotRemoveSelf,
             "a server cannot remove itself: send the request to another server",
+        ));
+    }
+    if let Some(left) = left_on_drained(&app.replica, &server).filter(|_| !query.abandon) {
+        return Err(Problem::new(
+            Code::ServerInUse,
+            format!("{left}, or give them up with `abandon=true`"),
         ));
     }
     // The removed server could still open secrets. So this also creates a new data key for later

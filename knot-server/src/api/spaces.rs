@@ -100,7 +100,7 @@ pub(super) async fn create(
     let id = key.unwrap_or_else(|| Id::from_uuid(Uuid::now_v7()));
     let values = parameters::validate(&app, id, &template, wanted.parameters)?;
     let variables = resolved_template::variables_token(&app.replica, &template);
-    let server = {
+    let placement = {
         let lookup = Lookup::new(&app);
         if lookup.is_taken(caller.user, &wanted.name, None) {
             return Err(Problem::new(
@@ -109,13 +109,16 @@ pub(super) async fn create(
             )
             .of_field("name"));
         }
+        let new = place::NewSpace { app: &app, caller: &caller, id, template: &template };
         match (&wanted.server, key) {
             (Some(server), _) => place::check_home(&app, server, &template)
+                .map(|server| Placement { term: 1, server })
                 .map_err(|problem| problem.of_field("server"))?,
-            (None, Some(id)) => place::home_for_key(&app, id, &template)?,
-            (None, None) => place::choose_home(&app, &lookup, &template)?,
+            (None, Some(_)) => new.place_by_key(&lookup)?,
+            (None, None) => new.place(&lookup)?,
         }
     };
+    let server = placement.server;
     check_isolation(&app, &caller, template.id(), server)?;
     let change = Change::Create { template: &template, start: wanted.start };
     let _quota = quota::admit(&app, caller.author(), caller.user, change).await?;
@@ -126,7 +129,7 @@ pub(super) async fn create(
             edit.set(model::Space::name, wanted.name);
             edit.set(model::Space::ownership, Ownership { term: 1, user: owner });
             edit.set(model::Space::template, template_id);
-            edit.set(model::Space::placement, Placement { term: 1, server });
+            edit.set(model::Space::placement, placement);
             edit.set(model::Space::created, Timestamp::now());
             for (name, value) in values {
                 edit.put(model::Space::parameters, &name, value);
@@ -337,6 +340,8 @@ fn respond(
     let Some(space) = lookup.space(committed.id) else {
         return Err(Problem::not_found("space", &committed.id.to_string()));
     };
+    let change = committed.heads.first().map(ToString::to_string);
+    tracing::info!(space = %committed.id, change, "change accepted");
     let mut token: CausalityToken = committed.token();
     token.extend(&document_token(&space));
     let shown = SpaceViews::new(app, &lookup).show(&space);

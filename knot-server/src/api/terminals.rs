@@ -126,12 +126,13 @@ pub(super) async fn view(
         app.refuse_if_draining()?;
     }
     let sessions = app.sessions.clone();
+    let origin = knot_core::net::Origin::current();
     let upgrade = upgrade.limited(MAX_MESSAGE);
     Ok(upgrade
         .on_upgrade(move |socket| {
             sessions.track_future(async move {
                 tracing::info!(space = %space.id(), %terminal, user = %caller.user, "terminal attached");
-                Bridge::new(app, caller, space, terminal).run(socket).await;
+                origin.scope(Bridge::new(app, caller, space, terminal).run(socket)).await;
                 tracing::info!(%terminal, "terminal detached");
             })
         })

@@ -1,14 +1,15 @@
 //! The configuration file: its keys, reading it, and writing a server's settings to it.
 
 use std::{
-    fs::OpenOptions,
-    io::{self, Write as _},
+    io,
     net::SocketAddr,
-    os::unix::fs::OpenOptionsExt as _,
     path::{Path, PathBuf},
 };
 
-use knot_spaces::drivers::{Platform, config::DriverConfig};
+use knot_spaces::{
+    Options,
+    drivers::{Platform, config::DriverConfig},
+};
 use serde::{Deserialize, Serialize};
 use toml::{
     Spanned,
@@ -24,10 +25,12 @@ use crate::access::Network;
 pub(super) struct File {
     pub(super) name: Option<String>,
     pub(super) zone: Option<String>,
+    pub(super) store: Option<String>,
     pub(super) http: Http,
     pub(super) quic: Quic,
     pub(super) ssh: Ssh,
     pub(super) ports: Ports,
+    pub(super) metrics: Metrics,
     #[serde(skip)]
     pub(super) drivers: DriverConfig,
     pub(super) activity: Activity,
@@ -43,6 +46,7 @@ pub(super) struct Http {
     pub(super) trusted_proxies: Option<Vec<String>>,
     pub(super) certificate: Option<PathBuf>,
     pub(super) key: Option<PathBuf>,
+    pub(super) drain_seconds: Option<u64>,
 }
 
 #[derive(Clone, Debug, Default, Deserialize, Serialize)]
@@ -81,6 +85,13 @@ pub(super) struct Spaces {
     pub(super) stop_grace_seconds: Option<u64>,
     pub(super) volume_retention_hours: Option<u64>,
     pub(super) stop_on_exit: Option<bool>,
+    pub(super) memory_gib: Option<u64>,
+}
+
+#[derive(Clone, Debug, Default, Deserialize, Serialize)]
+#[serde(deny_unknown_fields, default)]
+pub(super) struct Metrics {
+    pub(super) listen: Option<SocketAddr>,
 }
 
 /// Reads the file that the user named, or the one in the data directory, which may be missing.
@@ -118,23 +129,31 @@ impl Config {
     /// # Errors
     /// The file cannot be written.
     pub fn write_if_missing(&self) -> io::Result<bool> {
-        let mut options = OpenOptions::new();
-        options.write(true).create_new(true).mode(0o600);
-        match options.open(self.data.join(FILE)) {
-            Ok(mut file) => file.write_all(self.to_toml().as_bytes()).map(|()| true),
-            Err(error) if error.kind() == io::ErrorKind::AlreadyExists => Ok(false),
-            Err(error) => Err(error),
+        let path = self.data.join(FILE);
+        if path.exists() {
+            return Ok(false);
         }
+        knot_core::file::replace(&path, self.toml_with(self.store.setting()).as_bytes())
+            .map(|()| true)
     }
 
-    /// Returns the configuration as TOML, with the value of each key.
+    /// Returns the configuration as TOML, with the value of each key, but no database password.
     pub fn to_toml(&self) -> String {
+        self.toml_with(&self.store.to_string())
+    }
+
+    fn toml_with(&self, store: &str) -> String {
+        // Left out by default, so that it follows the machine.
+        let memory = Some(self.spaces.memory).filter(|memory| *memory != Options::default().memory);
         let file = File {
+            store: Some(store.to_owned()),
+            metrics: Metrics { listen: Some(self.metrics_listen) },
             name: Some(self.name.clone()),
             zone: Some(self.zone.clone()),
             http: Http {
                 listen: Some(self.http_listen),
                 url: Some(self.http_url.clone()),
+                drain_seconds: Some(self.drain_notice.as_secs()),
                 allow_plain: Some(self.http_allow_plain),
                 trusted_proxies: Some(
                     self.trusted_proxies.iter().map(Network::to_string).collect(),
@@ -162,6 +181,7 @@ impl Config {
                 start_deadline_seconds: Some(self.spaces.start_deadline.as_secs()),
                 stop_grace_seconds: Some(self.spaces.stop_grace.as_secs()),
                 volume_retention_hours: Some(self.spaces.volume_retention.as_secs() / 3_600),
+                memory_gib: memory.map(|bytes| bytes >> 30),
                 stop_on_exit: Some(self.spaces.stop_on_exit),
             },
         };

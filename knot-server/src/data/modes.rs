@@ -8,6 +8,7 @@ use std::{
     path::{Path, PathBuf},
 };
 
+use knot_core::store::sqlite::SqliteStore;
 use rustix::process::{Uid, geteuid};
 
 use super::OpenError;
@@ -99,11 +100,16 @@ fn restrict(entry: &DirEntry, access: Access, pass: u32, user: Uid) -> io::Resul
     Ok(access == Access::Pass && metadata.is_dir())
 }
 
-/// Returns options for writing a file. If they create it, only this user can read it.
-pub(super) fn private_file() -> OpenOptions {
-    let mut options = OpenOptions::new();
-    options.write(true).mode(0o600);
-    options
+/// Opens or creates a database that only its owner can read. Its log gets the same mode.
+pub(super) fn open_private(path: &Path) -> Result<SqliteStore, OpenError> {
+    match OpenOptions::new().write(true).create_new(true).mode(0o600).open(path) {
+        Err(error) if error.kind() != io::ErrorKind::AlreadyExists => {
+            return Err(OpenError::file(path)(error));
+        }
+        // Closed first: closing it later would release SQLite's lock.
+        created => drop(created),
+    }
+    Ok(SqliteStore::open(path)?)
 }
 
 #[cfg(test)]

@@ -1,16 +1,13 @@
 //! Marks the data directory of a server that was removed from its cluster. Without the marker, the
 //! server would accept writes again after a restart, since no member talks to it any longer.
 
-use std::{
-    fs,
-    io::{self, Write as _},
-    path::Path,
+use std::{fs, io, path::Path};
+
+use knot_core::{
+    file,
+    net::{ClusterStatus, Net},
 };
-
-use knot_core::net::{ClusterStatus, Net};
 use tokio::task::JoinHandle;
-
-use super::modes;
 
 /// Name of the marker in the data directory.
 const FILE: &str = "removed.json";
@@ -37,8 +34,7 @@ pub(crate) fn watch(dir: &Path, net: &Net) -> JoinHandle<()> {
 }
 
 fn write(path: &Path, status: ClusterStatus) -> io::Result<()> {
-    let mut file = modes::private_file().create(true).truncate(true).open(path)?;
-    file.write_all(&serde_json::to_vec(&status)?)
+    file::replace(path, &serde_json::to_vec(&status)?)
 }
 
 /// Whether the server of this data directory knows that it was removed from its cluster.
@@ -51,8 +47,5 @@ pub(super) fn is_removed(dir: &Path) -> bool {
 /// # Errors
 /// The file cannot be deleted.
 pub(crate) fn remove(dir: &Path) -> io::Result<()> {
-    match fs::remove_file(dir.join(FILE)) {
-        Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error),
-        _ => Ok(()),
-    }
+    file::remove(&dir.join(FILE))
 }

@@ -29,7 +29,12 @@ const POLL_INTERVAL: Duration = Duration::from_millis(20);
 const STOP_TIMEOUT: Duration = Duration::from_secs(40);
 
 /// Writes the configuration of a server, and loads it as `knot-server run` does.
-pub(super) fn configure(dir: &Path, name: &str, ports: &mut Ports) -> Result<Config, Error> {
+pub(super) fn configure(
+    dir: &Path,
+    name: &str,
+    position: usize,
+    ports: &mut Ports,
+) -> Result<Config, Error> {
     let data = dir.join(name);
     let file = data.join(config::FILE);
     let failed = |source| Error::File { path: file.clone(), source };
@@ -39,14 +44,16 @@ pub(super) fn configure(dir: &Path, name: &str, ports: &mut Ports) -> Result<Con
     let quic = ports.quic(before.as_ref().map(|before| before.quic_listen.port()))?;
     let ssh = before.as_ref().map(|before| before.ssh_listen).filter(|ssh| ssh.ip().is_loopback());
     let ssh = ports.ssh(ssh)?;
+    let metrics = usize::from(config::METRICS_PORT) + position;
     // Ctrl-C must stop everything that `dev` started, including the spaces.
     let text = format!(
-        "name = \"{name}\"\nzone = \"{name}\"\n\n[http]\nlisten = \"{http}\"\n\n\
+        "name = \"{name}\"\nzone = \"{name}\"\n\n[http]\nlisten = \"{http}\"\ndrain_seconds = 0\n\n\
+         [metrics]\nlisten = \"127.0.0.1:{metrics}\"\n\n\
          [quic]\nlisten = \"{quic}\"\nadvertise = \"{}\"\n\n[ssh]\nlisten = \"{ssh}\"\n\n[ports]\ndomain = \"localhost\"\n\n[spaces]\nstop_on_exit = true\nstop_grace_seconds = 3\n",
         on_loopback(quic)
     );
     node::make_private(&data).map_err(failed)?;
-    std::fs::write(&file, text).map_err(failed)?;
+    knot_core::file::replace(&file, text.as_bytes()).map_err(failed)?;
     Ok(Config::load(&flags)?)
 }
 

@@ -14,6 +14,7 @@ use axum::{
     middleware::{self, Next},
     response::{IntoResponse as _, Response},
 };
+use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use knot_core::{
     generation::Generation,
@@ -30,7 +31,7 @@ use tokio_util::task::AbortOnDropHandle;
 
 use super::{
     Node,
-    peer_queries::{ask_home, wait_for_members},
+    peer_queries::{ask_home, fetch_asset, wait_for_members},
 };
 use crate::access::{
     AgentConnector, AgentReader, AgentWriter, ClusterControl, Code, JoinTokenError, Problem,
@@ -175,6 +176,10 @@ impl ClusterControl for Cluster {
 
     fn check_job<'a>(&'a self, job: &'a str) -> BoxFuture<'a, Result<(), String>> {
         Box::pin(self.engines.check_job(job))
+    }
+
+    fn asset<'a>(&'a self, set: &'a str, name: &'a str) -> BoxFuture<'a, Option<Bytes>> {
+        Box::pin(fetch_asset(&self.node, set, name))
     }
 
     fn spread<'a>(&'a self, changes: &'a CausalityToken) -> BoxFuture<'a, ()> {

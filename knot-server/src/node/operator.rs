@@ -17,7 +17,7 @@ use super::{Node, api_backend::REMOVED};
 use crate::{
     access::{
         auth::{self, NewToken},
-        users,
+        left_on_drained, users,
     },
     activity::notes::object,
     config::Config,
@@ -36,44 +36,61 @@ impl Node {
     /// Handles a request from the control socket, and records it in the activity log. The error is a
     /// message for users.
     pub(super) async fn control(&self, request: Request) -> Result<Reply, String> {
+        if let Request::Drain { .. } = request {
+            // Recorded first, while peers can still copy the entry.
+            self.record("drain-server", "").await;
+        }
         let action = request.action().map(|(action, name)| (action, name.to_owned()));
         let reply = self.answer(request).await;
         if let Some((action, name)) = action.filter(|_| reply.is_ok()) {
-            let entry = ActivityEntry {
-                action: action.to_owned(),
-                credential: "operator".to_owned(),
-                objects: Vec::from_iter(
-                    (!name.is_empty()).then(|| object("", String::new(), &name)),
-                ),
-                ..ActivityEntry::default()
-            };
-            self.activity.record(entry).await;
+            self.record(action, &name).await;
         }
         reply
+    }
+
+    async fn record(&self, action: &str, name: &str) {
+        let entry = ActivityEntry {
+            action: action.to_owned(),
+            credential: "operator".to_owned(),
+            objects: Vec::from_iter((!name.is_empty()).then(|| object("", String::new(), name))),
+            ..ActivityEntry::default()
+        };
+        self.activity.record(entry).await;
     }
 
     async fn answer(&self, request: Request) -> Result<Reply, String> {
         match request {
             Request::Status => Ok(Reply::Status(self.status())),
+            Request::Overview => Ok(Reply::Overview(self.overview())),
+            Request::TrustData => self
+                .freshness
+                .confirm()
+                .map(|()| Reply::DataTrusted)
+                .map_err(|error| error.to_string()),
+            _ if self.replica.is_rebuilding() => {
+                Err("the server is rebuilding its database: see `knot-server doctor`".to_owned())
+            }
+            Request::Drain { ssh_wait } => self.drain.run(ssh_wait).await.map(Reply::Drained),
+            Request::CancelDrain => self.drain.cancel().map(|()| Reply::DrainCancelled),
             Request::JoinToken => self.join_token("", self.author()).await.map(Reply::JoinToken),
-            Request::Remove { server, compromised } => self.remove(&server, compromised).await,
+            Request::Remove { server, compromised, abandon } => {
+                self.remove(&server, compromised, abandon || compromised).await
+            }
             Request::RotateKey => self.rotate_key().await.map(Reply::KeyRotated),
             Request::FinishKeyRotation { force } => {
-                let finished = self.net.finish_rotation(&self.data, force).await;
+                let finished = self.net.finish_rotation(&self.config.data, force).await;
                 finished
                     .map(|key| Reply::KeyRotated(key.to_string()))
                     .map_err(|error| error.to_string())
             }
             Request::RotateDataKey => self.rotate_data_key().await,
             Request::RotateHostKey => self.rotate_host_key().await.map(Reply::HostKeyRotated),
-            Request::TrustData => {
-                let confirmed = self.freshness.confirm();
-                confirmed.map(|()| Reply::DataTrusted).map_err(|error| error.to_string())
-            }
+
             Request::Admin(name) => self.admin(&name).await.map(Reply::Admin),
             Request::SignIn(name) => self.sign_in(&name).await,
             Request::Data(request) => {
-                let done = data::handle(request, &self.identity, &self.replica, &self.data).await;
+                let done =
+                    data::handle(request, &self.identity, &self.replica, &self.config.data).await;
                 done.map(Reply::Data)
             }
         }
@@ -84,14 +101,11 @@ impl Node {
     }
 
     fn status(&self) -> Status {
-        let reach = self.net.links().watch();
-        let linked =
-            reach.borrow().iter().filter(|(_, reach)| reach.linked).map(|(id, _)| *id).collect();
         let own = Id::<Server>::from_uuid(self.identity.server.0);
         let record = self.replica.record::<model::ServerStatus>(own, self.identity.server);
         Status {
             pid: std::process::id(),
-            linked,
+            linked: self.net.links().linked(),
             server: self.identity.server,
             platforms: record.map(|record| record.platforms).unwrap_or_default(),
         }
@@ -104,7 +118,7 @@ impl Node {
         Ok(token.to_string())
     }
 
-    async fn remove(&self, name: &str, compromised: bool) -> Result<Reply, String> {
+    async fn remove(&self, name: &str, compromised: bool, abandon: bool) -> Result<Reply, String> {
         let servers = self.replica.list::<Server>();
         let mut named =
             servers.iter().filter(|server| server.name == name || server.id().to_string() == name);
@@ -121,6 +135,9 @@ impl Node {
                 "`{name}` is this server: run the command on another server of the cluster"
             ));
         }
+        if let Some(left) = left_on_drained(&self.replica, server).filter(|_| !abandon) {
+            return Err(format!("{left}, or give them up with --abandon"));
+        }
         let id = ServerId(server.id().uuid());
         let removed =
             remove_server(self.keys.sessions(), server.id(), compromised, self.author()).await;
@@ -132,8 +149,8 @@ impl Node {
 
     /// Adds a new key to the data directory and starts using it.
     async fn rotate_key(&self) -> Result<String, String> {
-        let key = Identity::rotate_key(&self.data).map_err(|error| error.to_string())?;
-        self.net.rotate_key(&self.data).await.map_err(|error| error.to_string())?;
+        let key = Identity::rotate_key(&self.config.data).map_err(|error| error.to_string())?;
+        self.net.rotate_key(&self.config.data).await.map_err(|error| error.to_string())?;
         tracing::info!(%key, "server key added");
         Ok(key.to_string())
     }

@@ -1,8 +1,9 @@
 //! Queries between servers: about spaces, which only their home can answer, about the activity log,
-//! and about changes that the other server may not hold yet.
+//! static files, and changes that the other server may not hold yet.
 
 use std::{io, time::Duration};
 
+use bytes::Bytes;
 use futures_util::future::{BoxFuture, join_all};
 use knot_core::{
     id::ServerId,
@@ -13,16 +14,20 @@ use knot_core::{
     wire::{self, MAX_PEER_FRAME, MAX_UNAUTHENTICATED_FRAME},
 };
 use knot_spaces::home_queries::{HomeQuery, HomeQueryServer};
-use serde::{Deserialize, Serialize};
-use tokio::{sync::mpsc, time::timeout};
-use tokio_util::sync::CancellationToken;
+use serde::{Deserialize, Serialize, de::DeserializeOwned};
+use tokio::{io::AsyncWrite, sync::mpsc, time::timeout};
+use tracing::{Instrument as _, Span};
 
+use super::Node;
 use crate::{
     access::AgentReader,
-    activity::{Log, LogQuery, LogReply, Peers},
+    activity::{LogQuery, LogReply, Peers},
+    health::Vitals,
+    pages,
+    telemetry::continue_trace,
 };
 
-/// How long a server may take to send its query, or to answer one about the activity log.
+/// How long a server may take to send its query, or to answer one with a single frame.
 const QUERY_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// How long to wait until the other members hold a change.
@@ -37,27 +42,40 @@ enum PeerQuery {
     Log(LogQuery),
     /// Asks for the changes in a causality token. Answered with whether the server holds them, as
     /// soon as it does.
-    Holds(String),
+    Holds { token: String },
+    /// Answered with whether the server holds everything that the sender holds, as soon as it does.
+    CatchUp,
+    /// Answered with this static file, if the server has it.
+    Asset { name: String },
 }
 
-/// Answers queries from other servers until `stop` is cancelled.
+/// Answers queries from other servers, until the future is dropped.
 pub(super) async fn serve(
     mut streams: mpsc::Receiver<AppStream>,
+    node: Node,
     spaces: HomeQueryServer,
-    log: Log,
-    replica: Replica,
-    stop: CancellationToken,
 ) {
-    while let Some(Some(stream)) = stop.run_until_cancelled(streams.recv()).await {
-        let (spaces, log, replica) = (spaces.clone(), log.clone(), replica.clone());
+    while let Some(stream) = streams.recv().await {
+        let span = span_of(&stream);
         // These tasks are bounded by the streams that a connection may open, and end with their
         // stream.
-        tokio::spawn(answer(stream, spaces, log, replica));
+        tokio::spawn(answer(stream, node.clone(), spaces.clone()).instrument(span));
     }
 }
 
-async fn answer(stream: AppStream, spaces: HomeQueryServer, log: Log, replica: Replica) {
-    let AppStream { peer, mut send, mut receive } = stream;
+/// Continues the span of the request that caused a query, if there is one.
+fn span_of(AppStream { peer, origin, .. }: &AppStream) -> Span {
+    if origin.request.is_empty() {
+        return Span::none();
+    }
+    let span = tracing::info_span!("request", id = origin.request, %peer);
+    continue_trace(&span, &origin.trace);
+    span.in_scope(|| tracing::info!("answering for a peer"));
+    span
+}
+
+async fn answer(stream: AppStream, node: Node, spaces: HomeQueryServer) {
+    let AppStream { peer, mut send, mut receive, .. } = stream;
     let query = wire::read_frame(&mut receive, MAX_UNAUTHENTICATED_FRAME);
     let Ok(Ok(Some(query))) = timeout(QUERY_TIMEOUT, query).await else { return };
     let closed = send.stopped();
@@ -65,16 +83,16 @@ async fn answer(stream: AppStream, spaces: HomeQueryServer, log: Log, replica: R
         match query {
             PeerQuery::Home(query) => spaces.answer(&query, &mut send).await,
             PeerQuery::Log(query) => {
-                let reply = log.answer(peer, query).await;
-                let sent = wire::write_frame(&mut send, &reply, MAX_PEER_FRAME).await;
-                sent.map_err(io::Error::other)
+                reply(&mut send, node.activity.answer(peer, query).await).await
             }
-            PeerQuery::Holds(token) => {
+            PeerQuery::Holds { token } => {
                 let token = CausalityToken::from_text(&token).map_err(io::Error::other)?;
-                let holds = replica.wait_for(&token, SPREAD_TIMEOUT).await.is_ok();
-                let sent = wire::write_frame(&mut send, &holds, MAX_PEER_FRAME).await;
-                sent.map_err(io::Error::other)
+                reply(&mut send, node.replica.wait_for(&token, SPREAD_TIMEOUT).await.is_ok()).await
             }
+            PeerQuery::CatchUp => {
+                reply(&mut send, node.net.catch_up(peer, QUERY_TIMEOUT).await.is_ok()).await
+            }
+            PeerQuery::Asset { name } => reply(&mut send, pages::asset(&name)).await,
         }
     };
     tokio::select! {
@@ -85,6 +103,10 @@ async fn answer(stream: AppStream, spaces: HomeQueryServer, log: Log, replica: R
         }
         _ = closed => {}
     }
+}
+
+async fn reply(send: &mut (impl AsyncWrite + Unpin), reply: impl Serialize) -> io::Result<()> {
+    wire::write_frame(send, &reply, MAX_PEER_FRAME).await.map_err(io::Error::other)
 }
 
 /// Sends a query to the home of a space, and returns the stream with its reply.
@@ -108,23 +130,43 @@ async fn ask(
     Ok(Box::new(receive))
 }
 
-/// Waits until all members that this server is connected to hold these changes, for a limited time.
-pub(super) async fn wait_for_members(net: &Net, changes: &CausalityToken) {
-    let asked = linked(net).into_iter().map(|member| async move {
-        let query = PeerQuery::Holds(changes.to_text());
-        if let Ok(mut reply) = ask(net, member, &query).await {
-            wire::read_frame::<_, bool>(&mut reply, MAX_PEER_FRAME).await.ok();
-        }
-    });
-    // A member that does not answer in time is about to lose its connection.
-    timeout(SPREAD_TIMEOUT, join_all(asked)).await.ok();
+/// Sends a query whose reply is one frame.
+async fn exchange<T: DeserializeOwned>(
+    net: &Net,
+    server: ServerId,
+    query: PeerQuery,
+) -> io::Result<T> {
+    let exchange = async {
+        let mut reply = ask(net, server, &query).await.map_err(io::Error::other)?;
+        let reply = wire::read_frame(&mut reply, MAX_PEER_FRAME).await.map_err(io::Error::other)?;
+        reply.ok_or_else(|| io::Error::other("the server closed the stream"))
+    };
+    timeout(QUERY_TIMEOUT, exchange).await?
 }
 
-/// Returns the members that this server is connected to.
-fn linked(net: &Net) -> Vec<ServerId> {
-    let peers = net.links().watch();
-    let peers = peers.borrow();
-    peers.iter().filter(|(_, peer)| peer.linked).map(|(server, _)| *server).collect()
+/// Returns whether a peer holds these changes, or receives them soon.
+pub(super) async fn holds(net: &Net, peer: ServerId, changes: &CausalityToken) -> bool {
+    exchange(net, peer, PeerQuery::Holds { token: changes.to_text() }).await.unwrap_or(false)
+}
+
+/// Returns whether a peer holds everything that this server holds, or receives it soon.
+pub(super) async fn has_caught_up(net: &Net, peer: ServerId) -> bool {
+    exchange(net, peer, PeerQuery::CatchUp).await.unwrap_or(false)
+}
+
+/// Fetches a static file from a peer whose files have the hash `set`.
+pub(super) async fn fetch_asset(node: &Node, set: &str, name: &str) -> Option<Bytes> {
+    let has_set =
+        |peer: &ServerId| Vitals::of(&node.replica, *peer).is_some_and(|one| one.assets == set);
+    let peer = node.net.links().linked().into_iter().find(has_set)?;
+    exchange(&node.net, peer, PeerQuery::Asset { name: name.to_owned() }).await.ok()?
+}
+
+/// Waits until all members that this server is connected to hold these changes, for a limited time.
+pub(super) async fn wait_for_members(net: &Net, changes: &CausalityToken) {
+    let asked = net.links().linked().into_iter().map(|member| holds(net, member, changes));
+    // A member that does not answer in time is about to lose its connection.
+    timeout(SPREAD_TIMEOUT, join_all(asked)).await.ok();
 }
 
 /// The members from which this server copies the activity log.
@@ -135,7 +177,7 @@ pub(super) struct LogPeers {
 
 impl Peers for LogPeers {
     fn linked(&self) -> Vec<ServerId> {
-        linked(&self.net)
+        self.net.links().linked()
     }
 
     fn to_export(&self) -> Vec<ServerId> {
@@ -152,17 +194,9 @@ impl Peers for LogPeers {
 
     fn ask(&self, peer: ServerId, query: LogQuery) -> BoxFuture<'_, Result<LogReply, String>> {
         Box::pin(async move {
-            let exchange = async {
-                let mut reply =
-                    ask(&self.net, peer, &PeerQuery::Log(query)).await.map_err(io::Error::other)?;
-                wire::read_frame(&mut reply, MAX_PEER_FRAME).await.map_err(io::Error::other)
-            };
-            match timeout(QUERY_TIMEOUT, exchange).await {
-                Ok(Ok(Some(reply))) => Ok(reply),
-                Ok(Ok(None)) => Err("the server closed the stream".to_owned()),
-                Ok(Err(error)) => Err(error.to_string()),
-                Err(_) => Err("the server did not respond in time".to_owned()),
-            }
+            exchange(&self.net, peer, PeerQuery::Log(query))
+                .await
+                .map_err(|error| error.to_string())
         })
     }
 }

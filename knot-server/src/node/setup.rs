@@ -3,6 +3,7 @@
 use std::{io, net::SocketAddr, path::PathBuf, sync::Arc, time::Duration};
 
 use knot_core::{
+    agent::ServerAddress,
     id::{Author, Id, ServerId},
     model::{Server, Template},
     net::{
@@ -20,7 +21,10 @@ use super::{make_private, operator::new_password};
 use crate::{
     access::users,
     config::{self, Config},
-    data,
+    data::{
+        self,
+        members::{self, Member},
+    },
     ssh::host_key,
 };
 use knot_spaces::drivers::{Driver as _, Owner, Platform};
@@ -106,7 +110,7 @@ pub struct NewCluster {
 pub async fn init(config: &Config) -> Result<NewCluster, InitError> {
     prepare(config).await?;
     let identity = Identity::generate()?;
-    let (service, replica) = data::open(config, &identity)?;
+    let (service, replica) = data::create(config, &identity)?;
     let password = new_password();
     create_cluster(config, &identity, &replica, &password).await?;
     service.stop().await;
@@ -122,19 +126,7 @@ async fn create_cluster(
     password: &str,
 ) -> Result<(), InitError> {
     let author = Author::Server(identity.server);
-    let (key, sealing) = (identity.key.public(), identity.sealing.public());
-    let Config { name, zone, quic_advertise, http_url, .. } = config.clone();
-    let own = Id::<Server>::from_uuid(identity.server.0);
-    let put = replica.put(own, author, move |server| {
-        server.set(Server::name, name);
-        server.set(Server::zone, zone);
-        server.set(Server::key, Some(key));
-        server.put(Server::sealing, &key, sealing);
-        server.set(Server::quic, quic_advertise);
-        server.set(Server::http, http_url);
-        Ok(())
-    });
-    put.await?;
+    put_own_document(config, identity, replica).await?;
     let keyring = Keyring::new(replica.clone(), Arc::clone(&identity.sealing));
     keyring.add_key(author).await?;
     host_key::create(&keyring, author).await?;
@@ -155,6 +147,28 @@ async fn create_cluster(
     }
     users::ensure_admin(replica, "admin", password).await?;
     Ok(())
+}
+
+/// Writes the document of a server that no other one has admitted.
+pub(super) async fn put_own_document(
+    config: &Config,
+    identity: &Identity,
+    replica: &Replica,
+) -> Result<(), EditError> {
+    let author = Author::Server(identity.server);
+    let (key, sealing) = (identity.key.public(), identity.sealing.public());
+    let Config { name, zone, quic_advertise, http_url, .. } = config.clone();
+    let own = Id::<Server>::from_uuid(identity.server.0);
+    let put = replica.put(own, author, move |server| {
+        server.set(Server::name, name);
+        server.set(Server::zone, zone);
+        server.set(Server::key, Some(key));
+        server.put(Server::sealing, &key, sealing);
+        server.set(Server::quic, quic_advertise);
+        server.set(Server::http, http_url);
+        Ok(())
+    });
+    put.await.map(drop)
 }
 
 /// Creates a sample template.
@@ -200,9 +214,12 @@ pub async fn join_cluster(
         http: config.http_url.clone(),
     };
     let joined = join::join(host, token, server_info).await?;
+    let ServerAddress { id, address, keys, .. } = joined.first_peer.clone();
+    let first_peer = Member { id: ServerId(id), address: address.to_string(), keys };
+    members::save(&config.data, vec![first_peer]).map_err(InitError::from)?;
     joined.identity.save(&config.data).map_err(InitError::from)?;
     let identity = Arc::new(joined.identity);
-    let (service, replica) = data::open(config, &identity).map_err(InitError::from)?;
+    let (service, replica) = data::create(config, &identity).map_err(InitError::from)?;
     let net_service = net::Service::start(identity, replica.clone(), socket)?;
     net_service.net().introduce(&joined.first_peer);
     let arrived = replica.wait_for(&joined.token, SYNC_TIMEOUT).await;

@@ -14,6 +14,7 @@ use axum::extract::Path;
 use axum::http::{HeaderValue, StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use axum::routing::get;
+use bytes::Bytes;
 use sha2::{Digest, Sha256};
 
 include!(concat!(env!("OUT_DIR"), "/third_party.rs"));
@@ -103,16 +104,34 @@ pub fn static_router<S: Clone + Send + Sync + 'static>() -> Router<S> {
 /// How long browsers may cache a response.
 enum Caching {
     Permanent,
-    /// The address has another hash: behind a load balancer, the page may come from a server with
-    /// another release. This server's file is better than none, but must not be cached under that
-    /// address.
+    /// The address has the hash of a release that no reachable server runs. This server's file is
+    /// better than none, but must not be cached under that address.
     Never,
 }
 
 fn serve(name: &str, caching: Caching) -> Response {
-    let Some((_, content)) = files().find(|(known, _)| *known == name) else {
-        return (StatusCode::NOT_FOUND, "File not found.\n").into_response();
-    };
+    match asset(name) {
+        Some(content) => respond(name, content, caching),
+        None => (StatusCode::NOT_FOUND, "File not found.\n").into_response(),
+    }
+}
+
+/// Returns the hash of this release's static files.
+pub(crate) fn asset_set() -> &'static str {
+    &HASH
+}
+
+/// Returns a static file of this release.
+pub(crate) fn asset(name: &str) -> Option<Bytes> {
+    files().find(|(known, _)| *known == name).map(|(_, content)| Bytes::from_static(content))
+}
+
+/// Serves a static file of another release, at its own address.
+pub(crate) fn foreign_asset(name: &str, content: Bytes) -> Response {
+    respond(name, content, Caching::Permanent)
+}
+
+fn respond(name: &str, content: Bytes, caching: Caching) -> Response {
     let caching = match caching {
         Caching::Permanent => "public, max-age=31536000, immutable",
         Caching::Never => "no-store",

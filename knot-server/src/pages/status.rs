@@ -1,6 +1,8 @@
 //! States of spaces, servers and volumes, as pages show them: with a colour, an icon and a word.
 
-use knot_api::{Observed, ServerState};
+use knot_api::Observed;
+
+use crate::health::{Disk, Fault, ServerOverview};
 
 /// A state for users.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -36,15 +38,27 @@ impl Status {
             Observed::Failed => Self::new("failed", "failed", "Failed"),
             Observed::Deleting => Self::new("stopping", "starting", "Deleting"),
             Observed::Gone => Self::new("stopped", "stopped", "Deleted"),
+            Observed::Unknown => Self::new("warning", "warning", "Unknown"),
             Observed::Unreachable => Self::new("unreachable", "unreachable", "Unreachable"),
         }
     }
 
     /// Returns the status for a server.
-    pub(super) fn of_server(state: ServerState) -> Self {
-        match state {
-            ServerState::Live => Self::new("online", "running", "Online"),
-            ServerState::Unreachable => Self::new("offline", "unreachable", "Offline"),
+    pub(super) fn of_server(server: &ServerOverview) -> Self {
+        match server.fault() {
+            _ if !server.is_online() && server.drained => {
+                Self::new("stopped", "stopped", "Drained")
+            }
+            _ if !server.is_online() => Self::new("offline", "unreachable", "Offline"),
+            Some(Fault::Draining) => Self::new("stopping", "starting", "Draining"),
+            Some(Fault::Rebuilding) => Self::new("starting", "starting", "Rebuilding"),
+            Some(Fault::DiskFull) => Self::new("failed", "failed", "Disk full"),
+            Some(Fault::StoreFailing) => Self::new("failed", "failed", "Database failing"),
+            Some(_) => Self::new("warning", "warning", "Not ready"),
+            None if server.disk().is_some_and(Disk::is_nearly_full) => {
+                Self::new("warning", "warning", "Disk nearly full")
+            }
+            None => Self::new("online", "running", "Online"),
         }
     }
 
@@ -73,14 +87,9 @@ impl Status {
             Observed::Deleting,
             Observed::Gone,
             Observed::Unreachable,
+            Observed::Unknown,
         ];
         all.into_iter().map(|observed| (observed.to_string(), Self::of_space(observed)))
-    }
-
-    /// Returns the status for each state of a server, as [`Status::all_of_spaces`] does for spaces.
-    pub(super) fn all_of_servers() -> impl Iterator<Item = (String, Self)> {
-        let all = [ServerState::Live, ServerState::Unreachable];
-        all.into_iter().map(|state| (state.to_string(), Self::of_server(state)))
     }
 
     /// Whether the state passes by itself; the icon then turns.

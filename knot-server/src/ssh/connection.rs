@@ -264,6 +264,7 @@ async fn supervise(
         },
     }
     drop(slot);
+    let _counted = crate::metrics::METRICS.ssh_connections.enter();
     let (why, grace): (Cow<'static, str>, _) = tokio::select! {
         ended = &mut session => {
             tracing::debug!(%from, error = ?ended.err(), "SSH connection ended");

@@ -278,7 +278,7 @@ async fn run_command(
                 Ok(Some(FromAgent::Exit(exit))) => return End::Exit(exit),
                 Ok(Some(FromAgent::Failed(why))) => return End::Lost(why),
                 Ok(None) => return connection_lost("the agent closed the stream"),
-Err(wire::Error::Unknown(_)) => continue,
+                Err(wire::Error::Unknown(_)) => continue,
                 Err(error) => return connection_lost(&error.to_string()),
             };
             if let Err(error) = sent {

@@ -34,9 +34,7 @@ pub(super) async fn open(
     let (mut send, mut receive) = connection.open_bi().await?;
     let failed = |error: wire::Error| io::Error::other(error);
     let open = Open::Relay { space, origin: Origin::current() };
-wire::write_frame(&mut send, &open, MAX_UNAUTHENTICATED_FRAME)
-        .await
-        .map_err(failed)?;
+    wire::write_frame(&mut send, &open, MAX_UNAUTHENTICATED_FRAME).await.map_err(failed)?;
     let relayed =
         wire::read_frame(&mut receive, MAX_UNAUTHENTICATED_FRAME).await.map_err(failed)?;
     Ok((relayed == Some(Relayed::Yes)).then_some((send, receive)))

@@ -238,10 +238,10 @@ impl Core {
             return;
         }
         if document.is_damaged() {
-// Stored changes may have waited for these ones.
-self.unread.insert(doc);
-}
-let view = document.view(doc.kind, schema);
+            // Stored changes may have waited for these ones.
+            self.unread.insert(doc);
+        }
+        let view = document.view(doc.kind, schema);
         batch.entries.insert(doc, Entry::new(doc.kind, schema, document.heads(), view));
         batch.compact(doc, document.compact());
         batch.changes.extend(receipt.held.into_iter().map(|held| (doc, held)));

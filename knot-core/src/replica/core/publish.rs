@@ -17,8 +17,8 @@ impl Core {
             }
             Err(error) => {
                 self.outage.note(&error);
-let error = CommitError::Store(Arc::new(error));
-                                self.recover(now, &batch, effects);
+                let error = CommitError::Store(Arc::new(error));
+                self.recover(now, &batch, effects);
                 batch.reply_all(Err(error));
             }
         }
@@ -42,10 +42,12 @@ let error = CommitError::Store(Arc::new(error));
                 index.documents.insert(*doc, entry.clone());
                 changed.insert(Changed::Document(*doc));
             }
-            if let Some((doc, _)) = batch.own_changes.last() && let Some(entry) = batch.entries.get(doc) {
-index.last_edit = Some((*doc, Arc::clone(&entry.heads)));
-}
-for (record, _) in batch.records.values() {
+            if let Some((doc, _)) = batch.own_changes.last()
+                && let Some(entry) = batch.entries.get(doc)
+            {
+                index.last_edit = Some((*doc, Arc::clone(&entry.heads)));
+            }
+            for (record, _) in batch.records.values() {
                 index.records.insert((record.subject, record.server), record.clone());
                 changed.insert(Changed::Record(record.subject));
             }

@@ -41,26 +41,29 @@ impl Core {
                     found.entries.insert(*doc, entry);
                 }
                 Ok(_) => {}
-                Err(error) => { self.outage.note(&error); self.unread.insert(*doc); }
+                Err(error) => {
+                    self.outage.note(&error);
+                    self.unread.insert(*doc);
+                }
             }
         }
         self.publish(now, &found, effects);
     }
 
     /// Shows the stored state of the documents that are due to be read again, as far as the store
-/// responds.
-pub(super) fn show_unread(&mut self, batch: &mut Batch) {
-    while let Some(&doc) = self.unread.first() {
-        let Ok(entry) = self.reread(doc) else { return };
-        self.unread.remove(&doc);
-        let shown = self.entry(batch, doc).map(|shown| shown.heads).unwrap_or_default();
-        if shown != entry.heads && !self.is_deleted(batch, doc) {
-            batch.entries.insert(doc, entry);
+    /// responds.
+    pub(super) fn show_unread(&mut self, batch: &mut Batch) {
+        while let Some(&doc) = self.unread.first() {
+            let Ok(entry) = self.reread(doc) else { return };
+            self.unread.remove(&doc);
+            let shown = self.entry(batch, doc).map(|shown| shown.heads).unwrap_or_default();
+            if shown != entry.heads && !self.is_deleted(batch, doc) {
+                batch.entries.insert(doc, entry);
+            }
         }
     }
-}
 
-/// Shows what remains of damaged documents. Their fingerprints then differ from those of peers,
+    /// Shows what remains of damaged documents. Their fingerprints then differ from those of peers,
     /// which triggers anti-entropy.
     pub(super) fn show_damaged(&mut self, batch: &mut Batch) {
         for doc in self.cache.take_damaged() {

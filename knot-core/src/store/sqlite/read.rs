@@ -6,11 +6,7 @@ use bytes::Bytes;
 use rusqlite::{Connection, OptionalExtension as _, Row, params};
 use serde::de::DeserializeOwned;
 
-use super::{
-    checksum, doc_id,
-    tail::Tail,
-    write::STALE,
-};
+use super::{checksum, doc_id, tail::Tail, write::STALE};
 use crate::{
     clock::Timestamp,
     doc::{Stored, StoredChange},
@@ -27,13 +23,13 @@ pub(super) fn contents(
 ) -> Result<Contents, rusqlite::Error> {
     let mut contents = Contents {
         tombstones: bodies::<Tombstone>(connection, "tombstones")?,
-        
+
         recent: tail.recent(),
         run,
         ..Contents::default()
     };
     records(connection, &mut contents)?;
-let mut missing: std::collections::BTreeSet<_> = tail.documents().collect();
+    let mut missing: std::collections::BTreeSet<_> = tail.documents().collect();
     let mut query = connection
         .prepare("SELECT kind, uuid, heads, view, schema, sum, deleted_since FROM documents")?;
     let mut rows = query.query([])?;
@@ -85,8 +81,8 @@ fn bodies<T: DeserializeOwned>(
     let mut bodies = Vec::new();
     while let Some(row) = rows.next()? {
         bodies.extend(body(row, table)?);
-}
-Ok(bodies)
+    }
+    Ok(bodies)
 }
 
 fn records(connection: &Connection, contents: &mut Contents) -> Result<(), rusqlite::Error> {
@@ -144,30 +140,36 @@ pub(super) fn stored(
     let rows = query.query_map(params![key, first], |row| {
         let bytes = Bytes::from(row.get::<_, Vec<u8>>(2)?);
         let mut change = StoredChange { number: row.get(0)?, layer: row.get(1)?, bytes };
-if checksum::of_change(doc, &change) != row.get::<_, Vec<u8>>(3)? {
-// An empty change is invalid, but keeps its number in use.
-change.bytes.clear();
-}
-Ok(change)
+        if checksum::of_change(doc, &change) != row.get::<_, Vec<u8>>(3)? {
+            // An empty change is invalid, but keeps its number in use.
+            change.bytes.clear();
+        }
+        Ok(change)
     })?;
     stored.changes = rows.collect::<Result<_, _>>()?;
     Ok(stored)
 }
 
 /// Returns the summary of the cold layers. If it is missing or damaged, all layers must be read.
-fn base(connection: &Connection, doc: DocId, key: i64) -> Result<Option<(u32, Bytes)>, rusqlite::Error> {
+fn base(
+    connection: &Connection,
+    doc: DocId,
+    key: i64,
+) -> Result<Option<(u32, Bytes)>, rusqlite::Error> {
     let row = connection
         .prepare_cached("SELECT first, bytes, sum FROM bases WHERE document = ?1")?
         .query_row([key], |row| Ok((row.get(0)?, row.get(1)?, row.get(2)?)))
         .optional()?;
-    let intact =
-        row.filter(|(first, bytes, stored): &(u32, Vec<u8>, Vec<u8>)| checksum::of_base(doc, *first, bytes) == *stored);
+    let intact = row.filter(|(first, bytes, stored): &(u32, Vec<u8>, Vec<u8>)| {
+        checksum::of_base(doc, *first, bytes) == *stored
+    });
     Ok(intact.map(|(first, bytes, _)| (first, bytes.into())))
 }
 
 /// Returns the chunks of the layers from `first` on, and whether any chunk is damaged.
 fn chunks(
-    connection: &Connection, doc: DocId,
+    connection: &Connection,
+    doc: DocId,
     key: i64,
     first: u32,
 ) -> Result<(BTreeMap<u32, Bytes>, bool), rusqlite::Error> {

@@ -6,13 +6,21 @@
 
 mod item;
 
-use std::{collections::{BTreeMap, BTreeSet}, mem, path::Path};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    mem,
+    path::Path,
+};
 
 use rusqlite::Connection;
 use serde::{Deserialize, Serialize};
 
 use self::item::{Item, Keys};
-use super::{TABLES, checksum, failed, pages::{Pages, Row, Version}, wal};
+use super::{
+    TABLES, checksum, failed,
+    pages::{Pages, Row, Version},
+    wal,
+};
 use crate::{
     clock::Timestamp,
     doc::{Chunk, Compaction, Document, LayerPolicy, Stored, StoredChange},
@@ -29,8 +37,8 @@ const BATCH_LEN: usize = 256;
 pub struct Salvaged {
     /// Number of documents that were copied, completely or in part.
     pub documents: usize,
-    /// Live documents that are known to lack changes.
-    pub incomplete: Vec<DocId>,
+    /// Live documents that are known to lack changes, each with its field `name` if that is known.
+    pub incomplete: Vec<(DocId, String)>,
     /// Whether changes may be missing, also of other documents.
     pub lost_changes: bool,
     /// Whether tombstones may be missing.
@@ -42,7 +50,8 @@ pub struct Salvaged {
 impl Salvaged {
     /// Returns whether the damage affected only data that follows from what was copied.
     pub fn is_complete(&self) -> bool {
-        self.incomplete.is_empty() && !(self.lost_changes || self.lost_tombstones || self.lost_records)
+        self.incomplete.is_empty()
+            && !(self.lost_changes || self.lost_tombstones || self.lost_records)
     }
 }
 
@@ -59,7 +68,7 @@ pub fn salvage(damaged: &Path, me: ServerId, to: &mut dyn Store) -> Result<Salva
     for (doc, found) in documents {
         let stored = source.load(&found);
         if !tombstones.contains_key(&doc) && !is_complete(&stored, &found.heads) {
-            salvaged.incomplete.push(doc);
+            salvaged.incomplete.push((doc, found.name));
         }
         if !found.rows.is_empty() {
             salvaged.documents += 1;
@@ -94,6 +103,7 @@ struct Found {
 
 #[derive(Default)]
 struct FoundDocument {
+    name: String,
     heads: Vec<ChangeHash>,
     rows: BTreeMap<Part, Cell>,
 }
@@ -101,9 +111,14 @@ struct FoundDocument {
 /// Identifies a row within its document.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
 enum Part {
-    Chunk { layer: u32 },
+    Chunk {
+        layer: u32,
+    },
     /// Several changes can have had one number, before and after a compaction.
-    Change { number: u32, checksum: Vec<u8> },
+    Change {
+        number: u32,
+        checksum: Vec<u8>,
+    },
 }
 
 impl Source {
@@ -133,7 +148,9 @@ impl Source {
         for (number, cell) in (0..).zip(found.rows.values()) {
             match self.item(*cell) {
                 Some(Item::Chunk(_, layer, bytes)) => drop(stored.chunks.insert(layer, bytes)),
-                Some(Item::Change(_, change)) => stored.changes.push(StoredChange { number, ..change }),
+                Some(Item::Change(_, change)) => {
+                    stored.changes.push(StoredChange { number, ..change })
+                }
                 _ => stored.damaged = true,
             }
         }
@@ -163,7 +180,8 @@ impl Source {
     fn walk(&self, root: u32) -> Option<()> {
         let (mut next, mut seen) = (vec![root], BTreeSet::new());
         while let Some(number) = next.pop() {
-            let node = self.pages.node(self.pages.newest(number)).filter(|_| seen.insert(number))?;
+            let node =
+                self.pages.node(self.pages.newest(number)).filter(|_| seen.insert(number))?;
             for at in (0..node.cells).filter(|_| node.has_rows()) {
                 self.keys.recognise(&self.pages.row(&node, at)?)?;
             }
@@ -176,9 +194,11 @@ impl Source {
 impl Found {
     fn insert(&mut self, item: Item, cell: Cell, me: ServerId) {
         match item {
-            Item::Document { doc, heads, deleted_since } => {
-                self.documents.entry(doc).or_default().heads = heads;
-                if let Some(new) = deleted_since.and_then(|at| Tombstone::replacement(doc, at, me)) {
+            Item::Document { doc, name, heads, deleted_since } => {
+                let found = self.documents.entry(doc).or_default();
+                (found.name, found.heads) = (name, heads);
+                if let Some(new) = deleted_since.and_then(|at| Tombstone::replacement(doc, at, me))
+                {
                     self.tombstones.entry(doc).or_insert(new);
                 }
             }

@@ -41,22 +41,23 @@ pub(super) struct Tail {
 impl Tail {
     /// Reads the tail from the database.
     pub(super) fn read(connection: &Connection) -> Result<Self, rusqlite::Error> {
-        let mut query = connection
-            .prepare_cached("SELECT kind, uuid, number, layer, bytes, sum FROM tail ORDER BY row")?;
+        let mut query = connection.prepare_cached(
+            "SELECT kind, uuid, number, layer, bytes, sum FROM tail ORDER BY row",
+        )?;
         let mut rows = query.query([])?;
         let mut tail = Self { recent: read::recent(connection)?.into(), ..Self::default() };
         while let Some(row) = rows.next()? {
             let Some(doc) = doc_id(row.get(0)?, row.get(1)?) else { continue };
             let bytes = Bytes::from(row.get::<_, Vec<u8>>(4)?);
             let change = StoredChange { number: row.get(2)?, layer: row.get(3)?, bytes };
-if checksum::of_change(doc, &change) == row.get::<_, Vec<u8>>(5)? {
-tail.touch([doc]);
-tail.push(doc, change);
-} else {
-tracing::error!(%doc, "damaged change, which is skipped");
-}
-}
-Ok(tail)
+            if checksum::of_change(doc, &change) == row.get::<_, Vec<u8>>(5)? {
+                tail.touch([doc]);
+                tail.push(doc, change);
+            } else {
+                tracing::error!(%doc, "damaged change, which is skipped");
+            }
+        }
+        Ok(tail)
     }
 
     fn push(&mut self, doc: DocId, change: StoredChange) {
@@ -129,7 +130,8 @@ Ok(tail)
                 doc.uuid.as_bytes(),
                 change.number,
                 change.layer,
-                change.bytes.as_ref(), checksum::of_change(*doc, change)
+                change.bytes.as_ref(),
+                checksum::of_change(*doc, change)
             ])?;
         }
         Ok(())

@@ -3,7 +3,10 @@
 //! SQLite takes a frame with a wrong checksum for the end of the log, and silently drops all later
 //! commits. That is right only for the last commit, which a crash may have interrupted.
 
-use std::{fs, io, path::{Path, PathBuf}};
+use std::{
+    fs, io,
+    path::{Path, PathBuf},
+};
 
 use bytes::{Buf as _, Bytes};
 
@@ -55,7 +58,10 @@ pub(super) fn frames(log: &Path) -> Result<Vec<Frame>, Error> {
     let mut bytes = match fs::read(log) {
         Ok(bytes) if bytes.len() >= HEADER_LEN => Bytes::from(bytes),
         Err(error) if error.kind() != io::ErrorKind::NotFound => {
-            return Err(Error::Failed { what: "reading the write-ahead log", source: error.into() });
+            return Err(Error::Failed {
+                what: "reading the write-ahead log",
+                source: error.into(),
+            });
         }
         _ => return Ok(Vec::new()),
     };

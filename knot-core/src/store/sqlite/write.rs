@@ -73,7 +73,8 @@ pub(super) fn change(tx: &Connection, doc: &DocId, change: &StoredChange) -> Res
         doc.uuid.as_bytes(),
         change.number,
         change.layer,
-        change.bytes.as_ref(), checksum::of_change(*doc, change)
+        change.bytes.as_ref(),
+        checksum::of_change(*doc, change)
     ])?;
     Ok(())
 }
@@ -83,7 +84,8 @@ pub(super) fn recent(tx: &Connection, docs: &[DocId]) -> Result<(), Failure> {
     let excess = docs.len().saturating_sub(MAX_RECENT_DOCUMENTS.into());
     let (body, sum) = body(&docs.get(excess..).unwrap_or_default())?;
     tx.prepare_cached("DELETE FROM recent")?.execute([])?;
-    tx.prepare_cached("INSERT INTO recent (body, sum) VALUES (?1, ?2)")?.execute(params![body, sum])?;
+    tx.prepare_cached("INSERT INTO recent (body, sum) VALUES (?1, ?2)")?
+        .execute(params![body, sum])?;
     Ok(())
 }
 
@@ -97,16 +99,25 @@ fn compact(tx: &Connection, doc: &DocId, compaction: &Compaction) -> Result<(), 
     let Some(key) = key(tx, doc)? else { return Ok(()) };
     for chunk in &compaction.chunks {
         let sum = checksum::of_chunk(*doc, chunk.layer, &chunk.bytes);
-        tx.prepare_cached("REPLACE INTO chunks (document, layer, bytes, sum) VALUES (?1, ?2, ?3, ?4)")?
-            .execute(params![key, chunk.layer, chunk.bytes.as_ref(), sum])?;
+        tx.prepare_cached(
+            "REPLACE INTO chunks (document, layer, bytes, sum) VALUES (?1, ?2, ?3, ?4)",
+        )?
+        .execute(params![key, chunk.layer, chunk.bytes.as_ref(), sum])?;
         for number in &chunk.replaces {
             tx.prepare_cached("DELETE FROM changes WHERE document = ?1 AND number = ?2")?
                 .execute(params![key, number])?;
         }
     }
     if let Some((first, bytes)) = &compaction.base {
-        tx.prepare_cached("REPLACE INTO bases (document, first, bytes, sum) VALUES (?1, ?2, ?3, ?4)")?
-            .execute(params![key, first, bytes.as_ref(), checksum::of_base(*doc, *first, bytes)])?;
+        tx.prepare_cached(
+            "REPLACE INTO bases (document, first, bytes, sum) VALUES (?1, ?2, ?3, ?4)",
+        )?
+        .execute(params![
+            key,
+            first,
+            bytes.as_ref(),
+            checksum::of_base(*doc, *first, bytes)
+        ])?;
     }
     Ok(())
 }
@@ -135,8 +146,10 @@ fn purge(tx: &Connection, doc: &DocId) -> Result<(), Failure> {
 fn put_record(tx: &Connection, record: &Record) -> Result<(), Failure> {
     let (kind, uuid) = (record.subject.kind.as_str(), record.subject.uuid.as_bytes());
     let (body, sum) = body(record)?;
-    tx.prepare_cached("REPLACE INTO records (kind, uuid, server, body, sum) VALUES (?1, ?2, ?3, ?4, ?5)")?
-        .execute(params![kind, uuid, record.server.0.as_bytes(), body, sum])?;
+    tx.prepare_cached(
+        "REPLACE INTO records (kind, uuid, server, body, sum) VALUES (?1, ?2, ?3, ?4, ?5)",
+    )?
+    .execute(params![kind, uuid, record.server.0.as_bytes(), body, sum])?;
     Ok(())
 }
 
@@ -145,4 +158,3 @@ fn body<T: Serialize>(value: &T) -> Result<(Vec<u8>, Vec<u8>), wire::Error> {
     let sum = checksum::of_body(&body);
     Ok((body, sum))
 }
-

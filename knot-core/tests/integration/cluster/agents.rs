@@ -69,7 +69,12 @@ impl SpaceFixture {
 
     fn hello(&self) -> Hello {
         let version = "test".to_owned();
-        Hello { space: self.id.uuid(), generation: self.generation, version, protocol: Default::default() }
+        Hello {
+            space: self.id.uuid(),
+            generation: self.generation,
+            version,
+            protocol: Default::default(),
+        }
     }
 
     /// Connects as the agent with this key, as soon as the server accepts the key.

@@ -21,11 +21,12 @@ pub(super) fn is_repeatable(request: &Request) -> bool {
     request.method().is_safe() || request.headers().contains_key(IDEMPOTENCY_KEY)
 }
 
-/// Whether the server rejected the request without processing it, because it is stopping. A server
+/// Whether the server rejected the request without processing it, because it is stopping or
+/// rebuilding. A server
 /// that was removed from its cluster does not count: the user must learn of it and use another
 /// address.
 pub(super) fn was_not_processed(failure: &Failure) -> bool {
-    failure.has_code("draining")
+    failure.has_code("draining") || failure.has_code("rebuilding")
 }
 
 /// Whether to send a request without a response to another server: it never reached the first one,

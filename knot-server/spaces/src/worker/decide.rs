@@ -46,6 +46,9 @@ pub(super) struct Observation<S = Doc<Space>, T = Doc<Template>> {
     pub(super) deleted: bool,
     /// This server's record about the space.
     pub(super) status: SpaceStatus,
+    /// Whether `status` or the desired state is only a default, because the real one is damaged or from
+    /// a newer version.
+    pub(super) unreadable: bool,
     /// The space's instances on this server's engines; `None` while they are unknown, because an
     /// engine that may run the space does not respond.
     pub(super) instances: Option<Vec<(Platform, Instance)>>,
@@ -141,6 +144,9 @@ const DISK_CHANGE_DIVISOR: u64 = 10;
 pub(super) fn decide(
     seen: &Observation<impl Deref<Target = Space>, impl Deref<Target = Template>>,
 ) -> Decision {
+    if seen.unreadable {
+        return Decision { action: Action::Plan(Step::Idle), waiting_since: None, stale: true };
+    }
     let instances: Vec<_> =
         seen.instances.iter().flatten().map(|(_, instance)| instance.clone()).collect();
     let inputs = seen.plan_inputs(&instances);
@@ -210,9 +216,7 @@ impl<S: Deref<Target = Space>, T: Deref<Target = Template>> Observation<S, T> {
     /// to move, or another partition manages it.
     fn automatic_action(&self) -> policy::Action {
         let may_act = |space: &&Space| {
-            self.freshness != Freshness::Restored
-                && space.moving_to().is_none()
-                && !self.managed_elsewhere
+            self.freshness.may_act() && space.moving_to().is_none() && !self.managed_elsewhere
         };
         let Some(space) = self.own_space().filter(may_act) else {
             return policy::Action::Wait(None);
@@ -231,7 +235,7 @@ impl<S: Deref<Target = Space>, T: Deref<Target = Template>> Observation<S, T> {
     /// Returns how to correct the notice in this server's record, and what else the job on a shared
     /// engine requires there.
     fn notice_action(&self) -> Option<Action> {
-        if self.freshness == Freshness::Restored {
+        if !self.freshness.may_act() {
             None
         } else if self.has_obsolete_notice() {
             Some(Action::ClearNotice)
@@ -281,7 +285,7 @@ impl<S: Deref<Target = Space>, T: Deref<Target = Template>> Observation<S, T> {
     fn disk_action(&self) -> Option<Action> {
         let (recorded, measured) = (self.status.disk, self.report.as_ref()?.usage.disk?);
         let threshold = MIN_DISK_CHANGE.max(recorded / DISK_CHANGE_DIVISOR);
-        let is_due = self.freshness != Freshness::Restored
+        let is_due = self.freshness.may_act()
             && self.own_space().is_some()
             && recorded.abs_diff(measured) >= threshold;
         is_due.then_some(Action::RecordDisk(measured))
@@ -289,7 +293,7 @@ impl<S: Deref<Target = Space>, T: Deref<Target = Template>> Observation<S, T> {
 
     /// Returns what to do if the plan has no step.
     fn idle_action(&self) -> Action {
-        if self.own_space().is_some() || self.freshness == Freshness::Restored {
+        if self.own_space().is_some() || !self.freshness.may_act() {
             return Action::Plan(Step::Idle);
         }
         if let Some(action) = self.stand_in_action() {

@@ -5,22 +5,34 @@ use std::sync::Arc;
 use knot_core::{
     clock::Timestamp,
     model::{ObservedState, Space, SpaceStatus},
-    replica::Doc,
+    replica::{Doc, UnreadableRecord},
 };
 
 use super::{Worker, decide::Observation, platform};
-use crate::drivers::{Job, Platform};
+use crate::{
+    drivers::{Job, Platform},
+    freshness::Freshness,
+};
 
 impl Worker {
     /// Collects everything that the next decision depends on.
     pub(super) async fn observe(&mut self) -> Observation {
         let context = Arc::clone(&self.context);
         let (me, replica, engines) = (context.me, &context.replica, &context.engines);
+        let freshness = context.freshness.now();
         let space = replica.get(self.space);
-        let status = self.status();
+        let record = replica.try_record::<SpaceStatus>(self.space, me);
         let deleted = replica.tombstone(self.space).is_some();
         let own_space = space.as_ref().filter(|space| space.placement.server == me);
-        let freshness = context.freshness.now();
+        let unreadable = match &record {
+            Ok(status) => status.as_ref().is_some_and(|one| one.state == ObservedState::Unknown),
+            Err(UnreadableRecord::Unknown) => true,
+            // After that, no peer has the record either.
+            Err(UnreadableRecord::Damaged) => freshness != Freshness::Current,
+        };
+        let unreadable =
+            unreadable || space.as_ref().is_some_and(|space| space.is_unknown(Space::desired));
+        let status = record.ok().flatten().unwrap_or_default();
         let template = own_space.and_then(|space| replica.get(space.template));
         let report = context.net.agents().report(self.space, status.generation);
         let now = Timestamp::now();
@@ -47,6 +59,7 @@ impl Worker {
             freshness,
             awaits_peer: context.freshness.awaits_peer(replica),
             memory: self.memory,
+            unreadable,
             deleted,
             instances,
             managed_elsewhere,

@@ -133,6 +133,14 @@ impl Worker {
             self.context.replica.get(space.template).ok_or_else(|| {
                 Failure("the template was deleted: choose another one".to_owned())
             })?;
+        if let Some(need) =
+            template.needs.iter().find(|need| !Template::FEATURES.contains(&need.as_str()))
+        {
+            return Err(Failure(format!(
+                "the template needs `{need}`, which the space's home lacks: upgrade that server, or \
+                 move the space"
+            )));
+        }
         let Current { template: revision, invalid } =
             current(&self.context.replica, &template).await?;
         if let Some(Invalid { violations: broken, fallback }) = invalid {

@@ -18,14 +18,16 @@ use parking_lot::Mutex;
 use tokio::runtime::Handle;
 
 use super::actions;
+use knot_core::net::Origin;
+
 use crate::{
     access::{App, Code},
     activity::notes::{self, Notes, add_owner, with_notes},
     api::{
         caller::ClientAddress,
-        trace::RequestId,
         types::{ActivityEntry, ActivityObject, ActivityOutcome},
     },
+    metrics::METRICS,
 };
 
 /// Actions of users who have no credential yet.
@@ -50,6 +52,11 @@ pub(in crate::api) async fn record(
     recording.ended = true;
     let code = response.extensions().get::<Code>().copied();
     if let Some(outcome) = recording.outcome(response.status(), code) {
+        if recording.signs_in() {
+            METRICS
+                .sign_ins
+                .add([if outcome == ActivityOutcome::Refused { "refused" } else { "ok" }], 1);
+        }
         recording.app.activity.record(recording.entry(outcome)).await;
     }
     response
@@ -83,7 +90,7 @@ impl Recording {
             writes: !parts.method.is_safe(),
             parameters: parameters.collect(),
             address: address.map(|one| one.to_canonical().to_string()).unwrap_or_default(),
-            request: parts.extensions.get::<RequestId>().map(|id| id.0.clone()).unwrap_or_default(),
+            request: Origin::current().request,
             notes: Arc::default(),
             ended: false,
         }

@@ -3,7 +3,8 @@
 use std::collections::BTreeSet;
 
 use axum::{
-    extract::State,
+    extract::{Request, State},
+    middleware::Next,
     response::{IntoResponse as _, Response},
 };
 use knot_core::model::{Server, Variable};
@@ -12,31 +13,36 @@ use super::{Visitor, conflict};
 use crate::{
     access::{
         App,
-        lookup::server_names,
         permissions::{self, Action},
     },
-    api::{causality::recent, servers as api_servers, variables as api_variables},
-    pages::{ServerRow, ServersPage, VariableRow, VariablesPage, html},
+    api::{causality::recent, variables as api_variables},
+    pages::{ServersPage, VariableRow, VariablesPage, asset_set, foreign_asset, html},
 };
 
 pub(super) async fn servers(State(app): State<App>, visitor: Visitor) -> Response {
-    let names = server_names(&app);
-    let mut rows: Vec<_> = api_servers::all(&app)
-        .iter()
-        .map(|server| api_servers::show(&app, server, &names))
-        .map(|server| ServerRow {
-            clock: server.clock_warning(),
-            id: server.id,
-            name: server.name,
-            zone: server.zone.unwrap_or_default(),
-            quic: server.quic.unwrap_or_default(),
-            state: server.state,
-            is_self: server.is_self,
-            platforms: server.platforms,
-        })
-        .collect();
-    rows.sort_by(|a, b| (&a.name, &a.id).cmp(&(&b.name, &b.id)));
-    html(&ServersPage { chrome: visitor.chrome, servers: rows })
+    let may_manage = permissions::check(&visitor.caller, Action::InviteServer).is_ok();
+    html(&ServersPage {
+        chrome: visitor.chrome,
+        overview: app.cluster.overview(&app.replica),
+        may_manage,
+    })
+}
+
+/// Fetches a static file from a peer if its address is that of another release. Behind a load
+/// balancer, a page and its files come from different servers.
+pub(super) async fn asset_of_other_release(
+    State(app): State<App>,
+    request: Request,
+    next: Next,
+) -> Response {
+    let uri = request.uri().clone();
+    if let Some((set, name)) = uri.path().trim_start_matches("/static/").split_once('/')
+        && set != asset_set()
+        && let Some(content) = app.cluster.asset(set, name).await
+    {
+        return foreign_asset(name, content);
+    }
+    next.run(request).await
 }
 
 pub(super) async fn variables(State(app): State<App>, visitor: Visitor) -> Response {

@@ -38,6 +38,7 @@ use tokio_util::sync::CancellationToken;
 use super::CAPACITY;
 use crate::{
     access::{Code, Network, Problem, client_address},
+    metrics::METRICS,
     ports::admission::{Activity, Admission, Client, Seat, Watched},
 };
 
@@ -67,6 +68,8 @@ const SEND_BUFFER: usize = 128 << 10;
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long requests may continue after the server was told to stop.
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(10);
+/// How long a stopping server waits for the first request of a connection.
+const FIRST_REQUEST_TIMEOUT: Duration = Duration::from_secs(1);
 /// After how many seconds a client should repeat a rejected request.
 const RETRY_SECONDS: u64 = 2;
 
@@ -169,7 +172,8 @@ where
 {
     let address = peer.address;
     let idle_timeout = if peer.is_proxy { PROXY_IDLE_TIMEOUT } else { IDLE_TIMEOUT };
-    let requests = watch::Sender::new(0);
+    let (requests, mut first_request) = watch::channel(0);
+    let _counted = METRICS.http_connections.enter();
     let service = {
         let router = TowerToHyperService::new(listener.router.clone());
         let (listener, requests) = (Arc::clone(listener), requests.clone());
@@ -195,6 +199,11 @@ where
     };
     let builder = builder(idle_timeout);
     let mut served = pin!(builder.serve_connection_with_upgrades(TokioIo::new(stream), service));
+    let mut stopped = pin!(async {
+        listener.stop.cancelled().await;
+        // A client that has just connected is about to send a request.
+        timeout(FIRST_REQUEST_TIMEOUT, first_request.changed()).await.ok();
+    });
     let mut closing = false;
     let ended = loop {
         let limit = if closing { CLOSE_TIMEOUT } else { idle_timeout };
@@ -208,7 +217,7 @@ where
                 served.as_mut().graceful_shutdown();
                 closing = true;
             }
-            () = listener.stop.cancelled() => {
+            () = stopped.as_mut() => {
                 served.as_mut().graceful_shutdown();
                 match timeout(SHUTDOWN_TIMEOUT, served.as_mut()).await {
                     Ok(ended) => break ended,

@@ -2,51 +2,91 @@
 
 use knot_core::{
     id::{Id, ServerId},
-    model::{self, Server, ServerStatus, Template},
+    model::{self, Placement, Server, ServerStatus, Template},
+    replica::Doc,
+};
+use knot_spaces::placement::{self, Candidate, reservation};
+
+use crate::{
+    access::{
+        App, Caller, Code, Lookup, Problem, Reachability, check_isolation,
+        lookup::{find_server, server_name},
+    },
+    api::servers,
+    health::Vitals,
 };
 
-use crate::access::{
-    App, Code, Lookup, Problem, Reachability,
-    lookup::{find_server, server_name},
-};
-use knot_spaces::rendezvous;
-
-/// Returns the home for a new space: this server if it has the engine, or else the reachable
-/// candidate with the fewest spaces.
-pub(super) fn choose_home(
-    app: &App,
-    lookup: &Lookup<'_>,
-    template: &Template,
-) -> Result<ServerId, Problem> {
-    let spaces_per_home = lookup.homes();
-    let candidates = candidates(app, template).into_iter();
-    let candidates = candidates.filter(|id| app.reachability(*id) == Reachability::Reachable);
-    let me = app.replica.me();
-    candidates
-        .min_by_key(|id| (*id != me, spaces_per_home.get(id).copied().unwrap_or_default(), *id))
-        .ok_or_else(|| no_engine(template))
+/// A space that needs a home.
+pub(super) struct NewSpace<'a> {
+    pub(super) app: &'a App,
+    pub(super) caller: &'a Caller,
+    pub(super) id: Id<model::Space>,
+    pub(super) template: &'a Doc<Template>,
 }
 
-/// Returns the home for a new space whose request has an idempotency key. Every server chooses the
-/// same one. So if the request is repeated in another partition, it does not create a second space.
-pub(super) fn home_for_key(
-    app: &App,
-    space: Id<model::Space>,
-    template: &Template,
-) -> Result<ServerId, Problem> {
-    let home = rendezvous::choose(space.uuid(), candidates(app, template));
-    let home = home.ok_or_else(|| no_engine(template))?;
-    if app.reachability(home) == Reachability::Reachable {
-        return Ok(home);
+impl NewSpace<'_> {
+    /// Chooses a reachable server with much free memory.
+    pub(super) fn place(&self, lookup: &Lookup<'_>) -> Result<Placement, Problem> {
+        let available = self.available(self.candidates(lookup));
+        let home = placement::choose(self.id.uuid(), reservation(Some(self.template)), available);
+        Ok(Placement { term: 1, server: home.ok_or_else(|| no_engine(self.template))? })
     }
-    Err(Problem::new(
-        Code::HomeUnreachable,
-        format!(
-            "a space with this idempotency key belongs on {}, which is unreachable, so it may \
-             already exist there: wait, use a new key, or name a server",
-            server_name(app, home)
-        ),
-    ))
+
+    /// Chooses a server for a request with an idempotency key, so that at most one side of a
+    /// partition accepts it: the larger side, or of equal sides the one with the key's first choice.
+    pub(super) fn place_by_key(&self, lookup: &Lookup<'_>) -> Result<Placement, Problem> {
+        let mut ranked = self.candidates(lookup);
+        placement::rank(self.id.uuid(), &mut ranked);
+        let first = ranked.first().ok_or_else(|| no_engine(self.template))?.server;
+        let members = servers::all(self.app);
+        let reached = members.iter().filter(|one| self.reaches(ServerId(one.id().uuid()))).count();
+        if 2 * reached + usize::from(self.reaches(first)) <= members.len() {
+            let detail = format!(
+                "{} reaches only {reached} of {} servers, and the others may have accepted this \
+                 idempotency key: use another server, name a home, or send no key",
+                server_name(self.app, self.app.replica.me()),
+                members.len()
+            );
+            return Err(Problem::new(Code::HomeUnreachable, detail));
+        }
+        let server = self.available(ranked).first().ok_or_else(|| no_engine(self.template))?.server;
+        // The first choice may have created the space just before it failed. As after a recovery, a
+        // higher term makes it stop its copy.
+        Ok(Placement { term: if self.reaches(first) { 1 } else { 2 }, server })
+    }
+
+    fn candidates(&self, lookup: &Lookup<'_>) -> Vec<Candidate> {
+        let Self { app, caller, template, .. } = *self;
+        let isolates =
+            |server: &ServerId| check_isolation(app, caller, template.id(), *server).is_ok();
+        let candidate = |server: ServerId| {
+            let status = app.replica.record::<ServerStatus>(server.document(), server);
+            Candidate {
+                server,
+                capacity: status.unwrap_or_default().memory,
+                reserved: lookup.reserved(server),
+            }
+        };
+        prefer(candidates(app, template), isolates).into_iter().map(candidate).collect()
+    }
+
+    /// Returns the reachable candidates; only the healthy ones if there are any.
+    fn available(&self, mut candidates: Vec<Candidate>) -> Vec<Candidate> {
+        candidates.retain(|one| self.reaches(one.server));
+        prefer(candidates, |one| {
+            Vitals::of(&self.app.replica, one.server).is_some_and(|vitals| vitals.is_healthy())
+        })
+    }
+
+    fn reaches(&self, server: ServerId) -> bool {
+        self.app.reachability(server) == Reachability::Reachable
+    }
+}
+
+/// Returns the items that are preferred, or all if none is.
+fn prefer<T>(items: Vec<T>, is_preferred: impl Fn(&T) -> bool) -> Vec<T> {
+    let (preferred, others): (Vec<_>, _) = items.into_iter().partition(is_preferred);
+    if preferred.is_empty() { others } else { preferred }
 }
 
 /// Returns the server that a caller has named, if it can be the home.
@@ -63,8 +103,8 @@ pub(super) fn check_home(app: &App, key: &str, template: &Template) -> Result<Se
         return Err(Problem::new(
             Code::NoEngine,
             format!(
-                "server {} has no engine for platform {}, or is outside the template's zones: \
-                 choose another one, or start the engine there",
+                "server {} has no engine for platform {}, is outside the template's zones, or too \
+                 old for it: choose another one, or start the engine there",
                 server.name, template.platform
             ),
         ));
@@ -72,15 +112,16 @@ pub(super) fn check_home(app: &App, key: &str, template: &Template) -> Result<Se
     Ok(id)
 }
 
-/// Returns the servers that can run a template: they are in its zones, and report an engine for its
-/// platform.
+/// Returns the servers that can run a template: they are in its zones, have the features that it
+/// needs, and report an engine for its platform.
 pub(in crate::api) fn candidates(app: &App, template: &Template) -> Vec<ServerId> {
     let servers = app.replica.list::<Server>();
     let candidates = servers.iter().filter_map(|server| {
         let id = ServerId(server.id().uuid());
         let status: ServerStatus = app.replica.record(server.id(), id)?;
         let has_engine = status.platforms.contains(&template.platform);
-        (has_engine && template.allows_zone(&server.zone)).then_some(id)
+        let is_new_enough = template.needs.is_subset(&status.features);
+        (has_engine && is_new_enough && template.allows_zone(&server.zone)).then_some(id)
     });
     candidates.collect()
 }

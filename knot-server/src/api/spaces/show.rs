@@ -148,8 +148,8 @@ pub(super) fn show(context: SpaceContext<'_>) -> Space {
 /// Returns a message if the home does not act on the space because its database may be stale.
 fn stale_data(server: &ServerStatus, id: Id<model::Space>, home: &str) -> Option<String> {
     let why = match (server.restored, server.stale_spaces.contains(&id.uuid())) {
-        (true, _) => "was restored, and may be older than the state of its engine",
-        (false, true) => "is older than the state of its engine",
+        (true, _) => "was restored or rebuilt, and may be older than the state of its engine",
+        (false, true) => "is older than the state of its engine, damaged, or from a newer version",
         (false, false) => return None,
     };
     Some(format!(
@@ -190,6 +190,7 @@ fn observed(state: model::ObservedState) -> Observed {
         model::ObservedState::Failed => Observed::Failed,
         model::ObservedState::Deleting => Observed::Deleting,
         model::ObservedState::Gone => Observed::Gone,
+        model::ObservedState::Unknown => Observed::Unknown,
     }
 }
 

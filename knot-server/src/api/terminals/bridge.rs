@@ -39,6 +39,7 @@ use crate::{
             WINDOW,
         },
     },
+    metrics::METRICS,
 };
 
 /// How long to try to reach the agent again before the client is disconnected.
@@ -109,6 +110,7 @@ impl Bridge {
 
     /// Runs the connection until the terminal or the client ends it.
     pub(super) async fn run(self, mut socket: WebSocket) {
+        let _counted = METRICS.terminals.enter();
         let attach =
             match access::check_feature(&self.app.replica, &self.space, Feature::Terminal).await {
                 Ok(()) => match self.app.drain_reason() {
@@ -138,7 +140,7 @@ impl Bridge {
                 tokio::select! {
                     end = self.stay_attached(position, &mut sink, &client) => end,
                     end = client.receive(&mut stream) => end,
-                    reason = self.app.drained() => draining(reason),
+                    reason = self.drained_in_turn() => draining(reason),
                     () = self.caller.access_revoked(&self.app, self.space.id()) =>
                         closed(Reason::AccessLost, ACCESS_REVOKED),
                     () = client_idle(&client.activity) => End::Client,
@@ -149,6 +151,16 @@ impl Bridge {
         if let End::Closed(last) = end {
             close(sink, stream, last).await;
         }
+    }
+
+    /// Waits until this server drains, and then for a random time. So many clients do not arrive at
+    /// the other servers at once.
+    async fn drained_in_turn(&self) -> DrainReason {
+        const MAX_SPREAD_MILLIS: u64 = 2_000;
+        let reason = self.app.drained().await;
+        let spread = MAX_SPREAD_MILLIS.min(20 * self.app.sessions.len() as u64);
+        sleep(Duration::from_millis(rand::random_range(0..=spread))).await;
+        reason
     }
 
     /// Attaches to the terminal, again after each lost connection, and copies data in both directions.

@@ -58,6 +58,7 @@ async fn resolve(address: &str) -> Result<SocketAddr, Failure> {
 pub(crate) async fn remove(
     server: String,
     compromised: bool,
+    abandon: bool,
     data: Option<PathBuf>,
 ) -> Result<(), Failure> {
     let directories = dev::server_directories(data.as_deref());
@@ -66,9 +67,9 @@ pub(crate) async fn remove(
     } else {
         directories
     };
-    let mut last_failure = unexpected();
+    let (mut last_failure, mut has_answer) = (unexpected(), false);
     for directory in directories {
-        let request = Request::Remove { server: server.clone(), compromised };
+        let request = Request::Remove { server: server.clone(), compromised, abandon };
         match control::request(&directory, &request).await {
             Ok(Reply::Removed { server: id, exposed, session_keys_deleted }) => {
                 println!("Removed {server} from the cluster");
@@ -100,7 +101,11 @@ pub(crate) async fn remove(
                 return Ok(());
             }
             Ok(_) => last_failure = unexpected(),
-            Err(error) => last_failure = error.into(),
+            Err(control::Error::NotRunning(_)) if has_answer => {}
+            Err(error) => {
+                has_answer |= matches!(error, control::Error::Refused(_));
+                last_failure = error.into();
+            }
         }
     }
     Err(last_failure)

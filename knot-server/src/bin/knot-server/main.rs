@@ -2,19 +2,20 @@
 //! the name `knot`, the program is the users' command line instead.
 
 mod commands;
+mod operations;
+mod serve;
 
-use std::{io::IsTerminal as _, path::PathBuf, process::ExitCode};
+use std::{path::PathBuf, process::ExitCode};
 
 use clap::{Parser, Subcommand};
 use knot_server::{
     config::{Config, Flags},
     control::{self, Reply, Request},
     dev, node,
+    telemetry::{LogFormat, Telemetry},
 };
 use knot_spaces::drivers::launcher;
-use tokio::signal::unix::{SignalKind, signal};
-use tokio_util::sync::CancellationToken;
-use tracing_subscriber::EnvFilter;
+use tokio::runtime::Runtime;
 
 use self::commands::{
     Failure, changes, finish_rotation, import, init, join, recover, remove, revert,
@@ -27,6 +28,15 @@ use self::commands::{
 struct Arguments {
     #[command(subcommand)]
     command: Command,
+    /// Form of the log on stderr
+    #[arg(
+        long,
+        env = "KNOT_LOG_FORMAT",
+        global = true,
+        value_name = "FORMAT",
+        default_value = "text"
+    )]
+    log_format: LogFormat,
 }
 
 #[derive(Subcommand)]
@@ -54,6 +64,9 @@ enum Command {
         /// knew, and list what it changed
         #[arg(long)]
         compromised: bool,
+        /// Give up the spaces and volumes that a drained server still has
+        #[arg(long)]
+        abandon: bool,
         /// Data directory of a running member, or of `knot-server dev` [default: .knot if `dev`
         /// created it, else /var/lib/knot]
         #[arg(long, env = "KNOT_DATA", value_name = "DIR")]
@@ -97,6 +110,32 @@ enum Command {
         #[arg(long, hide = true)]
         until_input_ends: bool,
     },
+    /// Show the state of all servers
+    Status {
+        /// Print JSON
+        #[arg(long)]
+        json: bool,
+        #[command(flatten)]
+        flags: Flags,
+    },
+    /// Explain what is wrong and what helps; exit with 1 if there is a problem
+    Doctor(Flags),
+    /// Take the server out of service without failing a request, then stop it
+    Drain {
+        /// How long to wait for SSH connections to end, such as 30m or 8h
+        #[arg(long, value_name = "DURATION", default_value = "0s")]
+        wait: jiff::SignedDuration,
+        /// Put a draining server back into service
+        #[arg(long, conflicts_with = "wait")]
+        cancel: bool,
+        #[command(flatten)]
+        flags: Flags,
+    },
+    /// Make a stopped server rebuild its database at its next start
+    Rebuild(Flags),
+    /// Manage the server's database
+    #[command(subcommand)]
+    Store(StoreCommand),
     /// Make a user an admin, creating the account if necessary, and print a new password
     Admin {
         /// Name of the account
@@ -119,7 +158,7 @@ enum Command {
     RotateDataKey(Flags),
     /// Replace the SSH host key of all gateways; open connections continue
     RotateHostKey(Flags),
-    /// Accept a restored data directory as current, if no other server is left
+    /// Accept a restored or rebuilt data directory as current, if no other server is left
     TrustData(Flags),
     /// Continue the cluster with this stopped server, if no other member is left
     Recover {
@@ -140,6 +179,19 @@ enum ConfigCommand {
     Check(Flags),
 }
 
+#[derive(Subcommand)]
+enum StoreCommand {
+    /// Copy the data of a stopped server to an empty database, and verify it
+    Migrate {
+        /// The current database: `sqlite`, or the URL of MySQL or Redis
+        from: String,
+        /// The new database
+        to: String,
+        #[command(flatten)]
+        flags: Flags,
+    },
+}
+
 fn main() -> ExitCode {
     let mut arguments = std::env::args_os().skip(1);
     if arguments.next().is_some_and(|first| first == launcher::ARGUMENT) {
@@ -152,15 +204,17 @@ fn main() -> ExitCode {
     rustls::crypto::ring::default_provider().install_default().ok();
     let arguments = Arguments::parse();
     // `dev` prints its own summary; its servers log to files in their data directories.
-    init_logging(if matches!(arguments.command, Command::Dev(_)) { "error" } else { "info" });
-    let runtime = match tokio::runtime::Runtime::new() {
-        Ok(runtime) => runtime,
-        Err(error) => return fail(&format!("cannot start the async runtime: {error}")),
+    let level = if matches!(arguments.command, Command::Dev(_)) { "error" } else { "info" };
+    let _telemetry = match Telemetry::start(arguments.log_format, level) {
+        Ok(telemetry) => telemetry,
+        Err(error) => {
+            return fail(&format!("cannot set up traces: {error}; check the variables OTEL_*"));
+        }
     };
-    match runtime.block_on(run(arguments.command)) {
-        Ok(()) => ExitCode::SUCCESS,
-        Err(error) => fail(&error.0),
-    }
+    let done = Runtime::new()
+        .map_err(Failure::from)
+        .and_then(|runtime| runtime.block_on(run(arguments.command)));
+    done.unwrap_or_else(|error| fail(&error.0))
 }
 
 /// Whether the program was started under this name, for example through a link.
@@ -169,32 +223,22 @@ fn is_called(name: &str) -> bool {
     program.is_some_and(|program| program.file_name().is_some_and(|called| called == name))
 }
 
-fn init_logging(default: &str) {
-    let filter = EnvFilter::try_from_env("KNOT_LOG").unwrap_or_else(|_| EnvFilter::new(default));
-    // At trace level, bollard logs request bodies, which contain the keys of agents.
-    let filter = match "bollard=info".parse() {
-        Ok(directive) => filter.add_directive(directive),
-        Err(_) => filter,
-    };
-    let stderr = std::io::stderr;
-    let colours = stderr().is_terminal();
-    tracing_subscriber::fmt().with_env_filter(filter).with_ansi(colours).with_writer(stderr).init();
-}
-
 fn fail(message: &str) -> ExitCode {
     eprintln!("knot-server: {message}");
     ExitCode::FAILURE
 }
 
-async fn run(command: Command) -> Result<(), Failure> {
+async fn run(command: Command) -> Result<ExitCode, Failure> {
     match command {
-        Command::Dev(options) => Ok(dev::run(options, cancel_on_signal()?).await?),
+        Command::Dev(options) => Ok(dev::run(options, serve::stop_on_signal()?.requested).await?),
         Command::Init(flags) => init(&Config::load(&flags)?).await,
         Command::Token(flags) => token(&Config::load(&flags)?).await,
         Command::Join { address, token, flags } => {
             join(&Config::load(&flags)?, &address, &token).await
         }
-        Command::Remove { server, compromised, data } => remove(server, compromised, data).await,
+        Command::Remove { server, compromised, abandon, data } => {
+            remove(server, compromised, abandon, data).await
+        }
         Command::Changes { server, flags } => changes(&Config::load(&flags)?, server).await,
         Command::Revert { document, before, flags } => {
             revert(&Config::load(&flags)?, document, before).await
@@ -224,11 +268,19 @@ async fn run(command: Command) -> Result<(), Failure> {
             Ok(())
         }
         Command::Run { flags, until_input_ends } => {
-            let stop = cancel_on_signal()?;
-            if until_input_ends {
-                dev::stop_when_input_ends(stop.clone());
-            }
-            Ok(node::run(&Config::load(&flags)?, stop).await?)
+            return serve::run(&Config::load(&flags)?, until_input_ends);
+        }
+        Command::Status { json, flags } => operations::status(&Config::load(&flags)?, json).await,
+        Command::Doctor(flags) => return operations::doctor(&Config::load(&flags)?).await,
+        Command::Drain { cancel: true, flags, .. } => {
+            operations::cancel_drain(&Config::load(&flags)?).await
+        }
+        Command::Drain { wait, flags, .. } => {
+            operations::drain(&Config::load(&flags)?, wait.unsigned_abs()).await
+        }
+        Command::Rebuild(flags) => operations::rebuild(&Config::load(&flags)?),
+        Command::Store(StoreCommand::Migrate { from, to, flags }) => {
+            operations::migrate(&Config::load(&flags)?, &from.parse()?, &to.parse()?)
         }
         Command::Admin { account, flags } => {
             let config = Config::load(&flags)?;
@@ -248,20 +300,6 @@ async fn run(command: Command) -> Result<(), Failure> {
             print!("# data = {:?}\n{}", config.data, config.to_toml());
             Ok(())
         }
-    }
-}
-
-/// Returns a token that the first SIGTERM or SIGINT cancels.
-fn cancel_on_signal() -> Result<CancellationToken, Failure> {
-    let stop = CancellationToken::new();
-    let mut signals = (signal(SignalKind::terminate())?, signal(SignalKind::interrupt())?);
-    let signalled = stop.clone();
-    tokio::spawn(async move {
-        tokio::select! {
-            _ = signals.0.recv() => {}
-            _ = signals.1.recv() => {}
-        }
-        signalled.cancel();
-    });
-    Ok(stop)
+    }?;
+    Ok(ExitCode::SUCCESS)
 }

@@ -110,6 +110,7 @@ pub(crate) async fn start_server_named(name: &str, platforms: &[&str]) -> Server
         reach: agents.clone(),
         cluster: peers.clone(),
         drain,
+        health: knot_server::health::Health::default(),
         removed: watch::Sender::new(false).subscribe(),
         restored: RestoreGate::new(DataFreshness::new(directory.path())),
         activity: Log::open(&directory.path().join(activity::DATABASE), me, name).unwrap(),

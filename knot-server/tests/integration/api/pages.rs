@@ -70,7 +70,7 @@ async fn pages_show_the_data_of_the_api() {
             &*format!("/templates/{template}/history"),
             vec!["root <small", "+busybox", "Restore revision"],
         ),
-        ("/servers", vec!["alpha", "live"]),
+        ("/servers", vec!["alpha", "Online"]),
     ] {
         let page = open(&server, path, Some("root")).await;
         assert_eq!(page.status, StatusCode::OK, "{path}");

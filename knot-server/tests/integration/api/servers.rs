@@ -4,6 +4,7 @@ use knot_core::{
     id::{Author, Id},
     model::Server,
 };
+use knot_server::health::{Fault, Readiness};
 use reqwest::StatusCode;
 use serde_json::json;
 
@@ -83,6 +84,7 @@ async fn a_draining_server_is_not_ready_and_ends_event_streams() {
         assert_eq!(status(path).await, StatusCode::OK, "{path}");
     }
     let events = server.root().await.request(reqwest::Method::GET, "/events").send().await.unwrap();
+    server.app.health.set(Readiness::from_iter([Fault::Draining]));
     server.app.drain.cancel();
     assert_eq!(status("/readyz").await, StatusCode::SERVICE_UNAVAILABLE);
     assert_eq!(status("/livez").await, StatusCode::OK);

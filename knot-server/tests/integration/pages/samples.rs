@@ -4,13 +4,14 @@ pub(crate) mod accounts;
 pub(crate) mod spaces;
 
 use askama::Template;
-use knot_api::{Desired, Observed, Orphan, ServerState, TemplateParameter};
+use knot_api::{Desired, Observed, Orphan, TemplateParameter};
+use knot_server::health::{Contact, Overview, ServerOverview};
 use knot_server::pages::{
     Allowed, ChosenTemplate, Chrome, Conflict, ConflictingValue, ErrorPage, FieldRow, HistoryPage,
     Invalid, LocalPath, NewSpacePage, OutdatedSpace, ParameterField, RevisionRow, RunningSpace,
-    SavedTemplate, ServerChoice, ServerRow, ServersPage, SignInPage, SpacePage, SpaceRow,
-    TemplateChoice, TemplatePage, TemplateRow, TemplatesPage, TerminalPage, VariableRow,
-    VariablesPage, Viewer, VolumeLocation, VolumesPage,
+    SavedTemplate, ServerChoice, ServersPage, SignInPage, SpacePage, SpaceRow, TemplateChoice,
+    TemplatePage, TemplateRow, TemplatesPage, TerminalPage, VariableRow, VariablesPage, Viewer,
+    VolumeLocation, VolumesPage,
 };
 
 use spaces::{details, shared, space, spaces, volumes};
@@ -193,16 +194,15 @@ pub(crate) fn every_page() -> Vec<String> {
     };
     let servers = ServersPage {
         chrome: chrome(),
-        servers: vec![ServerRow {
-            id: "s1".to_owned(),
-            name: HOSTILE.to_owned(),
-            zone: HOSTILE.to_owned(),
-            quic: "10.1.0.1:7440".to_owned(),
-            state: ServerState::Live,
-            clock: "clock 5 min ahead".to_owned(),
-            is_self: true,
-            platforms: vec!["docker".to_owned(), HOSTILE.to_owned()],
-        }],
+        may_manage: true,
+        overview: Overview {
+            servers: vec![ServerOverview {
+                name: HOSTILE.to_owned(),
+                zone: HOSTILE.to_owned(),
+                contact: Contact::Offline { since: None },
+                ..ServerOverview::default()
+            }],
+        },
     };
     let [server, platform, engine_id] = [HOSTILE; 3].map(str::to_owned);
     let orphan = Orphan { server, platform, engine_id };

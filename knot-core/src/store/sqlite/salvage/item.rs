@@ -11,7 +11,14 @@ use crate::{
     doc::StoredChange,
     id::{ChangeHash, DocId},
     record::{Record, Tombstone},
-    store::sqlite::{checksum, doc_id, pages::{Row, Value::{Blob, Int, Null, Text}}},
+    schema::{FieldValue as _, View},
+    store::sqlite::{
+        checksum, doc_id,
+        pages::{
+            Row,
+            Value::{Blob, Int, Null, Text},
+        },
+    },
     wire,
 };
 
@@ -22,7 +29,7 @@ pub(super) struct Keys(HashMap<i64, BTreeSet<DocId>>);
 
 /// An intact row.
 pub(super) enum Item {
-    Document { doc: DocId, heads: Vec<ChangeHash>, deleted_since: Option<Timestamp> },
+    Document { doc: DocId, name: String, heads: Vec<ChangeHash>, deleted_since: Option<Timestamp> },
     Change(DocId, StoredChange),
     Chunk(DocId, u32, Bytes),
     Tombstone(Tombstone),
@@ -46,12 +53,28 @@ impl Keys {
     /// Returns the content of a row, unless it is damaged or follows from other rows.
     pub(super) fn recognise(&self, row: &Row) -> Option<Item> {
         match row.values.as_slice() {
-            [Null, Text(kind), Blob(uuid), Blob(heads), Blob(view), Int(schema), since, Blob(sum), ..] => {
+            [
+                Null,
+                Text(kind),
+                Blob(uuid),
+                Blob(heads),
+                Blob(view),
+                Int(schema),
+                since,
+                Blob(sum),
+                ..,
+            ] => {
                 let (doc, schema) = (doc(kind, uuid)?, u32::try_from(*schema).ok()?);
                 let intact = checksum::of_document(doc, heads, view, schema) == *sum;
                 let heads = wire::decode(heads).ok().filter(|_| intact)?;
                 let deleted_since = if let Int(at) = since { Some(Timestamp(*at)) } else { None };
-                Some(Item::Document { doc, heads, deleted_since })
+                let name = wire::decode::<View>(view)
+                    .ok()?
+                    .fields
+                    .get("name")
+                    .and_then(String::from_scalar)
+                    .unwrap_or_default();
+                Some(Item::Document { doc, name, heads, deleted_since })
             }
             [Null, Text(kind), Blob(uuid), Int(number), Int(layer), Blob(bytes), Blob(sum), ..] => {
                 let (doc, change) = (doc(kind, uuid)?, change(*number, *layer, bytes)?);
@@ -67,7 +90,9 @@ impl Keys {
                 let doc = self.find(*key, |doc| checksum::of_chunk(doc, layer, bytes) == *sum)?;
                 Some(Item::Chunk(doc, layer, bytes.clone()))
             }
-            [Text(_), Blob(_), Blob(_), Blob(body), Blob(sum), ..] => decode(body, sum).map(Item::Record),
+            [Text(_), Blob(_), Blob(_), Blob(body), Blob(sum), ..] => {
+                decode(body, sum).map(Item::Record)
+            }
             [Text(_), Blob(_), Blob(body), Blob(sum), ..] => decode(body, sum).map(Item::Tombstone),
             _ => None,
         }

@@ -34,6 +34,7 @@ fn running() -> Seen {
         now: Timestamp(0),
         freshness: Freshness::Current,
         awaits_peer: false,
+        unreadable: false,
         memory: Memory {
             begun: Some(GENERATION),
             waiting_since: None,

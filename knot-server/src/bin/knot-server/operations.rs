@@ -1,0 +1,126 @@
+//! The commands that inspect a server, drain it and move its data, and what they print.
+
+use std::{process::ExitCode, time::Duration};
+
+use knot_core::net::identity::Identity;
+use knot_server::{
+    config::{Config, StoreLocation},
+    control::{self, Reply, Request},
+    data,
+    health::{Contact, Fault, Finding, Overview, ServerOverview, Severity, counted},
+};
+use tokio::time::{sleep, timeout};
+
+use crate::commands::{Failure, unexpected};
+
+/// How long a drained server may take to close its links and its database.
+const END_TIMEOUT: Duration = Duration::from_secs(30);
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
+
+pub(crate) async fn status(config: &Config, json: bool) -> Result<(), Failure> {
+    let overview = overview(config).await?;
+    let findings = overview.findings();
+    if json {
+        println!("{:#}", serde_json::json!({"servers": overview.servers, "findings": findings}));
+        return Ok(());
+    }
+    let heading = ["SERVER", "ZONE", "STATE", "SPACES", "MEMORY", "DISK", "VERSION"];
+    print!("{}", knot_cli::plain_table(heading, overview.servers.iter().map(row).collect()));
+    findings.iter().for_each(|finding| print!("\n{}", explain(finding)));
+    Ok(())
+}
+
+fn row(server: &ServerOverview) -> [String; 7] {
+    let state = match server.is_online() {
+        true => server.fault().map_or("ready", Fault::label),
+        false if server.drained => "drained",
+        false => "offline",
+    };
+    [
+        format!("{}{}", server.name, if server.contact == Contact::This { " *" } else { "" }),
+        server.zone.clone(),
+        state.to_owned(),
+        server.space_count().to_string(),
+        server.memory(),
+        server.disk().map(|disk| format!("{}%", disk.percent())).unwrap_or_default(),
+        server.status.version.clone(),
+    ]
+}
+
+pub(crate) async fn doctor(config: &Config) -> Result<ExitCode, Failure> {
+    let overview = overview(config).await?;
+    let findings = overview.findings();
+    if findings.is_empty() {
+        println!("Checked {}: nothing is wrong", counted(overview.servers.len(), "server"));
+    }
+    print!("{}", findings.iter().map(explain).collect::<Vec<_>>().join("\n"));
+    let has_problem = findings.iter().any(|finding| finding.severity == Severity::Problem);
+    Ok(if has_problem { ExitCode::FAILURE } else { ExitCode::SUCCESS })
+}
+
+fn explain(Finding { severity, what, effect, remedy }: &Finding) -> String {
+    format!("{severity:?}: {what}\n  {effect}\n  {remedy}\n")
+}
+
+async fn overview(config: &Config) -> Result<Overview, Failure> {
+    match control::request(&config.data, &Request::Overview).await? {
+        Reply::Overview(overview) => Ok(overview),
+        _ => Err(unexpected()),
+    }
+}
+
+pub(crate) async fn drain(config: &Config, ssh_wait: Duration) -> Result<(), Failure> {
+    control::request(&config.data, &Request::Status).await?;
+    eprintln!("Draining {}; `knot-server drain --cancel` puts it back into service", config.name);
+    let Reply::Drained(handover) =
+        control::request(&config.data, &Request::Drain { ssh_wait }).await?
+    else {
+        return Err(unexpected());
+    };
+    let ended = async {
+        while data::Lock::take(&config.data).is_err() {
+            sleep(POLL_INTERVAL).await;
+        }
+    };
+    timeout(END_TIMEOUT, ended).await.map_err(|_| {
+        Failure("the server has drained, but still runs: did a supervisor restart it?".to_owned())
+    })?;
+    println!("{} has stopped; {handover}", config.name);
+    Ok(())
+}
+
+pub(crate) async fn cancel_drain(config: &Config) -> Result<(), Failure> {
+    control::request(&config.data, &Request::CancelDrain).await?;
+    println!("{} is in service", config.name);
+    Ok(())
+}
+
+pub(crate) fn rebuild(config: &Config) -> Result<(), Failure> {
+    Identity::load(&config.data)?;
+    data::request_rebuild(config)?;
+    println!("{} rebuilds its database at its next start", config.name);
+    Ok(())
+}
+
+pub(crate) fn migrate(
+    config: &Config,
+    from: &StoreLocation,
+    to: &StoreLocation,
+) -> Result<(), Failure> {
+    let mut shown = 0;
+    let progress = |done: usize, total: usize| {
+        let tenths = 10 * done / total.max(1);
+        if std::mem::replace(&mut shown, tenths) != tenths {
+            eprintln!("{:3}%", 10 * tenths);
+        }
+    };
+    let copied = data::migrate(config, &Identity::load(&config.data)?, [from, to], progress)?;
+    println!(
+        "Copied and verified {}, {} and {}",
+        counted(copied.documents, "document"),
+        counted(copied.tombstones, "tombstone"),
+        counted(copied.records, "record"),
+    );
+    println!("Set `store` in knot.toml to {to}, then start the server");
+    Ok(())
+}

@@ -1,0 +1,162 @@
+//! Opens a server's database: for a new server, for an operator's command, or to run the server.
+
+use std::path::Path;
+
+use knot_core::{
+    id::{Id, ServerId},
+    model::{self, Server},
+    net::identity::Identity,
+    replica::{Replica, Service},
+    store::{self, Store},
+    with_causes,
+};
+use knot_spaces::freshness::mark_restored;
+use knot_stores::{RemoteStore, StoreUrl};
+use tokio::sync::watch;
+
+use super::{
+    DATABASE, Lock, OpenError, members,
+    modes::open_private,
+    monitored::{Monitored, StoreState},
+    notes::{Note as _, Runs},
+    protect,
+    rebuild::{self, Cause, Rebuild},
+};
+use crate::config::{Config, StoreLocation};
+
+/// An open database with its replica.
+#[derive(Debug)]
+pub(crate) struct Database {
+    service: Service,
+    pub(crate) state: watch::Receiver<StoreState>,
+    /// `None` if the caller holds the lock.
+    _lock: Option<Lock>,
+}
+
+impl Database {
+    /// Commits what is queued, and closes the database.
+    pub(crate) async fn stop(self) {
+        self.service.stop().await;
+    }
+}
+
+/// Opens the empty database of a new server.
+pub(crate) fn create(
+    config: &Config,
+    identity: &Identity,
+) -> Result<(Database, Replica), OpenError> {
+    let lock = Lock::take(&config.data)?;
+    let store = connect(&config.store, &config.data, identity.server)?;
+    let (database, replica) = start(store, config, identity, Some(lock))?;
+    if replica.root().count > 0 {
+        return Err(OpenError::NotEmpty(config.store.to_string()));
+    }
+    Ok((database, replica))
+}
+
+/// Opens the database of a stopped server, and makes the data directory private.
+pub(crate) fn open(config: &Config, identity: &Identity) -> Result<(Database, Replica), OpenError> {
+    protect(&config.data)?;
+    let lock = Lock::take(&config.data)?;
+    check_is_intact(&config.store, &config.data)?;
+    start(reconnect(&config.store, &config.data, identity.server)?, config, identity, Some(lock))
+}
+
+/// Opens the database to run the server. If it is damaged or missing, replaces it by what can be
+/// salvaged, and marks the replica as rebuilding. The caller must hold the [`Lock`].
+pub(crate) fn open_or_salvage(
+    config: &Config,
+    identity: &Identity,
+) -> Result<(Database, Replica), OpenError> {
+    let (dir, me) = (&config.data, identity.server);
+    let open = || {
+        rebuild::salvage_if_due(dir, me)?;
+        start(reconnect(&config.store, dir, me)?, config, identity, None)
+    };
+    if is_missing(&config.store, dir) && Rebuild::read(dir)?.is_none() {
+        if members::peers(dir, me)?.is_empty() {
+            return Err(OpenError::NoSource);
+        }
+        rebuild::begin(config, Cause::Missing)?;
+    }
+    let (database, replica) = match open() {
+        Err(OpenError::Store(error @ store::Error::Damaged(_))) => {
+            rebuild::begin(config, Cause::Damaged(with_causes(&error)))?;
+            open()
+        }
+        opened => opened,
+    }?;
+    // A database server was emptied, or a join did not finish.
+    let own = Id::<Server>::from_uuid(me.0);
+    if replica.get(own).is_none()
+        && replica.tombstone(own).is_none()
+        && Rebuild::read(dir)?.is_none()
+    {
+        if members::peers(dir, me)?.is_empty() && replica.root().count == 0 {
+            return Err(OpenError::NoSource);
+        }
+        rebuild::begin(config, Cause::Incomplete)?;
+    }
+    replica.set_rebuilding(Rebuild::read(dir)?.is_some());
+    Ok((database, replica))
+}
+
+/// Returns an error if only a running server may open the database.
+pub(super) fn check_is_intact(store: &StoreLocation, dir: &Path) -> Result<(), OpenError> {
+    let needs_rebuild = is_missing(store, dir) || Rebuild::read(dir)?.is_some();
+    if needs_rebuild { Err(OpenError::NeedsRebuild) } else { Ok(()) }
+}
+
+/// Returns whether SQLite would create a new database, and discard the log of the old one.
+fn is_missing(store: &StoreLocation, dir: &Path) -> bool {
+    *store == StoreLocation::Sqlite
+        && !dir.join(DATABASE).metadata().is_ok_and(|file| file.len() > 0)
+}
+
+/// Opens a store that is about to be filled.
+pub(super) fn connect(
+    store: &StoreLocation,
+    dir: &Path,
+    me: ServerId,
+) -> Result<Box<dyn Store>, OpenError> {
+    Ok(match store {
+        StoreLocation::Sqlite => Box::new(open_private(&dir.join(DATABASE))?),
+        StoreLocation::Remote { url, .. } => Box::new(remote(url, dir, me)?),
+    })
+}
+
+/// Opens a store that has data. If it may have lost commits, it counts as restored.
+pub(super) fn reconnect(
+    store: &StoreLocation,
+    dir: &Path,
+    me: ServerId,
+) -> Result<Box<dyn Store>, OpenError> {
+    let StoreLocation::Remote { url, .. } = store else { return connect(store, dir, me) };
+    let store = remote(url, dir, me)?;
+    if store.may_be_stale() {
+        tracing::warn!(%url, "the database may have lost commits, so it counts as restored");
+        mark_restored(dir).map_err(OpenError::file(dir))?;
+    }
+    Ok(Box::new(store))
+}
+
+fn remote(url: &StoreUrl, dir: &Path, me: ServerId) -> Result<RemoteStore, OpenError> {
+    let owner = Runs::read(dir)?.and_then(|runs| runs.database_owner);
+    let store = RemoteStore::connect(url, owner.unwrap_or(me), dir)?;
+    if owner.is_none() {
+        Runs::update(dir, |runs| runs.database_owner = Some(me))?;
+    }
+    Ok(store)
+}
+
+fn start(
+    store: Box<dyn Store>,
+    config: &Config,
+    identity: &Identity,
+    lock: Option<Lock>,
+) -> Result<(Database, Replica), OpenError> {
+    let (sender, state) = watch::channel(StoreState::Working);
+    let store = Monitored { store, dir: config.data.clone(), state: sender };
+    let (service, replica) = Service::start(identity.server, model::schema(), Box::new(store))?;
+    Ok((Database { service, state, _lock: lock }, replica))
+}

@@ -1,0 +1,239 @@
+//! Explains what is wrong in a cluster, whom it affects, and what helps. These are pure functions.
+
+use std::collections::BTreeSet;
+
+use knot_api::size;
+use serde::Serialize;
+
+use super::{Contact, Fault, Overview, ServerOverview, Vitals, counted};
+
+/// Maximum number of names in a sentence.
+const MAX_NAMES: usize = 5;
+
+/// How urgent a finding is.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Severity {
+    /// Something does not work.
+    Problem,
+    /// Everything works for now.
+    Warning,
+}
+
+/// Something that an operator should know. Commands in the texts are between backticks.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+pub struct Finding {
+    /// How urgent it is.
+    pub severity: Severity,
+    /// What is wrong.
+    pub what: String,
+    /// Whom it affects, and how.
+    pub effect: String,
+    /// What to do.
+    pub remedy: String,
+}
+
+fn problem(what: String, effect: impl Into<String>, remedy: impl Into<String>) -> Finding {
+    Finding { severity: Severity::Problem, what, effect: effect.into(), remedy: remedy.into() }
+}
+
+fn warning(what: String, effect: impl Into<String>, remedy: impl Into<String>) -> Finding {
+    Finding { severity: Severity::Warning, ..problem(what, effect, remedy) }
+}
+
+impl Overview {
+    /// Returns everything that is wrong, problems first.
+    pub fn findings(&self) -> Vec<Finding> {
+        let mut findings: Vec<_> = self.servers.iter().flat_map(ServerOverview::findings).collect();
+        findings.extend(self.zones().into_iter().filter_map(|zone| {
+            let short = size(zone.spare.filter(|spare| *spare < 0)?.unsigned_abs());
+            Some(warning(
+                format!("If zone {} fails, the others are {short} of memory short.", zone.name),
+                "Not all of its spaces could be recovered.",
+                "Stop spaces, or add a server in another zone with `knot-server token`.",
+            ))
+        }));
+        let versions = self.servers.iter().map(|server| server.status.version.clone());
+        let versions: BTreeSet<_> = versions.filter(|version| !version.is_empty()).collect();
+        if versions.len() > 1 {
+            findings.push(warning(
+                format!("Servers run different versions: {}.", some_of(&versions)),
+                "New features work only on the newer ones.",
+                "Upgrade the older servers, one after another.",
+            ));
+        }
+        findings.sort_by_key(|finding| finding.severity);
+        findings
+    }
+}
+
+impl ServerOverview {
+    fn findings(&self) -> Vec<Finding> {
+        let name = &self.name;
+        if !self.is_online() {
+            return vec![problem(
+                format!("{name} {}.", if self.drained { "was drained" } else { "is offline" }),
+                self.spaces_wait(),
+                format!(
+                    "Check its network, or start it with `knot-server run`. If it will not return, \
+                     use `knot space recover` for its spaces, and `knot-server remove {name}`."
+                ),
+            )];
+        }
+        let mut findings = match &self.vitals {
+            Some(vitals) => self.of_vitals(vitals),
+            None => vec![warning(
+                format!("{name} is reachable only through other servers."),
+                "Changes take longer, and logs of its spaces are not available here.",
+                "Check that UDP passes between the two servers in both directions.",
+            )],
+        };
+        if let Contact::Online { skew: Some(skew) } = self.contact {
+            let side = if skew > 0 { "ahead" } else { "behind" };
+            findings.push(warning(
+                format!("The clock of {name} is {} min {side}.", skew.unsigned_abs() / 60),
+                "One-time codes may fail, and sessions expire at the wrong time.",
+                "Check the time on both servers with `timedatectl`.",
+            ));
+        }
+        findings.extend(self.of_spaces());
+        findings
+    }
+
+    fn of_vitals(&self, vitals: &Vitals) -> Vec<Finding> {
+        let name = &self.name;
+        let mut findings: Vec<_> =
+            vitals.faults.iter().map(|one| self.of_fault(*one, vitals)).collect();
+        if let Some(disk) = vitals.disk.filter(|disk| disk.is_nearly_full() && !disk.is_full()) {
+            findings.push(warning(
+                format!("{name} has only {} of disk space left.", size(disk.free)),
+                "Once the disk is full, the server refuses writes.",
+                "Free space. `knot volume ls --orphans` lists unused volumes.",
+            ));
+        }
+        if vitals.incomplete {
+            findings.push(problem(
+                format!("{name} may have lost data when it rebuilt its database."),
+                self.spaces_wait(),
+                "Read `damaged-*/report.txt` in its data directory. If you have a copy, run \
+                 `knot-server import`. Then run `knot-server trust-data`.",
+            ));
+        }
+        if vitals.duplicate {
+            findings.push(problem(
+                format!("{name} runs twice, from copies of one data directory."),
+                "Edits through this copy reach no other server.",
+                "Stop one copy, and merge its directory with `knot-server import`.",
+            ));
+        }
+        if vitals.unapplied > 0 {
+            findings.push(warning(
+                format!("{name} holds changes that its version cannot apply."),
+                "Its users see older values than those of other servers.",
+                "Upgrade it.",
+            ));
+        }
+        findings
+    }
+
+    fn of_fault(&self, fault: Fault, vitals: &Vitals) -> Finding {
+        let what = format!("{} {fault}.", self.name);
+        let remedy = match fault {
+            Fault::Draining => {
+                let remedy = "To keep it in service, run `knot-server drain --cancel` on it.";
+                return warning(what, "Load balancers and new spaces avoid it.", remedy);
+            }
+            Fault::Rebuilding | Fault::Restored => {
+                "It continues once it has caught up with a server that has all data. If no such \
+                 server is left, run `knot-server trust-data` on it."
+            }
+            Fault::StoreFailing if vitals.store_error.is_empty() => "It is recovering.",
+            Fault::StoreFailing => {
+                &format!("It recovers by itself once this ends: {}.", vitals.store_error)
+            }
+            Fault::DiskFull => "Free space. `knot volume ls --orphans` lists unused volumes.",
+            Fault::Removed => "Run `knot-server join` on it, with an empty data directory.",
+            Fault::Unknown => "Run `knot-server doctor` on it.",
+        };
+        problem(what, self.spaces_wait(), remedy)
+    }
+
+    fn of_spaces(&self) -> Vec<Finding> {
+        let Self { name, status, .. } = self;
+        let engine = |(platform, count): (&String, &usize)| {
+            problem(
+                format!("The {platform} engine of {name} does not respond."),
+                format!("{} should run on it.", counted(*count, "space")),
+                "Start the engine, and check that the server may use it.",
+            )
+        };
+        let mut findings: Vec<_> = self.without_engine.iter().map(engine).collect();
+        if !status.stale_spaces.is_empty() {
+            findings.push(problem(
+                format!("{name} has data that is stale, damaged or from a newer version."),
+                format!("It leaves {} alone.", counted(status.stale_spaces.len(), "space")),
+                "Connect it to another server, or upgrade it. If it is the last one, run \
+                 `knot-server trust-data`.",
+            ));
+        }
+        if !status.orphan_volumes.is_empty() {
+            findings.push(warning(
+                format!("{name} has {}.", counted(status.orphan_volumes.len(), "orphaned volume")),
+                "They use disk space.",
+                "List them with `knot volume ls --orphans`.",
+            ));
+        }
+        if !self.old_agents.is_empty() {
+            findings.push(warning(
+                format!("Spaces on {name} have older agents: {}.", some_of(&self.old_agents)),
+                "They lack new features.",
+                "Run `knot space restart` for them when it suits their users.",
+            ));
+        }
+        findings
+    }
+
+    fn spaces_wait(&self) -> String {
+        match self.space_count() {
+            0 => "It has no spaces.".to_owned(),
+            count => format!(
+                "{} of {} cannot start or stop.",
+                counted(count, "space"),
+                some_of(&self.owners)
+            ),
+        }
+    }
+}
+
+fn some_of(names: &BTreeSet<String>) -> String {
+    let listed = names.iter().take(MAX_NAMES).cloned().collect::<Vec<_>>().join(", ");
+    match names.len().saturating_sub(MAX_NAMES) {
+        0 => listed,
+        more => format!("{listed} and {more} more"),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use knot_core::model::ServerStatus;
+
+    use super::*;
+
+    fn server(zone: &str, reserved: u64, memory: u64) -> ServerOverview {
+        ServerOverview {
+            zone: zone.to_owned(),
+            reserved: reserved << 30,
+            status: ServerStatus { memory: memory << 30, ..ServerStatus::default() },
+            vitals: Some(Vitals::default()),
+            ..ServerOverview::default()
+        }
+    }
+
+    #[test]
+    fn a_zone_is_named_if_the_others_have_no_room_for_its_spaces() {
+        assert_eq!(Overview { servers: vec![server("east", 60, 64)] }.findings(), []);
+        let servers = vec![server("east", 30, 64), server("west", 10, 32)];
+        let [finding] = Overview { servers }.findings().try_into().unwrap();
+        assert_eq!(finding.what, "If zone east fails, the others are 8 GiB of memory short.");
+    }
+}

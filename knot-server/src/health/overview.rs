@@ -1,0 +1,181 @@
+//! The state of all servers, as one of them sees it.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use knot_core::{
+    clock::Timestamp,
+    id::{Id, ServerId},
+    model::{DesiredState, ObservedState, Server, ServerStatus, Space, SpaceStatus},
+    net::AgentPresence,
+    replica::{Doc, Replica},
+    version::Protocols,
+};
+use knot_spaces::{drivers::Platform, placement::reservation};
+use serde::{Deserialize, Serialize};
+
+use super::{Disk, Fault, Vitals, was_drained};
+
+/// The members of a cluster.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Overview {
+    /// The servers, sorted by zone and name.
+    pub servers: Vec<ServerOverview>,
+}
+
+/// How the observing server reaches another one.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Contact {
+    /// It is the observing server.
+    #[default]
+    This,
+    /// The server is reachable.
+    Online {
+        /// By how many seconds its clock is ahead, if the clocks differ by more than a minute.
+        skew: Option<i64>,
+    },
+    /// The server is unreachable.
+    Offline {
+        /// When the observing server found that out.
+        since: Option<Timestamp>,
+    },
+}
+
+/// One server, and the spaces whose home it is.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct ServerOverview {
+    /// The server's id.
+    pub id: Id<Server>,
+    /// The server's name.
+    pub name: String,
+    /// The server's zone.
+    pub zone: String,
+    /// Whether the server is reachable.
+    pub contact: Contact,
+    /// Whether `knot-server drain` ended its last run.
+    pub drained: bool,
+    /// Its last record.
+    pub status: ServerStatus,
+    /// Its current state; `None` without a link to it.
+    pub vitals: Option<Vitals>,
+    /// Number of spaces in each state.
+    pub spaces: BTreeMap<ObservedState, usize>,
+    /// Names of the spaces' owners.
+    pub owners: BTreeSet<String>,
+    /// Memory of the spaces that should run on the server's own machine, in bytes.
+    pub reserved: u64,
+    /// Number of spaces that should run, for each platform whose engine does not respond.
+    pub without_engine: BTreeMap<String, usize>,
+    /// Names of the spaces whose agents speak an older protocol than the observing server.
+    pub old_agents: BTreeSet<String>,
+}
+
+/// A failure domain.
+#[derive(Debug)]
+pub struct Zone<'a> {
+    /// The zone's name.
+    pub name: &'a str,
+    /// The zone's servers.
+    pub servers: &'a [ServerOverview],
+    /// See [`Overview::spare_memory`].
+    pub spare: Option<i64>,
+}
+
+impl Overview {
+    /// Reads all servers and spaces. `contact` is called for each server except this one.
+    pub(crate) fn collect(replica: &Replica, contact: impl Fn(ServerId) -> Contact) -> Self {
+        let members = replica.list::<Server>().into_iter().filter(|server| server.key.is_some());
+        let mut servers: BTreeMap<_, _> = members
+            .map(|server| {
+                let id = ServerId(server.id().uuid());
+                let overview = ServerOverview {
+                    id: server.id(),
+                    name: server.name.clone(),
+                    zone: server.zone.clone(),
+                    contact: if id == replica.me() { Contact::This } else { contact(id) },
+                    drained: was_drained(replica, id),
+                    status: replica.record(server.id(), id).unwrap_or_default(),
+                    vitals: Vitals::of(replica, id),
+                    ..ServerOverview::default()
+                };
+                (id, overview)
+            })
+            .collect();
+        for space in replica.list::<Space>() {
+            if let Some(home) = servers.get_mut(&space.placement.server) {
+                home.add(replica, &space);
+            }
+        }
+        let mut servers: Vec<_> = servers.into_values().collect();
+        servers.sort_by(|a, b| (&a.zone, &a.name).cmp(&(&b.zone, &b.name)));
+        Self { servers }
+    }
+
+    /// Groups the servers by zone.
+    pub fn zones(&self) -> Vec<Zone<'_>> {
+        let zones = self.servers.chunk_by(|a, b| a.zone == b.zone).filter_map(|servers| {
+            let name = &servers.first()?.zone;
+            Some(Zone { name, servers, spare: self.spare_memory(|server| server.zone == *name) })
+        });
+        zones.collect()
+    }
+
+    /// Returns the memory that would be left if some servers failed and the others ran all spaces, in
+    /// bytes. Negative if there is too little, and `None` if no server would be left.
+    pub fn spare_memory(&self, fails: impl Fn(&ServerOverview) -> bool) -> Option<i64> {
+        let left = self.servers.iter().filter(|server| server.is_online() && !fails(server));
+        let capacity = left.map(|server| server.status.memory).reduce(u64::saturating_add)?;
+        let reserved = self.servers.iter().map(|one| one.reserved).fold(0, u64::saturating_add);
+        capacity.checked_signed_diff(reserved)
+    }
+}
+
+impl ServerOverview {
+    fn add(&mut self, replica: &Replica, space: &Doc<Space>) {
+        let status = replica.record::<SpaceStatus>(space.id(), space.placement.server);
+        *self.spaces.entry(status.unwrap_or_default().state).or_default() += 1;
+        self.owners.extend(replica.get(space.owner()).map(|owner| owner.name.clone()));
+        let agents = replica.presence::<AgentPresence>(space.id());
+        if agents.iter().any(|(_, agent)| agent.protocol < Protocols::AGENT.newest) {
+            self.old_agents.insert(space.name.clone());
+        }
+        let should_run = space.desired == DesiredState::Running;
+        let Some(template) = replica.get(space.template).filter(|_| should_run) else { return };
+        if !self.status.platforms.contains(&template.platform) {
+            *self.without_engine.entry(template.platform.clone()).or_default() += 1;
+        }
+        if template
+            .platform
+            .parse()
+            .is_ok_and(|on: Platform| !on.is_shared() && on != Platform::Manual)
+        {
+            self.reserved = self.reserved.saturating_add(reservation(Some(&template)));
+        }
+    }
+
+    /// Returns whether the server is reachable.
+    pub fn is_online(&self) -> bool {
+        !matches!(self.contact, Contact::Offline { .. })
+    }
+
+    /// Returns the number of its spaces.
+    pub fn space_count(&self) -> usize {
+        self.spaces.values().sum()
+    }
+
+    /// Returns its disk, if that is known.
+    pub fn disk(&self) -> Option<Disk> {
+        self.vitals.as_ref()?.disk
+    }
+
+    /// Returns the first reason why the server is not ready.
+    pub fn fault(&self) -> Option<Fault> {
+        self.vitals.as_ref()?.faults.first().copied()
+    }
+
+    /// Returns the reserved and the offered memory, such as `3 GiB of 64 GiB`.
+    pub fn memory(&self) -> String {
+        format!("{} of {}", knot_api::size(self.reserved), knot_api::size(self.status.memory))
+    }
+}

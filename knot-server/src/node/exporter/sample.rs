@@ -1,0 +1,108 @@
+//! Sets the metrics that describe a current state, right before a scrape.
+
+use knot_core::{
+    id::ServerId,
+    model::{Space, SpaceStatus},
+    replica::Statistics,
+};
+
+use super::{Node, Unconfirmed};
+use crate::{
+    data::rebuild::FILES,
+    health::{Check, Contact, Disk, Overview, ServerOverview},
+    metrics::METRICS,
+};
+
+pub(super) fn all(node: &Node, unconfirmed: &Unconfirmed) {
+    let (overview, statistics) = (node.overview(), node.replica.statistics());
+    server(node);
+    data(node, &statistics);
+    peers(node, &overview, &statistics, unconfirmed);
+    spare_memory(&overview);
+    if let Some(this) = overview.servers.iter().find(|server| server.contact == Contact::This) {
+        spaces(node, this);
+    }
+}
+
+fn server(node: &Node) {
+    let (readiness, agents) = (node.health.readiness(), node.net.agents());
+    METRICS.build_info.set([env!("CARGO_PKG_VERSION")], 1);
+    METRICS.ready.set([], readiness.is_ready());
+    for check in Check::ALL {
+        METRICS.check_ok.set([check.name()], !readiness.faults.contains_key(&check));
+    }
+    METRICS.agents_linked.set([], agents.spaces().len() as f64);
+    METRICS.agents_with_one_link.set([], agents.linked_only_here().len() as f64);
+    METRICS.relayed_streams.set([], agents.relayed() as f64);
+    // These would be missing until the first connection.
+    METRICS.terminals.add([], 0.0);
+    METRICS.ssh_connections.add([], 0.0);
+}
+
+fn data(node: &Node, statistics: &Statistics) {
+    let dir = &node.config.data;
+    if let Some(Disk { used, free }) = Disk::of(dir) {
+        METRICS.disk_free_bytes.set([], free as f64);
+        METRICS.disk_size_bytes.set([], used as f64 + free as f64);
+    }
+    for (gauge, file) in [&METRICS.store_bytes, &METRICS.store_wal_bytes].into_iter().zip(FILES) {
+        gauge.set([], dir.join(file).metadata().map_or(0, |file| file.len()) as f64);
+    }
+    METRICS.documents.clear();
+    for (kind, count) in &statistics.documents {
+        METRICS.documents.set([kind.as_str()], *count as f64);
+    }
+    METRICS.tombstones.set([], statistics.tombstones as f64);
+    METRICS.unapplied_documents.set([], statistics.unapplied as f64);
+    METRICS.replica_queue_length.set([], statistics.queued as f64);
+}
+
+fn peers(node: &Node, overview: &Overview, statistics: &Statistics, unconfirmed: &Unconfirmed) {
+    METRICS.peer_linked.clear();
+    METRICS.peer_lag_seconds.clear();
+    METRICS.peer_round_trip_seconds.clear();
+    METRICS.peer_clock_difference_seconds.clear();
+    let statuses = node.net.links().watch().borrow().clone();
+    for server in &overview.servers {
+        let (id, peer) = (ServerId(server.id.uuid()), [server.name.as_str()]);
+        let Some(status) = statuses.get(&id) else { continue };
+        let lag = unconfirmed.get(&id).map(|(_, since)| since.elapsed()).unwrap_or_default();
+        METRICS.peer_linked.set(peer, status.linked);
+        METRICS.peer_lag_seconds.set(peer, lag.as_secs_f64());
+        METRICS.peer_missed_updates.set(peer, statistics.missed.get(&id).copied().unwrap_or(0));
+        METRICS.sync_differences.set(peer, statistics.pulled.get(&id).copied().unwrap_or(0));
+        if let Some(link) = node.net.links().statistics(id) {
+            METRICS.peer_clock_difference_seconds.set(peer, status.ahead as f64 / 1e3);
+            METRICS.peer_round_trip_seconds.set(peer, link.round_trip.as_secs_f64());
+            METRICS.peer_sent_bytes.set(peer, link.sent);
+        }
+    }
+}
+
+fn spaces(node: &Node, this: &ServerOverview) {
+    let (replica, me) = (&node.replica, node.replica.me());
+    METRICS.spaces.clear();
+    for space in replica.list::<Space>().iter().filter(|space| space.placement.server == me) {
+        let status: SpaceStatus = replica.record(space.id(), me).unwrap_or_default();
+        METRICS.spaces.add([status.state.as_str(), &status.driver], 1.0);
+    }
+    METRICS.engine_up.clear();
+    this.status.platforms.iter().for_each(|platform| METRICS.engine_up.set([platform], 1));
+    this.without_engine.keys().for_each(|platform| METRICS.engine_up.set([platform], 0));
+    METRICS.stale_spaces.set([], this.status.stale_spaces.len() as f64);
+    METRICS.orphan_volumes.set([], this.status.orphan_volumes.len() as f64);
+    METRICS.memory_capacity_bytes.set([], this.status.memory as f64);
+    METRICS.memory_reserved_bytes.set([], this.reserved as f64);
+}
+
+fn spare_memory(overview: &Overview) {
+    let without = |server: &ServerOverview| overview.spare_memory(|other| other.id == server.id);
+    let server = overview.servers.iter().filter_map(without).min();
+    let zone = overview.zones().iter().filter_map(|zone| zone.spare).min();
+    METRICS.spare_memory_bytes.clear();
+    for (without, spare) in [("server", server), ("zone", zone)] {
+        if let Some(spare) = spare {
+            METRICS.spare_memory_bytes.set([without], spare as f64);
+        }
+    }
+}

@@ -1,0 +1,120 @@
+//! The server's HTTP listeners. They stay open from the start of a run until it drains.
+//!
+//! During an ordinary start, connections wait for a moment. During a rebuild, requests get 503.
+
+use std::{net::SocketAddr, os::fd::AsFd as _, time::Duration};
+
+use axum::Router;
+use tokio::{net::TcpListener, task::JoinSet, time::sleep};
+use tokio_rustls::TlsAcceptor;
+use tokio_util::{sync::CancellationToken, task::TaskTracker};
+
+use super::Error;
+use crate::{
+    access::Network,
+    api,
+    config::Config,
+    data::rebuild::Rebuild,
+    health::Health,
+    https::{self, Certificate},
+};
+
+/// How often a starting server checks whether a rebuild has begun.
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
+
+/// The listeners. Dropping this closes them.
+pub(super) struct Listeners {
+    /// The listener for the API and the pages, and the one for ports if there is one.
+    unserved: Vec<TcpListener>,
+    tls: Option<TlsAcceptor>,
+    proxies: Vec<Network>,
+    health: Health,
+    /// Cancelled once the real routes are served, or the listeners close.
+    started: CancellationToken,
+    closed: CancellationToken,
+    serving: TaskTracker,
+    renewal: JoinSet<()>,
+}
+
+impl Listeners {
+    pub(super) async fn bind(config: &Config, health: &Health) -> Result<Self, Error> {
+        if config.http_allow_plain && config.trusted_proxies.is_empty() {
+            tracing::warn!(
+                "http.trusted_proxies is empty: all clients behind a proxy share its address and its limits"
+            );
+        }
+        let certificate = config.https.clone().map(Certificate::load).transpose()?;
+        let closed = CancellationToken::new();
+        let mut listeners = Self {
+            unserved: Vec::new(),
+            tls: certificate.as_ref().map(Certificate::acceptor).transpose()?,
+            proxies: config.trusted_proxies.clone(),
+            health: health.clone(),
+            started: closed.child_token(),
+            closed,
+            serving: TaskTracker::new(),
+            renewal: JoinSet::new(),
+        };
+        if let Some(certificate) = certificate {
+            listeners.renewal.spawn(async move { certificate.reload_on_change().await });
+        }
+        for address in [config.http_listen].into_iter().chain(config.ports_listen) {
+            listeners
+                .add(address, config)
+                .await
+                .map_err(|source| Error::Http { address, source })?;
+        }
+        Ok(listeners)
+    }
+
+    async fn add(&mut self, address: SocketAddr, config: &Config) -> std::io::Result<()> {
+        let listener = TcpListener::bind(address).await?;
+        let copy = TcpListener::from_std(listener.as_fd().try_clone_to_owned()?.into())?;
+        self.unserved.push(listener);
+        let (dir, started) = (config.data.clone(), self.started.clone());
+        let refuse = self.run(copy, api::unavailable(), &started);
+        self.serving.spawn(async move {
+            while !matches!(Rebuild::current(&dir), Ok(Some(_))) {
+                if started.run_until_cancelled(sleep(POLL_INTERVAL)).await.is_none() {
+                    return;
+                }
+            }
+            refuse.await;
+        });
+        Ok(())
+    }
+
+    /// Begins to serve the real routes.
+    pub(super) fn serve(mut self, main: Router, ports: Router) -> Self {
+        self.started.cancel();
+        for (listener, router) in std::mem::take(&mut self.unserved).into_iter().zip([main, ports])
+        {
+            self.serving.spawn(self.run(listener, router, &self.closed));
+        }
+        self
+    }
+
+    fn run(
+        &self,
+        listener: TcpListener,
+        router: Router,
+        stop: &CancellationToken,
+    ) -> impl Future<Output = ()> + use<> {
+        let router = api::close_if_draining(router, self.health.clone());
+        let router = https::strict_transport_security(router, self.tls.as_ref());
+        api::serve_with(listener, self.tls.clone(), self.proxies.clone(), router, stop.clone())
+    }
+
+    /// Closes the listeners, and waits until their requests have ended or timed out.
+    pub(super) async fn close(&self) {
+        self.closed.cancel();
+        self.serving.close();
+        self.serving.wait().await;
+    }
+}
+
+impl Drop for Listeners {
+    fn drop(&mut self) {
+        self.closed.cancel();
+    }
+}

@@ -1,0 +1,121 @@
+//! Runs the readiness checks, and publishes this server's vitals.
+
+use std::time::Duration;
+
+use knot_core::id::ServerId;
+use knot_spaces::freshness::Freshness;
+use tokio::time::{Instant, timeout};
+use tokio_util::task::AbortOnDropHandle;
+
+use super::{Node, drain::Phase};
+use crate::{
+    data::StoreState,
+    health::{Contact, Debounce, Disk, Fault, Overview, Readiness, ServerOverview, Vitals},
+    pages,
+};
+
+/// How often to run the checks.
+const CHECK_INTERVAL: Duration = Duration::from_millis(250);
+/// How often to publish the vitals while the faults stay the same.
+const PUBLISH_INTERVAL: Duration = Duration::from_secs(10);
+
+struct Monitor {
+    node: Node,
+    began: Instant,
+    store: Debounce,
+    disk: Debounce,
+    published: Option<(Vitals, Instant)>,
+}
+
+/// Runs the checks once, and then until the result is dropped.
+pub(super) async fn start(node: Node) -> AbortOnDropHandle<()> {
+    let mut phases = node.drain.phase.subscribe();
+    let (store, disk) = Default::default();
+    let mut monitor = Monitor { node, began: Instant::now(), store, disk, published: None };
+    monitor.check().await;
+    AbortOnDropHandle::new(tokio::spawn(async move {
+        loop {
+            timeout(CHECK_INTERVAL, phases.changed()).await.ok();
+            // Publishing waits if the replica's queue is full, but the checks must continue.
+            timeout(CHECK_INTERVAL, monitor.check()).await.ok();
+        }
+    }))
+}
+
+impl Monitor {
+    async fn check(&mut self) {
+        let disk = Disk::of(&self.node.config.data);
+        let vitals = self.sample(disk);
+        let Node { replica, net, health, .. } = &self.node;
+        let is_last = self.node.healthy_peers().is_empty();
+        health.set(Readiness { is_last, ..vitals.faults.iter().copied().collect() });
+        net.agents().set_draining(vitals.faults.contains(&Fault::Draining));
+        let is_current =
+            |(last, at): &(Vitals, Instant)| *last == vitals && at.elapsed() < PUBLISH_INTERVAL;
+        if !self.published.as_ref().is_some_and(is_current) {
+            let unapplied = replica.statistics().unapplied;
+            Vitals { disk, unapplied, ..vitals.clone() }.publish(replica).await.ok();
+            self.published = Some((vitals, Instant::now()));
+        }
+    }
+
+    /// Returns the vitals whose changes peers must learn at once.
+    fn sample(&mut self, disk: Option<Disk>) -> Vitals {
+        let Node { replica, net, freshness, store, drain, .. } = &self.node;
+        let store_error = match store.borrow().clone() {
+            StoreState::Working => String::new(),
+            StoreState::Failing(error) | StoreState::Damaged(error) | StoreState::Taken(error) => {
+                error
+            }
+        };
+        let now = self.began.elapsed();
+        let checks = [
+            (Fault::Draining, *drain.phase.borrow() != Phase::Serving),
+            (Fault::Rebuilding, replica.is_rebuilding()),
+            (Fault::Restored, freshness.now() == Freshness::Restored && !replica.is_rebuilding()),
+            (Fault::DiskFull, self.disk.fails(disk.is_some_and(Disk::is_full), now)),
+            (Fault::StoreFailing, self.store.fails(!store_error.is_empty(), now)),
+            (Fault::Removed, *net.removed().borrow()),
+        ];
+        Vitals {
+            faults: checks
+                .into_iter()
+                .filter_map(|(fault, fails)| fails.then_some(fault))
+                .collect(),
+            store_error,
+            assets: pages::asset_set().to_owned(),
+            incomplete: freshness.now() == Freshness::Incomplete,
+            duplicate: !net.refused_by().borrow().is_empty(),
+            ..Vitals::default()
+        }
+    }
+}
+
+impl Node {
+    /// Returns the linked peers that pass all checks.
+    pub(super) fn healthy_peers(&self) -> Vec<ServerId> {
+        let mut peers = self.net.links().linked();
+        peers.retain(|peer| Vitals::of(&self.replica, *peer).is_some_and(|one| one.is_healthy()));
+        peers
+    }
+
+    pub(super) fn overview(&self) -> Overview {
+        let peers = self.net.links().watch().borrow().clone();
+        let mut overview = Overview::collect(&self.replica, |server| match peers.get(&server) {
+            Some(peer) if peer.is_reachable() => {
+                Contact::Online { skew: peer.is_skewed().then_some(peer.ahead / 1_000) }
+            }
+            peer => Contact::Offline { since: peer.map(|peer| peer.since) },
+        });
+        // A server that rebuilds or was removed may have no document.
+        if !overview.servers.iter().any(|server| server.contact == Contact::This) {
+            overview.servers.push(ServerOverview {
+                name: self.config.name.clone(),
+                zone: self.config.zone.clone(),
+                vitals: Vitals::of(&self.replica, self.replica.me()),
+                ..ServerOverview::default()
+            });
+        }
+        overview
+    }
+}

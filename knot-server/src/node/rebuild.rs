@@ -1,0 +1,128 @@
+//! The second half of a rebuild: after the salvage, the server takes the rest from its peers. Until
+//! then, it serves no user and touches no engine.
+
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use knot_core::{
+    id::Author,
+    model::{DataKey, SessionKey, Space, SpaceStatus},
+    net::CatchUpError,
+    replica::{EditError, Replica},
+    store::sqlite::Salvaged,
+};
+use knot_spaces::freshness::Freshness;
+use tokio::time::sleep;
+
+use super::{Error, Node, setup::put_own_document};
+use crate::{
+    data::{OpenError, members, rebuild::Rebuild},
+    health::counted,
+};
+
+/// How long to wait for the data of the peers before asking them again.
+const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(30);
+/// How long the links to all reachable peers take to come up.
+const LINK_DELAY: Duration = Duration::from_millis(500);
+/// Number of generations to skip. The lost data may have had starts that no peer or engine knows.
+const SKIPPED_GENERATIONS: u64 = 1_000;
+
+impl Node {
+    /// Returns once the database is as complete as it can be; at once if there is no rebuild.
+    pub(super) async fn finish_rebuild(&self) -> Result<(), Error> {
+        let (dir, me) = (&self.config.data, self.replica.me());
+        let Some(rebuild) = Rebuild::current(dir)? else { return Ok(()) };
+        let salvaged = rebuild.salvaged.clone().unwrap_or_default();
+        let peers = members::peers(dir, me)?;
+        let is_alone =
+            peers.is_empty() && members::current(&self.replica).iter().all(|one| one.id == me);
+        peers.into_iter().for_each(|peer| self.net.introduce_at(peer.id, peer.address, &peer.keys));
+        let caught_up = !is_alone && self.catch_up_with_peers().await;
+        let marked = match is_alone && !salvaged.is_complete() {
+            true => self.freshness.mark_incomplete(),
+            false if caught_up => self.freshness.confirm(),
+            false => Ok(()),
+        };
+        marked.map_err(|source| OpenError::File { path: dir.clone(), source })?;
+        if !caught_up {
+            self.restore_essentials().await?;
+        }
+        if salvaged.lost_records {
+            skip_generations(&self.replica).await?;
+        }
+        let report = format!("Cause: {}.\n{}", rebuild.cause, report(&salvaged, caught_up));
+        tracing::warn!(report, "database rebuilt");
+        rebuild.finish(dir, &report)?;
+        self.replica.set_rebuilding(false);
+        Ok(())
+    }
+
+    /// Waits until this server holds the data of all linked peers, of which at least one is complete.
+    /// Returns `false` if the operator ends the wait with `knot-server trust-data`.
+    async fn catch_up_with_peers(&self) -> bool {
+        tracing::warn!(
+            "waiting for a server with all data; if none is left, run `knot-server trust-data`"
+        );
+        loop {
+            let trusted = self.freshness.now() == Freshness::Current;
+            sleep(LINK_DELAY).await;
+            let peers = self.net.links().linked();
+            let results =
+                join_all(peers.iter().map(|peer| self.net.catch_up(*peer, CATCH_UP_TIMEOUT))).await;
+            let caught_up = results.contains(&Ok(()))
+                && !results.contains(&Err(CatchUpError::Interrupted))
+                && peers == self.net.links().linked();
+            if caught_up || trusted {
+                return caught_up;
+            }
+        }
+    }
+
+    /// Creates the documents without which the server cannot work, if they were lost.
+    async fn restore_essentials(&self) -> Result<(), EditError> {
+        let Self { replica, keys, .. } = self;
+        let author = Author::Server(replica.me());
+        if !members::current(replica).iter().any(|member| member.id == replica.me()) {
+            put_own_document(&self.config, &self.identity, replica).await?;
+        }
+        let lost_data_key = replica.list::<DataKey>().is_empty();
+        if lost_data_key {
+            keys.keyring().add_key(author).await?;
+        }
+        if lost_data_key || replica.list::<SessionKey>().is_empty() {
+            keys.sessions().add(author).await?;
+        }
+        Ok(())
+    }
+}
+
+async fn skip_generations(replica: &Replica) -> Result<(), EditError> {
+    let me = replica.me();
+    for space in replica.list::<Space>().iter().filter(|space| space.placement.server == me) {
+        let Ok(status) = replica.try_record::<SpaceStatus>(space.id(), me) else { continue };
+        let status = status.unwrap_or_default();
+        let skipped_to =
+            status.generation.n.max(status.skipped_to).saturating_add(SKIPPED_GENERATIONS);
+        replica.publish_record(space.id(), &SpaceStatus { skipped_to, ..status }).await?;
+    }
+    Ok(())
+}
+
+/// Describes what was lost, for the operator.
+fn report(salvaged: &Salvaged, caught_up: bool) -> String {
+    let sentences = [
+        (salvaged.is_complete(), "Nothing was lost."),
+        (caught_up, "The server holds everything that its reachable peers hold."),
+        (caught_up && !salvaged.is_complete(), "Only what no peer had received can be lost:"),
+        (salvaged.lost_changes, "Edits may be missing."),
+        (salvaged.lost_tombstones, "Deletions may be missing."),
+        (salvaged.lost_records, "The last observed states of spaces may be missing."),
+        (!salvaged.incomplete.is_empty(), "These documents were damaged:"),
+    ];
+    let mut report = format!("Salvaged: {}.\n", counted(salvaged.documents, "document"));
+    report.extend(
+        sentences.iter().filter(|(applies, _)| *applies).map(|(_, text)| format!("{text}\n")),
+    );
+    report.extend(salvaged.incomplete.iter().map(|(doc, name)| format!("  {doc} {name}\n")));
+    report
+}

@@ -1,0 +1,147 @@
+//! The parts of a server that need complete data: spaces, the API, ports and the SSH gateway.
+
+use std::{sync::Arc, time::Duration};
+
+use knot_core::{
+    id::{Author, Id},
+    model::Server,
+    net::identity::Identity,
+    replica::{EditError, Replica},
+};
+use knot_spaces::Engines;
+use tokio::task::{JoinHandle, JoinSet};
+use tokio_util::sync::CancellationToken;
+
+use super::{Error, Node, Stop, api_backend, enabled_drivers, http::Listeners, peer_queries};
+use crate::{
+    access::{self, App},
+    api,
+    config::Config,
+    data::members,
+    health, ports, ssh,
+};
+
+/// How long terminals, commands and SSH connections may take to end.
+const SESSION_TIMEOUT: Duration = Duration::from_secs(10);
+/// How long requests that have already arrived may still open streams.
+const ARRIVED_TIMEOUT: Duration = Duration::from_millis(250);
+
+/// The running services. Dropping them leaves the spaces running.
+pub(super) struct Services {
+    app: App,
+    listeners: Listeners,
+    gateway: ssh::Gateway,
+    spaces: knot_spaces::Service,
+    activity: (JoinHandle<()>, CancellationToken),
+    _tasks: JoinSet<()>,
+}
+
+impl Services {
+    pub(super) async fn start(
+        node: &Node,
+        listeners: Listeners,
+        stop: &Stop,
+    ) -> Result<Self, Error> {
+        let Node { config, identity, replica, net, .. } = node;
+        update_own_document(config, identity, replica).await?;
+        health::set_drained(replica, false).await?;
+        let isolation = config.drivers.isolation(&config.data).await?;
+        let engines = Engines::new(enabled_drivers(config, identity, replica, isolation));
+        let spaces = knot_spaces::Service::start(
+            config.spaces,
+            &config.data,
+            node.freshness.clone(),
+            replica.clone(),
+            net.clone(),
+            engines.clone(),
+        );
+        let app = app(node, &spaces, engines);
+
+        let mut tasks = JoinSet::new();
+        tasks.spawn(members::follow(config.data.clone(), replica.clone()));
+        if let Some(streams) = net.take_app_streams() {
+            tasks.spawn(peer_queries::serve(streams, node.clone(), spaces.query_server()));
+        }
+        if let Some(calls) = net.take_agent_streams() {
+            tasks.spawn(ports::space_to_space::serve(app.clone(), calls));
+        }
+        let peers = Arc::new(peer_queries::LogPeers { net: net.clone(), replica: replica.clone() });
+        let stop_log = CancellationToken::new();
+        let log =
+            tokio::spawn(node.activity.clone().run(peers, config.syslog.clone(), stop_log.clone()));
+        let options =
+            ssh::Options { listen: config.ssh_listen, advertise: config.ssh_advertise.clone() };
+        let gateway = ssh::Gateway::start(app.clone(), config.ssh.then_some(options));
+
+        stop.requested.run_until_cancelled(app.restored.wait_for_peer(replica)).await;
+        let router = api_backend::refuse_writes_if_removed(api::router(app.clone()), net);
+        let listeners = listeners.serve(ports::router(&app, router), ports::apart(&app));
+        Ok(Self { app, listeners, gateway, spaces, activity: (log, stop_log), _tasks: tasks })
+    }
+
+    /// Closes the listeners, ends all streams, and lets requests finish.
+    pub(super) async fn stop(self) {
+        let Self { app, listeners, gateway, spaces, activity: (log, stop_log), .. } = self;
+        tokio::time::timeout(ARRIVED_TIMEOUT, listeners.close()).await.ok();
+        app.drain.cancel();
+        tokio::join!(
+            listeners.close(),
+            app.sessions_ended(SESSION_TIMEOUT),
+            gateway.ended(SESSION_TIMEOUT),
+        );
+        stop_log.cancel();
+        log.await.ok();
+        spaces.stop().await;
+    }
+}
+
+fn app(node: &Node, spaces: &knot_spaces::Service, engines: Engines) -> App {
+    let config = &node.config;
+    let app = App::new(access::Parts {
+        replica: node.replica.clone(),
+        keys: node.keys.clone(),
+        name: config.name.clone(),
+        https: config.http_url.starts_with("https://"),
+        trusted_proxies: config.trusted_proxies.clone(),
+        reach: Arc::new(api_backend::Agents { node: node.clone(), answers: spaces.query_server() }),
+        cluster: Arc::new(api_backend::Cluster::new(node.clone(), engines)),
+        health: node.health.clone(),
+        drain: CancellationToken::new(),
+        removed: node.net.removed(),
+        restored: node.restored.clone(),
+        activity: node.activity.clone(),
+    });
+    if config.ports_domain.is_some() || config.ports_url.is_some() {
+        app.open_ports(access::PortSettings {
+            domain: config.ports_domain.clone(),
+            url: config.ports_url.clone(),
+            main: config.http_url.clone(),
+        });
+    }
+    app
+}
+
+/// Updates the name, zone and addresses in this server's own document if they have changed.
+async fn update_own_document(
+    config: &Config,
+    identity: &Identity,
+    replica: &Replica,
+) -> Result<(), EditError> {
+    let own = Id::<Server>::from_uuid(identity.server.0);
+    if replica.get(own).is_none() {
+        // The server was removed, or its document has not arrived yet.
+        return Ok(());
+    }
+    let Config { name, zone, quic_advertise, http_url, ssh, .. } = config.clone();
+    let edit = replica.edit(own, Author::Server(identity.server), move |server| {
+        server.set(Server::name, name);
+        server.set(Server::zone, zone);
+        server.set(Server::quic, quic_advertise);
+        server.set(Server::http, http_url);
+        if !ssh {
+            server.set(Server::ssh, String::new());
+        }
+        Ok(())
+    });
+    edit.await.map(drop)
+}
