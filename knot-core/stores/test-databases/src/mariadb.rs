@@ -1,7 +1,7 @@
 //! One MariaDB server.
 
 use std::{
-    fs,
+    env, fs,
     path::{Path, PathBuf},
     process::Command,
     sync::OnceLock,
@@ -21,6 +21,9 @@ const OPTIONS: [&str; 6] = [
     "--innodb-use-native-aio=OFF",
     "--innodb-file-per-table=OFF",
 ];
+
+/// The directory of the scripts that the server may run.
+const SCRIPTS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/scripts");
 
 /// The paths and contents of files.
 type Files = Vec<(PathBuf, Vec<u8>)>;
@@ -52,6 +55,7 @@ impl MariaDb {
             fs::create_dir_all(path.parent().unwrap()).unwrap();
             fs::write(path, content).unwrap();
         }
+        process.command.env("PATH", format!("{SCRIPTS}:{}", env::var("PATH").unwrap()));
         // The server ignores `--user` unless root starts it.
         process.command.args(OPTIONS).args(["--user=root", "--bind-address=127.0.0.1"]);
         process.command.args(paths(&dir)).arg(format!("--socket={}/socket", dir.display()));

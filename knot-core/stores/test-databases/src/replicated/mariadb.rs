@@ -90,8 +90,8 @@ impl Galera {
         let node = MariaDb::start_empty(&[
             "--binlog-format=ROW",
             "--wsrep-on",
-            // All nodes start with the same files.
-            "--wsrep-sst-method=skip",
+            // Runs `scripts/wsrep_sst_copy`.
+            "--wsrep-sst-method=copy",
             &format!("--wsrep-provider={}", find("libgalera_smm.so")?.display()),
             &format!("--wsrep-node-address=127.0.0.1:{}", group.number()),
             &format!("--wsrep-cluster-address=gcomm://{peers}"),
