@@ -20,6 +20,7 @@ mod many;
 mod sign_ins;
 mod spaces;
 mod ssh;
+mod stores;
 mod terminals;
 mod usage;
 
@@ -28,8 +29,9 @@ use std::{env, error::Error};
 /// The result of any step of a benchmark.
 type BenchResult<T> = Result<T, Box<dyn Error + Send + Sync>>;
 
-const PARTS: [&str; 11] = [
+const PARTS: [&str; 12] = [
     "local",
+    "stores",
     "cluster",
     "history",
     "catch-up",
@@ -66,6 +68,7 @@ async fn main() -> BenchResult<()> {
         }
         match part {
             "local" => local::measure().await?,
+            "stores" => stores::measure().await?,
             "cluster" => cluster::measure().await?,
             "history" => history::measure().await?,
             "catch-up" => catch_up::measure().await?,
