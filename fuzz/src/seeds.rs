@@ -233,7 +233,12 @@ fn agent_frames() -> Vec<Vec<u8>> {
     let data = Bytes::from_static(b"ls\n");
     let here = Target::Tcp { host: "localhost".to_owned(), port: 80 };
     let mut items = vec![
-        encoded(&Hello { space: DOC.uuid, generation, version: "0.1.0".to_owned(), protocol: Default::default() }),
+        encoded(&Hello {
+            space: DOC.uuid,
+            generation,
+            version: "0.1.0".to_owned(),
+            protocol: Default::default(),
+        }),
         encoded(&Welcome { servers: vec![server], ..Welcome::default() }),
         encoded(&Enrol { generation, key: Default::default() }),
         encoded(&Enrolled::Accepted),

@@ -11,7 +11,7 @@
 
 mod agents;
 mod clone;
-mod fixture;
+pub(crate) mod fixture;
 mod joining;
 mod keys;
 mod links;

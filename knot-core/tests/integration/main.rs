@@ -11,10 +11,13 @@
 mod backpressure;
 mod cluster;
 mod convergence;
+mod corpus;
+mod damage;
 mod durable;
 mod examples;
 mod gossip;
 mod membership;
+mod own_thread;
 mod processes;
 mod quic;
 mod reconciliation;

@@ -23,20 +23,25 @@ entity! {
     }
 }
 
-const ME: ServerId = ServerId(Uuid::from_u128(1));
-const ANNA: Author = Author::User(Uuid::from_u128(7));
+pub(crate) const ME: ServerId = ServerId(Uuid::from_u128(1));
+pub(crate) const ANNA: Author = Author::User(Uuid::from_u128(7));
 const BERT: Author = Author::User(Uuid::from_u128(8));
 
-fn note(n: u128) -> Id<Note> {
+pub(crate) fn note(n: u128) -> Id<Note> {
     Id::from_uuid(Uuid::from_u128(n))
 }
 
-fn start(path: &Path) -> (Service, Replica) {
+pub(crate) fn start(path: &Path) -> (Service, Replica) {
     let store = SqliteStore::open(path).unwrap();
     Service::start(ME, Schema::new().with::<Note>(), Box::new(store)).unwrap()
 }
 
-async fn write(replica: &Replica, n: u128, author: Author, text: &str) -> Vec<ChangeHash> {
+pub(crate) async fn write(
+    replica: &Replica,
+    n: u128,
+    author: Author,
+    text: &str,
+) -> Vec<ChangeHash> {
     let text = text.to_owned();
     let put = replica.put(note(n), author, move |note: &mut knot_core::schema::Edit<'_, Note>| {
         note.set(Note::text, text);

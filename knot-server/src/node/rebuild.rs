@@ -1,7 +1,7 @@
 //! The second half of a rebuild: after the salvage, the server takes the rest from its peers. Until
 //! then, it serves no user and touches no engine.
 
-use std::time::Duration;
+use std::{sync::Once, time::Duration};
 
 use futures_util::future::join_all;
 use knot_core::{
@@ -63,6 +63,7 @@ impl Node {
         tracing::warn!(
             "waiting for a server with all data; if none is left, run `knot-server trust-data`"
         );
+        let warning = Once::new();
         loop {
             let trusted = self.freshness.now() == Freshness::Current;
             sleep(LINK_DELAY).await;
@@ -74,6 +75,11 @@ impl Node {
                 && peers == self.net.links().linked();
             if caught_up || trusted {
                 return caught_up;
+            }
+            if !results.is_empty()
+                && results.iter().all(|one| *one == Err(CatchUpError::Rebuilding))
+            {
+                warning.call_once(|| tracing::warn!("all reachable peers are rebuilding too"));
             }
         }
     }

@@ -10,10 +10,11 @@
     reason = "a test fails by panicking"
 )]
 
+pub mod balancer;
 pub mod engine;
-pub mod haproxy;
 pub mod leftovers;
 pub mod logs;
+pub mod namespaces;
 pub mod nomad;
 pub mod podman;
 pub mod ports;

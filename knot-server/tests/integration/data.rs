@@ -105,7 +105,7 @@ impl RunningServer {
 
     fn stop(mut self) {
         let pid = Pid::from_raw(self.0.id().try_into().unwrap()).unwrap();
-        kill_process(pid, Signal::TERM).unwrap();
+        kill_process(pid, Signal::INT).unwrap();
         assert!(self.0.wait().unwrap().success());
     }
 }

@@ -13,6 +13,7 @@ use std::{fs, os::unix::fs::symlink, path::Path, sync::OnceLock};
 mod accounts;
 mod activity;
 mod api;
+mod availability;
 mod data;
 mod e2e;
 mod pages;

@@ -15,7 +15,7 @@
 
 mod blocked_viewer;
 mod command;
-mod viewer;
+pub(crate) mod viewer;
 
 use std::{
     sync::{

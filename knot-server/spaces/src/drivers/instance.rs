@@ -212,6 +212,9 @@ mod tests {
         };
         let map = labels.to_map();
         assert_eq!(map.get("knot.generation").map(String::as_str), Some("4.5"));
+        // Containers outlive versions, so these names never change.
+        let names = ["cluster", "space", "home", "generation", "config-hash"];
+        assert!(names.iter().all(|name| map.contains_key(&format!("knot.{name}"))));
         assert_eq!(Labels::from_map(&map), Some(labels));
         for key in map.keys() {
             let mut less = map.clone();

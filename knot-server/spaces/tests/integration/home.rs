@@ -6,6 +6,7 @@
 mod fixture;
 mod host_policy;
 mod lifecycle;
+mod newer_version;
 mod schedule;
 mod stale_database;
 mod volumes;

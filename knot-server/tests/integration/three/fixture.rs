@@ -1,12 +1,14 @@
 //! Three servers behind forwarders, clients for them, and the instances that they run on this
 //! machine.
 
+mod server;
+
 use std::{
     collections::BTreeSet,
-    fs::{self, File},
-    net::{Ipv4Addr, SocketAddr},
-    path::{Path, PathBuf},
-    process::{Child, Command, Stdio},
+    fs,
+    net::SocketAddr,
+    path::Path,
+    process::{Command, Stdio},
     time::{Duration, Instant},
 };
 
@@ -18,31 +20,21 @@ use tokio::{
     sync::{Semaphore, SemaphorePermit},
 };
 
-use crate::{api::fixture::Client, three::forward::Forwarder};
+pub(crate) use self::server::Server;
+use crate::api::fixture::Client;
 use knot_test_support::leftovers::kill_all_below;
-use knot_test_support::logs::print_if_failed;
-use knot_test_support::ports::port;
 use knot_test_support::wait::{TIMEOUT, eventually};
 
-/// Limits the clusters that exist at a time: six servers are enough for a small machine.
-static CLUSTERS: Semaphore = Semaphore::const_new(2);
+/// Limits the clusters that exist at a time: twelve servers are enough for a small machine.
+static CLUSTERS: Semaphore = Semaphore::const_new(4);
 
 pub(crate) struct TestCluster {
     pub(crate) servers: Vec<Server>,
     pub(crate) directory: TempDir,
-    runtime: Runtime,
+    pub(crate) runtime: Runtime,
     http: reqwest::Client,
     token: String,
     _turn: SemaphorePermit<'static>,
-}
-
-pub(crate) struct Server {
-    pub(crate) name: String,
-    pub(crate) data: PathBuf,
-    http: SocketAddr,
-    quic: SocketAddr,
-    forwarder: Forwarder,
-    child: Option<Child>,
 }
 
 /// The response of a server.
@@ -71,7 +63,7 @@ impl ApiResponse {
 impl TestCluster {
     /// Starts three servers: `alpha`, `beta` and `gamma`.
     pub(crate) fn start() -> Self {
-        Self::start_with("[docker]\nenabled = false\n")
+        Self::start_custom(3, |_, _| ())
     }
 
     /// Like [`TestCluster::start`], with these settings in the configuration of all servers.
@@ -81,23 +73,28 @@ impl TestCluster {
 
     /// Like [`TestCluster::start`], with settings for each server by its name.
     pub(crate) fn start_each(settings: impl Fn(&str) -> String) -> Self {
+        Self::start_custom(3, |_, server| server.settings = settings(&server.name))
+    }
+
+    /// Starts up to three servers. `prepare` can change each one before it joins.
+    pub(crate) fn start_custom(count: usize, mut prepare: impl FnMut(usize, &mut Server)) -> Self {
         rustls::crypto::ring::default_provider().install_default().ok();
         let runtime = Runtime::new().unwrap();
         let turn = runtime.block_on(CLUSTERS.acquire()).unwrap();
         let directory = tempfile::tempdir().unwrap();
-        let mut servers: Vec<Server> = ["alpha", "beta", "gamma"]
-            .map(|name| Server::prepare(directory.path(), name, &settings(name)))
-            .into();
-        knot_server(&["init", "--data", path(&servers[0].data)]);
-        servers[0].run();
-        for n in 1..3 {
-            let token = eventually("a join token", || {
-                let token = try_knot_server(&["token", "--data", path(&servers[0].data)]);
-                token.status.success().then(|| String::from_utf8(token.stdout).unwrap())
-            });
-            let first_peer = servers[0].quic.to_string();
-            knot_server(&["join", &first_peer, token.trim(), "--data", path(&servers[n].data)]);
-            servers[n].run();
+        let names = ["alpha", "beta", "gamma"].into_iter().take(count);
+        let mut servers: Vec<_> = names.map(|name| Server::new(directory.path(), name)).collect();
+        for (n, server) in servers.iter_mut().enumerate() {
+            prepare(n, server);
+            server.write_config();
+        }
+        let (first, others) = servers.split_first_mut().unwrap();
+        first.succeed(&["init"]);
+        first.run();
+        for server in others {
+            let token = eventually("a join token", || first.try_command(&["token"]).ok());
+            server.succeed(&["join", &first.quic.to_string(), token.trim()]);
+            server.run();
         }
         let http = reqwest::Client::builder()
             .tls_certs_only([])
@@ -107,14 +104,11 @@ impl TestCluster {
         let token = String::new();
         let mut cluster = Self { servers, directory, runtime, http, token, _turn: turn };
         cluster.sign_in_as_operator(0);
-        eventually("all servers to reach each other", || {
-            let all = (0..3).all(|n| cluster.reachable_servers(n) == Some(3));
-            all.then_some(())
-        });
+        cluster.wait_until_connected();
         // Until then, they allow it less than its user may do.
         eventually("all servers to know the API token", || {
             let variables = |n| cluster.try_request(n, Method::GET, "/variables", None);
-            let know = (0..3).all(|n| variables(n).is_some_and(|all| all.status.is_success()));
+            let know = (0..count).all(|n| variables(n).is_some_and(|all| all.status.is_success()));
             know.then_some(())
         });
         cluster
@@ -122,7 +116,8 @@ impl TestCluster {
 
     /// Resets the admin on a server's machine, and uses a new API token from then on.
     pub(crate) fn sign_in_as_operator(&mut self, n: usize) {
-        let password = knot_server(&["admin", "admin", "--data", path(&self.servers[n].data)]);
+        eventually("the server to run", || self.servers[n].try_command(&["status"]).ok());
+        let password = self.servers[n].succeed(&["admin", "admin"]);
         self.token = eventually("a sign-in", || {
             let credentials =
                 json!({"user": "admin", "password": password.trim(), "token_name": "t"});
@@ -347,7 +342,8 @@ impl TestCluster {
     /// Waits until all servers reach each other.
     pub(crate) fn wait_until_connected(&self) {
         eventually("all servers to reach each other", || {
-            (0..3).all(|n| self.reachable_servers(n) == Some(3)).then_some(())
+            let count = self.servers.len();
+            (0..count).all(|n| self.reachable_servers(n) == Some(count)).then_some(())
         });
     }
 
@@ -394,52 +390,9 @@ pub(crate) fn instances_below(directory: &str) -> BTreeSet<(String, String, Stri
     instances
 }
 
-impl Server {
-    fn prepare(directory: &Path, name: &str, settings: &str) -> Self {
-        let data = directory.join(name);
-        fs::create_dir(&data).unwrap();
-        let [http, quic] = [(); 2].map(|()| SocketAddr::from((Ipv4Addr::LOCALHOST, port())));
-        let forwarder = Forwarder::new(quic);
-        let text = format!(
-            "name = \"{name}\"\n[http]\nlisten = \"{http}\"\n[quic]\nlisten = \"{quic}\"\n\
-             advertise = \"{}\"\n[spaces]\nstop_grace_seconds = 1\n{settings}",
-            forwarder.address
-        );
-        fs::write(data.join("knot.toml"), text).unwrap();
-        Self { name: name.to_owned(), data, http, quic, forwarder, child: None }
-    }
-
-    pub(crate) fn is_up(&self) -> bool {
-        self.child.is_some()
-    }
-
-    fn run(&mut self) {
-        let log = File::options().create(true).append(true).open(self.data.with_extension("log"));
-        let child = Command::new(crate::SERVER)
-            .args(["run", "--data", path(&self.data)])
-            .env("KNOT_LOG", "info")
-            .stdin(Stdio::null())
-            .stderr(log.unwrap())
-            .spawn()
-            .unwrap();
-        self.child = Some(child);
-    }
-
-    /// Kills the server. Its spaces keep running.
-    fn kill(&mut self) {
-        if let Some(mut child) = self.child.take() {
-            child.kill().unwrap();
-            child.wait().unwrap();
-        }
-    }
-}
-
 impl Drop for TestCluster {
     fn drop(&mut self) {
-        for server in &mut self.servers {
-            print_if_failed(&server.name, &server.data.with_extension("log"));
-            server.kill();
-        }
+        self.servers.clear();
         kill_all_below(self.directory.path());
     }
 }

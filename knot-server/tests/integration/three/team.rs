@@ -10,7 +10,10 @@ use std::{
     time::{Duration, Instant},
 };
 
-use knot_test_support::{haproxy::HaProxy, wait::eventually};
+use knot_test_support::{
+    balancer::{Balancer, Product},
+    wait::eventually,
+};
 use serde_json::json;
 use tokio::task::JoinHandle;
 
@@ -33,7 +36,10 @@ const PHASES: [fn(&mut TestCluster); 5] = [
 fn fifty_users_get_no_wrong_answer_while_servers_fail() {
     let mut cluster = TestCluster::start();
     let servers = [0, 1, 2].map(|n| cluster.http(n));
-    let Some(balancer) = HaProxy::start(cluster.directory.path(), &servers) else { return };
+    let Some(balancer) = Balancer::start(Product::HaProxy, cluster.directory.path(), servers)
+    else {
+        return;
+    };
     cluster.apply(0, "name: plain\nplatform: manual\n");
     let foreign = cluster.block_on(cluster.admin(0).create_space("private", "plain"));
     (0..3).for_each(|n| cluster.wait_for_space(n, &foreign));

@@ -1,0 +1,91 @@
+//! Three machines on one switch, as network namespaces: 10.0.0.1 to 10.0.0.3. The test itself runs
+//! on the switch, at 10.0.0.254.
+
+use std::{
+    fs::File,
+    io::Read as _,
+    os::fd::AsFd as _,
+    process::{Child, Command, Stdio},
+};
+
+use rustix::{process::geteuid, thread::move_into_link_name_space};
+
+use crate::engine::have;
+
+/// The network. On drop, the thread returns to the one that it came from.
+pub struct Switch {
+    machines: [Namespace; 3],
+    outside: File,
+}
+
+impl Switch {
+    /// Creates the network, and moves this thread onto it, with all that it starts later. Needs root.
+    pub fn enter() -> Option<Self> {
+        if !have("root", geteuid().is_root()) {
+            return None;
+        }
+        let outside = File::open("/proc/thread-self/ns/net").unwrap();
+        let own = File::open(Namespace::create().path()).unwrap();
+        move_into_link_name_space(own.as_fd(), None).unwrap();
+        let switch = Self { machines: [(); 3].map(|()| Namespace::create()), outside };
+        // Otherwise, the switch would take the hardware address of a port, and lose it with that port.
+        run("ip link add switch address 02:00:00:00:00:01 up type bridge");
+        run("ip address add 10.0.0.254/24 dev switch");
+        for (n, machine) in switch.machines.iter().enumerate() {
+            let (process, inside) = (machine.0.id(), switch.prefix(n).join(" "));
+            run(&format!(
+                "ip link add port{n} master switch up type veth peer name eth0 netns {process}
+                 {inside} ip address add 10.0.0.{}/24 dev eth0
+                 {inside} ip link set eth0 up",
+                n + 1
+            ));
+        }
+        Some(switch)
+    }
+
+    /// Returns the beginning of a command line that runs a program on a machine.
+    pub fn prefix(&self, n: usize) -> Vec<String> {
+        vec!["nsenter".to_owned(), format!("--net={}", self.machines[n].path())]
+    }
+
+    /// Connects a machine, or drops all its packets without notice.
+    pub fn set_connected(&self, n: usize, connected: bool) {
+        run(&format!(
+            "ip link set port{n} {}",
+            if connected { "master switch" } else { "nomaster" }
+        ));
+    }
+}
+
+impl Drop for Switch {
+    fn drop(&mut self) {
+        move_into_link_name_space(self.outside.as_fd(), None).unwrap();
+    }
+}
+
+/// A process that keeps a namespace alive until its input closes.
+struct Namespace(Child);
+
+impl Namespace {
+    fn create() -> Self {
+        let mut holder = Command::new("unshare");
+        holder.args(["--net", "sh", "-c", "ip link set lo up && echo && read _"]);
+        let mut holder = holder.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().unwrap();
+        holder.stdout.take().unwrap().read_exact(&mut [0]).unwrap();
+        Self(holder)
+    }
+
+    fn path(&self) -> String {
+        format!("/proc/{}/ns/net", self.0.id())
+    }
+}
+
+impl Drop for Namespace {
+    fn drop(&mut self) {
+        self.0.wait().ok();
+    }
+}
+
+fn run(script: &str) {
+    assert!(Command::new("sh").args(["-ec", script]).status().unwrap().success(), "{script}");
+}

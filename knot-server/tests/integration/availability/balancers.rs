@@ -1,0 +1,107 @@
+//! An operator follows the runbook, while users write, read and type through a real load balancer.
+
+use std::{
+    net::SocketAddr,
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering::SeqCst},
+    },
+    time::Duration,
+};
+
+use knot_test_support::{
+    balancer::{Balancer, Product},
+    namespaces::Switch,
+};
+use serde_json::json;
+use uuid::Uuid;
+
+use super::{load::Load, runbook::follow};
+use crate::{
+    api::fixture::Client,
+    terminals::viewer::{Servers, Viewer, type_numbers},
+    three::fixture::TestCluster,
+};
+
+#[test]
+fn kept_connections_and_no_lost_write_behind_haproxy() {
+    check(Product::HaProxy);
+}
+
+#[test]
+fn kept_connections_and_no_lost_write_behind_nginx() {
+    check(Product::Nginx);
+}
+
+#[test]
+fn kept_connections_and_no_lost_write_behind_caddy() {
+    check(Product::Caddy);
+}
+
+fn check(product: Product) {
+    let Some(switch) = Switch::enter() else { return };
+    let mut cluster = start_on(&switch);
+    let servers = [0, 1, 2].map(|n| cluster.http(n));
+    let Some(balancer) = Balancer::start(product, cluster.directory.path(), servers) else {
+        return;
+    };
+    let check_terminal = start_typing(&cluster, balancer.address);
+    let client = Client { base: format!("http://{}", balancer.address), ..cluster.admin(0) };
+    let load = Load::start(&cluster, &client, Duration::from_millis(200));
+
+    follow(&mut cluster, "Maintenance");
+    follow(&mut cluster, "Upgrading");
+    cluster.servers[0].succeed(&["drain"]);
+    cluster.servers[0].wait_for_end();
+    cluster.run(0);
+    assert_eq!(load.failures(), [""; 0]);
+
+    cluster.kill(2);
+    follow(&mut cluster, "A server is down");
+    load.failures();
+
+    cluster.kill(2);
+    cluster.servers[2].zero_root("documents");
+    cluster.run(2);
+    follow(&mut cluster, "A database is damaged");
+    load.failures();
+
+    switch.set_connected(1, false);
+    follow(&mut cluster, "A server is cut off");
+    switch.set_connected(1, true);
+    cluster.wait_until_connected();
+    load.failures();
+
+    follow(&mut cluster, "Retiring a server");
+    load.verify(&cluster, &[0, 1]);
+    check_terminal(&cluster);
+}
+
+fn start_on(switch: &Switch) -> TestCluster {
+    TestCluster::start_custom(3, |n, server| {
+        let address = |port| format!("10.0.0.{}:{port}", n + 1).parse().unwrap();
+        (server.http, server.quic) = (address(3000), address(7300));
+        server.program.splice(..0, switch.prefix(n));
+        server.set("KNOT_QUIC_ADVERTISE", server.quic);
+        server.set("KNOT_HTTP_ALLOW_PLAIN", true);
+        server.set("KNOT_HTTP_TRUSTED_PROXIES", "10.0.0.254");
+        server.set("KNOT_HTTP_DRAIN_SECONDS", 5);
+    })
+}
+
+/// Types into a terminal. The result stops that, and checks that every byte came back once.
+fn start_typing(cluster: &TestCluster, through: SocketAddr) -> impl FnOnce(&TestCluster) + use<> {
+    let space = cluster.create_running_space("dev", 0);
+    (1..3).for_each(|n| cluster.wait_for_space(n, &space));
+    let servers = Servers { addresses: vec![through], token: cluster.token(), space };
+    let script = "stty raw -echo; printf 'ready\\n'; exec cat";
+    let create = json!({"name": "proof", "command": ["sh", "-c", script]});
+    let viewer = cluster.block_on(Viewer::new(servers, Uuid::new_v4(), Some(create), 1).ready());
+    let typing = Arc::new(AtomicBool::new(true));
+    let typist = cluster.runtime.spawn(type_numbers(viewer, Arc::clone(&typing)));
+    move |cluster| {
+        typing.store(false, SeqCst);
+        let typist = cluster.block_on(typist).unwrap();
+        assert!(typist.output == [b"ready\n", typist.typed.as_slice()].concat());
+    }
+}

@@ -1,0 +1,63 @@
+//! Clients that write and read steadily, and never retry.
+
+use std::{collections::BTreeSet, mem, sync::Arc, time::Duration};
+
+use knot_test_support::wait::eventually;
+use parking_lot::Mutex;
+use reqwest::Method;
+use serde_json::json;
+use tokio::task::JoinSet;
+
+use crate::{api::fixture::Client, three::fixture::TestCluster};
+
+pub(super) struct Load {
+    tally: Arc<Mutex<Tally>>,
+    clients: JoinSet<()>,
+}
+
+#[derive(Default)]
+struct Tally {
+    acknowledged: BTreeSet<String>,
+    failures: Vec<String>,
+}
+
+impl Load {
+    /// Starts three clients. Each one pauses for `pause` between its writes.
+    pub(super) fn start(cluster: &TestCluster, client: &Client, pause: Duration) -> Self {
+        let tally = Arc::<Mutex<Tally>>::default();
+        let run = |n| run(client.clone(), n, pause, Arc::clone(&tally));
+        Self { clients: cluster.block_on(async { (0..3).map(run).collect() }), tally }
+    }
+
+    /// Waits for some more writes. Returns the failures since the last call.
+    pub(super) fn failures(&self) -> Vec<String> {
+        let count = || self.tally.lock().acknowledged.len();
+        let before = count();
+        eventually("more writes", || (count() >= before + 10).then_some(()));
+        mem::take(&mut self.tally.lock().failures)
+    }
+
+    /// Ends the load, and waits until these servers hold every acknowledged write.
+    pub(super) fn verify(mut self, cluster: &TestCluster, servers: &[usize]) {
+        cluster.block_on(self.clients.shutdown());
+        let acknowledged = &self.tally.lock().acknowledged;
+        for n in servers {
+            eventually("all writes", || acknowledged.is_subset(&cluster.written(*n)).then_some(()));
+        }
+    }
+}
+
+async fn run(client: Client, number: usize, pause: Duration, tally: Arc<Mutex<Tally>>) {
+    for n in 0.. {
+        let name = format!("load-{number}-{n}");
+        let write = client.request(Method::POST, "/groups").json(&json!({"name": name}));
+        for (request, written) in [(write, Some(name)), (client.request(Method::GET, "/me"), None)]
+        {
+            match request.send().await.and_then(reqwest::Response::error_for_status) {
+                Ok(_) => tally.lock().acknowledged.extend(written),
+                Err(error) => tally.lock().failures.push(format!("{error:?}")),
+            }
+        }
+        tokio::time::sleep(pause).await;
+    }
+}

@@ -1,0 +1,33 @@
+//! The homes that real servers choose. `knot_spaces::placement` tests how even the result is.
+
+use rustix::process::Signal;
+use serde_json::{Value, json};
+
+use crate::three::fixture::TestCluster;
+
+fn space(n: usize) -> Value {
+    json!({"name": format!("space-{n}"), "template": "shell"})
+}
+
+#[test]
+fn spaces_spread_by_memory_and_avoid_servers_that_drain_or_are_down() {
+    let mut cluster = TestCluster::start_custom(3, |n, server| {
+        server.settings.insert_str(0, &format!("memory_gib = {}\n", [16, 16, 32][n]));
+        server.set("KNOT_HTTP_DRAIN_SECONDS", 600);
+    });
+    let create = |n| cluster.post(0, "/spaces", space(n)).ok()["home"].clone();
+    let homes: Vec<_> = (0..60).map(create).collect();
+    for (name, share) in [("alpha", 15), ("beta", 15), ("gamma", 30)] {
+        let count = homes.iter().filter(|home| *home == name).count();
+        assert!(count.abs_diff(share) <= 6, "{name} has {count}");
+    }
+    cluster.servers[2].signal(Signal::TERM);
+    cluster.wait_for_doctor(0, "gamma is draining");
+    assert!((60..70).map(create).all(|home| home != "gamma"));
+
+    cluster.kill(2);
+    cluster.wait_for_doctor(0, "gamma is offline");
+    for n in 70..80 {
+        assert_ne!(cluster.create_idempotent(0, &n.to_string(), &space(n)).ok()["home"], "gamma");
+    }
+}

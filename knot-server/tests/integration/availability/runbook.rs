@@ -1,0 +1,45 @@
+//! Runs the commands in a section of `docs/src/runbook.md`, and checks the output that it shows.
+
+use std::process::Command;
+
+use knot_test_support::wait::eventually;
+use rustix::process::Signal;
+
+use crate::three::fixture::{TestCluster, path};
+
+const RUNBOOK: &str = include_str!("../../../../docs/src/runbook.md");
+
+pub(super) fn follow(cluster: &mut TestCluster, heading: &str) {
+    let section = RUNBOOK.split("\n## ").find(|section| section.starts_with(heading)).unwrap();
+    let mut lines = section.split("```").nth(1).unwrap().lines().skip(1).peekable();
+    while let Some((name, command)) = lines.next().and_then(|line| line.split_once("$ ")) {
+        println!("{name}$ {command}");
+        let shown = lines.next_if(|line| !line.contains("$ ")).unwrap_or_default();
+        let n = cluster.servers.iter().position(|server| server.name == name).unwrap();
+        run(cluster, n, command, shown.trim_end_matches('…'));
+    }
+}
+
+/// The test takes the part of systemd. Commands that only read are repeated until they show the text.
+fn run(cluster: &mut TestCluster, n: usize, command: &str, shown: &str) {
+    let server = &mut cluster.servers[n];
+    match command.split(' ').collect::<Vec<_>>()[..] {
+        ["systemctl", verb, "knot"] => {
+            if verb == "restart" {
+                server.signal(Signal::TERM);
+            }
+            assert!(!server.is_up() || server.wait_for_end().success());
+            cluster.run(n);
+        }
+        ["knot-server", "doctor"] => drop(cluster.wait_for_doctor(n, shown)),
+        ["knot-server", ref arguments @ ..] => {
+            let output = server.succeed(arguments);
+            assert!(output.contains(shown), "{output}");
+        }
+        _ => eventually(shown, || {
+            let command = command.replace("/var/lib/knot", path(&server.data));
+            let output = Command::new("sh").args(["-c", &command]).output().unwrap();
+            String::from_utf8_lossy(&output.stdout).contains(shown).then_some(())
+        }),
+    }
+}

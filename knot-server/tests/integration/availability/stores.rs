@@ -1,0 +1,78 @@
+//! Servers on MySQL and Redis. The crate `knot-stores` tests each kind of failover.
+
+use std::{fs, time::Duration};
+
+use knot_test_databases::{MariaDb, Redis, RedisSentinel, Replicated as _};
+use serde_json::json;
+
+use super::load::Load;
+use crate::three::fixture::{Server, TestCluster};
+
+#[test]
+fn a_cluster_of_three_stores_survives_outages_of_its_databases() {
+    let (Some(mut mysql), Some(mut redis)) = (MariaDb::start(), RedisSentinel::start()) else {
+        return;
+    };
+    let stores = [mysql.url(), redis.url(), "sqlite".to_owned()];
+    let cluster = TestCluster::start_custom(3, |n, server| server.set("KNOT_STORE", &stores[n]));
+    let space = cluster.create_running_space("dev", 0);
+    let load = Load::start(&cluster, &cluster.admin(1), Duration::from_millis(200));
+
+    mysql.kill();
+    cluster.wait_for_readiness(0, 503, "store: failed");
+    cluster.wait_for_doctor(2, "cannot reach the database");
+    assert_eq!(cluster.space(0, &space)["observed"], "running");
+    cluster.post(0, "/groups", json!({"name": "refused"})).problem("storage_failed");
+    mysql.restart();
+
+    redis.fail_over();
+    load.failures();
+    cluster.wait_until_ready(0);
+    load.verify(&cluster, &[0, 1, 2]);
+}
+
+#[test]
+fn an_emptied_database_is_filled_from_the_peers() {
+    let Some(redis) = Redis::start() else { return };
+    let stores = [redis.url(), "sqlite".to_owned()];
+    let mut cluster =
+        TestCluster::start_custom(2, |n, server| server.set("KNOT_STORE", &stores[n]));
+    cluster.write(0, "before");
+    cluster.servers[0].stop();
+    cluster.run(0);
+    redis.command("FLUSHALL");
+    cluster.servers[0].wait_for_log("database rebuilt");
+    cluster.wait_until_ready(0);
+    assert!(cluster.written(0).contains("before"));
+}
+
+#[test]
+fn a_server_migrates_to_redis_and_to_mysql() {
+    let (Some(mysql), Some(redis)) = (MariaDb::start(), Redis::start()) else { return };
+    let mut cluster = TestCluster::start_custom(1, |_, _| ());
+    for (n, pair) in ["sqlite", &redis.url(), &mysql.url()].windows(2).enumerate() {
+        cluster.write(0, &format!("write-{n}"));
+        let (server, migrate) = (&mut cluster.servers[0], ["store", "migrate", pair[0], pair[1]]);
+        assert!(server.try_command(&migrate).unwrap_err().contains("in use"));
+        server.stop();
+        server.set("KNOT_STORE", pair[1]);
+        assert!(server.try_command(&["run"]).unwrap_err().contains("store migrate"));
+        assert!(server.succeed(&migrate).contains("Copied and verified"));
+        cluster.run(0);
+        assert_eq!(cluster.written(0).len(), n + 1);
+    }
+}
+
+#[test]
+fn fenced_while_idle() {
+    let Some(redis) = Redis::start() else { return };
+    let mut cluster =
+        TestCluster::start_custom(1, |_, server| server.set("KNOT_STORE", redis.url()));
+    let mut copy = Server::new(cluster.directory.path(), "copy");
+    fs::copy(cluster.servers[0].data.join("identity"), copy.data.join("identity")).unwrap();
+    copy.set("KNOT_STORE", redis.url());
+    copy.write_config();
+    copy.run();
+    assert_eq!(cluster.servers[0].wait_for_end().code(), Some(78));
+    cluster.servers[0].wait_for_log("has taken over the database");
+}
