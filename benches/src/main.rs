@@ -17,6 +17,7 @@ mod history;
 mod lists;
 mod local;
 mod many;
+mod outages;
 mod sign_ins;
 mod spaces;
 mod ssh;
@@ -29,7 +30,7 @@ use std::{env, error::Error};
 /// The result of any step of a benchmark.
 type BenchResult<T> = Result<T, Box<dyn Error + Send + Sync>>;
 
-const PARTS: [&str; 12] = [
+const PARTS: [&str; 13] = [
     "local",
     "stores",
     "cluster",
@@ -42,6 +43,7 @@ const PARTS: [&str; 12] = [
     "ssh",
     "terminals",
     "failover",
+    "outages",
 ];
 
 #[tokio::main]
@@ -78,6 +80,7 @@ async fn main() -> BenchResult<()> {
             "sign-ins" => sign_ins::measure().await?,
             "ssh" => ssh::measure()?,
             "terminals" => terminals::measure().await?,
+            "outages" => outages::measure().await?,
             _ => failover::measure().await?,
         }
         println!();

@@ -235,11 +235,16 @@ impl Cluster {
         Ok(server.and_then(|server| server.get(field)?.as_str()).ok_or("no such field")?)
     }
 
-    /// Kills a server, as a power failure would. Call [`Cluster::restart`] afterwards.
-    pub(crate) fn kill(&mut self, n: usize) -> BenchResult<()> {
+    /// Sends a signal to a server, and returns its process id.
+    pub(crate) fn signal(&self, n: usize, signal: &str) -> BenchResult<u64> {
         let pid =
             self.servers.get(n).and_then(|server| server.get("pid")?.as_u64()).ok_or("no pid")?;
-        run(Command::new("kill").args(["-KILL", &pid.to_string()]))?;
+        run(Command::new("kill").args([signal, &pid.to_string()])).map(|()| pid)
+    }
+
+    /// Kills a server, as a power failure would. Call [`Cluster::restart`] afterwards.
+    pub(crate) fn kill(&mut self, n: usize) -> BenchResult<()> {
+        let pid = self.signal(n, "-KILL")?;
         // A child of this process remains a zombie until it is waited for.
         let own = self.started.iter().position(|child| u64::from(child.id()) == pid);
         if let Some(mut child) = own.map(|index| self.started.swap_remove(index)) {
@@ -252,7 +257,7 @@ impl Cluster {
     pub(crate) fn restart(&mut self, n: usize) -> BenchResult<()> {
         let data = self.field(n, "data")?.to_owned();
         let child = Command::new(program("knot-server")?)
-            .args(["run", "--data", &data])
+            .args(["run", "--http-drain-seconds=5", "--data", &data])
             .stdin(Stdio::null())
             .stderr(Stdio::null())
             .spawn()?;

@@ -26,7 +26,7 @@ pub use store::StoreLocation;
 /// Name of the configuration file in a data directory.
 pub const FILE: &str = "knot.toml";
 /// The default data directory.
-const DEFAULT_DATA_DIR: &str = "/var/lib/knot";
+pub const DEFAULT_DATA_DIR: &str = "/var/lib/knot";
 /// The default port for metrics.
 pub(crate) const METRICS_PORT: u16 = 7390;
 /// HAProxy's default checks need 6 seconds.

@@ -107,12 +107,14 @@ impl Error {
     /// Returns whether an automatic restart would be useless or harmful.
     pub fn needs_operator(&self) -> bool {
         use OpenError::{DamagedAgain, NoSource, Store};
-        use store::Error::{Taken, TooNew, TooOld};
+        use store::Error::{Damaged, Taken, TooNew, TooOld};
         matches!(
             self,
             Self::Taken(_)
                 | Self::Data(
-                    DamagedAgain(_) | NoSource | Store(Taken(_) | TooNew { .. } | TooOld { .. })
+                    DamagedAgain(_)
+                        | NoSource
+                        | Store(Damaged(_) | Taken(_) | TooNew { .. } | TooOld { .. })
                 )
         )
     }

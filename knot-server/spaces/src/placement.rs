@@ -32,13 +32,18 @@ pub fn rank(space: Uuid, candidates: &mut [Candidate]) {
     rendezvous::rank(space, candidates, |one| (one.server, one.capacity));
 }
 
-/// Draws two candidates, and returns the one that would be less full. If all servers took the
-/// emptiest one, concurrent requests would crowd it.
-pub fn choose(space: Uuid, wanted: u64, mut candidates: Vec<Candidate>) -> Option<ServerId> {
+/// Returns whichever would be least full of `me` and two drawn candidates; `me` in a tie. If all
+/// servers took the emptiest one, concurrent requests would crowd it.
+pub fn choose(
+    space: Uuid,
+    wanted: u64,
+    me: ServerId,
+    mut candidates: Vec<Candidate>,
+) -> Option<ServerId> {
     rank(space, &mut candidates);
     let fill =
         |one: &Candidate| one.reserved.saturating_add(wanted) as f64 / one.capacity.max(1) as f64;
-    let drawn = candidates.into_iter().take(2);
+    let drawn = candidates.iter().filter(|one| one.server == me).chain(candidates.iter().take(2));
     drawn.min_by(|a, b| fill(a).total_cmp(&fill(b))).map(|one| one.server)
 }
 
@@ -72,7 +77,12 @@ mod tests {
             let mut homes = Vec::new();
             for n in 0..100 {
                 let known = candidates(&homes[..homes.len().saturating_sub(2)]);
-                homes.extend(choose(Uuid::from_u64_pair(seed, n), 1, known));
+                homes.extend(choose(
+                    Uuid::from_u64_pair(seed, n),
+                    1,
+                    known[n as usize % 3].server,
+                    known,
+                ));
             }
             imbalance(&homes)
         };

@@ -63,6 +63,17 @@ pub(crate) fn lookup_problem(what: &str, error: &LookupError) -> Problem {
     }
 }
 
+/// Returns an error if the label of a credential is invalid.
+pub(crate) fn check_label(label: &str) -> Result<(), Problem> {
+    /// Maximum length of a label, in bytes.
+    const MAX_LABEL_LEN: usize = 100;
+    if label.trim().is_empty() || label.len() > MAX_LABEL_LEN || label.contains(char::is_control) {
+        let detail = format!("invalid label: expected 1 to {MAX_LABEL_LEN} printable characters");
+        return Err(Problem::new(Code::InvalidValue, detail).of_field("label"));
+    }
+    Ok(())
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -10,7 +10,7 @@ use knot_core::{
     store::{self, Store},
     with_causes,
 };
-use knot_spaces::freshness::mark_restored;
+use knot_spaces::freshness::{DataFreshness, mark_restored};
 use knot_stores::{RemoteStore, StoreUrl};
 use tokio::sync::watch;
 
@@ -69,6 +69,7 @@ pub(crate) fn open_or_salvage(
     identity: &Identity,
 ) -> Result<(Database, Replica), OpenError> {
     let (dir, me) = (&config.data, identity.server);
+    let freshness = DataFreshness::new(dir);
     let open = || {
         rebuild::salvage_if_due(dir, me)?;
         start(reconnect(&config.store, dir, me)?, config, identity, None)
@@ -93,6 +94,10 @@ pub(crate) fn open_or_salvage(
         && Rebuild::read(dir)?.is_none()
     {
         if members::peers(dir, me)?.is_empty() && replica.root().count == 0 {
+            // An empty database that is refused does not make the next one count as restored.
+            if freshness.now().may_act() {
+                freshness.confirm().map_err(OpenError::file(dir))?;
+            }
             return Err(OpenError::NoSource);
         }
         rebuild::begin(config, Cause::Incomplete)?;

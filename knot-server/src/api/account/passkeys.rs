@@ -24,13 +24,12 @@ use super::{
     second_factor::check_may_set_up,
 };
 use crate::access::{
-    App, Caller, Code, Problem, lookup::own_account, passkeys, sealed_cookie::SealedCookie, users,
+    App, Caller, Code, Problem, lookup::own_account, names, passkeys, sealed_cookie::SealedCookie,
+    users,
 };
 
 const COOKIE: SealedCookie<'_> =
     SealedCookie { name: "new_passkey", lifetime: Duration::from_secs(5 * 60) };
-/// Maximum length of a label, in bytes.
-const MAX_LABEL_LEN: usize = 100;
 /// Maximum number of passkeys of a user.
 const MAX_PASSKEYS: usize = 20;
 
@@ -80,10 +79,7 @@ pub(in crate::api) async fn add(
     Body(AddPasskey { label, answer }): Body<AddPasskey>,
 ) -> Result<WithToken<(StatusCode, Json<types::Passkey>)>, Problem> {
     let user = check(&app, &caller)?;
-    if label.trim().is_empty() || label.len() > MAX_LABEL_LEN || label.contains(char::is_control) {
-        let detail = format!("invalid name: expected 1 to {MAX_LABEL_LEN} printable characters");
-        return Err(Problem::new(Code::InvalidValue, detail).of_field("label"));
-    }
+    names::check_label(&label)?;
     let state = COOKIE.read(&app, &headers).ok_or_else(|| {
         let detail = "this took too long, or did not begin in this browser: try again";
         Problem::new(Code::InvalidValue, detail)

@@ -14,12 +14,10 @@ use super::{
     },
     check_change, find,
 };
-use crate::access::{App, Caller, Code, Problem};
+use crate::access::{App, Caller, Code, Problem, names};
 
 /// Maximum number of tokens of a provider: enough to replace one.
 const MAX_TOKENS: usize = 10;
-/// Maximum length of a label, in bytes.
-const MAX_LABEL_LEN: usize = 100;
 
 /// Creates a token with which an identity provider manages accounts over SCIM. Requires all
 /// permissions.
@@ -37,11 +35,7 @@ pub(in crate::api) async fn add(
     check_change(&caller)?;
     let provider = find(&app, &provider)?;
     let invalid = |detail| Err(Problem::new(Code::InvalidValue, detail).of_field("label"));
-    if label.trim().is_empty() || label.len() > MAX_LABEL_LEN || label.contains(char::is_control) {
-        return invalid(format!(
-            "invalid label: expected 1 to {MAX_LABEL_LEN} printable characters"
-        ));
-    }
+    names::check_label(&label)?;
     if provider.scim_tokens.values().any(|taken| *taken == label) {
         return invalid(format!("another token has the label {label}: choose another one"));
     }

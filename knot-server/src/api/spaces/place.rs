@@ -28,7 +28,12 @@ impl NewSpace<'_> {
     /// Chooses a reachable server with much free memory.
     pub(super) fn place(&self, lookup: &Lookup<'_>) -> Result<Placement, Problem> {
         let available = self.available(self.candidates(lookup));
-        let home = placement::choose(self.id.uuid(), reservation(Some(self.template)), available);
+        let home = placement::choose(
+            self.id.uuid(),
+            reservation(Some(self.template)),
+            self.app.replica.me(),
+            available,
+        );
         Ok(Placement { term: 1, server: home.ok_or_else(|| no_engine(self.template))? })
     }
 

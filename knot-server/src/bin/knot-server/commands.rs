@@ -8,7 +8,7 @@ use std::{
 use knot_core::with_causes;
 use knot_core::{id::DocId, model::HostKey, net::join::JoinToken};
 use knot_server::{
-    config::{Config, Flags},
+    config::{Config, DEFAULT_DATA_DIR},
     control::{self, Change, Changes, DataReply, DataRequest, Reply, Request, Reverted},
     data, dev, node,
 };
@@ -63,7 +63,7 @@ pub(crate) async fn remove(
 ) -> Result<(), Failure> {
     let directories = dev::server_directories(data.as_deref());
     let directories = if directories.is_empty() {
-        vec![Config::load(&Flags { data, ..Flags::default() })?.data]
+        vec![data.unwrap_or_else(|| DEFAULT_DATA_DIR.into())]
     } else {
         directories
     };

@@ -263,7 +263,8 @@ impl Requests {
 
     /// Creates a space of `anna`, and returns its id.
     async fn space(&self) -> String {
-        self.anna.create_space(&self.new_name(), "open").await
+        let space = json!({"name": self.new_name(), "template": "open", "server": "alpha"});
+        self.anna.post("/spaces", space).await.ok()["id"].as_str().unwrap().to_owned()
     }
 
     /// Creates a volume of `anna`, and returns its id. An older one is archived.
