@@ -174,7 +174,7 @@ pub enum Reply {
     Refused(String),
 }
 
-/// What a drained server has handed over.
+/// The result of a drain.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Handover {
     /// The name of a healthy server that holds all of its edits.

@@ -160,7 +160,7 @@ pub(crate) struct Core {
     acks: Acks,
     /// Tombstones that a failed commit may have written. The next commit includes them again.
     in_doubt: BTreeMap<DocId, Tombstone>,
-    /// Documents of which the store may hold more than readers see.
+    /// Documents that may have more changes in the store than readers see.
     unread: BTreeSet<DocId>,
     outage: Outage,
     rng: StdRng,

@@ -3,10 +3,12 @@
 
 use tokio::sync::{mpsc, oneshot};
 
-use super::{EditError, Replica, core::Input};
+use super::{EditError, Entry, Replica, core::Input};
 use crate::{
+    clock::Timestamp,
     doc::{LayerPolicy, Stored},
-    id::{ChangeHash, DocId},
+    id::{Author, ChangeHash, DocId},
+    schema::{Fields, Scalar},
     store::{Contents, Error as StoreError, Store},
     sync::{DocChanges, Updates},
 };
@@ -84,6 +86,28 @@ impl Replica {
             Err(_) => return Err(EditError::Commit(super::CommitError::Stopped).into()),
         }
         Ok(imported)
+    }
+
+    /// Gives a document of any kind exactly these values, as a new edit. For salvaged documents.
+    ///
+    /// # Errors
+    /// The same as for [`Replica::put`].
+    pub async fn overwrite(
+        &self,
+        doc: DocId,
+        mut fields: Fields,
+        author: Author,
+    ) -> Result<(), EditError> {
+        let edit = Box::new(move |entry: Option<&Entry>| {
+            for key in entry.iter().flat_map(|entry| entry.view.fields.keys()) {
+                fields.entry(key.clone()).or_insert(Scalar::Null);
+            }
+            Ok(fields)
+        });
+        let time = Timestamp::now();
+        self.ask(|reply| Input::Edit { doc, must_exist: false, author, time, edit, reply })
+            .await
+            .map(drop)
     }
 
     fn heads_of(&self, doc: DocId) -> Option<Vec<ChangeHash>> {

@@ -19,7 +19,7 @@ use std::{
 };
 
 use rusqlite::{Connection, ErrorCode, TransactionBehavior, config::DbConfig};
-pub use salvage::{Salvaged, salvage};
+pub use salvage::{IncompleteDocument, Salvaged, salvage};
 use tail::Tail;
 
 use super::{Contents, Error, Store, Transaction};
@@ -306,7 +306,7 @@ fn failed(what: &'static str) -> impl Fn(rusqlite::Error) -> Error {
     }
 }
 
-/// Returns whether the file's content causes an error. A full or failing disk is no damage.
+/// Returns whether the file's content causes an error. A full or failing disk does not count.
 fn is_damage(error: &rusqlite::Error) -> bool {
     use rusqlite::Error::{
         IntegralValueOutOfRange, InvalidColumnType, QueryReturnedNoRows, Utf8Error,

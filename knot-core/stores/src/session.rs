@@ -1,4 +1,4 @@
-//! What the store needs from one connection to a database: reads, and atomic conditional writes.
+//! The operations that the store needs from one connection to a database: reads, and atomic conditional writes.
 
 use std::{fmt, time::Duration};
 

@@ -321,6 +321,8 @@ impl TerminalClient {
                         // The server waits for this, so that nothing it sent is lost.
                         let _ = timeout(CLOSE_TIMEOUT, socket.close(None)).await;
                         return Ok(match closed.reason {
+                            // This is the only connection, so an abandoned one has replaced it.
+                            Reason::Replaced => Disconnect::Lost,
                             Reason::ServerDraining | Reason::Unreachable => Disconnect::Lost,
                             _ => Disconnect::End(End::Closed(closed)),
                         });

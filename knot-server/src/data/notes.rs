@@ -27,7 +27,7 @@ pub(super) trait Note: Serialize + DeserializeOwned {
     }
 }
 
-/// What a server remembers of its earlier runs.
+/// Facts about a server's earlier runs.
 #[derive(Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub(super) struct Runs {

@@ -1,4 +1,4 @@
-//! What a server reports to its peers about its health. It is presence, so it needs no database.
+//! The report on a server's health that its peers get. It is presence, so it needs no database.
 
 use std::path::Path;
 

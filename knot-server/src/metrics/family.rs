@@ -24,7 +24,7 @@ pub(crate) type Histogram<const N: usize> = Labelled<histogram::Histogram, N>;
 
 /// A kind of metric.
 pub(crate) trait Kind: Clone {
-    /// What the library appends to the name.
+    /// The text that the library appends to the name.
     const SUFFIX: &str = "";
 
     fn create() -> Self;

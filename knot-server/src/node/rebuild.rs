@@ -9,7 +9,7 @@ use knot_core::{
     model::{DataKey, SessionKey, Space, SpaceStatus},
     net::CatchUpError,
     replica::{EditError, Replica},
-    store::sqlite::Salvaged,
+    store::sqlite::{IncompleteDocument, Salvaged},
 };
 use knot_spaces::freshness::Freshness;
 use tokio::time::sleep;
@@ -44,6 +44,9 @@ impl Node {
             false => Ok(()),
         };
         marked.map_err(|source| OpenError::File { path: dir.clone(), source })?;
+        if is_alone {
+            restore_values(&self.replica, &salvaged).await?;
+        }
         if !caught_up {
             self.restore_essentials().await?;
         }
@@ -57,7 +60,7 @@ impl Node {
         Ok(())
     }
 
-    /// Waits until this server holds the data of all linked peers, of which at least one is complete.
+    /// Waits until this server holds the data of all linked peers, and one of them is complete.
     /// Returns `false` if the operator ends the wait with `knot-server trust-data`.
     async fn catch_up_with_peers(&self) -> bool {
         tracing::warn!(
@@ -102,6 +105,21 @@ impl Node {
     }
 }
 
+/// Writes the last known values of damaged documents as new edits. With peers, that could undo later
+/// edits, and the peers have the history anyway.
+async fn restore_values(replica: &Replica, salvaged: &Salvaged) -> Result<(), EditError> {
+    for IncompleteDocument { doc, heads, fields } in &salvaged.incomplete {
+        if !replica.holds(*doc, heads).await? {
+            match replica.overwrite(*doc, fields.clone(), Author::Server(replica.me())).await {
+                Ok(()) => {}
+                Err(error @ EditError::Commit(_)) => return Err(error),
+                Err(error) => tracing::error!(%doc, %error, "cannot restore the last values"),
+            }
+        }
+    }
+    Ok(())
+}
+
 async fn skip_generations(replica: &Replica) -> Result<(), EditError> {
     let me = replica.me();
     for space in replica.list::<Space>().iter().filter(|space| space.placement.server == me) {
@@ -123,12 +141,12 @@ fn report(salvaged: &Salvaged, caught_up: bool) -> String {
         (salvaged.lost_changes, "Edits may be missing."),
         (salvaged.lost_tombstones, "Deletions may be missing."),
         (salvaged.lost_records, "The last observed states of spaces may be missing."),
-        (!salvaged.incomplete.is_empty(), "These documents were damaged:"),
+        (!salvaged.incomplete.is_empty(), "The histories of these documents were damaged:"),
     ];
     let mut report = format!("Salvaged: {}.\n", counted(salvaged.documents, "document"));
     report.extend(
         sentences.iter().filter(|(applies, _)| *applies).map(|(_, text)| format!("{text}\n")),
     );
-    report.extend(salvaged.incomplete.iter().map(|(doc, name)| format!("  {doc} {name}\n")));
+    report.extend(salvaged.incomplete.iter().map(|one| format!("  {} {}\n", one.doc, one.name())));
     report
 }

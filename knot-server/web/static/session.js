@@ -264,7 +264,8 @@ export class Session {
   }
 
   #onClosed(closed) {
-    if (closed.reason === "server_draining" || closed.reason === "unreachable") {
+    // This is the only connection. If it is replaced, an abandoned one has reached the terminal late.
+    if (["server_draining", "unreachable", "replaced"].includes(closed.reason)) {
       // A server says in time that it is stopping, so another one can take over at once.
       if (closed.reason === "server_draining") this.#failures = 0;
       this.#lossReason = closed.reason;

@@ -26,6 +26,7 @@ use crate::{
     doc::{Chunk, Compaction, Document, LayerPolicy, Stored, StoredChange},
     id::{ChangeHash, DocId, ServerId},
     record::{Record, Tombstone},
+    schema::{FieldValue as _, Fields},
     store::{Error, Store, StoredDocument, Transaction},
 };
 
@@ -37,14 +38,32 @@ const BATCH_LEN: usize = 256;
 pub struct Salvaged {
     /// Number of documents that were copied, completely or in part.
     pub documents: usize,
-    /// Live documents that are known to lack changes, each with its field `name` if that is known.
-    pub incomplete: Vec<(DocId, String)>,
+    /// Live documents that are known to lack changes.
+    pub incomplete: Vec<IncompleteDocument>,
     /// Whether changes may be missing, also of other documents.
     pub lost_changes: bool,
     /// Whether tombstones may be missing.
     pub lost_tombstones: bool,
     /// Whether records may be missing.
     pub lost_records: bool,
+}
+
+/// A document that lacks changes, with its last stored view. That is empty if it is lost too.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct IncompleteDocument {
+    /// The document.
+    pub doc: DocId,
+    /// The heads of the view.
+    pub heads: Vec<ChangeHash>,
+    /// The values of the view.
+    pub fields: Fields,
+}
+
+impl IncompleteDocument {
+    /// Returns the field `name`, or an empty string.
+    pub fn name(&self) -> String {
+        self.fields.get("name").and_then(String::from_scalar).unwrap_or_default()
+    }
 }
 
 impl Salvaged {
@@ -68,7 +87,11 @@ pub fn salvage(damaged: &Path, me: ServerId, to: &mut dyn Store) -> Result<Salva
     for (doc, found) in documents {
         let stored = source.load(&found);
         if !tombstones.contains_key(&doc) && !is_complete(&stored, &found.heads) {
-            salvaged.incomplete.push((doc, found.name));
+            salvaged.incomplete.push(IncompleteDocument {
+                doc,
+                heads: found.heads,
+                fields: found.fields,
+            });
         }
         if !found.rows.is_empty() {
             salvaged.documents += 1;
@@ -103,7 +126,7 @@ struct Found {
 
 #[derive(Default)]
 struct FoundDocument {
-    name: String,
+    fields: Fields,
     heads: Vec<ChangeHash>,
     rows: BTreeMap<Part, Cell>,
 }
@@ -194,9 +217,9 @@ impl Source {
 impl Found {
     fn insert(&mut self, item: Item, cell: Cell, me: ServerId) {
         match item {
-            Item::Document { doc, name, heads, deleted_since } => {
+            Item::Document { doc, fields, heads, deleted_since } => {
                 let found = self.documents.entry(doc).or_default();
-                (found.name, found.heads) = (name, heads);
+                (found.fields, found.heads) = (fields, heads);
                 if let Some(new) = deleted_since.and_then(|at| Tombstone::replacement(doc, at, me))
                 {
                     self.tombstones.entry(doc).or_insert(new);

@@ -171,6 +171,20 @@ fn tombstone_damaged_alone() {
 }
 
 #[test]
+fn a_lone_server_keeps_the_values_of_documents_whose_history_is_lost() {
+    let mut cluster = TestCluster::start_custom(1, |_, _| ());
+    cluster.write(0, "precious");
+    let server = &mut cluster.servers[0];
+    server.stop();
+    server.database().execute("UPDATE changes SET bytes = x'00'", []).unwrap();
+    server.succeed(&["rebuild"]);
+    server.run();
+    server.wait_for_log("precious");
+    cluster.wait_until_ready(0);
+    assert!(cluster.written(0).contains("precious"));
+}
+
+#[test]
 fn a_server_stays_down_after_the_second_damage_or_without_a_source() {
     let mut cluster = TestCluster::start_custom(1, |_, _| ());
     for _ in 0..2 {

@@ -212,7 +212,7 @@ impl Viewer {
             self.acked = usize::try_from(acked).unwrap();
         } else if let Some(closed) = message.get("closed") {
             let reason = closed["reason"].as_str().unwrap();
-            assert!(["server_draining", "unreachable"].contains(&reason), "{closed}");
+            assert!(["server_draining", "unreachable", "replaced"].contains(&reason), "{closed}");
             return None;
         }
         Some(())

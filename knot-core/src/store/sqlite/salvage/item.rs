@@ -11,7 +11,7 @@ use crate::{
     doc::StoredChange,
     id::{ChangeHash, DocId},
     record::{Record, Tombstone},
-    schema::{FieldValue as _, View},
+    schema::{Fields, View},
     store::sqlite::{
         checksum, doc_id,
         pages::{
@@ -29,7 +29,12 @@ pub(super) struct Keys(HashMap<i64, BTreeSet<DocId>>);
 
 /// An intact row.
 pub(super) enum Item {
-    Document { doc: DocId, name: String, heads: Vec<ChangeHash>, deleted_since: Option<Timestamp> },
+    Document {
+        doc: DocId,
+        fields: Fields,
+        heads: Vec<ChangeHash>,
+        deleted_since: Option<Timestamp>,
+    },
     Change(DocId, StoredChange),
     Chunk(DocId, u32, Bytes),
     Tombstone(Tombstone),
@@ -68,13 +73,8 @@ impl Keys {
                 let intact = checksum::of_document(doc, heads, view, schema) == *sum;
                 let heads = wire::decode(heads).ok().filter(|_| intact)?;
                 let deleted_since = if let Int(at) = since { Some(Timestamp(*at)) } else { None };
-                let name = wire::decode::<View>(view)
-                    .ok()?
-                    .fields
-                    .get("name")
-                    .and_then(String::from_scalar)
-                    .unwrap_or_default();
-                Some(Item::Document { doc, name, heads, deleted_since })
+                let View { fields, .. } = wire::decode(view).ok()?;
+                Some(Item::Document { doc, fields, heads, deleted_since })
             }
             [Null, Text(kind), Blob(uuid), Int(number), Int(layer), Blob(bytes), Blob(sum), ..] => {
                 let (doc, change) = (doc(kind, uuid)?, change(*number, *layer, bytes)?);
