@@ -168,7 +168,11 @@ pub async fn run(config: &Config, stop: &Stop) -> Result<End, Error> {
         .map_err(|source| Error::Control { dir: config.data.clone(), source })?;
     let control = tokio::spawn(control_socket::serve(control, node.clone(), ended.clone()));
     let end = tokio::select! {
-        served = node.serve(listeners, stop) => served.map(|()| End::Stopped),
+        served = node.serve(listeners, stop) => match served {
+            // The first write of a start can be the one that finds the damage.
+            Err(_) if node.store.borrow().is_final() => node.lose_database().await,
+            served => served.map(|()| End::Stopped),
+        },
         lost = node.lose_database() => lost,
     };
     ended.cancel();

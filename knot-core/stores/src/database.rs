@@ -203,7 +203,7 @@ impl Database {
             let Some(missing) = self.backlog.after(found) else {
                 return Err(Failure::Damaged(format!(
                     "its last commit is {found} instead of {head}, and the missing commits are not \
-                     in memory; restart the server to recover them from its peers"
+                     in memory, so only peers can supply them"
                 )));
             };
             tracing::warn!(%found, %head, "the database has lost commits: writing them again");

@@ -101,7 +101,10 @@ async fn a_damaged_log_is_noticed_but_a_torn_last_commit_is_no_damage() {
     let in_frame = |n: usize| 32 + n * (PAGE + 24) + 24 + PAGE / 2;
     let frames = log.len() / (PAGE + 24);
     crash(in_frame(frames - 1)).unwrap();
-    assert!(matches!(crash(in_frame(frames / 2)), Err(Error::Damaged(_))));
+    // The salt and the checksum of the header, the salt of a frame, and a page.
+    for flipped in [16, 24, 40, in_frame(frames / 2)] {
+        assert!(matches!(crash(flipped), Err(Error::Damaged(_))), "{flipped}");
+    }
     assert_eq!(texts(&salvaged(&copy).1), texts(&replica));
     service.stop().await;
 }

@@ -65,14 +65,19 @@ pub(super) fn frames(log: &Path) -> Result<Vec<Frame>, Error> {
         }
         _ => return Ok(Vec::new()),
     };
-    let header = bytes.split_to(HEADER_LEN);
-    let (mut previous, mut frames) = (checksum((0, 0), &header.slice(..24)), Vec::new());
+    let mut header = bytes.split_to(24);
+    let sum = (bytes.get_u32(), bytes.get_u32());
+    // After a damaged header, the first frame counts as damaged, and the others can have any salt.
+    let header_is_intact = checksum((0, 0), &header) == sum && sum != (0, 0);
+    let own_salt = header.split_off(16).get_u64();
+    let (mut previous, mut frames) = (if header_is_intact { sum } else { (0, 0) }, Vec::new());
     while bytes.len() >= FRAME_HEADER_LEN + PAGE_SIZE {
         let begun = checksum(previous, &bytes.slice(..8));
-        let (number, commits, _salt) = (bytes.get_u32(), bytes.get_u32() > 0, bytes.get_u64());
+        let (number, commits, salt) = (bytes.get_u32(), bytes.get_u32() > 0, bytes.get_u64());
         previous = (bytes.get_u32(), bytes.get_u32());
         let page = bytes.split_to(PAGE_SIZE);
-        frames.push(Frame { number, commits, intact: checksum(begun, &page) == previous, page });
+        let intact = checksum(begun, &page) == previous && (salt == own_salt || !header_is_intact);
+        frames.push(Frame { number, page, commits, intact });
     }
     Ok(frames)
 }

@@ -58,7 +58,13 @@ impl Start {
             Part::Deleted => {
                 self.deleted_since.insert(doc, row.decode()?);
             }
-            Part::Record(_) => self.contents.records.push(row.decode()?),
+            Part::Record(server) => {
+                let record = row.decode();
+                if record.is_none() {
+                    self.contents.damaged_records.push((doc, server));
+                }
+                self.contents.records.push(record?);
+            }
             Part::Chunk(_) | Part::Base | Part::Change(_) => return None,
         }
         Some(())

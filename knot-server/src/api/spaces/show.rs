@@ -308,7 +308,7 @@ mod tests {
         let stale = shown(&fixture);
         assert_eq!(stale.observed, Observed::Running);
         assert!(stale.cause.unwrap().starts_with(
-            "its home alpha is waiting: its data is older than the state of its engine;"
+            "its home alpha is waiting: its data is older than the state of its engine,"
         ));
         fixture.server.restored = true;
         let restored = shown(&fixture).cause.unwrap();

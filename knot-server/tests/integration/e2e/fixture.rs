@@ -263,7 +263,7 @@ impl Drop for BackgroundProcess {
     fn drop(&mut self) {
         // Not SIGINT: a shell that runs the tests in the background makes all their processes
         // ignore it.
-        signal(&mut self.0, Signal::INT);
+        signal(&mut self.0, Signal::TERM);
         self.0.wait().ok();
     }
 }

@@ -29,7 +29,9 @@ fn start(data: &Path) -> (BackgroundProcess, String) {
     let init = knot_server(&[&arguments[..], &addresses].concat());
     assert!(init.status.success(), "{}", describe(&init));
     let mut run = Command::new(crate::SERVER);
-    run.args(["run", "--data", path(data)]).stdin(Stdio::null()).stderr(Stdio::null());
+    run.args(["run", "--http-drain-seconds=0", "--data", path(data)])
+        .stdin(Stdio::null())
+        .stderr(Stdio::null());
     let server = BackgroundProcess(run.spawn().unwrap());
     eventually("the server to respond", || {
         knot_server(&["token", "--data", path(data)]).status.success().then_some(())

@@ -90,7 +90,7 @@ fn https_uses_a_renewed_certificate_without_a_restart() {
     assert!(init.status.success(), "{}", describe(&init));
     // `run` reads the configuration that `init` wrote.
     let server = Command::new(crate::SERVER)
-        .args(["run", "--data", path(&data)])
+        .args(["run", "--http-drain-seconds=0", "--data", path(&data)])
         // The test itself listens on the space's loopback interface.
         .env("KNOT_LOCAL_ISOLATION", "none")
         .stdin(Stdio::null())

@@ -27,7 +27,7 @@ fn run(command: &[&str], flags: &[String]) -> std::process::Output {
 
 fn start_server(flags: &[String]) -> BackgroundProcess {
     let child = Command::new(crate::SERVER)
-        .arg("run")
+        .args(["run", "--http-drain-seconds=0"])
         .args(flags)
         .stdin(Stdio::null())
         .stderr(Stdio::null())
