@@ -101,6 +101,8 @@ const TABLES: &str = "
 const IDLE_CHECKPOINT_SIZE: u64 = 4 << 20;
 /// Size of the write-ahead log, in bytes, that triggers a checkpoint during commits.
 const FORCED_CHECKPOINT_SIZE: u64 = 64 << 20;
+/// Number of commits between two checks whether the log needs padding.
+const PAD_INTERVAL: u64 = 8;
 
 /// A store in one SQLite database.
 #[derive(Debug)]
@@ -108,6 +110,8 @@ pub struct SqliteStore {
     connection: Connection,
     /// The path of the write-ahead log.
     log: PathBuf,
+    /// The length of the log when it was last padded.
+    padded: u64,
     tail: Tail,
     commits: u64,
     /// Whether the last write failed.
@@ -149,7 +153,8 @@ impl SqliteStore {
         connection.set_prepared_statement_cache_capacity(32);
         let log = wal::path_of(path);
         wal::check(&log)?;
-        let mut store = Self { connection, log, tail: Tail::default(), commits: 0, failing: false };
+        let mut store =
+            Self { connection, log, padded: 0, tail: Tail::default(), commits: 0, failing: false };
         store.prepare()?;
         store.tail = Tail::read(&store.connection).map_err(failed("reading the newest changes"))?;
         checkpoint_on_close(&store.connection, true)?;
@@ -255,6 +260,10 @@ impl Store for SqliteStore {
         self.write(transaction, merge_tail)
             .map_err(|source| self.write_failed("committing", source))?;
         self.commits += 1;
+        if self.commits.is_multiple_of(PAD_INTERVAL) {
+            // Without the padding, commits are only slower.
+            self.padded = wal::pad(&self.log, self.padded).unwrap_or(self.padded);
+        }
         if self.commits.is_multiple_of(1_024)
             && self.log_is_longer_than(FORCED_CHECKPOINT_SIZE)
             && let Err(error) = self.checkpoint()

@@ -99,7 +99,7 @@ async fn a_damaged_log_is_noticed_but_a_torn_last_commit_is_no_damage() {
         SqliteStore::open(&copy).map(drop)
     };
     let in_frame = |n: usize| 32 + n * (PAGE + 24) + 24 + PAGE / 2;
-    let frames = log.len() / (PAGE + 24);
+    let frames = log[32..].chunks(PAGE + 24).take_while(|frame| frame[..4] != [0; 4]).count();
     crash(in_frame(frames - 1)).unwrap();
     // The salt and the checksum of the header, the salt of a frame, and a page.
     for flipped in [16, 24, 40, in_frame(frames / 2)] {

@@ -4,7 +4,8 @@
 //! commits. That is right only for the last commit, which a crash may have interrupted.
 
 use std::{
-    fs, io,
+    fs,
+    io::{self, Seek as _, SeekFrom, Write as _},
     path::{Path, PathBuf},
 };
 
@@ -14,6 +15,8 @@ use crate::store::Error;
 
 /// SQLite's default, in bytes. A damaged file cannot be asked for it.
 pub(super) const PAGE_SIZE: usize = 4_096;
+/// Number of zeros that [`pad`] appends: room for some 200 small commits.
+const PADDING: usize = 1 << 20;
 const HEADER_LEN: usize = 32;
 const FRAME_HEADER_LEN: usize = 24;
 
@@ -32,6 +35,20 @@ pub(super) fn path_of(database: &Path) -> PathBuf {
     let mut log = database.as_os_str().to_owned();
     log.push("-wal");
     log.into()
+}
+
+/// Appends zeros to the log if SQLite has changed its length from `padded`. Returns the new length.
+///
+/// A commit that overwrites them takes half as long, since the file system has no metadata to write.
+pub(super) fn pad(log: &Path, padded: u64) -> io::Result<u64> {
+    let mut file = fs::File::options().append(true).open(log)?;
+    // Not `metadata`: after that, Linux updates the modification time at each write.
+    let length = file.seek(SeekFrom::End(0))?;
+    if length == padded {
+        return Ok(length);
+    }
+    file.write_all(&vec![0; PADDING])?;
+    Ok(length + PADDING as u64)
 }
 
 /// Returns an error if SQLite would drop commits that were acknowledged.
@@ -53,7 +70,7 @@ pub(super) fn hides_commits(frames: &[Frame]) -> bool {
 }
 
 /// Returns all frames, oldest first; none if there is no log. Checkpoints truncate the log, which
-/// limits its size and leaves no obsolete frames.
+/// limits its size and leaves no obsolete frames. Padding appears as frames that are not intact.
 pub(super) fn frames(log: &Path) -> Result<Vec<Frame>, Error> {
     let mut bytes = match fs::read(log) {
         Ok(bytes) if bytes.len() >= HEADER_LEN => Bytes::from(bytes),
