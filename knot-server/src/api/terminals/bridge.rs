@@ -298,9 +298,9 @@ impl ViewerPosition {
         let size = from_agent(size);
         self.attach.create = None;
         (self.at, self.snapshot) = (resume_at, (0, 0));
-        client.input.acknowledge(acked);
         let was_active = std::mem::replace(&mut self.active, active);
         if !std::mem::replace(&mut self.announced, true) {
+            client.input.begin_at(acked);
             return vec![ServerMessage::Attached(Attached {
                 resume_at,
                 live_from,
@@ -309,6 +309,7 @@ impl ViewerPosition {
                 active,
             })];
         }
+        client.input.acknowledge(acked);
         let mut messages = vec![ServerMessage::Ack(acked), ServerMessage::Size(size)];
         if was_active != active {
             messages.push(ServerMessage::Active(active));

@@ -81,7 +81,17 @@ impl Input {
         self.more.notify_one();
     }
 
+    /// Continues after the `acked` bytes that the agent reports when a connection first attaches, as the client does.
+    pub(super) fn begin_at(&self, acked: u64) {
+        self.acknowledge(acked);
+        let mut inner = self.inner();
+        inner.first = inner.first.max(acked);
+    }
+
     /// Removes input that the agent has acknowledged. `acked` counts from the viewer's first byte.
+    ///
+    /// The agent is ahead of this buffer if the client has moved to another server. Bytes that still arrive here
+    /// must keep their offsets, or the shell would receive them twice.
     pub(super) fn acknowledge(&self, acked: u64) {
         let mut inner = self.inner();
         while inner.first < acked
@@ -95,7 +105,6 @@ impl Input {
                 inner.unacked.push_front(rest);
             }
         }
-        inner.first = inner.first.max(acked);
     }
 
     /// Waits for the next message to an agent that has been sent all bytes before `at`.
@@ -155,6 +164,15 @@ mod tests {
         assert_eq!(input.next(16).await, AgentMessage::Size(other));
         input.acknowledge(16);
         assert_eq!(input.state(), (16, other));
+    }
+
+    #[test]
+    fn late_input_on_an_abandoned_connection_is_not_sent_twice() {
+        let input = Input::new(0, SIZE);
+        input.begin_at(10);
+        input.acknowledge(13);
+        input.push(Bytes::from_static(b"abcd")).unwrap();
+        assert_eq!(input.inner().next(13), Some(AgentMessage::Bytes(13, Bytes::from_static(b"d"))));
     }
 
     #[test]
