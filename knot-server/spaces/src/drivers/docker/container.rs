@@ -17,7 +17,7 @@ use knot_core::{
 
 use super::{
     OPERATION_TIMEOUT,
-    failure::{self, is_status, with_timeout},
+    failure::{self, is_name_taken, is_status, with_timeout},
     flavour::{Client, Flavour},
     image,
     network::Network,
@@ -50,7 +50,7 @@ pub(super) async fn create(
     .await
     {
         Ok(created) => Ok(Created::New(InstanceId(created.id))),
-        Err(failure) if is_status(&failure, 409) => Ok(Created::NameTaken(name)),
+        Err(failure) if is_name_taken(&failure) => Ok(Created::NameTaken(name)),
         // The image existed a moment ago, and was removed since. So can the network.
         Err(failure)
             if is_status(&failure, 404)

@@ -26,6 +26,11 @@ pub(super) fn is_status(failure: &Failure, status: u16) -> bool {
     matches!(failure, Failure::DockerResponseServerError { status_code, .. } if *status_code == status)
 }
 
+/// Returns whether a new container's name is taken. Podman may say so only in the message.
+pub(super) fn is_name_taken(failure: &Failure) -> bool {
+    is_status(failure, 409) || engine_message(failure).contains("that name is already in use")
+}
+
 /// Returns the engine's message, without the text that the client adds.
 pub(super) fn engine_message(failure: &Failure) -> String {
     match failure {
@@ -120,6 +125,17 @@ mod tests {
         let message = message.to_owned();
         let failure = Failure::DockerResponseServerError { status_code: 500, message };
         Flavour::Docker.start(failure).code()
+    }
+
+    #[test]
+    fn a_taken_name_is_recognised_by_status_or_message() {
+        let taken = |status_code, message: &str| {
+            let message = message.to_owned();
+            is_name_taken(&Failure::DockerResponseServerError { status_code, message })
+        };
+        assert!(taken(409, "Conflict"));
+        assert!(taken(500, "creating container storage: that name is already in use"));
+        assert!(!taken(500, "bind: address already in use"));
     }
 
     #[test]
