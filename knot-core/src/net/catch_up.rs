@@ -32,7 +32,7 @@ pub enum CatchUpError {
     /// The peer knows that it was removed from the cluster, so its data is out of date.
     #[error("the peer was removed from the cluster")]
     Removed,
-    /// There is no link to the peer, or the time is up.
+    /// The peer is not linked, or the wait timed out.
     #[error("the peer did not send its data in time")]
     Interrupted,
 }

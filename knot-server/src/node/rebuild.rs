@@ -28,7 +28,7 @@ const LINK_DELAY: Duration = Duration::from_millis(500);
 const SKIPPED_GENERATIONS: u64 = 1_000;
 
 impl Node {
-    /// Returns once the database is as complete as it can be; at once if there is no rebuild.
+    /// Finishes a pending rebuild, and returns once the database is as complete as it can be.
     pub(super) async fn finish_rebuild(&self) -> Result<(), Error> {
         let (dir, me) = (&self.config.data, self.replica.me());
         let Some(rebuild) = Rebuild::current(dir)? else { return Ok(()) };

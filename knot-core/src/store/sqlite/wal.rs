@@ -69,7 +69,7 @@ pub(super) fn hides_commits(frames: &[Frame]) -> bool {
     })
 }
 
-/// Returns all frames, oldest first; none if there is no log. Checkpoints truncate the log, which
+/// Returns all frames, oldest first; none if the log is absent. Checkpoints truncate the log, which
 /// limits its size and leaves no obsolete frames. Padding appears as frames that are not intact.
 pub(super) fn frames(log: &Path) -> Result<Vec<Frame>, Error> {
     let mut bytes = match fs::read(log) {

@@ -100,7 +100,7 @@ impl Database for Redis {
     }
 }
 
-/// What a server needs to connect to its store.
+/// The settings for connecting a server to its store.
 pub(crate) struct Client {
     pub(crate) url: StoreUrl,
     pub(crate) server: ServerId,

@@ -14,7 +14,7 @@ use crate::{
     databases::{Client, wait_until_available},
 };
 
-/// Number of commits by which the writer may be ahead of the test.
+/// The writer may be this many commits ahead of the test.
 const LEAD: usize = 100;
 
 #[test]
