@@ -2,6 +2,7 @@
 //!
 //! Other programs can use these types, or declare their own with [`entity!`](crate::entity).
 
+mod backups;
 mod cluster;
 mod group;
 mod host_policy;
@@ -12,6 +13,7 @@ mod template;
 mod user;
 mod variable;
 
+pub use backups::BackupSettings;
 pub use cluster::{DataKey, HostKey, LocalIsolation, Server, ServerStatus, SessionKey};
 pub use group::{Group, Role};
 pub use host_policy::{HostAccess, HostPolicy, ParseHostAccessError};
@@ -34,6 +36,7 @@ use crate::schema::Schema;
 pub fn schema() -> Schema {
     Schema::new()
         .with::<Authority>()
+        .with::<BackupSettings>()
         .with::<DataKey>()
         .with::<DefaultLimits>()
         .with::<Group>()

@@ -1,0 +1,4 @@
+//! Backups in object stores: cluster data in knot's own format, volumes in restic's.
+
+pub mod bucket;
+pub mod settings;
