@@ -14,7 +14,9 @@ mod user;
 mod variable;
 
 pub use backups::BackupSettings;
-pub use cluster::{DataKey, HostKey, LocalIsolation, Server, ServerStatus, SessionKey};
+pub use cluster::{
+    DataKey, HostKey, LocalIsolation, RestoreNumber, Server, ServerStatus, SessionKey,
+};
 pub use group::{Group, Role};
 pub use host_policy::{HostAccess, HostPolicy, ParseHostAccessError};
 pub use limits::{Amount, Amounts, DefaultLimits, Resource};

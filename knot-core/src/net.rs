@@ -18,6 +18,7 @@ mod origin;
 mod own_keys;
 mod peer;
 pub mod removed_servers;
+mod replaced;
 mod server_config;
 mod service;
 mod shared;
@@ -34,6 +35,7 @@ pub use knot_protocol::net::{Authority, KeyFingerprint, KeyPair, dial_socket, ke
 pub use links::{LinkStatistics, MAX_CLOCK_SKEW_MS, PeerLinks, PeerStatus, Traffic};
 pub use maintenance::RotationError;
 pub use origin::Origin;
+pub use replaced::Terms;
 pub use service::{Net, Service, bind};
 pub use shared::ClusterStatus;
 pub use socket::Socket;

@@ -7,6 +7,7 @@ mod authored;
 mod changes;
 mod core;
 mod durable;
+mod export;
 mod history;
 mod import;
 mod index;
@@ -31,6 +32,7 @@ use std::{
 pub use authored::{ChangeKind, ServerChange, ServerChanges};
 pub use changes::{Changes, Event};
 pub use durable::DurableError;
+pub use export::{Advance, Cut, Delta};
 pub use history::HistoryError;
 pub use import::{ImportError, Imported};
 pub use inventory::InventoryItem;

@@ -32,6 +32,10 @@ crate::entity! {
         rto_goal: Field<u64>,
         /// The most work that a disaster may cost (RPO), in seconds.
         rpo_goal: Field<u64>,
+        /// Raising this number requests a backup of everything.
+        base_request: Field<u64> [LargestWins],
+        /// Raising this number requests a drill.
+        drill_request: Field<u64> [LargestWins],
     }
 }
 

@@ -12,13 +12,14 @@ use uuid::Uuid;
 use crate::{
     clock::Timestamp,
     id::Id,
+    schema::{FieldValue, Scalar},
     sealing::{Sealed, SealingKey, Wrapped},
 };
 
 crate::entity! {
     /// A server of the cluster, or an invitation for one if `key` is not set. Deleting the document
     /// removes the server from the cluster.
-    pub struct Server("server", 4) {
+    pub struct Server("server", 5) {
         /// The name, for display.
         name: Field<String>,
         /// The server's failure domain.
@@ -45,6 +46,37 @@ crate::entity! {
         http: Field<String>,
         /// The public address of the SSH gateway, `host:port`; empty if there is none.
         ssh: Field<String>,
+        /// The latest restore of the server from a backup. Members reject its earlier disks.
+        restore: Field<RestoreNumber> [LargestWins],
+    }
+}
+
+/// Orders the restores of one server: a counter, and a random part that decides between restores
+/// that knew nothing of each other. The default is a server that was never restored.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct RestoreNumber(u64);
+
+impl RestoreNumber {
+    /// Returns a larger number.
+    #[must_use]
+    pub fn next(self, random: u32) -> Self {
+        Self((self.0 | u64::from(u32::MAX)).saturating_add(1) | u64::from(random))
+    }
+}
+
+impl fmt::Display for RestoreNumber {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{:x}", self.0)
+    }
+}
+
+impl FieldValue for RestoreNumber {
+    fn to_scalar(&self) -> Scalar {
+        self.0.to_scalar()
+    }
+
+    fn from_scalar(scalar: &Scalar) -> Option<Self> {
+        u64::from_scalar(scalar).map(Self)
     }
 }
 

@@ -29,6 +29,9 @@ pub enum CatchUpError {
     /// The peer is rebuilding its own database. This server holds what the peer has so far.
     #[error("the peer is rebuilding its database too")]
     Rebuilding,
+    /// The peer's data is from a backup. This server holds what the peer has so far.
+    #[error("the peer was restored from a backup")]
+    Restored,
     /// The peer knows that it was removed from the cluster, so its data is out of date.
     #[error("the peer was removed from the cluster")]
     Removed,
@@ -41,7 +44,7 @@ pub(super) async fn catch_up(shared: &Shared, peer: ServerId) -> Result<(), Catc
     let connection = shared.links.connection(peer).ok_or(CatchUpError::Interrupted)?;
     // Asked first: a peer that finishes its rebuild later has more than its inventory lists.
     let standing = peer::request(&connection, &Open::Standing).await;
-    let Standing { rebuilding, removed, root, .. } =
+    let Standing { rebuilding, restored, removed, root, .. } =
         standing.map_err(|_| CatchUpError::Interrupted)?;
     if removed {
         return Err(CatchUpError::Removed);
@@ -49,7 +52,13 @@ pub(super) async fn catch_up(shared: &Shared, peer: ServerId) -> Result<(), Catc
     if !becomes_equal(&shared.replica, root).await {
         wait_for_inventory(&shared.replica, &connection).await.ok_or(CatchUpError::Interrupted)?;
     }
-    if rebuilding { Err(CatchUpError::Rebuilding) } else { Ok(()) }
+    if rebuilding {
+        Err(CatchUpError::Rebuilding)
+    } else if restored {
+        Err(CatchUpError::Restored)
+    } else {
+        Ok(())
+    }
 }
 
 async fn becomes_equal(replica: &Replica, root: [u64; 4]) -> bool {

@@ -15,6 +15,7 @@ use super::{
     links::{Duplicate, Link},
     maintenance,
     peer::{self, CLOSE_DUPLICATE, CLOSE_REFUSED, Hello},
+    replaced,
     shared::Shared,
 };
 use crate::{
@@ -36,6 +37,8 @@ pub(super) fn hello(shared: &Shared, to: ServerId) -> Hello {
         accepts: shared.key_registry.keys_of(to),
         now: Timestamp::now(),
         protocol: Protocols::PEER,
+        restore: shared.identity.restore,
+        your_restore: replaced::latest_restore(shared, to),
     }
 }
 
@@ -64,6 +67,7 @@ pub(super) async fn run_link(
     established: peer::Established,
     dialler: ServerId,
 ) {
+    let Some(established) = replaced::admit(shared, &connection, established).await else { return };
     let id = established.hello.server;
     if let Err(error) = reject_second_run(shared, &established.hello).await {
         return error.close(&connection);

@@ -14,12 +14,13 @@ use uuid::Uuid;
 use super::keys::{self, Authority, KeyFingerprint, KeyPair};
 use crate::{
     id::ServerId,
+    model::RestoreNumber,
     secrets::{SealingKeyPair, WrapError},
     wire,
 };
 
 /// Name of the file in the data directory.
-const FILE_NAME: &str = "identity";
+pub const FILE_NAME: &str = "identity";
 
 /// The identity could not be read or written. Nothing was changed.
 #[derive(Debug, thiserror::Error)]
@@ -72,6 +73,8 @@ pub struct Identity {
     pub sealing: Arc<SealingKeyPair>,
     /// The cluster CA.
     pub authority: Authority,
+    /// The restore from which this disk of the server stems.
+    pub restore: RestoreNumber,
 }
 
 /// Secret of 32 bytes. Its `Debug` output omits the bytes.
@@ -94,6 +97,8 @@ struct Stored {
     sealing: String,
     authority_key: String,
     authority_certificate: Vec<u8>,
+    #[serde(default)]
+    restore: RestoreNumber,
 }
 
 impl Identity {
@@ -109,6 +114,7 @@ impl Identity {
             next: None,
             sealing: Arc::new(SealingKeyPair::generate()),
             authority: Authority::generate()?,
+            restore: RestoreNumber::default(),
         })
     }
 
@@ -140,7 +146,15 @@ impl Identity {
             }
             Err(source) => return Err(Error::File { path, source }),
         };
-        let stored: Stored = wire::decode(&bytes).map_err(|_| Error::Damaged(path))?;
+        Self::parse(&bytes, &path)
+    }
+
+    /// Reads an identity from the content of its file. Errors name `path`.
+    ///
+    /// # Errors
+    /// The content is damaged.
+    pub fn parse(bytes: &[u8], path: &Path) -> Result<Self, Error> {
+        let stored: Stored = wire::decode(bytes).map_err(|_| Error::Damaged(path.to_owned()))?;
         let certificate = CertificateDer::from(stored.authority_certificate);
         let authority_key = KeyPair::from_base64(&stored.authority_key)?;
         Ok(Self {
@@ -150,6 +164,7 @@ impl Identity {
             next: stored.next.as_deref().map(KeyPair::from_base64).transpose()?.map(Arc::new),
             sealing: Arc::new(SealingKeyPair::from_base64(&stored.sealing)?),
             authority: Authority::from_parts(authority_key, certificate),
+            restore: stored.restore,
         })
     }
 
@@ -215,6 +230,7 @@ impl Identity {
             sealing: self.sealing.to_base64().to_string(),
             authority_key: self.authority.key().to_base64(),
             authority_certificate: self.authority.certificate().to_vec(),
+            restore: self.restore,
         };
         let path = data_dir.join(FILE_NAME);
         let bytes = wire::encode(&stored).map_err(|_| Error::Damaged(path.clone()))?;

@@ -259,6 +259,7 @@ pub async fn join(
             next: None,
             sealing,
             authority: Authority::from_parts(authority_key, certificate),
+            restore: Default::default(),
         },
         first_peer: admission.first_peer,
         token: admission.token,

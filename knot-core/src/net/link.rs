@@ -137,6 +137,7 @@ async fn serve_stream(
             let standing = Standing {
                 now: Timestamp::now(),
                 rebuilding: shared.replica.is_rebuilding(),
+                restored: shared.replica.is_restored(),
                 root: shared.replica.root().sum(),
                 removed: *shared.removed.borrow(),
             };

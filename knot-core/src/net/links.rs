@@ -8,7 +8,7 @@ use tokio::sync::{Notify, watch};
 use uuid::Uuid;
 
 use super::peer::{CLOSE_DUPLICATE, Hello};
-use crate::{clock::Timestamp, id::ServerId};
+use crate::{clock::Timestamp, id::ServerId, model::RestoreNumber};
 
 /// Reachability of a member.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -141,10 +141,15 @@ impl PeerLinks {
         self.lock().get(&peer).map(|link| link.connection.clone())
     }
 
-    /// Returns the connection of the link to another run of the same server.
+    /// Returns the restore number of a linked peer.
+    pub(super) fn restore_of(&self, peer: ServerId) -> Option<RestoreNumber> {
+        self.lock().get(&peer).map(|link| link.hello.restore)
+    }
+
+    /// Returns the connection of the link to another run of the same server and restore.
     pub(super) fn connection_of_other_run(&self, hello: &Hello) -> Option<Connection> {
         let links = self.lock();
-        let link = links.get(&hello.server)?;
+        let link = links.get(&hello.server).filter(|link| link.hello.restore == hello.restore)?;
         let other = link.hello.process != hello.process && link.connection.close_reason().is_none();
         other.then(|| link.connection.clone())
     }

@@ -13,6 +13,7 @@ use crate::{
     agent::Enrol,
     clock::Timestamp,
     id::ServerId,
+    model::RestoreNumber,
     version::Protocols,
     wire::{self, MAX_UNAUTHENTICATED_FRAME},
 };
@@ -48,6 +49,12 @@ pub(super) struct Hello {
     pub(super) now: Timestamp,
     #[serde(default)]
     pub(super) protocol: Protocols,
+    /// The restore from which the sender's disk stems.
+    #[serde(default)]
+    pub(super) restore: RestoreNumber,
+    /// The latest restore of the receiver that the sender knows.
+    #[serde(default)]
+    pub(super) your_restore: RestoreNumber,
 }
 
 impl Hello {
@@ -66,6 +73,8 @@ pub(super) struct Standing {
     /// The sum in the fingerprint of everything that the sender holds.
     pub(super) root: [u64; 4],
     pub(super) rebuilding: bool,
+    #[serde(default)]
+    pub(super) restored: bool,
     /// Whether the sender knows that it is no longer a member.
     pub(super) removed: bool,
 }

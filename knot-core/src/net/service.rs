@@ -36,6 +36,7 @@ use super::{
     own_keys::OwnKeys,
     peer::{self, CLOSE_REFUSED, CLOSE_STOPPING, HANDSHAKE_TIMEOUT},
     removed_servers,
+    replaced::{self, Terms},
     server_config::server_config,
     shared::{ClusterStatus, Shared},
     socket::Socket,
@@ -92,7 +93,27 @@ impl Service {
         replica: Replica,
         socket: impl Into<Socket>,
     ) -> Result<Self, Error> {
-        let socket = socket.into();
+        let (net, tasks) = Self::prepare(identity, replica, socket.into())?;
+        Ok(Self { net, tasks: tasks() })
+    }
+
+    /// Like [`Service::start`], but the network neither dials nor accepts anything. For a copy of a
+    /// server that must not reach its cluster.
+    ///
+    /// # Errors
+    /// The endpoint could not be created.
+    pub fn isolated(identity: Arc<Identity>, replica: Replica) -> Result<Self, Error> {
+        let socket = bind(SocketAddr::from(([127, 0, 0, 1], 0)))?;
+        let (net, _) = Self::prepare(identity, replica, socket.into())?;
+        Ok(Self { net, tasks: JoinSet::new() })
+    }
+
+    /// Returns the network, and a function that starts its tasks.
+    fn prepare(
+        identity: Arc<Identity>,
+        replica: Replica,
+        socket: Socket,
+    ) -> Result<(Net, impl FnOnce() -> JoinSet<()>), Error> {
         let key_registry = Arc::new(KeyRegistry::default());
         let own_keys = Arc::new(OwnKeys::new(&identity)?);
         let config = server_config(&key_registry, own_keys.for_peer(identity.server))?;
@@ -121,6 +142,7 @@ impl Service {
             removed: Arc::new(watch::Sender::new(false)),
             cluster_status: Arc::default(),
             refused_by: Arc::default(),
+            terms: Arc::default(),
             stop: CancellationToken::new(),
         };
         let swim_task = SwimTask {
@@ -131,13 +153,17 @@ impl Service {
             links: shared.links.clone(),
             stop: shared.stop.clone(),
         };
-        let mut tasks = JoinSet::new();
-        tasks.spawn(accept(shared.clone()));
-        tasks.spawn(swim::run(swim_task, events));
-        tasks.spawn(follow(shared.clone(), addresses));
-        tasks.spawn(maintenance::run(shared.clone()));
-        tasks.spawn(removed_servers::poll_removed_servers(shared.clone()));
-        Ok(Self { net: Net { shared }, tasks })
+        let net = Net { shared: shared.clone() };
+        let start = move || {
+            let mut tasks = JoinSet::new();
+            tasks.spawn(accept(shared.clone()));
+            tasks.spawn(swim::run(swim_task, events));
+            tasks.spawn(follow(shared.clone(), addresses));
+            tasks.spawn(maintenance::run(shared.clone()));
+            tasks.spawn(removed_servers::poll_removed_servers(shared));
+            tasks
+        };
+        Ok((net, start))
     }
 
     /// Returns a handle to the network.
@@ -223,11 +249,16 @@ impl Net {
         self.shared.cluster_status.subscribe()
     }
 
-    /// Restores the status that an earlier run of this server has stored.
+    /// Sets a status that was learned elsewhere, for example by an earlier run of this server.
     pub fn restore_cluster_status(&self, status: ClusterStatus) {
         if status != ClusterStatus::Member {
             self.shared.record_removal(status);
         }
+    }
+
+    /// Watches the terms of all spaces, which members send to a [`ClusterStatus::Replaced`] server.
+    pub fn terms(&self) -> watch::Receiver<Terms> {
+        self.shared.terms.subscribe()
     }
 
     /// Watches a flag that becomes true once this server learns that it is no longer a member.
@@ -344,6 +375,7 @@ async fn follow(shared: Shared, addresses: watch::Sender<Vec<ServerAddress>>) {
             close_revoked(&shared);
         }
         if subject.kind == Server::KIND {
+            replaced::follow(&shared, ServerId(subject.uuid));
             shared.swim.set_members(dial_peers(&shared, &mut diallers)).await;
             publish_addresses(&shared, &addresses).await;
         }

@@ -19,6 +19,7 @@ use super::{
     key_registry::KeyRegistry,
     links::PeerLinks,
     own_keys::OwnKeys,
+    replaced::Terms,
     swim::Swim,
 };
 use crate::{
@@ -40,6 +41,8 @@ pub enum ClusterStatus {
     /// Another server joined with the same token and is the member, or this server's key was
     /// retired.
     Superseded,
+    /// The server was restored from a backup, and this run is that of its old disk.
+    Replaced,
 }
 
 /// State that the handle and all tasks of the network share.
@@ -64,6 +67,8 @@ pub(super) struct Shared {
     pub(super) cluster_status: Arc<watch::Sender<ClusterStatus>>,
     /// Peers that reject this run, because another run of this server is linked to them.
     pub(super) refused_by: Arc<watch::Sender<BTreeSet<ServerId>>>,
+    /// The terms that a member has last sent to this run, if it was replaced.
+    pub(super) terms: Arc<watch::Sender<Terms>>,
     pub(super) stop: CancellationToken,
 }
 
@@ -87,6 +92,11 @@ impl Shared {
                     server = %self.identity.server, key = %self.own_keys.current(),
                     "this server is not a member: another server joined with the same token. Join \
                      again with a new token and an empty data directory"
+                ),
+                ClusterStatus::Replaced => tracing::error!(
+                    server = %self.identity.server,
+                    "this server was replaced by one that was restored from a backup. To keep its \
+                     edits, stop it and `import` its data directory on a member"
                 ),
                 _ => tracing::error!(
                     removed_here = ?self.removed_here(),

@@ -117,6 +117,8 @@ pub(crate) struct Shown {
     root: RwLock<Fingerprint>,
     /// See [`Replica::set_rebuilding`](super::Replica::set_rebuilding).
     pub(super) rebuilding: AtomicBool,
+    /// See [`Replica::set_restored`](super::Replica::set_restored).
+    pub(super) restored: AtomicBool,
     /// Number of items that anti-entropy has requested from each peer.
     pub(super) pulled: RwLock<BTreeMap<ServerId, u64>>,
     /// How often updates for each peer were dropped.

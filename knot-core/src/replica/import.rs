@@ -69,12 +69,12 @@ impl Replica {
                         .iter()
                         .filter(|tombstone| !known(&tombstone.doc))
                         .count();
-                    self.write_updates(updates).await?;
+                    self.merge(updates).await?;
                     imported.deleted += new;
                 }
                 ImportItem::Document { doc, updates, damaged } => {
                     let before = self.heads_of(doc);
-                    self.write_updates(updates).await?;
+                    self.merge(updates).await?;
                     imported.documents += 1;
                     imported.damaged += usize::from(damaged);
                     imported.changed += usize::from(before != self.heads_of(doc));
@@ -114,7 +114,12 @@ impl Replica {
         self.shown.read(|index| Some(index.documents.get(&doc)?.heads.to_vec()))
     }
 
-    async fn write_updates(&self, updates: Updates) -> Result<(), EditError> {
+    /// Merges changes, tombstones and records in one commit, as if a peer had sent them. Ignores the
+    /// changes of deleted documents.
+    ///
+    /// # Errors
+    /// The commit failed.
+    pub async fn merge(&self, updates: Updates) -> Result<(), EditError> {
         let (reply, response) = oneshot::channel();
         let reply = Box::new(move |outcome| drop(reply.send(outcome)));
         self.send(Input::Import { updates, reply }).await?;

@@ -54,6 +54,17 @@ impl Replica {
         self.shown.rebuilding.store(rebuilding, Relaxed);
     }
 
+    /// Marks this replica as one whose data is from a backup, or removes the mark. A peer that has
+    /// caught up with such a replica may still be out of date.
+    pub fn set_restored(&self, restored: bool) {
+        self.shown.restored.store(restored, Relaxed);
+    }
+
+    /// Returns the mark of [`Replica::set_restored`].
+    pub fn is_restored(&self) -> bool {
+        self.shown.restored.load(Relaxed)
+    }
+
     /// Returns the mark of [`Replica::set_rebuilding`].
     pub fn is_rebuilding(&self) -> bool {
         self.shown.rebuilding.load(Relaxed)

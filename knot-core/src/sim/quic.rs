@@ -157,6 +157,7 @@ impl Cluster {
                 next: None,
                 sealing: sealing(random(&mut rng))?,
                 authority: authority().map_err(to_failure)?,
+                restore: Default::default(),
             };
             let (identity, disk) = (Arc::new(identity), Disk::default());
             let address = address(at, 0);

@@ -189,6 +189,7 @@ impl TestCluster {
                 next: None,
                 sealing: SealingKeyPair::generate().into(),
                 authority: Authority::of_key(KeyPair::from_seed(&secret).unwrap()).unwrap(),
+                restore: Default::default(),
             })
             .collect();
         let sockets: Vec<_> =

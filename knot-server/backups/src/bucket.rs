@@ -4,6 +4,7 @@ use std::{collections::BTreeMap, fmt, ops::Range, sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use futures_util::{StreamExt as _, TryStreamExt as _};
+use knot_core::clock::Timestamp;
 use object_store::{
     ObjectMeta, ObjectStore, ObjectStoreExt as _, PutMode, RetryConfig, aws::AmazonS3Builder,
     azure::MicrosoftAzureBuilder, gcp::GoogleCloudStorageBuilder, local::LocalFileSystem,
@@ -77,6 +78,8 @@ pub struct Object {
     pub name: String,
     /// The size in bytes.
     pub size: u64,
+    /// When the object was written, by the store's clock.
+    pub created: Timestamp,
 }
 
 /// The objects of one cluster. Objects are created and deleted, but never overwritten.
@@ -176,7 +179,11 @@ impl Bucket {
     /// # Errors
     /// The store fails.
     pub async fn list(&self, directory: &str) -> Result<Vec<Object>, Error> {
-        let object = |meta: ObjectMeta| Object { name: meta.location.into(), size: meta.size };
+        let object = |meta: ObjectMeta| Object {
+            name: meta.location.into(),
+            size: meta.size,
+            created: Timestamp(meta.last_modified.timestamp_millis()),
+        };
         let listing = self.0.list(Some(&directory.into())).take(MAX_LISTED + 1);
         let mut objects: Vec<_> = listing.map_ok(object).try_collect().await?;
         if objects.len() > MAX_LISTED {

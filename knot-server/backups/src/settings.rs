@@ -143,7 +143,7 @@ pub async fn rotate_keys(keyring: &Keyring, author: Author) -> Result<(), Error>
     let name = format!("{number:03}{:04x}", rand::random::<u16>());
     let password = format!("{:032x}", rand::random::<u128>());
     let password = seal(keyring, &format!("volume_keys/{name}"), &password)?;
-    let drill_key = x25519::Identity::generate().to_string();
+    let drill_key = generate_key().to_string();
     let drill_key = seal(keyring, "drill_key", drill_key.expose_secret())?;
     let edit = keyring.replica().put(BackupSettings::id(), author, move |settings| {
         settings.set(BackupSettings::drill_key, drill_key);
@@ -154,11 +154,18 @@ pub async fn rotate_keys(keyring: &Keyring, author: Author) -> Result<(), Error>
     Ok(())
 }
 
+/// Creates a secret age key.
+#[expect(deprecated, reason = "the `age` of current distributions opens no post-quantum keys")]
+pub fn generate_key() -> x25519::Identity {
+    x25519::Identity::generate()
+}
+
 fn seal(keyring: &Keyring, field: &str, secret: &str) -> Result<Sealed, SealError> {
     keyring.seal(SecretLocation { doc: BackupSettings::id().into(), field }, secret.as_bytes())
 }
 
 fn open(keyring: &Keyring, field: &str, sealed: &Sealed) -> Result<String, Error> {
-    let secret = keyring.open(SecretLocation { doc: BackupSettings::id().into(), field }, sealed)?;
+    let secret =
+        keyring.open(SecretLocation { doc: BackupSettings::id().into(), field }, sealed)?;
     Ok(secret.expose_text().ok_or(OpenError::Damaged)?.to_owned())
 }

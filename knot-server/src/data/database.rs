@@ -10,7 +10,7 @@ use knot_core::{
     store::{self, Store},
     with_causes,
 };
-use knot_spaces::freshness::{DataFreshness, mark_restored};
+use knot_spaces::freshness::{DataFreshness, Freshness, mark_restored};
 use knot_stores::{RemoteStore, StoreUrl};
 use tokio::sync::watch;
 
@@ -102,6 +102,7 @@ pub(crate) fn open_or_salvage(
         }
         rebuild::begin(config, Cause::Incomplete)?;
     }
+    replica.set_restored(DataFreshness::new(dir).now() == Freshness::Restored);
     replica.set_rebuilding(Rebuild::read(dir)?.is_some());
     Ok((database, replica))
 }

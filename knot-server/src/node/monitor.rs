@@ -48,6 +48,7 @@ impl Monitor {
         let vitals = self.sample(disk);
         let Node { replica, net, health, .. } = &self.node;
         let is_last = self.node.healthy_peers().is_empty();
+        replica.set_restored(self.node.freshness.now() == Freshness::Restored);
         health.set(Readiness { is_last, ..vitals.faults.iter().copied().collect() });
         net.agents().set_draining(vitals.faults.contains(&Fault::Draining));
         let is_current =

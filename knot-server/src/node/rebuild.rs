@@ -5,7 +5,7 @@ use std::{sync::Once, time::Duration};
 
 use futures_util::future::join_all;
 use knot_core::{
-    id::{Author, ServerId},
+    id::Author,
     model::{DataKey, SessionKey, Space, SpaceStatus},
     net::CatchUpError,
     replica::{EditError, Replica},
@@ -17,7 +17,7 @@ use tokio::time::sleep;
 use super::{Error, Node, setup::put_own_document};
 use crate::{
     data::{OpenError, members, rebuild::Rebuild},
-    health::{Fault, Vitals, counted},
+    health::counted,
 };
 
 /// How long to wait for the data of the peers before asking them again.
@@ -73,8 +73,7 @@ impl Node {
             let peers = self.net.links().linked();
             let results =
                 join_all(peers.iter().map(|peer| self.net.catch_up(*peer, CATCH_UP_TIMEOUT))).await;
-            let mut sources = peers.iter().zip(&results).filter(|(_, result)| result.is_ok());
-            let caught_up = sources.any(|(peer, _)| self.is_current(*peer))
+            let caught_up = results.contains(&Ok(()))
                 && !results.contains(&Err(CatchUpError::Interrupted))
                 && peers == self.net.links().linked();
             if caught_up || trusted {
@@ -86,12 +85,6 @@ impl Node {
                 warning.call_once(|| tracing::warn!("all reachable peers are rebuilding too"));
             }
         }
-    }
-
-    /// Returns whether a peer's data is not from a backup.
-    fn is_current(&self, peer: ServerId) -> bool {
-        Vitals::of(&self.replica, peer)
-            .is_some_and(|vitals| !vitals.faults.contains(&Fault::Restored))
     }
 
     /// Creates the documents without which the server cannot work, if they were lost.

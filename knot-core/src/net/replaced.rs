@@ -1,0 +1,94 @@
+//! Keeps out the old disk of a server that was restored from a backup.
+//!
+//! Both have the same id and keys, but the restored server has a larger [`RestoreNumber`]. Members
+//! link only to the largest one. The *replaced* run gets no data except the terms of all spaces, so
+//! that it can stop its copies of those that run elsewhere by now.
+
+use std::{collections::BTreeMap, time::Duration};
+
+use quinn::{Connection, RecvStream, SendStream};
+use tokio::time::timeout;
+use uuid::Uuid;
+
+use super::{
+    peer::{CLOSE_REFUSED, Established},
+    shared::{ClusterStatus, Shared},
+};
+use crate::{
+    id::{Id, ServerId},
+    model::{RestoreNumber, Server, Space},
+    schema::Entity as _,
+    wire::{self, MAX_PEER_FRAME},
+};
+
+/// Time limit for sending the terms.
+const TERMS_TIMEOUT: Duration = Duration::from_secs(10);
+const REASON: &[u8] = b"a server that was restored from a backup has replaced this run";
+
+/// The term of each space's placement, and `u64::MAX` for deleted spaces.
+pub type Terms = BTreeMap<Uuid, u64>;
+
+/// Returns the largest restore number of a server that this one knows.
+pub(super) fn latest_restore(shared: &Shared, server: ServerId) -> RestoreNumber {
+    let stored = shared.replica.get(Id::<Server>::from_uuid(server.0)).map(|one| one.restore);
+    stored.max(shared.links.restore_of(server)).unwrap_or_default()
+}
+
+/// Returns a new connection, unless one of its two ends has been replaced.
+pub(super) async fn admit(
+    shared: &Shared,
+    connection: &Connection,
+    mut established: Established,
+) -> Option<Established> {
+    let Established { hello, send, receive } = &mut established;
+    if hello.your_restore > shared.identity.restore {
+        shared.record_removal(ClusterStatus::Replaced);
+        timeout(TERMS_TIMEOUT, receive_terms(shared, receive)).await.ok();
+    } else if hello.restore < latest_restore(shared, hello.server) {
+        if shared.links.record_refused_run(hello) {
+            tracing::warn!(peer = %hello.server, "rejected the old disk of a restored server");
+        }
+        timeout(TERMS_TIMEOUT, send_terms(shared, connection, send)).await.ok();
+    } else if *shared.cluster_status.borrow() != ClusterStatus::Replaced {
+        close_if_older(shared, hello.server, hello.restore);
+        return Some(established);
+    }
+    connection.close(CLOSE_REFUSED, REASON);
+    None
+}
+
+/// Acts on the restore number in a server's document.
+pub(super) fn follow(shared: &Shared, server: ServerId) {
+    let latest = latest_restore(shared, server);
+    if server == shared.identity.server && latest > shared.identity.restore {
+        shared.record_removal(ClusterStatus::Replaced);
+    }
+    close_if_older(shared, server, latest);
+}
+
+fn close_if_older(shared: &Shared, server: ServerId, latest: RestoreNumber) {
+    if let Some(connection) = shared.links.connection(server)
+        && shared.links.restore_of(server) < Some(latest)
+    {
+        connection.close(CLOSE_REFUSED, REASON);
+    }
+}
+
+async fn send_terms(shared: &Shared, connection: &Connection, send: &mut SendStream) {
+    let live = shared.replica.list::<Space>().into_iter();
+    let deleted = shared.replica.tombstones(Space::KIND).into_iter();
+    let terms = live
+        .map(|space| (space.id().uuid(), space.placement.term))
+        .chain(deleted.map(|tombstone| (tombstone.doc.uuid, u64::MAX)));
+    // An entry has fewer than 32 bytes.
+    let terms: Terms = terms.take(MAX_PEER_FRAME / 32).collect();
+    if wire::write_frame(send, &terms, MAX_PEER_FRAME).await.is_ok() {
+        connection.closed().await;
+    }
+}
+
+async fn receive_terms(shared: &Shared, receive: &mut RecvStream) {
+    if let Ok(Some(terms)) = wire::read_frame(receive, MAX_PEER_FRAME).await {
+        shared.terms.send_replace(terms);
+    }
+}

@@ -1,0 +1,122 @@
+//! Reads a replica's data for a backup, while edits continue.
+
+use std::sync::Arc;
+
+use tokio::sync::oneshot;
+
+use super::{HistoryError, Replica, core::Input};
+use crate::{
+    doc::{Document, LayerPolicy},
+    id::{ChangeHash, DocId},
+    record::{Record, Tombstone},
+    sync::DocChanges,
+};
+
+/// Everything that a replica held at one moment, without the changes themselves. The default is
+/// empty.
+#[derive(Debug, Default)]
+pub struct Cut {
+    // All three are sorted.
+    documents: Vec<(DocId, Arc<[ChangeHash]>)>,
+    tombstones: Vec<Tombstone>,
+    records: Vec<Record>,
+}
+
+/// What a replica has gained between two cuts.
+#[derive(Debug)]
+pub struct Delta {
+    /// New and edited documents, including deleted ones whose content is still readable.
+    pub documents: Vec<Advance>,
+    /// New tombstones.
+    pub tombstones: Vec<Tombstone>,
+    /// New and replaced records.
+    pub records: Vec<Record>,
+}
+
+/// The heads of a document in two cuts.
+#[derive(Clone, Debug)]
+pub struct Advance {
+    /// The document.
+    pub doc: DocId,
+    /// The earlier heads; none if the document is new.
+    pub from: Arc<[ChangeHash]>,
+    /// The later heads.
+    pub to: Arc<[ChangeHash]>,
+}
+
+impl Cut {
+    /// Returns what this cut has, and an earlier one lacks.
+    pub fn since(&self, earlier: &Self) -> Delta {
+        let documents = paired(&self.documents, &earlier.documents, |(doc, _)| *doc);
+        let documents = documents.map(|((doc, heads), before)| Advance {
+            doc: *doc,
+            from: before.map(|(_, heads)| Arc::clone(heads)).unwrap_or_default(),
+            to: Arc::clone(heads),
+        });
+        let tombstones = paired(&self.tombstones, &earlier.tombstones, |one| one.doc);
+        let records = paired(&self.records, &earlier.records, |one| (one.subject, one.server));
+        Delta {
+            documents: documents.collect(),
+            tombstones: tombstones.map(|(tombstone, _)| *tombstone).collect(),
+            records: records.map(|(record, _)| record.clone()).collect(),
+        }
+    }
+}
+
+/// Returns the items of a sorted list that are new or have changed, each with its earlier state.
+fn paired<'a, T: PartialEq, K: Ord>(
+    later: &'a [T],
+    earlier: &'a [T],
+    key: fn(&T) -> K,
+) -> impl Iterator<Item = (&'a T, Option<&'a T>)> {
+    let mut earlier = earlier.iter().peekable();
+    later.iter().filter_map(move |item| {
+        while earlier.next_if(|before| key(before) < key(item)).is_some() {}
+        let before = earlier.next_if(|before| key(before) == key(item));
+        (before != Some(item)).then_some((item, before))
+    })
+}
+
+impl Replica {
+    /// Returns what this replica holds now.
+    pub fn cut(&self) -> Cut {
+        let mut cut = self.shown.read(|index| {
+            let deleted = index.deleted.iter().map(|(doc, (entry, _))| (doc, entry));
+            let documents = index.documents.iter().chain(deleted);
+            Cut {
+                documents: documents.map(|(doc, entry)| (*doc, Arc::clone(&entry.heads))).collect(),
+                tombstones: index.tombstones.values().copied().collect(),
+                records: index.records.values().cloned().collect(),
+            }
+        });
+        cut.documents.sort_by_key(|(doc, _)| *doc);
+        cut.tombstones.sort_unstable_by_key(|tombstone| tombstone.doc);
+        cut
+    }
+
+    /// Returns the changes of documents after their earlier heads, for [`Replica::merge`]. Edits
+    /// wait while the store reads them, so ask for a few at a time.
+    ///
+    /// # Errors
+    /// The store cannot be read, or the replica has been stopped.
+    pub async fn export(&self, documents: &[Advance]) -> Result<Vec<DocChanges>, HistoryError> {
+        let mut loading = Vec::new();
+        for advance in documents {
+            let (reply, response) = oneshot::channel();
+            let reply = Box::new(move |stored| drop(reply.send(stored)));
+            let load = Input::Load { doc: advance.doc, reply };
+            self.send(load).await.map_err(|_| HistoryError::Stopped)?;
+            loading.push((advance.clone(), response));
+        }
+        let extract =
+            |(Advance { doc, from, .. }, response): (_, oneshot::Receiver<Result<_, _>>)| {
+                let stored = response.blocking_recv().map_err(|_| HistoryError::Stopped)?;
+                let stored = stored.map_err(|error| HistoryError::Store(Arc::new(error)))?;
+                let (document, _) = Document::load(&stored, LayerPolicy::default());
+                Ok(DocChanges { doc, changes: document.changes_since(&from).unwrap_or_default() })
+            };
+        let extracted =
+            tokio::task::spawn_blocking(move || loading.into_iter().map(extract).collect());
+        extracted.await.map_err(|_| HistoryError::Stopped)?
+    }
+}
