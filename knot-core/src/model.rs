@@ -7,6 +7,7 @@ mod cluster;
 mod group;
 mod host_policy;
 mod limits;
+mod notifications;
 mod provider;
 mod space;
 mod template;
@@ -20,6 +21,7 @@ pub use cluster::{
 pub use group::{Group, Role};
 pub use host_policy::{HostAccess, HostPolicy, ParseHostAccessError};
 pub use limits::{Amount, Amounts, DefaultLimits, Resource};
+pub use notifications::Notifications;
 pub use provider::{Provider, ProviderTrust};
 pub use space::{
     DesiredState, Forward, Move, Notice, NoticeKind, ObservedState, Ownership, Placement,
@@ -44,6 +46,7 @@ pub fn schema() -> Schema {
         .with::<Group>()
         .with::<HostKey>()
         .with::<HostPolicy>()
+        .with::<Notifications>()
         .with::<Provider>()
         .with::<Role>()
         .with::<Server>()
