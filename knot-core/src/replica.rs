@@ -33,7 +33,7 @@ pub use authored::{ChangeKind, ServerChange, ServerChanges};
 pub use changes::{Changes, Event};
 pub use durable::DurableError;
 pub use export::{Advance, Cut, Delta};
-pub use history::HistoryError;
+pub use history::{HistoryError, difference};
 pub use import::{ImportError, Imported};
 pub use inventory::InventoryItem;
 pub use records::UnreadableRecord;
@@ -131,6 +131,11 @@ impl<E: Entity> Doc<E> {
     /// Returns the heads of the held changes.
     pub fn heads(&self) -> &[ChangeHash] {
         &self.entry.heads
+    }
+
+    /// Returns the values of all keys, including those that the type does not declare.
+    pub fn fields(&self) -> &Fields {
+        &self.entry.view.fields
     }
 
     /// Returns the fields that have several concurrent values. The value that readers get comes

@@ -90,7 +90,7 @@ impl<E, T> Field<E, T> {
     }
 
     /// Returns the key under which the field is stored.
-    pub(crate) const fn key(&self) -> &'static str {
+    pub const fn key(&self) -> &'static str {
         self.name
     }
 }
@@ -147,7 +147,7 @@ impl Schema {
     }
 
     /// Returns the merge rule of a key, which is that of its field.
-    pub(crate) fn rule(&self, kind: Kind, key: &str) -> MergeRule {
+    pub fn rule(&self, kind: Kind, key: &str) -> MergeRule {
         let name = key.split_once('/').map_or(key, |(name, _)| name);
         self.kinds
             .get(&kind)

@@ -1,6 +1,6 @@
 //! The history of a document: who changed what and when, and the document's state at any point.
 
-use std::collections::HashSet;
+use std::collections::{BTreeSet, HashSet};
 
 use automerge::legacy::{Key, OpType};
 
@@ -65,6 +65,22 @@ impl History {
     /// Returns the heads of the latest state.
     pub fn heads(&self) -> Vec<ChangeHash> {
         self.document.heads()
+    }
+
+    /// Returns the heads of the state at a time; none if the document did not exist yet.
+    ///
+    /// Each change has the time of its own server's clock. If that clock was behind, the change still
+    /// counts as later than the changes that it depends on.
+    pub fn heads_at(&self, time: Timestamp) -> Vec<ChangeHash> {
+        let (mut earlier, mut heads) = (HashSet::new(), BTreeSet::new());
+        for node in self.document.layers.values().flat_map(|layer| layer.nodes()) {
+            if node.written().1 <= time && node.parents.iter().all(|one| earlier.contains(one)) {
+                heads.retain(|head| !node.parents.contains(head));
+                heads.insert(node.hash);
+                earlier.insert(node.hash);
+            }
+        }
+        heads.into_iter().collect()
     }
 
     /// Returns up to `limit` changes, newest first: each change comes before its dependencies. The

@@ -10,7 +10,7 @@ use crate::{
     doc::history::{History, UnknownHeads},
     id::{Author, ChangeHash, DocId, Id},
     replica::index::Entry,
-    schema::{Entity, Field, Fields, Scalar, View},
+    schema::{Entity, Field, Fields, MergeRule, Scalar, View},
     store::Error as StoreError,
 };
 
@@ -90,7 +90,8 @@ impl Replica {
     /// Writes a change that restores a document to its state at the given heads.
     ///
     /// This includes fields that this version does not know. Fields that are already equal are not
-    /// written.
+    /// written. A revert never lowers a field whose largest value wins, and only removes from fields
+    /// in which removals win.
     ///
     /// # Errors
     /// Fails if the heads are not held here, and for the same reasons as [`Replica::edit`].
@@ -121,9 +122,16 @@ impl Replica {
             HistoryError::Store(error) => EditError::Commit(CommitError::Store(error)),
             error => EditError::Refused(error.to_string()),
         })?;
+        let schema = Arc::clone(&self.schema);
         let edit = Box::new(move |now: Option<&Entry>| {
             let now = now.map(|entry| &entry.view.fields);
-            Ok(difference(now.unwrap_or(&Fields::new()), &then.fields))
+            let mut puts = difference(now.unwrap_or(&Fields::new()), &then.fields);
+            puts.retain(|key, value| match schema.rule(doc.kind, key) {
+                MergeRule::Register => true,
+                MergeRule::RemovalWins => *value == Scalar::Null,
+                MergeRule::LargestWins => false,
+            });
+            Ok(puts)
         });
         let time = Timestamp::now();
         self.ask(|reply| Input::Edit { doc, must_exist: true, author, time, edit, reply }).await
@@ -131,7 +139,7 @@ impl Replica {
 }
 
 /// Returns the writes that turn `now` into `then`.
-fn difference(now: &Fields, then: &Fields) -> BTreeMap<String, Scalar> {
+pub fn difference(now: &Fields, then: &Fields) -> BTreeMap<String, Scalar> {
     let removed = now.keys().filter(|key| !then.contains_key(*key));
     let removed = removed.map(|key| (key.clone(), Scalar::Null));
     let changed = then.iter().filter(|(key, value)| now.get(*key) != Some(*value));

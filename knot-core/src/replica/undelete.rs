@@ -9,7 +9,7 @@ use crate::{
     clock::Timestamp,
     doc::{MAX_EDIT, MAX_PUTS},
     id::{Author, ChangeHash, DocId, Id},
-    schema::{Entity, Scalar},
+    schema::{Entity, Fields, Scalar},
 };
 
 /// An error that prevented an undelete. No document was created.
@@ -66,7 +66,7 @@ impl Replica {
         let new = DocId { kind: doc.kind, uuid: Uuid::now_v7() };
         let mut heads = Vec::new();
         for puts in split(fields) {
-            match self.put_fields(new, author, puts).await {
+            match self.put_fields(new, author, |_| puts).await {
                 Ok(written) => heads = written,
                 Err(error) => {
                     let delete =
@@ -83,13 +83,19 @@ impl Replica {
         Ok((new, heads))
     }
 
-    async fn put_fields(
+    /// Edits or creates a document of any kind, and returns its new heads. `puts` receives the current
+    /// fields, and returns the values to write.
+    ///
+    /// # Errors
+    /// The same as for [`Replica::put`].
+    pub async fn put_fields(
         &self,
         doc: DocId,
         author: Author,
-        puts: BTreeMap<String, Scalar>,
+        puts: impl FnOnce(&Fields) -> BTreeMap<String, Scalar> + Send + 'static,
     ) -> Result<Vec<ChangeHash>, EditError> {
-        let edit: EditFn = Box::new(move |_| Ok(puts));
+        let edit: EditFn =
+            Box::new(move |now| Ok(puts(now.map_or(&Fields::new(), |now| &now.view.fields))));
         let time = Timestamp::now();
         self.ask(|reply| Input::Edit { doc, must_exist: false, author, time, edit, reply }).await
     }

@@ -112,6 +112,9 @@ async fn history_shows_authors_and_restores_any_state() {
     let now = replica.get(note(1)).unwrap();
     assert_eq!((now.text.as_str(), now.readers.len()), ("one", 0));
     assert_eq!(replica.history(note(1)).await.unwrap().len(), 4, "a revert is a change too");
+    replica.revert(note(1), &second, BERT).await.unwrap();
+    let now = replica.get(note(1)).unwrap();
+    assert_eq!((now.text.as_str(), now.readers.len()), ("two", 0), "a removed reader stays out");
 
     let unknown = [ChangeHash([9; 32])];
     assert!(matches!(replica.at(note(1), &unknown).await, Err(HistoryError::UnknownHeads(_))));
