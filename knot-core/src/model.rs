@@ -31,7 +31,9 @@ pub use space::{
 pub use template::{
     Parameter, ParameterKind, ParsePartError, Port, Protocol, Template, TimeRange, is_path,
 };
-pub use user::{Authority, Basis, Passkey, SignIn, SignIns, Token, UsedOnce, User, UserKey};
+pub use user::{
+    Authority, Basis, Passkey, Restriction, SignIn, SignIns, Token, UsedOnce, User, UserKey,
+};
 pub use variable::Variable;
 
 use crate::schema::Schema;

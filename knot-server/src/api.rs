@@ -27,6 +27,7 @@ mod offers;
 mod pages;
 mod ports;
 mod providers;
+mod restriction;
 mod roles;
 mod scim;
 mod seal;

@@ -7,11 +7,14 @@
 //! - **A credential names the resets that it was created under**, as a [`Basis`]. With any other
 //!   basis it is void. So a reset also ends what a thief adds in another partition.
 
+mod keys;
+
 use std::{collections::BTreeSet, fmt, str::FromStr};
 
 use serde::{Deserialize, Serialize};
 use sha2::{Digest as _, Sha256};
 
+pub use self::keys::{Passkey, Restriction, UserKey};
 use super::{
     Provider,
     limits::{Amount, Resource},
@@ -93,7 +96,8 @@ impl User {
         self.totp.get(&self.basis()).filter(|secret| !secret.is_empty())
     }
 
-    /// Returns whether the user can sign in with two factors: with an authenticator app or a passkey.
+    /// Returns whether the user has an authenticator app or a passkey. An expired passkey counts, so
+    /// that its expiry does not let a password set up a new second factor.
     pub fn has_second_factor(&self) -> bool {
         self.totp_secret().is_some() || self.valid_passkeys().next().is_some()
     }
@@ -112,24 +116,22 @@ impl User {
         codes.keys().for_each(|hash| edit.remove_entry(Self::recovery_codes, hash));
     }
 
-    /// Returns an SSH key, if it signs the user in.
+    /// Returns an SSH key that no reset has ended. It may have expired.
     pub fn key(&self, fingerprint: &str) -> Option<&UserKey> {
         self.keys.get(fingerprint).filter(|key| key.basis == self.basis())
     }
 
-    /// Returns the passkeys that sign the user in, with their ids.
+    /// Returns the passkeys that no reset has ended, with their ids. They may have expired.
     pub fn valid_passkeys(&self) -> impl Iterator<Item = (&str, &Passkey)> {
         let basis = self.basis();
         let valid = self.passkeys.iter().filter(move |(_, passkey)| passkey.basis == basis);
         valid.map(|(id, passkey)| (id.as_str(), passkey))
     }
 
-    /// Returns the SSH keys that sign the user in: their fingerprints, and their lines in the format
-    /// of `authorized_keys`.
-    pub fn valid_keys(&self) -> impl Iterator<Item = (&str, &str)> {
+    /// Returns the SSH keys that no reset has ended. They may have expired.
+    pub fn valid_keys(&self) -> impl Iterator<Item = &UserKey> {
         let basis = self.basis();
-        let valid = self.keys.iter().filter(move |(_, key)| key.basis == basis);
-        valid.map(|(fingerprint, key)| (fingerprint.as_str(), key.line.as_str()))
+        self.keys.values().filter(move |key| key.basis == basis)
     }
 }
 
@@ -227,83 +229,6 @@ impl crate::schema::MapKey for Basis {
         key.parse().ok()
     }
 }
-
-/// An SSH key of a user.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct UserKey {
-    /// The basis that the key was added under.
-    pub basis: Basis,
-    /// Whether the user had signed in with a second factor when adding the key.
-    pub second_factor: bool,
-    /// The key in the format of `authorized_keys`, with its label as the comment.
-    pub line: String,
-}
-
-impl UserKey {
-    /// Precedes the line of a key with `second_factor`. No key type has this name.
-    const SECOND_FACTOR: &str = "second-factor ";
-}
-
-impl fmt::Display for UserKey {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let second_factor = if self.second_factor { Self::SECOND_FACTOR } else { "" };
-        write!(f, "{} {second_factor}{}", self.basis, self.line)
-    }
-}
-
-impl FromStr for UserKey {
-    type Err = ();
-
-    fn from_str(text: &str) -> Result<Self, ()> {
-        let (basis, line) = text.split_once(' ').ok_or(())?;
-        let strong = line.strip_prefix(Self::SECOND_FACTOR);
-        Ok(Self {
-            basis: basis.parse()?,
-            second_factor: strong.is_some(),
-            line: strong.unwrap_or(line).to_owned(),
-        })
-    }
-}
-
-by_text!([] UserKey);
-
-/// A passkey of a user: the public key of an authenticator, such as a phone.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Passkey {
-    /// The basis that the passkey was added under.
-    pub basis: Basis,
-    /// When the user added it.
-    pub created: Timestamp,
-    /// The public key and the authenticator's properties, as JSON.
-    pub credential: String,
-    /// The user's name for it.
-    pub label: String,
-}
-
-impl fmt::Display for Passkey {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        // Neither a basis, nor a number, nor compact JSON contains a line break.
-        let Self { basis, created, credential, label } = self;
-        write!(f, "{basis}\n{}\n{credential}\n{label}", created.0)
-    }
-}
-
-impl FromStr for Passkey {
-    type Err = ();
-
-    fn from_str(text: &str) -> Result<Self, ()> {
-        let mut lines = text.splitn(4, '\n');
-        let mut line = || lines.next().ok_or(());
-        Ok(Self {
-            basis: line()?.parse()?,
-            created: Timestamp(line()?.parse().map_err(|_| ())?),
-            credential: line()?.to_owned(),
-            label: line()?.to_owned(),
-        })
-    }
-}
-
-by_text!([] Passkey);
 
 /// The newest sign-ins of a user that one server accepted, as its record about the `User` document.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -412,21 +337,9 @@ mod tests {
     }
 
     #[test]
-    fn passkeys_round_trip() {
-        let passkey = Passkey {
-            basis: Basis::of(&marks(&["a"])),
-            created: Timestamp(1_700_000_000_000),
-            credential: r#"{"cred":"AA"}"#.to_owned(),
-            label: "Anna's phone\n2".to_owned(),
-        };
-        assert_eq!(Passkey::from_scalar(&passkey.to_scalar()), Some(passkey));
-        assert_eq!("".parse::<Passkey>(), Err(()));
-    }
-
-    #[test]
     fn a_reset_voids_all_credentials() {
         let (basis, line) = (Basis::default(), "ssh-ed25519 AAAA laptop".to_owned());
-        let weak = UserKey { basis, second_factor: false, line };
+        let weak = UserKey { basis, line, ..UserKey::default() };
         let key = UserKey { second_factor: true, ..weak.clone() };
         for key in [&weak, &key] {
             assert_eq!(UserKey::from_scalar(&key.to_scalar()).as_ref(), Some(key));

@@ -9,6 +9,7 @@ use utoipa::ToSchema;
 
 pub use self::activity::*;
 pub use self::host_policy::*;
+pub use self::keys::*;
 pub use self::limits::*;
 pub use self::list::*;
 pub use self::providers::*;
@@ -21,6 +22,7 @@ pub use self::volumes::*;
 mod activity;
 pub mod exec;
 mod host_policy;
+mod keys;
 mod limits;
 mod list;
 pub mod ports;

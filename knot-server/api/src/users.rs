@@ -3,6 +3,8 @@
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
+use crate::{Passkey, SshKey};
+
 use super::Space;
 
 /// A user's name and password. The response contains a session cookie or an API token.
@@ -157,40 +159,6 @@ pub struct Credentials {
     pub second_factor: SecondFactor,
 }
 
-/// A passkey: a key on a user's phone, computer or security key, with which a browser signs in.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
-pub struct Passkey {
-    /// The id that the device has chosen.
-    pub id: String,
-    /// The user's name for it.
-    pub label: String,
-    /// When the user added it.
-    pub created: String,
-}
-
-/// The challenge and the settings with which a browser uses a passkey.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, ToSchema)]
-pub struct PasskeyOptions {
-    /// The options for `navigator.credentials`, in the JSON form that WebAuthn defines.
-    pub options: serde_json::Value,
-}
-
-/// The answer of a user's device to a sign-in with a passkey.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, ToSchema)]
-pub struct PasskeyAnswer {
-    /// The result of `navigator.credentials.get`, in the JSON form that WebAuthn defines.
-    pub answer: serde_json::Value,
-}
-
-/// A passkey to add.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, ToSchema)]
-pub struct AddPasskey {
-    /// The user's name for it.
-    pub label: String,
-    /// The result of `navigator.credentials.create`, in the JSON form that WebAuthn defines.
-    pub answer: serde_json::Value,
-}
-
 /// The second factor of a user.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct SecondFactor {
@@ -283,31 +251,6 @@ pub struct CreatedToken {
     pub token: Token,
     /// The secret for the `Authorization` header. It is not shown again.
     pub secret: String,
-}
-
-/// An SSH key of a user, or an SSH certificate authority.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
-pub struct SshKey {
-    /// `SHA256:` and base64, as `ssh-keygen -l` prints it.
-    pub fingerprint: String,
-    /// The key type, such as `ssh-ed25519`.
-    pub kind: String,
-    /// The key's label: the comment in its line.
-    pub label: String,
-}
-
-/// SSH keys.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
-pub struct SshKeys {
-    /// The keys.
-    pub keys: Vec<SshKey>,
-}
-
-/// An SSH key to add.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
-pub struct AddKey {
-    /// A line in the format of a public key file.
-    pub key: String,
 }
 
 /// A role: a named set of permissions.

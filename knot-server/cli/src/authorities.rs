@@ -11,7 +11,7 @@ use super::context::Context;
 use super::failure::Failure;
 use super::keys::{key_table, read_public_key};
 use super::text::clean;
-use knot_api::{AddKey, SshKey, SshKeys};
+use knot_api::{AddAuthority, SshKey, SshKeys};
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {
@@ -35,7 +35,7 @@ pub(crate) enum Command {
 pub(crate) async fn run(context: &Context, command: Command) -> Result<(), Failure> {
     match command {
         Command::Add { file } => {
-            let request = AddKey { key: read_public_key(&file)? };
+            let request = AddAuthority { key: read_public_key(&file)? };
             let response: ApiResponse<SshKey> = context
                 .client()?
                 .send(Method::POST, &["authorities"], Body::Json(&request))
@@ -62,6 +62,6 @@ async fn list(context: &Context) -> Result<(), Failure> {
                     ca.pub`\n"
                 .to_owned();
         }
-        key_table(response.value.keys, colour)
+        key_table(response.value.keys, response.now, colour)
     })
 }

@@ -42,6 +42,11 @@ pub(crate) fn expiry(at: &str, now: Option<i64>) -> String {
     }
 }
 
+/// Like [`expiry`], but returns `never` if there is no expiry time.
+pub(crate) fn expiry_or_never(at: Option<&str>, now: Option<i64>) -> String {
+    at.map_or_else(|| "never".to_owned(), |at| expiry(at, now))
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -11,20 +11,31 @@ use serde_json::json;
 
 use super::client::{ApiResponse, Body};
 use super::context::Context;
-use super::credentials::Owner;
+use super::credentials::{Owner, expiry_or_never};
 use super::failure::Failure;
+use super::roles::PERMISSIONS;
 use super::text::{clean, table};
-use knot_api::{AddKey, SshKey, SshKeys};
+use knot_api::{AddKey, KeyRestriction, SshKey, SshKeys};
 
 /// Maximum length of a key file, in bytes.
 const MAX_FILE_LEN: u64 = 64 * 1024;
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {
-    /// Add a public key
+    /// Add a public key, or replace its label, scopes and expiry
+    #[command(after_help = PERMISSIONS)]
     Add {
         /// File of the key, such as ~/.ssh/id_ed25519.pub; - reads stdin
         file: PathBuf,
+        /// Permission for which the key can be used (repeatable) [default: all]
+        #[arg(long = "scope", value_name = "PERMISSION")]
+        scopes: Option<Vec<String>>,
+        /// Number of days until the key expires, at most 3650 [default: never]
+        #[arg(long, value_name = "N")]
+        days: Option<u32>,
+        /// Time at which the key expires, such as 2027-03-31T18:00Z
+        #[arg(long, value_name = "TIME", conflicts_with = "days")]
+        expires: Option<String>,
     },
     /// List your keys
     #[command(visible_alias = "list")]
@@ -42,8 +53,9 @@ pub(crate) enum Command {
 /// Runs a subcommand.
 pub(crate) async fn run(context: &Context, command: Command) -> Result<(), Failure> {
     match command {
-        Command::Add { file } => {
-            let request = AddKey { key: read_public_key(&file)? };
+        Command::Add { file, scopes, days, expires } => {
+            let restriction = KeyRestriction { scopes, days, expires };
+            let request = AddKey { key: read_public_key(&file)?, restriction };
             let client = context.client()?;
             let response: ApiResponse<SshKey> =
                 client.send(Method::POST, &["me", "keys"], Body::Json(&request)).await?;
@@ -68,15 +80,22 @@ async fn list(context: &Context) -> Result<(), Failure> {
             return "You have no SSH keys; add one with `knot key add ~/.ssh/id_ed25519.pub`\n"
                 .to_owned();
         }
-        key_table(response.value.keys, colour)
+        key_table(response.value.keys, response.now, colour)
     })
 }
 
-/// Formats SSH keys as a table.
-pub(crate) fn key_table(keys: Vec<SshKey>, colour: bool) -> String {
-    let rows =
-        keys.into_iter().map(|key| [key.label.into(), key.kind.into(), key.fingerprint.into()]);
-    table(["LABEL", "KIND", "FINGERPRINT"], rows.collect(), colour)
+/// Formats SSH keys as a table. `now` is the server's time.
+pub(crate) fn key_table(keys: Vec<SshKey>, now: Option<i64>, colour: bool) -> String {
+    let rows = keys.into_iter().map(|key| {
+        [
+            key.label.into(),
+            key.kind.into(),
+            key.fingerprint.into(),
+            key.scopes.join(", ").into(),
+            expiry_or_never(key.expires.as_deref(), now).into(),
+        ]
+    });
+    table(["LABEL", "KIND", "FINGERPRINT", "SCOPES", "EXPIRES"], rows.collect(), colour)
 }
 
 /// Reads a public key file, or stdin if the path is `-`. Refuses private keys.

@@ -6,7 +6,7 @@ use serde_json::json;
 
 use super::client::{ApiResponse, EMPTY};
 use super::context::Context;
-use super::credentials::{Owner, expiry};
+use super::credentials::{Owner, expiry, expiry_or_never};
 use super::failure::Failure;
 use super::keys::key_table;
 use super::text::{clean, table};
@@ -86,7 +86,7 @@ async fn list(context: &Context, owner: &Owner) -> Result<(), Failure> {
         [
             section("Sign-in sessions", sessions.is_empty(), session_table(sessions, now, colour)),
             section("API tokens", tokens.is_empty(), token_table(tokens, now, colour)),
-            section("SSH keys", keys.is_empty(), key_table(keys, colour)),
+            section("SSH keys", keys.is_empty(), key_table(keys, now, colour)),
             section("Passkeys", passkeys.is_empty(), passkey_table(passkeys, now, colour)),
             format!("Second factor: {}\n", describe(&second_factor)),
         ]
@@ -113,9 +113,15 @@ fn describe(second_factor: &SecondFactor) -> String {
 
 fn passkey_table(passkeys: Vec<Passkey>, now: Option<i64>, colour: bool) -> String {
     let rows = passkeys.into_iter().map(|passkey| {
-        [passkey.label.into(), age(&passkey.created, now).into(), passkey.id.into()]
+        [
+            passkey.label.into(),
+            passkey.scopes.join(", ").into(),
+            age(&passkey.created, now).into(),
+            expiry_or_never(passkey.expires.as_deref(), now).into(),
+            passkey.id.into(),
+        ]
     });
-    table(["NAME", "AGE", "ID"], rows.collect(), colour)
+    table(["NAME", "SCOPES", "AGE", "EXPIRES", "ID"], rows.collect(), colour)
 }
 
 fn session_table(sessions: Vec<Session>, now: Option<i64>, colour: bool) -> String {

@@ -6,7 +6,7 @@ use serde_json::json;
 
 use super::client::{ApiResponse, Body};
 use super::context::Context;
-use super::credentials::{Owner, expiry};
+use super::credentials::{Owner, expiry, expiry_or_never};
 use super::failure::Failure;
 use super::roles::PERMISSIONS;
 use super::text::{clean, table};
@@ -84,7 +84,7 @@ async fn list(context: &Context) -> Result<(), Failure> {
 /// Formats API tokens as a table. `now` is the server's time.
 pub(crate) fn token_table(tokens: Vec<Token>, now: Option<i64>, colour: bool) -> String {
     let rows = tokens.into_iter().map(|token| {
-        let expires = token.expires.map_or_else(|| "never".to_owned(), |at| expiry(&at, now));
+        let expires = expiry_or_never(token.expires.as_deref(), now);
         [
             token.name.into(),
             token.scopes.join(", ").into(),

@@ -18,16 +18,19 @@ mod session;
 mod token;
 mod totp;
 
-use std::time::Duration;
+use std::{collections::BTreeSet, time::Duration};
 
 use base64::{Engine as _, prelude::BASE64_STANDARD_NO_PAD};
 use knot_core::{
     clock::Timestamp,
     id::Id,
-    model::{Authority, Basis, SessionKey, SignIns, Token, User},
+    model::{Authority, Basis, Restriction, SessionKey, SignIns, Token, User},
     replica::{Doc, Replica},
     schema::Entity,
 };
+use sha2::{Digest as _, Sha256};
+
+use super::permissions::{ALL_SCOPES, Permission};
 
 pub(crate) use browser::{mark_browser, marked_user};
 pub use factors::Factors;
@@ -129,13 +132,41 @@ impl Credential {
     /// credential.
     pub(crate) fn has_second_factor(&self, user: &User) -> bool {
         match self {
-            Self::Session { factors, .. } => *factors == Factors::Two,
+            Self::Session { factors, .. } => {
+                matches!(factors, Factors::Two | Factors::RestrictedPasskey(_))
+            }
             Self::Token { second_factor, .. } => *second_factor,
             Self::Key { key, .. } => {
                 user.key(&fingerprint(key)).is_some_and(|key| key.second_factor)
             }
             // It does not say how the user has signed in to the authority.
             Self::Certificate { .. } => false,
+        }
+    }
+
+    /// Returns the names of the permissions for which the credential may be used; `None` for all.
+    pub(crate) fn scopes(&self, replica: &Replica, user: &User) -> Option<BTreeSet<String>> {
+        let scopes = match self {
+            Self::Token { token, .. } => match replica.get(*token) {
+                Some(token) => token.scopes.clone(),
+                // Its scopes have not arrived yet, but include this one: see `read_token`.
+                None => [Permission::OwnSpaces.as_str().to_owned()].into(),
+            },
+            _ => self.restriction(user)?.scopes.clone()?,
+        };
+        (!scopes.contains(ALL_SCOPES)).then_some(scopes)
+    }
+
+    /// Returns the restriction of the SSH key or passkey that the credential depends on, if the user
+    /// still has that key.
+    fn restriction<'a>(&self, user: &'a User) -> Option<&'a Restriction> {
+        match self {
+            Self::Key { key, .. } => Some(&user.key(&fingerprint(key))?.restriction),
+            Self::Session { factors: Factors::RestrictedPasskey(hash), .. } => {
+                let (_, passkey) = user.valid_passkeys().find(|(id, _)| short_hash(id) == *hash)?;
+                Some(&passkey.restriction)
+            }
+            Self::Session { .. } | Self::Token { .. } | Self::Certificate { .. } => None,
         }
     }
 
@@ -148,9 +179,11 @@ impl Credential {
         if !user.disabled.is_empty() {
             return Err(Rejection::Invalid);
         }
+        let has_key = self.restriction(&user).is_some_and(|key| !key.has_expired(now));
         match *self {
-            Self::Session { basis, until, id, key, .. } => {
+            Self::Session { basis, until, id, key, factors, .. } => {
                 same_basis(basis, user.session_basis())?;
+                valid(has_key || !matches!(factors, Factors::RestrictedPasskey(_)))?;
                 let id = session_id(id);
                 valid(now <= until.plus(LEEWAY) && !user.ended_sessions.contains_key(&id))?;
                 let retired = known(replica, key)?.retired;
@@ -164,7 +197,7 @@ impl Credential {
                     Err(rejection) => return Err(rejection),
                 }
             }
-            Self::Key { key, .. } => valid(user.key(&fingerprint(&key)).is_some())?,
+            Self::Key { .. } => valid(has_key)?,
             Self::Certificate { authority, .. } => drop(known(replica, authority)?),
         }
         Ok(user)
@@ -214,6 +247,12 @@ pub(crate) fn read_fingerprint(text: &str) -> Option<[u8; 32]> {
     hash.try_into().ok()
 }
 
+/// Returns the hash that identifies a session by its cookie, or a passkey by its id.
+fn short_hash(text: &str) -> [u8; 12] {
+    let hash = Sha256::digest(text);
+    std::array::from_fn(|at| hash.get(at).copied().unwrap_or_default())
+}
+
 /// Splits fixed-length fields off the front of a payload.
 struct Fields<'a>(&'a [u8]);
 
@@ -234,10 +273,6 @@ impl Fields<'_> {
 
     fn basis(&mut self) -> Option<Basis> {
         self.take().map(Basis::from_bytes)
-    }
-
-    fn factors(&mut self) -> Option<Factors> {
-        self.take().and_then(|[byte]| Factors::from_byte(byte))
     }
 }
 

@@ -105,10 +105,12 @@ impl Caller {
         note_user(user.id(), &user.name, credential.kind());
         let rights = Rights::of(&app.replica, &user);
         let permissions = rights.permissions(credential.has_second_factor(&user));
+        let scopes = credential.scopes(&app.replica, &user);
+        let allowed = scopes.as_ref().map_or_else(Permissions::all, Permissions::of_scopes);
         Ok(Self {
             user: user.id(),
             name: user.name.clone(),
-            permissions: permissions.limited_to(allowed_by(&app.replica, &credential)),
+            permissions: permissions.limited_to(allowed),
             withheld: rights.with_second_factor.without(permissions),
             groups: Arc::new(rights.groups),
             credential,
@@ -216,19 +218,5 @@ impl Rights {
     /// Returns whether a second factor gives the user more permissions.
     pub(crate) fn need_second_factor(&self) -> bool {
         self.always != self.with_second_factor
-    }
-}
-
-/// Returns the permissions for which a credential may be used.
-fn allowed_by(replica: &Replica, credential: &Credential) -> Permissions {
-    match credential {
-        Credential::Token { token, .. } => match replica.get::<Token>(*token) {
-            Some(token) => Permissions::of_scopes(&token.scopes),
-            // Its scopes have not arrived yet, but include this one: see `auth::read_token`.
-            None => Permissions::from_iter([Permission::OwnSpaces]),
-        },
-        Credential::Session { .. } | Credential::Key { .. } | Credential::Certificate { .. } => {
-            Permissions::all()
-        }
     }
 }

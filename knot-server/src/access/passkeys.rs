@@ -7,6 +7,7 @@ use std::fmt::Display;
 
 use base64::{Engine as _, prelude::BASE64_URL_SAFE_NO_PAD};
 use knot_core::{
+    clock::Timestamp,
     id::Id,
     model::User,
     replica::{Doc, Replica},
@@ -25,6 +26,7 @@ use webauthn_rs::{
 
 use super::{
     app::App,
+    auth::Factors,
     problem::{Code, Problem},
 };
 
@@ -52,6 +54,7 @@ pub(crate) struct Added {
 #[derive(Clone, Debug)]
 pub(crate) struct Confirmed {
     pub(crate) user: Doc<User>,
+    pub(crate) factors: Factors,
     /// Identifies the confirmation, which must not count twice.
     pub(crate) once: String,
 }
@@ -142,14 +145,20 @@ pub(crate) fn finish_sign_in(
         Problem::new(Code::InvalidCredentials, detail)
     };
     let user = app.replica.get(Id::<User>::from_uuid(user)).ok_or_else(unknown)?;
-    let passkey = user.valid_passkeys().find(|(valid, _)| *valid == id).ok_or_else(unknown)?.1;
-    let passkey: Passkey = serde_json::from_str(&passkey.credential).map_err(not_confirmed)?;
+    let stored = user.valid_passkeys().find(|(valid, _)| *valid == id).ok_or_else(unknown)?.1;
+    let passkey: Passkey = serde_json::from_str(&stored.credential).map_err(not_confirmed)?;
     let checked = site.finish_discoverable_authentication_v2(&answer, begun.0, &passkey);
     checked.map_err(not_confirmed)?;
+    if stored.restriction.has_expired(Timestamp::now()) {
+        let detail =
+            "this passkey has expired: sign in another way, or ask an admin to reset your account";
+        return Err(Problem::new(Code::InvalidCredentials, detail));
+    }
+    let factors = Factors::of_passkey(&id, stored);
     // The signature covers this part, and it contains the challenge.
     let once = Sha256::digest(&answer.response.client_data_json);
     let once = format!("passkey {}", BASE64_URL_SAFE_NO_PAD.encode(once));
-    Ok(Confirmed { user, once })
+    Ok(Confirmed { user, factors, once })
 }
 
 /// Returns the site that passkeys belong to.

@@ -7,7 +7,7 @@ pub(super) mod passkeys;
 pub(super) mod password;
 pub(super) mod second_factor;
 
-use std::{collections::BTreeSet, time::Duration};
+use std::collections::BTreeSet;
 
 use axum::{
     Json,
@@ -15,12 +15,12 @@ use axum::{
     http::{StatusCode, header},
     response::{IntoResponse as _, Response},
 };
-use knot_core::clock::Timestamp;
 
 use super::{
     body::Body,
     caller::PathParam,
     causality::WithToken,
+    restriction::{check_scopes, expiry},
     sign_in::{check_token_name, token_problem},
     types::{CreateToken, CreatedToken, Credentials},
     users::credentials,
@@ -30,14 +30,11 @@ use crate::access::{
     auth::{self, Credential, NewToken},
     cookies::session_cookie,
     lookup::own_account,
-    permissions::{self, ALL_SCOPES, Permission, Permissions},
     users,
 };
 
 /// Maximum number of valid API tokens per user.
 const MAX_TOKENS: usize = 100;
-/// Maximum number of days that an API token with an expiry time is valid: ten years.
-const MAX_TOKEN_DAYS: u32 = 3_650;
 
 /// Returns everything with which the caller can sign in, except the password.
 #[utoipa::path(
@@ -102,7 +99,7 @@ pub(super) async fn create_token(
     let user = own_account(&app, &caller)?;
     check_token_name(&name).map_err(|problem| problem.of_field("name"))?;
     let scopes: BTreeSet<_> = scopes.into_iter().collect();
-    check_scopes(&app, &caller, &scopes)?;
+    check_scopes(&app, &caller, &user, &scopes, "create a token with these scopes")?;
     let expires = days.map(expiry).transpose()?;
     let _guard = app.names.lock().await;
     if credentials::tokens(&app, &user).len() >= MAX_TOKENS {
@@ -137,40 +134,4 @@ pub(super) async fn delete_token(
 /// Returns whether a request comes from a browser, with a session cookie.
 fn is_browser(caller: &Caller) -> bool {
     matches!(caller.credential, Credential::Session { .. })
-}
-
-/// Returns when a token expires that is valid for this number of days.
-fn expiry(days: u32) -> Result<Timestamp, Problem> {
-    if !(1..=MAX_TOKEN_DAYS).contains(&days) {
-        let detail = format!("invalid number of days: expected 1 to {MAX_TOKEN_DAYS}");
-        return Err(Problem::new(Code::InvalidValue, detail).of_field("days"));
-    }
-    Ok(Timestamp::now().plus(Duration::from_secs(24 * 60 * 60 * u64::from(days))))
-}
-
-/// Returns an error if the caller may not create an API token with these scopes.
-fn check_scopes(app: &App, caller: &Caller, scopes: &BTreeSet<String>) -> Result<(), Problem> {
-    let is_known = |scope: &String| scope == ALL_SCOPES || Permission::from_name(scope).is_some();
-    if scopes.is_empty() || !scopes.iter().all(is_known) {
-        let all: Vec<_> = Permission::ALL.iter().map(|permission| permission.as_str()).collect();
-        let detail =
-            format!("invalid scopes: expected `{ALL_SCOPES}`, or some of {}", all.join(", "));
-        return Err(Problem::new(Code::InvalidValue, detail).of_field("scopes"));
-    }
-    // With `all`, a token may do what its owner may at any time. So only a credential without limits
-    // can create it.
-    let unlimited = match caller.credential {
-        Credential::Token { token, .. } => {
-            app.replica.get(token).is_some_and(|token| token.scopes.contains(ALL_SCOPES))
-        }
-        _ => true,
-    };
-    if scopes.contains(ALL_SCOPES) && unlimited {
-        return Ok(());
-    }
-    permissions::check_all(
-        caller,
-        Permissions::of_scopes(scopes),
-        "create a token with these scopes",
-    )
 }

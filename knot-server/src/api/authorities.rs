@@ -3,7 +3,7 @@
 //! So an authority can become every user, and only those who may do everything can change the list.
 
 use axum::{Json, extract::State, http::StatusCode, response::Response};
-use knot_core::model::Authority;
+use knot_core::model::{Authority, Restriction};
 
 use super::{
     body::Body,
@@ -11,7 +11,7 @@ use super::{
     causality::{WithToken, recent, tombstone_token},
     keys,
     list::ListQuery,
-    types::{AddKey, SshKey, SshKeys},
+    types::{AddAuthority, SshKey, SshKeys},
 };
 use crate::access::{
     App, Caller, Problem, names,
@@ -29,7 +29,10 @@ pub(super) async fn list(
 ) -> Result<WithToken<Response>, Problem> {
     permissions::check(&caller, Action::Users)?;
     let authorities = app.replica.list::<Authority>();
-    let keys = authorities.iter().filter_map(|authority| keys::to_api(&authority.line)).collect();
+    let keys = authorities
+        .iter()
+        .filter_map(|authority| keys::to_api(&authority.line, &Restriction::default()))
+        .collect();
     query.answer(&caller, &SshKeys { keys }, &recent::<Authority>(&app.replica, |_| true))
 }
 
@@ -38,19 +41,19 @@ pub(super) async fn list(
 /// Its certificates sign in every user whose name they contain as a principal. If the authority
 /// already exists, its label changes.
 #[utoipa::path(
-    post, path = "/authorities", tag = "keys", request_body = AddKey,
+    post, path = "/authorities", tag = "keys", request_body = AddAuthority,
     responses((status = 201, body = SshKey))
 )]
 pub(super) async fn add(
     State(app): State<App>,
     caller: Caller,
-    Body(AddKey { key }): Body<AddKey>,
+    Body(AddAuthority { key }): Body<AddAuthority>,
 ) -> Result<WithToken<(StatusCode, Json<SshKey>)>, Problem> {
     check_change(&caller)?;
     let mut key = keys::parse(&key)?;
     // Lines of `authorized_keys` mark authorities. Here, every key is one.
     key.authority = false;
-    let (line, shown) = (key.line(), keys::show(&key));
+    let (line, shown) = (key.line(), keys::show(&key, &Restriction::default()));
     let id = names::natural_id(&app.replica, |incarnation| {
         Authority::id_of(&shown.fingerprint, incarnation)
     });

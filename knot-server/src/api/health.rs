@@ -15,6 +15,7 @@ use crate::{
     health::{Check, Fault, Health},
 };
 use knot_core::{
+    clock::Timestamp,
     id::ServerId,
     model::{ProviderTrust, User},
     replica::Doc,
@@ -84,7 +85,8 @@ pub(super) async fn health(State(app): State<App>) -> Json<Summary> {
         .filter(|server| app.reachability(ServerId(server.id().uuid())) == Reachability::Reachable);
     let is_admin = |user: &Doc<User>| {
         let provider = user.provider.and_then(|provider| app.replica.get(provider));
-        let second_factor = user.has_second_factor()
+        let second_factor = user.totp_secret().is_some()
+            || user.valid_passkeys().any(|(_, key)| !key.restriction.has_expired(Timestamp::now()))
             || provider.is_some_and(|one| one.trusted_with.contains(&ProviderTrust::SecondFactor));
         let permissions = Rights::of(&app.replica, user).permissions(second_factor);
         user.disabled.is_empty() && permissions.contains(Permission::Users)

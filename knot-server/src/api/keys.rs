@@ -2,7 +2,8 @@
 
 use axum::{Json, extract::State, http::StatusCode, response::Response};
 use knot_core::{
-    model::{self, User, UserKey},
+    clock::Timestamp,
+    model::{self, Restriction, User, UserKey},
     replica::{Committed, Doc},
 };
 
@@ -11,14 +12,14 @@ use super::{
     caller::PathParam,
     causality::{WithToken, document_token},
     list::ListQuery,
-    servers,
+    restriction, servers,
     types::{AddKey, Gateway, Gateways, SshKey, SshKeys},
 };
 use crate::{
     access::{
-        App, Caller, Code, Problem, Rights,
+        App, Caller, Code, Problem,
         lookup::{own_account, server_names},
-        permissions, users,
+        users,
     },
     ssh::{self, keys::AuthorizedKey},
 };
@@ -37,14 +38,14 @@ pub(super) async fn list(
     query.answer(&caller, &SshKeys { keys: of_user(&user) }, &document_token(&user))
 }
 
-/// Returns the SSH keys that sign a user in.
+/// Returns a user's SSH keys, including expired ones.
 pub(super) fn of_user(user: &User) -> Vec<SshKey> {
-    user.valid_keys().filter_map(|(_, line)| to_api(line)).collect()
+    user.valid_keys().filter_map(|key| to_api(&key.line, &key.restriction)).collect()
 }
 
 /// Adds an SSH key to sign in with.
 ///
-/// If the key already exists, its label changes.
+/// If the key already exists, the request replaces its label, scopes and expiry.
 #[utoipa::path(
     post, path = "/me/keys", tag = "keys", request_body = AddKey,
     responses((status = 201, body = SshKey))
@@ -73,14 +74,15 @@ pub(super) async fn add(
         ));
     }
     let strong = caller.credential.has_second_factor(&user);
-    // A key may do everything that its user may. So an API token that may do less cannot add one.
-    let rights = Rights::of(&app.replica, &user).permissions(strong);
-    permissions::check_all(&caller, rights, "add an SSH key")?;
-    let (line, answer, basis) = (key.line(), show(&key), user.basis());
+    let restriction =
+        restriction::of_new_key(&app, &caller, &user, wanted.restriction, "add this SSH key")?;
+    let (line, answer, basis) = (key.line(), show(&key, &restriction), user.basis());
     let edit = app.replica.edit(caller.user, caller.author(), move |user| {
         users::check_basis(user, basis)?;
-        let second_factor = strong || user.key(&fingerprint).is_some_and(|key| key.second_factor);
-        user.put(User::keys, &fingerprint, UserKey { basis, second_factor, line });
+        // A password alone must not widen a key that was added with a second factor.
+        let unchanged = user.key(&fingerprint).filter(|key| key.restriction == restriction);
+        let second_factor = strong || unchanged.is_some_and(|key| key.second_factor);
+        user.put(User::keys, &fingerprint, UserKey { basis, second_factor, line, restriction });
         Ok(())
     });
     let committed: Committed<User> = edit.await?;
@@ -109,7 +111,7 @@ pub(super) async fn remove_from(
     user: &Doc<User>,
     key: &str,
 ) -> Result<WithToken<StatusCode>, Problem> {
-    let fingerprint = find(user.valid_keys().map(|(_, line)| line), key)?.fingerprint();
+    let fingerprint = find(user.valid_keys().map(|key| key.line.as_str()), key)?.fingerprint();
     let edit = app.replica.edit(user.id(), caller.author(), move |user| {
         user.remove_entry(User::keys, &fingerprint);
         Ok(())
@@ -175,11 +177,18 @@ fn owned_by_other(app: &App, caller: &Caller, fingerprint: &str) -> bool {
 }
 
 /// Returns a stored key in the API's form.
-pub(super) fn to_api(line: &str) -> Option<SshKey> {
-    AuthorizedKey::parse(line).ok().as_ref().map(show)
+pub(super) fn to_api(line: &str, restriction: &Restriction) -> Option<SshKey> {
+    AuthorizedKey::parse(line).ok().map(|key| show(&key, restriction))
 }
 
 /// Returns a key in the API's form.
-pub(super) fn show(key: &AuthorizedKey) -> SshKey {
-    SshKey { fingerprint: key.fingerprint(), kind: key.kind(), label: key.label() }
+pub(super) fn show(key: &AuthorizedKey, restriction: &Restriction) -> SshKey {
+    SshKey {
+        fingerprint: key.fingerprint(),
+        kind: key.kind(),
+        label: key.label(),
+        scopes: restriction::scopes(restriction),
+        expires: restriction.expires.map(|at| at.to_string()),
+        expired: restriction.has_expired(Timestamp::now()),
+    }
 }

@@ -21,6 +21,12 @@ pub struct AccountPage {
     pub has_password: bool,
     /// Whether browsers can use passkeys at this server's address.
     pub passkeys: bool,
-    /// The permissions that the user can give an API token.
+    /// The permissions that the user can give an API token or a key.
     pub scopes: Vec<String>,
+}
+
+impl AccountPage {
+    fn has_working_passkey(&self) -> bool {
+        self.credentials.passkeys.iter().any(|passkey| !passkey.expired)
+    }
 }

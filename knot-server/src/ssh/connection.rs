@@ -41,7 +41,8 @@ const GOODBYE_TIMEOUT: Duration = Duration::from_secs(1);
 
 const STOPPING: &str = "this server is stopping: connect again to reach another one";
 const REMOVED: &str = "this server was removed from its cluster: connect to another one";
-const ACCESS_REVOKED: &str = "your key was removed, or the space is no longer shared with you";
+const ACCESS_REVOKED: &str =
+    "your key was removed or has expired, or the space is no longer shared with you";
 
 /// The client of a connection.
 pub(super) struct Peer {

@@ -9,10 +9,10 @@ const MESSAGES = {
   SecurityError: "Passkeys do not work at this address. Open knot at its public address.",
 };
 
-export async function addPasskey(label) {
+export async function addPasskey(request) {
   const { options } = await call("GET", "/api/v1/me/passkeys/options");
   const answer = await ask(() => navigator.credentials.create({ publicKey: PublicKeyCredential.parseCreationOptionsFromJSON(options) }));
-  await call("POST", "/api/v1/me/passkeys", { label, answer });
+  await call("POST", "/api/v1/me/passkeys", { ...request, answer });
 }
 
 export async function signInWithPasskey() {

@@ -1,5 +1,9 @@
 //! How well users proved who they are when they signed in.
 
+use knot_core::model::{Passkey, Restriction};
+
+use super::{Fields, short_hash};
+
 /// The strength of the sign-in that began a session.
 ///
 /// It does not name the method, so each new way to sign in only has to choose one of these.
@@ -13,20 +17,40 @@ pub enum Factors {
     Link,
     /// Two factors, or a link from the operator of a server.
     Two,
+    /// A passkey with scopes or an expiry, by a hash of its id. It counts as two factors. The session
+    /// has the passkey's scopes, and ends with it.
+    RestrictedPasskey([u8; 12]),
 }
 
 impl Factors {
-    /// Encodes the value for a signed string.
-    pub(super) fn to_byte(self) -> u8 {
-        match self {
-            Self::One => 1,
-            Self::Link => 2,
-            Self::Two => 3,
+    /// Returns the value for a sign-in with a passkey.
+    pub(crate) fn of_passkey(id: &str, passkey: &Passkey) -> Self {
+        match passkey.restriction == Restriction::default() {
+            true => Self::Two,
+            false => Self::RestrictedPasskey(short_hash(id)),
         }
     }
 
-    /// Decodes the output of [`Factors::to_byte`].
-    pub(super) fn from_byte(byte: u8) -> Option<Self> {
-        [Self::One, Self::Link, Self::Two].into_iter().find(|factors| factors.to_byte() == byte)
+    /// Encodes the value for a signed string.
+    pub(super) fn to_bytes(self) -> Vec<u8> {
+        match self {
+            Self::One => vec![1],
+            Self::Link => vec![2],
+            Self::Two => vec![3],
+            Self::RestrictedPasskey(hash) => [&[4], &hash[..]].concat(),
+        }
+    }
+}
+
+impl Fields<'_> {
+    /// Decodes the output of [`Factors::to_bytes`].
+    pub(super) fn factors(&mut self) -> Option<Factors> {
+        match self.take()? {
+            [1] => Some(Factors::One),
+            [2] => Some(Factors::Link),
+            [3] => Some(Factors::Two),
+            [4] => self.take().map(Factors::RestrictedPasskey),
+            _ => None,
+        }
     }
 }

@@ -101,7 +101,7 @@ fn encode_session(session: &Credential) -> Vec<u8> {
     };
     let user = *session.user().uuid().as_bytes();
     let (basis, until, key) = (basis.to_bytes(), until.0.to_be_bytes(), *key.uuid().as_bytes());
-    [&user[..], &basis, &until, &id, &key, &[factors.to_byte()]].concat()
+    [&user[..], &basis, &until, &id, &key, &factors.to_bytes()].concat()
 }
 
 fn decode_session(fields: &mut Fields<'_>) -> Option<Credential> {

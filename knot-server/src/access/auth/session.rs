@@ -9,9 +9,8 @@ use knot_core::{
     model::{Basis, SignIn, SignIns, User},
     replica::{Doc, EditError, Replica},
 };
-use sha2::{Digest as _, Sha256};
 
-use super::{Credential, Factors, Fields, Keys, NoKey, Rejection, keys::Purpose};
+use super::{Credential, Factors, Fields, Keys, NoKey, Rejection, keys::Purpose, short_hash};
 
 /// How long a sign-in session lasts, even if this server cannot reach any other.
 pub const SESSION_LIFETIME: Duration = Duration::from_secs(12 * 60 * 60);
@@ -50,7 +49,7 @@ pub fn start_session(
     let random: [u8; 16] = rand::random();
     let until = now.plus(SESSION_LIFETIME).0.to_be_bytes();
     let (user, basis) = (*user.id().uuid().as_bytes(), user.session_basis().to_bytes());
-    let factors = [factors.to_byte()];
+    let factors = factors.to_bytes();
     keys.sign(Purpose::Session, &[&user[..], &basis, &until, &factors, &random].concat())
 }
 
@@ -68,7 +67,7 @@ pub(crate) async fn record_session(
     let mut record: SignIns = replica.record(user.id(), replica.me()).unwrap_or_default();
     record.sessions.retain(|session| session.expires > now);
     record.sessions.push(SignIn {
-        id: session_id(hash(cookie)),
+        id: session_id(short_hash(cookie)),
         basis: user.session_basis(),
         method: client.method.to_owned(),
         address: client.address,
@@ -88,7 +87,7 @@ pub(crate) async fn record_session(
 pub fn read_session(keys: &Keys, text: &str) -> Result<Credential, Rejection> {
     let (payload, key) = keys.verify_any(Purpose::Session, text)?;
     let (user, basis, until, factors) = decode(&payload).ok_or(Rejection::Invalid)?;
-    Ok(Credential::Session { user, basis, until, id: hash(text), key, factors })
+    Ok(Credential::Session { user, basis, until, id: short_hash(text), key, factors })
 }
 
 fn decode(payload: &[u8]) -> Option<(Id<User>, Basis, Timestamp, Factors)> {
@@ -146,12 +145,6 @@ pub(crate) async fn end_session_as(
 /// Returns a random mark for a set that only grows.
 pub(crate) fn mark() -> String {
     BASE64_URL_SAFE_NO_PAD.encode(rand::random::<[u8; 12]>())
-}
-
-/// Returns the hash that identifies a session, from the value of its cookie.
-fn hash(cookie: &str) -> [u8; 12] {
-    let hash = Sha256::digest(cookie);
-    std::array::from_fn(|at| hash.get(at).copied().unwrap_or_default())
 }
 
 /// Returns a session's id as text.

@@ -19,6 +19,7 @@ use super::{
         body::Body,
         caller::PathParam,
         causality::WithToken,
+        restriction,
         types::{self, AddPasskey, PasskeyOptions},
     },
     second_factor::check_may_set_up,
@@ -55,7 +56,6 @@ pub(in crate::api) async fn begin(
 fn check(app: &App, caller: &Caller) -> Result<Doc<User>, Problem> {
     let user = own_account(app, caller)?;
     if !super::is_browser(caller) {
-        // A passkey begins sessions, which no scope limits.
         let detail = "an API token cannot add a passkey: use the page Account";
         return Err(Problem::new(Code::Forbidden, detail));
     }
@@ -76,21 +76,22 @@ pub(in crate::api) async fn add(
     State(app): State<App>,
     caller: Caller,
     headers: HeaderMap,
-    Body(AddPasskey { label, answer }): Body<AddPasskey>,
+    Body(AddPasskey { label, answer, restriction }): Body<AddPasskey>,
 ) -> Result<WithToken<(StatusCode, Json<types::Passkey>)>, Problem> {
     let user = check(&app, &caller)?;
     names::check_label(&label)?;
+    let restriction =
+        restriction::of_new_key(&app, &caller, &user, restriction, "add this passkey")?;
     let state = COOKIE.read(&app, &headers).ok_or_else(|| {
         let detail = "this took too long, or did not begin in this browser: try again";
         Problem::new(Code::InvalidValue, detail)
     })?;
     let added = passkeys::finish_adding(&app, &user, &state, answer)?;
     let (basis, created) = (user.basis(), Timestamp::now());
-    let shown =
-        types::Passkey { id: added.id.clone(), label: label.clone(), created: created.to_string() };
+    let passkey = Passkey { basis, created, credential: added.credential, label, restriction };
+    let shown = show(&added.id, &passkey);
     let edit = app.replica.edit(user.id(), caller.author(), move |edit| {
         users::check_basis(edit, basis)?;
-        let passkey = Passkey { basis, created, credential: added.credential, label };
         edit.put(User::passkeys, &added.id, passkey);
         Ok(())
     });
@@ -99,7 +100,8 @@ pub(in crate::api) async fn add(
     Ok(caller.answer((StatusCode::CREATED, Json(shown)), &committed.token()))
 }
 
-/// Removes a passkey of the caller. Sessions that began with it continue.
+/// Removes a passkey of the caller. If it has scopes or an expiry, the sessions that began with it
+/// end too.
 #[utoipa::path(
     delete, path = "/me/passkeys/{id}", tag = "account", responses((status = 204)),
     params(("id" = String, Path, description = "The passkey's id."))
@@ -110,6 +112,8 @@ pub(in crate::api) async fn remove(
     PathParam(id): PathParam,
 ) -> Result<WithToken<StatusCode>, Problem> {
     let user = own_account(&app, &caller)?;
+    // Otherwise a stolen password could remove the passkey, and then set up another second factor.
+    check_may_set_up(&caller, &user)?;
     remove_of(&app, &caller, &user, id).await
 }
 
@@ -136,10 +140,16 @@ pub(in crate::api) async fn remove_of(
 pub(in crate::api) fn of(user: &User) -> Vec<types::Passkey> {
     let mut passkeys: Vec<_> = user.valid_passkeys().collect();
     passkeys.sort_by_key(|(id, passkey)| (passkey.created, *id));
-    let show = |(id, passkey): (&str, &Passkey)| types::Passkey {
+    passkeys.into_iter().map(|(id, passkey)| show(id, passkey)).collect()
+}
+
+fn show(id: &str, Passkey { label, created, restriction, .. }: &Passkey) -> types::Passkey {
+    types::Passkey {
         id: id.to_owned(),
-        label: passkey.label.clone(),
-        created: passkey.created.to_string(),
-    };
-    passkeys.into_iter().map(show).collect()
+        label: label.clone(),
+        created: created.to_string(),
+        scopes: restriction::scopes(restriction),
+        expires: restriction.expires.map(|at| at.to_string()),
+        expired: restriction.has_expired(Timestamp::now()),
+    }
 }

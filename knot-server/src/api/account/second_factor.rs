@@ -25,10 +25,10 @@ use super::super::{
     types::{ConfirmSecondFactor, RecoveryCodes, SetUpSecondFactor},
 };
 use crate::access::{
-    App, Caller, Code, Problem,
+    App, Caller, Code, Problem, Rights,
     auth::{Authenticator, Credential, Factors, recovery_code_hash, recovery_codes},
     lookup::own_account,
-    permissions::Permissions,
+    permissions::{self, Permissions},
     second_factor, users,
 };
 
@@ -56,6 +56,10 @@ pub(in crate::api) async fn set_up(
         ));
     }
     check_may_set_up(&caller, &user)?;
+    // With the password, the app begins sessions that no scope limits.
+    let rights =
+        Rights::of(&app.replica, &user).permissions(caller.credential.has_second_factor(&user));
+    permissions::check_all(&caller, rights, "set up an authenticator app")?;
     let authenticator = Authenticator::parse(&secret).ok_or_else(|| {
         let detail = "invalid secret: expected 20 bytes in Base32";
         Problem::new(Code::InvalidValue, detail).of_field("secret")
@@ -66,7 +70,12 @@ pub(in crate::api) async fn set_up(
     let sealed = seal_if_changed(&app, location, &authenticator.secret(), None)?;
     let (codes, committed) = write(&app, &caller, &user, sealed).await?;
     tracing::info!(user = %user.id(), ?address, "second factor set up");
-    if !super::is_browser(&caller) {
+    // A new session would not have the passkey's restriction.
+    let is_restricted = matches!(
+        caller.credential,
+        Credential::Session { factors: Factors::RestrictedPasskey(_), .. }
+    );
+    if is_restricted || !super::is_browser(&caller) {
         return Ok(caller.answer(Json(codes), &committed.token()).into_response());
     }
     let user = app.replica.get(user.id()).ok_or_else(Problem::internal)?;
@@ -81,7 +90,8 @@ pub(in crate::api) fn check_may_set_up(caller: &Caller, user: &Doc<User>) -> Res
         return Ok(());
     }
     if user.has_second_factor() {
-        let detail = "you already have a second factor: sign in with it before you add another one";
+        let detail = "you already have a second factor: sign in with it first; if it has expired, ask \
+                      an admin to reset your account";
         return Err(Problem::new(Code::Forbidden, detail));
     }
     if !caller.withheld.is_administrative() {

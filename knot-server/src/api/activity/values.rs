@@ -143,10 +143,7 @@ fn key(fingerprint: &str, key: &str) -> String {
 
 #[cfg(test)]
 mod tests {
-    use knot_core::{
-        id::ServerId,
-        model::{Basis, PortAccess},
-    };
+    use knot_core::{id::ServerId, model::PortAccess};
 
     use super::*;
 
@@ -203,7 +200,7 @@ mod tests {
     fn elements_of_sets_are_names_without_marks() {
         let is_set = Scalar::Bool(true);
         let line = "ssh-ed25519 AAAA old laptop".to_owned();
-        let key = UserKey { basis: Basis::default(), second_factor: true, line };
+        let key = UserKey { second_factor: true, line, ..UserKey::default() };
         for (kind, field, entry, value, expected) in [
             ("group", "members", ID, &is_set, Some("the user")),
             ("space", "shares", ID, &Ownership::default().to_scalar(), Some("the user")),

@@ -12,9 +12,7 @@ use axum::{
 
 use super::{FromOwnPages, client, with_session};
 use crate::{
-    access::{
-        App, Code, Problem, auth::Factors, passkeys, sealed_cookie::SealedCookie, second_factor,
-    },
+    access::{App, Code, Problem, passkeys, sealed_cookie::SealedCookie, second_factor},
     api::{
         body::{Body, MAX_ANONYMOUS_SIZE},
         caller::ClientAddress,
@@ -58,7 +56,8 @@ pub(in crate::api) async fn finish(
         let detail = "this sign-in took too long, or did not begin in this browser: try again";
         Problem::new(Code::InvalidCredentials, detail)
     })?;
-    let passkeys::Confirmed { user, once } = passkeys::finish_sign_in(&app, state, answer)?;
+    let passkeys::Confirmed { user, factors, once } =
+        passkeys::finish_sign_in(&app, state, answer)?;
     if !user.disabled.is_empty() {
         return Err(Problem::new(Code::Forbidden, "your account is disabled: ask an admin"));
     }
@@ -67,7 +66,7 @@ pub(in crate::api) async fn finish(
     tracing::info!(user = %user.id(), ?address, "signed in with a passkey");
     let client = client("passkey", address, &headers);
     let body = Json(SignedIn { user: to_api(&app, &user), token: None });
-    let mut response = with_session(&app, &user, Factors::Two, client, body).await?;
+    let mut response = with_session(&app, &user, factors, client, body).await?;
     if let Some(cookie) = COOKIE.clear(&app) {
         response.headers_mut().append(header::SET_COOKIE, cookie);
     }

@@ -3,12 +3,13 @@
 use std::{
     io::{Read as _, Write as _},
     net::TcpStream,
-    time::Instant,
+    time::{Duration, Instant},
 };
 
 use crate::ssh::client::{Client, Piped, stdout};
 use crate::ssh::forwards::{connect, echo_server};
 use crate::ssh::users::SshUser;
+use knot_core::clock::Timestamp;
 use knot_test_support::ports::port;
 use knot_test_support::wait::{TIMEOUT, eventually};
 
@@ -159,4 +160,24 @@ fn a_disabled_user_is_disconnected_from_every_server() {
         assert!(stderr.contains("knot: "), "{stderr}");
     }
     assert!(rejection(&client, "anna", "admin+dev").contains("Permission denied"));
+}
+
+#[test]
+fn a_key_works_only_within_its_scopes_and_until_it_expires() {
+    let Some(client) = Client::start() else { return };
+    let file = client.directory.join("key.pub");
+    let add = |flags: &[&str]| {
+        client.cluster.json(1, &[&["key", "add", file.to_str().unwrap()], flags].concat())
+    };
+    add(&["--scope", "see-spaces"]);
+    let rejected = rejection(&client, "key", "dev");
+    assert!(rejected.contains("you may not enter it"), "{rejected}");
+
+    assert_eq!(add(&["--scope", "own-spaces", "--days", "1"])["scopes"][0], "own-spaces");
+    let session = SharedSession::start(&client, "key");
+    add(&["--expires", &Timestamp::now().plus(Duration::from_secs(2)).to_string()]);
+    let stderr = session.wait_for_end("the key has expired");
+    assert!(stderr.contains("has expired"), "{stderr}");
+    assert!(rejection(&client, "key", "dev").contains("Permission denied"));
+    assert_eq!(client.cluster.json(1, &["key", "ls"])["keys"][0]["expired"], true);
 }

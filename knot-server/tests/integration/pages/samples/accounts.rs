@@ -35,8 +35,22 @@ fn credentials() -> Credentials {
     Credentials {
         sessions: vec![session(true), session(false)],
         tokens: vec![Token { id: text(), name: text(), scopes: texts(), created, expires: None }],
-        keys: vec![SshKey { fingerprint: text(), kind: text(), label: text() }],
-        passkeys: vec![Passkey { id: text(), label: text(), created: text() }],
+        keys: vec![SshKey {
+            fingerprint: text(),
+            kind: text(),
+            label: text(),
+            scopes: vec![text()],
+            expires: Some(text()),
+            expired: true,
+        }],
+        passkeys: vec![Passkey {
+            id: text(),
+            label: text(),
+            created: text(),
+            scopes: vec![text()],
+            expires: Some(text()),
+            expired: true,
+        }],
         second_factor: SecondFactor {
             enabled: true,
             required: true,
