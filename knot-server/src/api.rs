@@ -23,6 +23,7 @@ mod idempotency;
 mod keys;
 mod limits;
 mod list;
+mod notifications;
 mod offers;
 mod pages;
 mod ports;
@@ -152,6 +153,10 @@ fn described() -> (Router<App>, utoipa::openapi::OpenApi) {
         .routes(routes!(account::second_factor::remove))
         .routes(routes!(account::second_factor::renew_codes))
         .routes(routes!(activity::list))
+        .routes(routes!(notifications::list))
+        .routes(routes!(notifications::set, notifications::delete))
+        .routes(routes!(notifications::test))
+        .routes(routes!(notifications::notify, notifications::clear))
         .routes(routes!(limits::mine))
         .routes(routes!(offers::list))
         .routes(routes!(keys::list, keys::add))

@@ -16,6 +16,7 @@ pub mod health;
 pub mod https;
 pub mod metrics;
 pub mod node;
+pub mod notifications;
 pub mod pages;
 pub mod ports;
 mod ssh;

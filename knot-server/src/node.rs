@@ -1,5 +1,6 @@
 //! A running server: starts and stops its database, network, spaces and HTTP API.
 
+mod alarms;
 mod api_backend;
 mod control_socket;
 mod drain;

@@ -9,8 +9,9 @@ use super::context::GlobalOptions;
 use super::failure::Failure;
 use super::host_policy;
 use super::{
-    activity, authorities, cp, groups, keys, limits, login, offers, port_forward, ports, providers,
-    roles, sessions, spaces, ssh_config, ssh_dial, templates, tokens, users, variables, volumes,
+    activity, authorities, cp, groups, keys, limits, login, notifications, offers, port_forward,
+    ports, providers, roles, sessions, spaces, ssh_config, ssh_dial, templates, tokens, users,
+    variables, volumes,
 };
 
 const AFTER_HELP: &str = "\
@@ -113,6 +114,11 @@ pub(crate) enum Command {
     /// Show who did what: changes, sign-ins and refused requests
     #[command(after_help = activity::HELP)]
     Activity(activity::Activity),
+    /// Manage the channels that receive alarms: webhooks, email and heartbeats
+    #[command(subcommand, visible_alias = "channels")]
+    Channel(notifications::Command),
+    /// Show a message on every page, and send it to all channels
+    Notify(notifications::Notify),
     /// Manage the SSH keys that you sign in with
     #[command(subcommand, visible_alias = "keys")]
     Key(keys::Command),

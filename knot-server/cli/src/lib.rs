@@ -38,6 +38,7 @@ mod keys;
 mod limits;
 mod listings;
 mod login;
+mod notifications;
 mod offers;
 mod output;
 mod password;
@@ -116,6 +117,8 @@ async fn run(arguments: Arguments) -> Result<u8, Failure> {
         Command::Limits(own) => limits::run(&context, own).await,
         Command::HostPolicy(command) => host_policy::run(&context, command).await,
         Command::Activity(options) => activity::run(&context, options).await,
+        Command::Channel(command) => notifications::run(&context, command).await,
+        Command::Notify(notify) => notifications::notify(&context, notify).await,
         Command::Key(command) => keys::run(&context, command).await,
         Command::Authority(command) => authorities::run(&context, command).await,
         Command::Provider(command) => providers::run(&context, command).await,

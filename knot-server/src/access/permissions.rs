@@ -32,6 +32,8 @@ pub(crate) enum Action {
     DeleteTemplate,
     DeleteServer,
     InviteServer,
+    /// Manage channels, and send messages to all users.
+    Notifications,
     Variables,
     HostPolicy,
     /// Create and change users, groups and roles.
@@ -46,7 +48,7 @@ impl Action {
         match self {
             Self::CreateSpace => Permission::OwnSpaces,
             Self::WriteTemplate | Self::DeleteTemplate => Permission::Templates,
-            Self::DeleteServer | Self::InviteServer => Permission::Servers,
+            Self::DeleteServer | Self::InviteServer | Self::Notifications => Permission::Servers,
             Self::Variables => Permission::Variables,
             Self::HostPolicy => Permission::HostPolicy,
             Self::Users => Permission::Users,
@@ -62,6 +64,7 @@ impl Action {
             Self::DeleteTemplate => "delete templates",
             Self::DeleteServer => "remove servers",
             Self::InviteServer => "invite servers",
+            Self::Notifications => "manage channels or notify users",
             Self::Variables => "see or change variables",
             Self::HostPolicy => "see or change what templates may ask of the host",
             Self::Users => "see or change users, groups and roles",

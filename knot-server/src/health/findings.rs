@@ -9,6 +9,8 @@ use super::{Contact, Fault, Overview, ServerOverview, Vitals, counted};
 
 /// Maximum number of names in a sentence.
 const MAX_NAMES: usize = 5;
+/// The prefix of the keys of zones for whose spaces the other zones have no room.
+const CAPACITY: &str = "capacity/";
 
 /// How urgent a finding is.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
@@ -23,6 +25,8 @@ pub enum Severity {
 /// Something that an operator should know. Commands in the texts are between backticks.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct Finding {
+    /// Identifies the finding on every server while its texts change, such as `offline/athens-1`.
+    pub key: String,
     /// How urgent it is.
     pub severity: Severity,
     /// What is wrong.
@@ -33,12 +37,36 @@ pub struct Finding {
     pub remedy: String,
 }
 
-fn problem(what: String, effect: impl Into<String>, remedy: impl Into<String>) -> Finding {
-    Finding { severity: Severity::Problem, what, effect: effect.into(), remedy: remedy.into() }
+impl Finding {
+    /// Returns whether the cluster's channels must learn of it. Missing capacity breaks nothing yet, but
+    /// it is too late to add some once a zone has failed.
+    pub(crate) fn is_alarm(&self) -> bool {
+        self.severity == Severity::Problem || self.key.starts_with(CAPACITY)
+    }
 }
 
-fn warning(what: String, effect: impl Into<String>, remedy: impl Into<String>) -> Finding {
-    Finding { severity: Severity::Warning, ..problem(what, effect, remedy) }
+fn problem(
+    key: impl Into<String>,
+    what: String,
+    effect: impl Into<String>,
+    remedy: impl Into<String>,
+) -> Finding {
+    Finding {
+        key: key.into(),
+        severity: Severity::Problem,
+        what,
+        effect: effect.into(),
+        remedy: remedy.into(),
+    }
+}
+
+fn warning(
+    key: impl Into<String>,
+    what: String,
+    effect: impl Into<String>,
+    remedy: impl Into<String>,
+) -> Finding {
+    Finding { severity: Severity::Warning, ..problem(key, what, effect, remedy) }
 }
 
 impl Overview {
@@ -48,6 +76,7 @@ impl Overview {
         findings.extend(self.zones().into_iter().filter_map(|zone| {
             let short = size(zone.spare.filter(|spare| *spare < 0)?.unsigned_abs());
             Some(warning(
+                format!("{CAPACITY}{}", zone.name),
                 format!("If zone {} fails, the others are {short} of memory short.", zone.name),
                 "Not all of its spaces could be recovered.",
                 "Stop spaces, or add a server in another zone with `knot-server token`.",
@@ -57,6 +86,7 @@ impl Overview {
         let versions: BTreeSet<_> = versions.filter(|version| !version.is_empty()).collect();
         if versions.len() > 1 {
             findings.push(warning(
+                "versions",
                 format!("Servers run different versions: {}.", some_of(&versions)),
                 "New features work only on the newer ones.",
                 "Upgrade the older servers, one after another.",
@@ -68,10 +98,20 @@ impl Overview {
 }
 
 impl ServerOverview {
+    /// Returns the prefix of the keys of all findings that need a link to the server.
+    pub(crate) fn key_prefix(&self) -> String {
+        format!("server/{}/", self.name)
+    }
+
+    fn key(&self, check: &str) -> String {
+        self.key_prefix() + check
+    }
+
     fn findings(&self) -> Vec<Finding> {
         let name = &self.name;
         if !self.is_online() {
             return vec![problem(
+                format!("offline/{name}"),
                 format!("{name} {}.", if self.drained { "was drained" } else { "is offline" }),
                 self.spaces_wait(),
                 format!(
@@ -83,6 +123,7 @@ impl ServerOverview {
         let mut findings = match &self.vitals {
             Some(vitals) => self.of_vitals(vitals),
             None => vec![warning(
+                self.key("indirect"),
                 format!("{name} is reachable only through other servers."),
                 "Changes take longer, and logs of its spaces are not available here.",
                 "Check that UDP passes between the two servers in both directions.",
@@ -91,6 +132,7 @@ impl ServerOverview {
         if let Contact::Online { skew: Some(skew) } = self.contact {
             let side = if skew > 0 { "ahead" } else { "behind" };
             findings.push(warning(
+                self.key("clock"),
                 format!("The clock of {name} is {} min {side}.", skew.unsigned_abs() / 60),
                 "One-time codes may fail, and sessions expire at the wrong time.",
                 "Check the time on both servers with `timedatectl`.",
@@ -106,6 +148,7 @@ impl ServerOverview {
             vitals.faults.iter().map(|one| self.of_fault(*one, vitals)).collect();
         if let Some(disk) = vitals.disk.filter(|disk| disk.is_nearly_full() && !disk.is_full()) {
             findings.push(warning(
+                self.key("disk-low"),
                 format!("{name} has only {} of disk space left.", size(disk.free)),
                 "Once the disk is full, the server refuses writes.",
                 "Free space. `knot volume ls --orphans` lists unused volumes.",
@@ -113,6 +156,7 @@ impl ServerOverview {
         }
         if vitals.incomplete {
             findings.push(problem(
+                self.key("incomplete"),
                 format!("{name} may have lost data when it rebuilt its database."),
                 self.spaces_wait(),
                 "Read `damaged-*/report.txt` in its data directory. If you have a copy, run \
@@ -121,6 +165,7 @@ impl ServerOverview {
         }
         if vitals.duplicate {
             findings.push(problem(
+                self.key("duplicate"),
                 format!("{name} runs twice, from copies of one data directory."),
                 "Edits through this copy reach no other server.",
                 "Stop one copy, and merge its directory with `knot-server import`.",
@@ -128,6 +173,7 @@ impl ServerOverview {
         }
         if vitals.unapplied > 0 {
             findings.push(warning(
+                self.key("unapplied"),
                 format!("{name} holds changes that its version cannot apply."),
                 "Its users see older values than those of other servers.",
                 "Upgrade it.",
@@ -138,10 +184,11 @@ impl ServerOverview {
 
     fn of_fault(&self, fault: Fault, vitals: &Vitals) -> Finding {
         let what = format!("{} {fault}.", self.name);
+        let key = self.key(fault.check().name());
         let remedy = match fault {
             Fault::Draining => {
                 let remedy = "To keep it in service, run `knot-server drain --cancel` on it.";
-                return warning(what, "Load balancers and new spaces avoid it.", remedy);
+                return warning(key, what, "Load balancers and new spaces avoid it.", remedy);
             }
             Fault::Rebuilding | Fault::Restored => {
                 "It continues once it has caught up with a server that has all data. If no such \
@@ -155,13 +202,14 @@ impl ServerOverview {
             Fault::Removed => "Run `knot-server join` on it, with an empty data directory.",
             Fault::Unknown => "Run `knot-server doctor` on it.",
         };
-        problem(what, self.spaces_wait(), remedy)
+        problem(key, what, self.spaces_wait(), remedy)
     }
 
     fn of_spaces(&self) -> Vec<Finding> {
         let Self { name, status, .. } = self;
         let engine = |(platform, count): (&String, &usize)| {
             problem(
+                self.key(&format!("engine/{platform}")),
                 format!("The {platform} engine of {name} does not respond."),
                 format!("{} should run on it.", counted(*count, "space")),
                 "Start the engine, and check that the server may use it.",
@@ -170,6 +218,7 @@ impl ServerOverview {
         let mut findings: Vec<_> = self.without_engine.iter().map(engine).collect();
         if !status.stale_spaces.is_empty() {
             findings.push(problem(
+                self.key("stale"),
                 format!("{name} has data that is stale, damaged or from a newer version."),
                 format!("It leaves {} alone.", counted(status.stale_spaces.len(), "space")),
                 "Connect it to another server, or upgrade it. If it is the last one, run \
@@ -178,6 +227,7 @@ impl ServerOverview {
         }
         if !status.orphan_volumes.is_empty() {
             findings.push(warning(
+                self.key("orphans"),
                 format!("{name} has {}.", counted(status.orphan_volumes.len(), "orphaned volume")),
                 "They use disk space.",
                 "List them with `knot volume ls --orphans`.",
@@ -185,6 +235,7 @@ impl ServerOverview {
         }
         if !self.old_agents.is_empty() {
             findings.push(warning(
+                self.key("old-agents"),
                 format!("Spaces on {name} have older agents: {}.", some_of(&self.old_agents)),
                 "They lack new features.",
                 "Run `knot space restart` for them when it suits their users.",
@@ -235,5 +286,6 @@ mod tests {
         let servers = vec![server("east", 30, 64), server("west", 10, 32)];
         let [finding] = Overview { servers }.findings().try_into().unwrap();
         assert_eq!(finding.what, "If zone east fails, the others are 8 GiB of memory short.");
+        assert_eq!((&*finding.key, finding.is_alarm()), ("capacity/east", true));
     }
 }

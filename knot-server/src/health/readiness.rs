@@ -58,7 +58,7 @@ pub enum Fault {
 }
 
 impl Fault {
-    fn check(self) -> Check {
+    pub(super) fn check(self) -> Check {
         match self {
             Self::Draining => Check::Draining,
             Self::Rebuilding | Self::Restored | Self::Unknown => Check::Data,

@@ -12,7 +12,9 @@ use knot_spaces::Engines;
 use tokio::task::{JoinHandle, JoinSet};
 use tokio_util::sync::CancellationToken;
 
-use super::{Error, Node, Stop, api_backend, enabled_drivers, http::Listeners, peer_queries};
+use super::{
+    Error, Node, Stop, alarms, api_backend, enabled_drivers, http::Listeners, peer_queries,
+};
 use crate::{
     access::{self, App},
     api,
@@ -59,6 +61,7 @@ impl Services {
 
         let mut tasks = JoinSet::new();
         tasks.spawn(members::follow(config.data.clone(), replica.clone()));
+        tasks.spawn(alarms::run(node.clone()));
         if let Some(streams) = net.take_app_streams() {
             tasks.spawn(peer_queries::serve(streams, node.clone(), spaces.query_server()));
         }

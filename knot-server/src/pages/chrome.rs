@@ -7,6 +7,8 @@ pub struct Chrome {
     pub user: Option<Viewer>,
     /// The name of the server that renders the page.
     pub server: String,
+    /// The message of `knot notify`; empty for none.
+    pub banner: String,
 }
 
 impl Chrome {

@@ -16,6 +16,8 @@ pub struct TerminalPage {
     pub name: String,
     /// Name of the server that the terminal is connected through.
     pub server: String,
+    /// The message of `knot notify`; empty for none.
+    pub banner: String,
 }
 
 impl IntoResponse for TerminalPage {

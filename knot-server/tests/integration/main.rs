@@ -17,6 +17,7 @@ mod availability;
 mod data;
 mod e2e;
 mod pages;
+mod recovery;
 mod ssh;
 mod terminals;
 mod three;

@@ -84,7 +84,12 @@ fn a_read_only_template_has_no_save_button() {
 }
 
 fn terminal() -> TerminalPage {
-    TerminalPage { id: "0a".to_owned(), name: "web".to_owned(), server: "athens-1".to_owned() }
+    TerminalPage {
+        id: "0a".to_owned(),
+        name: "web".to_owned(),
+        server: "athens-1".to_owned(),
+        banner: String::new(),
+    }
 }
 
 #[test]

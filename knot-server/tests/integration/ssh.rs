@@ -2,7 +2,7 @@
 
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic, clippy::indexing_slicing)]
 
-mod client;
+pub(crate) mod client;
 mod commands;
 mod failover;
 mod files;

@@ -4,6 +4,11 @@
 const ACTIONS: &[(&str, &str)] = &[
     ("POST /authorities", "add-authority"),
     ("DELETE /authorities/{fingerprint}", "remove-authority"),
+    ("POST /banner", "notify"),
+    ("DELETE /banner", "clear-banner"),
+    ("PUT /channels/{channel}", "set-channel"),
+    ("DELETE /channels/{channel}", "delete-channel"),
+    ("POST /channels/{channel}/test", "test-channel"),
     ("POST /groups", "create-group"),
     ("DELETE /groups/{group}", "delete-group"),
     ("PATCH /groups/{group}/limits", "set-group-limits"),

@@ -119,6 +119,7 @@ impl Visible {
             "user" => (Permission::Users, Self::Only(PLAIN_USER_FIELDS)),
             "provider" => (Permission::Users, Self::Only(PLAIN_PROVIDER_FIELDS)),
             "group" | "role" | "token" | "default-limits" => (Permission::Users, Self::All),
+            "notifications" => return Self::Only(&["banner"]),
             _ => return Self::Only(&[]),
         };
         if caller.may(permission) { fields } else { Self::Only(&[]) }

@@ -8,6 +8,7 @@ use crate::{
         permissions::{Permission, role_names},
     },
     api::{spaces::views::SpaceViews, types},
+    notifications::banner,
     pages::{Allowed, Chrome, RunningSpace, Viewer},
 };
 
@@ -16,7 +17,11 @@ const MAX_RUNNING: usize = 6;
 
 /// Returns the frame of a page: the user, if there is one, and the server's name.
 pub(super) fn chrome(app: &App, caller: Option<&Caller>) -> Chrome {
-    Chrome { user: caller.map(|caller| viewer(app, caller)), server: app.name.clone() }
+    Chrome {
+        user: caller.map(|caller| viewer(app, caller)),
+        server: app.name.clone(),
+        banner: banner(&app.replica),
+    }
 }
 
 fn viewer(app: &App, caller: &Caller) -> Viewer {

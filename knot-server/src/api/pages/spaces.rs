@@ -17,6 +17,7 @@ use crate::{
         permissions::{self, Permission, SpaceAction},
     },
     api::{caller::PathParam, causality::recent, spaces::views::SpaceViews, types},
+    notifications::banner,
     pages::{SpaceRights, SpaceRow, SpacesPage, TerminalPage, html},
 };
 
@@ -119,6 +120,7 @@ pub(super) async fn terminal(
             id: space.id().to_string(),
             name: lookup.space_name(&space),
             server: app.name.clone(),
+            banner: banner(&app.replica),
         }
         .into_response(),
         Err(problem) => visitor.show_problem(problem),

@@ -58,7 +58,7 @@ pub(crate) async fn doctor(config: &Config) -> Result<ExitCode, Failure> {
     Ok(if has_problem { ExitCode::FAILURE } else { ExitCode::SUCCESS })
 }
 
-fn explain(Finding { severity, what, effect, remedy }: &Finding) -> String {
+fn explain(Finding { severity, what, effect, remedy, .. }: &Finding) -> String {
     format!("{severity:?}: {what}\n  {effect}\n  {remedy}\n")
 }
 

@@ -39,12 +39,12 @@ pub(crate) fn chrome_for(may: Allowed) -> Chrome {
         may,
         running: vec![RunningSpace { id, name, template }],
     };
-    Chrome { user: Some(user), server: "athens-1".to_owned() }
+    Chrome { user: Some(user), server: "athens-1".to_owned(), banner: String::new() }
 }
 
 /// The frame before signing in.
 pub(crate) fn entrance() -> Chrome {
-    Chrome { user: None, server: HOSTILE.to_owned() }
+    Chrome { user: None, server: HOSTILE.to_owned(), banner: HOSTILE.to_owned() }
 }
 
 pub(crate) fn conflict() -> Conflict {
@@ -214,6 +214,7 @@ pub(crate) fn every_page() -> Vec<String> {
         places: vec![VolumeLocation { server_id, server, platform }],
     };
     let terminal = TerminalPage {
+        banner: HOSTILE.to_owned(),
         id: HOSTILE.to_owned(),
         name: HOSTILE.to_owned(),
         server: "athens-1".to_owned(),

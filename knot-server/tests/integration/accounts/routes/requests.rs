@@ -122,6 +122,9 @@ impl Requests {
             "user" => {
                 self.server.create_user(&name).await;
             }
+            "channel" => {
+                self.root.put(&format!("/channels/{name}"), channel()).await.ok();
+            }
             "group" => {
                 self.root.post("/groups", json!({"name": name})).await.ok();
             }
@@ -189,6 +192,8 @@ impl Requests {
             "POST /groups" | "POST /providers" | "POST /servers/tokens" | "POST /users" => {
                 json!({"name": name})
             }
+            "POST /banner" => json!({"message": name}),
+            "PUT /channels/{channel}" => channel(),
             "POST /invitations/accept" => {
                 let link = self.root.post("/users", json!({"name": name})).await.ok();
                 let (_, code) = link["url"].as_str().unwrap().split_once("code=").unwrap();
@@ -313,6 +318,10 @@ async fn accept(mut session: DuplexStream) {
     }
     // The session lasts until the server ends it.
     tokio::io::copy(&mut session, &mut tokio::io::sink()).await.ok();
+}
+
+fn channel() -> Value {
+    json!({"target": {"kind": "webhook", "url": "http://127.0.0.1:9/"}})
 }
 
 /// Returns an SSH key that no user has.

@@ -1,0 +1,175 @@
+//! `knot channel` and `knot notify`: manage the receivers of alarms, and send messages to all users.
+
+use clap::{Args, Subcommand};
+use reqwest::Method;
+use serde_json::json;
+
+use super::client::{ApiResponse, Body, EMPTY};
+use super::context::Context;
+use super::failure::Failure;
+use super::progress::Progress;
+use super::text::{clean, table};
+use knot_api::{Channel, ChannelTarget, Channels, Deliveries, SetChannel};
+
+#[derive(Debug, Subcommand)]
+pub(crate) enum Command {
+    /// List the channels
+    #[command(visible_alias = "list")]
+    Ls,
+    /// Add a channel, or replace its settings
+    Set {
+        /// Name of the channel
+        name: String,
+        #[command(subcommand)]
+        target: Target,
+        /// Time that a problem or its end must last before the channel learns of it [default: 60]
+        #[arg(long, value_name = "SECONDS", global = true)]
+        delay: Option<u32>,
+    },
+    /// Send a test message to a channel
+    Test {
+        /// Name of the channel
+        name: String,
+    },
+    /// Delete a channel
+    #[command(visible_alias = "rm")]
+    Delete {
+        /// Name of the channel
+        name: String,
+    },
+}
+
+#[derive(Debug, Subcommand)]
+pub(crate) enum Target {
+    /// Post each message as JSON
+    Webhook(Address),
+    /// Send each message through a mail server, such as smtps://USER:PASSWORD@HOST
+    Email {
+        #[command(flatten)]
+        server: Address,
+        /// Address of the sender
+        #[arg(long, value_name = "ADDRESS")]
+        from: String,
+        /// Address of a recipient (repeatable)
+        #[arg(long, value_name = "ADDRESS", required = true)]
+        to: Vec<String>,
+    },
+    /// Request a URL after each successful backup, so that an outside service notices silence
+    Heartbeat(Address),
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct Address {
+    /// URL of the receiver; - reads stdin
+    #[arg(value_name = "URL")]
+    address: String,
+}
+
+impl Address {
+    fn read(self) -> Result<String, Failure> {
+        if self.address != "-" {
+            return Ok(self.address);
+        }
+        let line = std::io::stdin().lines().next().and_then(Result::ok);
+        line.ok_or_else(|| Failure::usage("expected a URL on stdin"))
+    }
+}
+
+#[derive(Debug, Args)]
+#[group(required = true, multiple = false)]
+pub(crate) struct Notify {
+    /// Message of one line; the sign-in page shows it too
+    message: Option<String>,
+    /// Remove the message from the pages
+    #[arg(long)]
+    clear: bool,
+}
+
+/// Runs a subcommand of `knot channel`.
+pub(crate) async fn run(context: &Context, command: Command) -> Result<(), Failure> {
+    let client = context.client()?;
+    match command {
+        Command::Ls => list(context).await,
+        Command::Set { name, target, delay } => set(context, &name, target, delay).await,
+        Command::Test { name } => {
+            deliver(context, "", client.send(Method::POST, &["channels", &name, "test"], EMPTY))
+                .await
+        }
+        Command::Delete { name } => {
+            client.delete(&["channels", &name]).await?;
+            let result = json!({ "channel": name, "state": "gone" });
+            context.output.show(&result, |_| format!("Deleted channel {}\n", clean(&name)))
+        }
+    }
+}
+
+/// Runs `knot notify`.
+pub(crate) async fn notify(context: &Context, notify: Notify) -> Result<(), Failure> {
+    let client = context.client()?;
+    let Some(message) = notify.message else {
+        client.delete(&["banner"]).await?;
+        return context
+            .output
+            .show(&json!({ "state": "gone" }), |_| "Cleared the banner\n".to_owned());
+    };
+    let request = knot_api::Notify { message };
+    let shown = "All pages show the message until you run `knot notify --clear`\n";
+    deliver(context, shown, client.send(Method::POST, &["banner"], Body::Json(&request))).await
+}
+
+async fn set(
+    context: &Context,
+    name: &str,
+    target: Target,
+    delay: Option<u32>,
+) -> Result<(), Failure> {
+    let target = match target {
+        Target::Webhook(url) => ChannelTarget::Webhook { url: url.read()? },
+        Target::Email { server, from, to } => {
+            ChannelTarget::Email { url: server.read()?, from, to }
+        }
+        Target::Heartbeat(url) => ChannelTarget::Heartbeat { url: url.read()? },
+    };
+    let request = SetChannel { target, delay };
+    let response: ApiResponse<Channel> =
+        context.client()?.send(Method::PUT, &["channels", name], Body::Json(&request)).await?;
+    let name = clean(name);
+    context.output.show(&response.raw, |_| {
+        format!("Saved channel {name}; try it with `knot channel test {name}`\n")
+    })
+}
+
+async fn list(context: &Context) -> Result<(), Failure> {
+    let response: ApiResponse<Channels> = context.client()?.get(&["channels"]).await?;
+    context.output.show(&response.raw, |colour| {
+        if response.value.channels.is_empty() {
+            return "No channel receives alarms; see `knot channel set --help`\n".to_owned();
+        }
+        let rows = response.value.channels.into_iter().map(|Channel { name, kind, to, delay }| {
+            [name.into(), kind.into(), to.into(), format!("{delay}s").into()]
+        });
+        table(["NAME", "KIND", "TO", "DELAY"], rows.collect(), colour)
+    })
+}
+
+/// Waits for a request that sends a message, and prints the results below `heading`. Fails unless all
+/// channels have accepted the message.
+async fn deliver(
+    context: &Context,
+    heading: &str,
+    request: impl Future<Output = Result<ApiResponse<Deliveries>, Failure>>,
+) -> Result<(), Failure> {
+    let progress = Progress::new("message", context.shows_progress());
+    progress.report("sending");
+    let response = request.await?;
+    drop(progress);
+    let (mut sent, mut failed) = (heading.to_owned(), Vec::new());
+    for delivery in response.value.deliveries {
+        match delivery.error {
+            None => sent += &format!("Sent to {}\n", clean(&delivery.channel)),
+            Some(error) => failed.push(format!("cannot send to {}: {error}", delivery.channel)),
+        }
+    }
+    context.output.show(&response.raw, |_| sent)?;
+    if failed.is_empty() { Ok(()) } else { Err(Failure::operation(failed.join("; "))) }
+}

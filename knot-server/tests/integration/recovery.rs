@@ -1,0 +1,3 @@
+//! Tests of disaster recovery.
+
+mod alarms;

@@ -1,0 +1,133 @@
+//! Alarms, messages and heartbeats, with an HTTP server and a mail server that receive them.
+
+use std::sync::Arc;
+
+use axum::{
+    Router,
+    http::{StatusCode, Uri},
+};
+use knot_test_support::wait::eventually;
+use parking_lot::Mutex;
+use serde_json::{Value, json};
+use tokio::{
+    io::{AsyncBufReadExt as _, AsyncWriteExt as _, BufReader},
+    net::TcpListener,
+};
+
+use crate::{
+    api::fixture::{Cluster, Server, http},
+    ssh::client::stdout,
+    three::fixture::TestCluster,
+};
+
+type Received<T> = Arc<Mutex<Vec<T>>>;
+
+/// Starts an HTTP server that refuses its first request. Returns its URL, and the path and body of all
+/// requests.
+async fn web_server() -> (String, Received<(String, Value)>) {
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let (url, received) =
+        (format!("http://{}", listener.local_addr().unwrap()), Received::default());
+    let requests = Arc::clone(&received);
+    let router = Router::new().fallback(async move |uri: Uri, body: String| {
+        let mut requests = requests.lock();
+        requests.push((uri.to_string(), serde_json::from_str(&body).unwrap_or_default()));
+        if requests.len() == 1 { StatusCode::BAD_GATEWAY } else { StatusCode::OK }
+    });
+    tokio::spawn(axum::serve(listener, router).into_future());
+    (url, received)
+}
+
+/// Starts a mail server. Returns its URL, and the lines that it receives.
+async fn mail_server() -> (String, Received<String>) {
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let (url, received) =
+        (format!("smtp://{}", listener.local_addr().unwrap()), Received::default());
+    let transcript = Arc::clone(&received);
+    tokio::spawn(async move {
+        while let Ok((mut stream, _)) = listener.accept().await {
+            stream.write_all(b"220 ready\r\n").await.unwrap();
+            let (mut lines, mut in_data) = (BufReader::new(stream).lines(), false);
+            while let Ok(Some(line)) = lines.next_line().await {
+                in_data = line == "DATA" || (in_data && line != ".");
+                let reply = match &*line {
+                    "DATA" => "354 continue\r\n",
+                    _ if in_data => "",
+                    _ => "250 ok\r\n",
+                };
+                transcript.lock().push(line);
+                lines.get_mut().write_all(reply.as_bytes()).await.ok();
+            }
+        }
+    });
+    (url, received)
+}
+
+async fn sign_in_page(server: &Server) -> String {
+    http().get(server.url("/sign-in")).send().await.unwrap().text().await.unwrap()
+}
+
+#[tokio::test]
+async fn a_message_reaches_the_channels_and_the_pages_of_all_servers() {
+    let cluster = Cluster::start().await;
+    let [root, _] = cluster.admins().await;
+    let ((web, requests), (smtp, mail)) = (web_server().await, mail_server().await);
+    let channel = |kind: &str, url: &str| json!({"target": {"kind": kind, "url": url, "from": "knot@example.org", "to": ["ops@example.org"]}});
+    root.put("/channels/chat", channel("webhook", &format!("{web}/secret"))).await.ok();
+    root.put("/channels/watch", channel("heartbeat", &format!("{web}/ping"))).await.ok();
+    root.put("/channels/mail", channel("email", &smtp)).await.ok();
+    root.put("/channels/x", channel("email", "smtp://a:b@localhost"))
+        .await
+        .problem("invalid_value");
+    root.put("/channels/x", channel("webhook", "file:///etc/passwd"))
+        .await
+        .problem("invalid_value");
+    assert!(!root.get("/channels").await.ok().to_string().contains("secret"));
+    let tested = root.post("/channels/chat/test", json!({})).await.ok();
+    assert_eq!(tested["deliveries"][0]["error"], "the response was 502 Bad Gateway");
+
+    root.post("/banner", json!({"message": "Athens is down"})).await.ok();
+    assert_eq!(requests.lock()[1].1["subject"], "[knot] Athens is down");
+    for line in ["RCPT TO:<ops@example.org>", "Subject: [knot] Athens is down", "Athens is down"] {
+        assert!(mail.lock().iter().any(|received| received == line), "{mail:?}");
+    }
+    cluster.sync().await;
+    assert!(sign_in_page(&cluster.b).await.contains("Athens is down"));
+    root.delete("/banner").await.ok();
+    cluster.sync().await;
+    assert!(!sign_in_page(&cluster.b).await.contains("Athens is down"));
+
+    knot_server::notifications::heartbeat(cluster.b.app.keys.keyring()).await;
+    let paths: Vec<_> = requests.lock().iter().map(|(path, _)| path.clone()).collect();
+    assert_eq!(paths, ["/secret", "/secret", "/ping"]);
+}
+
+#[test]
+fn both_sides_of_a_partition_raise_alarms_and_resolve_them() {
+    let cluster = TestCluster::start();
+    let (url, requests) = cluster.block_on(web_server());
+    let set = ["channel", "set", "pager", "webhook", &url, "--delay", "4"];
+    stdout(&cluster.client(0).args(set).output().unwrap(), "channel set");
+    eventually("all servers to know the channel", || {
+        (1..3).all(|n| cluster.text(n, "/channels").contains("pager")).then_some(())
+    });
+    let wait_for = |state: &str| {
+        let mut keys = eventually(state, || {
+            let requests = requests.lock();
+            let accepted = requests.iter().skip(1);
+            let alarms = accepted.flat_map(|(_, body)| body["alarms"].as_array().unwrap());
+            let alarms = alarms.filter(|alarm| alarm["state"] == state);
+            let keys: Vec<_> =
+                alarms.map(|alarm| alarm["key"].as_str().unwrap().to_owned()).collect();
+            (keys.len() >= 3).then_some(keys)
+        });
+        keys.sort();
+        assert_eq!(keys, ["offline/alpha", "offline/beta", "offline/gamma"], "{state}");
+    };
+    cluster.isolate(0);
+    wait_for("raised");
+    cluster.heal();
+    wait_for("resolved");
+    // No server has sent them a second time.
+    wait_for("raised");
+}
