@@ -102,13 +102,13 @@ impl Engines {
         self.drivers.get(&platform)
     }
 
-    /// Asks Nomad whether it can parse a job. Without a Nomad engine that responds, the job passes:
+    /// Asks a platform's engine whether it can parse a job. If it does not respond, the job passes:
     /// the start checks it again.
     ///
     /// # Errors
-    /// Nomad's message about the job.
-    pub async fn check_job(&self, job: &str) -> Result<(), String> {
-        let Some(driver) = self.driver(Platform::Nomad) else { return Ok(()) };
+    /// The engine's message about the job.
+    pub async fn check_job(&self, platform: Platform, job: &str) -> Result<(), String> {
+        let Some(driver) = self.driver(platform) else { return Ok(()) };
         match driver.check_job(job).await {
             Err(error @ StartError::Job { .. }) => Err(error.to_string()),
             Ok(()) | Err(_) => Ok(()),
@@ -296,10 +296,8 @@ impl Engines {
                     found.entry(space).or_default().push((platform, instance));
                 }
             }
-            let mut jobs = HashMap::new();
-            if platform != Platform::Nomad {
-                jobs.clone_from(&snapshot.jobs);
-            }
+            let mut jobs = snapshot.jobs.clone();
+            jobs.retain(|_, job| job.platform != platform);
             for job in survey.jobs {
                 let space = job.labels.space;
                 let noted = snapshot.jobs.get(&space);

@@ -143,9 +143,10 @@ impl Validator<'_> {
 
     fn image(&mut self) {
         let template = self.template;
-        let (platform, nomad) = (&template.platform, template.platform == "nomad");
+        let platform = &template.platform;
+        let runs_jobs = platform.parse().is_ok_and(Platform::runs_jobs);
         if template.image.is_empty() {
-            let has_job = nomad && !template.job.is_empty();
+            let has_job = runs_jobs && !template.job.is_empty();
             if self.containers() && !has_job {
                 let why = format!("platform {platform} needs an `image`, such as debian:bookworm");
                 self.report("image", why);
@@ -168,7 +169,7 @@ impl Validator<'_> {
             );
         }
         if !template.job.is_empty() {
-            if !nomad {
+            if !runs_jobs {
                 self.report("job", format!("platform {platform} does not run jobs: remove `job`"));
             }
             self.text("job", &template.job, job);

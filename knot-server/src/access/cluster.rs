@@ -8,6 +8,7 @@ use knot_core::{
     model::{Server, Space, Volume},
     replica::{CausalityToken, Doc, Replica},
 };
+use knot_spaces::drivers::Platform;
 use tokio::sync::watch;
 
 use crate::health::{Contact, Overview, was_drained};
@@ -48,10 +49,14 @@ pub trait ClusterControl: Send + Sync {
     /// Fetches a static file of another release from a member that runs it. `set` is its hash.
     fn asset<'a>(&'a self, set: &'a str, name: &'a str) -> BoxFuture<'a, Option<Bytes>>;
 
-    /// Asks Nomad whether it accepts a job specification. Returns `Ok` if this server uses no
-    /// Nomad.
-    fn check_job<'a>(&'a self, job: &'a str) -> BoxFuture<'a, Result<(), String>> {
-        let _ = job;
+    /// Asks an engine whether it accepts a job specification. Returns `Ok` if this server does not use
+    /// the platform.
+    fn check_job<'a>(
+        &'a self,
+        platform: Platform,
+        job: &'a str,
+    ) -> BoxFuture<'a, Result<(), String>> {
+        let _ = (platform, job);
         Box::pin(std::future::ready(Ok(())))
     }
 }

@@ -283,7 +283,8 @@ async fn check_job(app: &App, parsed: &file::ParsedFile) -> Result<(), Problem> 
     // With expressions, the job is only complete at a start.
     if !template.job.is_empty()
         && !template.job.contains("${{")
-        && let Err(why) = app.cluster.check_job(&template.job).await
+        && let Ok(platform) = template.platform.parse()
+        && let Err(why) = app.cluster.check_job(platform, &template.job).await
     {
         parsed.check(vec![Violation { field: "job".to_owned(), message: why }])?;
     }

@@ -39,6 +39,7 @@ use crate::access::{
 };
 use knot_spaces::{
     Engines,
+    drivers::Platform,
     home_queries::{HomeQuery, HomeQueryServer},
 };
 
@@ -174,8 +175,12 @@ impl ClusterControl for Cluster {
         reach.is_skewed().then_some(reach.ahead / 1_000)
     }
 
-    fn check_job<'a>(&'a self, job: &'a str) -> BoxFuture<'a, Result<(), String>> {
-        Box::pin(self.engines.check_job(job))
+    fn check_job<'a>(
+        &'a self,
+        platform: Platform,
+        job: &'a str,
+    ) -> BoxFuture<'a, Result<(), String>> {
+        Box::pin(self.engines.check_job(platform, job))
     }
 
     fn asset<'a>(&'a self, set: &'a str, name: &'a str) -> BoxFuture<'a, Option<Bytes>> {

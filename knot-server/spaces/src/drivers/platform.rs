@@ -50,6 +50,24 @@ impl Platform {
         }
     }
 
+    /// Returns whether a template can choose the kind of a volume.
+    #[must_use]
+    pub fn has_volume_kinds(self) -> bool {
+        match self {
+            Self::Nomad => true,
+            Self::Manual | Self::Local | Self::Docker | Self::Podman => false,
+        }
+    }
+
+    /// Returns whether a template can define a `job` in the engine's own language.
+    #[must_use]
+    pub fn runs_jobs(self) -> bool {
+        match self {
+            Self::Nomad => true,
+            Self::Manual | Self::Local | Self::Docker | Self::Podman => false,
+        }
+    }
+
     /// Returns whether the platform runs containers, rather than processes of the server or the
     /// user.
     #[must_use]

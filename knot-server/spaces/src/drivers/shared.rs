@@ -11,7 +11,7 @@ use futures_util::future::BoxFuture;
 use knot_core::id::ChangeHash;
 use uuid::Uuid;
 
-use super::{Instance, InstanceId, Labels, State};
+use super::{Instance, InstanceId, Labels, Platform, State};
 
 /// What one query of an engine returns.
 #[derive(Clone, Debug, Default)]
@@ -25,6 +25,8 @@ pub struct Inventory {
 /// A space's job on a shared engine, whichever server created it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Job {
+    /// The platform of the engine.
+    pub platform: Platform,
     /// The engine's id of the job.
     pub id: InstanceId,
     /// Whose job it is.

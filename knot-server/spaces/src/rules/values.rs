@@ -2,6 +2,8 @@
 
 use knot_core::{agent::MAX_SCRIPT, model::is_path};
 
+use crate::drivers::Platform;
+
 /// Maximum length of a Nomad job, in bytes.
 const MAX_JOB_LEN: usize = 256 << 10;
 
@@ -117,8 +119,10 @@ pub(super) fn bind_source(at: &str, source: &str) -> Result<(), String> {
 
 /// Checks the kind of a volume.
 pub(super) fn volume_kind(name: &str, kind: &str, platform: &str) -> Result<(), String> {
-    if platform != "nomad" {
-        return Err(format!("volume {name} has a kind, which only platform nomad supports"));
+    if !platform.parse().is_ok_and(Platform::has_volume_kinds) {
+        return Err(format!(
+            "volume {name} has a kind, which platform {platform} does not support"
+        ));
     }
     match kind.strip_prefix("csi:") {
         Some(plugin) => external_name("plugin", plugin),

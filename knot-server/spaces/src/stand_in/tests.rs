@@ -2,7 +2,7 @@ use knot_core::{generation::Generation, id::ChangeHash};
 use uuid::Uuid;
 
 use super::*;
-use crate::drivers::{InstanceId, Labels, Owner};
+use crate::drivers::{InstanceId, Labels, Owner, Platform};
 
 struct Case {
     actor: Actor,
@@ -43,7 +43,7 @@ fn job(state: Option<State>, index: u64) -> Job {
     let generation = Generation { term: 1, n: 3 };
     let labels = Labels { owner, space: Uuid::nil(), generation, config_hash: String::new() };
     let (id, serves) = (InstanceId("job".to_owned()), Some(ChangeHash([7; 32])));
-    Job { id, labels, desired_change: serves, state, index }
+    Job { platform: Platform::Nomad, id, labels, desired_change: serves, state, index }
 }
 
 fn status(state: ObservedState, index: u64, message: Option<&str>) -> StandInStatus {

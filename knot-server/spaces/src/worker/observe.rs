@@ -9,10 +9,7 @@ use knot_core::{
 };
 
 use super::{Worker, decide::Observation, platform};
-use crate::{
-    drivers::{Job, Platform},
-    freshness::Freshness,
-};
+use crate::freshness::Freshness;
 
 impl Worker {
     /// Collects everything that the next decision depends on.
@@ -44,9 +41,8 @@ impl Worker {
         // On a shared engine, the home also stops the instance of an earlier home.
         let earlier =
             job.as_ref().filter(|job| own_space.is_some() && job.labels.owner.home != me.0);
-        if let (Some(instances), Some(earlier)) = (&mut instances, earlier.and_then(Job::instance))
-        {
-            instances.push((Platform::Nomad, earlier));
+        if let (Some(instances), Some(job)) = (&mut instances, earlier) {
+            instances.extend(job.instance().map(|instance| (job.platform, instance)));
         }
         let waits_for = own_space.map(|space| self.waits_for(space)).unwrap_or_default();
         let home = match own_space {

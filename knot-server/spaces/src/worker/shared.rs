@@ -50,7 +50,10 @@ impl Worker {
         let last_home = || job.filter(|_| deleted).map(|job| ServerId(job.labels.owner.home));
         let server = space.map(|space| space.placement.server).or_else(last_home)?;
         let status = self.context.replica.record(self.space, server).unwrap_or_default();
-        Some(Home { server, status, actor: self.actor(server) })
+        let mut platforms = self.context.engines.drivers().map(|(platform, _)| *platform);
+        let shared = job.map(|job| job.platform).or_else(|| platforms.find(|on| on.is_shared()));
+        let actor = shared.map_or(Actor::Another, |platform| self.actor(server, platform));
+        Some(Home { server, status, actor })
     }
 
     /// Returns the engine index up to which stand-ins have seen the generation in `status` or a
@@ -64,7 +67,8 @@ impl Worker {
 
     /// Stops an instance in place of the home.
     pub(super) async fn stop_for_home(&self, instance: &Instance, home: &Home) -> Next {
-        let found = [(Platform::Nomad, instance.clone())];
+        let job = self.context.engines.job(self.space.uuid());
+        let found = Vec::from_iter(job.map(|job| (job.platform, instance.clone())));
         let result = self.stop_instance(instance, &home.status, &found).await.result;
         if let Err(Failure(why)) = result {
             tracing::warn!(space = %self.space, why, "stand-in could not stop the space");
@@ -76,12 +80,14 @@ impl Worker {
 
     /// Returns who acts on the space: the home if it is reachable and sees the engine, else one of
     /// the servers that do.
-    fn actor(&self, home: ServerId) -> Actor {
+    fn actor(&self, home: ServerId, platform: Platform) -> Actor {
         let (replica, me) = (&self.context.replica, self.context.me);
-        let Some(engine) = engine_of(replica, me) else { return Actor::Another };
+        let Some(engine) = engine_of(replica, me, platform) else { return Actor::Another };
         let can_act = |server: ServerId| {
             let heard = server == me || self.context.net.links().is_reachable(server);
-            heard && engine_of(replica, server).is_some_and(|other| may_be_same(&engine, &other))
+            heard
+                && engine_of(replica, server, platform)
+                    .is_some_and(|other| may_be_same(&engine, &other))
         };
         if can_act(home) {
             return Actor::Home;
@@ -98,11 +104,10 @@ impl Worker {
 
 /// Returns the identity of the shared engine that a server sees, `Some(None)` if the engine has
 /// none, or `None` if the server sees no shared engine.
-fn engine_of(replica: &Replica, server: ServerId) -> Option<Option<String>> {
+fn engine_of(replica: &Replica, server: ServerId, platform: Platform) -> Option<Option<String>> {
     let status: ServerStatus = replica.record(Id::<Server>::from_uuid(server.0), server)?;
-    let nomad = Platform::Nomad.as_str();
-    let sees = status.platforms.iter().any(|platform| platform == nomad);
-    sees.then(|| status.engines.get(nomad).cloned())
+    let sees = status.platforms.iter().any(|name| name == platform.as_str());
+    sees.then(|| status.engines.get(platform.as_str()).cloned())
 }
 
 /// Returns whether two engines may be the same. An engine without an identity may be any.

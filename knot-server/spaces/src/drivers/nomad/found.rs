@@ -11,7 +11,7 @@ use super::{
     job::{self, Meta},
     model::Allocation,
 };
-use crate::drivers::{Instance, InstanceId, Job, Labels, State};
+use crate::drivers::{Instance, InstanceId, Job, Labels, Platform, State};
 
 /// A job of this cluster.
 pub(super) struct NomadJob {
@@ -62,7 +62,14 @@ impl Nomad {
             let of_allocation = allocation.map_or(0, |allocation| allocation.modify_index);
             let index = stub.job_modify_index.max(of_allocation);
             let Meta { labels, desired_change, .. } = meta;
-            found.push(Job { id: InstanceId(stub.id), labels, desired_change, state, index });
+            found.push(Job {
+                platform: Platform::Nomad,
+                id: InstanceId(stub.id),
+                labels,
+                desired_change,
+                state,
+                index,
+            });
         }
         Ok(found)
     }

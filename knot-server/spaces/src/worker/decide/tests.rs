@@ -5,7 +5,7 @@ use knot_core::{
 use uuid::Uuid;
 
 use super::*;
-use crate::drivers::{InstanceId, Labels, Owner, State};
+use crate::drivers::{InstanceId, Labels, Owner, Platform, State};
 
 type Seen = Observation<Box<Space>, Box<Template>>;
 
@@ -24,7 +24,7 @@ fn job(home: ServerId) -> Job {
     let (space, config_hash) = (Uuid::nil(), String::new());
     let labels = Labels { owner, space, generation: GENERATION, config_hash };
     let (id, state) = (InstanceId("job".to_owned()), Some(State::Running));
-    Job { id, labels, desired_change: None, state, index: 10 }
+    Job { platform: Platform::Nomad, id, labels, desired_change: None, state, index: 10 }
 }
 
 /// A space of this server that runs as it should.
