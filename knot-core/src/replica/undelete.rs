@@ -4,12 +4,12 @@ use std::{collections::BTreeMap, mem};
 
 use uuid::Uuid;
 
-use super::{Committed, EditError, EditFn, Input, Replica};
+use super::{Committed, Doc, EditError, EditFn, Input, Replica};
 use crate::{
     clock::Timestamp,
     doc::{MAX_EDIT, MAX_PUTS},
     id::{Author, ChangeHash, DocId, Id},
-    schema::{Entity, Fields, Scalar},
+    schema::{Entity, Field, Fields, Scalar},
 };
 
 /// An error that prevented an undelete. No document was created.
@@ -25,6 +25,16 @@ pub enum UndeleteError {
     /// The new document could not be written.
     #[error(transparent)]
     Edit(#[from] EditError),
+}
+
+impl<E: Entity> Doc<E> {
+    /// The field in which an undeleted document of any type can name the deleted one.
+    pub const PREDECESSOR: Field<E, Option<Id<E>>> = Field::new("undeleted_from");
+
+    /// Returns the value of [`Doc::PREDECESSOR`].
+    pub fn predecessor(&self) -> Option<Id<E>> {
+        Self::PREDECESSOR.read(self.fields())
+    }
 }
 
 impl Replica {
