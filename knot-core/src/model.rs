@@ -9,6 +9,7 @@ mod host_policy;
 mod limits;
 mod notifications;
 mod provider;
+mod snapshot;
 mod space;
 mod template;
 mod user;
@@ -23,6 +24,9 @@ pub use host_policy::{HostAccess, HostPolicy, ParseHostAccessError};
 pub use limits::{Amount, Amounts, DefaultLimits, Resource};
 pub use notifications::Notifications;
 pub use provider::{Provider, ProviderTrust};
+pub use snapshot::{
+    BackupFailure, BackupProgress, BackupReason, Snapshot, SnapshotRef, SpaceBackups,
+};
 pub use space::{
     DesiredState, Forward, Move, Notice, NoticeKind, ObservedState, Ownership, Placement,
     PortAccess, PortGrant, Reattach, ScheduleCursor, Space, SpaceHealth, SpaceStatus,

@@ -94,7 +94,7 @@ string_enum! {
 }
 
 /// The server that runs a space, and the term. Of concurrent placements, the larger one wins.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Placement {
     /// The term. Only a move or a recovery raises it.
     pub term: u64,
@@ -219,7 +219,7 @@ by_text!([] Move);
 
 crate::entity! {
     /// A development environment of one user.
-    pub struct Space("space", 6) {
+    pub struct Space("space", 7) {
         /// The name, unique among the owner's spaces unless two partitions created the same one.
         name: Field<String>,
         /// A description for users.
@@ -266,6 +266,8 @@ crate::entity! {
         variables_seen: Field<String>,
         /// The creation time, by the clock of the server that accepted the request.
         created: Field<Timestamp>,
+        /// The number of the last request to back up the space's files.
+        backup_request: Field<u64> [LargestWins],
     }
 }
 

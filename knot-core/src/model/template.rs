@@ -15,7 +15,7 @@ use crate::{id::Id, sealing::Sealed};
 crate::entity! {
     /// The configuration from which spaces are created. Each setting is a field of its own, so that
     /// concurrent edits merge.
-    pub struct Template("template", 6) {
+    pub struct Template("template", 7) {
         /// The name.
         name: Field<String>,
         /// A description for users.
@@ -113,6 +113,16 @@ crate::entity! {
         start_on_visit: Field<bool>,
         /// Features that a home must have; see [`Template::FEATURES`].
         needs: Set<String>,
+        /// Whether the files of the spaces are never backed up.
+        backup_disabled: Field<bool>,
+        /// Seconds between two backups of a running space; one day by default.
+        backup_interval: Field<Option<u64>>,
+        /// How many snapshots to keep, by rule: `last`, `days`, `weeks` or `months`.
+        backup_keep: Map<String, u64>,
+        /// A shell command that runs in the space before each backup; empty for none.
+        backup_before: Field<String>,
+        /// A shell command that runs in the space after each backup; empty for none.
+        backup_after: Field<String>,
     }
 }
 

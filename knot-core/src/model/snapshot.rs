@@ -1,0 +1,141 @@
+//! Backups of the files of spaces, as the servers that wrote them record them.
+
+use std::{collections::BTreeMap, fmt, str::FromStr};
+
+use serde::{Deserialize, Serialize};
+
+use super::{Placement, Space, string_enum};
+use crate::{
+    clock::Timestamp,
+    generation::Generation,
+    id::{DocId, Id, Kind},
+    schema::by_text,
+};
+
+/// The address of a snapshot in the backup store, as `REPOSITORY/ID`.
+#[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct SnapshotRef {
+    /// The name of the restic repository.
+    pub repository: String,
+    /// restic's id of the snapshot, in hexadecimal.
+    pub id: String,
+}
+
+impl fmt::Display for SnapshotRef {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}/{}", self.repository, self.id)
+    }
+}
+
+impl FromStr for SnapshotRef {
+    type Err = ();
+
+    fn from_str(text: &str) -> Result<Self, ()> {
+        let (repository, id) = text.split_once('/').ok_or(())?;
+        Ok(Self { repository: repository.to_owned(), id: id.to_owned() })
+    }
+}
+
+by_text!([] SnapshotRef);
+
+string_enum! {
+    /// The event that led to a snapshot.
+    pub enum BackupReason {
+        /// The template's interval had passed.
+        #[default]
+        Scheduled = "scheduled",
+        /// A user asked for it.
+        Requested = "requested",
+        /// The space had stopped.
+        Stopped = "stopped",
+        /// The space was deleted.
+        Deleted = "deleted",
+        /// The space continued with other files.
+        Archived = "archived",
+        /// A newer version has recorded a reason that this one does not know.
+        #[serde(other)]
+        Unknown = "unknown",
+    }
+}
+
+/// One backup of all files of a space.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Snapshot {
+    /// The address in the backup store.
+    pub reference: SnapshotRef,
+    /// The space.
+    pub space: Id<Space>,
+    /// The start of the backup, by its writer's clock.
+    pub time: Timestamp,
+    /// The event that led to the backup.
+    pub reason: BackupReason,
+    /// The last generation that had used the files.
+    pub generation: Generation,
+    /// The space's [`volumes_reset_at`](struct@Space) under which it had these files.
+    pub files_of: Placement,
+    /// The size in bytes of each directory tree: `home`, or `volumes/` and a name.
+    pub roots: BTreeMap<String, u64>,
+    /// The number of files.
+    pub files: u64,
+    /// The number of bytes by which the repository grew.
+    pub added: u64,
+    /// The reasons why the snapshot is incomplete, such as the names of unreadable files.
+    pub problems: Vec<String>,
+    /// The time at which retention marked the snapshot for removal.
+    pub marked: Option<Timestamp>,
+}
+
+impl Snapshot {
+    /// Returns whether every file was read, and every command of the template succeeded.
+    pub fn is_complete(&self) -> bool {
+        self.problems.is_empty()
+    }
+
+    /// Returns the size of all files in bytes.
+    pub fn bytes(&self) -> u64 {
+        self.roots.values().fold(0, |sum, bytes| sum.saturating_add(*bytes))
+    }
+}
+
+/// One server's record about its backups of a space. It outlives the space.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct SpaceBackups {
+    /// The snapshots, in the order in which they were written.
+    pub snapshots: Vec<Snapshot>,
+    /// The last [`backup_request`](struct@Space) that has a result.
+    pub served: u64,
+    /// The last generation whose files were backed up after it had ended.
+    pub ended: Generation,
+    /// The last attempt, if it left no snapshot.
+    pub failure: Option<BackupFailure>,
+    /// The generation in which the template's command after a backup still has to run.
+    pub after_due: Option<Generation>,
+}
+
+impl SpaceBackups {
+    /// The kind of the subjects of these records. No document has this kind.
+    pub const KIND: Kind = Kind::new("space-backups");
+
+    /// Returns the subject of the records about a space, and of its [`BackupProgress`].
+    pub fn subject(space: Id<Space>) -> DocId {
+        DocId { kind: Self::KIND, uuid: space.uuid() }
+    }
+}
+
+/// A backup that left no snapshot.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct BackupFailure {
+    /// The end of the attempt, by its server's clock.
+    pub time: Timestamp,
+    /// The cause, for users.
+    pub cause: String,
+}
+
+/// The presence of a server that is backing up a space.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct BackupProgress {
+    /// The number of files listed so far.
+    pub files: u64,
+    /// The number of bytes read so far. Unchanged files are not read.
+    pub bytes: u64,
+}
