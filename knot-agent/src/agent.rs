@@ -29,6 +29,7 @@ use crate::{
     children::{Child, Children, GRACE, hang_up, in_own_group},
     enrol,
     forwards::{Forwards, ServerLinks},
+    helper,
     launch::Settings,
     link::{self, Dialler, Event},
     links::{Action, Input, Links},
@@ -68,7 +69,7 @@ pub enum Error {
 /// # Errors
 /// Fails if the system refuses a socket or a signal handler, or if the agent cannot enrol.
 pub async fn run(settings: Settings) -> Result<(), Error> {
-    let Settings { mut launch, secret, command, mut environment } = settings;
+    let Settings { mut launch, secret, command, trees, mut environment } = settings;
     ServerAddress::replace_loopback(&mut launch.servers, launch.host);
     let mut terminate = signal(SignalKind::terminate()).map_err(Error::Runtime)?;
     let mut interrupt = signal(SignalKind::interrupt()).map_err(Error::Runtime)?;
@@ -76,13 +77,20 @@ pub async fn run(settings: Settings) -> Result<(), Error> {
     // would inherit that. They do not inherit handlers.
     let _hangup = signal(SignalKind::hangup()).map_err(Error::Runtime)?;
     let endpoint = link::endpoint().map_err(Error::Socket)?;
+    if launch.helper {
+        tokio::select! {
+        () = helper::run(&endpoint, &secret, &launch.servers, &trees) => {}
+        _ = terminate.recv() => {}
+        }
+        return Ok(());
+    }
     let children = Children::default();
     let home = monitor::home(&environment);
     let log_receiver = LogReceiver::bind().await;
     log_receiver.export_addresses(&mut environment);
     let context = CommandContext::new(launch.name.clone(), environment);
     let activity = Activity::new(Instant::now());
-    let sessions = Sessions::new(context.clone(), children.clone(), activity.clone());
+    let sessions = Sessions::new(context.clone(), children.clone(), activity.clone(), trees);
     let shell = Shell { context, children: children.clone() };
     let (events, incoming) = mpsc::channel(EVENT_QUEUE_CAPACITY);
     let (report_updates, reports) = watch::channel(Report::default());

@@ -3,17 +3,13 @@
 
 use std::{
     net::SocketAddr,
-    sync::Arc,
     time::{Duration, Instant},
 };
 
 use knot_protocol::{
     agent::{ENROL_ALPN, Enrol, Enrolled, ServerAddress},
     generation::Generation,
-    net::{
-        KeyFingerprint, KeyPair,
-        tls::{Accept, KeyStatus, client_config},
-    },
+    net::KeyPair,
     wire::{MAX_AGENT_FRAME, read_frame, write_frame},
 };
 use quinn::Endpoint;
@@ -21,7 +17,7 @@ use rand::RngExt as _;
 use tokio::time::{sleep, timeout};
 
 use crate::{
-    link::{self, SERVER_NAME},
+    link,
     links::{FIRST_BACKOFF, MAX_BACKOFF},
 };
 
@@ -88,17 +84,7 @@ async fn send_request(
     server: &ServerAddress,
     endpoint: &Endpoint,
 ) -> Result<Enrolled, link::Error> {
-    let chain = vec![secret.self_signed(SERVER_NAME)?];
-    let listed_keys = server.keys.clone();
-    let verifier =
-        Arc::new(
-            move |key: &KeyFingerprint| {
-                if listed_keys.contains(key) { KeyStatus::Accepted } else { KeyStatus::Unknown }
-            },
-        );
-    let config = client_config(secret, chain, Accept::Known(verifier), ENROL_ALPN)?;
-    let connection =
-        link::Connected(endpoint.connect_with(config, server.address, SERVER_NAME)?.await?);
+    let connection = link::connect(endpoint, secret, server, ENROL_ALPN).await?;
     let (mut send, mut receive) = connection.0.open_bi().await?;
     write_frame(&mut send, &request, MAX_AGENT_FRAME).await?;
     let response = read_frame(&mut receive, MAX_AGENT_FRAME).await;

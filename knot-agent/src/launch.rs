@@ -4,12 +4,12 @@
 use std::ffi::{OsStr, OsString};
 
 use knot_protocol::{
-    agent::{COMMAND_VARIABLE, LAUNCH_VARIABLE, Launch},
+    agent::{COMMAND_VARIABLE, LAUNCH_VARIABLE, Launch, TREES_VARIABLE},
     net::{KeyPair, keys},
 };
 use serde::de::DeserializeOwned;
 
-use crate::program::Environment;
+use crate::{files::Trees, program::Environment};
 
 /// The agent cannot start, because its environment is not one that a knot server created.
 #[derive(Debug, thiserror::Error)]
@@ -42,6 +42,8 @@ pub struct Settings {
     pub secret: KeyPair,
     /// Program and arguments of the space's main command; empty if it has none.
     pub command: Vec<String>,
+    /// The volumes and the home directory.
+    pub trees: Trees,
     /// The environment for everything that the agent starts: its own, without the secrets.
     pub environment: Environment,
 }
@@ -61,7 +63,10 @@ impl Settings {
         let secret = KeyPair::from_base64(&std::mem::take(&mut launch.key)).map_err(Error::Key)?;
         let command =
             if command.is_empty() { Vec::new() } else { parse(COMMAND_VARIABLE, &command)? };
-        Ok(Self { launch, secret, command, environment })
+        let paths = environment.remove(OsStr::new(TREES_VARIABLE));
+        let paths = paths.map(|paths| parse(TREES_VARIABLE, &paths)).transpose()?;
+        let trees = Trees::new(paths.unwrap_or_default(), launch.helper);
+        Ok(Self { launch, secret, command, trees, environment })
     }
 }
 

@@ -16,6 +16,7 @@
 //! - [`monitor`] watches the space and reports: [`checks`] schedules health checks, [`probe`] runs
 //!   them, [`activity`] records when the space was last used, and [`usage`] measures resource
 //!   usage.
+//! - [`files`] reads and writes volumes, for backups and moves. A [`helper`] does nothing else.
 //! - [`forwards`] connects ports of this space to other spaces.
 //! - [`log_receiver`] accepts log lines from programs in the space.
 //! - [`script`] runs the startup and shutdown scripts.
@@ -29,7 +30,9 @@ pub mod checks;
 pub mod children;
 pub mod dns;
 pub mod enrol;
+pub mod files;
 pub mod forwards;
+pub mod helper;
 pub mod launch;
 pub mod link;
 pub mod links;

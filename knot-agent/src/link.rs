@@ -35,7 +35,7 @@ use crate::{forwards::ServerLinks, sessions::Sessions};
 pub const WELCOME_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Server name in the TLS handshake. It is not checked: keys are verified, not names.
-pub(crate) const SERVER_NAME: &str = "knot";
+const SERVER_NAME: &str = "knot";
 
 /// A link ended, or could not be established.
 #[derive(Debug, thiserror::Error)]
@@ -106,6 +106,22 @@ impl Drop for Connected {
     fn drop(&mut self) {
         self.0.close(VarInt::from_u32(0), b"");
     }
+}
+
+/// Connects to a server that presents one of its listed keys.
+pub(crate) async fn connect(
+    endpoint: &Endpoint,
+    key: &KeyPair,
+    server: &ServerAddress,
+    protocol: &[u8],
+) -> Result<Connected, Error> {
+    let chain = vec![key.self_signed(SERVER_NAME)?];
+    let listed = server.keys.clone();
+    let verifier = move |key: &KeyFingerprint| {
+        if listed.contains(key) { KeyStatus::Accepted } else { KeyStatus::Unknown }
+    };
+    let config = client_config(key, chain, Accept::Known(Arc::new(verifier)), protocol)?;
+    Ok(Connected(endpoint.connect_with(config, server.address, SERVER_NAME)?.await?))
 }
 
 /// Returns the endpoint to dial from. Must be called before the agent starts any other process.

@@ -22,7 +22,7 @@ use tokio::{sync::Semaphore, time::timeout};
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
 
 use self::{connect::connect, datagrams::exchange, listen::Listeners, terminals::Terminals};
-use crate::{activity::Activity, children::Children, program::CommandContext};
+use crate::{activity::Activity, children::Children, files::Trees, program::CommandContext};
 
 /// Maximum number of simultaneous sessions.
 pub const MAX_SESSIONS: usize = 1_000;
@@ -40,6 +40,7 @@ struct Shared {
     context: CommandContext,
     children: Children,
     activity: Activity,
+    trees: Trees,
     listeners: Listeners,
     terminals: Terminals,
     slots: Semaphore,
@@ -73,11 +74,17 @@ struct Refused {
 
 impl Sessions {
     /// Starts without sessions.
-    pub fn new(context: CommandContext, children: Children, activity: Activity) -> Self {
+    pub fn new(
+        context: CommandContext,
+        children: Children,
+        activity: Activity,
+        trees: Trees,
+    ) -> Self {
         Self(Arc::new(Shared {
             context,
             children,
             activity,
+            trees,
             listeners: Listeners::default(),
             terminals: Terminals::default(),
             slots: Semaphore::new(MAX_SESSIONS),
@@ -128,7 +135,10 @@ impl Shared {
                 _ => refuse(send, Refused { refusal: Refusal::TooMany, why }).await,
             };
         };
-        self.activity.touch();
+        // A backup must not keep an idle space running.
+        if !matches!(open, Open::Files { .. }) {
+            self.activity.touch();
+        }
         match open {
             Open::Exec(spec) => self.run(&spec, send, receive).await,
             Open::Connect(target) => match connect(&target).await {
@@ -151,6 +161,10 @@ impl Shared {
             Open::Attach(attach) => self.attach(&attach, send, receive).await,
             Open::Rename { terminal, name } => self.rename_terminal(terminal, &name, send).await,
             Open::End(terminal) => self.end_terminal(terminal, send).await,
+            Open::Files { request } => {
+                let served = self.trees.serve(request, send, receive);
+                Ok(self.shutdown.run_until_cancelled(served).await.ok_or(Disconnected)??)
+            }
         }
     }
 }

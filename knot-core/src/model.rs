@@ -28,9 +28,9 @@ pub use snapshot::{
     BackupFailure, BackupProgress, BackupReason, Snapshot, SnapshotRef, SpaceBackups,
 };
 pub use space::{
-    DesiredState, Forward, Move, Notice, NoticeKind, ObservedState, Ownership, Placement,
-    PortAccess, PortGrant, Reattach, ScheduleCursor, Space, SpaceHealth, SpaceStatus,
-    StandInStatus, Volume, VolumeStatus,
+    DesiredState, FilesStatus, Fill, Forward, Incoming, Move, MovedVolumes, Notice, NoticeKind,
+    ObservedState, Ownership, Placement, PortAccess, PortGrant, Reattach, ScheduleCursor, Source,
+    Space, SpaceHealth, SpaceStatus, Stage, StandInStatus, Tree, Volume, VolumeStatus,
 };
 pub use template::{
     Parameter, ParameterKind, ParsePartError, Port, Protocol, Template, TimeRange, is_path,

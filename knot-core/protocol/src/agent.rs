@@ -15,6 +15,7 @@
 //! All frames are those of [`crate::wire`], with at most [`crate::wire::MAX_AGENT_FRAME`] bytes.
 
 pub mod escape_sequences;
+pub mod files;
 mod health;
 mod report;
 mod session;
@@ -49,6 +50,9 @@ pub const ALPN: &[u8] = b"knot-agent/1";
 /// ALPN protocol name of the connection on which an agent registers its key.
 pub const ENROL_ALPN: &[u8] = b"knot-agent-key/1";
 
+/// ALPN protocol name of a helper's connection. It carries only sessions for [`Open::Files`].
+pub const HELPER_ALPN: &[u8] = b"knot-helper/1";
+
 /// Environment variable that contains the agent's [`Launch`], as JSON.
 pub const LAUNCH_VARIABLE: &str = "KNOT_AGENT_LAUNCH";
 
@@ -59,6 +63,10 @@ pub const LAUNCH_VARIABLE: &str = "KNOT_AGENT_LAUNCH";
 /// lives as long as its agent, not as long as this command. If the variable is absent or an empty
 /// array, the space has no main command.
 pub const COMMAND_VARIABLE: &str = "KNOT_AGENT_COMMAND";
+
+/// Environment variable that contains the paths of the space's volumes and home directory: a JSON
+/// object, with the ids that a [`files::Request`] names as keys. It is absent if there are none.
+pub const TREES_VARIABLE: &str = "KNOT_AGENT_TREES";
 
 /// Maximum payload of one data frame, in bytes. Larger reads are sent as several frames.
 pub const MAX_CHUNK: usize = 32 << 10;
@@ -107,6 +115,10 @@ pub struct Launch {
     /// none.
     #[serde(default)]
     pub shutdown_script: String,
+    /// Whether the agent is a helper, which only serves its trees. It connects once, to the first
+    /// server, with `key` and ALPN [`HELPER_ALPN`]. It exits when that connection ends.
+    #[serde(default)]
+    pub helper: bool,
 }
 
 /// Address of a server, and the keys that identify it.

@@ -81,6 +81,8 @@ pub struct Snapshot {
     pub added: u64,
     /// The reasons why the snapshot is incomplete, such as the names of unreadable files.
     pub problems: Vec<String>,
+    /// Whether this is the last complete snapshot before the files were replaced or halved.
+    pub protected: bool,
     /// The time at which retention marked the snapshot for removal.
     pub marked: Option<Timestamp>,
 }
@@ -106,10 +108,12 @@ pub struct SpaceBackups {
     pub served: u64,
     /// The last generation whose files were backed up after it had ended.
     pub ended: Generation,
-    /// The last attempt, if it left no snapshot.
+    /// The names of the archived volumes and home directories that were backed up.
+    pub archives: Vec<String>,
+    /// The last attempt, if it must be repeated.
     pub failure: Option<BackupFailure>,
-    /// The generation in which the template's command after a backup still has to run.
-    pub after_due: Option<Generation>,
+    /// Whether the template's command after a backup still has to run.
+    pub after_due: bool,
 }
 
 impl SpaceBackups {
@@ -122,7 +126,7 @@ impl SpaceBackups {
     }
 }
 
-/// A backup that left no snapshot.
+/// A backup that did not reach its end.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct BackupFailure {
     /// The end of the attempt, by its server's clock.

@@ -1,11 +1,14 @@
 //! Spaces and their volumes: the state that users ask for, and the state that the home observes.
 
+mod files;
+
 use std::{collections::BTreeSet, fmt, str::FromStr};
 
 use knot_protocol::net::KeyFingerprint;
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
+pub use self::files::{FilesStatus, Fill, Incoming, Source, Stage, Tree};
 use super::{Server, Template, User, string_enum};
 use crate::{
     clock::Timestamp,
@@ -96,7 +99,7 @@ string_enum! {
 /// The server that runs a space, and the term. Of concurrent placements, the larger one wins.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Placement {
-    /// The term. Only a move or a recovery raises it.
+    /// The term. Only a move, a recovery or a restore raises it.
     pub term: u64,
     /// The home of the space.
     pub server: ServerId,
@@ -192,14 +195,30 @@ by_text!([] PortGrant);
 pub struct Move {
     /// The new placement.
     pub placement: Placement,
-    /// Whether the space gets new, empty volumes there. The user was told which volumes stay
-    /// behind.
-    pub empty: bool,
+    /// The volumes that the space has there.
+    pub volumes: MovedVolumes,
+}
+
+/// The volumes of a space after a move.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub enum MovedVolumes {
+    /// The same ones, because both servers use one engine.
+    #[default]
+    Shared,
+    /// New, empty ones. The user was told which volumes stay behind.
+    Empty,
+    /// New ones, with a copy of all files.
+    Copied,
 }
 
 impl fmt::Display for Move {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}{}", self.placement, if self.empty { "/empty" } else { "" })
+        let suffix = match self.volumes {
+            MovedVolumes::Shared => "",
+            MovedVolumes::Empty => "/empty",
+            MovedVolumes::Copied => "/files",
+        };
+        write!(f, "{}{suffix}", self.placement)
     }
 }
 
@@ -207,11 +226,12 @@ impl FromStr for Move {
     type Err = ();
 
     fn from_str(text: &str) -> Result<Self, ()> {
-        let (placement, empty) = match text.strip_suffix("/empty") {
-            Some(placement) => (placement, true),
-            None => (text, false),
+        let (placement, volumes) = match text.rsplit_once('/') {
+            Some((placement, "empty")) => (placement, MovedVolumes::Empty),
+            Some((placement, "files")) => (placement, MovedVolumes::Copied),
+            _ => (text, MovedVolumes::Shared),
         };
-        Ok(Self { placement: placement.parse()?, empty })
+        Ok(Self { placement: placement.parse()?, volumes })
     }
 }
 
@@ -250,9 +270,15 @@ crate::entity! {
         /// The next placement, which the home still has to carry out. The move is done once its
         /// term is not above that of `placement`.
         moving: Field<Move> [LargestWins],
-        /// The placement with which the template's volumes were last replaced by empty ones,
-        /// because their data could not follow the space; the default placement if never.
+        /// The last move that the home has carried out or given up.
+        move_ended: Field<Placement> [LargestWins],
+        /// The placement with which the template's volumes were last replaced by new ones; the
+        /// default placement if never.
         volumes_reset_at: Field<Placement> [LargestWins],
+        /// The files for the new volumes. Unless it names `volumes_reset_at`, they begin empty.
+        fill: Field<Fill> [LargestWins],
+        /// The placement of the last `fill` that a home has completed.
+        filled: Field<Placement> [LargestWins],
         /// The state that users asked for.
         desired: Field<DesiredState>,
         /// The newest generation to restart. If two servers accept the same request, both name the
@@ -325,9 +351,18 @@ pub struct SpaceStatus {
     /// starts, so the home then skips numbers.
     #[serde(default)]
     pub skipped_to: u64,
+    /// This server's part in restoring or moving the space's files.
+    #[serde(default, skip_serializing_if = "FilesStatus::is_empty")]
+    pub files: FilesStatus,
 }
 
 impl SpaceStatus {
+    /// Returns the last term in which the space had files on this server; `None` if it never had.
+    pub fn files_term(&self) -> Option<u64> {
+        let has_files = self.generation.n > 0 || self.files.installed > 0;
+        has_files.then_some(self.generation.term.max(self.files.installed))
+    }
+
     /// Returns whether the server has only stood in for the home, and never run the space itself.
     pub fn is_stand_in_only(&self) -> bool {
         self.stand_in.is_some() && self.generation.n == 0 && self.state == ObservedState::Created
@@ -360,6 +395,8 @@ pub enum NoticeKind {
     Waiting,
     /// Another partition manages the space on an engine that servers share.
     ManagedElsewhere,
+    /// The outcome of a restore or a move. It stays until users stop the space.
+    Outcome,
     /// A kind from a newer version.
     #[serde(other)]
     Unknown,
@@ -430,9 +467,10 @@ impl Space {
         granted.map(|grant| grant.access).unwrap_or_default()
     }
 
-    /// Returns the requested move, if it has not been carried out.
+    /// Returns the requested move, unless it was carried out or ended.
     pub fn moving_to(&self) -> Option<Move> {
-        Some(self.moving).filter(|requested| requested.placement.term > self.placement.term)
+        let requested = self.moving.placement;
+        (requested.term > self.placement.term && requested > self.move_ended).then_some(self.moving)
     }
 }
 

@@ -4,6 +4,8 @@
 use std::collections::HashMap;
 
 use parking_lot::RwLock;
+use quinn::Connection;
+use tokio::sync::oneshot;
 use uuid::Uuid;
 
 use super::{enrol, keys::KeyFingerprint, tls::KeyStatus};
@@ -25,6 +27,8 @@ pub(super) enum Role {
     /// Holder of the one-time secret that the agent of a space's running generation was started
     /// with. It may register the agent's own key.
     EnrollingAgent(Uuid),
+    /// Helper that this server has started, and that has not connected yet.
+    Helper,
     /// Agent of a space's running generation.
     Agent {
         /// The space.
@@ -46,6 +50,8 @@ struct Keys {
     introduced: HashMap<ServerId, Vec<KeyFingerprint>>,
     /// Keys of former members, and why they are rejected. The TLS alert tells their holders.
     rejected: HashMap<KeyFingerprint, KeyStatus>,
+    /// Keys of helpers, each with the receiver of its connection.
+    helpers: HashMap<KeyFingerprint, oneshot::Sender<Connection>>,
 }
 
 impl KeyRegistry {
@@ -72,6 +78,23 @@ impl KeyRegistry {
         let peers =
             known.into_iter().filter(|key| keys.roles.get(key) == Some(&Role::Peer(server)));
         peers.collect()
+    }
+
+    /// Accepts the key of a helper. Returns the receiver of its connection.
+    pub(super) fn add_helper(&self, key: KeyFingerprint) -> oneshot::Receiver<Connection> {
+        let (sender, receiver) = oneshot::channel();
+        let mut keys = self.0.write();
+        keys.roles.insert(key, Role::Helper);
+        keys.helpers.insert(key, sender);
+        receiver
+    }
+
+    /// Withdraws the key of a helper. Returns the sender for its connection.
+    pub(super) fn take_helper(&self, key: &KeyFingerprint) -> Option<oneshot::Sender<Connection>> {
+        let mut keys = self.0.write();
+        let sender = keys.helpers.remove(key)?;
+        keys.roles.remove(key);
+        Some(sender)
     }
 
     /// Reads all documents that determine which keys are accepted.

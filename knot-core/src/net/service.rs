@@ -27,6 +27,7 @@ use super::{
     enrol::{self, Enrolling},
     error::Error,
     handshake::accept_peer,
+    helpers::ExpectedHelper,
     identity::Identity,
     join::{self, JoinToken},
     key_registry::{KeyRegistry, Role},
@@ -192,6 +193,11 @@ impl Net {
         &self.shared.agents
     }
 
+    /// Accepts one connection from the helper with this key.
+    pub fn expect_helper(&self, key: KeyFingerprint) -> ExpectedHelper {
+        ExpectedHelper::new(Arc::clone(&self.shared.key_registry), key)
+    }
+
     /// Opens a stream to the application on another server, which receives it as an [`AppStream`].
     ///
     /// # Errors
@@ -349,6 +355,14 @@ async fn serve(shared: &Shared, connection: Connection, role: Role, protocol: &[
         Role::EnrollingAgent(space) if protocol == agent::ENROL_ALPN => {
             if let Some(secret_key) = key_of(&connection) {
                 shared.enrolling.serve(connection, space, secret_key).await;
+            }
+        }
+        Role::Helper if protocol == agent::HELPER_ALPN => {
+            // A connection closes when it is dropped.
+            if let Some(sender) =
+                key_of(&connection).and_then(|key| shared.key_registry.take_helper(&key))
+            {
+                sender.send(connection).ok();
             }
         }
         Role::Invitee(id) if protocol == join::ALPN => join::admit(shared, &connection, id).await,

@@ -4,7 +4,10 @@ use knot_core::{id::ServerId, net::Net, replica::Replica};
 use tokio::sync::{Mutex, Semaphore};
 use tokio_util::sync::CancellationToken;
 
-use super::{Options, engines::Engines, freshness::DataFreshness, logs::Logs, usage::Usages};
+use super::{
+    Options, engines::Engines, freshness::DataFreshness, helpers::Helpers, logs::Logs,
+    usage::Usages,
+};
 
 /// The handles and settings of a server for its spaces.
 pub(super) struct Context {
@@ -13,6 +16,7 @@ pub(super) struct Context {
     pub(super) replica: Replica,
     pub(super) net: Net,
     pub(super) engines: Engines,
+    pub(super) helpers: Helpers,
     pub(super) logs: Logs,
     pub(super) usages: Usages,
     pub(super) freshness: DataFreshness,

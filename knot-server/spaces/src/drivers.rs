@@ -43,8 +43,8 @@ pub use self::{
     nomad::{Archive, Nomad, Settings as NomadSettings},
     platform::{ParsePlatformError, Platform},
     run::{
-        BindMount, INSTANCE_VARIABLE, InstanceSpec, InvalidSpec, MilliCpus, Mount, RegistryAuth,
-        VolumeSpec,
+        BindMount, HomeDirectory, INSTANCE_VARIABLE, InstanceSpec, InvalidSpec, MilliCpus, Mount,
+        RegistryAuth, VolumeSpec,
     },
     shared::{DesiredChanges, Inventory, Job},
     volumes::FoundVolume,
@@ -182,6 +182,28 @@ pub trait Driver: Send + Sync {
     /// # Errors
     /// [`LeftoversError::InUse`] while an instance of the space exists.
     fn archive(&self, _space: Uuid, _term: u64) -> BoxFuture<'_, Result<(), LeftoversError>> {
+        Box::pin(async { Ok(()) })
+    }
+
+    /// Returns the home directories of a space that exist.
+    ///
+    /// # Errors
+    /// The directories cannot be listed.
+    fn homes(&self, _space: Uuid) -> BoxFuture<'_, Result<Vec<HomeDirectory>, Error>> {
+        Box::pin(async { Ok(Vec::new()) })
+    }
+
+    /// Turns a volume into the home directory of a space, and archives the previous one under `term`.
+    /// No instance may use either of them. Does nothing if the volume does not exist.
+    ///
+    /// # Errors
+    /// A directory cannot be renamed.
+    fn install_home(
+        &self,
+        _space: Uuid,
+        _volume: Uuid,
+        _term: u64,
+    ) -> BoxFuture<'_, Result<(), Error>> {
         Box::pin(async { Ok(()) })
     }
 

@@ -6,6 +6,7 @@
 //! confirms that there is no peer.
 
 use std::{
+    collections::BTreeSet,
     io,
     path::{Path, PathBuf},
     sync::Arc,
@@ -15,7 +16,7 @@ use std::{
 use knot_core::{
     file,
     id::Id,
-    model::Server,
+    model::{Server, Space},
     net::Net,
     replica::{Doc, Replica},
 };
@@ -26,6 +27,9 @@ use tokio_util::sync::CancellationToken;
 const RESTORED_MARKER: &str = "restored";
 /// Name of the marker file that a rebuild leaves if no peer can supply what was lost.
 const INCOMPLETE_MARKER: &str = "incomplete";
+/// Name of the marker file that stays after a restore until all spaces are compared with the engines.
+const UNSURVEYED_MARKER: &str = "unsurveyed";
+
 const MARKERS: [(&str, Freshness); 2] =
     [(RESTORED_MARKER, Freshness::Restored), (INCOMPLETE_MARKER, Freshness::Incomplete)];
 /// How long to wait to catch up with one peer before trying the next.
@@ -60,10 +64,18 @@ impl Freshness {
     }
 }
 
+/// The spaces that a restored server has not compared with its engines yet.
+#[derive(Debug, PartialEq, Eq)]
+pub(super) enum Unsurveyed {
+    All,
+    Only(BTreeSet<Id<Space>>),
+}
+
 /// The [`Freshness`] of a server's database; clones share it.
 #[derive(Clone, Debug)]
 pub struct DataFreshness {
     freshness: Arc<watch::Sender<Freshness>>,
+    pub(super) unsurveyed: Arc<watch::Sender<Unsurveyed>>,
     directory: PathBuf,
     started: Instant,
 }
@@ -76,6 +88,12 @@ impl DataFreshness {
             watch::Sender::new(marked.map_or(Freshness::Unchecked, |(_, marked)| marked));
         Self {
             freshness: Arc::new(freshness),
+            unsurveyed: Arc::new(watch::Sender::new(
+                match directory.join(UNSURVEYED_MARKER).exists() {
+                    true => Unsurveyed::All,
+                    false => Unsurveyed::Only(BTreeSet::new()),
+                },
+            )),
             directory: directory.to_owned(),
             started: Instant::now(),
         }
@@ -106,6 +124,32 @@ impl DataFreshness {
             self.freshness.send_replace(Freshness::Incomplete);
         }
         file::replace(&self.directory.join(INCOMPLETE_MARKER), &[])
+    }
+
+    /// Returns the freshness for one space. It stays restored until the server knows whether its
+    /// engine still has the space's files: a start would create empty ones.
+    pub(super) fn of(&self, space: Id<Space>) -> Freshness {
+        let now = self.now();
+        match &*self.unsurveyed.borrow() {
+            Unsurveyed::Only(spaces) if !spaces.contains(&space) => now,
+            _ if now.may_act() => Freshness::Restored,
+            _ => now,
+        }
+    }
+
+    /// Sets the spaces that are not compared with their engines yet.
+    pub(super) fn set_unsurveyed(&self, spaces: BTreeSet<Id<Space>>) {
+        if spaces.is_empty()
+            && let Err(error) = file::remove(&self.directory.join(UNSURVEYED_MARKER))
+        {
+            tracing::warn!(%error, "marker not removed: the next run compares all spaces again");
+        }
+        let spaces = Unsurveyed::Only(spaces);
+        if *self.unsurveyed.borrow() != spaces {
+            self.unsurveyed.send_replace(spaces);
+            // This wakes the workers.
+            self.freshness.send_modify(|_| ());
+        }
     }
 
     pub(super) fn watch(&self) -> watch::Receiver<Freshness> {
@@ -164,10 +208,12 @@ impl DataFreshness {
 }
 
 /// Marks a data directory as restored. Its server acts on no engine until it has caught up with a
-/// peer, or an operator confirms that there is none.
+/// peer, or an operator confirms that there is none. It then recovers the spaces that its engines
+/// no longer have.
 ///
 /// # Errors
 /// The marker file cannot be written.
 pub fn mark_restored(directory: &Path) -> io::Result<()> {
+    file::replace(&directory.join(UNSURVEYED_MARKER), &[])?;
     file::replace(&directory.join(RESTORED_MARKER), &[])
 }

@@ -29,6 +29,7 @@ use super::{
     engines::{EngineSnapshot, Engines},
     failure::Failure,
     freshness::DataFreshness,
+    helpers::Helpers,
     home_queries::HomeQueryServer,
     logs::Logs,
     usage::Usages,
@@ -63,6 +64,7 @@ impl Service {
             replica,
             net,
             engines,
+            helpers: Helpers::default(),
             logs: Logs::new(data.join("logs")),
             usages: Usages::load(data.join("usage")),
             freshness,
@@ -79,6 +81,7 @@ impl Service {
             (context.replica.clone(), context.net.clone(), context.stop.clone());
         tasks.spawn(freshness.follow_peers(net.clone(), stop.clone()));
         tasks.spawn(publish_status(Arc::clone(&context)));
+        tasks.spawn(supervise_helpers(Arc::clone(&context)));
         tasks.spawn(usages.record_samples(replica, net, stop));
         Self { context, tasks }
     }
@@ -96,6 +99,10 @@ impl Service {
             stop_all(&self.context).await;
         }
     }
+}
+
+async fn supervise_helpers(context: Arc<Context>) {
+    context.helpers.supervise(&context.engines, &context.freshness, &context.stop).await;
 }
 
 async fn manage(context: Arc<Context>) {

@@ -4,6 +4,8 @@
 //! The server whose engine holds a volume removes it: the last home of a deleted space, or the
 //! server that a user chose. Archived volumes stay until a user discards them.
 
+mod trees;
+
 use std::{
     collections::{BTreeMap, BTreeSet},
     sync::Arc,
@@ -13,12 +15,13 @@ use std::{
 use knot_core::{
     clock::Timestamp,
     id::{Author, Id, ServerId},
-    model::{ObservedState, Server, Space, SpaceStatus, Template, Volume, VolumeStatus},
+    model::{ObservedState, Server, Space, SpaceStatus, Template, Tree, Volume, VolumeStatus},
     replica::{Doc, EditError},
     schema::Entity as _,
 };
 use uuid::Uuid;
 
+pub(super) use self::trees::{attach_copy, declare, forget, incoming, spec_of};
 use super::{
     context::Context,
     drivers::{Driver, FoundVolume, Mount, Platform, VolumeSpec},
@@ -53,38 +56,11 @@ pub(super) async fn mounts(
     let mut mounts = Vec::new();
     for (name, path) in &template.volumes {
         let id = Volume::id_of(space.id(), name);
-        let known = context.replica.get(id);
-        let requested_size = known.as_ref().and_then(|volume| volume.size);
-        let new_id = || Volume::engine_id_of(id, space.volumes_reset_at);
-        let spec = VolumeSpec {
-            id: known
-                .as_ref()
-                .map_or_else(new_id, |volume| volume.engine_id_since(id, space.volumes_reset_at)),
-            name: name.clone(),
-            size: requested_size.or_else(|| template.volume_sizes.get(name).copied()),
-            kind: template.volume_kinds.get(name).cloned(),
-        };
+        let volume = context.replica.get(id).as_deref().cloned().unwrap_or_default();
+        let engine = volume.engine_id_since(id, space.volumes_reset_at);
+        let spec = spec_of(context, space.id(), template, &Tree::Volume(name.clone()), engine);
         driver.ensure_volume(&spec).await?;
-        let (volume, owner, space_id, me) = (name.clone(), space.owner(), space.id(), context.me);
-        let (platform, size) = (template.platform.clone(), spec.size);
-        // The template decides this for a new volume only. Later, it is up to the user.
-        let keep = known.is_none() && template.volume_keeps.contains(name);
-        let put = context.replica.put(id, Author::Server(me), move |edit| {
-            edit.set(Volume::name, volume);
-            edit.set(Volume::space, space_id);
-            edit.set(Volume::owner, owner);
-            edit.set(Volume::platform, platform);
-            edit.set(Volume::server, Id::from_uuid(me.0));
-            if edit.size != size {
-                edit.set(Volume::size, size);
-            }
-            if keep {
-                edit.set(Volume::keep, true);
-            }
-            Ok(())
-        });
-        put.await?;
-        record_volume(context, id, &spec).await?;
+        declare(context, space, template, &spec).await?;
         mounts.push(Mount { volume: spec, path: path.clone() });
     }
     for volume in context.replica.list::<Volume>() {
@@ -155,16 +131,20 @@ pub(super) async fn archive(context: &Context, space: &Doc<Space>) -> Result<(),
         if volume.space != space.id() || !volume.is_declared(volume.id()) {
             continue;
         }
-        let now = engine_id(volume.id(), &volume, Some(space)).to_string();
-        let archive_previous = |status: &mut VolumeStatus| {
-            if let Some(before) = status.engine_id.take_if(|before| *before != now) {
-                tracing::info!(volume = %volume.id(), name = before, "volume archived");
-                status.archived.insert(before);
-            }
-        };
-        change(context, volume.id(), archive_previous).await?;
+        archive_unless(context, volume.id(), engine_id(volume.id(), &volume, Some(space))).await?;
     }
     Ok(())
+}
+
+/// Archives the volume on this server's engine, unless it has the `current` id there.
+async fn archive_unless(context: &Context, id: Id<Volume>, current: Uuid) -> Result<(), EditError> {
+    let archive_previous = |status: &mut VolumeStatus| {
+        if let Some(before) = status.engine_id.take_if(|before| *before != current.to_string()) {
+            tracing::info!(volume = %id, name = before, "volume archived");
+            status.archived.insert(before);
+        }
+    };
+    change(context, id, archive_previous).await
 }
 
 /// Creates, resizes and removes volumes as their documents say, until the server stops.
@@ -241,6 +221,10 @@ async fn apply_documents(
         let spec = spec(&volume, engine_id(id, &volume, space.as_deref()));
         discard(context, &volume, spec.id, &**driver).await?;
         if volume.server.uuid() != context.me.0 {
+            if !volume.is_declared(id) {
+                // The volume may have followed its space to another engine, as a copy.
+                archive_unless(context, id, spec.id).await?;
+            }
             continue;
         }
         let (known, engine) = (status(context, id), spec.id.to_string());
@@ -409,6 +393,13 @@ fn report_orphans(context: &Context, engine_volumes: &EngineVolumes) {
             context.replica.get(volume.space).or_else(|| context.replica.deleted(volume.space));
         orphans.remove(&engine_id(volume.id(), volume, space.as_deref()).to_string());
     }
+    let spaces = if orphans.is_empty() { Vec::new() } else { context.replica.list::<Space>() };
+    for space in spaces.iter().map(Doc::id) {
+        let status: SpaceStatus = context.replica.record(space, context.me).unwrap_or_default();
+        for id in status.files.incoming.iter().flat_map(|incoming| incoming.volumes(space)) {
+            orphans.remove(&id.to_string());
+        }
+    }
     // A volume that any server's record names is not orphaned. This server's own record covers
     // most.
     let others = servers.iter().copied().filter(|server| *server != context.me.0);
@@ -428,7 +419,8 @@ fn report_orphans(context: &Context, engine_volumes: &EngineVolumes) {
     context.engines.set_orphan_volumes(orphans.take(MAX_ORPHAN_VOLUMES).collect());
 }
 
-fn status(context: &Context, id: Id<Volume>) -> VolumeStatus {
+/// Returns this server's record of a volume.
+pub(super) fn status(context: &Context, id: Id<Volume>) -> VolumeStatus {
     context.replica.record(id, context.me).unwrap_or_default()
 }
 

@@ -13,8 +13,8 @@ use knot_core::{
     clock::Timestamp,
     id::{Author, ChangeHash, Id},
     model::{
-        DesiredState, Move, Notice, NoticeKind, ObservedState, ScheduleCursor, Space, SpaceHealth,
-        SpaceStatus,
+        DesiredState, Move, MovedVolumes, Notice, NoticeKind, ObservedState, ScheduleCursor, Space,
+        SpaceHealth, SpaceStatus,
     },
     replica::{Doc, EditError},
     schema::Entity as _,
@@ -276,13 +276,13 @@ impl Worker {
 
     /// Places the space on its new home. Nothing of it runs here any longer.
     async fn hand_over(&self, planned: Move) -> Result<(), EditError> {
-        let Move { placement, empty } = planned;
+        let Move { placement, volumes } = planned;
         let me = self.context.me;
         let placed = self.context.replica.edit(self.space, Author::Server(me), move |edit| {
             // The space may have been edited in the meantime.
             if edit.placement.server == me && edit.moving_to() == Some(planned) {
                 edit.set(Space::placement, placement);
-                if empty {
+                if volumes == MovedVolumes::Empty {
                     edit.set(Space::volumes_reset_at, placement);
                 }
             }

@@ -7,7 +7,7 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
-use super::Attach;
+use super::{Attach, files};
 use crate::wire;
 
 /// Maximum number of connections that wait at a listener in the space. The agent closes further
@@ -68,6 +68,11 @@ pub enum Open {
     },
     /// Hang up a terminal. An [`Answer`] follows.
     End(Uuid),
+    /// Read or write the files of a volume or the home directory.
+    Files {
+        /// The operation.
+        request: files::Request,
+    },
 }
 
 /// Command to run, with its environment and terminal.

@@ -28,6 +28,7 @@
 
 mod agent;
 pub(super) mod files;
+mod homes;
 mod isolation;
 pub mod launcher;
 mod log;
@@ -67,9 +68,9 @@ use self::{
     reaper::Reaper,
 };
 use super::{
-    Driver, Ended, Engine, Error, FoundVolume, Instance, InstanceSpec, Labels, LeftoversError,
-    MAX_LOG, Owner, Platform, Progress, StartError, State, StopError, Stopped, VolumeError,
-    VolumeSpec, fence::check, locks::Locks, run::mark,
+    Driver, Ended, Engine, Error, FoundVolume, HomeDirectory, Instance, InstanceSpec, Labels,
+    LeftoversError, MAX_LOG, Owner, Platform, Progress, StartError, State, StopError, Stopped,
+    VolumeError, VolumeSpec, fence::check, locks::Locks, run::mark,
 };
 
 /// How long a killed process may take to end.
@@ -368,11 +369,32 @@ impl Driver for Local {
                 let failed = failed("archive the space's home directory");
                 match inner.space(space).record().map_err(failed)? {
                     Some(record) => Err(LeftoversError::InUse(Box::new(record.labels))),
-                    None => Ok(volumes::archive_home(&inner.data, space, term).map_err(failed)?),
+                    None => Ok(homes::archive(&inner.data, space, term).map_err(failed)?),
                 }
             })
             .await
         })
+    }
+
+    fn homes(&self, space: Uuid) -> BoxFuture<'_, Result<Vec<HomeDirectory>, Error>> {
+        let action = "list home directories";
+        Box::pin(
+            self.blocking(action, move |inner| {
+                homes::list(&inner.data, space).map_err(failed(action))
+            }),
+        )
+    }
+
+    fn install_home(
+        &self,
+        space: Uuid,
+        volume: Uuid,
+        term: u64,
+    ) -> BoxFuture<'_, Result<(), Error>> {
+        let action = "replace the space's home directory";
+        Box::pin(self.blocking(action, move |inner| {
+            homes::install(&inner.data, space, volume, term).map_err(failed(action))
+        }))
     }
 
     fn logs<'a>(

@@ -6,7 +6,7 @@ use std::{
 };
 
 use knot_core::{
-    agent::{COMMAND_VARIABLE, LAUNCH_VARIABLE, Launch},
+    agent::{COMMAND_VARIABLE, LAUNCH_VARIABLE, Launch, TREES_VARIABLE},
     id::ChangeHash,
     model::Port,
 };
@@ -67,6 +67,17 @@ pub struct InstanceSpec {
     pub desired_change: Option<ChangeHash>,
     /// The owner of the space. Docker and Podman give each user a network, Nomad a namespace.
     pub user: Option<Uuid>,
+    /// The home directory of a space, if this is a helper that serves it. Only used by `local`.
+    pub home: Option<HomeDirectory>,
+}
+
+/// A home directory that a platform keeps in addition to volumes.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum HomeDirectory {
+    /// The one that this space uses.
+    Current(Uuid),
+    /// The one that was archived under this name.
+    Archived(String),
 }
 
 /// A host directory that is mounted into a space.
@@ -229,6 +240,11 @@ impl InstanceSpec {
         all.insert(LAUNCH_VARIABLE.to_owned(), serde_json::to_string(&self.launch)?);
         all.insert(COMMAND_VARIABLE.to_owned(), serde_json::to_string(&self.command)?);
         all.insert(INSTANCE_VARIABLE.to_owned(), mark(&self.labels(owner)));
+        if !self.mounts.is_empty() {
+            let trees: BTreeMap<_, _> =
+                self.mounts.iter().map(|mount| (mount.volume.id, &mount.path)).collect();
+            all.insert(TREES_VARIABLE.to_owned(), serde_json::to_string(&trees)?);
+        }
         Ok(all)
     }
 

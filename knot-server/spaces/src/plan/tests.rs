@@ -1,4 +1,8 @@
-use knot_core::{agent::Health, generation::Generation, model::SpaceHealth};
+use knot_core::{
+    agent::Health,
+    generation::Generation,
+    model::{MovedVolumes, SpaceHealth},
+};
 use uuid::Uuid;
 
 use super::*;
@@ -327,7 +331,8 @@ fn data_of_a_space_that_was_reset_elsewhere_is_archived_once() {
 
 #[test]
 fn a_moving_space_is_stopped_and_then_handed_over() {
-    let planned = Move { placement: Placement { term: 2, server: OTHER }, empty: true };
+    let planned =
+        Move { placement: Placement { term: 2, server: OTHER }, volumes: MovedVolumes::Empty };
     let at = |state, instances: &[Instance]| Case {
         space: Some(Space { moving: planned, ..space(DesiredState::Running) }),
         status: status(state, 1),

@@ -76,6 +76,7 @@ impl Worker {
         };
         self.memory.begun = Some(generation);
         self.write(status.clone()).await?;
+        self.context.helpers.interrupt(self.space).await;
         let started = match template {
             Ok(template) => self.provision_in_time(space, &template, generation, &key).await,
             Err(failure) => Err(failure),
@@ -212,6 +213,7 @@ impl Worker {
             key: key.to_base64(),
             servers: self.servers().await,
             host: None,
+            helper: false,
             startup_script: template.startup_script.clone(),
             shutdown_script: template.shutdown_script.clone(),
         };
@@ -244,6 +246,7 @@ impl Worker {
             job: Some(template.job.clone()).filter(|job| !job.is_empty()),
             desired_change: desired_changes::newest(&self.context.replica, self.space).await,
             user: Some(space.owner().uuid()),
+            home: None,
         };
         let id = self.space;
         let log = self.context.logs.open(id.uuid(), generation, Kind::Provision);

@@ -140,6 +140,9 @@ fn is_known(kind: &str, field: &str) -> bool {
         "space" => &[
             "created",
             "desired",
+            "fill",
+            "filled",
+            "move_ended",
             "restart",
             "template_heads",
             "variables_seen",

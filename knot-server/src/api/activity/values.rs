@@ -5,8 +5,8 @@ use knot_core::{
     clock::Timestamp,
     id::{DocId, Id},
     model::{
-        Amount, Forward, Group, Move, Ownership, Placement, PortGrant, Role, Server, Space,
-        Template, User, UserKey,
+        Amount, Forward, Group, Move, MovedVolumes, Ownership, Placement, PortGrant, Role, Server,
+        Space, Template, User, UserKey,
     },
     schema::{Entity, FieldValue as _, Scalar},
 };
@@ -108,9 +108,9 @@ fn home(placement: &str, names: Names<'_>) -> Option<String> {
 }
 
 fn new_home(requested: &str, names: Names<'_>) -> Option<String> {
-    let Move { placement, empty } = requested.parse::<Move>().ok()?;
+    let Move { placement, volumes } = requested.parse::<Move>().ok()?;
     let home = server(placement, names);
-    Some(if empty { format!("{home}, with empty volumes") } else { home })
+    Some(if volumes == MovedVolumes::Empty { format!("{home}, with empty volumes") } else { home })
 }
 
 fn server(placement: Placement, names: Names<'_>) -> String {
@@ -166,7 +166,7 @@ mod tests {
         let ownership = Ownership { term: 1, user: ID.parse().unwrap() };
         let grant = PortGrant { access: PortAccess::SignedIn, ownership };
         let forward = Forward { space: ID.parse().unwrap(), port: 80 };
-        let moving = Move { placement, empty: true };
+        let moving = Move { placement, volumes: MovedVolumes::Empty };
         for (kind, field, value, expected) in [
             ("space", "ownership", ownership.to_scalar(), "the user"),
             ("space", "placement", placement.to_scalar(), "the server"),

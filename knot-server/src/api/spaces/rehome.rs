@@ -58,7 +58,17 @@ pub(in crate::api) async fn move_to(
     let shown = change(&app, &caller, &space, move |edit| {
         let term = edit.placement.term.max(edit.moving.placement.term) + 1;
         let placement = Placement { term, server: to };
-        edit.set(model::Space::moving, Move { placement, empty });
+        edit.set(
+            model::Space::moving,
+            Move {
+                placement,
+                volumes: if empty {
+                    model::MovedVolumes::Empty
+                } else {
+                    model::MovedVolumes::Shared
+                },
+            },
+        );
     });
     let shown = shown.await?;
     tracing::info!(space = %space.id(), %to, empty, by = %caller.user, "move requested");

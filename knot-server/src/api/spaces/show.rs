@@ -138,8 +138,10 @@ pub(super) fn show(context: SpaceContext<'_>) -> Space {
         term: space.placement.term,
         moving_to: context.moving,
         empty_volumes: match space.moving_to() {
-            Some(wanted) => wanted.empty,
-            None => space.volumes_reset_at == space.placement,
+            Some(wanted) => wanted.volumes == model::MovedVolumes::Empty,
+            None => {
+                space.volumes_reset_at == space.placement && space.fill.placement != space.placement
+            }
         },
         created: space.created.to_string(),
     }

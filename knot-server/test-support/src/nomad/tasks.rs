@@ -151,7 +151,16 @@ fn spawn(task: &Value, directory: &Path) -> std::io::Result<tokio::process::Chil
     let program = config["entrypoint"][0].as_str().or(config["command"].as_str()).unwrap();
     let log = |name: &str| fs::File::create(directory.join(name)).unwrap();
     let environment = task["Env"].as_object().unwrap();
-    let environment = environment.iter().map(|(name, value)| (name, value.as_str().unwrap()));
+    let environment = environment.iter().map(|(name, value)| {
+        let value = value.as_str().unwrap();
+        match name.as_str() {
+            // The task's directory stands for the root of its container.
+            "KNOT_AGENT_TREES" => {
+                (name, value.replace("\"/", &format!("\"{}/", directory.display())))
+            }
+            _ => (name, value.to_owned()),
+        }
+    });
     tokio::process::Command::new(directory.join(program.trim_start_matches('/')))
         .env_clear()
         .envs(environment)

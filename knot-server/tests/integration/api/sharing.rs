@@ -1,5 +1,6 @@
 //! Spaces: editing, sharing, giving away, moving and recovering them, and who can do so.
 
+use knot_core::model::MovedVolumes;
 use knot_core::{
     generation::Generation,
     id::{Author, Id},
@@ -331,14 +332,14 @@ async fn a_move_needs_a_valid_target_and_consent_to_lose_volumes() {
     // A space without volumes can move. The request only records the move; the home carries it out.
     let space = root.post("/spaces/web/move", json!({"server": "beta"})).await.ok();
     assert_eq!((&space["home"], &space["moving_to"]), (&json!("alpha"), &json!("beta")));
-    assert!(!alpha.space(&web).moving.empty);
+    assert_eq!(alpha.space(&web).moving.volumes, MovedVolumes::Shared);
     let rejected = root.post("/spaces/data/move", json!({"server": "beta"})).await;
     assert!(
         rejected.problem("volumes_not_movable")["detail"].as_str().unwrap().contains("volume work")
     );
     let empty = json!({"server": "beta", "volumes": "empty"});
     root.post("/spaces/data/move", empty.clone()).await.ok();
-    assert!(alpha.space(&data).moving.empty);
+    assert_eq!(alpha.space(&data).moving.volumes, MovedVolumes::Empty);
     // A reachable home prevents a recovery unless it is forced. The recovery replaces the move.
     root.post("/spaces/data/recover", empty).await.problem("home_reachable");
     let forced = json!({"server": "beta", "volumes": "empty", "force": true});

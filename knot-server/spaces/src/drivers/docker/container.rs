@@ -4,8 +4,8 @@ use std::collections::HashMap;
 
 use bollard::{
     models::{
-        ContainerCreateBody, DeviceMapping, HostConfig, HostConfigLogConfig, Mount, MountType,
-        PortBinding, RestartPolicy, RestartPolicyNameEnum,
+        ContainerCreateBody, DeviceMapping, HealthConfig, HostConfig, HostConfigLogConfig, Mount,
+        MountType, PortBinding, RestartPolicy, RestartPolicyNameEnum,
     },
     query_parameters::CreateContainerOptionsBuilder,
 };
@@ -108,6 +108,12 @@ fn body(
         hostname: Some(spec.slug(63)),
         entrypoint: Some(vec![format!("/{AGENT_PATH}")]),
         cmd: Some(Vec::new()),
+        // A helper must read and set every owner. No program of the image may run with that right.
+        user: spec.launch.helper.then(|| "0:0".to_owned()),
+        healthcheck: spec.launch.helper.then(|| HealthConfig {
+            test: Some(vec!["NONE".to_owned()]),
+            ..HealthConfig::default()
+        }),
         env: Some(environment.into_iter().map(|(name, value)| format!("{name}={value}")).collect()),
         labels: Some(all_labels),
         exposed_ports: Some(spec.published.iter().map(port_key).collect()),

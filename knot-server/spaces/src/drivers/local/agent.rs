@@ -11,16 +11,18 @@ use std::{
     time::Duration,
 };
 
+use knot_core::agent::{TREES_VARIABLE, files::HOME};
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
 
 use super::{
     failed,
     files::{self, SpaceDirectory},
+    homes,
     isolation::Level,
     process::Process,
     sandbox::Sandbox,
-    with_path,
+    volumes, with_path,
 };
 use crate::drivers::{InstanceSpec, Owner, StartError};
 
@@ -67,6 +69,23 @@ impl AgentCommand {
         environment.extend(spec.full_environment(owner)?);
         let (home, max_processes) = (directory.home(), spec.process_limit());
         Ok(Self { program, arguments: Vec::new(), home, environment, max_processes })
+    }
+
+    /// Tells the agent the paths of its home and volumes below `data`. A helper gets the home that it
+    /// serves, and with it the Unix user of that space.
+    pub(super) fn with_trees(
+        mut self,
+        data: &Path,
+        spec: &InstanceSpec,
+    ) -> serde_json::Result<Self> {
+        if let Some(home) = &spec.home {
+            self.home = homes::path(data, home);
+        }
+        let ids = spec.mounts.iter().map(|mount| mount.volume.id);
+        let mut trees: BTreeMap<_, _> = ids.map(|id| (id, volumes::data(data, id))).collect();
+        trees.insert(HOME, self.home.clone());
+        self.environment.insert(TREES_VARIABLE.to_owned(), serde_json::to_string(&trees)?);
+        Ok(self)
     }
 
     /// Returns the command for a process that is already isolated, or that need not be.

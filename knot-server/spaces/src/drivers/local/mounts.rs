@@ -63,10 +63,8 @@ fn link_volume(data: &Path, home: &Path, mount: &Mount) -> Result<(), StartError
     let target = volumes::data(data, mount.volume.id);
     match readlinkat(&directory, name, Vec::new()) {
         Ok(current) if Path::new(&*current.to_string_lossy()) == target => return Ok(()),
-        // An earlier revision of the template created this link.
-        Ok(current)
-            if current.to_string_lossy().starts_with(&*data.join("volumes").to_string_lossy()) =>
-        {
+        // An earlier start created this link, possibly on another server.
+        Ok(current) if volumes::is_data(&current.to_string_lossy()) => {
             unlinkat(&directory, name, AtFlags::empty()).map_err(failed)?;
         }
         Ok(_) => return Err(obstructed(name)),

@@ -58,6 +58,7 @@ impl Inner {
         directory.create().map_err(failed_to_prepare)?;
         let level = self.isolation.level();
         let agent = AgentCommand::new(program, directory, spec, self.owner, level)
+            .and_then(|agent| agent.with_trees(&self.data, spec))
             .map_err(|error| Platform::Local.unknown("write the agent's settings", error))?;
         let volumes = spec.mounts.iter().map(|mount| volumes::data(&self.data, mount.volume.id));
         let sandbox = self
@@ -65,7 +66,9 @@ impl Inner {
             .sandbox(&self.data, labels.space, directory, volumes.collect(), agent.clone())
             .map_err(failed_to_prepare)?;
         let volumes = spec.mounts.iter().map(|mount| mount.volume.id).collect();
-        let user = sandbox.as_ref().and_then(|sandbox| sandbox.user);
+        // A stop kills all processes of this user, and a helper may share it with a space.
+        let user =
+            sandbox.as_ref().and_then(|sandbox| sandbox.user).filter(|_| !spec.launch.helper);
         let mut record = Record { labels, volumes, process: None, user };
         directory.write(&record).map_err(failed_to_prepare)?;
         drop(guard);
@@ -74,7 +77,7 @@ impl Inner {
             Some(launcher) => Sandbox::launcher(launcher, &mark(&record.labels)),
             None => agent.to_command(),
         };
-        let started = mounts::link(&self.data, &agent.home, &spec.mounts)
+        let started = mounts::link(&self.data, &directory.home(), &spec.mounts)
             .and_then(|()| agent::spawn(command, sandbox.as_ref(), &directory.log()));
         let (child, process) = match started {
             Ok(started) => started,

@@ -11,7 +11,8 @@ use uuid::Uuid;
 use super::{failed, files, removal, with_path};
 use crate::drivers::{FoundVolume, Owner, VolumeError};
 
-fn directory(data: &Path, volume: Uuid) -> PathBuf {
+/// Returns the directory with the data and the labels of a volume.
+pub(super) fn directory(data: &Path, volume: Uuid) -> PathBuf {
     data.join("volumes").join(volume.to_string())
 }
 
@@ -61,22 +62,10 @@ pub(super) fn list(root: &Path, cluster: Uuid) -> io::Result<Vec<FoundVolume>> {
     Ok(found)
 }
 
-/// Archives the home directory of an unused space under a name that no start finds.
-pub(super) fn archive_home(root: &Path, space: Uuid, term: u64) -> io::Result<()> {
-    let home = root.join("spaces").join(space.to_string()).join("home");
-    if !home.exists() {
-        return Ok(());
-    }
-    let archive = root.join("archive");
-    files::create_private_dir(&archive)?;
-    let mut to = archive.join(format!("{space}-{term}"));
-    for number in 2_u32.. {
-        if !to.exists() {
-            break;
-        }
-        to = archive.join(format!("{space}-{term}-{number}"));
-    }
-    fs::rename(&home, &to).map_err(with_path(&home))
+/// Returns whether a path is that of a volume's data, on this server or another one.
+pub(super) fn is_data(path: &str) -> bool {
+    let volume = path.strip_suffix("/data").and_then(|path| path.rsplit_once("/volumes/"));
+    volume.is_some_and(|(_, id)| Uuid::try_parse(id).is_ok())
 }
 
 /// Returns whether a volume has labels. Fails if they name another cluster.

@@ -4,6 +4,8 @@
 //! that want different things for the space. The group with the agent is named after the
 //! generation, which shows to which generation an allocation belongs.
 
+mod helper;
+
 use std::collections::HashMap;
 
 use knot_core::{agent::COMMAND_VARIABLE, generation::Generation, id::ChangeHash, model::Port};
@@ -117,6 +119,9 @@ pub(super) fn build(
         None => builder.convert_fields()?,
     };
     let task = builder.add_agent(&mut job)?;
+    if spec.launch.helper {
+        helper::reduce(&mut job, &group(spec.launch.generation), &task);
+    }
     let meta = Meta {
         labels: spec.labels(owner),
         task,

@@ -126,7 +126,7 @@ fn a_wait_ends_when_a_limit_applies() {
     check(&Seen { managed_elsewhere: true, ..late() }, Action::Plan(Step::Idle));
     let mut moving = late();
     let placement = Placement { term: 2, server: OTHER };
-    moving.space.as_mut().unwrap().moving = Move { placement, empty: false };
+    moving.space.as_mut().unwrap().moving = Move { placement, ..Move::default() };
     check(&moving, Action::Plan(Step::SetState(ObservedState::Stopping)));
 }
 

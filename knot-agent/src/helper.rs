@@ -1,0 +1,37 @@
+//! The agent as a helper: it serves the files of volumes to one server, and starts no program.
+
+use knot_protocol::{
+    agent::{HELPER_ALPN, Open, ServerAddress},
+    net::KeyPair,
+    wire::{MAX_AGENT_FRAME, read_frame},
+};
+use quinn::{Connection, Endpoint};
+use tokio::time::sleep;
+
+use crate::{files::Trees, link, links::FIRST_BACKOFF};
+
+/// How often a helper dials its server.
+const MAX_ATTEMPTS: usize = 10;
+
+/// Connects to the first server, and serves it until the connection ends.
+pub async fn run(endpoint: &Endpoint, key: &KeyPair, servers: &[ServerAddress], trees: &Trees) {
+    let Some(server) = servers.first() else { return };
+    for _ in 0..MAX_ATTEMPTS {
+        match link::connect(endpoint, key, server, HELPER_ALPN).await {
+            Ok(connection) => return serve(&connection.0, trees).await,
+            Err(error) => tracing::warn!(address = %server.address, %error, "link failed"),
+        }
+        sleep(FIRST_BACKOFF).await;
+    }
+}
+
+/// Serves one request after the other, so that no two of them write to the same tree.
+async fn serve(connection: &Connection, trees: &Trees) {
+    while let Ok((send, mut receive)) = connection.accept_bi().await {
+        if let Ok(Some(Open::Files { request })) = read_frame(&mut receive, MAX_AGENT_FRAME).await
+            && let Err(error) = trees.serve(request, send, receive).await
+        {
+            tracing::warn!(%error, "stream of files failed");
+        }
+    }
+}

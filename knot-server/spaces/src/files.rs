@@ -1,0 +1,141 @@
+//! Access to the files of a space: through its agent while it runs, and otherwise through a helper.
+
+mod storage;
+mod stream;
+
+use std::collections::BTreeMap;
+
+use knot_core::{
+    agent::files::{Request, Stamp},
+    id::Id,
+    model::{ObservedState, Placement, Space, SpaceStatus, Tree},
+    net::Agents,
+};
+use quinn::{RecvStream, SendStream};
+use uuid::Uuid;
+
+use self::storage::Location;
+pub(crate) use self::{
+    storage::{Archived, Storage},
+    stream::{BUFFER, Reader, WriteError, Writer, buffered, receive, shorten},
+};
+use crate::{
+    context::Context,
+    failure::Failure,
+    helpers::{Helper, Reservation},
+    volumes,
+};
+
+/// Open trees of a space. Read or write one of them at a time.
+pub(crate) struct Files {
+    space: Id<Space>,
+    agents: Agents,
+    trees: BTreeMap<Tree, Location>,
+    /// The trees that the space's own agent serves. The helper serves all others.
+    mounted: Vec<Uuid>,
+    helper: Option<Helper>,
+}
+
+/// Opens the current files of a space on its home. The space may be running, stopped or deleted.
+pub(crate) async fn open(context: &Context, id: Id<Space>) -> Result<Files, Failure> {
+    let storage = Storage::of(context, id).await?;
+    let trees = storage.current().await?;
+    // A start records its state before it interrupts helpers, so one of the two sees the other.
+    let reservation = context.helpers.reserve(Some(id));
+    let status: SpaceStatus = context.replica.record(id, context.me).unwrap_or_default();
+    let instances = context.engines.instances_of(id.uuid(), Some(storage.driver.platform()));
+    let is_idle = instances.is_some_and(|instances| instances.is_empty());
+    let mounted = match status.state {
+        ObservedState::Running => {
+            stream::trees(context.net.agents().open(id.uuid()).await?).await?
+        }
+        state if is_idle && state != ObservedState::Provisioning => Vec::new(),
+        state => return Err(Failure(format!("the files are not available: the space is {state}"))),
+    };
+    Files::new(&storage, reservation, trees, mounted).await
+}
+
+/// Returns the volumes and home directories of a space that this server has archived.
+pub(crate) async fn archives(context: &Context, id: Id<Space>) -> Result<Vec<Archived>, Failure> {
+    Storage::of(context, id).await?.archived().await
+}
+
+/// Opens archived files, at most one archive for each tree.
+pub(crate) async fn open_archived(
+    context: &Context,
+    id: Id<Space>,
+    archives: &[Archived],
+) -> Result<Files, Failure> {
+    let storage = Storage::of(context, id).await?;
+    let trees = archives.iter().map(|one| (one.tree.clone(), one.location.clone())).collect();
+    Files::new(&storage, context.helpers.reserve(None), trees, Vec::new()).await
+}
+
+/// Opens the volumes that are named after a placement, and creates those that do not exist.
+pub(crate) async fn open_incoming(
+    storage: &Storage<'_>,
+    placement: Placement,
+    trees: &[Tree],
+) -> Result<Files, Failure> {
+    let Storage { context, space, template, .. } = storage;
+    let locate = |tree: &Tree| {
+        let spec = volumes::incoming(context, space.id(), template, tree, placement);
+        (tree.clone(), Location::Volume(spec))
+    };
+    let trees = trees.iter().map(locate).collect();
+    Files::new(storage, context.helpers.reserve(Some(space.id())), trees, Vec::new()).await
+}
+
+impl Files {
+    async fn new(
+        storage: &Storage<'_>,
+        reservation: Reservation,
+        trees: BTreeMap<Tree, Location>,
+        mounted: Vec<Uuid>,
+    ) -> Result<Self, Failure> {
+        let others: Vec<_> = trees.values().filter(|tree| !mounted.contains(&tree.id())).collect();
+        let helper = match others.is_empty() {
+            true => None,
+            false => Some(storage.start_helper(reservation, &others).await?),
+        };
+        let (space, agents) = (storage.space.id(), storage.context.net.agents().clone());
+        Ok(Self { space, agents, trees, mounted, helper })
+    }
+
+    /// Returns the trees, sorted.
+    pub(crate) fn trees(&self) -> Vec<Tree> {
+        self.trees.keys().cloned().collect()
+    }
+
+    /// Reads a tree, without the content of the files that have one of the `known` stamps.
+    pub(crate) async fn read(&self, tree: &Tree, known: &[Stamp]) -> Result<Reader, Failure> {
+        let (mut send, receive) = self.request(tree, |tree| Request::Read { tree }).await?;
+        Reader::start(&mut send, buffered(receive), known).await
+    }
+
+    /// Replaces the content of a tree.
+    pub(crate) async fn write(&self, tree: &Tree) -> Result<Writer, Failure> {
+        Ok(Writer::new(self.request(tree, |tree| Request::Write { tree }).await?))
+    }
+
+    /// Waits until the helper is removed, if there is one.
+    pub(crate) async fn close(self) {
+        if let Some(helper) = self.helper {
+            helper.close().await;
+        }
+    }
+
+    async fn request(
+        &self,
+        tree: &Tree,
+        request: fn(Uuid) -> Request,
+    ) -> Result<(SendStream, RecvStream), Failure> {
+        let id =
+            self.trees.get(tree).ok_or_else(|| Failure(format!("the space has no {tree}")))?.id();
+        let streams = match self.helper.as_ref().filter(|_| !self.mounted.contains(&id)) {
+            Some(helper) => helper.connection.open_bi().await?,
+            None => self.agents.open(self.space.uuid()).await?,
+        };
+        stream::request(streams, request(id)).await
+    }
+}

@@ -1,0 +1,194 @@
+//! Finds the trees of a space on this server's engine, and starts helpers for them.
+
+use std::{collections::BTreeMap, sync::Arc};
+
+use knot_core::{
+    agent::files::HOME,
+    generation::Generation,
+    id::Id,
+    model::{Space, SpaceStatus, Tree, Volume, VolumeStatus},
+    replica::Doc,
+};
+use uuid::Uuid;
+
+use crate::{
+    context::Context,
+    current::current,
+    drivers::{Driver, HomeDirectory, InstanceSpec, Mount, VolumeSpec},
+    failure::Failure,
+    helpers::{Helper, Reservation},
+    host_policy,
+    resolved_template::{ResolvedTemplate, resolve},
+    volumes,
+};
+
+/// A space with the engine that has its files on this server.
+pub(crate) struct Storage<'a> {
+    pub(super) context: &'a Context,
+    pub(crate) space: Doc<Space>,
+    pub(crate) template: ResolvedTemplate,
+    pub(crate) driver: Arc<dyn Driver>,
+}
+
+/// The place of a tree on an engine.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) enum Location {
+    Home(HomeDirectory),
+    Volume(VolumeSpec),
+}
+
+impl Location {
+    /// Returns the id under which an agent serves the tree.
+    pub(super) fn id(&self) -> Uuid {
+        match self {
+            Self::Home(_) => HOME,
+            Self::Volume(volume) => volume.id,
+        }
+    }
+}
+
+/// An archived volume or home directory.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Archived {
+    pub(crate) tree: Tree,
+    /// The name on the engine. It is unique on this server, and never changes.
+    pub(crate) name: String,
+    pub(super) location: Location,
+}
+
+impl<'a> Storage<'a> {
+    /// Finds the engine of a space. The space and its template may be deleted.
+    pub(crate) async fn of(context: &'a Context, id: Id<Space>) -> Result<Self, Failure> {
+        let replica = &context.replica;
+        let missing = |what| Failure(format!("the {what} no longer exists"));
+        let space =
+            replica.get(id).or_else(|| replica.deleted(id)).ok_or_else(|| missing("space"))?;
+        let template = match replica.get(space.template) {
+            Some(template) => current(replica, &template).await?.template,
+            None => (*replica.deleted(space.template).ok_or_else(|| missing("template"))?).clone(),
+        };
+        let platform = template.platform.parse()?;
+        let driver = context.engines.driver(platform).cloned();
+        let driver = driver.ok_or_else(|| {
+            Failure(format!("the server has no engine for platform `{platform}`"))
+        })?;
+        Ok(Self {
+            context,
+            template: ResolvedTemplate::new(space.template, template),
+            space,
+            driver,
+        })
+    }
+
+    /// Returns the trees that the space uses now. Fails if one of them is lost: a helper would
+    /// create it again, empty.
+    pub(super) async fn current(&self) -> Result<BTreeMap<Tree, Location>, Failure> {
+        let Self { context, space, .. } = self;
+        let is_home =
+            space.placement.server == context.me && context.freshness.of(space.id()).may_act();
+        if !is_home || space.pending_fill().is_some() {
+            return Err(Failure("the files of the space are not on this server yet".to_owned()));
+        }
+        let mut trees =
+            BTreeMap::from_iter(self.home().await?.map(|home| (Tree::Home, Location::Home(home))));
+        let listed = self.driver.list_volumes().await?;
+        for (tree, volume) in self.volumes() {
+            let id = volumes::engine_id(volume.id(), &volume, Some(space));
+            let records = context.replica.all_records::<VolumeStatus>(volume.id());
+            let mut recorded =
+                records.iter().flat_map(|(_, one)| one.engine_id.iter().chain(&one.archived));
+            let is_recorded = recorded.any(|name| *name == id.to_string());
+            if listed.as_ref().map_or(is_recorded, |all| all.iter().any(|found| found.id == id)) {
+                trees.insert(tree.clone(), self.locate(&tree, id));
+            } else if is_recorded {
+                return Err(Failure(format!(
+                    "volume {} is not on the engine of the space's home",
+                    volume.name
+                )));
+            }
+        }
+        Ok(trees)
+    }
+
+    /// Returns the home directory, unless it is from before the last volume reset.
+    pub(crate) async fn home(&self) -> Result<Option<HomeDirectory>, Failure> {
+        let Self { context, space, .. } = self;
+        let status: SpaceStatus =
+            context.replica.record(space.id(), context.me).unwrap_or_default();
+        let is_obsolete =
+            status.files_term().is_some_and(|term| term < space.volumes_reset_at.term);
+        let mut homes = self.driver.homes(space.id().uuid()).await?.into_iter();
+        Ok(homes.find(|home| matches!(home, HomeDirectory::Current(_)) && !is_obsolete))
+    }
+
+    pub(super) async fn archived(&self) -> Result<Vec<Archived>, Failure> {
+        let mut archived = Vec::new();
+        for home in self.driver.homes(self.space.id().uuid()).await? {
+            if let HomeDirectory::Archived(name) = home.clone() {
+                archived.push(Archived { tree: Tree::Home, name, location: Location::Home(home) });
+            }
+        }
+        for (tree, volume) in self.volumes() {
+            let in_use = volumes::engine_id(volume.id(), &volume, Some(&self.space));
+            let names = volumes::status(self.context, volume.id()).archived;
+            for name in names.difference(&volume.discard).cloned() {
+                if let Some(id) = name.parse().ok().filter(|id| *id != in_use) {
+                    archived.push(Archived {
+                        tree: tree.clone(),
+                        name,
+                        location: self.locate(&tree, id),
+                    });
+                }
+            }
+        }
+        Ok(archived)
+    }
+
+    fn volumes(&self) -> Vec<(Tree, Doc<Volume>)> {
+        let mut volumes = self.context.replica.list::<Volume>();
+        volumes.retain(|volume| {
+            volume.space == self.space.id() && volume.platform == self.template.platform
+        });
+        volumes.into_iter().map(|volume| (volume.tree(volume.id()), volume)).collect()
+    }
+
+    fn locate(&self, tree: &Tree, id: Uuid) -> Location {
+        Location::Volume(volumes::spec_of(self.context, self.space.id(), &self.template, tree, id))
+    }
+
+    /// Starts a helper from the template's image, with nothing of the space except for these trees.
+    pub(super) async fn start_helper(
+        &self,
+        reservation: Reservation,
+        trees: &[&Location],
+    ) -> Result<Helper, Failure> {
+        let Self { context, space, .. } = self;
+        let template =
+            resolve(context.net.keyring(), space, &self.template, Generation::default())?;
+        let policy = host_policy::current(&context.replica);
+        // Of all that the policy limits, a helper uses only the network and the job.
+        if !(template.network.is_empty() && template.job.is_empty())
+            && let Some(denied) = host_policy::violations(&policy, &template).into_iter().next()
+        {
+            return Err(denied.into());
+        }
+        let mut spec = InstanceSpec {
+            image: template.image.clone(),
+            registry: template.registry.clone(),
+            network: Some(template.network.clone()).filter(|network| !network.is_empty()),
+            job: Some(template.job.clone()).filter(|job| !job.is_empty()),
+            user: Some(space.owner().uuid()),
+            ..InstanceSpec::default()
+        };
+        for tree in trees {
+            match tree {
+                Location::Home(home) => spec.home = Some(home.clone()),
+                // No image has this path. An engine would copy its content into an empty volume.
+                Location::Volume(volume) => spec
+                    .mounts
+                    .push(Mount { volume: volume.clone(), path: format!("/{}", volume.id) }),
+            }
+        }
+        context.helpers.start(reservation, &context.net, Arc::clone(&self.driver), spec).await
+    }
+}

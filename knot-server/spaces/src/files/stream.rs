@@ -1,0 +1,157 @@
+//! A server's end of a stream of files. It checks everything that it receives, and limits each wait.
+
+use std::time::Duration;
+
+use knot_core::{
+    agent::{
+        Answer, Open,
+        files::{Item, Problem, Request, Sequence, Stamp, Written, write_stamps},
+    },
+    wire::{self, MAX_AGENT_FRAME, read_frame, write_frame},
+};
+use quinn::{RecvStream, SendStream};
+use serde::de::DeserializeOwned;
+use tokio::{
+    io::{AsyncRead, AsyncWriteExt as _, BufReader, BufWriter},
+    time::timeout,
+};
+use uuid::Uuid;
+
+use crate::failure::Failure;
+
+/// Size of the buffer of a stream, in bytes. Many small files share one write.
+pub(crate) const BUFFER: usize = 128 << 10;
+/// How long an agent may take to answer a request.
+const ANSWER_TIMEOUT: Duration = Duration::from_secs(20);
+/// How long a stream may stand still. Writing a large tree to disk takes minutes.
+const STALL_TIMEOUT: Duration = Duration::from_secs(10 * 60);
+
+type Streams = (SendStream, RecvStream);
+
+pub(crate) fn buffered(receive: RecvStream) -> BufReader<RecvStream> {
+    BufReader::with_capacity(BUFFER, receive)
+}
+
+/// Receives the next frame.
+pub(crate) async fn receive<T: DeserializeOwned>(
+    from: &mut (impl AsyncRead + Unpin),
+) -> Result<T, Failure> {
+    let frame = within(STALL_TIMEOUT, read_frame(from, MAX_AGENT_FRAME)).await??;
+    frame.ok_or_else(|| Failure("the stream of files was interrupted".to_owned()))
+}
+
+async fn within<T>(limit: Duration, step: impl Future<Output = T>) -> Result<T, Failure> {
+    let stalled = |_| Failure(format!("the stream of files stood still for {} s", limit.as_secs()));
+    timeout(limit, step).await.map_err(stalled)
+}
+
+/// Sends a request to an agent, and waits until the agent accepts it.
+pub(super) async fn request(
+    (mut send, mut receive): Streams,
+    request: Request,
+) -> Result<Streams, Failure> {
+    let answer = within(ANSWER_TIMEOUT, async {
+        write_frame(&mut send, &Open::Files { request }, MAX_AGENT_FRAME).await?;
+        read_frame(&mut receive, MAX_AGENT_FRAME).await
+    });
+    let why = match answer.await? {
+        Ok(Some(Answer::Ready)) => return Ok((send, receive)),
+        Ok(Some(Answer::Refused { why, .. })) => shorten(&why),
+        Ok(_) | Err(wire::Error::Unknown(_)) => {
+            "the agent is too old; restart the space".to_owned()
+        }
+        Err(error) => shorten(&error.to_string()),
+    };
+    Err(Failure(format!("opening the files failed: {why}")))
+}
+
+/// Cuts a text from an agent to a length that suits a record.
+pub(crate) fn shorten(text: &str) -> String {
+    const MAX_CHARACTERS: usize = 1_000;
+    text.chars().take(MAX_CHARACTERS).collect()
+}
+
+/// Asks an agent for the ids of its trees.
+pub(super) async fn trees(streams: Streams) -> Result<Vec<Uuid>, Failure> {
+    let (_send, mut reply) = request(streams, Request::Trees).await?;
+    within(ANSWER_TIMEOUT, receive(&mut reply)).await?
+}
+
+/// The items of one tree.
+pub(crate) struct Reader<R = BufReader<RecvStream>> {
+    from: R,
+    sequence: Sequence,
+}
+
+impl<R: AsyncRead + Unpin> Reader<R> {
+    /// Names the files whose content is not needed. The other side then begins to send.
+    pub(crate) async fn start(
+        send: &mut SendStream,
+        from: R,
+        known: &[Stamp],
+    ) -> Result<Self, Failure> {
+        let mut send = BufWriter::with_capacity(BUFFER, send);
+        within(STALL_TIMEOUT, write_stamps(&mut send, known)).await??;
+        Ok(Self { from, sequence: Sequence::default() })
+    }
+
+    /// Returns the next item, or `None` in place of [`Item::End`].
+    pub(crate) async fn next(&mut self) -> Result<Option<Item>, Failure> {
+        let item = receive(&mut self.from).await?;
+        self.sequence.accept(&item)?;
+        Ok(Some(item).filter(|item| *item != Item::End))
+    }
+}
+
+/// Files were not written.
+pub(crate) enum WriteError {
+    /// Another attempt may succeed.
+    Interrupted(String),
+    /// Another attempt would fail too, for example because the disk is full.
+    Failed(String),
+}
+
+impl From<Failure> for WriteError {
+    fn from(Failure(why): Failure) -> Self {
+        Self::Interrupted(why)
+    }
+}
+
+/// Sends the items of one tree to a helper.
+pub(crate) struct Writer {
+    to: BufWriter<SendStream>,
+    reply: RecvStream,
+}
+
+impl Writer {
+    pub(super) fn new((send, reply): Streams) -> Self {
+        Self { to: BufWriter::with_capacity(BUFFER, send), reply }
+    }
+
+    /// Sends any item except for [`Item::End`].
+    pub(crate) async fn send(&mut self, item: &Item) -> Result<(), WriteError> {
+        let sent = within(STALL_TIMEOUT, write_frame(&mut self.to, item, MAX_AGENT_FRAME)).await?;
+        if matches!(sent, Err(wire::Error::Stream(_))) {
+            // A helper that fails stops the stream, and replies with the cause.
+            self.outcome().await?;
+        }
+        Ok(sent.map_err(Failure::from)?)
+    }
+
+    /// Waits until all files are on disk. Returns the first ones whose metadata is not exact.
+    pub(crate) async fn finish(mut self) -> Result<Vec<Problem>, WriteError> {
+        self.send(&Item::End).await?;
+        // If this fails, the outcome has the cause.
+        within(STALL_TIMEOUT, self.to.flush()).await?.ok();
+        self.outcome().await
+    }
+
+    async fn outcome(&mut self) -> Result<Vec<Problem>, WriteError> {
+        match receive(&mut self.reply).await? {
+            Written::Done { inexact } => Ok(inexact),
+            Written::Failed(problem) => {
+                Err(WriteError::Failed(shorten(&format!("cannot write {problem}"))))
+            }
+        }
+    }
+}

@@ -1,0 +1,218 @@
+//! Helpers: instances whose agent only serves the files of volumes that no running space has.
+//!
+//! To a driver, a helper is a space with a random id. No document or record names it, so a server
+//! removes every helper that it finds and is not using.
+
+use std::{collections::HashMap, sync::Arc, time::Duration};
+
+use knot_core::{
+    agent::Launch,
+    generation::Generation,
+    id::Id,
+    model::Space,
+    net::{ExpectedHelper, KeyPair, Net, server_addresses},
+};
+use parking_lot::Mutex;
+use quinn::Connection;
+use tokio::{
+    sync::oneshot,
+    time::{sleep, timeout},
+};
+use tokio_util::{
+    sync::{CancellationToken, DropGuard},
+    task::TaskTracker,
+};
+use uuid::Uuid;
+
+use crate::{
+    drivers::{Driver, InstanceSpec, Progress},
+    engines::Engines,
+    failure::Failure,
+    freshness::DataFreshness,
+    plan::LINK_DEADLINE,
+};
+
+/// The label that tells a helper from a space, in place of a config hash.
+const CONFIG_HASH: &str = "helper";
+/// Maximum time to start a helper, including the image download.
+const START_DEADLINE: Duration = Duration::from_secs(15 * 60);
+/// Time that a helper has to exit before it is killed.
+const STOP_GRACE: Duration = Duration::from_secs(1);
+/// How long an engine may take to remove a helper.
+const REMOVAL_TIMEOUT: Duration = Duration::from_secs(30);
+/// How often to look for helpers that were left behind.
+const SWEEP_INTERVAL: Duration = Duration::from_secs(2);
+
+/// The helpers that this server is using.
+#[derive(Default)]
+pub(crate) struct Helpers {
+    active: Arc<Mutex<HashMap<Uuid, Active>>>,
+    tasks: TaskTracker,
+    stop: CancellationToken,
+}
+
+#[derive(Clone)]
+struct Active {
+    /// The space that must not start while the helper exists.
+    blocks: Option<Id<Space>>,
+    stop: CancellationToken,
+    removed: CancellationToken,
+}
+
+/// The right to start one helper. From now on, a start of the space interrupts it.
+pub(crate) struct Reservation {
+    id: Uuid,
+    state: Active,
+    active: Arc<Mutex<HashMap<Uuid, Active>>>,
+}
+
+impl Drop for Reservation {
+    fn drop(&mut self) {
+        self.active.lock().remove(&self.id);
+        self.state.removed.cancel();
+    }
+}
+
+/// A connected helper. Dropping it removes the instance in the background.
+pub(crate) struct Helper {
+    pub(crate) connection: Connection,
+    stop: DropGuard,
+    removed: CancellationToken,
+}
+
+impl Helper {
+    /// Removes the instance, and waits until that is done.
+    pub(crate) async fn close(self) {
+        drop(self.stop);
+        self.removed.cancelled().await;
+    }
+}
+
+impl Helpers {
+    /// Announces a helper. `blocks` is the space that would use the same files, if there is one.
+    pub(crate) fn reserve(&self, blocks: Option<Id<Space>>) -> Reservation {
+        let (id, stop, removed) =
+            (Uuid::new_v4(), self.stop.child_token(), CancellationToken::new());
+        let state = Active { blocks, stop, removed };
+        self.active.lock().insert(id, state.clone());
+        Reservation { id, state, active: Arc::clone(&self.active) }
+    }
+
+    /// Starts a helper with the image and the volumes of `spec`, and waits until it has connected.
+    pub(crate) async fn start(
+        &self,
+        reservation: Reservation,
+        net: &Net,
+        driver: Arc<dyn Driver>,
+        spec: InstanceSpec,
+    ) -> Result<Helper, Failure> {
+        let (key, replica) = (KeyPair::generate()?, net.keyring().replica());
+        let mut servers = server_addresses(replica).await;
+        servers.retain(|server| server.id == replica.me().0);
+        let launch = Launch {
+            space: reservation.id,
+            name: "helper".to_owned(),
+            generation: Generation::default().next(1),
+            key: key.to_base64(),
+            servers,
+            helper: true,
+            ..Launch::default()
+        };
+        let spec = InstanceSpec { launch, config_hash: CONFIG_HASH.to_owned(), ..spec };
+        let Active { stop, removed, .. } = reservation.state.clone();
+        let (stop, (sender, started)) = (stop.drop_guard(), oneshot::channel());
+        self.tasks.spawn(run(reservation, driver, spec, net.expect_helper(key.public()), sender));
+        let interrupted =
+            |_| Failure("the helper was stopped, because the space needs its files".to_owned());
+        Ok(Helper { connection: started.await.map_err(interrupted)??, stop, removed })
+    }
+
+    /// Removes the helpers that use the files of a space, and waits until they are gone.
+    pub(crate) async fn interrupt(&self, space: Id<Space>) {
+        let blocks = |helper: &&Active| helper.blocks == Some(space);
+        let helpers: Vec<_> = self.active.lock().values().filter(blocks).cloned().collect();
+        for helper in helpers {
+            helper.stop.cancel();
+            helper.removed.cancelled().await;
+        }
+    }
+
+    /// Removes the helpers that were left behind. Once `stop` is cancelled, it removes all others.
+    pub(crate) async fn supervise(
+        &self,
+        engines: &Engines,
+        freshness: &DataFreshness,
+        stop: &CancellationToken,
+    ) {
+        while stop.run_until_cancelled(sleep(SWEEP_INTERVAL)).await.is_some() {
+            if freshness.now().may_act() {
+                stop.run_until_cancelled(self.sweep(engines)).await;
+            }
+        }
+        self.stop.cancel();
+        self.tasks.close();
+        self.tasks.wait().await;
+    }
+
+    async fn sweep(&self, engines: &Engines) {
+        let mut unused = Vec::new();
+        for (platform, instance) in engines.watch().borrow().instances.values().flatten() {
+            let id = instance.labels.space;
+            if instance.labels.config_hash == CONFIG_HASH && !self.active.lock().contains_key(&id) {
+                unused.extend(engines.driver(*platform).map(|driver| (driver, id)));
+            }
+        }
+        for (driver, id) in unused {
+            remove(&**driver, id).await;
+        }
+    }
+}
+
+/// Owns a helper from its start to its removal.
+async fn run(
+    reservation: Reservation,
+    driver: Arc<dyn Driver>,
+    spec: InstanceSpec,
+    expected: ExpectedHelper,
+    started: oneshot::Sender<Result<Connection, Failure>>,
+) {
+    let stop = &reservation.state.stop;
+    if let Some(result) = stop.run_until_cancelled(connect(&*driver, &spec, expected)).await {
+        let connection = result.as_ref().ok().cloned();
+        started.send(result).ok();
+        if let Some(connection) = connection {
+            stop.run_until_cancelled(connection.closed()).await;
+            connection.close(0_u32.into(), b"done");
+        }
+    }
+    remove(&*driver, reservation.id).await;
+}
+
+async fn connect(
+    driver: &dyn Driver,
+    spec: &InstanceSpec,
+    expected: ExpectedHelper,
+) -> Result<Connection, Failure> {
+    let late = |_| Failure("the helper did not start in time: check the engine".to_owned());
+    timeout(START_DEADLINE, driver.start(spec, &Progress::ignored())).await.map_err(late)??;
+    timeout(LINK_DEADLINE, expected.connection()).await.ok().flatten().ok_or_else(|| {
+        Failure(
+            "the helper did not connect: check that containers reach the server's QUIC address"
+                .to_owned(),
+        )
+    })
+}
+
+/// Removes a helper. If that fails, the next sweep tries again.
+async fn remove(driver: &dyn Driver, id: Uuid) {
+    let removed = timeout(REMOVAL_TIMEOUT, async {
+        driver.wait_for_dropped_start(id).await;
+        for instance in driver.list().await?.iter().filter(|found| found.labels.space == id) {
+            driver.stop(instance, STOP_GRACE).await?;
+        }
+        Ok(driver.remove_leftovers(id).await?)
+    });
+    if let Err(Failure(why)) = removed.await.unwrap_or_else(|late| Err(late.into())) {
+        tracing::warn!(helper = %id, why, "removing a helper failed");
+    }
+}

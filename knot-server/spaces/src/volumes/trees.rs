@@ -1,0 +1,106 @@
+//! The volumes that hold the trees of a space: their specifications, documents and records.
+
+use std::collections::BTreeSet;
+
+use knot_core::{
+    id::{Author, Id},
+    model::{Placement, Space, Template, Tree, Volume, VolumeStatus},
+    replica::{Doc, EditError},
+};
+use uuid::Uuid;
+
+use super::{change, record_volume, spec};
+use crate::{context::Context, drivers::VolumeSpec};
+
+/// Returns the specification of a tree's volume, with this id on the engine.
+pub(crate) fn spec_of(
+    context: &Context,
+    space: Id<Space>,
+    template: &Template,
+    tree: &Tree,
+    id: Uuid,
+) -> VolumeSpec {
+    match (tree, context.replica.get(tree.volume(space))) {
+        (Tree::Volume(name), known) => VolumeSpec {
+            id,
+            name: name.clone(),
+            size: known
+                .and_then(|volume| volume.size)
+                .or_else(|| template.volume_sizes.get(name).copied()),
+            kind: template.volume_kinds.get(name).cloned(),
+        },
+        (_, Some(volume)) => spec(&volume, id),
+        (_, None) => VolumeSpec { id, name: tree.to_string(), ..VolumeSpec::default() },
+    }
+}
+
+/// Returns the specification of the new volume that a tree gets under a placement.
+pub(crate) fn incoming(
+    context: &Context,
+    space: Id<Space>,
+    template: &Template,
+    tree: &Tree,
+    placement: Placement,
+) -> VolumeSpec {
+    spec_of(context, space, template, tree, Volume::engine_id_of(tree.volume(space), placement))
+}
+
+/// Records that this server has a volume that a template declares, and creates its document.
+pub(crate) async fn declare(
+    context: &Context,
+    space: &Doc<Space>,
+    template: &Template,
+    spec: &VolumeSpec,
+) -> Result<(), EditError> {
+    let (name, owner, space, me) = (spec.name.clone(), space.owner(), space.id(), context.me);
+    let (id, platform, size) = (Volume::id_of(space, &name), template.platform.clone(), spec.size);
+    // The template decides this for a new volume only. Later, it is up to the user.
+    let keep = context.replica.get(id).is_none() && template.volume_keeps.contains(&name);
+    let put = context.replica.put(id, Author::Server(me), move |edit| {
+        edit.set(Volume::name, name);
+        edit.set(Volume::space, space);
+        edit.set(Volume::owner, owner);
+        edit.set(Volume::platform, platform);
+        edit.set(Volume::server, Id::from_uuid(me.0));
+        if edit.size != size {
+            edit.set(Volume::size, size);
+        }
+        if keep {
+            edit.set(Volume::keep, true);
+        }
+        Ok(())
+    });
+    put.await?;
+    record_volume(context, id, spec).await
+}
+
+/// Replaces a volume that a user has attached by its copy on this server.
+pub(crate) async fn attach_copy(
+    context: &Context,
+    id: Id<Volume>,
+    copy: &VolumeSpec,
+) -> Result<(), EditError> {
+    let (me, engine) = (context.me, copy.id);
+    let edit = context.replica.edit(id, Author::Server(me), move |edit| {
+        edit.set(Volume::server, Id::from_uuid(me.0));
+        edit.set(Volume::engine, Some(engine));
+        Ok(())
+    });
+    edit.await?;
+    record_volume(context, id, copy).await
+}
+
+/// Removes all engine ids that are not `listed` from this server's record of a volume.
+pub(crate) async fn forget(
+    context: &Context,
+    id: Id<Volume>,
+    listed: &BTreeSet<String>,
+) -> Result<(), EditError> {
+    let keep_listed = |status: &mut VolumeStatus| {
+        if status.engine_id.take_if(|name| !listed.contains(name)).is_some() {
+            super::clear_status(status);
+        }
+        status.archived.retain(|name| listed.contains(name));
+    };
+    change(context, id, keep_listed).await
+}
