@@ -2,3 +2,4 @@
 
 pub mod bucket;
 pub mod settings;
+pub mod volumes;

@@ -1,0 +1,119 @@
+//! Backups of the files of spaces, in restic's repository format. Only this module uses rustic.
+//!
+//! Each server writes and prunes a repository of its own, and reads those of all servers. A snapshot
+//! has all trees of one space. The [`catalogue`] lists snapshots without a request to the store.
+
+mod backend;
+pub mod catalogue;
+mod error;
+mod feed;
+mod node;
+mod pipe;
+mod read;
+mod repository;
+pub mod retention;
+#[cfg(test)]
+mod tests;
+mod verify;
+mod write;
+
+use std::{path::PathBuf, sync::Arc, time::Duration};
+
+use knot_core::{model::SnapshotRef, secrets::Keyring};
+use tokio::sync::{Mutex, OwnedRwLockReadGuard, RwLock};
+use uuid::Uuid;
+
+use self::repository::Repository;
+pub use self::{
+    error::Error,
+    feed::Source,
+    read::Reader,
+    verify::{Verified, verify},
+    write::Draft,
+};
+use crate::settings::{self, Destination};
+
+/// How long pruning waits for running backups. New backups wait behind it.
+const PRUNE_WAIT: Duration = Duration::from_secs(5 * 60);
+
+/// One server's access to the volume repositories of its cluster. Clones share it.
+#[derive(Clone)]
+pub struct Repositories {
+    keyring: Keyring,
+    cluster: Uuid,
+    writer: String,
+    cache: PathBuf,
+    /// Held while the server's repository is created.
+    creating: Arc<Mutex<()>>,
+    /// Shared by backups, and exclusive for pruning, which would take their data for unused.
+    writing: Arc<RwLock<()>>,
+}
+
+/// The right to add snapshots to this server's repository. Keep it until they are committed.
+pub struct Writer {
+    repository: Repository,
+    _no_pruning: OwnedRwLockReadGuard<()>,
+}
+
+impl Repositories {
+    /// Creates the access. `writer` begins the names of this server's repositories, and no other
+    /// process may use it. The directory `cache` gets encrypted copies of indexes and listings.
+    pub fn new(keyring: Keyring, cluster: Uuid, writer: String, cache: PathBuf) -> Self {
+        Self { keyring, cluster, writer, cache, creating: Arc::default(), writing: Arc::default() }
+    }
+
+    /// Opens a snapshot of any server.
+    ///
+    /// # Errors
+    /// Backups are not set up, the store fails, or the snapshot is missing or damaged.
+    pub async fn open(&self, snapshot: &SnapshotRef) -> Result<Reader, Error> {
+        Reader::open(&self.repository(&snapshot.repository)?, &snapshot.id).await
+    }
+
+    /// Returns a writer for this server's repository, which it creates if necessary.
+    ///
+    /// # Errors
+    /// Backups are not set up, or the store fails.
+    pub async fn writer(&self) -> Result<Writer, Error> {
+        let name = self.own_names()?.pop().ok_or(settings::Error::Off)?;
+        let repository = self.repository(&name)?;
+        let _no_pruning = Arc::clone(&self.writing).read_owned().await;
+        let _creating = self.creating.lock().await;
+        repository.create().await?;
+        Ok(Writer { repository, _no_pruning })
+    }
+
+    /// Deletes a snapshot. Its data remains until the repository's writer prunes it.
+    ///
+    /// # Errors
+    /// The store fails, or does not allow it.
+    pub async fn forget(&self, snapshot: &SnapshotRef) -> Result<(), Error> {
+        self.repository(&snapshot.repository)?.forget(&snapshot.id).await
+    }
+
+    /// Marks unused data in this server's repositories, and deletes what was marked 23 hours ago.
+    ///
+    /// # Errors
+    /// The store fails, or [`Error::Busy`].
+    pub async fn prune(&self) -> Result<(), Error> {
+        let exclusive = tokio::time::timeout(PRUNE_WAIT, self.writing.write()).await;
+        let _exclusive = exclusive.map_err(|_| Error::Busy)?;
+        // Nothing else removes what the cache holds of other servers' repositories.
+        tokio::fs::remove_dir_all(&self.cache).await.ok();
+        for name in self.own_names()?.iter().rev() {
+            self.repository(name)?.prune().await?;
+        }
+        Ok(())
+    }
+
+    /// Returns the names that this server's repositories can have. The last one gets new backups.
+    fn own_names(&self) -> Result<Vec<String>, Error> {
+        let keys = settings::current(&self.keyring)?.volume_keys;
+        Ok(keys.keys().map(|key| format!("{}-{key}", self.writer)).collect())
+    }
+
+    fn repository(&self, name: &str) -> Result<Repository, Error> {
+        let destination = Destination::read(&self.keyring, self.cluster)?;
+        Repository::new(&destination, name, Some(self.cache.clone()))
+    }
+}

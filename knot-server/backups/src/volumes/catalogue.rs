@@ -1,0 +1,58 @@
+//! Lists snapshots from the records of all servers, including lost ones.
+
+use std::cmp::Reverse;
+
+use knot_core::{
+    id::Id,
+    model::{BackupReason, Snapshot, Source, Space, SpaceBackups},
+    replica::Replica,
+    schema::Entity as _,
+};
+
+/// Returns the records of all servers about the backups of a space.
+fn records(replica: &Replica, space: Id<Space>) -> impl Iterator<Item = SpaceBackups> + use<> {
+    replica.all_records(SpaceBackups::subject(space)).into_iter().map(|(_, record)| record)
+}
+
+/// Returns the last request to back up a space that any of its homes has served.
+pub fn served(replica: &Replica, space: Id<Space>) -> u64 {
+    records(replica, space).map(|record| record.served).max().unwrap_or_default()
+}
+
+/// Returns the snapshots of a space, which may be deleted, newest first. No clock decides the order.
+pub fn of_space(replica: &Replica, space: Id<Space>) -> Vec<Snapshot> {
+    let written = records(replica, space).flat_map(|record| record.snapshots.into_iter().rev());
+    let mut snapshots: Vec<_> = written.collect();
+    snapshots.sort_by_key(|one| Reverse((one.files_of, one.generation)));
+    snapshots
+}
+
+/// Returns the snapshot that is closest to a space's current files: the newest complete one, or the
+/// one that the space was restored from since. It is incomplete only if there is no other.
+pub fn latest(replica: &Replica, space: Id<Space>) -> Option<Snapshot> {
+    let snapshots = of_space(replica, space);
+    let mut own = snapshots.iter().filter(|one| one.reason != BackupReason::Archived);
+    let newest = own.clone().find(|one| one.is_complete()).or_else(|| own.next());
+    let space = replica.get(space).or_else(|| replica.deleted(space));
+    let restored = space.and_then(|space| match &space.fill.source {
+        Source::Snapshot(source)
+            if newest.is_none_or(|one| one.files_of < space.fill.placement) =>
+        {
+            snapshots.iter().find(|one| one.reference == *source)
+        }
+        _ => None,
+    });
+    restored.or(newest).cloned()
+}
+
+/// Returns all spaces that can have snapshots, including deleted ones.
+pub fn spaces(replica: &Replica) -> Vec<Id<Space>> {
+    let deleted =
+        replica.tombstones(Space::KIND).into_iter().map(|one| Id::from_uuid(one.doc.uuid));
+    replica.list::<Space>().iter().map(|space| space.id()).chain(deleted).collect()
+}
+
+/// Returns the snapshots of all spaces. Those of one space are adjacent, newest first.
+pub fn all(replica: &Replica) -> Vec<Snapshot> {
+    spaces(replica).into_iter().flat_map(|space| of_space(replica, space)).collect()
+}

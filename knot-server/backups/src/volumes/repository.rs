@@ -1,0 +1,130 @@
+//! Creates, opens and prunes one restic repository.
+
+use std::{path::PathBuf, sync::Arc};
+
+use bytes::Bytes;
+use knot_core::model::SnapshotRef;
+use rustic_core::{
+    ConfigOptions, Credentials, FileType, Id, KeyOptions, OpenStatus, PruneOptions,
+    RepositoryBackends, RepositoryOptions, RusticResult,
+    repofile::{KeyId, MasterKey, SnapshotFile},
+};
+use sha2::{Digest as _, Sha512};
+use tokio::runtime::Handle;
+use tokio_util::sync::{CancellationToken, DropGuard};
+
+use super::{
+    backend::Backend,
+    error::{Error, blocking},
+};
+use crate::settings::Destination;
+
+/// The size of the objects with file contents. Each backup has a few of them in memory.
+const PACK_SIZE: &str = "16 MiB";
+
+/// A repository that may not exist yet. Work on it ends when the last clone is dropped.
+#[derive(Clone)]
+pub(super) struct Repository {
+    pub(super) name: String,
+    password: String,
+    backend: Arc<Backend>,
+    closed: rustic_core::Repository<()>,
+    _cancel: Arc<DropGuard>,
+}
+
+impl Repository {
+    /// Prepares the access to a repository, whose name ends with the name of its key.
+    pub(super) fn new(
+        destination: &Destination,
+        name: &str,
+        cache: Option<PathBuf>,
+    ) -> Result<Self, Error> {
+        let password = name.rsplit_once('-').and_then(|(_, key)| destination.volume_keys.get(key));
+        let password = password.ok_or_else(|| Error::NoKey(name.to_owned()))?.clone();
+        let backend = Arc::new(Backend {
+            bucket: destination.bucket.clone(),
+            directory: format!("volumes/{name}"),
+            runtime: Handle::current(),
+            cancel: CancellationToken::new(),
+            draft: None.into(),
+        });
+        let mut options = RepositoryOptions::default().no_cache(cache.is_none());
+        options.cache_dir = cache;
+        let backends = RepositoryBackends::new(backend.clone(), None);
+        let closed = rustic_core::Repository::new(&options, &backends)?;
+        let _cancel = Arc::new(backend.cancel.clone().drop_guard());
+        Ok(Self { name: name.to_owned(), password, backend, closed, _cancel })
+    }
+
+    /// Derives the master key from the password, which is random and needs no slow hash. So only
+    /// `restic` reads the key file, at a cost of 0.5 s and 137 MB. This is part of the format.
+    fn credentials(&self) -> Credentials {
+        let derived = Sha512::digest(format!("knot volumes 1\0{}\0{}", self.name, self.password));
+        let mut bytes = derived.into_iter();
+        let mut key = MasterKey::new();
+        key.encrypt = bytes.by_ref().take(32).collect();
+        key.mac.k = bytes.by_ref().take(16).collect();
+        key.mac.r = bytes.collect();
+        Credentials::Masterkey(key)
+    }
+
+    /// Opens the repository, and works with it on a thread that may block.
+    pub(super) async fn with<T: Send + 'static>(
+        &self,
+        work: impl FnOnce(rustic_core::Repository<OpenStatus>) -> RusticResult<T> + Send + 'static,
+    ) -> Result<T, Error> {
+        let (closed, credentials) = (self.closed.clone(), self.credentials());
+        blocking(move || Ok(work(closed.open(&credentials)?)?)).await
+    }
+
+    async fn exists(&self) -> Result<bool, Error> {
+        let config = self.backend.name(FileType::Config, &Id::default());
+        Ok(self.backend.bucket.size(&config).await?.is_some())
+    }
+
+    /// Creates the repository and its key file, as far as they are missing.
+    pub(super) async fn create(&self) -> Result<(), Error> {
+        if !self.exists().await? {
+            let (closed, credentials) = (self.closed.clone(), self.credentials());
+            let mut config = ConfigOptions::default();
+            config.set_datapack_size = PACK_SIZE.parse().ok();
+            config.set_datapack_growfactor = Some(0);
+            blocking(move || Ok(closed.init(&credentials, &KeyOptions::default(), &config)?))
+                .await?;
+        }
+        let password = self.password.clone();
+        self.with(move |open| match open.list::<KeyId>()?.next() {
+            Some(_) => Ok(()),
+            None => open.add_key(&password, &KeyOptions::default()).map(drop),
+        })
+        .await
+    }
+
+    /// Makes a snapshot readable through this handle only. Returns its id and its encrypted form.
+    pub(super) async fn save_draft(&self, snapshot: SnapshotFile) -> Result<(Id, Bytes), Error> {
+        self.with(move |open| open.save_snapshots(vec![snapshot])).await?;
+        let draft = self.backend.draft.lock().clone();
+        draft.ok_or_else(|| Error::Repository("no snapshot was saved".to_owned()))
+    }
+
+    /// Stores a snapshot whose data is in the repository.
+    pub(super) async fn commit(&self, snapshot: SnapshotFile) -> Result<SnapshotRef, Error> {
+        let (id, content) = self.save_draft(snapshot).await?;
+        self.backend.bucket.create(&self.backend.name(FileType::Snapshot, &id), content).await?;
+        Ok(SnapshotRef { repository: self.name.clone(), id: id.to_hex().to_string() })
+    }
+
+    pub(super) async fn forget(&self, snapshot: &str) -> Result<(), Error> {
+        let name = self.backend.name(FileType::Snapshot, &snapshot.parse()?);
+        Ok(self.backend.bucket.delete(&name).await?)
+    }
+
+    /// Prunes in two phases, so that a restore can finish with the index that it has read.
+    pub(super) async fn prune(&self) -> Result<(), Error> {
+        if !self.exists().await? {
+            return Ok(());
+        }
+        let options = PruneOptions::default();
+        self.with(move |open| open.prune(&options, open.prune_plan(&options)?)).await
+    }
+}

@@ -1,0 +1,210 @@
+//! Decides which snapshots of a space to keep. Lists are in the order of writing.
+//!
+//! The rules count only periods that have a snapshot, and never read the clock. So a space loses
+//! nothing while it is stopped, and a clock that jumps costs one period of each rule.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    time::Duration,
+};
+
+use knot_core::{
+    clock::Timestamp,
+    model::{BackupReason, Snapshot, SnapshotRef},
+};
+
+/// The time between marking a snapshot and removing it.
+const GRACE: Duration = Duration::from_secs(24 * 60 * 60);
+/// Maximum number of marked snapshots. If backups are so frequent, further ones are removed at once.
+const MAX_MARKED: usize = 48;
+/// How many of the newest and of the largest protected snapshots are kept, and of archived files.
+const MAX_PROTECTED: usize = 10;
+
+/// A rule that keeps the newest snapshot in each of a number of periods, by UTC.
+#[derive(Clone, Copy, Debug)]
+pub enum Rule {
+    /// Each snapshot is a period.
+    Last,
+    /// Days.
+    Days,
+    /// Weeks, from Monday.
+    Weeks,
+    /// Months.
+    Months,
+}
+
+impl Rule {
+    /// All rules.
+    pub const ALL: [Self; 4] = [Self::Last, Self::Days, Self::Weeks, Self::Months];
+
+    /// Returns the rule's name in templates.
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::Last => "last",
+            Self::Days => "days",
+            Self::Weeks => "weeks",
+            Self::Months => "months",
+        }
+    }
+
+    fn count(self, counts: &BTreeMap<String, u64>) -> usize {
+        let count = counts.get(self.name()).and_then(|count| usize::try_from(*count).ok());
+        match self {
+            Self::Last => count.unwrap_or(3).max(1),
+            Self::Days => count.unwrap_or(7),
+            Self::Weeks => count.unwrap_or(4),
+            Self::Months => count.unwrap_or(3),
+        }
+    }
+
+    fn period(self, Timestamp(time): Timestamp) -> i64 {
+        let day = time.div_euclid(86_400_000);
+        match self {
+            Self::Last => time,
+            Self::Days => day,
+            // 1970 began on a Thursday.
+            Self::Weeks => (day + 3).div_euclid(7),
+            Self::Months => {
+                let time = jiff::Timestamp::from_millisecond(time).unwrap_or_default();
+                day - i64::from(jiff::tz::Offset::UTC.to_datetime(time).day())
+            }
+        }
+    }
+}
+
+/// Appends a snapshot. If the files were replaced, or a tree has lost half of its size, this
+/// protects the last complete snapshot from before.
+pub fn add(snapshots: &mut Vec<Snapshot>, new: Snapshot) {
+    let comparable = |one: &Snapshot| one.is_complete() && one.reason != BackupReason::Archived;
+    if comparable(&new)
+        && let Some(before) = snapshots.iter_mut().rfind(|one| comparable(one))
+    {
+        let is_halved = |(root, size): (_, &u64)| {
+            *size > 0 && new.roots.get(root).is_none_or(|now| *now <= size / 2)
+        };
+        before.protected = before.files_of != new.files_of || before.roots.iter().any(is_halved);
+    }
+    snapshots.push(new);
+}
+
+/// Returns the snapshots to keep. `counts` has a template's numbers, by the name of the [`Rule`].
+pub fn kept(snapshots: &[Snapshot], counts: &BTreeMap<String, u64>) -> BTreeSet<SnapshotRef> {
+    let (archived, own): (Vec<_>, Vec<_>) =
+        snapshots.iter().rev().partition(|one| one.reason == BackupReason::Archived);
+    let complete: Vec<_> = own.iter().copied().filter(|one| one.is_complete()).collect();
+    let protected: Vec<_> = own.iter().copied().filter(|one| one.protected).collect();
+    let mut largest = protected.clone();
+    largest.sort_by_key(|one| std::cmp::Reverse(one.bytes()));
+    let mut kept = Vec::new();
+    for list in [archived, protected, largest] {
+        kept.extend(list.into_iter().take(MAX_PROTECTED));
+    }
+    for rule in Rule::ALL {
+        // Incomplete snapshots never take the place of complete ones.
+        for mut list in [own.clone(), complete.clone()] {
+            list.dedup_by_key(|one| rule.period(one.time));
+            kept.extend(list.into_iter().take(rule.count(counts)));
+        }
+    }
+    kept.into_iter().map(|one| one.reference.clone()).collect()
+}
+
+/// Returns the snapshots to keep of a space that can no longer be undeleted. A clock decided that,
+/// so only the oldest day goes at a time. It skips snapshots that documents have `named`.
+pub fn kept_after_deletion(
+    snapshots: &[Snapshot],
+    named: &BTreeSet<SnapshotRef>,
+) -> BTreeSet<SnapshotRef> {
+    let day = |one: &Snapshot| Rule::Days.period(one.time);
+    let oldest = snapshots.iter().find(|one| !named.contains(&one.reference)).map(day);
+    let later = snapshots.iter().filter(|one| Some(day(one)) != oldest);
+    later.map(|one| one.reference.clone()).collect()
+}
+
+/// Marks exactly the snapshots that are not kept, and returns those to remove now.
+pub fn mark(
+    snapshots: &mut [Snapshot],
+    is_kept: impl Fn(&SnapshotRef) -> bool,
+    now: Timestamp,
+) -> Vec<SnapshotRef> {
+    for one in snapshots.iter_mut() {
+        one.marked = (!is_kept(&one.reference)).then(|| one.marked.unwrap_or(now).min(now));
+    }
+    let marked = snapshots.iter().filter_map(|one| Some((one.marked?, &one.reference)));
+    let due =
+        marked.enumerate().filter(|(n, (since, _))| *n >= MAX_MARKED || since.plus(GRACE) <= now);
+    due.map(|(_, (_, reference))| reference.clone()).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use knot_core::model::Placement;
+
+    use super::*;
+
+    fn on(day: i64, bytes: u64) -> Snapshot {
+        Snapshot {
+            reference: SnapshotRef { id: day.to_string(), ..SnapshotRef::default() },
+            time: Timestamp(day * 86_400_000),
+            roots: [("home".to_owned(), bytes)].into(),
+            ..Snapshot::default()
+        }
+    }
+
+    /// Applies the default rules after each snapshot, and returns the ids that remain.
+    fn remaining(written: impl Iterator<Item = Snapshot>) -> Vec<i64> {
+        let mut snapshots = Vec::new();
+        for new in written {
+            let now = new.time;
+            add(&mut snapshots, new);
+            let kept = kept(&snapshots, &BTreeMap::new());
+            let due = mark(&mut snapshots, |one| kept.contains(one), now);
+            snapshots.retain(|one| !due.contains(&one.reference));
+        }
+        snapshots.iter().map(|one| one.reference.id.parse().unwrap()).collect()
+    }
+
+    #[test]
+    fn days_weeks_and_months_remain_and_a_marked_snapshot_waits_a_day() {
+        let (months, sundays, marked) = ([58, 89], [80, 87], [93]);
+        let mut expected = [&months[..], &sundays, &marked, &Vec::from_iter(94..=100)].concat();
+        expected.sort_unstable();
+        assert_eq!(remaining((0..=100).map(|day| on(day, 9))), expected);
+    }
+
+    #[test]
+    fn empty_backups() {
+        let halved = |day| on(day, if day == 6 { 50 } else { 100 });
+        let emptied = |day| on(day, if day > 5 { 0 } else { 100 });
+        let recovered = |day| {
+            let files_of = Placement { term: u64::from(day > 5), ..Placement::default() };
+            Snapshot { files_of, ..on(day, 100) }
+        };
+        for history in [halved, emptied, recovered] {
+            let remaining = remaining((0..500).map(history));
+            assert!(remaining[0] == 5 && remaining[1] > 400, "{remaining:?}");
+        }
+    }
+
+    #[test]
+    fn incomplete_snapshots_do_not_displace_complete_ones() {
+        let failing = (3..500).map(|day| Snapshot { problems: vec![String::new()], ..on(day, 9) });
+        assert_eq!(remaining((0..3).map(|day| on(day, 9)).chain(failing))[..3], [0, 1, 2]);
+    }
+
+    #[test]
+    fn a_leap_of_the_clock_costs_one_day() {
+        let days = (4..=10).chain([3_650, 11]).map(|day| on(day, 9));
+        assert_eq!(remaining(days.chain([on(12, 9)])), [6, 7, 8, 9, 10, 3_650, 11, 12]);
+        let deleted = [1, 2, 3].map(|day| on(day, 9));
+        let kept = kept_after_deletion(&deleted, &[on(1, 9).reference].into());
+        assert_eq!(kept, [1, 3].map(|day| on(day, 9).reference).into());
+    }
+
+    #[test]
+    fn a_user_cannot_grow_the_record_without_limit() {
+        let flood =
+            (0..500).map(|n| Snapshot { time: Timestamp(n), ..on(n, n.unsigned_abs() % 2) });
+        assert!(remaining(flood).len() <= MAX_MARKED + 2 * MAX_PROTECTED + 3);
+    }
+}

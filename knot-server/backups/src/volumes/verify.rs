@@ -1,0 +1,158 @@
+//! Tests a snapshot by restoring it into a scratch directory.
+
+use std::{
+    collections::BTreeSet,
+    fs::{DirBuilder, File},
+    io::{self, BufRead as _, BufReader},
+    os::{
+        fd::OwnedFd,
+        unix::fs::{DirBuilderExt as _, FileExt as _},
+    },
+    path::Path,
+};
+
+use knot_core::{
+    agent::files::{Entry, Item, Kind, MAX_DATA, Sequence},
+    model::SnapshotRef,
+};
+use rustix::fs::{self, Mode, OFlags};
+use sha2::{Digest as _, Sha256};
+use tokio::sync::mpsc;
+
+use super::{
+    error::{Error, blocking},
+    read::Reader,
+    repository::Repository,
+};
+use crate::settings::Destination;
+
+/// Maximum number of items that wait to be written.
+const QUEUED_ITEMS: usize = 64;
+/// The disk space that a test leaves free, in bytes. The server's database may be on the same disk.
+const RESERVE: u64 = 256 << 20;
+
+/// The regular files that were restored and compared. Hard links to one file count once.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Verified {
+    /// Their number.
+    pub files: u64,
+    /// Their size in bytes.
+    pub bytes: u64,
+}
+
+/// Restores the directories and regular files of a snapshot below `scratch`, reads them back, and
+/// compares their hashes. It creates no links, applies no modes, and writes nothing to the store.
+///
+/// # Errors
+/// A part of the snapshot is missing or damaged, or the files cannot be written.
+pub async fn verify(
+    destination: &Destination,
+    snapshot: &SnapshotRef,
+    scratch: &Path,
+) -> Result<Verified, Error> {
+    let repository = Repository::new(destination, &snapshot.repository, None)?;
+    let reader = Reader::open(&repository, &snapshot.id).await?;
+    let mut verified = Verified::default();
+    for tree in reader.trees() {
+        let root = scratch.join(tree.to_string().replace('/', "-"));
+        let (sender, items) = mpsc::channel(QUEUED_ITEMS);
+        let write = blocking(move || restore(&root, items, verified).map_err(Error::Scratch));
+        let (sent, written) = tokio::join!(reader.send(&tree, sender), write);
+        verified = sent.and(written)?;
+    }
+    Ok(verified)
+}
+
+/// Writes one tree, and adds its files to `verified`.
+fn restore(
+    root: &Path,
+    mut items: mpsc::Receiver<Item>,
+    mut verified: Verified,
+) -> io::Result<Verified> {
+    DirBuilder::new().recursive(true).mode(0o700).create(root)?;
+    let mut scratch =
+        Scratch { directories: vec![File::open(root)?.into()], linked: BTreeSet::new() };
+    let mut sequence = Sequence::default();
+    let mut current: Option<Restored> = None;
+    while let Some(item) = items.blocking_recv() {
+        sequence.accept(&item).map_err(io::Error::other)?;
+        if let Some(file) = current.take_if(|_| !matches!(item, Item::Data(_))) {
+            verified.files += 1;
+            verified.bytes += file.length;
+            file.compare()?;
+        }
+        match (item, &mut current) {
+            (Item::Entry(entry), _) => current = scratch.create(&entry)?,
+            (Item::Data(data), Some(file)) => file.append(&data)?,
+            _ => {}
+        }
+    }
+    Ok(verified)
+}
+
+struct Scratch {
+    /// The root, and the directories from there to the last entry.
+    directories: Vec<OwnedFd>,
+    /// The inodes with several names that were written.
+    linked: BTreeSet<u64>,
+}
+
+impl Scratch {
+    fn create(&mut self, entry: &Entry) -> io::Result<Option<Restored>> {
+        let Some(name) = entry.names().last() else { return Ok(None) };
+        self.directories.truncate(entry.names().count());
+        let parent = self.directories.last().ok_or(io::ErrorKind::NotFound)?;
+        let open = |flags| {
+            let flags = flags | OFlags::NOFOLLOW | OFlags::CLOEXEC;
+            fs::openat(parent, name, flags, Mode::RUSR | Mode::WUSR)
+        };
+        match entry.kind {
+            Kind::Directory => {
+                fs::mkdirat(parent, name, Mode::RWXU)?;
+                let directory = open(OFlags::DIRECTORY)?;
+                self.directories.push(directory);
+                Ok(None)
+            }
+            Kind::File { .. } if entry.links < 2 || self.linked.insert(entry.inode) => {
+                let file = open(OFlags::RDWR | OFlags::CREATE | OFlags::EXCL)?.into();
+                Ok(Some(Restored { file, length: 0, hash: Sha256::new() }))
+            }
+            _ => Ok(None),
+        }
+    }
+}
+
+/// A file that is being written, and the hash of what the snapshot has for it.
+struct Restored {
+    file: File,
+    length: u64,
+    hash: Sha256,
+}
+
+impl Restored {
+    fn append(&mut self, data: &[u8]) -> io::Result<()> {
+        if data.iter().any(|byte| *byte != 0) {
+            let disk = fs::fstatvfs(&self.file)?;
+            if disk.f_bavail.saturating_mul(disk.f_frsize) < RESERVE {
+                return Err(io::ErrorKind::StorageFull.into());
+            }
+            self.file.write_all_at(data, self.length)?;
+        }
+        self.hash.update(data);
+        self.length += data.len() as u64;
+        Ok(())
+    }
+
+    fn compare(self) -> io::Result<()> {
+        self.file.set_len(self.length)?;
+        let (mut file, mut hash) = (BufReader::with_capacity(MAX_DATA, self.file), Sha256::new());
+        while !file.fill_buf()?.is_empty() {
+            hash.update(file.buffer());
+            file.consume(file.buffer().len());
+        }
+        if hash.finalize() != self.hash.finalize() {
+            return Err(io::Error::other("a file differs from what was written; check the disk"));
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,164 @@
+//! Writes a snapshot. Only files that differ from the previous snapshot are read.
+
+use std::{collections::BTreeSet, sync::Arc};
+
+use futures_util::TryStreamExt as _;
+use knot_core::{
+    agent::files::Stamp,
+    model::{Snapshot, SnapshotRef, Tree},
+};
+use rustic_core::{BackupOptions, ParentOptions, StringList, repofile::SnapshotFile};
+
+use super::{
+    Writer,
+    error::{Error, blocking},
+    feed::{Feed, MAX_UNRELIABLE, Reading, Source},
+    pipe::pipe,
+    read::Reader,
+    repository::Repository,
+};
+
+/// How often files are read if they keep changing.
+const MAX_READINGS: usize = 3;
+
+/// The files of a space in the repository. They become a snapshot with [`Draft::commit`].
+pub struct Draft {
+    writer: Writer,
+    file: SnapshotFile,
+    reading: Reading,
+    added: u64,
+}
+
+impl Writer {
+    /// Stores the files of a space. `previous` is its last snapshot, if there is one.
+    ///
+    /// # Errors
+    /// The store fails. If the source fails, the draft is incomplete instead.
+    pub async fn write(
+        self,
+        source: &dyn Source,
+        previous: Option<&SnapshotRef>,
+    ) -> Result<Draft, Error> {
+        let repository = &self.repository;
+        let previous = previous.filter(|previous| previous.repository == repository.name);
+        let parent = match previous {
+            Some(previous) => Parent::open(repository, &previous.id).await,
+            None => None,
+        };
+        let (mut file, mut reading) = read_once(repository, source, parent).await?;
+        let growth =
+            |file: &SnapshotFile| file.summary.as_ref().map_or(0, |all| all.data_added_packed);
+        let mut added = growth(&file);
+        for _ in 1..MAX_READINGS {
+            if reading.unreliable.is_empty() || reading.interrupted {
+                break;
+            }
+            let parent = Parent::open(repository, &file.id.to_hex()).await;
+            (file, reading) = read_once(repository, source, parent).await?;
+            added += growth(&file);
+        }
+        Ok(Draft { writer: self, file, reading, added })
+    }
+}
+
+impl Draft {
+    /// Returns whether the source failed before it had sent all files.
+    pub fn is_interrupted(&self) -> bool {
+        self.reading.interrupted
+    }
+
+    /// Saves the snapshot, and returns `snapshot` with its address, sizes and further problems.
+    /// `restic` shows `host` and the space's id.
+    ///
+    /// # Errors
+    /// The store fails.
+    pub async fn commit(self, host: String, mut snapshot: Snapshot) -> Result<Snapshot, Error> {
+        let Self { writer, mut file, reading, added } = self;
+        snapshot.problems.extend(reading.problems());
+        let state = if snapshot.is_complete() { "complete" } else { "incomplete" };
+        for tag in [&snapshot.space.to_string(), snapshot.reason.as_str(), state] {
+            file.tags.add(tag.to_owned());
+        }
+        file.hostname = host;
+        // The parent may be a draft, and a tree that could not be read has no directory.
+        (file.parent, file.parents, file.paths) = (None, Vec::new(), StringList::default());
+        reading.roots.keys().for_each(|root| file.paths.add(format!("/{root}")));
+        let reference = writer.repository.commit(file).await?;
+        Ok(Snapshot { reference, roots: reading.roots, files: reading.files, added, ..snapshot })
+    }
+}
+
+/// A snapshot that provides the content of unchanged files.
+struct Parent {
+    reader: Reader,
+    /// The inodes of the files that must be read again.
+    unreliable: BTreeSet<u64>,
+}
+
+impl Parent {
+    /// Returns `None` if the snapshot cannot be used. Then all files are read.
+    async fn open(repository: &Repository, id: &str) -> Option<Self> {
+        let reader = Reader::open(repository, id).await.ok()?;
+        let unreliable: BTreeSet<_> =
+            serde_json::from_str(reader.snapshot.description.as_ref()?).ok()?;
+        (unreliable.len() < MAX_UNRELIABLE).then_some(Self { reader, unreliable })
+    }
+
+    /// Returns the stamps of the files of a tree that the repository has completely.
+    async fn stamps(&self, tree: &Tree) -> Vec<Stamp> {
+        let mut stamps = Vec::new();
+        let Ok(mut entries) = self.reader.walk(tree).await else { return stamps };
+        while let Ok(Some((entry, chunks))) = entries.try_next().await {
+            let is_stored = chunks.iter().all(|id| self.reader.indexed.get_index_entry(id).is_ok());
+            if is_stored && !self.unreliable.contains(&entry.inode) {
+                stamps.extend(entry.stamp());
+            }
+        }
+        stamps
+    }
+}
+
+/// Reads all trees once, and stores them as the repository's draft.
+async fn read_once(
+    repository: &Repository,
+    source: &dyn Source,
+    parent: Option<Parent>,
+) -> Result<(SnapshotFile, Reading), Error> {
+    // This version of rustic compares inodes only if it is told to ignore them.
+    let mut options = ParentOptions::default().ignore_inode(true).force(parent.is_none());
+    let (indexed, distrusted) = match &parent {
+        Some(Parent { reader, unreliable }) => {
+            options.parents.push(reader.snapshot.id.to_hex().to_string());
+            (Arc::clone(&reader.indexed), unreliable.clone())
+        }
+        None => (Arc::new(repository.with(|open| open.to_indexed()).await?), BTreeSet::new()),
+    };
+    let options = BackupOptions::default().parent_opts(options);
+    let (inlet, outlet) = pipe();
+    let archive = blocking(move || {
+        Ok(indexed.archive(&options, &outlet, SnapshotFile::default(), &["/".into()])?)
+    });
+    let feed = async { Ok(feed_all(Feed::new(inlet, distrusted), source, parent.as_ref()).await) };
+    let (mut file, reading) = tokio::try_join!(archive, feed)?;
+    // rustic leaves out files that it cannot store, and still succeeds.
+    let stored = file.summary.as_ref().map_or(0, |summary| summary.total_files_processed);
+    if stored != reading.files {
+        return Err(Error::Dropped { sent: reading.files, stored });
+    }
+    file.description = Some(serde_json::json!(reading.unreliable).to_string());
+    file.id = repository.save_draft(file.clone()).await?.0.into();
+    Ok((file, reading))
+}
+
+async fn feed_all(mut feed: Feed, source: &dyn Source, parent: Option<&Parent>) -> Reading {
+    let mut trees = source.trees();
+    trees.sort_by_key(Tree::to_string);
+    for tree in trees {
+        let known = match parent {
+            Some(parent) => parent.stamps(&tree).await,
+            None => Vec::new(),
+        };
+        feed.tree(&tree, source.read(tree.clone(), known)).await;
+    }
+    feed.finish()
+}
