@@ -6,6 +6,7 @@
 //! A string can contain expressions, `${{ … }}`. They are replaced by an `x` for validation. The
 //! start validates the results again.
 
+mod backups;
 mod values;
 
 use std::{
@@ -59,6 +60,7 @@ pub(crate) fn violations(template: &Template) -> Vec<Violation> {
     validator.mount_points();
     validator.parameters();
     validator.lifecycle();
+    validator.backups();
     validator.violations
 }
 

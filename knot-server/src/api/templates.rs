@@ -389,6 +389,7 @@ fn put(edit: &mut Edit<'_, model::Template>, wanted: model::Template) {
     edit.replace(T::volume_kinds, &current.volume_kinds, &wanted.volume_kinds);
     edit.replace(T::parameters, &current.parameters, &wanted.parameters);
     edit.replace(T::schedule, &current.schedule, &wanted.schedule);
+    edit.replace(T::backup_keep, &current.backup_keep, &wanted.backup_keep);
     replace(edit, T::volume_keeps, &current.volume_keeps, &wanted.volume_keeps);
     replace(edit, T::capabilities, &current.capabilities, &wanted.capabilities);
     replace(edit, T::devices, &current.devices, &wanted.devices);
@@ -421,6 +422,10 @@ fn put(edit: &mut Edit<'_, model::Template>, wanted: model::Template) {
     edit.set_sparse(T::idle_timeout, wanted.idle_timeout);
     edit.set_sparse(T::schedule_starts, wanted.schedule_starts);
     edit.set_sparse(T::max_uptime, wanted.max_uptime);
+    edit.set_sparse(T::backup_disabled, wanted.backup_disabled);
+    edit.set_sparse(T::backup_interval, wanted.backup_interval);
+    edit.set_sparse(T::backup_before, wanted.backup_before);
+    edit.set_sparse(T::backup_after, wanted.backup_after);
     edit.set_sparse(T::agent_links, wanted.agent_links);
     edit.set_sparse(T::start_on_connect, wanted.start_on_connect);
     edit.set_sparse(T::start_on_visit, wanted.start_on_visit);

@@ -9,7 +9,7 @@ use knot_core::{
 
 use super::{
     fields::{Bytes, Command, Cpus, Duration, FullVolume, Volume},
-    form::{Features, Form, Health, Parameter, Registry, Schedule},
+    form::{Backup, Features, Form, Health, Parameter, Registry, Schedule},
 };
 
 /// The placeholder that files contain for a stored password.
@@ -91,6 +91,13 @@ pub(super) fn template(form: Form) -> Result<(Template, Option<Password>), Inval
         template.health_timeout = health.timeout.map(|time| time.0);
         template.health_failures = health.failures;
         template.health_restarts = health.restarts;
+    }
+    if let Some(backup) = form.backup {
+        template.backup_disabled = backup.enabled == Some(false);
+        template.backup_interval = backup.interval.map(|time| time.0);
+        template.backup_keep = backup.keep;
+        template.backup_before = backup.before.unwrap_or_default();
+        template.backup_after = backup.after.unwrap_or_default();
     }
     if let Some(schedule) = form.schedule {
         template.schedule_starts = schedule.start;
@@ -175,6 +182,14 @@ pub(super) fn form(template: &Template, groups: Option<Vec<String>>) -> Form {
         idle_timeout: time(template.idle_timeout),
         schedule: Some(schedule(template)).filter(|schedule| *schedule != Schedule::default()),
         max_uptime: time(template.max_uptime),
+        backup: Some(Backup {
+            enabled: template.backup_disabled.then_some(false),
+            interval: time(template.backup_interval),
+            keep: template.backup_keep.clone(),
+            before: non_empty(&template.backup_before),
+            after: non_empty(&template.backup_after),
+        })
+        .filter(|backup| *backup != Backup::default()),
         agent_links: template.agent_links,
         start_on_connect: template.start_on_connect,
         start_on_visit: template.start_on_visit,

@@ -121,6 +121,9 @@ pub(crate) struct Form {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(value_type = Option<String>)]
     pub(super) max_uptime: Option<Duration>,
+    /// Backups of the home directory and the volumes. Once the cluster has a backup store, they are on by default.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) backup: Option<Backup>,
     /// The number of servers that each agent connects to; 2 by default. With more, a space stays reachable when more
     /// servers fail.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -252,6 +255,29 @@ pub(crate) struct Schedule {
     /// Whether spaces are also started when the hours begin.
     #[serde(default, skip_serializing_if = "is_false")]
     pub(super) start: bool,
+}
+
+/// Backups of the files of a space.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+pub(crate) struct Backup {
+    /// Whether spaces are backed up; true by default.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) enabled: Option<bool>,
+    /// The time between two backups of a running space; 1d by default. A space is also backed up when it stops.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(value_type = Option<String>)]
+    pub(super) interval: Option<Duration>,
+    /// How many backups to keep: the `last` ones (3 by default), and one each for a number of `days` (7), `weeks` (4)
+    /// and `months` (3). At most 100 each.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub(super) keep: BTreeMap<String, u64>,
+    /// A shell command that runs in a running space before each backup, such as `pg_dump`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) before: Option<String>,
+    /// A shell command that runs after each backup of a running space, even if the backup failed.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) after: Option<String>,
 }
 
 fn is_false(value: &bool) -> bool {

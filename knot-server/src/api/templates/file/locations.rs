@@ -54,6 +54,10 @@ fn steps(key: &str) -> Vec<&str> {
         "health_failures" => &["health", "failures"],
         "health_restarts" => &["health", "restarts"],
         "schedule_starts" => &["schedule", "start"],
+        "backup_interval" => &["backup", "interval"],
+        "backup_keep" => &["backup", "keep"],
+        "backup_before" => &["backup", "before"],
+        "backup_after" => &["backup", "after"],
         _ => &[],
     };
     let mut steps = if path.is_empty() { vec![field] } else { path.to_vec() };
