@@ -43,7 +43,9 @@ impl Telemetry {
     pub fn start(format: LogFormat, level: &str) -> Result<Self, ExporterBuildError> {
         let filter = EnvFilter::try_from_env("KNOT_LOG").unwrap_or_else(|_| EnvFilter::new(level));
         // At trace level, bollard logs request bodies, which contain the keys of agents.
-        let filter = "bollard=info".parse().into_iter().fold(filter, EnvFilter::add_directive);
+        // rustic logs the names of users' files, and warns about what knot reports itself.
+        let quiet = ["bollard=info", "rustic_core=error"].into_iter().flat_map(str::parse);
+        let filter = quiet.fold(filter, EnvFilter::add_directive);
         let logs = fmt::layer().with_writer(io::stderr).log_internal_errors(false);
         let logs = match format {
             LogFormat::Text => logs.with_ansi(io::stderr().is_terminal()).boxed(),

@@ -1,5 +1,6 @@
 //! The handles that all background tasks of this crate share.
 
+use knot_backups::volumes::Repositories;
 use knot_core::{id::ServerId, net::Net, replica::Replica};
 use tokio::sync::{Mutex, Semaphore};
 use tokio_util::sync::CancellationToken;
@@ -17,12 +18,13 @@ pub(super) struct Context {
     pub(super) net: Net,
     pub(super) engines: Engines,
     pub(super) helpers: Helpers,
+    pub(super) backups: Repositories,
     pub(super) logs: Logs,
     pub(super) usages: Usages,
     pub(super) freshness: DataFreshness,
     /// Limits how many spaces are provisioned at the same time.
     pub(super) starts: Semaphore,
-    /// Held while the record of a volume is changed.
+    /// Held while the record of a volume, or of a space's backups, is changed.
     pub(super) volumes: Mutex<()>,
     pub(super) stop: CancellationToken,
 }

@@ -8,6 +8,7 @@ use std::{
     time::Duration,
 };
 
+use knot_backups::volumes::Repositories;
 use knot_core::{
     id::Id,
     model::{ObservedState, Server, ServerStatus, Space, SpaceStatus, Template, User},
@@ -57,6 +58,7 @@ impl Service {
         replica: Replica,
         net: Net,
         engines: Engines,
+        backups: Repositories,
     ) -> Self {
         let context = Arc::new(Context {
             me: replica.me(),
@@ -65,6 +67,7 @@ impl Service {
             net,
             engines,
             helpers: Helpers::default(),
+            backups,
             logs: Logs::new(data.join("logs")),
             usages: Usages::load(data.join("usage")),
             freshness,

@@ -7,6 +7,7 @@ use std::{
     time::Duration,
 };
 
+use knot_backups::volumes::Repositories;
 use knot_core::{id::ServerId, replica::Replica};
 use tokio::sync::{Mutex, watch};
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
@@ -50,6 +51,8 @@ pub struct Parts {
     pub restored: RestoreGate,
     /// The activity log.
     pub activity: Log,
+    /// The backups of the files of spaces.
+    pub backups: Repositories,
 }
 
 /// The configured addresses for ports, from which their URLs are built.

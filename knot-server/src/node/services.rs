@@ -2,6 +2,7 @@
 
 use std::{sync::Arc, time::Duration};
 
+use knot_backups::volumes::Repositories;
 use knot_core::{
     id::{Author, Id},
     model::Server,
@@ -49,6 +50,12 @@ impl Services {
         health::set_drained(replica, false).await?;
         let isolation = config.drivers.isolation(&config.data).await?;
         let engines = Engines::new(enabled_drivers(config, identity, replica, isolation));
+        let backups = Repositories::new(
+            net.keyring().clone(),
+            identity.cluster,
+            format!("{}-{}", identity.server, identity.restore),
+            config.data.join("backup-cache"),
+        );
         let spaces = knot_spaces::Service::start(
             config.spaces,
             &config.data,
@@ -56,8 +63,9 @@ impl Services {
             replica.clone(),
             net.clone(),
             engines.clone(),
+            backups.clone(),
         );
-        let app = app(node, &spaces, engines);
+        let app = app(node, &spaces, engines, backups);
 
         let mut tasks = JoinSet::new();
         tasks.spawn(members::follow(config.data.clone(), replica.clone()));
@@ -98,7 +106,7 @@ impl Services {
     }
 }
 
-fn app(node: &Node, spaces: &knot_spaces::Service, engines: Engines) -> App {
+fn app(node: &Node, spaces: &knot_spaces::Service, engines: Engines, backups: Repositories) -> App {
     let config = &node.config;
     let app = App::new(access::Parts {
         replica: node.replica.clone(),
@@ -113,6 +121,7 @@ fn app(node: &Node, spaces: &knot_spaces::Service, engines: Engines) -> App {
         removed: node.net.removed(),
         restored: node.restored.clone(),
         activity: node.activity.clone(),
+        backups,
     });
     if config.ports_domain.is_some() || config.ports_url.is_some() {
         app.open_ports(access::PortSettings {

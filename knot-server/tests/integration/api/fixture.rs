@@ -7,6 +7,7 @@ mod fakes;
 
 use std::{net::SocketAddr, sync::Arc, time::Duration};
 
+use knot_backups::volumes::Repositories;
 use knot_core::{
     id::{Author, Id, ServerId},
     model::{self, LocalIsolation, ServerStatus, Space, SpaceStatus, Template, User},
@@ -101,9 +102,12 @@ pub(crate) async fn start_server_named(name: &str, platforms: &[&str]) -> Server
     let peers = Arc::new(Peers::default());
     let agents = Arc::new(Agents::default());
     let drain = CancellationToken::new();
+    let keys = keys(&replica).await;
+    let cache = directory.path().join("cache");
     let app = App::new(Parts {
         replica: replica.clone(),
-        keys: keys(&replica).await,
+        backups: Repositories::new(keys.keyring().clone(), Uuid::nil(), me.to_string(), cache),
+        keys,
         name: name.to_owned(),
         https: false,
         trusted_proxies: Vec::new(),

@@ -3,6 +3,7 @@
 use std::{path::PathBuf, sync::Arc, time::Duration};
 
 use knot_agent_binary as agent_binary;
+use knot_backups::volumes::Repositories;
 use knot_core::{
     id::{Author, Id},
     model::{
@@ -79,8 +80,17 @@ pub(crate) async fn start_home_in(
     let options = Options { stop_on_exit: true, ..Options::default() };
     let engines = Engines::new([Arc::clone(&local)]);
     let freshness = DataFreshness::new(&data);
-    let spaces =
-        Service::start(options, &data, freshness.clone(), replica.clone(), net.net(), engines);
+    let keyring = net.net().keyring().clone();
+    let backups = Repositories::new(keyring, identity.cluster, me.to_string(), data.join("cache"));
+    let spaces = Service::start(
+        options,
+        &data,
+        freshness.clone(),
+        replica.clone(),
+        net.net(),
+        engines,
+        backups,
+    );
     Fixture {
         replica,
         author,
