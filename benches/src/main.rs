@@ -3,6 +3,7 @@
 //!
 //! `cargo run --release -p knot-benches` runs all parts, or only those that you name, and prints
 //! medians and ratios. With `gossip 200`, it simulates that number of servers.
+//! `volumes [MEGABYTES FILES]` measures backups of a space; it needs 13 GB of disk by default.
 //!
 //! Compare the ratios, not the absolute figures, which mostly describe the machine: the disk's
 //! `fsync` takes most of the time of each write.
@@ -24,6 +25,7 @@ mod ssh;
 mod stores;
 mod terminals;
 mod usage;
+mod volumes;
 
 use std::{env, error::Error};
 
@@ -57,6 +59,10 @@ async fn main() -> BenchResult<()> {
     match named.as_slice() {
         [part, path] if part == "start" => return many::start(path.as_ref()).await,
         [part, servers] if part == "gossip" => return gossip::measure(servers.parse()?, 199),
+        [part] if part == "volumes" => return volumes::measure(volumes::DEFAULT).await,
+        [part, size, files] if part == "volumes" => {
+            return volumes::measure((size.parse()?, files.parse()?)).await;
+        }
         _ => {}
     }
     if let Some(unknown) = named.iter().find(|name| !PARTS.contains(&name.as_str())) {

@@ -284,7 +284,7 @@ impl Cluster {
     }
 
     /// Creates a `knot` command that uses the n-th server.
-    fn knot(&self, n: usize) -> BenchResult<Command> {
+    pub(crate) fn knot(&self, n: usize) -> BenchResult<Command> {
         let mut knot = Command::new(self.directory.path().join("bin/knot"));
         knot.env("KNOT_URL", self.address(n)?).env("KNOT_TOKEN", &self.token);
         knot.env("HOME", self.directory.path()).stdin(Stdio::null());
