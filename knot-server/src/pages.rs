@@ -21,6 +21,7 @@ mod providers;
 mod second_factor;
 mod servers;
 mod sign_in;
+mod space_backups;
 mod spaces;
 mod status;
 mod templates;
@@ -49,6 +50,7 @@ pub use providers::ProvidersPage;
 pub use second_factor::{QrImage, SecondFactorPage};
 pub use servers::ServersPage;
 pub use sign_in::{SignInCodePage, SignInPage};
+pub use space_backups::SpaceBackupsPage;
 pub use spaces::{Conflict, ConflictingValue, SpaceRights, SpaceRow, SpacesPage};
 pub use templates::{
     FieldRow, HistoryPage, Invalid, OutdatedSpace, RevisionRow, SavedTemplate, TemplatePage,

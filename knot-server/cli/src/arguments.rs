@@ -9,9 +9,9 @@ use super::context::GlobalOptions;
 use super::failure::Failure;
 use super::host_policy;
 use super::{
-    activity, authorities, cp, groups, keys, limits, login, notifications, offers, port_forward,
-    ports, providers, roles, sessions, spaces, ssh_config, ssh_dial, templates, tokens, users,
-    variables, volumes,
+    activity, authorities, backups, cp, groups, keys, limits, login, notifications, offers,
+    port_forward, ports, providers, roles, sessions, spaces, ssh_config, ssh_dial, templates,
+    tokens, users, variables, volumes,
 };
 
 const AFTER_HELP: &str = "\
@@ -90,6 +90,9 @@ pub(crate) enum Command {
     /// Manage volumes
     #[command(subcommand, visible_alias = "volumes")]
     Volume(volumes::Command),
+    /// Back up and restore the files of spaces
+    #[command(subcommand, visible_alias = "backups")]
+    Backup(backups::Command),
     /// Manage variables, which hold values for all templates
     #[command(subcommand, visible_alias = "variables")]
     Variable(variables::Command),

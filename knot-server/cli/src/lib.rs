@@ -19,6 +19,7 @@ mod activity;
 mod address;
 mod arguments;
 mod authorities;
+mod backups;
 mod causality;
 mod client;
 mod config;
@@ -124,6 +125,7 @@ async fn run(arguments: Arguments) -> Result<u8, Failure> {
         Command::Provider(command) => providers::run(&context, command).await,
         Command::SshConfig(options) => ssh_config::run(&context, options).await,
         Command::SshDial(options) => ssh_dial::run(options).await,
+        Command::Backup(command) => backups::run(&context, command).await,
         Command::Volume(command) => volumes::run(&context, command).await,
         Command::Cp(options) => cp::run(&context, options).await,
         Command::Port(command) => ports::run(&context, command).await,

@@ -7,8 +7,8 @@ use reqwest::Method;
 use serde::Serialize;
 use serde_json::json;
 
-pub(crate) use self::arguments::Command;
-use self::arguments::{Change, Wait};
+use self::arguments::Change;
+pub(crate) use self::arguments::{Command, Wait};
 use super::client::{ApiResponse, Body, Client, EMPTY};
 use super::context::Context;
 use super::diagnostics;
@@ -139,7 +139,7 @@ async fn change_state(
 }
 
 /// Waits for the outcome, unless `--no-wait` is set, and prints it.
-async fn wait_and_print(
+pub(crate) async fn wait_and_print(
     context: &Context,
     client: &Client,
     expectation: Expectation,

@@ -8,7 +8,11 @@ use std::{
 };
 
 use knot_backups::volumes::Repositories;
-use knot_core::{id::ServerId, replica::Replica};
+use knot_core::{
+    id::{Id, ServerId},
+    model::User,
+    replica::Replica,
+};
 use tokio::sync::{Mutex, watch};
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
 
@@ -87,6 +91,8 @@ pub struct Inner {
     pub(super) quotas: Mutex<()>,
     /// Held while a handler records a sign-in, since it replaces the record of the earlier ones.
     pub(crate) sign_ins: Mutex<()>,
+    /// The users who are reading backups. An element counts while a handler has a clone of it.
+    pub(crate) open_backups: parking_lot::Mutex<Vec<Arc<Id<User>>>>,
     /// The names of spaces.
     pub(super) index: parking_lot::Mutex<Index>,
     /// Where ports of spaces are served, if this server exposes any.
@@ -131,6 +137,7 @@ impl App {
             names: Mutex::new(()),
             quotas: Mutex::new(()),
             sign_ins: Mutex::new(()),
+            open_backups: parking_lot::Mutex::default(),
             ports: OnceLock::new(),
             sessions: TaskTracker::new(),
         }))

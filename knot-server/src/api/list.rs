@@ -67,6 +67,7 @@ lists! {
     "/api/v1/roles": Roles { roles: Role } by ["name"];
     "/api/v1/servers": Servers { servers: Server } by ["name", "id"];
     "/api/v1/spaces": Spaces { spaces: Space } by ["name", "id"];
+    "/api/v1/spaces/{space}/backups": SpaceBackups { backups: SpaceBackup } by ["time", "id"];
     "/api/v1/spaces/{space}/generations": Generations { generations: GenerationLogs } by ["generation"];
     "/api/v1/spaces/{space}/ports": ports::Ports { ports: ports::Port } by ["number", "name"];
     "/api/v1/spaces/{space}/terminals": terminals::TerminalList { terminals: terminals::Terminal } by ["since", "id"];

@@ -9,6 +9,7 @@ mod invitation;
 mod new_space;
 mod second_factor;
 mod space;
+mod space_backups;
 mod spaces;
 mod templates;
 mod users;
@@ -52,6 +53,8 @@ pub(super) fn router(app: &App) -> Router<App> {
         .route("/account/second-factor", get(second_factor::page))
         .route("/spaces/new", get(new_space::page))
         .route("/spaces/{space}", get(space::page))
+        .route("/spaces/{space}/backups", get(space_backups::list))
+        .route("/spaces/{space}/backups/{backup}", get(space_backups::directory))
         .route("/spaces/{space}/terminal", get(spaces::terminal))
         .route("/templates", get(templates::list))
         .route("/templates/new", get(templates::new))

@@ -3,6 +3,7 @@
 
 #![allow(unused_qualifications, reason = "utoipa's macro produces them for handlers with a query")]
 
+pub(super) mod backups;
 pub(crate) mod diagnostics;
 pub(super) mod edit;
 pub(crate) mod parameters;
@@ -86,9 +87,20 @@ pub(super) async fn create(
     headers: HeaderMap,
     Body(wanted): Body<CreateSpace>,
 ) -> SpaceResult {
+    create_with(app, caller, &headers, wanted, None).await
+}
+
+/// Creates a space, which begins with the files of a snapshot if there is one.
+async fn create_with(
+    app: App,
+    caller: Caller,
+    headers: &HeaderMap,
+    wanted: CreateSpace,
+    files: Option<model::SnapshotRef>,
+) -> SpaceResult {
     permissions::check(&caller, Action::CreateSpace)?;
     names::check(&wanted.name).map_err(|problem| problem.of_field("name"))?;
-    let key = id_from_key(&caller, &headers)?;
+    let key = id_from_key(&caller, headers)?;
     let _guard = app.names.lock().await;
     if let Some(id) = key
         && let Some(response) = created_before(&app, &caller, id)?
@@ -133,6 +145,9 @@ pub(super) async fn create(
             edit.set(model::Space::created, Timestamp::now());
             for (name, value) in values {
                 edit.put(model::Space::parameters, &name, value);
+            }
+            if let Some(snapshot) = files {
+                model::Space::replace_volumes(edit, placement, model::Source::Snapshot(snapshot));
             }
             if wanted.start {
                 edit.set(model::Space::desired, DesiredState::Running);

@@ -49,6 +49,7 @@ const OWN_FILES: &[(&str, &[u8])] = embed![
     "servers.js",
     "session.js",
     "sign-in.js",
+    "space-backups.js",
     "space.js",
     "spaces.js",
     "starting.js",

@@ -21,6 +21,7 @@ mod revisions;
 mod servers;
 mod sessions;
 mod sharing;
+pub(crate) mod space_backups;
 mod spaces;
 mod templates;
 mod terminals;

@@ -52,6 +52,10 @@ const ACTIONS: &[(&str, &str)] = &[
     ("DELETE /spaces/{space}", "delete-space"),
     ("PATCH /spaces/{space}", "change-space"),
     ("POST /spaces/{space}/accept", "accept-space"),
+    ("POST /spaces/{space}/backups", "request-backup"),
+    ("GET /spaces/{space}/backups/{backup}/directory", "open-backup"),
+    ("GET /spaces/{space}/backups/{backup}/file", "open-backup"),
+    ("POST /spaces/{space}/backups/{backup}/restore", "restore-backup"),
     ("GET /spaces/{space}/connect", "connect-to-port"),
     ("GET /spaces/{space}/datagrams", "connect-to-port"),
     ("POST /spaces/{space}/decline", "decline-space"),
@@ -118,6 +122,7 @@ const PROVIDER_ACTIONS: &[(&str, &str)] = &[
 pub(super) fn name(method: &str, route: &str) -> String {
     match (method, route) {
         ("GET", "/sign-in/link" | "/sign-in/callback") => return "sign-in".to_owned(),
+        ("GET", "/spaces/{space}/backups/{backup}") => return "open-backup".to_owned(),
         ("GET", "/ports/enter") => return "open-port".to_owned(),
         _ => {}
     }

@@ -138,6 +138,7 @@ impl Visible {
 fn is_known(kind: &str, field: &str) -> bool {
     let internal: &[&str] = match kind {
         "space" => &[
+            "backup_request",
             "created",
             "desired",
             "fill",

@@ -4,14 +4,17 @@ pub(crate) mod accounts;
 pub(crate) mod spaces;
 
 use askama::Template;
-use knot_api::{Desired, Observed, Orphan, TemplateParameter};
+use knot_api::{
+    BackupDirectory, BackupEntry, Desired, Observed, Orphan, SpaceBackup, SpaceBackups,
+    TemplateParameter,
+};
 use knot_server::health::{Contact, Overview, ServerOverview};
 use knot_server::pages::{
     Allowed, ChosenTemplate, Chrome, Conflict, ConflictingValue, ErrorPage, FieldRow, HistoryPage,
     Invalid, LocalPath, NewSpacePage, OutdatedSpace, ParameterField, RevisionRow, RunningSpace,
-    SavedTemplate, ServerChoice, ServersPage, SignInPage, SpacePage, SpaceRow, TemplateChoice,
-    TemplatePage, TemplateRow, TemplatesPage, TerminalPage, VariableRow, VariablesPage, Viewer,
-    VolumeLocation, VolumesPage,
+    SavedTemplate, ServerChoice, ServersPage, SignInPage, SpaceBackupsPage, SpacePage, SpaceRow,
+    TemplateChoice, TemplatePage, TemplateRow, TemplatesPage, TerminalPage, VariableRow,
+    VariablesPage, Viewer, VolumeLocation, VolumesPage,
 };
 
 use spaces::{details, shared, space, spaces, volumes};
@@ -242,8 +245,27 @@ pub(crate) fn every_page() -> Vec<String> {
         rendered(&terminal),
         rendered(&ErrorPage::forbidden(chrome(), HOSTILE.to_owned())),
     ];
+    pages.extend(space_backups());
     pages.extend(accounts::every_page());
     pages
+}
+
+fn space_backups() -> [String; 2] {
+    let text = || HOSTILE.to_owned();
+    let backups = vec![SpaceBackup { problems: vec![text()], ..SpaceBackup::default() }];
+    let list = SpaceBackups { backups, failure: Some(text()), ..SpaceBackups::default() };
+    let entry = |kind: &str| BackupEntry {
+        name: text(),
+        kind: kind.to_owned(),
+        target: Some(text()),
+        ..BackupEntry::default()
+    };
+    let entries = ["directory", "file", "symlink"].map(entry).into();
+    let directory = BackupDirectory { backup: String::new(), entries, next: Some(3) };
+    [None, Some((text(), directory))].map(|directory| {
+        let (space, list) = (details().space, list.clone());
+        rendered(&SpaceBackupsPage { chrome: chrome(), space, list, may_replace: true, directory })
+    })
 }
 
 pub(crate) fn rendered(page: &impl Template) -> String {

@@ -24,7 +24,10 @@ use uuid::Uuid;
 use super::Route;
 use crate::{
     accounts::second_factor::Phone,
-    api::fixture::{Client, Cluster, PASSWORD, Server},
+    api::{
+        fixture::{Client, Cluster, PASSWORD, Server},
+        space_backups::Stored,
+    },
 };
 
 /// The name of an archived volume on its engine.
@@ -36,6 +39,7 @@ pub(super) struct Requests {
     pub(super) server: Server,
     pub(super) root: Client,
     anna: Client,
+    backup: Stored,
     /// The number of objects so far, for new names.
     objects: AtomicU32,
     /// Another server, to which spaces can move.
@@ -58,7 +62,8 @@ impl Requests {
         let (root, anna) = (server.root().await, server.create_user("anna").await);
         root.apply("name: open\nplatform: docker\nimage: busybox\nany_port: true\n").await.ok();
         root.post("/groups", json!({"name": "lab"})).await.ok();
-        Self { server, root, anna, objects: AtomicU32::new(0), _beta: beta }
+        let backup = Stored::create(&server).await;
+        Self { server, root, anna, backup, objects: AtomicU32::new(0), _beta: beta }
     }
 
     /// Returns a request of a client for a route.
@@ -73,6 +78,9 @@ impl Requests {
             let object = self.object(route, name, &objects, client).await;
             path = path.replace(part, &object.replace('/', "%2F"));
             objects.insert(name, object);
+        }
+        if route.path.ends_with("/{backup}/file") {
+            path += "?path=home/page.html";
         }
         let object = |name: &str| objects.get(name).cloned().unwrap_or_default();
         let body = self.body(route, object, client).await;
@@ -108,6 +116,12 @@ impl Requests {
             }
             "port" => return "80".to_owned(),
             "terminal" => return Uuid::new_v4().to_string(),
+            "backup" => return self.backup.give_to(&self.server, &earlier["space"]).await,
+            "space" if route.path.ends_with("/backups") => {
+                let file = "name: kept\nplatform: docker\nimage: x\nvolumes: {data: /data}\n";
+                self.root.apply(file).await.ok();
+                return self.anna.create_space(&name, "kept").await;
+            }
             "space" => return self.space().await,
             "volume" => return self.volume(route).await,
             "server" => {

@@ -1,0 +1,127 @@
+//! Access to the backups of a space.
+
+use futures_util::{
+    StreamExt as _,
+    stream::{self, BoxStream},
+};
+use knot_backups::{bucket::Location, settings, volumes::Source};
+use knot_core::{
+    agent::files::{Entry, Item, Kind, Stamp},
+    clock::Timestamp,
+    generation::Generation,
+    model::{BackupFailure, ObservedState, Snapshot, SpaceBackups, SpaceStatus, Tree},
+};
+use reqwest::Method;
+use serde_json::json;
+use tempfile::TempDir;
+
+use crate::api::fixture::{Server, start_server};
+
+const TEMPLATE: &str = "name: box\nplatform: docker\nimage: x\nvolumes: {data: /data}\n";
+
+/// A backup store with one incomplete snapshot, which has the file `home/page.html`.
+pub(crate) struct Stored {
+    snapshot: Snapshot,
+    _directory: TempDir,
+}
+
+struct OnePage;
+
+impl Source for OnePage {
+    fn trees(&self) -> Vec<Tree> {
+        vec![Tree::Home]
+    }
+
+    fn read(&self, _: Tree, _: Vec<Stamp>) -> BoxStream<'_, Result<Item, String>> {
+        let page =
+            Entry { path: "page.html".into(), kind: Kind::File { size: 8 }, ..Entry::default() };
+        let items =
+            [Item::Entry(Entry::default()), Item::Entry(page), Item::Data("<script>".into())];
+        stream::iter(items.map(Ok)).boxed()
+    }
+}
+
+impl Stored {
+    pub(crate) async fn create(server: &Server) -> Self {
+        let directory = tempfile::tempdir().unwrap();
+        let location =
+            Location { url: directory.path().display().to_string(), ..Location::default() };
+        settings::set_up(server.app.keys.keyring(), server.author(), &location, [].into())
+            .await
+            .unwrap();
+        let draft = server.app.backups.writer().await.unwrap().write(&OnePage, None).await.unwrap();
+        let snapshot = Snapshot { problems: vec!["home/diary".to_owned()], ..Snapshot::default() };
+        Self {
+            snapshot: draft.commit(String::new(), snapshot).await.unwrap(),
+            _directory: directory,
+        }
+    }
+
+    /// Records the snapshot as one of a space, and returns its id.
+    pub(crate) async fn give_to(&self, server: &Server, space: &str) -> String {
+        let record =
+            SpaceBackups { snapshots: vec![self.snapshot.clone()], ..SpaceBackups::default() };
+        let subject = SpaceBackups::subject(space.parse().unwrap());
+        server.replica.publish_record(subject, &record).await.unwrap();
+        self.snapshot.reference.id.clone()
+    }
+}
+
+#[tokio::test]
+async fn only_users_who_may_enter_a_space_read_its_backups() {
+    let server = start_server().await;
+    let (root, anna, bert) =
+        (server.root().await, server.create_user("anna").await, server.create_user("bert").await);
+    root.apply(TEMPLATE).await.ok();
+    let (stored, space) = (Stored::create(&server).await, anna.create_space("dev", "box").await);
+    let id = stored.give_to(&server, &space).await;
+    let file = |space: &str| format!("/spaces/{space}/backups/{id}/file?path=home/page.html");
+
+    let download = anna.request(Method::GET, &file(&space)).send().await.unwrap();
+    for (name, start) in [
+        ("content-type", "application/octet-stream"),
+        ("content-disposition", "attachment;"),
+        ("content-security-policy", "sandbox;"),
+        ("x-content-type-options", "nosniff"),
+    ] {
+        assert!(download.headers()[name].to_str().unwrap().starts_with(start), "{name}");
+    }
+    assert_eq!(download.text().await.unwrap(), "<script>");
+    bert.get(&file(&bert.create_space("own", "box").await)).await.problem("not_found");
+
+    root.put("/roles/watcher", json!({"permissions": ["see-spaces"]})).await.ok();
+    let watcher = server.create_user_with("carl", &["watcher"]).await;
+    watcher.get(&file(&space)).await.problem("forbidden");
+    let list = format!("/spaces/{space}/backups");
+    assert_eq!(watcher.get(&list).await.ok()["backups"][0]["problems"], json!([]));
+    assert_eq!(anna.get(&list).await.ok()["backups"][0]["problems"], json!(["home/diary"]));
+
+    anna.post("/spaces/dev/shares", json!({"user": "bert"})).await.ok();
+    let restore = format!("{list}/latest/restore");
+    bert.post(&restore, json!({})).await.problem("forbidden");
+    bert.post(&restore, json!({"name": "copy"})).await.ok();
+    root.apply(&format!("{TEMPLATE}features: {{exec: false}}\n")).await.ok();
+    anna.get(&file(&space)).await.problem("forbidden");
+}
+
+#[tokio::test]
+async fn incomplete_overdue_and_failed_backups_are_troubles() {
+    let server = start_server().await;
+    let root = server.root().await;
+    root.apply(TEMPLATE).await.ok();
+    let (stored, space) = (Stored::create(&server).await, root.create_space("dev", "box").await);
+    let trouble = || knot_spaces::backups::troubles(&server.replica, Timestamp::now()).pop();
+    assert_eq!(trouble(), None);
+    stored.give_to(&server, &space).await;
+    let id = trouble().filter(|one| one.why.ends_with("is incomplete")).unwrap().space;
+
+    let generation = Generation { term: 1, n: 1 };
+    let stopped =
+        SpaceStatus { state: ObservedState::Stopped, generation, ..SpaceStatus::default() };
+    server.replica.publish_record(id, &stopped).await.unwrap();
+    assert!(trouble().unwrap().why.contains("due since 1970"));
+    let failure = Some(BackupFailure { time: Timestamp::now(), cause: "full".to_owned() });
+    let record = SpaceBackups { failure, ..SpaceBackups::default() };
+    server.replica.publish_record(SpaceBackups::subject(id), &record).await.unwrap();
+    assert_eq!(trouble().unwrap().why, "the last backup failed: full");
+}
