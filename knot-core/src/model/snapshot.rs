@@ -108,8 +108,13 @@ pub struct SpaceBackups {
     pub served: u64,
     /// The last generation whose files were backed up after it had ended.
     pub ended: Generation,
-    /// The names of the archived volumes and home directories that were backed up.
+    /// The names of the archived volumes and home directories that are backed up or queued.
     pub archives: Vec<String>,
+    /// The archives that wait for their backup: the generation that used them together, and their
+    /// names.
+    pub queued: Vec<(Generation, Vec<String>)>,
+    /// The start of the last backup that reached its end, even if it found no volume.
+    pub checked: Timestamp,
     /// The last attempt, if it must be repeated.
     pub failure: Option<BackupFailure>,
     /// Whether the template's command after a backup still has to run.
