@@ -11,7 +11,9 @@ use std::{
 use knot_backups::volumes::Repositories;
 use knot_core::{
     id::Id,
-    model::{ObservedState, Server, ServerStatus, Space, SpaceStatus, Template, User},
+    model::{
+        ObservedState, Server, ServerStatus, Space, SpaceBackups, SpaceStatus, Template, User,
+    },
     net::Net,
     replica::{Changed, Replica},
     schema::Entity as _,
@@ -24,7 +26,7 @@ use tokio_util::sync::CancellationToken;
 use uuid::Uuid;
 
 use super::{
-    Options,
+    Options, backups,
     context::Context,
     drivers::Platform,
     engines::{EngineSnapshot, Engines},
@@ -79,6 +81,8 @@ impl Service {
         tasks.spawn(context.engines.clone().poll(context.stop.clone()));
         tasks.spawn(manage(Arc::clone(&context)));
         tasks.spawn(volumes::reconcile(Arc::clone(&context)));
+        tasks.spawn(backups::schedule(Arc::clone(&context)));
+        tasks.spawn(backups::maintain(Arc::clone(&context)));
         let (freshness, usages) = (context.freshness.clone(), context.usages.clone());
         let (replica, net, stop) =
             (context.replica.clone(), context.net.clone(), context.stop.clone());
@@ -109,8 +113,13 @@ async fn supervise_helpers(context: Arc<Context>) {
 }
 
 async fn manage(context: Arc<Context>) {
-    let mut changes =
-        context.replica.watch(&[Space::KIND, Template::KIND, User::KIND, Server::KIND]);
+    let mut changes = context.replica.watch(&[
+        Space::KIND,
+        SpaceBackups::KIND,
+        Template::KIND,
+        User::KIND,
+        Server::KIND,
+    ]);
     let mut links = context.net.links().watch();
     let mut snapshots = context.engines.watch();
     let mut freshness = context.freshness.watch();
@@ -128,7 +137,7 @@ async fn manage(context: Arc<Context>) {
             () = context.stop.cancelled() => break,
             Changed::Document(subject) | Changed::Record(subject) = changes.next() => {
                 match subject.kind {
-                    Space::KIND => wake(&context, &mut workers, &mut tasks, subject.uuid),
+                    Space::KIND | SpaceBackups::KIND => wake(&context, &mut workers, &mut tasks, subject.uuid),
                     // The template has the schedule and the maximum uptime, the owner has the time
                     // zone.
                     Template::KIND => {

@@ -336,6 +336,10 @@ async fn clean_up_deleted_spaces(context: &Context) -> Result<(), EditError> {
             continue;
         }
         let gone = context.replica.record::<SpaceStatus>(volume.space, context.me);
+        if gone.as_ref().is_some_and(|status| status.state == ObservedState::Deleting) {
+            // The volume may still wait for its last backup.
+            continue;
+        }
         let gone = gone.filter(|status| status.state == ObservedState::Gone);
         let learned = || context.replica.deletion_learned(volume.space).unwrap_or_default();
         let since = gone.map_or_else(learned, |status| status.since);

@@ -188,7 +188,7 @@ impl Worker {
                 }
             }
             Step::Fail(cause) => self.fail(cause, status, found).await?,
-            Step::RemoveLeftovers => self.remove_leftovers(status).await?,
+            Step::RemoveLeftovers => return self.remove_leftovers(status).await,
             Step::HandOver(planned) => self.hand_over(planned).await?,
             Step::Archive => {
                 if let Some(space) = space {

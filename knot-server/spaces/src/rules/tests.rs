@@ -103,6 +103,21 @@ fn health_checks_must_be_ones_that_the_agent_supports() {
 }
 
 #[test]
+fn backup_settings_are_checked() {
+    let template = Template {
+        backup_interval: Some(0),
+        backup_keep: [(text("days"), 101), (text("last"), 100), (text("years"), 1)].into(),
+        backup_after: text("echo ${{ .space.name }}"),
+        ..valid()
+    };
+    let fields: Vec<_> = violations(&template).into_iter().map(|one| one.field).collect();
+    assert_eq!(
+        fields,
+        ["backup_interval", "backup_keep/days", "backup_keep/years", "backup_after"]
+    );
+}
+
+#[test]
 fn scripts_are_limited_to_the_length_that_the_agent_accepts() {
     let longest = text(&"x".repeat(32 << 10));
     let fits =

@@ -6,13 +6,14 @@ use std::time::Duration;
 use knot_core::{
     agent::SHUTDOWN_LIMIT,
     clock::Timestamp,
-    model::{ObservedState, Space, SpaceStatus},
+    model::{Notice, NoticeKind, ObservedState, Space, SpaceStatus},
     replica::{Doc, EditError},
 };
 use tokio::time::timeout;
 
 use super::{Next, RETRY_DELAY, Worker, platform};
 use crate::{
+    backups,
     drivers::{Driver, Instance, Platform},
     failure::Failure,
     logs::Kind,
@@ -134,6 +135,8 @@ impl Worker {
         space: &Doc<Space>,
         status: &SpaceStatus,
     ) -> Result<Next, EditError> {
+        // Earlier archives must not share a snapshot with the new ones.
+        backups::queue_archives(&self.context, self.space).await;
         volumes::archive(&self.context, space).await?;
         if let Some(driver) =
             platform(&status.driver).and_then(|platform| self.context.engines.driver(platform))
@@ -144,11 +147,19 @@ impl Worker {
                 return Ok(Next::WaitAtMost(RETRY_DELAY));
             }
         }
+        backups::queue_archives(&self.context, self.space).await;
         self.memory.archived = Some(space.volumes_reset_at);
         Ok(Next::Continue)
     }
 
-    pub(super) async fn remove_leftovers(&self, status: SpaceStatus) -> Result<(), EditError> {
+    pub(super) async fn remove_leftovers(&self, status: SpaceStatus) -> Result<Next, EditError> {
+        if let Some(message) = backups::delays_removal(&self.context, self.space) {
+            let notice = Some(Notice::new(NoticeKind::Waiting, message));
+            if notice != status.notice {
+                self.write(SpaceStatus { notice, ..status }).await?;
+            }
+            return Ok(Next::WaitAtMost(RETRY_DELAY));
+        }
         if let Ok(driver) = self.driver(&status.driver)
             && let Err(error) = driver.remove_leftovers(self.space.uuid()).await
         {
@@ -157,7 +168,9 @@ impl Worker {
         }
         self.context.logs.remove(self.space.uuid());
         self.context.usages.remove(self.space.uuid());
-        self.write(SpaceStatus { state: ObservedState::Gone, cause: None, ..status }).await
+        self.write(SpaceStatus { state: ObservedState::Gone, cause: None, notice: None, ..status })
+            .await?;
+        Ok(Next::Continue)
     }
 }
 

@@ -1,0 +1,54 @@
+//! Queues archived volumes and home directories, so that those of one time share a snapshot.
+
+use knot_core::{clock::Timestamp, id::Id, model::Space};
+
+use super::{
+    coverage::Coverage,
+    due::{Facts, last_use},
+    record,
+};
+use crate::{
+    context::Context,
+    failure::Failure,
+    files::{self, Archived, Files},
+};
+
+/// Queues the archives of a space that are new since the last call.
+pub(crate) async fn queue_archives(context: &Context, space: Id<Space>) {
+    let Some(facts) = Facts::read(&Coverage::read(&context.replica), space, context.me) else {
+        return;
+    };
+    if let Err(Failure(why)) = queue(context, &facts).await {
+        tracing::warn!(%space, why, "queueing the backup of archived files failed");
+    }
+}
+
+async fn queue(context: &Context, facts: &Facts) -> Result<(), Failure> {
+    let mut archives = files::archives(context, facts.id).await?;
+    archives.sort_by(|a, b| a.tree.cmp(&b.tree));
+    let names = archives.iter().map(|one| one.name.clone()).collect();
+    record::change(context, facts.id, |record| {
+        let known = std::mem::replace(&mut record.archives, names);
+        archives.retain(|one| !known.contains(&one.name));
+        // A snapshot has only one archive of each tree.
+        let by_tree: Vec<_> = archives.chunk_by(|a, b| a.tree == b.tree).collect();
+        for n in 0..by_tree.iter().map(|all| all.len()).max().unwrap_or_default() {
+            let set = by_tree.iter().filter_map(|all| Some(all.get(n)?.name.clone()));
+            record.queued.push((last_use(&facts.status), set.collect()));
+            // The files that take their place have no backup yet.
+            record.checked = Timestamp::default();
+        }
+    })
+    .await
+}
+
+/// Opens those of the named archives that still exist.
+pub(super) async fn open(
+    context: &Context,
+    space: Id<Space>,
+    names: &[String],
+) -> Result<Files, Failure> {
+    let mut archives: Vec<Archived> = files::archives(context, space).await?;
+    archives.retain(|one| names.contains(&one.name));
+    files::open_archived(context, space, &archives).await
+}

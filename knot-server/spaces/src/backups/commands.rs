@@ -1,0 +1,102 @@
+//! Runs the template's commands before and after the backup of a running space.
+
+use std::time::Duration;
+
+use knot_core::{
+    agent::{Command, CommandSpec, Exit, FromAgent, Open},
+    wire::{MAX_AGENT_FRAME, read_frame, write_frame},
+};
+use tokio::time::{sleep, timeout};
+
+use super::{due::Facts, record};
+use crate::{context::Context, failure::Failure};
+
+/// How long a command may run.
+const COMMAND_TIMEOUT: Duration = Duration::from_secs(60 * 60);
+/// How long an agent may take to connect again, for example to a server that has restarted.
+const AGENT_TIMEOUT: Duration = Duration::from_secs(30);
+const AGENT_POLL_INTERVAL: Duration = Duration::from_millis(200);
+/// How much of the end of a command's stderr a problem quotes, in bytes.
+const MAX_QUOTED_LEN: usize = 200;
+
+/// Runs the first command, and returns its problem if it failed. From now on, the second one is due.
+pub(super) async fn before(context: &Context, facts: &Facts) -> Result<Option<String>, Failure> {
+    wait_for_agent(context, facts).await?;
+    let is_due = !facts.template.backup_after.is_empty();
+    record::change(context, facts.id, |record| record.after_due = is_due).await?;
+    run(context, facts, "before", &facts.template.backup_before).await
+}
+
+/// Runs the second command, and returns its problem if it failed. After an error, it remains due.
+pub(super) async fn after(context: &Context, facts: &Facts) -> Result<Option<String>, Failure> {
+    let problem = run(context, facts, "after", &facts.template.backup_after).await?;
+    record::change(context, facts.id, |record| record.after_due = false).await?;
+    Ok(problem)
+}
+
+async fn wait_for_agent(context: &Context, facts: &Facts) -> Result<(), Failure> {
+    let connected = timeout(AGENT_TIMEOUT, async {
+        while context.net.agents().generation(facts.id).is_none() {
+            sleep(AGENT_POLL_INTERVAL).await;
+        }
+    });
+    connected
+        .await
+        .map_err(|_| Failure("the space's agent is not connected: restart the space".to_owned()))
+}
+
+async fn run(
+    context: &Context,
+    facts: &Facts,
+    name: &str,
+    line: &str,
+) -> Result<Option<String>, Failure> {
+    if line.is_empty() {
+        return Ok(None);
+    }
+    let mut stderr = Vec::new();
+    let how = match timeout(COMMAND_TIMEOUT, execute(context, facts, line, &mut stderr)).await {
+        Ok(Ok(Some(Exit::Code(0)))) => return Ok(None),
+        Ok(Ok(Some(Exit::Code(status)))) => format!("exited with status {status}"),
+        Ok(Ok(Some(Exit::Signal(signal)))) => format!("was killed by signal {signal}"),
+        Ok(Ok(None)) => "could not be started".to_owned(),
+        Ok(Err(Failure(why))) => {
+            return Err(Failure(format!(
+                "the command `{name}` was interrupted: {why:.MAX_QUOTED_LEN$}"
+            )));
+        }
+        Err(_) => format!("did not end within {} min", COMMAND_TIMEOUT.as_secs() / 60),
+    };
+    let stderr = String::from_utf8_lossy(&stderr).replace(char::is_control, " ");
+    let problem = format!("the command `{name}` {how}: {stderr}");
+    Ok(Some(problem.trim_end_matches([':', ' ']).to_owned()))
+}
+
+/// Returns the exit status of a command line, or `None` if it could not be started.
+async fn execute(
+    context: &Context,
+    facts: &Facts,
+    line: &str,
+    stderr: &mut Vec<u8>,
+) -> Result<Option<Exit>, Failure> {
+    let (mut send, mut receive) = context.net.agents().open(facts.id.uuid()).await?;
+    let spec = CommandSpec { command: Command::Line(line.to_owned()), ..CommandSpec::default() };
+    write_frame(&mut send, &Open::Exec(spec), MAX_AGENT_FRAME).await?;
+    send.finish()?;
+    let mut quote = |bytes: &[u8]| {
+        stderr.extend(bytes);
+        stderr.drain(..stderr.len().saturating_sub(MAX_QUOTED_LEN));
+    };
+    while let Some(frame) = read_frame(&mut receive, MAX_AGENT_FRAME).await? {
+        match frame {
+            FromAgent::Stdout(_) => {}
+            FromAgent::Stderr(bytes) => quote(&bytes),
+            FromAgent::Exit(exit) => return Ok(Some(exit)),
+            FromAgent::Failed(why) => {
+                quote(why.as_bytes());
+                return Ok(None);
+            }
+        }
+    }
+    Err(Failure("the agent closed the stream".to_owned()))
+}

@@ -1,0 +1,64 @@
+//! Decides which spaces are backed up.
+
+use std::{cell::OnceCell, collections::BTreeSet};
+
+use knot_core::{
+    id::Id,
+    model::{BackupSettings, Space, Template, Volume},
+    replica::{Doc, Replica},
+};
+
+use crate::drivers::Platform;
+
+/// A space gets no backups.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum NotCovered {
+    /// The cluster has no backup store.
+    #[error("{}", knot_backups::settings::Error::Off)]
+    Off,
+    /// The template turns backups off, or no longer exists.
+    #[error("the space's template does not enable backups: ask an admin to change it")]
+    Disabled,
+    /// The space has neither a home directory nor a volume.
+    #[error("the space has no volume to back up: attach one, or add one to its template")]
+    NoFiles,
+}
+
+/// Tells for many spaces whether they are backed up.
+#[derive(Debug)]
+pub struct Coverage<'a> {
+    pub(super) replica: &'a Replica,
+    pub(super) is_on: bool,
+    with_volumes: OnceCell<BTreeSet<Id<Space>>>,
+}
+
+impl<'a> Coverage<'a> {
+    /// Reads the cluster's settings.
+    pub fn read(replica: &'a Replica) -> Self {
+        let is_on = replica.get(BackupSettings::id()).is_some_and(|all| !all.store.is_empty());
+        Self { replica, is_on, with_volumes: OnceCell::new() }
+    }
+
+    /// Returns the template of a space that is backed up. No merge makes its backup settings invalid.
+    ///
+    /// # Errors
+    /// The reason why the space is not backed up.
+    pub fn template(&self, space: &Doc<Space>) -> Result<Doc<Template>, NotCovered> {
+        if !self.is_on {
+            return Err(NotCovered::Off);
+        }
+        let replica = self.replica;
+        let template = replica.get(space.template).or_else(|| replica.deleted(space.template));
+        let template = template.filter(|one| !one.backup_disabled).ok_or(NotCovered::Disabled)?;
+        let with_volumes = || replica.list::<Volume>().iter().map(|volume| volume.space).collect();
+        let has_files = match template.platform.parse() {
+            Ok(Platform::Local) => true,
+            Ok(Platform::Manual) | Err(_) => false,
+            Ok(_) => {
+                !template.volumes.is_empty()
+                    || self.with_volumes.get_or_init(with_volumes).contains(&space.id())
+            }
+        };
+        if has_files { Ok(template) } else { Err(NotCovered::NoFiles) }
+    }
+}

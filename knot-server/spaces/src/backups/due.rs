@@ -1,0 +1,171 @@
+//! Decides what a server has to do next for the backups of a space, and when.
+
+use std::time::Duration;
+
+use knot_backups::volumes::catalogue;
+use knot_core::{
+    clock::Timestamp,
+    generation::Generation,
+    id::{Id, ServerId},
+    model::{
+        BackupReason, DesiredState, ObservedState, Space, SpaceBackups, SpaceStatus, Template,
+    },
+};
+
+use super::coverage::Coverage;
+
+const DEFAULT_INTERVAL: Duration = Duration::from_secs(24 * 60 * 60);
+/// The time that a space has after its start, so that the template's commands find it ready.
+const WARM_UP: Duration = Duration::from_secs(5 * 60);
+/// The delay before a failed backup is repeated.
+const RETRY_DELAY: Duration = Duration::from_secs(10 * 60);
+/// The time of jobs that precede all others.
+const AT_ONCE: Timestamp = Timestamp(0);
+
+/// Work for the backups of a space.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Job {
+    BackUp(BackupReason),
+    /// Run the command that an interrupted backup left out.
+    RunAfter,
+}
+
+/// A space that is backed up, and one server's records about it.
+#[derive(Clone, Default)]
+pub(super) struct Facts {
+    pub(super) id: Id<Space>,
+    pub(super) space: Space,
+    pub(super) template: Template,
+    pub(super) status: SpaceStatus,
+    pub(super) record: SpaceBackups,
+    is_home: bool,
+    pub(super) is_deleted: bool,
+    is_requested: bool,
+}
+
+impl Facts {
+    /// Returns `None` if the space is not backed up, or does not concern the server.
+    pub(super) fn read(coverage: &Coverage<'_>, id: Id<Space>, server: ServerId) -> Option<Self> {
+        let replica = coverage.replica;
+        let space = replica.get(id).or_else(|| replica.deleted(id))?;
+        let is_home = space.placement.server == server;
+        let status = replica.record(id, server).or_else(|| is_home.then(SpaceStatus::default))?;
+        let template = (*coverage.template(&space).ok()?).clone();
+        let record: SpaceBackups =
+            replica.record(SpaceBackups::subject(id), server).unwrap_or_default();
+        let request = space.backup_request;
+        let is_requested = request > record.served && request > catalogue::served(replica, id);
+        let (space, is_deleted) = ((*space).clone(), replica.tombstone(id).is_some());
+        Some(Self { id, space, template, status, record, is_home, is_deleted, is_requested })
+    }
+
+    /// Returns the next job and its time.
+    pub(super) fn next(&self, now: Timestamp) -> Option<(Timestamp, Job)> {
+        let is_running = self.status.state == ObservedState::Running;
+        if self.is_settled() && is_running && self.record.after_due {
+            return Some((AT_ONCE, Job::RunAfter));
+        }
+        if self.is_settled() && self.is_requested && !self.is_deleted {
+            return Some((AT_ONCE, Job::BackUp(BackupReason::Requested)));
+        }
+        self.automatic(now).map(|(time, reason)| (time, Job::BackUp(reason)))
+    }
+
+    /// Returns the next backup that needs no request, and its time.
+    pub(super) fn automatic(&self, now: Timestamp) -> Option<(Timestamp, BackupReason)> {
+        let Self { status, record, .. } = self;
+        // A time in the future means that the clock was set back.
+        let after = |time: Timestamp, delay| if time > now { now } else { time.plus(delay) };
+        let interval = self.template.backup_interval.map_or(DEFAULT_INTERVAL, Duration::from_secs);
+        let since = status.since.min(now);
+        let current = match status.state {
+            ObservedState::Gone => return None,
+            _ if !self.is_settled() || !self.has_current_files() => None,
+            ObservedState::Running => {
+                let next = after(record.checked, interval);
+                Some((
+                    next.max(after(status.since, WARM_UP.min(interval))),
+                    BackupReason::Scheduled,
+                ))
+            }
+            _ if record.ended >= last_use(status) => None,
+            ObservedState::Deleting => Some((since, BackupReason::Deleted)),
+            _ => Some((since, BackupReason::Stopped)),
+        };
+        let archived = record.queued.first().map(|_| (since, BackupReason::Archived));
+        let retry = record.failure.as_ref().map(|last| after(last.time, RETRY_DELAY.min(interval)));
+        let all = current.into_iter().chain(archived);
+        all.map(|(time, reason)| (retry.unwrap_or(time), reason)).min()
+    }
+
+    /// Returns whether this is the home, and nothing is about to start, stop or move the space.
+    pub(super) fn is_settled(&self) -> bool {
+        let Self { space, status, .. } = self;
+        let should_run = space.desired == DesiredState::Running;
+        self.is_home
+            && match status.state {
+                state if self.is_deleted => state == ObservedState::Deleting,
+                _ if space.moving_to().is_some() => false,
+                ObservedState::Running => should_run && self.has_current_files(),
+                ObservedState::Created | ObservedState::Stopped => !should_run,
+                ObservedState::Failed => status.retry.is_none(),
+                _ => false,
+            }
+    }
+
+    fn has_current_files(&self) -> bool {
+        let is_current = |term| term >= self.space.volumes_reset_at.term;
+        self.space.pending_fill().is_none() && self.status.files_term().is_some_and(is_current)
+    }
+}
+
+/// Returns the last generation that used the files. Its number is 0 if they have only arrived.
+pub(super) fn last_use(status: &SpaceStatus) -> Generation {
+    status.generation.max(Generation { term: status.files_term().unwrap_or_default(), n: 0 })
+}
+
+#[cfg(test)]
+mod tests {
+    use knot_core::model::BackupFailure;
+
+    use super::*;
+
+    const NOW: Timestamp = Timestamp(1 << 40);
+
+    fn facts(state: ObservedState, desired: DesiredState) -> Facts {
+        let generation = Generation { term: 1, n: 1 };
+        let status = SpaceStatus { state, since: NOW, generation, ..SpaceStatus::default() };
+        Facts {
+            status,
+            space: Space { desired, ..Space::default() },
+            is_home: true,
+            ..Facts::default()
+        }
+    }
+
+    #[test]
+    fn a_running_space_is_backed_up_daily_and_sooner_after_a_failure() {
+        let mut facts = facts(ObservedState::Running, DesiredState::Running);
+        let scheduled = |delay| Some((NOW.plus(delay), Job::BackUp(BackupReason::Scheduled)));
+        assert_eq!(facts.next(NOW), scheduled(WARM_UP));
+        facts.record.checked = NOW;
+        assert_eq!(facts.next(NOW), scheduled(DEFAULT_INTERVAL));
+        facts.record.checked = NOW.plus(3_650 * DEFAULT_INTERVAL);
+        assert_eq!(facts.next(NOW), scheduled(WARM_UP));
+        facts.record.failure = Some(BackupFailure { time: NOW, cause: String::new() });
+        assert_eq!(facts.next(NOW), scheduled(RETRY_DELAY));
+        facts.is_requested = true;
+        assert_eq!(facts.next(NOW), Some((AT_ONCE, Job::BackUp(BackupReason::Requested))));
+        facts.is_home = false;
+        assert_eq!(facts.next(NOW), None);
+    }
+
+    #[test]
+    fn a_stopped_space_is_backed_up_once_unless_it_restarts() {
+        assert_eq!(facts(ObservedState::Stopped, DesiredState::Running).next(NOW), None);
+        let mut facts = facts(ObservedState::Stopped, DesiredState::Stopped);
+        assert_eq!(facts.next(NOW), Some((NOW, Job::BackUp(BackupReason::Stopped))));
+        facts.record.ended = facts.status.generation;
+        assert_eq!(facts.next(NOW), None);
+    }
+}

@@ -1,0 +1,188 @@
+//! Carries out one backup, and records its result.
+
+use std::time::Duration;
+
+use knot_backups::volumes::{Draft, retention::add};
+use knot_core::{
+    clock::Timestamp,
+    model::{
+        BackupFailure, BackupProgress, BackupReason, ObservedState, Placement, Snapshot,
+        SpaceBackups,
+    },
+};
+use parking_lot::Mutex;
+use tokio::time::{sleep, timeout};
+
+use super::{
+    archives, commands,
+    coverage::Coverage,
+    due::{Facts, Job, last_use},
+    record, retention,
+    source::Counted,
+};
+use crate::{context::Context, failure::Failure, files};
+
+/// How long reading the files of a space may take.
+const DEADLINE: Duration = Duration::from_secs(12 * 60 * 60);
+/// How often progress is published.
+const PROGRESS_INTERVAL: Duration = Duration::from_secs(1);
+
+/// Carries out a job. Fails only if the job is still due afterwards.
+pub(super) async fn run(context: &Context, facts: &Facts, job: Job) -> Result<(), Failure> {
+    let Job::BackUp(reason) = job else {
+        if let Some(cause) = commands::after(context, facts).await? {
+            tracing::warn!(space = %facts.id, cause, "finishing an interrupted backup failed");
+        }
+        return Ok(());
+    };
+    let backup =
+        Backup { context, facts, reason, began: Timestamp::now(), progress: Mutex::default() };
+    let result = tokio::select! {
+        result = backup.run() => result,
+        result = backup.publish_progress() => result,
+    };
+    context
+        .replica
+        .publish_presence(SpaceBackups::subject(facts.id), None::<&BackupProgress>)
+        .await?;
+    result?;
+    retention::apply(context, facts.id, &retention::named(&context.replica)).await
+}
+
+struct Backup<'a> {
+    context: &'a Context,
+    facts: &'a Facts,
+    reason: BackupReason,
+    began: Timestamp,
+    progress: Mutex<BackupProgress>,
+}
+
+impl Backup<'_> {
+    async fn run(&self) -> Result<(), Failure> {
+        let mut problems = Vec::new();
+        let draft = match self.is_live() {
+            true => self.read_between_commands(&mut problems).await,
+            false => self.read().await,
+        };
+        let is_interrupted = matches!(&draft, Ok(Some(draft)) if draft.is_interrupted());
+        if (is_interrupted || draft.is_err()) && self.is_overtaken() {
+            return Ok(());
+        }
+        let (snapshot, cause) = match self.commit(draft, problems).await {
+            Ok(snapshot) => {
+                let cause = "reading the files was interrupted, so the backup is incomplete";
+                (snapshot, is_interrupted.then(|| cause.to_owned()))
+            }
+            Err(Failure(cause)) => (None, Some(files::shorten(&cause))),
+        };
+        let (space, reason) = (self.facts.id, self.reason);
+        match &cause {
+            Some(cause) => tracing::warn!(%space, %reason, cause, "backing up a space failed"),
+            None => tracing::info!(%space, %reason, "space backed up"),
+        }
+        record::change(self.context, space, |record| self.note(record, snapshot, cause)).await
+    }
+
+    async fn publish_progress(&self) -> Result<(), Failure> {
+        let subject = SpaceBackups::subject(self.facts.id);
+        loop {
+            let progress = *self.progress.lock();
+            self.context.replica.publish_presence(subject, Some(&progress)).await?;
+            sleep(PROGRESS_INTERVAL).await;
+        }
+    }
+
+    /// Returns whether programs are using the files.
+    fn is_live(&self) -> bool {
+        self.facts.status.state == ObservedState::Running && self.reason != BackupReason::Archived
+    }
+
+    /// Returns whether the space was started or stopped during the backup. Another one follows then.
+    fn is_overtaken(&self) -> bool {
+        let phase =
+            |facts: &Facts| (facts.status.state, facts.status.generation, facts.is_settled());
+        let now =
+            Facts::read(&Coverage::read(&self.context.replica), self.facts.id, self.context.me);
+        now.is_none_or(|now| phase(&now) != phase(self.facts))
+    }
+
+    async fn read_between_commands(
+        &self,
+        problems: &mut Vec<String>,
+    ) -> Result<Option<Draft>, Failure> {
+        problems.extend(commands::before(self.context, self.facts).await?);
+        let draft = self.read().await;
+        let after = commands::after(self.context, self.facts).await;
+        problems.extend(after.unwrap_or_else(|Failure(why)| Some(why)));
+        draft
+    }
+
+    /// Stores the files in the repository. Returns `None` if the space has no tree.
+    async fn read(&self) -> Result<Option<Draft>, Failure> {
+        let Self { context, facts, progress, .. } = self;
+        let writer = context.backups.writer().await?;
+        let files =
+            match facts.record.queued.first().filter(|_| self.reason == BackupReason::Archived) {
+                Some((_, names)) => archives::open(context, facts.id, names).await?,
+                None => files::open(context, facts.id).await?,
+            };
+        if files.trees().is_empty() {
+            return Ok(None);
+        }
+        // If the clock was set back, a changed file can have the times of the previous snapshot.
+        let previous = facts.record.snapshots.last().filter(|one| one.time <= self.began);
+        let source = Counted { files: &files, progress };
+        let draft =
+            timeout(DEADLINE, writer.write(&source, previous.map(|one| &one.reference))).await;
+        files.close().await;
+        let hours = DEADLINE.as_secs() / 3_600;
+        Ok(Some(draft.map_err(|_| Failure(format!("the backup took more than {hours} hours")))??))
+    }
+
+    async fn commit(
+        &self,
+        draft: Result<Option<Draft>, Failure>,
+        problems: Vec<String>,
+    ) -> Result<Option<Snapshot>, Failure> {
+        let Some(draft) = draft? else { return Ok(None) };
+        let Self { facts, reason, began: time, .. } = *self;
+        let (generation, files_of) = match (reason, facts.record.queued.first()) {
+            (BackupReason::Archived, Some((last, _))) => {
+                (*last, Placement { term: last.term, server: self.context.me })
+            }
+            _ => (last_use(&facts.status), facts.space.volumes_reset_at),
+        };
+        let snapshot = Snapshot {
+            space: facts.id,
+            time,
+            reason,
+            generation,
+            files_of,
+            problems,
+            ..Snapshot::default()
+        };
+        Ok(Some(draft.commit(facts.space.name.clone(), snapshot).await?))
+    }
+
+    /// Writes the result into the record. With a `cause`, the backup is repeated later.
+    fn note(&self, record: &mut SpaceBackups, snapshot: Option<Snapshot>, cause: Option<String>) {
+        if let Some(snapshot) = snapshot {
+            add(&mut record.snapshots, snapshot);
+        }
+        if self.reason == BackupReason::Requested {
+            record.served = self.facts.space.backup_request;
+        }
+        record.failure = cause.map(|cause| BackupFailure { time: Timestamp::now(), cause });
+        if record.failure.is_some() {
+            return;
+        }
+        if self.reason == BackupReason::Archived {
+            record.queued.retain(|set| Some(set) != self.facts.record.queued.first());
+            return;
+        }
+        record.checked = self.began;
+        if !self.is_live() {
+            record.ended = last_use(&self.facts.status);
+        }
+    }
+}

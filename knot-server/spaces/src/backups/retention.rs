@@ -1,0 +1,107 @@
+//! Removes the snapshots that this server no longer has to keep, and prunes its repository.
+
+use std::{collections::BTreeSet, sync::Arc, time::Duration};
+
+use knot_backups::volumes::{catalogue, retention};
+use knot_core::{
+    clock::Timestamp,
+    id::Id,
+    model::{Snapshot, SnapshotRef, Source, Space},
+    replica::Replica,
+};
+use tokio::time::{Instant, sleep};
+
+use super::{coverage::Coverage, record};
+use crate::{context::Context, failure::Failure};
+
+/// How often retention is applied to all spaces, in addition to each backup.
+const INTERVAL: Duration = Duration::from_secs(60 * 60);
+const PRUNE_INTERVAL: Duration = Duration::from_secs(24 * 60 * 60);
+/// How long all snapshots of a deleted space are kept.
+const KEEP_DELETED: Duration = Duration::from_secs(30 * 24 * 60 * 60);
+/// The number of snapshots above which a record drops those that the store does not delete.
+const MAX_RECORDED: usize = 200;
+
+/// Applies retention and prunes, until the server stops.
+pub(crate) async fn maintain(context: Arc<Context>) {
+    let mut next_prune = Instant::now();
+    let rounds = async {
+        loop {
+            sleep(INTERVAL).await;
+            let is_on = Coverage::read(&context.replica).is_on && context.freshness.now().may_act();
+            if is_on && let Err(Failure(why)) = round(&context, &mut next_prune).await {
+                tracing::warn!(why, "removing old backups of spaces failed");
+            }
+        }
+    };
+    context.stop.run_until_cancelled(rounds).await;
+}
+
+async fn round(context: &Context, next_prune: &mut Instant) -> Result<(), Failure> {
+    let named = named(&context.replica);
+    for space in catalogue::spaces(&context.replica) {
+        apply(context, space, &named).await?;
+    }
+    if *next_prune <= Instant::now() {
+        context.backups.prune().await?;
+        *next_prune = Instant::now() + PRUNE_INTERVAL;
+    }
+    Ok(())
+}
+
+/// Returns the snapshots from which spaces have, or will get, their files.
+pub(super) fn named(replica: &Replica) -> BTreeSet<SnapshotRef> {
+    let spaces = replica.list::<Space>().into_iter().chain(replica.all_deleted());
+    let sources = spaces.filter_map(|space| match &space.fill.source {
+        Source::Snapshot(snapshot) => Some(snapshot.clone()),
+        Source::Copy => None,
+    });
+    sources.collect()
+}
+
+/// Marks and removes this server's snapshots of a space.
+pub(super) async fn apply(
+    context: &Context,
+    space: Id<Space>,
+    named: &BTreeSet<SnapshotRef>,
+) -> Result<(), Failure> {
+    let due = record::change(context, space, |record| {
+        let kept = kept(&context.replica, space, &record.snapshots, named);
+        let is_kept =
+            |one: &_| named.contains(one) || kept.as_ref().is_none_or(|all| all.contains(one));
+        retention::mark(&mut record.snapshots, is_kept, Timestamp::now())
+    });
+    let due = due.await?;
+    let mut removed = BTreeSet::new();
+    for snapshot in &due {
+        if let Err(error) = context.backups.forget(snapshot).await {
+            tracing::warn!(%space, %error, "removing an old backup failed");
+            break;
+        }
+        removed.insert(snapshot);
+    }
+    record::change(context, space, |record| {
+        if record.snapshots.len() > MAX_RECORDED {
+            removed.extend(&due);
+        }
+        record.snapshots.retain(|one| !removed.contains(&one.reference));
+    })
+    .await
+}
+
+/// Returns the snapshots of a space that must remain; `None` for all of them.
+fn kept(
+    replica: &Replica,
+    space: Id<Space>,
+    snapshots: &[Snapshot],
+    named: &BTreeSet<SnapshotRef>,
+) -> Option<BTreeSet<SnapshotRef>> {
+    if let Some(tombstone) = replica.tombstone(space) {
+        let is_old = tombstone.deleted_at.plus(KEEP_DELETED) < Timestamp::now();
+        let is_final = is_old && replica.deleted(space).is_none();
+        return is_final.then(|| retention::kept_after_deletion(snapshots, named));
+    }
+    let template = replica.get(space)?.template;
+    let template = replica.get(template).or_else(|| replica.deleted(template))?;
+    Some(retention::kept(snapshots, &template.backup_keep))
+}
