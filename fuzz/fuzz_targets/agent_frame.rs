@@ -6,6 +6,7 @@ use knot_core::{
     agent::{
         Answer, Attached, Enrol, Enrolled, FromAgent, FromTerminal, Hello, Incoming, Open,
         TerminalInfo, ToAgent, ToTerminal, Welcome, escape_sequences::Scanner,
+        files::{Item, Sequence, Written},
     },
     wire::{self, MAX_AGENT_FRAME},
 };
@@ -25,6 +26,12 @@ fuzz_target!(|data: &[u8]| {
     knot_fuzz::decode_as::<Vec<TerminalInfo>>(data, MAX_AGENT_FRAME);
     knot_fuzz::decode_as::<ToTerminal>(data, MAX_AGENT_FRAME);
     knot_fuzz::decode_as::<FromTerminal>(data, MAX_AGENT_FRAME);
+    knot_fuzz::decode_as::<Item>(data, MAX_AGENT_FRAME);
+    knot_fuzz::decode_as::<Written>(data, MAX_AGENT_FRAME);
+    let mut sequence = Sequence::default();
+    for item in wire::decode::<Vec<Item>>(data).unwrap_or_default() {
+        sequence.accept(&item).ok();
+    }
     // A value that shares the memory of its frame equals a copied one.
     let frame = Bytes::copy_from_slice(data);
     if let Ok(shared) = ToAgent::from_frame(&frame) {

@@ -24,6 +24,10 @@ pub(super) struct Context {
     pub(super) freshness: DataFreshness,
     /// Limits how many spaces are provisioned at the same time.
     pub(super) starts: Semaphore,
+    /// Limits how many spaces get the files of a backup at the same time.
+    pub(super) restores: Semaphore,
+    /// Limits how many spaces copy their files to this server at the same time.
+    pub(super) moves: Semaphore,
     /// Held while the record of a volume, or of a space's backups, is changed.
     pub(super) volumes: Mutex<()>,
     pub(super) stop: CancellationToken,

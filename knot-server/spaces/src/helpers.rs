@@ -25,7 +25,7 @@ use tokio_util::{
 use uuid::Uuid;
 
 use crate::{
-    drivers::{Driver, InstanceSpec, Progress},
+    drivers::{Driver, Instance, InstanceSpec, Progress},
     engines::Engines,
     failure::Failure,
     freshness::DataFreshness,
@@ -155,16 +155,25 @@ impl Helpers {
     }
 
     async fn sweep(&self, engines: &Engines) {
-        let mut unused = Vec::new();
-        for (platform, instance) in engines.watch().borrow().instances.values().flatten() {
-            let id = instance.labels.space;
-            if instance.labels.config_hash == CONFIG_HASH && !self.active.lock().contains_key(&id) {
-                unused.extend(engines.driver(*platform).map(|driver| (driver, id)));
+        for (platform, driver) in engines.drivers() {
+            let is_left = |(on, instance): &(_, _)| on == platform && self.is_unused(instance);
+            if engines.watch().borrow().instances.values().flatten().any(is_left) {
+                self.remove_unused(&**driver).await;
             }
         }
-        for (driver, id) in unused {
-            remove(&**driver, id).await;
+    }
+
+    /// Removes the helpers that were left behind on an engine. They keep their volumes in use.
+    pub(crate) async fn remove_unused(&self, driver: &dyn Driver) {
+        for instance in driver.list().await.unwrap_or_default() {
+            if self.is_unused(&instance) {
+                remove(driver, instance.labels.space).await;
+            }
         }
+    }
+
+    fn is_unused(&self, Instance { labels, .. }: &Instance) -> bool {
+        labels.config_hash == CONFIG_HASH && !self.active.lock().contains_key(&labels.space)
     }
 }
 

@@ -1,4 +1,4 @@
-//! Answers queries about what only the home of a space has: its logs and its resource usage.
+//! Answers queries about what only the home of a space has: its logs, resource usage and files.
 
 use std::{collections::BTreeSet, io, sync::Arc, time::Duration};
 
@@ -11,6 +11,7 @@ use knot_core::{
     schema::Entity as _,
     wire::{self, MAX_PEER_FRAME},
 };
+use quinn::{RecvStream, SendStream};
 use serde::{Deserialize, Serialize};
 use tokio::io::{AsyncWrite, AsyncWriteExt as _};
 use uuid::Uuid;
@@ -18,7 +19,9 @@ use uuid::Uuid;
 use super::{
     context::Context,
     drivers::Archive,
+    failure::Failure,
     logs::Kind,
+    transfer::{self, CopyRequest},
     usage::{Sample, usage_now},
 };
 
@@ -116,6 +119,22 @@ impl HomeQueryServer {
                 self.logs(*space, *generation, *kind, *follow, to).await
             }
         }
+    }
+
+    /// Sends the files of a moving space to the target.
+    ///
+    /// # Errors
+    /// The files cannot be read, or the target is gone.
+    pub async fn copy(
+        &self,
+        request: CopyRequest,
+        send: &mut SendStream,
+        receive: RecvStream,
+    ) -> io::Result<()> {
+        transfer::serve(&self.0, request, send, receive).await.map_err(|Failure(why)| {
+            tracing::info!(?request, why, "sending files failed");
+            io::Error::other(why)
+        })
     }
 
     fn starts(&self, space: Uuid) -> Vec<Start> {

@@ -28,6 +28,8 @@ pub mod rules;
 pub mod schedule;
 mod service;
 pub mod stand_in;
+mod survey;
+mod transfer;
 pub mod usage;
 pub mod validity;
 mod volumes;
@@ -37,6 +39,8 @@ use std::time::Duration;
 
 pub use engines::Engines;
 pub use service::Service;
+pub use survey::last_backup;
+pub use transfer::CopyRequest;
 pub use volumes::engine_id;
 
 /// Settings for running spaces.

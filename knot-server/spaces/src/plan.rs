@@ -2,6 +2,8 @@
 //!
 //! Each call returns one step. The worker carries it out, records the result, and calls again.
 
+mod files;
+
 use std::time::Duration;
 
 use knot_core::{
@@ -12,6 +14,8 @@ use knot_core::{
     model::{DesiredState, Move, ObservedState, Placement, Space, SpaceStatus},
 };
 
+pub(crate) use self::files::copying_move;
+pub use self::files::{FilesStep, MOVE_DEADLINE, Target};
 use super::{
     drivers::{Instance, Platform, State},
     freshness::Freshness,
@@ -68,6 +72,8 @@ pub struct Inputs<'a> {
     pub freshness: Freshness,
     /// Whether the data from before the space's last volume reset is archived.
     pub archived: bool,
+    /// The target of the requested move, if there is one.
+    pub target: &'a Target,
     /// The time on this server's clock.
     pub now: Timestamp,
 }
@@ -99,6 +105,8 @@ pub enum Step {
     HandOver(Move),
     /// Archive what the space left here, so that no later start finds it.
     Archive,
+    /// Take a step for the new volumes that are named after this placement.
+    Files(Placement, FilesStep),
 }
 
 /// Why a space has failed.
@@ -147,14 +155,26 @@ pub fn next_step(inputs: &Inputs<'_>) -> Step {
     if inputs.managed_elsewhere {
         return yield_to_partition(inputs);
     }
+    if let Some(step) = files::discard(inputs) {
+        return step;
+    }
     let Some(space) = inputs.space else {
         return if inputs.deleted { delete(inputs) } else { Step::Idle };
     };
     if space.placement.server != inputs.me {
-        return clean_up_after_move(inputs, space);
+        return match clean_up_after_move(inputs, space) {
+            Step::Idle => files::receive(inputs, space).unwrap_or(Step::Idle),
+            step => step,
+        };
     }
     if is_stale(inputs, space) {
         return Step::Idle;
+    }
+    if let Some(step) = files::install(inputs, space) {
+        return step;
+    }
+    if let Some(planned) = copying_move(space) {
+        return files::send(inputs, space, planned);
     }
     if let Some(planned) = space.moving_to() {
         return match stop(inputs) {
@@ -162,6 +182,10 @@ pub fn next_step(inputs: &Inputs<'_>) -> Step {
             step => step,
         };
     }
+    reach_desired_state(inputs, space)
+}
+
+fn reach_desired_state(inputs: &Inputs<'_>, space: &Space) -> Step {
     match space.desired {
         DesiredState::Stopped => stop(inputs),
         DesiredState::Running => run(inputs, space),
@@ -282,11 +306,13 @@ fn is_stale(inputs: &Inputs<'_>, space: &Space) -> bool {
     })
 }
 
-/// Returns whether the last generation here ran before the space got new, empty volumes.
+/// Returns whether the files here are from before the space got new volumes.
 fn must_archive(inputs: &Inputs<'_>, space: &Space) -> bool {
-    let (last, volumes_reset_at) = (inputs.status.generation, space.volumes_reset_at);
-    let elsewhere = last.term == volumes_reset_at.term && volumes_reset_at.server != inputs.me;
-    !inputs.archived && last.n > 0 && (last.term < volumes_reset_at.term || elsewhere)
+    let (Some(term), reset) = (inputs.status.files_term(), space.volumes_reset_at) else {
+        return false;
+    };
+    let elsewhere = term == reset.term && reset.server != inputs.me;
+    !inputs.archived && (term < reset.term || elsewhere)
 }
 
 fn delete(inputs: &Inputs<'_>) -> Step {

@@ -35,13 +35,16 @@ use super::{
     helpers::Helpers,
     home_queries::HomeQueryServer,
     logs::Logs,
+    survey,
     usage::Usages,
     volumes,
-    worker::Worker,
+    worker::{Worker, has_files},
 };
 
 /// Maximum number of spaces that are provisioned at the same time.
 const MAX_CONCURRENT_STARTS: usize = 8;
+/// Maximum number of spaces whose files are restored at the same time, and of those that move here.
+const MAX_CONCURRENT_TRANSFERS: usize = 4;
 /// How often to check that this server's record is published. A commit may have failed.
 const REPUBLISH_INTERVAL: Duration = Duration::from_secs(60);
 
@@ -74,12 +77,15 @@ impl Service {
             usages: Usages::load(data.join("usage")),
             freshness,
             starts: Semaphore::new(MAX_CONCURRENT_STARTS),
+            restores: Semaphore::new(MAX_CONCURRENT_TRANSFERS),
+            moves: Semaphore::new(MAX_CONCURRENT_TRANSFERS),
             volumes: Mutex::default(),
             stop: CancellationToken::new(),
         });
         let mut tasks = JoinSet::new();
         tasks.spawn(context.engines.clone().poll(context.stop.clone()));
         tasks.spawn(manage(Arc::clone(&context)));
+        tasks.spawn(survey::run(Arc::clone(&context)));
         tasks.spawn(volumes::reconcile(Arc::clone(&context)));
         tasks.spawn(backups::schedule(Arc::clone(&context)));
         tasks.spawn(backups::maintain(Arc::clone(&context)));
@@ -240,7 +246,7 @@ fn wake(
 fn concerns_this_server(context: &Context, space: Uuid) -> bool {
     let id = Id::<Space>::from_uuid(space);
     let status = context.replica.record::<SpaceStatus>(id, context.me);
-    let has_run = |status: SpaceStatus| status.generation.n > 0;
+
     let has_instances =
         context.engines.instances_of(space, None).is_some_and(|found| !found.is_empty());
     // Any server that sees a shared engine may have to act as the stand-in.
@@ -252,10 +258,9 @@ fn concerns_this_server(context: &Context, space: Uuid) -> bool {
         return true;
     }
     if let Some(space) = context.replica.get(id) {
-        // A space that ran here before may have left data that must be archived.
         return space.placement.server == context.me
             || has_instances
-            || status.is_some_and(has_run);
+            || has_files(context.me, &space, &status.unwrap_or_default());
     }
     if context.replica.tombstone(id).is_none() {
         return false;

@@ -21,7 +21,7 @@ use knot_core::{
 };
 use uuid::Uuid;
 
-pub(super) use self::trees::{attach_copy, declare, forget, incoming, spec_of};
+pub(super) use self::trees::{attach_copy, declare, forget, incoming, is_recorded, spec_of};
 use super::{
     context::Context,
     drivers::{Driver, FoundVolume, Mount, Platform, VolumeSpec},
@@ -220,6 +220,9 @@ async fn apply_documents(
             context.replica.get(volume.space).or_else(|| context.replica.deleted(volume.space));
         let spec = spec(&volume, engine_id(id, &volume, space.as_deref()));
         discard(context, &volume, spec.id, &**driver).await?;
+        if !context.freshness.of(volume.space).may_act() {
+            continue;
+        }
         if volume.server.uuid() != context.me.0 {
             if !volume.is_declared(id) {
                 // The volume may have followed its space to another engine, as a copy.

@@ -3,6 +3,7 @@
 
 mod decide;
 mod end;
+mod files;
 mod observe;
 mod shared;
 mod start;
@@ -13,7 +14,7 @@ use knot_core::{
     clock::Timestamp,
     id::{Author, ChangeHash, Id},
     model::{
-        DesiredState, Move, MovedVolumes, Notice, NoticeKind, ObservedState, ScheduleCursor, Space,
+        DesiredState, Notice, NoticeKind, ObservedState, Placement, ScheduleCursor, Space,
         SpaceHealth, SpaceStatus,
     },
     replica::{Doc, EditError},
@@ -21,6 +22,7 @@ use knot_core::{
 };
 use tokio::{sync::Notify, time::timeout};
 
+pub(super) use self::decide::has_files;
 use self::decide::{Action, Decision, Memory, Observation, decide};
 use super::{
     context::Context,
@@ -43,6 +45,8 @@ pub(super) struct Worker {
     memory: Memory,
     /// The change that the shared engine's job serves, once this server is known to hold it.
     held: Option<ChangeHash>,
+    /// The requested move with the time of its target's last update, and when this worker first saw them.
+    heard: Option<((Placement, Option<Timestamp>), Timestamp)>,
 }
 
 /// When a worker takes its next step.
@@ -65,7 +69,7 @@ impl Worker {
             watched_since: Timestamp::now(),
             archived: None,
         };
-        Self { context, space, wake, memory, held: None }
+        Self { context, space, wake, memory, held: None, heard: None }
     }
 
     /// Runs until this server has nothing left to do for the space, or stops.
@@ -190,6 +194,7 @@ impl Worker {
             Step::Fail(cause) => self.fail(cause, status, found).await?,
             Step::RemoveLeftovers => return self.remove_leftovers(status).await,
             Step::HandOver(planned) => self.hand_over(planned).await?,
+            Step::Files(placement, step) => return self.step_files(placement, step).await,
             Step::Archive => {
                 if let Some(space) = space {
                     return self.archive(&space, &status).await;
@@ -266,42 +271,24 @@ impl Worker {
         let status = SpaceStatus { state, cause: None, ..status };
         let status = match state {
             ObservedState::Stopped => {
-                SpaceStatus { health: None, retry: None, restarts: 0, ..status }
+                let notice = status.notice.clone().filter(|notice| !is_outcome(notice));
+                SpaceStatus { health: None, retry: None, restarts: 0, notice, ..status }
             }
-            ObservedState::Running => SpaceStatus { retry: None, notice: None, ..status },
+            ObservedState::Running => SpaceStatus {
+                retry: None,
+                notice: status.notice.clone().filter(is_outcome),
+                ..status
+            },
             _ => status,
         };
         self.write(status).await
-    }
-
-    /// Places the space on its new home. Nothing of it runs here any longer.
-    async fn hand_over(&self, planned: Move) -> Result<(), EditError> {
-        let Move { placement, volumes } = planned;
-        let me = self.context.me;
-        let placed = self.context.replica.edit(self.space, Author::Server(me), move |edit| {
-            // The space may have been edited in the meantime.
-            if edit.placement.server == me && edit.moving_to() == Some(planned) {
-                edit.set(Space::placement, placement);
-                if volumes == MovedVolumes::Empty {
-                    edit.set(Space::volumes_reset_at, placement);
-                }
-            }
-            Ok(())
-        });
-        placed.await?;
-        tracing::info!(
-            space = %self.space,
-            to = %placement.server,
-            term = placement.term,
-            "space handed over"
-        );
-        Ok(())
     }
 
     pub(super) fn status(&self) -> SpaceStatus {
         self.context.replica.record(self.space, self.context.me).unwrap_or_default()
     }
 
+    /// Publishes this server's record. It keeps the part about files, which transfers update.
     async fn write(&self, status: SpaceStatus) -> Result<(), EditError> {
         tracing::info!(space = %self.space, state = %status.state, generation = %status.generation);
         let before = self.status();
@@ -312,12 +299,17 @@ impl Worker {
             .engines
             .job(self.space.uuid())
             .map_or(before.engine_index, |job| job.index);
-        let status = SpaceStatus { since, engine_index: index, ..status };
+        let status =
+            SpaceStatus { since, engine_index: index, files: before.files.clone(), ..status };
         if status == before {
             return Ok(());
         }
         self.context.replica.publish_record(self.space, &status).await
     }
+}
+
+fn is_outcome(notice: &Notice) -> bool {
+    notice.kind == NoticeKind::Outcome
 }
 
 fn platform(name: &str) -> Option<Platform> {

@@ -38,6 +38,8 @@ const SPREAD_TIMEOUT: Duration = Duration::from_secs(2);
 enum PeerQuery {
     /// Answered with a [`knot_spaces::home_queries::HomeReply`].
     Home(HomeQuery),
+    /// Answered with the files of a moving space. `knot_spaces` sends this variant itself.
+    Copy { request: knot_spaces::CopyRequest },
     /// Answered with a [`LogReply`].
     Log(LogQuery),
     /// Asks for the changes in a causality token. Answered with whether the server holds them, as
@@ -82,6 +84,7 @@ async fn answer(stream: AppStream, node: Node, spaces: HomeQueryServer) {
     let reply = async {
         match query {
             PeerQuery::Home(query) => spaces.answer(&query, &mut send).await,
+            PeerQuery::Copy { request } => spaces.copy(request, &mut send, receive).await,
             PeerQuery::Log(query) => {
                 reply(&mut send, node.activity.answer(peer, query).await).await
             }

@@ -6,7 +6,7 @@ use knot_core::{
     agent::files::HOME,
     generation::Generation,
     id::Id,
-    model::{Space, SpaceStatus, Tree, Volume, VolumeStatus},
+    model::{Space, SpaceStatus, Tree, Volume},
     replica::Doc,
 };
 use uuid::Uuid;
@@ -94,10 +94,7 @@ impl<'a> Storage<'a> {
         let listed = self.driver.list_volumes().await?;
         for (tree, volume) in self.volumes() {
             let id = volumes::engine_id(volume.id(), &volume, Some(space));
-            let records = context.replica.all_records::<VolumeStatus>(volume.id());
-            let mut recorded =
-                records.iter().flat_map(|(_, one)| one.engine_id.iter().chain(&one.archived));
-            let is_recorded = recorded.any(|name| *name == id.to_string());
+            let is_recorded = volumes::is_recorded(context, volume.id(), id);
             if listed.as_ref().map_or(is_recorded, |all| all.iter().any(|found| found.id == id)) {
                 trees.insert(tree.clone(), self.locate(&tree, id));
             } else if is_recorded {
@@ -111,7 +108,7 @@ impl<'a> Storage<'a> {
     }
 
     /// Returns the home directory, unless it is from before the last volume reset.
-    pub(crate) async fn home(&self) -> Result<Option<HomeDirectory>, Failure> {
+    async fn home(&self) -> Result<Option<HomeDirectory>, Failure> {
         let Self { context, space, .. } = self;
         let status: SpaceStatus =
             context.replica.record(space.id(), context.me).unwrap_or_default();

@@ -46,6 +46,7 @@ struct Case {
     watched_since: i64,
     freshness: Freshness,
     archived: bool,
+    target: Target,
     now: i64,
 }
 
@@ -66,6 +67,7 @@ impl Default for Case {
             watched_since: 0,
             freshness: Freshness::Current,
             archived: false,
+            target: Target::default(),
             now: 0,
         }
     }
@@ -89,6 +91,7 @@ fn check(case: Case, expected: Step) {
         begun_here: case.begun_here,
         freshness: case.freshness,
         archived: case.archived,
+        target: &case.target,
         now: Timestamp(case.now),
     };
     assert_eq!(next_step(&inputs), expected, "{inputs:?}");
@@ -499,6 +502,7 @@ fn an_unresponsive_engine_fails_a_space_that_needs_it() {
 }
 
 mod bound;
+mod files;
 
 #[test]
 fn a_space_that_another_partition_manages_is_left_alone() {

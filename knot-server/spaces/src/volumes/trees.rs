@@ -104,3 +104,10 @@ pub(crate) async fn forget(
     };
     change(context, id, keep_listed).await
 }
+
+/// Returns whether the record of any server names this engine id, as current or as archived.
+pub(crate) fn is_recorded(context: &Context, id: Id<Volume>, engine: Uuid) -> bool {
+    let records = context.replica.all_records::<VolumeStatus>(id);
+    let mut names = records.iter().flat_map(|(_, one)| one.engine_id.iter().chain(&one.archived));
+    names.any(|name| *name == engine.to_string())
+}

@@ -72,6 +72,8 @@ pub(super) struct Observation<S = Doc<Space>, T = Doc<Template>> {
     pub(super) stand_in_index: u64,
     /// The home, if the space is deleted or placed on another server.
     pub(super) home: Option<Home>,
+    /// The target of the requested move, if this server is the home.
+    pub(super) target: plan::Target,
 }
 
 /// What a worker remembers from one step to the next.
@@ -140,6 +142,12 @@ const MIN_DISK_CHANGE: u64 = 64 << 20;
 /// receives the record, so it must not follow each file.
 const DISK_CHANGE_DIVISOR: u64 = 10;
 
+/// Returns whether a server has files of a space that it may have to archive, or is about to get some.
+pub(crate) fn has_files(me: ServerId, space: &Space, status: &SpaceStatus) -> bool {
+    let is_target = space.moving_to().is_some_and(|planned| planned.placement.server == me);
+    is_target || status.files_term().is_some() || !status.files.incoming.is_empty()
+}
+
 /// Decides what to do next.
 pub(super) fn decide(
     seen: &Observation<impl Deref<Target = Space>, impl Deref<Target = Template>>,
@@ -206,6 +214,7 @@ impl<S: Deref<Target = Space>, T: Deref<Target = Template>> Observation<S, T> {
             begun_here: memory.begun == Some(status.generation),
             freshness: self.freshness,
             archived: memory.archived == space.map(|space| space.volumes_reset_at),
+            target: &self.target,
             now: *now,
         }
     }
@@ -299,8 +308,8 @@ impl<S: Deref<Target = Space>, T: Deref<Target = Template>> Observation<S, T> {
         if let Some(action) = self.stand_in_action() {
             return action;
         }
-        // A space that ran here may have left data that must be archived.
-        let has_data = !self.deleted && self.status.generation.n > 0;
+        let has_data =
+            self.space.as_deref().is_some_and(|space| has_files(self.me, space, &self.status));
         let has_instances = self.instances.as_ref().is_none_or(|found| !found.is_empty());
         let may_stand_in = self.job.is_some() || self.status.stand_in.is_some();
         if has_data || has_instances || may_stand_in {

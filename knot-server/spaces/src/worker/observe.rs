@@ -16,7 +16,7 @@ impl Worker {
     pub(super) async fn observe(&mut self) -> Observation {
         let context = Arc::clone(&self.context);
         let (me, replica, engines) = (context.me, &context.replica, &context.engines);
-        let freshness = context.freshness.now();
+        let freshness = context.freshness.of(self.space);
         let space = replica.get(self.space);
         let record = replica.try_record::<SpaceStatus>(self.space, me);
         let deleted = replica.tombstone(self.space).is_some();
@@ -51,6 +51,7 @@ impl Worker {
         };
         Observation {
             me,
+            target: self.observe_target(own_space, now),
             now,
             freshness,
             awaits_peer: context.freshness.awaits_peer(replica),

@@ -14,7 +14,7 @@ use knot_core::{
 };
 use tokio::time::timeout;
 
-use super::{Worker, platform};
+use super::{Worker, is_outcome, platform};
 use crate::{
     current::{Current, Invalid, current},
     desired_changes,
@@ -24,8 +24,9 @@ use crate::{
     failure::Failure,
     host_policy,
     logs::Kind,
+    plan::copying_move,
     resolved_template::{ResolvedTemplate, resolve},
-    volumes,
+    transfer, volumes,
 };
 
 /// How long to wait for the template edits and variables that the user had seen when requesting the
@@ -44,12 +45,12 @@ impl Worker {
             Err(error) => return Err(EditError::Refused(error.to_string())),
         };
         self.context.freshness.wait_for_peer(&self.context.replica).await;
-        if !self.should_run() {
+        if !self.should_run(space) {
             return Ok(());
         }
         let template = tokio::select! {
             template = self.template(space) => template,
-            () = self.cancelled() => return Ok(()),
+            () = self.cancelled(space) => return Ok(()),
         };
         let before = self.status();
         let is_retry =
@@ -62,7 +63,7 @@ impl Worker {
             restarts: if is_retry { before.restarts.saturating_add(1) } else { 0 },
             schedule: before.schedule,
             disk: before.disk,
-            notice: None,
+            notice: before.notice.filter(is_outcome),
             has_shutdown: template
                 .as_ref()
                 .is_ok_and(|template| !template.shutdown_script.is_empty()),
@@ -91,6 +92,7 @@ impl Worker {
                 let message = "waiting for the agent: start it with the command that \
                      `knot space agent-command` prints";
                 let notice = is_manual.then(|| Notice::new(NoticeKind::Waiting, message));
+                let notice = notice.or(self.status().notice);
                 self.write(SpaceStatus { state: ObservedState::Starting, notice, ..status }).await
             }
             // The start was cancelled. The refresh above has found what it left behind.
@@ -172,7 +174,8 @@ impl Worker {
             }
         };
         let started = async {
-            // Waiting for a permit does not count towards the deadline.
+            // Restoring files and waiting for a permit do not count towards the deadline.
+            transfer::restore(&self.context, space).await?;
             let _permit = self.context.starts.acquire().await?;
             let provision = self.provision(space, template, generation, key);
             timeout(limit, provision).await.unwrap_or_else(|_| {
@@ -185,7 +188,7 @@ impl Worker {
         };
         tokio::select! {
             started = started => started.map(Some),
-            () = self.cancelled() => {
+            () = self.cancelled(space) => {
                 mark_unknown();
                 Ok(None)
             }
@@ -303,20 +306,26 @@ impl Worker {
         servers
     }
 
-    /// Returns whether the space should run on this server.
-    fn should_run(&self) -> bool {
+    /// Returns whether the space should still run under the placement that it had `before`.
+    fn should_run(&self, before: &Space) -> bool {
         self.context.replica.get(self.space).is_some_and(|space| {
             space.desired == DesiredState::Running
-                && space.placement.server == self.context.me
-                && space.moving_to().is_none()
+                && (space.placement, space.volumes_reset_at)
+                    == (before.placement, before.volumes_reset_at)
+                && (space.moving_to().is_none() || copying_move(&space).is_some())
         })
     }
 
     /// Returns once the space should no longer run.
-    async fn cancelled(&self) {
+    async fn cancelled(&self, before: &Space) {
+        self.wait_while(|| self.should_run(before)).await;
+    }
+
+    /// Waits until a condition on the space no longer holds.
+    pub(super) async fn wait_while(&self, condition: impl Fn() -> bool) {
         loop {
             let woken = self.wake.notified();
-            if !self.should_run() {
+            if !condition() {
                 return;
             }
             woken.await;

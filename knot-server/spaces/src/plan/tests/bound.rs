@@ -117,6 +117,7 @@ impl Model {
             begun_here: self.begun == Some(self.status.generation),
             freshness: Freshness::Current,
             archived: true,
+            target: &Target::default(),
             now: self.now,
         });
         let waits = matches!(step, Step::WaitFor(_) | Step::IdleFor(_))
@@ -125,7 +126,7 @@ impl Model {
         self.waiting_since = if waits { self.waiting_since.or(Some(self.now)) } else { None };
         match step {
             // Nothing is left to do. Moves and archived data do not occur in this model.
-            Step::Idle | Step::HandOver(_) | Step::Archive => return true,
+            Step::Idle | Step::HandOver(_) | Step::Archive | Step::Files(..) => return true,
             Step::IdleFor(limit) | Step::WaitFor(limit) => self.now = self.now.plus(limit),
             Step::SetState(state) => {
                 self.become_state(state);

@@ -35,6 +35,7 @@ fn running() -> Seen {
         freshness: Freshness::Current,
         awaits_peer: false,
         unreadable: false,
+        target: plan::Target::default(),
         memory: Memory {
             begun: Some(GENERATION),
             waiting_since: None,

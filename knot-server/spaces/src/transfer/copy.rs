@@ -1,0 +1,219 @@
+//! Copies the files of a moving space from its home to the target, in rounds.
+//!
+//! Each round is one stream between the two servers. The target sends a [`CopyRequest`], and the
+//! home replies with the list of trees. For each tree, the target then sends the stamps of the
+//! files that it has, and the home sends the items.
+
+use std::{collections::BTreeMap, time::Duration};
+
+use knot_core::{
+    agent::files::{Item, Stamp, read_stamps},
+    id::{Id, ServerId},
+    model::{Placement, Space, SpaceStatus, Stage, Tree},
+    replica::EditError,
+    schema::Entity as _,
+    wire::{MAX_AGENT_FRAME, MAX_UNAUTHENTICATED_FRAME, write_frame},
+};
+use quinn::{RecvStream, SendStream};
+use serde::{Deserialize, Serialize};
+use tokio::{
+    io::{AsyncRead, AsyncWriteExt as _, BufReader, BufWriter},
+    time::{Instant, sleep, timeout},
+};
+
+use super::progress::Transfer;
+use crate::{
+    context::Context,
+    failure::Failure,
+    files::{self, BUFFER, Files, Reader, WriteError, Writer, buffered, shorten},
+    plan::{MOVE_DEADLINE, STOP_DEADLINE, copying_move},
+};
+
+/// After a round that is this short, the home may stop the space.
+const SHORT_ROUND: Duration = Duration::from_secs(10);
+/// Maximum number of rounds while the space runs.
+const MAX_ROUNDS: usize = 5;
+/// Delay before an interrupted round is repeated.
+const RETRY_DELAY: Duration = Duration::from_millis(500);
+
+/// The request of a move's target for one round of files.
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+pub struct CopyRequest {
+    space: Id<Space>,
+    placement: Placement,
+    /// Whether the space must be stopped for this move.
+    last: bool,
+}
+
+/// The first frame of the stream. The server's own type for queries of peers has the same variant.
+#[derive(Serialize)]
+enum PeerQuery {
+    Copy { request: CopyRequest },
+}
+
+/// Answers a request on the home.
+pub(crate) async fn serve(
+    context: &Context,
+    request: CopyRequest,
+    send: &mut SendStream,
+    receive: RecvStream,
+) -> Result<(), Failure> {
+    let CopyRequest { space, placement, last } = request;
+    let requested = context.replica.get(space).and_then(|space| copying_move(&space));
+    let is_current = requested.is_some_and(|requested| requested.placement == placement)
+        && (!last || has_stopped(context, space, context.me, placement));
+    let files = match is_current {
+        true => files::open(context, space).await,
+        false => Err(Failure("the home does not know this move".to_owned())),
+    };
+    let trees = files.as_ref().map(Files::trees).map_err(|Failure(why)| why);
+    write_frame(send, &trees, MAX_AGENT_FRAME).await?;
+    let files = files?;
+    let (mut send, mut receive) = (BufWriter::with_capacity(BUFFER, send), buffered(receive));
+    for tree in files.trees() {
+        let mut reader = files.read(&tree, &read_stamps(&mut receive).await?).await?;
+        while let Some(item) = reader.next().await? {
+            write_frame(&mut send, &item, MAX_AGENT_FRAME).await?;
+        }
+        write_frame(&mut send, &Item::End, MAX_AGENT_FRAME).await?;
+        send.flush().await?;
+    }
+    Ok(())
+}
+
+fn has_stopped(context: &Context, space: Id<Space>, home: ServerId, placement: Placement) -> bool {
+    let status: SpaceStatus = context.replica.record(space, home).unwrap_or_default();
+    status.files.stopped_for.is_some_and(|(stopped_for, _)| stopped_for == placement)
+}
+
+/// Copies all files to this server, and records that it is ready or has failed.
+pub(crate) async fn receive(
+    context: &Context,
+    space: Id<Space>,
+    placement: Placement,
+) -> Result<(), EditError> {
+    let transfer = Transfer::new(context, space, placement);
+    transfer.set_stage(Stage::Copying).await?;
+    let mut copy = Receiver { transfer: &transfer, files: None, known: BTreeMap::new() };
+    // Boxed, because the futures of all workers would otherwise have room for it.
+    let copied = transfer.report(Box::pin(copy.run())).await;
+    transfer
+        .set_stage(copied.map_or_else(|Failure(why)| Stage::Failed(why), |()| Stage::Ready))
+        .await
+}
+
+struct Receiver<'a> {
+    transfer: &'a Transfer<'a>,
+    /// The new volumes. They stay open between rounds, which shortens the stop.
+    files: Option<Files>,
+    /// The files that earlier rounds have written.
+    known: BTreeMap<Tree, Vec<Stamp>>,
+}
+
+impl Receiver<'_> {
+    async fn run(&mut self) -> Result<(), Failure> {
+        let _permit = self.transfer.context.moves.acquire().await?;
+        for _ in 0..MAX_ROUNDS {
+            if self.home_has_stopped() || self.complete_round(false).await? < SHORT_ROUND {
+                break;
+            }
+        }
+        self.transfer.set_stage(Stage::CaughtUp).await?;
+        let mut changes = self.transfer.context.replica.watch(&[Space::KIND]);
+        let stopped = timeout(STOP_DEADLINE, async {
+            while !self.home_has_stopped() {
+                changes.next().await;
+            }
+        });
+        stopped.await.map_err(|_| Failure("the home did not stop the space in time".to_owned()))?;
+        self.complete_round(true).await.map(drop)
+    }
+
+    /// Returns the home. An earlier move may still change it.
+    fn home(&self) -> ServerId {
+        let space = self.transfer.context.replica.get(self.transfer.space);
+        space.map(|space| space.placement).unwrap_or_default().server
+    }
+
+    fn home_has_stopped(&self) -> bool {
+        let Transfer { context, space, placement, .. } = *self.transfer;
+        has_stopped(context, space, self.home(), placement)
+    }
+
+    /// Repeats a round until it succeeds, for a limited time. Returns how long it then took.
+    async fn complete_round(&mut self, last: bool) -> Result<Duration, Failure> {
+        let mut first_failure = None;
+        loop {
+            let began = Instant::now();
+            let why = match self.round(last).await {
+                Ok(()) => return Ok(began.elapsed()),
+                Err(WriteError::Failed(why)) => return Err(Failure(why)),
+                Err(WriteError::Interrupted(why)) => why,
+            };
+            let failing = first_failure.get_or_insert_with(Instant::now).elapsed();
+            if failing > MOVE_DEADLINE {
+                return Err(Failure(why));
+            }
+            tracing::info!(space = %self.transfer.space, why, "copying files was interrupted");
+            sleep(RETRY_DELAY + failing / 10).await;
+        }
+    }
+
+    async fn round(&mut self, last: bool) -> Result<(), WriteError> {
+        let (mut send, mut receive, trees) = self.request(last).await?;
+        let files = match self.files.take().filter(|files| files.trees() == trees) {
+            Some(files) => files,
+            None => self.transfer.open(&trees).await?,
+        };
+        for tree in trees {
+            // An interrupted stream may have replaced any file, so its stamps are not put back.
+            let known = self.known.remove(&tree).unwrap_or_default();
+            let reader = Reader::start(&mut send, &mut receive, &known).await?;
+            let written = self.copy(&tree, reader, files.write(&tree).await?, last).await?;
+            self.known.insert(tree, written);
+        }
+        self.files = Some(files);
+        Ok(())
+    }
+
+    async fn request(
+        &self,
+        last: bool,
+    ) -> Result<(SendStream, BufReader<RecvStream>, Vec<Tree>), Failure> {
+        let Transfer { context, space, placement, .. } = *self.transfer;
+        let (mut send, receive) = context.net.open_app_stream(self.home()).await?;
+        let query = PeerQuery::Copy { request: CopyRequest { space, placement, last } };
+        write_frame(&mut send, &query, MAX_UNAUTHENTICATED_FRAME).await?;
+        let mut receive = buffered(receive);
+        let trees: Result<_, String> = files::receive(&mut receive).await?;
+        Ok((send, receive, trees.map_err(Failure)?))
+    }
+
+    /// Copies one tree. Returns the stamps of the files that are intact.
+    async fn copy(
+        &self,
+        tree: &Tree,
+        mut reader: Reader<impl AsyncRead + Unpin>,
+        mut writer: Writer,
+        last: bool,
+    ) -> Result<Vec<Stamp>, WriteError> {
+        let mut stamps = Vec::new();
+        while let Some(item) = reader.next().await? {
+            match &item {
+                Item::Entry(entry) | Item::Unchanged(entry) => stamps.extend(entry.stamp()),
+                Item::Problem(problem) if last => {
+                    let file = shorten(&format!("{tree}{problem}"));
+                    return Err(WriteError::Failed(format!(
+                        "cannot read {file}; make it readable or remove it"
+                    )));
+                }
+                // It may concern the previous file, so the next round reads that again.
+                Item::Problem(_) => stamps.truncate(stamps.len().saturating_sub(1)),
+                _ => self.transfer.count(&item),
+            }
+            writer.send(&item).await?;
+        }
+        self.transfer.note(tree, writer.finish().await?);
+        Ok(stamps)
+    }
+}

@@ -1,0 +1,104 @@
+//! Restores the files of a snapshot before a space starts.
+
+use knot_backups::volumes::Reader;
+use knot_core::{
+    agent::files::Item,
+    model::{SnapshotRef, Source, Space, Stage, Tree},
+    replica::Doc,
+    with_causes,
+};
+use tokio::sync::mpsc;
+
+use super::{belongs_to, install, progress::Transfer};
+use crate::{
+    context::Context,
+    drivers::Platform,
+    failure::Failure,
+    files::{Files, Storage, WriteError},
+};
+
+/// How often to try if the connection to the helper fails.
+const MAX_ATTEMPTS: usize = 3;
+/// Maximum number of items between the repository and the helper.
+const QUEUE_CAPACITY: usize = 64;
+
+/// Gives a space the files that its document names, if it still lacks them.
+pub(crate) async fn restore(context: &Context, space: &Doc<Space>) -> Result<(), Failure> {
+    let restored = match space.pending_fill() {
+        None => return Ok(()),
+        Some(Source::Copy) => Err(Failure("this server has no complete copy".to_owned())),
+        Some(Source::Snapshot(snapshot)) => {
+            let _permit = context.restores.acquire().await?;
+            let transfer = Transfer::new(context, space.id(), space.fill.placement);
+            // Boxed, because the futures of all workers would otherwise have room for it.
+            Box::pin(restore_snapshot(&transfer, snapshot)).await
+        }
+    };
+    restored.map_err(|Failure(why)| {
+        Failure(format!(
+            "restoring the files failed: {why}; start the space again, or run `knot space recover` \
+             with --snapshot, --to or --with-empty-volumes"
+        ))
+    })
+}
+
+async fn restore_snapshot(transfer: &Transfer<'_>, snapshot: &SnapshotRef) -> Result<(), Failure> {
+    let Transfer { context, space, placement, .. } = *transfer;
+    let reader = context.backups.open(snapshot).await?;
+    let mut trees = reader.trees();
+    trees.retain(|tree| belongs_to(context, space, tree));
+    let platform = Storage::of(context, space).await?.driver.platform();
+    if trees.contains(&Tree::Home) && platform != Platform::Local {
+        return Err(Failure(format!(
+            "the backup has a home directory, but platform `{platform}` has none"
+        )));
+    }
+    for attempt in 1.. {
+        match transfer.report(write_all(transfer, &reader, &trees)).await {
+            Ok(()) => break,
+            Err(WriteError::Interrupted(why)) if attempt < MAX_ATTEMPTS => {
+                tracing::warn!(%space, why, "restoring files was interrupted");
+            }
+            Err(WriteError::Interrupted(why) | WriteError::Failed(why)) => {
+                return Err(Failure(why));
+            }
+        }
+    }
+    transfer.set_stage(Stage::Ready).await?;
+    install(context, space, placement).await
+}
+
+async fn write_all(
+    transfer: &Transfer<'_>,
+    reader: &Reader,
+    trees: &[Tree],
+) -> Result<(), WriteError> {
+    let files = transfer.open(trees).await?;
+    for tree in trees {
+        write(transfer, reader, &files, tree).await?;
+    }
+    Ok(())
+}
+
+async fn write(
+    transfer: &Transfer<'_>,
+    reader: &Reader,
+    files: &Files,
+    tree: &Tree,
+) -> Result<(), WriteError> {
+    let mut writer = files.write(tree).await?;
+    let (sender, mut items) = mpsc::channel(QUEUE_CAPACITY);
+    let read = async {
+        reader.send(tree, sender).await.map_err(|error| WriteError::Failed(with_causes(&error)))
+    };
+    let written = async {
+        while let Some(item) = items.recv().await.filter(|item| *item != Item::End) {
+            transfer.count(&item);
+            writer.send(&item).await?;
+        }
+        Ok(())
+    };
+    tokio::try_join!(read, written)?;
+    transfer.note(tree, writer.finish().await?);
+    Ok(())
+}

@@ -1,0 +1,103 @@
+//! Carries out the steps of a move, on the home and on the target.
+
+use knot_core::{
+    clock::Timestamp,
+    id::Author,
+    model::{Move, MovedVolumes, Notice, NoticeKind, Placement, Source, Space, SpaceStatus},
+    replica::{Doc, EditError},
+};
+
+use super::{Next, RETRY_DELAY, Worker};
+use crate::{
+    failure::Failure,
+    plan::{FilesStep, Target, copying_move},
+    transfer,
+};
+
+impl Worker {
+    /// Returns the state of the server that a space of this home moves to.
+    pub(super) fn observe_target(&mut self, space: Option<&Doc<Space>>, now: Timestamp) -> Target {
+        let Some(Move { placement, .. }) = space.and_then(|space| space.moving_to()) else {
+            return Target::default();
+        };
+        let record = self.context.replica.record::<SpaceStatus>(self.space, placement.server);
+        let files = record.unwrap_or_default().files;
+        let news = (placement, files.incoming(placement).map(|incoming| incoming.updated));
+        self.heard.take_if(|(known, _)| *known != news);
+        let (_, heard) = *self.heard.get_or_insert((news, now));
+        let reachable = self.context.net.links().is_reachable(placement.server);
+        Target { incoming: files.incoming, heard, reachable }
+    }
+
+    pub(super) async fn step_files(
+        &self,
+        placement: Placement,
+        step: FilesStep,
+    ) -> Result<Next, EditError> {
+        let (context, space) = (&*self.context, self.space);
+        match step {
+            FilesStep::Receive => {
+                let requested =
+                    || context.replica.get(space).and_then(|space| copying_move(&space));
+                let is_requested = || requested().is_some_and(|now| now.placement == placement);
+                tokio::select! {
+                    received = transfer::receive(context, space, placement) => received?,
+                    () = self.wait_while(is_requested) => {}
+                }
+            }
+            FilesStep::MarkStopped => {
+                let stopped = Some((placement, Timestamp::now()));
+                transfer::update(context, space, |status| status.files.stopped_for = stopped)
+                    .await?;
+                tracing::info!(%space, "space stopped for its move");
+            }
+            FilesStep::EndMove(cause) => self.end_move(placement, &cause).await?,
+            FilesStep::Install => {
+                if let Err(Failure(why)) = transfer::install(context, space, placement).await {
+                    let cause = Some(format!("attaching the new volumes failed: {why}"));
+                    self.write(SpaceStatus { cause, ..self.status() }).await?;
+                    return Ok(Next::WaitAtMost(RETRY_DELAY));
+                }
+            }
+            FilesStep::Discard => transfer::discard(context, space, placement).await?,
+        }
+        Ok(Next::Continue)
+    }
+
+    async fn end_move(&self, placement: Placement, cause: &str) -> Result<(), EditError> {
+        tracing::warn!(space = %self.space, cause, "move ended");
+        let notice = Some(Notice::new(NoticeKind::Outcome, format!("the move ended: {cause}")));
+        self.write(SpaceStatus { notice, ..self.status() }).await?;
+        let ended =
+            self.context.replica.edit(self.space, Author::Server(self.context.me), move |edit| {
+                edit.set(Space::move_ended, placement.max(edit.move_ended));
+                Ok(())
+            });
+        ended.await.map(drop)
+    }
+
+    /// Places the space on its new home. Nothing of it runs here any longer.
+    pub(super) async fn hand_over(&self, planned: Move) -> Result<(), EditError> {
+        let (Move { placement, volumes }, me) = (planned, self.context.me);
+        let placed = self.context.replica.edit(self.space, Author::Server(me), move |edit| {
+            // The space may have been edited in the meantime.
+            if edit.placement.server != me || edit.moving_to() != Some(planned) {
+                return Ok(());
+            }
+            edit.set(Space::placement, placement);
+            edit.set(Space::move_ended, placement);
+            match volumes {
+                MovedVolumes::Shared => {}
+                MovedVolumes::Empty => edit.set(Space::volumes_reset_at, placement),
+                MovedVolumes::Copied => {
+                    let source = edit.pending_fill().cloned().unwrap_or(Source::Copy);
+                    Space::replace_volumes(edit, placement, source);
+                }
+            }
+            Ok(())
+        });
+        placed.await?;
+        tracing::info!(space = %self.space, to = %placement.server, term = placement.term, "space handed over");
+        Ok(())
+    }
+}
