@@ -298,39 +298,6 @@ pub struct ForUser {
     pub user: String,
 }
 
-/// What a space starts with if its volumes cannot follow it.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
-#[serde(rename_all = "snake_case")]
-pub enum NewVolumes {
-    /// New, empty volumes.
-    Empty,
-}
-
-/// The next home of a space.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
-pub struct MoveSpace {
-    /// The name or identifier of the server.
-    pub server: String,
-    /// What the space starts with if its volumes cannot follow it. If left out, the request fails
-    /// in that case.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub volumes: Option<NewVolumes>,
-}
-
-/// The new home of a space whose old home is lost.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
-pub struct RecoverSpace {
-    /// The name or identifier of the server.
-    pub server: String,
-    /// What the space starts with if its volumes cannot follow it. If left out, the request fails
-    /// in that case.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub volumes: Option<NewVolumes>,
-    /// Whether to recover the space even though its home responds.
-    #[serde(default)]
-    pub force: bool,
-}
-
 /// Parameter values of a space.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct SetParameters {

@@ -2,6 +2,7 @@
 
 mod arguments;
 mod change;
+mod relocate;
 
 use reqwest::Method;
 use serde::Serialize;
@@ -37,8 +38,8 @@ pub(crate) async fn run(context: &Context, command: Command) -> Result<u8, Failu
         Command::Edit(edit) => change::edit(context, edit).await,
         Command::Share(share) => change::share(context, "shares", share).await,
         Command::Unshare(share) => change::share(context, "unshare", share).await,
-        Command::Move(to) => change::move_to(context, to).await,
-        Command::Recover { to, force } => change::recover(context, to, force).await,
+        Command::Move(to) => relocate::move_to(context, to).await,
+        Command::Recover(options) => relocate::recover(context, options).await,
         Command::Ls => list(context).await,
         Command::Show { name } => show(context, &name).await,
         Command::Start(change) => change_state(context, "start", Goal::Running, &change).await,

@@ -30,6 +30,10 @@ pub(crate) enum Goal {
     Stopped,
     /// The space has been deleted.
     Gone,
+    /// The space has no pending move, has at least this term, and runs if it should.
+    Moved { min_term: u64 },
+    /// The space runs on its new home, if it should.
+    Recovered,
 }
 
 impl Goal {
@@ -39,6 +43,8 @@ impl Goal {
             Self::Restarted => "restarted",
             Self::Stopped => "stopped",
             Self::Gone => "deleted",
+            Self::Moved { .. } => "moved",
+            Self::Recovered => "recovered",
         }
     }
 }
@@ -83,6 +89,8 @@ impl Expectation {
             Goal::Running | Goal::Restarted => space.desired == Desired::Stopped,
             Goal::Stopped => space.desired == Desired::Running,
             Goal::Gone => false,
+            Goal::Moved { min_term } => return arrival(space, min_term),
+            Goal::Recovered => return arrival(space, 0),
         };
         if overruled {
             return WaitStatus::Overruled;
@@ -117,6 +125,7 @@ impl Expectation {
             (Observed::Unreachable, _) => {
                 format!("its home {} cannot be reached; waiting", space.home)
             }
+            (_, Some(cause)) if space.moving_to.is_some() => format!("{state}, {cause}"),
             (Observed::Created | Observed::Stopped | Observed::Failed | Observed::Running, _) => {
                 format!("{state}, waiting for {}", space.home)
             }
@@ -124,6 +133,24 @@ impl Expectation {
             (_, None) => state,
         }
     }
+}
+
+/// Evaluates a space that must get a new home.
+fn arrival(space: &Space, min_term: u64) -> WaitStatus {
+    // The cause may reach this server a moment after the end of the move.
+    let failed = || space.cause.clone().map_or(WaitStatus::Waiting, WaitStatus::Failed);
+    match (space.desired, state_in_term(space)) {
+        _ if space.moving_to.is_some() => WaitStatus::Waiting,
+        _ if space.term < min_term => failed(),
+        (Desired::Stopped, _) | (_, Some(Observed::Running)) => WaitStatus::Reached,
+        (_, Some(Observed::Failed)) => failed(),
+        _ => WaitStatus::Waiting,
+    }
+}
+
+/// Returns the observed state, unless it is left over from an earlier term.
+pub(crate) fn state_in_term(space: &Space) -> Option<Observed> {
+    generation(space).filter(|(term, _)| *term == space.term).map(|_| space.observed)
 }
 
 fn generation(space: &Space) -> Option<(u64, u64)> {

@@ -87,7 +87,7 @@ codes! {
     HomeUnreachable = "home_unreachable", CONFLICT, "The server is unreachable";
     /// The caller asked to recover a space, but its home still responds.
     HomeReachable = "home_reachable", CONFLICT, "The space's home is reachable";
-    /// The space's volumes cannot follow it, and the request does not allow empty ones.
+    /// The space has files but no backup, and the recovery does not allow empty volumes.
     VolumesNotMovable = "volumes_not_movable", CONFLICT, "The volumes cannot be moved";
     /// The user's spaces would use more than a limit allows.
     QuotaExceeded = "quota_exceeded", CONFLICT, "A limit is reached";

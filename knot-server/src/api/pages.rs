@@ -7,6 +7,7 @@ mod cluster;
 mod frame;
 mod invitation;
 mod new_space;
+mod recovery;
 mod second_factor;
 mod space;
 mod space_backups;
@@ -61,6 +62,7 @@ pub(super) fn router(app: &App) -> Router<App> {
         .route("/templates/{template}", get(templates::file))
         .route("/templates/{template}/history", get(templates::history))
         .route("/volumes", get(volumes::page))
+        .route("/servers/{server}/recover", get(recovery::page))
         .route("/servers", get(cluster::servers))
         .route("/variables", get(cluster::variables))
         .route("/activity", get(activity::page))

@@ -8,6 +8,7 @@ pub(crate) mod diagnostics;
 pub(super) mod edit;
 pub(crate) mod parameters;
 pub(super) mod place;
+pub(super) mod recover;
 pub(super) mod rehome;
 mod show;
 pub(super) mod views;

@@ -116,7 +116,7 @@ impl ServerOverview {
                 self.spaces_wait(),
                 format!(
                     "Check its network, or start it with `knot-server run`. If it will not return, \
-                     use `knot space recover` for its spaces, and `knot-server remove {name}`."
+                     use `knot space recover --from {name}` for its spaces, and `knot-server remove {name}`."
                 ),
             )];
         }

@@ -122,6 +122,10 @@ pub struct Sharing {
 pub struct MoveTargets {
     /// The servers that could be the space's home, without the current one.
     pub servers: Vec<ServerChoice>,
+    /// The outcome of a recovery with the newest files; `None` if it needs empty volumes or a server.
+    pub recovery: Option<knot_api::Recovery>,
+    /// The backups that a recovery can restore, newest first, as id and description.
+    pub backups: Vec<(String, String)>,
 }
 
 /// A chart of one resource over a day.

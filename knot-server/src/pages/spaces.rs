@@ -97,6 +97,9 @@ impl SpaceRow {
         }
         let unhealthy = self.health.as_ref().filter(|health| !health.healthy);
         match (&self.moving_to, &self.cause, unhealthy) {
+            (Some(server), Some(cause), _) if !self.has_failed() => {
+                format!("moving to {server}: {cause}")
+            }
             (Some(server), ..) => format!("moving to {server}"),
             (None, Some(cause), _) => cause.clone(),
             _ if self.start_pending() => "start requested".to_owned(),

@@ -47,6 +47,7 @@ export function fill(row, space) {
 // Explains a state in a few words.
 function explain({ desired, observed, home, home_reachable, moving_to, cause, health }) {
   if (!home_reachable) return `${home} is offline`;
+  if (moving_to && cause && observed !== "failed") return `moving to ${moving_to}: ${cause}`;
   if (moving_to) return `moving to ${moving_to}`;
   if (cause) return cause;
   if (desired === "running" && ["created", "stopped"].includes(observed)) return "start requested";

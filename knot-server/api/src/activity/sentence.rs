@@ -37,6 +37,7 @@ const PHRASES: &[(&str, &str)] = &[
     ("open-files", "open the files of space {space} of {owner}"),
     ("open-port", "open a port of space {space} of {owner}"),
     ("open-terminal", "open terminal {terminal} in space {space} of {owner}"),
+    ("recover-spaces", "recover the spaces of a lost server"),
     ("remove-authority", "remove an SSH certificate authority"),
     ("remove-forward", "remove the forward on port {port} of space {space} of {owner}"),
     ("remove-key", "remove an SSH key of {owner}"),

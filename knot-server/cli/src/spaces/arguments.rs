@@ -7,6 +7,9 @@ use clap::{Args, Subcommand};
 use super::super::terminal;
 use super::super::time::parse_duration;
 
+/// Default time to wait for a command that copies the files of a space.
+const TRANSFER_TIMEOUT: &str = "2h";
+
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {
     /// Create a space
@@ -65,16 +68,10 @@ pub(crate) enum Command {
     Share(Share),
     /// Stop sharing a space with a user
     Unshare(Share),
-    /// Move a space to another server; its current home must be up
-    Move(MoveTarget),
-    /// Recover a space on another server after its home was lost; the old copy may still be running
-    Recover {
-        #[command(flatten)]
-        to: MoveTarget,
-        /// Recover the space even if its home responds
-        #[arg(long)]
-        force: bool,
-    },
+    /// Move a space to another server with its files; its current home must be up
+    Move(Move),
+    /// Recover spaces from their backups after their home was lost; the old copy may still be running
+    Recover(Recover),
     /// Forward a port on a space's loopback to another space
     Forward {
         /// Name or id of the space
@@ -186,15 +183,58 @@ pub(crate) struct Share {
 }
 
 #[derive(Debug, Args)]
-pub(crate) struct MoveTarget {
+#[command(mut_arg("timeout", |timeout| timeout.default_value(TRANSFER_TIMEOUT)))]
+pub(crate) struct Move {
     /// Name or id of the space
     pub(crate) name: String,
-    /// New home server
+    /// New home server; name the current home to cancel a move
     #[arg(long, value_name = "SERVER")]
     pub(crate) to: String,
-    /// If the volumes cannot follow, start with new, empty ones
+    /// Start with new, empty volumes instead of copying them
     #[arg(long)]
     pub(crate) with_empty_volumes: bool,
+    #[command(flatten)]
+    pub(crate) consent: Consent,
+    #[command(flatten)]
+    pub(crate) wait: Wait,
+}
+
+#[derive(Debug, Args)]
+#[command(mut_arg("timeout", |timeout| timeout.default_value(TRANSFER_TIMEOUT)))]
+pub(crate) struct Recover {
+    /// Name or id of the space
+    #[arg(required_unless_present = "from")]
+    pub(crate) name: Option<String>,
+    /// Recover all spaces of this lost server
+    #[arg(long, value_name = "SERVER", conflicts_with_all = ["name", "snapshot"])]
+    pub(crate) from: Option<String>,
+    /// New home server [default: chosen automatically]
+    #[arg(long, value_name = "SERVER")]
+    pub(crate) to: Option<String>,
+    /// Restore this backup [default: the newest files]
+    #[arg(long, value_name = "ID", conflicts_with = "with_empty_volumes")]
+    pub(crate) snapshot: Option<String>,
+    /// Start with new, empty volumes; with --from, only if a space has no backup
+    #[arg(long)]
+    pub(crate) with_empty_volumes: bool,
+    /// Recover even if the home responds
+    #[arg(long)]
+    pub(crate) force: bool,
+    #[command(flatten)]
+    pub(crate) consent: Consent,
+    #[command(flatten)]
+    pub(crate) wait: Wait,
+}
+
+/// Whether to continue after a command has said what would be lost.
+#[derive(Debug, Args)]
+pub(crate) struct Consent {
+    /// Only print what would be lost
+    #[arg(long)]
+    pub(crate) dry_run: bool,
+    /// Do not ask for confirmation on a terminal
+    #[arg(long, short)]
+    pub(crate) yes: bool,
 }
 
 #[derive(Debug, Args)]

@@ -1,4 +1,4 @@
-//! `knot space edit`, `share`, `unshare`, `move` and `recover`.
+//! `knot space edit`, `share` and `unshare`.
 
 use std::collections::BTreeMap;
 
@@ -9,8 +9,8 @@ use super::super::client::{ApiResponse, Body, Client};
 use super::super::context::Context;
 use super::super::failure::Failure;
 use super::super::text::clean;
-use super::arguments::{EditSpace as Edit, MoveTarget, Share};
-use knot_api::{EditSpace, ForUser, MoveSpace, NewVolumes, RecoverSpace, Space};
+use super::arguments::{EditSpace as Edit, Share};
+use knot_api::{EditSpace, ForUser, Space};
 
 pub(super) async fn edit(context: &Context, options: Edit) -> Result<(), Failure> {
     let client = context.client()?;
@@ -45,51 +45,6 @@ pub(super) async fn share(
         };
         format!("{} is shared with {}\n", clean(&space.value.name), clean(&users))
     })
-}
-
-pub(super) async fn move_to(context: &Context, to: MoveTarget) -> Result<(), Failure> {
-    let client = context.client()?;
-    let body = MoveSpace { server: to.to, volumes: volumes(to.with_empty_volumes) };
-    let space = post(&client, &to.name, "move", &body).await.map_err(hint)?;
-    context.output.show(&space.raw, |_| {
-        let Space { name, home, moving_to, empty_volumes, .. } = &space.value;
-        let to = moving_to.as_deref().unwrap_or(home);
-        let (name, home, to) = (clean(name), clean(home), clean(to));
-        let volumes = match empty_volumes {
-            true => "it starts there with new, empty volumes",
-            false => "its volumes move with it",
-        };
-        format!("Moving {name} from {home} to {to}; {volumes}\n")
-    })
-}
-
-pub(super) async fn recover(context: &Context, to: MoveTarget, force: bool) -> Result<(), Failure> {
-    let client = context.client()?;
-    let before: ApiResponse<Space> = client.get(&["spaces", &to.name]).await?;
-    let body = RecoverSpace { server: to.to, volumes: volumes(to.with_empty_volumes), force };
-    let space = post(&client, &before.value.id, "recover", &body).await.map_err(hint)?;
-    context.output.show(&space.raw, |_| {
-        let (name, old) = (clean(&space.value.name), clean(&before.value.home));
-        let home = clean(&space.value.home);
-        let volumes = match space.value.empty_volumes {
-            true => " and archives its volumes (see `knot volume ls`)",
-            false => ". The volumes moved with the space",
-        };
-        format!(
-            "{name} is now on {home}. {old} may still be running the old copy. It stops this copy as soon as it learns of \
-             the recovery{volumes}\n"
-        )
-    })
-}
-
-fn volumes(empty: bool) -> Option<NewVolumes> {
-    empty.then_some(NewVolumes::Empty)
-}
-
-fn hint(failure: Failure) -> Failure {
-    failure
-        .with_hint("volumes_not_movable", "add --with-empty-volumes")
-        .with_hint("home_reachable", "add --force")
 }
 
 async fn post(

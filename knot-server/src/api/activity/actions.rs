@@ -43,6 +43,7 @@ const ACTIONS: &[(&str, &str)] = &[
     ("DELETE /roles/{role}", "delete-role"),
     ("PUT /roles/{role}/second-factor", "require-second-factor"),
     ("DELETE /servers/{server}", "remove-server"),
+    ("POST /servers/{server}/recover", "recover-spaces"),
     ("POST /servers/tokens", "invite-server"),
     ("POST /sign-in", "sign-in"),
     ("POST /sign-in/code", "sign-in"),

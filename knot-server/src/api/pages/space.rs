@@ -6,6 +6,7 @@ use axum::{
     extract::State,
     response::{IntoResponse as _, Response},
 };
+use knot_backups::volumes::catalogue;
 use knot_core::{
     id::{Id, ServerId},
     model::{self, Server, Template},
@@ -28,7 +29,7 @@ use crate::{
         caller::PathParam,
         causality::document_token,
         ports,
-        spaces::{diagnostics, place, views::SpaceViews},
+        spaces::{diagnostics, place, recover, views::SpaceViews},
         templates,
         types::{self, ports::Ports},
     },
@@ -98,12 +99,7 @@ fn base_page(
             .map(|user| (user.to_string(), user_name(app, *user)))
             .collect(),
     });
-    let placing = may(SpaceAction::Relocate).then(|| MoveTargets {
-        servers: template
-            .as_ref()
-            .map(|template| servers(app, template, Some(space.placement.server)))
-            .unwrap_or_default(),
-    });
+    let placing = may(SpaceAction::Relocate).then(|| move_targets(app, caller, space));
     SpacePage {
         chrome,
         facts: facts(lookup, caller, space, &shown),
@@ -122,6 +118,20 @@ fn base_page(
         log_problem: None,
         earlier: Vec::new(),
         ports: Ports::default(),
+    }
+}
+
+fn move_targets(app: &App, caller: &Caller, space: &Doc<model::Space>) -> MoveTargets {
+    let others = |template: Doc<Template>| servers(app, &template, Some(space.placement.server));
+    let request = types::RecoverSpace { force: true, ..Default::default() };
+    let backups = catalogue::of_space(&app.replica, space.id()).into_iter().map(|backup| {
+        let warning = if backup.is_complete() { "" } else { ", incomplete" };
+        (backup.reference.id, format!("Backup of {} ({}{warning})", backup.time, backup.reason))
+    });
+    MoveTargets {
+        servers: app.replica.get(space.template).map(others).unwrap_or_default(),
+        recovery: recover::preview(app, caller, space, &request).ok(),
+        backups: backups.collect(),
     }
 }
 

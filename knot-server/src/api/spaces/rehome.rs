@@ -1,35 +1,35 @@
-//! Changes the home of a space: a move if the home is reachable, a recovery if it is lost.
+//! Moves a space to another server, and describes the progress of its files.
 //!
-//! The home carries out a move: it stops the space, then raises the term. A recovery raises the
-//! term immediately, since no home can do it. The old copy may run until the old home learns of the
-//! new term. If both homes use the same engine, the volumes follow the space. Otherwise the space
-//! starts with empty volumes, but only if the request allows it.
+//! The home carries out a move: it stops the space, then raises the term. If both servers use the
+//! same engine, the space keeps its volumes. Otherwise the target copies them first.
 
 use axum::extract::State;
 use knot_core::{
     id::ServerId,
-    model::{self, Move, Placement, Template, Volume},
+    model::{
+        self, Move, MovedVolumes, ObservedState, Source, SpaceStatus, Stage, Template, Volume,
+    },
     replica::Doc,
 };
+use knot_spaces::{drivers::Platform, engines::share_engine};
 
-use super::{
-    super::{
+use super::{SpaceResult, change, place, to_change};
+use crate::{
+    access::{
+        App, Caller, Code, Lookup, Problem, Reachability, lookup::server_name,
+        permissions::SpaceAction, start::template_deleted,
+    },
+    api::{
         body::Body,
         caller::PathParam,
-        types::{MoveSpace, NewVolumes, RecoverSpace, Space},
+        types::{MoveSpace, NewVolumes, Space, size},
     },
-    SpaceResult, change, place, to_change,
 };
-use crate::access::{
-    App, Caller, Code, Lookup, Problem, Reachability, lookup::server_name,
-    permissions::SpaceAction, start::template_deleted,
-};
-use knot_spaces::engines;
 
-/// Moves a space to another server.
+/// Moves a space to another server, with its volumes and its home directory.
 ///
-/// Its home stops the space and hands it over; the new home then starts it again, if it was
-/// running.
+/// The target copies most files while the space runs. The home then stops the space, sends the
+/// rest, and hands it over. The new home starts it again, if it was running.
 #[utoipa::path(
     post, path = "/spaces/{space}/move", tag = "spaces", request_body = MoveSpace,
     responses((status = 200, body = Space)),
@@ -42,8 +42,22 @@ pub(in crate::api) async fn move_to(
     Body(MoveSpace { server, volumes }): Body<MoveSpace>,
 ) -> SpaceResult {
     let space = to_change(&app, &caller, &key, SpaceAction::Relocate)?;
-    let (to, empty) = check_target(&app, &space, &server, volumes)?;
-    let home = space.placement.server;
+    let template = app.replica.get(space.template).ok_or_else(|| template_deleted(&space.name))?;
+    let (home, to) = (space.placement.server, place::check_home(&app, &server, &template)?);
+    let has_files = !stored_data(&space, &template, &app.replica.list()).is_empty();
+    let volumes = match (space.moving_to(), volumes) {
+        (None, _) if to == home => return Err(already_there(&app, &space, to)),
+        // This cancels the move. If the home has just handed the space over, it moves back.
+        (Some(Move { volumes: MovedVolumes::Copied, .. }), _) if to == home => MovedVolumes::Copied,
+        _ if to == home
+            || !has_files
+            || share_engine(&app.replica, &template.platform, home, to) =>
+        {
+            MovedVolumes::Shared
+        }
+        (_, Some(NewVolumes::Empty)) => MovedVolumes::Empty,
+        (_, None) => MovedVolumes::Copied,
+    };
     if app.reachability(home) != Reachability::Reachable {
         return Err(Problem::new(
             Code::HomeUnreachable,
@@ -56,124 +70,59 @@ pub(in crate::api) async fn move_to(
         ));
     }
     let shown = change(&app, &caller, &space, move |edit| {
-        let term = edit.placement.term.max(edit.moving.placement.term) + 1;
-        let placement = Placement { term, server: to };
-        edit.set(
-            model::Space::moving,
-            Move {
-                placement,
-                volumes: if empty {
-                    model::MovedVolumes::Empty
-                } else {
-                    model::MovedVolumes::Shared
-                },
-            },
-        );
-    });
-    let shown = shown.await?;
-    tracing::info!(space = %space.id(), %to, empty, by = %caller.user, "move requested");
-    Ok(shown)
-}
-
-/// Gives a space a new home immediately, because the old one is lost.
-///
-/// If the old home is still running the space, it stops its copy and archives the volumes as soon
-/// as it learns of the recovery.
-#[utoipa::path(
-    post, path = "/spaces/{space}/recover", tag = "spaces", request_body = RecoverSpace,
-    responses((status = 200, body = Space)),
-    params(("space" = String, Path, description = "The space's name or id."))
-)]
-pub(in crate::api) async fn recover(
-    State(app): State<App>,
-    caller: Caller,
-    PathParam(key): PathParam,
-    Body(RecoverSpace { server, volumes, force }): Body<RecoverSpace>,
-) -> SpaceResult {
-    let space = to_change(&app, &caller, &key, SpaceAction::Relocate)?;
-    let before = space.placement;
-    let home = server_name(&app, before.server);
-    let reachable = app.reachability(before.server) == Reachability::Reachable;
-    if reachable && !force {
-        return Err(Problem::new(
-            Code::HomeReachable,
-            format!(
-                "{home}, the home of {}, is reachable: move the space instead; with `force`, it \
-                 may run on both servers for a while",
-                space.name
-            ),
-        ));
-    }
-    let (to, empty) = check_target(&app, &space, &server, volumes)?;
-    let shown = change(&app, &caller, &space, move |edit| {
-        // The new term supersedes a move that is in progress.
-        let term = edit.placement.term.max(edit.moving.placement.term) + 1;
-        let placement = Placement { term, server: to };
-        edit.set(model::Space::placement, placement);
-        if empty {
-            edit.set(model::Space::volumes_reset_at, placement);
+        // A repeated request must not make the target start over.
+        if edit.moving_to().is_none_or(|now| (now.placement.server, now.volumes) != (to, volumes)) {
+            edit.set(model::Space::moving, Move { placement: edit.next_placement(to), volumes });
         }
     });
     let shown = shown.await?;
-    tracing::warn!(space = %space.id(), from = %before.server, %to, empty, force, by = %caller.user,
-        "space recovered; its old home may still be running it");
+    tracing::info!(space = %space.id(), %to, ?volumes, by = %caller.user, "move requested");
     Ok(shown)
 }
 
-/// Returns the new home that a caller has named, and whether the space starts there with empty
-/// volumes.
-fn check_target(
-    app: &App,
-    space: &Doc<model::Space>,
-    server: &str,
-    volumes: Option<NewVolumes>,
-) -> Result<(ServerId, bool), Problem> {
-    let template: Doc<Template> =
-        app.replica.get(space.template).ok_or_else(|| template_deleted(&space.name))?;
-    let to = place::check_home(app, server, &template)?;
-    let from = space.placement.server;
-    let name = Lookup::new(app).space_name(space);
-    if to == from && space.moving_to().is_none() {
-        return Err(Problem::new(
-            Code::InvalidValue,
-            format!("{name} is already on {}: choose another server", server_name(app, to)),
-        ));
-    }
-    if to == from || engines::share_engine(&app.replica, &template.platform, from, to) {
-        return Ok((to, false));
-    }
-    let local = local_data(app, space, &template);
-    if local.is_empty() {
-        return Ok((to, false));
-    }
-    match volumes {
-        Some(NewVolumes::Empty) => Ok((to, true)),
-        None => Err(Problem::new(
-            Code::VolumesNotMovable,
-            format!(
-                "{} on {} cannot follow {name} to {}, which uses another engine: allow new, empty \
-                 volumes there; {} archives the old ones",
-                local.join(", "),
-                server_name(app, from),
-                server_name(app, to),
-                server_name(app, from)
-            ),
-        )),
-    }
+pub(super) fn already_there(app: &App, space: &Doc<model::Space>, home: ServerId) -> Problem {
+    let (name, home) = (Lookup::new(app).space_name(space), server_name(app, home));
+    Problem::new(Code::InvalidValue, format!("{name} is already on {home}: choose another server"))
 }
 
-/// Returns descriptions of the data that a space has on its home's engine.
-fn local_data(app: &App, space: &Doc<model::Space>, template: &Template) -> Vec<String> {
-    let mut local: Vec<_> = template.volumes.keys().map(|name| format!("volume {name}")).collect();
-    if template.platform == "local" {
-        local.push("its home directory".to_owned());
-    }
-    for volume in app.replica.list::<Volume>() {
+/// Returns descriptions of the data that a space has on its home's engine. `volumes` must include
+/// all of its own.
+pub(super) fn stored_data(
+    space: &Doc<model::Space>,
+    template: &Template,
+    volumes: &[Doc<Volume>],
+) -> Vec<String> {
+    let others = volumes.iter().filter(|volume| {
         let declared =
             volume.is_declared(volume.id()) && template.volumes.contains_key(&volume.name);
-        if volume.space == space.id() && !declared {
-            local.push(format!("volume {}", volume.name));
-        }
+        volume.space == space.id() && !declared
+    });
+    let names = template.volumes.keys().chain(others.map(|volume| &volume.name));
+    let home =
+        (template.platform == Platform::Local.as_str()).then(|| "its home directory".to_owned());
+    names.map(|name| format!("volume {name}")).chain(home).collect()
+}
+
+/// Describes the progress of a move or a restore, if there is one.
+pub(super) fn progress(app: &App, space: &Doc<model::Space>) -> Option<String> {
+    let status = |server| app.replica.record::<SpaceStatus>(space.id(), server).unwrap_or_default();
+    if let Some(Source::Snapshot(_)) = space.pending_fill() {
+        let home = status(space.placement.server);
+        return Some(match (home.state, home.files.incoming(space.fill.placement)) {
+            (ObservedState::Provisioning, Some(incoming)) => {
+                format!("restoring files, {} so far", size(incoming.bytes))
+            }
+            (ObservedState::Provisioning, None) => "waiting to restore files".to_owned(),
+            _ => "its next start restores the files of a backup".to_owned(),
+        });
     }
-    local
+    let placement =
+        space.moving_to().filter(|planned| planned.volumes == MovedVolumes::Copied)?.placement;
+    let incoming = status(placement.server).files.incoming(placement).cloned().unwrap_or_default();
+    Some(match incoming.stage {
+        Stage::Copying => format!("copying files, {} so far", size(incoming.bytes)),
+        Stage::CaughtUp => format!("copying the last changes, {} so far", size(incoming.bytes)),
+        Stage::Ready => "all files are copied".to_owned(),
+        Stage::Failed(cause) => cause,
+    })
 }

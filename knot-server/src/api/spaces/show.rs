@@ -42,6 +42,8 @@ pub(super) struct SpaceContext<'a> {
     pub(super) forwards: Vec<Forward>,
     /// The name of the next home, while the space is being moved.
     pub(super) moving: Option<String>,
+    /// The progress of a move or a restore.
+    pub(super) progress: Option<String>,
     /// The home's record about the space.
     pub(super) status: Option<&'a SpaceStatus>,
     /// The home's record about itself.
@@ -80,11 +82,14 @@ pub(super) fn show(context: SpaceContext<'_>) -> Space {
                  effect once the home learns of them"
             )),
         ),
-        (None, Reachability::Reachable, None) => (Observed::Created, Some(space.created), None),
+        (None, Reachability::Reachable, None) => {
+            (Observed::Created, Some(space.created), context.progress)
+        }
         (None, Reachability::Reachable, Some(status)) => {
             let message = status
                 .cause
                 .clone()
+                .or(context.progress)
                 .or_else(|| status.notice.as_ref().map(|notice| notice.message.clone()));
             (observed(status.state), Some(status.since), message)
         }
@@ -249,6 +254,7 @@ mod tests {
             offered_to: Vec::new(),
             forwards: Vec::new(),
             moving: None,
+            progress: None,
             route: None,
             reachability: fixture.reachability,
             status: fixture.status.as_ref(),

@@ -82,6 +82,7 @@ impl<'a> SpaceViews<'a> {
                 })
                 .collect(),
             moving: space.moving_to().map(|wanted| server_name(self.app, wanted.placement.server)),
+            progress: super::rehome::progress(self.app, doc),
             config_hash: template
                 .as_ref()
                 .and_then(|template| self.app.validations.of(template).config_hash.clone()),

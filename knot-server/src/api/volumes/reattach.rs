@@ -114,7 +114,7 @@ fn archived(
             ),
         )),
         (None, _, Some((server, name))) => Err(in_use(format!(
-            "{name} is on {}, but {} is on {}: first move the space there, with new, empty volumes",
+            "{name} is on {}, but {} is on {}: first move the space there",
             server_name(app, *server),
             space.name,
             server_name(app, home)

@@ -333,7 +333,10 @@ async fn a_move_needs_a_valid_target_and_consent_to_lose_volumes() {
     let space = root.post("/spaces/web/move", json!({"server": "beta"})).await.ok();
     assert_eq!((&space["home"], &space["moving_to"]), (&json!("alpha"), &json!("beta")));
     assert_eq!(alpha.space(&web).moving.volumes, MovedVolumes::Shared);
-    let rejected = root.post("/spaces/data/move", json!({"server": "beta"})).await;
+    root.post("/spaces/data/move", json!({"server": "beta"})).await.ok();
+    assert_eq!(alpha.space(&data).moving.volumes, MovedVolumes::Copied);
+    let rejected =
+        root.post("/spaces/data/recover", json!({"server": "beta", "force": true})).await;
     assert!(
         rejected.problem("volumes_not_movable")["detail"].as_str().unwrap().contains("volume work")
     );

@@ -248,7 +248,7 @@ fn a_recovery_within_one_nomad_runs_the_space_once() {
 }
 
 /// Volumes belong to Nomad, so they follow a space to another server of the same Nomad. A move to
-/// another Nomad is rejected, with the reason.
+/// another Nomad copies them.
 #[test]
 fn volumes_follow_a_space_within_one_nomad() {
     let (shared, other) = (SharedNomad::start(), SharedNomad::start());
@@ -268,8 +268,6 @@ fn volumes_follow_a_space_within_one_nomad() {
     std::fs::write(&file, "work").unwrap();
     let move_to =
         |server: &str| cluster.post(1, &format!("/spaces/{id}/move"), json!({"server": server}));
-    let message = move_to("gamma").problem("volumes_not_movable");
-    assert!(message.contains("uses another engine"), "{message}");
     assert_eq!(move_to("beta").ok()["empty_volumes"], false);
     for n in 0..3 {
         cluster.wait_for(n, &id, "home", "beta");
@@ -278,4 +276,10 @@ fn volumes_follow_a_space_within_one_nomad() {
     assert_eq!(volumes(&shared), volume);
     assert_eq!(std::fs::read_to_string(&file).unwrap(), "work");
     assert_eq!(shared.registrations().last().unwrap(), &("2.1".to_owned(), false));
+
+    move_to("gamma").ok();
+    cluster.wait_for(2, &id, "generation", "3.1");
+    cluster.wait_for(2, &id, "observed", "running");
+    let copy = other.nomad.volume(&volumes(&other)).unwrap().join("precious");
+    assert_eq!(std::fs::read_to_string(copy).unwrap(), "work");
 }

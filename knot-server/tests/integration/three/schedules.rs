@@ -67,7 +67,7 @@ fn recover_behind_cut() {
         cluster.post(2, &recover, json!({"server": "gamma"})).problem("volumes_not_movable");
     assert!(message.contains("its home directory"), "{message}");
     let response = cluster.post(2, &format!("/spaces/{id}/move"), json!({"server": "gamma"}));
-    response.problem("volumes_not_movable");
+    response.problem("home_unreachable");
     let response = cluster.post(
         2,
         &format!("/spaces/{id}/move"),
@@ -143,10 +143,8 @@ fn an_archived_volume_is_listed_and_can_be_discarded() {
     cluster.wait_for(0, &id, "observed", "running");
     fs::write(cluster.servers[0].data.join(format!("spaces/{id}/home/work/kept")), "x").unwrap();
     let volume = eventually("the volume to be listed", || volume_in_state(&cluster, 1, "present"));
-    // A move is rejected if a volume cannot follow. With `volumes: empty`, the space gets new ones.
+    // With `volumes: empty`, the space gets new volumes instead of copies.
     let path = format!("/spaces/{id}/move");
-    let message = cluster.post(1, &path, json!({"server": "beta"})).problem("volumes_not_movable");
-    assert!(message.contains("volume work"), "{message}");
     cluster.post(1, &path, json!({"server": "beta", "volumes": EMPTY})).ok();
     cluster.wait_for(1, &id, "home", "beta");
     cluster.wait_for(1, &id, "observed", "running");

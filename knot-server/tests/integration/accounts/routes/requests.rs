@@ -238,6 +238,7 @@ impl Requests {
             }
 
             "POST /spaces" => json!({"name": name, "template": "open"}),
+            "POST /servers/{server}/recover" => json!({"force": true}),
             "POST /spaces/{space}/move" => json!({"server": "beta"}),
             "POST /spaces/{space}/recover" => json!({"server": "beta", "force": true}),
             "PUT /spaces/{space}/parameters" => json!({"parameters": {}}),

@@ -140,7 +140,14 @@ pub(crate) fn details() -> SpacePage {
         settings: Some(settings),
         parameters: parameters(),
         sharing: Some(Sharing { users: vec![pair()], offered_to: vec![pair()] }),
-        placing: Some(MoveTargets { servers: servers() }),
+        placing: Some(MoveTargets {
+            servers: servers(),
+            recovery: Some(knot_api::Recovery {
+                message: HOSTILE.to_owned(),
+                ..Default::default()
+            }),
+            backups: vec![(HOSTILE.to_owned(), HOSTILE.to_owned())],
+        }),
         by_hand: true,
         volumes: volumes(),
         charts: vec![Chart {

@@ -1,0 +1,229 @@
+//! `knot space move` and `recover`. Both say what would be lost before they change anything.
+
+use std::{
+    collections::BTreeSet,
+    io::{self, IsTerminal as _},
+    time::Duration,
+};
+
+use knot_api::{
+    Desired, MoveSpace, NewVolumes, Observed, RecoverSpace, Recoveries, Recovery, Space, Spaces,
+};
+use reqwest::Method;
+use serde_json::{Value, json};
+use tokio::time::sleep;
+
+use super::{
+    arguments::{Consent, Move, Recover},
+    post, wait_and_print,
+};
+use crate::{
+    client::{ApiResponse, Body, Client},
+    context::Context,
+    failure::Failure,
+    progress::Progress,
+    text::{clean, table},
+    time::age,
+    wait::{Expectation, Goal, state_in_term},
+};
+
+/// Time between two checks of the spaces that were recovered together, for each thousand spaces.
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
+
+pub(super) async fn move_to(context: &Context, options: Move) -> Result<(), Failure> {
+    let client = context.client()?;
+    let before = client.get::<Space>(&["spaces", &options.name]).await?.value;
+    let (name, home, to) = (&before.name, &before.home, &options.to);
+    let stays = [home, &before.home_id].contains(&to);
+    let kept = if before.driver.as_deref() == Some("local") {
+        "home directory and volumes"
+    } else {
+        "volumes"
+    };
+    let message = match (stays, options.with_empty_volumes) {
+        (true, _) => format!("{name} stays on {home}."),
+        (_, true) => format!(
+            "{name} loses all files, unless {to} uses the same engine. {home} archives its {kept}."
+        ),
+        _ => format!(
+            "{name} moves to {to} with its {kept}. Its programs stop, and any other files are lost."
+        ),
+    };
+    if !agrees(context, &options.consent, &json!({ "message": message }), clean(&message) + "\n")
+        .await?
+    {
+        return Ok(());
+    }
+    let progress = Progress::new(name, context.shows_progress());
+    let volumes = options.with_empty_volumes.then_some(NewVolumes::Empty);
+    let request = MoveSpace { server: options.to, volumes };
+    let space = post(&client, &["spaces", &before.id, "move"], Body::Json(&request)).await?;
+    let goal = Goal::Moved { min_term: before.term + u64::from(!stays) };
+    wait_and_print(context, &client, Expectation::new(goal, None), space, &options.wait, progress)
+        .await
+}
+
+pub(super) async fn recover(context: &Context, options: Recover) -> Result<(), Failure> {
+    let client = context.client()?;
+    let request = RecoverSpace {
+        server: options.to.clone(),
+        snapshot: options.snapshot.clone(),
+        volumes: options.with_empty_volumes.then_some(NewVolumes::Empty),
+        force: options.force,
+    };
+    let recovered = match &options.from {
+        Some(server) => recover_all(context, &client, server, &request, &options).await,
+        None => recover_one(context, &client, request, &options).await,
+    };
+    recovered.map_err(|failure| {
+        failure
+            .with_hint("volumes_not_movable", "add --with-empty-volumes")
+            .with_hint("home_reachable", "add --force")
+    })
+}
+
+async fn recover_one(
+    context: &Context,
+    client: &Client,
+    request: RecoverSpace,
+    options: &Recover,
+) -> Result<(), Failure> {
+    let path = ["spaces", options.name.as_deref().unwrap_or_default(), "recover"];
+    let ApiResponse::<Recovery> { value: plan, raw, now } =
+        client.query(Method::GET, &path, &query(&request)).await?;
+    if !agrees(context, &options.consent, &raw, describe(std::slice::from_ref(&plan), now)).await? {
+        return Ok(());
+    }
+    let progress = Progress::new(&plan.space, context.shows_progress());
+    let space = post(client, &["spaces", &plan.space_id, "recover"], Body::Json(&request)).await?;
+    wait_and_print(
+        context,
+        client,
+        Expectation::new(Goal::Recovered, None),
+        space,
+        &options.wait,
+        progress,
+    )
+    .await
+}
+
+async fn recover_all(
+    context: &Context,
+    client: &Client,
+    server: &str,
+    request: &RecoverSpace,
+    options: &Recover,
+) -> Result<(), Failure> {
+    let path = ["servers", server, "recover"];
+    let plan: ApiResponse<Recoveries> = client.query(Method::GET, &path, &query(request)).await?;
+    if plan.value.spaces.is_empty() {
+        return context
+            .output
+            .show(&plan.raw, |_| format!("{} has no spaces to recover\n", clean(server)));
+    }
+    if !agrees(context, &options.consent, &plan.raw, describe(&plan.value.spaces, plan.now)).await?
+    {
+        return Ok(());
+    }
+    let progress = Progress::new(server, context.shows_progress());
+    progress.report("placing its spaces");
+    let done: ApiResponse<Recoveries> =
+        client.send(Method::POST, &path, Body::Json(request)).await?;
+    let (placed, left): (Vec<_>, Vec<_>) =
+        done.value.spaces.iter().partition(|one| one.server.is_some());
+    let mut failed: Vec<_> =
+        left.iter().map(|one| format!("{}/{}: {}", one.owner, one.space, one.message)).collect();
+    if let Some(limit) = options.wait.limit() {
+        let ids = placed.iter().map(|one| &*one.space_id).collect();
+        failed.extend(wait_for_starts(client, &ids, limit, &progress).await?);
+    }
+    drop(progress);
+    let total = done.value.spaces.len();
+    context.output.show(&done.raw, |_| {
+        let lines: String = failed.iter().map(|line| clean(line) + "\n").collect();
+        format!("{lines}Recovered {} of {total} spaces\n", total - failed.len())
+    })?;
+    match failed.len() {
+        0 => Ok(()),
+        count => Err(Failure::operation(format!(
+            "recovering failed for {count} of {total} spaces: see the causes above"
+        ))),
+    }
+}
+
+/// Waits until each of these spaces that should run does so or has failed. Returns the failures.
+async fn wait_for_starts(
+    client: &Client,
+    ids: &BTreeSet<&str>,
+    limit: Duration,
+    progress: &Progress,
+) -> Result<Vec<String>, Failure> {
+    while progress.elapsed() < limit {
+        let mut spaces = client.get::<Spaces>(&["spaces"]).await?.value.spaces;
+        let delay = POLL_INTERVAL.mul_f64(spaces.len().div_ceil(1_000) as f64);
+        spaces.retain(|space| ids.contains(&*space.id) && space.desired == Desired::Running);
+        let with = |state| spaces.iter().filter(move |space| state_in_term(space) == Some(state));
+        let running = with(Observed::Running).count();
+        if running + with(Observed::Failed).count() == spaces.len() {
+            let line = |space: &Space| {
+                format!(
+                    "{}/{}: {}",
+                    space.owner,
+                    space.name,
+                    space.cause.as_deref().unwrap_or_default()
+                )
+            };
+            return Ok(with(Observed::Failed).map(line).collect());
+        }
+        progress.report(&format!("{running} of {} spaces run again", spaces.len()));
+        sleep(delay).await;
+    }
+    Err(Failure::timed_out(format!(
+        "only {}; the servers continue: check with `knot space ls`",
+        progress.state()
+    )))
+}
+
+fn query(request: &RecoverSpace) -> Vec<(&str, &str)> {
+    let fields = [
+        ("server", request.server.as_deref()),
+        ("snapshot", request.snapshot.as_deref()),
+        ("volumes", request.volumes.map(|NewVolumes::Empty| "empty")),
+        ("force", request.force.then_some("true")),
+    ];
+    fields.into_iter().filter_map(|(name, value)| Some((name, value?))).collect()
+}
+
+fn describe(recoveries: &[Recovery], now: Option<i64>) -> String {
+    let row = |one: Recovery| {
+        let age = one.files_time.map(|time| age(&time, now)).unwrap_or_default();
+        let home = one.server.unwrap_or_else(|| "none".to_owned());
+        [one.space, one.owner, home, age, one.message].map(Into::into)
+    };
+    let rows = recoveries.iter().cloned().map(row).collect();
+    table(["SPACE", "OWNER", "NEW HOME", "AGE OF FILES", "OUTCOME"], rows, false)
+}
+
+/// Prints the consequences, and asks for confirmation on a terminal. Returns `false` for a dry run.
+async fn agrees(
+    context: &Context,
+    consent: &Consent,
+    raw: &Value,
+    consequences: String,
+) -> Result<bool, Failure> {
+    if consent.dry_run {
+        return context.output.show(raw, |_| consequences).map(|()| false);
+    }
+    let asks = !consent.yes && io::stdin().is_terminal();
+    if asks || context.shows_progress() {
+        eprint!("{consequences}");
+    }
+    if !asks {
+        return Ok(true);
+    }
+    eprint!("Continue? [y/N] ");
+    match tokio::task::spawn_blocking(|| io::stdin().lines().next()).await {
+        Ok(Some(Ok(answer))) if matches!(answer.trim(), "y" | "Y" | "yes") => Ok(true),
+        _ => Err(Failure::local("cancelled")),
+    }
+}
