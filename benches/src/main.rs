@@ -2,7 +2,8 @@
 //! machine.
 //!
 //! `cargo run --release -p knot-benches` runs all parts, or only those that you name, and prints
-//! medians and ratios. With `gossip 200`, it simulates that number of servers.
+//! medians and ratios. With `gossip 200`, it simulates that number of servers. With `move 50`, the
+//! space has that number of megabytes.
 //! `volumes [MEGABYTES FILES]` measures backups of a space; it needs 13 GB of disk by default.
 //!
 //! Compare the ratios, not the absolute figures, which mostly describe the machine: the disk's
@@ -18,6 +19,7 @@ mod history;
 mod lists;
 mod local;
 mod many;
+mod moves;
 mod outages;
 mod sign_ins;
 mod spaces;
@@ -32,7 +34,7 @@ use std::{env, error::Error};
 /// The result of any step of a benchmark.
 type BenchResult<T> = Result<T, Box<dyn Error + Send + Sync>>;
 
-const PARTS: [&str; 13] = [
+const PARTS: [&str; 14] = [
     "local",
     "stores",
     "cluster",
@@ -40,6 +42,7 @@ const PARTS: [&str; 13] = [
     "catch-up",
     "many",
     "spaces",
+    "move",
     "lists",
     "sign-ins",
     "ssh",
@@ -63,6 +66,12 @@ async fn main() -> BenchResult<()> {
         [part, size, files] if part == "volumes" => {
             return volumes::measure((size.parse()?, files.parse()?)).await;
         }
+        [part, size]
+            if part == "move"
+                && let Ok(size) = size.parse() =>
+        {
+            return moves::measure(size).await;
+        }
         _ => {}
     }
     if let Some(unknown) = named.iter().find(|name| !PARTS.contains(&name.as_str())) {
@@ -82,6 +91,7 @@ async fn main() -> BenchResult<()> {
             "catch-up" => catch_up::measure().await?,
             "many" => many::measure().await?,
             "spaces" => spaces::measure().await?,
+            "move" => moves::measure(moves::MEGABYTES).await?,
             "lists" => lists::measure().await?,
             "sign-ins" => sign_ins::measure().await?,
             "ssh" => ssh::measure()?,
