@@ -39,6 +39,7 @@ mod spaces;
 mod templates;
 mod terminals;
 mod trace;
+mod undelete;
 mod users;
 mod variables;
 mod volumes;
@@ -191,6 +192,10 @@ fn described() -> (Router<App>, utoipa::openapi::OpenApi) {
         .routes(routes!(templates::revisions::difference))
         .routes(routes!(templates::revisions::revert))
         .routes(routes!(templates::revisions::retire))
+        .routes(routes!(undelete::list))
+        .routes(routes!(undelete::space))
+        .routes(routes!(undelete::template))
+        .routes(routes!(undelete::user))
         .routes(routes!(variables::list))
         .routes(routes!(variables::set, variables::delete))
         .routes(routes!(groups::list, groups::create))

@@ -89,7 +89,10 @@ impl Request {
             Self::Status
             | Self::Overview
             | Self::Drain { .. }
-            | Self::Data(DataRequest::Changes { .. }) => return None,
+            | Self::Data(DataRequest::Changes { .. } | DataRequest::Rewind { dry_run: true, .. }) =>
+            {
+                return None;
+            }
             Self::JoinToken => ("invite-server", ""),
             Self::Remove { server, .. } => ("remove-server", server),
             Self::RotateKey | Self::FinishKeyRotation { .. } => ("rotate-server-key", ""),
@@ -100,6 +103,7 @@ impl Request {
             Self::SignIn(name) => ("create-sign-in-link", name),
             Self::Data(DataRequest::Import { .. }) => ("import-data", ""),
             Self::Data(DataRequest::Revert { doc, .. }) => ("revert-change", doc),
+            Self::Data(DataRequest::Rewind { .. }) => ("revert-data", ""),
         })
     }
 
@@ -108,7 +112,11 @@ impl Request {
         matches!(
             self,
             Self::Drain { .. }
-                | Self::Data(DataRequest::Import { .. } | DataRequest::Changes { .. })
+                | Self::Data(
+                    DataRequest::Import { .. }
+                        | DataRequest::Changes { .. }
+                        | DataRequest::Rewind { .. }
+                )
         )
     }
 

@@ -20,11 +20,14 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use knot_core::{id::Author, net::identity::Identity, replica::Replica, store, with_causes};
+use knot_core::{
+    id::Author, net::identity::Identity, replica::Replica, secrets::Keyring, store, with_causes,
+};
 
 use crate::{
     config::Config,
     control::{self, DataReply, DataRequest, Reply, Request},
+    undo::{RewindOptions, rewind},
 };
 
 pub(crate) use database::{Database, create, open, open_or_salvage};
@@ -160,6 +163,12 @@ pub(crate) async fn handle(
         DataRequest::Revert { doc, before } => {
             let author = Author::Server(identity.server);
             audit::revert(replica, &doc, &before, author).await.map(DataReply::Reverted)
+        }
+        DataRequest::Rewind { time, heads, dry_run, delete_newer } => {
+            let heads = heads.as_deref().map(audit::read_heads).transpose()?.unwrap_or_default();
+            let keyring = Keyring::new(replica.clone(), identity.sealing.clone());
+            let options = RewindOptions { dry_run, delete_newer };
+            Ok(DataReply::Rewound(rewind(&keyring, time, &heads, options).await))
         }
     }
 }

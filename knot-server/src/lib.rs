@@ -21,3 +21,4 @@ pub mod pages;
 pub mod ports;
 mod ssh;
 pub mod telemetry;
+pub mod undo;

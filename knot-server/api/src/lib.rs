@@ -19,6 +19,7 @@ pub use self::size::size;
 pub use self::space_backups::*;
 pub use self::spaces::*;
 pub use self::templates::*;
+pub use self::undelete::*;
 pub use self::users::*;
 pub use self::volumes::*;
 
@@ -37,6 +38,7 @@ mod space_backups;
 mod spaces;
 mod templates;
 pub mod terminals;
+mod undelete;
 mod users;
 mod volumes;
 

@@ -11,7 +11,7 @@ use super::host_policy;
 use super::{
     activity, authorities, backups, cp, groups, keys, limits, login, notifications, offers,
     port_forward, ports, providers, roles, sessions, spaces, ssh_config, ssh_dial, templates,
-    tokens, users, variables, volumes,
+    tokens, undelete, users, variables, volumes,
 };
 
 const AFTER_HELP: &str = "\
@@ -117,6 +117,8 @@ pub(crate) enum Command {
     /// Show who did what: changes, sign-ins and refused requests
     #[command(after_help = activity::HELP)]
     Activity(activity::Activity),
+    /// Bring back a deleted space, template or user, or list them
+    Undelete(undelete::Undelete),
     /// Manage the channels that receive alarms: webhooks, email and heartbeats
     #[command(subcommand, visible_alias = "channels")]
     Channel(notifications::Command),

@@ -60,6 +60,7 @@ mod text;
 mod time;
 mod tokens;
 mod tty;
+mod undelete;
 mod update;
 mod users;
 mod variables;
@@ -118,6 +119,7 @@ async fn run(arguments: Arguments) -> Result<u8, Failure> {
         Command::Limits(own) => limits::run(&context, own).await,
         Command::HostPolicy(command) => host_policy::run(&context, command).await,
         Command::Activity(options) => activity::run(&context, options).await,
+        Command::Undelete(options) => undelete::run(&context, options).await,
         Command::Channel(command) => notifications::run(&context, command).await,
         Command::Notify(notify) => notifications::notify(&context, notify).await,
         Command::Key(command) => keys::run(&context, command).await,

@@ -164,6 +164,7 @@ pub(super) async fn reconcile(context: Arc<Context>) {
             if !context.freshness.now().may_act() {
                 return Ok(());
             }
+            pass_to_undeleted(&context).await?;
             let volumes = EngineVolumes::refresh(&context).await;
             apply_documents(&context, &volumes).await?;
             remove_deleted(&context).await?;
@@ -297,6 +298,26 @@ async fn discard(
                 change(context, volume.id(), forget).await?;
             }
             Err(error) => fail(context, volume.id(), &error).await?,
+        }
+    }
+    Ok(())
+}
+
+/// Passes the volumes of deleted spaces to the undeleted spaces that reattach them. The old documents
+/// are deleted, without removing anything from the engine.
+async fn pass_to_undeleted(context: &Context) -> Result<(), EditError> {
+    let replica = &context.replica;
+    for new in replica.list::<Volume>() {
+        let Some(reattach) = new.reattach else { continue };
+        let Some(deleted) = replica.get(new.space).and_then(|space| space.predecessor()) else {
+            continue;
+        };
+        let old = Volume::id_of(deleted, &new.name);
+        let held = status(context, old);
+        if held.engine_id == Some(reattach.engine.to_string()) {
+            change(context, new.id(), |status| *status = held).await?;
+            replica.delete(old, Author::Server(context.me)).await?;
+            change(context, old, |status| *status = VolumeStatus::default()).await?;
         }
     }
     Ok(())

@@ -30,6 +30,8 @@ pub(super) struct Index {
     /// Deleted spaces whose content this server never had, with the time of deletion. They may have
     /// had any name.
     nameless: BTreeMap<Uuid, Timestamp>,
+    /// Deleted spaces that continue under another id. They do not make their name ambiguous.
+    undeleted: BTreeSet<Uuid>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -76,6 +78,7 @@ impl Index {
             stored: HashMap::new(),
             homes: BTreeMap::new(),
             nameless: BTreeMap::new(),
+            undeleted: BTreeSet::new(),
         };
         for space in replica.list::<Space>().iter().chain(&replica.all_deleted()) {
             index.refresh(replica, space.id());
@@ -194,6 +197,7 @@ impl Index {
         let since = Timestamp::now().0.saturating_sub(NAME_RETENTION_MILLIS);
         self.spaces
             .get(&id)
+            .filter(|_| !self.undeleted.contains(&id))
             .filter(|entry| entry.deleted_at.is_none_or(|deleted_at| deleted_at.0 >= since))
     }
 
@@ -215,6 +219,7 @@ impl Index {
         let learned = || replica.deletion_learned(id).unwrap_or_default();
         let deleted_at = replica.tombstone(id).map(|_| learned());
         let space = replica.get(id).or_else(|| replica.deleted(id));
+        self.undeleted.extend(space.as_ref().and_then(Doc::predecessor).map(Id::uuid));
         let entry = space.map(|space| Entry::new(&space, deleted_at));
         // Most edits change nothing here. The display names of the owner's spaces then stay cached.
         if entry.is_some() && self.spaces.get(&id.uuid()) == entry.as_ref() {

@@ -38,6 +38,9 @@ pub(crate) fn of<E: Entity, S: Ord + Clone>(
     let since = Timestamp::now().0 - NAME_RETENTION_MILLIS;
     let mut deleted = replica.all_deleted::<E>();
     deleted.retain(|doc| replica.deletion_learned(doc.id()).is_some_and(|at| at.0 >= since));
+    // To users, an undeleted document is the same one.
+    let undeleted: Vec<_> = live.iter().chain(&deleted).filter_map(Doc::predecessor).collect();
+    deleted.retain(|doc| !undeleted.contains(&doc.id()));
     let deleted = deleted.iter().map(|doc| named(doc, Status::RecentlyDeleted));
     Names::new(live.iter().map(|doc| named(doc, Status::Live)).chain(deleted))
 }

@@ -79,6 +79,8 @@ codes! {
     TemplateRetired = "template_retired", CONFLICT, "The template is retired";
     /// The user owns spaces or volumes.
     UserInUse = "user_in_use", CONFLICT, "The user owns spaces";
+    /// The home has not finished removing the space.
+    StillDeleting = "still_deleting", CONFLICT, "The space is still being deleted";
     /// A template is restricted to this group.
     GroupInUse = "group_in_use", CONFLICT, "The group is in use";
     /// No reachable server has the engine.

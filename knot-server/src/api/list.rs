@@ -61,6 +61,7 @@ macro_rules! lists {
 lists! {
     "/api/v1/authorities", "/api/v1/me/keys": SshKeys { keys: SshKey } by ["fingerprint"];
     "/api/v1/channels": Channels { channels: Channel } by ["name"];
+    "/api/v1/deleted": DeletedList { deleted: Deleted } by ["deleted", "id"];
     "/api/v1/groups": Groups { groups: Group } by ["name"];
     "/api/v1/me/offers": Offers { offers: Offer } by ["name", "space"];
     "/api/v1/providers": Providers { providers: Provider } by ["name"];

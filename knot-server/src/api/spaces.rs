@@ -282,7 +282,7 @@ pub(super) async fn stop(
         .await
 }
 
-/// Deletes a space permanently, with all volumes that are not marked to be kept.
+/// Deletes a space, with all volumes that are not marked to be kept.
 #[utoipa::path(
     delete, path = "/spaces/{space}", tag = "spaces", responses((status = 204)),
     params(("space" = String, Path, description = "The space's name or id."))

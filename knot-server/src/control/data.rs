@@ -2,8 +2,10 @@
 
 use std::path::PathBuf;
 
-use knot_core::id::ServerId;
+use knot_core::{clock::Timestamp, id::ServerId};
 use serde::{Deserialize, Serialize};
+
+use crate::undo::Rewound;
 
 /// A request that needs only a server's database.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -26,6 +28,17 @@ pub enum DataRequest {
         /// The first hex digits of the change's hash, at least 8.
         before: String,
     },
+    /// Return the cluster's documents to their state at a time.
+    Rewind {
+        /// The time.
+        time: Timestamp,
+        /// Absolute path of a file with heads at that time, as the CBOR of a list of `DocHeads`.
+        heads: Option<PathBuf>,
+        /// Whether to only report the result.
+        dry_run: bool,
+        /// Whether to delete the documents that were created later.
+        delete_newer: bool,
+    },
 }
 
 /// A reply to a [`DataRequest`].
@@ -38,6 +51,8 @@ pub enum DataReply {
     Changes(Changes),
     /// Replies to [`DataRequest::Revert`].
     Reverted(Reverted),
+    /// Replies to [`DataRequest::Rewind`].
+    Rewound(Rewound),
 }
 
 /// Result of an import.

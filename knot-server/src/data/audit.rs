@@ -1,15 +1,24 @@
 //! Lists what a server changed on its own behalf, and reverts changes.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    fmt::Display,
+    path::Path,
+};
 
 use knot_core::{
     doc::history::{Change as Written, History},
     id::{Author, ChangeHash, DocId, Id, ServerId},
     model::Server,
     replica::{ChangeKind, HistoryError, Replica, ServerChange},
+    sync::DocHeads,
+    wire,
 };
 
-use crate::control::{Change, Changes, Reverted};
+use crate::{
+    control::{Change, Changes, Reverted},
+    undo::{self, Extent},
+};
 use knot_core::with_causes;
 
 /// Number of changes that are listed.
@@ -42,6 +51,7 @@ pub(super) async fn changes(replica: &Replica, server: &str) -> Result<Changes, 
 }
 
 /// Returns a document to its state before a change: the state that the author of the change saw.
+/// It restores no access, and lowers no term.
 ///
 /// # Errors
 /// There is no such document or change, or the document could not be written.
@@ -57,7 +67,9 @@ pub(super) async fn revert(
     let change = held.find(doc, before)?;
     let parents = held.parents(change);
     let others = history.len().saturating_sub(held.count_up_to(&parents) + 1);
-    let heads = replica.revert_document(doc, &parents, author).await;
+    let then = replica.view_at(doc, &parents).await.map_err(|error| with_causes(&error))?.fields;
+    let writes = move |now: &_| undo::writes(doc.kind, now, &then, Extent::Document);
+    let heads = replica.put_fields(doc, author, writes).await;
     let heads = heads.map_err(|error| with_causes(&error))?;
     let change = change.to_string();
     if heads.iter().all(|head| held.0.contains_key(head)) {
@@ -69,6 +81,14 @@ pub(super) async fn revert(
     let written = newest.into_iter().find(own);
     let fields = written.into_iter().flat_map(|written| written.fields);
     Ok(Reverted { change, fields: fields.map(|(field, _)| printable(&field)).collect(), others })
+}
+
+/// Reads a file with the heads of documents.
+pub(super) fn read_heads(path: &Path) -> Result<BTreeMap<DocId, Vec<ChangeHash>>, String> {
+    let failed = |error: &dyn Display| format!("cannot read {}: {error}", path.display());
+    let bytes = std::fs::read(path).map_err(|error| failed(&error))?;
+    let list: Vec<DocHeads> = wire::decode(&bytes).map_err(|error| failed(&error))?;
+    Ok(list.into_iter().map(|DocHeads { doc, heads }| (doc, heads)).collect())
 }
 
 fn find(replica: &Replica, name: &str) -> Result<ServerId, String> {

@@ -42,4 +42,6 @@ pub struct ActivityRow {
     pub server: String,
     /// The fields that it changed.
     pub fields: Vec<FieldRow>,
+    /// The path of the request that undoes a deletion, if the user may send it.
+    pub undelete: Option<String>,
 }

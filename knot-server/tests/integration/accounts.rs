@@ -14,7 +14,7 @@ mod quota;
 mod resets;
 mod routes;
 pub(crate) mod scim;
-mod second_factor;
+pub(crate) mod second_factor;
 mod sessions;
 mod tokens;
 mod users;
@@ -25,7 +25,7 @@ use uuid::Uuid;
 use crate::api::fixture::{HttpResponse, Server};
 
 /// An SSH key.
-const KEY: &str =
+pub(crate) const KEY: &str =
     "ssh-ed25519 AAAAC3NzaC1lZDI1NTE5AAAAIFG9GJA5ZIS1UXnJFjlmaDKRrRvJEEKjlpXYVSOeVw2x laptop";
 
 /// Signs in with a password, without asking for an API token.

@@ -1,3 +1,5 @@
 //! Tests of disaster recovery.
 
 mod alarms;
+mod rewind;
+mod undelete;

@@ -51,6 +51,7 @@ const PHRASES: &[(&str, &str)] = &[
     ("reset-user", "reset the credentials of user {user}"),
     ("restore-backup", "restore a backup of space {space} of {owner}"),
     ("retire-template", "change whether template {template} is retired"),
+    ("revert-data", "revert the cluster to an earlier time"),
     ("run-command", "run a command in space {space} of {owner}"),
     ("set-default-limits", "set the default limits"),
     ("set-forward", "set the forward on port {port} of space {space} of {owner}"),

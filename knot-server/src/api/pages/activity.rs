@@ -19,6 +19,7 @@ use crate::{
         activity::{Query, read},
         caller::QueryParams,
         types::{Activity, ActivityEntry, ActivityObject, ActivityOutcome, SentencePart},
+        undelete::Bin,
     },
     pages::{ActivityPage, ActivityRow, html},
 };
@@ -48,9 +49,10 @@ pub(super) async fn page(
         format!("user={user}&object={object}&refused={refused}&before={older}")
     });
     let mut days: Vec<(String, Vec<ActivityRow>)> = Vec::new();
+    let bin = Bin::new(&app, &visitor.caller);
     for entry in entries {
         let day: String = entry.time.chars().take(DATE_LEN).collect();
-        let row = row(&app, &visitor.caller, entry);
+        let row = row(&app, &visitor.caller, &bin, entry);
         match days.last_mut() {
             Some((last, rows)) if *last == day => rows.push(row),
             _ => days.push((day, vec![row])),
@@ -62,7 +64,7 @@ pub(super) async fn page(
     caller.answer(page, &CausalityToken::new()).into_response()
 }
 
-fn row(app: &App, caller: &Caller, entry: ActivityEntry) -> ActivityRow {
+fn row(app: &App, caller: &Caller, bin: &Bin<'_>, entry: ActivityEntry) -> ActivityRow {
     let part = |part: &SentencePart<'_>| match part {
         SentencePart::Words(_) => (part.to_string(), String::new()),
         SentencePart::Object(object) => {
@@ -70,6 +72,7 @@ fn row(app: &App, caller: &Caller, entry: ActivityEntry) -> ActivityRow {
         }
     };
     ActivityRow {
+        undelete: bin.path_for(&entry),
         sentence: entry.sentence().iter().map(part).collect(),
         user: entry.user.as_ref().map(|user| user.label().to_owned()).unwrap_or_default(),
         outcome: match entry.outcome {

@@ -25,7 +25,7 @@ pub(in crate::api) struct NewOwner {
     spaces_to: Option<String>,
 }
 
-/// Deletes a user permanently. Requires the permission `users`, and all permissions of the user.
+/// Deletes a user. Requires the permission `users`, and all permissions of the user.
 ///
 /// If the user owns spaces or volumes, the request must name a new owner for them.
 #[utoipa::path(

@@ -13,6 +13,8 @@ use knot_server::{
     data, dev, node,
 };
 
+const NOT_REVERTED: &str = "Removed access stays removed, and a space keeps its home and owner";
+
 /// Message of a failed command, with all its causes.
 pub(crate) struct Failure(pub(crate) String);
 
@@ -159,11 +161,13 @@ pub(crate) async fn revert(config: &Config, doc: String, before: String) -> Resu
     match data::run(config, request).await.map_err(Failure)? {
         DataReply::Reverted(Reverted { change, fields, .. }) if fields.is_empty() => {
             println!("{doc} is already in the state before {change}; nothing was changed");
+            println!("{NOT_REVERTED}");
             Ok(())
         }
         DataReply::Reverted(Reverted { change, fields, others }) => {
             println!("Reverted {doc} to the state before {change}");
             println!("Restored fields: {}", fields.join(", "));
+            println!("{NOT_REVERTED}");
             if others > 0 {
                 println!("This also undid {others} later or concurrent change(s)");
             }

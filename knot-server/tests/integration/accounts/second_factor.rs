@@ -13,7 +13,7 @@ use super::{choose_password, sign_in};
 use crate::api::fixture::{Client, Cluster, HttpResponse, PASSWORD, Server, start_server};
 
 /// An authenticator app.
-pub(super) struct Phone {
+pub(crate) struct Phone {
     totp: Totp,
     recovery_codes: Vec<String>,
 }
@@ -32,7 +32,7 @@ impl Phone {
 
     /// Sets up an app for a user. Returns it with the client, whose session now has a second factor
     /// if it is a browser.
-    pub(super) async fn set_up(client: &Client) -> (Self, Client) {
+    pub(crate) async fn set_up(client: &Client) -> (Self, Client) {
         let mut phone = Self::new();
         let response = client.put("/me/second-factor", phone.request()).await;
         let cookies = response.cookies();
@@ -43,7 +43,7 @@ impl Phone {
 
     /// Returns the code that the app shows now, or the one `later` codes after it. Servers accept
     /// the current code and the next one.
-    pub(super) fn code(&self, later: u64) -> String {
+    pub(crate) fn code(&self, later: u64) -> String {
         let now = u64::try_from(Timestamp::now().0 / 1_000).unwrap();
         self.totp.generate(now + 30 * later).to_string()
     }

@@ -82,6 +82,9 @@ impl Requests {
         if route.path.ends_with("/{backup}/file") {
             path += "?path=home/page.html";
         }
+        if let Some(deleted) = path.strip_suffix("/undelete") {
+            self.root.delete(deleted).await.ok();
+        }
         let object = |name: &str| objects.get(name).cloned().unwrap_or_default();
         let body = self.body(route, object, client).await;
         let request = client.request(route.method.clone(), &path);

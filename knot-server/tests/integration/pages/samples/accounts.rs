@@ -184,6 +184,7 @@ fn activity() -> ActivityPage {
         address: text(),
         server: text(),
         fields: vec![field],
+        undelete: Some(text()),
     };
     ActivityPage {
         chrome: chrome(),

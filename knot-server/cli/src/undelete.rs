@@ -1,0 +1,72 @@
+//! `knot undelete`: lists deleted spaces, templates and users, and brings one of them back.
+
+use std::time::Duration;
+
+use clap::Args;
+use reqwest::Method;
+
+use super::client::{ApiResponse, EMPTY};
+use super::context::Context;
+use super::failure::Failure;
+use super::progress::Progress;
+use super::text::{clean, table};
+use super::time::age;
+use knot_api::{Deleted, DeletedList, Undeleted};
+
+/// How long to wait for the home of a deleted space to stop it and back it up.
+const MAX_WAIT: Duration = Duration::from_secs(10 * 60);
+/// How often to repeat the request during that wait.
+const RETRY_INTERVAL: Duration = Duration::from_secs(1);
+
+#[derive(Debug, Args)]
+pub(crate) struct Undelete {
+    /// Kind of the deleted object [default: list all that you can undelete]
+    #[arg(value_parser = ["space", "template", "user"], requires = "name")]
+    kind: Option<String>,
+    /// Name or id that it had
+    name: Option<String>,
+}
+
+/// Runs the command.
+pub(crate) async fn run(context: &Context, options: Undelete) -> Result<(), Failure> {
+    let Some((kind, name)) = options.kind.zip(options.name) else { return list(context).await };
+    let response = undelete(context, &kind, &name).await?;
+    context.output.show(&response.raw, |_| {
+        let Undeleted { name, notes, .. } = response.value;
+        let lines = [format!("Undeleted {kind} {name}.")].into_iter().chain(notes);
+        lines.map(|line| clean(&line) + "\n").collect()
+    })
+}
+
+async fn undelete(
+    context: &Context,
+    kind: &str,
+    name: &str,
+) -> Result<ApiResponse<Undeleted>, Failure> {
+    let (client, progress) = (context.client()?, Progress::new(name, context.shows_progress()));
+    loop {
+        match client.send(Method::POST, &[&format!("{kind}s"), name, "undelete"], EMPTY).await {
+            Err(failure) if failure.has_code("still_deleting") && progress.elapsed() < MAX_WAIT => {
+                progress.report("waiting for its home to complete the deletion");
+                tokio::time::timeout(RETRY_INTERVAL, progress.run()).await.ok();
+            }
+            result => return result,
+        }
+    }
+}
+
+async fn list(context: &Context) -> Result<(), Failure> {
+    let response: ApiResponse<DeletedList> = context.client()?.get(&["deleted"]).await?;
+    context.output.show(&response.raw, |colour| {
+        if response.value.deleted.is_empty() {
+            return "There is nothing that you can undelete\n".to_owned();
+        }
+        let row = |Deleted { kind, id, name, deleted, owner, files }| {
+            let deleted = format!("{} ago", age(&deleted, response.now));
+            [kind, name, owner.unwrap_or_default(), deleted, files.unwrap_or_default(), id]
+                .map(Into::into)
+        };
+        let rows = response.value.deleted.into_iter().map(row).collect();
+        table(["KIND", "NAME", "OWNER", "DELETED", "FILES", "ID"], rows, colour)
+    })
+}

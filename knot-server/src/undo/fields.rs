@@ -1,0 +1,107 @@
+//! Decides which fields of a document may return to an earlier value. These are pure functions.
+//!
+//! Going back never restores access that was removed, and never lowers a term: the space would run on
+//! two servers.
+
+use std::sync::LazyLock;
+
+use knot_core::{
+    id::Kind,
+    model,
+    replica::difference,
+    schema::{Field, FieldValue, Fields, MergeRule, Scalar, Schema},
+};
+
+static SCHEMA: LazyLock<Schema> = LazyLock::new(model::schema);
+
+/// The changes that an operator wants to undo.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Extent {
+    /// Those of one document, for example by an intruder. Credentials from these changes are removed.
+    Document,
+    /// Those of the whole cluster. Users keep their current credentials, so that they can sign in.
+    Cluster,
+}
+
+/// The treatment of a field that has changed.
+enum Rule {
+    /// It gets its earlier value.
+    Restore,
+    /// It grants access. A new or changed value is removed, and a removed one stays so.
+    OnlyRemove,
+    /// It ends access, or opens old data. A removed value returns, and a new one stays.
+    OnlyAdd,
+    Keep,
+}
+
+fn rule(kind: Kind, field: &str, extent: Extent) -> Rule {
+    match (kind.as_str(), field) {
+        ("user", "passwords" | "keys" | "passkeys" | "recovery_codes") => match extent {
+            Extent::Document => Rule::OnlyRemove,
+            Extent::Cluster => Rule::Keep,
+        },
+        ("user", "totp" | "ended_sessions" | "external_id")
+        | ("space", "template_heads" | "variables_seen") => Rule::Keep,
+        ("user", "disabled" | "resets" | "sign_outs")
+        | ("role", "second_factor")
+        | ("server" | "session-key", "retired" | "compromised")
+        | ("backups", "volume_keys") => Rule::OnlyAdd,
+        _ => match SCHEMA.rule(kind, field) {
+            MergeRule::Register => Rule::Restore,
+            MergeRule::RemovalWins => Rule::OnlyRemove,
+            MergeRule::LargestWins => Rule::Keep,
+        },
+    }
+}
+
+/// Returns the values that bring a document as close to `then` as is safe. Null removes a key.
+pub(crate) fn writes(kind: Kind, now: &Fields, then: &Fields, extent: Extent) -> Fields {
+    let allowed = |(key, value): (String, Scalar)| match rule(kind, field_of(&key), extent) {
+        Rule::Restore => Some((key, value)),
+        Rule::OnlyRemove => now.contains_key(&key).then_some((key, Scalar::Null)),
+        Rule::OnlyAdd => {
+            (!matches!(value, Scalar::Null | Scalar::Bool(false))).then_some((key, value))
+        }
+        Rule::Keep => None,
+    };
+    difference(now, then).into_iter().filter_map(allowed).collect()
+}
+
+/// Returns the field that a key belongs to.
+pub(super) fn field_of(key: &str) -> &str {
+    key.split_once('/').map_or(key, |(field, _)| field)
+}
+
+pub(super) fn set<E, T: FieldValue>(fields: &mut Fields, field: Field<E, T>, value: T) {
+    fields.insert(field.key().to_owned(), value.to_scalar());
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Parses `KEY=VALUE` pairs. A key without a value is null.
+    fn fields(text: &str) -> Fields {
+        let pair = |pair: &str| match pair.split_once('=') {
+            Some((key, value)) => (key.to_owned(), Scalar::Text(value.to_owned())),
+            None => (pair.to_owned(), Scalar::Null),
+        };
+        text.split_whitespace().map(pair).collect()
+    }
+
+    #[test]
+    fn going_back_neither_restores_access_nor_lowers_a_term() {
+        for (kind, then, now, expected) in [
+            ("space", "placement=1 note=a", "placement=2 note=b", "note=a"),
+            ("space", "shares/anna=1", "shares/bert=1", "shares/bert"),
+            ("space", "port_access/80=public", "port_access/80=signed-in", "port_access/80"),
+            ("user", "passwords/0=old", "resets/x=1 passwords/1=new", "passwords/1"),
+            ("user", "disabled/x=left", "disabled/y=stolen totp/0=app", "disabled/x=left"),
+            ("role", "", "second_factor/x=1", ""),
+            ("server", "", "retired/key=1 compromised=1", ""),
+        ] {
+            let written = writes(Kind::new(kind), &fields(now), &fields(then), Extent::Document);
+            assert_eq!(written, fields(expected), "{now}");
+        }
+    }
+}

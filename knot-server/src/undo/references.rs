@@ -1,0 +1,99 @@
+//! Replaces the ids of deleted documents by those under which they were undeleted.
+
+use std::collections::BTreeMap;
+
+use knot_core::{
+    id::{Author, Id},
+    model::{Group, Space, Template, User, Variable, Volume},
+    replica::{CausalityToken, Doc, EditError, Replica, difference},
+    schema::{Entity, Fields, Scalar},
+};
+use uuid::Uuid;
+
+use super::fields::field_of;
+
+/// The fields whose keys or values contain ids, between slashes.
+const REFERENCES: &[&str] = &[
+    "depends_on",
+    "forwards",
+    "members",
+    "offers",
+    "owner",
+    "ownership",
+    "port_access",
+    "shares",
+    "space",
+    "template",
+];
+
+/// The new id of each undeleted document, by its old one.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Successors(BTreeMap<Uuid, Uuid>);
+
+impl Successors {
+    /// Finds all undeleted documents, including those that were deleted again.
+    pub(crate) fn read(replica: &Replica) -> Self {
+        fn of<E: Entity>(replica: &Replica) -> Vec<(Uuid, Uuid)> {
+            let all = replica.list::<E>().into_iter().chain(replica.all_deleted());
+            all.filter_map(|doc| Some((doc.predecessor()?.uuid(), doc.id().uuid()))).collect()
+        }
+        let kinds = [of::<Space>, of::<Template>, of::<User>, of::<Variable>];
+        Self(kinds.iter().flat_map(|of| of(replica)).collect())
+    }
+
+    pub(crate) fn add<E>(&mut self, old: Id<E>, new: Id<E>) {
+        self.0.insert(old.uuid(), new.uuid());
+    }
+
+    /// Returns the last id that a document has had.
+    pub(crate) fn latest<E>(&self, id: Id<E>) -> Id<E> {
+        let chain = std::iter::successors(self.0.get(&id.uuid()), |id| self.0.get(id));
+        chain.take(self.0.len()).last().map_or(id, |last| Id::from_uuid(*last))
+    }
+
+    /// Returns the fields of a document, with the latest id in each reference.
+    pub(crate) fn follow(&self, fields: &Fields) -> Fields {
+        let part = |part: &str| {
+            part.parse().map_or_else(|_| part.to_owned(), |id| self.latest::<()>(id).to_string())
+        };
+        let text = |text: &str| text.split('/').map(part).collect::<Vec<_>>().join("/");
+        let entry = |(key, value): (&String, &Scalar)| match value {
+            _ if !REFERENCES.contains(&field_of(key)) => (key.clone(), value.clone()),
+            Scalar::Text(value) => (text(key), Scalar::Text(text(value))),
+            _ => (text(key), value.clone()),
+        };
+        fields.iter().map(entry).collect()
+    }
+
+    /// Updates the references in all live documents. After a failure, it can be repeated.
+    pub(crate) async fn redirect(
+        &self,
+        replica: &Replica,
+        author: Author,
+    ) -> Result<CausalityToken, EditError> {
+        let mut volumes = replica.list::<Volume>();
+        // The id of a declared volume derives from its space, so the new space has another document.
+        volumes.retain(|volume| !volume.is_declared(volume.id()));
+        let mut token = self.redirect_in(replica, volumes, author).await?;
+        token.extend(&self.redirect_in(replica, replica.list::<Space>(), author).await?);
+        token.extend(&self.redirect_in(replica, replica.list::<Group>(), author).await?);
+        Ok(token)
+    }
+
+    async fn redirect_in<E: Entity>(
+        &self,
+        replica: &Replica,
+        documents: Vec<Doc<E>>,
+        author: Author,
+    ) -> Result<CausalityToken, EditError> {
+        let mut token = CausalityToken::new();
+        for doc in documents {
+            if self.follow(doc.fields()) != *doc.fields() {
+                let (id, successors) = (doc.id().into(), self.clone());
+                let writes = move |now: &_| difference(now, &successors.follow(now));
+                token.add(id, &replica.put_fields(id, author, writes).await?);
+            }
+        }
+        Ok(token)
+    }
+}

@@ -1,0 +1,153 @@
+//! Undeleting spaces with their files, templates and users.
+
+use knot_test_support::wait::eventually;
+use serde_json::json;
+
+use crate::{
+    accounts::{scim::Directory, second_factor::Phone},
+    api::fixture::{Cluster, PASSWORD, start_server},
+    e2e::browser::Browser,
+    ssh::client::stdout,
+    three::fixture::{TestCluster, path},
+};
+
+const TEMPLATE: &str = "
+name: vault
+platform: local
+volumes: {data: /data}
+parameters: {token: {type: secret}}
+environment: {TOKEN: '${{ .param.token }}'}
+";
+
+fn knot(cluster: &TestCluster, n: usize, arguments: &[&str]) -> String {
+    stdout(&cluster.client(n).args(arguments).output().unwrap(), &arguments.join(" "))
+}
+
+/// Starts a space, and runs a shell command in it.
+fn run_in(cluster: &TestCluster, space: &str, line: &str) -> String {
+    knot(cluster, 0, &["space", "start", space]);
+    knot(cluster, 0, &["space", "exec", space, "--", "sh", "-c", line])
+}
+
+/// Creates the space `db` at alpha, with a secret and two files. Returns its id.
+fn create_db(cluster: &TestCluster) -> String {
+    cluster.apply(0, TEMPLATE);
+    let db = json!({"name": "db", "template": "vault", "server": "alpha", "parameters": {"token": "secret"}});
+    let id = cluster.post(0, "/spaces", db).ok()["id"].as_str().unwrap().to_owned();
+    run_in(cluster, "db", "echo home > ~/file; echo volume > ~/data/file");
+    id
+}
+
+/// `undelete-complete`: a space is undeleted through two servers, after its volumes were removed and its
+/// name was taken.
+#[test]
+fn undelete_complete() {
+    let cluster = TestCluster::start_custom(2, |_, server| {
+        server.settings.insert_str(0, "volume_retention_hours = 0\n")
+    });
+    let [store, kit] = ["store", "kit"].map(|name| cluster.directory.path().join(name));
+    cluster.servers[0].succeed(&["backup", "setup", path(&store), "--kit", path(&kit)]);
+    let old = create_db(&cluster);
+    knot(&cluster, 0, &["space", "create", "web", "--template", "shell"]);
+    let admin = cluster.admin(0);
+    cluster.block_on(admin.patch("/spaces/web", json!({"depends_on": ["db"]}))).ok();
+    cluster
+        .block_on(admin.put("/spaces/web/forwards/5432", json!({"space": "db", "port": 5432})))
+        .ok();
+    cluster.delete_space(0, &old).ok();
+    knot(&cluster, 0, &["space", "create", "db", "--template", "shell"]);
+    eventually("the volume to be removed", || {
+        (cluster.get(0, "/volumes").ok()["volumes"] == json!([])).then_some(())
+    });
+    eventually("beta to list the space", || {
+        knot(&cluster, 1, &["undelete"]).contains("backup of").then_some(())
+    });
+
+    for n in 0..2 {
+        assert!(
+            knot(&cluster, n, &["undelete", "space", "db"]).starts_with("Undeleted space db-2.")
+        );
+    }
+    assert_eq!(cluster.get(1, "/spaces").ok()["spaces"].as_array().unwrap().len(), 3);
+    assert_eq!(cluster.space(0, "db-2")["desired"], "stopped");
+    assert_eq!(cluster.space(0, "web")["depends_on"], json!(["db-2"]));
+    assert!(cluster.text(0, "/spaces/web/ports").contains("db-2"));
+    assert_eq!(
+        run_in(&cluster, "db-2", "cat ~/file ~/data/file; echo $TOKEN"),
+        "home\nvolume\nsecret\n"
+    );
+}
+
+#[test]
+fn without_backups_a_space_gets_the_volumes_that_still_exist() {
+    let cluster = TestCluster::start_custom(1, |_, _| ());
+    create_db(&cluster);
+    for _ in 0..2 {
+        cluster.delete_space(0, "db").ok();
+        let output = knot(&cluster, 0, &["undelete", "space", "db"]);
+        assert!(output.contains("volumes, without the home directory"), "{output}");
+        eventually("the old document of the volume to be deleted", || {
+            (cluster.get(0, "/volumes").ok()["volumes"].as_array()?.len() == 1).then_some(())
+        });
+    }
+    assert_eq!(run_in(&cluster, "db", "cat ~/data/file; echo $TOKEN"), "volume\nsecret\n");
+}
+
+#[tokio::test]
+async fn both_sides_of_a_partition_undelete_the_same_user_with_her_shares_and_second_factor() {
+    let mut cluster = Cluster::start().await;
+    let [root, at_b] = cluster.admins().await;
+    let (phone, _) = Phone::set_up(&cluster.a.create_user("anna").await).await;
+    root.create_template("rust").await;
+    root.create_space("web", "rust").await;
+    root.post("/spaces/web/shares", json!({"user": "anna"})).await.ok();
+    root.delete("/users/anna").await.ok();
+    cluster.partition().await;
+    let first = root.post("/users/anna/undelete", json!({})).await.ok();
+    assert_eq!(at_b.post("/users/anna/undelete", json!({})).await.ok(), first);
+    cluster.heal().await;
+
+    let mut anna = cluster.a.anonymous();
+    let credentials = || json!({"user": "anna", "password": PASSWORD, "code": phone.code(1)});
+    anna.post("/sign-in", credentials()).await.problem("forbidden");
+    root.post("/users/anna/enable", json!({})).await.ok();
+    anna.cookies = anna.post("/sign-in", credentials()).await.cookies();
+    anna.get("/spaces/web").await.ok();
+    root.delete("/spaces/web").await.ok();
+    assert_eq!(anna.get("/deleted").await.ok()["deleted"], json!([]));
+}
+
+#[tokio::test]
+async fn an_undeleted_user_has_the_id_that_the_provider_would_create_next() {
+    let mut cluster = Cluster::start().await;
+    let [root, at_b] = cluster.admins().await;
+    let directory = Directory::add(&root).await;
+    let old = directory.create_user("anna").await;
+    directory.delete(&format!("Users/{old}")).await.ok();
+    cluster.partition().await;
+    let (new, undelete) = (directory.create_user("anna").await, format!("/users/{old}/undelete"));
+    root.post(&undelete, json!({})).await.problem("name_taken");
+    assert_eq!(at_b.post(&undelete, json!({})).await.ok()["id"], new);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn buttons_in_the_activity_log_undelete_a_template_and_then_its_space() {
+    let Some(mut browser) = Browser::start().await else { return };
+    let server = start_server().await;
+    let root = server.root().await;
+    root.create_template("rust").await;
+    root.create_space("web", "rust").await;
+    root.delete("/spaces/web").await.ok();
+    root.delete("/templates/rust").await.ok();
+    root.post("/spaces/web/undelete", json!({})).await.problem("not_found");
+    browser.sign_in_as(&server.url(""), "root", PASSWORD).await;
+    browser.open(&server.url("/activity")).await;
+    for object in ["template rust", "space web"] {
+        browser.loaded("[data-action=undelete]").await;
+        browser.click("[data-action=undelete] button").await;
+        browser
+            .until(&format!("document.body.innerText.includes('root undeleted {object}')"))
+            .await;
+    }
+    root.delete("/templates/rust").await.problem("template_in_use");
+}
