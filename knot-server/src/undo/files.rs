@@ -2,7 +2,6 @@
 
 use std::fmt;
 
-use knot_backups::volumes::catalogue;
 use knot_core::{
     id::ServerId,
     model::{
@@ -11,7 +10,7 @@ use knot_core::{
     },
     replica::{Doc, Replica},
 };
-use knot_spaces::{drivers::Platform, engine_id};
+use knot_spaces::{drivers::Platform, engine_id, last_backup};
 
 use super::{Plan, fields::set};
 
@@ -33,11 +32,12 @@ impl Files {
             replica.record(space.id(), space.placement.server).unwrap_or_default();
         let is_local = status.driver.parse() == Ok(Platform::Local);
         let is_final = |snapshot: &Snapshot| {
-            snapshot.generation >= status.generation
+            snapshot.space == space.id()
+                && snapshot.generation >= status.generation
                 && matches!(snapshot.reason, BackupReason::Stopped | BackupReason::Deleted)
         };
         let volumes = volumes(replica, space);
-        match backup(replica, space) {
+        match last_backup(replica, space) {
             // If both have the same files, the backup is safer: the home may be removing the volumes.
             Some(snapshot) if is_final(&snapshot) || is_local || volumes.is_empty() => {
                 Self::Backup(snapshot)
@@ -77,19 +77,6 @@ impl fmt::Display for Files {
             Self::Volumes { is_local: false, .. } => f.write_str("volumes"),
             Self::None => f.write_str("none"),
         }
-    }
-}
-
-/// Returns the newest snapshot of the space's last files, or else the one that they were to come from.
-fn backup(replica: &Replica, space: &Doc<Space>) -> Option<Snapshot> {
-    let own = catalogue::latest(replica, space.id());
-    let is_current = own.as_ref().is_some_and(|own| own.files_of == space.volumes_reset_at);
-    match &space.fill.source {
-        Source::Snapshot(origin) if !is_current => catalogue::all(replica)
-            .into_iter()
-            .find(|snapshot| snapshot.reference == *origin)
-            .or(own),
-        _ => own,
     }
 }
 
