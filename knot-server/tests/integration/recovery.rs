@@ -3,3 +3,4 @@
 mod alarms;
 mod rewind;
 mod undelete;
+mod volumes;

@@ -9,7 +9,7 @@ use knot_core::{
     agent::files::{Entry, Item, Kind, Stamp},
     clock::Timestamp,
     generation::Generation,
-    model::{BackupFailure, ObservedState, Snapshot, SpaceBackups, SpaceStatus, Tree},
+    model::{BackupFailure, ObservedState, Role, Snapshot, SpaceBackups, SpaceStatus, Tree},
 };
 use reqwest::Method;
 use serde_json::json;
@@ -90,7 +90,8 @@ async fn only_users_who_may_enter_a_space_read_its_backups() {
     bert.get(&file(&bert.create_space("own", "box").await)).await.problem("not_found");
 
     root.put("/roles/watcher", json!({"permissions": ["see-spaces"]})).await.ok();
-    let watcher = server.create_user_with("carl", &["watcher"]).await;
+    let role = server.replica.list::<Role>()[0].id().to_string();
+    let watcher = server.create_user_with("carl", &[&role]).await;
     watcher.get(&file(&space)).await.problem("forbidden");
     let list = format!("/spaces/{space}/backups");
     assert_eq!(watcher.get(&list).await.ok()["backups"][0]["problems"], json!([]));

@@ -3,7 +3,7 @@
 use serde_json::json;
 
 use super::Browser;
-use crate::e2e::fixture::DevCluster;
+use crate::e2e::fixture::{DevCluster, knot_server, path};
 use knot_test_support::wait::eventually;
 
 /// JavaScript expression: whether the page is wider than its window.
@@ -141,4 +141,46 @@ async fn opening_a_port_starts_the_space_and_then_shows_the_page() {
     browser.screenshot("stopped-390.png").await;
     browser.click("a.button").await;
     browser.until("location.pathname === '/cookies'").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_space_is_backed_up_browsed_and_restored_on_its_page() {
+    let Some(mut browser) = Browser::start().await else { return };
+    let (cluster, store) = (DevCluster::start(1), tempfile::tempdir().unwrap());
+    let (kit, data) = (cluster.directory.path().join("kit"), cluster.data(1));
+    let setup = ["backup", "setup", path(store.path()), "--kit", path(&kit), "--data", path(&data)];
+    assert!(knot_server(&setup).status.success());
+    let shell = |script| cluster.knot(1, &["space", "exec", "dev", "--", "sh", "-c", script]);
+    cluster.knot(1, &["space", "create", "dev", "--template", "shell", "--start"]);
+    shell("mkdir src; ln -s src link; printf kept > 'a&b #1.txt'");
+
+    browser.sign_in(&cluster, &format!("{}/spaces/dev", cluster.url(1))).await;
+    browser.set_width(1280).await;
+    let steps = [".tabs a:last-child", "#backups button", "#backups td a", "#files td a"];
+    for (n, control) in steps.into_iter().enumerate() {
+        browser.loaded(control).await;
+        browser.screenshot(&format!("backups-{n}.png")).await;
+        browser.click(control).await;
+    }
+    browser.loaded("a[download]").await;
+    browser.screenshot("backup-files.png").await;
+    let download = "fetch(document.querySelector('a[download]').href).then((file) => file.text())";
+    assert_eq!(browser.value(download).await, "kept");
+
+    shell("rm *.txt");
+    for control in ["#restore button", "#ask-restore[open] [value=go]"] {
+        browser.loaded(control).await;
+        browser.click(control).await;
+    }
+    eventually("the space to restart", || {
+        let space = cluster.json(1, &["space", "show", "dev"]);
+        (space["observed"] == "running" && space["generation"] != "1.1").then_some(())
+    });
+    assert_eq!(shell("cat *.txt"), "kept");
+
+    browser.set_width(390).await;
+    browser.open(&format!("{}/spaces/dev/backups", cluster.url(1))).await;
+    browser.loaded("#backups td").await;
+    browser.screenshot("backups-narrow.png").await;
+    assert_eq!(browser.value(TOO_WIDE).await, false);
 }

@@ -1,0 +1,92 @@
+//! A volume is backed up and restored in the same way on every platform.
+
+use std::{fs, process::Command};
+
+use knot_test_support::{engine::have, nomad::FakeNomad, podman};
+use tokio::runtime::Runtime;
+
+use super::fixture::Site;
+
+const VOLUME: &str = "volumes: {data: /data}";
+
+/// `volume` returns the path under which the running space has its volume.
+fn back_up_and_restore(site: &Site, volume: impl Fn() -> String) {
+    let write = |text: &str| {
+        fs::write(site.path("note"), text).unwrap();
+        site.knot(&format!("cp note dev:{}/note", volume()));
+    };
+    let read = || {
+        site.knot(&format!("cp dev:{}/note read", volume()));
+        fs::read_to_string(site.path("read")).unwrap()
+    };
+    let restore = |reason: &str| {
+        let backup = site.wait_for_backup(reason);
+        site.knot(&format!("backup restore dev --backup {}", backup["id"].as_str().unwrap()));
+    };
+    write("first");
+    site.knot("backup now dev");
+    write("never backed up");
+    restore("requested");
+    assert_eq!(read(), "first");
+    restore("archived");
+    assert_eq!(read(), "never backed up");
+
+    write("last");
+    site.knot("space stop dev");
+    site.wait_for_backup("stopped");
+    site.knot("backup get dev volumes/data/note taken");
+    assert_eq!(fs::read_to_string(site.path("taken")).unwrap(), "last");
+    site.knot("space delete dev");
+}
+
+fn on_container_engine(platform: &str, client: &str, settings: &str) {
+    let shell = |script: String| Command::new("sh").args(["-c", &script]).output().unwrap();
+    let image = format!("localhost/knot-test-{}:1", uuid::Uuid::new_v4());
+    // An empty tar archive is two empty blocks.
+    let import = shell(format!("head -c 1024 /dev/zero | {client} import - {image}"));
+    if !have(platform, import.status.success()) {
+        return;
+    }
+    let site = Site::start(1, settings, platform, &format!("image: {image}\n{VOLUME}"));
+    let home = site.cluster.space(0, "dev")["home_id"].clone();
+    back_up_and_restore(&site, || "/data".to_owned());
+    let volumes = format!("{client} volume ls --quiet --filter label=knot.home={home}");
+    shell(format!("{client} volume rm $({volumes}); {client} rmi {image}"));
+}
+
+#[test]
+fn local() {
+    back_up_and_restore(&Site::local(1, VOLUME), || "data".to_owned());
+}
+
+#[test]
+fn docker() {
+    on_container_engine("docker", "docker", "");
+}
+
+#[test]
+fn podman() {
+    podman::start();
+    let host = podman::address();
+    on_container_engine(
+        "podman",
+        &format!("podman --url {host}"),
+        &format!("[podman]\nhost = \"{host}\"\n"),
+    );
+}
+
+#[test]
+fn nomad() {
+    let (runtime, directory) = (Runtime::new().unwrap(), tempfile::tempdir().unwrap());
+    let nomad = runtime.block_on(FakeNomad::start(directory.path(), b"the server has the agent"));
+    let settings = format!("[nomad]\naddress = \"http://{}\"\n", nomad.address);
+    let site =
+        Site::start(1, &settings, "nomad", &format!("image: knot-conformance-backup:1\n{VOLUME}"));
+    // The fake has no containers: it links to the volume from the directory of each allocation.
+    back_up_and_restore(&site, || {
+        let allocations = fs::read_dir(directory.path().join("nomad/allocations")).unwrap();
+        let links = allocations.map(|entry| entry.unwrap().path().join("data"));
+        let newest = links.max_by_key(|link| link.symlink_metadata().ok()?.modified().ok());
+        newest.unwrap().display().to_string()
+    });
+}
