@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use knot_backups::volumes::{Draft, retention::add};
+use knot_backups::volumes::{Draft, Writer, retention::add};
 use knot_core::{
     clock::Timestamp,
     model::{
@@ -60,10 +60,7 @@ struct Backup<'a> {
 impl Backup<'_> {
     async fn run(&self) -> Result<(), Failure> {
         let mut problems = Vec::new();
-        let draft = match self.is_live() {
-            true => self.read_between_commands(&mut problems).await,
-            false => self.read().await,
-        };
+        let draft = self.read_between_commands(&mut problems).await;
         let is_interrupted = matches!(&draft, Ok(Some(draft)) if draft.is_interrupted());
         if (is_interrupted || draft.is_err()) && self.is_overtaken() {
             return Ok(());
@@ -110,17 +107,21 @@ impl Backup<'_> {
         &self,
         problems: &mut Vec<String>,
     ) -> Result<Option<Draft>, Failure> {
+        // First, so that no paused database waits for the store or for pruning.
+        let writer = self.context.backups.writer().await?;
+        if !self.is_live() {
+            return self.read(writer).await;
+        }
         problems.extend(commands::before(self.context, self.facts).await?);
-        let draft = self.read().await;
+        let draft = self.read(writer).await;
         let after = commands::after(self.context, self.facts).await;
         problems.extend(after.unwrap_or_else(|Failure(why)| Some(why)));
         draft
     }
 
     /// Stores the files in the repository. Returns `None` if the space has no tree.
-    async fn read(&self) -> Result<Option<Draft>, Failure> {
+    async fn read(&self, writer: Writer) -> Result<Option<Draft>, Failure> {
         let Self { context, facts, progress, .. } = self;
-        let writer = context.backups.writer().await?;
         let files =
             match facts.record.queued.first().filter(|_| self.reason == BackupReason::Archived) {
                 Some((_, names)) => archives::open(context, facts.id, names).await?,
