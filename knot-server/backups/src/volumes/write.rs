@@ -124,7 +124,7 @@ async fn read_once(
     source: &dyn Source,
     parent: Option<Parent>,
 ) -> Result<(SnapshotFile, Reading), Error> {
-    // This version of rustic compares inodes only if it is told to ignore them.
+    // This version of rustic compares inodes only with `ignore_inode`.
     let mut options = ParentOptions::default().ignore_inode(true).force(parent.is_none());
     let (indexed, distrusted) = match &parent {
         Some(Parent { reader, unreliable }) => {
