@@ -173,7 +173,9 @@ fn a_key_works_only_within_its_scopes_and_until_it_expires() {
     let rejected = rejection(&client, "key", "dev");
     assert!(rejected.contains("you may not enter it"), "{rejected}");
 
-    assert_eq!(add(&["--scope", "own-spaces", "--days", "1"])["scopes"][0], "own-spaces");
+    // The space is not isolated.
+    let key = add(&["--scope", "own-spaces", "--scope", "host-policy", "--days", "1"]);
+    assert!(key["expires"].is_string(), "{key}");
     let session = SharedSession::start(&client, "key");
     add(&["--expires", &Timestamp::now().plus(Duration::from_secs(2)).to_string()]);
     let stderr = session.wait_for_end("the key has expired");

@@ -140,7 +140,8 @@ impl Requests {
                 self.server.create_user(&name).await;
             }
             "channel" => {
-                self.root.put(&format!("/channels/{name}"), channel()).await.ok();
+                self.root.put("/channels/chat", channel()).await.ok();
+                return "chat".to_owned();
             }
             "group" => {
                 self.root.post("/groups", json!({"name": name})).await.ok();
