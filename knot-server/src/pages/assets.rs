@@ -27,6 +27,7 @@ macro_rules! embed {
 
 const OWN_FILES: &[(&str, &[u8])] = embed![
     "account.js",
+    "activity.js",
     "api.js",
     "busy.js",
     "clipboard.js",

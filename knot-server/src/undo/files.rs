@@ -30,13 +30,13 @@ impl Files {
     pub(crate) fn of(replica: &Replica, space: &Doc<Space>) -> Self {
         let status: SpaceStatus =
             replica.record(space.id(), space.placement.server).unwrap_or_default();
-        let is_local = status.driver.parse() == Ok(Platform::Local);
         let is_final = |snapshot: &Snapshot| {
             snapshot.space == space.id()
                 && snapshot.generation >= status.generation
                 && matches!(snapshot.reason, BackupReason::Stopped | BackupReason::Deleted)
         };
         let volumes = volumes(replica, space);
+        let is_local = volumes.iter().any(|volume| volume.platform.parse() == Ok(Platform::Local));
         match last_backup(replica, space) {
             // If both have the same files, the backup is safer: the home may be removing the volumes.
             Some(snapshot) if is_final(&snapshot) || is_local || volumes.is_empty() => {
