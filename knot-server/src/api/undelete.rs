@@ -11,7 +11,7 @@ use knot_core::{
 
 use super::{
     caller::PathParam,
-    causality::{WithToken, document_token},
+    causality::{WithToken, document_token, tombstone_token},
     list::ListQuery,
     spaces::views::SpaceViews,
     types::{ActivityEntry, ActivityOutcome, Deleted, DeletedList, Undeleted},
@@ -267,6 +267,8 @@ impl<'a> Bin<'a> {
                 )
             }
         };
+        // So the activity log names this document, and not one that refers to it.
+        token.extend(&tombstone_token(old.id().into()));
         let mut successor = Successors::default();
         successor.add(old.id(), id);
         token.extend(&successor.redirect(replica, author).await?);
