@@ -65,7 +65,7 @@ async fn create_member(first: &Path, second: &Path) {
     service.stop().await;
 }
 
-fn open(data: &Path) -> (Service, Replica) {
+pub(crate) fn open(data: &Path) -> (Service, Replica) {
     let store = SqliteStore::open(&data.join("knot.db")).unwrap();
     let server = Identity::load(data).unwrap().server;
     Service::start(server, model::schema(), Box::new(store)).unwrap()

@@ -1,5 +1,7 @@
 //! Undeleting spaces with their files, templates and users.
 
+use knot_backups::{bucket::Location, settings};
+use knot_core::{id::Author, net::identity::Identity, secrets::Keyring};
 use knot_test_support::wait::eventually;
 use serde_json::json;
 
@@ -38,15 +40,33 @@ fn create_db(cluster: &TestCluster) -> String {
     id
 }
 
+/// Gives the cluster a store for the backups of spaces.
+fn set_up_backups(cluster: &mut TestCluster) {
+    cluster.kill(0);
+    let (data, store) = (&cluster.servers[0].data, cluster.directory.path().join("store"));
+    std::fs::create_dir(&store).unwrap();
+    let location = Location { url: path(&store).to_owned(), options: [].into() };
+    cluster.block_on(async {
+        let ((service, replica), identity) =
+            (crate::data::open(data), Identity::load(data).unwrap());
+        let keyring = Keyring::new(replica, identity.sealing);
+        settings::set_up(&keyring, Author::Server(identity.server), &location, [].into())
+            .await
+            .unwrap();
+        service.stop().await;
+    });
+    cluster.run(0);
+    cluster.wait_until_connected();
+}
+
 /// `undelete-complete`: a space is undeleted through two servers, after its volumes were removed and its
 /// name was taken.
 #[test]
 fn undelete_complete() {
-    let cluster = TestCluster::start_custom(2, |_, server| {
+    let mut cluster = TestCluster::start_custom(2, |_, server| {
         server.settings.insert_str(0, "volume_retention_hours = 0\n")
     });
-    let [store, kit] = ["store", "kit"].map(|name| cluster.directory.path().join(name));
-    cluster.servers[0].succeed(&["backup", "setup", path(&store), "--kit", path(&kit)]);
+    set_up_backups(&mut cluster);
     let old = create_db(&cluster);
     knot(&cluster, 0, &["space", "create", "web", "--template", "shell"]);
     let admin = cluster.admin(0);
@@ -70,7 +90,7 @@ fn undelete_complete() {
     }
     assert_eq!(cluster.get(1, "/spaces").ok()["spaces"].as_array().unwrap().len(), 3);
     assert_eq!(cluster.space(0, "db-2")["desired"], "stopped");
-    assert_eq!(cluster.space(0, "web")["depends_on"], json!(["db-2"]));
+    assert_eq!(cluster.space(0, "web")["depends_on"], json!([cluster.space(0, "db-2")["id"]]));
     assert!(cluster.text(0, "/spaces/web/ports").contains("db-2"));
     assert_eq!(
         run_in(&cluster, "db-2", "cat ~/file ~/data/file; echo $TOKEN"),
