@@ -6,9 +6,13 @@ use bytes::Bytes;
 use futures_util::{StreamExt as _, TryStreamExt as _};
 use knot_core::clock::Timestamp;
 use object_store::{
-    ObjectMeta, ObjectStore, ObjectStoreExt as _, PutMode, RetryConfig, aws::AmazonS3Builder,
-    azure::MicrosoftAzureBuilder, gcp::GoogleCloudStorageBuilder, local::LocalFileSystem,
-    path::Path, prefix::PrefixStore,
+    ObjectMeta, ObjectStore, ObjectStoreExt as _, PutMode, RetryConfig,
+    aws::{AmazonS3Builder, Checksum},
+    azure::MicrosoftAzureBuilder,
+    gcp::GoogleCloudStorageBuilder,
+    local::LocalFileSystem,
+    path::Path,
+    prefix::PrefixStore,
 };
 use serde::{Deserialize, Serialize};
 use url::Url;
@@ -16,6 +20,8 @@ use uuid::Uuid;
 
 /// How often a failed request is repeated, and for how long at most.
 const RETRIES: (usize, Duration) = (4, Duration::from_secs(30));
+/// The default of the option `timeout`: enough for a large object on a slow line.
+const REQUEST_TIMEOUT: &str = "2m";
 /// The most objects in a listing.
 const MAX_LISTED: usize = 5_000_000;
 
@@ -106,8 +112,9 @@ impl Bucket {
         let (max_retries, retry_timeout) = RETRIES;
         let retry = RetryConfig { max_retries, retry_timeout, ..RetryConfig::default() };
         macro_rules! build {
-            ($builder:ty) => {{
-                let mut builder = <$builder>::from_env().with_url(url.as_str()).with_retry(retry);
+            ($builder:expr) => {{
+                let mut builder = $builder.with_url(url.as_str()).with_retry(retry);
+                builder = builder.with_config("timeout".parse()?, REQUEST_TIMEOUT);
                 for (key, value) in &location.options {
                     builder = builder.with_config(key.parse()?, value);
                 }
@@ -115,9 +122,10 @@ impl Bucket {
             }};
         }
         let store: Box<dyn ObjectStore> = match url.scheme() {
-            "s3" => build!(AmazonS3Builder),
-            "gs" => build!(GoogleCloudStorageBuilder),
-            "az" => build!(MicrosoftAzureBuilder),
+            // A bucket with object lock requires the checksum.
+            "s3" => build!(AmazonS3Builder::from_env().with_checksum_algorithm(Checksum::SHA256)),
+            "gs" => build!(GoogleCloudStorageBuilder::from_env()),
+            "az" => build!(MicrosoftAzureBuilder::from_env()),
             _ => return Err(invalid()),
         };
         Ok(within(store, Path::from_url_path(url.path()).map_err(|_| invalid())?))

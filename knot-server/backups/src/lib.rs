@@ -1,5 +1,6 @@
 //! Backups in object stores: cluster data in knot's own format, volumes in restic's.
 
 pub mod bucket;
+pub mod cuts;
 pub mod settings;
 pub mod volumes;

@@ -1,0 +1,33 @@
+//! Backups of cluster data.
+//!
+//! A *cut* is everything that one server held at one moment. A *base* stores a complete cut, and a
+//! *log* what has changed since the cut before the last. So one lost log loses nothing. A base and
+//! the logs that follow it form a *series*.
+//!
+//! ```text
+//! cut/TIME-WRITER/base-N.age   the parts of the base
+//! cut/TIME-WRITER/manifest     describes the base, once all parts are stored
+//! cut/TIME-WRITER/log-N.age    the logs
+//! server/SERVER/N.age          a server's identity and configuration
+//! claim/SERVER/NUMBER          says who restored a server
+//! pin/RANDOM                   suspends pruning during a restore
+//! ```
+
+pub mod claim;
+mod error;
+mod format;
+mod kit;
+mod object;
+pub mod read;
+pub mod retention;
+mod series;
+pub mod server_files;
+pub mod status;
+mod write;
+
+pub use error::Error;
+pub use format::{Manifest, Moment};
+pub use kit::Kit;
+pub use object::{Signer, Source, Target, parse_recipient};
+pub use series::{Series, SeriesId};
+pub use write::{Writer, write_base};
