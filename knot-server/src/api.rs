@@ -11,6 +11,7 @@ mod authorities;
 mod body;
 mod caller;
 mod causality;
+mod cluster_backups;
 mod display;
 mod etag;
 mod events;
@@ -245,6 +246,9 @@ fn described() -> (Router<App>, utoipa::openapi::OpenApi) {
         .routes(routes!(volumes::attach::detach))
         .routes(routes!(volumes::discard))
         .routes(routes!(volumes::reattach::reattach))
+        .routes(routes!(cluster_backups::get, cluster_backups::request))
+        .routes(routes!(cluster_backups::schedule))
+        .routes(routes!(cluster_backups::drill))
         .routes(routes!(servers::list))
         .routes(routes!(servers::invite))
         .routes(routes!(servers::delete))

@@ -4,6 +4,7 @@
 //! The server listens on a Unix socket in its data directory, which only the directory's owner can
 //! enter. Each connection carries one request and one reply, each a line of JSON.
 
+mod backups;
 mod data;
 
 use std::{
@@ -20,6 +21,7 @@ use tokio::{
     time::timeout,
 };
 
+pub use self::backups::{BackupReply, BackupRequest};
 pub use self::data::{Change, Changes, DataReply, DataRequest, Import, Reverted};
 use crate::health::Overview;
 
@@ -93,6 +95,7 @@ impl Request {
             {
                 return None;
             }
+            Self::Data(DataRequest::Backups(request)) => (request.action()?, ""),
             Self::JoinToken => ("invite-server", ""),
             Self::Remove { server, .. } => ("remove-server", server),
             Self::RotateKey | Self::FinishKeyRotation { .. } => ("rotate-server-key", ""),
@@ -112,6 +115,7 @@ impl Request {
         matches!(
             self,
             Self::Drain { .. }
+                | Self::Data(DataRequest::Backups(BackupRequest::SetUp(..) | BackupRequest::Prune))
                 | Self::Data(
                     DataRequest::Import { .. }
                         | DataRequest::Changes { .. }

@@ -4,6 +4,7 @@
 //! The commands work whether the server is running or not.
 
 mod audit;
+mod backups;
 mod database;
 mod import;
 mod lock;
@@ -111,7 +112,7 @@ pub enum OpenError {
     /// There is nothing to rebuild the database from.
     #[error(
         "the database is missing or empty, and this server knows no other one: put the database \
-         back, or copy members.json from another server of the cluster; if you changed `store`, run \
+         back, run `knot-server restore`, or copy members.json from another server of the cluster; if you changed `store`, run \
          `knot-server store migrate`"
     )]
     NoSource,
@@ -154,6 +155,10 @@ pub(crate) async fn handle(
         );
     }
     match request {
+        DataRequest::Backups(request) => {
+            let reply = backups::handle(request, identity, replica).await;
+            reply.map(|reply| DataReply::Backups(reply.into())).map_err(|error| error.to_string())
+        }
         DataRequest::Import { folder } => {
             import::import(identity, replica, data, &folder).await.map(DataReply::Imported)
         }

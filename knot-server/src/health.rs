@@ -3,11 +3,15 @@
 //! Each server checks its own [`Readiness`], and publishes the result in its [`Vitals`]. From these and
 //! the replicated data, any server builds an [`Overview`] and explains what is wrong in [`Finding`]s.
 
+mod backups;
 mod findings;
 mod overview;
 mod readiness;
 mod vitals;
 
+use std::time::Duration;
+
+pub use backups::BackupHealth;
 pub use findings::{Finding, Severity};
 pub use overview::{Contact, Overview, ServerOverview, Zone};
 pub(crate) use readiness::Debounce;
@@ -18,4 +22,17 @@ pub(crate) use vitals::{set_drained, was_drained};
 /// Formats a number with its noun, such as `1 space` or `3 spaces`.
 pub fn counted(count: usize, noun: &str) -> String {
     format!("{count} {noun}{}", if count == 1 { "" } else { "s" })
+}
+
+/// Formats a duration with at most two units, such as `0.4 s`, `6 min 20 s` or `3 d`.
+pub fn span(duration: Duration) -> String {
+    let seconds = duration.as_secs();
+    let (large, unit, small, subunit) = match seconds {
+        0..10 if duration.subsec_millis() > 0 => return format!("{:.1} s", duration.as_secs_f64()),
+        0..60 => return format!("{seconds} s"),
+        60..3_600 => (seconds / 60, "min", seconds % 60, "s"),
+        3_600..86_400 => (seconds / 3_600, "h", seconds / 60 % 60, "min"),
+        _ => (seconds / 86_400, "d", seconds / 3_600 % 24, "h"),
+    };
+    if small == 0 { format!("{large} {unit}") } else { format!("{large} {unit} {small} {subunit}") }
 }

@@ -8,6 +8,7 @@
 pub mod access;
 pub mod activity;
 pub mod api;
+pub mod backups;
 pub mod config;
 pub mod control;
 pub mod data;
@@ -19,6 +20,7 @@ pub mod node;
 pub mod notifications;
 pub mod pages;
 pub mod ports;
+pub mod recovery;
 mod ssh;
 pub mod telemetry;
 pub mod undo;

@@ -129,6 +129,18 @@ metrics! {
     memory_reserved_bytes: Gauge[];
     /// Memory left in the cluster if the largest `server` or `zone` fails.
     spare_memory_bytes: Gauge[without];
+    /// Age of the newest `log` and `base` of cluster data.
+    backup_age_seconds: Gauge[kind];
+    /// The goals for `rto` and `rpo`.
+    backup_goal_seconds: Gauge[figure];
+    /// Spaces whose volume backup is overdue or has failed.
+    backup_overdue_spaces: Gauge[];
+    /// Time since the last drill.
+    drill_age_seconds: Gauge[];
+    /// Whether the last drill has passed, and is recent.
+    drill_ok: Gauge[];
+    /// The `rto` and `rpo` that the last drill has measured.
+    drill_seconds: Gauge[figure];
 }
 
 impl Metrics {

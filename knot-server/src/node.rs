@@ -2,8 +2,10 @@
 
 mod alarms;
 mod api_backend;
+mod backups;
 mod control_socket;
 mod drain;
+mod drill;
 mod exporter;
 mod http;
 mod leftovers;
@@ -12,6 +14,7 @@ mod operator;
 mod peer_queries;
 mod rebuild;
 mod recover;
+mod replaced;
 mod services;
 mod setup;
 
@@ -24,6 +27,7 @@ use std::{
 };
 
 pub use drain::Stop;
+pub use drill::drill;
 use knot_core::{
     net::{
         self, Net,
@@ -126,8 +130,9 @@ impl Error {
 pub enum End {
     /// The server has stopped, as it was told to.
     Stopped,
-    /// The database is damaged. Drop the runtime with its tasks, and call [`run`] again to rebuild it.
-    Damaged,
+    /// The database is damaged, or the server was replaced. Drop the runtime with its tasks, and call
+    /// [`run`] again.
+    Restart,
 }
 
 /// Handle to a running server, for the control socket and the API. Cheap to clone.
@@ -168,14 +173,7 @@ pub async fn run(config: &Config, stop: &Stop) -> Result<End, Error> {
     let control = control_socket::bind(&config.data)
         .map_err(|source| Error::Control { dir: config.data.clone(), source })?;
     let control = tokio::spawn(control_socket::serve(control, node.clone(), ended.clone()));
-    let end = tokio::select! {
-        served = node.serve(listeners, stop) => match served {
-            // The first write of a start can be the one that finds the damage.
-            Err(_) if node.store.borrow().is_final() => node.lose_database().await,
-            served => served.map(|()| End::Stopped),
-        },
-        lost = node.lose_database() => lost,
-    };
+    let end = node.work(listeners, stop).await;
     ended.cancel();
     control.await.ok();
     network.stop().await;
@@ -209,6 +207,24 @@ impl Node {
         })
     }
 
+    /// Does the work of one run.
+    async fn work(&self, listeners: http::Listeners, stop: &Stop) -> Result<End, Error> {
+        if self.is_replaced() {
+            drop(listeners);
+            stop.requested.run_until_cancelled(self.retire()).await;
+            return Ok(End::Stopped);
+        }
+        tokio::select! {
+            served = self.serve(listeners, stop) => match served {
+                // The first write of a start can be the one that finds the damage.
+                Err(_) if self.store.borrow().is_final() => self.lose_database().await,
+                served => served.map(|()| End::Stopped),
+            },
+            lost = self.lose_database() => lost,
+            replaced = self.end_if_replaced() => replaced,
+        }
+    }
+
     /// Serves users and runs spaces, from the end of any rebuild until the server has drained.
     async fn serve(&self, listeners: http::Listeners, stop: &Stop) -> Result<(), Error> {
         let Some(rebuilt) = stop.requested.run_until_cancelled(self.finish_rebuild()).await else {
@@ -231,7 +247,7 @@ impl Node {
         match store.wait_for(StoreState::is_final).await.map(|state| state.clone()) {
             Ok(StoreState::Damaged(error)) => {
                 data::rebuild::begin(&self.config, Cause::Damaged(error))?;
-                Ok(End::Damaged)
+                Ok(End::Restart)
             }
             Ok(StoreState::Taken(error)) => Err(Error::Taken(error)),
             _ => Err(Error::ReplicaEnded),

@@ -57,6 +57,11 @@ crate::entity! {
 pub struct RestoreNumber(u64);
 
 impl RestoreNumber {
+    /// Returns how often the server was restored.
+    pub fn count(self) -> u64 {
+        self.0 >> u32::BITS
+    }
+
     /// Returns a larger number.
     #[must_use]
     pub fn next(self, random: u32) -> Self {

@@ -8,6 +8,7 @@ use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
 pub use self::activity::*;
+pub use self::cluster_backups::*;
 pub use self::host_policy::*;
 pub use self::keys::*;
 pub use self::limits::*;
@@ -24,6 +25,7 @@ pub use self::users::*;
 pub use self::volumes::*;
 
 mod activity;
+mod cluster_backups;
 pub mod exec;
 mod host_policy;
 mod keys;

@@ -21,6 +21,7 @@ Permissions:
   templates      See and change all templates
   variables      See and change variables
   servers        Invite and remove servers
+  backups        Schedule backups and drills
   host-policy    Change what templates may ask of the host
   users          Manage users, groups and roles
   activity       Read the activity log

@@ -9,7 +9,7 @@ use std::{
     collections::BTreeSet,
     io,
     path::{Path, PathBuf},
-    sync::Arc,
+    sync::{Arc, Once},
     time::Duration,
 };
 
@@ -17,7 +17,7 @@ use knot_core::{
     file,
     id::Id,
     model::{Server, Space},
-    net::Net,
+    net::{CatchUpError, Net},
     replica::{Doc, Replica},
 };
 use tokio::{sync::watch, time::Instant};
@@ -177,6 +177,7 @@ impl DataFreshness {
 
     /// Marks the database as current once this server has caught up with a peer.
     pub(super) async fn follow_peers(self, net: Net, stop: CancellationToken) {
+        let warning = Once::new();
         let mut links = net.links().watch();
         while self.now() != Freshness::Current {
             let reach = links.borrow_and_update().clone();
@@ -185,6 +186,10 @@ impl DataFreshness {
                 let caught_up = net.catch_up(peer, CATCH_UP_TIMEOUT);
                 match stop.run_until_cancelled(caught_up).await {
                     None => return,
+                    Some(Err(error @ CatchUpError::Restored)) => {
+                        warning
+                            .call_once(|| tracing::warn!(%peer, %error, "data is not current yet"));
+                    }
                     Some(Err(_)) => {}
                     Some(Ok(())) => {
                         if let Err(error) = self.confirm() {

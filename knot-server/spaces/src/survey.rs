@@ -14,8 +14,8 @@ use knot_backups::volumes::catalogue;
 use knot_core::{
     id::{Author, Id},
     model::{
-        DesiredState, Notice, NoticeKind, ObservedState, Snapshot, Source, Space, SpaceStatus,
-        Volume,
+        DesiredState, Notice, NoticeKind, ObservedState, Server, Snapshot, Source, Space,
+        SpaceStatus, Volume,
     },
     replica::{Doc, Replica},
     schema::Edit,
@@ -230,12 +230,18 @@ impl Engine<'_> {
             transfer::update(context, space.id(), record).await?;
         }
         let me = context.me;
-        let place = move |edit: &mut Edit<'_, Space>| match (edit.pending_fill().cloned(), snapshot)
-        {
-            (Some(Source::Snapshot(reference)), _) | (_, Some(Snapshot { reference, .. })) => {
-                Space::restore(edit, me, reference)
+        // Of two restores from one backup, the later one must get the higher term.
+        let own = context.replica.get(Id::<Server>::from_uuid(me.0));
+        let earlier_restores = own.map_or(0, |own| own.restore.count().saturating_sub(1));
+        let place = move |edit: &mut Edit<'_, Space>| {
+            let mut placement = edit.next_placement(me);
+            placement.term = placement.term.saturating_add(earlier_restores);
+            edit.set(Space::placement, placement);
+            if let (Some(Source::Snapshot(reference)), _) | (_, Some(Snapshot { reference, .. })) =
+                (edit.pending_fill().cloned(), snapshot)
+            {
+                Space::replace_volumes(edit, placement, Source::Snapshot(reference));
             }
-            _ => edit.set(Space::placement, edit.next_placement(me)),
         };
         self.edit(space, place).await
     }

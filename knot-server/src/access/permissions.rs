@@ -35,6 +35,7 @@ pub(crate) enum Action {
     /// Manage channels, and send messages to all users.
     Notifications,
     Variables,
+    Backups,
     HostPolicy,
     /// Create and change users, groups and roles.
     Users,
@@ -50,6 +51,7 @@ impl Action {
             Self::WriteTemplate | Self::DeleteTemplate => Permission::Templates,
             Self::DeleteServer | Self::InviteServer | Self::Notifications => Permission::Servers,
             Self::Variables => Permission::Variables,
+            Self::Backups => Permission::Backups,
             Self::HostPolicy => Permission::HostPolicy,
             Self::Users => Permission::Users,
             Self::ReadActivity => Permission::Activity,
@@ -66,6 +68,7 @@ impl Action {
             Self::InviteServer => "invite servers",
             Self::Notifications => "manage channels or notify users",
             Self::Variables => "see or change variables",
+            Self::Backups => "see or change the backups of the cluster",
             Self::HostPolicy => "see or change what templates may ask of the host",
             Self::Users => "see or change users, groups and roles",
             Self::ReadActivity => "read the activity log",

@@ -4,6 +4,7 @@
 mod account;
 mod activity;
 mod cluster;
+mod cluster_backups;
 mod frame;
 mod invitation;
 mod new_space;
@@ -63,6 +64,7 @@ pub(super) fn router(app: &App) -> Router<App> {
         .route("/templates/{template}/history", get(templates::history))
         .route("/volumes", get(volumes::page))
         .route("/servers/{server}/recover", get(recovery::page))
+        .route("/backups", get(cluster_backups::show))
         .route("/servers", get(cluster::servers))
         .route("/variables", get(cluster::variables))
         .route("/activity", get(activity::page))

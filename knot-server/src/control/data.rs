@@ -5,12 +5,16 @@ use std::path::PathBuf;
 use knot_core::{clock::Timestamp, id::ServerId};
 use serde::{Deserialize, Serialize};
 
+use super::{BackupReply, BackupRequest};
+
 use crate::undo::Rewound;
 
 /// A request that needs only a server's database.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum DataRequest {
+    /// Show or change the cluster's backups.
+    Backups(BackupRequest),
     /// Import another data directory of the cluster.
     Import {
         /// Absolute path of the directory, as the server sees it.
@@ -45,6 +49,8 @@ pub enum DataRequest {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum DataReply {
+    /// Replies to [`DataRequest::Backups`].
+    Backups(Box<BackupReply>),
     /// Replies to [`DataRequest::Import`].
     Imported(Import),
     /// Replies to [`DataRequest::Changes`].

@@ -9,6 +9,8 @@ use knot_core::{
 };
 use tokio::task::JoinHandle;
 
+use super::OpenError;
+
 /// Name of the marker in the data directory.
 const FILE: &str = "removed.json";
 
@@ -22,8 +24,8 @@ pub(crate) fn watch(dir: &Path, net: &Net) -> JoinHandle<()> {
     }
     let mut status = net.cluster_status();
     tokio::spawn(async move {
-        let Ok(now) = status.wait_for(|now| *now != ClusterStatus::Member).await.map(|now| *now)
-        else {
+        let is_removed = |now: &_| !matches!(now, ClusterStatus::Member | ClusterStatus::Replaced);
+        let Ok(now) = status.wait_for(is_removed).await.map(|now| *now) else {
             return;
         };
         if let Err(error) = write(&path, now) {
@@ -31,6 +33,11 @@ pub(crate) fn watch(dir: &Path, net: &Net) -> JoinHandle<()> {
                 after a restart, this server accepts writes until it learns of its removal again");
         }
     })
+}
+
+/// Marks the old disk of a restored server. Its run ends at once, so it cannot leave this to [`watch`].
+pub(crate) fn mark_replaced(dir: &Path) -> Result<(), OpenError> {
+    write(&dir.join(FILE), ClusterStatus::Replaced).map_err(OpenError::file(dir))
 }
 
 fn write(path: &Path, status: ClusterStatus) -> io::Result<()> {

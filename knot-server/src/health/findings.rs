@@ -45,7 +45,7 @@ impl Finding {
     }
 }
 
-fn problem(
+pub(super) fn problem(
     key: impl Into<String>,
     what: String,
     effect: impl Into<String>,
@@ -60,7 +60,7 @@ fn problem(
     }
 }
 
-fn warning(
+pub(super) fn warning(
     key: impl Into<String>,
     what: String,
     effect: impl Into<String>,
@@ -92,6 +92,7 @@ impl Overview {
                 "Upgrade the older servers, one after another.",
             ));
         }
+        findings.extend(self.backups.iter().flat_map(|backups| backups.findings()));
         findings.sort_by_key(|finding| finding.severity);
         findings
     }
@@ -200,6 +201,9 @@ impl ServerOverview {
             }
             Fault::DiskFull => "Free space. `knot volume ls --orphans` lists unused volumes.",
             Fault::Removed => "Run `knot-server join` on it, with an empty data directory.",
+            Fault::Replaced => {
+                "Stop it. To keep its last edits, run `knot-server import` with its directory on a member."
+            }
             Fault::Unknown => "Run `knot-server doctor` on it.",
         };
         problem(key, what, self.spaces_wait(), remedy)
@@ -282,9 +286,12 @@ mod tests {
 
     #[test]
     fn a_zone_is_named_if_the_others_have_no_room_for_its_spaces() {
-        assert_eq!(Overview { servers: vec![server("east", 60, 64)] }.findings(), []);
+        assert_eq!(
+            Overview { servers: vec![server("east", 60, 64)], backups: None }.findings(),
+            []
+        );
         let servers = vec![server("east", 30, 64), server("west", 10, 32)];
-        let [finding] = Overview { servers }.findings().try_into().unwrap();
+        let [finding] = Overview { servers, backups: None }.findings().try_into().unwrap();
         assert_eq!(finding.what, "If zone east fails, the others are 8 GiB of memory short.");
         assert_eq!((&*finding.key, finding.is_alarm()), ("capacity/east", true));
     }

@@ -13,13 +13,16 @@ use knot_core::{
 use knot_spaces::{drivers::Platform, placement::reservation};
 use serde::{Deserialize, Serialize};
 
-use super::{Disk, Fault, Vitals, was_drained};
+use super::{BackupHealth, Disk, Fault, Vitals, was_drained};
 
 /// The members of a cluster.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Overview {
     /// The servers, sorted by zone and name.
     pub servers: Vec<ServerOverview>,
+    /// The backups, if they are set up.
+    #[serde(default)]
+    pub backups: Option<Box<BackupHealth>>,
 }
 
 /// How the observing server reaches another one.
@@ -109,7 +112,7 @@ impl Overview {
         }
         let mut servers: Vec<_> = servers.into_values().collect();
         servers.sort_by(|a, b| (&a.zone, &a.name).cmp(&(&b.zone, &b.name)));
-        Self { servers }
+        Self { servers, backups: BackupHealth::collect(replica, Timestamp::now()).map(Box::new) }
     }
 
     /// Groups the servers by zone.

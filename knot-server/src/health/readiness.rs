@@ -53,6 +53,7 @@ pub enum Fault {
     StoreFailing,
     DiskFull,
     Removed,
+    Replaced,
     #[serde(other)]
     Unknown,
 }
@@ -64,7 +65,7 @@ impl Fault {
             Self::Rebuilding | Self::Restored | Self::Unknown => Check::Data,
             Self::StoreFailing => Check::Store,
             Self::DiskFull => Check::Disk,
-            Self::Removed => Check::Removed,
+            Self::Removed | Self::Replaced => Check::Removed,
         }
     }
 
@@ -77,6 +78,7 @@ impl Fault {
             Self::StoreFailing => "database failing",
             Self::DiskFull => "disk full",
             Self::Removed => "removed",
+            Self::Replaced => "replaced",
             Self::Unknown => "not ready",
         }
     }
@@ -92,6 +94,7 @@ impl fmt::Display for Fault {
             Self::StoreFailing => "cannot write to its database",
             Self::DiskFull => "has a full disk",
             Self::Removed => "was removed from its cluster",
+            Self::Replaced => "was replaced by a server that was restored from a backup",
             Self::Unknown => "is not ready",
         })
     }

@@ -76,7 +76,8 @@ impl Monitor {
             (Fault::Restored, freshness.now() == Freshness::Restored && !replica.is_rebuilding()),
             (Fault::DiskFull, self.disk.fails(disk.is_some_and(Disk::is_full), now)),
             (Fault::StoreFailing, self.store.fails(!store_error.is_empty(), now)),
-            (Fault::Removed, *net.removed().borrow()),
+            (Fault::Removed, *net.removed().borrow() && !self.node.is_replaced()),
+            (Fault::Replaced, self.node.is_replaced()),
         ];
         Vitals {
             faults: checks

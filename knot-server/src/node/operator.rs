@@ -222,7 +222,7 @@ impl Node {
 }
 
 /// Creates an admin account of this name if there is none, sets a new password and returns both.
-async fn admin(replica: &Replica, name: &str) -> Result<(Id<User>, String), String> {
+pub(super) async fn admin(replica: &Replica, name: &str) -> Result<(Id<User>, String), String> {
     let password = new_password();
     let user =
         users::ensure_admin(replica, name, &password).await.map_err(|error| error.to_string())?;

@@ -14,7 +14,7 @@ use tokio::task::{JoinHandle, JoinSet};
 use tokio_util::sync::CancellationToken;
 
 use super::{
-    Error, Node, Stop, alarms, api_backend, enabled_drivers, http::Listeners, peer_queries,
+    Error, Node, Stop, alarms, api_backend, backups, enabled_drivers, http::Listeners, peer_queries,
 };
 use crate::{
     access::{self, App},
@@ -50,26 +50,12 @@ impl Services {
         health::set_drained(replica, false).await?;
         let isolation = config.drivers.isolation(&config.data).await?;
         let engines = Engines::new(enabled_drivers(config, identity, replica, isolation));
-        let backups = Repositories::new(
-            net.keyring().clone(),
-            identity.cluster,
-            format!("{}-{}", identity.server, identity.restore),
-            config.data.join("backup-cache"),
-        );
-        let spaces = knot_spaces::Service::start(
-            config.spaces,
-            &config.data,
-            node.freshness.clone(),
-            replica.clone(),
-            net.clone(),
-            engines.clone(),
-            backups.clone(),
-        );
-        let app = app(node, &spaces, engines, backups);
+        let (spaces, app) = spaces_and_app(node, engines);
 
         let mut tasks = JoinSet::new();
         tasks.spawn(members::follow(config.data.clone(), replica.clone()));
         tasks.spawn(alarms::run(node.clone()));
+        tasks.spawn(backups::run(node.clone()));
         if let Some(streams) = net.take_app_streams() {
             tasks.spawn(peer_queries::serve(streams, node.clone(), spaces.query_server()));
         }
@@ -104,6 +90,28 @@ impl Services {
         log.await.ok();
         spaces.stop().await;
     }
+}
+
+/// Starts the service that runs spaces, and returns it with the state of the API.
+pub(super) fn spaces_and_app(node: &Node, engines: Engines) -> (knot_spaces::Service, App) {
+    let Node { config, identity, replica, net, .. } = node;
+    let backups = Repositories::new(
+        net.keyring().clone(),
+        identity.cluster,
+        format!("{}-{}", identity.server, identity.restore),
+        config.data.join("backup-cache"),
+    );
+    let spaces = knot_spaces::Service::start(
+        config.spaces,
+        &config.data,
+        node.freshness.clone(),
+        replica.clone(),
+        net.clone(),
+        engines.clone(),
+        backups.clone(),
+    );
+    let app = app(node, &spaces, engines, backups);
+    (spaces, app)
 }
 
 fn app(node: &Node, spaces: &knot_spaces::Service, engines: Engines, backups: Repositories) -> App {

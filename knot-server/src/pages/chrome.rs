@@ -45,6 +45,8 @@ pub struct Allowed {
     pub users: bool,
     /// Read the activity log.
     pub activity: bool,
+    /// See and schedule the cluster's backups.
+    pub backups: bool,
 }
 
 /// A running space in the sidebar.

@@ -63,7 +63,7 @@ fn tone(state: ObservedState) -> (u8, &'static str) {
 
 impl Finding {
     /// Returns the name of both its colour and its icon.
-    fn tone(&self) -> &'static str {
+    pub(super) fn tone(&self) -> &'static str {
         match self.severity {
             Severity::Problem => "failed",
             Severity::Warning => "warning",

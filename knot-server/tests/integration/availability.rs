@@ -7,7 +7,7 @@ mod load;
 mod monitoring;
 mod placement;
 mod rebuild;
-mod runbook;
+pub(crate) mod runbook;
 mod stores;
 mod versions;
 
@@ -23,7 +23,7 @@ const PAGE_SIZE: u32 = 4_096;
 
 impl TestCluster {
     /// Returns the status and the text at a URL, if its server responds.
-    fn fetch(&self, url: &str) -> Option<(u16, String)> {
+    pub(crate) fn fetch(&self, url: &str) -> Option<(u16, String)> {
         self.block_on(async {
             let response = self.admin(0).http.get(url).send().await.ok()?;
             Some((response.status().as_u16(), response.text().await.ok()?))
@@ -38,13 +38,13 @@ impl TestCluster {
     }
 
     #[track_caller]
-    fn wait_until_ready(&self, n: usize) {
+    pub(crate) fn wait_until_ready(&self, n: usize) {
         self.wait_for_readiness(n, 200, "ready\n");
     }
 
     /// Waits until `knot-server doctor` prints a text, and returns its output.
     #[track_caller]
-    fn wait_for_doctor(&self, n: usize, text: &str) -> String {
+    pub(crate) fn wait_for_doctor(&self, n: usize, text: &str) -> String {
         eventually(text, || {
             let (Ok(output) | Err(output)) = self.servers[n].try_command(&["doctor"]);
             output.contains(text).then_some(output)
@@ -53,19 +53,19 @@ impl TestCluster {
 
     /// Creates a group, as an example of a write.
     #[track_caller]
-    fn write(&self, n: usize, name: &str) {
+    pub(crate) fn write(&self, n: usize, name: &str) {
         self.post(n, "/groups", json!({"name": name})).ok();
     }
 
     /// Returns the names of all groups.
-    fn written(&self, n: usize) -> BTreeSet<String> {
+    pub(crate) fn written(&self, n: usize) -> BTreeSet<String> {
         let list = self.get(n, "/groups").ok();
         let groups = list["groups"].as_array().unwrap().iter();
         groups.map(|group| group["name"].as_str().unwrap().to_owned()).collect()
     }
 
     #[track_caller]
-    fn wait_for_write(&self, n: usize, name: &str) {
+    pub(crate) fn wait_for_write(&self, n: usize, name: &str) {
         eventually(name, || self.written(n).contains(name).then_some(()));
     }
 }
@@ -88,7 +88,7 @@ impl Server {
         file.write_all_at(&[0; PAGE_SIZE as usize], ((page - 1) * PAGE_SIZE).into()).unwrap();
     }
 
-    fn lose_database(&mut self) {
+    pub(crate) fn lose_database(&mut self) {
         self.kill();
         fs::remove_file(self.data.join("knot.db")).unwrap();
         fs::remove_file(self.data.join("knot.db-wal")).ok();

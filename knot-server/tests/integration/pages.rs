@@ -53,6 +53,7 @@ fn the_navigation_has_only_pages_that_the_user_may_see() {
     let nothing = Allowed::default();
     for (path, may) in [
         ("/users", Allowed { users: true, ..nothing }),
+        ("/backups", Allowed { backups: true, ..nothing }),
         ("/activity", Allowed { activity: true, ..nothing }),
         ("/variables", Allowed { variables: true, ..nothing }),
     ] {

@@ -1,6 +1,7 @@
 //! Tests of disaster recovery.
 
 mod alarms;
+mod cluster;
 mod rewind;
 mod undelete;
 mod volumes;

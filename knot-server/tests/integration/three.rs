@@ -13,10 +13,10 @@
 
 mod access;
 mod accounts;
-mod docker;
+pub(crate) mod docker;
 pub(crate) mod fixture;
 pub(crate) mod forward;
-mod nomad;
+pub(crate) mod nomad;
 mod random;
 #[path = "three/registry.rs"]
 mod registry_images;

@@ -1,9 +1,9 @@
-// The page of servers, with live updates.
+// The pages of servers and backups, with live updates.
 
 import { subscribe } from "./live.js";
 import { refresh } from "./renew.js";
 
-// Disks and checks change without an event.
+// Disks, checks and backups change without an event.
 const INTERVAL = 5_000;
 
 // The event stream shows if the server is unreachable.

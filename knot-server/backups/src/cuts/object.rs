@@ -81,6 +81,7 @@ impl Signer {
 ///
 /// # Errors
 /// [`Error::Recipient`].
+#[expect(deprecated, reason = "see `settings::generate_key`")]
 pub fn parse_recipient(text: &str) -> Result<x25519::Recipient, Error> {
     text.parse().map_err(|_| Error::Recipient(text.to_owned()))
 }

@@ -41,6 +41,8 @@ permissions! {
     /// Invite and remove servers. A server can read and sign everything, so this permission
     /// includes all others in effect.
     Servers = "servers";
+    /// See the cluster's backups, change their schedule, and run drills.
+    Backups = "backups";
     /// Change what templates may ask of the host.
     HostPolicy = "host-policy";
     /// Manage users, groups and roles. Nobody can grant a permission that they lack.

@@ -34,6 +34,7 @@ fn viewer(app: &App, caller: &Caller) -> Viewer {
             edit_templates: caller.may(Permission::Templates),
             variables: caller.may(Permission::Variables),
             users: caller.may(Permission::Users),
+            backups: caller.may(Permission::Backups),
             activity: caller.may(Permission::Activity),
         },
         running: running(app, caller),

@@ -1,8 +1,11 @@
 //! `knot-server`: the server's command line. Each command is a call into the library. Started under
 //! the name `knot`, the program is the users' command line instead.
 
+mod backup;
 mod commands;
 mod operations;
+mod progress;
+mod restore;
 mod serve;
 
 use std::{path::PathBuf, process::ExitCode};
@@ -131,6 +134,17 @@ enum Command {
         #[command(flatten)]
         flags: Flags,
     },
+    /// Set up, list and check the cluster's backups
+    Backup {
+        #[command(subcommand)]
+        command: backup::Command,
+        #[command(flatten)]
+        local: backup::Local,
+    },
+    /// Recreate a lost server from the backups, or merge them into a living one
+    Restore(restore::Restore),
+    /// Rehearse a restore in a scratch directory, and measure it; exit with 1 if it fails
+    Drill(restore::Drill),
     /// Make a stopped server rebuild its database at its next start
     Rebuild(Flags),
     /// Manage the server's database
@@ -203,8 +217,12 @@ fn main() -> ExitCode {
     // reqwest and bollard use the provider that the process has installed.
     rustls::crypto::ring::default_provider().install_default().ok();
     let arguments = Arguments::parse();
-    // `dev` prints its own summary; its servers log to files in their data directories.
-    let level = if matches!(arguments.command, Command::Dev(_)) { "error" } else { "info" };
+    // These print their own summary. The servers of `dev` log to files in their data directories.
+    let level = if matches!(arguments.command, Command::Dev(_) | Command::Drill(_)) {
+        "error"
+    } else {
+        "info"
+    };
     let _telemetry = match Telemetry::start(arguments.log_format, level) {
         Ok(telemetry) => telemetry,
         Err(error) => {
@@ -278,6 +296,9 @@ async fn run(command: Command) -> Result<ExitCode, Failure> {
         Command::Drain { wait, flags, .. } => {
             operations::drain(&Config::load(&flags)?, wait.unsigned_abs()).await
         }
+        Command::Backup { command, local } => backup::run(&local.config()?, command).await,
+        Command::Restore(arguments) => return restore::restore(&arguments).await,
+        Command::Drill(arguments) => return restore::drill(&arguments).await,
         Command::Rebuild(flags) => operations::rebuild(&Config::load(&flags)?),
         Command::Store(StoreCommand::Migrate { from, to, flags }) => {
             operations::migrate(&Config::load(&flags)?, &from.parse()?, &to.parse()?)

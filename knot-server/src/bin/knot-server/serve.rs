@@ -35,7 +35,7 @@ fn run_until_stopped(config: &Config, stop: &Stop) -> Result<ExitCode, Failure> 
         let end = runtime.block_on(node::run(config, stop));
         runtime.shutdown_timeout(SHUTDOWN_TIMEOUT);
         match end {
-            Ok(End::Damaged) if !stop.requested.is_cancelled() => {}
+            Ok(End::Restart) if !stop.requested.is_cancelled() => {}
             Ok(_) => return Ok(ExitCode::SUCCESS),
             Err(error) if error.needs_operator() => {
                 eprintln!("knot-server: {}", with_causes(&error));

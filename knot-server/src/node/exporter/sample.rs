@@ -9,7 +9,7 @@ use knot_core::{
 use super::{Node, Unconfirmed};
 use crate::{
     data::rebuild::FILES,
-    health::{Check, Contact, Disk, Overview, ServerOverview},
+    health::{BackupHealth, Check, Contact, Disk, Overview, ServerOverview},
     metrics::METRICS,
 };
 
@@ -19,6 +19,9 @@ pub(super) fn all(node: &Node, unconfirmed: &Unconfirmed) {
     data(node, &statistics);
     peers(node, &overview, &statistics, unconfirmed);
     spare_memory(&overview);
+    if let Some(health) = &overview.backups {
+        backups(health);
+    }
     if let Some(this) = overview.servers.iter().find(|server| server.contact == Contact::This) {
         spaces(node, this);
     }
@@ -104,5 +107,20 @@ fn spare_memory(overview: &Overview) {
         if let Some(spare) = spare {
             METRICS.spare_memory_bytes.set([without], spare as f64);
         }
+    }
+}
+
+fn backups(health: &BackupHealth) {
+    METRICS.backup_age_seconds.set(["log"], health.age(health.cut).as_secs_f64());
+    METRICS.backup_age_seconds.set(["base"], health.age(health.base).as_secs_f64());
+    METRICS.backup_goal_seconds.set(["rto"], health.rto_goal.as_secs_f64());
+    METRICS.backup_goal_seconds.set(["rpo"], health.rpo_goal.as_secs_f64());
+    METRICS.backup_overdue_spaces.set([], health.spaces.len() as f64);
+    METRICS.drill_age_seconds.set([], health.drill_age().as_secs_f64());
+    METRICS.drill_ok.set([], health.proof().is_some());
+    METRICS.drill_seconds.clear();
+    if let Some(proof) = health.proof() {
+        METRICS.drill_seconds.set(["rto"], proof.rto.as_secs_f64());
+        METRICS.drill_seconds.set(["rpo"], proof.rpo.as_secs_f64());
     }
 }

@@ -46,6 +46,8 @@ fn every_metric_has_a_value_and_a_dead_peer_lags() {
         })
         .1
     };
+    cluster.begin_backups();
+    cluster.servers[0].succeed(&["drill"]);
     cluster.create_running_space("private", 0);
     let text = scrape(&cluster, &|text| text.contains("knot_space_start_duration_seconds_sum"));
     metric_names(&inventory())

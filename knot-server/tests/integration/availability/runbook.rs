@@ -9,14 +9,25 @@ use crate::three::fixture::{TestCluster, path};
 
 const RUNBOOK: &str = include_str!("../../../../docs/src/runbook.md");
 
-pub(super) fn follow(cluster: &mut TestCluster, heading: &str) {
-    let section = RUNBOOK.split("\n## ").find(|section| section.starts_with(heading)).unwrap();
+/// Returns the commands in a section of a page, each after its machine and before its output.
+pub(crate) fn commands(
+    page: &'static str,
+    heading: &str,
+) -> impl Iterator<Item = (&'static str, &'static str, &'static str)> {
+    let section = page.split("\n## ").find(|section| section.starts_with(heading)).unwrap();
     let mut lines = section.split("```").nth(1).unwrap().lines().skip(1).peekable();
-    while let Some((name, command)) = lines.next().and_then(|line| line.split_once("$ ")) {
-        println!("{name}$ {command}");
+    std::iter::from_fn(move || {
+        let (name, command) = lines.next()?.split_once("$ ").unwrap();
         let shown = lines.next_if(|line| !line.contains("$ ")).unwrap_or_default();
+        Some((name, command, shown.trim_matches('…')))
+    })
+}
+
+pub(super) fn follow(cluster: &mut TestCluster, heading: &str) {
+    for (name, command, shown) in commands(RUNBOOK, heading) {
+        println!("{name}$ {command}");
         let n = cluster.servers.iter().position(|server| server.name == name).unwrap();
-        run(cluster, n, command, shown.trim_end_matches('…'));
+        run(cluster, n, command, shown);
     }
 }
 

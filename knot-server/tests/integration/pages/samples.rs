@@ -23,6 +23,7 @@ pub(crate) const HOSTILE: &str = "\"'><script>alert(1)</script>";
 
 /// The permissions of an admin.
 pub(crate) const ALL_ALLOWED: Allowed = Allowed {
+    backups: true,
     create_spaces: true,
     edit_templates: true,
     variables: true,
@@ -199,6 +200,7 @@ pub(crate) fn every_page() -> Vec<String> {
         chrome: chrome(),
         may_manage: true,
         overview: Overview {
+            backups: None,
             servers: vec![ServerOverview {
                 name: HOSTILE.to_owned(),
                 zone: HOSTILE.to_owned(),

@@ -13,7 +13,7 @@ fn docker(arguments: &[&str]) -> Option<String> {
     output.status.success().then(|| String::from_utf8(output.stdout).unwrap())
 }
 
-fn containers(space: &str) -> Vec<String> {
+pub(crate) fn containers(space: &str) -> Vec<String> {
     let filter = format!("label=knot.space={space}");
     let listed =
         docker(&["ps", "--quiet", "--filter", &filter, "--format", "{{.Label \"knot.home\"}}"]);

@@ -14,14 +14,14 @@ const TEMPLATE: &str =
     "name: box\nplatform: nomad\nimage: knot-conformance-three:1\nvolumes:\n  data: /data\n";
 
 /// A fake Nomad that several servers share.
-struct SharedNomad {
+pub(crate) struct SharedNomad {
     nomad: FakeNomad,
     _directory: TempDir,
     _runtime: Runtime,
 }
 
 impl SharedNomad {
-    fn start() -> Self {
+    pub(crate) fn start() -> Self {
         let (runtime, directory) = (Runtime::new().unwrap(), tempfile::tempdir().unwrap());
         let nomad =
             runtime.block_on(FakeNomad::start(directory.path(), b"each server has its own agent"));
@@ -34,7 +34,7 @@ impl SharedNomad {
     }
 
     /// Starts three servers that use this Nomad, and applies a template.
-    fn start_cluster(&self) -> TestCluster {
+    pub(crate) fn start_cluster(&self) -> TestCluster {
         let cluster = TestCluster::start_with(&self.settings());
         wait_for_nomad(&cluster);
         cluster.apply(0, TEMPLATE);

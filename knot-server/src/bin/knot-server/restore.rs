@@ -1,0 +1,140 @@
+//! `knot-server restore` and `knot-server drill`, and what they print.
+
+use std::{path::PathBuf, process::ExitCode};
+
+use clap::Args;
+use knot_core::net::identity::Identity;
+use knot_server::{
+    backups::drill_result,
+    config::{Config, Flags},
+    control::BackupRequest,
+    health::{counted, span},
+    node,
+    recovery::{self, Error, Options, Restored},
+};
+
+use crate::{
+    backup::{Local, WithKit, read_kit, request},
+    commands::Failure,
+    progress, serve,
+};
+
+#[derive(Args)]
+pub(crate) struct Restore {
+    /// Recovery kit
+    kit: PathBuf,
+    #[command(flatten)]
+    options: Options,
+    /// Run the restored server, as `knot-server run` does
+    #[arg(long, conflicts_with = "dry_run")]
+    run: bool,
+    #[command(flatten, next_help_heading = "Settings that replace those of the lost server")]
+    flags: Flags,
+}
+
+#[derive(Args)]
+pub(crate) struct Drill {
+    #[command(flatten)]
+    with: WithKit,
+    /// Print JSON, and no progress
+    #[arg(long)]
+    json: bool,
+    #[command(flatten)]
+    local: Local,
+}
+
+pub(crate) async fn restore(
+    Restore { kit, options, run, flags }: &Restore,
+) -> Result<ExitCode, Failure> {
+    let (kit, config) = (&read_kit(kit)?, &Config::load(flags)?);
+    let is_lost = options.server.is_some() || options.all_lost || options.again;
+    let merges = options.dry_run || (Identity::exists(&config.data) && !is_lost);
+    let restored = progress::show("Listing the backups", async |step| match merges {
+        true => recovery::merge(kit, config, options, &step).await,
+        false => recovery::restore(kit, flags, options, &step).await,
+    });
+    let restored = restored.await.map_err(|error| match error {
+        Error::Incomplete(_) => Failure(format!(
+            "{error}\nNothing was changed. To restore the rest, add --allow-incomplete"
+        )),
+        error => error.into(),
+    })?;
+    print_result(&restored);
+    let config = Config::load(flags)?;
+    if !merges {
+        println!("Restored {} to {}", config.name, config.data.display());
+        if !options.all_lost {
+            println!(
+                "It admits users once it has caught up with another server. If none is left, run `knot-server trust-data`"
+            );
+        }
+    }
+    if restored.rewound.is_some_and(|rewound| !rewound.is_complete()) {
+        return Ok(ExitCode::FAILURE);
+    } else if *run {
+        return serve::run(&config, false);
+    } else if !merges {
+        println!("Start it with `knot-server run --data {}`", config.data.display());
+    }
+    Ok(ExitCode::SUCCESS)
+}
+
+fn print_result(Restored { report, merged, rewound, changed_accounts }: &Restored) {
+    report.skipped.iter().for_each(|why| println!("Skipped: {why}"));
+    if !report.is_complete() {
+        println!("Incomplete: the backups lack {}", recovery::lacking(report));
+    }
+    println!("The backups have the edits up to {}", report.newest.time);
+    for (server, since) in &report.newest.unreachable {
+        println!(
+            "Edits through {server} after {since} may be missing: {} could not reach it",
+            report.newest.server
+        );
+    }
+    if let Some(merged) = merged {
+        let (changed, deleted) =
+            (counted(merged.changed, "document"), counted(merged.deleted, "deletion"));
+        println!("Merged what this server lacked: changes of {changed}, and {deleted}");
+    }
+    if let Some(rewound) = rewound {
+        println!("{}", rewound.to_string().trim_end());
+    }
+    if !changed_accounts.is_empty() {
+        let names = Vec::from_iter(changed_accounts.iter().cloned()).join(", ");
+        println!(
+            "Repeat any later revocations. These accounts changed in the hour before: {names}"
+        );
+    }
+}
+
+pub(crate) async fn drill(Drill { with, json, local }: &Drill) -> Result<ExitCode, Failure> {
+    let config = &local.config()?;
+    let kit = &with.open(config).await?;
+    let member = Identity::load(&config.data).ok().filter(|own| own.cluster == kit.cluster);
+    let (is_member, own) = (member.is_some(), member.filter(|_| with.kit.is_none()));
+    let run = async |step: Box<dyn Fn(&str)>| node::drill(kit, &config.data, own, &step).await;
+    let drill = async {
+        if *json {
+            run(Box::new(|_| ())).await
+        } else {
+            progress::show("Listing the backups", run).await
+        }
+    };
+    // Dropping the drill deletes its copy of the data.
+    let drill = serve::stop_on_signal()?.requested.run_until_cancelled(drill).await;
+    let drill = drill.ok_or(Failure("the drill was interrupted".to_owned()))??;
+    match &drill.outcome {
+        _ if *json => println!("{:#}", serde_json::json!(drill_result(&drill))),
+        Ok(proof) => {
+            println!("The drill has passed: {}", proof.summary);
+            println!("Time to restore (RTO):    {}", span(proof.rto));
+            println!("Work lost at worst (RPO): {}", span(proof.rpo));
+        }
+        Err(why) => println!("The drill has failed: {why}"),
+    }
+    let status = if drill.outcome.is_ok() { ExitCode::SUCCESS } else { ExitCode::FAILURE };
+    if is_member {
+        request(config, BackupRequest::RecordDrill(drill)).await?;
+    }
+    Ok(status)
+}

@@ -1,0 +1,96 @@
+//! Handles an operator's requests about backups.
+
+use std::{collections::BTreeMap, error::Error, sync::Arc};
+
+use bytes::Bytes;
+use knot_backups::{
+    bucket::{Bucket, Location},
+    cuts::{
+        Kit, parse_recipient, retention,
+        status::{Drills, Points, Published as _},
+    },
+    settings,
+};
+use knot_core::{
+    clock::Timestamp, id::Author, model::BackupSettings, net::identity::Identity, replica::Replica,
+    secrets::Keyring,
+};
+
+use crate::{
+    backups,
+    control::{BackupReply, BackupRequest},
+};
+
+type Failure = Box<dyn Error + Send + Sync>;
+
+/// Explains the objects to anyone who finds them. Writing it tests the store.
+const README: &str =
+    "Backups of a knot cluster. `knot-server restore` reads them with the recovery kit.\n";
+
+pub(super) async fn handle(
+    request: BackupRequest,
+    identity: &Identity,
+    replica: &Replica,
+) -> Result<BackupReply, Failure> {
+    let keyring = &Keyring::new(replica.clone(), Arc::clone(&identity.sealing));
+    let (author, mut freed) = (Author::Server(identity.server), 0);
+    match request {
+        BackupRequest::Show => {}
+        BackupRequest::SetUp(location, keys) => set_up(identity, keyring, &location, keys).await?,
+        BackupRequest::RemoveKey(name) => remove_key(keyring, author, &name).await?,
+        BackupRequest::Schedule(new) => backups::set_schedule(keyring, author, new).await?,
+        BackupRequest::RotateKeys => {
+            settings::current(keyring)?;
+            settings::rotate_keys(keyring, author).await?;
+        }
+        BackupRequest::Now => backups::request_base(keyring, author).await?,
+        BackupRequest::Prune => {
+            let source = Kit::of_cluster(identity, keyring)?.source()?;
+            let (settings, tested) = (settings::current(keyring)?, Drills::tested(replica));
+            freed = retention::prune(&source, &settings, tested, Timestamp::now()).await?;
+            Points::refresh(&source, replica).await?;
+        }
+        BackupRequest::RecordDrill(drill) => {
+            let mut drills = Drills::own(replica);
+            drills.add(drill);
+            drills.publish(replica).await?;
+        }
+    }
+    Ok(BackupReply {
+        kit: Kit::of_cluster(identity, keyring)?,
+        state: backups::show(keyring),
+        freed,
+    })
+}
+
+async fn set_up(
+    identity: &Identity,
+    keyring: &Keyring,
+    location: &Location,
+    recipients: BTreeMap<String, String>,
+) -> Result<(), Failure> {
+    recipients.keys().try_for_each(|key| parse_recipient(key).map(drop))?;
+    Bucket::open(location, identity.cluster)?.create("README", Bytes::from(README)).await?;
+    settings::set_up(keyring, Author::Server(identity.server), location, recipients).await?;
+    Ok(())
+}
+
+async fn remove_key(keyring: &Keyring, author: Author, name: &str) -> Result<(), Failure> {
+    let all = settings::current(keyring)?.recipients.into_iter();
+    let (named, others): (Vec<_>, Vec<_>) =
+        all.partition(|(key, label)| key == name || label == name);
+    let Ok([(key, _)]) = <[_; 1]>::try_from(named) else {
+        return Err(
+            format!("expected one key, not `{name}`: `knot-server backup list` shows all").into()
+        );
+    };
+    if others.is_empty() {
+        return Err("cannot remove the last key: add one with `knot-server backup setup`".into());
+    }
+    let removed = backups::edit(keyring, author, move |settings| {
+        settings.remove_entry(BackupSettings::recipients, &key);
+    });
+    removed.await?;
+    // The key's recovery kit also has the password of the volumes.
+    Ok(settings::rotate_keys(keyring, author).await?)
+}

@@ -1,0 +1,233 @@
+//! This server's part in the backups of cluster data.
+//!
+//! Every server stores its own identity, and looks for a claim on it. One server of each connected
+//! group also writes the data and runs the drills: the first by rendezvous hash that can use the store.
+
+mod drills;
+mod turn;
+
+use std::{sync::Arc, time::Duration};
+
+use knot_backups::{
+    bucket::{Bucket, Location},
+    cuts::{
+        Error, Signer, Target,
+        claim::Claim,
+        server_files::StoredFiles,
+        status::{Published as _, Writing},
+    },
+    settings,
+};
+use knot_core::{
+    clock::Timestamp,
+    id::Author,
+    model::{BackupSettings, Server},
+    net::ClusterStatus,
+    replica::{Cut, Doc},
+};
+use knot_spaces::rendezvous;
+use tokio::{
+    task::block_in_place,
+    time::{Instant, sleep, timeout},
+};
+
+use self::turn::Turn;
+use super::Node;
+use crate::recovery::files;
+
+/// How often to check whether something is due.
+const TICK: Duration = Duration::from_millis(250);
+/// Time limit for one step, in case the store hangs.
+const STEP_TIMEOUT: Duration = Duration::from_secs(5 * 60);
+/// How often a server takes a cut from which it could continue the writer's logs.
+const STANDBY_INTERVAL: Duration = Duration::from_secs(5 * 60);
+
+/// The cluster's settings, ready for use.
+struct Setup {
+    settings: Doc<BackupSettings>,
+    location: Location,
+    target: Target,
+}
+
+impl Setup {
+    fn read(node: &Node, settings: Doc<BackupSettings>) -> Result<Self, Error> {
+        let keyring = node.net.keyring();
+        let location = settings::location(keyring)?;
+        let mut target = Target {
+            bucket: Bucket::open(&location, node.identity.cluster)?,
+            signer: Signer::of(&node.identity)?,
+            recipients: settings.recipients.keys().cloned().collect(),
+        };
+        if settings.drill_interval > 0 {
+            target.recipients.insert(settings::drill_key(keyring)?.to_public().to_string());
+        }
+        Ok(Self { settings, location, target })
+    }
+
+    fn log_interval(&self) -> Duration {
+        Duration::from_secs(self.settings.log_interval)
+    }
+
+    /// Returns whether backups with this setup can continue those with another one.
+    fn continues(&self, other: &Self) -> bool {
+        self.location == other.location && self.target.recipients == other.target.recipients
+    }
+}
+
+struct Task {
+    node: Node,
+    setup: Option<Arc<Setup>>,
+    /// When this server last looked after its own objects, and why that failed.
+    upkeep: Option<(Instant, Option<String>)>,
+    stored_files: Option<StoredFiles>,
+    /// The last two cuts for standby, the older one first, and the time of the newer one.
+    standby: Option<([Arc<Cut>; 2], Instant)>,
+    turn: Option<Turn>,
+}
+
+/// Runs until the future is dropped.
+pub(super) async fn run(node: Node) {
+    let mut task =
+        Task { node, setup: None, upkeep: None, stored_files: None, standby: None, turn: None };
+    task.offer(task.has_current_data()).await;
+    task.node.freshness.wait_for_peer(&task.node.replica).await;
+    loop {
+        let settings = task.node.replica.get(BackupSettings::id());
+        let mut error = None;
+        if let Some(settings) =
+            settings.filter(|one| !one.store.is_empty() && task.has_current_data())
+        {
+            let step = timeout(STEP_TIMEOUT, task.step(settings)).await;
+            error = step.unwrap_or_else(|_| Some("the backup store does not respond".to_owned()));
+            task.report(error.clone()).await;
+        } else {
+            task.turn = None;
+        }
+        task.offer(error.is_none() && task.has_current_data()).await;
+        sleep(TICK).await;
+    }
+}
+
+impl Task {
+    fn has_current_data(&self) -> bool {
+        self.node.freshness.now().may_act() && !*self.node.net.removed().borrow()
+    }
+
+    /// Tells the peers whether they can leave the backups to this server.
+    async fn offer(&self, can_write: bool) {
+        let replica = &self.node.replica;
+        if !replica.presence(Writing::SUBJECT).contains(&(replica.me(), can_write)) {
+            replica.publish_presence(Writing::SUBJECT, Some(&can_write)).await.ok();
+        }
+    }
+
+    /// A server that has failed still counts itself, so it finds out when the store works again.
+    fn is_chosen(&self) -> bool {
+        let (replica, me) = (&self.node.replica, self.node.replica.me());
+        let offers = replica.presence::<bool>(Writing::SUBJECT).into_iter();
+        let able = offers.filter_map(|(server, can_write)| can_write.then_some(server));
+        rendezvous::choose(self.node.identity.cluster, able.chain([me])) == Some(me)
+    }
+
+    /// Does what is due. Returns the reason if this server cannot use the store.
+    async fn step(&mut self, settings: Doc<BackupSettings>) -> Option<String> {
+        let setup = match self.follow(settings) {
+            Ok(setup) => setup,
+            Err(error) => return Some(error.to_string()),
+        };
+        if self.upkeep.as_ref().is_none_or(|(last, _)| last.elapsed() >= setup.log_interval()) {
+            let error = self.keep_up(&setup).await.err().map(|error| error.to_string());
+            self.upkeep = Some((Instant::now(), error));
+        }
+        let since = self.standby_cut();
+        if self.is_chosen() && self.has_current_data() {
+            let turn = self.turn.get_or_insert_with(|| Turn::new(self.node.clone(), &since));
+            turn.step(&setup).await;
+        } else {
+            self.turn = None;
+        }
+        self.turn.as_ref().and_then(Turn::error).or_else(|| self.upkeep.clone()?.1)
+    }
+
+    /// Applies changed settings. Another store or other recipients need a new base.
+    fn follow(&mut self, settings: Doc<BackupSettings>) -> Result<Arc<Setup>, Error> {
+        if let Some(setup) =
+            self.setup.as_ref().filter(|one| one.settings.heads() == settings.heads())
+        {
+            return Ok(Arc::clone(setup));
+        }
+        let setup = Arc::new(Setup::read(&self.node, settings)?);
+        if !self.setup.replace(Arc::clone(&setup)).is_some_and(|old| setup.continues(&old)) {
+            (self.turn, self.stored_files) = (None, None);
+        }
+        self.upkeep = None;
+        Ok(setup)
+    }
+
+    async fn keep_up(&mut self, setup: &Setup) -> Result<(), Error> {
+        let Node { config, identity, net, .. } = &self.node;
+        drills::clear_scratch(&self.node);
+        let claim = Claim::latest(&setup.target.source(), identity.server).await?;
+        if claim.is_some_and(|claim| claim.number > identity.restore) {
+            net.restore_cluster_status(ClusterStatus::Replaced);
+            return Ok(());
+        }
+        let files = block_in_place(|| files::collect(config))?;
+        let is_stored = match &self.stored_files {
+            Some(stored) => stored.is_current(&setup.target, &files).await?,
+            None => false,
+        };
+        if !is_stored {
+            // Not for the key of drills: each server could then read the private keys of all others.
+            let recipients = setup.settings.recipients.keys().cloned().collect();
+            let target = Target { recipients, ..setup.target.clone() };
+            self.stored_files = Some(files.write(&target, identity.server).await?);
+            tracing::info!("identity backed up");
+        }
+        if self.is_chosen() && self.are_keys_compromised(&setup.settings) {
+            settings::rotate_keys(net.keyring(), Author::Server(identity.server)).await?;
+        }
+        Ok(())
+    }
+
+    /// Returns whether a compromised server knew the keys of backups, and would not know new ones.
+    fn are_keys_compromised(&self, settings: &BackupSettings) -> bool {
+        let keyring = self.node.net.keyring();
+        let removed = self.node.replica.all_deleted::<Server>();
+        removed.iter().filter(|server| server.compromised).any(|server| {
+            let known = keyring.openable_by(server.id());
+            known.contains(&settings.drill_key.key())
+                && keyring.newest_key().is_some_and(|newest| !known.contains(&newest))
+        })
+    }
+
+    /// Returns a cut from five to ten minutes ago, or from the start of this run.
+    fn standby_cut(&mut self) -> Arc<Cut> {
+        let cut = || Arc::new(self.node.replica.cut());
+        let ([older, newer], taken) = self.standby.get_or_insert_with(|| {
+            let first = cut();
+            ([Arc::clone(&first), first], Instant::now())
+        });
+        if taken.elapsed() >= STANDBY_INTERVAL {
+            (*older, *taken) = (std::mem::replace(newer, cut()), Instant::now());
+        }
+        Arc::clone(older)
+    }
+
+    /// Publishes this server's successes and its error.
+    async fn report(&self, error: Option<String>) {
+        let before = Writing::own(&self.node.replica);
+        if let (None, Some(error)) = (&before.error, &error) {
+            tracing::warn!(error, "cannot write backups");
+        }
+        let since = if before == Writing::default() { Timestamp::now() } else { before.since };
+        let mut status = Writing { since, error, ..before.clone() };
+        if let Some(turn) = &self.turn {
+            turn.add_to(&mut status);
+        }
+        if status != before {
+            // The replica logs a failing database, and the next tick tries again.
+            status.publish(&self.node.replica).await.ok();
+        }
+    }
+}

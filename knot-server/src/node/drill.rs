@@ -1,0 +1,192 @@
+//! `knot-server drill`: restores the newest backup into a scratch directory, starts a server on it,
+//! and measures how long that takes.
+//!
+//! The copy knows the addresses of the cluster's peers, webhooks and backup store, and must use none
+//! of them. So it starts only the API, with a network that dials nothing, and without engines. Its
+//! keys stay in memory.
+
+use std::{
+    net::Ipv4Addr,
+    path::Path,
+    sync::Arc,
+    time::{Duration, Instant},
+};
+
+use knot_backups::{
+    cuts::{
+        self, Kit, Source, claim,
+        server_files::ServerFiles,
+        status::{Drill, Proof},
+    },
+    settings::{self, Destination},
+    volumes::{self, catalogue},
+};
+use knot_core::{
+    clock::Timestamp,
+    id::{Author, ServerId},
+    model::{BackupSettings, Server, Snapshot, Space, Template, User},
+    net::{
+        self,
+        identity::{self, Identity},
+        join::ServerInfo,
+        sole_survivor,
+    },
+    replica::{Doc, Replica},
+    secrets::Keyring,
+    with_causes,
+};
+use knot_spaces::Engines;
+use rand::seq::IteratorRandom as _;
+use serde_json::json;
+use tokio::net::TcpListener;
+use tokio_util::{sync::CancellationToken, task::AbortOnDropHandle};
+use uuid::Uuid;
+
+use super::{Node, monitor, operator, services};
+use crate::{
+    api, data,
+    health::{Disk, Health, counted},
+    recovery::{Error, Progress, scratch::Scratch},
+};
+
+/// The scratch directory within the data directory.
+pub(super) const SCRATCH: &str = "drill";
+/// Time limit for each request to the copy.
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(60);
+
+/// Runs a drill below the directory `data`. With the key that servers have, it needs `own`, the
+/// identity of one of them: servers cannot read each other's identities from the store.
+///
+/// # Errors
+/// The drill could not begin, for example because another one is running.
+pub async fn drill(
+    kit: &Kit,
+    data: &Path,
+    own: Option<Identity>,
+    progress: Progress<'_>,
+) -> Result<Drill, Error> {
+    let (scratch, time) = (Scratch::create(&data.join(SCRATCH))?, Timestamp::now());
+    let outcome = rehearse(kit, &scratch, own, progress).await;
+    Ok(Drill { time, outcome: outcome.map_err(|error| with_causes(&error)) })
+}
+
+async fn rehearse(
+    kit: &Kit,
+    scratch: &Scratch,
+    own: Option<Identity>,
+    progress: Progress<'_>,
+) -> Result<Proof, Error> {
+    let (began, now) = (Instant::now(), Timestamp::now());
+    let source = claim::without_voided(kit.source()?, None).await?;
+    let inspect = |replica: &Replica| (replica.list::<Server>(), summary(replica));
+    let (report, (servers, mut summary)) = scratch.fill(&source, progress, inspect).await?;
+    let Some(series) = report.series.filter(|_| report.is_complete()) else {
+        return Err(Error::Incomplete(report.into()));
+    };
+    let original = identity(&source, &servers, own).await?;
+
+    progress("Starting a copy of a server, and signing in");
+    let (before, cluster) = (original.server, Uuid::now_v7());
+    let identity = Identity { cluster, ..sole_survivor::successor(original).map_err(Error::step)? };
+    let (database, replica) = data::open(&scratch.config, &identity)?;
+    // This also shows that secrets open.
+    let keyring = Keyring::new(replica.clone(), Arc::clone(&identity.sealing));
+    let volume_keys = settings::volume_keys(&keyring).map_err(Error::step)?;
+    let snapshot = random_snapshot(&replica, &scratch.config.data);
+    detach(&replica, &identity, before).await?;
+    let identity = Arc::new(identity);
+    let net =
+        net::Service::isolated(Arc::clone(&identity), replica.clone()).map_err(Error::step)?;
+    let node =
+        Node::new(&scratch.config, identity, &database, replica, net.net(), Health::default());
+    serve_one_user(&node.map_err(Error::step)?).await?;
+    let rto = began.elapsed();
+    database.stop().await;
+
+    if let Some(snapshot) = &snapshot {
+        progress(&format!("Restoring the files of a space: {}", knot_api::size(snapshot.bytes())));
+        let destination =
+            Destination { location: kit.store.clone(), bucket: source.bucket, volume_keys };
+        let directory = scratch.config.data.join("files");
+        std::fs::create_dir(&directory).map_err(Error::file(&directory))?;
+        let verified = volumes::verify(&destination, &snapshot.reference, &directory).await;
+        let files = counted(verified.map_err(Error::step)?.files as usize, "file");
+        summary += &format!(" So did {files} of one space.");
+    }
+    let age = Duration::from_millis((now.0 - report.newest.time.0).try_into().unwrap_or(0));
+    let snapshot = snapshot.map(|snapshot| snapshot.reference.to_string());
+    Ok(Proof { series, rto, rpo: age.max(report.longest_pause), summary, snapshot })
+}
+
+fn summary(replica: &Replica) -> String {
+    format!(
+        "{}, {} and {} came back complete.",
+        counted(replica.list::<Space>().len(), "space"),
+        counted(replica.list::<User>().len(), "user"),
+        counted(replica.list::<Template>().len(), "template"),
+    )
+}
+
+/// Checks that the store has the identity of each member, and returns one.
+async fn identity(
+    source: &Source,
+    servers: &[Doc<Server>],
+    own: Option<Identity>,
+) -> Result<Identity, Error> {
+    let mut stored = None;
+    for server in servers.iter().filter(|server| server.key.is_some()) {
+        let (id, missing) = (ServerId(server.id().uuid()), Error::NoIdentity(server.name.clone()));
+        if own.is_none() {
+            let files = ServerFiles::read(source, id).await?.ok_or(missing)?;
+            stored = Some(Identity::parse(&files.identity, identity::FILE_NAME.as_ref())?);
+        } else if !ServerFiles::exist(source, id).await? {
+            return Err(missing);
+        }
+    }
+    own.or(stored).ok_or(cuts::Error::Empty.into())
+}
+
+/// Chooses among the latest backups of all spaces one that leaves half of the free disk space.
+fn random_snapshot(replica: &Replica, dir: &Path) -> Option<Snapshot> {
+    let room = Disk::of(dir)?.free / 2;
+    let spaces = replica.list::<Space>();
+    let latest = spaces.iter().filter_map(|space| catalogue::latest(replica, space.id()));
+    latest.filter(|snapshot| snapshot.bytes() <= room).choose(&mut rand::rng())
+}
+
+/// Makes the copy a server of its own, which is the home of no space and has no backup store.
+async fn detach(replica: &Replica, identity: &Identity, before: ServerId) -> Result<(), Error> {
+    replica.delete(BackupSettings::id(), Author::Server(identity.server)).await?;
+    let [name, zone, quic, http] = ["drill", "", "", ""].map(str::to_owned);
+    let info = ServerInfo { name, zone, quic, http };
+    sole_survivor::take_over(replica, identity, before, info).await.map_err(Error::step)
+}
+
+/// Serves the API on loopback, until a new admin has signed in and listed the spaces.
+async fn serve_one_user(node: &Node) -> Result<(), Error> {
+    let _monitor = monitor::start(node.clone()).await;
+    let (_spaces, app) = services::spaces_and_app(node, Engines::new(Vec::new()));
+    let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await.map_err(Error::step)?;
+    let url = format!("http://{}", listener.local_addr().map_err(Error::step)?);
+    let router = api::router(app);
+    let _server = AbortOnDropHandle::new(tokio::spawn(api::serve(
+        listener,
+        router,
+        CancellationToken::new(),
+    )));
+    let name = format!("drill-{:08x}", rand::random::<u32>());
+    let (_, password) = operator::admin(&node.replica, &name).await.map_err(Error::Step)?;
+    sign_in_and_list(&url, &name, &password).await.map_err(Error::step)
+}
+
+async fn sign_in_and_list(url: &str, user: &str, password: &str) -> reqwest::Result<()> {
+    let http = reqwest::Client::builder().no_proxy().tls_certs_only([]);
+    let http = http.timeout(REQUEST_TIMEOUT).build()?;
+    http.get(format!("{url}/readyz")).send().await?.error_for_status()?;
+    let credentials = json!({"user": user, "password": password, "token_name": "drill"});
+    let signed_in = http.post(format!("{url}/api/v1/sign-in")).json(&credentials).send().await?;
+    let signed_in: serde_json::Value = signed_in.error_for_status()?.json().await?;
+    let token = signed_in.get("token").and_then(|token| token.as_str()).unwrap_or_default();
+    let spaces = http.get(format!("{url}/api/v1/spaces")).bearer_auth(token).send().await?;
+    spaces.error_for_status().map(drop)
+}

@@ -1,0 +1,108 @@
+//! Restores from backups of cluster data: a lost server, or missing data of a living one.
+//!
+//! Every restore and drill first reads the backups into a scratch directory. Nothing else changes
+//! until that has succeeded, so each one can be interrupted and repeated.
+
+pub(crate) mod files;
+mod restore;
+pub(crate) mod scratch;
+
+use std::{
+    io,
+    path::{Path, PathBuf},
+};
+
+use knot_backups::cuts::{self, claim::Claim, read::Report};
+use knot_core::{net, replica::EditError, store};
+pub use restore::{Options, Restored, merge, restore};
+
+use crate::{config, data};
+
+/// The number of items that a message lists.
+const MAX_LISTED: usize = 20;
+
+/// Receives a line about each step of a restore or a drill.
+pub type Progress<'a> = &'a dyn Fn(&str);
+
+/// A restore or a drill has failed.
+#[derive(Debug, thiserror::Error)]
+#[non_exhaustive]
+pub enum Error {
+    /// The backups cannot be read.
+    #[error(transparent)]
+    Backups(#[from] cuts::Error),
+    /// The backups lack data.
+    #[error("the backups are incomplete: they lack {}", lacking(.0))]
+    Incomplete(Box<Report>),
+    /// The data directory is in use by a server.
+    #[error(
+        "{0} already has a server: use an empty directory, or leave out --server to merge the \
+         backups into it"
+    )]
+    Occupied(PathBuf),
+    /// The name does not identify a server.
+    #[error("say with --server which server to restore: the backups have {}", .0.join(", "))]
+    WhichServer(Vec<String>),
+    /// The store lacks the keys of a server.
+    #[error(
+        "the store has no readable identity of {0}: a server stores it once it runs and reaches the \
+         store; if it is lost, join a new one and recover its spaces"
+    )]
+    NoIdentity(String),
+    /// The server is not lost.
+    #[error(
+        "{0} still responds, and a restore would replace it permanently: stop it first, or test the \
+         backups with `knot-server drill`"
+    )]
+    Responds(String),
+    /// The server was restored before.
+    #[error(
+        "this server was already restored at {} to {}: add --again to replace that one", .0.time, .0.place
+    )]
+    Claimed(Claim),
+    /// The configuration names a database server.
+    #[error(
+        "a restore writes to SQLite: remove the setting `store`, and run `knot-server store migrate` \
+         afterwards"
+    )]
+    RemoteStore,
+    /// The configuration is invalid on this machine.
+    #[error(transparent)]
+    Config(#[from] config::Error),
+    /// An identity cannot be read or written.
+    #[error(transparent)]
+    Identity(#[from] net::identity::Error),
+    /// A directory cannot be used.
+    #[error(transparent)]
+    Data(#[from] data::OpenError),
+    /// The scratch database cannot be created.
+    #[error(transparent)]
+    Store(#[from] store::Error),
+    /// The scratch database cannot be written.
+    #[error(transparent)]
+    Edit(#[from] EditError),
+    /// A later step has failed. Contains the message for users.
+    #[error("{0}")]
+    Step(String),
+}
+
+impl Error {
+    pub(crate) fn file(path: &Path) -> impl Fn(io::Error) -> Self {
+        move |source| data::OpenError::File { path: path.to_owned(), source }.into()
+    }
+
+    pub(crate) fn step(error: impl std::error::Error) -> Self {
+        Self::Step(knot_core::with_causes(&error))
+    }
+}
+
+/// Lists what incomplete backups lack.
+pub fn lacking(report: &Report) -> String {
+    let documents = report.missing.iter().map(|doc| format!("changes of {doc}"));
+    let mut all = report.lost.iter().cloned().chain(documents);
+    let listed = all.by_ref().take(MAX_LISTED).collect::<Vec<_>>().join("; ");
+    match all.count() {
+        0 => listed,
+        more => format!("{listed}; and {more} more"),
+    }
+}

@@ -1,0 +1,353 @@
+//! `knot-server restore`: recreates a lost server, or merges the backups into a living one.
+
+use std::{collections::BTreeSet, path::Path, sync::Arc, time::Duration};
+
+use knot_backups::{
+    cuts::{
+        self, Kit, Signer, Source, Target,
+        claim::{self, Claim},
+        read::{Report, heads_at},
+        retention::pinned,
+        server_files::ServerFiles,
+    },
+    settings,
+};
+use knot_core::{
+    clock::Timestamp,
+    file,
+    id::{Author, DocId, Id, ServerId},
+    model::{Server, Space, Token, User},
+    net::{
+        identity::{self, Identity},
+        removed_servers::responding_servers,
+    },
+    replica::{Doc, Replica},
+    secrets::{Keyring, SessionKeys},
+    wire,
+};
+use knot_spaces::freshness::{DataFreshness, mark_restored};
+
+use super::{Error, Progress, files, scratch::Scratch};
+use crate::{
+    config::{self, Config, Flags, StoreLocation},
+    control::{DataReply, DataRequest, Import},
+    data::{self, DATABASE, Lock, rebuild, removal_marker},
+    undo::Rewound,
+};
+
+/// The scratch directory within the data directory, whose parent may not be writable.
+const SCRATCH: &str = "restoring";
+/// Accounts that changed this shortly before a total loss are listed.
+const RECENT: Duration = Duration::from_secs(3_600);
+
+/// What to restore.
+#[derive(Clone, Debug, Default, clap::Args)]
+pub struct Options {
+    /// Name or id of the lost server [default: the only one]
+    #[arg(long, value_name = "NAME")]
+    pub server: Option<String>,
+    /// No server is left: trust the backups without waiting for a peer, and sign out all users
+    #[arg(long)]
+    pub all_lost: bool,
+    /// With --all-lost: also recover the spaces of all other servers on this one
+    #[arg(long, requires = "all_lost")]
+    pub all_spaces: bool,
+    /// Replace a server that was already restored
+    #[arg(long)]
+    pub again: bool,
+    /// Undo the edits and deletions after this time, such as 2026-03-01T14:05+01:00; access stays
+    /// as it is
+    #[arg(long, value_name = "TIME", value_parser = parse_time)]
+    pub as_of: Option<Timestamp>,
+    /// With --as-of: also delete what was created since
+    #[arg(long, requires = "as_of")]
+    pub delete_newer: bool,
+    /// With --as-of, on a living server: only show what would be undone
+    #[arg(long, requires = "as_of", conflicts_with_all = ["server", "all_lost", "again"])]
+    pub dry_run: bool,
+    /// After an attack: permanently ignore all backups that the store received after this time
+    #[arg(long, value_name = "TIME", value_parser = parse_time, requires = "all_lost")]
+    pub until: Option<Timestamp>,
+    /// Continue even if the backups lack some data
+    #[arg(long)]
+    pub allow_incomplete: bool,
+}
+
+fn parse_time(text: &str) -> Result<Timestamp, &'static str> {
+    let time = text.parse::<jiff::Timestamp>().map(|time| Timestamp(time.as_millisecond()));
+    time.map_err(
+        |_| "expected a time with its offset, such as 2026-03-01T14:05Z or 2026-03-01T14:05+01:00",
+    )
+}
+
+/// The result of a restore.
+#[derive(Debug, Default)]
+pub struct Restored {
+    /// What the backups had.
+    pub report: Report,
+    /// What a living server has gained.
+    pub merged: Option<Import>,
+    /// What `--as-of` has undone.
+    pub rewound: Option<Rewound>,
+    /// After a total loss: the users whose accounts or tokens changed shortly before it.
+    pub changed_accounts: BTreeSet<String>,
+}
+
+/// Recreates a lost server in the data directory, with its old id and keys. Flags override its
+/// old configuration.
+///
+/// # Errors
+/// The backups cannot be read, or a check fails. The directory has no new server then.
+pub async fn restore(
+    kit: &Kit,
+    flags: &Flags,
+    options: &Options,
+    progress: Progress<'_>,
+) -> Result<Restored, Error> {
+    let data = Config::load(flags)?.data;
+    let has_identity = Identity::exists(&data);
+    let was_interrupted = data.join(SCRATCH).exists() && !has_identity;
+    if data.join(DATABASE).exists() && !was_interrupted {
+        return Err(Error::Occupied(data));
+    }
+    let scratch = Scratch::create(&data.join(SCRATCH))?;
+    let _lock = Lock::take(&data)?;
+    let source = claim::without_voided(kit.source()?, options.until).await?;
+    let (report, servers) = download(&scratch, &source, options, progress).await?;
+    let server = choose(servers, options.server.as_deref())?;
+    let id = ServerId(server.id().uuid());
+    if has_identity && Identity::load(&data)?.server != id {
+        return Err(Error::Occupied(data));
+    }
+    let files = ServerFiles::read(&source, id).await?;
+    let files = files.ok_or_else(|| Error::NoIdentity(server.name.clone()))?;
+    progress("Checking that the server is lost");
+    let identity = next_identity(&source, &server, &files, options).await?;
+    let config = configure(&files, flags, &data, &scratch.config.data)?;
+
+    progress("Preparing the server");
+    identity.save(&scratch.config.data)?;
+    let since = report.newest.time.minus(RECENT);
+    let changed_accounts = take_over(&scratch.config, &identity, kit, options, since).await?;
+    let rewound = rewind(&scratch.config, &scratch, &source, options, progress).await?;
+    write_claim(&source, &identity, &data, options).await?;
+    install(&scratch.config.data, &config, options).map_err(Error::file(&data))?;
+    data::protect(&data)?;
+    Ok(Restored { report, merged: None, rewound, changed_accounts })
+}
+
+/// Adds what only the backups have to the server of a data directory, which may be running. Nothing
+/// is rolled back, except with `--as-of`.
+///
+/// # Errors
+/// The backups cannot be read or merged.
+pub async fn merge(
+    kit: &Kit,
+    config: &Config,
+    options: &Options,
+    progress: Progress<'_>,
+) -> Result<Restored, Error> {
+    let identity = Identity::load(&config.data)?;
+    if identity.cluster != kit.cluster {
+        return Err(cuts::Error::Kit("it belongs to another cluster".to_owned()).into());
+    }
+    // The server must be able to read the scratch directory.
+    data::protect(&config.data)?;
+    let scratch = Scratch::create(&config.data.join(SCRATCH))?;
+    let source = claim::without_voided(kit.source()?, None).await?;
+    let (report, _) = download(&scratch, &source, options, progress).await?;
+    let mut restored = Restored { report, ..Restored::default() };
+    if !options.dry_run {
+        progress("Merging");
+        identity.save(&scratch.config.data)?;
+        let import = DataRequest::Import { folder: scratch.config.data.clone() };
+        if let DataReply::Imported(done) = data::run(config, import).await.map_err(Error::Step)? {
+            restored.merged = Some(done);
+        }
+    }
+    restored.rewound = rewind(config, &scratch, &source, options, progress).await?;
+    Ok(restored)
+}
+
+async fn download(
+    scratch: &Scratch,
+    source: &Source,
+    options: &Options,
+    progress: Progress<'_>,
+) -> Result<(Report, Vec<Doc<Server>>), Error> {
+    let filled = scratch.fill(source, progress, Replica::list::<Server>);
+    match pinned(&source.bucket, filled).await? {
+        (report, _) if !report.is_complete() && !options.allow_incomplete => {
+            Err(Error::Incomplete(report.into()))
+        }
+        read => Ok(read),
+    }
+}
+
+fn choose(mut servers: Vec<Doc<Server>>, name: Option<&str>) -> Result<Doc<Server>, Error> {
+    servers.retain(|server| server.key.is_some());
+    let known = servers.iter().map(|one| format!("{} ({})", one.name, one.id())).collect();
+    servers.retain(|one| name.is_none_or(|name| one.name == name || one.id().to_string() == name));
+    let [server] = servers.try_into().map_err(|_| Error::WhichServer(known))?;
+    Ok(server)
+}
+
+/// Returns the identity of the lost server, with a restore number above all earlier ones.
+async fn next_identity(
+    source: &Source,
+    server: &Server,
+    files: &ServerFiles,
+    options: &Options,
+) -> Result<Identity, Error> {
+    let identity = Identity::parse(&files.identity, identity::FILE_NAME.as_ref())?;
+    let claim = Claim::latest(source, identity.server).await?;
+    if let Some(claim) = claim.clone().filter(|_| !options.again) {
+        return Err(Error::Claimed(claim));
+    }
+    let responding = responding_servers(&identity, std::slice::from_ref(server)).await;
+    if let Some(name) = responding.map_err(Error::step)?.pop() {
+        return Err(Error::Responds(name));
+    }
+    let latest = claim.map(|claim| claim.number).unwrap_or_default().max(server.restore);
+    Ok(Identity { restore: latest.max(identity.restore).next(rand::random()), ..identity })
+}
+
+/// Returns the old configuration with the flags, unless the operator has supplied a file.
+fn configure(
+    files: &ServerFiles,
+    flags: &Flags,
+    data: &Path,
+    scratch: &Path,
+) -> Result<Config, Error> {
+    let old = scratch.join(config::FILE);
+    let text = files::place(files, data).map_err(Error::file(data))?;
+    file::replace(&old, text.as_bytes()).map_err(Error::file(&old))?;
+    let file = flags.config.clone().or((!data.join(config::FILE).exists()).then_some(old));
+    let config = Config::load(&Flags { config: file, ..flags.clone() })?;
+    if config.store == StoreLocation::Sqlite { Ok(config) } else { Err(Error::RemoteStore) }
+}
+
+/// Records the restore in the data. After a total loss, returns the accounts changed `since`.
+async fn take_over(
+    scratch: &Config,
+    identity: &Identity,
+    kit: &Kit,
+    options: &Options,
+    since: Timestamp,
+) -> Result<BTreeSet<String>, Error> {
+    let (database, replica) = data::open(scratch, identity)?;
+    let (author, number) = (Author::Server(identity.server), identity.restore);
+    let keyring = Keyring::new(replica.clone(), Arc::clone(&identity.sealing));
+    let edit = replica.edit(Id::<Server>::from_uuid(identity.server.0), author, move |server| {
+        server.set(Server::restore, number);
+        Ok(())
+    });
+    edit.await?;
+    let mut changed = BTreeSet::new();
+    if options.all_lost {
+        // The kit may name a copy of the store, or newer credentials.
+        settings::set_up(&keyring, author, &kit.store, [].into()).await.map_err(Error::step)?;
+        // The last revocations may be lost.
+        SessionKeys::new(keyring).delete_all(author).await?;
+        changed = changed_accounts(&replica, since).await;
+    }
+    if options.all_spaces {
+        adopt_spaces(&replica).await?;
+    }
+    database.stop().await;
+    Ok(changed)
+}
+
+/// Makes this server the home of all spaces. At its start, it recovers those that its engines lack.
+async fn adopt_spaces(replica: &Replica) -> Result<(), Error> {
+    let me = replica.me();
+    for space in replica.list::<Space>().iter().filter(|space| space.placement.server != me) {
+        let edit = replica.edit(space.id(), Author::Server(me), move |space| {
+            space.set(Space::placement, space.next_placement(me));
+            Ok(())
+        });
+        edit.await?;
+    }
+    Ok(())
+}
+
+async fn changed_accounts(replica: &Replica, since: Timestamp) -> BTreeSet<String> {
+    let users = replica.list::<User>().into_iter().map(|one| (DocId::from(one.id()), one.id()));
+    let tokens = replica.list::<Token>().into_iter().map(|one| (one.id().into(), one.user));
+    let mut names = BTreeSet::new();
+    for (doc, user) in users.chain(tokens) {
+        let Ok(history) = replica.history(doc).await else { continue };
+        if history
+            .heads()
+            .iter()
+            .filter_map(|head| history.change(head))
+            .any(|one| one.time >= since)
+        {
+            names.extend(replica.get(user).map(|user| user.name.clone()));
+        }
+    }
+    names
+}
+
+/// Carries out `--as-of` on the server of `config`.
+async fn rewind(
+    config: &Config,
+    scratch: &Scratch,
+    source: &Source,
+    options: &Options,
+    progress: Progress<'_>,
+) -> Result<Option<Rewound>, Error> {
+    let Options { as_of: Some(time), dry_run, delete_newer, .. } = *options else {
+        return Ok(None);
+    };
+    progress(&format!("Going back to {time}"));
+    let heads = pinned(&source.bucket, heads_at(source, time)).await?;
+    let path = scratch.config.data.join("heads");
+    file::replace(&path, &wire::encode(&heads).map_err(Error::step)?)
+        .map_err(Error::file(&path))?;
+    let request = DataRequest::Rewind { time, heads: Some(path), dry_run, delete_newer };
+    match data::run(config, request).await.map_err(Error::Step)? {
+        DataReply::Rewound(rewound) => Ok(Some(rewound)),
+        _ => Err(Error::Step("the server sent an unexpected reply: is it another version?".into())),
+    }
+}
+
+async fn write_claim(
+    source: &Source,
+    identity: &Identity,
+    data: &Path,
+    options: &Options,
+) -> Result<(), cuts::Error> {
+    let (bucket, signer) = (source.bucket.clone(), Signer::of(identity)?);
+    let place = format!("{}:{}", config::host_name(), data.display());
+    let claim =
+        Claim { number: identity.restore, time: Timestamp::now(), place, until: options.until };
+    match claim.write(&Target { bucket, signer, recipients: [].into() }, identity.server).await {
+        // A full or read-only store must not prevent a restore.
+        Err(error) if options.until.is_none() => {
+            tracing::warn!(%error, "the restore is not noted in the store: do not restore this server twice");
+            Ok(())
+        }
+        written => written,
+    }
+}
+
+/// Moves the restored server into its data directory. No server starts without an identity, so
+/// that comes last.
+fn install(scratch: &Path, config: &Config, options: &Options) -> std::io::Result<()> {
+    let data = &config.data;
+    file::remove(&data.join(identity::FILE_NAME))?;
+    config.write_if_missing()?;
+    removal_marker::remove(data)?;
+    mark_restored(data)?;
+    if options.all_lost {
+        DataFreshness::new(data).confirm()?;
+    }
+    for name in rebuild::FILES.into_iter().chain([identity::FILE_NAME]) {
+        match scratch.join(name) {
+            from if from.exists() => file::rename(&from, &data.join(name))?,
+            _ => file::remove(&data.join(name))?,
+        }
+    }
+    Ok(())
+}

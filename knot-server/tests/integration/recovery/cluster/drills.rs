@@ -1,0 +1,118 @@
+//! Drills next to a living cluster, their alarms, and the page that shows them.
+
+use std::{fs, process::Command, sync::Arc};
+
+use axum::{Router, http::Uri};
+use knot_test_support::{engine::have, wait::eventually};
+use parking_lot::Mutex;
+use tokio::net::TcpListener;
+
+use super::files_below;
+use crate::{e2e::browser::Browser, three::fixture::TestCluster};
+
+/// Sets up a webhook and a heartbeat. Returns their port, and the requests that they receive.
+fn listen(cluster: &TestCluster) -> (u16, Arc<Mutex<String>>) {
+    let listener = cluster.block_on(TcpListener::bind("127.0.0.1:0")).unwrap();
+    let (address, received) = (listener.local_addr().unwrap(), Arc::<Mutex<String>>::default());
+    let all = Arc::clone(&received);
+    let note = async move |uri: Uri, body: String| *all.lock() += &format!("{uri} {body}\n");
+    cluster.runtime.spawn(axum::serve(listener, Router::new().fallback(note)).into_future());
+    for kind in ["webhook", "heartbeat"] {
+        let arguments = ["channel", "set", kind, kind, &format!("http://{address}/{kind}")];
+        assert!(cluster.client(0).args(arguments).status().unwrap().success());
+    }
+    (address.port(), received)
+}
+
+#[test]
+fn drill_beside_production() {
+    if !have("strace", Command::new("strace").arg("-V").output().is_ok()) {
+        return;
+    }
+    let mut cluster = TestCluster::backed_up(2);
+    let (webhook, _) = listen(&cluster);
+    cluster.saved_space(1);
+    let (trace, store) = (cluster.beside("trace"), cluster.beside("store"));
+    let server = &mut cluster.servers[0];
+    let mut drill_under = |options: &[&str]| {
+        let program = [&["strace", "-f", "-o", &trace], options, &[crate::SERVER]].concat();
+        server.program = program.into_iter().map(str::to_owned).collect();
+        server.try_command(&["drill"])
+    };
+    let output = drill_under(&["-e", "trace=%network,%file"]).unwrap();
+    assert!(output.contains("1 space, 1 user") && output.contains("of one space"), "{output}");
+    let calls = fs::read_to_string(&trace).unwrap();
+    for call in calls.lines().filter(|call| call.contains("sa_family=AF_INET")) {
+        assert!(call.contains("127.0.0.1") && !call.contains("send"), "{call}");
+        assert!(!call.contains(&format!("htons({webhook})")), "{call}");
+    }
+    for call in calls.lines().filter(|call| call.contains(&store)) {
+        assert!(!["O_CREAT", "mkdir", "unlink"].iter().any(|write| call.contains(write)), "{call}");
+    }
+
+    drill_under(&["-e", "inject=listen:signal=KILL"]).unwrap_err();
+    let scratch = server.data.join("drill");
+    let left = files_below(&scratch);
+    assert!(!left.is_empty() && !left.iter().any(|file| file.ends_with("identity")), "{left:?}");
+    eventually("the server to delete the copy", || (!scratch.exists()).then_some(()));
+}
+
+#[test]
+fn silent_monitor() {
+    let mut cluster = TestCluster::backed_up(1);
+    let (_, received) = listen(&cluster);
+    let wait_for = |text| eventually(text, || received.lock().contains(text).then_some(()));
+    wait_for("/heartbeat");
+    cluster.servers[0].succeed(&[
+        "backup",
+        "schedule",
+        "--drill-interval",
+        "2s",
+        "--rto-goal",
+        "2s",
+    ]);
+    eventually("a drill", || {
+        (cluster.get(0, "/backups").ok()["drills"][0]["passed"] == true).then_some(())
+    });
+
+    // Without a store, there is no base after a restart, and so no drill.
+    cluster.kill(0);
+    fs::rename(cluster.beside("store"), cluster.beside("gone")).unwrap();
+    cluster.run(0);
+    received.lock().clear();
+    wait_for("No drill has run for");
+    assert!(!received.lock().contains("/heartbeat"));
+    let Some(mut browser) = open_page(&cluster) else { return };
+    cluster.block_on(browser.until("document.querySelector('.figure').textContent == 'Unknown'"));
+}
+
+fn open_page(cluster: &TestCluster) -> Option<Browser> {
+    let (url, password) =
+        (format!("http://{}", cluster.http(0)), cluster.servers[0].succeed(&["admin", "anna"]));
+    cluster.block_on(async {
+        let mut browser = Browser::start().await?;
+        browser.sign_in_as(&url, "anna", password.trim()).await;
+        browser.open(&format!("{url}/backups")).await;
+        browser.loaded("#drill").await;
+        Some(browser)
+    })
+}
+
+#[test]
+fn the_page_runs_a_drill_and_changes_the_schedule() {
+    let cluster = TestCluster::backed_up(2);
+    let Some(mut browser) = open_page(&cluster) else { return };
+    cluster.block_on(async {
+        browser.click("#drill").await;
+        browser.until("document.body.innerText.includes('Restore tested')").await;
+        browser.click("aside [popovertarget=schedule]").await;
+        browser.fill("#keep_days", "0").await;
+        browser.press_enter().await;
+        browser.until("document.body.innerText.includes('expected 1 to 366')").await;
+        browser.fill("#keep_days", "9").await;
+        browser.press_enter().await;
+        browser.until("document.body.innerText.includes('9 days, 4 weeks')").await;
+    });
+    let shown = || cluster.servers[1].succeed(&["backup", "schedule"]).contains("9 days");
+    eventually("the other server to show it", || shown().then_some(()));
+}
