@@ -9,6 +9,7 @@
 //! Compare the ratios, not the absolute figures, which mostly describe the machine: the disk's
 //! `fsync` takes most of the time of each write.
 
+mod backups;
 mod catch_up;
 mod cluster;
 mod etcd;
@@ -34,7 +35,7 @@ use std::{env, error::Error};
 /// The result of any step of a benchmark.
 type BenchResult<T> = Result<T, Box<dyn Error + Send + Sync>>;
 
-const PARTS: [&str; 14] = [
+const PARTS: [&str; 15] = [
     "local",
     "stores",
     "cluster",
@@ -49,6 +50,7 @@ const PARTS: [&str; 14] = [
     "terminals",
     "failover",
     "outages",
+    "backups",
 ];
 
 #[tokio::main]
@@ -96,6 +98,7 @@ async fn main() -> BenchResult<()> {
             "sign-ins" => sign_ins::measure().await?,
             "ssh" => ssh::measure()?,
             "terminals" => terminals::measure().await?,
+            "backups" => backups::measure().await?,
             "outages" => outages::measure().await?,
             _ => failover::measure().await?,
         }

@@ -76,7 +76,7 @@ pub(crate) async fn start(path: &std::path::Path) -> BenchResult<()> {
     Ok(())
 }
 
-async fn create(replica: &Replica, count: usize) -> BenchResult<()> {
+pub(crate) async fn create(replica: &Replica, count: usize) -> BenchResult<()> {
     let mut writers = JoinSet::new();
     for writer in 0..WRITERS {
         let replica = replica.clone();
