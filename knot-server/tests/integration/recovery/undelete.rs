@@ -91,7 +91,7 @@ fn undelete_complete() {
     assert_eq!(cluster.get(1, "/spaces").ok()["spaces"].as_array().unwrap().len(), 3);
     assert_eq!(cluster.space(0, "db-2")["desired"], "stopped");
     assert_eq!(cluster.space(0, "web")["depends_on"], json!([cluster.space(0, "db-2")["id"]]));
-    assert!(cluster.text(0, "/spaces/web/ports").contains("db-2"));
+    assert_eq!(cluster.space(0, "web")["forwards"][0]["space"], "db-2");
     assert_eq!(
         run_in(&cluster, "db-2", "cat ~/file ~/data/file; echo $TOKEN"),
         "home\nvolume\nsecret\n"
