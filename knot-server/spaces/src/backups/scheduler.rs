@@ -138,7 +138,10 @@ impl Queue {
                 && running().all(|(other, _)| other != *space)
                 && running().filter(|(_, other)| other == owner).count() < MAX_JOBS_PER_USER
                 && context.freshness.of(**space).may_act()
-                && context.engines.instances_of(space.uuid(), *platform).is_some()
+                && context.engines.instances_of(space.uuid(), *platform).is_some_and(|instances| {
+                    // A deleted space must have stopped before a helper can read its files.
+                    instances.is_empty() || context.replica.tombstone(**space).is_none()
+                })
         });
         ready.min_by_key(|(_, (time, ..))| *time).map(|(space, _)| *space)
     }

@@ -11,8 +11,8 @@ use knot_core::{
     generation::Generation,
     id::ServerId,
     model::{
-        DesiredState, Notice, NoticeKind, Placement, ScheduleCursor, Space, SpaceStatus,
-        StandInStatus, Template,
+        DesiredState, Notice, NoticeKind, ObservedState, Placement, ScheduleCursor, Space,
+        SpaceStatus, StandInStatus, Template,
     },
     replica::Doc,
 };
@@ -254,10 +254,11 @@ impl<S: Deref<Target = Space>, T: Deref<Target = Template>> Observation<S, T> {
     }
 
     /// Returns whether the notice still says that the space waits, although the space should not
-    /// run.
+    /// run. A deletion waits for the last backup.
     fn has_obsolete_notice(&self) -> bool {
         let space = self.space.as_deref();
         self.has_notice(NoticeKind::Waiting)
+            && self.status.state != ObservedState::Deleting
             && space.is_none_or(|space| space.desired == DesiredState::Stopped)
     }
 
