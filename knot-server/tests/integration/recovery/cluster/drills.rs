@@ -18,7 +18,8 @@ fn listen(cluster: &TestCluster) -> (u16, Arc<Mutex<String>>) {
     let note = async move |uri: Uri, body: String| *all.lock() += &format!("{uri} {body}\n");
     cluster.runtime.spawn(axum::serve(listener, Router::new().fallback(note)).into_future());
     for kind in ["webhook", "heartbeat"] {
-        let arguments = ["channel", "set", kind, kind, &format!("http://{address}/{kind}")];
+        let arguments =
+            ["channel", "set", &format!("our-{kind}"), kind, &format!("http://{address}/{kind}")];
         assert!(cluster.client(0).args(arguments).status().unwrap().success());
     }
     (address.port(), received)
@@ -106,9 +107,11 @@ fn the_page_runs_a_drill_and_changes_the_schedule() {
         browser.click("#drill").await;
         browser.until("document.body.innerText.includes('Restore tested')").await;
         browser.click("aside [popovertarget=schedule]").await;
+        browser.value("keep_days.value = ''").await;
         browser.fill("#keep_days", "0").await;
         browser.press_enter().await;
         browser.until("document.body.innerText.includes('expected 1 to 366')").await;
+        browser.value("keep_days.value = ''").await;
         browser.fill("#keep_days", "9").await;
         browser.press_enter().await;
         browser.until("document.body.innerText.includes('9 days, 4 weeks')").await;

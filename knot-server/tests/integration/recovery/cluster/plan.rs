@@ -165,7 +165,7 @@ fn a_space_on_the_fake_nomad_keeps_its_csi_volume() {
     let nomad = SharedNomad::start();
     let cluster = nomad.start_cluster();
     let template = "name: shell\nplatform: nomad\nimage: knot-conformance-three:1\n\
-                    volumes:\n  data: {path: /data, size: 1G, kind: 'csi:ceph'}\n";
+                    volumes:\n  data: {path: /data, size: 1G, kind: 'csi:disks'}\n";
     cluster.apply(2, template);
     let web = cluster.create_running_space("web", 2);
     cluster.wait_for(0, &web, "observed", "running");

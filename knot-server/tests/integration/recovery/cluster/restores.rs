@@ -16,7 +16,11 @@ fn all_killed() {
     cluster.saved_space(2);
     let write = |n: usize| {
         let group = json!({"name": format!("group-{n}")});
-        cluster.try_request(n % 3, Method::POST, "/groups", Some(group))?.body.get("id")?;
+        cluster
+            .try_request(n % 3, Method::POST, "/groups", Some(group))?
+            .status
+            .is_success()
+            .then_some(())?;
         Some((format!("group-{n}"), Timestamp::now()))
     };
     let (acknowledged, safe) = thread::scope(|scope| {
