@@ -72,3 +72,13 @@ groups:
         for: 1h
         labels: {severity: ticket}
         annotations: {summary: '{{ $labels.instance }} cannot apply some changes. Upgrade it.'}
+      - alert: KnotBackupLags
+        expr: 'min(knot_backup_age_seconds{kind="log"}) > max(knot_backup_goal_seconds{figure="rpo"})'
+        for: 1m
+        labels: {severity: page}
+        annotations: {summary: 'The last backup is older than the RPO goal. Run knot-server doctor.'}
+      - alert: KnotBackupUntested
+        expr: 'max(knot_drill_ok) == 0 or min(knot_backup_overdue_spaces) > 0'
+        for: 2h
+        labels: {severity: ticket}
+        annotations: {summary: 'A drill or a backup of a space has failed, or is overdue.'}
