@@ -38,6 +38,8 @@ pub(crate) enum Error {
     NoDrills,
     #[error("invalid `{field}`: expected {} to {}", .range.start(), .range.end())]
     Range { field: &'static str, range: RangeInclusive<u64> },
+    #[error("the RPO goal must be at least twice the time between two backups of the changes")]
+    UnreachableGoal,
     #[error(transparent)]
     Edit(#[from] EditError),
 }
@@ -127,8 +129,11 @@ pub(crate) async fn set_schedule(
         keep_weeks: 0..=520,
         keep_months: 0..=1_200,
         rto_goal: 1..=7 * DAY,
-        rpo_goal: 2 * log..=7 * DAY
+        rpo_goal: 1..=7 * DAY
     };
+    if new.rpo_goal.unwrap_or(old.rpo_goal) < 2 * log {
+        return Err(Error::UnreachableGoal);
+    }
     edit(keyring, author, |settings| {
         fields.into_iter().flatten().for_each(|(field, value)| settings.set(field, value));
     })

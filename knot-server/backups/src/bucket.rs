@@ -34,6 +34,9 @@ pub enum Error {
          az://CONTAINER/PREFIX or an absolute path"
     )]
     Url(String),
+    /// The store is a directory that does not exist.
+    #[error("cannot use the backup store: the directory {0} does not exist; create or mount it")]
+    NoDirectory(String),
     /// The object does not exist.
     #[error("{0} is missing from the backup store")]
     Missing(String),
@@ -102,7 +105,9 @@ impl Bucket {
             Self::new(Arc::new(PrefixStore::new(store, prefix.join(cluster.to_string()))))
         };
         if location.url.starts_with('/') {
-            let directory = LocalFileSystem::new_with_prefix(&location.url)?.with_fsync(true);
+            let directory = LocalFileSystem::new_with_prefix(&location.url);
+            let directory =
+                directory.map_err(|_| Error::NoDirectory(location.url.clone()))?.with_fsync(true);
             return Ok(within(Box::new(directory), Path::default()));
         }
         // reqwest uses the provider that the process has installed.

@@ -73,6 +73,7 @@ async fn answer(
         Error::Range { field, .. } => {
             Problem::new(Code::InvalidValue, error.to_string()).of_field(field)
         }
+        Error::UnreachableGoal => Problem::new(Code::InvalidValue, error.to_string()),
         Error::Edit(error) => error.into(),
     })?;
     let settings = app.replica.get(BackupSettings::id());

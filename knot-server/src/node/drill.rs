@@ -92,6 +92,8 @@ async fn rehearse(
     // This also shows that secrets open.
     let keyring = Keyring::new(replica.clone(), Arc::clone(&identity.sealing));
     let volume_keys = settings::volume_keys(&keyring).map_err(Error::step)?;
+    let interval =
+        Duration::from_secs(settings::current(&keyring).map_err(Error::step)?.log_interval);
     let snapshot = random_snapshot(&replica, &scratch.config.data);
     detach(&replica, &identity, before).await?;
     let identity = Arc::new(identity);
@@ -115,7 +117,7 @@ async fn rehearse(
     }
     let age = Duration::from_millis((now.0 - report.newest.time.0).try_into().unwrap_or(0));
     let snapshot = snapshot.map(|snapshot| snapshot.reference.to_string());
-    Ok(Proof { series, rto, rpo: age.max(report.longest_pause), summary, snapshot })
+    Ok(Proof { series, rto, rpo: age.max(report.longest_pause).max(interval), summary, snapshot })
 }
 
 fn summary(replica: &Replica) -> String {

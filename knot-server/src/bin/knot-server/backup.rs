@@ -265,6 +265,7 @@ async fn now(config: &Config) -> Result<(), Failure> {
     let state = progress::show("Backing up", |_| stored).await?;
     let bytes = state.points.first().map_or(0, |point| point.size);
     println!("Stored all cluster data: {} in {}", size(bytes), span(began.elapsed()));
+    println!("To back up the files of a space too, run `knot backup now SPACE` first");
     state.errors.iter().for_each(|(server, error)| eprintln!("Warning: {server}: {error}"));
     Ok(())
 }
