@@ -31,7 +31,7 @@ use crate::{
     transfer, volumes,
 };
 
-/// Delay before an engine that did not respond is asked again.
+/// Time between two queries to an engine that does not respond.
 const RETRY_DELAY: Duration = Duration::from_secs(5);
 /// Maximum number of spaces that are recovered at the same time. Their edits share commits.
 const MAX_CONCURRENT: usize = 64;
@@ -129,6 +129,8 @@ impl Engine<'_> {
             labels.space == id.uuid() && labels.generation.term >= space.placement.term
         });
         match instance {
+            // The documents of its term are missing, so the worker leaves it alone.
+            Some(instance) if instance.labels.generation.term > space.placement.term => Ok(()),
             Some(instance) if instance.labels.generation > status.generation => {
                 self.adopt(&space, &status, instance).await
             }
@@ -172,7 +174,7 @@ impl Engine<'_> {
     }
 
     /// Takes over an instance that was started after the backup. No server knows its agent's key, so
-    /// the worker restarts it.
+    /// it is recorded as an unfinished start, which the worker repeats.
     async fn adopt(
         &self,
         space: &Doc<Space>,
@@ -193,8 +195,9 @@ impl Engine<'_> {
         let message = "restarted with its files, because its home was restored from a backup that is \
                        older than its last start";
         let record = |status: &mut SpaceStatus| {
-            status.files.installed = space.volumes_reset_at.term;
-            status.skipped_to = status.skipped_to.max(instance.labels.generation.n);
+            status.state = ObservedState::Provisioning;
+            status.generation = instance.labels.generation;
+            status.agent = None;
             status.driver = self.driver.platform().to_string();
             status.notice = Some(Notice::new(NoticeKind::Outcome, message));
         };
