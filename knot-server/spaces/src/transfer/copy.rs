@@ -33,6 +33,8 @@ use crate::{
 const SHORT_ROUND: Duration = Duration::from_secs(10);
 /// Maximum number of rounds while the space runs.
 const MAX_ROUNDS: usize = 5;
+/// Maximum time for all rounds while the space runs. Its agent could send files forever.
+const ROUNDS_DEADLINE: Duration = Duration::from_secs(12 * 3600);
 /// Delay before an interrupted round is repeated.
 const RETRY_DELAY: Duration = Duration::from_millis(500);
 
@@ -98,7 +100,9 @@ pub(crate) async fn receive(
     // Boxed, because the futures of all workers would otherwise have room for it.
     let copied = transfer.report(Box::pin(copy.run())).await;
     transfer
-        .set_stage(copied.map_or_else(|Failure(why)| Stage::Failed(why), |()| Stage::Ready))
+        .set_stage(
+            copied.map_or_else(|Failure(why)| Stage::Failed(shorten(&why)), |()| Stage::Ready),
+        )
         .await
 }
 
@@ -113,11 +117,9 @@ struct Receiver<'a> {
 impl Receiver<'_> {
     async fn run(&mut self) -> Result<(), Failure> {
         let _permit = self.transfer.context.moves.acquire().await?;
-        for _ in 0..MAX_ROUNDS {
-            if self.home_has_stopped() || self.complete_round(false).await? < SHORT_ROUND {
-                break;
-            }
-        }
+        let late =
+            |_| Failure("copying took too long; remove files, and move the space again".to_owned());
+        timeout(ROUNDS_DEADLINE, self.catch_up()).await.map_err(late)??;
         self.transfer.set_stage(Stage::CaughtUp).await?;
         let mut changes = self.transfer.context.replica.watch(&[Space::KIND]);
         let stopped = timeout(STOP_DEADLINE, async {
@@ -127,6 +129,15 @@ impl Receiver<'_> {
         });
         stopped.await.map_err(|_| Failure("the home did not stop the space in time".to_owned()))?;
         self.complete_round(true).await.map(drop)
+    }
+
+    async fn catch_up(&mut self) -> Result<(), Failure> {
+        for _ in 0..MAX_ROUNDS {
+            if self.home_has_stopped() || self.complete_round(false).await? < SHORT_ROUND {
+                break;
+            }
+        }
+        Ok(())
     }
 
     /// Returns the home. An earlier move may still change it.
@@ -197,18 +208,24 @@ impl Receiver<'_> {
         mut writer: Writer,
         last: bool,
     ) -> Result<Vec<Stamp>, WriteError> {
-        let mut stamps = Vec::new();
+        let (mut stamps, mut stamped) = (Vec::new(), None);
         while let Some(item) = reader.next().await? {
             match &item {
-                Item::Entry(entry) | Item::Unchanged(entry) => stamps.extend(entry.stamp()),
+                Item::Entry(entry) | Item::Unchanged(entry) => {
+                    if let Some(stamp) = entry.stamp() {
+                        stamps.push(stamp);
+                        stamped = Some(entry.path.clone());
+                    }
+                }
                 Item::Problem(problem) if last => {
                     let file = shorten(&format!("{tree}{problem}"));
                     return Err(WriteError::Failed(format!(
                         "cannot read {file}; make it readable or remove it"
                     )));
                 }
-                // It may concern the previous file, so the next round reads that again.
-                Item::Problem(_) => stamps.truncate(stamps.len().saturating_sub(1)),
+                Item::Problem(problem) if stamped.as_ref() == Some(&problem.path) => {
+                    stamps.pop();
+                }
                 _ => self.transfer.count(&item),
             }
             writer.send(&item).await?;
