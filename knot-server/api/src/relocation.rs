@@ -26,7 +26,8 @@ pub struct MoveSpace {
 #[into_params(parameter_in = Query)]
 pub struct RecoverSpace {
     /// The name or identifier of the new home; by default, a server with enough free memory.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[param(rename = "to")]
+    #[serde(alias = "to", default, skip_serializing_if = "Option::is_none")]
     pub server: Option<String>,
     /// The identifier of the backup to restore, or its beginning; by default, the newest files.
     #[serde(default, skip_serializing_if = "Option::is_none")]

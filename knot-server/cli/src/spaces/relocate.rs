@@ -186,7 +186,7 @@ async fn wait_for_starts(
 
 fn query(request: &RecoverSpace) -> Vec<(&str, &str)> {
     let fields = [
-        ("server", request.server.as_deref()),
+        ("to", request.server.as_deref()),
         ("snapshot", request.snapshot.as_deref()),
         ("volumes", request.volumes.map(|NewVolumes::Empty| "empty")),
         ("force", request.force.then_some("true")),

@@ -16,7 +16,7 @@ use knot_spaces::{drivers::Platform, engines::share_engine};
 use super::{SpaceResult, change, place, to_change};
 use crate::{
     access::{
-        App, Caller, Code, Lookup, Problem, Reachability, lookup::server_name,
+        App, Caller, Code, Lookup, Problem, Reachability, check_isolation, lookup::server_name,
         permissions::SpaceAction, start::template_deleted,
     },
     api::{
@@ -44,6 +44,7 @@ pub(in crate::api) async fn move_to(
     let space = to_change(&app, &caller, &key, SpaceAction::Relocate)?;
     let template = app.replica.get(space.template).ok_or_else(|| template_deleted(&space.name))?;
     let (home, to) = (space.placement.server, place::check_home(&app, &server, &template)?);
+    check_isolation(&app, &caller, space.template, to)?;
     let has_files = !stored_data(&space, &template, &app.replica.list()).is_empty();
     let volumes = match (space.moving_to(), volumes) {
         (None, _) if to == home => return Err(already_there(&app, &space, to)),

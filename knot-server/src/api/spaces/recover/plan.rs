@@ -146,7 +146,9 @@ impl<'a> Planner<'a> {
             .transpose()?
         {
             Some(to) if to == from && !may_stay => return Err(already_there(app, space, to)),
-            Some(to) if scope == Scope::Space => return Ok(to),
+            Some(to) if scope == Scope::Space => {
+                return check_isolation(app, caller, space.template, to).map(|()| to);
+            }
             Some(to) => vec![to],
             None => place::candidates(app, template),
         };
