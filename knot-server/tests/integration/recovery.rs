@@ -3,5 +3,6 @@
 mod alarms;
 mod cluster;
 mod rewind;
+mod spaces;
 mod undelete;
 mod volumes;
