@@ -82,6 +82,9 @@ impl Requests {
         if route.path.ends_with("/{backup}/file") {
             path += "?path=home/page.html";
         }
+        if route.method == Method::GET && route.path.ends_with("/recover") {
+            path += "?force=true";
+        }
         if let Some(deleted) = path.strip_suffix("/undelete") {
             self.root.delete(deleted).await.ok();
         }
