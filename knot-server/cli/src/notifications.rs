@@ -20,10 +20,10 @@ pub(crate) enum Command {
     Set {
         /// Name of the channel
         name: String,
-        #[command(subcommand)]
+        #[command(flatten)]
         target: Target,
         /// Time that a problem or its end must last before the channel learns of it [default: 60]
-        #[arg(long, value_name = "SECONDS", global = true)]
+        #[arg(long, value_name = "SECONDS")]
         delay: Option<u32>,
     },
     /// Send a test message to a channel
@@ -39,23 +39,28 @@ pub(crate) enum Command {
     },
 }
 
-#[derive(Debug, Subcommand)]
-pub(crate) enum Target {
+#[derive(Debug, Args)]
+pub(crate) struct Target {
+    /// Kind of the channel
+    kind: Kind,
+    #[command(flatten)]
+    url: Address,
+    /// For email: address of the sender
+    #[arg(long, value_name = "ADDRESS", required_if_eq("kind", "email"))]
+    from: Option<String>,
+    /// For email: address of a recipient (repeatable)
+    #[arg(long, value_name = "ADDRESS", required_if_eq("kind", "email"))]
+    to: Vec<String>,
+}
+
+#[derive(Clone, Copy, Debug, clap::ValueEnum)]
+enum Kind {
     /// Post each message as JSON
-    Webhook(Address),
+    Webhook,
     /// Send each message through a mail server, such as smtps://USER:PASSWORD@HOST
-    Email {
-        #[command(flatten)]
-        server: Address,
-        /// Address of the sender
-        #[arg(long, value_name = "ADDRESS")]
-        from: String,
-        /// Address of a recipient (repeatable)
-        #[arg(long, value_name = "ADDRESS", required = true)]
-        to: Vec<String>,
-    },
+    Email,
     /// Request a URL after each successful backup, so that an outside service notices silence
-    Heartbeat(Address),
+    Heartbeat,
 }
 
 #[derive(Debug, Args)]
@@ -123,12 +128,11 @@ async fn set(
     target: Target,
     delay: Option<u32>,
 ) -> Result<(), Failure> {
-    let target = match target {
-        Target::Webhook(url) => ChannelTarget::Webhook { url: url.read()? },
-        Target::Email { server, from, to } => {
-            ChannelTarget::Email { url: server.read()?, from, to }
-        }
-        Target::Heartbeat(url) => ChannelTarget::Heartbeat { url: url.read()? },
+    let (url, from) = (target.url.read()?, target.from.unwrap_or_default());
+    let target = match target.kind {
+        Kind::Webhook => ChannelTarget::Webhook { url },
+        Kind::Email => ChannelTarget::Email { url, from, to: target.to },
+        Kind::Heartbeat => ChannelTarget::Heartbeat { url },
     };
     let request = SetChannel { target, delay };
     let response: ApiResponse<Channel> =

@@ -117,7 +117,7 @@ impl BackupHealth {
     fn lag(&self) -> Option<Finding> {
         let (cut, base) = (self.age(self.cut), self.age(self.base));
         let what = match self.base {
-            None if base > self.rpo_goal => "There is no complete backup yet.".to_owned(),
+            None if base > self.rpo_goal => "No backup is complete yet.".to_owned(),
             _ if cut > self.rpo_goal => format!("The last backup is {} old.", span(cut)),
             _ if base > self.base_interval.saturating_mul(2) => {
                 format!("The last backup of everything is {} old.", span(base))
@@ -158,7 +158,10 @@ impl BackupHealth {
         let (name, why) = self.spaces.first()?;
         Some(problem(
             "backups/volumes",
-            format!("There is no current backup of {}.", counted(self.spaces.len(), "space")),
+            format!(
+                "Backups are overdue or incomplete for {}.",
+                counted(self.spaces.len(), "space")
+            ),
             format!("One is {name}: {why}."),
             format!("Run `knot backup now {name}`."),
         ))

@@ -29,7 +29,7 @@ pub struct ClusterBackupsPage {
     pub rows: Vec<PointRow>,
 }
 
-/// What a restore point has.
+/// The content of a restore point.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum PointKind {
     /// The cluster's data.

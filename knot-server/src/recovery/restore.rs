@@ -85,7 +85,7 @@ fn parse_time(text: &str) -> Result<Timestamp, &'static str> {
 pub struct Restored {
     /// What the backups had.
     pub report: Report,
-    /// What a living server has gained.
+    /// The data that a living server has gained.
     pub merged: Option<Import>,
     /// What `--as-of` has undone.
     pub rewound: Option<Rewound>,

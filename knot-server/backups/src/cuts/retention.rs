@@ -19,7 +19,7 @@ const ALWAYS_KEPT: usize = 3;
 /// How long the pin of an interrupted restore has an effect.
 const PIN_LIFETIME: Duration = Duration::from_secs(2 * 86_400);
 
-/// What remains of a series.
+/// The part of a series to keep.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Keep {
     Everything,
@@ -89,7 +89,7 @@ fn month(time: Timestamp) -> i64 {
 /// of bytes deleted.
 ///
 /// # Errors
-/// The store fails or refuses, or a restore has pinned it. What remains is still consistent.
+/// The store fails or refuses, or a restore has pinned it. The rest is still consistent.
 pub async fn prune(
     source: &Source,
     settings: &BackupSettings,

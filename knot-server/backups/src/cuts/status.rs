@@ -18,7 +18,7 @@ const MAX_DRILLS: usize = 12;
 /// The number of restore points in a record.
 const MAX_POINTS: usize = 100;
 
-/// A value of which each server has one record.
+/// A value that each server publishes as a record.
 pub trait Published: Serialize + DeserializeOwned + Default + Sync {
     /// The subject of the records.
     const SUBJECT: DocId;
@@ -43,7 +43,7 @@ const fn subject(number: u128) -> DocId {
     DocId { kind: Kind::new("backup-status"), uuid: Uuid::from_u128(number) }
 }
 
-/// What a server has written, and what has failed.
+/// A server's last backups, and its last error.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Writing {
@@ -100,7 +100,7 @@ pub struct Drill {
     pub outcome: Result<Proof, String>,
 }
 
-/// What a successful drill has shown.
+/// The findings of a successful drill.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Proof {
     /// The series that was restored.

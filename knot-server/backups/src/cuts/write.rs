@@ -16,7 +16,7 @@ use super::{
 
 /// The number of documents to read from the database at a time.
 const DOCUMENTS_PER_READ: usize = 32;
-/// The size of the changes in a part of a base, in bytes, at which the next part begins.
+/// A part of a base ends once its changes have this many bytes.
 const PART_SIZE: usize = 4 << 20;
 /// The number of tombstones or records in a part.
 const ITEMS_PER_PART: usize = 2_048;

@@ -139,7 +139,7 @@ pub(in crate::api) fn show(app: &App, caller: &Caller, space: &Doc<model::Space>
         disabled,
         requested,
         progress: progress.map(|(_, BackupProgress { files, bytes })| {
-            format!("{files} files checked, {} read", size(bytes))
+            format!("{files} file(s) checked, {} read", size(bytes))
         }),
         failure: record.and_then(|record| Some(record.failure?.cause)),
     }

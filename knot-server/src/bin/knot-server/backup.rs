@@ -69,7 +69,7 @@ pub(crate) enum Command {
     AddKey {
         /// Public key: age1…
         recipient: String,
-        /// Who has the secret key, or where it is
+        /// Holder or place of the secret key
         label: String,
     },
     /// No longer encrypt backups for a key

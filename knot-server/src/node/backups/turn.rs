@@ -172,7 +172,7 @@ fn moment(node: &Node) -> Moment {
     }
 }
 
-/// A failure is no alarm: the store may forbid deletions on purpose.
+/// A failure raises no alarm: the store may forbid deletions on purpose.
 async fn prune(node: Node, setup: Arc<Setup>) {
     let (source, tested) = (setup.target.source(), Drills::tested(&node.replica));
     let pruned = match retention::prune(&source, &setup.settings, tested, Timestamp::now()).await {

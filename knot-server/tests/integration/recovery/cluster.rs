@@ -54,7 +54,7 @@ impl TestCluster {
         all
     }
 
-    /// Waits until a server knows of two more cuts, of which the second has all earlier edits.
+    /// Waits until a server knows of two more cuts. The second has all earlier edits.
     fn wait_for_cut(&self, n: usize) {
         for _ in 0..2 {
             let now = Timestamp::now().to_string();

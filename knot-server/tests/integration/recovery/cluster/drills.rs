@@ -18,8 +18,7 @@ fn listen(cluster: &TestCluster) -> (u16, Arc<Mutex<String>>) {
     let note = async move |uri: Uri, body: String| *all.lock() += &format!("{uri} {body}\n");
     cluster.runtime.spawn(axum::serve(listener, Router::new().fallback(note)).into_future());
     for kind in ["webhook", "heartbeat"] {
-        let arguments =
-            ["channel", "set", &format!("our-{kind}"), kind, &format!("http://{address}/{kind}")];
+        let arguments = ["channel", "set", kind, kind, &format!("http://{address}/{kind}")];
         assert!(cluster.client(0).args(arguments).status().unwrap().success());
     }
     (address.port(), received)
@@ -76,7 +75,7 @@ fn silent_monitor() {
         (cluster.get(0, "/backups").ok()["drills"][0]["passed"] == true).then_some(())
     });
 
-    // Without a store, there is no base after a restart, and so no drill.
+    // Without a store, a restarted server writes no base, and so runs no drill.
     cluster.kill(0);
     fs::rename(cluster.beside("store"), cluster.beside("gone")).unwrap();
     cluster.run(0);

@@ -13,7 +13,7 @@ use crate::{
 
 const PLAN: &str = include_str!("../../../../../docs/src/recover.md");
 
-/// A cluster with the space `web` on its last server, and a time at which all of it was backed up.
+/// A cluster with the space `web` on its last server, and a time when all of it was backed up.
 struct Disaster {
     cluster: TestCluster,
     web: String,
