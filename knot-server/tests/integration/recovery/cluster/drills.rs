@@ -18,7 +18,8 @@ fn listen(cluster: &TestCluster) -> (u16, Arc<Mutex<String>>) {
     let note = async move |uri: Uri, body: String| *all.lock() += &format!("{uri} {body}\n");
     cluster.runtime.spawn(axum::serve(listener, Router::new().fallback(note)).into_future());
     for kind in ["webhook", "heartbeat"] {
-        let arguments = ["channel", "set", kind, kind, &format!("http://{address}/{kind}")];
+        let arguments =
+            ["channel", "set", kind, kind, &format!("http://{address}/{kind}"), "--delay=1"];
         assert!(cluster.client(0).args(arguments).status().unwrap().success());
     }
     (address.port(), received)
@@ -42,7 +43,10 @@ fn drill_beside_production() {
     let output = drill_under(&["-e", "trace=%network,%file"]).unwrap();
     assert!(output.contains("1 space, 1 user") && output.contains("of one space"), "{output}");
     let calls = fs::read_to_string(&trace).unwrap();
-    for call in calls.lines().filter(|call| call.contains("sa_family=AF_INET")) {
+    // quinn binds unused sockets to find out what the kernel supports.
+    for call in
+        calls.lines().filter(|call| call.contains("sa_family=AF_INET") && !call.contains(" bind("))
+    {
         assert!(call.contains("127.0.0.1") && !call.contains("send"), "{call}");
         assert!(!call.contains(&format!("htons({webhook})")), "{call}");
     }
