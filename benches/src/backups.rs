@@ -17,7 +17,7 @@ use knot_core::{
 };
 use reqwest::Client;
 use serde_json::json;
-use tokio::{task::spawn_blocking, time::sleep};
+use tokio::time::sleep;
 use uuid::Uuid;
 
 use crate::{
@@ -82,8 +82,6 @@ async fn many_documents() -> BenchResult<()> {
     logged.times.print("  a write through the API, around a backup of the changes");
     println!("  the slowest write: {:.1?}", logged.times.max());
 
-    let mut drill = server(&cluster, &["drill"])?;
-    print!("{}", String::from_utf8(spawn_blocking(move || drill.output()).await??.stdout)?);
     cluster.kill(0)?;
     let (time, peak) = restore(&cluster).await?;
     println!("  restore: {time:.1?}, {} of memory at most", megabytes(peak));
