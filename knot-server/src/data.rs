@@ -18,6 +18,7 @@ pub(crate) mod removal_marker;
 
 use std::{
     io,
+    os::unix::fs::DirBuilderExt as _,
     path::{Path, PathBuf},
 };
 
@@ -62,6 +63,11 @@ pub async fn run(config: &Config, request: DataRequest) -> Result<DataReply, Str
     let reply = handle(request, &identity, &replica, &config.data).await;
     service.stop().await;
     reply
+}
+
+/// Creates a directory that only its owner can enter.
+pub(crate) fn make_private(dir: &Path) -> io::Result<()> {
+    std::fs::DirBuilder::new().recursive(true).mode(0o700).create(dir)
 }
 
 /// A data directory cannot be opened.

@@ -307,7 +307,7 @@ fn lock(dir: &Path) -> Result<std::fs::File, Error> {
     if !is_empty && !dir.join(FILE).exists() && !path.exists() {
         return Err(Error::Folder(dir.to_owned()));
     }
-    node::make_private(dir).map_err(failed)?;
+    crate::data::make_private(dir).map_err(failed)?;
     let file = std::fs::File::create(&path).map_err(failed)?;
     match file.try_lock() {
         Ok(()) => Ok(file),

@@ -18,13 +18,7 @@ mod replaced;
 mod services;
 mod setup;
 
-use std::{
-    io,
-    net::SocketAddr,
-    os::unix::fs::DirBuilderExt as _,
-    path::{Path, PathBuf},
-    sync::Arc,
-};
+use std::{io, net::SocketAddr, path::PathBuf, sync::Arc};
 
 pub use drain::Stop;
 pub use drill::drill;
@@ -253,11 +247,6 @@ impl Node {
             _ => Err(Error::ReplicaEnded),
         }
     }
-}
-
-/// Creates a directory that only its owner can enter.
-pub(crate) fn make_private(dir: &Path) -> io::Result<()> {
-    std::fs::DirBuilder::new().recursive(true).mode(0o700).create(dir)
 }
 
 fn enabled_drivers(

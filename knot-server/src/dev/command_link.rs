@@ -7,7 +7,7 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use crate::node;
+use crate::data::make_private;
 
 /// Creates the link in the directory of `knot-server dev`, or replaces an old one. Returns the
 /// directory to add to `PATH`.
@@ -16,7 +16,7 @@ use crate::node;
 /// Another file is in the way, or the link cannot be written.
 pub(super) fn create(dir: &Path) -> io::Result<PathBuf> {
     let bin = dir.join("bin");
-    node::make_private(&bin)?;
+    make_private(&bin)?;
     let link = bin.join("knot");
     if link.is_symlink() {
         fs::remove_file(&link)?;

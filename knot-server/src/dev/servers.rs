@@ -52,7 +52,7 @@ pub(super) fn configure(
          [quic]\nlisten = \"{quic}\"\nadvertise = \"{}\"\n\n[ssh]\nlisten = \"{ssh}\"\n\n[ports]\ndomain = \"localhost\"\n\n[spaces]\nstop_on_exit = true\nstop_grace_seconds = 3\n",
         on_loopback(quic)
     );
-    node::make_private(&data).map_err(failed)?;
+    crate::data::make_private(&data).map_err(failed)?;
     knot_core::file::replace(&file, text.as_bytes()).map_err(failed)?;
     Ok(Config::load(&flags)?)
 }

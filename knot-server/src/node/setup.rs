@@ -17,7 +17,7 @@ use knot_core::{
 
 use tokio::time::{sleep, timeout};
 
-use super::{make_private, operator::new_password};
+use super::operator::new_password;
 use crate::{
     access::users,
     config::{self, Config},
@@ -254,7 +254,7 @@ async fn wait_until_free(address: SocketAddr) {
 async fn prepare(config: &Config) -> Result<(), InitError> {
     check_advertised(config).await?;
     let dir = config.data.clone();
-    make_private(&dir).map_err(|source| InitError::Directory { dir: dir.clone(), source })?;
+    data::make_private(&dir).map_err(|source| InitError::Directory { dir: dir.clone(), source })?;
     data::protect(&dir)?;
     if Identity::exists(&dir) {
         return Err(identity::Error::Exists(dir).into());

@@ -3,7 +3,6 @@
 use std::{
     collections::BTreeMap,
     fs, io,
-    os::unix::fs::DirBuilderExt as _,
     path::{Path, PathBuf},
 };
 
@@ -12,7 +11,10 @@ use knot_backups::cuts::server_files::ServerFiles;
 use knot_core::{file, net::identity};
 use toml::{Table, Value};
 
-use crate::config::{Config, StoreLocation};
+use crate::{
+    config::{Config, StoreLocation},
+    data::make_private,
+};
 
 /// The largest file to include, in bytes.
 const MAX_FILE_SIZE: u64 = 1 << 20;
@@ -70,7 +72,7 @@ fn read_small(path: &Path) -> Option<Bytes> {
 }
 
 fn write(directory: &Path, name: &Path, content: &[u8]) -> io::Result<PathBuf> {
-    fs::DirBuilder::new().recursive(true).mode(0o700).create(directory)?;
+    make_private(directory)?;
     let path = directory.join(name);
     file::replace(&path, content).map(|()| path)
 }

@@ -2,7 +2,6 @@
 
 use std::{
     fs, io,
-    os::unix::fs::DirBuilderExt as _,
     path::{Path, PathBuf},
 };
 
@@ -21,7 +20,7 @@ use uuid::Uuid;
 use super::{Error, Progress};
 use crate::{
     config::{Config, Flags},
-    data::{DATABASE, Lock},
+    data::{DATABASE, Lock, make_private},
 };
 
 /// A data directory that is deleted on drop.
@@ -36,9 +35,7 @@ impl Scratch {
     /// Creates the directory, and deletes what an interrupted attempt has left in it.
     pub(crate) fn create(outer: &Path) -> Result<Self, Error> {
         let data = outer.join("data");
-        let create = |dir| {
-            fs::DirBuilder::new().recursive(true).mode(0o700).create(dir).map_err(Error::file(dir))
-        };
+        let create = |dir| make_private(dir).map_err(Error::file(dir));
         create(outer)?;
         let lock = Lock::take(outer)?;
         if data.exists() {
