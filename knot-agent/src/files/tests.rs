@@ -14,7 +14,7 @@ use tempfile::tempdir;
 
 use super::{read::read, write::write};
 
-/// A clock by which no change is recent.
+/// Returns a time so late that no change is recent.
 fn later() -> Timestamp {
     Timestamp(i64::MAX)
 }

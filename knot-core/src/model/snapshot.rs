@@ -77,13 +77,13 @@ pub struct Snapshot {
     pub roots: BTreeMap<String, u64>,
     /// The number of files.
     pub files: u64,
-    /// The number of bytes by which the repository grew.
+    /// The growth of the repository, in bytes.
     pub added: u64,
     /// The reasons why the snapshot is incomplete, such as the names of unreadable files.
     pub problems: Vec<String>,
     /// Whether this is the last complete snapshot before the files were replaced or halved.
     pub protected: bool,
-    /// The time at which retention marked the snapshot for removal.
+    /// When retention marked the snapshot for removal.
     pub marked: Option<Timestamp>,
 }
 

@@ -22,7 +22,7 @@ pub struct Cut {
     records: Vec<Record>,
 }
 
-/// What a replica has gained between two cuts.
+/// The data that a replica has gained between two cuts.
 #[derive(Debug)]
 pub struct Delta {
     /// New and edited documents, including deleted ones whose content is still readable.

@@ -33,7 +33,7 @@ pub(crate) enum Command {
         /// Number of days until the key expires, at most 3650 [default: never]
         #[arg(long, value_name = "N")]
         days: Option<u32>,
-        /// Time at which the key expires, such as 2027-03-31T18:00Z
+        /// Expiry of the key, such as 2027-03-31T18:00Z
         #[arg(long, value_name = "TIME", conflicts_with = "days")]
         expires: Option<String>,
     },
