@@ -86,11 +86,13 @@ fn remove_stale_directories() {
 }
 
 /// Returns an image layer with busybox and enough data to make the download take a while.
+///
+/// Each layer is different. An engine would not download one that it has from another test.
 pub fn layer() -> Vec<u8> {
     let mut tar = tar::Builder::new(Vec::new());
     tar.append_path_with_name("/bin/busybox", "bin/busybox").unwrap();
     // Pseudorandom data, which does not compress.
-    let mut word = 1_u64;
+    let mut word = uuid::Uuid::new_v4().as_u64_pair().0;
     let words = std::iter::repeat_with(|| {
         word = word.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
         word.to_le_bytes()
