@@ -136,22 +136,24 @@ impl BackupHealth {
                 span(goal)
             )
         };
-        let what = match self.drill.as_ref().map(|drill| &drill.outcome) {
+        // Each cause has its own key, or the alarm about a slow drill would hide a failed one.
+        let (key, what) = match self.drill.as_ref().map(|drill| &drill.outcome) {
             _ if self.drill_interval.is_zero() => return None,
             _ if self.is_drill_stale() => {
-                format!("No drill has run for {}.", span(self.drill_age()))
+                ("stale", format!("No drill has run for {}.", span(self.drill_age())))
             }
-            Some(Err(why)) => format!("The last drill failed: {why}."),
+            Some(Err(why)) => ("failed", format!("The last drill failed: {why}.")),
             Some(Ok(proof)) if proof.rto > self.rto_goal => {
-                exceeds("an RTO", proof.rto, self.rto_goal)
+                ("rto", exceeds("an RTO", proof.rto, self.rto_goal))
             }
             Some(Ok(proof)) if proof.rpo > self.rpo_goal => {
-                exceeds("an RPO", proof.rpo, self.rpo_goal)
+                ("rpo", exceeds("an RPO", proof.rpo, self.rpo_goal))
             }
             _ => return None,
         };
         let remedy = "Run `knot-server backup now`, then `knot-server drill`.";
-        Some(problem("backups/drill", what, "A restore may not meet your goals.", remedy))
+        let effect = "A restore may not meet your goals.";
+        Some(problem(format!("backups/drill/{key}"), what, effect, remedy))
     }
 
     fn of_spaces(&self) -> Option<Finding> {
@@ -176,13 +178,13 @@ mod tests {
 
     const DAY: Duration = Duration::from_secs(86_400);
 
-    /// Returns the findings some time after a backup, and a drill that took `rto` seconds.
-    fn after(silence: Duration, rto: u64) -> Vec<String> {
+    /// Returns the state some time after a backup, and a drill that took `rto` seconds.
+    fn health(silence: Duration, rto: u64) -> BackupHealth {
         let (time, rto) = (Timestamp(0), Duration::from_secs(rto));
         let series = SeriesId { time, writer: 1 };
         let proof =
             Proof { series, rto, rpo: Duration::ZERO, summary: String::new(), snapshot: None };
-        let health = BackupHealth {
+        BackupHealth {
             now: time.plus(silence),
             cut: Some(time),
             base: Some(time),
@@ -192,8 +194,11 @@ mod tests {
             base_interval: DAY,
             drill_interval: DAY,
             ..BackupHealth::default()
-        };
-        health.findings().into_iter().map(|finding| finding.what).collect()
+        }
+    }
+
+    fn after(silence: Duration, rto: u64) -> Vec<String> {
+        health(silence, rto).findings().into_iter().map(|finding| finding.what).collect()
     }
 
     #[test]
@@ -201,6 +206,12 @@ mod tests {
         assert!(after(Duration::from_secs(180), 5).is_empty());
         assert_eq!(after(Duration::from_secs(181), 5), ["The last backup is 3 min 1 s old."]);
         assert_eq!(after(30 * DAY, 5)[1], "No drill has run for 30 d.");
+    }
+
+    #[test]
+    fn missing_drills_raise_another_alarm_than_a_slow_one() {
+        let key = |silence| health(silence, 1_200).of_drill().unwrap().key;
+        assert_ne!(key(Duration::ZERO), key(30 * DAY));
     }
 
     #[test]
