@@ -317,6 +317,12 @@ pub struct SpaceStatus {
     /// The start time of the newest generation, by the home's clock.
     #[serde(default)]
     pub started: Timestamp,
+    /// When that generation's instance had started, by the home's clock.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub provisioned: Option<Timestamp>,
+    /// When that generation was first ready for users, by the home's clock.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub ready: Option<Timestamp>,
     /// The result of the newest generation's health checks; `None` without a health check.
     #[serde(default)]
     pub health: Option<SpaceHealth>,

@@ -299,8 +299,18 @@ impl Worker {
             .engines
             .job(self.space.uuid())
             .map_or(before.engine_index, |job| job.index);
-        let status =
-            SpaceStatus { since, engine_index: index, files: before.files.clone(), ..status };
+        let reached = |state, known: Option<Timestamp>| {
+            let known = known.filter(|_| before.generation == status.generation);
+            known.or((status.state == state).then_some(since))
+        };
+        let status = SpaceStatus {
+            since,
+            provisioned: reached(ObservedState::Starting, before.provisioned),
+            ready: reached(ObservedState::Running, before.ready),
+            engine_index: index,
+            files: before.files.clone(),
+            ..status
+        };
         if status == before {
             return Ok(());
         }
