@@ -2,6 +2,8 @@
 
 #[path = "build/assets.rs"]
 mod assets;
+#[path = "build/brands.rs"]
+mod brands;
 #[path = "build/icons.rs"]
 mod icons;
 

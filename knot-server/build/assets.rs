@@ -14,7 +14,7 @@ use std::process;
 
 use npm_utils::{download, extract, integrity, registry::Registry};
 
-use crate::icons;
+use crate::{brands, icons};
 
 /// Names a directory with the tarballs, under the names that `npm pack` gives them.
 const DIR_VARIABLE: &str = "KNOT_ASSETS";
@@ -90,12 +90,18 @@ const PINS: &[Pin] = &[
         integrity: "sha512-PqBn/aXv1MQLE18HqRO9iBzaH7nehke0Yu9B1Js/PFv0penav2j7LcyHr7lf30ssB1cNjW13OkuYmFfOwYGj+g==",
         files: &[("sprite.svg", ICONS)],
     },
+    Pin {
+        name: "simple-icons",
+        version: "16.38.0",
+        integrity: "sha512-B0Wws90eL0Fm65aH35CA8kM+7/Zzgsaytt0DndBx7VFm3+o9HurVIVRQZ1hvqqYYIyNJq7ycn3kQm2v2FhiWSQ==",
+        files: brands::FILES,
+    },
 ];
 
 /// The file with the icons. It first has all of Lucide's, then only those that pages use.
 const ICONS: &str = "icons.svg";
 
-/// Path of the licence in every package.
+/// Path of the licence in a package. Some packages add `.md`.
 const LICENCE: &str = "LICENSE";
 
 /// Writes the pinned files to `OUT_DIR/third-party`, and a list of them for `include!` to
@@ -127,15 +133,23 @@ pub(crate) fn fetch() -> Result<(), String> {
             "-".repeat(72)
         );
     }
-    let sprite = files.join(ICONS);
-    let all = fs::read_to_string(&sprite).map_err(|error| cannot("read", &sprite, &error))?;
-    fs::write(&sprite, icons::select(&all)?).map_err(|error| cannot("write", &sprite, &error))?;
+    rewrite(&files.join(ICONS), icons::select)?;
+    for (_, name) in brands::FILES {
+        rewrite(&files.join(name), brands::symbol)?;
+    }
+    licences.push_str(brands::ATTRIBUTION);
     let list = files.join("third-party-licences.txt");
     fs::write(&list, licences).map_err(|error| cannot("write", &list, &error))?;
     names.push("third-party-licences.txt");
 
     let module = out.join("third_party.rs");
     fs::write(&module, generate_list(&names)).map_err(|error| cannot("write", &module, &error))
+}
+
+/// Replaces the content of an unpacked file.
+fn rewrite(path: &Path, change: fn(&str) -> Result<String, String>) -> Result<(), String> {
+    let content = fs::read_to_string(path).map_err(|error| cannot("read", path, &error))?;
+    fs::write(path, change(&content)?).map_err(|error| cannot("write", path, &error))
 }
 
 /// Source of the tarballs.
@@ -223,13 +237,13 @@ impl Pin {
     /// Unpacks the pinned files and the licence. Fails if the package lacks one of them.
     fn extract(&self, tarball: &[u8], dir: &Path) -> Result<(), String> {
         let mut expected = self.files.to_vec();
-        expected.push((LICENCE, LICENCE));
+        expected.extend([(LICENCE, LICENCE), ("LICENSE.md", LICENCE)]);
         let written =
             extract::tar_gz(tarball, dir, Some("package/"), extract::Select::Files(&expected))
                 .map_err(|error| {
                     format!("cannot unpack {} {}: {error}", self.name, self.version)
                 })?;
-        if written != expected.len() {
+        if written != self.files.len() + 1 {
             return Err(format!(
                 "{} {} lacks some of {expected:?}: correct its `files` in build/assets.rs",
                 self.name, self.version

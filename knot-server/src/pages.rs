@@ -14,6 +14,7 @@ mod details;
 mod error;
 mod forms;
 mod headers;
+mod icons;
 mod invitation;
 mod local_path;
 mod new_space;
@@ -46,6 +47,7 @@ pub use details::{Chart, Dependency, MoveTargets, Settings, Sharing, SpaceFacts,
 pub use error::ErrorPage;
 pub use forms::{Input, ParameterField, ServerChoice};
 pub use headers::security_headers;
+pub(crate) use icons::icon_names;
 pub use invitation::InvitationPage;
 pub use local_path::LocalPath;
 pub use new_space::{ChosenTemplate, NewSpacePage, TemplateChoice};

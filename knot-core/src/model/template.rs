@@ -15,7 +15,7 @@ use crate::{id::Id, sealing::Sealed};
 crate::entity! {
     /// The configuration from which spaces are created. Each setting is a field of its own, so that
     /// concurrent edits merge.
-    pub struct Template("template", 7) {
+    pub struct Template("template", 8) {
         /// The name.
         name: Field<String>,
         /// A description for users.
@@ -123,6 +123,12 @@ crate::entity! {
         backup_before: Field<String>,
         /// A shell command that runs in the space after each backup; empty for none.
         backup_after: Field<String>,
+        /// The name of the icon that pages show; empty for the default.
+        icon: Field<String>,
+        /// Instructions for users, in Markdown.
+        readme: Field<String>,
+        /// The comments of the template's file, by the place that they belong to.
+        comments: Map<String, String>,
     }
 }
 
@@ -228,7 +234,13 @@ mod tests {
     #[test]
     fn the_config_hash_covers_only_fields_that_a_start_uses() {
         let plain = Template::default();
-        let described = Template { description: "new".to_owned(), ..plain.clone() };
+        let described = Template {
+            description: "new".to_owned(),
+            icon: "rust".to_owned(),
+            readme: "# New".to_owned(),
+            comments: [("above/name".to_owned(), "# New".to_owned())].into(),
+            ..plain.clone()
+        };
         assert_eq!(plain.config_hash(), described.config_hash());
         let image = Template { image: "busybox".to_owned(), ..plain.clone() };
         let network = Template { network: "busybox".to_owned(), ..plain.clone() };

@@ -27,6 +27,25 @@ impl<'a, E: Entity> Edit<'a, E> {
         self.puts
     }
 
+    /// Returns the values that `write` would store in a document with this view, by key. Writes
+    /// nothing.
+    pub fn preview(view: &View, write: impl FnOnce(&mut Edit<'_, E>)) -> BTreeMap<String, Scalar> {
+        let current = E::read(&view.fields);
+        let mut edit = Edit::new(&current, Some(view));
+        write(&mut edit);
+        edit.puts
+    }
+
+    /// Returns the value of a key before the edit, if it has one.
+    pub fn stored(&self, key: &str) -> Option<&Scalar> {
+        self.view?.fields.get(key)
+    }
+
+    /// Sets a key, such as one that [`Edit::preview`] has returned. Does not check the value's type.
+    pub fn set_key(&mut self, key: String, value: Scalar) {
+        self.puts.insert(key, value);
+    }
+
     /// Sets a field.
     pub fn set<T: FieldValue>(&mut self, field: Field<E, T>, value: T) {
         self.puts.insert(field.name.to_owned(), value.to_scalar());

@@ -91,6 +91,9 @@ pub struct Space {
     pub template: String,
     /// The template's identifier.
     pub template_id: String,
+    /// The name of the template's icon; empty for the default.
+    #[serde(default)]
+    pub template_icon: String,
     /// The features that the template disables: `terminal`, `exec`, `ssh` or `ports`.
     #[serde(default)]
     pub disabled_features: Vec<String>,
@@ -126,6 +129,9 @@ pub struct Space {
     /// The values that the space sets for the template's parameters. Secrets are shown as `sealed`.
     #[serde(default)]
     pub parameters: BTreeMap<String, String>,
+    /// The newest changes of the space. Send them with an edit, so that it merges with later ones.
+    #[serde(default)]
+    pub heads: Vec<String>,
     /// Fields with concurrent values.
     pub conflicts: Vec<Conflict>,
     /// A description for users.

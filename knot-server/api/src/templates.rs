@@ -25,6 +25,12 @@ pub struct Template {
     pub name: String,
     /// A description for users.
     pub description: String,
+    /// The name of its icon; empty for the default.
+    #[serde(default)]
+    pub icon: String,
+    /// Instructions for users, in Markdown.
+    #[serde(default)]
+    pub readme: String,
     /// Whether the template is retired and allows no new spaces.
     #[serde(default)]
     pub retired: bool,

@@ -317,6 +317,8 @@ mod tests {
             owner_id: text("2"),
             template: text("rust"),
             template_id: text("3"),
+            template_icon: String::new(),
+            heads: Vec::new(),
             disabled_features: Vec::new(),
             desired,
             observed,

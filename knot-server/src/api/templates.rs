@@ -354,6 +354,8 @@ pub(super) fn show(app: &App, doc: &Doc<model::Template>, names: &Names<()>) -> 
         id: doc.id().to_string(),
         name: names.of(doc.id().uuid()).unwrap_or_default().to_owned(),
         description: doc.description.clone(),
+        icon: doc.icon.clone(),
+        readme: doc.readme.clone(),
         retired: doc.retired,
         platform: doc.platform.clone(),
         image: doc.image.clone(),
@@ -398,6 +400,8 @@ fn put(edit: &mut Edit<'_, model::Template>, wanted: model::Template) {
     replace(edit, T::disabled_features, &current.disabled_features, &wanted.disabled_features);
     edit.set_sparse(T::name, wanted.name);
     edit.set_sparse(T::description, wanted.description);
+    edit.set_sparse(T::icon, wanted.icon);
+    edit.set_sparse(T::readme, wanted.readme);
     edit.set_sparse(T::everybody, wanted.everybody);
     edit.set_sparse(T::retired, wanted.retired);
     edit.set_sparse(T::platform, wanted.platform);

@@ -145,7 +145,7 @@ fn respond(name: &str, content: Bytes, caching: Caching) -> Response {
     (headers, content).into_response()
 }
 
-fn files() -> impl Iterator<Item = (&'static str, &'static [u8])> {
+pub(super) fn files() -> impl Iterator<Item = (&'static str, &'static [u8])> {
     OWN_FILES.iter().chain(THIRD_PARTY).copied()
 }
 

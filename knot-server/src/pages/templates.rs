@@ -25,6 +25,8 @@ pub struct TemplateRow {
     pub name: String,
     /// The template's description; may be empty.
     pub description: String,
+    /// The name of the template's icon.
+    pub icon: String,
     /// The platform.
     pub platform: String,
     /// The image; empty if the platform uses none.

@@ -54,6 +54,7 @@ pub(super) async fn list(State(app): State<App>, visitor: Visitor) -> Response {
             id: template.id,
             name: template.name,
             description: template.description,
+            icon: template.icon,
             platform: template.platform,
             image: template.image,
         })

@@ -2,7 +2,7 @@
 
 use knot_core::{
     generation::Generation,
-    id::{Id, ServerId},
+    id::{ChangeHash, Id, ServerId},
     model::{self, ServerStatus, SpaceStatus, StandInStatus, Template},
 };
 use knot_spaces::drivers::Platform;
@@ -20,6 +20,7 @@ use crate::{
 pub(super) struct SpaceContext<'a> {
     pub(super) id: Id<model::Space>,
     pub(super) space: &'a model::Space,
+    pub(super) heads: &'a [ChangeHash],
     /// The space's display name.
     pub(super) name: &'a str,
     /// The owner's name, if this server knows the owner.
@@ -108,6 +109,8 @@ pub(super) fn show(context: SpaceContext<'_>) -> Space {
         owner_id: space.owner().to_string(),
         template: template.map_or_else(|| space.template.to_string(), |(_, name)| name.to_owned()),
         template_id: space.template.to_string(),
+        template_icon: template.map(|(template, _)| template.icon.clone()).unwrap_or_default(),
+        heads: context.heads.iter().map(ToString::to_string).collect(),
         disabled_features: template
             .map(|(template, _)| template.disabled_features.iter().cloned().collect())
             .unwrap_or_default(),
@@ -245,6 +248,7 @@ mod tests {
         show(SpaceContext {
             id: Id::default(),
             space: &fixture.space,
+            heads: &[],
             name: "web",
             owner: Some("anna"),
             template: Some((&fixture.template, "rust")),

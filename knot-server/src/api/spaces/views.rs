@@ -55,6 +55,7 @@ impl<'a> SpaceViews<'a> {
         show(SpaceContext {
             id: doc.id(),
             space,
+            heads: doc.heads(),
             name: &self.lookup.space_name(doc),
             owner: owner.as_ref().map(|owner| owner.name.as_str()),
             template: template.as_ref().map(|template| {

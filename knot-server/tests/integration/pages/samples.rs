@@ -165,6 +165,7 @@ pub(crate) fn every_page() -> Vec<String> {
         chrome: chrome(),
         may_edit: true,
         templates: vec![TemplateRow {
+            icon: "rust".to_owned(),
             id: HOSTILE.to_owned(),
             name: HOSTILE.to_owned(),
             description: HOSTILE.to_owned(),

@@ -14,6 +14,10 @@ use super::{
 
 /// The placeholder that files contain for a stored password.
 const SEALED: &str = "sealed";
+/// Maximum length of the name of an icon, in bytes.
+const MAX_ICON_LEN: usize = 64;
+/// Maximum length of a read-me, in bytes.
+const MAX_README_LEN: usize = 64 << 10;
 
 /// The registry password in a file.
 #[derive(Clone, PartialEq, Eq)]
@@ -33,6 +37,8 @@ pub(super) fn template(form: Form) -> Result<(Template, Option<Password>), Inval
     let mut template = Template {
         name: form.name,
         description: form.description.unwrap_or_default(),
+        icon: limited(form.icon, "icon", MAX_ICON_LEN)?,
+        readme: limited(form.readme, "readme", MAX_README_LEN)?,
         platform: form.platform,
         image: form.image.unwrap_or_default(),
         command: form.command.unwrap_or_default().0,
@@ -147,6 +153,8 @@ pub(super) fn form(template: &Template, groups: Option<Vec<String>>) -> Form {
     Form {
         name: template.name.clone(),
         description: non_empty(&template.description),
+        icon: non_empty(&template.icon),
+        readme: non_empty(&template.readme),
         platform: template.platform.clone(),
         image: non_empty(&template.image),
         registry: non_empty(&template.registry_user)
@@ -195,6 +203,15 @@ pub(super) fn form(template: &Template, groups: Option<Vec<String>>) -> Form {
         start_on_visit: template.start_on_visit,
         retired: template.retired,
     }
+}
+
+fn limited(text: Option<String>, field: &str, max: usize) -> Result<String, InvalidValue> {
+    let text = text.unwrap_or_default();
+    if text.len() > max {
+        let why = format!("the value is too long: write at most {max} bytes");
+        return Err(InvalidValue(field.to_owned(), why));
+    }
+    Ok(text)
 }
 
 fn set(list: Vec<String>, field: &str) -> Result<BTreeSet<String>, InvalidValue> {

@@ -24,6 +24,9 @@ pub(crate) struct Form {
     /// A description for users. Changing it does not make spaces outdated.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) description: Option<String>,
+    /// The icon of the template and its spaces, such as `rust` or `python`. An unknown name shows a box.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) icon: Option<String>,
     /// The platform that runs the spaces.
     pub(super) platform: String,
     /// The container image; the default tag is `latest`. Not for `local` and `manual`. Supports expressions.
@@ -139,6 +142,9 @@ pub(crate) struct Form {
     /// Whether to refuse new spaces. Existing spaces are not affected.
     #[serde(default, skip_serializing_if = "is_false")]
     pub(super) retired: bool,
+    /// Instructions for users, in Markdown, which the template's page shows. At most 64 KiB.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) readme: Option<String>,
 }
 
 /// Credentials for an image registry.

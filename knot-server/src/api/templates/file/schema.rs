@@ -5,6 +5,7 @@ use serde_json::{Map, Value, json};
 use utoipa::{PartialSchema as _, ToSchema as _};
 
 use super::form::Form;
+use crate::pages::icon_names;
 
 /// Returns the schema, for editors and other programs.
 pub(crate) fn schema() -> Value {
@@ -22,6 +23,9 @@ pub(crate) fn schema() -> Value {
     }
     if let Some(Value::Object(platform)) = schema.pointer_mut("/properties/platform") {
         platform.insert("enum".to_owned(), json!(Platform::ALL.map(Platform::as_str)));
+    }
+    if let Some(Value::Object(icon)) = schema.pointer_mut("/properties/icon") {
+        icon.insert("examples".to_owned(), icon_names().collect());
     }
     make_references_local(&mut schema);
     schema
