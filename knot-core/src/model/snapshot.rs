@@ -44,6 +44,8 @@ string_enum! {
         /// The template's interval had passed.
         #[default]
         Scheduled = "scheduled",
+        /// Files of the running space had changed.
+        Changed = "changed",
         /// A user asked for it.
         Requested = "requested",
         /// The space had stopped.

@@ -115,7 +115,7 @@ crate::entity! {
         needs: Set<String>,
         /// Whether the files of the spaces are never backed up.
         backup_disabled: Field<bool>,
-        /// Seconds between two backups of a running space; one day by default.
+        /// Seconds between two backups of a running space; by default, changes lead to backups.
         backup_interval: Field<Option<u64>>,
         /// How many snapshots to keep, by rule: `last`, `days`, `weeks` or `months`.
         backup_keep: Map<String, u64>,

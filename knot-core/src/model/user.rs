@@ -28,7 +28,7 @@ use crate::{
 
 crate::entity! {
     /// A user account.
-    pub struct User("user", 8) {
+    pub struct User("user", 9) {
         /// The name for signing in.
         name: Field<String>,
         /// The identity provider that the account belongs to; `None` if admins manage it.
@@ -37,6 +37,8 @@ crate::entity! {
         external_id: Field<String>,
         /// The name of the user at the identity provider, often an email address.
         external_name: Field<String>,
+        /// SCIM attributes that knot only returns to the identity provider, such as `givenName`.
+        external_details: Map<String, String>,
         /// Whether the identity provider last wrote the user without SCIM's attribute `active`.
         /// Responses must then leave it out too.
         active_omitted: Field<bool>,
