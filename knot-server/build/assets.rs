@@ -70,6 +70,18 @@ const PINS: &[Pin] = &[
         files: &[("lib/addon-webgl.mjs", "addon-webgl.mjs")],
     },
     Pin {
+        name: "idiomorph",
+        version: "0.8.0",
+        integrity: "sha512-R47JBL+6jHDQvcnbppIUtXXcxi5h6+wuCEEZXnRhUltsgzPFKzThL5PuHppP9ypJuy+7WawcY1TsSBD/iQbMhw==",
+        files: &[("dist/idiomorph.min.js", "idiomorph.js")],
+    },
+    Pin {
+        name: "uplot",
+        version: "1.6.32",
+        integrity: "sha512-KIMVnG68zvu5XXUbC4LQEPnhwOxBuLyW1AHtpm6IKTXImkbLgkMy+jabjLgSLMasNuGGzQm/ep3tOkyTxpiQIw==",
+        files: &[("dist/uPlot.esm.js", "uplot.mjs"), ("dist/uPlot.min.css", "uplot.css")],
+    },
+    Pin {
         name: "@fontsource-variable/geist",
         version: "5.3.1",
         integrity: "sha512-s87HOQJ5W0CjbcUleorSPFCZHs/P8i/a3Pl/OWU6U0LAKJAY01HuwVe2JRshu0agZCQnuf8SYDZDp0RuBWN38w==",

@@ -12,6 +12,7 @@ mod body;
 mod caller;
 mod causality;
 mod cluster_backups;
+mod compression;
 mod display;
 mod etag;
 mod events;
@@ -70,7 +71,6 @@ pub fn router(app: App) -> Router {
         .route("/api/v1/openapi.json", description)
         .route("/api/v1/{*path}", axum::routing::any(no_such_path))
         .method_not_allowed_fallback(no_such_method)
-        .layer(Extension(events::feed::Feed::default()))
         .layer(middleware::from_fn_with_state(etag::Conditions::new(app.clone()), etag::check));
     Router::new()
         .route("/health", get(health::health))
@@ -80,6 +80,11 @@ pub fn router(app: App) -> Router {
         .merge(pages::router(&app))
         .route("/ports/enter", get(crate::ports::enter::enter))
         .route("/agent/{file}", get(agent::archive))
+        .layer(Extension(events::feed::Feed::default()))
+        .layer(middleware::from_fn_with_state(
+            compression::Compressor::new(),
+            compression::compress,
+        ))
         .layer(DefaultBodyLimit::max(body::MAX_BODY_SIZE))
         .layer(middleware::from_fn_with_state(app.clone(), activity::record))
         .layer(middleware::from_fn_with_state(app.clone(), trace::trace))

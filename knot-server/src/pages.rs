@@ -10,7 +10,7 @@ mod assets;
 mod browser;
 mod chrome;
 mod cluster_backups;
-mod details;
+mod conflicts;
 mod error;
 mod forms;
 mod headers;
@@ -18,14 +18,17 @@ mod icons;
 mod invitation;
 mod local_path;
 mod new_space;
+mod palette;
 mod people;
 mod providers;
 mod recovery;
 mod second_factor;
 mod servers;
 mod sign_in;
-mod space_backups;
+mod space;
+mod space_row;
 mod spaces;
+mod ssh_target;
 mod status;
 mod templates;
 mod terminal;
@@ -43,7 +46,7 @@ pub(crate) use assets::{asset, asset_set, foreign_asset};
 pub use assets::{static_router, static_url};
 pub use chrome::{Allowed, Chrome, RunningSpace, Viewer};
 pub use cluster_backups::{ClusterBackupsPage, PointKind, PointRow};
-pub use details::{Chart, Dependency, MoveTargets, Settings, Sharing, SpaceFacts, SpacePage};
+pub use conflicts::{Conflict, ConflictingValue};
 pub use error::ErrorPage;
 pub use forms::{Input, ParameterField, ServerChoice};
 pub use headers::security_headers;
@@ -51,13 +54,21 @@ pub(crate) use icons::icon_names;
 pub use invitation::InvitationPage;
 pub use local_path::LocalPath;
 pub use new_space::{ChosenTemplate, NewSpacePage, TemplateChoice};
+pub use palette::{Effect, Palette, PaletteOption};
 pub use providers::ProvidersPage;
 pub use recovery::RecoveryPage;
 pub use second_factor::{QrImage, SecondFactorPage};
 pub use servers::ServersPage;
 pub use sign_in::{SignInCodePage, SignInPage};
-pub use space_backups::SpaceBackupsPage;
-pub use spaces::{Conflict, ConflictingValue, SpaceRights, SpaceRow, SpacesPage};
+pub use space::{
+    ActivityTab, BackupsTab, Dependency, LogsTab, MoveTargets, OverviewTab, SettingsTab,
+    SharingTab, SpacePage, StartProgress, Tab,
+};
+pub use space_row::{Gauge, Load, SpaceRights, SpaceRow};
+pub(crate) use space_row::{effective_state, state_label};
+pub(crate) use spaces::PAGE_LEN;
+pub use spaces::{Column, Outage, Scope, SpaceCounts, SpaceQuery, SpacesPage};
+pub use ssh_target::SshTarget;
 pub use templates::{
     FieldRow, HistoryPage, Invalid, OutdatedSpace, RevisionRow, SavedTemplate, TemplatePage,
     TemplateRow, TemplatesPage,

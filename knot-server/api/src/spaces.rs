@@ -77,7 +77,7 @@ impl fmt::Display for Observed {
 }
 
 /// A space: a user's development environment.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, ToSchema)]
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, ToSchema)]
 pub struct Space {
     /// The space's identifier.
     pub id: String,

@@ -7,8 +7,8 @@ mod values;
 
 use axum::{Json, extract::State};
 use knot_core::{
-    id::{DocId, ServerId},
-    model::Server,
+    id::{DocId, Id, ServerId},
+    model::{Server, Space},
     replica::CausalityToken,
 };
 use serde::Deserialize;
@@ -16,12 +16,12 @@ use serde::Deserialize;
 use super::{
     caller::QueryParams,
     causality::WithToken,
-    types::{Activity, ActivityEntry},
+    types::{Activity, ActivityEntry, ActivityOutcome},
 };
 use crate::{
     access::{
         App, Caller, Code, Problem, Reachability,
-        permissions::{self, Action},
+        permissions::{self, Action, Permission},
     },
     activity::{Error, Filter, Page, Position},
 };
@@ -81,6 +81,29 @@ pub(super) async fn list(
 /// Returns the selected part of the log, if the caller may read it.
 pub(super) async fn read(app: &App, caller: &Caller, query: Query) -> Result<Activity, Problem> {
     permissions::check(caller, Action::ReadActivity)?;
+    select(app, caller, query).await
+}
+
+/// Returns what users have done with a space that the caller may see. Addresses and refused
+/// requests require the permission `activity`.
+pub(super) async fn read_about(
+    app: &App,
+    caller: &Caller,
+    space: Id<Space>,
+    query: Query,
+) -> Result<Activity, Problem> {
+    let id = space.to_string();
+    let mut activity = select(app, caller, Query { object: Some(id.clone()), ..query }).await?;
+    // The filter also matches names.
+    activity.entries.retain(|entry| entry.objects.iter().any(|object| object.id == id));
+    if !caller.may(Permission::Activity) {
+        activity.entries.retain(|entry| entry.outcome == ActivityOutcome::Done);
+        activity.entries.iter_mut().for_each(|entry| entry.address.clear());
+    }
+    Ok(activity)
+}
+
+async fn select(app: &App, caller: &Caller, query: Query) -> Result<Activity, Problem> {
     let Query { user, object, action, server, refused, before, after, limit, fields } = query;
     let filter = Filter::new(
         user.as_deref(),

@@ -8,11 +8,14 @@ mod cluster_backups;
 mod frame;
 mod invitation;
 mod new_space;
+mod palette;
 mod recovery;
+mod rows;
+mod search;
 mod second_factor;
 mod space;
-mod space_backups;
 mod spaces;
+mod starts;
 mod templates;
 mod users;
 mod volumes;
@@ -46,6 +49,7 @@ use crate::{
 pub(super) fn router(app: &App) -> Router<App> {
     Router::new()
         .route("/", get(spaces::page))
+        .route("/search", get(palette::options))
         .route("/sign-in", get(sign_in))
         .route("/sign-in/code", get(sign_in_code))
         .route("/sign-in/with/{provider}", get(openid::begin))
@@ -54,9 +58,13 @@ pub(super) fn router(app: &App) -> Router<App> {
         .route("/account", get(account::page))
         .route("/account/second-factor", get(second_factor::page))
         .route("/spaces/new", get(new_space::page))
-        .route("/spaces/{space}", get(space::page))
-        .route("/spaces/{space}/backups", get(space_backups::list))
-        .route("/spaces/{space}/backups/{backup}", get(space_backups::directory))
+        .route("/spaces/{space}", get(space::overview::page))
+        .route("/spaces/{space}/logs", get(space::logs))
+        .route("/spaces/{space}/activity", get(space::activity))
+        .route("/spaces/{space}/sharing", get(space::settings::sharing))
+        .route("/spaces/{space}/settings", get(space::settings::page))
+        .route("/spaces/{space}/backups", get(space::backups))
+        .route("/spaces/{space}/backups/{backup}", get(space::backup))
         .route("/spaces/{space}/terminal", get(spaces::terminal))
         .route("/templates", get(templates::list))
         .route("/templates/new", get(templates::new))

@@ -50,15 +50,23 @@ pub(super) async fn list(
     query: ListQuery,
 ) -> Result<WithToken<Response>, Problem> {
     let space = find(&app, &caller, &key).await?;
-    let mut reader = request_agent(&app, &space, &Open::Terminals).await?;
+    let terminals = of_space(&app, &space).await?;
+    query.answer(&caller, &TerminalList { terminals }, &document_token(&space))
+}
+
+/// Asks the agent of a space for its terminals.
+pub(super) async fn of_space(
+    app: &App,
+    space: &Doc<model::Space>,
+) -> Result<Vec<Terminal>, Problem> {
+    let mut reader = request_agent(app, space, &Open::Terminals).await?;
     let read = timeout(RESPONSE_TIMEOUT, wire::read_frame(&mut reader, MAX_AGENT_FRAME)).await;
     let Ok(Ok(Some(list))) = read else {
         let detail = "the space's agent did not respond: try again";
         return Err(Problem::new(Code::AgentUnreachable, detail));
     };
     let list: Vec<TerminalInfo> = list;
-    let terminals = list.into_iter().map(to_api).collect();
-    query.answer(&caller, &TerminalList { terminals }, &document_token(&space))
+    Ok(list.into_iter().map(to_api).collect())
 }
 
 /// Renames a terminal.

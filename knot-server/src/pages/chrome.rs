@@ -21,6 +21,8 @@ impl Chrome {
 /// The signed-in user.
 #[derive(Clone, Debug, Default)]
 pub struct Viewer {
+    /// The user's id.
+    pub id: String,
     /// The user's name.
     pub name: String,
     /// The names of the user's roles.
@@ -29,6 +31,14 @@ pub struct Viewer {
     pub may: Allowed,
     /// The user's own spaces that run and have terminals.
     pub running: Vec<RunningSpace>,
+    /// The number of servers in the cluster.
+    pub servers: usize,
+    /// How many of them this server can reach.
+    pub servers_online: usize,
+    /// Whether the user can sign in again with a passkey.
+    pub passkeys: bool,
+    /// The names of the identity providers that the user can sign in again with.
+    pub providers: Vec<String>,
 }
 
 /// What a user may do, as far as it decides which pages and buttons there are. Spaces, volumes and
@@ -58,4 +68,6 @@ pub struct RunningSpace {
     pub name: String,
     /// The name of its template, which decides its colour.
     pub template: String,
+    /// The name of its template's icon; may be empty.
+    pub template_icon: String,
 }

@@ -1,8 +1,8 @@
-//! The page that creates a space. The user first chooses a template, then fills in its parameters.
+//! The page that creates a space: templates, and the form for the chosen one.
 
 use askama::Template;
 
-use super::{Chrome, ParameterField, ServerChoice};
+use super::{Chrome, Gauge, ParameterField, ServerChoice};
 
 /// `/spaces/new`.
 #[derive(Template)]
@@ -10,38 +10,55 @@ use super::{Chrome, ParameterField, ServerChoice};
 pub struct NewSpacePage {
     /// The frame of the page.
     pub chrome: Chrome,
-    /// The templates that the user can choose, sorted by name.
+    /// The text in the search field.
+    pub search: String,
+    /// The templates that match it, the most used first.
     pub templates: Vec<TemplateChoice>,
-    /// The chosen template; `None` before the choice.
+    /// The chosen template; `None` if the user cannot use any.
     pub chosen: Option<ChosenTemplate>,
+    /// The number of the user's spaces.
+    pub quota: Gauge,
+}
+
+impl NewSpacePage {
+    /// Returns the class, the heading and the templates of each group.
+    fn groups(&self) -> Vec<(&str, &str, Vec<&TemplateChoice>)> {
+        let (used, others): (Vec<_>, _) = self.templates.iter().partition(|one| one.owned > 0);
+        let heading = if used.is_empty() { "Templates" } else { "Other templates" };
+        let mut groups = vec![("most", "You use these most", used), ("all", heading, others)];
+        groups.retain(|(.., templates)| !templates.is_empty());
+        groups
+    }
 }
 
 /// A template that the user can choose.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Default)]
 pub struct TemplateChoice {
     /// The template's id.
     pub id: String,
     /// The template's name.
     pub name: String,
+    /// The name of its icon; may be empty.
+    pub icon: String,
     /// The template's description; may be empty.
     pub description: String,
     /// The platform.
     pub platform: String,
-    /// The image; empty if the platform uses none.
-    pub image: String,
+    /// How long its starts usually take, if any was measured.
+    pub ready_in: Option<String>,
+    /// How many of the user's spaces use it.
+    pub owned: usize,
+    /// A name for a new space that the user has not taken yet.
+    pub free_name: String,
+    /// Whether it has a parameter that needs a value.
+    pub needs_input: bool,
 }
 
 /// The chosen template.
 #[derive(Clone, Debug)]
 pub struct ChosenTemplate {
-    /// The template's id.
-    pub id: String,
-    /// The template's name.
-    pub name: String,
-    /// The template's description; may be empty.
-    pub description: String,
-    /// The platform.
-    pub platform: String,
+    /// The template.
+    pub template: TemplateChoice,
     /// Fields for the template's parameters.
     pub parameters: Vec<ParameterField>,
     /// The servers that can be the space's home.

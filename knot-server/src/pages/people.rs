@@ -3,13 +3,12 @@
 /// The number of hues in the style sheet.
 const HUES: u32 = 8;
 
-/// Returns the hue for a name, from 1 to 8. `hueOf` in `web/static/people.js` does the same.
+/// Returns the hue for a name, from 1 to 8.
 pub(super) fn hue(name: &str) -> u32 {
     name.bytes().map(u32::from).fold(0, u32::wrapping_add) % HUES + 1
 }
 
 /// Returns the initials of a user name: of its first two parts, or else its first two letters.
-/// `initialsOf` in `web/static/people.js` does the same.
 pub(super) fn initials(name: &str) -> String {
     let mut parts = name.split(['.', '-', '_']).filter_map(|part| part.chars().next());
     let initials: String = match (parts.next(), parts.next()) {

@@ -73,25 +73,6 @@ impl Status {
         }
     }
 
-    /// Returns the status for each state of a space. Scripts copy them, so that only this module
-    /// decides how a state looks.
-    pub(super) fn all_of_spaces() -> impl Iterator<Item = (String, Self)> {
-        let all = [
-            Observed::Created,
-            Observed::Provisioning,
-            Observed::Starting,
-            Observed::Running,
-            Observed::Stopping,
-            Observed::Stopped,
-            Observed::Failed,
-            Observed::Deleting,
-            Observed::Gone,
-            Observed::Unreachable,
-            Observed::Unknown,
-        ];
-        all.into_iter().map(|observed| (observed.to_string(), Self::of_space(observed)))
-    }
-
     /// Whether the state passes by itself; the icon then turns.
     pub(super) fn passes(&self) -> bool {
         self.icon == "starting"

@@ -12,9 +12,28 @@ export class Problem extends Error {
   }
 }
 
+let signingIn = null;
+
+// Asks the user to sign in, and returns whether that happened. Concurrent calls share one dialog.
+export function signInAgain() {
+  signingIn ??= import("./sign-in-dialog.js").then(({ ask }) => ask()).finally(() => (signingIn = null));
+  return signingIn;
+}
+
+// Like `send`, but if the session has ended, lets the user sign in and repeats the request.
+export async function call(...request) {
+  try {
+    return await send(...request);
+  } catch (error) {
+    if (error.code !== "unauthenticated" || !document.querySelector("#sign-in-again")) throw error;
+    if (await signInAgain()) return send(...request);
+    throw new Problem({ ...error, detail: "You are signed out. Sign in, then try again." });
+  }
+}
+
 // Sends `body` as JSON; a string is sent unchanged, with content type `type`. Plain forms cannot send these types, so a
 // page of another origin cannot change anything without a preflight request.
-export async function call(method, path, body, { type = "application/json", headers = {} } = {}) {
+export async function send(method, path, body, { type = "application/json", headers = {} } = {}) {
   let response;
   try {
     response = await fetch(path, {

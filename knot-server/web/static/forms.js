@@ -7,7 +7,9 @@
 //   data-once                a retry after a lost response has no further effect
 //   data-reveal              field of the response to show, as it is not shown again
 //   data-done                message after success
-//   data-then                address to go to after success
+//   data-then                address to go to after success; `{id}` stands for the id in the response
+//   data-undo                path that undoes the request if it receives the same body
+//   data-draft               name under which the browser keeps unsaved input (drafts.js)
 //   data-action              name of a function in `actions` that sends the form instead
 //
 // data-as of a field says how its value goes into the body. If an error names a field, it is shown at the element with
@@ -17,9 +19,10 @@
 // All forms have method="dialog", which does nothing by itself. So nothing is lost if a user submits a form before this
 // module has loaded. Afterwards the affected part of the page is fetched again (renew.js).
 
-import { call, redirectToSignIn } from "./api.js";
+import { call } from "./api.js";
 import { whileBusy } from "./busy.js";
 import { confirmDialog, reveal } from "./dialogs.js";
+import { discardDraft } from "./drafts.js";
 import { randomId } from "./random.js";
 import { isChanged, refresh } from "./renew.js";
 import { announce, cloneTemplate } from "./toasts.js";
@@ -43,16 +46,25 @@ async function submit(form) {
   try {
     const next = await send(form);
     if (next === false) return;
-    if (next) return location.assign(next);
+    discardDraft(form);
+    // The button stays busy until the next page is there.
+    if (next) return await leave(next);
+    const { done, undo } = form.dataset;
+    const body = collectBody(form);
     form.closest("[popover]")?.hidePopover();
     // The request has succeeded, so a failure to refresh the page is not reported.
-    await refresh(form.closest("[data-renew]")).catch(() => {});
+    await refresh(form).catch(() => {});
     if (form.isConnected) form.reset();
-    announce(form.dataset.done);
+    announce(done, undo && "Undo", () => call("POST", undo, body));
   } catch (error) {
-    if (error.status === 401) return redirectToSignIn();
     showProblem(form, error);
   }
+}
+
+// Opens another page. Returns if the user comes back to this one.
+function leave(address) {
+  location.assign(address);
+  return new Promise((back) => addEventListener("pageshow", back, { once: true }));
 }
 
 // Sends a form. Returns the address to go to, or false if the user cancelled a dialog that the API's answer opened.
@@ -88,7 +100,7 @@ async function callApi(form, body) {
     form.closest("[popover]")?.hidePopover();
     await reveal([response[secret]].flat().join("\n"));
   }
-  return then;
+  return then?.replace("{id}", response?.id);
 }
 
 // Returns the request body for a form.

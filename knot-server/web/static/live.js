@@ -1,112 +1,122 @@
-// Live updates: an event stream that is open while the page is visible.
+// Live updates: the page's one event stream, which is open while the page is visible. Each event refreshes the page. For
+// what has no events, an element with data-poll asks for a refresh after that many milliseconds.
 
-import { call, redirectToSignIn } from "./api.js";
-import { showTime } from "./page.js";
+import { send, signInAgain } from "./api.js";
+import { refresh } from "./renew.js";
+import { showTime } from "./times.js";
 
+const EVENTS = ["space", "space-deleted", "template", "template-deleted", "server"];
 const MAX_RETRY_DELAY = 30_000;
 // Shorter interruptions are not shown to the user.
 const NOTICE_DELAY = 2_000;
+// How long changes may wait that the page probably does not show.
+const IDLE_DELAY = 1_000;
+// After a refresh, the next one waits this many times as long. So a busy cluster does not keep the page busy.
+const REST_FACTOR = 2;
+
+const notice = document.querySelector("#live");
+const signedOut = document.querySelector("#signed-out");
+const subscribers = [];
+let source = null;
+let failures = 0;
+let retry;
+let lost = null;
+let planned = null;
+let restUntil = 0;
 
 // Calls `handlers[event](data)` for each event. Calls `reload()` each time the stream has opened, because events from
-// before that are not sent again. That includes the time between the rendering of the page and the first connection.
+// before that are not sent again.
 export function subscribe(handlers, reload) {
-  const notice = document.querySelector("#live");
-  let failures = 0;
-  let source = null;
-  let retry;
-  let lost = null;
+  subscribers.push({ handlers, reload });
+}
 
-  // Shows since when the page may be out of date.
-  function showNotice() {
-    if (lost) return;
-    showTime(notice.querySelector("time"), new Date().toISOString());
-    lost = setTimeout(() => (notice.hidden = false), NOTICE_DELAY);
-  }
+// Refreshes the page after a delay, unless that is already planned for an earlier time.
+function plan(delay) {
+  const time = Math.max(performance.now() + delay, restUntil);
+  if (planned?.time <= time) return;
+  clearTimeout(planned?.timer);
+  planned = { time, timer: setTimeout(update, time - performance.now()) };
+}
 
-  function hideNotice() {
-    clearTimeout(lost);
-    lost = null;
-    notice.hidden = true;
-  }
+async function update() {
+  planned = null;
+  if (source?.readyState !== EventSource.OPEN) return;
+  const started = performance.now();
+  await refresh().catch(reconnect);
+  restUntil = performance.now() + Math.min(IDLE_DELAY, REST_FACTOR * (performance.now() - started));
+}
 
-  function open() {
-    clearTimeout(retry);
-    source?.close();
-    source = new EventSource("/api/v1/events");
-    source.onopen = async () => {
-      failures = 0;
-      hideNotice();
-      try {
-        await reload();
-      } catch (error) {
-        if (error.status === 401) redirectToSignIn();
-        else reconnect();
-      }
-    };
-    source.onerror = reconnect;
-    for (const [event, handle] of Object.entries(handlers)) {
-      source.addEventListener(event, (message) => handle(JSON.parse(message.data)));
-    }
-  }
+function receive({ type, data }) {
+  const item = JSON.parse(data);
+  for (const { handlers } of subscribers) handlers[type]?.(item);
+  const isOwn = item.owner_id === document.body.dataset.user;
+  const isShown = !type.startsWith("space") || isOwn || document.querySelector(`[data-space="${item.id}"], [data-has-room]`);
+  plan(isShown ? 0 : IDLE_DELAY);
+}
 
-  // EventSource is not left to reconnect by itself: it gives up after any status but 200, and a load balancer sends
-  // others while a server restarts.
-  function reconnect() {
-    source.close();
-    showNotice();
-    const delay = Math.min(MAX_RETRY_DELAY, 500 * 2 ** failures) * (0.5 + Math.random() / 2);
-    failures += 1;
-    clearTimeout(retry);
-    retry = setTimeout(async () => {
-      // An EventSource does not report why it was rejected. A plain request does.
-      const error = await call("GET", "/api/v1/spaces").catch((error) => error);
-      if (error?.status === 401) redirectToSignIn();
-      else if (!document.hidden) open();
-    }, delay);
-  }
-
-  // Closes the stream while the page is hidden. With HTTP/1.1, all windows of a browser share six connections to a
-  // server, and a page that is kept for the Back button would hold on to one.
-  function pause() {
-    clearTimeout(retry);
-    source?.close();
+function open() {
+  close();
+  source = new EventSource("/api/v1/events");
+  source.onopen = () => {
+    failures = 0;
+    signedOut.hidden = true;
     hideNotice();
-  }
-
-  addEventListener("online", () => source?.readyState !== EventSource.OPEN && open());
-  addEventListener("pagehide", pause);
-  addEventListener("pageshow", (event) => event.persisted && open());
-  document.addEventListener("visibilitychange", () => (document.hidden ? pause() : open()));
-  if (!document.hidden) open();
+    plan(0);
+    Promise.all(subscribers.map(({ reload }) => reload?.())).catch(reconnect);
+  };
+  source.onerror = reconnect;
+  for (const event of EVENTS) source.addEventListener(event, receive);
 }
 
-// Sets the text of all elements in `row` with this data-part.
-export function setPart(row, part, text) {
-  for (const element of parts(row, part)) element.textContent = text;
+function close() {
+  clearTimeout(retry);
+  source?.close();
 }
 
-export function showPart(row, part, visible) {
-  for (const element of parts(row, part)) element.hidden = !visible;
+// EventSource is not left to reconnect by itself: it gives up after any status but 200, and a load balancer sends
+// others while a server restarts.
+function reconnect() {
+  close();
+  showNotice();
+  const delay = Math.min(MAX_RETRY_DELAY, 500 * 2 ** failures) * (0.5 + Math.random() / 2);
+  failures += 1;
+  retry = setTimeout(async () => {
+    // An EventSource does not report why it was rejected. A plain request does.
+    const { status } = await send("GET", "/api/v1/me").catch((error) => error);
+    // A dialog would take the keys from a user who is typing.
+    signedOut.hidden = status !== 401;
+    if (status === 401) hideNotice();
+    else if (!document.hidden) open();
+  }, delay);
 }
 
-export function parts(row, part) {
-  return row.querySelectorAll(`[data-part="${part}"]`);
+// Shows since when the page may be out of date.
+function showNotice() {
+  if (lost) return;
+  showTime(notice.querySelector("time"), new Date().toISOString());
+  lost = setTimeout(() => (notice.hidden = false), NOTICE_DELAY);
 }
 
-// Shows a state in `row`, as the server renders it in the template #statuses, and in a few words why.
-export function showStatus(row, state, why = "") {
-  const status = document.querySelector("#statuses").content.querySelector(`[data-state="${state}"]`).firstElementChild;
-  const [shown] = parts(row, "status");
-  if (shown.dataset.state !== state) shown.replaceWith(status.cloneNode(true));
-  const [current] = parts(row, "status");
-  current.dataset.state = state;
-  setPart(current, "why", why);
-  parts(current, "why")[0].title = why;
+function hideNotice() {
+  clearTimeout(lost);
+  lost = null;
+  notice.hidden = true;
 }
 
-// Inserts a row into a list that is sorted by name.
-export function insertByName(list, row) {
-  const name = (of) => of.querySelector('[data-part="name"]').textContent;
-  const next = [...list.children].find((other) => name(other).localeCompare(name(row)) > 0);
-  list.insertBefore(row, next ?? null);
+// Closes the stream while the page is hidden. With HTTP/1.1, all windows of a browser share six connections to a
+// server, and a page that is kept for the Back button would hold on to one.
+function pause() {
+  close();
+  hideNotice();
 }
+
+document.addEventListener("renewed", () => {
+  for (const element of document.querySelectorAll("[data-poll]")) plan(Number(element.dataset.poll));
+});
+signedOut.querySelector("button").addEventListener("click", signInAgain);
+addEventListener("signed-in", open);
+addEventListener("online", () => source?.readyState !== EventSource.OPEN && open());
+addEventListener("pagehide", pause);
+addEventListener("pageshow", (event) => event.persisted && open());
+document.addEventListener("visibilitychange", () => (document.hidden ? pause() : open()));
+if (!document.hidden) open();

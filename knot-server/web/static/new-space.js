@@ -13,5 +13,5 @@ actions.set("create", async (form, { description, note, ...body }) => {
       throw new Problem({ detail, status: error.status });
     });
   }
-  return `/spaces/${path}`;
+  return `/spaces/${path}${body.start ? "?then=terminal" : ""}`;
 });

@@ -1,18 +1,24 @@
-// Refreshes parts of the page: fetches the page again, and replaces the elements that have data-renew. So only the
-// server decides what a page looks like.
+// Refreshes the page: fetches it again, and morphs the elements that have data-renew. So only the server decides what a
+// page looks like. Elements with data-own, and forms with unsaved input, stay as they are.
+//
+// Afterwards, the document receives the event `renewed`.
 
-import { redirectToSignIn } from "./api.js";
-import { showTimes } from "./page.js";
+import { Problem } from "./api.js";
+import { showTimes } from "./times.js";
+import { cloneTemplate } from "./toasts.js";
+
+const TIMEOUT = 15_000;
 
 let running = null;
 let queued = null;
-// Parts to replace even if they are in use.
-const submitted = new Set();
+// Elements whose forms have been saved, so that their input can be replaced.
+const saved = new Set();
+// The address that the page was rendered for.
+let rendered = location.search;
 
-// Refreshes all parts that are not in use. `part`, if given, is replaced in any case, because its form was submitted.
-// Calls during a refresh cause a single further one.
-export function refresh(part = null) {
-  if (part) submitted.add(part);
+// Refreshes the page, including any unsaved input in `element`. Calls during a refresh cause a single further one.
+export function refresh(element = null) {
+  if (element) saved.add(element);
   if (!running) return (running = fetchPage().finally(() => (running = null)));
   queued ??= running.catch(() => {}).then(() => {
     queued = null;
@@ -21,23 +27,83 @@ export function refresh(part = null) {
   return queued;
 }
 
-async function fetchPage() {
-  const forced = new Set(submitted);
-  submitted.clear();
-  const response = await fetch(location.href, { headers: { accept: "text/html" } });
-  if (response.redirected) return redirectToSignIn();
-  if (!response.ok) return;
-  const page = new DOMParser().parseFromString(await response.text(), "text/html");
-  for (const part of document.querySelectorAll("[data-renew]")) {
-    const next = page.getElementById(part.id);
-    if (next && (forced.has(part) || !isInUse(part))) replace(part, next);
-  }
+// Shows the same page with another query.
+function show(query) {
+  history.replaceState(null, "", location.pathname + (query.size ? `?${query}` : ""));
+  // The event stream shows if the server is unreachable.
+  refresh().catch(() => {});
 }
 
-function isInUse(part) {
-  if (part.contains(document.activeElement) && document.activeElement.matches("input, textarea, select")) return true;
-  if (part.querySelector('[aria-busy="true"], [data-refusal]')) return true;
-  return [...part.querySelectorAll("input, textarea, select")].some(isChanged);
+// Filters apply while the user types.
+for (const type of ["input", "submit"]) {
+  document.addEventListener(type, (event) => {
+    const form = event.target.form ?? event.target;
+    if (form.role !== "search" || event.target.closest("[data-own]")) return;
+    event.preventDefault();
+    show(new URLSearchParams([...new FormData(form)].filter(([, value]) => value)));
+  });
+}
+
+async function fetchPage() {
+  const forced = [...saved];
+  saved.clear();
+  const { href, search } = location;
+  // A list keeps its rows in their order until its address changes.
+  const shown = search === rendered && document.querySelector("[data-shown]")?.dataset.shown;
+  const headers = { accept: "text/html", ...(shown && { "knot-shown": shown }) };
+  const response = await fetch(href, { headers, signal: AbortSignal.timeout(TIMEOUT) });
+  if (response.redirected) throw new Problem({ status: 401 });
+  if (response.status === 404 && document.querySelector("#space")) return location.assign("/");
+  if (!response.ok) return;
+  const page = new DOMParser().parseFromString(await response.text(), "text/html");
+  if (search !== location.search) return;
+  rendered = search;
+  morph(page, forced);
+}
+
+function morph(page, forced) {
+  const focused = document.activeElement;
+  const callbacks = {
+    beforeNodeMorphed: (old, next) => !(old instanceof Element) || mayMorph(old, next, forced),
+    beforeAttributeUpdated: (name) => name !== "open",
+  };
+  showTimes(page);
+  document.title = page.title;
+  for (const part of document.querySelectorAll("[data-renew]")) {
+    const next = page.getElementById(part.id);
+    if (!next) continue;
+    next.remove();
+    Idiomorph.morph(part, next, { callbacks });
+  }
+  document.dispatchEvent(new Event("renewed"));
+  // Otherwise keyboard users would start at the top of the page again.
+  if (!focused.isConnected) (document.getElementById(focused.id) ?? document.querySelector("#main")).focus({ preventScroll: true });
+}
+
+function mayMorph(old, next, forced) {
+  if (old.matches("[data-own], dialog[open], [role=search] input:focus, [form]:focus")) return false;
+  if (forced.some((element) => element.contains(old))) return true;
+  if (old.ariaBusy === "true") return false;
+  if (!old.matches("form:not([role=search])") || !isInUse(old)) return true;
+  noteEdits(old, next);
+  return false;
+}
+
+function isInUse(form) {
+  return form.querySelector('[aria-busy="true"], [data-refusal]') || [...form.elements].some(isChanged);
+}
+
+// Says which fields another user has saved since the form was loaded.
+function noteEdits(form, next) {
+  for (const theirs of next.querySelectorAll("[data-writer]")) {
+    const ours = form.elements[theirs.name];
+    ours.parentElement.querySelector(".banner")?.remove();
+    if ([ours.defaultValue, ours.value].includes(theirs.defaultValue)) continue;
+    const note = cloneTemplate("#edited");
+    note.querySelector("strong").textContent = theirs.dataset.writer;
+    note.querySelector("q").textContent = theirs.defaultValue;
+    ours.after(note);
+  }
 }
 
 // Whether the user has changed a control.
@@ -49,36 +115,4 @@ export function isChanged(control) {
     return control.value !== (first?.value ?? "");
   }
   return control.defaultValue !== undefined && control.value !== control.defaultValue;
-}
-
-// Returns a part as the server sent it, without logs that were loaded into its <details> elements since.
-function withoutLogs(part) {
-  if (!part.querySelector("details[data-text]")) return part;
-  const copy = part.cloneNode(true);
-  for (const details of copy.querySelectorAll("details[data-text]")) {
-    details.open = false;
-    details.querySelector("pre span").textContent = "";
-    details.querySelector(".error span").textContent = "";
-    details.querySelector(".error").hidden = true;
-  }
-  return copy;
-}
-
-function replace(part, next) {
-  part.hidden = next.hidden;
-  if (withoutLogs(part).innerHTML === next.innerHTML) return;
-  const open = new Set([...part.querySelectorAll("details[open]")].map(({ id }) => id));
-  const focus = part.contains(document.activeElement) ? document.activeElement : null;
-  const id = focus?.id || focus?.closest("[id]")?.id;
-  const scrolled = [...part.querySelectorAll("pre")].map(({ scrollTop }) => scrollTop);
-  part.replaceChildren(...next.childNodes);
-  for (const details of part.querySelectorAll("details")) details.open ||= open.has(details.id);
-  part.querySelectorAll("pre").forEach((pre, at) => (pre.scrollTop = scrolled[at] ?? 0));
-  showTimes(part);
-  if (!focus) return;
-  // Keep the focus near its old position, or keyboard users would start at the top of the page again.
-  const place = document.getElementById(id) ?? part;
-  const target = place.matches("input, select, textarea, button, a, summary") ? place : place.querySelector("summary, h2");
-  if (target && !target.matches("a, button, input, select, textarea, summary")) target.tabIndex = -1;
-  target?.focus({ preventScroll: true });
 }

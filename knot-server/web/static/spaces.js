@@ -1,73 +1,65 @@
-// The list of spaces, with live updates.
+// The list of spaces: selection, bulk actions and keys. Tab visits only the current row; arrows move between rows.
 
-import { call } from "./api.js";
-import "./forms.js";
-import { insertByName, subscribe } from "./live.js";
-import { fill, handleActions } from "./row.js";
-import { cloneTemplate } from "./toasts.js";
+import { shortcuts } from "./keys.js";
+import { current, offers, press, setCurrent } from "./space-controls.js";
 
-const table = document.querySelector("#list");
-const list = document.querySelector("#spaces");
-const rows = new Map([...list.children].map((row) => [row.dataset.space, row]));
+const results = document.querySelector("#results");
+const bar = document.querySelector(".bulk");
+const rows = () => [...results.querySelectorAll("[data-space]")];
+const box = (row) => row.querySelector("[type=checkbox]");
+const selection = () => rows().filter((row) => box(row).checked);
+const targets = (button) => selection().filter((row) => offers(row, button.dataset.needs));
+let lastClicked = null;
 
-function update(space) {
-  if (space.observed === "gone") return remove(space.id);
-  const row = rows.get(space.id);
-  if (row) fill(row, space);
-  else add(space);
+function update() {
+  const [all, count] = [rows(), selection().length];
+  const visited = current?.isConnected ? current : all[0];
+  for (const row of all) for (const control of row.querySelectorAll("a, button, input")) control.tabIndex = row === visited ? 0 : -1;
+  bar.querySelector("output").value = `${count} selected`;
+  for (const button of bar.querySelectorAll("[data-verb]")) button.ariaDisabled = targets(button).length === 0 || null;
+  const head = results.querySelector("#select-all");
+  if (head) Object.assign(head, { checked: count === all.length, indeterminate: count > 0 && count < all.length });
 }
 
-function add(space) {
-  const row = cloneTemplate("#space-row");
-  row.dataset.space = space.id;
-  row.dataset.may = space.owner_id === table.dataset.user ? "enter run delete" : table.dataset.may;
-  fill(row, space);
-  rows.set(space.id, row);
-  insertByName(list, row);
-  updateEmptyState();
+function select(some, checked) {
+  for (const row of some) box(row).checked = checked;
+  update();
 }
 
-function remove(id) {
-  const row = rows.get(id);
-  if (!row) return;
-  const hadFocus = row.contains(document.activeElement);
-  row.remove();
-  rows.delete(id);
-  updateEmptyState();
-  if (hadFocus) document.querySelector("#main").focus();
+function move(step) {
+  const all = rows();
+  const at = all.findIndex((row) => row.contains(document.activeElement));
+  all[at < 0 ? 0 : at + step]?.querySelector(".name a").focus();
 }
 
-function updateEmptyState() {
-  table.hidden = rows.size === 0;
-  document.querySelector("#no-spaces").hidden = rows.size > 0;
-}
+results.addEventListener("click", ({ target, shiftKey }) => {
+  if (target.type !== "checkbox") return;
+  const [all, row] = [rows(), target.closest("[data-space]")];
+  if (!row) return select(all, target.checked);
+  const ends = [row, shiftKey && lastClicked?.isConnected ? lastClicked : row].map((end) => all.indexOf(end));
+  select(all.slice(Math.min(...ends), Math.max(...ends) + 1), target.checked);
+  lastClicked = row;
+});
+results.addEventListener("focusin", ({ target }) => {
+  setCurrent(target.closest("[data-space]") ?? current);
+  update();
+});
+// Arrows also work if single keys are turned off.
+document.querySelector("#list").addEventListener("keydown", (event) => {
+  const step = { ArrowDown: 1, ArrowUp: -1 }[event.key];
+  if (!step || document.querySelector(":popover-open")) return;
+  event.preventDefault();
+  move(step);
+});
+bar.addEventListener("click", ({ target }) => {
+  const button = target.closest("button");
+  if (!button || button.ariaDisabled) return;
+  if (button.dataset.verb) press(button, targets(button));
+  else select(rows(), false);
+});
 
-function onTemplate({ retired }) {
-  if (retired) return;
-  for (const element of document.querySelectorAll("[data-with-template]")) element.hidden = false;
-  for (const element of document.querySelectorAll("[data-without-template]")) element.hidden = true;
-}
-
-// Spaces that had an event while the complete list was being loaded. The list may contain their older state.
-const changed = new Set();
-
-function onSpace(space) {
-  changed.add(space.id);
-  update(space);
-}
-
-function onDeleted({ id }) {
-  changed.add(id);
-  remove(id);
-}
-
-async function reload() {
-  changed.clear();
-  const { spaces } = await call("GET", "/api/v1/spaces");
-  const listed = new Set(spaces.map(({ id }) => id));
-  for (const id of [...rows.keys()]) if (!listed.has(id) && !changed.has(id)) remove(id);
-  for (const space of spaces) if (!changed.has(space.id)) update(space);
-}
-
-handleActions(update);
-subscribe({ space: onSpace, "space-deleted": onDeleted, template: onTemplate }, reload);
+shortcuts.set("j", () => move(1));
+shortcuts.set("k", () => move(-1));
+shortcuts.set("x", ({ target }) => target.closest("[data-space]")?.querySelector("[type=checkbox]").click());
+document.addEventListener("renewed", update);
+update();

@@ -1,7 +1,7 @@
 // The list of a space's terminals, where users open, rename and end them.
 
 import { call } from "./api.js";
-import { showTime } from "./page.js";
+import { showTime } from "./times.js";
 
 // Returns a function that opens the list. `current()` returns the id of the terminal in this window.
 export function terminalList(space, current) {

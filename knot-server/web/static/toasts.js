@@ -3,11 +3,19 @@
 // How long a confirmation stays, in milliseconds.
 const DURATION = 6_000;
 
-// Confirms something, for a few seconds.
-export function announce(text) {
+// Confirms something, for a few seconds. With a label, the toast has a button that calls `action`.
+export function announce(text, label, action) {
   if (!text) return;
   const toast = add("#toast", text);
-  setTimeout(() => toast.remove(), DURATION);
+  const button = toast.querySelector("button");
+  button.textContent = label;
+  button.addEventListener("click", async () => {
+    toast.remove();
+    await action().catch((error) => showProblem(error.message));
+  });
+  if (!label) button.remove();
+  const leave = () => (toast.matches(":hover, :focus-within") ? setTimeout(leave, DURATION) : toast.remove());
+  setTimeout(leave, DURATION);
 }
 
 // Reports a failed action. The message stays until the user dismisses it or tries again.

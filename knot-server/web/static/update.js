@@ -1,9 +1,10 @@
 // Restarts the spaces that run an older revision of a template, one after another.
 
 import { call, redirectToSignIn } from "./api.js";
-import { parts, subscribe } from "./live.js";
+import { subscribe } from "./live.js";
 import { clearProblem, showProblem } from "./toasts.js";
 
+const parts = (root, part) => root.querySelectorAll(`[data-part="${part}"]`);
 const panel = document.querySelector("#update");
 // Receives the changes of all spaces while a restart is in progress.
 let onSpace = null;

@@ -1,4 +1,4 @@
-//! The items that event streams show, computed once for all of them.
+//! The items that event streams and lists show, computed once for all of them.
 //!
 //! Spaces, templates and servers look the same to every user. So a server keeps one [`Board`] with
 //! all of them, and each stream selects what its caller may see. After a change, only the items
@@ -28,7 +28,7 @@ use crate::{
         lookup::{server_names, template_names, user_name},
         may_see, permissions,
     },
-    api::{servers, spaces::views::SpaceViews, templates},
+    api::{servers, spaces::views::SpaceViews, templates, types},
 };
 
 /// Maximum number of changes that a board remembers. A stream that has missed more compares all
@@ -43,7 +43,7 @@ pub(super) enum Subject {
     Server(Uuid),
 }
 
-/// The board of a server, which the first event stream creates. Clones share it.
+/// The board of a server, which its first reader creates. Clones share it.
 #[derive(Clone, Default)]
 pub(in crate::api) struct Feed(Arc<Mutex<Option<Board>>>);
 
@@ -54,6 +54,21 @@ impl Feed {
         let board = board.get_or_insert_with(|| Board::new(app));
         board.catch_up(app);
         read(board)
+    }
+
+    /// Returns the spaces that the caller may see, each with its view.
+    pub(in crate::api) async fn spaces(
+        &self,
+        app: &App,
+        caller: &Caller,
+    ) -> Vec<(Doc<Space>, Arc<types::Space>)> {
+        let visible = |item: &Item| match &item.source {
+            Source::Space(space, view) if may_see(caller, space) => {
+                Some((space.clone(), Arc::clone(view)))
+            }
+            _ => None,
+        };
+        self.read(app, |board| board.items.values().filter_map(visible).collect()).await
     }
 }
 
@@ -84,7 +99,7 @@ pub(super) struct Item {
 
 /// The document that an item shows, as it was read for the text. It decides who may see the text.
 enum Source {
-    Space(Doc<Space>),
+    Space(Doc<Space>, Arc<types::Space>),
     Template(Doc<Template>),
     Server,
 }
@@ -99,7 +114,7 @@ impl Item {
 
     fn is_visible_to(&self, caller: &Caller) -> bool {
         match &self.source {
-            Source::Space(space) => may_see(caller, space),
+            Source::Space(space, _) => may_see(caller, space),
             Source::Template(template) => permissions::may_use_template(caller, template),
             Source::Server => true,
         }
@@ -107,7 +122,7 @@ impl Item {
 
     fn heads(&self) -> &[ChangeHash] {
         match &self.source {
-            Source::Space(space) => space.heads(),
+            Source::Space(space, _) => space.heads(),
             Source::Template(template) => template.heads(),
             Source::Server => &[],
         }
@@ -264,7 +279,7 @@ impl Board {
 
     fn spaces(&self) -> impl Iterator<Item = (&Doc<Space>, &Item)> {
         self.items.values().filter_map(|item| match &item.source {
-            Source::Space(space) => Some((space, item)),
+            Source::Space(space, _) => Some((space, item)),
             Source::Template(_) | Source::Server => None,
         })
     }
@@ -273,7 +288,7 @@ impl Board {
     /// there is none.
     fn renamed(&self, app: &App, id: Uuid) -> Vec<Id<User>> {
         let before = match self.items.get(&Subject::Space(id)).map(|item| &item.source) {
-            Some(Source::Space(space)) => Some(space.clone()),
+            Some(Source::Space(space, _)) => Some(space.clone()),
             _ => None,
         };
         let spaces = [before, app.replica.get(Id::from_uuid(id))];
@@ -344,5 +359,6 @@ fn space_item(app: &App, views: &SpaceViews<'_>, id: Id<Space>) -> Option<Item> 
             (space, view)
         }
     };
-    Item::new(Source::Space(space), &view.name, &view)
+    let view = Arc::new(view);
+    Item::new(Source::Space(space, Arc::clone(&view)), &view.name, &*view)
 }

@@ -6,22 +6,22 @@ use axum::{
 };
 use knot_core::{
     model::{Space, Template, User},
-    replica::CausalityToken,
+    replica::{CausalityToken, Doc},
 };
 
 use super::{Visitor, in_query, templates::field};
 use crate::{
     access::{
-        App, Caller,
+        App, Caller, Problem,
         permissions::{Permission, may_see},
     },
     api::{
-        activity::{Query, read},
+        activity::{Query, read, read_about},
         caller::QueryParams,
         types::{Activity, ActivityEntry, ActivityObject, ActivityOutcome, SentencePart},
         undelete::Bin,
     },
-    pages::{ActivityPage, ActivityRow, html},
+    pages::{ActivityPage, ActivityRow, ActivityTab, html},
 };
 
 /// Length of the date in a time.
@@ -48,20 +48,40 @@ pub(super) async fn page(
         let (user, object) = (in_query(&user), in_query(&object));
         format!("user={user}&object={object}&refused={refused}&before={older}")
     });
+    let days = by_day(&app, &visitor.caller, entries);
+    let older = older.unwrap_or_default();
+    let Visitor { caller, chrome } = visitor;
+    let page = html(&ActivityPage { chrome, days, user, object, refused, older, unreachable });
+    caller.answer(page, &CausalityToken::new()).into_response()
+}
+
+/// Returns the entries about a space that the caller may see.
+pub(super) async fn of_space(
+    app: &App,
+    caller: &Caller,
+    space: &Doc<Space>,
+    query: Query,
+) -> Result<ActivityTab, Problem> {
+    let Activity { entries, older, .. } = read_about(app, caller, space.id(), query).await?;
+    Ok(ActivityTab { days: by_day(app, caller, entries), older })
+}
+
+fn by_day(
+    app: &App,
+    caller: &Caller,
+    entries: Vec<ActivityEntry>,
+) -> Vec<(String, Vec<ActivityRow>)> {
     let mut days: Vec<(String, Vec<ActivityRow>)> = Vec::new();
-    let bin = Bin::new(&app, &visitor.caller);
+    let bin = Bin::new(app, caller);
     for entry in entries {
         let day: String = entry.time.chars().take(DATE_LEN).collect();
-        let row = row(&app, &visitor.caller, &bin, entry);
+        let row = row(app, caller, &bin, entry);
         match days.last_mut() {
             Some((last, rows)) if *last == day => rows.push(row),
             _ => days.push((day, vec![row])),
         }
     }
-    let older = older.unwrap_or_default();
-    let Visitor { caller, chrome } = visitor;
-    let page = html(&ActivityPage { chrome, days, user, object, refused, older, unreachable });
-    caller.answer(page, &CausalityToken::new()).into_response()
+    days
 }
 
 fn row(app: &App, caller: &Caller, bin: &Bin<'_>, entry: ActivityEntry) -> ActivityRow {

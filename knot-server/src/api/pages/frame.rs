@@ -1,15 +1,15 @@
 //! The frame of every page: who is signed in, and what the navigation offers.
 
-use knot_core::model::DesiredState;
+use knot_core::{id::ServerId, model::DesiredState};
 
 use crate::{
     access::{
-        App, Caller, Lookup,
-        permissions::{Permission, role_names},
+        App, Caller, Lookup, Reachability, passkeys,
+        permissions::{Permission, may_see, role_names},
     },
-    api::{spaces::views::SpaceViews, types},
+    api::{providers, servers, spaces::views::SpaceViews, types},
     notifications::banner,
-    pages::{Allowed, Chrome, RunningSpace, Viewer},
+    pages::{Allowed, Chrome, RunningSpace, Viewer, effective_state},
 };
 
 /// Maximum number of running spaces in the sidebar.
@@ -26,7 +26,14 @@ pub(super) fn chrome(app: &App, caller: Option<&Caller>) -> Chrome {
 
 fn viewer(app: &App, caller: &Caller) -> Viewer {
     let user = app.replica.get(caller.user);
+    let servers = servers::all(app);
+    let states = servers.iter().map(|server| app.reachability(ServerId(server.id().uuid())));
     Viewer {
+        id: caller.user.to_string(),
+        servers: servers.len(),
+        servers_online: states.filter(|state| *state == Reachability::Reachable).count(),
+        passkeys: passkeys::are_possible(app),
+        providers: providers::for_sign_in(app),
         name: caller.name.clone(),
         roles: user.map(|user| role_names(&app.replica, &user.roles)).unwrap_or_default(),
         may: Allowed {
@@ -45,13 +52,18 @@ fn viewer(app: &App, caller: &Caller) -> Viewer {
 fn running(app: &App, caller: &Caller) -> Vec<RunningSpace> {
     let lookup = Lookup::new(app);
     let views = SpaceViews::new(app, &lookup);
-    let mut spaces = lookup.spaces_of(caller);
-    spaces.retain(|space| space.owner() == caller.user && space.desired == DesiredState::Running);
+    let mut spaces = lookup.owned_by(caller.user);
+    spaces.retain(|space| may_see(caller, space) && space.desired == DesiredState::Running);
     let mut running: Vec<_> = spaces
         .iter()
         .map(|space| views.show(space))
-        .filter(|space| space.observed == types::Observed::Running && has_terminal(space))
-        .map(|types::Space { id, name, template, .. }| RunningSpace { id, name, template })
+        .filter(|space| effective_state(space) == types::Observed::Running && has_terminal(space))
+        .map(|types::Space { id, name, template, template_icon, .. }| RunningSpace {
+            id,
+            name,
+            template,
+            template_icon,
+        })
         .collect();
     running.sort_by(|a, b| (&a.name, &a.id).cmp(&(&b.name, &b.id)));
     running.truncate(MAX_RUNNING);
@@ -59,6 +71,6 @@ fn running(app: &App, caller: &Caller) -> Vec<RunningSpace> {
 }
 
 /// Returns whether the template of a space allows terminals.
-pub(super) fn has_terminal(space: &types::Space) -> bool {
+fn has_terminal(space: &types::Space) -> bool {
     space.disabled_features.iter().all(|feature| feature != "terminal")
 }

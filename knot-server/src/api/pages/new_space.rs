@@ -1,6 +1,6 @@
 //! The page for creating a space.
 
-use std::collections::BTreeMap;
+use std::{cmp::Reverse, collections::BTreeMap};
 
 use axum::{
     extract::State,
@@ -11,24 +11,27 @@ use serde::Deserialize;
 
 use super::{
     Visitor,
-    space::{parameters, servers},
+    search::Search,
+    space::settings::{parameters, servers},
+    starts::median_starts,
 };
 use crate::{
     access::{
-        App, Problem,
+        App, Caller, Lookup, Problem,
         lookup::{find_template_of, template_names},
-        permissions::{self, Action},
+        permissions::{self, Action, Permission},
+        quota::Quota,
     },
-    api::{
-        caller::QueryParams,
-        causality::{document_token, recent},
-    },
-    pages::{ChosenTemplate, NewSpacePage, TemplateChoice, html},
+    api::{caller::QueryParams, causality::recent},
+    health::span,
+    pages::{ChosenTemplate, Gauge, NewSpacePage, TemplateChoice, html},
 };
 
-#[derive(Deserialize)]
+#[derive(Default, Deserialize)]
+#[serde(default)]
 pub(super) struct NewSpaceQuery {
     template: Option<String>,
+    q: String,
 }
 
 pub(super) async fn page(
@@ -36,54 +39,66 @@ pub(super) async fn page(
     visitor: Visitor,
     query: Result<QueryParams<NewSpaceQuery>, Problem>,
 ) -> Response {
-    if let Err(problem) = permissions::check(&visitor.caller, Action::CreateSpace) {
-        return visitor.show_problem(problem);
+    let token = recent::<Template>(&app.replica, |_| true);
+    match query.and_then(|QueryParams(query)| build(&app, &visitor, query)) {
+        Ok(page) => visitor.caller.answer(html(&page), &token).into_response(),
+        Err(problem) => visitor.show_problem(problem),
     }
-    let (all, names) = template_names(&app);
-    let mut usable: Vec<_> = all
-        .into_iter()
-        .filter(|template| {
-            !template.retired && permissions::may_use_template(&visitor.caller, template)
-        })
-        .collect();
-    let name =
-        |template: &Doc<Template>| names.of(template.id().uuid()).unwrap_or_default().to_owned();
-    usable.sort_by_key(|template| (name(template), template.id()));
-    let named = match query {
-        Ok(QueryParams(NewSpaceQuery { template })) => template,
-        Err(problem) => return visitor.show_problem(problem),
-    };
-    let chosen = match (named, &*usable) {
-        (Some(key), _) => match find_template_of(&app, &visitor.caller, &key, Purpose::Reading) {
-            Ok(template) => Some(template),
-            Err(problem) => return visitor.show_problem(problem),
-        },
-        // A single template is preselected.
-        (None, [only]) => Some(only.clone()),
-        (None, _) => None,
-    };
-    let token = match &chosen {
-        Some(template) => document_token(template),
-        None => recent::<Template>(&app.replica, |_| true),
-    };
-    let templates = usable
-        .iter()
-        .map(|template| TemplateChoice {
+}
+
+fn build(app: &App, visitor: &Visitor, query: NewSpaceQuery) -> Result<NewSpacePage, Problem> {
+    let caller = &visitor.caller;
+    permissions::check(caller, Action::CreateSpace)?;
+    let named = query.template.map(|key| find_template_of(app, caller, &key, Purpose::Reading));
+    let named = named.transpose()?.map(|template| template.id());
+    let (all, search) = (choices(app, caller), Search::new(&query.q));
+    let matches = |choice: &TemplateChoice| search.finds(&[&choice.name, &choice.description]);
+    let chosen = all.iter().min_by_key(|(doc, choice)| (!matches(choice), Some(doc.id()) != named));
+    let chosen = chosen.map(|(doc, choice)| ChosenTemplate {
+        template: choice.clone(),
+        parameters: parameters(app, Some(doc), &BTreeMap::new()),
+        servers: servers(app, doc, None),
+    });
+    let mut usage = Quota::of(app, caller.user).usage().into_iter();
+    let spaces = usage.find(|usage| usage.resource == "spaces").unwrap_or_default();
+    Ok(NewSpacePage {
+        chrome: visitor.chrome.clone(),
+        templates: all.into_iter().map(|(_, choice)| choice).filter(matches).collect(),
+        search: query.q,
+        chosen,
+        quota: Gauge { used: spaces.used.unwrap_or_default(), limit: spaces.limit },
+    })
+}
+
+/// Returns the templates that the caller can create spaces from, those that the caller uses most
+/// first.
+pub(super) fn choices(app: &App, caller: &Caller) -> Vec<(Doc<Template>, TemplateChoice)> {
+    let (mut templates, names) = template_names(app);
+    templates.retain(|template| {
+        caller.may(Permission::OwnSpaces)
+            && !template.retired
+            && permissions::may_use_template(caller, template)
+    });
+    let lookup = Lookup::new(app);
+    let (own, starts) = (lookup.owned_by(caller.user), median_starts(app));
+    let choice = |template: &Doc<Template>| {
+        let numbered = (2..own.len() + 2).map(|n| format!("{}-{n}", template.name));
+        let mut candidates = std::iter::once(template.name.clone()).chain(numbered);
+        let free_name = candidates.find(|name| !lookup.is_taken(caller.user, name, None));
+        let parameters = template.declared();
+        TemplateChoice {
             id: template.id().to_string(),
-            name: name(template),
+            name: names.of(template.id().uuid()).unwrap_or_default().to_owned(),
+            icon: template.icon.clone(),
             description: template.description.clone(),
             platform: template.platform.clone(),
-            image: template.image.clone(),
-        })
-        .collect();
-    let chosen = chosen.map(|template| ChosenTemplate {
-        id: template.id().to_string(),
-        name: name(&template),
-        description: template.description.clone(),
-        platform: template.platform.clone(),
-        parameters: parameters(&app, Some(&template), &BTreeMap::new()),
-        servers: servers(&app, &template, None),
-    });
-    let page = html(&NewSpacePage { chrome: visitor.chrome, templates, chosen });
-    visitor.caller.answer(page, &token).into_response()
+            ready_in: starts.get(&template.id()).copied().map(span),
+            owned: own.iter().filter(|space| space.template == template.id()).count(),
+            free_name: free_name.unwrap_or_default(),
+            needs_input: parameters.values().any(|one| one.required && one.default.is_none()),
+        }
+    };
+    let mut all: Vec<_> = templates.iter().map(|one| (one.clone(), choice(one))).collect();
+    all.sort_by_key(|(_, choice)| (Reverse(choice.owned), choice.name.clone()));
+    all
 }

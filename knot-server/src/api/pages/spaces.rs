@@ -1,47 +1,60 @@
 //! The list of spaces, and the terminal page.
 
+mod select;
+
 use axum::{
+    Extension,
     extract::State,
+    http::HeaderMap,
     response::{IntoResponse as _, Response},
 };
-use knot_core::{
-    model::{Space, Template},
-    replica::Doc,
-};
 
-use super::{Visitor, conflict, frame::has_terminal};
+use super::{Visitor, new_space::choices, rows::Listed};
 use crate::{
     access::{
-        App, Caller, Lookup,
+        App, Caller, Lookup, Problem,
         lookup::user_name,
-        permissions::{self, Permission, SpaceAction},
+        permissions::{self, Permission},
     },
-    api::{caller::PathParam, causality::recent, spaces::views::SpaceViews, types},
+    api::{
+        caller::{PathParam, QueryParams},
+        causality::recent,
+        events::feed::Feed,
+        types,
+    },
     notifications::banner,
-    pages::{SpaceRights, SpaceRow, SpacesPage, TerminalPage, html},
+    pages::{SpaceQuery, SpacesPage, TerminalPage, html},
 };
 
-pub(super) async fn page(State(app): State<App>, visitor: Visitor) -> Response {
-    let lookup = Lookup::new(&app);
-    let views = SpaceViews::new(&app, &lookup);
+/// The header in which an open page names its rows when it refreshes.
+const SHOWN: &str = "knot-shown";
+
+pub(super) async fn page(
+    State(app): State<App>,
+    Extension(feed): Extension<Feed>,
+    visitor: Visitor,
+    headers: HeaderMap,
+    query: Result<QueryParams<SpaceQuery>, Problem>,
+) -> Response {
+    let QueryParams(mut query) = match query {
+        Ok(query) => query,
+        Err(problem) => return visitor.show_problem(problem),
+    };
     let Visitor { caller, chrome } = visitor;
-    let spaces = lookup.spaces_of(&caller);
-    let mut rows: Vec<_> =
-        spaces.iter().map(|space| row(views.show(space), rights(&caller, space))).collect();
-    rows.sort_by(|a, b| (&a.name, &a.id).cmp(&(&b.name, &b.id)));
-    let mut templates = app.replica.list::<Template>().into_iter();
-    let any_template = templates
-        .any(|template| !template.retired && permissions::may_use_template(&caller, &template));
+    let all = Listed::all(&app, &feed, &caller).await;
+    let shown = headers.get(SHOWN).and_then(|value| value.to_str().ok()).unwrap_or_default();
+    let (rows, counts) = select::select(&all, &mut query, shown);
+    let lookup = Lookup::new(&app);
     let token = recent(&app.replica, |id| {
         lookup.space(id).is_some_and(|space| permissions::may_see(&caller, &space))
     });
     let page = html(&SpacesPage {
         chrome,
-        spaces: rows,
-        any_template,
+        query,
+        spaces: rows.iter().map(|space| space.row(&app, &caller)).collect(),
+        counts,
+        templates: choices(&app, &caller).into_iter().map(|(_, choice)| choice).collect(),
         offers: offers(&app, &lookup, &caller),
-        user_id: caller.user.to_string(),
-        may_with_others: rights_to_others(&caller),
     });
     caller.answer(page, &token).into_response()
 }
@@ -58,55 +71,6 @@ fn offers(app: &App, lookup: &Lookup<'_>, caller: &Caller) -> Vec<types::Offer> 
     let mut offers: Vec<_> = offers.collect();
     offers.sort_by(|a, b| (&a.name, &a.space).cmp(&(&b.name, &b.space)));
     offers
-}
-
-/// Returns what a caller may do with a space.
-pub(super) fn rights(caller: &Caller, space: &Doc<Space>) -> SpaceRights {
-    let may = |action| permissions::may(caller, space, action);
-    SpaceRights {
-        enter: may(SpaceAction::Enter),
-        run: may(SpaceAction::Run),
-        delete: may(SpaceAction::Delete),
-    }
-}
-
-/// Returns what a caller may do with spaces that other users will create or share while the page is
-/// open.
-fn rights_to_others(caller: &Caller) -> SpaceRights {
-    match caller.may(Permission::SeeSpaces) {
-        true => SpaceRights {
-            enter: caller.may(Permission::EnterSpaces),
-            run: caller.may(Permission::RunSpaces),
-            delete: caller.may(Permission::ChangeSpaces),
-        },
-        // The caller sees only those that are shared.
-        false => SpaceRights { enter: true, run: true, delete: false },
-    }
-}
-
-pub(super) fn row(space: types::Space, may: SpaceRights) -> SpaceRow {
-    SpaceRow {
-        may,
-        without_terminal: !has_terminal(&space),
-        health: space.health,
-        id: space.id,
-        name: space.name,
-        owner: space.owner,
-        template: space.template,
-        template_id: space.template_id,
-        desired: space.desired,
-        observed: space.observed,
-        cause: space.cause,
-        since: space.since,
-        home: space.home,
-        home_reachable: space.home_reachable,
-        update_available: space.update_available,
-        description: space.description,
-        note: space.note,
-        shares: space.shares,
-        moving_to: space.moving_to,
-        conflicts: space.conflicts.into_iter().map(conflict).collect(),
-    }
 }
 
 pub(super) async fn terminal(

@@ -54,13 +54,26 @@ const GENERATION: HeaderName = HeaderName::from_static("knot-generation");
 #[into_params(parameter_in = Query)]
 pub(crate) struct LogQuery {
     /// The generation, such as `1.3`; by default, the latest.
-    generation: Option<String>,
+    pub(crate) generation: Option<String>,
     /// The kind of log: `provision`, or `container` (the default).
     #[serde(default)]
-    kind: LogKind,
+    pub(crate) kind: LogKind,
     /// Whether to keep the response open and send new lines as they are written.
     #[serde(default)]
-    follow: bool,
+    pub(crate) follow: bool,
+}
+
+impl LogQuery {
+    fn for_home(&self, space: &Doc<model::Space>, follow: bool) -> Result<HomeQuery, Problem> {
+        let generation = self.generation.as_deref().map(str::parse::<Generation>).transpose();
+        let generation =
+            generation.map_err(|error| Problem::new(Code::MalformedRequest, error.to_string()))?;
+        let kind = match self.kind {
+            LogKind::Provision => Kind::Provision,
+            LogKind::Container => Kind::Container,
+        };
+        Ok(HomeQuery::Logs { space: space.id().uuid(), generation, kind, follow })
+    }
 }
 
 /// The kind of a log.
@@ -89,15 +102,7 @@ pub(crate) async fn logs(
     QueryParams(wanted): QueryParams<LogQuery>,
 ) -> Result<Response, Problem> {
     let space = Lookup::new(&app).find(&caller, &key, Purpose::Reading)?;
-    let generation = wanted.generation.map(|text| text.parse::<Generation>()).transpose();
-    let generation =
-        generation.map_err(|error| Problem::new(Code::MalformedRequest, error.to_string()))?;
-    let kind = match wanted.kind {
-        LogKind::Provision => Kind::Provision,
-        LogKind::Container => Kind::Container,
-    };
-    let query =
-        HomeQuery::Logs { space: space.id().uuid(), generation, kind, follow: wanted.follow };
+    let query = wanted.for_home(&space, wanted.follow)?;
     let (reply, reader) = query_home(&app, &space, query).await?;
     let HomeReply::Text(generation) = reply else { return Err(Problem::internal()) };
     let revoked = async move {
@@ -192,13 +197,13 @@ pub(crate) async fn usage_of(app: &App, space: &Doc<model::Space>) -> Result<Spa
     Ok(SpaceUsage { now, day: day.into_iter().map(show).collect() })
 }
 
-/// Returns the latest generation, and its provisioning log.
-pub(crate) async fn provision_log(
+/// Returns the generation of a log, and its text so far.
+pub(crate) async fn log_text(
     app: &App,
     space: &Doc<model::Space>,
+    wanted: &LogQuery,
 ) -> Result<(String, String), Problem> {
-    let (id, kind) = (space.id().uuid(), Kind::Provision);
-    let query = HomeQuery::Logs { space: id, generation: None, kind, follow: false };
+    let query = wanted.for_home(space, false)?;
     let (reply, reader) = query_home(app, space, query).await?;
     let HomeReply::Text(generation) = reply else { return Err(Problem::internal()) };
     let mut log = Vec::new();

@@ -55,7 +55,10 @@ async fn pages_show_the_data_of_the_api() {
     for (path, texts) in [
         ("/", vec!["data-observed=\"created\"", "web", "rust"]),
         (&*format!("/spaces/{space}/terminal"), vec!["data-space", "through alpha"]),
-        (&*format!("/spaces/{space}"), vec!["Usage", "created", "Share with", "Recover"]),
+        (&*format!("/spaces/{space}"), vec!["Never started", "Details"]),
+        ("/spaces/web/sharing", vec!["Share with"]),
+        ("/spaces/web/settings", vec!["Recover"]),
+        ("/spaces/web/activity", vec!["<strong>root</strong>", "from 127.0.0.1"]),
         ("/spaces/new", vec![" rust</h2>", "Chosen automatically", "alpha"]),
         ("/volumes", vec!["New volume", "alpha, docker"]),
         ("/variables", vec!["New variable", "no variables yet"]),
@@ -154,10 +157,19 @@ async fn pages_show_only_permitted_data_and_actions() {
     check("root", "/volumes", &volumes, &["Resize"]).await;
     check("anna", "/volumes", &["New volume"], &["spare", "/variables"]).await;
     let path = format!("/spaces/{space}");
-    let forms = ["value=\"main\"", "what to check out", "Remove the secret", "/unshare"];
-    check("root", &path, &forms, &[]).await;
+    let settings = format!("{path}/settings");
+    let forms = ["value=\"main\"", "what to check out", "Remove the secret"];
+    check("root", &settings, &forms, &[]).await;
+    check("root", "/spaces/web/sharing", &["/unshare", "/transfer"], &[]).await;
+    let sharing = open(&server, "/spaces/web/sharing", Some("anna")).await;
+    assert_eq!(sharing.status, StatusCode::FORBIDDEN);
+    check("anna", &settings, &["Volumes"], &["/recover", "/parameters", "Save settings"]).await;
+    check("anna", "/spaces/web/activity", &["<strong>root</strong>"], &["from 127.0.0.1"]).await;
+    root.create_space("private", "plain").await;
+    check("root", "/search?q=r", &["private", "/users/"], &[]).await;
+    check("anna", "/search?q=r", &["web"], &["private", "/users", "/variables"]).await;
     check("anna", &path, &["main"], &["/unshare", "/transfer", "/recover", "Save"]).await;
-    check("root", "/spaces/new", &[">lab<", ">plain<"], &["data-form"]).await;
+    check("root", "/spaces/new", &[">lab<", ">plain<"], &[]).await;
     let chosen = ["parameters/branch", "what to check out", "type=\"password\""];
     check("root", "/spaces/new?template=lab", &chosen, &[]).await;
 }

@@ -150,6 +150,12 @@ impl Browser {
         self.write(text).await;
     }
 
+    /// Types over the text of a field.
+    pub(crate) async fn replace(&mut self, selector: &str, text: &str) {
+        self.value(&format!("document.querySelector({selector:?}).select()")).await;
+        self.fill(selector, text).await;
+    }
+
     pub(crate) async fn click(&mut self, selector: &str) {
         self.value(&format!("document.querySelector({selector:?}).click()")).await;
     }
@@ -236,7 +242,7 @@ async fn a_space_can_be_created_edited_and_shared_in_the_browser() {
     // An invalid value is reported at its field, and the other input is kept.
     browser.sign_in(&cluster, &url("/spaces/new?template=lab")).await;
     browser.loaded("[name='parameters/branch']").await;
-    browser.fill("#name", "web").await;
+    browser.replace("#name", "web").await;
     browser.fill("[name='parameters/branch']", "Main").await;
     browser.click("[name=start]").await;
     browser.click("form .primary").await;
@@ -251,13 +257,17 @@ async fn a_space_can_be_created_edited_and_shared_in_the_browser() {
     assert_eq!(created["parameters"], json!({"branch": "main"}));
     assert_eq!(created["desired"], "stopped");
 
-    // Changes to a parameter, the note and the shares appear without a reload.
+    // Changes to a parameter, the note and the shares are saved without a reload.
+    browser.open(&url("/spaces/web/settings")).await;
+    browser.loaded("#note").await;
     browser.value("document.querySelector(\"[name='parameters/size']\").value = 'large'").await;
     browser.click("#parameters button").await;
     browser.until("document.querySelector('#said').innerText.includes('next start')").await;
     browser.fill("#note", "mind the gap").await;
     browser.click("#settings button").await;
-    browser.until("document.querySelector('#facts').innerText.includes('mind the gap')").await;
+    browser.until("note.defaultValue === 'mind the gap'").await;
+    browser.open(&url("/spaces/web/sharing")).await;
+    browser.loaded("#share-user").await;
     browser.fill("#share-user", "nobody").await;
     browser.click("form:has(#share-user) button").await;
     browser.until("document.querySelector('#sharing .error')?.innerText.includes('nobody')").await;
@@ -270,13 +280,14 @@ async fn a_space_can_be_created_edited_and_shared_in_the_browser() {
     assert_eq!((&space["note"], &space["shares"]), (&json!("mind the gap"), &json!(["anna"])));
 
     // Changes by other users appear too, and unsaved input stays.
-    browser.fill("#description", "half a sent").await;
+    browser.until("!document.querySelector('[aria-busy=true]')").await;
+    browser.fill("#share-user", "half a sent").await;
     cluster.knot(1, &["space", "unshare", "web", "anna"]);
     browser.until("!document.querySelector('#sharing ul')").await;
-    browser.until("document.querySelector('#description').value === 'half a sent'").await;
+    browser.until("document.querySelector('#share-user').value === 'half a sent'").await;
 
     // After deleting the space on its page, the browser shows the list.
-    browser.click("[data-action=delete]").await;
+    browser.click("[data-verb=delete]").await;
     browser.until("document.querySelector('#delete').open").await;
     browser.click("#delete [value=go]").await;
     browser.until("location.pathname === '/'").await;

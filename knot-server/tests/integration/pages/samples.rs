@@ -5,19 +5,18 @@ pub(crate) mod spaces;
 
 use askama::Template;
 use knot_api::{
-    BackupDirectory, BackupEntry, Desired, Observed, Orphan, SpaceBackup, SpaceBackups,
-    TemplateParameter,
+    BackupDirectory, BackupEntry, Observed, Orphan, SpaceBackup, SpaceBackups, TemplateParameter,
 };
 use knot_server::health::{Contact, Overview, ServerOverview};
 use knot_server::pages::{
-    Allowed, ChosenTemplate, Chrome, Conflict, ConflictingValue, ErrorPage, FieldRow, HistoryPage,
-    Invalid, LocalPath, NewSpacePage, OutdatedSpace, ParameterField, RevisionRow, RunningSpace,
-    SavedTemplate, ServerChoice, ServersPage, SignInPage, SpaceBackupsPage, SpacePage, SpaceRow,
-    TemplateChoice, TemplatePage, TemplateRow, TemplatesPage, TerminalPage, VariableRow,
-    VariablesPage, Viewer, VolumeLocation, VolumesPage,
+    Allowed, BackupsTab, ChosenTemplate, Chrome, Conflict, ConflictingValue, ErrorPage, FieldRow,
+    Gauge, HistoryPage, Invalid, LocalPath, NewSpacePage, OutdatedSpace, ParameterField,
+    RevisionRow, RunningSpace, SavedTemplate, ServerChoice, ServersPage, SignInPage, Tab,
+    TemplatePage, TemplateRow, TemplatesPage, TerminalPage, VariableRow, VariablesPage, Viewer,
+    VolumeLocation, VolumesPage,
 };
 
-use spaces::{details, shared, space, spaces, volumes};
+use spaces::{choice, details, volumes};
 
 pub(crate) const HOSTILE: &str = "\"'><script>alert(1)</script>";
 
@@ -36,12 +35,14 @@ pub(crate) fn chrome() -> Chrome {
 }
 
 pub(crate) fn chrome_for(may: Allowed) -> Chrome {
-    let [id, name, template] = [HOSTILE; 3].map(str::to_owned);
+    let [id, name, template, template_icon] = [HOSTILE; 4].map(str::to_owned);
     let user = Viewer {
         name: HOSTILE.to_owned(),
         roles: vec![HOSTILE.to_owned()],
         may,
-        running: vec![RunningSpace { id, name, template }],
+        running: vec![RunningSpace { id, name, template, template_icon }],
+        providers: vec![HOSTILE.to_owned()],
+        ..Viewer::default()
     };
     Chrome { user: Some(user), server: "athens-1".to_owned(), banner: String::new() }
 }
@@ -118,18 +119,13 @@ pub(crate) fn servers() -> Vec<ServerChoice> {
 }
 
 pub(crate) fn new_space(chosen: bool) -> String {
-    let [id, name, description, platform, image] = [HOSTILE; 5].map(str::to_owned);
-    let choice = TemplateChoice { id, name, description, platform, image };
-    let [id, name, description, platform] = [HOSTILE; 4].map(str::to_owned);
     let chosen = chosen.then(|| ChosenTemplate {
-        id,
-        name,
-        description,
-        platform,
+        template: choice(),
         parameters: parameters(),
         servers: servers(),
     });
-    let page = NewSpacePage { chrome: chrome(), templates: vec![choice.clone(), choice], chosen };
+    let (search, quota) = (HOSTILE.to_owned(), Gauge { used: 1, limit: Some(2) });
+    let page = NewSpacePage { chrome: chrome(), search, templates: vec![choice()], chosen, quota };
     rendered(&page)
 }
 
@@ -150,11 +146,6 @@ pub(crate) fn variables() -> String {
 }
 
 pub(crate) fn every_page() -> Vec<String> {
-    let failed = SpaceRow {
-        cause: Some(HOSTILE.to_owned()),
-        conflicts: vec![conflict()],
-        ..space(HOSTILE, Desired::Running, Observed::Failed)
-    };
     let sign_in = SignInPage {
         chrome: entrance(),
         passkeys: true,
@@ -225,16 +216,7 @@ pub(crate) fn every_page() -> Vec<String> {
         name: HOSTILE.to_owned(),
         server: "athens-1".to_owned(),
     };
-    let broken = SpacePage {
-        usage_problem: Some(HOSTILE.to_owned()),
-        log_problem: Some(HOSTILE.to_owned()),
-        ..details()
-    };
     let mut pages = vec![
-        rendered(&spaces(vec![failed])),
-        rendered(&details()),
-        rendered(&shared()),
-        rendered(&broken),
         new_space(true),
         new_space(false),
         rendered(&volumes),
@@ -248,6 +230,7 @@ pub(crate) fn every_page() -> Vec<String> {
         rendered(&terminal),
         rendered(&ErrorPage::forbidden(chrome(), HOSTILE.to_owned())),
     ];
+    pages.extend(spaces::every_page());
     pages.extend(space_backups());
     pages.extend(accounts::every_page());
     pages
@@ -266,8 +249,8 @@ fn space_backups() -> [String; 2] {
     let entries = ["directory", "file", "symlink"].map(entry).into();
     let directory = BackupDirectory { backup: String::new(), entries, next: Some(3) };
     [None, Some((text(), directory))].map(|directory| {
-        let (space, list) = (details().space, list.clone());
-        rendered(&SpaceBackupsPage { chrome: chrome(), space, list, may_replace: true, directory })
+        let tab = BackupsTab { list: list.clone(), may_replace: true, directory };
+        rendered(&details(Observed::Running, Tab::Backups(tab)))
     })
 }
 

@@ -74,45 +74,39 @@ async fn a_spaces_page_shows_its_ports_and_the_logs_of_earlier_starts() {
     let links = "[...document.querySelectorAll('#ports a')].map(link => link.href).join()";
     let links = browser.value(links).await;
     assert!(links.as_str().unwrap().contains(&url), "{links}");
-    let ports_text = browser.value("document.querySelector('#ports').innerText").await;
+    let ports_text = browser.value("document.querySelector('#ports').innerHTML").await;
     let ports_text = ports_text.as_str().unwrap().to_owned();
     for expected in
-        ["web, 8080", "Open to anyone.", "db, 5432", "knot port-forward dev 53 --udp", &any_url]
+        [">web<", "Anyone with the link", ">5432<", "knot port-forward dev 53 --udp", &any_url]
     {
         assert!(ports_text.contains(expected), "{expected}: {ports_text}");
     }
     // After a change of access, the page shows the new access.
+    browser.open(&format!("{page}/sharing")).await;
+    browser.loaded("#port-8080").await;
     browser.value("document.querySelector('#port-8080 select').value = 'signed-in'").await;
-    browser.click("#port-8080 button").await;
-    let open =
-        "document.querySelector('#ports').innerText.includes('Open to all signed-in users.')";
-    browser.until(open).await;
+    browser.click("#port-8080 form button").await;
+    browser.until("document.querySelector('#port-8080 [selected]').value === 'signed-in'").await;
     eventually("the other server to learn of the change", || {
         let access = cluster.json(1, &["port", "list", "dev"])["ports"][2]["access"].clone();
         (access == "signed-in").then_some(())
     });
 
-    for (section, expected) in
-        [("provision", "the space is running"), ("container", "good morning")]
-    {
-        let section = format!("document.getElementById('{section}-1.1')");
-        browser.until(&section).await;
-        browser.value(&format!("{section}.open = true")).await;
+    for (kind, expected) in [("container", "good morning"), ("provision", "the space is running")] {
+        browser.open(&format!("{page}/logs?kind={kind}&generation=1.1")).await;
         browser
-            .until(&format!("{section}.querySelector('pre').textContent.includes('{expected}')"))
+            .until(&format!("document.getElementById('log-1.1').innerText.includes('{expected}')"))
             .await;
     }
-    browser.screenshot("space-1280.png").await;
-    assert_eq!(browser.value(TOO_WIDE).await, false);
-    browser.set_width(390).await;
-    browser.screenshot("space-390.png").await;
-    assert_eq!(browser.value(TOO_WIDE).await, false);
-    // A new start appears on the open page, and its logs can be read.
+    // A new start appears on the open page, and its logs can be searched.
     cluster.knot(1, &["space", "restart", "dev"]);
-    browser.until("document.getElementById('provision-1.2')").await;
-    browser.value("document.getElementById('provision-1.2').open = true").await;
-    let log = "document.getElementById('provision-1.2').querySelector('pre').textContent";
-    browser.until(&format!("{log}.includes('the space is running')")).await;
+    browser.loaded("#starts a[href$='1.2']").await;
+    browser.click("#starts a[href$='1.2']").await;
+    browser.loaded("[id='log-1.2'] span + span").await;
+    browser.fill("#find", "is running").await;
+    browser
+        .until("document.querySelector('pre').innerText.trim() === 'the space is running'")
+        .await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -156,7 +150,7 @@ async fn a_space_is_backed_up_browsed_and_restored_on_its_page() {
 
     browser.sign_in(&cluster, &format!("{}/spaces/dev", cluster.url(1))).await;
     browser.set_width(1280).await;
-    let steps = [".tabs a:last-child", "#backups button", "#backups td a", "#files td a"];
+    let steps = [".tabs a[href$=backups]", "#backups button", "#backups td a", "#files td a"];
     for (n, control) in steps.into_iter().enumerate() {
         browser.loaded(control).await;
         browser.screenshot(&format!("backups-{n}.png")).await;

@@ -1,44 +1,71 @@
 //! Sample data for the pages of spaces and volumes.
 
 use knot_api::{
-    Desired, GenerationLogs, Health, Observed, Offer,
+    Desired, Health, Observed, Offer, Space,
     ports::{Access, Port, Ports},
 };
+use knot_core::clock::Timestamp;
 use knot_server::pages::{
-    Chart, Dependency, MoveTargets, Settings, Sharing, SpaceFacts, SpacePage, SpaceRights,
-    SpaceRow, SpacesPage, VolumeActions, VolumeRow,
+    Dependency, Effect, Load, LogsTab, MoveTargets, Outage, OverviewTab, Palette, PaletteOption,
+    SettingsTab, SharingTab, SpaceCounts, SpacePage, SpaceQuery, SpaceRights, SpaceRow, SpacesPage,
+    SshTarget, StartProgress, Tab, TemplateChoice, VolumeActions, VolumeRow,
 };
 
 use super::{HOSTILE, chrome, conflict, pair, parameters, rendered, servers};
 
 /// The rights of an owner.
-pub(crate) const ALL_RIGHTS: SpaceRights = SpaceRights { enter: true, run: true, delete: true };
+const ALL_RIGHTS: SpaceRights =
+    SpaceRights { enter: true, run: true, edit: true, share: true, relocate: true, delete: true };
 
-pub(crate) fn space(id: &str, desired: Desired, observed: Observed) -> SpaceRow {
-    SpaceRow {
-        id: id.to_owned(),
-        name: HOSTILE.to_owned(),
-        owner: "alice".to_owned(),
-        template: "rust-dev".to_owned(),
-        template_id: "t1".to_owned(),
+fn text() -> String {
+    HOSTILE.to_owned()
+}
+
+pub(crate) fn space(desired: Desired, observed: Observed) -> Space {
+    Space {
+        id: "0a".to_owned(),
+        name: text(),
+        owner: text(),
+        template: text(),
         desired,
         observed,
         home: "athens-1".to_owned(),
         home_reachable: true,
-        may: ALL_RIGHTS,
-        ..SpaceRow::default()
+        ..Space::default()
     }
 }
 
+/// Returns a space as its owner sees it.
+pub(crate) fn owned(space: Space) -> SpaceRow {
+    SpaceRow {
+        view: space.into(),
+        may: ALL_RIGHTS,
+        zone: text(),
+        used: "2026-11-22T08:12:00Z".to_owned(),
+        load: Some(Load::default()),
+        ssh: Some(SshTarget { login: text(), host: text(), port: 22, directory: text() }),
+        has_public_port: false,
+    }
+}
+
+pub(crate) fn choice() -> TemplateChoice {
+    let [id, name, icon, description, platform, free_name] = [HOSTILE; 6].map(str::to_owned);
+    TemplateChoice { id, name, icon, description, platform, free_name, ..Default::default() }
+}
+
 pub(crate) fn spaces(spaces: Vec<SpaceRow>) -> SpacesPage {
-    let [space, name, owner] = [HOSTILE; 3].map(str::to_owned);
     SpacesPage {
         chrome: chrome(),
+        query: SpaceQuery { q: text(), status: text(), ..SpaceQuery::default() },
+        counts: SpaceCounts {
+            all: spaces.len(),
+            outages: [(text(), Outage::default())].into(),
+            by_template: [(text(), 1)].into(),
+            ..SpaceCounts::default()
+        },
         spaces,
-        any_template: true,
-        offers: vec![Offer { space, name, owner }],
-        user_id: HOSTILE.to_owned(),
-        may_with_others: SpaceRights::default(),
+        templates: vec![choice()],
+        offers: vec![Offer { space: text(), name: text(), owner: text() }],
     }
 }
 
@@ -109,78 +136,57 @@ pub(crate) fn unhealthy() -> Health {
     Health { healthy: false, since, message: HOSTILE.to_owned() }
 }
 
-/// The page of a space for its owner.
-pub(crate) fn details() -> SpacePage {
-    let facts = SpaceFacts {
-        created: "2026-11-22T08:12:00Z".to_owned(),
-        generation: "1.2".to_owned(),
-        config_hash: HOSTILE.to_owned(),
-        driver: HOSTILE.to_owned(),
-        alt_names: [(HOSTILE.to_owned(), 80)].into(),
-        depends_on: vec![pair()],
-    };
-    let [id, name] = [HOSTILE; 2].map(str::to_owned);
-    let settings = Settings {
-        in_conflict: vec!["note".to_owned()],
-        dependencies: vec![Dependency { id, name, chosen: true }],
-    };
-    SpacePage {
-        chrome: chrome(),
-        space: SpaceRow {
-            health: Some(unhealthy()),
-            cause: Some(HOSTILE.to_owned()),
-            description: HOSTILE.to_owned(),
-            note: format!("{HOSTILE}</textarea>"),
-            shares: vec![HOSTILE.to_owned()],
-            moving_to: Some(HOSTILE.to_owned()),
-            conflicts: vec![conflict()],
-            ..space(HOSTILE, Desired::Running, Observed::Running)
-        },
-        facts,
-        settings: Some(settings),
+/// A tab of a space for its owner.
+pub(crate) fn details(observed: Observed, tab: Tab) -> SpacePage {
+    let space = owned(Space {
+        id: text(),
+        health: Some(unhealthy()),
+        cause: Some(text()),
+        description: text(),
+        note: format!("{HOSTILE}</textarea>"),
+        shares: vec![text()],
+        parameters: [pair()].into(),
+        alt_names: [(text(), 80)].into(),
+        moving_to: Some(text()),
+        home_reachable: observed != Observed::Unreachable,
+        ..space(Desired::Running, observed)
+    });
+    SpacePage { chrome: chrome(), space, conflicts: vec![conflict()], terminals: Vec::new(), tab }
+}
+
+pub(crate) fn settings() -> SettingsTab {
+    let recovery = Some(knot_api::Recovery { message: text(), ..Default::default() });
+    SettingsTab {
+        writers: [("note", text())].into(),
+        dependencies: vec![Dependency { id: text(), name: text(), chosen: true }],
         parameters: parameters(),
-        sharing: Some(Sharing { users: vec![pair()], offered_to: vec![pair()] }),
-        placing: Some(MoveTargets {
-            servers: servers(),
-            recovery: Some(knot_api::Recovery {
-                message: HOSTILE.to_owned(),
-                ..Default::default()
-            }),
-            backups: vec![(HOSTILE.to_owned(), HOSTILE.to_owned())],
-        }),
-        by_hand: true,
         volumes: volumes(),
-        charts: vec![Chart {
-            title: "Memory",
-            now: HOSTILE.to_owned(),
-            max: HOSTILE.to_owned(),
-            line: HOSTILE.to_owned(),
-            area: HOSTILE.to_owned(),
-        }],
-        usage_problem: None,
-        generation: Some(HOSTILE.to_owned()),
-        log: HOSTILE.to_owned(),
-        log_problem: None,
-        earlier: vec![GenerationLogs {
-            generation: HOSTILE.to_owned(),
-            provision: true,
-            container: true,
-        }],
-        ports: ports(),
+        placing: Some(MoveTargets { servers: servers(), recovery, backups: vec![pair()] }),
     }
 }
 
-/// The page of the same space for a user whom it is shared with.
-pub(crate) fn shared() -> SpacePage {
-    let page = details();
-    let may = SpaceRights { delete: false, ..ALL_RIGHTS };
-    SpacePage {
-        space: SpaceRow { may, ..page.space },
-        settings: None,
-        sharing: None,
-        placing: None,
-        by_hand: false,
-        volumes: vec![volume("present", None)],
-        ..page
-    }
+pub(super) fn every_page() -> Vec<String> {
+    let overview = |start| {
+        let (ports, volumes, depends_on) = (ports(), vec![text()], vec![pair()]);
+        Tab::Overview(OverviewTab { start, ports, volumes, depends_on, ..OverviewTab::default() })
+    };
+    let logs = |log| {
+        Tab::Logs(LogsTab { kind: "container", chosen: Some(text()), earlier: vec![text()], log })
+    };
+    let tabs = [
+        overview(None),
+        logs(Ok(pair())),
+        logs(Err(text())),
+        Tab::Sharing(SharingTab { users: vec![pair()], offered_to: vec![pair()], ports: ports() }),
+        Tab::Settings(settings()),
+    ];
+    let failed =
+        details(Observed::Failed, overview(Some(StartProgress::new(None, Timestamp(0), text()))));
+    let rows = vec![failed.space.clone()];
+    let option = PaletteOption { icon: "users", label: text(), effect: Effect::Opens(text()) };
+    let palette =
+        Palette { verb: None, spaces: rows.clone(), groups: vec![("Users", vec![option])] };
+    let mut pages = vec![rendered(&failed), rendered(&spaces(rows)), rendered(&palette)];
+    pages.extend(tabs.map(|tab| rendered(&details(Observed::Running, tab))));
+    pages
 }

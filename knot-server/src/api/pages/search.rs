@@ -1,0 +1,18 @@
+//! What users type into search fields.
+
+/// Further words are ignored, since each is compared with every item.
+const MAX_WORDS: usize = 8;
+
+/// The words of a search, in lower case.
+pub(super) struct Search(Vec<String>);
+
+impl Search {
+    pub(super) fn new(text: &str) -> Self {
+        Self(text.split_whitespace().take(MAX_WORDS).map(str::to_lowercase).collect())
+    }
+
+    /// Returns whether each word occurs in one of the texts.
+    pub(super) fn finds(&self, texts: &[&str]) -> bool {
+        self.0.iter().all(|word| texts.iter().any(|text| text.to_lowercase().contains(word)))
+    }
+}

@@ -1,0 +1,81 @@
+//! The tab *Overview* of a space.
+
+use std::time::Duration;
+
+use axum::{extract::State, response::Response};
+use knot_core::{clock::Timestamp, id::Id, model::Space};
+use knot_spaces::drivers::Platform;
+
+use super::{SpaceVisit, promptly};
+use crate::{
+    access::{App, Lookup, may_see, permissions::SpaceAction},
+    api::{
+        activity::Query,
+        pages::{activity, volumes},
+        ports,
+        spaces::diagnostics::{self, LogKind, LogQuery},
+        types::{Desired, Observed},
+    },
+    pages::{OverviewTab, StartProgress, Tab},
+};
+
+/// The number of minutes in the chart of the CPU.
+const CHART_MINUTES: usize = 60;
+/// The number of entries from the activity log.
+const RECENT_ENTRIES: usize = 4;
+
+pub(in crate::api::pages) async fn page(State(app): State<App>, visit: SpaceVisit) -> Response {
+    let (caller, space) = (&visit.visitor.caller, &visit.space);
+    let recent = Query { limit: Some(RECENT_ENTRIES), ..Query::default() };
+    let (start, cpu, ports, activity) = tokio::join!(
+        start(&app, &visit),
+        cpu(&app, &visit),
+        ports::of_space(&app, space),
+        activity::of_space(&app, caller, space, recent)
+    );
+    let template = app.replica.get(space.template);
+    let is_manual =
+        template.as_ref().is_some_and(|one| one.platform.parse() == Ok(Platform::Manual));
+    let lookup = Lookup::new(&app);
+    // Spaces that the caller may not see are shown by id.
+    let name = |id: &Id<Space>| {
+        let other = lookup.space(*id)?;
+        let name = if may_see(caller, &other) { lookup.space_name(&other) } else { id.to_string() };
+        Some((id.to_string(), name))
+    };
+    let volumes = volumes::of_space(&app, &lookup, caller, space.id());
+    let tab = OverviewTab {
+        start,
+        by_hand: is_manual && visit.may(SpaceAction::AgentCommand),
+        ports,
+        has_key: app.replica.get(caller.user).is_some_and(|user| !user.keys.is_empty()),
+        activity: activity.unwrap_or_default().days.into_iter().flat_map(|(_, day)| day).collect(),
+        cpu,
+        idle_timeout: template.and_then(|template| template.idle_timeout).map(Duration::from_secs),
+        volumes: volumes.into_iter().map(|volume| volume.name).collect(),
+        depends_on: space.depends_on.iter().filter_map(name).collect(),
+    };
+    visit.show(&app, Ok(Tab::Overview(tab))).await
+}
+
+/// Returns the start that is requested, is in progress or has failed.
+async fn start(app: &App, SpaceVisit { space, row, .. }: &SpaceVisit) -> Option<StartProgress> {
+    let (status, log) = match row.observed {
+        Observed::Created | Observed::Stopped if row.desired == Desired::Running => (None, None),
+        Observed::Provisioning | Observed::Starting | Observed::Failed => {
+            let query = LogQuery { kind: LogKind::Provision, generation: None, follow: false };
+            let log = promptly(diagnostics::log_text(app, space, &query)).await;
+            (app.replica.record(space.id(), space.placement.server), log.ok())
+        }
+        _ => return None,
+    };
+    Some(StartProgress::new(status.as_ref(), Timestamp::now(), log.unwrap_or_default().1))
+}
+
+/// Returns the CPU usage of the last minutes, ending with the current one.
+async fn cpu(app: &App, SpaceVisit { space, row, .. }: &SpaceVisit) -> Vec<u64> {
+    let Some(load) = row.load.filter(|_| row.home_reachable) else { return Vec::new() };
+    let Ok(usage) = promptly(diagnostics::usage_of(app, space)).await else { return Vec::new() };
+    let recent = usage.day.iter().skip(usage.day.len().saturating_sub(CHART_MINUTES));
+    recent.map(|sample| sample.millicpus).chain([load.cpu.used]).collect()
+}

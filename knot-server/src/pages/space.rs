@@ -1,0 +1,220 @@
+//! The pages of a space: a header, and one of its tabs.
+
+mod start;
+
+use std::{collections::BTreeMap, time::Duration};
+
+use askama::Template;
+use knot_api::{
+    BackupDirectory, SpaceBackups,
+    ports::{Access, Ports},
+    terminals::Terminal,
+};
+
+pub use self::start::StartProgress;
+use self::start::StepState;
+use super::{ActivityRow, Chrome, Conflict, ParameterField, ServerChoice, SpaceRow, VolumeRow};
+
+/// `/spaces/{id}`, and the tabs below it.
+#[derive(Template)]
+#[template(path = "space.html")]
+pub struct SpacePage {
+    /// The frame of the page.
+    pub chrome: Chrome,
+    /// The space.
+    pub space: SpaceRow,
+    /// Its fields with conflicts.
+    pub conflicts: Vec<Conflict>,
+    /// Its open terminals.
+    pub terminals: Vec<Terminal>,
+    /// What the page shows below the header.
+    pub tab: Tab,
+}
+
+impl SpacePage {
+    /// Returns the names of the tabs that the user can open, and whether each is the current one.
+    fn tabs(&self) -> Vec<(&'static str, bool)> {
+        let (tab, may) = (&self.tab, self.space.may);
+        let mut tabs = vec![
+            ("overview", matches!(tab, Tab::Overview(_))),
+            ("logs", matches!(tab, Tab::Logs(_))),
+            ("activity", matches!(tab, Tab::Activity(_))),
+            ("backups", matches!(tab, Tab::Backups(_))),
+        ];
+        let has_settings = may.edit || may.relocate;
+        tabs.extend(may.share.then_some(("sharing", matches!(tab, Tab::Sharing(_)))));
+        tabs.extend(has_settings.then_some(("settings", matches!(tab, Tab::Settings(_)))));
+        tabs
+    }
+
+    fn audience(access: &Access) -> &'static str {
+        match access {
+            Access::Owner => "Users of this space",
+            Access::SignedIn => "Everyone signed in",
+            Access::Public => "Anyone with the link",
+        }
+    }
+}
+
+/// A tab of a space.
+#[derive(Clone, Debug)]
+pub enum Tab {
+    /// What is open in the space, or how its start is going.
+    Overview(OverviewTab),
+    /// One of its logs.
+    Logs(LogsTab),
+    /// Its entries in the activity log.
+    Activity(ActivityTab),
+    /// Its backups, or the files in one of them.
+    Backups(BackupsTab),
+    /// Who may use it and its ports.
+    Sharing(SharingTab),
+    /// Everything else that users can change.
+    Settings(SettingsTab),
+}
+
+/// The first tab of a space.
+#[derive(Clone, Debug, Default)]
+pub struct OverviewTab {
+    /// The start that is in progress or has failed. The tab then shows nothing else.
+    pub start: Option<StartProgress>,
+    /// Whether users start the agent by hand, and this user may see the command.
+    pub by_hand: bool,
+    /// The ports, and their URLs.
+    pub ports: Ports,
+    /// Whether the user has an SSH key.
+    pub has_key: bool,
+    /// The latest entries of the activity log.
+    pub activity: Vec<ActivityRow>,
+    /// CPU usage in each of the last minutes, in thousandths of a core.
+    pub cpu: Vec<u64>,
+    /// How long the space runs without being used.
+    pub idle_timeout: Option<Duration>,
+    /// The names of its volumes.
+    pub volumes: Vec<String>,
+    /// The spaces that must be running before this one starts, as id and name.
+    pub depends_on: Vec<(String, String)>,
+}
+
+impl OverviewTab {
+    /// Returns the CPU usage as an SVG path in a square of 100 units. The top is at least one core.
+    fn cpu_line(&self) -> String {
+        let top = self.cpu.iter().copied().fold(1000, u64::max);
+        let last = self.cpu.len().saturating_sub(1).max(1);
+        let point = |(at, used): (usize, &u64)| {
+            format!("{} {}", at * 100 / last, 100 - used.saturating_mul(100) / top)
+        };
+        format!("M{}", self.cpu.iter().enumerate().map(point).collect::<Vec<_>>().join("L"))
+    }
+}
+
+/// A log of a space.
+#[derive(Clone, Debug)]
+pub struct LogsTab {
+    /// The API's name for the kind of the log.
+    pub kind: &'static str,
+    /// The generation that the user has chosen; `None` for the latest.
+    pub chosen: Option<String>,
+    /// The earlier generations that have logs, newest first.
+    pub earlier: Vec<String>,
+    /// The generation and the text of the log, or why there is none.
+    pub log: Result<(String, String), String>,
+}
+
+/// The entries of the activity log that concern a space.
+#[derive(Clone, Debug, Default)]
+pub struct ActivityTab {
+    /// The entries of each day, with its date.
+    pub days: Vec<(String, Vec<ActivityRow>)>,
+    /// The position of the next page; `None` on the last one.
+    pub older: Option<String>,
+}
+
+/// The backups of a space.
+#[derive(Clone, Debug)]
+pub struct BackupsTab {
+    /// All backups.
+    pub list: SpaceBackups,
+    /// Whether the user may replace the space's files.
+    pub may_replace: bool,
+    /// The path and the entries of the directory that the page shows instead of the list.
+    pub directory: Option<(String, BackupDirectory)>,
+}
+
+impl BackupsTab {
+    /// Returns each name in a path, with the path up to that name.
+    fn steps(path: &str) -> Vec<(&str, String)> {
+        let mut walked = String::new();
+        let step = |name| {
+            walked = format!("{walked}/{name}");
+            (name, walked.clone())
+        };
+        path.split('/').filter(|name| !name.is_empty()).map(step).collect()
+    }
+}
+
+/// Who may use a space and its ports.
+#[derive(Clone, Debug, Default)]
+pub struct SharingTab {
+    /// The users that it is shared with, as id and name.
+    pub users: Vec<(String, String)>,
+    /// The users who may accept the space as their own, as id and name.
+    pub offered_to: Vec<(String, String)>,
+    /// The ports.
+    pub ports: Ports,
+}
+
+/// The settings of a space.
+#[derive(Clone, Debug, Default)]
+pub struct SettingsTab {
+    /// Who has last written each text field.
+    pub writers: BTreeMap<&'static str, String>,
+    /// All spaces that this one may depend on, including those that it does.
+    pub dependencies: Vec<Dependency>,
+    /// The template's parameters with the space's values.
+    pub parameters: Vec<ParameterField>,
+    /// The volumes.
+    pub volumes: Vec<VolumeRow>,
+    /// The servers that the space can move to; `None` if the user may not move it.
+    pub placing: Option<MoveTargets>,
+}
+
+impl SettingsTab {
+    fn writer(&self, field: &str) -> &str {
+        self.writers.get(field).map_or("Another user", String::as_str)
+    }
+}
+
+/// A possible dependency of a space.
+#[derive(Clone, Debug)]
+pub struct Dependency {
+    /// The space's id.
+    pub id: String,
+    /// The space's name.
+    pub name: String,
+    /// Whether the space depends on it.
+    pub chosen: bool,
+}
+
+/// The servers that a space can move to.
+#[derive(Clone, Debug, Default)]
+pub struct MoveTargets {
+    /// The servers that could be the space's home, without the current one.
+    pub servers: Vec<ServerChoice>,
+    /// The outcome of a recovery with the newest files; `None` if it needs empty volumes or a server.
+    pub recovery: Option<knot_api::Recovery>,
+    /// The backups that a recovery can restore, newest first, as id and description.
+    pub backups: Vec<(String, String)>,
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_latest_minute_is_on_the_right_and_the_maximum_on_top() {
+        let line = |cpu| OverviewTab { cpu, ..OverviewTab::default() }.cpu_line();
+        assert_eq!(line(vec![0, 4000, 1000]), "M0 100L50 0L100 75");
+        assert_eq!(line(vec![10, 20]), "M0 99L100 98", "an idle space looks idle");
+    }
+}

@@ -1,0 +1,58 @@
+//! The `ssh` command for a space, and the links that open it in desktop editors.
+//!
+//! They name a gateway directly, so they work without `knot ssh-config`.
+
+use askama::filters::{urlencode, urlencode_strict};
+
+/// A space behind an SSH gateway.
+#[derive(Clone, Debug, Default)]
+pub struct SshTarget {
+    /// The login name, which selects the space.
+    pub login: String,
+    /// The gateway's host; an IPv6 address is in brackets.
+    pub host: String,
+    /// The gateway's port.
+    pub port: u16,
+    /// The absolute path of the directory that editors open.
+    pub directory: String,
+}
+
+impl SshTarget {
+    pub(super) fn command(&self) -> String {
+        format!("ssh -p {} {}@{}", self.port, self.login, self.bare_host())
+    }
+
+    pub(super) fn vscode(&self) -> String {
+        let Self { login, host, port, directory } = self;
+        let Ok(path) = urlencode(directory);
+        format!("vscode://vscode-remote/ssh-remote+{login}@{host}:{port}{}", path.0)
+    }
+
+    pub(super) fn jetbrains(&self) -> String {
+        let Self { login, port, directory, .. } = self;
+        let (host, Ok(path)) = (self.bare_host(), urlencode_strict(directory));
+        format!(
+            "jetbrains-gateway://connect#type=ssh&host={host}&port={port}&user={login}\
+             &projectPath={}",
+            path.0
+        )
+    }
+
+    fn bare_host(&self) -> &str {
+        self.host.trim_matches(['[', ']'])
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn each_client_gets_the_address_and_the_directory_in_its_own_syntax() {
+        let [login, host, directory] = ["web", "[::1]", "/a b&c"].map(str::to_owned);
+        let target = SshTarget { login, host, port: 22, directory };
+        assert_eq!(target.command(), "ssh -p 22 web@::1");
+        assert_eq!(target.vscode(), "vscode://vscode-remote/ssh-remote+web@[::1]:22/a%20b%26c");
+        assert!(target.jetbrains().ends_with("host=::1&port=22&user=web&projectPath=%2Fa%20b%26c"));
+    }
+}

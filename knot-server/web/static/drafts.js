@@ -1,0 +1,48 @@
+// Keeps the unsaved input of forms in the browser, under the name in their data-draft. Secrets are never kept.
+
+import { isChanged, refresh } from "./renew.js";
+import { announce } from "./toasts.js";
+
+const PREFIX = "knot.draft.";
+const KEPT = "textarea[name], select[name], input[name]:not([type])";
+const restored = new WeakSet();
+
+const keyOf = (form) => `${PREFIX}${document.body.dataset.user}.${form.dataset.draft}`;
+
+export function discardDraft(form) {
+  localStorage.removeItem(keyOf(form));
+}
+
+export function discardAllDrafts() {
+  for (const key of Object.keys(localStorage)) if (key.startsWith(PREFIX)) localStorage.removeItem(key);
+}
+
+document.addEventListener("input", ({ target: { form } }) => {
+  if (!form?.dataset.draft) return;
+  const values = [...form.querySelectorAll(KEPT)].filter(isChanged).map(({ name, value }) => [name, value]);
+  // With the heads, a later save still notices what other users have changed since.
+  if (values.length > 0) localStorage.setItem(keyOf(form), JSON.stringify({ heads: form.dataset.heads, values }));
+  else discardDraft(form);
+});
+
+// Fills in the drafts of forms that are new on the page. Returns the forms that have changed.
+function restore() {
+  const forms = [...document.querySelectorAll("form[data-draft]")].filter((form) => !restored.has(form));
+  return forms.filter((form) => {
+    restored.add(form);
+    const draft = JSON.parse(localStorage.getItem(keyOf(form)));
+    if (!draft) return false;
+    const values = new Map(draft.values);
+    for (const control of form.querySelectorAll(KEPT)) control.value = values.get(control.name) ?? control.value;
+    if (draft.heads) form.dataset.heads = draft.heads;
+    return [...form.elements].some(isChanged);
+  });
+}
+
+for (const form of restore()) {
+  announce("Your unsaved changes are back.", "Discard", () => {
+    discardDraft(form);
+    return refresh(form);
+  });
+}
+document.addEventListener("renewed", restore);

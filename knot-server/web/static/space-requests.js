@@ -1,0 +1,34 @@
+// Starts, stops, restarts and deletes spaces, and reports the outcome.
+
+import { call } from "./api.js";
+import { announce, clearProblem, showProblem } from "./toasts.js";
+
+const MAX_PARALLEL = 4;
+const IN_PROGRESS = { start: "Starting", stop: "Stopping", restart: "Restarting", delete: "Deleting" };
+
+export function describe(spaces) {
+  return spaces.length === 1 ? spaces[0].name : `${spaces.length} spaces`;
+}
+
+// Sends a request for each `{ space, name }`. A failure does not stop the others.
+export async function run(verb, spaces) {
+  const [waiting, done, failed] = [[...spaces], [], []];
+  const work = async () => {
+    for (let next; (next = waiting.shift()); ) {
+      const path = `/api/v1/spaces/${encodeURIComponent(next.space)}`;
+      try {
+        await (verb === "delete" ? call("DELETE", path) : call("POST", `${path}/${verb}`));
+        done.push(next);
+      } catch (error) {
+        // The user has declined to sign in, and is not asked again for each space.
+        const affected = error.status === 401 ? [next, ...waiting.splice(0)] : [next];
+        failed.push(...affected.map(({ name }) => ({ name, error })));
+      }
+    }
+  };
+  clearProblem();
+  await Promise.all(Array.from({ length: MAX_PARALLEL }, work));
+  const undo = verb === "stop" ? ["Start again", () => run("start", done)] : [];
+  if (done.length > 0) announce(`${IN_PROGRESS[verb]} ${describe(done)}.`, ...undo);
+  if (failed.length > 0) showProblem(`Cannot ${verb} ${describe(failed)}: ${failed[0].error.message}`);
+}
