@@ -39,6 +39,7 @@ const PLAIN_USER_FIELDS: &[&str] = &[
     "email",
     "external_id",
     "external_name",
+    "external_details",
 ];
 /// The fields of identity providers that contain no secrets.
 const PLAIN_PROVIDER_FIELDS: &[&str] =

@@ -9,7 +9,7 @@ use axum::{
 use knot_core::replica::{Committed, Doc};
 use serde_json::{Value, json};
 
-use super::{Attributes, Directory, Input, Query, Scim, ScimError, ScimResult, patch};
+use super::{Attributes, Directory, Input, Query, Scim, ScimError, ScimResult, attribute, patch};
 use crate::{
     access::{App, provider_accounts::Provided},
     api::causality::tombstone_token,
@@ -43,6 +43,7 @@ pub(super) fn routes<R: Resource>() -> Router<App> {
     let one = format!("{all}/{{{}}}", R::KIND);
     Router::new()
         .route(&all, get(list::<R>).post(create::<R>))
+        .route(&format!("{all}/"), get(list::<R>))
         .route(&format!("{all}/.search"), post(search::<R>))
         .route(&one, get(read::<R>).put(replace::<R>).patch(change::<R>).delete(delete::<R>))
 }
@@ -74,9 +75,16 @@ async fn create<R: Resource>(directory: Directory, Input(attributes): Input) -> 
 async fn replace<R: Resource>(
     directory: Directory,
     Path(id): Path<String>,
-    Input(attributes): Input,
+    Input(mut attributes): Input,
 ) -> ScimResult {
-    update::<R>(&directory, &id, |_| Ok(attributes)).await
+    // Okta can leave out the id by which sign-ins find the account.
+    let with_id = |before: &R| {
+        if attribute(&attributes, "externalId").is_none() {
+            attributes.extend(before.attributes(&directory).remove_entry("externalId"));
+        }
+        Ok(attributes)
+    };
+    update(&directory, &id, with_id).await
 }
 
 async fn change<R: Resource>(

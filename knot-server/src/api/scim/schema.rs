@@ -13,6 +13,8 @@ use super::{
 pub(super) const USER: &str = "urn:ietf:params:scim:schemas:core:2.0:User";
 /// The schema of groups.
 pub(super) const GROUP: &str = "urn:ietf:params:scim:schemas:core:2.0:Group";
+/// The parts of the attribute `name` that knot stores.
+pub(super) const NAME_PARTS: [&str; 3] = ["formatted", "givenName", "familyName"];
 
 pub(super) async fn service(directory: Directory) -> Scim {
     let off = json!({"supported": false});
@@ -86,12 +88,13 @@ fn all_schemas(directory: &Directory) -> Vec<Value> {
         })
     };
     let list_of = |parts: &[Value]| json!({"multiValued": true, "subAttributes": parts});
-    let address = attribute("value", "string", json!({}));
+    let string = |name| attribute(name, "string", json!({}));
     let user = vec![
         attribute("userName", "string", json!({"required": true, "uniqueness": "server"})),
         attribute("displayName", "string", json!({})),
+        attribute("name", "complex", json!({"subAttributes": NAME_PARTS.map(string)})),
         attribute("active", "boolean", json!({})),
-        attribute("emails", "complex", list_of(&[address])),
+        attribute("emails", "complex", list_of(&["value", "type"].map(string))),
     ];
     let member = [
         attribute("value", "string", json!({"mutability": "immutable", "caseExact": true})),

@@ -1,5 +1,7 @@
 //! Accounts as SCIM resources.
 
+use std::collections::BTreeMap;
+
 use knot_core::{
     model::User,
     replica::{Committed, Doc},
@@ -19,19 +21,26 @@ use crate::access::{
 /// The beginning of the marks with which providers disable users. A provider lifts only those, not a
 /// disabling by an admin.
 const MARK_PREFIX: &str = "scim-";
+/// The key of the type of the email address among a user's `external_details`.
+const EMAIL_TYPE: &str = "emailType";
 
 impl Resource for User {
     const NAME: &str = "User";
     const SCHEMA: &str = schema::USER;
     const REQUIRED: &str = "userName";
-    const FILTERED: &[&str] = &["id", "externalId", "userName", "displayName", "active"];
+    const FILTERED: &[&str] = &["id", "externalId", "userName", "displayName", "active", "emails"];
 
     fn attributes(&self, _: &Directory) -> Attributes {
-        let email = (!self.email.is_empty()).then(|| json!({"value": self.email}));
+        let details = &self.external_details;
+        let email = json!({"value": self.email, "type": details.get(EMAIL_TYPE)});
+        let email = (!self.email.is_empty()).then(|| without_empty(email));
+        let name: BTreeMap<_, _> =
+            schema::NAME_PARTS.iter().filter_map(|part| details.get_key_value(*part)).collect();
         without_empty(json!({
             "externalId": self.external_id,
             "userName": self.external_name,
             "displayName": self.display_name,
+            "name": (!name.is_empty()).then_some(name),
             "emails": email.as_slice(),
             "active": (!self.active_omitted).then(|| marks(self).next().is_none()),
         }))
@@ -74,6 +83,7 @@ struct Wanted {
     external_id: String,
     display_name: String,
     email: String,
+    details: BTreeMap<String, String>,
     /// Whether the user may sign in; `None` leaves it as it is.
     active: Option<bool>,
 }
@@ -84,7 +94,8 @@ impl Wanted {
             name: required(resource, User::REQUIRED)?,
             external_id: text(resource, "externalId")?.unwrap_or_default(),
             display_name: display_name(resource)?,
-            email: email(resource)?,
+            email: email(resource, "value")?.unwrap_or_default(),
+            details: details(resource)?,
             active: active(resource)?,
         })
     }
@@ -116,6 +127,8 @@ impl Wanted {
         edit.set(User::external_name, self.name);
         edit.set(User::display_name, self.display_name);
         edit.set(User::email, self.email);
+        let details = edit.external_details.clone();
+        edit.replace(User::external_details, &details, &self.details);
         edit.set_sparse(User::active_omitted, self.active.is_none());
         let Some(active) = self.active else { return };
         let old: Vec<_> = marks(edit).cloned().collect();
@@ -145,15 +158,26 @@ fn display_name(resource: &Attributes) -> Result<String, ScimError> {
     Ok(parts.into_iter().flatten().collect::<Vec<_>>().join(" "))
 }
 
-/// Returns the primary email address, or else the last one: patches append new addresses.
-fn email(resource: &Attributes) -> Result<String, ScimError> {
+/// Returns the attributes that knot does not use, but that providers expect to read back.
+fn details(resource: &Attributes) -> Result<BTreeMap<String, String>, ScimError> {
+    let mut details = vec![(EMAIL_TYPE, email(resource, "type")?)];
+    if let Some(Value::Object(name)) = attribute(resource, "name") {
+        for part in schema::NAME_PARTS {
+            details.push((part, text(name, part)?));
+        }
+    }
+    Ok(details.into_iter().filter_map(|(key, value)| Some((key.to_owned(), value?))).collect())
+}
+
+/// Returns a part of the primary email address, or else of the last one: patches append addresses.
+fn email(resource: &Attributes, part: &str) -> Result<Option<String>, ScimError> {
     let Some(Value::Array(emails)) = attribute(resource, "emails") else {
-        return Ok(String::new());
+        return Ok(None);
     };
     let emails: Vec<_> = emails.iter().filter_map(Value::as_object).collect();
     let is_primary = |email: &&&Attributes| attribute(email, "primary").is_some_and(is_true);
     let chosen = emails.iter().find(is_primary).or(emails.last());
-    Ok(chosen.map(|email| text(email, "value")).transpose()?.flatten().unwrap_or_default())
+    Ok(chosen.map(|email| text(email, part)).transpose()?.flatten())
 }
 
 fn active(resource: &Attributes) -> Result<Option<bool>, ScimError> {

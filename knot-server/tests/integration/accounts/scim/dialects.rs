@@ -34,6 +34,9 @@ async fn entra_manages_users_and_groups_with_patches() {
         {"op": "Remove", "path": r#"phoneNumbers[type eq "mobile"].value"#},
     ]);
     assert_eq!(entra.patch(&user, changes).await.ok()["emails"][0]["value"], "ac@example.org");
+    let by_email = r#"Users/?filter=emails[type eq "work"].value eq "ac@example.org""#;
+    let name = json!({"formatted": "Anna B", "familyName": "C", "givenName": "Anna"});
+    assert_eq!(entra.get(by_email).await.ok()["Resources"][0]["name"], name);
 
     let group = json!({"externalId": "8aa1", "displayName": "Tool Makers", "members": []});
     let group = format!("Groups/{}", entra.create("Groups", group).await);
@@ -67,6 +70,7 @@ async fn okta_replaces_complete_users() {
         "locale": "en-GB", "groups": [], "password": "chosen by Okta",
     });
     let id = okta.create("Users", anna.clone()).await;
+    assert_eq!(okta.get(&format!("Users/{id}")).await.ok()["name"], anna["name"]);
     let again = okta.send(Method::POST, "Users", Some(anna.clone())).await;
     assert_eq!((again.status.as_u16(), &again.json()["scimType"]), (409, &json!("uniqueness")));
     crate::accounts::sign_in(&server, "anna", "chosen by Okta")
@@ -85,8 +89,10 @@ async fn okta_replaces_complete_users() {
     }
 
     (anna["id"], anna["displayName"], anna["active"]) = (json!(id), json!("Anna C"), json!(false));
+    anna.as_object_mut().unwrap().remove("externalId");
     let replaced = okta.send(Method::PUT, &format!("Users/{id}"), Some(anna)).await.ok();
     assert_eq!((&replaced["displayName"], &replaced["active"]), (&json!("Anna C"), &json!(false)));
+    assert_eq!(replaced["externalId"], "00u7", "sign-ins no longer find the account");
     okta.set_active(&id, true).await;
     assert!(root.get("/users/anna").await.ok()["disabled"].is_null());
 }
