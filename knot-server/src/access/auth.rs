@@ -157,6 +157,17 @@ impl Credential {
         (!scopes.contains(ALL_SCOPES)).then_some(scopes)
     }
 
+    /// Returns the latest expiry of the credentials that this one creates. A token without limited
+    /// scopes sets none, like a session: `knot login` uses such a token.
+    pub(crate) fn inherited_expiry(&self, replica: &Replica, user: &User) -> Option<Timestamp> {
+        match self {
+            Self::Token { token, .. } => {
+                replica.get(*token).filter(|token| !token.scopes.contains(ALL_SCOPES))?.expires
+            }
+            _ => self.restriction(user)?.expires,
+        }
+    }
+
     /// Returns the restriction of the SSH key or passkey that the credential depends on, if the user
     /// still has that key.
     fn restriction<'a>(&self, user: &'a User) -> Option<&'a Restriction> {

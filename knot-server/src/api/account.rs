@@ -100,7 +100,8 @@ pub(super) async fn create_token(
     check_token_name(&name).map_err(|problem| problem.of_field("name"))?;
     let scopes: BTreeSet<_> = scopes.into_iter().collect();
     check_scopes(&app, &caller, &user, &scopes, "create a token with these scopes")?;
-    let expires = days.map(expiry).transpose()?;
+    let inherited = caller.credential.inherited_expiry(&app.replica, &user);
+    let expires = days.map(expiry).transpose()?.into_iter().chain(inherited).min();
     let _guard = app.names.lock().await;
     if credentials::tokens(&app, &user).len() >= MAX_TOKENS {
         let detail =

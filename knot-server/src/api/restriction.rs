@@ -41,7 +41,11 @@ pub(super) fn of_new_key(
     };
     let after_days = wanted.days.map(expiry).transpose()?;
     let at_time = wanted.expires.as_deref().map(parse_time).transpose()?;
-    Ok(Restriction { scopes, expires: after_days.into_iter().chain(at_time).min() })
+    let inherited = caller.credential.inherited_expiry(&app.replica, user);
+    Ok(Restriction {
+        scopes,
+        expires: after_days.into_iter().chain(at_time).chain(inherited).min(),
+    })
 }
 
 /// Returns the scopes of a key as the API shows them.

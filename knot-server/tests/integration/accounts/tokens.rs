@@ -64,6 +64,22 @@ async fn a_token_cannot_create_a_more_powerful_one() {
 }
 
 #[tokio::test]
+async fn nothing_that_a_token_with_limited_scopes_creates_outlives_it() {
+    let server = start_server().await;
+    let root = server.root().await;
+    let token = |days| json!({"name": "ci", "scopes": ["account"], "days": days});
+    let short = root.post("/me/tokens", token(Some(1))).await.ok();
+    let script = Client { token: short["secret"].as_str().map(str::to_owned), ..root.clone() };
+    let key = json!({"key": super::KEY, "scopes": ["account"]});
+    for (path, body) in
+        [("/me/tokens", token(None)), ("/me/tokens", token(Some(9))), ("/me/keys", key.clone())]
+    {
+        assert_eq!(script.post(path, body).await.ok()["expires"], short["expires"]);
+    }
+    assert!(root.post("/me/keys", key).await.ok()["expires"].is_null());
+}
+
+#[tokio::test]
 async fn a_token_ends_when_it_expires_or_is_revoked_or_the_password_changes() {
     let server = start_server().await;
     let browser = server.sign_in_browser("root").await;
