@@ -6,7 +6,7 @@
 mod drills;
 mod turn;
 
-use std::{sync::Arc, time::Duration};
+use std::{pin::pin, sync::Arc, time::Duration};
 
 use knot_backups::{
     bucket::{Bucket, Location},
@@ -23,7 +23,7 @@ use knot_core::{
     id::Author,
     model::{BackupSettings, Server},
     net::ClusterStatus,
-    replica::{Cut, Doc},
+    replica::{Cut, Doc, Replica},
 };
 use knot_spaces::rendezvous;
 use tokio::{
@@ -39,6 +39,8 @@ use crate::recovery::files;
 const TICK: Duration = Duration::from_millis(250);
 /// Time limit for one step, in case the store hangs.
 const STEP_TIMEOUT: Duration = Duration::from_secs(5 * 60);
+/// How long a step may take before another server takes over.
+const PATIENCE: Duration = Duration::from_secs(20);
 /// How often a server takes a cut from which it could continue the writer's logs.
 const STANDBY_INTERVAL: Duration = Duration::from_secs(5 * 60);
 
@@ -89,7 +91,7 @@ struct Task {
 pub(super) async fn run(node: Node) {
     let mut task =
         Task { node, setup: None, upkeep: None, stored_files: None, standby: None, turn: None };
-    task.offer(task.has_current_data()).await;
+    offer(&task.node.replica, task.has_current_data()).await;
     task.node.freshness.wait_for_peer(&task.node.replica).await;
     loop {
         let settings = task.node.replica.get(BackupSettings::id());
@@ -97,14 +99,20 @@ pub(super) async fn run(node: Node) {
         if let Some(settings) =
             settings.filter(|one| !one.store.is_empty() && task.has_current_data())
         {
-            let step = timeout(STEP_TIMEOUT, task.step(settings)).await;
-            error = step.unwrap_or_else(|_| Some("the backup store does not respond".to_owned()));
+            error = task.step_in_time(settings).await;
             task.report(error.clone()).await;
         } else {
             task.turn = None;
         }
-        task.offer(error.is_none() && task.has_current_data()).await;
+        offer(&task.node.replica, error.is_none() && task.has_current_data()).await;
         sleep(TICK).await;
+    }
+}
+
+/// Tells the peers whether they can leave the backups to this server.
+async fn offer(replica: &Replica, can_write: bool) {
+    if !replica.presence(Writing::SUBJECT).contains(&(replica.me(), can_write)) {
+        replica.publish_presence(Writing::SUBJECT, Some(&can_write)).await.ok();
     }
 }
 
@@ -113,20 +121,24 @@ impl Task {
         self.node.freshness.now().may_act() && !*self.node.net.removed().borrow()
     }
 
-    /// Tells the peers whether they can leave the backups to this server.
-    async fn offer(&self, can_write: bool) {
-        let replica = &self.node.replica;
-        if !replica.presence(Writing::SUBJECT).contains(&(replica.me(), can_write)) {
-            replica.publish_presence(Writing::SUBJECT, Some(&can_write)).await.ok();
-        }
-    }
-
     /// A server that has failed still counts itself, so it finds out when the store works again.
     fn is_chosen(&self) -> bool {
         let (replica, me) = (&self.node.replica, self.node.replica.me());
         let offers = replica.presence::<bool>(Writing::SUBJECT).into_iter();
         let able = offers.filter_map(|(server, can_write)| can_write.then_some(server));
         rendezvous::choose(self.node.identity.cluster, able.chain([me])) == Some(me)
+    }
+
+    /// Withdraws the offer during a slow step. The step continues, since two writers do no harm.
+    async fn step_in_time(&mut self, settings: Doc<BackupSettings>) -> Option<String> {
+        let replica = self.node.replica.clone();
+        let mut step = pin!(self.step(settings));
+        if let Ok(error) = timeout(PATIENCE, &mut step).await {
+            return error;
+        }
+        offer(&replica, false).await;
+        let late = timeout(STEP_TIMEOUT, step).await;
+        late.unwrap_or_else(|_| Some("the backup store does not respond".to_owned()))
     }
 
     /// Does what is due. Returns the reason if this server cannot use the store.

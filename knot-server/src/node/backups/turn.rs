@@ -25,6 +25,8 @@ use crate::notifications;
 const LOGS_BEFORE_RETRY: u64 = 10;
 /// If the clock goes back further than this, a new writer begins. So the cuts of each are in order.
 const MAX_CLOCK_STEP: Duration = Duration::from_secs(60);
+/// How often to check whether a drill is due, which reads the records of all servers.
+const DRILL_CHECK_INTERVAL: Duration = Duration::from_secs(10);
 
 /// An attempt to write a base.
 #[derive(Clone, Debug)]
@@ -62,14 +64,28 @@ pub(super) struct Turn {
     /// Pruning or a drill; never both, so a drill needs no pin.
     chore: JoinSet<()>,
     needs_pruning: bool,
+    /// The last check for a due drill, and the settings then.
+    drill_check: Option<(Instant, Arc<Setup>)>,
 }
 
 impl Turn {
     pub(super) fn new(node: Node, since: &Arc<Cut>) -> Self {
         let writer = Writer::new(node.replica.clone(), since, Timestamp::now());
         tracing::info!(series = %writer.series(), "this server writes the backups");
-        let (logged, log_error, cut, base, writing, chore) = Default::default();
-        Self { node, writer, logged, log_error, cut, base, writing, chore, needs_pruning: false }
+        let (logged, log_error, cut, base, writing, chore, needs_pruning, drill_check) =
+            Default::default();
+        Self {
+            node,
+            writer,
+            logged,
+            log_error,
+            cut,
+            base,
+            writing,
+            chore,
+            needs_pruning,
+            drill_check,
+        }
     }
 
     pub(super) async fn step(&mut self, setup: &Arc<Setup>) {
@@ -136,9 +152,20 @@ impl Turn {
     fn begin_chore(&mut self, setup: &Arc<Setup>) {
         if std::mem::take(&mut self.needs_pruning) {
             self.chore.spawn(prune(self.node.clone(), Arc::clone(setup)));
-        } else if drills::is_due(&self.node.replica, &setup.settings) {
+        } else if self.is_drill_due(setup) {
             self.chore.spawn(drills::run(self.node.clone(), setup.settings.drill_request));
         }
+    }
+
+    fn is_drill_due(&mut self, setup: &Arc<Setup>) -> bool {
+        if let Some((last, checked)) = &self.drill_check
+            && last.elapsed() < DRILL_CHECK_INTERVAL
+            && Arc::ptr_eq(checked, setup)
+        {
+            return false;
+        }
+        self.drill_check = Some((Instant::now(), Arc::clone(setup)));
+        drills::is_due(&self.node.replica, &setup.settings)
     }
 
     fn complete_base(&self) -> Option<&Attempt> {
