@@ -141,7 +141,7 @@ async fn under_load<T>(
     Ok((load?, result))
 }
 
-fn server(cluster: &Cluster, arguments: &[&str]) -> BenchResult<Command> {
+pub(crate) fn server(cluster: &Cluster, arguments: &[&str]) -> BenchResult<Command> {
     let mut command = Command::new(program("knot-server")?);
     command
         .args(arguments)
@@ -150,7 +150,7 @@ fn server(cluster: &Cluster, arguments: &[&str]) -> BenchResult<Command> {
     Ok(command)
 }
 
-fn set_up(cluster: &Cluster) -> BenchResult<()> {
+pub(crate) fn set_up(cluster: &Cluster) -> BenchResult<()> {
     let store = cluster.directory().join("store");
     fs::create_dir(&store)?;
     run(server(cluster, &["backup", "setup", "--kit", "kit.toml"])?.arg(store))
@@ -185,7 +185,7 @@ fn open(data: &Path) -> BenchResult<(Service, Replica)> {
 }
 
 /// Returns the sizes of the objects whose names match a pattern.
-fn sizes(cluster: &Cluster, pattern: &str) -> BenchResult<Vec<u64>> {
+pub(crate) fn sizes(cluster: &Cluster, pattern: &str) -> BenchResult<Vec<u64>> {
     let mut find = Command::new("find");
     find.arg(cluster.directory().join("store")).args(["-name", pattern, "-printf", "%s\n"]);
     String::from_utf8(find.output()?.stdout)?.lines().map(|size| Ok(size.parse()?)).collect()

@@ -15,6 +15,7 @@ mod cluster;
 mod etcd;
 mod failover;
 mod figures;
+mod files;
 mod gossip;
 mod history;
 mod lists;
@@ -35,7 +36,7 @@ use std::{env, error::Error};
 /// The result of any step of a benchmark.
 type BenchResult<T> = Result<T, Box<dyn Error + Send + Sync>>;
 
-const PARTS: [&str; 15] = [
+const PARTS: [&str; 16] = [
     "local",
     "stores",
     "cluster",
@@ -51,6 +52,7 @@ const PARTS: [&str; 15] = [
     "failover",
     "outages",
     "backups",
+    "files",
 ];
 
 #[tokio::main]
@@ -99,6 +101,7 @@ async fn main() -> BenchResult<()> {
             "ssh" => ssh::measure()?,
             "terminals" => terminals::measure().await?,
             "backups" => backups::measure().await?,
+            "files" => files::measure().await?,
             "outages" => outages::measure().await?,
             _ => failover::measure().await?,
         }

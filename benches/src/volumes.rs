@@ -36,7 +36,7 @@ pub(crate) async fn measure((total, count): (usize, usize)) -> BenchResult<()> {
     println!("Backups of {total} MB in {count} files of a local space, into a directory");
     let size = (total * 1_000_000).checked_div(count).ok_or("expected at least one file")?;
     let cluster = Cluster::start()?;
-    cluster.apply("plain", "platform: local\n")?;
+    cluster.apply("plain", "platform: local\nbackup: {interval: 1d}\n")?;
     cluster.start_space("bench", "plain")?;
     let files = Files { root: create_root(&cluster)?, count, size };
     files.write(1).await?;

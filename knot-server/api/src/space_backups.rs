@@ -27,7 +27,7 @@ pub struct SpaceBackup {
     pub repository: String,
     /// When the backup began.
     pub time: String,
-    /// What led to it: `scheduled`, `requested`, `stopped`, `deleted` or `archived`.
+    /// What led to it: `changed`, `scheduled`, `requested`, `stopped`, `deleted` or `archived`.
     pub reason: String,
     /// The number of files.
     pub files: u64,

@@ -35,6 +35,8 @@ use crate::settings::{self, Destination};
 
 /// How long pruning waits for running backups. New backups wait behind it.
 const PRUNE_WAIT: Duration = Duration::from_secs(5 * 60);
+/// The number of index files above which a repository should be pruned early.
+const MAX_INDEXES: usize = 500;
 
 /// One server's access to the volume repositories of its cluster. Clones share it.
 #[derive(Clone)]
@@ -70,13 +72,20 @@ impl Repositories {
         Reader::open(&self.repository(&snapshot.repository)?, &snapshot.id).await
     }
 
+    /// Returns whether the store still has a snapshot.
+    ///
+    /// # Errors
+    /// Backups are not set up, or the store fails.
+    pub async fn has(&self, snapshot: &SnapshotRef) -> Result<bool, Error> {
+        self.repository(&snapshot.repository)?.has(&snapshot.id).await
+    }
+
     /// Returns a writer for this server's repository, which it creates if necessary.
     ///
     /// # Errors
     /// Backups are not set up, or the store fails.
     pub async fn writer(&self) -> Result<Writer, Error> {
-        let name = self.own_names()?.pop().ok_or(settings::Error::Off)?;
-        let repository = self.repository(&name)?;
+        let repository = self.current()?;
         let _no_pruning = Arc::clone(&self.writing).read_owned().await;
         let _creating = self.creating.lock().await;
         repository.create().await?;
@@ -89,6 +98,15 @@ impl Repositories {
     /// The store fails, or does not allow it.
     pub async fn forget(&self, snapshot: &SnapshotRef) -> Result<(), Error> {
         self.repository(&snapshot.repository)?.forget(&snapshot.id).await
+    }
+
+    /// Returns whether pruning would make backups faster. Each backup adds an index file and reads
+    /// all others, and pruning merges them.
+    ///
+    /// # Errors
+    /// Backups are not set up, or the store fails.
+    pub async fn is_fragmented(&self) -> Result<bool, Error> {
+        Ok(self.current()?.count_indexes().await? > MAX_INDEXES)
     }
 
     /// Marks unused data in this server's repositories, and deletes what was marked 23 hours ago.
@@ -110,6 +128,10 @@ impl Repositories {
     fn own_names(&self) -> Result<Vec<String>, Error> {
         let keys = settings::current(&self.keyring)?.volume_keys;
         Ok(keys.keys().map(|key| format!("{}-{key}", self.writer)).collect())
+    }
+
+    fn current(&self) -> Result<Repository, Error> {
+        self.repository(&self.own_names()?.pop().ok_or(settings::Error::Off)?)
     }
 
     fn repository(&self, name: &str) -> Result<Repository, Error> {

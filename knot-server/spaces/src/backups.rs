@@ -1,14 +1,16 @@
-//! Backups of the files of spaces: by the template's schedule, on request, after a stop, before
-//! they are removed, and when they are archived.
+//! Backups of the files of spaces: when they change, by the template's schedule, on request, after
+//! a stop, before they are removed, and when they are archived.
 //!
 //! `due` derives each space's next job from documents and records, so a restart loses none. The
-//! `scheduler` runs a few jobs at a time.
+//! `scheduler` runs a few jobs at a time, and adds checks for changed files at each space's `pace`.
 
 mod archives;
 mod commands;
 mod coverage;
 mod due;
 mod job;
+mod listing;
+mod pace;
 mod record;
 mod retention;
 mod scheduler;

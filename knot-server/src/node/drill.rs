@@ -148,12 +148,12 @@ async fn identity(
     own.or(stored).ok_or(cuts::Error::Empty.into())
 }
 
-/// Chooses among the latest backups of all spaces one that leaves half of the free disk space.
+/// Chooses among recent backups of all spaces one that leaves half of the free disk space.
 fn random_snapshot(replica: &Replica, dir: &Path) -> Option<Snapshot> {
     let room = Disk::of(dir)?.free / 2;
     let spaces = replica.list::<Space>();
-    let latest = spaces.iter().filter_map(|space| catalogue::latest(replica, space.id()));
-    latest.filter(|snapshot| snapshot.bytes() <= room).choose(&mut rand::rng())
+    let recent = spaces.iter().filter_map(|space| catalogue::lasting(replica, space.id()));
+    recent.filter(|snapshot| snapshot.bytes() <= room).choose(&mut rand::rng())
 }
 
 /// Makes the copy a server of its own, which is the home of no space and has no backup store.

@@ -6,6 +6,7 @@ use std::time::Duration;
 use knot_core::{
     clock::Timestamp,
     id::{DocId, Kind, ServerId},
+    model::SnapshotRef,
     replica::{EditError, Replica},
 };
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
@@ -145,6 +146,12 @@ impl Drills {
             Self::all(replica).into_iter().flat_map(|(_, one)| one.drills).collect();
         all.sort_by_key(|drill| drill.time);
         all
+    }
+
+    /// Returns the last volume backup that a drill has restored.
+    pub fn tested_snapshot(replica: &Replica) -> Option<SnapshotRef> {
+        let mut newest_first = Self::of_cluster(replica).into_iter().rev();
+        newest_first.find_map(|one| one.outcome.ok()?.snapshot?.parse().ok())
     }
 
     /// Returns the last series that a drill has restored.

@@ -4,10 +4,12 @@ use std::cmp::Reverse;
 
 use knot_core::{
     id::Id,
-    model::{BackupReason, Snapshot, Source, Space, SpaceBackups},
+    model::{BackupReason, Snapshot, SnapshotRef, Source, Space, SpaceBackups},
     replica::Replica,
     schema::Entity as _,
 };
+
+use super::retention::share_hour;
 
 /// Returns the records of all servers about the backups of a space.
 fn records(replica: &Replica, space: Id<Space>) -> impl Iterator<Item = SpaceBackups> + use<> {
@@ -43,6 +45,24 @@ pub fn latest(replica: &Replica, space: Id<Space>) -> Option<Snapshot> {
         _ => None,
     });
     restored.or(newest).cloned()
+}
+
+/// Returns a snapshot that retention keeps for hours, and is at most an hour older than [`latest`].
+pub fn lasting(replica: &Replica, space: Id<Space>) -> Option<Snapshot> {
+    let latest = latest(replica, space)?;
+    of_space(replica, space).into_iter().rfind(|one| share_hour(one, &latest)).or(Some(latest))
+}
+
+/// Returns the snapshots that can stand in for a backup of changes, newest first: the earlier
+/// complete ones of its space. Retention may have removed it since this server got the list.
+pub fn substitutes(replica: &Replica, snapshot: &SnapshotRef) -> Vec<Snapshot> {
+    let mut rest = all(replica).into_iter();
+    let found = rest.find(|one| one.reference == *snapshot && one.reason == BackupReason::Changed);
+    let Some(Snapshot { space, .. }) = found else { return Vec::new() };
+    rest.filter(|one| {
+        one.space == space && one.is_complete() && one.reason != BackupReason::Archived
+    })
+    .collect()
 }
 
 /// Returns all spaces that can have snapshots, including deleted ones.

@@ -114,6 +114,15 @@ impl Repository {
         Ok(SnapshotRef { repository: self.name.clone(), id: id.to_hex().to_string() })
     }
 
+    pub(super) async fn has(&self, snapshot: &str) -> Result<bool, Error> {
+        let name = self.backend.name(FileType::Snapshot, &snapshot.parse()?);
+        Ok(self.backend.bucket.size(&name).await?.is_some())
+    }
+
+    pub(super) async fn count_indexes(&self) -> Result<usize, Error> {
+        Ok(self.backend.bucket.list(&format!("{}/index", self.backend.directory)).await?.len())
+    }
+
     pub(super) async fn forget(&self, snapshot: &str) -> Result<(), Error> {
         let name = self.backend.name(FileType::Snapshot, &snapshot.parse()?);
         Ok(self.backend.bucket.delete(&name).await?)

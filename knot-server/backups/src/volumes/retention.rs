@@ -19,11 +19,15 @@ const GRACE: Duration = Duration::from_secs(24 * 60 * 60);
 const MAX_MARKED: usize = 48;
 /// How many of the newest and of the largest protected snapshots are kept, and of archived files.
 const MAX_PROTECTED: usize = 10;
+const HOUR: i64 = 3_600_000;
+/// Further rules for backups of changes: the length of a period in milliseconds, and the number of
+/// periods. The first snapshot of each stays, so that older copies of the list also name it.
+const RECENT: [(i64, usize); 3] = [(1, 6), (HOUR / 6, 6), (HOUR, 12)];
 
 /// A rule that keeps the newest snapshot in each of a number of periods, by UTC.
 #[derive(Clone, Copy, Debug)]
 pub enum Rule {
-    /// Each snapshot is a period.
+    /// Each snapshot is a period, except for backups of changes.
     Last,
     /// Days.
     Days,
@@ -99,14 +103,27 @@ pub fn kept(snapshots: &[Snapshot], counts: &BTreeMap<String, u64>) -> BTreeSet<
     for list in [archived, protected, largest] {
         kept.extend(list.into_iter().take(MAX_PROTECTED));
     }
-    for rule in Rule::ALL {
-        // Incomplete snapshots never take the place of complete ones.
-        for mut list in [own.clone(), complete.clone()] {
+    // Incomplete snapshots never take the place of complete ones.
+    for all in [own, complete] {
+        let (changes, others): (Vec<_>, Vec<_>) =
+            all.iter().copied().partition(|one| one.reason == BackupReason::Changed);
+        for rule in Rule::ALL {
+            let mut list = if matches!(rule, Rule::Last) { others.clone() } else { all.clone() };
             list.dedup_by_key(|one| rule.period(one.time));
             kept.extend(list.into_iter().take(rule.count(counts)));
         }
+        for (length, count) in RECENT {
+            let periods = changes.chunk_by(|a, b| a.time.0 / length == b.time.0 / length);
+            kept.extend(periods.filter_map(|period| period.last().copied()).take(count));
+        }
     }
     kept.into_iter().map(|one| one.reference.clone()).collect()
+}
+
+/// Returns whether two backups of changes compete for the place of one hour, which the earlier keeps.
+pub(super) fn share_hour(a: &Snapshot, b: &Snapshot) -> bool {
+    let place = |one: &Snapshot| (one.reason, one.time.0 / HOUR, one.is_complete());
+    a.reason == BackupReason::Changed && place(a) == place(b)
 }
 
 /// Returns the snapshots to keep of a space that can no longer be undeleted. A clock decided that,
@@ -121,7 +138,8 @@ pub fn kept_after_deletion(
     later.map(|one| one.reference.clone()).collect()
 }
 
-/// Marks exactly the snapshots that are not kept, and returns those to remove now.
+/// Marks exactly the snapshots that are not kept, and returns those to remove now. A backup of
+/// changes goes at once if a later snapshot has the same day.
 pub fn mark(
     snapshots: &mut [Snapshot],
     is_kept: impl Fn(&SnapshotRef) -> bool,
@@ -130,10 +148,18 @@ pub fn mark(
     for one in snapshots.iter_mut() {
         one.marked = (!is_kept(&one.reference)).then(|| one.marked.unwrap_or(now).min(now));
     }
-    let marked = snapshots.iter().filter_map(|one| Some((one.marked?, &one.reference)));
-    let due =
-        marked.enumerate().filter(|(n, (since, _))| *n >= MAX_MARKED || since.plus(GRACE) <= now);
-    due.map(|(_, (_, reference))| reference.clone()).collect()
+    let (mut due, mut waiting) = (Vec::new(), 0);
+    for day in snapshots.chunk_by(|a, b| Rule::Days.period(a.time) == Rule::Days.period(b.time)) {
+        for (one, since) in day.iter().filter_map(|one| Some((one, one.marked?))) {
+            let is_replaced = one.reason == BackupReason::Changed && day.last() != Some(one);
+            if is_replaced || waiting >= MAX_MARKED || since.plus(GRACE) <= now {
+                due.push(one.reference.clone());
+            } else {
+                waiting += 1;
+            }
+        }
+    }
+    due
 }
 
 #[cfg(test)]
@@ -170,6 +196,17 @@ mod tests {
         let mut expected = [&months[..], &sundays, &marked, &Vec::from_iter(94..=100)].concat();
         expected.sort_unstable();
         assert_eq!(remaining((0..=100).map(|day| on(day, 9))), expected);
+    }
+
+    #[test]
+    fn backups_of_changes_are_thinned_and_displace_no_others() {
+        let each_minute = (0..=2_400).map(|minute| {
+            let reason = if minute == 7 { BackupReason::Requested } else { BackupReason::Changed };
+            Snapshot { reason, time: Timestamp(minute * 60_000), ..on(minute, 9) }
+        });
+        let (hours, tens) = ((1_740..=2_340).step_by(60), (2_350..=2_390).step_by(10));
+        let expected = [7, 1_439].into_iter().chain(hours).chain(tens).chain(2_395..=2_400);
+        assert_eq!(remaining(each_minute), Vec::from_iter(expected));
     }
 
     #[test]

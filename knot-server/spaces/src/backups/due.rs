@@ -74,8 +74,7 @@ impl Facts {
     /// Returns the next backup that needs no request, and its time.
     pub(super) fn automatic(&self, now: Timestamp) -> Option<(Timestamp, BackupReason)> {
         let Self { status, record, .. } = self;
-        // A time in the future means that the clock was set back.
-        let after = |time: Timestamp, delay| if time > now { now } else { time.plus(delay) };
+        let after = |time, delay| after(time, delay, now);
         let interval = self.template.backup_interval.map_or(DEFAULT_INTERVAL, Duration::from_secs);
         let since = status.since.min(now);
         let current = match status.state {
@@ -98,6 +97,15 @@ impl Facts {
         all.map(|(time, reason)| (retry.unwrap_or(time), reason)).min()
     }
 
+    /// Returns whether changed files lead to a backup. A template's commands are too disruptive
+    /// for that, and a backup without them could be useless.
+    pub(super) fn is_watched(&self) -> bool {
+        let Template { backup_interval, backup_before, backup_after, .. } = &self.template;
+        let has_own_plan =
+            backup_interval.is_some() || !backup_before.is_empty() || !backup_after.is_empty();
+        !has_own_plan && self.is_settled() && self.status.state == ObservedState::Running
+    }
+
     /// Returns whether this is the home, and nothing is about to start, stop or move the space.
     pub(super) fn is_settled(&self) -> bool {
         let Self { space, status, .. } = self;
@@ -117,6 +125,11 @@ impl Facts {
         let is_current = |term| term >= self.space.volumes_reset_at.term;
         self.space.pending_fill().is_none() && self.status.files_term().is_some_and(is_current)
     }
+}
+
+/// Returns the end of a delay. A `time` in the future means that the clock was set back.
+pub(super) fn after(time: Timestamp, delay: Duration, now: Timestamp) -> Timestamp {
+    if time > now { now } else { time.plus(delay) }
 }
 
 /// Returns the last generation that used the files. Its number is 0 if they have only arrived.
@@ -158,6 +171,19 @@ mod tests {
         assert_eq!(facts.next(NOW), Some((AT_ONCE, Job::BackUp(BackupReason::Requested))));
         facts.is_home = false;
         assert_eq!(facts.next(NOW), None);
+    }
+
+    #[test]
+    fn a_running_space_is_watched_unless_its_template_has_an_interval_or_commands() {
+        let running = facts(ObservedState::Running, DesiredState::Running);
+        assert!(running.is_watched());
+        assert!(!facts(ObservedState::Stopped, DesiredState::Stopped).is_watched());
+        for template in [
+            Template { backup_interval: Some(60), ..Template::default() },
+            Template { backup_before: "dump".to_owned(), ..Template::default() },
+        ] {
+            assert!(!Facts { template, ..running.clone() }.is_watched());
+        }
     }
 
     #[test]

@@ -17,6 +17,7 @@ use super::{
     archives, commands,
     coverage::Coverage,
     due::{Facts, Job, last_use},
+    listing::{self, Listings},
     record, retention,
     source::Counted,
 };
@@ -27,16 +28,37 @@ const DEADLINE: Duration = Duration::from_secs(12 * 60 * 60);
 /// How often progress is published.
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Carries out a job. Fails only if the job is still due afterwards.
-pub(super) async fn run(context: &Context, facts: &Facts, job: Job) -> Result<(), Failure> {
+/// The result of a job, as far as no record has it.
+#[derive(Default)]
+pub(super) struct Outcome {
+    /// The files of the running space, if its last backup has them.
+    pub(super) listings: Option<Listings>,
+    /// The growth of the repository, in bytes.
+    pub(super) added: u64,
+}
+
+/// Carries out a job, with the `listings` of the previous one. Fails only if the job is still due
+/// afterwards.
+pub(super) async fn run(
+    context: &Context,
+    facts: &Facts,
+    job: Job,
+    listings: Option<Listings>,
+) -> Result<Outcome, Failure> {
     let Job::BackUp(reason) = job else {
         if let Some(cause) = commands::after(context, facts).await? {
             tracing::warn!(space = %facts.id, cause, "finishing an interrupted backup failed");
         }
-        return Ok(());
+        return Ok(Outcome::default());
     };
-    let backup =
-        Backup { context, facts, reason, began: Timestamp::now(), progress: Mutex::default() };
+    if let Some(listings) = listings
+        && reason == BackupReason::Changed
+        && is_unchanged(context, facts, &listings).await
+    {
+        return Ok(Outcome { listings: Some(listings), added: 0 });
+    }
+    let (progress, listings) = Default::default();
+    let backup = Backup { context, facts, reason, began: Timestamp::now(), progress, listings };
     let result = tokio::select! {
         result = backup.run() => result,
         result = backup.publish_progress() => result,
@@ -45,8 +67,17 @@ pub(super) async fn run(context: &Context, facts: &Facts, job: Job) -> Result<()
         .replica
         .publish_presence(SpaceBackups::subject(facts.id), None::<&BackupProgress>)
         .await?;
-    result?;
-    retention::apply(context, facts.id, &retention::named(&context.replica)).await
+    let outcome = result?;
+    retention::apply(context, facts.id, &retention::named(&context.replica)).await?;
+    Ok(outcome)
+}
+
+/// After an error, this returns `false`, so that a backup reports the cause.
+async fn is_unchanged(context: &Context, facts: &Facts, listings: &Listings) -> bool {
+    let Ok(files) = files::open(context, facts.id).await else { return false };
+    let are_current = timeout(DEADLINE, listing::are_current(listings, &files)).await;
+    files.close().await;
+    are_current == Ok(true)
 }
 
 struct Backup<'a> {
@@ -55,15 +86,16 @@ struct Backup<'a> {
     reason: BackupReason,
     began: Timestamp,
     progress: Mutex<BackupProgress>,
+    listings: Mutex<Listings>,
 }
 
 impl Backup<'_> {
-    async fn run(&self) -> Result<(), Failure> {
+    async fn run(&self) -> Result<Outcome, Failure> {
         let mut problems = Vec::new();
         let draft = self.read_between_commands(&mut problems).await;
         let is_interrupted = matches!(&draft, Ok(Some(draft)) if draft.is_interrupted());
         if (is_interrupted || draft.is_err()) && self.is_overtaken() {
-            return Ok(());
+            return Ok(Outcome::default());
         }
         let (snapshot, cause) = match self.commit(draft, problems).await {
             Ok(snapshot) => {
@@ -75,12 +107,17 @@ impl Backup<'_> {
         let (space, reason) = (self.facts.id, self.reason);
         match &cause {
             Some(cause) => tracing::warn!(%space, %reason, cause, "backing up a space failed"),
+            None if reason == BackupReason::Changed => tracing::debug!(%space, "changes backed up"),
             None => tracing::info!(%space, %reason, "space backed up"),
         }
-        record::change(self.context, space, |record| self.note(record, snapshot, cause)).await
+        let listings =
+            (cause.is_none() && self.is_live()).then(|| std::mem::take(&mut *self.listings.lock()));
+        let added = snapshot.as_ref().map_or(0, |snapshot| snapshot.added);
+        record::change(self.context, space, |record| self.note(record, snapshot, cause)).await?;
+        Ok(Outcome { listings, added })
     }
 
-    async fn publish_progress(&self) -> Result<(), Failure> {
+    async fn publish_progress(&self) -> Result<Outcome, Failure> {
         let subject = SpaceBackups::subject(self.facts.id);
         loop {
             let progress = *self.progress.lock();
@@ -121,7 +158,7 @@ impl Backup<'_> {
 
     /// Stores the files in the repository. Returns `None` if the space has no tree.
     async fn read(&self, writer: Writer) -> Result<Option<Draft>, Failure> {
-        let Self { context, facts, progress, .. } = self;
+        let Self { context, facts, progress, listings, .. } = self;
         let files =
             match facts.record.queued.first().filter(|_| self.reason == BackupReason::Archived) {
                 Some((_, names)) => archives::open(context, facts.id, names).await?,
@@ -132,7 +169,7 @@ impl Backup<'_> {
         }
         // If the clock was set back, a changed file can have the times of the previous snapshot.
         let previous = facts.record.snapshots.last().filter(|one| one.time <= self.began);
-        let source = Counted { files: &files, progress };
+        let source = Counted { files: &files, progress, listings };
         let draft =
             timeout(DEADLINE, writer.write(&source, previous.map(|one| &one.reference))).await;
         files.close().await;

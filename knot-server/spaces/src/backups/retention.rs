@@ -2,7 +2,10 @@
 
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
-use knot_backups::volumes::{catalogue, retention};
+use knot_backups::{
+    cuts::status::Drills,
+    volumes::{catalogue, retention},
+};
 use knot_core::{
     clock::Timestamp,
     id::Id,
@@ -42,21 +45,22 @@ async fn round(context: &Context, next_prune: &mut Instant) -> Result<(), Failur
     for space in catalogue::spaces(&context.replica) {
         apply(context, space, &named).await?;
     }
-    if *next_prune <= Instant::now() {
+    if *next_prune <= Instant::now() || context.backups.is_fragmented().await? {
         context.backups.prune().await?;
         *next_prune = Instant::now() + PRUNE_INTERVAL;
     }
     Ok(())
 }
 
-/// Returns the snapshots from which spaces have, or will get, their files.
+/// Returns the snapshots from which spaces have, or will get, their files, and the last one that a
+/// drill has restored.
 pub(super) fn named(replica: &Replica) -> BTreeSet<SnapshotRef> {
     let spaces = replica.list::<Space>().into_iter().chain(replica.all_deleted());
     let sources = spaces.filter_map(|space| match &space.fill.source {
         Source::Snapshot(snapshot) => Some(snapshot.clone()),
         Source::Copy => None,
     });
-    sources.collect()
+    sources.chain(Drills::tested_snapshot(replica)).collect()
 }
 
 /// Marks and removes this server's snapshots of a space.

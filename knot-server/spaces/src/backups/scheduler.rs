@@ -10,7 +10,7 @@ use knot_backups::volumes::catalogue;
 use knot_core::{
     clock::Timestamp,
     id::{DocId, Id},
-    model::{BackupSettings, Space, SpaceBackups, Template, User},
+    model::{BackupReason, BackupSettings, Space, SpaceBackups, Template, User},
     replica::Changed,
     schema::Entity as _,
 };
@@ -19,13 +19,21 @@ use tokio::{
     time::{Instant, MissedTickBehavior, interval, sleep},
 };
 
-use super::{coverage::Coverage, due::Facts, job};
+use super::{
+    coverage::Coverage,
+    due::{Facts, Job},
+    job::{self, Outcome},
+    listing::Listings,
+    pace::Pace,
+};
 use crate::{context::Context, drivers::Platform, failure::Failure};
 
 /// Maximum number of jobs at the same time.
 const MAX_JOBS: usize = 4;
 /// Maximum number of those for the spaces of one user, who can make them slow.
 const MAX_JOBS_PER_USER: usize = 2;
+/// The job that looks for changed files. Such jobs get half of each limit, so others always have room.
+const CHECK: Job = Job::BackUp(BackupReason::Changed);
 /// How often waiting jobs are compared with the clock.
 const TICK: Duration = Duration::from_secs(1);
 /// How often all spaces are checked, in addition to each change.
@@ -48,7 +56,7 @@ pub(crate) async fn schedule(context: Arc<Context>) {
             _ = sweeps.tick() => queue.all_changed = true,
             changed = changes.next() => queue.note(changed),
             Some(ended) = queue.jobs.join_next_with_id() => {
-                queue.end(ended.unwrap_or_else(|error| (error.id(), false)));
+                queue.end(ended.unwrap_or_else(|error| (error.id(), None)));
             }
             () = sleep(TICK), if !queue.waiting.is_empty() => {}
         }
@@ -72,17 +80,42 @@ pub(crate) fn delays_removal(context: &Context, space: Id<Space>) -> Option<Stri
     })
 }
 
+/// The next job of a space.
+struct Waiting {
+    time: Timestamp,
+    job: Job,
+    owner: Id<User>,
+    /// The engine that must respond.
+    platform: Option<Platform>,
+}
+
+struct Running {
+    space: Id<Space>,
+    job: Job,
+    owner: Id<User>,
+    time: Timestamp,
+    began: Instant,
+}
+
+/// A space that is checked for changed files. After a restart of the server, its first check
+/// writes a backup.
+#[derive(Default)]
+struct Watched {
+    pace: Pace,
+    listings: Option<Listings>,
+}
+
 #[derive(Default)]
 struct Queue {
     /// The spaces whose next job may have changed.
     changed: BTreeSet<Id<Space>>,
     all_changed: bool,
-    /// The time of each space's next job, the space's owner, and the engine that must respond.
-    waiting: BTreeMap<Id<Space>, (Timestamp, Id<User>, Option<Platform>)>,
+    waiting: BTreeMap<Id<Space>, Waiting>,
+    watched: BTreeMap<Id<Space>, Watched>,
     paused: BTreeMap<Id<Space>, Instant>,
-    running: HashMap<task::Id, (Id<Space>, Id<User>)>,
-    /// Each job returns whether it has recorded its result.
-    jobs: JoinSet<bool>,
+    running: HashMap<task::Id, Running>,
+    /// A job returns `None` if it could not record its result.
+    jobs: JoinSet<Option<Outcome>>,
 }
 
 impl Queue {
@@ -95,11 +128,16 @@ impl Queue {
         }
     }
 
-    fn end(&mut self, (task, is_recorded): (task::Id, bool)) {
-        let Some((space, _)) = self.running.remove(&task) else { return };
+    fn end(&mut self, (task, outcome): (task::Id, Option<Outcome>)) {
+        let Some(Running { space, time, began, .. }) = self.running.remove(&task) else { return };
         self.changed.insert(space);
-        if !is_recorded {
+        if outcome.is_none() {
             self.paused.insert(space, Instant::now() + PAUSE);
+        }
+        if let Some(watched) = self.watched.get_mut(&space) {
+            let Outcome { listings, added } = outcome.unwrap_or_default();
+            watched.pace.note(time, began.elapsed(), added);
+            watched.listings = listings;
         }
     }
 
@@ -111,9 +149,12 @@ impl Queue {
         }
         for space in std::mem::take(&mut self.changed) {
             let facts = Facts::read(&coverage, space, context.me);
-            match facts.and_then(|facts| {
-                Some((facts.next(now)?.0, facts.space.owner(), facts.status.driver.parse().ok()))
-            }) {
+            if facts.as_ref().is_some_and(Facts::is_watched) {
+                self.watched.entry(space).or_default();
+            } else {
+                self.watched.remove(&space);
+            }
+            match facts.and_then(|facts| self.next(&facts, now)) {
                 Some(next) => self.waiting.insert(space, next),
                 None => self.waiting.remove(&space),
             };
@@ -127,34 +168,66 @@ impl Queue {
         }
     }
 
+    /// Returns the next job of a space. Any job that is due replaces a check.
+    fn next(&self, facts: &Facts, now: Timestamp) -> Option<Waiting> {
+        let planned = facts.next(now)?;
+        let watched = self.watched.get(&facts.id).filter(|_| facts.is_watched() && planned.0 > now);
+        let check = watched.map(|one| one.pace.next(facts.status.since, self.watched.len(), now));
+        let (time, job) = check.map_or(planned, |time| planned.min((time, CHECK)));
+        Some(Waiting {
+            time,
+            job,
+            owner: facts.space.owner(),
+            platform: facts.status.driver.parse().ok(),
+        })
+    }
+
+    fn has_room(&self, next: &Waiting) -> bool {
+        let count = |counts: &dyn Fn(&Running) -> bool| {
+            self.running.values().filter(|one| counts(one)).count()
+        };
+        let has_room_to_check = count(&|one| one.job == CHECK) < MAX_JOBS / 2
+            && count(&|one| one.job == CHECK && one.owner == next.owner) < MAX_JOBS_PER_USER / 2;
+        count(&|one| one.owner == next.owner) < MAX_JOBS_PER_USER
+            && (next.job != CHECK || has_room_to_check)
+    }
+
     fn first_due(&self, context: &Context, now: Timestamp) -> Option<Id<Space>> {
         if self.running.len() >= MAX_JOBS {
             return None;
         }
-        let running = || self.running.values();
-        let ready = self.waiting.iter().filter(|(space, (time, owner, platform))| {
-            *time <= now
+        let ready = self.waiting.iter().filter(|(space, next)| {
+            next.time <= now
                 && !self.paused.contains_key(space)
-                && running().all(|(other, _)| other != *space)
-                && running().filter(|(_, other)| other == owner).count() < MAX_JOBS_PER_USER
+                && self.running.values().all(|other| other.space != **space)
+                && self.has_room(next)
                 && context.freshness.of(**space).may_act()
-                && context.engines.instances_of(space.uuid(), *platform).is_some_and(|instances| {
-                    // A deleted space must have stopped before a helper can read its files.
-                    instances.is_empty() || context.replica.tombstone(**space).is_none()
-                })
+                && context.engines.instances_of(space.uuid(), next.platform).is_some_and(
+                    |instances| {
+                        // A deleted space must have stopped before a helper can read its files.
+                        instances.is_empty() || context.replica.tombstone(**space).is_none()
+                    },
+                )
         });
-        ready.min_by_key(|(_, (time, ..))| *time).map(|(space, _)| *space)
+        ready.min_by_key(|(_, next)| next.time).map(|(space, _)| *space)
     }
 
     fn start(&mut self, context: Arc<Context>, facts: Facts, now: Timestamp) {
-        let Some((_, job)) = facts.next(now).filter(|(time, _)| *time <= now) else { return };
-        let (space, owner) = (facts.id, facts.space.owner());
+        let (space, Some(next)) = (facts.id, self.next(&facts, now)) else { return };
+        if next.time > now {
+            // Further spaces have started, and slowed the pace.
+            self.waiting.insert(space, next);
+            return;
+        }
+        let Waiting { job, owner, .. } = next;
+        let listings = self.watched.get_mut(&space).and_then(|one| one.listings.take());
         let task = self.jobs.spawn(async move {
-            let result = job::run(&context, &facts, job).await;
+            let result = job::run(&context, &facts, job, listings).await;
             result
                 .map_err(|Failure(why)| tracing::warn!(%space, why, "finishing a backup failed"))
-                .is_ok()
+                .ok()
         });
-        self.running.insert(task.id(), (space, owner));
+        self.running
+            .insert(task.id(), Running { space, job, owner, time: now, began: Instant::now() });
     }
 }

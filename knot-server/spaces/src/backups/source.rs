@@ -11,15 +11,17 @@ use knot_core::{
 };
 use parking_lot::Mutex;
 
+use super::listing::{Listing, Listings};
 use crate::{
     failure::Failure,
     files::{Files, Reader},
 };
 
-/// Files whose reading counts as progress.
+/// Files whose reading counts as progress, and leaves listings.
 pub(super) struct Counted<'a> {
     pub(super) files: &'a Files,
     pub(super) progress: &'a Mutex<BackupProgress>,
+    pub(super) listings: &'a Mutex<Listings>,
 }
 
 impl Source for Counted<'_> {
@@ -28,6 +30,13 @@ impl Source for Counted<'_> {
     }
 
     fn read(&self, tree: Tree, known: Vec<Stamp>) -> BoxStream<'_, Result<Item, String>> {
+        self.listings.lock().insert(tree.clone(), Listing::default());
+        let listed = tree.clone();
+        let list = move |item: &Item| {
+            if let Some(listing) = self.listings.lock().get_mut(&listed) {
+                listing.add(item);
+            }
+        };
         let next =
             |mut reader: Reader| async { Ok(reader.next().await?.map(|item| (item, reader))) };
         let items =
@@ -39,6 +48,7 @@ impl Source for Counted<'_> {
             Item::Data(data) => self.progress.lock().bytes += data.len() as u64,
             _ => {}
         };
-        items.try_flatten_stream().inspect_ok(count).map_err(|Failure(why)| why).boxed()
+        let items = items.try_flatten_stream().inspect_ok(count).inspect_ok(list);
+        items.map_err(|Failure(why)| why).boxed()
     }
 }

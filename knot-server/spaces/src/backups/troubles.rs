@@ -5,7 +5,7 @@ use std::time::Duration;
 use knot_core::{
     clock::Timestamp,
     id::Id,
-    model::{BackupProgress, BackupReason, Space, SpaceBackups},
+    model::{BackupProgress, BackupReason, Snapshot, Space, SpaceBackups},
     replica::{Doc, Replica},
 };
 
@@ -48,6 +48,33 @@ fn why(replica: &Replica, facts: &Facts, now: Timestamp) -> Option<String> {
             return Some(format!("a backup has been due since {due}"));
         }
     }
-    let last = facts.record.snapshots.iter().rfind(|one| one.reason != BackupReason::Archived)?;
-    (!last.is_complete() && !facts.is_deleted).then(|| "the last backup is incomplete".to_owned())
+    (stays_incomplete(&facts.record.snapshots, now) && !facts.is_deleted)
+        .then(|| "the last backup is incomplete".to_owned())
+}
+
+/// Backups of changes often meet a file that is being written, so they count only after a while.
+fn stays_incomplete(snapshots: &[Snapshot], now: Timestamp) -> bool {
+    let own = snapshots.iter().rev().filter(|one| one.reason != BackupReason::Archived);
+    own.take_while(|one| !one.is_complete())
+        .any(|one| one.reason != BackupReason::Changed || one.time.plus(MAX_WAIT) < now)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn incomplete_backups_of_changes_count_after_an_hour() {
+        let torn = |reason, time| Snapshot {
+            reason,
+            time,
+            problems: vec![String::new()],
+            ..Snapshot::default()
+        };
+        let (early, now) = (Timestamp(0), Timestamp(1).plus(MAX_WAIT));
+        let [old, new] = [early, now].map(|time| torn(BackupReason::Changed, time));
+        assert!(stays_incomplete(&[torn(BackupReason::Scheduled, now)], now));
+        assert!(stays_incomplete(&[old.clone(), new.clone()], now));
+        assert!(!stays_incomplete(&[old, Snapshot::default(), new], now));
+    }
 }

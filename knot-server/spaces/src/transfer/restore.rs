@@ -1,15 +1,16 @@
 //! Restores the files of a snapshot before a space starts.
 
-use knot_backups::volumes::Reader;
+use knot_backups::volumes::{Reader, catalogue};
 use knot_core::{
     agent::files::Item,
-    model::{SnapshotRef, Source, Space, Stage, Tree},
+    id::Id,
+    model::{Notice, NoticeKind, SnapshotRef, Source, Space, Stage, Tree},
     replica::Doc,
     with_causes,
 };
 use tokio::sync::mpsc;
 
-use super::{belongs_to, install, progress::Transfer};
+use super::{belongs_to, install, progress::Transfer, update};
 use crate::{
     context::Context,
     drivers::Platform,
@@ -44,7 +45,7 @@ pub(crate) async fn restore(context: &Context, space: &Doc<Space>) -> Result<(),
 
 async fn restore_snapshot(transfer: &Transfer<'_>, snapshot: &SnapshotRef) -> Result<(), Failure> {
     let Transfer { context, space, placement, .. } = *transfer;
-    let reader = context.backups.open(snapshot).await?;
+    let reader = open(context, space, snapshot).await?;
     let mut trees = reader.trees();
     trees.retain(|tree| belongs_to(context, space, tree));
     let platform = Storage::of(context, space).await?.driver.platform();
@@ -66,6 +67,29 @@ async fn restore_snapshot(transfer: &Transfer<'_>, snapshot: &SnapshotRef) -> Re
     }
     transfer.set_stage(Stage::Ready).await?;
     install(context, space, placement).await
+}
+
+/// Opens a snapshot, or its substitute if retention has removed it. A notice then tells the users.
+async fn open(
+    context: &Context,
+    space: Id<Space>,
+    snapshot: &SnapshotRef,
+) -> Result<Reader, Failure> {
+    let Context { backups, replica, .. } = context;
+    if !backups.has(snapshot).await? {
+        for earlier in catalogue::substitutes(replica, snapshot) {
+            if backups.has(&earlier.reference).await? {
+                let message = format!(
+                    "its files are from {}: the chosen backup no longer exists",
+                    earlier.time
+                );
+                let notice = Notice::new(NoticeKind::Outcome, message);
+                update(context, space, |status| status.notice = Some(notice)).await?;
+                return Ok(backups.open(&earlier.reference).await?);
+            }
+        }
+    }
+    Ok(backups.open(snapshot).await?)
 }
 
 async fn write_all(

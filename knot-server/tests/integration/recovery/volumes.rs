@@ -85,8 +85,25 @@ fn changing_files() {
 }
 
 #[test]
+fn changes_are_backed_up_unasked_and_an_earlier_backup_stands_in_for_a_removed_one() {
+    let site = Site::local(1, "");
+    site.shell("dev", "echo first > note");
+    site.knot("backup now dev");
+    site.shell("dev", "echo second > note");
+    site.cluster.apply(0, "name: box\nplatform: local\n");
+    let id = site.wait_for_backup("changed")["id"].as_str().unwrap().to_owned();
+    assert_eq!(site.knot("backup get dev home/note -"), "second\n");
+
+    Command::new("find").arg(site.path("store")).args(["-name", &id, "-delete"]).status().unwrap();
+    site.knot(&format!("backup restore dev --backup {id}"));
+    assert_eq!(site.shell("dev", "cat note"), "first\n");
+    assert!(site.knot("space show dev").contains("the chosen backup no longer exists"));
+}
+
+#[test]
 fn empty_backups() {
-    let mut site = Site::local(2, "backup: {keep: {last: 1, days: 0, weeks: 0, months: 0}}");
+    let mut site =
+        Site::local(2, "backup: {interval: 1d, keep: {last: 1, days: 0, weeks: 0, months: 0}}");
     site.shell("dev", "echo thesis > work");
     site.through = 1;
     site.knot("backup now dev");

@@ -13,6 +13,7 @@ use knot_core::{
     net::{self, identity::Identity},
     replica::{self, Replica},
     schema::Edit,
+    secrets::Keyring,
     store::sqlite::SqliteStore,
     wire::{self, MAX_PEER_FRAME},
 };
@@ -37,6 +38,8 @@ pub(crate) struct Fixture {
     pub(crate) engine: Arc<dyn Driver>,
     pub(crate) owner: Owner,
     pub(crate) freshness: DataFreshness,
+    pub(crate) keyring: Keyring,
+    pub(crate) backups: Repositories,
     spaces: Service,
     _net: net::Service,
     _replica_service: replica::Service,
@@ -81,7 +84,8 @@ pub(crate) async fn start_home_in(
     let engines = Engines::new([Arc::clone(&local)]);
     let freshness = DataFreshness::new(&data);
     let keyring = net.net().keyring().clone();
-    let backups = Repositories::new(keyring, identity.cluster, me.to_string(), data.join("cache"));
+    let backups =
+        Repositories::new(keyring.clone(), identity.cluster, me.to_string(), data.join("cache"));
     let spaces = Service::start(
         options,
         &data,
@@ -89,7 +93,7 @@ pub(crate) async fn start_home_in(
         replica.clone(),
         net.net(),
         engines,
-        backups,
+        backups.clone(),
     );
     Fixture {
         replica,
@@ -99,6 +103,8 @@ pub(crate) async fn start_home_in(
         engine: local,
         owner,
         freshness,
+        keyring,
+        backups,
         spaces,
         _net: net,
         _replica_service: replica_service,

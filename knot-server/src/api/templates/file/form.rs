@@ -270,7 +270,7 @@ pub(crate) struct Backup {
     /// Whether spaces are backed up; true by default.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) enabled: Option<bool>,
-    /// The time between two backups of a running space; 1d by default. A space is also backed up when it stops.
+    /// The time between two backups of a running space. By default 20s while files change, or 1d with `before` or `after`.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(value_type = Option<String>)]
     pub(super) interval: Option<Duration>,

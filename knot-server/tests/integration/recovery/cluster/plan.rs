@@ -18,6 +18,8 @@ struct Disaster {
     cluster: TestCluster,
     web: String,
     before: Timestamp,
+    /// The id of a backup of `web` from that time.
+    backup: String,
 }
 
 impl Disaster {
@@ -26,14 +28,17 @@ impl Disaster {
         let web = cluster.saved_space(servers - 1);
         let before = Timestamp::now();
         cluster.wait_for_cut(0);
-        Self { cluster, web, before }
+        let backups = cluster.get(servers - 1, "/spaces/web/backups").ok();
+        let backup = backups["backups"][0]["id"].as_str().unwrap().to_owned();
+        Self { cluster, web, before, backup }
     }
 
     fn follow(&mut self, heading: &str) {
         let began = Instant::now();
         for (name, command, shown) in commands(PLAN, heading) {
             let n = self.cluster.servers.iter().position(|server| server.name == name).unwrap();
-            self.run(n, &command.replace("TIME", &self.before.to_string()), shown);
+            let command = command.replace("TIME", &self.before.to_string());
+            self.run(n, &command.replace("BACKUP", &self.backup), shown);
         }
         println!("RTO {:.1?}: {heading}", began.elapsed());
     }
@@ -171,7 +176,7 @@ fn a_space_on_the_fake_nomad_keeps_its_csi_volume() {
     cluster.wait_for(0, &web, "observed", "running");
     let volumes = |cluster: &TestCluster| cluster.get(0, "/volumes?fields=engine_id").ok();
     let before = volumes(&cluster);
-    let mut disaster = Disaster { cluster, web, before: Timestamp::now() };
+    let mut disaster = Disaster { cluster, web, before: Timestamp::now(), backup: String::new() };
     disaster.cluster.servers[2].lose_machine();
     disaster.follow("Replicated storage under Nomad");
     assert_eq!(volumes(&disaster.cluster), before);

@@ -25,7 +25,9 @@ impl Site {
         let (store, kit) = (site.path("store"), site.path("kit"));
         fs::create_dir(&store).unwrap();
         site.cluster.servers[0].succeed(&["backup", "setup", path(&store), "--kit", path(&kit)]);
-        site.cluster.apply(0, &format!("name: box\nplatform: {platform}\n{template}\n"));
+        // Backups of changes would race with those that a test requests.
+        let backup = if template.contains("backup:") { "" } else { "backup: {interval: 1d}" };
+        site.cluster.apply(0, &format!("name: box\nplatform: {platform}\n{backup}\n{template}\n"));
         eventually("the engine", || {
             site.try_knot("space create dev --template box --server alpha").ok()
         });
