@@ -23,6 +23,8 @@ use crate::access::{
 const MARK_PREFIX: &str = "scim-";
 /// The key of the type of the email address among a user's `external_details`.
 const EMAIL_TYPE: &str = "emailType";
+/// The key that is among them if the provider sent no `displayName`, so that knot derived it.
+const DERIVED_NAME: &str = "derivedName";
 
 impl Resource for User {
     const NAME: &str = "User";
@@ -39,7 +41,7 @@ impl Resource for User {
         without_empty(json!({
             "externalId": self.external_id,
             "userName": self.external_name,
-            "displayName": self.display_name,
+            "displayName": (!details.contains_key(DERIVED_NAME)).then_some(&self.display_name),
             "name": (!name.is_empty()).then_some(name),
             "emails": email.as_slice(),
             "active": (!self.active_omitted).then(|| marks(self).next().is_none()),
@@ -162,6 +164,7 @@ fn display_name(resource: &Attributes) -> Result<String, ScimError> {
 fn details(resource: &Attributes) -> Result<BTreeMap<String, String>, ScimError> {
     let mut details = vec![(EMAIL_TYPE, email(resource, "type")?)];
     if let Some(Value::Object(name)) = attribute(resource, "name") {
+        details.push((DERIVED_NAME, text(resource, "displayName")?.is_none().then(String::new)));
         for part in schema::NAME_PARTS {
             details.push((part, text(name, part)?));
         }
