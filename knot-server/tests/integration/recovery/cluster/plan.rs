@@ -89,6 +89,7 @@ fn a_lost_server_is_restored() {
 fn the_spaces_of_a_lost_zone_are_recovered() {
     let mut disaster = Disaster::prepare(3);
     disaster.cluster.servers[1..].iter_mut().for_each(|server| server.lose_machine());
+    disaster.cluster.wait_for_doctor(0, "Problem: gamma is offline");
     disaster.follow("A zone is lost");
 }
 
