@@ -5,6 +5,9 @@
 //! their own `OUT_DIR`. On machines without network access, `KNOT_ASSETS` names a directory with
 //! the same tarballs.
 
+#[path = "assets/editor.rs"]
+mod editor;
+
 use std::env;
 use std::fmt::Write as _;
 use std::fs;
@@ -130,7 +133,7 @@ pub(crate) fn fetch() -> Result<(), String> {
 
     let mut licences = String::new();
     let mut names = Vec::new();
-    for pin in PINS {
+    for pin in pins() {
         pin.extract(&source.tarball(pin)?, &files)?;
         names.extend(pin.files.iter().map(|(_, name)| *name));
         let licence = files.join(LICENCE);
@@ -149,6 +152,9 @@ pub(crate) fn fetch() -> Result<(), String> {
     for (_, name) in brands::FILES {
         rewrite(&files.join(name), brands::symbol)?;
     }
+    for (_, name) in editor::PINS.iter().flat_map(|pin| pin.files) {
+        rewrite(&files.join(name), editor::link)?;
+    }
     licences.push_str(brands::ATTRIBUTION);
     let list = files.join("third-party-licences.txt");
     fs::write(&list, licences).map_err(|error| cannot("write", &list, &error))?;
@@ -156,6 +162,10 @@ pub(crate) fn fetch() -> Result<(), String> {
 
     let module = out.join("third_party.rs");
     fs::write(&module, generate_list(&names)).map_err(|error| cannot("write", &module, &error))
+}
+
+fn pins() -> impl Iterator<Item = &'static Pin> {
+    PINS.iter().chain(editor::PINS)
 }
 
 /// Replaces the content of an unpacked file.
@@ -292,8 +302,7 @@ fn generate_list(names: &[&str]) -> String {
 }
 
 fn pack_instructions(place: &str) -> String {
-    let packages: Vec<String> =
-        PINS.iter().map(|pin| format!("{}@{}", pin.name, pin.version)).collect();
+    let packages: Vec<String> = pins().map(|pin| format!("{}@{}", pin.name, pin.version)).collect();
     format!("Without network access, run `npm pack {}` in {place}.", packages.join(" "))
 }
 

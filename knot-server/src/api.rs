@@ -25,6 +25,7 @@ mod idempotency;
 mod keys;
 mod limits;
 mod list;
+mod merge;
 mod notifications;
 mod offers;
 mod pages;
@@ -114,7 +115,8 @@ pub fn openapi() -> utoipa::openapi::OpenApi {
 #[openapi(
     info(title = "knot", description = "Development environments on a team's own machines."),
     components(schemas(
-        types::Problem, types::exec::Open, types::exec::ClientMessage, types::exec::ServerMessage,
+        types::Problem, types::Clashes,
+        types::exec::Open, types::exec::ClientMessage, types::exec::ServerMessage,
         types::terminals::View, types::terminals::ClientMessage, types::terminals::ServerMessage,
         types::SpaceDeleted, types::TemplateDeleted, spaces::diagnostics::LogKind
     )),
@@ -190,8 +192,10 @@ fn described() -> (Router<App>, utoipa::openapi::OpenApi) {
         .routes(routes!(roles::list))
         .routes(routes!(roles::set, roles::delete))
         .routes(routes!(roles::require_second_factor))
-        .routes(routes!(templates::list, templates::apply))
-        .routes(routes!(templates::get, templates::delete))
+        .routes(routes!(templates::list, templates::apply, templates::edit::create))
+        .routes(routes!(templates::get, templates::edit::edit, templates::delete))
+        .routes(routes!(templates::edit::resolve))
+        .routes(routes!(templates::check::check))
         .routes(routes!(templates::file))
         .routes(routes!(templates::schema))
         .routes(routes!(templates::revisions::list))
@@ -236,6 +240,7 @@ fn described() -> (Router<App>, utoipa::openapi::OpenApi) {
         .routes(routes!(spaces::recover::preview_recovery, spaces::recover::recover))
         .routes(routes!(spaces::recover::preview_recoveries, spaces::recover::recover_all))
         .routes(routes!(spaces::parameters::set))
+        .routes(routes!(spaces::resolve::resolve))
         .routes(routes!(exec::exec))
         .routes(routes!(files::files))
         .routes(routes!(ports::list))

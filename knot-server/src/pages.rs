@@ -17,6 +17,7 @@ mod headers;
 mod icons;
 mod invitation;
 mod local_path;
+mod markdown;
 mod new_space;
 mod palette;
 mod people;
@@ -46,13 +47,14 @@ pub(crate) use assets::{asset, asset_set, foreign_asset};
 pub use assets::{static_router, static_url};
 pub use chrome::{Allowed, Chrome, RunningSpace, Viewer};
 pub use cluster_backups::{ClusterBackupsPage, PointKind, PointRow};
-pub use conflicts::{Conflict, ConflictingValue};
+pub use conflicts::{Conflict, ConflictingValue, ListedConflict};
 pub use error::ErrorPage;
 pub use forms::{Input, ParameterField, ServerChoice};
 pub use headers::security_headers;
 pub(crate) use icons::icon_names;
 pub use invitation::InvitationPage;
 pub use local_path::LocalPath;
+pub use markdown::Markdown;
 pub use new_space::{ChosenTemplate, NewSpacePage, TemplateChoice};
 pub use palette::{Effect, Palette, PaletteOption};
 pub use providers::ProvidersPage;
@@ -70,8 +72,8 @@ pub(crate) use spaces::PAGE_LEN;
 pub use spaces::{Column, Outage, Scope, SpaceCounts, SpaceQuery, SpacesPage};
 pub use ssh_target::SshTarget;
 pub use templates::{
-    FieldRow, HistoryPage, Invalid, OutdatedSpace, RevisionRow, SavedTemplate, TemplatePage,
-    TemplateRow, TemplatesPage,
+    FieldRow, HistoryPage, Invalid, RevisionRow, SavedTemplate, StartersPage, TemplateFilePage,
+    TemplatePage, TemplateRow, TemplateSpace, TemplateSpacesPage, TemplatesPage,
 };
 pub use terminal::TerminalPage;
 pub use users::{

@@ -6,7 +6,7 @@ use std::fmt;
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
-use super::{Conflict, ports};
+use super::{Conflict, EditBasis, ports};
 
 /// The desired state of a space: what its users asked for.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
@@ -295,6 +295,9 @@ pub struct EditSpace {
     /// The names or identifiers of all spaces that must be running before it starts.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub depends_on: Option<Vec<String>>,
+    /// The state that the edit is based on.
+    #[serde(flatten)]
+    pub basis: EditBasis,
 }
 
 /// The user that a request refers to.
@@ -305,10 +308,13 @@ pub struct ForUser {
 }
 
 /// Parameter values of a space.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct SetParameters {
     /// The values by name; null removes a value. Parameters that are left out stay as they are.
     pub parameters: BTreeMap<String, Option<String>>,
+    /// The state that the edit is based on.
+    #[serde(flatten)]
+    pub basis: EditBasis,
 }
 
 /// The space of a `space-deleted` event.

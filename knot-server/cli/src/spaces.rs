@@ -207,6 +207,7 @@ async fn parameters(
     let set = set.into_iter().map(|(name, value)| (name, Some(value)));
     let request = SetParameters {
         parameters: set.chain(unset.into_iter().map(|name| (name, None))).collect(),
+        ..SetParameters::default()
     };
     let response: ApiResponse<Space> = match changes {
         true => {

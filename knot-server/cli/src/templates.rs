@@ -16,8 +16,8 @@ use super::text::{Cell, Colour, bytes, clean, conflicts, details, table};
 use super::time::{age, parse_duration};
 use super::update;
 use knot_api::{
-    AppliedTemplate, ApplyOutcome, FieldDifference, RetireTemplate, RevertTemplate, Template,
-    TemplateDifference, TemplateRevisions, Templates, short,
+    AppliedTemplate, ApplyOutcome, FieldDifference, RetireTemplate, RevertTemplate, Starter,
+    Template, TemplateDifference, TemplateRevisions, Templates, short,
 };
 
 /// Maximum length of a template file, in bytes.
@@ -29,6 +29,11 @@ pub(crate) enum Command {
     Apply {
         /// Template file; - reads stdin
         file: PathBuf,
+    },
+    /// Print the template file for a common stack, or list these starters
+    Starter {
+        /// Name of the starter [default: list them]
+        name: Option<String>,
     },
     /// List templates
     #[command(visible_alias = "list")]
@@ -101,6 +106,8 @@ pub(crate) enum Command {
 pub(crate) async fn run(context: &Context, command: Command) -> Result<(), Failure> {
     match command {
         Command::Apply { file } => apply(context, &file).await,
+        Command::Starter { name: Some(name) } => starter(context, &name),
+        Command::Starter { name: None } => starters(context),
         Command::Ls => list(context).await,
         Command::Show { name, yaml: true } => {
             let text = context.client()?.text(&["templates", &name, "file"]).await?;
@@ -117,6 +124,25 @@ pub(crate) async fn run(context: &Context, command: Command) -> Result<(), Failu
             update::run(context, &name, usize::from(batch_size), timeout).await
         }
     }
+}
+
+fn starter(context: &Context, name: &str) -> Result<(), Failure> {
+    let Starter { file, .. } = Starter::named(name).ok_or_else(|| {
+        let name = clean(name);
+        Failure::local(format!("unknown starter `{name}`: list them with `knot template starter`"))
+    })?;
+    context.output.show(&json!({ "name": name, "file": file }), |_| file.to_owned())
+}
+
+fn starters(context: &Context) -> Result<(), Failure> {
+    let all =
+        Starter::ALL.iter().map(|Starter { name, file, .. }| json!({ "name": name, "file": file }));
+    context.output.show(&json!({ "starters": all.collect::<Vec<_>>() }), |colour| {
+        let row = |starter: &Starter| {
+            ["name", "image", "description"].map(|field| starter.field(field).into())
+        };
+        table(["NAME", "IMAGE", "DESCRIPTION"], Starter::ALL.iter().map(row).collect(), colour)
+    })
 }
 
 async fn history(context: &Context, name: &str, limit: usize) -> Result<(), Failure> {

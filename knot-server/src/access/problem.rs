@@ -67,6 +67,8 @@ codes! {
     RequestTimeout = "request_timeout", REQUEST_TIMEOUT, "The request timed out";
     /// Several resources have this name.
     AmbiguousName = "ambiguous_name", CONFLICT, "The name is ambiguous";
+    /// Another user has changed the same field since the caller read it.
+    Clash = "clash", CONFLICT, "Another user changed the same field";
     /// The name is in use.
     NameTaken = "name_taken", CONFLICT, "The name is taken";
     /// Another user has added this SSH key.
@@ -174,12 +176,21 @@ pub struct Problem {
     pub field: Option<String>,
     /// The number of seconds after which the client should retry.
     pub retry_after: Option<u64>,
+    /// The fields that another user has changed too.
+    pub clashes: Option<Box<types::Clashes>>,
 }
 
 impl Problem {
     /// Creates a problem. `detail` says what happened and what to do.
     pub fn new(code: Code, detail: impl Into<String>) -> Self {
-        Self { code, detail: detail.into(), location: None, field: None, retry_after: None }
+        Self {
+            code,
+            detail: detail.into(),
+            location: None,
+            field: None,
+            retry_after: None,
+            clashes: None,
+        }
     }
 
     /// Names the invalid field of the body, so that forms show the problem next to it.
@@ -225,13 +236,16 @@ struct Body<'a> {
     location: Option<&'a SourceLocation>,
     #[serde(skip_serializing_if = "Option::is_none")]
     field: Option<&'a str>,
+    #[serde(flatten)]
+    clashes: Option<&'a types::Clashes>,
 }
 
 impl IntoResponse for Problem {
     fn into_response(self) -> Response {
         // The location already contains a field.
         let field = self.field.as_deref().filter(|_| self.location.is_none());
-        let body = Json(Body { problem: self.body(), location: self.location.as_ref(), field });
+        let (location, clashes) = (self.location.as_ref(), self.clashes.as_deref());
+        let body = Json(Body { problem: self.body(), location, field, clashes });
         let mut response = (self.code.status(), body).into_response();
         response.extensions_mut().insert(self.code);
         let headers = response.headers_mut();

@@ -5,6 +5,7 @@ mod account;
 mod activity;
 mod cluster;
 mod cluster_backups;
+mod conflicts;
 mod frame;
 mod invitation;
 mod new_space;
@@ -30,18 +31,17 @@ use axum::{
 };
 use serde::Deserialize;
 
-use self::frame::chrome;
+use self::{conflicts::conflict, frame::chrome};
 use super::{
     caller::{QueryParams, clear_seen_if_behind},
     providers,
     sign_in::{code, openid},
-    types,
 };
 use crate::{
     access::{App, Caller, Code, Problem, passkeys},
     pages::{
-        Chrome, Conflict, ConflictingValue, ErrorPage, LocalPath, SignInCodePage, SignInPage, html,
-        security_headers, static_router,
+        Chrome, ErrorPage, LocalPath, SignInCodePage, SignInPage, html, security_headers,
+        static_router,
     },
 };
 
@@ -68,8 +68,10 @@ pub(super) fn router(app: &App) -> Router<App> {
         .route("/spaces/{space}/terminal", get(spaces::terminal))
         .route("/templates", get(templates::list))
         .route("/templates/new", get(templates::new))
-        .route("/templates/{template}", get(templates::file))
-        .route("/templates/{template}/history", get(templates::history))
+        .route("/templates/{template}", get(templates::about::page))
+        .route("/templates/{template}/file", get(templates::file))
+        .route("/templates/{template}/spaces", get(templates::spaces::page))
+        .route("/templates/{template}/history", get(templates::history::page))
         .route("/volumes", get(volumes::page))
         .route("/servers/{server}/recover", get(recovery::page))
         .route("/backups", get(cluster_backups::show))
@@ -229,18 +231,4 @@ pub(super) fn not_signed_in(app: &App, problem: Problem) -> Response {
     // The activity log recognises failed sign-ins by their code.
     response.extensions_mut().insert(problem.code);
     response
-}
-
-/// Returns a field with conflicting values as pages show it.
-fn conflict(conflict: types::Conflict) -> Conflict {
-    let value = |value: types::ConflictValue| ConflictingValue {
-        value: match value.value {
-            serde_json::Value::String(text) => text,
-            serde_json::Value::Null => "(removed)".to_owned(),
-            other => other.to_string(),
-        },
-        author: value.author,
-        time: value.time,
-    };
-    Conflict { field: conflict.field, values: conflict.values.into_iter().map(value).collect() }
 }

@@ -10,6 +10,7 @@ pub(crate) mod parameters;
 pub(super) mod place;
 pub(super) mod recover;
 pub(super) mod rehome;
+pub(super) mod resolve;
 mod show;
 pub(super) mod views;
 
@@ -35,7 +36,8 @@ use super::{
     causality::{WithToken, document_token, recent, tombstone_token},
     idempotency::idempotency_key,
     list::ListQuery,
-    types::{CreateSpace, Space, Spaces},
+    merge::{self, Base},
+    types::{CreateSpace, EditBasis, Space, Spaces},
 };
 use crate::access::{
     App, Caller, Code, Lookup, Problem, check_isolation,
@@ -343,6 +345,32 @@ pub(super) async fn change(
         Ok(())
     });
     respond(app, caller, StatusCode::OK, &edited.await?)
+}
+
+/// Returns the state of a space that an edit is based on, if the edit names one.
+async fn base_of(
+    app: &App,
+    space: &Doc<model::Space>,
+    basis: &EditBasis,
+) -> Result<Option<Base>, Problem> {
+    match basis.heads.is_empty() {
+        true => Ok(None),
+        false => Base::read(app, space, basis.clone()).await.map(Some),
+    }
+}
+
+/// Like [`change`], but merges the edit with those since `base`.
+async fn change_since(
+    app: &App,
+    caller: &Caller,
+    space: &Doc<model::Space>,
+    base: Option<Base>,
+    apply: impl FnOnce(&mut Edit<'_, model::Space>) + Send + 'static,
+) -> SpaceResult {
+    let Some(base) = base else { return change(app, caller, space, apply).await };
+    let changes = base.changes(apply);
+    base.check(app, space, &changes).await?;
+    respond(app, caller, StatusCode::OK, &merge::commit(app, caller, space, changes).await?)
 }
 
 /// Returns the response to a write, with the space's new state.

@@ -1,8 +1,11 @@
 //! Templates, from which spaces are created. Users write and read them as files.
 
+pub(super) mod check;
 mod diff;
+pub(super) mod edit;
 pub(crate) mod file;
 pub(crate) mod revisions;
+mod write;
 
 use std::collections::BTreeSet;
 
@@ -17,13 +20,13 @@ use knot_core::{
     model::{self, Group, Space, Variable},
     names::{LookupError, Names, Purpose},
     replica::{CausalityToken, Committed, Doc},
-    schema::{Edit, MapKey, Set},
+    schema::Edit,
     secrets::{Sealed, SecretLocation},
 };
 use knot_spaces::rules::Violation;
 use uuid::Uuid;
 
-use self::file::Password;
+use self::{file::Password, write::put};
 use super::{
     body::Yaml,
     caller::PathParam,
@@ -76,25 +79,45 @@ pub(super) async fn apply(
     Yaml(text): Yaml,
 ) -> Result<WithToken<Json<AppliedTemplate>>, Problem> {
     permissions::check(&caller, Action::WriteTemplate)?;
-    let parsed = file::parse(&text)?;
-    check_author(&app, &caller, &parsed.template)?;
-    check_job(&app, &parsed).await?;
+    let mut parsed = parse_as(&app, &caller, &text).await?;
     // Held until the write is done, so that no group is deleted in the meantime.
     let _guard = app.names.lock().await;
-    let (groups, unknown) = group_ids(&app, &parsed.groups);
-    let violations = violations_here(&app, &parsed.template).into_iter().chain(unknown);
-    parsed.check(violations.collect())?;
-    let file::ParsedFile { template: mut wanted, password, .. } = parsed;
-    wanted.groups = groups;
+    complete(&app, &mut parsed)?;
     let (templates, names) = template_names(&app);
-    let before = match names.find(&(), &wanted.name, Purpose::Writing) {
+    let before = match names.find(&(), &parsed.template.name, Purpose::Writing) {
         Ok(id) => templates.iter().find(|template| template.id().uuid() == id),
         Err(LookupError::NotFound(_)) => None,
         Err(error) => return Err(lookup_problem("template", &error)),
     };
+    store(&app, &caller, before, parsed).await
+}
+
+/// Parses a file that the caller wants to save.
+async fn parse_as(app: &App, caller: &Caller, text: &str) -> Result<file::ParsedFile, Problem> {
+    let parsed = file::parse(text)?;
+    check_author(app, caller, &parsed.template)?;
+    check_job(app, &parsed).await?;
+    Ok(parsed)
+}
+
+/// Checks a file against other documents, and fills in the ids of its groups.
+fn complete(app: &App, parsed: &mut file::ParsedFile) -> Result<(), Problem> {
+    let (groups, unknown) = group_ids(app, &parsed.groups);
+    parsed.template.groups = groups;
+    parsed.check(violations_here(app, &parsed.template).into_iter().chain(unknown).collect())
+}
+
+/// Makes a template equal to a file, or creates one.
+async fn store(
+    app: &App,
+    caller: &Caller,
+    before: Option<&Doc<model::Template>>,
+    parsed: file::ParsedFile,
+) -> Result<WithToken<Json<AppliedTemplate>>, Problem> {
+    let file::ParsedFile { template: mut wanted, password, .. } = parsed;
     let id = before.map_or_else(|| Id::from_uuid(Uuid::now_v7()), Doc::id);
     let stored = before.and_then(|before| before.registry_password.clone());
-    wanted.registry_password = sealed(&app, id, password, stored)?;
+    wanted.registry_password = sealed(app, id, password, stored)?;
     let author = caller.author();
     let write = move |edit: &mut Edit<'_, model::Template>| {
         put(edit, wanted);
@@ -106,7 +129,7 @@ pub(super) async fn apply(
     };
     let outcome = outcome(before, &committed);
     tracing::info!(template = %committed.id, ?outcome, user = %caller.user, "template applied");
-    applied(&app, &caller, &committed, outcome)
+    applied(app, caller, &committed, outcome)
 }
 
 /// Returns the JSON Schema of template files, for editors.
@@ -375,77 +398,5 @@ pub(super) fn show(app: &App, doc: &Doc<model::Template>, names: &Names<()>) -> 
         heads: doc.heads().iter().map(ToString::to_string).collect(),
         invalid,
         conflicts: conflicts(app, doc),
-    }
-}
-
-/// Writes all fields of a template. Fields that already have the value do not change; conflicts are
-/// resolved.
-fn put(edit: &mut Edit<'_, model::Template>, wanted: model::Template) {
-    use model::Template as T;
-    let current: T = (**edit).clone();
-    edit.replace(T::environment, &current.environment, &wanted.environment);
-    edit.replace(T::ports, &current.ports, &wanted.ports);
-    edit.replace(T::mounts, &current.mounts, &wanted.mounts);
-    edit.replace(T::volumes, &current.volumes, &wanted.volumes);
-    edit.replace(T::volume_sizes, &current.volume_sizes, &wanted.volume_sizes);
-    edit.replace(T::volume_kinds, &current.volume_kinds, &wanted.volume_kinds);
-    edit.replace(T::parameters, &current.parameters, &wanted.parameters);
-    edit.replace(T::schedule, &current.schedule, &wanted.schedule);
-    edit.replace(T::backup_keep, &current.backup_keep, &wanted.backup_keep);
-    replace(edit, T::volume_keeps, &current.volume_keeps, &wanted.volume_keeps);
-    replace(edit, T::capabilities, &current.capabilities, &wanted.capabilities);
-    replace(edit, T::devices, &current.devices, &wanted.devices);
-    replace(edit, T::groups, &current.groups, &wanted.groups);
-    replace(edit, T::zones, &current.zones, &wanted.zones);
-    replace(edit, T::disabled_features, &current.disabled_features, &wanted.disabled_features);
-    edit.set_sparse(T::name, wanted.name);
-    edit.set_sparse(T::description, wanted.description);
-    edit.set_sparse(T::icon, wanted.icon);
-    edit.set_sparse(T::readme, wanted.readme);
-    edit.set_sparse(T::everybody, wanted.everybody);
-    edit.set_sparse(T::retired, wanted.retired);
-    edit.set_sparse(T::platform, wanted.platform);
-    edit.set_sparse(T::any_port, wanted.any_port);
-    edit.set_sparse(T::image, wanted.image);
-    edit.set_sparse(T::registry_user, wanted.registry_user);
-    edit.set_sparse(T::registry_password, wanted.registry_password);
-    edit.set_sparse(T::command, wanted.command);
-    edit.set_sparse(T::network, wanted.network);
-    edit.set_sparse(T::allow_sudo, wanted.allow_sudo);
-    edit.set_sparse(T::memory, wanted.memory);
-    edit.set_sparse(T::millicpus, wanted.millicpus);
-    edit.set_sparse(T::max_processes, wanted.max_processes);
-    edit.set_sparse(T::job, wanted.job);
-    edit.set_sparse(T::startup_script, wanted.startup_script);
-    edit.set_sparse(T::shutdown_script, wanted.shutdown_script);
-    edit.set_sparse(T::health, wanted.health);
-    edit.set_sparse(T::health_interval, wanted.health_interval);
-    edit.set_sparse(T::health_timeout, wanted.health_timeout);
-    edit.set_sparse(T::health_failures, wanted.health_failures);
-    edit.set_sparse(T::health_restarts, wanted.health_restarts);
-    edit.set_sparse(T::idle_timeout, wanted.idle_timeout);
-    edit.set_sparse(T::schedule_starts, wanted.schedule_starts);
-    edit.set_sparse(T::max_uptime, wanted.max_uptime);
-    edit.set_sparse(T::backup_disabled, wanted.backup_disabled);
-    edit.set_sparse(T::backup_interval, wanted.backup_interval);
-    edit.set_sparse(T::backup_before, wanted.backup_before);
-    edit.set_sparse(T::backup_after, wanted.backup_after);
-    edit.set_sparse(T::agent_links, wanted.agent_links);
-    edit.set_sparse(T::start_on_connect, wanted.start_on_connect);
-    edit.set_sparse(T::start_on_visit, wanted.start_on_visit);
-}
-
-/// Changes a set to `wanted` by adding and removing single elements.
-fn replace<K: MapKey>(
-    edit: &mut Edit<'_, model::Template>,
-    set: Set<model::Template, K>,
-    current: &BTreeSet<K>,
-    wanted: &BTreeSet<K>,
-) {
-    for element in current.difference(wanted) {
-        edit.remove(set, element);
-    }
-    for element in wanted {
-        edit.insert(set, element);
     }
 }

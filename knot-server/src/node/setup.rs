@@ -185,6 +185,7 @@ async fn create_sample_template(
         template.set(Template::description, description.to_owned());
         template.set(Template::platform, platform.to_string());
         template.set(Template::image, image.to_owned());
+        template.set(Template::icon, if image.is_empty() { "terminal" } else { name }.to_owned());
         template.set(Template::any_port, true);
         Ok(())
     });

@@ -2,7 +2,7 @@
 
 use askama::Template;
 
-use super::{Chrome, FieldRow};
+use super::{Chrome, FieldRow, ListedConflict};
 
 /// `/activity`: who did what, newest first.
 #[derive(Template)]
@@ -10,6 +10,8 @@ use super::{Chrome, FieldRow};
 pub struct ActivityPage {
     /// The frame of the page.
     pub chrome: Chrome,
+    /// The first conflicts of templates and spaces.
+    pub conflicts: Vec<ListedConflict>,
     /// The entries of each day, with its date.
     pub days: Vec<(String, Vec<ActivityRow>)>,
     /// The name of the user whose requests are shown; empty for all.

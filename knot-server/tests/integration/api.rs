@@ -6,6 +6,7 @@
 mod command;
 mod description;
 mod diagnostics;
+mod edits;
 pub(crate) mod events;
 mod exec;
 pub(crate) mod fixture;
@@ -23,6 +24,7 @@ mod sessions;
 mod sharing;
 pub(crate) mod space_backups;
 mod spaces;
+mod template_files;
 mod templates;
 mod terminals;
 mod variables;

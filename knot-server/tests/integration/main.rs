@@ -21,6 +21,7 @@ mod recovery;
 mod ssh;
 mod terminals;
 mod three;
+mod web;
 
 /// The server's executable.
 pub(crate) const SERVER: &str = env!("CARGO_BIN_EXE_knot-server");

@@ -10,9 +10,13 @@ mod samples;
 mod served;
 mod spaces;
 
-use knot_server::pages::{Allowed, ErrorPage, TerminalPage};
+use knot_server::pages::{Allowed, ErrorPage, Markdown, TerminalPage};
 
-use samples::{chrome_for, entrance, every_page, rendered, saved, template_page, variables};
+use samples::{
+    chrome_for, entrance, every_page, rendered,
+    templates::{saved, template_page},
+    variables,
+};
 
 #[test]
 fn user_input_never_becomes_markup() {
@@ -80,8 +84,16 @@ fn a_template_shows_how_many_running_spaces_use_it() {
 #[test]
 fn a_read_only_template_has_no_save_button() {
     let page = template_page(Some(saved(3)), false);
-    assert!(page.contains(" readonly>"), "{page}");
+    assert!(page.contains(" data-readonly>"), "{page}");
     assert!(!page.contains("Save template</button>"), "{page}");
+}
+
+#[test]
+fn a_readme_keeps_safe_links_and_its_headings_fit_into_the_page() {
+    let readme = Markdown("# A\n#### B\n# C\n![d](https://e.example) [f](data:g) <b>".to_owned());
+    let expected = "<h3>A</h3>\n<h4>B</h4>\n<h3>C</h3>\n\
+                    <p><a href=\"https://e.example\">d</a> <a href=\"#\">f</a> &lt;b&gt;</p>\n";
+    assert_eq!(readme.to_string(), expected);
 }
 
 fn terminal() -> TerminalPage {

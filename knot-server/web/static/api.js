@@ -1,14 +1,14 @@
 // Calls the API. Every failure becomes a `Problem` with a message for users.
 
 export class Problem extends Error {
-  constructor({ title, detail, status = 0, code = "", field = null, line = null }) {
+  constructor({ title, detail, status = 0, code = "", field = null, clashes = [] }) {
     super(detail || title || "The server gave no reason.");
     this.status = status;
     this.code = code;
     // The field of the request body that caused the error, if there is one.
     this.field = field;
-    // The line of the submitted file that caused the error. Parsers name it only in their message.
-    this.line = line ?? (Number(/\bline (\d+)/i.exec(this.message)?.[1]) || null);
+    // The fields that another user has changed too.
+    this.clashes = clashes;
   }
 }
 

@@ -3,6 +3,7 @@
 //   data-method, data-path   method and path; `{name}` in the path stands for the field of that name, and an empty
 //                            query parameter is left out
 //   data-changed             send only changed fields, and those with data-always
+//   data-heads               the state that the form was loaded from; later edits of others are kept (clash.js)
 //   data-ask                 id of a dialog to confirm first; data-name and the fields fill in its text
 //   data-once                a retry after a lost response has no further effect
 //   data-reveal              field of the response to show, as it is not shown again
@@ -40,6 +41,11 @@ document.addEventListener("submit", async (event) => {
   const dialog = form.dataset.ask && document.querySelector(`#${form.dataset.ask}`);
   if (dialog && !(await confirmDialog(dialog, { ...form.dataset, ...fieldValues(form) }))) return;
   await whileBusy(submitter, () => submit(form));
+});
+
+// Typing into a card chooses it.
+document.addEventListener("input", ({ target }) => {
+  if (target.matches(".choice textarea")) target.closest(".choice").querySelector("[type=radio]").checked = true;
 });
 
 async function submit(form) {
@@ -89,6 +95,10 @@ async function callApi(form, body) {
   const path = form.dataset.path
     .replace(/\{(\w+)\}/g, (_, name) => encodeURIComponent(form.elements[name].value.trim()))
     .replace(/\?\w+=$/, "");
+  if (form.dataset.heads) {
+    const { saveMerged } = await import("./clash.js");
+    return (await saveMerged(method, path, body, form.dataset.heads)) && then;
+  }
   const headers = once === undefined ? {} : { "idempotency-key": (form.dataset.once ||= randomId()) };
   const response = await call(method, path, method === "DELETE" ? undefined : body, { headers }).catch((error) => {
     // The server has refused the request, so the next one is another.
@@ -121,6 +131,7 @@ function collectBody(form) {
     else if (as === "optional" && value) body[name] = value;
     else if (as === "number" && value) body[name] = Number(value);
     else if (as === "gib" && value) body[name] = Math.round(Number(value) * GIB);
+    else if (as === "chosen" && control.checked) body[name] = control.parentElement.querySelector("textarea")?.value ?? value;
     else if (as === "listed") addList(body, form, control, changedOnly);
     else if (as === "parameter") addParameter(body, control, changedOnly);
     else if (as === "take-parameter" && control.checked) (body.parameters ??= {})[parameterName(control)] = null;

@@ -108,7 +108,7 @@ function noteEdits(form, next) {
 
 // Whether the user has changed a control.
 export function isChanged(control) {
-  if (control.type === "checkbox") return control.checked !== control.defaultChecked;
+  if (control.type === "checkbox" || control.dataset.as === "chosen") return control.checked !== control.defaultChecked;
   if (control.tagName === "SELECT") {
     const options = [...control.options];
     const first = options.find((option) => option.defaultSelected) ?? options.find((option) => !option.disabled);

@@ -53,6 +53,8 @@ const PHRASES: &[(&str, &str)] = &[
     ("request-drill", "request a drill"),
     ("require-second-factor", "change whether role {role} requires a second factor"),
     ("reset-user", "reset the credentials of user {user}"),
+    ("resolve-space", "resolve a conflict of space {space} of {owner}"),
+    ("resolve-template", "resolve a conflict of template {template}"),
     ("restore-backup", "restore a backup of space {space} of {owner}"),
     ("retire-template", "change whether template {template} is retired"),
     ("revert-data", "revert the cluster to an earlier time"),

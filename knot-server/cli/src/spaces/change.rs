@@ -25,6 +25,7 @@ pub(super) async fn edit(context: &Context, options: Edit) -> Result<(), Failure
         note: options.note,
         alt_names: Some(alt_names).filter(|names| !names.is_empty()),
         depends_on,
+        ..EditSpace::default()
     };
     let path = ["spaces", options.name.as_str()];
     let space: ApiResponse<Space> = client.send(Method::PATCH, &path, Body::Json(&body)).await?;

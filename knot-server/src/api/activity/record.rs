@@ -32,6 +32,8 @@ use crate::{
 
 /// Actions of users who have no credential yet.
 const SIGN_INS: &[&str] = &["sign-in", "choose-password"];
+/// Actions that change nothing, although their method allows it.
+const READS: &[&str] = &["check-template"];
 /// Maximum number of objects in an entry, without the owner of a space.
 const MAX_OBJECTS: usize = 8;
 /// Maximum length of a name from the path, in characters.
@@ -66,7 +68,7 @@ pub(in crate::api) async fn record(
 struct Recording {
     app: App,
     action: String,
-    /// Whether the method allows changes.
+    /// Whether the request may change something.
     writes: bool,
     /// The names and values in the path.
     parameters: Vec<(String, String)>,
@@ -84,10 +86,11 @@ impl Recording {
             (name.to_owned(), value.chars().take(MAX_NAME_LEN).collect::<String>())
         });
         let route = parts.extensions.get::<MatchedPath>().map_or("", MatchedPath::as_str);
+        let action = actions::name(parts.method.as_str(), route);
         Self {
             app,
-            action: actions::name(parts.method.as_str(), route),
-            writes: !parts.method.is_safe(),
+            writes: !parts.method.is_safe() && !READS.contains(&&*action),
+            action,
             parameters: parameters.collect(),
             address: address.map(|one| one.to_canonical().to_string()).unwrap_or_default(),
             request: Origin::current().request,

@@ -9,7 +9,7 @@ use knot_core::{
     replica::{CausalityToken, Doc},
 };
 
-use super::{Visitor, in_query, templates::field};
+use super::{Visitor, conflicts, in_query, templates::field};
 use crate::{
     access::{
         App, Caller, Problem,
@@ -51,7 +51,9 @@ pub(super) async fn page(
     let days = by_day(&app, &visitor.caller, entries);
     let older = older.unwrap_or_default();
     let Visitor { caller, chrome } = visitor;
-    let page = html(&ActivityPage { chrome, days, user, object, refused, older, unreachable });
+    let conflicts = conflicts::first(&app, &caller);
+    let page =
+        html(&ActivityPage { chrome, conflicts, days, user, object, refused, older, unreachable });
     caller.answer(page, &CausalityToken::new()).into_response()
 }
 

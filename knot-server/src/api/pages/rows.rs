@@ -130,7 +130,7 @@ fn last_use(app: &App, space: &Doc<Space>, view: &types::Space) -> Option<Timest
 }
 
 /// Returns what the space's newest agent has last reported to any server.
-fn report(app: &App, space: &Doc<Space>) -> Option<Report> {
+pub(super) fn report(app: &App, space: &Doc<Space>) -> Option<Report> {
     let agents = app.replica.presence::<AgentPresence>(space.id()).into_iter();
     agents.max_by_key(|(_, agent)| (agent.generation, agent.report.is_some()))?.1.report
 }

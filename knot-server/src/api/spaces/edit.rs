@@ -9,9 +9,10 @@ use super::{
     super::{
         body::Body,
         caller::PathParam,
+        merge::Base,
         types::{EditSpace, ForUser, Space},
     },
-    SpaceResult, change, to_change,
+    SpaceResult, base_of, change, change_since, to_change,
 };
 use crate::access::{
     App, Caller, Code, Lookup, Problem, lookup::find_user, names, permissions::SpaceAction,
@@ -32,15 +33,20 @@ pub(in crate::api) async fn edit(
     State(app): State<App>,
     caller: Caller,
     PathParam(key): PathParam,
-    Body(wanted): Body<EditSpace>,
+    Body(mut wanted): Body<EditSpace>,
 ) -> SpaceResult {
-    let _guard = app.names.lock().await;
     let space = to_change(&app, &caller, &key, SpaceAction::Edit)?;
+    let base = base_of(&app, &space, &wanted.basis).await?;
+    for (field, value) in base.iter().flat_map(Base::typed) {
+        set_field(&mut wanted, field, value)?;
+    }
+    let _guard = app.names.lock().await;
+    let space = to_change(&app, &caller, &space.id().to_string(), SpaceAction::Edit)?;
     check(&app, &space, &wanted)?;
     let depends_on = wanted.depends_on.as_ref();
     let depends_on =
         depends_on.map(|keys| dependencies(&app, &caller, &space, keys)).transpose()?;
-    change(&app, &caller, &space, move |edit| {
+    change_since(&app, &caller, &space, base, move |edit| {
         if let Some(name) = wanted.name {
             edit.set(model::Space::name, name);
         }
@@ -67,6 +73,22 @@ pub(in crate::api) async fn edit(
         }
     })
     .await
+}
+
+/// Adds a value that a user has typed for a key of the space's document to an edit.
+pub(super) fn set_field(edit: &mut EditSpace, key: &str, value: &str) -> Result<(), Problem> {
+    match key.split_once('/').unwrap_or((key, "")) {
+        ("name", "") => edit.name = Some(value.to_owned()),
+        ("description", "") => edit.description = Some(value.to_owned()),
+        ("note", "") => edit.note = Some(value.to_owned()),
+        ("alt_names", name) => {
+            // `check` rejects port 0.
+            let port = (!value.is_empty()).then(|| value.trim().parse().unwrap_or(0));
+            edit.alt_names.get_or_insert_default().insert(name.to_owned(), port);
+        }
+        _ => return Err(invalid("invalid value for this field: choose one of those shown")),
+    }
+    Ok(())
 }
 
 fn check(app: &App, space: &Doc<model::Space>, wanted: &EditSpace) -> Result<(), Problem> {

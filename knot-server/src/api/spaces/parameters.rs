@@ -10,13 +10,14 @@ use knot_core::{
     secrets::SecretLocation,
 };
 
-use super::{SpaceResult, change, to_change};
+use super::{SpaceResult, base_of, change_since, to_change};
 use crate::{
     access::{App, Caller, Code, Problem, permissions::SpaceAction, start::template_deleted},
     api::{
         body::Body,
         caller::PathParam,
         display::is_sealed,
+        merge::Base,
         seal::seal_if_changed,
         types::{SetParameters, Space},
     },
@@ -36,9 +37,15 @@ pub(crate) async fn set(
     State(app): State<App>,
     caller: Caller,
     PathParam(key): PathParam,
-    Body(wanted): Body<SetParameters>,
+    Body(mut wanted): Body<SetParameters>,
 ) -> SpaceResult {
     let space = to_change(&app, &caller, &key, SpaceAction::Parameters)?;
+    let base = base_of(&app, &space, &wanted.basis).await?;
+    for (field, value) in base.iter().flat_map(Base::typed) {
+        wanted.parameters.extend(entry(field, value));
+    }
+    // Reading the base may have waited for newer changes.
+    let space = to_change(&app, &caller, &space.id().to_string(), SpaceAction::Parameters)?;
     let template: Doc<Template> =
         app.replica.get(space.template).ok_or_else(|| template_deleted(&space.name))?;
     let declared = template.declared();
@@ -56,7 +63,7 @@ pub(crate) async fn set(
         Ok((name, value))
     });
     let edited: BTreeMap<_, _> = edited.collect::<Result<_, Problem>>()?;
-    change(&app, &caller, &space, move |edit| {
+    change_since(&app, &caller, &space, base, move |edit| {
         for (name, value) in edited {
             match value {
                 Some(value) => edit.put(model::Space::parameters, &name, value),
@@ -65,6 +72,12 @@ pub(crate) async fn set(
         }
     })
     .await
+}
+
+/// Returns the entry of a request that sets a key of the space's document, if the key is a parameter.
+pub(super) fn entry(key: &str, value: &str) -> Option<(String, Option<String>)> {
+    let name = key.strip_prefix("parameters/")?;
+    Some((name.to_owned(), (!value.is_empty()).then(|| value.to_owned())))
 }
 
 /// Validates the parameter values for a new space, and seals the secret ones.

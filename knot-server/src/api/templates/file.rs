@@ -4,11 +4,14 @@
 //! line, column and field. The rules are those of [`knot_core::model::Template::violations`] and of
 //! the template's expressions, which each start checks too.
 
+mod comments;
 mod convert;
 mod fields;
 mod form;
 mod locations;
+pub(crate) mod notation;
 mod schema;
+mod syntax;
 
 pub(crate) use convert::Password;
 pub(crate) use fields::size;
@@ -47,17 +50,23 @@ pub(crate) struct ParsedFile {
 pub(crate) fn parse(text: &str) -> Result<ParsedFile, Problem> {
     let options = || serde_saphyr::options! { with_snippet: false };
     let form: Form = serde_saphyr::from_str_with_options(text, options()).map_err(|error| {
+        if let Some((position, why)) = syntax::error(text) {
+            return problem_at(text, position, &why);
+        }
         let error = error.without_snippet();
         let message = error.render_with_formatter(&serde_saphyr::UserMessageFormatter);
         problem(text, error.location(), &plain(&message))
     })?;
-    let groups = form.groups.clone().unwrap_or_default();
+    let listed = form.groups.clone();
+    let groups = listed.clone().unwrap_or_default();
     let read =
         |template, password| ParsedFile { template, password, groups, text: text.to_owned() };
     match convert::template(form) {
         Ok((template, password)) => {
-            let read = read(template, password);
+            let mut read = read(template, password);
             read.check(validity::violations(&read.template))?;
+            let exported = write(&read.template, listed).unwrap_or_default();
+            read.template.comments = comments::extract(text, &exported);
             Ok(read)
         }
         Err(convert::InvalidValue(field, why)) => {
@@ -100,7 +109,12 @@ pub(crate) fn write(
     template: &Template,
     groups: Option<Vec<String>>,
 ) -> Result<String, serde_saphyr::ser::Error> {
-    serde_saphyr::to_string(&convert::form(template, groups))
+    let text = serde_saphyr::to_string(&convert::form(template, groups))?;
+    Ok(if template.comments.is_empty() {
+        text
+    } else {
+        comments::insert(&text, &template.comments)
+    })
 }
 
 /// Returns a template in the structure of its file, as JSON.
@@ -126,19 +140,24 @@ pub(crate) fn cpus(thousandths: u64) -> f64 {
 
 /// Returns the problem for an error at a location in the file.
 fn problem(text: &str, location: Option<Location>, why: &str) -> Problem {
-    let location = location.filter(|location| location.line() > 0).map(|location| {
-        let (line, column) = (location.line(), location.column());
-        SourceLocation { line, column, field: field_at(text, line) }
-    });
-    let detail = match &location {
-        Some(SourceLocation { line, column, field: Some(field) }) => {
-            format!("line {line}, column {column}, in `{field}`: {why}")
-        }
-        Some(SourceLocation { line, column, field: None }) => {
-            format!("line {line}, column {column}: {why}")
-        }
-        None => why.to_owned(),
+    let Some(location) = location.filter(|location| location.line() > 0) else {
+        return Problem::new(Code::InvalidTemplate, why);
     };
+    let (line, column) = (location.line(), location.column());
+    match syntax::continuation(text, (line, column)) {
+        Some(position) => {
+            let why = format!("this indented line continues the value in line {line}: {why}");
+            problem_at(text, position, &why)
+        }
+        None => problem_at(text, (line, column), why),
+    }
+}
+
+fn problem_at(text: &str, (line, column): syntax::Position, why: &str) -> Problem {
+    let field = field_at(text, line);
+    let within = field.as_ref().map(|field| format!(", in `{field}`")).unwrap_or_default();
+    let detail = format!("line {line}, column {column}{within}: {why}");
+    let location = Some(SourceLocation { line, column, field });
     Problem { location, ..Problem::new(Code::InvalidTemplate, detail) }
 }
 

@@ -9,12 +9,12 @@ use knot_core::{
     id::ChangeHash,
     model::{self, Template},
     names::Purpose,
-    replica::{Doc, HistoryError},
+    replica::Doc,
     schema::{Edit, Entity as _, Fields, Scalar},
 };
 use serde::Deserialize;
 
-use super::{applied, diff, outcome};
+use super::{applied, diff, file::notation, outcome};
 use crate::{
     access::{
         App, Caller, Code, Problem, check_author,
@@ -26,6 +26,7 @@ use crate::{
         caller::{PathParam, QueryParams},
         causality::{WithToken, document_token},
         display::{SEALED, author, is_sealed},
+        merge::{Writes, merged, with_history},
         types::{
             AppliedTemplate, FieldDifference, RetireTemplate, RevertTemplate, TemplateDifference,
             TemplateRevision, TemplateRevisions,
@@ -36,8 +37,6 @@ use knot_spaces::validity;
 
 /// The default and the maximum number of revisions in a response.
 const PAGE_LIMITS: (usize, usize) = (50, 500);
-/// How many revisions the history page shows at a time.
-const REVISIONS_PER_PAGE: usize = 20;
 /// Values with more lines or bytes are compared line by line.
 const MAX_INLINE: (usize, usize) = (1, 120);
 /// Minimum number of digits that identify a revision.
@@ -76,8 +75,10 @@ pub(crate) async fn list(
 ) -> Result<WithToken<Json<TemplateRevisions>>, Problem> {
     let template = find_template_of(&app, &caller, &key, Purpose::Reading)?;
     let limit = limit.unwrap_or(PAGE_LIMITS.0).clamp(1, PAGE_LIMITS.1);
-    let (changes, next) =
-        read(&app, &template, move |history| page(history, after.as_deref(), limit)).await?;
+    let (changes, next) = with_history(&app, template.id().into(), move |history| {
+        page(history, after.as_deref(), limit)
+    })
+    .await?;
     let fallback = app.validations.of(&template).fallback;
     let revisions = changes.iter().map(|change| show(&app, change, fallback)).collect();
     Ok(caller.answer(Json(TemplateRevisions { revisions, next }), &document_token(&template)))
@@ -120,7 +121,7 @@ pub(crate) async fn difference(
         let hex = |hashes: &[ChangeHash]| hashes.iter().map(ChangeHash::to_string).collect();
         Ok(TemplateDifference { from: hex(&from), to: hex(&to), fields })
     };
-    let difference = read(&app, &template, work).await?;
+    let difference = with_history(&app, template.id().into(), work).await?;
     Ok(caller.answer(Json(difference), &document_token(&template)))
 }
 
@@ -147,7 +148,7 @@ pub(crate) async fn revert(
         let hash = find(history, &wanted.revision)?;
         Ok((hash, Template { name, ..Template::read(&state(history, &[hash])?) }))
     };
-    let (hash, restored) = read(&app, &template, work).await?;
+    let (hash, restored) = with_history(&app, template.id().into(), work).await?;
     check_author(&app, &caller, &restored)?;
     let unknown = || super::violations_here(&app, &restored).into_iter().next();
     if let Some(violation) = validity::violations(&restored).into_iter().next().or_else(unknown) {
@@ -177,55 +178,51 @@ pub(crate) async fn revert(
     applied(&app, &caller, &committed, outcome)
 }
 
-/// Returns one page of a template's history: each revision with the fields that it changed, and the
-/// revision after which the next page begins.
-pub(crate) async fn pages(
-    app: &App,
-    caller: &Caller,
-    key: &str,
-    after: Option<String>,
-) -> Result<(Doc<Template>, Vec<(TemplateRevision, Vec<FieldDifference>)>, Option<String>), Problem>
-{
-    let template = find_template_of(app, caller, key, Purpose::Reading)?;
-    let work = move |history: &History| {
-        let (changes, next) = page(history, after.as_deref(), REVISIONS_PER_PAGE)?;
-        let with_fields = changes.into_iter().map(|change| {
-            let old = state(history, &change.parents)?;
-            let mut fields: Vec<_> = change
-                .fields
-                .iter()
-                .map(|(key, value)| compare(key, old.get(key), Some(value)))
-                .filter(|field| field.from != field.to)
-                .collect();
-            fields.sort_by(|a, b| a.field.cmp(&b.field));
-            Ok((change, fields))
-        });
-        Ok((with_fields.collect::<Result<Vec<_>, Problem>>()?, next))
-    };
-    let (changes, next) = read(app, &template, work).await?;
-    let fallback = app.validations.of(&template).fallback;
-    let shown = changes.into_iter().map(|(change, fields)| (show(app, &change, fallback), fields));
-    let shown = shown.collect();
-    Ok((template, shown, next))
+/// A revision with what it changed, in the notation of template files.
+pub(crate) struct Described {
+    pub(crate) revision: TemplateRevision,
+    pub(crate) fields: Vec<FieldDifference>,
+    /// The config hash of the template in this revision.
+    pub(crate) config_hash: String,
 }
 
-/// Runs `work` on a template's history, on a blocking thread: it takes some milliseconds per
-/// thousand changes.
-async fn read<T: Send + 'static>(
+/// Returns one page of a template's history, and the revision after which the next page begins.
+pub(crate) async fn described(
     app: &App,
     template: &Doc<Template>,
-    work: impl FnOnce(&History) -> Result<T, Problem> + Send + 'static,
-) -> Result<T, Problem> {
-    let history = app.replica.history(template.id()).await.map_err(|error| match error {
-        HistoryError::Unknown(_) => Problem::not_found("template", &template.id().to_string()),
-        error => {
-            let error = &error as &dyn std::error::Error;
-            tracing::error!(error, "reading a template's history failed");
-            Problem::internal()
-        }
-    })?;
-    let result = tokio::task::spawn_blocking(move || work(&history)).await;
-    result.map_err(|_| Problem::internal())?
+    after: Option<String>,
+    limit: usize,
+) -> Result<(Vec<Described>, Option<String>), Problem> {
+    let (shared, fallback) = (app.clone(), app.validations.of(template).fallback);
+    let work = move |history: &History| {
+        let (changes, next) = page(history, after.as_deref(), limit)?;
+        let described = changes.into_iter().map(|change| {
+            let old = state(history, &change.parents)?;
+            let revision = show(&shared, &change, fallback);
+            let writes: Writes = change.fields.into_iter().collect();
+            let fields = writes.iter().map(|(key, new)| compare_as_file(key, old.get(key), new));
+            let fields = fields.filter(|field| field.from != field.to).collect();
+            let config_hash = merged::<Template>(&old, writes).config_hash();
+            Ok(Described { revision, fields, config_hash })
+        });
+        Ok((described.collect::<Result<_, Problem>>()?, next))
+    };
+    with_history(app, template.id().into(), work).await
+}
+
+/// Returns the newest revision of a template, if its history can be read.
+pub(crate) async fn newest(app: &App, template: &Doc<Template>) -> Option<TemplateRevision> {
+    let read = with_history(app, template.id().into(), |history| page(history, None, 1));
+    Some(show(app, read.await.ok()?.0.first()?, None))
+}
+
+/// Like [`compare`], with the names and units of template files.
+fn compare_as_file(key: &str, old: Option<&Scalar>, new: &Scalar) -> FieldDifference {
+    let shown = |value: &Scalar| match value {
+        Scalar::Text(text) if is_sealed(text) => value.clone(),
+        _ => Scalar::Text(notation::text(key, value).trim_matches('\n').to_owned()),
+    };
+    compare(&notation::label(key), old.map(shown).as_ref(), Some(&shown(new)))
 }
 
 /// Returns a page of changes, and the `after` of the next page.

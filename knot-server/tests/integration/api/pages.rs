@@ -68,11 +68,11 @@ async fn pages_show_the_data_of_the_api() {
         ("/account", vec!["SSH keys", "API tokens", "This one"]),
         ("/templates", vec!["rust", "busybox", "New template"]),
         ("/templates/new", vec!["debian:bookworm"]),
-        (&*format!("/templates/{template}"), vec!["image: busybox", "Save"]),
-        (
-            &*format!("/templates/{template}/history"),
-            vec!["root <small", "+busybox", "Restore revision"],
-        ),
+        ("/templates/new?starter=minimal", vec!["image: debian:bookworm", "Save"]),
+        ("/templates/rust", vec!["<dd>busybox</dd>", "Created"]),
+        ("/templates/rust/spaces", vec![">web</a>", "1 of 1 shown"]),
+        (&*format!("/templates/{template}/file"), vec!["image: busybox", "Save"]),
+        (&*format!("/templates/{template}/history"), vec!["root, <time", "+ busybox", "Current"]),
         ("/servers", vec!["alpha", "Online"]),
     ] {
         let page = open(&server, path, Some("root")).await;
@@ -116,7 +116,9 @@ async fn errors_are_shown_as_pages() {
     }
     let page = open(&server, "/", Some("anna")).await;
     assert!(!page.text.contains(&space));
-    let page = open(&server, "/templates/rust", Some("anna")).await;
+    let page = open(&server, "/templates/rust/spaces", Some("anna")).await;
+    assert!(page.text.contains("No spaces yet"));
+    let page = open(&server, "/templates/rust/file", Some("anna")).await;
     assert!(page.text.contains("readonly"));
 }
 

@@ -54,7 +54,7 @@ async fn an_invalid_file_is_rejected_with_line_and_field() {
     assert!(problem["column"].as_u64().unwrap() > 0);
     assert!(problem["detail"].as_str().unwrap().starts_with("line 4"), "{problem}");
     assert!(root.get("/templates").await.ok()["templates"].as_array().unwrap().is_empty());
-    root.post("/templates", json!({})).await.problem("method_not_allowed");
+    root.patch("/templates", json!({})).await.problem("method_not_allowed");
     let put = root.request(reqwest::Method::PUT, "/templates").json(&json!({}));
     fetch(put).await.problem("unsupported_type");
 }

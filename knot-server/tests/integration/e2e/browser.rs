@@ -134,7 +134,7 @@ impl Browser {
         self.press_enter().await;
     }
 
-    async fn write(&mut self, text: &str) {
+    pub(crate) async fn write(&mut self, text: &str) {
         self.call("Input.insertText", json!({"text": text})).await;
     }
 

@@ -2,6 +2,7 @@
 
 pub(crate) mod accounts;
 pub(crate) mod spaces;
+pub(crate) mod templates;
 
 use askama::Template;
 use knot_api::{
@@ -9,11 +10,9 @@ use knot_api::{
 };
 use knot_server::health::{Contact, Overview, ServerOverview};
 use knot_server::pages::{
-    Allowed, BackupsTab, ChosenTemplate, Chrome, Conflict, ConflictingValue, ErrorPage, FieldRow,
-    Gauge, HistoryPage, Invalid, LocalPath, NewSpacePage, OutdatedSpace, ParameterField,
-    RevisionRow, RunningSpace, SavedTemplate, ServerChoice, ServersPage, SignInPage, Tab,
-    TemplatePage, TemplateRow, TemplatesPage, TerminalPage, VariableRow, VariablesPage, Viewer,
-    VolumeLocation, VolumesPage,
+    Allowed, BackupsTab, ChosenTemplate, Chrome, Conflict, ConflictingValue, ErrorPage, Gauge,
+    LocalPath, NewSpacePage, ParameterField, RunningSpace, ServerChoice, ServersPage, SignInPage,
+    Tab, TerminalPage, VariableRow, VariablesPage, Viewer, VolumeLocation, VolumesPage,
 };
 
 use spaces::{choice, details, volumes};
@@ -58,29 +57,10 @@ pub(crate) fn conflict() -> Conflict {
         author: author.to_owned(),
         time: "2026-11-22T08:12:00Z".to_owned(),
     };
-    Conflict { field: "image".to_owned(), values: vec![edit("bob"), edit("carol")] }
-}
-
-pub(crate) fn template_page(saved: Option<SavedTemplate>, may_edit: bool) -> String {
-    let source = format!("name: rust-dev\ndescription: {HOSTILE}</textarea>\n");
-    rendered(&TemplatePage { chrome: chrome(), saved, source, may_edit })
-}
-
-pub(crate) fn saved(running: usize) -> SavedTemplate {
-    SavedTemplate {
-        id: "t1".to_owned(),
-        name: HOSTILE.to_owned(),
-        revision: "b1946ac92492".to_owned(),
-        running,
-        outdated: running,
-        to_update: vec![OutdatedSpace {
-            id: HOSTILE.to_owned(),
-            name: HOSTILE.to_owned(),
-            owner: HOSTILE.to_owned(),
-        }],
-        retired: true,
-        invalid: Some(Invalid { problems: vec![HOSTILE.to_owned()], used: "0123".to_owned() }),
-        conflicts: vec![conflict()],
+    Conflict {
+        field: "image".to_owned(),
+        label: HOSTILE.to_owned(),
+        values: vec![edit("bob"), edit("carol")],
     }
 }
 
@@ -152,42 +132,6 @@ pub(crate) fn every_page() -> Vec<String> {
         providers: vec![HOSTILE.to_owned()],
         next: LocalPath::parse("/templates?q=\"><script>").expect("a local path"),
     };
-    let templates = TemplatesPage {
-        chrome: chrome(),
-        may_edit: true,
-        templates: vec![TemplateRow {
-            icon: "rust".to_owned(),
-            id: HOSTILE.to_owned(),
-            name: HOSTILE.to_owned(),
-            description: HOSTILE.to_owned(),
-            platform: "docker".to_owned(),
-            image: HOSTILE.to_owned(),
-            spaces: 2,
-            conflicts: 1,
-            retired: true,
-            invalid: true,
-            groups: vec![HOSTILE.to_owned()],
-        }],
-    };
-    let history = HistoryPage {
-        chrome: chrome(),
-        id: HOSTILE.to_owned(),
-        name: HOSTILE.to_owned(),
-        revisions: vec![RevisionRow {
-            id: HOSTILE.to_owned(),
-            short: "0123456789ab".to_owned(),
-            author: HOSTILE.to_owned(),
-            time: "2026-11-22T08:12:00Z".to_owned(),
-            fields: vec![FieldRow {
-                field: HOSTILE.to_owned(),
-                lines: vec![format!("-{HOSTILE}"), format!("+{HOSTILE}")],
-            }],
-            used: true,
-        }],
-        next: HOSTILE.to_owned(),
-        may_edit: true,
-        retired: false,
-    };
     let servers = ServersPage {
         chrome: chrome(),
         may_manage: true,
@@ -222,16 +166,13 @@ pub(crate) fn every_page() -> Vec<String> {
         rendered(&volumes),
         variables(),
         rendered(&sign_in),
-        rendered(&templates),
-        rendered(&history),
-        template_page(Some(saved(3)), true),
-        template_page(None, true),
         rendered(&servers),
         rendered(&terminal),
         rendered(&ErrorPage::forbidden(chrome(), HOSTILE.to_owned())),
     ];
     pages.extend(spaces::every_page());
     pages.extend(space_backups());
+    pages.extend(templates::every_page());
     pages.extend(accounts::every_page());
     pages
 }

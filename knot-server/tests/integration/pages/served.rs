@@ -123,11 +123,13 @@ async fn the_licences_of_third_party_modules_can_be_read() {
         "@fontsource-variable/geist ",
         "@fontsource-variable/jetbrains-mono ",
         "lucide-static ",
+        "simple-icons ",
+        "@codemirror/view ",
     ];
     for package in addons.iter().map(String::as_str).chain(others) {
         assert!(text.contains(package), "{package}");
     }
-    assert_eq!(text.matches("Permission is hereby granted").count(), 9);
+    assert_eq!(text.matches("Permission is hereby granted").count(), 25);
 }
 
 #[tokio::test]

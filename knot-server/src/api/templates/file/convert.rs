@@ -17,7 +17,7 @@ const SEALED: &str = "sealed";
 /// Maximum length of the name of an icon, in bytes.
 const MAX_ICON_LEN: usize = 64;
 /// Maximum length of a read-me, in bytes.
-const MAX_README_LEN: usize = 64 << 10;
+pub(super) const MAX_README_LEN: usize = 64 << 10;
 
 /// The registry password in a file.
 #[derive(Clone, PartialEq, Eq)]

@@ -129,7 +129,10 @@ impl<'de> Deserialize<'de> for Cpus {
 
 impl Serialize for Cpus {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        serializer.serialize_f64(super::cpus(self.0))
+        match self.0.is_multiple_of(1_000) {
+            true => serializer.serialize_u64(self.0 / 1_000),
+            false => serializer.serialize_f64(super::cpus(self.0)),
+        }
     }
 }
 

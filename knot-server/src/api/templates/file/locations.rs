@@ -37,7 +37,7 @@ impl Node {
 }
 
 /// Returns the path in the file that a key of the document comes from.
-fn steps(key: &str) -> Vec<&str> {
+pub(super) fn steps(key: &str) -> Vec<&str> {
     let (field, rest) = match key.split_once('/') {
         Some((field, rest)) => (field, Some(rest)),
         None => (key, None),

@@ -236,7 +236,15 @@ impl Requests {
             "PUT /roles/{role}/second-factor" => json!({"required": false}),
             "PUT /variables/{variable}" => json!({"value": "x"}),
 
-            "PUT /templates" => format!("name: {name}\nplatform: docker\nimage: x\n").into(),
+            "PUT /templates" | "POST /templates" => {
+                format!("name: {name}\nplatform: docker\nimage: x\n").into()
+            }
+            "PATCH /templates/{template}" | "POST /template-checks" => {
+                json!({"file": format!("name: {name}\nplatform: docker\nimage: x\n")})
+            }
+            "POST /templates/{template}/resolve" | "POST /spaces/{space}/resolve" => {
+                json!({"field": "description", "value": ""})
+            }
             "PUT /templates/{template}/retired" => json!({"retired": true}),
             "POST /templates/{template}/revert" => {
                 let revisions = format!("/templates/{}/revisions", object("template"));

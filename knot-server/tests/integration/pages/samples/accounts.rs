@@ -187,6 +187,7 @@ fn activity() -> ActivityPage {
         undelete: Some(text()),
     };
     ActivityPage {
+        conflicts: vec![super::templates::listed_conflict()],
         chrome: chrome(),
         days: vec![(text(), vec![entry, ActivityRow::default()])],
         user: text(),

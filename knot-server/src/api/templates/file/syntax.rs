@@ -1,0 +1,67 @@
+//! Finds the line in which the YAML of a file is broken.
+//!
+//! An indented line continues the value above it. So a parser that checks types as it reads blames that
+//! value, which may be several lines earlier.
+
+use serde_saphyr::granit_parser::{ErrorKind, Event, Marker, Parser, ScalarStyle, StructureStyle};
+
+/// A line and a column, both starting at 1.
+pub(super) type Position = (u64, u64);
+
+/// Returns the first syntax error of a file.
+pub(super) fn error(text: &str) -> Option<(Position, String)> {
+    let error = Parser::new_from_str(text).find_map(Result::err)?;
+    if let Some(bracket) = unclosed(text, error.marker()) {
+        let why = "invalid YAML: this bracket is not closed".to_owned();
+        return Some((position(bracket.line(), bracket.col())?, why));
+    }
+    let why = match error.kind() {
+        // The parser points at the value above the tab.
+        ErrorKind::TabInPlainScalar => {
+            let mut below = text.lines().zip(1..).skip(error.marker().line());
+            let (_, line) = below.find(|(line, _)| line.contains('\t'))?;
+            return Some(((line, 1), "invalid YAML: indent with spaces, not tabs".to_owned()));
+        }
+        ErrorKind::SimpleKeyExpected | ErrorKind::InvalidSimpleKey => {
+            "expected `name: value`".to_owned()
+        }
+        ErrorKind::MappingValueNotAllowed => {
+            "unexpected `:`; check the indentation, or put the value in quotes".to_owned()
+        }
+        _ => error.info(),
+    };
+    let line = error.marker().line().min(text.trim_end().lines().count()).max(1);
+    Some((position(line, error.marker().col())?, format!("invalid YAML: {why}")))
+}
+
+/// Returns a bracket that is still open at an error in a later line, and that nothing closes.
+fn unclosed(text: &str, error: &Marker) -> Option<Marker> {
+    let mut open = Vec::new();
+    for (event, span) in Parser::new_from_str(text).map_while(Result::ok) {
+        match event {
+            Event::SequenceStart(style, ..) | Event::MappingStart(style, ..) => {
+                open.push((style == StructureStyle::Flow).then_some(span.start));
+            }
+            Event::SequenceEnd | Event::MappingEnd => drop(open.pop()),
+            _ => {}
+        }
+    }
+    let bracket = open.into_iter().flatten().find(|start| start.line() < error.line())?;
+    let rest = text.get(bracket.byte_offset()?..)?;
+    (rest.matches(['[', '{']).count() > rest.matches([']', '}']).count()).then_some(bracket)
+}
+
+/// Returns where the unquoted value at `start` continues, if it takes several lines.
+pub(super) fn continuation(text: &str, start: Position) -> Option<Position> {
+    let (_, span) = Parser::new_from_str(text).map_while(Result::ok).find(|(event, span)| {
+        matches!(event, Event::Scalar(_, ScalarStyle::Plain, ..))
+            && position(span.start.line(), span.start.col()) == Some(start)
+    })?;
+    let mut rest = span.slice(text)?.lines().enumerate().skip(1);
+    let (below, line) = rest.find(|(_, line)| !line.trim().is_empty())?;
+    position(span.start.line() + below, line.len() - line.trim_start().len())
+}
+
+fn position(line: usize, offset: usize) -> Option<Position> {
+    Some((line.try_into().ok()?, (offset + 1).try_into().ok()?))
+}

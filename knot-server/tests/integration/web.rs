@@ -1,0 +1,3 @@
+//! Tests of the web interface in Chromium.
+
+mod templates;
