@@ -8,7 +8,7 @@ use std::{
     mem::take,
 };
 
-use serde_saphyr::granit_parser::{Event, Parser};
+use serde_saphyr::granit_parser::{Event, Parser, ScalarStyle};
 
 /// Comments by their place. Those above an entry are complete lines.
 pub(super) type Comments = BTreeMap<String, String>;
@@ -127,8 +127,10 @@ fn outline(text: &str) -> BTreeMap<usize, Line> {
                 advance(&mut open, "");
             }
             Event::Alias(_) => drop(advance(&mut open, "*")),
-            Event::Scalar(value, ..) => {
-                if let Some(path) = advance(&mut open, &value) {
+            Event::Scalar(value, style, ..) => {
+                // The first line of a block is already part of its value.
+                let is_block = matches!(style, ScalarStyle::Literal | ScalarStyle::Folded);
+                if let Some(path) = advance(&mut open, &value).filter(|_| !is_block) {
                     line.or_insert_with(new).path.get_or_insert(path);
                 }
                 ends_blank = value.lines().next_back().is_some_and(|last| last.trim().is_empty());
