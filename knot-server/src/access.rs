@@ -11,6 +11,7 @@ mod client_address;
 mod cluster;
 pub(crate) mod cookies;
 mod drain;
+pub(crate) mod failover;
 mod features;
 mod index;
 mod isolation;

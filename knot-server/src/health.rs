@@ -4,6 +4,7 @@
 //! the replicated data, any server builds an [`Overview`] and explains what is wrong in [`Finding`]s.
 
 mod backups;
+mod cpu;
 mod findings;
 mod overview;
 mod readiness;
@@ -12,6 +13,7 @@ mod vitals;
 use std::time::Duration;
 
 pub use backups::BackupHealth;
+pub(crate) use cpu::CpuHistory;
 pub use findings::{Finding, Severity};
 pub use overview::{Contact, Overview, ServerOverview, Zone};
 pub(crate) use readiness::Debounce;

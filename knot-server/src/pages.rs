@@ -6,6 +6,7 @@
 
 mod account;
 mod activity;
+mod arrival;
 mod assets;
 mod browser;
 mod chrome;
@@ -16,6 +17,7 @@ mod forms;
 mod headers;
 mod icons;
 mod invitation;
+mod listing;
 mod local_path;
 mod markdown;
 mod new_space;
@@ -43,6 +45,7 @@ use axum::response::{Html, IntoResponse, Response};
 
 pub use account::AccountPage;
 pub use activity::{ActivityPage, ActivityRow};
+pub use arrival::ArrivalPage;
 pub(crate) use assets::{asset, asset_set, foreign_asset};
 pub use assets::{static_router, static_url};
 pub use chrome::{Allowed, Chrome, RunningSpace, Viewer};
@@ -50,9 +53,11 @@ pub use cluster_backups::{ClusterBackupsPage, PointKind, PointRow};
 pub use conflicts::{Conflict, ConflictingValue, ListedConflict};
 pub use error::ErrorPage;
 pub use forms::{Input, ParameterField, ServerChoice};
+pub(crate) use headers::allow_requests_to;
 pub use headers::security_headers;
 pub(crate) use icons::icon_names;
 pub use invitation::InvitationPage;
+pub use listing::{Listing, ListingQuery};
 pub use local_path::LocalPath;
 pub use markdown::Markdown;
 pub use new_space::{ChosenTemplate, NewSpacePage, TemplateChoice};
@@ -60,7 +65,7 @@ pub use palette::{Effect, Palette, PaletteOption};
 pub use providers::ProvidersPage;
 pub use recovery::RecoveryPage;
 pub use second_factor::{QrImage, SecondFactorPage};
-pub use servers::ServersPage;
+pub use servers::{ServerPage, ServersPage};
 pub use sign_in::{SignInCodePage, SignInPage};
 pub use space::{
     ActivityTab, BackupsTab, Dependency, LogsTab, MoveTargets, OverviewTab, SettingsTab,
@@ -77,7 +82,8 @@ pub use templates::{
 };
 pub use terminal::TerminalPage;
 pub use users::{
-    GroupRow, GroupsPage, RoleChoice, RoleRow, RolesPage, UserPage, UserRow, UsersPage,
+    GroupPage, GroupRow, GroupsPage, RoleChoice, RoleRow, RolesPage, SignInProtection, UserCounts,
+    UserPage, UserRow, UsersPage,
 };
 pub use variables::{VariableRow, VariablesPage};
 pub use volumes::{VolumeActions, VolumeLocation, VolumeRow, VolumesPage};

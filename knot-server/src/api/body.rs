@@ -77,7 +77,7 @@ impl FromRequest<App> for Yaml {
 }
 
 /// Waits for a body, for a limited time, and then checks the caller again if there is one.
-async fn arrive<T>(
+pub(super) async fn arrive<T>(
     app: &App,
     caller: Option<Admitted>,
     read: impl Future<Output = T>,

@@ -6,6 +6,7 @@ mod activity;
 mod cluster;
 mod cluster_backups;
 mod conflicts;
+mod failover;
 mod frame;
 mod invitation;
 mod new_space;
@@ -14,10 +15,12 @@ mod recovery;
 mod rows;
 mod search;
 mod second_factor;
+mod servers;
 mod space;
 mod spaces;
 mod starts;
 mod templates;
+mod terminal;
 mod users;
 mod volumes;
 
@@ -54,6 +57,8 @@ pub(super) fn router(app: &App) -> Router<App> {
         .route("/sign-in/code", get(sign_in_code))
         .route("/sign-in/with/{provider}", get(openid::begin))
         .route(openid::CALLBACK, get(openid::callback))
+        .route(failover::PATH, get(failover::probe).post(failover::arrive))
+        .route("/failover/ticket", get(failover::ticket))
         .route("/invitation", get(invitation::page))
         .route("/account", get(account::page))
         .route("/account/second-factor", get(second_factor::page))
@@ -65,7 +70,7 @@ pub(super) fn router(app: &App) -> Router<App> {
         .route("/spaces/{space}/settings", get(space::settings::page))
         .route("/spaces/{space}/backups", get(space::backups))
         .route("/spaces/{space}/backups/{backup}", get(space::backup))
-        .route("/spaces/{space}/terminal", get(spaces::terminal))
+        .route("/spaces/{space}/terminal", get(terminal::page))
         .route("/templates", get(templates::list))
         .route("/templates/new", get(templates::new))
         .route("/templates/{template}", get(templates::about::page))
@@ -75,12 +80,14 @@ pub(super) fn router(app: &App) -> Router<App> {
         .route("/volumes", get(volumes::page))
         .route("/servers/{server}/recover", get(recovery::page))
         .route("/backups", get(cluster_backups::show))
-        .route("/servers", get(cluster::servers))
+        .route("/servers", get(servers::list))
+        .route("/servers/{server}", get(servers::one))
         .route("/variables", get(cluster::variables))
         .route("/activity", get(activity::page))
         .route("/users", get(users::users))
         .route("/users/{user}", get(users::user))
         .route("/groups", get(users::groups))
+        .route("/groups/{group}", get(users::group))
         .route("/roles", get(users::roles))
         .route("/providers", get(users::providers))
         .merge(static_router().route_layer(middleware::from_fn_with_state(
@@ -89,6 +96,7 @@ pub(super) fn router(app: &App) -> Router<App> {
         )))
         .fallback(not_found)
         .layer(middleware::map_response(security_headers))
+        .layer(middleware::from_fn_with_state(app.clone(), failover::allow_targets))
 }
 
 /// A signed-in user who visits a page.
@@ -219,7 +227,7 @@ pub(super) fn bad_link(app: &App, detail: &str) -> Response {
     .into_response()
 }
 
-/// Returns the page for a sign-in at an identity provider that failed.
+/// Returns the page for a failed sign-in that began on another site.
 pub(super) fn not_signed_in(app: &App, problem: Problem) -> Response {
     let page = ErrorPage {
         chrome: chrome(app, None),

@@ -11,6 +11,8 @@ use super::{Contact, Fault, Overview, ServerOverview, Vitals, counted};
 const MAX_NAMES: usize = 5;
 /// The prefix of the keys of zones for whose spaces the other zones have no room.
 const CAPACITY: &str = "capacity/";
+/// The prefix of the keys of unreachable servers.
+const OFFLINE: &str = "offline/";
 
 /// How urgent a finding is.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
@@ -38,6 +40,10 @@ pub struct Finding {
 }
 
 impl Finding {
+    pub(crate) fn is_offline_server(&self) -> bool {
+        self.key.starts_with(OFFLINE)
+    }
+
     /// Returns whether the cluster's channels must learn of it. Missing capacity breaks nothing yet, but
     /// it is too late to add some once a zone has failed.
     pub(crate) fn is_alarm(&self) -> bool {
@@ -108,11 +114,11 @@ impl ServerOverview {
         self.key_prefix() + check
     }
 
-    fn findings(&self) -> Vec<Finding> {
+    pub(crate) fn findings(&self) -> Vec<Finding> {
         let name = &self.name;
         if !self.is_online() {
             return vec![problem(
-                format!("offline/{name}"),
+                format!("{OFFLINE}{name}"),
                 format!("{name} {}.", if self.drained { "was drained" } else { "is offline" }),
                 self.spaces_wait(),
                 format!(
@@ -248,7 +254,7 @@ impl ServerOverview {
         findings
     }
 
-    fn spaces_wait(&self) -> String {
+    pub(crate) fn spaces_wait(&self) -> String {
         match self.space_count() {
             0 => "It has no spaces.".to_owned(),
             count => format!(

@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use knot_backups::cuts::status::{Published as _, Writing};
 use knot_core::{
     clock::Timestamp,
     id::{Id, ServerId},
@@ -62,6 +63,8 @@ pub struct ServerOverview {
     pub status: ServerStatus,
     /// Its current state; `None` without a link to it.
     pub vitals: Option<Vitals>,
+    /// When it last wrote a backup of the cluster's data.
+    pub last_backup: Option<Timestamp>,
     /// Number of spaces in each state.
     pub spaces: BTreeMap<ObservedState, usize>,
     /// Names of the spaces' owners.
@@ -100,6 +103,9 @@ impl Overview {
                     drained: was_drained(replica, id),
                     status: replica.record(server.id(), id).unwrap_or_default(),
                     vitals: Vitals::of(replica, id),
+                    last_backup: replica
+                        .record(Writing::SUBJECT, id)
+                        .and_then(|one: Writing| one.cut),
                     ..ServerOverview::default()
                 };
                 (id, overview)

@@ -20,6 +20,8 @@ pub struct Vitals {
     pub store_error: String,
     /// The disk of the data directory.
     pub disk: Option<Disk>,
+    /// The usage of all CPUs in percent, with a sample from each recent report, oldest first.
+    pub cpu: Vec<u8>,
     /// The hash of the server's static files.
     pub assets: String,
     /// Whether the database was rebuilt with losses, which the operator has not accepted yet.

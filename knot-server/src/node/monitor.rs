@@ -10,7 +10,9 @@ use tokio_util::task::AbortOnDropHandle;
 use super::{Node, drain::Phase};
 use crate::{
     data::StoreState,
-    health::{Contact, Debounce, Disk, Fault, Overview, Readiness, ServerOverview, Vitals},
+    health::{
+        Contact, CpuHistory, Debounce, Disk, Fault, Overview, Readiness, ServerOverview, Vitals,
+    },
     pages,
 };
 
@@ -24,14 +26,15 @@ struct Monitor {
     began: Instant,
     store: Debounce,
     disk: Debounce,
+    cpu: CpuHistory,
     published: Option<(Vitals, Instant)>,
 }
 
 /// Runs the checks once, and then until the result is dropped.
 pub(super) async fn start(node: Node) -> AbortOnDropHandle<()> {
     let mut phases = node.drain.phase.subscribe();
-    let (store, disk) = Default::default();
-    let mut monitor = Monitor { node, began: Instant::now(), store, disk, published: None };
+    let (store, disk, cpu) = Default::default();
+    let mut monitor = Monitor { node, began: Instant::now(), store, disk, cpu, published: None };
     monitor.check().await;
     AbortOnDropHandle::new(tokio::spawn(async move {
         loop {
@@ -55,7 +58,8 @@ impl Monitor {
             |(last, at): &(Vitals, Instant)| *last == vitals && at.elapsed() < PUBLISH_INTERVAL;
         if !self.published.as_ref().is_some_and(is_current) {
             let unapplied = replica.statistics().unapplied;
-            Vitals { disk, unapplied, ..vitals.clone() }.publish(replica).await.ok();
+            let cpu = self.cpu.add(&std::fs::read_to_string("/proc/stat").unwrap_or_default());
+            Vitals { disk, cpu, unapplied, ..vitals.clone() }.publish(replica).await.ok();
             self.published = Some((vitals, Instant::now()));
         }
     }

@@ -48,3 +48,16 @@ pub async fn security_headers(mut response: Response) -> Response {
     }
     response
 }
+
+/// Extends the policy of a page, so that it may fetch these URLs and send forms to them.
+pub(crate) fn allow_requests_to(page: &mut Response, urls: impl Iterator<Item = String>) {
+    let Some(policy) = page.headers_mut().get_mut(header::CONTENT_SECURITY_POLICY) else { return };
+    let sources = urls.fold(String::new(), |sources, url| sources + " " + &url);
+    let extend = |text: String, rule| text.replace(rule, &format!("{rule}{sources}"));
+    let rules = ["connect-src 'self'", "form-action 'self'"].into_iter();
+    if let Ok(text) = policy.to_str()
+        && let Ok(extended) = rules.fold(text.to_owned(), extend).parse()
+    {
+        *policy = extended;
+    }
+}

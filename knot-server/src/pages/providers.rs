@@ -3,7 +3,7 @@
 use askama::Template;
 use knot_api::Provider;
 
-use super::Chrome;
+use super::{Chrome, UserCounts};
 
 /// `/providers`: each identity provider with its settings, and a form that adds one.
 #[derive(Template)]
@@ -11,6 +11,8 @@ use super::Chrome;
 pub struct ProvidersPage {
     /// The frame of the page.
     pub chrome: Chrome,
+    /// The numbers in the tabs.
+    pub counts: UserCounts,
     /// The providers, sorted by name.
     pub providers: Vec<Provider>,
     /// Names of all roles.

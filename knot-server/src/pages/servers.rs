@@ -1,4 +1,4 @@
-//! The page of servers.
+//! The pages of all servers and of one.
 
 use askama::Template;
 use knot_core::model::ObservedState;
@@ -24,6 +24,41 @@ pub struct ServersPage {
     pub may_manage: bool,
 }
 
+impl ServersPage {
+    /// Returns whether another server runs a later release.
+    fn is_outdated(&self, server: &ServerOverview) -> bool {
+        let own = server.release();
+        !own.is_empty() && self.overview.servers.iter().any(|other| other.release() > own)
+    }
+}
+
+/// `/servers/{id}`: one server, and some of its spaces.
+#[derive(Template)]
+#[template(path = "server.html")]
+pub struct ServerPage {
+    /// The frame of the page.
+    pub chrome: Chrome,
+    /// The server's state.
+    pub server: ServerOverview,
+    /// The server's addresses and platforms.
+    pub member: knot_api::Server,
+    /// The first of its spaces that the user may see, by name.
+    pub spaces: Vec<knot_api::Space>,
+    /// The number of its spaces that the user may see.
+    pub visible_spaces: usize,
+    /// See [`ServersPage::may_manage`].
+    pub may_manage: bool,
+}
+
+/// The recent CPU usage of a server.
+struct CpuChart {
+    /// The latest value, in percent.
+    now: u8,
+    /// An SVG path: x counts samples up to `width`, and y runs from 0 at full load to 100.
+    line: String,
+    width: usize,
+}
+
 /// A square in a rack.
 struct Cell {
     tone: &'static str,
@@ -44,6 +79,20 @@ impl ServerOverview {
             y: n / COLUMNS * PITCH + 3,
         };
         tones.enumerate().map(cell).collect()
+    }
+
+    fn cpu(&self) -> Option<CpuChart> {
+        let samples = &self.vitals.as_ref()?.cpu;
+        // The first sample counts twice, so that a single one is a line too.
+        let points = samples.first().into_iter().chain(samples).enumerate();
+        let points = points.map(|(x, percent)| format!("{x} {}", 100_u8.saturating_sub(*percent)));
+        let line = format!("M{}", points.collect::<Vec<_>>().join("L"));
+        Some(CpuChart { now: *samples.last()?, line, width: samples.len() })
+    }
+
+    /// Returns the numbers of its version.
+    fn release(&self) -> Vec<u64> {
+        self.status.version.split(['.', '-', '+']).map_while(|part| part.parse().ok()).collect()
     }
 
     fn memory_percent(&self) -> u64 {

@@ -2,8 +2,27 @@
 
 use askama::Template;
 use knot_api::{Credentials, Limits, ResourceUsage};
+use knot_core::clock::Timestamp;
 
-use super::{Chrome, status::Status};
+use super::{
+    Chrome,
+    listing::{Listed, Listing},
+    status::Status,
+};
+
+/// Maximum number of avatars in the row of a group.
+const MAX_FACES: usize = 6;
+
+/// The numbers in the tabs of these pages.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct UserCounts {
+    /// Number of users.
+    pub users: usize,
+    /// Number of groups.
+    pub groups: usize,
+    /// Number of roles.
+    pub roles: usize,
+}
 
 /// `/users`: all users, and a form that invites one.
 #[derive(Template)]
@@ -13,6 +32,10 @@ pub struct UsersPage {
     pub chrome: Chrome,
     /// The users, sorted by name.
     pub users: Vec<UserRow>,
+    /// The search, the filters and the page.
+    pub listing: Listing,
+    /// The numbers in the tabs.
+    pub counts: UserCounts,
     /// The roles that the visitor can give; those for new users are chosen.
     pub roles: Vec<RoleChoice>,
     /// The names of the groups that the visitor can add users to.
@@ -40,6 +63,53 @@ pub struct UserRow {
     pub provider: Option<String>,
     /// The full name and the email address, as far as the identity provider has sent them.
     pub contact: String,
+    /// The user's second factor.
+    pub protection: SignInProtection,
+    /// The last sign-in that any server has recorded.
+    pub last_sign_in: Option<Timestamp>,
+}
+
+/// The strongest second factor of an account.
+#[derive(Clone, Copy, Debug, Default)]
+pub enum SignInProtection {
+    /// A passkey.
+    Passkey,
+    /// An authenticator app.
+    Authenticator,
+    /// The identity provider is trusted to ask for one.
+    Provider,
+    /// There is none.
+    #[default]
+    None,
+}
+
+impl SignInProtection {
+    fn status(self) -> Status {
+        let (tone, icon, label) = match self {
+            Self::Passkey => ("", "passkey", "Passkey"),
+            Self::Authenticator => ("", "shield", "Authenticator"),
+            Self::Provider => ("", "key", "Provider"),
+            Self::None => ("warning", "warning", "None"),
+        };
+        Status { tone, icon, label }
+    }
+}
+
+impl Listed for UserRow {
+    const FILTERS: &[&str] = &["role", "group", "status", "second-factor"];
+
+    fn texts(&self) -> Vec<&str> {
+        vec![&self.name, &self.contact]
+    }
+
+    fn values(&self, filter: &str) -> Vec<&str> {
+        match filter {
+            "role" => self.roles.iter().map(String::as_str).collect(),
+            "group" => self.groups.iter().map(String::as_str).collect(),
+            "status" => vec![self.status().map_or("Active", |status| status.label)],
+            _ => vec![self.protection.status().label],
+        }
+    }
 }
 
 impl UserRow {
@@ -123,6 +193,22 @@ pub struct GroupsPage {
     pub chrome: Chrome,
     /// The groups, sorted by name.
     pub groups: Vec<GroupRow>,
+    /// The search, the filters and the page.
+    pub listing: Listing,
+    /// The numbers in the tabs.
+    pub counts: UserCounts,
+}
+
+/// `/groups/{name}`: the members and roles of a group.
+#[derive(Template)]
+#[template(path = "group.html")]
+pub struct GroupPage {
+    /// The frame of the page.
+    pub chrome: Chrome,
+    /// The group, with one page of its members.
+    pub group: GroupRow,
+    /// The search among the members, and the page.
+    pub listing: Listing,
     /// Names of the roles that the visitor can give.
     pub roles: Vec<String>,
 }
@@ -144,6 +230,18 @@ pub struct GroupRow {
     pub templates: Vec<(String, String)>,
 }
 
+impl Listed for GroupRow {
+    const FILTERS: &[&str] = &["role"];
+
+    fn texts(&self) -> Vec<&str> {
+        self.members.iter().chain([&self.name, &self.description]).map(String::as_str).collect()
+    }
+
+    fn values(&self, _role: &str) -> Vec<&str> {
+        self.roles.iter().map(String::as_str).collect()
+    }
+}
+
 /// `/roles`: what each role may do.
 #[derive(Template)]
 #[template(path = "roles.html")]
@@ -152,6 +250,8 @@ pub struct RolesPage {
     pub chrome: Chrome,
     /// The built-in roles, then the others by name.
     pub roles: Vec<RoleRow>,
+    /// The numbers in the tabs.
+    pub counts: UserCounts,
     /// The permissions that the visitor can put into a role.
     pub grantable: Vec<String>,
 }

@@ -2,7 +2,10 @@
 
 use askama::Template;
 
-use super::{Chrome, Conflict};
+use super::{
+    Chrome, Conflict,
+    listing::{Listed, Listing},
+};
 
 /// `/variables`.
 #[derive(Template)]
@@ -12,6 +15,8 @@ pub struct VariablesPage {
     pub chrome: Chrome,
     /// The variables, sorted by name and zones.
     pub variables: Vec<VariableRow>,
+    /// The search, the filters and the page.
+    pub listing: Listing,
     /// The zones of the cluster's servers.
     pub zones: Vec<String>,
 }
@@ -31,4 +36,16 @@ pub struct VariableRow {
     pub value: Option<String>,
     /// Fields with conflicts.
     pub conflicts: Vec<Conflict>,
+}
+
+impl Listed for VariableRow {
+    const FILTERS: &[&str] = &["zone"];
+
+    fn texts(&self) -> Vec<&str> {
+        vec![&self.name, &self.description]
+    }
+
+    fn values(&self, _zone: &str) -> Vec<&str> {
+        self.zones.iter().map(String::as_str).collect()
+    }
 }

@@ -2,7 +2,11 @@
 
 use askama::Template;
 
-use super::{Chrome, status::Status};
+use super::{
+    Chrome,
+    listing::{Listed, Listing},
+    status::Status,
+};
 use knot_api::{Orphan, size};
 
 /// `/volumes`: the volumes that the user may see, and a form for a new one.
@@ -13,10 +17,31 @@ pub struct VolumesPage {
     pub chrome: Chrome,
     /// The volumes, sorted by space and name.
     pub volumes: Vec<VolumeRow>,
+    /// The search, the filters and the page.
+    pub listing: Listing,
     /// Volumes on engines that belong to no document; for admins only.
     pub orphans: Vec<Orphan>,
     /// The engines on which the user can create volumes.
     pub places: Vec<VolumeLocation>,
+}
+
+impl Listed for knot_api::Volume {
+    const FILTERS: &[&str] = &["status", "owner", "server"];
+
+    fn texts(&self) -> Vec<&str> {
+        vec![&self.name, &self.space, &self.path, &self.platform]
+    }
+
+    fn values(&self, filter: &str) -> Vec<&str> {
+        match filter {
+            "owner" => vec![&self.owner],
+            "server" => vec![&self.server],
+            _ if self.space.is_empty() => {
+                vec![Status::of_volume(&self.state).label, "Not attached"]
+            }
+            _ => vec![Status::of_volume(&self.state).label],
+        }
+    }
 }
 
 /// An engine on which a volume can be created.
@@ -86,6 +111,14 @@ pub struct VolumeActions {
 }
 
 impl VolumeRow {
+    /// Returns a unique name for the row. Archived volumes share the id of the current one.
+    pub(super) fn key(&self) -> String {
+        match self.is_archived() {
+            true => format!("{}-{}", self.server, self.engine_id),
+            false => self.id.clone(),
+        }
+    }
+
     pub(super) fn status(&self) -> Status {
         Status::of_volume(&self.state)
     }

@@ -101,7 +101,7 @@ fn terminal() -> TerminalPage {
         id: "0a".to_owned(),
         name: "web".to_owned(),
         server: "athens-1".to_owned(),
-        banner: String::new(),
+        ..TerminalPage::default()
     }
 }
 

@@ -1,3 +1,7 @@
 //! Tests of the web interface in Chromium.
 
+mod failover;
+mod hosts;
+mod tables;
 mod templates;
+mod terminal;

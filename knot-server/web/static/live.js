@@ -2,6 +2,7 @@
 // what has no events, an element with data-poll asks for a refresh after that many milliseconds.
 
 import { send, signInAgain } from "./api.js";
+import { moveOn, prepareMove } from "./failover.js";
 import { refresh } from "./renew.js";
 import { showTime } from "./times.js";
 
@@ -61,6 +62,7 @@ function open() {
     failures = 0;
     signedOut.hidden = true;
     hideNotice();
+    prepareMove();
     plan(0);
     Promise.all(subscribers.map(({ reload }) => reload?.())).catch(reconnect);
   };
@@ -90,15 +92,18 @@ function reconnect() {
   }, delay);
 }
 
-// Shows since when the page may be out of date.
+// Shows since when the page may be out of date, and tries other servers.
 function showNotice() {
   if (lost) return;
   showTime(notice.querySelector("time"), new Date().toISOString());
-  lost = setTimeout(() => (notice.hidden = false), NOTICE_DELAY);
+  lost = setInterval(() => {
+    notice.hidden = false;
+    moveOn();
+  }, NOTICE_DELAY);
 }
 
 function hideNotice() {
-  clearTimeout(lost);
+  clearInterval(lost);
   lost = null;
   notice.hidden = true;
 }

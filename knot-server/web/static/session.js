@@ -112,6 +112,19 @@ export class Session {
     if (this.#skipping) this.reconnect();
   }
 
+  // Returns the input that no server has acknowledged, for adopt(); null if there is none.
+  unsent() {
+    const bytes = this.#pendingInput.flatMap((chunk) => [...chunk]);
+    return bytes.length ? { viewer: this.#viewer, acked: this.#ackedInput, bytes } : null;
+  }
+
+  // Continues as the viewer of another page, so that its input arrives exactly once. Call it right after the constructor.
+  adopt({ viewer, acked, bytes }) {
+    this.#viewer = viewer;
+    this.#ackedInput = acked;
+    this.#queueInput(Uint8Array.from(bytes));
+  }
+
   // Detaches from the terminal, which continues to run.
   close() {
     this.#closed = true;

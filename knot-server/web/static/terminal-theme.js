@@ -26,9 +26,11 @@ export function isLight() {
   return theme ? theme === "light" : prefersLight.matches;
 }
 
-// Calls `apply` with the colours for the page's theme, now and whenever the preference changes.
+// Calls `apply` with the colours for the page's theme, now and whenever the preference changes. Returns a function that
+// ends this.
 export function followTheme(apply) {
   const choose = () => apply(isLight() ? light : dark);
   prefersLight.addEventListener("change", choose);
   choose();
+  return () => prefersLight.removeEventListener("change", choose);
 }

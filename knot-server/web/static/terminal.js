@@ -1,355 +1,251 @@
-// The terminal page: xterm.js, connected to a terminal of the space, and the status bar.
+// The terminal page: a tab or a split for each terminal of the space.
 //
-// For styles and for programs that watch the page, the root element has two attributes. data-state is connecting,
-// connected, ended or lost. data-why is the reason for the last two, as the server names it; only `signed_out` comes from
-// this page. The terminal's id is in the address, so that a reload attaches to the same terminal. Nothing is stored on
-// `window`.
+// The address names the active terminal, with `new` until that exists. So a reload never opens another shell. The layout
+// is stored for this window, and for windows that the browser opens later.
 
-import { Terminal } from "./xterm.mjs";
-import { ClipboardAddon } from "./addon-clipboard.mjs";
-import { FitAddon } from "./addon-fit.mjs";
-import { WebLinksAddon } from "./addon-web-links.mjs";
-import { call, redirectToSignIn } from "./api.js";
-import { copyText } from "./clipboard.js";
-import { findBar } from "./find.js";
-import { muteQueries } from "./queries.js";
+import { moveOn, prepareMove } from "./failover.js";
+import { closeFindBar, openFindBar } from "./find.js";
 import { randomId } from "./random.js";
-import { Session } from "./session.js";
-import { ensureRunning } from "./starting.js";
-import { terminalAddress, terminalList } from "./terminals.js";
-import { followTheme } from "./terminal-theme.js";
+import { showState, showTabs } from "./terminal-bar.js";
+import { chooseTerminal } from "./terminal-choice.js";
+import { listenToKeyRow, listenToShortcuts } from "./terminal-keys.js";
+import { Layout, MAX_PANES } from "./terminal-layout.js";
+import { Pane } from "./terminal-pane.js";
+import { SCREEN_READER_KEY, fontLoaded } from "./terminal-screen.js";
+import { askForName, endTerminal, listTerminals, markOf, terminalAddress, terminalList } from "./terminals.js";
+import { announce, showProblem } from "./toasts.js";
 
-const SCREEN_READER_KEY = "knot.screen-reader";
-// After the window was hidden for this long, in milliseconds, it connects again, because its connection may be dead.
+// All times are in milliseconds. After the window was hidden for this long, its connections may be dead.
 const MAX_HIDDEN = 60_000;
-// If a terminal ends within this time after it was reattached, do not reattach it again.
-const REATTACH_INTERVAL = 10_000;
+// How often to look for terminals that other windows have opened or renamed.
+const LIST_INTERVAL = 15_000;
+// How long a connection may be lost before the page tries another server.
+const MOVE_DELAY = 2_000;
+// Up to this number of panes, the user's other tabs connect before they are opened, and so can report new output.
+const MAX_EAGER_PANES = 9;
+const UNSENT_KEY = "knot.unsent-input";
 
-const root = document.documentElement;
 const container = document.querySelector("#terminal");
-const status = document.querySelector("#status");
-// The value of data-status for each state.
-const TONES = { connecting: "starting", connected: "ok", lost: "warning", ended: "stopped" };
-const continueButton = document.querySelector("#again");
-const readerButton = document.querySelector("#reader");
-const { space } = container.dataset;
+const { space, first } = container.dataset;
+const mark = markOf(first);
+const pageTitle = document.title;
+const query = new URLSearchParams(location.search);
+const requested = query.get("terminal")?.toLowerCase().match(/^[0-9a-f-]{36}$/)?.[0];
+const layoutKey = `knot.terminals.${mark}.${space}`;
+const layout = new Layout((requested && sessionStorage.getItem(layoutKey)) ?? localStorage.getItem(layoutKey));
+const panes = new Map();
+const names = new Map();
+let hint = null;
+let moveTimer = null;
+let listRequests = 0;
 
-const terminal = new Terminal({
-  allowProposedApi: true,
-  cursorBlink: true,
-  fontFamily: "ui-monospace, 'Cascadia Mono', 'SF Mono', Menlo, Consolas, 'DejaVu Sans Mono', monospace",
-  fontSize: 14,
-  // With less, the DOM renderer cuts off the underscores of some fonts.
-  lineHeight: 1.1,
-  scrollback: 10_000,
-  macOptionIsMeta: true,
-  screenReaderMode: localStorage.getItem(SCREEN_READER_KEY) === "on",
-  // The text of a link that a program sets (OSC 8) may differ from its address, so the status bar shows the address.
-  linkHandler: { activate: openLink, hover: showLink, leave: hideLink },
-});
-const fit = new FitAddon();
-terminal.loadAddon(fit);
-terminal.loadAddon(new WebLinksAddon(openLink, { hover: showLink, leave: hideLink }));
-// Programs may write to the clipboard, but not read it (see queries.js).
-terminal.loadAddon(new ClipboardAddon(undefined, {
-  readText: () => "",
-  // Not awaited: the browser may ask the user first, and output must continue meanwhile.
-  writeText: (_, text) => { copy(text); },
-}));
-terminal.open(container);
-followTheme((theme) => {
-  terminal.options.theme = theme;
-  container.style.background = theme.background;
-});
+const activePane = () => panes.get(layout.active);
+const nameOf = (id) => names.get(id) ?? "shell";
+const newId = () => mark + randomId().slice(mark.length);
 
-let session = null;
-let lastReattach = 0;
-let id = new URLSearchParams(location.search).get("terminal");
-// The size that fits this window. The terminal itself has the size of the active viewer's window.
-let windowSize = { columns: 80, rows: 24 };
-// Whether this is the active viewer, and whether output is a replay; both for the output that xterm.js is drawing.
-let isActive = false;
-let isReplay = false;
-muteQueries(terminal, () => isReplay || !isActive);
+const paneEvents = {
+  changed: showBar,
+  attached() {
+    prepareMove();
+    updateList();
+  },
+  exited: ({ id }) => closePane(id),
+  renew: ({ id: old }) => panes.has(old) && openNew((id) => {
+    layout.replace(old, id);
+    forget(old);
+  }),
+  hint(text) {
+    hint = text;
+    showBar();
+  },
+};
 
-function showState(state, text, why = "") {
-  root.dataset.state = state;
-  root.dataset.why = why;
-  status.textContent = text;
-  status.title = text;
-  status.parentElement.dataset.status = TONES[state];
-  continueButton.hidden = state !== "ended";
-  continueButton.textContent = { signed_out: "Sign in again", space_stopped: "Start space" }[why] ?? "New terminal";
+function addPane(terminal) {
+  const pane = new Pane(space, terminal, paneEvents);
+  panes.set(pane.id, pane);
+  pane.screen.element.addEventListener("focusin", () => pane.id !== layout.active && select(pane.id));
+  // By then the pane is in its place, so that a new shell starts with the right size.
+  queueMicrotask(() => {
+    pane.connect();
+    if (terminal.unsent) pane.session.adopt(terminal.unsent);
+  });
+  return pane;
 }
 
-// Calls `action` once all earlier output has been drawn.
-function afterDrawing(action) {
-  terminal.write("", action);
+function forget(id) {
+  layout.remove(id);
+  panes.get(id)?.dispose();
+  panes.delete(id);
+  names.delete(id);
 }
 
-function connect(create) {
-  showState("connecting", "connecting");
-  session?.close();
-  session = new Session(space, id, create, windowSize, {
-    attached(place) {
-      history.replaceState(null, "", terminalAddress(id));
-      afterDrawing(() => {
-        isActive = place.active;
-        resizeTo(place.size);
-      });
-      showState("connected", "connected");
-      if (document.activeElement === document.body) terminal.focus();
-    },
-    snapshot: () => afterDrawing(() => terminal.reset()),
-    output(bytes, replayed, done) {
-      afterDrawing(() => { isReplay = replayed; });
-      terminal.write(bytes, done);
-    },
-    size: (size) => afterDrawing(() => resizeTo(size)),
-    active: (value) => afterDrawing(() => { isActive = value; }),
-    isVisible: () => !document.hidden,
-    lost(opened, why) {
-      const reason = { server_draining: "its server is stopping, ", unreachable: "the space is unreachable, " }[why] ?? "";
-      showState("lost", `${reason}reconnecting`, why ?? "");
-      if (!opened) checkAccess();
-    },
-    closed(closed) {
-      session = null;
-      if (closed.reason === "access_lost") checkAccess(closed);
-      else showEnd(describeEnd(closed), closed.reason);
-    },
+// Closes the pane of an ended terminal. The last pane stays, and the keyboard passes only to a pane that is already open.
+function closePane(id) {
+  if (!panes.has(id) || panes.size === 1) return;
+  const wasShown = layout.shown.includes(id);
+  forget(id);
+  if (!activePane()) layout.select([...panes.keys()].at(-1));
+  if (wasShown) select(layout.active);
+  else showBar();
+}
+
+// Opens a new terminal. `place(id)` puts it into the layout.
+function openNew(place) {
+  place(addPane({ id: newId(), isNew: true }).id);
+  select(layout.active);
+}
+
+// Shows a terminal, and gives it the keyboard.
+function select(id) {
+  layout.select(id);
+  closeFindBar();
+  showPanes();
+  activePane().screen.terminal.focus();
+  document.querySelector("#tabs [aria-current]").scrollIntoView({ inline: "nearest" });
+  for (const storage of [sessionStorage, localStorage]) storage.setItem(layoutKey, JSON.stringify(layout));
+}
+
+function showPanes() {
+  const shown = layout.shown.map((id) => panes.get(id) ?? addPane({ id }));
+  const elements = shown.map((pane) => pane.screen.element);
+  for (const child of [...container.children]) if (!elements.includes(child)) child.remove();
+  elements.forEach((element, index) => {
+    element.classList.toggle("active", shown[index] === activePane());
+    if (!element.isConnected) container.insertBefore(element, container.children[index] ?? null);
+  });
+  for (const pane of shown) pane.fit();
+  showBar();
+}
+
+function showBar() {
+  const pane = activePane();
+  if (!pane) return;
+  showState(pane, hint);
+  showTabs(layout, panes, nameOf);
+  for (const { id, screen } of panes.values()) screen.element.ariaLabel = `Terminal: ${nameOf(id)}`;
+  const { cols, rows, options } = pane.screen.terminal;
+  document.querySelector("#size").textContent = `${nameOf(pane.id)}, ${cols} × ${rows}`;
+  document.querySelector("#reader").ariaPressed = String(options.screenReaderMode);
+  document.title = pane.title ? `${pane.title} · ${pageTitle}` : pageTitle;
+  const address = terminalAddress(pane.id, pane.isNew);
+  if (address !== location.pathname + location.search) history.replaceState(null, "", address);
+  watchConnection(pane.state === "lost");
+}
+
+function watchConnection(isLost) {
+  if (!isLost) clearInterval(moveTimer);
+  moveTimer = isLost ? moveTimer ?? setInterval(moveOn, MOVE_DELAY) : null;
+}
+
+// Adds tabs for terminals that were opened elsewhere, and removes those of terminals that no longer exist.
+async function updateList() {
+  const request = ++listRequests;
+  // The status of the pane reports failures.
+  const running = await listTerminals(space).catch(() => null);
+  if (!running || request !== listRequests) return;
+  const isGone = (id) => !panes.has(id) || ["unknown_terminal", "space_stopped"].includes(panes.get(id).why);
+  layout.all.filter((id) => id !== layout.active && isGone(id) && !running.some((one) => one.id === id)).forEach(forget);
+  for (const { id, name, size } of running) {
+    names.set(id, name);
+    layout.add(id);
+    if (markOf(id) === mark && !panes.has(id) && panes.size < MAX_EAGER_PANES) addPane({ id, size });
+  }
+  showPanes();
+}
+
+const commands = {
+  newTab: () => openNew((id) => layout.select(id)),
+  split() {
+    if (layout.shown.length < MAX_PANES) openNew((id) => layout.split(id));
+    else announce(`A tab holds ${MAX_PANES} terminals. Alt T opens another tab.`);
+  },
+  selectTab(index) {
+    layout.selectTab(index);
+    select(layout.active);
+  },
+  find: () => openFindBar(activePane().screen.terminal),
+  // Without this, keyboard users could not leave the terminal.
+  leave: () => document.querySelector(".termbar a").focus(),
+  list: terminalList(space, () => layout.active, updateList),
+  rename: () => askForName(space, layout.active, nameOf(layout.active), updateList),
+  shortcuts: () => document.querySelector("#shortcuts").showModal(),
+  again: () => activePane().continueAfterEnd(),
+  reader() {
+    const on = !activePane().screen.terminal.options.screenReaderMode;
+    for (const { screen } of panes.values()) screen.terminal.options.screenReaderMode = on;
+    localStorage.setItem(SCREEN_READER_KEY, on ? "on" : "off");
+    showBar();
+  },
+  end() {
+    const { id } = activePane();
+    endTerminal(space, id).then(() => closePane(id), (error) => showProblem(error.message));
+  },
+};
+
+function onClick(event) {
+  const control = event.target.closest("[data-command], [data-opens]");
+  if (!control || event.ctrlKey || event.metaKey || event.shiftKey) return;
+  event.preventDefault();
+  control.closest("[popover]")?.hidePopover();
+  control.closest("dialog")?.close();
+  // A dialog returns the focus to where it was.
+  activePane().screen.terminal.focus();
+  // A double click must not open two shells.
+  if (event.detail > 1) return;
+  if (control.dataset.opens) select(control.dataset.opens);
+  else commands[control.dataset.command]();
+}
+
+// After a change of networks, or after the window was hidden for a while, a connection may be dead although it looks
+// open. Connecting again is cheap and loses nothing.
+function reconnectWhenNeeded() {
+  let hiddenSince = null;
+  addEventListener("online", () => panes.forEach((pane) => pane.session?.reconnect()));
+  document.addEventListener("visibilitychange", () => {
+    const wasHiddenLong = hiddenSince !== null && Date.now() - hiddenSince > MAX_HIDDEN;
+    hiddenSince = document.hidden ? Date.now() : null;
+    if (document.hidden) return;
+    for (const pane of panes.values()) {
+      pane.resume();
+      if (wasHiddenLong || pane.state === "lost") pane.session?.reconnect();
+      else pane.session?.catchUp();
+    }
   });
 }
 
-// Shows the end of the terminal in the status bar, and on the screen what Enter does now.
-function showEnd(text, why) {
-  if (root.dataset.state === "ended") return;
-  session?.close();
-  session = null;
-  const next = {
-    space_stopped: "Press Enter to start the space and open a new terminal",
-    signed_out: "Press Enter to sign in again and continue",
-  }[why] ?? "Press Enter to open a new terminal";
-  afterDrawing(() => printNotice(`${text}. ${next}.`));
-  showState("ended", text, why);
+// Input that no server has acknowledged moves with the page to another server.
+function carryUnsentInput() {
+  const arrived = JSON.parse(sessionStorage.getItem(UNSENT_KEY));
+  sessionStorage.removeItem(UNSENT_KEY);
+  if (arrived?.layoutKey === layoutKey) arrived.terminals.forEach(addPane);
+  addEventListener("knot:leaving", ({ detail }) => {
+    const all = [...panes.values()].map(({ id, isNew, session }) => ({ id, isNew, unsent: session?.unsent() }));
+    detail[UNSENT_KEY] = JSON.stringify({ layoutKey, terminals: all.filter(({ unsent }) => unsent) });
+  });
 }
 
-// After the end, does what the notice offers: signs in again and returns to this terminal, or opens a new one, after
-// starting the space if necessary.
-function continueAfterEnd() {
-  if (root.dataset.why === "signed_out") redirectToSignIn();
-  else if (root.dataset.why === "space_stopped") startSpace();
-  else openTerminal();
-}
-
-// Starts the space, then opens a new terminal.
-async function startSpace() {
-  showState("connecting", "starting the space");
-  try {
-    await ensureRunning(space, (observed) => showState("connecting", `starting the space: ${observed}`));
-    openTerminal();
-  } catch (error) {
-    showEnd(error.message, error.status === 401 ? "signed_out" : "space_stopped");
+async function terminalToOpen() {
+  if (requested || query.has("new")) return { id: requested ?? newId(), isNew: query.has("new") };
+  for (;;) {
+    const chosen = await chooseTerminal(space, layout.active, first).catch(() => null);
+    if (chosen) return chosen;
+    showState({ state: "lost", text: "the space is unreachable, reconnecting", why: "unreachable" });
+    watchConnection(true);
+    await new Promise((resolve) => setTimeout(resolve, MOVE_DELAY));
   }
 }
 
-// Opens a new terminal in this window.
-function openTerminal() {
-  id = randomId();
-  connect({ name: "", command: [], environment: { TERM: "xterm-256color", COLORTERM: "truecolor" }, directory: null });
-}
-
-// Explanations of common signals.
-const SIGNALS = {
-  1: " (hung up)", 2: " (interrupted)", 6: " (aborted)", 9: " (killed)", 11: " (segmentation fault)", 15: " (terminated)",
-};
-
-function describeEnd({ reason, detail, exit }) {
-  if (exit?.signal !== undefined) return `ended by signal ${exit.signal}${SIGNALS[exit.signal] ?? ""}`;
-  if (exit) return `ended with status ${exit.code}`;
-  return { space_stopped: "the space has stopped", unknown_terminal: "this terminal no longer exists" }[reason] ?? detail;
-}
-
-// Finds out why the connection failed. A WebSocket gives no reason when the server rejects it, but a plain request does.
-// `closed` is the server's last message, if there was one.
-async function checkAccess(closed = null) {
-  try {
-    await call("GET", `/api/v1/spaces/${encodeURIComponent(space)}`);
-    // The user may have signed in again in another window. Reattach only once, or this could loop forever.
-    if (closed && Date.now() - lastReattach > REATTACH_INTERVAL) reattach();
-    else if (closed) showEnd(closed.detail, closed.reason);
-    lastReattach = Date.now();
-  } catch (error) {
-    if (error.status === 401) showEnd("you were signed out", "signed_out");
-    else if (error.status === 403 || error.status === 404) showEnd(error.message, "access_lost");
-    else if (closed) showEnd(closed.detail, closed.reason);
-  }
-}
-
-// Attaches to the same terminal again and redraws it completely.
-function reattach() {
-  afterDrawing(() => terminal.reset());
-  connect(null);
-}
-
-// Reattaches after a sign-out if the user has signed in again in another window.
-async function resume() {
-  if (root.dataset.why !== "signed_out" || !id) return;
-  try {
-    await call("GET", `/api/v1/spaces/${encodeURIComponent(space)}`);
-    if (root.dataset.why === "signed_out") reattach();
-  } catch {
-    // Still signed out.
-  }
-}
-
-function resizeTo({ columns, rows }) {
-  if (terminal.cols !== columns || terminal.rows !== rows) terminal.resize(columns, rows);
-}
-
-// Adapts the terminal to the size of the window.
-function fitToWindow() {
-  const size = fit.proposeDimensions();
-  if (!size || Number.isNaN(size.cols) || (size.cols === windowSize.columns && size.rows === windowSize.rows)) return;
-  windowSize = { columns: size.cols, rows: size.rows };
-  resizeTo(windowSize);
-  session?.resize(windowSize);
-}
-
-// Resets what a program may have left switched on when it was cut off: the alternate screen (1047 instead of 1049, which
-// would also move the cursor), mouse reports, bracketed paste, focus reports, a hidden cursor, margins, colours, a link.
-const RESET_MODES = "\x1b[?1047;1000;1002;1003;1004;1006;2004l\x1b[?25h\x1b[!p\x1b[0m\x1b]8;;\x07\x1b]104\x07\x1b]110\x07\x1b]111\x07\x1b]112\x07";
-
-// Prints a dimmed line from knot on the screen.
-function printNotice(text) {
-  terminal.write(`${RESET_MODES}\r\n\x1b[2m── ${text} ──\x1b[0m\r\n`);
-}
-
-// Uses WebGL for drawing if it is available. Without it, or when the browser takes the context back, xterm.js draws with
-// DOM elements, which is slower but complete. `?renderer=dom` forces that.
-async function enableWebGl() {
-  if (new URLSearchParams(location.search).get("renderer") === "dom") return;
-  try {
-    const { WebglAddon } = await import("./addon-webgl.mjs");
-    const webgl = new WebglAddon();
-    webgl.onContextLoss(() => webgl.dispose());
-    terminal.loadAddon(webgl);
-  } catch (error) {
-    console.info("WebGL is not available, drawing without it:", error.message);
-  }
-}
-
-terminal.onData((text) => {
-  const input = applyControlKey(text);
-  if (session) session.input(input);
-  else if (root.dataset.state === "ended" && input === "\r") continueAfterEnd();
-});
-terminal.onBinary((text) => session?.binaryInput(text));
-terminal.onResize(() => {
-  document.querySelector("#size").textContent = `${terminal.cols} × ${terminal.rows}`;
-});
-terminal.onTitleChange((title) => {
-  document.title = title ? `${title} · knot terminal` : "knot terminal";
-});
-
-const openFindBar = findBar(terminal);
-const openList = terminalList(space, () => id);
-document.querySelector("#list").addEventListener("click", openList);
-document.querySelector("#search").addEventListener("click", openFindBar);
-for (const link of document.querySelectorAll("[data-new]")) link.href = terminalAddress(null);
-
-// Keys for the page instead of the program.
-terminal.attachCustomKeyEventHandler((event) => {
-  const control = event.ctrlKey && !event.altKey && !event.metaKey;
-  // Without this key, keyboard users could not leave the terminal.
-  if (control && event.key === "F6") {
-    if (event.type === "keydown") document.querySelector(".termbar a").focus();
-    return false;
-  }
-  if (control && event.shiftKey && event.code === "KeyC" && terminal.hasSelection()) {
-    if (event.type === "keydown") copy(terminal.getSelection());
-    event.preventDefault();
-    return false;
-  }
-  if (control && event.shiftKey && event.code === "KeyF") {
-    if (event.type === "keydown") openFindBar();
-    event.preventDefault();
-    return false;
-  }
-  // The browser pastes. xterm.js would send the control character.
-  if (control && event.shiftKey && event.code === "KeyV") return false;
-  return true;
-});
-
-async function copy(text) {
-  if (await copyText(text) || root.dataset.state !== "connected") return;
-  status.textContent = "connected; the browser does not allow this page to write to the clipboard";
-}
-
-// Opens a link in a new window, which gets no access to this one.
-function openLink(_, address) {
-  window.open(address, "_blank", "noopener,noreferrer");
-}
-
-function showLink(_, address) {
-  status.textContent = address;
-}
-
-function hideLink() {
-  status.textContent = status.title;
-}
-
-// The row of keys for touch screens. It must not take the focus, or the on-screen keyboard would close.
-const controlButton = document.querySelector('[data-sticky="control"]');
-document.querySelector("#keys").addEventListener("pointerdown", (event) => event.preventDefault());
-document.querySelector("#keys").addEventListener("click", (event) => {
-  const { key, arrow, sticky } = event.target.dataset;
-  if (sticky) controlButton.ariaPressed = String(controlButton.ariaPressed !== "true");
-  else if (key) terminal.input(key);
-  else if (arrow) terminal.input(`\x1b${terminal.modes.applicationCursorKeysMode ? "O" : "["}${arrow}`);
-  terminal.focus();
-});
-
-// If the Ctrl button is pressed, releases it and returns the control character for `text`.
-function applyControlKey(text) {
-  if (controlButton.ariaPressed !== "true" || text.length !== 1) return text;
-  controlButton.ariaPressed = "false";
-  return String.fromCharCode(text.toUpperCase().charCodeAt(0) & 0x1f);
-}
-
-continueButton.addEventListener("click", () => {
-  continueAfterEnd();
-  terminal.focus();
-});
-
-function showReaderMode() {
-  readerButton.ariaPressed = String(terminal.options.screenReaderMode);
-  readerButton.querySelector("small").textContent = terminal.options.screenReaderMode ? "on" : "off";
-}
-readerButton.addEventListener("click", () => {
-  terminal.options.screenReaderMode = !terminal.options.screenReaderMode;
-  localStorage.setItem(SCREEN_READER_KEY, terminal.options.screenReaderMode ? "on" : "off");
-  showReaderMode();
-  readerButton.closest("[popover]").hidePopover();
-  terminal.focus();
-});
-
-// After a change of networks, or after the window was hidden for a while, the connection may be dead although it looks
-// open. Connecting again is cheap and loses nothing.
-let hiddenSince = null;
-addEventListener("online", () => session?.reconnect());
-document.addEventListener("visibilitychange", () => {
-  const wasHiddenLong = hiddenSince !== null && Date.now() - hiddenSince > MAX_HIDDEN;
-  hiddenSince = document.hidden ? Date.now() : null;
-  if (document.hidden) return;
-  resume();
-  if (wasHiddenLong || root.dataset.state === "lost") session?.reconnect();
-  else session?.catchUp();
-});
-
-showReaderMode();
-await enableWebGl();
-fitToWindow();
-new ResizeObserver(() => requestAnimationFrame(fitToWindow)).observe(container);
-if (id) connect(null);
-else openTerminal();
+prepareMove();
+const [opening] = await Promise.all([terminalToOpen(), fontLoaded]);
+// None of the user's earlier terminals is left.
+if (opening.isNew && !query.has("new")) layout.all.forEach(forget);
+carryUnsentInput();
+if (!panes.has(opening.id)) addPane(opening);
+select(opening.id);
+updateList();
+listenToShortcuts(commands);
+listenToKeyRow(() => activePane().screen.terminal);
+reconnectWhenNeeded();
+addEventListener("click", onClick);
+addEventListener("resize", showBar);
+setInterval(() => document.hidden || activePane().state !== "connected" || updateList(), LIST_INTERVAL);

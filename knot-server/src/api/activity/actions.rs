@@ -133,7 +133,9 @@ const PROVIDER_ACTIONS: &[(&str, &str)] = &[
 /// lists.
 pub(super) fn name(method: &str, route: &str) -> String {
     match (method, route) {
-        ("GET", "/sign-in/link" | "/sign-in/callback") => return "sign-in".to_owned(),
+        ("GET", "/sign-in/link" | "/sign-in/callback") | ("POST", "/failover") => {
+            return "sign-in".to_owned();
+        }
         ("GET", "/spaces/{space}/backups/{backup}") => return "open-backup".to_owned(),
         ("GET", "/ports/enter") => return "open-port".to_owned(),
         _ => {}

@@ -1,4 +1,4 @@
-//! Pages about the cluster: its servers, and the variables that templates use.
+//! The page of variables, and the static files of other servers.
 
 use std::collections::BTreeSet;
 
@@ -15,18 +15,9 @@ use crate::{
         App,
         permissions::{self, Action},
     },
-    api::{causality::recent, variables as api_variables},
-    pages::{ServersPage, VariableRow, VariablesPage, asset_set, foreign_asset, html},
+    api::{caller::QueryParams, causality::recent, variables as api_variables},
+    pages::{Listing, ListingQuery, VariableRow, VariablesPage, asset_set, foreign_asset, html},
 };
-
-pub(super) async fn servers(State(app): State<App>, visitor: Visitor) -> Response {
-    let may_manage = permissions::check(&visitor.caller, Action::InviteServer).is_ok();
-    html(&ServersPage {
-        chrome: visitor.chrome,
-        overview: app.cluster.overview(&app.replica),
-        may_manage,
-    })
-}
 
 /// Fetches a static file from a peer if its address is that of another release. Behind a load
 /// balancer, a page and its files come from different servers.
@@ -45,11 +36,15 @@ pub(super) async fn asset_of_other_release(
     next.run(request).await
 }
 
-pub(super) async fn variables(State(app): State<App>, visitor: Visitor) -> Response {
+pub(super) async fn variables(
+    State(app): State<App>,
+    visitor: Visitor,
+    QueryParams(query): QueryParams<ListingQuery>,
+) -> Response {
     if let Err(problem) = permissions::check(&visitor.caller, Action::Variables) {
         return visitor.show_problem(problem);
     }
-    let variables = api_variables::all(&app)
+    let mut variables = api_variables::all(&app)
         .into_iter()
         .map(|variable| VariableRow {
             id: variable.id,
@@ -60,10 +55,11 @@ pub(super) async fn variables(State(app): State<App>, visitor: Visitor) -> Respo
             conflicts: variable.conflicts.into_iter().map(conflict).collect(),
         })
         .collect();
+    let listing = Listing::select(&query, &mut variables);
     let zones: BTreeSet<_> =
         app.replica.list::<Server>().into_iter().map(|server| server.zone.clone()).collect();
     let zones = zones.into_iter().filter(|zone| !zone.is_empty()).collect();
-    let page = html(&VariablesPage { chrome: visitor.chrome, variables, zones });
+    let page = html(&VariablesPage { chrome: visitor.chrome, variables, listing, zones });
     let token = recent::<Variable>(&app.replica, |_| true);
     visitor.caller.answer(page, &token).into_response()
 }

@@ -1,4 +1,4 @@
-//! The list of spaces, and the terminal page.
+//! The list of spaces.
 
 mod select;
 
@@ -16,14 +16,8 @@ use crate::{
         lookup::user_name,
         permissions::{self, Permission},
     },
-    api::{
-        caller::{PathParam, QueryParams},
-        causality::recent,
-        events::feed::Feed,
-        types,
-    },
-    notifications::banner,
-    pages::{SpaceQuery, SpacesPage, TerminalPage, html},
+    api::{caller::QueryParams, causality::recent, events::feed::Feed, types},
+    pages::{SpaceQuery, SpacesPage, html},
 };
 
 /// The header in which an open page names its rows when it refreshes.
@@ -71,22 +65,4 @@ fn offers(app: &App, lookup: &Lookup<'_>, caller: &Caller) -> Vec<types::Offer> 
     let mut offers: Vec<_> = offers.collect();
     offers.sort_by(|a, b| (&a.name, &a.space).cmp(&(&b.name, &b.space)));
     offers
-}
-
-pub(super) async fn terminal(
-    State(app): State<App>,
-    visitor: Visitor,
-    PathParam(key): PathParam,
-) -> Response {
-    let lookup = Lookup::new(&app);
-    match lookup.find_to_enter(&visitor.caller, &key) {
-        Ok(space) => TerminalPage {
-            id: space.id().to_string(),
-            name: lookup.space_name(&space),
-            server: app.name.clone(),
-            banner: banner(&app.replica),
-        }
-        .into_response(),
-        Err(problem) => visitor.show_problem(problem),
-    }
 }

@@ -5,33 +5,38 @@ use axum::{
     response::{IntoResponse as _, Response},
 };
 use knot_core::{
-    model::{Group, Provider, Role, Template, Token, User},
+    clock::Timestamp,
+    model::{Group, Provider, ProviderTrust, Role, SignIns, Template, Token, User},
     replica::{CausalityToken, Doc, Replica},
 };
 
 use super::Visitor;
 use crate::{
     access::{
-        App, Caller,
+        App, Caller, Problem,
         lookup::{find_user, template_names},
         permissions::{self, Action, Permission, Permissions},
         rights,
         users::DEFAULT_ROLE,
     },
     api::{
-        caller::PathParam,
+        caller::{PathParam, QueryParams},
         causality::recent,
         groups as api_groups, limits, providers as api_providers, roles as api_roles,
         sign_in::openid,
         users::{credentials, to_api},
     },
     pages::{
-        GroupRow, GroupsPage, ProvidersPage, RoleChoice, RoleRow, RolesPage, UserPage, UserRow,
-        UsersPage, html,
+        GroupPage, GroupRow, GroupsPage, Listing, ListingQuery, ProvidersPage, RoleChoice, RoleRow,
+        RolesPage, SignInProtection, UserCounts, UserPage, UserRow, UsersPage, html,
     },
 };
 
-pub(super) async fn users(State(app): State<App>, visitor: Visitor) -> Response {
+pub(super) async fn users(
+    State(app): State<App>,
+    visitor: Visitor,
+    QueryParams(query): QueryParams<ListingQuery>,
+) -> Response {
     if let Err(problem) = permissions::check(&visitor.caller, Action::Users) {
         return visitor.show_problem(problem);
     }
@@ -41,6 +46,8 @@ pub(super) async fn users(State(app): State<App>, visitor: Visitor) -> Response 
     rows.sort_by(|a, b| (&a.name, &a.id).cmp(&(&b.name, &b.id)));
     let page = html(&UsersPage {
         chrome,
+        listing: Listing::select(&query, &mut rows),
+        counts: counts(&app),
         users: rows,
         roles: roles_to_give(&app, &caller, &[DEFAULT_ROLE.to_owned()]),
         groups: group_names(&app, &caller),
@@ -52,6 +59,7 @@ fn user_row(app: &App, user: &Doc<User>) -> UserRow {
     let shown = to_api(app, user);
     let mut contact = vec![user.display_name.as_str(), user.email.as_str()];
     contact.retain(|part| !part.is_empty());
+    let records = app.replica.all_records::<SignIns>(user.id()).into_iter();
     UserRow {
         id: shown.id,
         name: shown.name,
@@ -62,6 +70,29 @@ fn user_row(app: &App, user: &Doc<User>) -> UserRow {
         has_password: user.password().is_some(),
         provider: shown.provider,
         contact: contact.join(", "),
+        protection: protection(app, user),
+        last_sign_in: records.flat_map(|(_, one)| one.sessions).map(|one| one.started).max(),
+    }
+}
+
+fn protection(app: &App, user: &User) -> SignInProtection {
+    let provider = user.provider.and_then(|provider| app.replica.get(provider));
+    if user.valid_passkeys().any(|(_, key)| !key.restriction.has_expired(Timestamp::now())) {
+        SignInProtection::Passkey
+    } else if user.totp_secret().is_some() {
+        SignInProtection::Authenticator
+    } else if provider.is_some_and(|one| one.trusted_with.contains(&ProviderTrust::SecondFactor)) {
+        SignInProtection::Provider
+    } else {
+        SignInProtection::None
+    }
+}
+
+fn counts(app: &App) -> UserCounts {
+    UserCounts {
+        users: app.replica.list::<User>().len(),
+        groups: app.replica.list::<Group>().len(),
+        roles: api_roles::all(app).len(),
     }
 }
 
@@ -129,27 +160,55 @@ pub(super) async fn user(
     caller.answer(page, &token).into_response()
 }
 
-pub(super) async fn groups(State(app): State<App>, visitor: Visitor) -> Response {
+pub(super) async fn groups(
+    State(app): State<App>,
+    visitor: Visitor,
+    QueryParams(query): QueryParams<ListingQuery>,
+) -> Response {
     if let Err(problem) = permissions::check(&visitor.caller, Action::Users) {
         return visitor.show_problem(problem);
     }
     let Visitor { caller, chrome } = visitor;
-    let groups = api_groups::all(&app, &caller)
-        .into_iter()
-        .map(|group| GroupRow {
-            templates: restricted_to(&app, &group.name),
-            name: group.name,
-            description: group.description,
-            members: group.members,
-            roles: group.roles,
-            provider: group.provider,
-        })
-        .collect();
-    let roles = roles_to_give(&app, &caller, &[]).into_iter().map(|role| role.name).collect();
-    let page = html(&GroupsPage { chrome, groups, roles });
+    let groups = api_groups::all(&app, &caller).into_iter();
+    let mut groups = groups.map(|group| group_row(&app, group)).collect();
+    let listing = Listing::select(&query, &mut groups);
+    let page = html(&GroupsPage { chrome, groups, listing, counts: counts(&app) });
     let mut token = recent_changes(&app.replica);
     token.extend(&recent::<Template>(&app.replica, |_| true));
     caller.answer(page, &token).into_response()
+}
+
+pub(super) async fn group(
+    State(app): State<App>,
+    visitor: Visitor,
+    PathParam(name): PathParam,
+    QueryParams(query): QueryParams<ListingQuery>,
+) -> Response {
+    let found = permissions::check(&visitor.caller, Action::Users).and_then(|()| {
+        let mut groups = api_groups::all(&app, &visitor.caller).into_iter();
+        groups.find(|group| group.name == name).ok_or_else(|| Problem::not_found("group", &name))
+    });
+    let mut group = match found {
+        Ok(group) => group_row(&app, group),
+        Err(problem) => return visitor.show_problem(problem),
+    };
+    let Visitor { caller, chrome } = visitor;
+    let listing = Listing::select(&query, &mut group.members);
+    let roles = roles_to_give(&app, &caller, &group.roles).into_iter();
+    let roles = roles.filter(|role| !role.chosen).map(|role| role.name).collect();
+    let page = html(&GroupPage { chrome, group, listing, roles });
+    caller.answer(page, &recent_changes(&app.replica)).into_response()
+}
+
+fn group_row(app: &App, group: knot_api::Group) -> GroupRow {
+    GroupRow {
+        templates: restricted_to(app, &group.name),
+        name: group.name,
+        description: group.description,
+        members: group.members,
+        roles: group.roles,
+        provider: group.provider,
+    }
 }
 
 /// Returns the templates that are restricted to a group, as id and name, by name.
@@ -191,7 +250,12 @@ pub(super) async fn roles(State(app): State<App>, visitor: Visitor) -> Response 
         }
     });
     let grantable = caller.permissions.iter().map(|permission| permission.as_str().to_owned());
-    let page = html(&RolesPage { chrome, roles: rows.collect(), grantable: grantable.collect() });
+    let page = html(&RolesPage {
+        chrome,
+        counts: counts(&app),
+        roles: rows.collect(),
+        grantable: grantable.collect(),
+    });
     caller.answer(page, &recent_changes(&app.replica)).into_response()
 }
 
@@ -202,6 +266,7 @@ pub(super) async fn providers(State(app): State<App>, visitor: Visitor) -> Respo
     let Visitor { caller, chrome } = visitor;
     let page = html(&ProvidersPage {
         chrome,
+        counts: counts(&app),
         providers: api_providers::all(&app),
         roles: api_roles::all(&app).into_iter().map(|role| role.name).collect(),
         redirect_uri: format!("{}{}", app.address(), openid::CALLBACK),

@@ -20,6 +20,7 @@ use crate::{
         permissions::{self, Permission, SpaceAction},
     },
     api::{
+        caller::QueryParams,
         causality::recent,
         types,
         volumes::{
@@ -27,20 +28,25 @@ use crate::{
             show::{all, orphans},
         },
     },
-    pages::{VolumeActions, VolumeLocation, VolumeRow, VolumesPage, html},
+    pages::{Listing, ListingQuery, VolumeActions, VolumeLocation, VolumeRow, VolumesPage, html},
 };
 use knot_spaces::drivers::Platform;
 
-pub(super) async fn page(State(app): State<App>, visitor: Visitor) -> Response {
+pub(super) async fn page(
+    State(app): State<App>,
+    visitor: Visitor,
+    QueryParams(query): QueryParams<ListingQuery>,
+) -> Response {
     let lookup = Lookup::new(&app);
     let Visitor { caller, chrome } = visitor;
     let servers = app.replica.list::<Server>();
-    let (volumes, ids) = all(&app, &lookup, &servers, &caller);
+    let (mut volumes, ids) = all(&app, &lookup, &servers, &caller);
     let token = recent(&app.replica, |id| ids.contains(&id));
     let orphans =
         if caller.may(Permission::ChangeSpaces) { orphans(&app, &servers) } else { Vec::new() };
+    let listing = Listing::select(&query, &mut volumes);
     let volumes = rows(&app, &lookup, &caller, volumes);
-    let page = html(&VolumesPage { chrome, volumes, orphans, places: places(&app) });
+    let page = html(&VolumesPage { chrome, volumes, listing, orphans, places: places(&app) });
     caller.answer(page, &token).into_response()
 }
 

@@ -106,6 +106,8 @@ async fn errors_are_shown_as_pages() {
         ("/variables".to_owned(), StatusCode::FORBIDDEN),
         ("/users".to_owned(), StatusCode::FORBIDDEN),
         ("/groups".to_owned(), StatusCode::FORBIDDEN),
+        ("/groups/any".to_owned(), StatusCode::FORBIDDEN),
+        ("/servers/none".to_owned(), StatusCode::NOT_FOUND),
         ("/roles".to_owned(), StatusCode::FORBIDDEN),
         ("/account".to_owned(), StatusCode::OK),
         ("/volumes".to_owned(), StatusCode::OK),
@@ -116,6 +118,9 @@ async fn errors_are_shown_as_pages() {
     }
     let page = open(&server, "/", Some("anna")).await;
     assert!(!page.text.contains(&space));
+    for (user, sees) in [("root", true), ("anna", false)] {
+        assert_eq!(open(&server, "/servers/alpha", Some(user)).await.text.contains(&space), sees);
+    }
     let page = open(&server, "/templates/rust/spaces", Some("anna")).await;
     assert!(page.text.contains("No spaces yet"));
     let page = open(&server, "/templates/rust/file", Some("anna")).await;

@@ -64,7 +64,7 @@ impl Browser {
         Some(browser)
     }
 
-    async fn call(&mut self, method: &str, parameters: Value) -> Value {
+    pub(crate) async fn call(&mut self, method: &str, parameters: Value) -> Value {
         let response = timeout(TIMEOUT, self.attempt(method, parameters)).await;
         let response = response.unwrap_or_else(|_| panic!("{method}: no response"));
         response.unwrap_or_else(|error| panic!("{method}: {error}"))

@@ -122,7 +122,7 @@ async fn the_terminal_page_can_search_list_rename_join_and_end_terminals() {
     browser.click("[data-find='close']").await;
 
     // A second terminal, and a list of both.
-    browser.open(&format!("{page_url}?renderer=dom")).await;
+    browser.open(&format!("{page_url}?renderer=dom&new")).await;
     browser.until(CONNECTED).await;
     browser
         .until(&format!(

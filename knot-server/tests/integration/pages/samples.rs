@@ -10,9 +10,10 @@ use knot_api::{
 };
 use knot_server::health::{Contact, Overview, ServerOverview};
 use knot_server::pages::{
-    Allowed, BackupsTab, ChosenTemplate, Chrome, Conflict, ConflictingValue, ErrorPage, Gauge,
-    LocalPath, NewSpacePage, ParameterField, RunningSpace, ServerChoice, ServersPage, SignInPage,
-    Tab, TerminalPage, VariableRow, VariablesPage, Viewer, VolumeLocation, VolumesPage,
+    Allowed, ArrivalPage, BackupsTab, ChosenTemplate, Chrome, Conflict, ConflictingValue,
+    ErrorPage, Gauge, Listing, LocalPath, NewSpacePage, ParameterField, RunningSpace, ServerChoice,
+    ServersPage, SignInPage, Tab, TerminalPage, VariableRow, VariablesPage, Viewer, VolumeLocation,
+    VolumesPage,
 };
 
 use spaces::{choice, details, volumes};
@@ -121,7 +122,12 @@ pub(crate) fn variables() -> String {
     };
     let secret = VariableRow { value: None, ..plain.clone() };
     let zones = vec![HOSTILE.to_owned()];
-    let page = VariablesPage { chrome: chrome(), variables: vec![plain, secret], zones };
+    let page = VariablesPage {
+        chrome: chrome(),
+        variables: vec![plain, secret],
+        listing: Listing::default(),
+        zones,
+    };
     rendered(&page)
 }
 
@@ -151,6 +157,7 @@ pub(crate) fn every_page() -> Vec<String> {
     let volumes = VolumesPage {
         chrome: chrome(),
         volumes: volumes(),
+        listing: Listing::default(),
         orphans: vec![orphan],
         places: vec![VolumeLocation { server_id, server, platform }],
     };
@@ -159,6 +166,9 @@ pub(crate) fn every_page() -> Vec<String> {
         id: HOSTILE.to_owned(),
         name: HOSTILE.to_owned(),
         server: "athens-1".to_owned(),
+        others: vec![pair()],
+        apps: vec![pair()],
+        ..TerminalPage::default()
     };
     let mut pages = vec![
         new_space(true),
@@ -168,6 +178,7 @@ pub(crate) fn every_page() -> Vec<String> {
         rendered(&sign_in),
         rendered(&servers),
         rendered(&terminal),
+        arrival(),
         rendered(&ErrorPage::forbidden(chrome(), HOSTILE.to_owned())),
     ];
     pages.extend(spaces::every_page());
@@ -193,6 +204,11 @@ fn space_backups() -> [String; 2] {
         let tab = BackupsTab { list: list.clone(), may_replace: true, directory };
         rendered(&details(Observed::Running, Tab::Backups(tab)))
     })
+}
+
+fn arrival() -> String {
+    let [from, to, storage] = [HOSTILE; 3].map(str::to_owned);
+    rendered(&ArrivalPage { from, to, storage, next: LocalPath::root() })
 }
 
 pub(crate) fn rendered(page: &impl Template) -> String {

@@ -5,9 +5,9 @@ use knot_api::{
     User,
 };
 use knot_server::pages::{
-    AccountPage, ActivityPage, ActivityRow, FieldRow, GroupRow, GroupsPage, InvitationPage,
-    LocalPath, ProvidersPage, QrImage, RoleChoice, RoleRow, RolesPage, SecondFactorPage,
-    SignInCodePage, UserPage, UserRow, UsersPage,
+    AccountPage, ActivityPage, ActivityRow, FieldRow, GroupPage, GroupRow, GroupsPage,
+    InvitationPage, Listing, LocalPath, ProvidersPage, QrImage, RoleChoice, RoleRow, RolesPage,
+    SecondFactorPage, SignInCodePage, UserCounts, UserPage, UserRow, UsersPage,
 };
 
 use super::{HOSTILE, chrome, entrance, pair, rendered};
@@ -82,6 +82,7 @@ fn row() -> UserRow {
         has_password: true,
         provider: Some(text()),
         contact: text(),
+        ..UserRow::default()
     }
 }
 
@@ -103,7 +104,14 @@ pub(crate) fn users() -> UsersPage {
     let enabled = UserRow { disabled: None, ..row() };
     let invited = UserRow { has_password: false, provider: None, ..enabled.clone() };
     let users = vec![row(), enabled, invited];
-    UsersPage { chrome: chrome(), users, roles: roles(), groups: texts() }
+    UsersPage {
+        chrome: chrome(),
+        users,
+        listing: Listing::default(),
+        counts: UserCounts::default(),
+        roles: roles(),
+        groups: texts(),
+    }
 }
 
 pub(crate) fn account() -> AccountPage {
@@ -147,7 +155,12 @@ pub(crate) fn role(name: &str, permissions: &[&str]) -> RoleRow {
 }
 
 pub(crate) fn roles_page(roles: Vec<RoleRow>) -> RolesPage {
-    RolesPage { chrome: chrome(), roles, grantable: vec!["users".to_owned(), text()] }
+    RolesPage {
+        chrome: chrome(),
+        counts: UserCounts::default(),
+        roles,
+        grantable: vec!["users".to_owned(), text()],
+    }
 }
 
 fn providers() -> ProvidersPage {
@@ -166,6 +179,7 @@ fn providers() -> ProvidersPage {
     };
     ProvidersPage {
         chrome: chrome(),
+        counts: UserCounts::default(),
         providers: vec![provider],
         roles: texts(),
         redirect_uri: text(),
@@ -229,7 +243,18 @@ pub(super) fn every_page() -> Vec<String> {
         rendered(&user()),
         rendered(&UserPage { may_change: false, ..user() }),
         rendered(&UserPage { is_self: true, ..user() }),
-        rendered(&GroupsPage { chrome: chrome(), groups: vec![group], roles: texts() }),
+        rendered(&GroupPage {
+            chrome: chrome(),
+            group: group.clone(),
+            listing: Listing::default(),
+            roles: texts(),
+        }),
+        rendered(&GroupsPage {
+            chrome: chrome(),
+            groups: vec![group],
+            listing: Listing::default(),
+            counts: UserCounts::default(),
+        }),
         rendered(&roles_page(vec![role(HOSTILE, &["users"])])),
     ]
 }
