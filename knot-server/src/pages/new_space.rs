@@ -4,6 +4,9 @@ use askama::Template;
 
 use super::{Chrome, Gauge, ParameterField, ServerChoice};
 
+/// Maximum number of templates in the first group.
+const MOST_USED: usize = 3;
+
 /// `/spaces/new`.
 #[derive(Template)]
 #[template(path = "new_space.html")]
@@ -22,8 +25,9 @@ pub struct NewSpacePage {
 
 impl NewSpacePage {
     /// Returns the class, the heading and the templates of each group.
-    fn groups(&self) -> Vec<(&str, &str, Vec<&TemplateChoice>)> {
-        let (used, others): (Vec<_>, _) = self.templates.iter().partition(|one| one.owned > 0);
+    fn groups(&self) -> Vec<(&str, &str, &[TemplateChoice])> {
+        let count = self.templates.iter().take(MOST_USED).filter(|one| one.owned > 0).count();
+        let (used, others) = self.templates.split_at_checked(count).unwrap_or_default();
         let heading = if used.is_empty() { "Templates" } else { "Other templates" };
         let mut groups = vec![("most", "You use these most", used), ("all", heading, others)];
         groups.retain(|(.., templates)| !templates.is_empty());

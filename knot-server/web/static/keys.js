@@ -1,5 +1,7 @@
 // Keyboard shortcuts. A key, or two after each other, clicks the element that has them in data-key.
 
+import { openPalette } from "./palette.js";
+
 const SETTING = "knot.keys";
 // How long `g` waits for the second key, in milliseconds.
 const SEQUENCE_TIMEOUT = 1_500;
@@ -11,16 +13,6 @@ let previous = null;
 
 enabled.checked = localStorage.getItem(SETTING) !== "off";
 enabled.addEventListener("change", () => localStorage.setItem(SETTING, enabled.checked ? "on" : "off"));
-
-// The dialog opens at once, so that no key is lost while its module loads.
-async function openPalette() {
-  const palette = document.querySelector("#palette");
-  palette.querySelector("input").value = "";
-  palette.showModal();
-  (await import("./palette.js")).search();
-}
-
-for (const button of document.querySelectorAll("[data-palette]")) button.addEventListener("click", openPalette);
 
 document.addEventListener("keydown", (event) => {
   const action = !event.defaultPrevented && actionFor(event);

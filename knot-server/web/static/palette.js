@@ -10,8 +10,14 @@ const selected = () => list.querySelector('[aria-selected="true"]');
 let request = null;
 let loading = null;
 
+export function openPalette() {
+  input.value = "";
+  palette.showModal();
+  search();
+}
+
 // Shows the options for the text in the input.
-export function search() {
+function search() {
   request?.abort();
   const { signal } = (request = new AbortController());
   loading = load(signal).catch(() => {
@@ -49,6 +55,7 @@ function choose(option, { ctrlKey, metaKey }) {
   else location.assign(((ctrlKey || metaKey) && terminal) || href);
 }
 
+for (const button of document.querySelectorAll("[data-palette]")) button.addEventListener("click", openPalette);
 input.addEventListener("input", search);
 input.addEventListener("keydown", async (event) => {
   const step = { ArrowDown: 1, ArrowUp: -1 }[event.key];

@@ -53,7 +53,8 @@ async function fetchPage() {
   const headers = { accept: "text/html", ...(shown && { "knot-shown": shown }) };
   const response = await fetch(href, { headers, signal: AbortSignal.timeout(TIMEOUT) });
   if (response.redirected) throw new Problem({ status: 401 });
-  if (response.status === 404 && document.querySelector("#space")) return location.assign("/");
+  // The space is gone. The promise never settles, so no further refresh interrupts the way to the list.
+  if (response.status === 404 && document.querySelector("#space")) return new Promise(() => location.replace("/"));
   if (!response.ok) return;
   const page = new DOMParser().parseFromString(await response.text(), "text/html");
   if (search !== location.search) return;
@@ -81,6 +82,7 @@ function morph(page, forced) {
 }
 
 function mayMorph(old, next, forced) {
+  if (forced.length === 0 && old.isEqualNode(next)) return false;
   if (old.matches("[data-own], dialog[open], [role=search] input:focus, [form]:focus")) return false;
   if (forced.some((element) => element.contains(old))) return true;
   if (old.ariaBusy === "true") return false;

@@ -71,6 +71,8 @@ impl Listed {
         let template = app.replica.get(doc.template);
         let template = template.as_deref();
         let home = app.replica.get(server_id(doc.placement.server));
+        // By default, a server is a zone of its own.
+        let home = home.filter(|home| home.zone != home.name);
         let is_public = |port: &String| doc.access_to_port(port) == PortAccess::Public;
         SpaceRow {
             view: Arc::clone(view),

@@ -21,6 +21,8 @@ use crate::{
 
 /// The number of minutes in the chart of the CPU.
 const CHART_MINUTES: usize = 60;
+/// How many of the startup script's last lines follow the provisioning log.
+const OUTPUT_LINES: usize = 100;
 /// The number of entries from the activity log.
 const RECENT_ENTRIES: usize = 4;
 
@@ -60,16 +62,24 @@ pub(in crate::api::pages) async fn page(State(app): State<App>, visit: SpaceVisi
 
 /// Returns the start that is requested, is in progress or has failed.
 async fn start(app: &App, SpaceVisit { space, row, .. }: &SpaceVisit) -> Option<StartProgress> {
+    let read = async |kind| {
+        let query = LogQuery { kind, generation: None, follow: false };
+        promptly(diagnostics::log_text(app, space, &query)).await.unwrap_or_default().1
+    };
     let (status, log) = match row.observed {
-        Observed::Created | Observed::Stopped if row.desired == Desired::Running => (None, None),
+        Observed::Created | Observed::Stopped if row.desired == Desired::Running => {
+            Default::default()
+        }
         Observed::Provisioning | Observed::Starting | Observed::Failed => {
-            let query = LogQuery { kind: LogKind::Provision, generation: None, follow: false };
-            let log = promptly(diagnostics::log_text(app, space, &query)).await;
-            (app.replica.record(space.id(), space.placement.server), log.ok())
+            let (provision, output) =
+                tokio::join!(read(LogKind::Provision), read(LogKind::Container));
+            let earlier = output.lines().count().saturating_sub(OUTPUT_LINES);
+            let output: String = output.split_inclusive('\n').skip(earlier).collect();
+            (app.replica.record(space.id(), space.placement.server), provision + &output)
         }
         _ => return None,
     };
-    Some(StartProgress::new(status.as_ref(), Timestamp::now(), log.unwrap_or_default().1))
+    Some(StartProgress::new(status.as_ref(), Timestamp::now(), log))
 }
 
 /// Returns the CPU usage of the last minutes, ending with the current one.

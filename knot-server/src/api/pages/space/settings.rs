@@ -27,6 +27,9 @@ use crate::{
     pages::{Dependency, MoveTargets, ParameterField, ServerChoice, SettingsTab, SharingTab, Tab},
 };
 
+/// Maximum number of spaces that the form offers as further dependencies.
+const MAX_OFFERED: usize = 100;
+
 pub(in crate::api::pages) async fn sharing(State(app): State<App>, visit: SpaceVisit) -> Response {
     let space = &visit.space;
     let named = |user: Id<User>| (user.to_string(), user_name(&app, user));
@@ -97,7 +100,8 @@ fn dependencies(
             chosen: space.depends_on.contains(&other.id()),
         })
         .collect();
-    others.sort_by(|a, b| (&a.name, &a.id).cmp(&(&b.name, &b.id)));
+    others.sort_by(|a, b| (!a.chosen, &a.name, &a.id).cmp(&(!b.chosen, &b.name, &b.id)));
+    others.truncate(space.depends_on.len() + MAX_OFFERED);
     others
 }
 
