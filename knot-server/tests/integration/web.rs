@@ -1,7 +1,9 @@
 //! Tests of the web interface in Chromium.
 
+mod every_page;
 mod failover;
 mod hosts;
+mod spaces;
 mod tables;
 mod templates;
 mod terminal;

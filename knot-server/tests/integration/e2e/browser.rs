@@ -294,5 +294,6 @@ async fn a_space_can_be_created_edited_and_shared_in_the_browser() {
 }
 
 mod actions;
+pub(crate) mod display;
 mod ports;
 mod space;

@@ -1,4 +1,4 @@
-//! User input other than the keyboard: the mouse, the clipboard, passkeys and other windows.
+//! User input other than text: single keys, the mouse, the clipboard, passkeys and other windows.
 
 use std::time::{Duration, Instant};
 
@@ -67,6 +67,39 @@ impl Browser {
         }
         self.mouse("mousePressed", x, y).await;
         self.mouse("mouseReleased", x, y).await;
+    }
+
+    /// Presses keys one after another. Each is named as in `KeyboardEvent.key`, and `^` before it
+    /// holds Ctrl.
+    pub(crate) async fn press_keys(&mut self, keys: &str) {
+        for key in keys.split(' ') {
+            let (key, modifiers) = key.strip_prefix('^').map_or((key, 0), |key| (key, 2));
+            let code = match key {
+                "Tab" => 9,
+                "Escape" => 27,
+                _ => 0,
+            };
+            let event = json!({
+                "type": "rawKeyDown", "key": key, "modifiers": modifiers, "windowsVirtualKeyCode": code,
+            });
+            self.call("Input.dispatchKeyEvent", event).await;
+        }
+    }
+
+    /// Returns the middle of an element.
+    pub(crate) async fn middle(&mut self, selector: &str) -> Value {
+        let area = format!("document.querySelector({selector:?}).getBoundingClientRect()");
+        self.value(&format!("((at) => [at.x + at.width / 2, at.y + at.height / 2])({area})")).await
+    }
+
+    /// Clicks at a point. With a `count` of 2, this is the second click of a double click.
+    pub(crate) async fn click_at(&mut self, point: &Value, count: u32) {
+        for kind in ["mousePressed", "mouseReleased"] {
+            let event = json!({
+                "type": kind, "x": point[0], "y": point[1], "button": "left", "clickCount": count,
+            });
+            self.call("Input.dispatchMouseEvent", event).await;
+        }
     }
 
     async fn mouse(&mut self, kind: &str, x: f64, y: f64) {

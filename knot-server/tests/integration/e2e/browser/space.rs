@@ -1,37 +1,8 @@
 //! Tests of a space's page: its ports, and the logs of its starts.
 
-use serde_json::json;
-
-use super::Browser;
+use super::{Browser, display::TOO_WIDE};
 use crate::e2e::fixture::{DevCluster, knot_server, path};
 use knot_test_support::wait::eventually;
-
-/// JavaScript expression: whether the page is wider than its window.
-const TOO_WIDE: &str =
-    "document.documentElement.scrollWidth > document.documentElement.clientWidth";
-
-impl Browser {
-    /// Sets the width of the window.
-    async fn set_width(&mut self, width: u32) {
-        let metrics =
-            json!({"width": width, "height": 900, "deviceScaleFactor": 1, "mobile": false});
-        self.call("Emulation.setDeviceMetricsOverride", metrics).await;
-        self.call("Emulation.setScrollbarsHidden", json!({"hidden": true})).await;
-    }
-
-    /// Writes a screenshot of the complete page to the directory `KNOT_SCREENSHOTS`, if that is
-    /// set.
-    async fn screenshot(&mut self, name: &str) {
-        let Some(directory) = std::env::var_os("KNOT_SCREENSHOTS") else { return };
-        let options = json!({"format": "png", "captureBeyondViewport": true});
-        let screenshot = self.call("Page.captureScreenshot", options).await;
-        let data = base64::Engine::decode(
-            &base64::engine::general_purpose::STANDARD,
-            screenshot["data"].as_str().unwrap(),
-        );
-        std::fs::write(std::path::Path::new(&directory).join(name), data.unwrap()).unwrap();
-    }
-}
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_spaces_page_shows_its_ports_and_the_logs_of_earlier_starts() {

@@ -1,0 +1,143 @@
+//! What every page must do: pass axe-core in both colour schemes and two widths, work with the
+//! keyboard, and keep to its content security policy. Each variant leaves a screenshot.
+
+use std::fs;
+
+use knot_test_support::tools::tool;
+use serde_json::json;
+
+use crate::e2e::{
+    browser::{Browser, display::TOO_WIDE},
+    fixture::{DevCluster, knot_server, path},
+};
+
+/// Collects exceptions, files that do not load, and violations of the policy.
+const WATCH: &str = "globalThis.faults = [];
+    addEventListener('error', (event) => faults.push(event.message ?? event.target.outerHTML), true);
+    addEventListener('unhandledrejection', (event) => faults.push(String(event.reason)));
+    addEventListener('securitypolicyviolation', (event) => faults.push(event.violatedDirective));";
+const AXE: &str =
+    "axe.run({ preload: false, resultTypes: ['violations'] }).then(({ violations }) =>
+    violations.map(({ id, nodes }) => `${id}: ${nodes[0].html}`))";
+const MAX_TAB_STOPS: usize = 80;
+
+/// Returns a cluster with something to show on each page.
+fn cluster() -> DevCluster {
+    let cluster = DevCluster::start(3);
+    for template in [
+        "name: service\nicon: rust\ndescription: Rust with a build cache\nreadme: Run `cargo test`.\n\
+         ports: {web: 8080/http, dns: 53/udp}\nvolumes: {work: /work}\nparameters: {branch: {default: main}}",
+        "name: slow\nicon: go\nstartup_script: echo cloning; exec tail -f /dev/null",
+        "name: broken\nicon: python\nstartup_script: echo no such package; exit 3",
+    ] {
+        cluster.apply(1, &format!("{template}\nplatform: local\n"));
+    }
+    for command in [
+        "space create starting --template slow --start --wait=false",
+        "space create failed --template broken --start --wait=false",
+        "space create stopped --template shell",
+        "space create web --template service --start",
+        "user create anna",
+        "space share web anna",
+        "group create team",
+        "variable set proxy proxy.example",
+    ] {
+        cluster.knot(1, &command.split(' ').collect::<Vec<_>>());
+    }
+    cluster
+}
+
+struct Inspector {
+    browser: Browser,
+    axe: String,
+    findings: Vec<String>,
+}
+
+impl Inspector {
+    async fn start() -> Option<Self> {
+        let axe = fs::read_to_string(tool("node_modules/axe-core/axe.min.js")?).unwrap();
+        let mut browser = Browser::start().await?;
+        browser.call("Page.enable", json!({})).await;
+        browser.call("Page.addScriptToEvaluateOnNewDocument", json!({"source": WATCH})).await;
+        Some(Self { browser, axe, findings: Vec::new() })
+    }
+
+    /// Checks the pages with these paths, which white space separates.
+    async fn visit(&mut self, cluster: &DevCluster, paths: &str) {
+        for path in paths.split_whitespace() {
+            self.browser.open(&format!("{}{path}", cluster.url(1))).await;
+            self.browser.loaded("main").await;
+            let status = "performance.getEntriesByType('navigation')[0].responseStatus";
+            let expected = if path == "/nowhere" { 404 } else { 200 };
+            assert_eq!(self.browser.value(status).await, expected, "{path}");
+            self.check(&format!("page{}", path.replace(['/', '?'], "-"))).await;
+            if !self.tab_reaches_the_end().await {
+                self.findings.push(format!("{path}: too many tab stops, or a trap"));
+            }
+        }
+    }
+
+    async fn check(&mut self, name: &str) {
+        self.browser.value(&self.axe).await;
+        for (width, scheme) in [(390, "light"), (390, "dark"), (1440, "dark"), (1440, "light")] {
+            self.browser.set_width(width).await;
+            self.browser.set_colours(scheme).await;
+            self.browser.screenshot(&format!("{name}.{width}.{scheme}.png")).await;
+            let all =
+                format!("{AXE}.then((all) => all.concat(faults, {TOO_WIDE} ? 'too wide' : []))");
+            for finding in self.browser.value(&all).await.as_array().unwrap() {
+                self.findings.push(format!("{name}, {width} px, {scheme}: {finding}"));
+            }
+        }
+    }
+
+    async fn tab_reaches_the_end(&mut self) -> bool {
+        self.browser
+            .value("globalThis.last = document.body.appendChild(document.createElement('button'))")
+            .await;
+        for _ in 0..MAX_TAB_STOPS {
+            // The editor indents with Tab, except after Escape.
+            self.browser.press_keys("Escape Tab").await;
+            if self.browser.value("document.activeElement === last").await == true {
+                return true;
+            }
+        }
+        false
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn every_page_is_accessible_and_keeps_to_its_policy() {
+    let Some(mut inspector) = Inspector::start().await else { return };
+    let (cluster, store) = (cluster(), tempfile::tempdir().unwrap());
+    inspector.visit(&cluster, "/sign-in /invitation").await;
+    inspector.browser.sign_in(&cluster, cluster.url(1)).await;
+
+    // In a terminal, Tab belongs to the program.
+    inspector.browser.open(&format!("{}/spaces/web/terminal", cluster.url(1))).await;
+    inspector.browser.loaded("[data-state=connected]").await;
+    inspector.check("terminal").await;
+
+    let pages = "
+        /spaces/starting /spaces/failed /spaces/new?template=service /spaces/web /spaces/web/logs
+        /spaces/web/activity /spaces/web/sharing /spaces/web/settings
+        /templates /templates/new /templates/new?starter=rust /templates/service /templates/service/file
+        /templates/service/spaces /templates/service/history
+        /volumes /variables /servers /servers/knot-2 /servers/knot-2/recover /activity
+        /users /users/anna /groups /groups/team /roles /providers
+        /account /account/second-factor /nowhere";
+    inspector.visit(&cluster, pages).await;
+    let (kit, data) = (cluster.directory.path().join("kit"), cluster.data(1));
+    let setup = ["backup", "setup", path(store.path()), "--kit", path(&kit), "--data", path(&data)];
+    assert!(knot_server(&setup).status.success());
+    inspector.visit(&cluster, "/backups /spaces/web/backups /").await;
+
+    inspector.browser.press_keys("^k").await;
+    inspector.browser.loaded("[role=option]").await;
+    inspector.check("palette").await;
+    assert!(inspector.findings.is_empty(), "{}", inspector.findings.join("\n"));
+
+    let inject = "document.head.append(Object.assign(document.createElement('script'), { text: 'ran = 1' }))";
+    inspector.browser.value(inject).await;
+    inspector.browser.until("faults.includes('script-src-elem') && !globalThis.ran").await;
+}
