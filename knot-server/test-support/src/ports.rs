@@ -13,10 +13,11 @@ use rustix::net::{
     AddressFamily, SocketFlags, SocketType, bind, socket_with, sockopt::set_socket_reuseaddr,
 };
 
-/// First port of the first block. All blocks are below the kernel's ephemeral port range.
-const FIRST_PORT: u16 = 10_000;
-const BLOCK_SIZE: u16 = 1_000;
-const BLOCK_COUNT: u16 = 22;
+/// First port of the first block. All blocks are below the kernel's ephemeral port range, and above
+/// 10080, which browsers refuse.
+const FIRST_PORT: u16 = 10_100;
+const BLOCK_SIZE: u16 = 2_000;
+const BLOCK_COUNT: u16 = 11;
 
 /// The block of ports that this program has locked until it ends.
 struct PortBlock {
