@@ -13,6 +13,9 @@ use crate::{
 
 const PLAN: &str = include_str!("../../../../../docs/src/recover.md");
 
+/// The edit just before [`Disaster::before`].
+const LAST_EDIT: &str = "last";
+
 /// A cluster with the space `web` on its last server, and a time when all of it was backed up.
 struct Disaster {
     cluster: TestCluster,
@@ -26,6 +29,7 @@ impl Disaster {
     fn prepare(servers: usize) -> Self {
         let cluster = TestCluster::backed_up(servers);
         let web = cluster.saved_space(servers - 1);
+        cluster.write(0, LAST_EDIT);
         let before = Timestamp::now();
         cluster.wait_for_cut(0);
         let backups = cluster.get(servers - 1, "/spaces/web/backups").ok();
@@ -41,6 +45,11 @@ impl Disaster {
             self.run(n, &command.replace("BACKUP", &self.backup), shown);
         }
         println!("RTO {:.1?}: {heading}", began.elapsed());
+    }
+
+    fn assert_nothing_lost(&self) {
+        assert_eq!(Vec::from_iter(self.cluster.written(0)), [LAST_EDIT]);
+        self.cluster.in_web(0, "grep saved notes.txt");
     }
 
     /// The test takes the part of systemd. Commands that check something are repeated until they
@@ -122,6 +131,7 @@ fn a_mistake_is_undone() {
     disaster.cluster.apply(0, "name: shell\nplatform: local\ndescription: mistaken\n");
     disaster.run(0, "knot space delete web", "");
     disaster.follow("An operator made a mistake");
+    disaster.assert_nothing_lost();
     assert!(!disaster.cluster.text(0, "/templates/shell").contains("mistaken"));
 }
 
@@ -135,6 +145,7 @@ fn a_corrupted_store_is_filled_again() {
     }
     disaster.cluster.servers[1].try_command(&["drill"]).unwrap_err();
     disaster.follow("The backup store is corrupted");
+    disaster.assert_nothing_lost();
 }
 
 #[test]
@@ -142,6 +153,7 @@ fn a_lost_kit_is_replaced() {
     let mut disaster = Disaster::prepare(3);
     fs::remove_file(disaster.cluster.kit()).unwrap();
     disaster.follow("The recovery kit is lost");
+    disaster.assert_nothing_lost();
     disaster.run(0, "knot-server drill --kit new-kit.toml", "of one space");
 }
 
@@ -156,6 +168,9 @@ fn a_compromised_server_opens_no_later_backup() {
 #[test]
 fn nothing_of_an_attack_comes_back() {
     let mut disaster = Disaster::prepare(3);
+    // `--until` takes whole backups, so it loses edits that none had by then.
+    disaster.before = Timestamp::now();
+    disaster.cluster.wait_for_cut(0);
     disaster.cluster.write(0, "intruders");
     disaster.cluster.in_web(0, "echo encrypted > notes.txt");
     disaster.run(0, "knot backup now web", "");
@@ -163,7 +178,7 @@ fn nothing_of_an_attack_comes_back() {
     disaster.cluster.lose_all();
     disaster.follow("Ransomware");
     disaster.run(0, "knot-server restore kit.toml", "Merged");
-    assert!(disaster.cluster.written(0).is_empty());
+    disaster.assert_nothing_lost();
 }
 
 #[test]
