@@ -35,7 +35,7 @@ fn cluster() -> DevCluster {
     for command in [
         "space create starting --template slow --start --wait=false",
         "space create failed --template broken --start --wait=false",
-        "space create stopped --template shell",
+        "space create stopped --template shell --server knot-3",
         "space create web --template service --start",
         "user create anna",
         "space share web anna",
@@ -70,7 +70,7 @@ impl Inspector {
             let status = "performance.getEntriesByType('navigation')[0].responseStatus";
             let expected = if path == "/nowhere" { 404 } else { 200 };
             assert_eq!(self.browser.value(status).await, expected, "{path}");
-            self.check(&format!("page{}", path.replace(['/', '?'], "-"))).await;
+            self.check(&format!("page{:.32}", path.replace(['/', '?'], "-"))).await;
             if !self.tab_reaches_the_end().await {
                 self.findings.push(format!("{path}: too many tab stops, or a trap"));
             }
@@ -110,7 +110,9 @@ impl Inspector {
 async fn every_page_is_accessible_and_keeps_to_its_policy() {
     let Some(mut inspector) = Inspector::start().await else { return };
     let (cluster, store) = (cluster(), tempfile::tempdir().unwrap());
-    inspector.visit(&cluster, "/sign-in /invitation").await;
+    let invited = cluster.knot(1, &["user", "create", "bert"]);
+    let link = invited.split_whitespace().find_map(|word| word.strip_prefix(cluster.url(1)));
+    inspector.visit(&cluster, &format!("/sign-in {}", link.unwrap())).await;
     inspector.browser.sign_in(&cluster, cluster.url(1)).await;
 
     // In a terminal, Tab belongs to the program.
@@ -123,7 +125,7 @@ async fn every_page_is_accessible_and_keeps_to_its_policy() {
         /spaces/web/activity /spaces/web/sharing /spaces/web/settings
         /templates /templates/new /templates/new?starter=rust /templates/service /templates/service/file
         /templates/service/spaces /templates/service/history
-        /volumes /variables /servers /servers/knot-2 /servers/knot-2/recover /activity
+        /volumes /variables /servers /servers/knot-2 /activity
         /users /users/anna /groups /groups/team /roles /providers
         /account /account/second-factor /nowhere";
     inspector.visit(&cluster, pages).await;
@@ -135,6 +137,9 @@ async fn every_page_is_accessible_and_keeps_to_its_policy() {
     inspector.browser.press_keys("^k").await;
     inspector.browser.loaded("[role=option]").await;
     inspector.check("palette").await;
+    cluster.kill(3);
+    inspector.browser.loaded("#notices [data-status=offline]").await;
+    inspector.visit(&cluster, "/?server=knot-3 /servers/knot-3/recover").await;
     assert!(inspector.findings.is_empty(), "{}", inspector.findings.join("\n"));
 
     let inject = "document.head.append(Object.assign(document.createElement('script'), { text: 'ran = 1' }))";
