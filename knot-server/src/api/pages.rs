@@ -13,7 +13,6 @@ mod new_space;
 mod palette;
 mod recovery;
 mod rows;
-mod search;
 mod second_factor;
 mod servers;
 mod space;

@@ -4,6 +4,8 @@ use std::{cmp::Reverse, collections::BTreeMap};
 
 use askama::filters::urlencode_strict;
 
+use super::Search;
+
 /// Number of rows on a page.
 const PAGE_SIZE: usize = 50;
 /// Maximum number of values in the menu of a filter. The search finds the others.
@@ -56,8 +58,8 @@ impl Listing {
             rows.retain(|row| chosen.is_empty() || row.values(filter).contains(&&*chosen));
         }
         let search = given("q");
-        let words = search.to_lowercase();
-        rows.retain(|row| words.is_empty() || has_words(row, &words));
+        let words = Search::new(&search);
+        rows.retain(|row| search.is_empty() || has_words(row, &words));
         let filter = |&name| Filter { name, chosen: given(name), choices: choices(rows, name) };
         let (filters, matching) = (T::FILTERS.iter().map(filter).collect(), rows.len());
         let page: usize = given("page").parse().unwrap_or(1);
@@ -97,11 +99,10 @@ impl Listing {
     }
 }
 
-fn has_words<T: Listed>(row: &T, words: &str) -> bool {
+fn has_words<T: Listed>(row: &T, words: &Search) -> bool {
     let mut texts = row.texts();
     texts.extend(T::FILTERS.iter().flat_map(|filter| row.values(filter)));
-    let text = texts.join(" ").to_lowercase();
-    words.split_whitespace().all(|word| text.contains(word))
+    words.finds(&texts)
 }
 
 fn choices(rows: &[impl Listed], filter: &str) -> Vec<(String, usize)> {

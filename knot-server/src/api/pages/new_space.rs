@@ -11,7 +11,6 @@ use serde::Deserialize;
 
 use super::{
     Visitor,
-    search::Search,
     space::settings::{parameters, servers},
     starts::median_starts,
 };
@@ -24,7 +23,7 @@ use crate::{
     },
     api::{caller::QueryParams, causality::recent},
     health::span,
-    pages::{ChosenTemplate, Gauge, NewSpacePage, TemplateChoice, html},
+    pages::{ChosenTemplate, Gauge, NewSpacePage, Search, TemplateChoice, html},
 };
 
 #[derive(Default, Deserialize)]

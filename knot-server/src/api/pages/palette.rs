@@ -6,7 +6,7 @@ use axum::{Extension, extract::State, response::Response};
 use knot_core::model::User;
 use serde::Deserialize;
 
-use super::{Visitor, rows::Listed, search::Search};
+use super::{Visitor, rows::ListedSpace};
 use crate::{
     access::{
         App, Caller,
@@ -14,7 +14,7 @@ use crate::{
         permissions::{self, Permission},
     },
     api::{caller::QueryParams, events::feed::Feed, servers},
-    pages::{Effect, Palette, PaletteOption, Scope, html},
+    pages::{Effect, Palette, PaletteOption, Scope, Search, html},
 };
 
 /// Maximum number of options below one heading.
@@ -40,7 +40,7 @@ pub(super) async fn options(
     let text = if verb.is_some() { rest } else { &q }.trim();
     let search = Search::new(text);
 
-    let all = Listed::all(&app, &feed, &caller).await;
+    let all = ListedSpace::all(&app, &feed, &caller).await;
     let mut found: Vec<_> = all.iter().filter(|space| search.finds(&space.texts())).collect();
     found.sort_by_cached_key(|space| {
         let name = &space.view.name;

@@ -24,7 +24,7 @@ use crate::{
 const USE_PRECISION: i64 = 10_000;
 
 /// A space with what lists filter and sort by. It is cheap enough to create for all spaces.
-pub(super) struct Listed {
+pub(super) struct ListedSpace {
     doc: Doc<Space>,
     pub(super) view: Arc<types::Space>,
     /// The narrowest scope that contains it.
@@ -33,7 +33,7 @@ pub(super) struct Listed {
     used: Option<String>,
 }
 
-impl Listed {
+impl ListedSpace {
     /// Returns all spaces that the caller may see.
     pub(super) async fn all(app: &App, feed: &Feed, caller: &Caller) -> Vec<Self> {
         let spaces = feed.spaces(app, caller).await.into_iter();

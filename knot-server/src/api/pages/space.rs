@@ -13,7 +13,7 @@ use axum::{
 use knot_core::{model::Space, names::Purpose, replica::Doc};
 use serde::Deserialize;
 
-use super::{Visitor, activity, conflict, rows::Listed};
+use super::{Visitor, activity, conflict, rows::ListedSpace};
 use crate::{
     access::{
         App, Code, Lookup, Problem,
@@ -58,7 +58,7 @@ impl FromRequestParts<App> for SpaceVisit {
         match path.and_then(|PathParam(path)| lookup.find(caller, &path.space, Purpose::Reading)) {
             Ok(space) => {
                 let view = Arc::new(SpaceViews::new(app, &lookup).show(&space));
-                let row = Listed::new(app, caller, space.clone(), view).row(app, caller);
+                let row = ListedSpace::new(app, caller, space.clone(), view).row(app, caller);
                 Ok(Self { visitor, space, row })
             }
             Err(problem) => Err(visitor.show_problem(problem)),

@@ -9,7 +9,7 @@ use axum::{
     response::{IntoResponse as _, Response},
 };
 
-use super::{Visitor, new_space::choices, rows::Listed};
+use super::{Visitor, new_space::choices, rows::ListedSpace};
 use crate::{
     access::{
         App, Caller, Lookup, Problem,
@@ -35,7 +35,7 @@ pub(super) async fn page(
         Err(problem) => return visitor.show_problem(problem),
     };
     let Visitor { caller, chrome } = visitor;
-    let all = Listed::all(&app, &feed, &caller).await;
+    let all = ListedSpace::all(&app, &feed, &caller).await;
     let shown = headers.get(SHOWN).and_then(|value| value.to_str().ok()).unwrap_or_default();
     let (rows, counts) = select::select(&all, &mut query, shown);
     let lookup = Lookup::new(&app);

@@ -3,11 +3,10 @@
 use std::collections::{BTreeMap, HashMap};
 
 use crate::{
-    api::{
-        pages::{rows::Listed, search::Search},
-        types::Observed,
+    api::{pages::rows::ListedSpace, types::Observed},
+    pages::{
+        Column, PAGE_LEN, Scope, Search, SpaceCounts, SpaceQuery, effective_state, state_label,
     },
-    pages::{Column, PAGE_LEN, Scope, SpaceCounts, SpaceQuery, effective_state, state_label},
 };
 
 /// Returns the spaces of a page. If that page no longer exists, changes the query to the last one.
@@ -15,14 +14,14 @@ use crate::{
 /// `shown` has the ids of the rows that the user is looking at. They keep their order, even if they
 /// no longer match. Other spaces follow as far as there is room.
 pub(super) fn select<'a>(
-    all: &'a [Listed],
+    all: &'a [ListedSpace],
     query: &mut SpaceQuery,
     shown: &str,
-) -> (Vec<&'a Listed>, SpaceCounts) {
+) -> (Vec<&'a ListedSpace>, SpaceCounts) {
     let matching = matching(all, query);
     query.page = query.page.clamp(1, matching.len().div_ceil(PAGE_LEN).max(1));
     let places: HashMap<_, _> = shown.split_terminator(',').zip(0..PAGE_LEN).collect();
-    let place = |space: &Listed| places.get(space.view.id.as_str());
+    let place = |space: &ListedSpace| places.get(space.view.id.as_str());
     let mut rows: Vec<_> = all.iter().filter(|space| place(space).is_some()).collect();
     rows.sort_by_key(|space| place(space));
 
@@ -35,10 +34,10 @@ pub(super) fn select<'a>(
 }
 
 /// Returns the spaces that match a query, in its order.
-fn matching<'a>(all: &'a [Listed], query: &SpaceQuery) -> Vec<&'a Listed> {
+fn matching<'a>(all: &'a [ListedSpace], query: &SpaceQuery) -> Vec<&'a ListedSpace> {
     let search = Search::new(&query.q);
     let is = |wanted: &str, value: &str| wanted.is_empty() || wanted.eq_ignore_ascii_case(value);
-    let matches = |space: &&Listed| {
+    let matches = |space: &&ListedSpace| {
         (query.show == Scope::All || query.show == space.scope)
             && (!query.outdated || space.view.update_available)
             && is(&query.status, state_label(&space.view))
@@ -46,7 +45,7 @@ fn matching<'a>(all: &'a [Listed], query: &SpaceQuery) -> Vec<&'a Listed> {
             && is(&query.server, &space.view.home)
             && search.finds(&space.texts())
     };
-    let key = |space: &'a Listed| match query.sort {
+    let key = |space: &'a ListedSpace| match query.sort {
         Column::Name => &*space.view.name,
         Column::Status => state_label(&space.view),
         Column::Owner => &space.view.owner,
@@ -61,9 +60,9 @@ fn matching<'a>(all: &'a [Listed], query: &SpaceQuery) -> Vec<&'a Listed> {
     matching
 }
 
-fn count(all: &[Listed], matching: &[&Listed]) -> SpaceCounts {
+fn count(all: &[ListedSpace], matching: &[&ListedSpace]) -> SpaceCounts {
     let within = |scope| all.iter().filter(|space| space.scope == scope).count();
-    let by = |value: fn(&Listed) -> &str| {
+    let by = |value: fn(&ListedSpace) -> &str| {
         let mut counts = BTreeMap::new();
         for space in matching {
             *counts.entry(value(space)).or_default() += 1;
@@ -81,7 +80,7 @@ fn count(all: &[Listed], matching: &[&Listed]) -> SpaceCounts {
         by_server: by(|space| &space.view.home),
         ..SpaceCounts::default()
     };
-    for Listed { view, .. } in all.iter().filter(|space| !space.view.home_reachable) {
+    for ListedSpace { view, .. } in all.iter().filter(|space| !space.view.home_reachable) {
         let outage = counts.outages.entry(view.home.clone()).or_default();
         match effective_state(view) {
             Observed::Running => outage.working += 1,

@@ -4,15 +4,15 @@
 const MAX_WORDS: usize = 8;
 
 /// The words of a search, in lower case.
-pub(super) struct Search(Vec<String>);
+pub(crate) struct Search(Vec<String>);
 
 impl Search {
-    pub(super) fn new(text: &str) -> Self {
+    pub(crate) fn new(text: &str) -> Self {
         Self(text.split_whitespace().take(MAX_WORDS).map(str::to_lowercase).collect())
     }
 
     /// Returns whether each word occurs in one of the texts.
-    pub(super) fn finds(&self, texts: &[&str]) -> bool {
+    pub(crate) fn finds(&self, texts: &[&str]) -> bool {
         self.0.iter().all(|word| texts.iter().any(|text| text.to_lowercase().contains(word)))
     }
 }
