@@ -43,7 +43,7 @@ impl Compressor {
             return Some(packed);
         }
         let plain = to_bytes(body, usize::MAX).await.ok()?;
-        let level = if file.is_some() { Compression::best() } else { Compression::new(3) };
+        let level = if file.is_some() { Compression::best() } else { Compression::new(5) };
         let permit = Arc::clone(&self.permits).acquire_owned().await.ok()?;
         let work = tokio::task::spawn_blocking(move || {
             let (_permit, mut encoder) = (permit, GzEncoder::new(Vec::new(), level));
