@@ -31,7 +31,6 @@ impl Starter {
         "rust" = "Rust",
         "java" = "Java",
         "ruby" = "Ruby",
-        "dotnet" = ".NET",
         "minimal" = "Debian",
     ];
 
