@@ -17,19 +17,12 @@ const REST_FACTOR = 2;
 
 const notice = document.querySelector("#live");
 const signedOut = document.querySelector("#signed-out");
-const subscribers = [];
 let source = null;
 let failures = 0;
 let retry;
 let lost = null;
 let planned = null;
 let restUntil = 0;
-
-// Calls `handlers[event](data)` for each event. Calls `reload()` each time the stream has opened, because events from
-// before that are not sent again.
-export function subscribe(handlers, reload) {
-  subscribers.push({ handlers, reload });
-}
 
 // Refreshes the page after a delay, unless that is already planned for an earlier time.
 function plan(delay) {
@@ -49,7 +42,6 @@ async function update() {
 
 function receive({ type, data }) {
   const item = JSON.parse(data);
-  for (const { handlers } of subscribers) handlers[type]?.(item);
   const isOwn = item.owner_id === document.body.dataset.user;
   const isShown = !type.startsWith("space") || isOwn || document.querySelector(`[data-space="${item.id}"], [data-has-room]`);
   plan(isShown ? 0 : IDLE_DELAY);
@@ -64,7 +56,6 @@ function open() {
     hideNotice();
     prepareMove();
     plan(0);
-    Promise.all(subscribers.map(({ reload }) => reload?.())).catch(reconnect);
   };
   source.onerror = reconnect;
   for (const event of EVENTS) source.addEventListener(event, receive);
