@@ -67,7 +67,7 @@ fn page_of_two_releases() {
     let get = |n, path: &str| cluster.fetch(&format!("http://{}{path}", cluster.http(n))).unwrap();
     let scripts = [0, 1].map(|n| {
         let page = get(n, "/sign-in").1;
-        let path = page.split('"').find(|part| part.ends_with("/page.js")).unwrap();
+        let path = page.split('"').find(|part| part.ends_with("/times.js")).unwrap();
         assert_eq!(get(1 - n, path), get(n, path));
         get(n, path)
     });
