@@ -75,20 +75,23 @@ async fn wrong_passwords_leave_no_memory_behind() {
 fn exposed(directory: &Path) -> Vec<PathBuf> {
     let entries = fs::read_dir(directory).unwrap().map(|entry| entry.unwrap().path());
     let below = entries.flat_map(|path| if path.is_dir() { exposed(&path) } else { vec![path] });
-    let is_exposed = |path: &PathBuf| fs::metadata(path).unwrap().mode() & 0o066 != 0;
+    // A running server renames its temporary files.
+    let is_exposed = |path: &PathBuf| fs::metadata(path).is_ok_and(|file| file.mode() & 0o066 != 0);
     let mut found: Vec<_> = below.filter(|path| !path.iter().any(|part| part == "agent")).collect();
     found.push(directory.to_owned());
     found.retain(is_exposed);
     found
 }
 
-#[test]
-fn a_data_directory_that_was_open_becomes_private() {
+#[tokio::test]
+async fn a_data_directory_that_was_open_becomes_private() {
     let directory = tempfile::tempdir().unwrap();
     let data = directory.path().join("data");
     fs::create_dir(&data).unwrap();
     fs::set_permissions(&data, fs::Permissions::from_mode(0o777)).unwrap();
-    let (server, _) = start(&data);
+    let (server, url) = start(&data);
+    // Until it answers, the server tries out the isolation of spaces in a directory with other modes.
+    http().get(format!("{url}/readyz")).send().await.unwrap();
     assert_eq!(exposed(&data), Vec::<PathBuf>::new());
     drop(server);
     // As after a copy without modes.
