@@ -46,6 +46,8 @@ use crate::{
 const SESSIONS_TIMEOUT: Duration = GRACE.saturating_add(Duration::from_secs(2));
 /// How long the agent waits for its connections to close when it stops.
 const CLOSE_TIMEOUT: Duration = Duration::from_millis(500);
+/// How long other servers may take to learn of a new key. Until then, a failed link is no warning.
+const KEY_SPREAD_TIME: Duration = Duration::from_secs(2);
 /// Capacity of the queue of link events.
 const EVENT_QUEUE_CAPACITY: usize = 16;
 
@@ -103,7 +105,7 @@ pub async fn run(settings: Settings) -> Result<(), Error> {
         version,
         protocol: Protocols::AGENT,
     };
-    tracing::info!(space = %launch.space, generation = %launch.generation, "agent started");
+    tracing::info!(generation = %launch.generation, "agent started");
     let server_links = ServerLinks::default();
     let forwards = Forwards {
         config: config.clone(),
@@ -170,7 +172,12 @@ async fn keep_links(
     mut incoming: mpsc::Receiver<Event>,
 ) -> std::convert::Infallible {
     let mut links = Links::new(rand::rng().random());
-    let mut tasks = Tasks { dialler, running: JoinSet::new(), by_task: HashMap::new() };
+    let mut tasks = Tasks {
+        dialler,
+        enrolled: Instant::now(),
+        running: JoinSet::new(),
+        by_task: HashMap::new(),
+    };
     let mut input = Input::Listed(None, servers);
     loop {
         for action in links.handle(input, Instant::now()) {
@@ -197,6 +204,8 @@ async fn keep_links(
 /// The tasks that each serve one connection.
 struct Tasks {
     dialler: Arc<Dialler>,
+    /// When a server accepted the agent's key.
+    enrolled: Instant,
     running: JoinSet<()>,
     by_task: HashMap<task::Id, (Uuid, CancellationToken)>,
 }
@@ -207,9 +216,13 @@ impl Tasks {
             Action::Dial(server) => {
                 let (dialler, close) = (Arc::clone(&self.dialler), CancellationToken::new());
                 let (id, closed) = (server.id, close.clone());
+                let enrolled = self.enrolled;
                 let task = self.running.spawn(async move {
                     match dialler.link(&server, &closed).await {
-                        Ok(()) => tracing::info!(server = %server.id, "link closed"),
+                        Ok(()) => tracing::debug!(server = %server.id, "link closed"),
+                        Err(error) if enrolled.elapsed() < KEY_SPREAD_TIME => {
+                            tracing::debug!(server = %server.id, %error, "link not accepted yet");
+                        }
                         Err(error) => {
                             tracing::warn!(server = %server.id, address = %server.address, %error,
                                 "link failed");

@@ -59,7 +59,7 @@ pub async fn enrol(
                 timeout(RESPONSE_TIMEOUT, send_request(secret, request, server, endpoint));
             match response.await.unwrap_or(Err(link::Error::TimedOut)) {
                 Ok(Enrolled::Accepted) => {
-                    tracing::info!(server = %server.id, took = ?started.elapsed(), "agent key registered");
+                    tracing::debug!(server = %server.id, took = ?started.elapsed(), "agent key registered");
                     return Ok(key);
                 }
                 Ok(Enrolled::SecretUsed) => return Err(Error::SecretUsed),

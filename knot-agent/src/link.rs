@@ -173,7 +173,7 @@ impl Dialler {
         let handshake = timeout(WELCOME_TIMEOUT, self.handshake(server));
         let (connection, mut send, mut receive, key, leaving) =
             handshake.await.map_err(|_| Error::TimedOut)??;
-        tracing::info!(server = %server.id, address = %server.address, zone = server.zone, "linked");
+        tracing::debug!(server = %server.id, address = %server.address, zone = server.zone, "linked");
         self.notify(Event::Linked(server.id, key)).await;
         if leaving {
             self.notify(Event::Draining(server.id)).await;

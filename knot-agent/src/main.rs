@@ -63,6 +63,10 @@ fn main() -> ExitCode {
 fn start_log() {
     let configured = env::var(LOG_VARIABLE).ok().and_then(|text| text.parse::<Targets>().ok());
     let filter = configured.unwrap_or_else(|| Targets::new().with_default(LevelFilter::INFO));
-    let lines = tracing_subscriber::fmt::layer().with_ansi(false).with_writer(io::stderr);
+    // Users read these lines between the output of their programs.
+    let lines = tracing_subscriber::fmt::layer()
+        .with_ansi(false)
+        .with_target(false)
+        .with_writer(io::stderr);
     tracing_subscriber::registry().with(lines).with(filter).init();
 }
