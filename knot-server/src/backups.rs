@@ -5,7 +5,7 @@
 
 use std::{ops::RangeInclusive, time::Duration};
 
-use knot_api::{BackupSchedule, ClusterBackups, DrillResult, RestorePoint};
+use knot_api::{BackupSchedule, ClusterBackups, DrillResult, RestorePoint, counted};
 use knot_backups::{
     cuts::status::{Drill, Drills, Points, Published as _, Writing},
     settings,
@@ -19,7 +19,7 @@ use knot_core::{
     secrets::Keyring,
 };
 
-use crate::health::{BackupHealth, counted, span};
+use crate::health::{BackupHealth, span};
 
 const DAY: u64 = 86_400;
 /// The number of drills to show.
@@ -193,7 +193,7 @@ pub fn describe(schedule: &BackupSchedule) -> [(&'static str, String); 6] {
         ("Changes", every(schedule.log_interval)),
         ("Everything", every(schedule.base_interval)),
         ("Drill", every(schedule.drill_interval)),
-        ("Kept", kept.map(|(count, unit)| counted(count.unwrap_or(0) as usize, unit)).join(", ")),
+        ("Kept", kept.map(|(count, unit)| counted(count.unwrap_or(0), unit)).join(", ")),
         ("RTO goal", time(schedule.rto_goal)),
         ("RPO goal", time(schedule.rpo_goal)),
     ]

@@ -21,11 +21,6 @@ pub use readiness::{Check, Fault, Health, Readiness};
 pub use vitals::{Disk, Vitals};
 pub(crate) use vitals::{set_drained, was_drained};
 
-/// Formats a number with its noun, such as `1 space` or `3 spaces`.
-pub fn counted(count: usize, noun: &str) -> String {
-    format!("{count} {noun}{}", if count == 1 { "" } else { "s" })
-}
-
 /// Formats a duration with at most two units, such as `0.4 s`, `6 min 20 s` or `3 d`.
 pub fn span(duration: Duration) -> String {
     let seconds = duration.as_secs();

@@ -9,6 +9,7 @@ use utoipa::ToSchema;
 
 pub use self::activity::*;
 pub use self::cluster_backups::*;
+pub use self::counted::counted;
 pub use self::edits::*;
 pub use self::host_policy::*;
 pub use self::keys::*;
@@ -28,6 +29,7 @@ pub use self::volumes::*;
 
 mod activity;
 mod cluster_backups;
+mod counted;
 mod edits;
 pub mod exec;
 mod host_policy;

@@ -10,8 +10,8 @@ use std::{
 
 use clap::{Args, Subcommand};
 use knot_api::{
-    BackupDirectory, BackupEntry, Desired, RestoreBackup, Space, SpaceBackup, SpaceBackups, short,
-    size,
+    BackupDirectory, BackupEntry, Desired, RestoreBackup, Space, SpaceBackup, SpaceBackups,
+    counted, short, size,
 };
 use reqwest::{Method, Response};
 use serde_json::json;
@@ -130,8 +130,8 @@ async fn now(context: &Context, client: &Client, space: &str, wait: &Wait) -> Re
     context.output.show(&json!(backup), |_| {
         let (id, all, added) = (clean(&short(&backup.id)), size(backup.size), size(backup.added));
         format!(
-            "Backup {id} is complete: {} file(s), {all}; {added} added to the store\n",
-            backup.files
+            "Backup {id} is complete: {}, {all}; {added} added to the store\n",
+            counted(backup.files, "file")
         )
     })
 }

@@ -13,6 +13,7 @@ mod upload;
 use std::time::Duration;
 
 use clap::Args;
+use knot_api::counted;
 use serde_json::json;
 use sha2::{Digest, Sha256};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
@@ -88,7 +89,7 @@ pub(crate) async fn run(context: &Context, options: Cp) -> Result<(), Failure> {
     let result =
         json!({ "files": files, "bytes": bytes, "unchanged": unchanged, "resumed": resumed });
     context.output.show(&result, |_| {
-        let mut text = format!("Copied {files} file(s), {} bytes", bytes);
+        let mut text = format!("Copied {}, {}", counted(files, "file"), counted(bytes, "byte"));
         if resumed > 0 {
             text.push_str(&format!("; resumed {resumed}"));
         }

@@ -14,7 +14,7 @@ use super::progress::Progress;
 use super::text::{clean, table};
 use super::time::{age, format_duration};
 use super::wait::{Expectation, Goal, outcome};
-use knot_api::{Space, Spaces, Template};
+use knot_api::{Space, Spaces, Template, counted};
 
 /// `knot template outdated`: lists the running spaces that have an update available.
 pub(crate) async fn outdated(context: &Context, name: &str) -> Result<(), Failure> {
@@ -73,8 +73,9 @@ pub(crate) async fn run(
         if !failures.is_empty() {
             drop(progress);
             return Err(Failure::operation(format!(
-                "update stopped after {} of {all} space(s): {}",
+                "update stopped after {} of {}: {}",
                 updated.len(),
+                counted(all, "space"),
                 failures.join("; ")
             )));
         }
@@ -83,7 +84,7 @@ pub(crate) async fn run(
     drop(progress);
     context.output.show(&json!({ "updated": updated }), |_| match updated.len() {
         0 => format!("All running spaces of {name} that you can see are up to date\n"),
-        count => format!("Updated {count} space(s) of {name} (after {elapsed})\n"),
+        count => format!("Updated {} of {name} (after {elapsed})\n", counted(count, "space")),
     })
 }
 

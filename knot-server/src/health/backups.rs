@@ -3,6 +3,7 @@
 
 use std::{collections::BTreeMap, time::Duration};
 
+use knot_api::counted;
 use knot_backups::cuts::status::{Drill, Drills, Proof, Published as _, Writing};
 use knot_core::{
     clock::Timestamp,
@@ -13,7 +14,7 @@ use knot_core::{
 use serde::{Deserialize, Serialize};
 
 use super::{
-    Finding, counted,
+    Finding,
     findings::{problem, warning},
     span,
 };

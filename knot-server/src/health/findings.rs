@@ -2,10 +2,10 @@
 
 use std::collections::BTreeSet;
 
-use knot_api::size;
+use knot_api::{counted, size};
 use serde::Serialize;
 
-use super::{Contact, Fault, Overview, ServerOverview, Vitals, counted};
+use super::{Contact, Fault, Overview, ServerOverview, Vitals};
 
 /// Maximum number of names in a sentence.
 const MAX_NAMES: usize = 5;

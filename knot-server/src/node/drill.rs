@@ -12,6 +12,7 @@ use std::{
     time::{Duration, Instant},
 };
 
+use knot_api::counted;
 use knot_backups::{
     cuts::{
         self, Kit, Source, claim,
@@ -45,7 +46,7 @@ use uuid::Uuid;
 use super::{Node, monitor, operator, services};
 use crate::{
     api, data,
-    health::{Disk, Health, counted},
+    health::{Disk, Health},
     recovery::{Error, Progress, scratch::Scratch},
 };
 
@@ -112,7 +113,7 @@ async fn rehearse(
         let directory = scratch.config.data.join("files");
         std::fs::create_dir(&directory).map_err(Error::file(&directory))?;
         let verified = volumes::verify(&destination, &snapshot.reference, &directory).await;
-        let files = counted(verified.map_err(Error::step)?.files as usize, "file");
+        let files = counted(verified.map_err(Error::step)?.files, "file");
         summary += &format!(" So did {files} of one space.");
     }
     let age = Duration::from_millis((now.0 - report.newest.time.0).try_into().unwrap_or(0));

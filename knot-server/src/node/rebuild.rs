@@ -4,6 +4,7 @@
 use std::{sync::Once, time::Duration};
 
 use futures_util::future::join_all;
+use knot_api::counted;
 use knot_core::{
     id::Author,
     model::{DataKey, SessionKey, Space, SpaceStatus},
@@ -15,10 +16,7 @@ use knot_spaces::freshness::Freshness;
 use tokio::time::sleep;
 
 use super::{Error, Node, setup::put_own_document};
-use crate::{
-    data::{OpenError, members, rebuild::Rebuild},
-    health::counted,
-};
+use crate::data::{OpenError, members, rebuild::Rebuild};
 
 /// How long to wait for the data of the peers before asking them again.
 const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(30);

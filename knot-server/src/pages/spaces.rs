@@ -5,12 +5,11 @@ mod query;
 use std::{collections::BTreeMap, fmt};
 
 use askama::Template;
-use knot_api::Offer;
+use knot_api::{Offer, counted};
 
 pub(crate) use self::query::PAGE_LEN;
 pub use self::query::{Column, Scope, SpaceQuery};
 use super::{Chrome, SpaceRow, TemplateChoice};
-use crate::health::counted;
 
 /// With at most this number of spaces, the page also offers templates.
 const FEW_SPACES: usize = 6;

@@ -154,7 +154,7 @@ async fn an_import_merges_a_data_directory_and_keeps_deletions() {
     service.stop().await;
     let output = succeed(&["import", from], &one);
     assert!(output.contains("new changes into 1 of them"), "{output}");
-    assert!(output.contains("0 new deletion(s)"), "{output}");
+    assert!(output.contains("0 new deletions"), "{output}");
     server.stop();
     let (service, replica) = open(&one);
     assert_eq!(replica.get(new).unwrap().description, "edited later");
@@ -220,7 +220,7 @@ async fn changes_of_a_compromised_server_are_listed_and_reverted() {
     assert!(message.contains("expected a document id, KIND/UUID"), "{message}");
     let output = succeed(&["revert", &doc, "--before", &hash[..8]], &data);
     assert!(output.contains("Restored fields: description\n"), "{output}");
-    assert!(output.contains("1 later or concurrent change(s)"), "{output}");
+    assert!(output.contains("1 later or concurrent change\n"), "{output}");
     server.stop();
 
     let (service, replica) = open(&data);

@@ -330,7 +330,7 @@ fn outdated_spaces_are_listed_and_updated_in_batches() {
     let (status, _, errors) =
         run(knot(&server, &["template", "update", "rust", "--batch-size", "5"]));
     assert_eq!(status, 1);
-    assert!(errors.contains("after 0 of 1 space(s)") && errors.contains("no room"), "{errors}");
+    assert!(errors.contains("after 0 of 1 space:") && errors.contains("no room"), "{errors}");
 }
 
 #[test]

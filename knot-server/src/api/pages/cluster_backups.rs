@@ -6,7 +6,7 @@ use axum::{
     extract::{RawQuery, State},
     response::Response,
 };
-use knot_api::{ClusterBackups, size};
+use knot_api::{ClusterBackups, counted, size};
 use knot_backups::{cuts::status::Drills, volumes::catalogue};
 use knot_core::{clock::Timestamp, model::Snapshot, replica::Replica};
 
@@ -17,7 +17,7 @@ use crate::{
         permissions::{self, Action},
     },
     backups,
-    health::{BackupHealth, counted},
+    health::BackupHealth,
     pages::{ClusterBackupsPage, PointKind, PointRow, html},
 };
 

@@ -10,6 +10,7 @@ use axum::{
     http::{HeaderMap, StatusCode},
     response::Response,
 };
+use knot_api::counted;
 use knot_backups::volumes::catalogue;
 use knot_core::{
     model::{self, BackupProgress, Snapshot},
@@ -139,7 +140,7 @@ pub(in crate::api) fn show(app: &App, caller: &Caller, space: &Doc<model::Space>
         disabled,
         requested,
         progress: progress.map(|(_, BackupProgress { files, bytes })| {
-            format!("{files} file(s) checked, {} read", size(bytes))
+            format!("{} checked, {} read", counted(files, "file"), size(bytes))
         }),
         failure: record.and_then(|record| Some(record.failure?.cause)),
     }

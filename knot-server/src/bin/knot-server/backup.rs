@@ -8,7 +8,7 @@ use std::{
 };
 
 use clap::{Args, Subcommand};
-use knot_api::{BackupSchedule, size};
+use knot_api::{BackupSchedule, counted, size};
 use knot_backups::{
     bucket::Location,
     cuts::{Error, Kit, Series, read},
@@ -18,7 +18,7 @@ use knot_server::{
     config::{Config, Flags},
     control::{self, BackupReply, BackupRequest, DataReply, DataRequest, Request},
     data,
-    health::{counted, span},
+    health::span,
 };
 use tokio::time::sleep;
 

@@ -5,6 +5,7 @@ use std::{
     path::{Path, PathBuf},
 };
 
+use knot_api::counted;
 use knot_core::with_causes;
 use knot_core::{id::DocId, model::HostKey, net::join::JoinToken};
 use knot_server::{
@@ -77,7 +78,8 @@ pub(crate) async fn remove(
                 println!("Removed {server} from the cluster");
                 if compromised {
                     println!(
-                        "Deleted {session_keys_deleted} session key(s): all users must sign in again"
+                        "Deleted {}: all users must sign in again",
+                        counted(session_keys_deleted, "session key")
                     );
                 }
                 list("It could read these secrets; have their owners change them:", &exposed);
@@ -169,7 +171,7 @@ pub(crate) async fn revert(config: &Config, doc: String, before: String) -> Resu
             println!("Restored fields: {}", fields.join(", "));
             println!("{NOT_REVERTED}");
             if others > 0 {
-                println!("This also undid {others} later or concurrent change(s)");
+                println!("This also undid {}", counted(others, "later or concurrent change"));
             }
             Ok(())
         }
@@ -185,11 +187,11 @@ pub(crate) async fn import(config: &Config, directory: &Path) -> Result<(), Fail
     let request = DataRequest::Import { folder: absolute };
     match data::run(config, request).await.map_err(Failure)? {
         DataReply::Imported(import) => {
-            println!("{shown} holds {} document(s)", import.documents);
+            println!("{shown} holds {}", counted(import.documents, "document"));
             println!("Merged new changes into {} of them", import.changed);
-            println!("Merged {} new deletion(s)", import.deleted);
+            println!("Merged {}", counted(import.deleted, "new deletion"));
             if import.damaged > 0 {
-                println!("{} document(s) in {shown} are partly damaged", import.damaged);
+                println!("{shown} has {}", counted(import.damaged, "partly damaged document"));
             }
             list("The import removed these servers from the cluster:", &import.removed);
             Ok(())
@@ -241,7 +243,11 @@ pub(crate) async fn recover(config: &Config, force: bool) -> Result<(), Failure>
     println!("The cluster keeps its documents, accounts and secrets");
     println!("New secrets are sealed with a new data key, which no removed server has");
     if recovered.spaces > 0 {
-        println!("{} space(s) lost their home, {}", recovered.spaces, recovered.before);
+        println!(
+            "The lost server {} was the home of {}",
+            recovered.before,
+            counted(recovered.spaces, "space")
+        );
     }
     list("These servers are still members; remove those that will not return:", &recovered.others);
     println!("Start the server with `knot-server run --data {}`", config.data.display());

@@ -2,12 +2,13 @@
 
 use std::{process::ExitCode, time::Duration};
 
+use knot_api::counted;
 use knot_core::net::identity::Identity;
 use knot_server::{
     config::{Config, StoreLocation},
     control::{self, Reply, Request},
     data,
-    health::{Contact, Fault, Finding, Overview, ServerOverview, Severity, counted},
+    health::{Contact, Fault, Finding, Overview, ServerOverview, Severity},
 };
 use tokio::time::{sleep, timeout};
 

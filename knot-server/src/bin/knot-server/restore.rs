@@ -3,12 +3,13 @@
 use std::{path::PathBuf, process::ExitCode};
 
 use clap::Args;
+use knot_api::counted;
 use knot_core::net::identity::Identity;
 use knot_server::{
     backups::drill_result,
     config::{Config, Flags},
     control::BackupRequest,
-    health::{counted, span},
+    health::span,
     node,
     recovery::{self, Error, Options, Restored},
 };
