@@ -12,6 +12,8 @@ mod vitals;
 
 use std::time::Duration;
 
+use knot_core::clock::Timestamp;
+
 pub use backups::BackupHealth;
 pub(crate) use cpu::CpuHistory;
 pub use findings::{Finding, Severity};
@@ -20,6 +22,11 @@ pub(crate) use readiness::Debounce;
 pub use readiness::{Check, Fault, Health, Readiness};
 pub use vitals::{Disk, Vitals};
 pub(crate) use vitals::{set_drained, was_drained};
+
+/// Formats a time to the minute, such as `2026-11-22 14:25 UTC`.
+pub(crate) fn minute(time: Timestamp) -> String {
+    format!("{:.16} UTC", time.to_string().replace('T', " "))
+}
 
 /// Formats a duration with at most two units, such as `0.4 s`, `6 min 20 s` or `3 d`.
 pub fn span(duration: Duration) -> String {

@@ -6,6 +6,7 @@ mod activity;
 mod cluster;
 mod cluster_backups;
 mod conflicts;
+mod deleted;
 mod failover;
 mod frame;
 mod invitation;
@@ -76,6 +77,7 @@ pub(super) fn router(app: &App) -> Router<App> {
         .route("/templates/{template}/file", get(templates::file))
         .route("/templates/{template}/spaces", get(templates::spaces::page))
         .route("/templates/{template}/history", get(templates::history::page))
+        .route("/deleted", get(deleted::page))
         .route("/volumes", get(volumes::page))
         .route("/servers/{server}/recover", get(recovery::page))
         .route("/backups", get(cluster_backups::show))

@@ -35,18 +35,7 @@ pub(super) async fn list(
     caller: Caller,
     query: ListQuery,
 ) -> Result<WithToken<Response>, Problem> {
-    let bin = Bin::new(&app, &caller);
-    let space = |space: &Doc<Space>| Deleted {
-        owner: app.replica.name_of(space.owner().into()),
-        files: Some(match bin.is_being_removed(space) {
-            true => "not known yet".to_owned(),
-            false => Files::of(&app.replica, space).to_string(),
-        }),
-        ..bin.show(space)
-    };
-    let mut deleted: Vec<_> = bin.all().iter().map(space).collect();
-    deleted.extend(bin.all::<Template>().iter().map(|template| bin.show(template)));
-    deleted.extend(bin.all::<User>().iter().map(|user| bin.show(user)));
+    let deleted = Bin::new(&app, &caller).list();
     query.answer(&caller, &DeletedList { deleted }, &CausalityToken::new())
 }
 
@@ -163,6 +152,23 @@ pub(super) struct Bin<'a> {
 impl<'a> Bin<'a> {
     pub(super) fn new(app: &'a App, caller: &'a Caller) -> Self {
         Self { app, caller, successors: Successors::read(&app.replica) }
+    }
+
+    /// Returns everything that the caller can undelete.
+    pub(super) fn list(&self) -> Vec<Deleted> {
+        let replica = &self.app.replica;
+        let space = |space: &Doc<Space>| Deleted {
+            owner: replica.name_of(space.owner().into()),
+            files: Some(match self.is_being_removed(space) {
+                true => "not known yet".to_owned(),
+                false => Files::of(replica, space).to_string(),
+            }),
+            ..self.show(space)
+        };
+        let mut deleted: Vec<_> = self.all().iter().map(space).collect();
+        deleted.extend(self.all::<Template>().iter().map(|template| self.show(template)));
+        deleted.extend(self.all::<User>().iter().map(|user| self.show(user)));
+        deleted
     }
 
     /// Returns the path of the request that undoes a deletion in the activity log, if there is one.

@@ -27,7 +27,6 @@ macro_rules! embed {
 
 const OWN_FILES: &[(&str, &[u8])] = embed![
     "account.js",
-    "activity.js",
     "api.js",
     "arrival.js",
     "busy.js",
@@ -81,6 +80,7 @@ const OWN_FILES: &[(&str, &[u8])] = embed![
     "theme.js",
     "times.js",
     "toasts.js",
+    "undelete.js",
     "update.js",
     "usage.js",
     "users.js",

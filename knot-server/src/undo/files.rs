@@ -13,6 +13,7 @@ use knot_core::{
 use knot_spaces::{drivers::Platform, engine_id, last_backup};
 
 use super::{Plan, fields::set};
+use crate::health::minute;
 
 /// The newest files that are left of a deleted space.
 #[derive(Debug)]
@@ -68,9 +69,9 @@ impl fmt::Display for Files {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Backup(snapshot) if snapshot.is_complete() => {
-                write!(f, "backup of {}", snapshot.time)
+                write!(f, "backup of {}", minute(snapshot.time))
             }
-            Self::Backup(snapshot) => write!(f, "incomplete backup of {}", snapshot.time),
+            Self::Backup(snapshot) => write!(f, "incomplete backup of {}", minute(snapshot.time)),
             Self::Volumes { is_local: true, .. } => {
                 f.write_str("volumes, without the home directory")
             }

@@ -11,13 +11,13 @@ use knot_core::{
     schema::{Entity, FieldValue as _, Scalar},
 };
 
-use crate::api::types::{amount, size};
+use crate::{
+    api::types::{amount, size},
+    health::minute,
+};
 
 /// Returns the name of a document, or its id if the name is unknown.
 pub(super) type Names<'a> = &'a dyn Fn(DocId) -> String;
-
-/// Length of a time without seconds.
-const MINUTE_LEN: usize = "2026-11-22T14:25".len();
 
 /// Returns the value of a field for users. `entry` is the key in a map, and empty for other fields.
 pub(super) fn value(
@@ -76,18 +76,13 @@ pub(super) fn element(
 fn number_value(kind: &str, field: &str, number: i64) -> Option<String> {
     let amount_of = |resource| amount(resource, u64::try_from(number).ok());
     match (kind, field) {
-        ("token", "expires") => Some(time(Timestamp(number))),
+        ("token", "expires") => Some(minute(Timestamp(number))),
         ("template", "memory" | "volume_sizes") | ("volume", "size") => {
             u64::try_from(number).ok().map(size)
         }
         ("template", "millicpus") => Some(amount_of("cpus")),
         _ => None,
     }
-}
-
-fn time(time: Timestamp) -> String {
-    let minute: String = time.to_string().chars().take(MINUTE_LEN).collect();
-    minute.replace('T', " ") + " UTC"
 }
 
 /// Returns the name of the document with an id. It is empty for the nil id, which stands for none.

@@ -75,6 +75,7 @@ fn commands(caller: &Caller) -> Vec<PaletteOption> {
         (None, "space", "Go to spaces", opens("/")),
         (None, "template", "Go to templates", opens("/templates")),
         (None, "volume", "Go to volumes", opens("/volumes")),
+        (None, "undo", "Undelete: go to recently deleted", opens("/deleted")),
         (None, "server", "Go to servers", opens("/servers")),
         (Some(Users), "users", "Go to users", opens("/users")),
         (Some(Users), "users", "Go to groups", opens("/groups")),

@@ -79,6 +79,21 @@ async fn a_double_click_on_start_only_starts() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_space_can_be_undeleted_right_after_its_deletion() {
+    let Some(mut browser) = Browser::start().await else { return };
+    let cluster = DevCluster::start(1);
+    cluster.apply(1, "name: slow\nplatform: local\nshutdown_script: sleep 3\n");
+    knot(&cluster, 1, "space create web --template slow --start");
+    browser.sign_in(&cluster, &format!("{}/deleted", cluster.url(1))).await;
+    browser.loaded("#deleted .empty").await;
+    knot(&cluster, 1, "space delete web --no-wait");
+    browser.loaded("#deleted .go").await;
+    browser.click("#deleted .go").await;
+    browser.until("said.innerText.includes('Undeleted web.')").await;
+    assert_eq!(cluster.json(1, &["space", "show", "web"])["desired"], "stopped");
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn typed_text_survives_a_reload_another_edit_and_the_end_of_the_session() {
     let Some(mut browser) = Browser::start().await else { return };
     let cluster = DevCluster::start(1);
