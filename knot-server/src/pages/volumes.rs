@@ -123,7 +123,7 @@ impl VolumeRow {
         Status::of_volume(&self.state)
     }
 
-    pub(super) fn is_archived(&self) -> bool {
+    pub(crate) fn is_archived(&self) -> bool {
         self.state == "archived"
     }
 

@@ -45,7 +45,8 @@ pub(in crate::api::pages) async fn page(State(app): State<App>, visit: SpaceVisi
         let name = if may_see(caller, &other) { lookup.space_name(&other) } else { id.to_string() };
         Some((id.to_string(), name))
     };
-    let volumes = volumes::of_space(&app, &lookup, caller, space.id());
+    let mut volumes = volumes::of_space(&app, &lookup, caller, space.id());
+    volumes.retain(|volume| !volume.is_archived());
     let tab = OverviewTab {
         start,
         by_hand: is_manual && visit.may(SpaceAction::AgentCommand),
