@@ -5,7 +5,7 @@ use std::sync::Arc;
 use knot_core::{
     agent::Report,
     clock::Timestamp,
-    model::{PortAccess, Space, SpaceStatus, Template},
+    model::{PortAccess, Server, Space, SpaceStatus, Template},
     net::AgentPresence,
     replica::Doc,
 };
@@ -71,13 +71,11 @@ impl ListedSpace {
         let template = app.replica.get(doc.template);
         let template = template.as_deref();
         let home = app.replica.get(server_id(doc.placement.server));
-        // By default, a server is a zone of its own.
-        let home = home.filter(|home| home.zone != home.name);
         let is_public = |port: &String| doc.access_to_port(port) == PortAccess::Public;
         SpaceRow {
             view: Arc::clone(view),
             may,
-            zone: home.map(|home| home.zone.clone()).unwrap_or_default(),
+            zone: home.map(|home| named_zone(&home)).unwrap_or_default(),
             used: self.used().to_owned(),
             load: report(app, doc).map(|Report { usage, .. }| Load {
                 cpu: Gauge { used: usage.millicpus, limit: template.and_then(|one| one.millicpus) },
@@ -104,6 +102,11 @@ impl ListedSpace {
             directory: directory.map_or("/", String::as_str).to_owned(),
         })
     }
+}
+
+/// Returns a server's zone, or an empty string if the server is a zone of its own, as by default.
+pub(super) fn named_zone(server: &Server) -> String {
+    if server.zone == server.name { String::new() } else { server.zone.clone() }
 }
 
 fn rights(caller: &Caller, space: &Doc<Space>) -> SpaceRights {

@@ -19,6 +19,7 @@ use crate::{
     },
     api::{
         display::author,
+        pages::rows::named_zone,
         pages::volumes,
         ports,
         spaces::{place, recover},
@@ -141,7 +142,7 @@ pub(in crate::api::pages) fn servers(
         .map(|server: Doc<Server>| ServerChoice {
             id: server.id().to_string(),
             name: server.name.clone(),
-            zone: server.zone.clone(),
+            zone: named_zone(&server),
         })
         .collect();
     servers.sort_by(|a, b| (&a.name, &a.id).cmp(&(&b.name, &b.id)));
