@@ -12,7 +12,7 @@ pub struct ActivityPage {
     pub chrome: Chrome,
     /// The first conflicts of templates and spaces.
     pub conflicts: Vec<ListedConflict>,
-    /// The entries of each day, with its date.
+    /// The entries of each day, with its name.
     pub days: Vec<(String, Vec<ActivityRow>)>,
     /// The name of the user whose requests are shown; empty for all.
     pub user: String,

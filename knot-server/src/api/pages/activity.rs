@@ -4,7 +4,9 @@ use axum::{
     extract::State,
     response::{IntoResponse as _, Response},
 };
+use jiff::{civil::Date, tz::TimeZone};
 use knot_core::{
+    clock::Timestamp,
     model::{Space, Template, User},
     replica::{CausalityToken, Doc},
 };
@@ -23,9 +25,6 @@ use crate::{
     },
     pages::{ActivityPage, ActivityRow, ActivityTab, html},
 };
-
-/// Length of the date in a time.
-const DATE_LEN: usize = "2026-11-22".len();
 
 pub(super) async fn page(
     State(app): State<App>,
@@ -75,8 +74,12 @@ fn by_day(
 ) -> Vec<(String, Vec<ActivityRow>)> {
     let mut days: Vec<(String, Vec<ActivityRow>)> = Vec::new();
     let bin = Bin::new(app, caller);
+    let zone = app.replica.get(caller.user).and_then(|user| TimeZone::get(&user.time_zone).ok());
+    let zone = zone.unwrap_or(TimeZone::UTC);
+    let date = |time: jiff::Timestamp| zone.to_datetime(time).date();
+    let today = date(jiff::Timestamp::from_millisecond(Timestamp::now().0).unwrap_or_default());
     for entry in entries {
-        let day: String = entry.time.chars().take(DATE_LEN).collect();
+        let day = day_name(date(entry.time.parse().unwrap_or_default()), today);
         let row = row(app, caller, &bin, entry);
         match days.last_mut() {
             Some((last, rows)) if *last == day => rows.push(row),
@@ -84,6 +87,14 @@ fn by_day(
         }
     }
     days
+}
+
+fn day_name(day: Date, today: Date) -> String {
+    match (today - day).get_days() {
+        0 => "Today".to_owned(),
+        1 => "Yesterday".to_owned(),
+        _ => day.strftime("%A, %-d %B %Y").to_string(),
+    }
 }
 
 fn row(app: &App, caller: &Caller, bin: &Bin<'_>, entry: ActivityEntry) -> ActivityRow {
@@ -125,5 +136,19 @@ fn path(app: &App, caller: &Caller, object: &ActivityObject) -> Option<String> {
             Some(format!("/users/{}", user.id()))
         }
         _ => None,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use jiff::civil::date;
+
+    use super::*;
+
+    #[test]
+    fn only_the_last_two_days_have_no_date() {
+        let names = [date(2027, 1, 1), date(2026, 12, 31), date(2026, 12, 1)]
+            .map(|day| day_name(day, date(2027, 1, 1)));
+        assert_eq!(names, ["Today", "Yesterday", "Tuesday, 1 December 2026"]);
     }
 }
