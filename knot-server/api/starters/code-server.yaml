@@ -4,7 +4,7 @@ icon: code
 platform: docker
 image: node:24-bookworm
 # Only knot reaches this address, and knot checks who may open the port.
-command: sh -c 'exec ~/.editor/node_modules/.bin/code-server --auth none --bind-addr 127.0.0.1:8080 ~/project'
+command: sh -c 'exec ~/.editor/node_modules/.bin/code-server --auth none --bind-addr 127.0.0.1:8080 --disable-telemetry --disable-update-check --disable-getting-started-override ~/project'
 ports:
   editor: 8080/http
   web: 3000/http
@@ -19,6 +19,8 @@ startup_script: |
   cd ~/.editor
   [ -e "installed-$version" ] && exit
   echo '{}' > package.json
+  # Keeps the downloads out of the volume and its backups.
+  export npm_config_cache=/tmp/npm
   # Without the scripts of its packages, npm compiles nothing.
   npm install --ignore-scripts --no-audit "code-server@$version"
   (cd node_modules/code-server && npm run --ignore-scripts postinstall)
