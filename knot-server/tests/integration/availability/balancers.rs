@@ -9,6 +9,7 @@ use std::{
     time::Duration,
 };
 
+use knot_core::replica::MAX_DOCUMENTS;
 use knot_test_support::{
     balancer::{Balancer, Product},
     namespaces::Switch,
@@ -55,6 +56,7 @@ fn check(product: Product) {
     cluster.servers[0].wait_for_end();
     cluster.run(0);
     assert_eq!(load.failures(), [""; 0]);
+    check_long_headers(&cluster, &client);
 
     cluster.kill(2);
     follow(&mut cluster, "A server is down");
@@ -87,6 +89,25 @@ fn start_on(switch: &Switch) -> TestCluster {
         server.set("KNOT_HTTP_TRUSTED_PROXIES", "10.0.0.254");
         server.set("KNOT_HTTP_DRAIN_SECONDS", 5);
     })
+}
+
+/// After many changes, a browser gets its longest causality token, as a header and as a cookie.
+fn check_long_headers(cluster: &TestCluster, client: &Client) {
+    let password = cluster.servers[0].succeed(&["admin", "maya"]).trim().to_owned();
+    cluster.block_on(async {
+        let anonymous = Client { token: None, ..cluster.admin(0) };
+        let signed_in = anonymous.post("/sign-in", json!({"user": "maya", "password": password}));
+        let cookies = signed_in.await.cookies();
+        let mut browser = Client { token: None, cookies: cookies.clone(), ..client.clone() };
+        let mut longest = 0;
+        for n in 0..MAX_DOCUMENTS {
+            let created = browser.post("/groups", json!({"name": format!("group-{n}")})).await;
+            assert!(created.status.is_success(), "{}", created.text);
+            browser.cookies = format!("{}; {cookies}", created.cookies());
+            longest = created.headers.values().map(|value| value.len()).sum();
+        }
+        assert!(longest > 4096, "only {longest} bytes of headers");
+    });
 }
 
 /// Types into a terminal. The result stops that, and checks that every byte came back once.
