@@ -46,7 +46,7 @@ use crate::{
 const SESSIONS_TIMEOUT: Duration = GRACE.saturating_add(Duration::from_secs(2));
 /// How long the agent waits for its connections to close when it stops.
 const CLOSE_TIMEOUT: Duration = Duration::from_millis(500);
-/// How long other servers may take to learn of a new key. Until then, a failed link is no warning.
+/// How long other servers may take to learn of a new key. Until then, failed links are expected.
 const KEY_SPREAD_TIME: Duration = Duration::from_secs(2);
 /// Capacity of the queue of link events.
 const EVENT_QUEUE_CAPACITY: usize = 16;

@@ -8,7 +8,7 @@ use super::SpaceRow;
 #[derive(Template)]
 #[template(path = "palette.html")]
 pub struct Palette {
-    /// What choosing a space does, such as `stop`; `None` opens it.
+    /// The effect of choosing a space, such as `stop`; `None` opens it.
     pub verb: Option<&'static str>,
     /// The matching spaces.
     pub spaces: Vec<SpaceRow>,
@@ -27,7 +27,7 @@ pub struct PaletteOption {
     pub effect: Effect,
 }
 
-/// What an option of the palette does.
+/// The effect of an option of the palette.
 #[derive(Clone, Debug)]
 pub enum Effect {
     /// Opens the page with this path.

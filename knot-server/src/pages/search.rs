@@ -1,4 +1,4 @@
-//! What users type into search fields.
+//! The words that users type into search fields.
 
 /// Further words are ignored, since each is compared with every item.
 const MAX_WORDS: usize = 8;

@@ -27,7 +27,7 @@ pub struct SpacePage {
     pub conflicts: Vec<Conflict>,
     /// Its open terminals.
     pub terminals: Vec<Terminal>,
-    /// What the page shows below the header.
+    /// The content of the page below the header.
     pub tab: Tab,
 }
 
@@ -67,7 +67,7 @@ pub enum Tab {
     Activity(ActivityTab),
     /// Its backups, or the files in one of them.
     Backups(BackupsTab),
-    /// Who may use it and its ports.
+    /// The users of the space and of its ports.
     Sharing(SharingTab),
     /// Everything else that users can change.
     Settings(SettingsTab),
@@ -153,7 +153,7 @@ impl BackupsTab {
     }
 }
 
-/// Who may use a space and its ports.
+/// The users of a space and of its ports.
 #[derive(Clone, Debug, Default)]
 pub struct SharingTab {
     /// The users that it is shared with, as id and name.
@@ -167,7 +167,7 @@ pub struct SharingTab {
 /// The settings of a space.
 #[derive(Clone, Debug, Default)]
 pub struct SettingsTab {
-    /// Who has last written each text field.
+    /// The last author of each text field.
     pub writers: BTreeMap<&'static str, String>,
     /// All spaces that this one may depend on, including those that it does.
     pub dependencies: Vec<Dependency>,

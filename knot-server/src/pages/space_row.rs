@@ -144,7 +144,7 @@ pub struct SpaceRights {
     pub delete: bool,
 }
 
-/// What a space uses now.
+/// The current resource usage of a space.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Load {
     /// CPU, in thousandths of a core.

@@ -35,7 +35,7 @@ pub struct TemplateRow {
     pub last_change: Option<(String, String)>,
 }
 
-/// What all pages show about a template. It counts only spaces that the user may see.
+/// The facts that all pages show about a template. It counts only spaces that the user may see.
 #[derive(Clone, Debug)]
 pub struct SavedTemplate {
     /// The template's id.

@@ -31,7 +31,7 @@ pub struct SpaceQuery {
     pub page: usize,
 }
 
-/// Whose spaces a list shows.
+/// The group of spaces that a list shows.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Scope {

@@ -1,4 +1,4 @@
-//! What every page must do: pass axe-core in both colour schemes and two widths, work with the
+//! Every page must pass axe-core in both colour schemes and two widths, work with the
 //! keyboard, and keep to its content security policy. Each variant leaves a screenshot.
 
 use std::fs;
