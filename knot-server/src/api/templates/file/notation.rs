@@ -55,7 +55,7 @@ pub(crate) fn label(key: &str) -> String {
         Some(("volume_keeps", name)) => format!("volumes/{name}/keep"),
         // The file has the opposite value.
         Some(("disabled_features", _)) => key.to_owned(),
-        // The file has no `groups` instead.
+        // A file expresses this by leaving out `groups`.
         None if key == "everybody" => "for all users".to_owned(),
         _ => steps(key).join("/"),
     }
