@@ -57,6 +57,11 @@ export function redirectToSignIn() {
   location.assign(`/sign-in?next=${encodeURIComponent(location.pathname + location.search)}`);
 }
 
+// Waits for a time in milliseconds, such as between two attempts.
+export function delay(time) {
+  return new Promise((resolve) => setTimeout(resolve, time));
+}
+
 function parseJson(text) {
   try {
     return JSON.parse(text);

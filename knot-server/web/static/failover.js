@@ -2,6 +2,7 @@
 // go along. Just before, `window` gets the event `knot:leaving`; listeners can add entries for the next page's
 // sessionStorage to its `detail`.
 
+import { delay } from "./api.js";
 import { announce } from "./toasts.js";
 
 // All times are in milliseconds. A server that loses power closes no connection, so a visible page checks on it.
@@ -77,7 +78,6 @@ function carried(storage) {
 const request = (address) => fetch(address, { cache: "no-store", signal: AbortSignal.timeout(REQUEST_TIMEOUT) });
 const responds = (address) => request(address).then(({ ok }) => ok, () => false);
 const create = (tag, properties) => Object.assign(document.createElement(tag), properties);
-const delay = (time) => new Promise((resolve) => setTimeout(resolve, time));
 
 for (const type of ["keydown", "input"]) addEventListener(type, () => (lastKey = performance.now()), { capture: true });
 setInterval(async () => {

@@ -1,7 +1,7 @@
 // Sends the password that a user has chosen on the page of a password link. The link works only once, so the request is
 // repeated with the same idempotency key until a server has answered it.
 
-import { call } from "./api.js";
+import { call, delay } from "./api.js";
 import { randomId } from "./random.js";
 
 // How often to send a request, and the pause in between, in milliseconds.
@@ -38,7 +38,7 @@ async function accept(body) {
       // There was no answer, or the server cannot answer at the moment.
       const isTemporary = error.status === 0 || error.status >= 502;
       if (!isTemporary || attempt === MAX_ATTEMPTS) throw error;
-      await new Promise((resolve) => setTimeout(resolve, RETRY_DELAY));
+      await delay(RETRY_DELAY);
     }
   }
 }

@@ -1,6 +1,6 @@
 // Starts a space and waits until it is running.
 
-import { call } from "./api.js";
+import { call, delay } from "./api.js";
 
 const POLL_INTERVAL = 500;
 // The home has a shorter deadline of its own.
@@ -12,7 +12,7 @@ export async function ensureRunning(space, onState) {
   const before = await call("POST", `${path}/start`);
   // Behind a load balancer, the responses may come from a server that has not learned of the start yet.
   let startSeen = false;
-  for (const deadline = Date.now() + START_TIMEOUT; Date.now() < deadline; await delay()) {
+  for (const deadline = Date.now() + START_TIMEOUT; Date.now() < deadline; await delay(POLL_INTERVAL)) {
     const current = await call("GET", path).catch(ignoreTemporary);
     if (!current) continue;
     if (current.observed === "running") return;
@@ -24,10 +24,6 @@ export async function ensureRunning(space, onState) {
     onState(current.observed);
   }
   throw new Error("the space is still not running");
-}
-
-function delay() {
-  return new Promise((resolve) => setTimeout(resolve, POLL_INTERVAL));
 }
 
 // Ignores connection failures and server errors, because another server may handle the next request.

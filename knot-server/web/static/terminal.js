@@ -3,6 +3,7 @@
 // The address names the active terminal, with `new` until that exists. So a reload never opens another shell. The layout
 // is stored for this window, and for windows that the browser opens later.
 
+import { delay } from "./api.js";
 import { moveOn, prepareMove } from "./failover.js";
 import { closeFindBar, openFindBar } from "./find.js";
 import { randomId } from "./random.js";
@@ -231,7 +232,7 @@ async function terminalToOpen() {
     if (chosen) return chosen;
     showState({ state: "lost", text: "the space is unreachable, reconnecting", why: "unreachable" });
     watchConnection(true);
-    await new Promise((resolve) => setTimeout(resolve, MOVE_DELAY));
+    await delay(MOVE_DELAY);
   }
 }
 

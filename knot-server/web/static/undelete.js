@@ -1,6 +1,6 @@
 // Buttons that undo deletions.
 
-import { call } from "./api.js";
+import { call, delay } from "./api.js";
 import { actions } from "./forms.js";
 
 const RETRY_DELAY = 1_000;
@@ -12,7 +12,7 @@ async function undelete(path, retries = MAX_RETRIES) {
     return await call("POST", path);
   } catch (error) {
     if (error.code !== "still_deleting" || retries === 0) throw error;
-    await new Promise((resolve) => setTimeout(resolve, RETRY_DELAY));
+    await delay(RETRY_DELAY);
     return undelete(path, retries - 1);
   }
 }
