@@ -1,6 +1,6 @@
 //! The list of spaces and the pages of a space, while servers and sessions end.
 
-use std::process::Command;
+use std::{fs, path::Path, process::Command};
 
 use knot_test_support::{engine::have, wait::eventually};
 
@@ -82,13 +82,22 @@ async fn a_double_click_on_start_only_starts() {
 async fn a_space_can_be_undeleted_right_after_its_deletion() {
     let Some(mut browser) = Browser::start().await else { return };
     let cluster = DevCluster::start(1);
-    cluster.apply(1, "name: slow\nplatform: local\nshutdown_script: sleep 3\n");
+    cluster.apply(
+        1,
+        "name: slow\nplatform: local\nshutdown_script: until [ -e ~/end ]; do sleep 0.1; done\n",
+    );
     knot(&cluster, 1, "space create web --template slow --start");
+    let home = knot(&cluster, 1, "space exec web -- printenv HOME");
     browser.sign_in(&cluster, &format!("{}/deleted", cluster.url(1))).await;
     browser.loaded("#deleted .empty").await;
     knot(&cluster, 1, "space delete web --no-wait");
     browser.loaded("#deleted .go").await;
     browser.click("#deleted .go").await;
+    // The space stops only after the first request has been refused.
+    browser
+        .until("performance.getEntries().some((request) => request.responseStatus === 409)")
+        .await;
+    fs::write(Path::new(home.trim()).join("end"), "").unwrap();
     browser.until("said.innerText.includes('Undeleted web.')").await;
     assert_eq!(cluster.json(1, &["space", "show", "web"])["desired"], "stopped");
 }
