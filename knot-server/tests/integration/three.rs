@@ -18,7 +18,6 @@ pub(crate) mod fixture;
 pub(crate) mod forward;
 pub(crate) mod nomad;
 mod random;
-#[path = "three/registry.rs"]
 mod registry_images;
 mod schedules;
 mod team;

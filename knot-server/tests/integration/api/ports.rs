@@ -39,9 +39,7 @@ use tokio_tungstenite::{
 };
 
 mod enter;
-#[path = "ports/http.rs"]
 mod http_rules;
-#[path = "limits.rs"]
 mod limits;
 mod names;
 mod proxy;

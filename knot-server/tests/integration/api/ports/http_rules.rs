@@ -10,9 +10,7 @@ use http_body_util::{BodyExt as _, combinators::BoxBody};
 use hyper_util::rt::{TokioExecutor, TokioIo};
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite};
 
-#[path = "http/reuse.rs"]
 mod reuse;
-#[path = "http/unusual.rs"]
 mod unusual;
 
 use super::*;
