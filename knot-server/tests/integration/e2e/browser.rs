@@ -38,6 +38,8 @@ impl Browser {
                 .args(["--disable-component-update", "--window-size=1280,800"])
                 .args(["--remote-debugging-port=0", "about:blank"])
                 .arg(format!("--user-data-dir={}", profile.path().display()))
+                // A killed Chromium leaves its temporary files behind.
+                .env("TMPDIR", profile.path())
                 .stdin(Stdio::null())
                 .stdout(Stdio::null())
                 .stderr(Stdio::piped())
