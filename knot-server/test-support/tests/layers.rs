@@ -17,35 +17,65 @@ use syn::{
 /// Which first-level module imports which others, each with one file that does.
 type Graph = BTreeMap<String, BTreeMap<String, PathBuf>>;
 
+/// The crates that the code map in `architecture.md` lists completely, with their directories.
+const MAPPED: [(&str, &str); 7] = [
+    ("knot-protocol", "knot-core/protocol"),
+    ("knot-core", "knot-core"),
+    ("knot-stores", "knot-core/stores"),
+    ("knot-agent", "knot-agent"),
+    ("knot-backups", "knot-server/backups"),
+    ("knot-spaces", "knot-server/spaces"),
+    ("knot-server", "knot-server"),
+];
+/// The crates with a module for each resource or command, which the code map does not list.
+const UNMAPPED: [(&str, &str); 2] =
+    [("knot-api", "knot-server/api"), ("knot-cli", "knot-server/cli")];
+
+#[test]
+fn the_code_map_lists_exactly_the_modules_that_exist() {
+    let page = fs::read_to_string(workspace().join("docs/src/architecture.md")).unwrap();
+    for (name, directory) in MAPPED {
+        let heading = format!("### {name}");
+        let section = page.lines().skip_while(|line| *line != heading).skip(1);
+        let rows = section.take_while(|line| !line.starts_with('#'));
+        let first_cells = rows.filter_map(|row| row.split('|').nth(1));
+        let listed: BTreeSet<_> = first_cells
+            .flat_map(|cell| cell.split('`').skip(1).step_by(2).map(str::to_owned))
+            .filter(|module| !module.starts_with("bin/"))
+            .collect();
+        let source = workspace().join(directory).join("src");
+        let existing = modules(&source).map(|(module, _)| module).collect();
+        let differing: Vec<_> = listed.symmetric_difference(&existing).collect();
+        assert!(differing.is_empty(), "update {name} in docs/src/architecture.md: {differing:?}");
+    }
+}
+
 #[test]
 fn modules_form_layers() {
-    let workspace = Path::new(env!("CARGO_MANIFEST_DIR")).join("../..");
-    let crates = [
-        "knot-core/protocol",
-        "knot-core",
-        "knot-core/stores",
-        "knot-agent",
-        "knot-server/api",
-        "knot-server/cli",
-        "knot-server/spaces",
-        "knot-server",
-    ];
-    for name in crates {
-        let source = workspace.join(name).join("src");
+    for (name, directory) in MAPPED.into_iter().chain(UNMAPPED) {
+        let source = workspace().join(directory).join("src");
         let mut graph = Graph::new();
-        let modules = fs::read_dir(&source).unwrap().map(|entry| entry.unwrap().path());
-        for module in modules {
-            let first_level = module.file_stem().unwrap().to_str().unwrap().to_owned();
-            // The root knows all modules, and programs are above them.
-            if !["lib", "main", "bin"].contains(&first_level.as_str()) {
-                read(&source, &module, graph.entry(first_level).or_default());
-            }
+        for (module, path) in modules(&source) {
+            read(&source, &path, graph.entry(module).or_default());
         }
         assert!(graph.len() > 1, "no modules below {}", source.display());
         if let Some(circle) = circle(&graph) {
             panic!("modules of {name} import each other in a circle:\n{circle}");
         }
     }
+}
+
+fn workspace() -> PathBuf {
+    Path::new(env!("CARGO_MANIFEST_DIR")).join("../..")
+}
+
+/// Returns the files and directories of the first-level modules, each with the module's name.
+fn modules(source: &Path) -> impl Iterator<Item = (String, PathBuf)> {
+    let paths = fs::read_dir(source).unwrap().map(|entry| entry.unwrap().path());
+    paths
+        .map(|path| (path.file_stem().unwrap().to_str().unwrap().to_owned(), path))
+        // The root knows all modules, and programs are above them.
+        .filter(|(module, _)| !["lib", "main", "bin"].contains(&module.as_str()))
 }
 
 /// Adds what a file, or the files of a directory, import from other first-level modules.
