@@ -33,7 +33,8 @@ pub use space::{
     Space, SpaceHealth, SpaceStatus, Stage, StandInStatus, Tree, Volume, VolumeStatus,
 };
 pub use template::{
-    Parameter, ParameterKind, ParsePartError, Port, Protocol, Template, TimeRange, is_path,
+    Parameter, ParameterKind, ParsePartError, Port, Protocol, PullPolicy, Template, TimeRange,
+    is_path,
 };
 pub use user::{
     Authority, Basis, Passkey, Restriction, SignIn, SignIns, Token, UsedOnce, User, UserKey,

@@ -3,11 +3,13 @@
 mod parameters;
 mod parts;
 
+use std::collections::BTreeSet;
+
 use sha2::{Digest, Sha256};
 
 pub use self::{
     parameters::{Parameter, ParameterKind},
-    parts::{ParsePartError, Port, Protocol, TimeRange},
+    parts::{ParsePartError, Port, Protocol, PullPolicy, TimeRange},
 };
 use super::Group;
 use crate::{id::Id, sealing::Sealed};
@@ -15,7 +17,7 @@ use crate::{id::Id, sealing::Sealed};
 crate::entity! {
     /// The configuration from which spaces are created. Each setting is a field of its own, so that
     /// concurrent edits merge.
-    pub struct Template("template", 8) {
+    pub struct Template("template", 9) {
         /// The name.
         name: Field<String>,
         /// A description for users.
@@ -129,6 +131,15 @@ crate::entity! {
         readme: Field<String>,
         /// The comments of the template's file, by the place that they belong to.
         comments: Map<String, String>,
+        /// Seconds that the startup script may take, if that is not the default of five minutes.
+        startup_timeout: Field<Option<u64>>,
+        /// When the image is fetched, if the template does not leave that to the platform.
+        pull: Field<Option<PullPolicy>>,
+        /// The size of `/dev/shm` in bytes, if it does not follow the memory limit.
+        shm_size: Field<Option<u64>>,
+        /// Whether the main command is the image's `ENTRYPOINT`, with `command` or else the image's
+        /// `CMD` as its arguments.
+        entrypoint: Field<bool>,
     }
 }
 
@@ -145,7 +156,14 @@ impl Template {
     ///
     /// An older home ignores fields that it does not know. If that is not safe for a new field, add
     /// its name here, and to the `needs` of each template that sets the field.
-    pub const FEATURES: &[&str] = &[];
+    pub const FEATURES: &[&str] = &["entrypoint", "pull"];
+
+    /// Returns the elements of [`Template::FEATURES`] that belong into `needs`, given the other
+    /// fields.
+    pub fn needed_features(&self) -> BTreeSet<String> {
+        let all = [("entrypoint", self.entrypoint), ("pull", self.pull == Some(PullPolicy::Never))];
+        all.into_iter().filter(|(_, needed)| *needed).map(|(name, _)| name.to_owned()).collect()
+    }
 
     /// Returns whether the template allows its spaces in a zone.
     pub fn allows_zone(&self, zone: &str) -> bool {
@@ -195,10 +213,18 @@ impl Template {
         if self.allow_sudo {
             hash.put("allow_sudo", "true");
         }
+        if self.entrypoint {
+            hash.put("entrypoint", "true");
+        }
+        if let Some(pull) = self.pull {
+            hash.put("pull", pull.as_str());
+        }
         let limits = [
             ("memory", self.memory),
             ("millicpus", self.millicpus),
             ("max_processes", self.max_processes),
+            ("shm_size", self.shm_size),
+            ("startup_timeout", self.startup_timeout),
         ];
         for (name, limit) in limits {
             if let Some(limit) = limit {
@@ -246,7 +272,14 @@ mod tests {
         let network = Template { network: "busybox".to_owned(), ..plain.clone() };
         let limited = Template { memory: Some(1), ..plain.clone() };
         let privileged = Template { allow_sudo: true, ..plain.clone() };
-        let hashes = [&plain, &image, &network, &limited, &privileged].map(Template::config_hash);
+        let patient = Template { startup_timeout: Some(1), ..plain.clone() };
+        let shared = Template { shm_size: Some(1), ..plain.clone() };
+        let pulled = Template { pull: Some(PullPolicy::Always), ..plain.clone() };
+        let entered = Template { entrypoint: true, ..plain.clone() };
+        // Fields that are not set add nothing, so this is the start of SHA-256 of no bytes.
+        assert_eq!(plain.config_hash(), "e3b0c44298fc1c14");
+        let hashes = [plain, image, network, limited, privileged, patient, shared, pulled, entered]
+            .map(|template| template.config_hash());
         for (at, hash) in hashes.iter().enumerate() {
             assert!(!hashes.iter().skip(at + 1).any(|other| other == hash));
         }

@@ -7,6 +7,7 @@
 //! start validates the results again.
 
 mod backups;
+mod container;
 mod values;
 
 use std::{
@@ -55,6 +56,7 @@ pub(crate) fn violations(template: &Template) -> Vec<Violation> {
     let mut validator = Validator { template, violations: Vec::new() };
     validator.names();
     validator.image();
+    validator.container();
     validator.limits();
     validator.entries();
     validator.mount_points();
@@ -374,6 +376,10 @@ impl Validator<'_> {
             if seconds.is_some_and(|seconds| !(1..=366 * SECONDS_PER_DAY).contains(&seconds)) {
                 self.report(field, "expected one second to one year");
             }
+        }
+        if template.startup_timeout.is_some_and(|seconds| !(1..=SECONDS_PER_DAY).contains(&seconds))
+        {
+            self.report("startup_timeout", "expected one second to 24 hours");
         }
         for day in template.schedule.keys() {
             if !DAYS.contains(&day.as_str()) {

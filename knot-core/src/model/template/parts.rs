@@ -19,6 +19,19 @@ string_enum! {
     }
 }
 
+string_enum! {
+    /// When a start fetches the image from its registry.
+    pub enum PullPolicy {
+        /// If the engine lacks the image, or if its tag has moved.
+        #[default]
+        Always = "always",
+        /// Only if the engine lacks the image.
+        Missing = "missing",
+        /// Never: the start fails if the engine lacks the image.
+        Never = "never",
+    }
+}
+
 /// A port that a program in a space listens on, such as `8080/http`. `8080/tcp/2222` is also
 /// published as port 2222 of the engine's host.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]

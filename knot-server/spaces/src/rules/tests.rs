@@ -1,6 +1,6 @@
 //! Valid and invalid templates.
 
-use knot_core::model::TimeRange;
+use knot_core::model::{PullPolicy, TimeRange};
 
 use super::*;
 
@@ -69,6 +69,19 @@ fn each_violation_names_its_field() {
             "disabled_features/flying",
         ),
         (Template { idle_timeout: Some(0), ..valid() }, "idle_timeout"),
+        (Template { startup_timeout: Some(0), ..valid() }, "startup_timeout"),
+        (Template { shm_size: Some(512), ..valid() }, "shm_size"),
+        (Template { platform: text("nomad"), entrypoint: true, ..valid() }, "entrypoint"),
+        (Template { platform: text("nomad"), pull: Some(PullPolicy::Never), ..valid() }, "pull"),
+        (
+            Template {
+                platform: text("nomad"),
+                job: text("x"),
+                shm_size: Some(1 << 30),
+                ..valid()
+            },
+            "shm_size",
+        ),
         (Template { agent_links: Some(0), ..valid() }, "agent_links"),
         (Template { agent_links: Some(9), ..valid() }, "agent_links"),
         (Template { health: text("http://"), ..valid() }, "health"),

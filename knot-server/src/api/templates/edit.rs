@@ -153,9 +153,27 @@ fn typed(
     notation::parse(key, text, like).map_err(|why| Problem::new(Code::InvalidValue, why))
 }
 
+/// Returns the values that make `needs` match the other fields, after single ones were chosen.
+fn missing_needs(template: &Template) -> Writes {
+    let needed = template.needed_features();
+    let write = |feature: &&str| {
+        let is_needed = needed.contains(*feature);
+        let value = if is_needed { Scalar::Bool(true) } else { Scalar::Null };
+        (is_needed != template.needs.contains(*feature))
+            .then(|| (format!("needs/{feature}"), value))
+    };
+    Template::FEATURES.iter().filter_map(write).collect()
+}
+
 /// Stores changes, unless they add a violation to the template. The caller holds the lock of names.
-async fn save(app: &App, caller: &Caller, template: &Doc<Template>, changes: Writes) -> Applied {
+async fn save(
+    app: &App,
+    caller: &Caller,
+    template: &Doc<Template>,
+    mut changes: Writes,
+) -> Applied {
     let merged: Template = merge::merged(template.fields(), changes.clone());
+    changes.extend(missing_needs(&merged));
     check_author(app, caller, &merged)?;
     let violations = |of: &Template| [validity::violations(of), violations_here(app, of)].concat();
     let known = violations(template);

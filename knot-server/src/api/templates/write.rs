@@ -28,6 +28,9 @@ pub(super) fn put(edit: &mut Edit<'_, model::Template>, wanted: model::Template)
     replace(edit, T::groups, &current.groups, &wanted.groups);
     replace(edit, T::zones, &current.zones, &wanted.zones);
     replace(edit, T::disabled_features, &current.disabled_features, &wanted.disabled_features);
+    // A feature that this version does not know stays, as does the field that needs it.
+    let known = current.needs.iter().filter(|need| T::FEATURES.contains(&need.as_str()));
+    replace(edit, T::needs, &known.cloned().collect(), &wanted.needed_features());
     edit.set_sparse(T::name, wanted.name);
     edit.set_sparse(T::description, wanted.description);
     edit.set_sparse(T::icon, wanted.icon);
@@ -37,16 +40,20 @@ pub(super) fn put(edit: &mut Edit<'_, model::Template>, wanted: model::Template)
     edit.set_sparse(T::platform, wanted.platform);
     edit.set_sparse(T::any_port, wanted.any_port);
     edit.set_sparse(T::image, wanted.image);
+    edit.set_sparse(T::pull, wanted.pull);
+    edit.set_sparse(T::entrypoint, wanted.entrypoint);
     edit.set_sparse(T::registry_user, wanted.registry_user);
     edit.set_sparse(T::registry_password, wanted.registry_password);
     edit.set_sparse(T::command, wanted.command);
     edit.set_sparse(T::network, wanted.network);
     edit.set_sparse(T::allow_sudo, wanted.allow_sudo);
     edit.set_sparse(T::memory, wanted.memory);
+    edit.set_sparse(T::shm_size, wanted.shm_size);
     edit.set_sparse(T::millicpus, wanted.millicpus);
     edit.set_sparse(T::max_processes, wanted.max_processes);
     edit.set_sparse(T::job, wanted.job);
     edit.set_sparse(T::startup_script, wanted.startup_script);
+    edit.set_sparse(T::startup_timeout, wanted.startup_timeout);
     edit.set_sparse(T::shutdown_script, wanted.shutdown_script);
     edit.set_sparse(T::health, wanted.health);
     edit.set_sparse(T::health_interval, wanted.health_interval);

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use knot_core::{
-    model::{self, ParameterKind, Template, TimeRange},
+    model::{self, ParameterKind, PullPolicy, Template, TimeRange},
     secrets::Sealed,
 };
 
@@ -18,6 +18,8 @@ const SEALED: &str = "sealed";
 const MAX_ICON_LEN: usize = 64;
 /// Maximum length of a read-me, in bytes.
 pub(super) const MAX_README_LEN: usize = 64 << 10;
+/// The end of the message for an invalid value of `pull`.
+pub(super) const EXPECTED_PULL_POLICY: &str = "expected always, missing or never";
 
 /// The registry password in a file.
 #[derive(Clone, PartialEq, Eq)]
@@ -41,6 +43,8 @@ pub(super) fn template(form: Form) -> Result<(Template, Option<Password>), Inval
         readme: limited(form.readme, "readme", MAX_README_LEN)?,
         platform: form.platform,
         image: form.image.unwrap_or_default(),
+        pull: form.pull.as_deref().map(pull_policy).transpose()?,
+        entrypoint: form.entrypoint,
         command: form.command.unwrap_or_default().0,
         environment: form.environment,
         any_port: form.any_port,
@@ -48,12 +52,14 @@ pub(super) fn template(form: Form) -> Result<(Template, Option<Password>), Inval
         network: form.network.unwrap_or_default(),
         allow_sudo: form.allow_sudo,
         memory: form.memory.map(|memory| memory.0),
+        shm_size: form.shm_size.map(|size| size.0),
         millicpus: form.cpus.map(|cpus| cpus.0),
         max_processes: form.max_processes,
         capabilities: set(form.capabilities, "capabilities")?,
         devices: set(form.devices, "devices")?,
         job: form.job.unwrap_or_default(),
         startup_script: form.startup_script.unwrap_or_default(),
+        startup_timeout: form.startup_timeout.map(|time| time.0),
         shutdown_script: form.shutdown_script.unwrap_or_default(),
         everybody: form.groups.is_none().then_some(true),
         zones: set(form.zones, "zones")?,
@@ -159,6 +165,8 @@ pub(super) fn form(template: &Template, groups: Option<Vec<String>>) -> Form {
         image: non_empty(&template.image),
         registry: non_empty(&template.registry_user)
             .map(|user| Registry { user, password: SEALED.to_owned() }),
+        pull: template.pull.map(|policy| policy.to_string()),
+        entrypoint: template.entrypoint,
         command: Some(Command(template.command.clone())).filter(|command| !command.0.is_empty()),
         environment: template.environment.clone(),
         ports: template.ports.iter().map(|(name, port)| (name.clone(), port.to_string())).collect(),
@@ -168,6 +176,7 @@ pub(super) fn form(template: &Template, groups: Option<Vec<String>>) -> Form {
         network: non_empty(&template.network),
         allow_sudo: template.allow_sudo,
         memory: template.memory.map(Bytes),
+        shm_size: template.shm_size.map(Bytes),
         cpus: template.millicpus.map(Cpus),
         max_processes: template.max_processes,
         capabilities: list(&template.capabilities),
@@ -175,6 +184,7 @@ pub(super) fn form(template: &Template, groups: Option<Vec<String>>) -> Form {
         parameters: template.declared().into_iter().map(parameter).collect(),
         job: non_empty(&template.job),
         startup_script: non_empty(&template.startup_script),
+        startup_timeout: time(template.startup_timeout),
         shutdown_script: non_empty(&template.shutdown_script),
         groups,
         zones: list(&template.zones),
@@ -203,6 +213,12 @@ pub(super) fn form(template: &Template, groups: Option<Vec<String>>) -> Form {
         start_on_visit: template.start_on_visit,
         retired: template.retired,
     }
+}
+
+fn pull_policy(word: &str) -> Result<PullPolicy, InvalidValue> {
+    PullPolicy::from_name(word).ok_or_else(|| {
+        InvalidValue("pull".to_owned(), format!("invalid policy `{word}`: {EXPECTED_PULL_POLICY}"))
+    })
 }
 
 fn limited(text: Option<String>, field: &str, max: usize) -> Result<String, InvalidValue> {

@@ -35,6 +35,14 @@ pub(crate) struct Form {
     /// Credentials for the image registry.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) registry: Option<Registry>,
+    /// When a start fetches the image: `always` if its tag has moved, only if it is `missing`, or `never`. The default
+    /// is `always` on Docker and Podman, where a space starts from the image it has if the registry is down.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) pull: Option<String>,
+    /// Whether to run the image's ENTRYPOINT in its WORKDIR, with `command` or else the image's CMD as arguments.
+    /// Only for `docker` and `podman`.
+    #[serde(default, skip_serializing_if = "is_false")]
+    pub(super) entrypoint: bool,
     /// A program that the agent starts once, in addition to users' sessions: a list, or a string that is split as a
     /// shell does. Supports expressions.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -73,6 +81,11 @@ pub(crate) struct Form {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(value_type = Option<TextForm>)]
     pub(super) memory: Option<Bytes>,
+    /// The size of /dev/shm: bytes, or a number and k, m, g or t. By default half of the memory, and at least 64m.
+    /// Not for `local` and `manual`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(value_type = Option<TextForm>)]
+    pub(super) shm_size: Option<Bytes>,
     /// The CPU limit, from 0.01 to 1024.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(value_type = Option<f64>)]
@@ -98,6 +111,10 @@ pub(crate) struct Form {
     /// A script that the agent runs before the command. Supports expressions.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) startup_script: Option<String>,
+    /// How long the startup script may take: 5m by default, and at most 24h.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(value_type = Option<String>)]
+    pub(super) startup_timeout: Option<Duration>,
     /// A script that the agent runs before it stops. Supports expressions.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) shutdown_script: Option<String>,

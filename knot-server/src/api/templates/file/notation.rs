@@ -4,7 +4,7 @@
 use std::fmt::Display;
 
 use knot_core::{
-    model::{ParameterKind, Port, TimeRange},
+    model::{ParameterKind, Port, PullPolicy, TimeRange},
     schema::{FieldValue, Scalar},
 };
 use serde::{
@@ -13,7 +13,11 @@ use serde::{
 };
 
 use super::{
-    convert::MAX_README_LEN, cpus, fields::Duration, locations::steps, parse_cpus, parse_size, size,
+    convert::{EXPECTED_PULL_POLICY, MAX_README_LEN},
+    cpus,
+    fields::Duration,
+    locations::steps,
+    parse_cpus, parse_size, size,
 };
 use crate::api::display::{SEALED, is_sealed};
 
@@ -26,19 +30,21 @@ enum Notation {
     Port,
     Hours,
     ParameterKind,
+    PullPolicy,
     Plain,
 }
 
 impl Notation {
     fn of(key: &str) -> Self {
         match key.split_once('/').unwrap_or((key, "")) {
-            ("memory" | "volume_sizes", _) => Self::Size,
+            ("memory" | "shm_size" | "volume_sizes", _) => Self::Size,
             ("millicpus", _) => Self::Cpus,
             ("health_interval" | "health_timeout" | "backup_interval", _)
-            | ("idle_timeout" | "max_uptime", _) => Self::Duration,
+            | ("idle_timeout" | "max_uptime" | "startup_timeout", _) => Self::Duration,
             ("command", _) => Self::Words,
             ("parameters", part) if part.ends_with("/choices") => Self::Words,
             ("parameters", part) if part.ends_with("/type") => Self::ParameterKind,
+            ("pull", _) => Self::PullPolicy,
             ("ports", _) => Self::Port,
             ("schedule", _) => Self::Hours,
             _ => Self::Plain,
@@ -101,6 +107,9 @@ pub(crate) fn parse(key: &str, text: &str, like: &Scalar) -> Result<Scalar, Stri
         (Notation::ParameterKind, _) => {
             let kind = ParameterKind::from_name(word).map(|kind| kind.to_string());
             stored(kind.ok_or("expected text, number, bool, choice or secret"))
+        }
+        (Notation::PullPolicy, _) => {
+            stored(PullPolicy::from_name(word).ok_or(EXPECTED_PULL_POLICY))
         }
         // Sets store no `false`, and other fields read null as false.
         (Notation::Plain, Scalar::Bool(_)) => stored(

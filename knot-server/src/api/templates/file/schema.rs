@@ -1,5 +1,6 @@
 //! The published schema of template files (JSON Schema 2020-12), generated from [`Form`].
 
+use knot_core::model::PullPolicy;
 use knot_spaces::drivers::Platform;
 use serde_json::{Map, Value, json};
 use utoipa::{PartialSchema as _, ToSchema as _};
@@ -23,6 +24,11 @@ pub(crate) fn schema() -> Value {
     }
     if let Some(Value::Object(platform)) = schema.pointer_mut("/properties/platform") {
         platform.insert("enum".to_owned(), json!(Platform::ALL.map(Platform::as_str)));
+    }
+    if let Some(Value::Object(pull)) = schema.pointer_mut("/properties/pull") {
+        let policies = [PullPolicy::Always, PullPolicy::Missing, PullPolicy::Never];
+        pull.insert("type".to_owned(), json!("string"));
+        pull.insert("enum".to_owned(), json!(policies));
     }
     if let Some(Value::Object(icon)) = schema.pointer_mut("/properties/icon") {
         icon.insert("examples".to_owned(), icon_names().collect());

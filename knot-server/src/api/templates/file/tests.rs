@@ -39,6 +39,10 @@ capabilities: [NET_ADMIN, -NET_RAW]
 devices: [/dev/kvm]
 allow_sudo: true
 max_processes: 500
+pull: never
+entrypoint: true
+shm_size: 1g
+startup_timeout: 20m
 parameters:
   flavour: {type: choice, choices: [small, large], default: small, description: how big}
   count: {type: number, min: 1, max: 4, default: 2}
@@ -83,6 +87,9 @@ fn a_file_describes_the_complete_template() {
     assert_eq!((more.idle_timeout, more.max_uptime), (Some(90 * 60), Some(2 * 24 * 60 * 60)));
     assert_eq!(more.agent_links, Some(3));
     assert_eq!((more.allow_sudo, more.max_processes), (true, Some(500)));
+    assert_eq!((more.shm_size, more.startup_timeout), (Some(1 << 30), Some(20 * 60)));
+    assert!(more.needed_features().iter().eq(Template::FEATURES));
+    assert!(template.needed_features().is_empty());
     assert_eq!(more.schedule["fri"].to_string(), "22:00-06:00");
     assert!(more.schedule_starts && more.start_on_connect && more.retired);
 }
@@ -250,6 +257,10 @@ fn an_error_names_line_column_and_field() {
         (format!("{base}cpus: 0\n"), 4, "cpus", "CPUs"),
         (format!("{base}memory: lots\n"), 4, "memory", "lots"),
         (format!("{base}memory: 1k\n"), 4, "memory", "too little"),
+        (format!("{base}pull: daily\n"), 4, "pull", "always, missing or never"),
+        (format!("{base}shm_size: 0\n"), 4, "shm_size", "too small"),
+        (format!("{base}startup_timeout: 25h\n"), 4, "startup_timeout", "24 hours"),
+        ("name: a\nplatform: local\nentrypoint: true\n".to_owned(), 3, "entrypoint", "local"),
         (format!("{base}command: {{a: b}}\n"), 4, "command", ""),
         (format!("{base}command: sh -c 'x\n"), 4, "command", "quote"),
         (format!("{base}environment:\n  GOOD: 1\n  BAD-NAME: 2\n"), 6, "environment", "BAD-NAME"),
