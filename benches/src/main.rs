@@ -4,6 +4,7 @@
 //! `cargo run --release -p knot-benches` runs all parts, or only those that you name, and prints
 //! medians and ratios. With `gossip 200`, it simulates that number of servers. With `move 50`, the
 //! space has that number of megabytes.
+//! `starts` runs only the beginning of `spaces`: the time until a command has run in a new space.
 //! `volumes [MEGABYTES FILES]` measures backups of a space; it needs 13 GB of disk by default.
 //!
 //! Compare the ratios, not the absolute figures, which mostly describe the machine: the disk's
@@ -66,6 +67,7 @@ async fn main() -> BenchResult<()> {
     match named.as_slice() {
         [part, path] if part == "start" => return many::start(path.as_ref()).await,
         [part, servers] if part == "gossip" => return gossip::measure(servers.parse()?, 199),
+        [part] if part == "starts" => return spaces::starts().map(drop),
         [part] if part == "volumes" => return volumes::measure(volumes::DEFAULT).await,
         [part, size, files] if part == "volumes" => {
             return volumes::measure((size.parse()?, files.parse()?)).await;

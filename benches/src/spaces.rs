@@ -37,6 +37,14 @@ const RUNNING_SPACES: usize = 10_000;
 const TIMEOUT: Duration = Duration::from_secs(120);
 
 pub(crate) async fn measure() -> BenchResult<()> {
+    let cluster = starts()?;
+    cluster.create_many().await?;
+    drop(cluster);
+    template_change().await
+}
+
+/// Measures the time until a command has run in a new space.
+pub(crate) fn starts() -> BenchResult<Cluster> {
     println!("Spaces, through three servers of `knot-server dev`");
     let cluster = Cluster::start()?;
     cluster.apply("plain", "platform: local\n")?;
@@ -59,9 +67,7 @@ pub(crate) async fn measure() -> BenchResult<()> {
             docker_run.median(),
         );
     }
-    cluster.create_many().await?;
-    drop(cluster);
-    template_change().await
+    Ok(cluster)
 }
 
 /// Edits a template that ten thousand running spaces of this server use.
