@@ -165,6 +165,10 @@ pub struct Space {
     /// follow. False if it has no volumes.
     #[serde(default)]
     pub empty_volumes: bool,
+    /// The paths whose files survive a stop, by its current template; `~` is the home directory.
+    /// Present only if the request has `paths=true`, and not on platform `manual`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub persistent_paths: Option<Vec<String>>,
     /// When it was created.
     pub created: String,
 }

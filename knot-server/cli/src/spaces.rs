@@ -251,7 +251,8 @@ async fn list(context: &Context) -> Result<(), Failure> {
 
 async fn show(context: &Context, name: &str) -> Result<(), Failure> {
     let client = context.client()?;
-    let mut response: ApiResponse<Space> = client.get(&["spaces", name]).await?;
+    let mut response: ApiResponse<Space> =
+        client.query(Method::GET, &["spaces", name], &[("paths", "true")]).await?;
     let ports = match client.get::<Ports>(&["spaces", &response.value.id, "ports"]).await {
         Ok(ports) => ports.value,
         // A space that is being deleted can still be shown, but has no ports.
@@ -301,6 +302,7 @@ async fn show(context: &Context, name: &str) -> Result<(), Failure> {
             ("Moving to", space.moving_to.clone().unwrap_or_default().into()),
             ("Template", space.template.clone().into()),
             ("Update", Cell::coloured(update, Some(Colour::Busy))),
+            ("Survives a stop", persistent_paths(&space).into()),
             ("Generation", space.generation.clone().unwrap_or_default().into()),
             ("Config hash", space.config_hash.clone().unwrap_or_default().into()),
             ("Owner", space.owner.clone().into()),
@@ -332,6 +334,15 @@ fn state(space: &Space) -> Cell {
         Observed::Created | Observed::Stopped | Observed::Gone | Observed::Unknown => None,
     };
     Cell::coloured(space.observed.to_string(), colour)
+}
+
+fn persistent_paths(space: &Space) -> String {
+    let paths = match space.persistent_paths.as_deref() {
+        None => return String::new(),
+        Some([]) => "nothing: the space has no volume".to_owned(),
+        Some(paths) => format!("only {}", paths.join(", ")),
+    };
+    if space.update_available { format!("{paths} (after the update)") } else { paths }
 }
 
 fn health(space: &Space) -> Cell {

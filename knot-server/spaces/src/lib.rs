@@ -17,6 +17,7 @@ mod helpers;
 pub mod home_queries;
 pub mod host_policy;
 pub mod logs;
+mod persistence;
 pub mod placement;
 pub mod plan;
 pub mod policy;
@@ -38,6 +39,7 @@ mod worker;
 use std::time::Duration;
 
 pub use engines::Engines;
+pub use persistence::persistent_paths;
 pub use service::Service;
 pub use survey::last_backup;
 pub use transfer::CopyRequest;

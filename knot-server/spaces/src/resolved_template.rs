@@ -74,7 +74,8 @@ pub fn resolve(
         used.extend(variables.map(|name| (name, "registry_password".to_owned())));
     }
     let replica = keyring.replica();
-    let mut names = context_values(replica, space, chosen, generation);
+    let mut names = context_values(replica, space, chosen, replica.me());
+    names.insert("space.first_boot", Named::boolean(generation.n <= 1));
     let home = replica.get(Id::<Server>::from_uuid(replica.me().0));
     let zone = home.map(|server| server.zone.clone()).unwrap_or_default();
     variables(keyring, &used, &zone, &mut names);
@@ -151,15 +152,32 @@ fn open(
     Ok(plain.expose_text().unwrap_or_default().to_owned())
 }
 
+/// Returns the values that every user of a space may see: all but variables and secret parameters.
+pub(crate) fn public_values(replica: &Replica, space: &Doc<Space>, template: &Template) -> Names {
+    let chosen = ResolvedTemplate::new(space.template, template.clone());
+    let mut names = context_values(replica, space, &chosen, space.placement.server);
+    for (name, parameter) in template.declared() {
+        let value = space.parameters.get(&name).cloned().or(parameter.default.clone());
+        let named = match (parameter.kind, value) {
+            (ParameterKind::Secret, _) => continue,
+            (_, Some(value)) if value.parse::<Sealed>().is_ok() => continue,
+            (ParameterKind::Bool, Some(value)) => Named::boolean(value == "true"),
+            (_, Some(value)) => Named::text(value),
+            (_, None) => default_value(&parameter),
+        };
+        names.insert(format!("param.{name}"), named);
+    }
+    names
+}
+
 /// Returns the values of the space, template, user and server.
 fn context_values(
     replica: &Replica,
     space: &Doc<Space>,
     chosen: &ResolvedTemplate,
-    generation: Generation,
+    ServerId(me): ServerId,
 ) -> Names {
     let mut names = Names::default();
-    let ServerId(me) = replica.me();
     let server = replica.get(Id::<Server>::from_uuid(me));
     let server = server.as_deref().cloned().unwrap_or_default();
     let owner = replica.get::<User>(space.owner());
@@ -185,7 +203,6 @@ fn context_values(
     ] {
         names.insert(name, Named::text(value));
     }
-    names.insert("space.first_boot", Named::boolean(generation.n <= 1));
     names
 }
 

@@ -200,15 +200,25 @@ fn created_before(
     Ok(Some(caller.answer(response, &document_token(&space))))
 }
 
+/// Options of a request for one space.
+#[derive(Debug, Deserialize, IntoParams)]
+#[into_params(parameter_in = Query)]
+pub(super) struct GetQuery {
+    /// Whether to include `persistent_paths`.
+    #[serde(default)]
+    paths: bool,
+}
+
 /// Returns a space.
 #[utoipa::path(
     get, path = "/spaces/{space}", tag = "spaces", responses((status = 200, body = Space)),
-    params(("space" = String, Path, description = "The space's name or id."))
+    params(GetQuery, ("space" = String, Path, description = "The space's name or id."))
 )]
 pub(super) async fn get(
     State(app): State<App>,
     caller: Caller,
     PathParam(key): PathParam,
+    QueryParams(GetQuery { paths }): QueryParams<GetQuery>,
 ) -> SpaceResult {
     let lookup = Lookup::new(&app);
     let views = SpaceViews::new(&app, &lookup);
@@ -216,7 +226,9 @@ pub(super) async fn get(
         return Ok(caller.answer((StatusCode::OK, Json(space)), &CausalityToken::new()));
     }
     let space = lookup.find(&caller, &key, Purpose::Reading)?;
-    Ok(caller.answer((StatusCode::OK, Json(views.show(&space))), &document_token(&space)))
+    let persistent_paths = paths.then(|| knot_spaces::persistent_paths(&app.replica, &space));
+    let shown = Space { persistent_paths: persistent_paths.flatten(), ..views.show(&space) };
+    Ok(caller.answer((StatusCode::OK, Json(shown)), &document_token(&space)))
 }
 
 /// Options of a start.

@@ -151,6 +151,7 @@ pub(super) fn show(context: SpaceContext<'_>) -> Space {
                 space.volumes_reset_at == space.placement && space.fill.placement != space.placement
             }
         },
+        persistent_paths: None,
         created: space.created.to_string(),
     }
 }

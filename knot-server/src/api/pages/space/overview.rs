@@ -56,6 +56,7 @@ pub(in crate::api::pages) async fn page(State(app): State<App>, visit: SpaceVisi
         cpu,
         idle_timeout: template.and_then(|template| template.idle_timeout).map(Duration::from_secs),
         volumes: volumes.into_iter().map(|volume| volume.name).collect(),
+        persistent_paths: knot_spaces::persistent_paths(&app.replica, space),
         depends_on: space.depends_on.iter().filter_map(name).collect(),
     };
     visit.show(&app, Ok(Tab::Overview(tab))).await

@@ -168,7 +168,8 @@ pub(crate) fn settings() -> SettingsTab {
 pub(super) fn every_page() -> Vec<String> {
     let overview = |start| {
         let (ports, volumes, depends_on) = (ports(), vec![text()], vec![pair()]);
-        Tab::Overview(OverviewTab { start, ports, volumes, depends_on, ..OverviewTab::default() })
+        let tab = OverviewTab { persistent_paths: Some(vec![text()]), ..OverviewTab::default() };
+        Tab::Overview(OverviewTab { start, ports, volumes, depends_on, ..tab })
     };
     let logs = |log| {
         Tab::Logs(LogsTab { kind: "container", chosen: Some(text()), earlier: vec![text()], log })

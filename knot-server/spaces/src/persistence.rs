@@ -1,0 +1,35 @@
+//! The paths of a space whose files survive a stop.
+
+use knot_core::{
+    model::{Space, Volume},
+    replica::{Doc, Replica},
+};
+
+use crate::{drivers::Platform, render, resolved_template::public_values};
+
+/// Returns the sorted paths whose files survive a stop, by the current template and attached volumes.
+/// `~` is the home directory. Returns `None` if knot does not manage the space's files.
+///
+/// A path keeps its expressions if they need a variable or a secret.
+pub fn persistent_paths(replica: &Replica, space: &Doc<Space>) -> Option<Vec<String>> {
+    let template = replica.get(space.template)?;
+    match template.platform.parse().ok()? {
+        Platform::Manual => return None,
+        // Its volumes are in the home directory.
+        Platform::Local => return Some(vec!["~".to_owned()]),
+        Platform::Docker | Platform::Podman | Platform::Nomad => {}
+    }
+    let names = public_values(replica, space, &template);
+    let writable = template.mounts.iter().filter(|(_, source)| !source.ends_with(":ro"));
+    let declared = template.volumes.values().chain(writable.map(|(path, _)| path));
+    let filled =
+        |path: &String| render::text("volumes", path, &names).unwrap_or_else(|_| path.clone());
+    let mut paths: Vec<_> = declared.map(filled).collect();
+    for volume in replica.list::<Volume>() {
+        if volume.space == space.id() && !volume.is_declared(volume.id()) {
+            paths.push(volume.path.clone());
+        }
+    }
+    paths.sort();
+    Some(paths)
+}
