@@ -152,6 +152,12 @@ pub trait Driver: Send + Sync {
     /// [`LeftoversError::InUse`] while an instance of the space exists.
     fn remove_leftovers(&self, space: Uuid) -> BoxFuture<'_, Result<(), LeftoversError>>;
 
+    /// Removes what the driver keeps on the engine only to make the next start faster. The next call
+    /// repeats what fails.
+    fn remove_unused(&self, _which: Kept) -> BoxFuture<'_, ()> {
+        Box::pin(std::future::ready(()))
+    }
+
     /// Returns every volume on the engine that carries this cluster's labels, whichever server
     /// created it; `None` if the engine cannot list volumes.
     ///
@@ -247,6 +253,15 @@ pub trait Driver: Send + Sync {
     fn check_job<'a>(&'a self, _job: &'a str) -> BoxFuture<'a, Result<(), StartError>> {
         Box::pin(async { Ok(()) })
     }
+}
+
+/// A part of what a driver keeps for later starts.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Kept {
+    /// What no instance has used for some time.
+    Expired,
+    /// Everything that no instance uses now.
+    All,
 }
 
 /// An engine that responded.

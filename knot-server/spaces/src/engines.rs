@@ -20,7 +20,7 @@ use tokio::{
 use tokio_util::sync::CancellationToken;
 use uuid::Uuid;
 
-use super::drivers::{Driver, Error, Instance, Inventory, Job, Platform, StartError};
+use super::drivers::{Driver, Error, Instance, Inventory, Job, Kept, Platform, StartError};
 
 /// How often to query each engine.
 const POLL_INTERVAL: Duration = Duration::from_secs(2);
@@ -28,6 +28,10 @@ const POLL_INTERVAL: Duration = Duration::from_secs(2);
 const DROPPED_START_DELAY: Duration = Duration::from_secs(2);
 /// How long an engine may take to list its instances when the server stops.
 const FINAL_REFRESH_TIMEOUT: Duration = Duration::from_secs(10);
+/// How long drivers may take to remove what they have kept. It delays the end of the server.
+const REMOVAL_TIMEOUT: Duration = Duration::from_secs(5);
+/// How often drivers remove what they have kept for later starts.
+const REMOVAL_INTERVAL: Duration = Duration::from_secs(60);
 /// Maximum number of stale spaces to report.
 const MAX_STALE_SPACES: usize = 1_000;
 
@@ -200,7 +204,21 @@ impl Engines {
             .drivers
             .iter()
             .map(|(platform, driver)| self.poll_engine(*platform, driver, &stop));
-        join_all(polls).await;
+        let removals = async {
+            loop {
+                sleep(REMOVAL_INTERVAL).await;
+                self.remove_unused(Kept::Expired).await;
+            }
+        };
+        tokio::join!(join_all(polls), stop.run_until_cancelled(removals));
+    }
+
+    /// Lets the drivers of the engines that respond remove what they have kept for later starts.
+    pub(super) async fn remove_unused(&self, which: Kept) {
+        let responding = self.snapshot.borrow().responding.clone();
+        let drivers = self.drivers().filter(|(platform, _)| responding.contains(platform));
+        let removals = drivers.map(|(_, driver)| driver.remove_unused(which));
+        timeout(REMOVAL_TIMEOUT, join_all(removals)).await.ok();
     }
 
     async fn poll_engine(

@@ -28,7 +28,7 @@ use uuid::Uuid;
 use super::{
     Options, backups,
     context::Context,
-    drivers::Platform,
+    drivers::{Kept, Platform},
     engines::{EngineSnapshot, Engines},
     failure::Failure,
     freshness::DataFreshness,
@@ -110,6 +110,9 @@ impl Service {
         while self.tasks.join_next().await.is_some() {}
         if self.context.options.stop_on_exit {
             stop_all(&self.context).await;
+        }
+        if self.context.freshness.now().may_act() {
+            self.context.engines.remove_unused(Kept::All).await;
         }
     }
 }

@@ -17,6 +17,17 @@ pub fn have_docker() -> bool {
     have("a Docker engine", info.is_ok_and(|output| output.status.success()))
 }
 
+/// Removes the networks and agents that the killed servers of a cluster have kept on Docker and Podman.
+pub fn remove_kept(cluster: uuid::Uuid) {
+    let filter = format!("--filter label=knot.cluster={cluster}");
+    let podman = format!("podman --url {}", crate::podman::address());
+    let script = format!(
+        "docker network prune --force {filter}; {podman} network prune --force {filter}; \
+         docker volume rm $(docker volume ls --quiet {filter} --filter label=knot.agent)"
+    );
+    Command::new("sh").args(["-c", &script]).output().ok();
+}
+
 /// An empty image, which is removed on drop.
 pub struct EmptyImage(String);
 

@@ -1,6 +1,6 @@
 //! The flags and settings of all drivers, and the drivers that they enable.
 
-use std::{path::Path, sync::Arc};
+use std::{path::Path, sync::Arc, time::Duration};
 
 use serde::{Deserialize, Serialize};
 
@@ -8,6 +8,10 @@ use super::{
     DesiredChanges, Docker, Driver, Isolation, IsolationError, IsolationSettings, Local, Manual,
     Owner, RequiredIsolation, UserRange, launcher, nomad,
 };
+
+/// How long Docker and Podman keep a user's network after the last container. Creating it takes a
+/// quarter of a start.
+const KEEP_UNUSED: Duration = Duration::from_secs(15 * 60);
 
 /// The flags and environment variables that override settings of drivers.
 #[derive(Clone, Debug, Default, clap::Args)]
@@ -125,10 +129,11 @@ impl DriverConfig {
             drivers.push(Arc::new(Local::new(owner, data.to_owned(), agent, isolation)));
         }
         if let Some(docker) = self.docker(owner) {
-            drivers.push(Arc::new(docker));
+            drivers.push(Arc::new(docker.keeping_unused(KEEP_UNUSED)));
         }
         if self.podman.enabled.0 {
-            drivers.push(Arc::new(Docker::podman(owner, self.podman.host.clone(), agent)));
+            let podman = Docker::podman(owner, self.podman.host.clone(), agent);
+            drivers.push(Arc::new(podman.keeping_unused(KEEP_UNUSED)));
         }
         if self.manual.enabled.0 {
             drivers.push(Arc::new(Manual::new(owner, data)));

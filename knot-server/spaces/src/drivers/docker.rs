@@ -1,9 +1,12 @@
 //! Spaces as containers of a Docker engine, or of Podman through its Docker-compatible API.
 //!
-//! The agent is the first process in a container. It is copied in from outside, so any image works.
-//! The driver creates the container, copies the agent into it, and then starts it. If the server is
-//! killed in between, the next start of the same generation completes the container.
+//! The agent is the first process in a container. It comes from outside, so any image works. The
+//! driver creates the container, adds the agent and the directories of the image's user, and then
+//! starts it. If the server is killed in between, the next start of the same generation completes the
+//! container.
 
+mod agent;
+mod archive;
 mod container;
 mod failure;
 mod find;
@@ -11,9 +14,14 @@ mod firewall;
 mod flavour;
 mod image;
 mod network;
+mod ownership;
 mod pull;
+mod scratch;
 mod start;
 mod stop;
+mod survey;
+mod unused;
+mod user;
 mod volume;
 
 use std::{collections::VecDeque, time::Duration};
@@ -21,16 +29,19 @@ use std::{collections::VecDeque, time::Duration};
 use bollard::query_parameters::LogsOptionsBuilder;
 use futures_util::{StreamExt, future::BoxFuture};
 use parking_lot::Mutex;
-use tracing::warn;
+use tokio::sync::OnceCell;
 use uuid::Uuid;
 
 use self::{
+    agent::SharedAgent,
     failure::{EngineResult, is_status, with_timeout},
     flavour::{Client, Flavour},
+    survey::Remembered,
+    unused::Unused,
 };
 use super::{
-    Driver, Engine, Error, FoundVolume, Instance, InstanceSpec, Labels, LeftoversError, MAX_LOG,
-    Owner, Platform, Progress, StartError, StopError, Stopped, VolumeError, VolumeSpec,
+    Driver, Engine, Error, FoundVolume, Instance, InstanceSpec, Kept, Labels, LeftoversError,
+    MAX_LOG, Owner, Platform, Progress, StartError, StopError, Stopped, VolumeError, VolumeSpec,
     locks::Locks,
 };
 
@@ -52,6 +63,13 @@ pub struct Docker {
     /// Created at first use, and again at each probe, because the engine may have been upgraded.
     client: Mutex<Option<Client>>,
     locks: Locks,
+    shared_agent: SharedAgent,
+    scratches: scratch::InUse,
+    remembered: Remembered,
+    machine_memory: OnceCell<Option<u64>>,
+    unused: Mutex<Unused>,
+    /// How long to keep networks and agents that no container uses.
+    keep: Duration,
 }
 
 impl Docker {
@@ -71,7 +89,27 @@ impl Docker {
     }
 
     fn of(flavour: Flavour, owner: Owner, host: Option<String>, agent: &'static [u8]) -> Self {
-        Self { flavour, owner, host, agent, client: Mutex::new(None), locks: Locks::default() }
+        Self {
+            flavour,
+            owner,
+            host,
+            agent,
+            client: Mutex::new(None),
+            locks: Locks::default(),
+            shared_agent: SharedAgent::default(),
+            scratches: scratch::InUse::default(),
+            remembered: Remembered::default(),
+            machine_memory: OnceCell::new(),
+            unused: Mutex::default(),
+            keep: Duration::ZERO,
+        }
+    }
+
+    /// Keeps a user's network and the shared agent for some time after their last container, so that
+    /// the next start is faster. The caller must then call [`Driver::remove_unused`] regularly.
+    #[must_use]
+    pub fn keeping_unused(self, keep: Duration) -> Self {
+        Self { keep, ..self }
     }
 
     async fn client(&self) -> EngineResult<Client> {
@@ -105,14 +143,13 @@ impl Docker {
         })
     }
 
-    /// Removes the networks of users who have no space on the engine. If this fails, the next call
-    /// does it.
-    async fn remove_unused_networks(&self) {
-        let removed =
-            async { network::remove_unused(&self.client().await?, self.owner.cluster).await };
-        if let Err(failure) = removed.await {
-            warn!(%failure, "looking for unused networks failed");
-        }
+    /// Returns the memory of the engine's machine in bytes, if the engine reveals it.
+    async fn machine_memory(&self, client: &Client) -> Option<u64> {
+        let ask = || async {
+            let info = with_timeout(RESPONSE_TIMEOUT, client.api.info()).await?;
+            EngineResult::Ok(info.mem_total.and_then(|bytes| u64::try_from(bytes).ok()))
+        };
+        *self.machine_memory.get_or_try_init(ask).await.ok()?
     }
 
     async fn read_log(&self, instance: &Instance, bytes: usize) -> EngineResult<Vec<u8>> {
@@ -163,7 +200,7 @@ impl Driver for Docker {
     ) -> BoxFuture<'a, Result<Stopped, StopError>> {
         Box::pin(async move {
             let stopped = self.bring_down(instance, grace.min(MAX_GRACE)).await?;
-            self.remove_unused_networks().await;
+            self.remove_unused_for(self.keep).await;
             Ok(stopped)
         })
     }
@@ -222,9 +259,16 @@ impl Driver for Docker {
                 return Err(LeftoversError::InUse(Box::new(labels)));
             }
             // A removed container leaves nothing else behind.
-            self.remove_unused_networks().await;
+            self.remove_unused_for(self.keep).await;
             Ok(())
         })
+    }
+
+    fn remove_unused(&self, which: Kept) -> BoxFuture<'_, ()> {
+        Box::pin(self.remove_unused_for(match which {
+            Kept::Expired => self.keep,
+            Kept::All => Duration::ZERO,
+        }))
     }
 
     fn logs<'a>(

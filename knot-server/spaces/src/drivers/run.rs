@@ -8,7 +8,7 @@ use std::{
 use knot_core::{
     agent::{COMMAND_VARIABLE, LAUNCH_VARIABLE, Launch, TREES_VARIABLE},
     id::ChangeHash,
-    model::Port,
+    model::{Port, PullPolicy},
 };
 use uuid::Uuid;
 
@@ -23,6 +23,8 @@ const MIN_MEMORY: u64 = 6 << 20;
 /// Default maximum number of processes and threads in a space. It stops fork bombs, and is enough
 /// for several editors and compilers.
 const DEFAULT_MAX_PROCESSES: u64 = 4_096;
+/// The size that engines give `/dev/shm` by default, in bytes.
+const ENGINE_SHM_SIZE: u64 = 64 << 20;
 
 /// One generation of a space, ready to be started.
 #[derive(Clone, Default, PartialEq)]
@@ -33,6 +35,11 @@ pub struct InstanceSpec {
     pub config_hash: String,
     /// The container image; without a tag, `:latest`. Not used by `local`.
     pub image: String,
+    /// When to fetch the image, if the template does not leave that to the platform.
+    pub pull: Option<PullPolicy>,
+    /// Whether the main command is the image's `ENTRYPOINT`, with `command` or else the image's `CMD`
+    /// as its arguments. Only used by `docker` and `podman`.
+    pub entrypoint: bool,
     /// The template's command, which the agent runs; empty for none.
     pub command: Vec<String>,
     /// Environment variables by name.
@@ -43,6 +50,8 @@ pub struct InstanceSpec {
     pub allow_sudo: bool,
     /// Memory limit in bytes. Not used by `local`.
     pub memory: Option<u64>,
+    /// The size of `/dev/shm` in bytes, if the template sets it. Not used by `local`.
+    pub shm_size: Option<u64>,
     /// CPU limit. Not used by `local`.
     pub cpus: Option<MilliCpus>,
     /// Maximum number of processes and threads, if the template sets it. `local` uses it if the server
@@ -251,6 +260,13 @@ impl InstanceSpec {
     /// Returns the maximum number of processes and threads.
     pub(super) fn process_limit(&self) -> u64 {
         self.max_processes.unwrap_or(DEFAULT_MAX_PROCESSES)
+    }
+
+    /// Returns the size of `/dev/shm` in bytes. Unless the template sets it, it is half of the memory
+    /// that the space can use, as on any Linux machine. `None` leaves it to the engine.
+    pub(super) fn shared_memory(&self, machine_memory: Option<u64>) -> Option<u64> {
+        let half = self.memory.or(machine_memory).map(|memory| memory / 2);
+        self.shm_size.or(half.filter(|half| *half > ENGINE_SHM_SIZE))
     }
 
     /// Returns whether all servers that the agent could connect to have loopback addresses.

@@ -6,7 +6,7 @@ use knot_core::{
     agent::files::HOME,
     generation::Generation,
     id::Id,
-    model::{Space, SpaceStatus, Tree, Volume},
+    model::{PullPolicy, Space, SpaceStatus, Tree, Volume},
     replica::Doc,
 };
 use uuid::Uuid;
@@ -171,6 +171,11 @@ impl<'a> Storage<'a> {
         }
         let mut spec = InstanceSpec {
             image: template.image.clone(),
+            // A helper runs nothing of the image, so any version serves.
+            pull: template
+                .pull
+                .filter(|pull| *pull == PullPolicy::Never)
+                .or(Some(PullPolicy::Missing)),
             registry: template.registry.clone(),
             network: Some(template.network.clone()).filter(|network| !network.is_empty()),
             job: Some(template.job.clone()).filter(|job| !job.is_empty()),

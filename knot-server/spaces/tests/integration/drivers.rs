@@ -13,6 +13,7 @@ mod faults;
 mod fetch;
 mod fixture;
 mod hardening;
+mod images;
 mod isolation;
 
 use std::{sync::Arc, time::Duration};

@@ -9,23 +9,34 @@ use bollard::{
     },
     query_parameters::CreateContainerOptionsBuilder,
 };
-use bytes::Bytes;
-use knot_core::{
-    agent::Launch,
-    model::{Port, Protocol},
-};
+use knot_core::model::{Port, Protocol};
 
 use super::{
     OPERATION_TIMEOUT,
+    agent::{AGENT_PATH, Source},
     failure::{self, is_name_taken, is_status, with_timeout},
     flavour::{Client, Flavour},
-    image,
+    image::{self, Image},
     network::Network,
+    ownership::{Ownership, SPARE_HOME},
     volume,
 };
 use crate::drivers::{InstanceId, InstanceSpec, Labels, MilliCpus, StartError, instance::USER};
 
-const AGENT_PATH: &str = ".knot/agent";
+/// What a container is created from.
+pub(super) struct Blueprint<'a> {
+    pub(super) spec: &'a InstanceSpec,
+    pub(super) labels: &'a Labels,
+    pub(super) image: &'a Image,
+    pub(super) network: &'a Network,
+    pub(super) agent: &'a Source,
+    pub(super) ownership: &'a Ownership,
+    /// The memory of the engine's machine in bytes, if it is known.
+    pub(super) machine_memory: Option<u64>,
+}
+
+/// The variable with the directory in which the agent runs the main command.
+const DIRECTORY_VARIABLE: &str = "KNOT_AGENT_DIRECTORY";
 
 /// The outcome of creating a container.
 pub(super) enum Created {
@@ -37,15 +48,14 @@ pub(super) enum Created {
 
 pub(super) async fn create(
     client: &Client,
-    spec: &InstanceSpec,
-    labels: &Labels,
-    network: &Network,
+    blueprint: &Blueprint<'_>,
 ) -> Result<Created, StartError> {
+    let Blueprint { spec, labels, .. } = blueprint;
     let name = name(spec, labels);
     let options = CreateContainerOptionsBuilder::new().name(&name).build();
     match with_timeout(
         OPERATION_TIMEOUT,
-        client.api.create_container(Some(options), body(client.flavour, spec, labels, network)?),
+        client.api.create_container(Some(options), body(client.flavour, blueprint)?),
     )
     .await
     {
@@ -65,25 +75,6 @@ pub(super) async fn create(
     }
 }
 
-/// Packs the agent as an archive, which the engine unpacks at the container's root.
-pub(super) fn agent_tar(flavour: Flavour, agent: &[u8]) -> Result<Bytes, StartError> {
-    let build = || {
-        let mut tar = tar::Builder::new(Vec::with_capacity(agent.len() + 4096));
-        let mut header = tar::Header::new_gnu();
-        header.set_mode(0o755);
-        header.set_entry_type(tar::EntryType::Directory);
-        header.set_size(0);
-        tar.append_data(&mut header, ".knot/", std::io::empty())?;
-        header.set_entry_type(tar::EntryType::Regular);
-        header.set_size(u64::try_from(agent.len()).unwrap_or(u64::MAX));
-        tar.append_data(&mut header, AGENT_PATH, agent)?;
-        tar.into_inner()
-    };
-    build().map(Bytes::from).map_err(|error: std::io::Error| {
-        flavour.unknown("pack the agent", error.to_string()).into()
-    })
-}
-
 fn name(spec: &InstanceSpec, labels: &Labels) -> String {
     let space = labels.space.simple().to_string();
     let short = space.get(24..).unwrap_or(&space);
@@ -91,14 +82,19 @@ fn name(spec: &InstanceSpec, labels: &Labels) -> String {
     format!("knot-{}-{short}-{}-{}", spec.slug(40), generation.term, generation.n)
 }
 
-fn body(
-    flavour: Flavour,
-    spec: &InstanceSpec,
-    labels: &Labels,
-    network: &Network,
-) -> Result<ContainerCreateBody, StartError> {
-    let launch = Launch { host: network.host, ..spec.launch.clone() };
-    let environment = InstanceSpec { launch, ..spec.clone() }
+fn body(flavour: Flavour, blueprint: &Blueprint<'_>) -> Result<ContainerCreateBody, StartError> {
+    let Blueprint { spec, labels, image, network, ownership, .. } = *blueprint;
+    let mut adapted = spec.clone();
+    adapted.launch.host = network.host;
+    if spec.entrypoint {
+        adapted.command = image.command_with(&spec.command);
+        adapted.environment.insert(DIRECTORY_VARIABLE.to_owned(), image.directory.clone());
+    }
+    // Engines would set it to `/`.
+    if ownership.has_spare_home() {
+        adapted.environment.insert("HOME".to_owned(), SPARE_HOME.to_owned());
+    }
+    let environment = adapted
         .full_environment(labels.owner)
         .map_err(|error| flavour.unknown("write the agent's settings", error.to_string()))?;
     let mut all_labels = labels.to_map();
@@ -106,11 +102,12 @@ fn body(
     Ok(ContainerCreateBody {
         image: Some(image::full_name(&spec.image)),
         hostname: Some(spec.slug(63)),
-        entrypoint: Some(vec![format!("/{AGENT_PATH}")]),
+        entrypoint: Some(vec![AGENT_PATH.to_owned()]),
         cmd: Some(Vec::new()),
         // A helper must read and set every owner. No program of the image may run with that right.
         user: spec.launch.helper.then(|| "0:0".to_owned()),
-        healthcheck: spec.launch.helper.then(|| HealthConfig {
+        // Nothing reads the result of the image's check, and its runs would count as use.
+        healthcheck: Some(HealthConfig {
             test: Some(vec!["NONE".to_owned()]),
             ..HealthConfig::default()
         }),
@@ -118,13 +115,15 @@ fn body(
         labels: Some(all_labels),
         exposed_ports: Some(spec.published.iter().map(port_key).collect()),
         stop_signal: Some("SIGTERM".to_owned()),
-        host_config: Some(host_config(spec, labels, network)),
+        host_config: Some(host_config(blueprint)),
         ..ContainerCreateBody::default()
     })
 }
 
-fn host_config(spec: &InstanceSpec, labels: &Labels, network: &Network) -> HostConfig {
-    let memory = spec.memory.map(|bytes| i64::try_from(bytes).unwrap_or(i64::MAX));
+fn host_config(blueprint: &Blueprint<'_>) -> HostConfig {
+    let Blueprint { spec, labels, network, agent, machine_memory, .. } = *blueprint;
+    let signed = |bytes| i64::try_from(bytes).unwrap_or(i64::MAX);
+    let memory = spec.memory.map(signed);
     let volumes = spec.mounts.iter().map(|mount| Mount {
         typ: Some(MountType::VOLUME),
         source: Some(volume::name(labels.owner, mount.volume.id)),
@@ -148,8 +147,9 @@ fn host_config(spec: &InstanceSpec, labels: &Labels, network: &Network) -> HostC
         memory,
         // Without this, engines allow the same amount again in swap.
         memory_swap: memory,
+        shm_size: spec.shared_memory(machine_memory).map(signed),
         nano_cpus: spec.cpus.map(|MilliCpus(milli)| i64::from(milli).saturating_mul(1_000_000)),
-        mounts: Some(volumes.chain(bind_mounts).collect()),
+        mounts: Some(volumes.chain(bind_mounts).chain(agent.mount(labels.owner)).collect()),
         port_bindings: Some(spec.published.iter().map(binding).collect()),
         cap_add: Some(added),
         cap_drop: Some(dropped.collect()),

@@ -3,6 +3,7 @@
 use std::collections::HashMap;
 
 use bollard::{
+    errors::Error as Failure,
     models::{
         ContainerInspectResponse, ContainerState, ContainerStateStatusEnum as Status,
         ContainerSummary, ContainerSummaryStateEnum as Summary,
@@ -12,19 +13,21 @@ use bollard::{
 use tracing::warn;
 
 use super::{
-    RESPONSE_TIMEOUT,
+    POLL_INTERVAL, RESPONSE_TIMEOUT,
     failure::{EngineResult, is_status, with_timeout},
     flavour::Client,
 };
 use crate::drivers::{Ended, Instance, InstanceId, Labels, State};
+
+/// How often to send a query whose answer cannot be read.
+const MAX_QUERIES: usize = 20;
 
 /// Returns the containers that match all label filters and have valid labels.
 pub(super) async fn find(client: &Client, filters: [String; 2]) -> EngineResult<Vec<Instance>> {
     let filters = HashMap::from([("label", filters.to_vec())]);
     let options = ListContainersOptionsBuilder::new().all(true).filters(&filters).build();
     let mut found = Vec::new();
-    for summary in with_timeout(RESPONSE_TIMEOUT, client.api.list_containers(Some(options))).await?
-    {
+    for summary in settled(|| client.api.list_containers(Some(options.clone()))).await? {
         let Some(id) = summary.id.clone() else { continue };
         let Some(labels) = summary.labels.as_ref().and_then(Labels::from_map) else {
             warn!(container = id, "invalid labels, container left alone");
@@ -48,11 +51,26 @@ pub(super) async fn inspect(
     client: &Client,
     id: &str,
 ) -> EngineResult<Option<ContainerInspectResponse>> {
-    match with_timeout(RESPONSE_TIMEOUT, client.api.inspect_container(id, None)).await {
+    match settled(|| client.api.inspect_container(id, None)).await {
         Ok(details) => Ok(Some(details)),
         Err(failure) if is_status(&failure, 404) => Ok(None),
         Err(failure) => Err(failure),
     }
+}
+
+/// Sends a query about containers, and repeats it while the answer cannot be read. Between a
+/// container's exit and its clean-up, Podman 4 reports a state that Docker's API does not have.
+pub(super) async fn settled<T, F: Future<Output = EngineResult<T>>>(
+    query: impl Fn() -> F,
+) -> EngineResult<T> {
+    for _ in 1..MAX_QUERIES {
+        match with_timeout(RESPONSE_TIMEOUT, query()).await {
+            Err(Failure::JsonDataError { .. }) => {}
+            answer => return answer,
+        }
+        tokio::time::sleep(POLL_INTERVAL).await;
+    }
+    with_timeout(RESPONSE_TIMEOUT, query()).await
 }
 
 pub(super) fn instance(id: &str, details: ContainerInspectResponse) -> Option<Instance> {

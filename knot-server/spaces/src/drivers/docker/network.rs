@@ -1,24 +1,16 @@
 //! Networks of the engine: one for each user, so that only the user's own spaces reach each other.
 //!
-//! The first container of a user creates the network, and the network goes with the last one.
+//! The first container of a user creates the network, and the network goes after the last one.
 //! Servers that share an engine may do both at once. So a start that loses its network begins again.
 
-use std::{
-    collections::{HashMap, HashSet},
-    net::{IpAddr, Ipv4Addr},
-};
+use std::net::{IpAddr, Ipv4Addr};
 
-use bollard::{
-    models::{Ipam, IpamConfig, NetworkCreateRequest, NetworkInspect},
-    query_parameters::{ListContainersOptionsBuilder, ListNetworksOptionsBuilder},
-};
-use tracing::warn;
+use bollard::models::{Ipam, IpamConfig, NetworkCreateRequest, NetworkInspect};
 use uuid::Uuid;
 
 use super::{
     OPERATION_TIMEOUT, RESPONSE_TIMEOUT,
     failure::{EngineResult, engine_message, is_status, with_timeout},
-    firewall,
     flavour::{Client, Flavour},
 };
 use crate::drivers::{
@@ -79,8 +71,6 @@ pub(super) async fn ensure(
     if let Some(name) = &spec.network {
         return Ok(Network { mode: name.clone(), host: None });
     }
-    // At each start, because reloading a firewall can delete all tables.
-    firewall::separate_users().await;
     let user = spec.user.unwrap_or_default();
     let network = UserNetwork { flavour: client.flavour, cluster: owner.cluster, user };
     let name = network.name();
@@ -99,34 +89,6 @@ pub(super) async fn ensure(
     }
     let cause = format!("all {SUBNET_COUNT} subnets are in use");
     Err(client.flavour.unknown("create the user's network", cause).into())
-}
-
-/// Removes the networks of all users who have no container on the engine. The next call repeats
-/// what fails.
-pub(super) async fn remove_unused(client: &Client, cluster: Uuid) -> EngineResult<()> {
-    let filters = HashMap::from([("label", vec![format!("{CLUSTER}={cluster}")])]);
-    let options = ListNetworksOptionsBuilder::new().filters(&filters).build();
-    // Listed before the containers, which the newest networks do not have yet.
-    let networks = with_timeout(RESPONSE_TIMEOUT, client.api.list_networks(Some(options))).await?;
-    let options = ListContainersOptionsBuilder::new().all(true).filters(&filters).build();
-    let containers =
-        with_timeout(RESPONSE_TIMEOUT, client.api.list_containers(Some(options))).await?;
-    let users: HashSet<String> =
-        containers.into_iter().filter_map(|container| container.labels?.remove(USER)).collect();
-    for network in networks {
-        let user = network.labels.and_then(|mut labels| labels.remove(USER));
-        let (Some(name), Some(user)) = (network.name, user) else { continue };
-        if users.contains(&user) {
-            continue;
-        }
-        let removed = with_timeout(OPERATION_TIMEOUT, client.api.remove_network(&name)).await;
-        if let Err(failure) = removed
-            && !is_status(&failure, 404)
-        {
-            warn!(network = name, %failure, "removing an unused network failed");
-        }
-    }
-    Ok(())
 }
 
 impl UserNetwork {
@@ -216,6 +178,8 @@ fn is_taken(failure: &bollard::errors::Error) -> bool {
 
 #[cfg(test)]
 mod tests {
+    use std::collections::HashSet;
+
     use super::*;
 
     fn network(flavour: Flavour, user: u128) -> UserNetwork {

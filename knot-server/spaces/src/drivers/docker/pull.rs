@@ -25,9 +25,20 @@ pub(super) struct Pull {
 
 #[derive(Default)]
 struct Layer {
+    arrival: Arrival,
     done: bool,
     current: u64,
     total: u64,
+}
+
+/// Whether the data of a layer is on the machine.
+#[derive(Clone, Copy, Default, PartialEq, Eq)]
+enum Arrival {
+    #[default]
+    Awaited,
+    /// The engine had it before.
+    Present,
+    Downloaded,
 }
 
 impl Pull {
@@ -47,6 +58,13 @@ impl Pull {
             return None;
         }
         let layer = self.layers.entry(id).or_default();
+        match status.as_str() {
+            "Already exists" => layer.arrival = Arrival::Present,
+            "Download complete" | "Extracting" | "Pull complete" => {
+                layer.arrival = Arrival::Downloaded;
+            }
+            _ => {}
+        }
         let finished = status == "Already exists" || status == final_status(self.flavour);
         let newly_done = finished && !layer.done;
         layer.done |= finished;
@@ -69,6 +87,13 @@ impl Pull {
         self.last_line_at = Some(now);
         self.last_line = self.line();
         Some(self.last_line.clone())
+    }
+
+    /// Returns whether the engine needs nothing more from the registry, and works on what it has
+    /// downloaded. That can take long without any message.
+    pub(super) fn is_unpacking(&self) -> bool {
+        let any = |arrival| self.layers.values().any(|layer| layer.arrival == arrival);
+        any(Arrival::Downloaded) && !any(Arrival::Awaited)
     }
 
     /// Handles the end of a successful download. Returns a line if none has reported that all
@@ -167,6 +192,21 @@ mod tests {
         assert_eq!(step("b", "Pulling fs layer"), None);
         assert_eq!(step("a", "Download complete"), None);
         assert_eq!(step("b", "Download complete").as_deref(), Some("2 of 2 layers"));
+    }
+
+    #[tokio::test]
+    async fn the_engine_unpacks_once_all_new_layers_have_arrived() {
+        let mut pull = Pull::new(Flavour::Docker);
+        for (id, status, expected) in [
+            ("a", "Already exists", false),
+            ("b", "Pulling fs layer", false),
+            ("c", "Waiting", false),
+            ("b", "Download complete", false),
+            ("c", "Extracting", true),
+        ] {
+            pull.step(message(id, status, None), Instant::now());
+            assert_eq!(pull.is_unpacking(), expected, "{id} {status}");
+        }
     }
 
     #[tokio::test]

@@ -2,15 +2,19 @@
 
 use std::time::Duration;
 
-use bollard::query_parameters::UploadToContainerOptionsBuilder;
 use tracing::warn;
 
 use super::{
-    Docker, OPERATION_TIMEOUT, POLL_INTERVAL, container,
-    failure::with_timeout,
+    Docker, OPERATION_TIMEOUT, POLL_INTERVAL,
+    agent::Source,
+    container::{self, Blueprint, Created},
+    failure::{EngineResult, engine_message, with_timeout},
     find::{find, inspect, instance, state},
+    firewall,
     flavour::Client,
-    image, network,
+    image::{self, Image},
+    network,
+    ownership::Ownership,
     stop::remove,
     volume,
 };
@@ -23,6 +27,15 @@ use crate::drivers::{
 const NAME_TIMEOUT: Duration = Duration::from_secs(10);
 /// How often to try if the user's network is removed during the start.
 const MAX_ATTEMPTS: usize = 5;
+
+/// A container that exists, but has not started.
+struct Unstarted {
+    id: InstanceId,
+    /// The id of its image.
+    image: String,
+    agent: Source,
+    ownership: Ownership,
+}
 
 impl Docker {
     pub(super) async fn bring_up(
@@ -38,7 +51,7 @@ impl Docker {
         let client = self.client().await.map_err(failed)?;
         let mut started = self.try_bring_up(&client, spec, &labels, progress).await;
         for _ in 1..MAX_ATTEMPTS {
-            // The user's network goes with the last container, which may have stopped meanwhile.
+            // The user's network goes after the last container, which may have stopped meanwhile.
             if spec.network.is_some() || !matches!(started, Err(StartError::Network { .. })) {
                 break;
             }
@@ -47,7 +60,7 @@ impl Docker {
         if let Err(error) = &started
             && !matches!(error, StartError::Engine(Error::Unreachable { .. }))
         {
-            self.remove_unused_networks().await;
+            self.remove_unused_for(self.keep).await;
         }
         started
     }
@@ -61,7 +74,8 @@ impl Docker {
     ) -> Result<Instance, StartError> {
         let failed = |failure| self.flavour.engine("look for the space", failure);
         let filters = Labels::filters_by_space(labels.owner.cluster, labels.space);
-        let created = match check(labels, find(client, filters).await.map_err(failed)?)? {
+        let found = check(labels, find(client, filters).await.map_err(failed)?)?;
+        let unstarted = match found {
             Some(running) if running.state == State::Running => {
                 progress.line("the container is already running");
                 return Ok(running);
@@ -69,30 +83,106 @@ impl Docker {
             Some(created) => {
                 progress.line("the container exists, but was never started");
                 self.ensure_volumes(client, spec).await?;
-                created.id
+                self.adopt(client, spec, created.id, progress).await?
             }
-            None => {
-                image::ensure(client, spec, progress).await?;
-                self.ensure_volumes(client, spec).await?;
-                progress.line("the image and the volumes are ready");
-                let network = network::ensure(client, self.owner, spec).await?;
-                progress.line(format!("the container gets network {}", network.mode));
-                match container::create(client, spec, labels, &network).await? {
-                    container::Created::New(id) => id,
-                    container::Created::NameTaken(name) => {
-                        self.find_by_name(client, labels, name).await?
-                    }
-                }
-            }
+            None => self.create(client, spec, labels, progress).await?,
         };
         progress.line("the container was created");
-        let started = self.finish(client, &created.0, progress).await;
+        let started = self.finish(client, spec, &unstarted, progress).await;
         if let Err(error) = &started
             && !matches!(error, StartError::Engine(Error::Unreachable { .. }))
         {
-            remove_unstarted(client, &created.0).await;
+            remove_unstarted(client, &unstarted.id.0).await;
         }
         started
+    }
+
+    /// Provides the image, the volumes and the network, and creates the container.
+    async fn create(
+        &self,
+        client: &Client,
+        spec: &InstanceSpec,
+        labels: &Labels,
+        progress: &Progress,
+    ) -> Result<Unstarted, StartError> {
+        let image = image::ensure(client, spec, progress).await?;
+        self.ensure_volumes(client, spec).await?;
+        progress.line("the image and the volumes are ready");
+        let (network, ownership, machine_memory) = tokio::join!(
+            network::ensure(client, self.owner, spec),
+            self.ownership_or_none(client, spec, &image, progress),
+            self.machine_memory(client),
+        );
+        let (network, ownership) = (network?, ownership?);
+        progress.line(format!("the container gets network {}", network.mode));
+        let agent = self.agent_source(spec, &ownership);
+        let blueprint = Blueprint {
+            spec,
+            labels,
+            image: &image,
+            network: &network,
+            agent: &agent,
+            ownership: &ownership,
+            machine_memory,
+        };
+        match container::create(client, &blueprint).await? {
+            Created::New(id) => Ok(Unstarted { id, image: image.id, agent, ownership }),
+            Created::NameTaken(name) => {
+                let id = self.find_by_name(client, labels, name).await?;
+                self.adopt(client, spec, id, progress).await
+            }
+        }
+    }
+
+    /// Finds out what a container needs that an interrupted start has created.
+    async fn adopt(
+        &self,
+        client: &Client,
+        spec: &InstanceSpec,
+        id: InstanceId,
+        progress: &Progress,
+    ) -> Result<Unstarted, StartError> {
+        let failed = |failure| self.flavour.engine("inspect the container", failure);
+        let details =
+            inspect(client, &id.0).await.map_err(failed)?.ok_or_else(|| self.removed())?;
+        let image = details.image.as_deref().unwrap_or_default();
+        let image = image::inspect(client, image).await.map_err(failed)?;
+        let ownership = self.ownership_or_none(client, spec, &image, progress).await?;
+        Ok(Unstarted { id, image: image.id, agent: Source::of(&details), ownership })
+    }
+
+    async fn ownership_or_none(
+        &self,
+        client: &Client,
+        spec: &InstanceSpec,
+        image: &Image,
+        progress: &Progress,
+    ) -> Result<Ownership, Error> {
+        self.tolerate(self.ownership(client, spec, image).await, progress)
+    }
+
+    /// Lets a start continue if the engine refuses a request about the owners of directories. Otherwise
+    /// the content of a volume could lock its owner out.
+    fn tolerate<T: Default>(
+        &self,
+        result: EngineResult<T>,
+        progress: &Progress,
+    ) -> Result<T, Error> {
+        const ACTION: &str = "give new directories to the image's user";
+        result.or_else(|failure| {
+            let cause = engine_message(&failure);
+            match self.flavour.engine(ACTION, failure) {
+                Error::Unknown { .. } => {
+                    progress.line(format!("cannot {ACTION}: {cause}; they may belong to root"));
+                    Ok(T::default())
+                }
+                other => Err(other),
+            }
+        })
+    }
+
+    fn removed(&self) -> Error {
+        self.flavour.unknown("start the container", "it was removed at once".to_owned())
     }
 
     async fn ensure_volumes(
@@ -131,21 +221,27 @@ impl Docker {
         found?.ok_or(StartError::NameTaken { name })
     }
 
-    /// Copies the agent into the container, and starts it.
+    /// Completes a container, and starts it.
     async fn finish(
         &self,
         client: &Client,
-        id: &str,
+        spec: &InstanceSpec,
+        Unstarted { id: InstanceId(id), image, agent, ownership }: &Unstarted,
         progress: &Progress,
     ) -> Result<Instance, StartError> {
-        let options = UploadToContainerOptionsBuilder::new().path("/").build();
-        let tar = container::agent_tar(self.flavour, self.agent)?;
-        with_timeout(
-            OPERATION_TIMEOUT,
-            client.api.upload_to_container(id, Some(options), bollard::body_full(tar)),
-        )
-        .await
-        .map_err(|failure| self.flavour.engine("copy the agent into the container", failure))?;
+        let complete = async {
+            self.install_agent(client, id, image, agent).await.map_err(|failure| {
+                self.flavour.engine("copy the agent into the container", failure)
+            })?;
+            self.tolerate(ownership.apply(client, id).await, progress)
+        };
+        let separate = async {
+            // At each start, because reloading a firewall can delete all tables.
+            if spec.network.is_none() {
+                firewall::separate_users().await;
+            }
+        };
+        tokio::join!(complete, separate).0?;
         progress.line("the agent is in the container");
         with_timeout(OPERATION_TIMEOUT, client.api.start_container(id, None))
             .await
@@ -155,11 +251,7 @@ impl Docker {
             .await
             .map_err(|failure| self.flavour.engine("inspect the started container", failure))?
             .and_then(|details| instance(id, details))
-            .ok_or_else(|| {
-                self.flavour
-                    .unknown("start the container", "it was removed at once".to_owned())
-                    .into()
-            })
+            .ok_or_else(|| self.removed().into())
     }
 }
 

@@ -8,7 +8,12 @@ mod helper;
 
 use std::collections::HashMap;
 
-use knot_core::{agent::COMMAND_VARIABLE, generation::Generation, id::ChangeHash, model::Port};
+use knot_core::{
+    agent::COMMAND_VARIABLE,
+    generation::Generation,
+    id::ChangeHash,
+    model::{Port, PullPolicy},
+};
 use serde_json::{Map, Value, json};
 use uuid::Uuid;
 
@@ -175,6 +180,12 @@ impl JobBuilder<'_> {
         let mut add = |key: &str, value: Value| put(&mut config, key, value);
         if let Some(network) = &spec.network {
             add("network_mode", json!(network));
+        }
+        if spec.pull == Some(PullPolicy::Always) {
+            add("force_pull", json!(true));
+        }
+        if let Some(bytes) = spec.shared_memory(None) {
+            add("shm_size", json!(bytes));
         }
         if !spec.allow_sudo {
             add("security_opt", json!(["no-new-privileges"]));

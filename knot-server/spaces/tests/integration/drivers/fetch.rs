@@ -1,14 +1,19 @@
 //! Image pulls from a registry, with Docker and Podman.
 
-use std::sync::Arc;
+use std::{sync::Arc, time::Duration};
 
 use bollard::{
     auth::DockerCredentials,
     query_parameters::{PushImageOptionsBuilder, RemoveImageOptions, TagImageOptionsBuilder},
 };
 use futures_util::StreamExt;
+use knot_core::model::PullPolicy;
 use knot_spaces::drivers::{Instance, InstanceSpec, Platform, Progress, RegistryAuth, StartError};
 use parking_lot::Mutex;
+use tokio::{
+    io::copy_bidirectional,
+    net::{TcpListener, TcpStream},
+};
 
 use crate::drivers::GRACE;
 use crate::drivers::fixture::{Fixture, check, import};
@@ -105,27 +110,107 @@ async fn an_image_is_fetched_from_a_registry(fixture: &Fixture) {
         _ => assert!(last.starts_with("1 of 1 layers, ") && last.ends_with(" MB"), "{last}"),
     }
     fixture.driver.stop(&started, GRACE).await.unwrap();
-    // The image is on the engine now, so the registry is not asked again, and a wrong password does
-    // no harm.
+    // The image is on the engine now, so a wrong password does no harm.
     let (started, lines) =
         start_with_progress(fixture, &spec_of(fixture, 5, &image, "close sesame")).await;
     fixture.driver.stop(&started.unwrap(), GRACE).await.unwrap();
-    assert!(!lines.iter().any(|line| line.contains("fetch")), "{lines:?}");
+    assert!(lines.iter().any(|line| line.starts_with("updating the image failed")), "{lines:?}");
     remove(fixture, &image).await;
 }
 
-fn check_on(platform: Platform) {
+/// Starts and stops an instance. Returns the id of its image, and the progress lines.
+async fn run(fixture: &Fixture, spec: &InstanceSpec) -> (String, String) {
+    let (started, lines) = start_with_progress(fixture, spec).await;
+    let (started, engine) = (started.unwrap(), fixture.engine.as_ref().unwrap());
+    let image = engine.inspect_container(&started.id.0, None).await.unwrap().image.unwrap();
+    fixture.driver.stop(&started, Duration::ZERO).await.unwrap();
+    (image, lines.join("\n"))
+}
+
+async fn a_moved_tag_is_fetched_by_policy(fixture: &Fixture) {
+    let (engine, image) = (fixture.engine.as_ref().unwrap(), publish(fixture).await);
+    let spec = |n, pull| InstanceSpec { pull, ..spec_of(fixture, n, &image, PASSWORD) };
+    assert_image_error(fixture, &spec(1, Some(PullPolicy::Never)), &["pull: never"]).await;
+    let (first, _) = run(fixture, &spec(2, None)).await;
+    let pinned = engine.inspect_image(&image).await.unwrap().repo_digests.unwrap().remove(0);
+    let (same, lines) = run(fixture, &spec(3, None)).await;
+    assert!(same == first && lines.contains("the image is up to date"), "{lines}");
+
+    // Publishing takes the name on the engine, and removing the name could remove the old image.
+    let (repo, tag) = image.rsplit_once(':').unwrap();
+    let name_first = async |tag| {
+        let options = TagImageOptionsBuilder::new().repo(repo).tag(tag).build();
+        engine.tag_image(&first, Some(options)).await.unwrap();
+    };
+    name_first("old").await;
+    publish(fixture).await;
+    name_first(tag).await;
+    let by_digest = InstanceSpec { image: pinned, ..spec(5, None) };
+    for spec in [spec(4, Some(PullPolicy::Missing)), by_digest] {
+        let (same, lines) = run(fixture, &spec).await;
+        assert!(same == first && !lines.contains("newer"), "{lines}");
+    }
+    let (second, lines) = run(fixture, &spec(6, None)).await;
+    assert!(second != first && lines.contains("fetched a newer version"), "{lines}");
+    remove(fixture, &image).await;
+    remove(fixture, &format!("{repo}:old")).await;
+
+    let (_, lines) = run(fixture, &fixture.spec(7)).await;
+    assert!(!lines.contains("newer"), "an image of this machine is looked up: {lines}");
+}
+
+/// Reaches the registry through a port that then accepts connections and never answers. Podman uses
+/// plain HTTP only for the registry's own port.
+async fn a_registry_that_hangs_does_not_stop_a_start(fixture: &Fixture) {
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let [direct, proxy] =
+        [address(), listener.local_addr().unwrap()].map(|address| format!(":{}/", address.port()));
+    let image = publish(fixture).await.replace(&direct, &proxy);
+    let forward = async {
+        loop {
+            let (mut client, _) = listener.accept().await.unwrap();
+            let mut registry = TcpStream::connect(address()).await.unwrap();
+            tokio::spawn(async move { copy_bidirectional(&mut client, &mut registry).await });
+        }
+    };
+    let spec = |n| spec_of(fixture, n, &image, PASSWORD);
+    let first = spec(1);
+    let (first, _) = tokio::select! { ran = run(fixture, &first) => ran, () = forward => panic!() };
+    let (same, lines) = run(fixture, &spec(2)).await;
+    assert!(same == first && lines.contains("the registry sent nothing"), "{lines}");
+    drop(listener);
+    let (same, lines) = run(fixture, &spec(3)).await;
+    assert!(same == first && lines.contains("connection refused"), "{lines}");
+    remove(fixture, &image).await;
+}
+
+fn check_on(platform: Platform, test: impl AsyncFnOnce(&Fixture)) {
     if start() {
-        check(platform, an_image_is_fetched_from_a_registry);
+        check(platform, test);
     }
 }
 
 #[test]
+fn docker_follows_a_moved_tag() {
+    check_on(Platform::Docker, a_moved_tag_is_fetched_by_policy);
+}
+
+#[test]
+fn podman_service_follows_a_moved_tag() {
+    check_on(Platform::Podman, a_moved_tag_is_fetched_by_policy);
+}
+
+#[test]
+fn docker_starts_without_its_registry() {
+    check_on(Platform::Docker, a_registry_that_hangs_does_not_stop_a_start);
+}
+
+#[test]
 fn docker_fetches_from_a_registry() {
-    check_on(Platform::Docker);
+    check_on(Platform::Docker, an_image_is_fetched_from_a_registry);
 }
 
 #[test]
 fn podman_service_fetches_from_a_registry() {
-    check_on(Platform::Podman);
+    check_on(Platform::Podman, an_image_is_fetched_from_a_registry);
 }

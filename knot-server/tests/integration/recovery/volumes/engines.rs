@@ -42,13 +42,17 @@ fn back_up_and_restore(site: &Site, volume: impl Fn() -> String) {
 fn on_container_engine(platform: &str, client: &str, settings: &str) {
     let shell = |script: String| Command::new("sh").args(["-c", &script]).output().unwrap();
     let image = format!("localhost/knot-test-{}:1", uuid::Uuid::new_v4());
-    // An empty tar archive is two empty blocks.
-    let import = shell(format!("head -c 1024 /dev/zero | {client} import - {image}"));
+    // An empty tar archive is two empty blocks. The agent runs as an ordinary user.
+    let import =
+        shell(format!("head -c 1024 /dev/zero | {client} import --change 'USER 1500' - {image}"));
     if !have(platform, import.status.success()) {
         return;
     }
-    let site = Site::start(1, settings, platform, &format!("image: {image}\n{VOLUME}"));
+    let volumes = "volumes: {data: /data, cache: '/home/${{ .space.name }}/cache'}";
+    let site = Site::start(1, settings, platform, &format!("image: {image}\n{volumes}"));
     let home = site.cluster.space(0, "dev")["home_id"].clone();
+    let shown = site.knot("space show dev");
+    assert!(shown.contains("only /data, /home/dev/cache\n"), "{shown}");
     back_up_and_restore(&site, || "/data".to_owned());
     let volumes = format!("{client} volume ls --quiet --filter label=knot.home={home}");
     shell(format!("{client} volume rm $({volumes}); {client} rmi {image}"));
