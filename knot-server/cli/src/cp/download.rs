@@ -9,7 +9,7 @@ use std::time::{Duration, UNIX_EPOCH};
 use russh_sftp::protocol::FileAttributes;
 use tokio::io::AsyncSeekExt;
 
-use super::copy_path::{join_path, split_path};
+use super::copy_path::join_path;
 use super::sftp::{Files, failed, stamp};
 use super::{Copied, FileStamp, copy_remaining};
 use crate::failure::Failure;
@@ -23,10 +23,18 @@ pub(super) async fn copy(
     copied: &mut Copied,
 ) -> Result<(), Failure> {
     let attributes = files.session.metadata(from).await.map_err(|error| failed(from, &error))?;
-    let full_path = files.session.canonicalize(from).await.map_err(|error| failed(from, &error))?;
-    let to = match split_path(&full_path).1 {
-        name if to.is_dir() && is_name(name) => to.join(name),
-        _ => to.to_owned(),
+    // The name is the one that the user typed. The space could choose any name for a link's target.
+    let to = match Path::new(from).file_name() {
+        _ if !to.is_dir() => to.to_owned(),
+        Some(name) => to.join(name),
+        None if to.as_os_str().as_encoded_bytes().ends_with(b"/.") => to.to_owned(),
+        None => {
+            return Err(Failure::usage(format!(
+                "`{from}` gives the copy no name: name a new directory as the target, or write \
+                 {} to copy into the existing one",
+                to.join(".").display()
+            )));
+        }
     };
     if !attributes.is_dir() {
         return copy_file(files, from, &attributes, &to, copied).await;

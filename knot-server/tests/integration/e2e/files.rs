@@ -66,6 +66,10 @@ fn files_and_directories_are_copied_both_ways() {
     // A file that is copied into an existing directory keeps its name.
     cluster.knot(1, &["cp", "dev:src/a b", path(&local)]);
     assert_eq!(mode_and_time(&local.join("a b")), (0o644, 1_600_000_000));
+    // A link in the space does not choose the name.
+    cluster.knot(1, &["space", "exec", "dev", "--", "ln", "-s", "src/deep/none", "report"]);
+    cluster.knot(1, &["cp", "dev:report", path(&local)]);
+    assert!(local.join("report").is_file() && !local.join("none").exists());
     let partial_files =
         cluster.knot(1, &["space", "exec", "dev", "--", "find", ".", "-name", "*.knot-part"]);
     assert_eq!(partial_files, "", "a completed copy left a partial file");
