@@ -29,6 +29,7 @@ use knot_core::{
     sync::{self, Buckets, DocChanges, ItemKey, Items, Message, Nodes, Prefix, Want},
     wire,
 };
+use knot_protocol::sftp::{self, Attributes, Code, Name, OpenFlags, Request, Response, Status};
 use serde::Serialize;
 use uuid::Uuid;
 
@@ -46,6 +47,7 @@ pub fn write(corpus: &Path) -> io::Result<()> {
         ("join_token", join_tokens()),
         ("membership", datagrams()),
         ("message", messages()),
+        ("sftp", sftp_packets()),
         ("stored", stored()),
     ] {
         let directory = corpus.join(target);
@@ -310,6 +312,25 @@ fn agent_frames() -> Vec<Vec<u8>> {
     ];
     items.extend(from_agent.iter().map(encoded));
     with_frames(items)
+}
+
+fn sftp_packets() -> Vec<Vec<u8>> {
+    let path = Bytes::from_static(b"caf\xe9");
+    let attributes =
+        Attributes { size: Some(1), owner: Some((2, 3)), mode: Some(0o644), times: Some((4, 5)) };
+    let name = Name { name: path.clone(), line: path.clone(), attributes };
+    let mut packets = vec![
+        Request::Init.encode(sftp::VERSION),
+        Response::Names { names: vec![name; 2] }.encode(1),
+        Response::Status { status: Status { code: Code::EOF, message: path.clone() } }.encode(2),
+        Request::Open { path, flags: OpenFlags::READ, attributes }.encode(3),
+    ];
+    // A request for each extension, with zeros as its fields.
+    for (name, _) in Request::EXTENSIONS {
+        let packet = [&[200, 0, 0, 0, 4][..], &sftp::pack([Bytes::from(*name)]), &[0; 32]].concat();
+        packets.push(sftp::pack([Bytes::from(packet)]).to_vec());
+    }
+    packets
 }
 
 fn causality_tokens() -> Vec<Vec<u8>> {

@@ -15,6 +15,7 @@ pub mod clock;
 pub mod generation;
 pub mod net;
 mod parse_error;
+pub mod sftp;
 pub mod version;
 pub mod wire;
 
