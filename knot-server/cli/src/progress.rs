@@ -56,6 +56,12 @@ impl Progress {
         }
     }
 
+    /// Prints a line that stays, even if progress is hidden.
+    pub(crate) fn note(&self, line: &str) {
+        let erase = if self.style == ProgressStyle::Redrawn { "\r\u{1b}[K" } else { "" };
+        write(&format!("{erase}{}\n", clean(line)));
+    }
+
     /// Returns the state that was reported last.
     pub(crate) fn state(&self) -> String {
         self.state.borrow().clone()

@@ -1,6 +1,13 @@
 //! Source and target paths of `knot cp`.
 
-use std::path::PathBuf;
+use std::ffi::OsStr;
+use std::fmt;
+use std::os::unix::ffi::OsStrExt;
+use std::path::{Path, PathBuf};
+
+use bytes::Bytes;
+
+use super::error::shown;
 
 /// A source or target, as the user wrote it.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -12,39 +19,69 @@ pub(super) enum CopyPath {
         /// Name or id of the space.
         space: String,
         /// Path in the space.
-        path: String,
+        path: RemotePath,
     },
 }
+
+/// A path in a space.
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+pub(super) struct RemotePath(Bytes);
 
 impl CopyPath {
     /// Parses `SPACE:PATH`. Without a colon, or with a slash before the first one, the path is
     /// local.
-    pub(super) fn parse(text: &str) -> Self {
-        match text.split_once(':') {
-            Some((space, path)) if !space.is_empty() && !space.contains('/') => {
-                let path = path.strip_prefix("~/").unwrap_or(path);
-                let path = if matches!(path, "" | "~") { "." } else { path };
-                Self::Remote { space: space.to_owned(), path: path.to_owned() }
+    pub(super) fn parse(text: &OsStr) -> Self {
+        let mut parts = text.as_bytes().splitn(2, |byte| *byte == b':');
+        match (parts.next().map(str::from_utf8), parts.next()) {
+            (Some(Ok(space)), Some(path)) if !space.is_empty() && !space.contains('/') => {
+                let path = match path {
+                    b"" | b"~" | b"~/" => b".".to_vec(),
+                    [b'~', b'/', b'/', rest @ ..] => [b"./", rest].concat(),
+                    [b'~', b'/', rest @ ..] | rest => rest.to_vec(),
+                };
+                Self::Remote { space: space.to_owned(), path: RemotePath::new(path) }
             }
             _ => Self::Local(PathBuf::from(text)),
         }
     }
 }
 
-/// Appends a name to a directory's path in a space.
-pub(super) fn join_path(directory: &str, name: &str) -> String {
-    match directory {
-        "." => name.to_owned(),
-        directory => format!("{}/{name}", directory.trim_end_matches('/')),
+impl RemotePath {
+    pub(super) fn new(path: impl Into<Bytes>) -> Self {
+        Self(path.into())
+    }
+
+    pub(super) fn bytes(&self) -> Bytes {
+        self.0.clone()
+    }
+
+    /// Returns the last name; `None` for paths such as `.`, `..` and `/`.
+    pub(super) fn name(&self) -> Option<&OsStr> {
+        self.as_path().file_name()
+    }
+
+    /// Returns the path of an entry in this directory.
+    pub(super) fn join(&self, name: &OsStr) -> Self {
+        match &*self.0 {
+            b"." => Self::new(name.as_bytes().to_vec()),
+            [.., b'/'] => Self::new([&self.0, name.as_bytes()].concat()),
+            directory => Self::new([directory, b"/", name.as_bytes()].concat()),
+        }
+    }
+
+    /// Returns the path of another entry in the same directory.
+    pub(super) fn with_name(&self, name: &str) -> Self {
+        Self::new(self.as_path().with_file_name(name).into_os_string().into_encoded_bytes())
+    }
+
+    fn as_path(&self) -> &Path {
+        Path::new(OsStr::from_bytes(&self.0))
     }
 }
 
-/// Splits a path in a space into its directory and name.
-pub(super) fn split_path(path: &str) -> (&str, &str) {
-    match path.trim_end_matches('/').rsplit_once('/') {
-        Some(("", name)) => ("/", name),
-        Some(parts) => parts,
-        None => (".", path.trim_end_matches('/')),
+impl fmt::Display for RemotePath {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&shown(&self.0))
     }
 }
 
@@ -54,28 +91,33 @@ mod tests {
 
     #[test]
     fn the_space_comes_before_the_first_colon() {
-        let remote =
-            |space: &str, path: &str| CopyPath::Remote { space: space.into(), path: path.into() };
+        let remote = |path: &[u8]| CopyPath::Remote {
+            space: "dev".into(),
+            path: RemotePath::new(path.to_vec()),
+        };
         for (text, expected) in [
-            ("dev:/etc/hosts", remote("dev", "/etc/hosts")),
-            ("dev:a:b", remote("dev", "a:b")),
-            ("dev:", remote("dev", ".")),
-            ("dev:~/a", remote("dev", "a")),
-            ("./dev:a", CopyPath::Local("./dev:a".into())),
-            ("file", CopyPath::Local("file".into())),
-            (":a", CopyPath::Local(":a".into())),
+            (&b"dev:/etc/hosts"[..], remote(b"/etc/hosts")),
+            (b"dev:a:b", remote(b"a:b")),
+            (b"dev:", remote(b".")),
+            (b"dev:~/a", remote(b"a")),
+            (b"dev:~//a", remote(b"./a")),
+            (b"dev:caf\xe9", remote(b"caf\xe9")),
+            (b"./dev:a", CopyPath::Local("./dev:a".into())),
+            (b"file", CopyPath::Local("file".into())),
+            (b":a", CopyPath::Local(":a".into())),
         ] {
-            assert_eq!(CopyPath::parse(text), expected, "{text}");
+            assert_eq!(CopyPath::parse(OsStr::from_bytes(text)), expected);
         }
     }
 
     #[test]
-    fn paths_are_split_into_directory_and_name() {
-        for (path, parts) in
-            [("a", (".", "a")), ("/a", ("/", "a")), ("/a/b/", ("/a", "b")), ("a/b", ("a", "b"))]
+    fn names_are_appended_and_replaced() {
+        for (directory, joined, replaced) in
+            [(".", "a", "b"), ("/", "/a", "/b"), ("x/", "x/a", "x/b"), ("/x", "/x/a", "/x/b")]
         {
-            assert_eq!(split_path(path), parts, "{path}");
-            assert_eq!(join_path(parts.0, parts.1), path.trim_end_matches('/'));
+            let path = RemotePath::new(directory).join("a".as_ref());
+            assert_eq!(path, RemotePath::new(joined));
+            assert_eq!(path.with_name("b"), RemotePath::new(replaced));
         }
     }
 }

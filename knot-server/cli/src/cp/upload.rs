@@ -1,162 +1,249 @@
 //! Copies from this machine to a space.
+//!
+//! Links in the space are followed, as `scp` does. Whatever the space answers, it receives only the
+//! files that the user has named.
 
-use std::fs::Metadata;
-use std::io::SeekFrom;
-use std::os::unix::fs::{MetadataExt, PermissionsExt};
+use std::collections::HashSet;
+use std::ffi::OsString;
+use std::fs::{self, File};
+use std::io::{Read, Seek, SeekFrom};
 use std::path::{Path, PathBuf};
 
-use russh_sftp::protocol::{FileAttributes, OpenFlags};
-use tokio::fs::File;
-use tokio::io::AsyncSeekExt;
+use knot_protocol::sftp::{Attributes, FileKind, OpenFlags};
+use rustix::fs::{Mode, OFlags, Stat, fstat};
 
-use super::copy_path::{join_path, split_path};
-use super::sftp::{Files, failed, stamp};
-use super::{Copied, FileStamp, copy_remaining};
-use crate::failure::Failure;
+use super::copied::{Copied, NOT_COPIED};
+use super::copy_path::RemotePath;
+use super::error::{Error, shown_path};
+use super::files::{Files, Handle, with_mode};
+use super::local;
+use super::part::Stamp;
+
+struct Upload<'a> {
+    files: &'a mut Files,
+    copied: &'a mut Copied,
+    /// The resolved paths of the copied files. Through links in the space, two sources can lead to
+    /// one target.
+    written: HashSet<RemotePath>,
+}
+
+/// A path in the space to write, and what is there now.
+struct Target {
+    path: RemotePath,
+    /// The same path without links.
+    resolved: RemotePath,
+    existing: Option<Attributes>,
+}
+
+/// A directory that is being copied.
+struct Directory {
+    from: PathBuf,
+    stat: Stat,
+    to: Target,
+    /// The remaining names, the next one last.
+    names: Vec<OsString>,
+}
 
 /// Copies a file or directory to a path, or into it if it is a directory.
 pub(super) async fn copy(
-    files: &Files,
+    files: &mut Files,
     from: &Path,
-    to: &str,
+    to: RemotePath,
     recursive: bool,
     copied: &mut Copied,
-) -> Result<(), Failure> {
-    let metadata = std::fs::metadata(from).map_err(|error| local(from, &error))?;
-    let name = from.file_name().map(|name| name.to_string_lossy().into_owned());
-    let is_directory = files.metadata(to).await?.is_some_and(|target| target.is_dir());
-    let to = match name {
-        Some(name) if is_directory => join_path(to, &name),
-        _ => to.to_owned(),
+) -> Result<(), Error> {
+    let stat = rustix::fs::stat(from).map_err(|error| Error::local(from, error))?;
+    let is_directory = files.find(&to).await?.and_then(|to| to.kind()) == Some(FileKind::Directory);
+    let to = match from.file_name() {
+        Some(name) if is_directory => to.join(name),
+        _ => to,
     };
-    if !metadata.is_dir() {
-        return copy_file(files, from, &metadata, &to, copied).await;
-    }
-    if !recursive {
-        return Err(Failure::usage(format!(
-            "{} is a directory: add -r to copy it",
-            from.display()
-        )));
-    }
-    copy_directory(files, from, &metadata, &to, copied).await
-}
-
-async fn copy_directory(
-    files: &Files,
-    from: &Path,
-    metadata: &Metadata,
-    to: &str,
-    copied: &mut Copied,
-) -> Result<(), Failure> {
-    let mut pending = vec![(from.to_owned(), metadata.clone(), to.to_owned())];
-    let mut copied_dirs = Vec::new();
-    while let Some((from, metadata, to)) = pending.pop() {
-        if files.metadata(&to).await?.is_none() {
-            files.session.create_dir(&to).await.map_err(|error| failed(&to, &error))?;
+    let mut upload = Upload { files, copied, written: HashSet::new() };
+    match local::kind(&stat) {
+        FileKind::File => {
+            let to = upload.target(to.clone(), to).await?;
+            upload.file(from, OFlags::empty(), &to).await
         }
-        for (path, name) in entries(&from)? {
-            let target = join_path(&to, &name);
-            let metadata =
-                std::fs::symlink_metadata(&path).map_err(|error| local(&path, &error))?;
-            if metadata.is_dir() {
-                pending.push((path, metadata, target));
-            } else if metadata.is_file() {
-                copy_file(files, &path, &metadata, &target, copied).await?;
-            } else {
-                copied.skip(&path.display().to_string());
+        FileKind::Directory if !recursive => Err(Error::not_recursive(shown_path(from))),
+        FileKind::Directory => {
+            let to = upload.target(to.clone(), to).await?;
+            let mut root = upload.enter(from.to_owned(), stat, to).await?;
+            // The user may be unable to enter the directories above the home directory.
+            match upload.files.resolve(&root.to.path).await {
+                Err(Error::Entry(_)) => {}
+                resolved => root.to.resolved = resolved?,
             }
+            upload.tree(root).await
         }
-        copied_dirs.push((to, metadata));
+        FileKind::Link | FileKind::Special => Err(Error::entry(shown_path(from), NOT_COPIED)),
     }
-    // Only now: a directory may be read-only, and each new file changes its modification time.
-    for (path, metadata) in copied_dirs.iter().rev() {
-        let set = files.session.set_metadata(path, attributes(metadata)).await;
-        set.map_err(|error| failed(path, &error))?;
-    }
-    Ok(())
 }
 
-fn entries(directory: &Path) -> Result<Vec<(PathBuf, String)>, Failure> {
-    let read =
-        std::fs::read_dir(directory).and_then(|entries| entries.collect::<Result<Vec<_>, _>>());
-    let mut entries: Vec<_> = read
-        .map_err(|error| local(directory, &error))?
-        .into_iter()
-        .map(|entry| (entry.path(), entry.file_name().to_string_lossy().into_owned()))
-        .collect();
-    entries.sort();
-    Ok(entries)
-}
+impl Upload<'_> {
+    async fn tree(&mut self, root: Directory) -> Result<(), Error> {
+        let mut open = vec![root];
+        while let Some(mut directory) = open.pop() {
+            let result = if let Some(name) = directory.names.pop() {
+                let inner = self.entry(&directory, name).await;
+                open.push(directory);
+                inner.map(|inner| open.extend(inner))
+            } else {
+                // Only now: it may be read-only, and each new file changes its modification time.
+                self.files.set(&directory.to.path, kept(&directory.stat)).await
+            };
+            self.copied.continue_after(result)?;
+        }
+        Ok(())
+    }
 
-async fn copy_file(
-    files: &Files,
-    from: &Path,
-    metadata: &Metadata,
-    to: &str,
-    copied: &mut Copied,
-) -> Result<(), Failure> {
-    let source = local_stamp(metadata);
-    if files
-        .metadata(to)
-        .await?
-        .is_some_and(|existing| existing.is_regular() && stamp(&existing) == source)
-    {
-        copied.unchanged += 1;
-        return Ok(());
+    /// Copies an entry. If it is a directory, returns it with its content still to copy.
+    async fn entry(
+        &mut self,
+        parent: &Directory,
+        name: OsString,
+    ) -> Result<Option<Directory>, Error> {
+        let from = parent.from.join(&name);
+        let stat = rustix::fs::lstat(&from).map_err(|error| Error::local(&from, error))?;
+        if matches!(local::kind(&stat), FileKind::Link | FileKind::Special) {
+            self.copied.skip(shown_path(&from));
+            return Ok(None);
+        }
+        let to = self.target(parent.to.path.join(&name), parent.to.resolved.join(&name)).await?;
+        if local::kind(&stat) == FileKind::Directory {
+            return self.enter(from, stat, to).await.map(Some);
+        }
+        if !self.written.insert(to.resolved.clone()) {
+            return Err(Error::twice(to.path));
+        }
+        let is_unchanged = to.existing.is_some_and(|existing| {
+            existing.kind() == Some(FileKind::File)
+                && Stamp::of(&existing) == Stamp::of(&local::attributes(&stat))
+        });
+        if is_unchanged {
+            self.copied.unchanged += 1;
+        } else {
+            self.file(&from, OFlags::NOFOLLOW, &to).await?;
+        }
+        Ok(None)
     }
-    let (directory, name) = split_path(to);
-    let part = join_path(directory, &source.part_name(name));
-    let part_size = files.metadata(&part).await?.and_then(|part| part.size);
-    let offset = part_size.filter(|size| *size <= source.size).unwrap_or_default();
-    let flags = match offset {
-        0 => OpenFlags::WRITE | OpenFlags::CREATE | OpenFlags::TRUNCATE,
-        _ => OpenFlags::WRITE,
-    };
-    copied.resumed += u64::from(offset > 0);
-    let opened = files.session.open_with_flags(&part, flags).await;
-    let mut target = opened.map_err(|error| failed(&part, &error))?;
-    let mut file = File::open(from).await.map_err(|error| local(from, &error))?;
-    if offset > 0 {
-        file.seek(SeekFrom::Start(offset)).await.map_err(|error| local(from, &error))?;
-        target.seek(SeekFrom::Start(offset)).await.map_err(|error| local(from, &error))?;
-    }
-    copy_remaining(file, target, (&from.display().to_string(), offset, source), copied).await?;
-    let now = std::fs::metadata(from).map_err(|error| local(from, &error))?;
-    if local_stamp(&now) != source {
-        let name = from.display();
-        return Err(Failure::operation(format!(
-            "{name} changed while it was copied; repeat the command"
-        )));
-    }
-    let set = files.session.set_metadata(&part, attributes(metadata)).await;
-    set.map_err(|error| failed(&part, &error))?;
-    // SFTP cannot rename over an existing file.
-    if files.session.rename(&part, to).await.is_err() {
-        files.session.remove_file(to).await.map_err(|error| failed(to, &error))?;
-        files.session.rename(&part, to).await.map_err(|error| failed(to, &error))?;
-    }
-    copied.files += 1;
-    Ok(())
-}
 
-fn local_stamp(metadata: &Metadata) -> FileStamp {
-    FileStamp { size: metadata.len(), modified: seconds(metadata.mtime()) }
-}
+    /// Returns the target at a path, or the one behind it if it is a link.
+    async fn target(&mut self, path: RemotePath, resolved: RemotePath) -> Result<Target, Error> {
+        let existing = self.files.entry(&path).await?;
+        if existing.and_then(|existing| existing.kind()) != Some(FileKind::Link) {
+            return Ok(Target { path, resolved, existing });
+        }
+        let path = self.files.resolve(&path).await?;
+        let existing = self.files.entry(&path).await?;
+        Ok(Target { resolved: path.clone(), path, existing })
+    }
 
-fn seconds(time: i64) -> u32 {
-    u32::try_from(time.max(0)).unwrap_or(u32::MAX)
+    /// Lists a directory, and creates its copy.
+    async fn enter(&mut self, from: PathBuf, stat: Stat, to: Target) -> Result<Directory, Error> {
+        let names = fs::read_dir(&from)
+            .and_then(|entries| entries.map(|entry| Ok(entry?.file_name())).collect());
+        let mut names: Vec<_> = names.map_err(|error| Error::local(&from, error))?;
+        names.sort_by(|a, b| b.cmp(a));
+        match to.existing.map(|existing| existing.mode.unwrap_or_default()) {
+            None => self.files.create_directory(&to.path).await?,
+            Some(mode) if FileKind::of(mode) != FileKind::Directory => {
+                return Err(Error::occupied(to.path, "directory"));
+            }
+            // An earlier copy has made the directory read-only.
+            Some(mode) if mode & 0o700 != 0o700 => {
+                self.files.set(&to.path, with_mode(mode | 0o700)).await?;
+            }
+            Some(_) => {}
+        }
+        Ok(Directory { from, stat, to, names })
+    }
+
+    /// Copies a file. The flags say whether the source may be a link.
+    async fn file(&mut self, from: &Path, flags: OFlags, to: &Target) -> Result<(), Error> {
+        if to.existing.is_some_and(|existing| existing.kind() != Some(FileKind::File)) {
+            return Err(Error::occupied(&to.path, "file"));
+        }
+        // Without `NONBLOCK`, a FIFO that has just replaced the file would block the call.
+        let flags = flags | OFlags::NONBLOCK | OFlags::NOCTTY | OFlags::CLOEXEC;
+        let opened = rustix::fs::open(from, flags, Mode::empty());
+        let opened = opened.and_then(|file| Ok((fstat(&file)?, File::from(file))));
+        let (stat, file) = opened.map_err(|error| Error::local(from, error))?;
+        let stamp = Stamp::of(&local::attributes(&stat));
+        let is_taken = |name: &str| from.with_file_name(name).symlink_metadata().is_ok();
+        let part =
+            to.path.with_name(&stamp.part_name(to.path.name().unwrap_or_default(), is_taken));
+        let (handle, offset) = self.resume(&part, stamp.size).await?;
+        let written = self.content((from, &file, &stat), &handle, offset).await;
+        let finished = async {
+            self.files.close(handle, written).await?;
+            self.files.set(&part, kept(&stat)).await?;
+            self.files.rename(&part, &to.path).await
+        };
+        let result = finished.await;
+        match result {
+            Ok(()) => self.copied.files += 1,
+            Err(Error::Entry(_)) => self.discard(&part).await?,
+            Err(Error::Lost(_) | Error::Aborted(_)) => {}
+        }
+        result
+    }
+
+    /// Opens a partial file, and returns it with its length. It starts over unless the file is
+    /// writable and no longer than `size`.
+    async fn resume(&mut self, part: &RemotePath, size: u64) -> Result<(Handle, u64), Error> {
+        if let Some(found) = self.files.entry(part).await? {
+            if let Attributes { size: Some(length), mode: Some(mode), .. } = found
+                && FileKind::of(mode) == FileKind::File
+                && mode & 0o200 != 0
+                && length <= size
+            {
+                self.copied.resumed += u64::from(length > 0);
+                return Ok((self.files.open(part, OpenFlags::WRITE).await?, length));
+            }
+            self.files.remove(part).await?;
+        }
+        let flags = OpenFlags::WRITE | OpenFlags::CREATE | OpenFlags::EXCLUSIVE;
+        Ok((self.files.open(part, flags).await?, 0))
+    }
+
+    /// Removes a partial file, if that is possible.
+    async fn discard(&mut self, part: &RemotePath) -> Result<(), Error> {
+        match self.files.remove(part).await {
+            Err(Error::Entry(_)) => Ok(()),
+            result => result,
+        }
+    }
+
+    /// Writes the content of a file from an offset on.
+    async fn content(
+        &mut self,
+        (from, mut file, before): (&Path, &File, &Stat),
+        to: &Handle,
+        offset: u64,
+    ) -> Result<(), Error> {
+        let (name, size, mut done) = (shown_path(from), before.st_size.unsigned_abs(), offset);
+        file.seek(SeekFrom::Start(offset)).map_err(|error| Error::local(from, error))?;
+        let read = |length: u32| {
+            let mut data = Vec::with_capacity(length as usize);
+            let read = file.take(length.into()).read_to_end(&mut data);
+            done += read.map_err(|error| Error::local(from, error))? as u64;
+            if done > size {
+                return Err(Error::changed(&name));
+            }
+            self.copied.advance(&name, data.len(), done, size);
+            Ok(data)
+        };
+        self.files.write(to, offset, read).await?;
+        let now = fstat(file).map_err(|error| Error::local(from, error))?;
+        let version = |stat: &Stat| (stat.st_size, stat.st_mtime, stat.st_mtime_nsec);
+        if done == size && version(&now) == version(before) {
+            return Ok(());
+        }
+        Err(Error::changed(name))
+    }
 }
 
 /// Returns the attributes that a copy keeps: permissions and times, but not the owner.
-fn attributes(metadata: &Metadata) -> FileAttributes {
-    FileAttributes {
-        permissions: Some(metadata.permissions().mode() & 0o777),
-        atime: Some(seconds(metadata.atime())),
-        mtime: Some(seconds(metadata.mtime())),
-        ..FileAttributes::empty()
-    }
-}
-
-fn local(path: &Path, error: &std::io::Error) -> Failure {
-    Failure::local(format!("cannot access {}: {error}", path.display()))
+fn kept(stat: &Stat) -> Attributes {
+    Attributes { times: local::attributes(stat).times, ..with_mode(stat.st_mode & 0o777) }
 }

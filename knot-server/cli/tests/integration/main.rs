@@ -16,6 +16,7 @@ use serde_json::{Value, json};
 use crate::server::{Script, TestServer, space};
 
 mod accounts;
+mod cp;
 mod exec;
 mod failover;
 mod server;

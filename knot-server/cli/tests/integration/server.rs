@@ -87,6 +87,11 @@ pub(crate) struct TestServer {
 
 impl TestServer {
     pub(crate) fn start(script: Script) -> Self {
+        Self::with_routes(script, Router::new())
+    }
+
+    /// Starts a server with further routes.
+    pub(crate) fn with_routes(script: Script, further: Router) -> Self {
         let state: SharedState = Arc::new(Mutex::new(ServerState {
             script,
             password: "pass word".to_owned(),
@@ -100,7 +105,7 @@ impl TestServer {
             .unwrap();
         let listener = runtime.block_on(tokio::net::TcpListener::bind("127.0.0.1:0")).unwrap();
         let address = listener.local_addr().unwrap().to_string();
-        let routes = routes(state.clone());
+        let routes = routes(state.clone()).merge(further);
         runtime.spawn(async move { axum::serve(listener, routes).await });
         Self { address, config: tempfile::tempdir().unwrap(), state, _runtime: runtime }
     }

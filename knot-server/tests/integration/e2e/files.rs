@@ -1,8 +1,11 @@
 //! Tests of `knot cp` with real spaces.
 
 use std::{
+    ffi::OsStr,
     fs,
-    os::unix::{fs::PermissionsExt as _, process::ExitStatusExt as _},
+    os::unix::{
+        ffi::OsStrExt as _, fs::PermissionsExt as _, net::UnixListener, process::ExitStatusExt as _,
+    },
     path::Path,
     process::{Command, Stdio},
     time::{Duration, UNIX_EPOCH},
@@ -44,10 +47,11 @@ fn files_and_directories_are_copied_both_ways() {
     cluster.knot(1, &["cp", path(&local.join("one")), "dev:two"]);
     let stat = cluster.knot(2, &["space", "exec", "dev", "--", "stat", "-c", "%a %Y %s", "two"]);
     assert_eq!(stat, "751 1700000000 4\n");
-    // A copy replaces a different file, and skips an equal one.
+    // A file that the user names is copied even if it has the length and time of the target.
+    write(&local.join("one"), b"earlier\n", 0o640, 1_700_000_001);
+    assert_eq!(cluster.json(2, &["cp", path(&local.join("one")), "dev:two"])["files"], 1);
     write(&local.join("one"), b"another\n", 0o640, 1_700_000_001);
     assert_eq!(cluster.json(2, &["cp", path(&local.join("one")), "dev:two"])["files"], 1);
-    assert_eq!(cluster.json(2, &["cp", path(&local.join("one")), "dev:two"])["unchanged"], 1);
     assert_eq!(cluster.knot(1, &["space", "exec", "dev", "--", "cat", "two"]), "another\n");
 
     let output =
@@ -57,6 +61,7 @@ fn files_and_directories_are_copied_both_ways() {
         cluster.client(1).args(["cp", "-r", path(&local.join("src")), "dev:."]).output().unwrap();
     assert!(copied.status.success(), "{}", describe(&copied));
     assert!(describe(&copied).contains("link: not a file or directory"), "{}", describe(&copied));
+    assert_eq!(cluster.json(1, &["cp", "-r", path(&local.join("src")), "dev:."])["unchanged"], 2);
     let back = cluster.directory.path().join("back");
     cluster.knot(2, &["cp", "-r", "dev:src", path(&back)]);
     assert_eq!(fs::read(back.join("a b")).unwrap(), content(300_000));
@@ -83,6 +88,72 @@ fn files_and_directories_are_copied_both_ways() {
         let output = cluster.client(1).args(arguments).output().unwrap();
         assert!(describe(&output).contains(expected), "{}", describe(&output));
         assert!(!output.status.success());
+    }
+}
+
+/// Creates a directory with every kind of name, and all types of entries but a socket and a device.
+const ODD_TREE: &str = r#"mkdir -p odd/dir; cd odd
+    for name in 'caf\350' 'caf\351' 'caf\357\277\275' 'new\nline' ' -\\*' '%0255d' z; do
+        printf "$name" >"$(printf "$name")"
+    done
+    echo wide >"$(for n in $(seq 63); do printf '\360\237\220\231'; done)"
+    mkdir "$(printf 'dir/\377')"; echo deep >"$(printf 'dir/\377/\376')"
+    ln -s z link; ln -s dir dirlink; ln -s nowhere dangling; ln -s loop loop; mkfifo fifo"#;
+/// Prints the checksum and name of each file in the current directory.
+const CHECKSUMS: &str = "find . -type f -exec cksum {} + | LC_ALL=C sort | cat -v";
+
+#[test]
+fn odd_names_and_entries_are_copied_or_reported_with_both_servers() {
+    let cluster = DevCluster::start(1);
+    let local = |script: &str| {
+        let mut shell = Command::new("sh");
+        let output = shell.args(["-ec", script]).current_dir(cluster.directory.path()).output();
+        let output = output.unwrap();
+        assert!(output.status.success(), "{script}: {}", describe(&output));
+        String::from_utf8(output.stdout).unwrap()
+    };
+    let cp = |arguments: &[&[u8]], status: i32| {
+        let mut client = cluster.client(1);
+        client.arg("cp").args(arguments.iter().map(|bytes| OsStr::from_bytes(bytes)));
+        let output = client.current_dir(cluster.directory.path()).output().unwrap();
+        assert_eq!(output.status.code(), Some(status), "{}", describe(&output));
+        describe(&output)
+    };
+    let expected = local(&format!("{ODD_TREE}\n{CHECKSUMS}"));
+    assert_eq!(expected.matches(" ./").count(), 9, "{expected}");
+    let _socket = UnixListener::bind(cluster.directory.path().join("odd/socket")).unwrap();
+    cluster.apply(1, "name: own\nplatform: local\nenvironment:\n  SFTP_SERVER: built-in\n");
+
+    for space in ["own", "shell"] {
+        cluster.json(1, &["space", "create", space, "--template", space, "--start"]);
+        let remote =
+            |script: &str| cluster.knot(1, &["space", "exec", space, "--", "sh", "-ec", script]);
+        let at = |path: &[u8]| [space.as_bytes(), b":", path].concat();
+        remote(ODD_TREE);
+        assert_eq!(cp(&[b"-r", b"odd", &at(b"up")], 0).matches("knot: skipped").count(), 6);
+        assert_eq!(remote(&format!("cd up; {CHECKSUMS}")), expected);
+        assert_eq!(cp(&[b"-r", &at(b"odd"), b"down"], 0).matches("knot: skipped").count(), 5);
+        assert_eq!(local(&format!("cd down; {CHECKSUMS}; rm -r ../down")), expected);
+
+        cp(&[b"odd/caf\xe8", &at(b"\xe9")], 0);
+        cp(&[&at(b"\xe9"), b"\xea"], 0);
+        local(r#"cmp "$(printf '\352')" "$(printf 'odd/caf\350')"; rm "$(printf '\352')""#);
+        for name in [&b"odd/fifo"[..], b"odd/dangling", b"odd/loop", b"/dev/null"] {
+            cp(&[name, &at(b"x")], 1);
+            cp(&[&at(name), b"x"], 1);
+        }
+
+        // An upload writes the file behind a link, but not twice.
+        cp(&[b"odd/caf\xe8", &at(b"odd/link")], 0);
+        cp(&[b"odd/z", &at(b"odd/dangling")], 0);
+        assert_eq!(remote("cd odd; readlink link; cat -v z nowhere"), "z\ncafM-hz");
+        for target in [&b"odd/fifo"[..], b"odd/loop"] {
+            cp(&[b"odd/z", &at(target)], 1);
+        }
+        local("mkdir -p two/dir two/dirlink; touch two/link two/z two/dir/x two/dirlink/x");
+        remote("mv odd two");
+        assert_eq!(cp(&[b"-r", b"two", &at(b"")], 1).matches("to the same place").count(), 2);
+        assert_eq!(remote("find . -name '*.knot-part'"), "");
     }
 }
 

@@ -1,0 +1,94 @@
+//! Counts what a copy has done, and tells the user.
+
+use std::fmt::Display;
+use std::time::Duration;
+
+use knot_api::counted;
+use serde_json::json;
+use tokio::time::Instant;
+
+use super::error::Error;
+use crate::context::Context;
+use crate::failure::Failure;
+use crate::progress::Progress;
+
+/// Minimum time between progress messages.
+const PROGRESS_INTERVAL: Duration = Duration::from_millis(200);
+
+/// Why a link, socket, FIFO or device is not copied.
+pub(super) const NOT_COPIED: &str = "not a file or directory";
+
+/// Progress and statistics of a copy.
+#[derive(Debug)]
+pub(super) struct Copied {
+    progress: Progress,
+    last_report: Instant,
+    pub(super) files: u64,
+    pub(super) unchanged: u64,
+    pub(super) resumed: u64,
+    bytes: u64,
+    skipped: u64,
+    failed: u64,
+}
+
+impl Copied {
+    pub(super) fn new(progress: Progress) -> Self {
+        let (files, unchanged, resumed, bytes, skipped, failed) = Default::default();
+        let last_report = Instant::now();
+        Self { progress, last_report, files, unchanged, resumed, bytes, skipped, failed }
+    }
+
+    /// Counts bytes of a file, of which `done` of `size` are now copied.
+    pub(super) fn advance(&mut self, name: impl Display, bytes: usize, done: u64, size: u64) {
+        self.bytes += bytes as u64;
+        if self.last_report.elapsed() >= PROGRESS_INTERVAL {
+            let percent = done.saturating_mul(100).checked_div(size).unwrap_or(100);
+            self.progress.report(&format!("{name}: {percent} % of {size} bytes"));
+            self.last_report = Instant::now();
+        }
+    }
+
+    /// Prints that an entry is skipped because of its type.
+    pub(super) fn skip(&mut self, name: impl Display) {
+        self.skipped += 1;
+        self.progress.note(&format!("knot: skipped {name}: {NOT_COPIED}"));
+    }
+
+    /// Prints the failure of one entry. Returns other errors, which end the copy.
+    pub(super) fn continue_after(&mut self, result: Result<(), Error>) -> Result<(), Error> {
+        let Err(Error::Entry(failure)) = result else { return result };
+        self.failed += 1;
+        self.progress.note(&format!("knot: {failure}"));
+        Ok(())
+    }
+
+    /// Prints the statistics. Fails if an entry has failed.
+    pub(super) fn finish(self, context: &Context) -> Result<(), Failure> {
+        let Self { files, bytes, unchanged, resumed, skipped, failed, progress, .. } = self;
+        drop(progress);
+        let result = json!({
+            "files": files, "bytes": bytes, "unchanged": unchanged, "resumed": resumed,
+            "skipped": skipped, "failed": failed,
+        });
+        context.output.show(&result, |_| {
+            let mut text = format!("Copied {}, {}", counted(files, "file"), counted(bytes, "byte"));
+            if resumed > 0 {
+                text.push_str(&format!("; resumed {resumed}"));
+            }
+            if unchanged > 0 {
+                text.push_str(&format!("; skipped {unchanged} unchanged"));
+            }
+            if skipped > 0 {
+                text.push_str(&format!("; skipped {skipped} of other types"));
+            }
+            text + "\n"
+        })?;
+        if failed == 0 {
+            return Ok(());
+        }
+        Err(Failure::operation(format!(
+            "the copy is incomplete after {}: mend the causes above, and repeat the command",
+            counted(failed, "error")
+        )))
+    }
+}

@@ -1,0 +1,51 @@
+//! The stream of bytes to the SFTP server of a space, over a WebSocket.
+
+use futures_util::{SinkExt, StreamExt};
+use knot_api::ports::END;
+use tokio::io::{AsyncReadExt, AsyncWriteExt, DuplexStream};
+use tokio_tungstenite::tungstenite::{Bytes, Message};
+
+use crate::client::Client;
+use crate::failure::Failure;
+use crate::websocket;
+
+/// Size of the buffer between SFTP and the WebSocket in each direction, in bytes.
+const BUFFER_LEN: usize = 256 * 1024;
+
+/// Connects to a space. Dropping the stream ends the connection.
+pub(super) async fn open(client: &Client, space: &str) -> Result<DuplexStream, Failure> {
+    let (mut sink, mut stream) =
+        websocket::open(client, &["spaces", space, "files"], &[]).await?.split();
+    let (ours, theirs) = tokio::io::duplex(BUFFER_LEN);
+    let (mut reader, mut writer) = tokio::io::split(theirs);
+    tokio::spawn(async move {
+        let upload = async {
+            let mut buffer = vec![0; 32 * 1024];
+            while let Ok(count @ 1..) = reader.read(&mut buffer).await {
+                let read = Bytes::copy_from_slice(buffer.get(..count).unwrap_or_default());
+                if sink.send(Message::Binary(read)).await.is_err() {
+                    return;
+                }
+            }
+            sink.send(Message::text(END)).await.ok();
+        };
+        let download = async {
+            while let Some(Ok(message)) = stream.next().await {
+                let written = match message {
+                    Message::Binary(data) => writer.write_all(&data).await,
+                    Message::Text(_) | Message::Close(_) => return,
+                    _ => Ok(()),
+                };
+                if written.is_err() {
+                    return;
+                }
+            }
+        };
+        tokio::select! {
+            () = upload => {}
+            // When the server closes the WebSocket, the session is over.
+            () = download => {}
+        }
+    });
+    Ok(ours)
+}
