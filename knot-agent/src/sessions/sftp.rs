@@ -3,23 +3,22 @@
 //! The image's own SFTP server is preferred, because it knows the accounts and file systems of the
 //! image best. Without one, the agent serves the files itself.
 
+mod accounts;
+mod attributes;
 mod files;
+mod handles;
 mod longname;
+mod paths;
+mod server;
+mod status;
 
-use std::{
-    io,
-    path::{Path, PathBuf},
-    pin::Pin,
-    task::{Context, Poll, ready},
-};
+use std::path::{Path, PathBuf};
 
 use knot_protocol::agent::{Command, CommandSpec, Refusal};
 use quinn::{RecvStream, SendStream};
-use russh_sftp::server;
-use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, ReadBuf};
+use tokio::io::AsyncReadExt as _;
 use tokio_util::task::AbortOnDropHandle;
 
-use self::files::Files;
 use super::{Disconnected, Refused, Shared, connect::Connection, refuse};
 use crate::{process, program::is_executable};
 
@@ -67,7 +66,8 @@ impl Shared {
             Some(program) => self.image_sftp(&program, send, receive).await,
             None => {
                 let (ours, theirs) = tokio::io::duplex(BUFFER_SIZE);
-                server::run(EofAfterError::new(theirs), Files::new(program.directory)).await;
+                let server = tokio::spawn(server::serve(theirs, program.directory));
+                let _server = AbortOnDropHandle::new(server);
                 let (reader, writer) = tokio::io::split(ours);
                 let (reader, writer) = (Box::new(reader), Box::new(writer));
                 self.proxy(Connection { reader, writer }, send, receive).await
@@ -104,58 +104,5 @@ impl Shared {
         let ended = self.proxy(Connection { reader: output, writer: input }, send, receive).await;
         control.hang_up().await;
         ended
-    }
-}
-
-/// Reports the end of the stream after its first error. The SFTP library would otherwise read a
-/// broken stream forever.
-struct EofAfterError<S> {
-    stream: S,
-    failed: bool,
-}
-
-impl<S> EofAfterError<S> {
-    fn new(stream: S) -> Self {
-        Self { stream, failed: false }
-    }
-
-    fn track_error<T>(&mut self, result: io::Result<T>) -> io::Result<T> {
-        self.failed |= result.is_err();
-        result
-    }
-}
-
-impl<S: AsyncRead + Unpin> AsyncRead for EofAfterError<S> {
-    fn poll_read(
-        mut self: Pin<&mut Self>,
-        context: &mut Context<'_>,
-        buffer: &mut ReadBuf<'_>,
-    ) -> Poll<io::Result<()>> {
-        if self.failed {
-            return Poll::Ready(Ok(()));
-        }
-        let read = ready!(Pin::new(&mut self.stream).poll_read(context, buffer));
-        Poll::Ready(self.track_error(read))
-    }
-}
-
-impl<S: AsyncWrite + Unpin> AsyncWrite for EofAfterError<S> {
-    fn poll_write(
-        mut self: Pin<&mut Self>,
-        context: &mut Context<'_>,
-        bytes: &[u8],
-    ) -> Poll<io::Result<usize>> {
-        let written = ready!(Pin::new(&mut self.stream).poll_write(context, bytes));
-        Poll::Ready(self.track_error(written))
-    }
-
-    fn poll_flush(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
-        let flushed = ready!(Pin::new(&mut self.stream).poll_flush(context));
-        Poll::Ready(self.track_error(flushed))
-    }
-
-    fn poll_shutdown(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
-        let shut = ready!(Pin::new(&mut self.stream).poll_shutdown(context));
-        Poll::Ready(self.track_error(shut))
     }
 }

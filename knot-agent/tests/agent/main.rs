@@ -13,5 +13,6 @@ mod fixture;
 mod lifecycle;
 mod links;
 mod monitoring;
+mod sftp;
 mod terminals;
 mod viewers;

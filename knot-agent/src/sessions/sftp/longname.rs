@@ -1,19 +1,25 @@
 //! Formats a file as `ls -l` does, with times in UTC. Clients print this line unchanged.
 
+use bytes::Bytes;
 use knot_protocol::clock::Timestamp;
+use rustix::fs::Stat;
 
-use russh_sftp::protocol::FileAttributes;
+use super::accounts::Accounts;
 
 /// Half a year in seconds. Like `ls`, shows the year instead of the time for older files.
-const RECENT: i64 = 182 * 24 * 60 * 60;
+const RECENT: i64 = 365 * 24 * 60 * 60 / 2;
 
 /// Returns the line for a file.
-pub(super) fn line(name: &str, attributes: &FileAttributes, links: u64) -> String {
-    let mode = mode(attributes.permissions.unwrap_or_default());
-    let (user, group) = (attributes.uid.unwrap_or_default(), attributes.gid.unwrap_or_default());
-    let size = attributes.size.unwrap_or_default();
-    let when = when(i64::from(attributes.mtime.unwrap_or_default()), Timestamp::now().0 / 1_000);
-    format!("{mode} {links:4} {user:<8} {group:<8} {size:8} {when} {name}")
+pub(super) fn line(name: &[u8], stat: &Stat, users: &Accounts, groups: &Accounts) -> Bytes {
+    let owner = |accounts: &Accounts, id: u32| match accounts.name(id) {
+        Some(name) => String::from_utf8_lossy(name).into_owned(),
+        None => id.to_string(),
+    };
+    let (user, group) = (owner(users, stat.st_uid), owner(groups, stat.st_gid));
+    let (mode, links, size) = (mode(stat.st_mode), stat.st_nlink, stat.st_size);
+    let when = when(stat.st_mtime, Timestamp::now().0 / 1_000);
+    let start = format!("{mode}  {links:3} {user:<8} {group:<8} {size:8} {when} ");
+    [start.as_bytes(), name].concat().into()
 }
 
 fn mode(mode: u32) -> String {
@@ -47,7 +53,7 @@ fn when(time: i64, now: i64) -> String {
     let (year, month, day) = date(time.div_euclid(86_400));
     let month = usize::try_from(month).ok().and_then(|month| MONTHS.get(month.wrapping_sub(1)));
     let month = month.copied().unwrap_or("???");
-    if (now - RECENT..=now + 86_400).contains(&time) {
+    if (now - RECENT + 1..=now).contains(&time) {
         let second = time.rem_euclid(86_400);
         format!("{month} {day:2} {:02}:{:02}", second / 3_600, second % 3_600 / 60)
     } else {
