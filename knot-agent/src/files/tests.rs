@@ -1,8 +1,13 @@
 //! Tests of reading and writing trees, without a connection.
 
 use std::{
+    ffi::OsStr,
     fs::{self, File},
-    os::unix::fs::{MetadataExt as _, symlink},
+    os::unix::{
+        ffi::OsStrExt as _,
+        fs::{MetadataExt as _, symlink},
+        net::UnixListener,
+    },
     path::Path,
 };
 
@@ -10,6 +15,7 @@ use knot_protocol::{
     agent::files::{Entry, Item, Kind, Sequence, Written},
     clock::Timestamp,
 };
+use rustix::fs::{CWD, FileType, Mode, mknodat};
 use tempfile::tempdir;
 
 use super::{read::read, write::write};
@@ -74,6 +80,31 @@ fn a_second_stream_carries_only_changes_and_leaves_the_trees_equal() {
     fs::write(to.path().join("same"), "").unwrap();
     assert!(!apply(to.path(), &second), "a damaged copy was accepted");
     assert!(!apply(to.path(), &first[..first.len() - 1]), "an interrupted stream was accepted");
+}
+
+#[test]
+fn odd_names_links_and_fifos_arrive_unchanged() {
+    let [from, to] = [(); 2].map(|()| tempdir().unwrap());
+    let names = [&b"caf\xe8"[..], b"caf\xe9", b"new\nline", &[b'x'; 255]].map(OsStr::from_bytes);
+    for name in names {
+        fs::write(from.path().join(name), name.as_bytes()).unwrap();
+    }
+    let links = [("loop", OsStr::new("loop")), ("dangling", OsStr::from_bytes(b"\xff"))];
+    for (name, target) in links {
+        symlink(target, from.path().join(name)).unwrap();
+    }
+    mknodat(CWD, from.path().join("fifo"), FileType::Fifo, Mode::RUSR, 0).unwrap();
+    let _socket = UnixListener::bind(from.path().join("socket")).unwrap();
+
+    assert!(apply(to.path(), &stream(from.path(), &[], later)));
+    for name in names {
+        assert_eq!(fs::read(to.path().join(name)).unwrap(), name.as_bytes());
+    }
+    for (name, target) in links {
+        assert_eq!(fs::read_link(to.path().join(name)).unwrap(), target);
+    }
+    let fifo = fs::metadata(to.path().join("fifo")).unwrap();
+    assert_eq!(FileType::from_raw_mode(fifo.mode()), FileType::Fifo);
 }
 
 #[test]
