@@ -126,7 +126,16 @@ pub async fn run(settings: Settings) -> Result<(), Error> {
         };
         match keep_links(Arc::new(dialler), launch.servers.clone(), launch.host, incoming).await {}
     };
-    let monitor = Monitor { activity, config, startup, report_updates, shell: shell.clone(), home };
+    let health_command = launch.health_command.clone();
+    let monitor = Monitor {
+        activity,
+        config,
+        startup,
+        report_updates,
+        shell: shell.clone(),
+        health_command,
+        home,
+    };
 
     // The first token cancels a running startup script, the second one everything else.
     let (cancel_startup, stop) = (CancellationToken::new(), CancellationToken::new());

@@ -8,7 +8,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use knot_protocol::agent::{MonitorConfig, REPORT_PERIOD, Report, Startup};
+use knot_protocol::agent::{HealthCheck, MonitorConfig, Probe, REPORT_PERIOD, Report, Startup};
 use tokio::{sync::watch, task::JoinSet, time::sleep_until};
 
 use crate::{
@@ -40,6 +40,8 @@ pub struct Monitor {
     pub report_updates: watch::Sender<Report>,
     /// Runs health checks that are commands.
     pub shell: Shell,
+    /// The command to run for a health check with expressions.
+    pub health_command: Option<String>,
     /// The directory whose disk usage is reported.
     pub home: PathBuf,
 }
@@ -67,7 +69,7 @@ impl Monitor {
             let config = self.config.borrow_and_update().clone();
             // Health checks start only after the startup script has succeeded.
             let set_up = *self.startup.borrow() == Startup::Done;
-            state.checks.set(config.health.clone().filter(|_| set_up), now);
+            state.checks.set(self.health_check(&config).filter(|_| set_up), now);
             if let Some(check) = state.checks.next_check(now) {
                 let shell = self.shell.clone();
                 checks.spawn(async move {
@@ -107,6 +109,15 @@ impl Monitor {
                     state.disk_scan_due = Some(Instant::now() + DISK_SCAN_INTERVAL);
                 }
             }
+        }
+    }
+
+    /// Returns the check to run. One that got its expressions after this start waits for the next.
+    fn health_check(&self, config: &MonitorConfig) -> Option<HealthCheck> {
+        let check = config.health.clone()?;
+        match check.probe.has_expressions() {
+            true => Some(HealthCheck { probe: Probe::Exec(self.health_command.clone()?), ..check }),
+            false => Some(check),
         }
     }
 
@@ -200,9 +211,24 @@ mod tests {
             startup: watch::channel(Startup::Done).1,
             report_updates,
             shell: Shell { context, children: Children::default() },
+            health_command: None,
             home: PathBuf::from("/nowhere"),
         };
         (monitor, reports)
+    }
+
+    #[test]
+    fn a_check_with_expressions_runs_only_as_the_home_has_filled_it_in() {
+        let probe = |monitor: &Monitor, text: &str| {
+            let health = Some(HealthCheck::new(text.parse().unwrap(), None, None, None));
+            let check = monitor.health_check(&MonitorConfig { health, ..MonitorConfig::default() });
+            check.map(|check| check.probe.to_string())
+        };
+        let (mut monitor, _) = fixture();
+        assert_eq!(probe(&monitor, "exec:ls ${{ .var.a }}"), None);
+        monitor.health_command = Some("ls a".to_owned());
+        assert_eq!(probe(&monitor, "exec:ls ${{ .var.a }}").unwrap(), "exec:ls a");
+        assert_eq!(probe(&monitor, "exec:ls b").unwrap(), "exec:ls b");
     }
 
     #[tokio::test]

@@ -18,6 +18,7 @@ pub(crate) mod resolve;
 mod revocable;
 pub(crate) mod space_to_space;
 mod start;
+mod upload;
 mod urls;
 
 use axum::{

@@ -12,14 +12,18 @@ use quinn::{RecvStream, SendStream};
 use tokio::{
     io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _},
     net::{TcpStream, UnixStream},
-    time::timeout,
+    time::{sleep, timeout},
 };
+use tokio_util::sync::CancellationToken;
 
 use super::{Disconnected, Refused, Shared, answer};
 use crate::{activity::Activity, dns};
 
 /// How long a connection may take to be established.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
+/// How long input is discarded after a program has closed its connection, while its last output is
+/// on the way.
+const LINGER_TIME: Duration = Duration::from_secs(10);
 /// Maximum number of bytes that one read accepts.
 const READ_SIZE: usize = 64 << 10;
 
@@ -105,22 +109,38 @@ fn refused(target: &str, error: &io::Error) -> Refused {
 
 impl Shared {
     /// Copies a connection's bytes in both directions until both halves have ended, or one has
-    /// failed.
+    /// failed. What a program sent before it closed the connection still arrives, even if it did not
+    /// read all its input.
     pub(super) async fn proxy(
         &self,
         connection: Connection,
         mut send: SendStream,
-        receive: RecvStream,
+        mut receive: RecvStream,
     ) -> Result<(), Disconnected> {
         answer(&mut send, &Answer::Ready).await?;
         let stopped = send.stopped();
-        let both = async {
-            let forth = pump(receive, connection.writer, &self.activity);
-            let back = pump(connection.reader, send, &self.activity);
-            tokio::try_join!(forth, back)
+        let closed = CancellationToken::new();
+        // Errors of the stream to the server do not come from the system.
+        let unless_closed = |copied: io::Result<()>| match copied {
+            Err(error) if error.raw_os_error().is_some() => {
+                closed.cancel();
+                Ok(())
+            }
+            other => other,
+        };
+        let forth = async {
+            unless_closed(pump(&mut receive, connection.writer, &self.activity).await)?;
+            // If the stream refused more input, the server would give up before it reads the output.
+            tokio::io::copy(&mut receive, &mut tokio::io::sink()).await
+        };
+        let back = async { unless_closed(pump(connection.reader, send, &self.activity).await) };
+        let lingered = async {
+            closed.cancelled().await;
+            sleep(LINGER_TIME).await;
         };
         tokio::select! {
-            ended = both => { ended?; }
+            ended = async { tokio::try_join!(forth, back) } => { ended?; }
+            () = lingered => return Err(Disconnected),
             Ok(Some(_)) = stopped => return Err(Disconnected),
             () = self.shutdown.cancelled() => return Err(Disconnected),
         }

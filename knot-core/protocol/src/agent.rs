@@ -115,6 +115,11 @@ pub struct Launch {
     /// none.
     #[serde(default)]
     pub shutdown_script: String,
+    /// The command of the health check with its expressions filled in, if it has any. Servers send
+    /// the check as the template has it, because its values may be secret, and only the home knows
+    /// those of this start. See [`Probe::has_expressions`].
+    #[serde(default)]
+    pub health_command: Option<String>,
     /// Whether the agent is a helper, which only serves its trees. It connects once, to the first
     /// server, with `key` and ALPN [`HELPER_ALPN`]. It exits when that connection ends.
     #[serde(default)]

@@ -12,7 +12,7 @@ pub use self::{
     parts::{ParsePartError, Port, Protocol, PullPolicy, TimeRange},
 };
 use super::Group;
-use crate::{id::Id, sealing::Sealed};
+use crate::{agent::Probe, id::Id, sealing::Sealed};
 
 crate::entity! {
     /// The configuration from which spaces are created. Each setting is a field of its own, so that
@@ -173,6 +173,14 @@ impl Template {
             && !excluded.into_iter().any(|name| name == zone)
     }
 
+    /// Returns the command of the health check, if it may contain expressions. A start fills them in.
+    pub fn health_command(&self) -> Option<String> {
+        match self.health.parse().ok().filter(Probe::has_expressions) {
+            Some(Probe::Exec(command)) => Some(command),
+            _ => None,
+        }
+    }
+
     /// Returns a hash of the fields that a start uses, as 16 hexadecimal digits. If it differs from
     /// the hash in a space's status, an update is available for the space.
     pub fn config_hash(&self) -> String {
@@ -193,6 +201,10 @@ impl Template {
             hash.put("registry_password", &password.to_string());
         }
         self.command.iter().for_each(|part| hash.put("command", part));
+        // Other health checks need no restart: servers send them to running agents.
+        if let Some(command) = self.health_command() {
+            hash.put("health", &command);
+        }
         hash.map("environment", &self.environment);
         hash.map("mounts", &self.mounts);
         hash.map("volumes", &self.volumes);
@@ -264,6 +276,7 @@ mod tests {
             description: "new".to_owned(),
             icon: "rust".to_owned(),
             readme: "# New".to_owned(),
+            health: "exec:true".to_owned(),
             comments: [("above/name".to_owned(), "# New".to_owned())].into(),
             ..plain.clone()
         };
@@ -276,9 +289,10 @@ mod tests {
         let shared = Template { shm_size: Some(1), ..plain.clone() };
         let pulled = Template { pull: Some(PullPolicy::Always), ..plain.clone() };
         let entered = Template { entrypoint: true, ..plain.clone() };
+        let checked = Template { health: "exec:ls ${{ .var.a }}".to_owned(), ..plain.clone() };
         // Fields that are not set add nothing, so this is the start of SHA-256 of no bytes.
         assert_eq!(plain.config_hash(), "e3b0c44298fc1c14");
-        let hashes = [plain, image, network, limited, privileged, patient, shared, pulled, entered]
+        let hashes = [plain, image, network, limited, privileged, patient, shared, pulled, entered, checked]
             .map(|template| template.config_hash());
         for (at, hash) in hashes.iter().enumerate() {
             assert!(!hashes.iter().skip(at + 1).any(|other| other == hash));

@@ -11,7 +11,7 @@ use super::{
     context::Context,
     failure::Failure,
     output::{OutputFormat, print},
-    text::clean,
+    text::{clean, clean_json},
 };
 use knot_api::{Activity as Page, ActivityEntry, ActivityOutcome, SentencePart};
 
@@ -104,7 +104,7 @@ async fn read(
 
 fn show(context: &Context, entries: &[ActivityEntry]) -> Result<(), Failure> {
     let text = |entry: &ActivityEntry| match context.output {
-        OutputFormat::Json => serde_json::to_string(entry).unwrap_or_default() + "\n",
+        OutputFormat::Json => clean_json(&serde_json::to_string(entry).unwrap_or_default()) + "\n",
         OutputFormat::Text { .. } => lines(entry),
     };
     print(&entries.iter().map(text).collect::<String>())

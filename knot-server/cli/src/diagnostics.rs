@@ -1,13 +1,14 @@
 //! `knot space logs`, `generations`, `usage` and `agent-command`.
 
-use std::io::{self, Write as _};
+use std::io::{self, IsTerminal as _};
 
 use serde_json::json;
 
 use super::client::ApiResponse;
+use super::colours_only::ColoursOnly;
 use super::context::Context;
 use super::failure::Failure;
-use super::output::{OutputFormat, print};
+use super::output::{OutputFormat, print, print_bytes};
 use super::text::{bytes, details, table};
 use knot_api::{Generations, SpaceUsage, UsageSample};
 
@@ -23,7 +24,7 @@ pub(crate) async fn agent_command(context: &Context, name: &str) -> Result<(), F
 }
 
 /// Prints a log as it arrives. With `--json`, prints one JSON object at the end, unless the log is
-/// followed.
+/// followed. A terminal gets only text and colours; a file or pipe gets the bytes unchanged.
 pub(crate) async fn logs(
     context: &Context,
     name: &str,
@@ -37,22 +38,20 @@ pub(crate) async fn logs(
     let follows = query.contains(&("follow", "true"));
     let as_json = context.output == OutputFormat::Json && !follows;
     let mut log = Vec::new();
-    while let Some(chunk) =
-        stream.chunk().await.map_err(|error| client.connection_failure(&error))?
-    {
-        if as_json {
-            log.extend_from_slice(&chunk);
-            continue;
+    let mut filter = io::stdout().is_terminal().then(ColoursOnly::default);
+    let ended = loop {
+        match (stream.chunk().await, &mut filter) {
+            (Ok(Some(chunk)), _) if as_json => log.extend_from_slice(&chunk),
+            (Ok(Some(chunk)), Some(filter)) => print(&filter.feed(&chunk))?,
+            (Ok(Some(chunk)), None) => print_bytes(&chunk)?,
+            (ended, _) => break ended,
         }
-        // Print the bytes unchanged, as the engine's own log command does.
-        let mut out = io::stdout().lock();
-        out.write_all(&chunk)
-            .and_then(|()| out.flush())
-            .map_err(|error| Failure::output(&error))?;
-    }
+    };
+    print(&filter.map(ColoursOnly::finish).unwrap_or_default())?;
+    ended.map_err(|error| client.connection_failure(&error))?;
     if as_json {
         let log = String::from_utf8_lossy(&log);
-        print(&format!("{:#}\n", json!({ "generation": generation, "log": log })))?;
+        context.output.show(&json!({ "generation": generation, "log": log }), |_| String::new())?;
     }
     Ok(())
 }

@@ -5,7 +5,7 @@ use std::io::{self, Write};
 
 use serde_json::{Value, json};
 
-use super::text::clean;
+use super::text::{clean, clean_json};
 use knot_api::Problem;
 
 /// Exit code of a failed command.
@@ -155,7 +155,7 @@ impl Failure {
         }
         let mut lines = format!("knot: {self}\n");
         if json {
-            lines.push_str(&self.problem.to_string());
+            lines.push_str(&clean_json(&self.problem.to_string()));
             lines.push('\n');
         }
         // If stderr is closed, nobody can learn of it.

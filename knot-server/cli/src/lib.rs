@@ -22,6 +22,7 @@ mod authorities;
 mod backups;
 mod causality;
 mod client;
+mod colours_only;
 mod config;
 mod context;
 mod cp;

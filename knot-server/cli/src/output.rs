@@ -5,6 +5,7 @@ use std::io::{self, IsTerminal, Write};
 use serde_json::Value;
 
 use super::failure::Failure;
+use super::text::clean_json;
 
 /// Format of a command's result.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -38,7 +39,7 @@ impl OutputFormat {
         text: impl FnOnce(bool) -> String,
     ) -> Result<(), Failure> {
         match self {
-            Self::Json => print(&format!("{json:#}\n")),
+            Self::Json => print(&clean_json(&format!("{json:#}\n"))),
             Self::Text { colour } => print(&text(colour)),
         }
     }
@@ -46,8 +47,11 @@ impl OutputFormat {
 
 /// Writes text to stdout.
 pub(crate) fn print(text: &str) -> Result<(), Failure> {
+    print_bytes(text.as_bytes())
+}
+
+/// Writes bytes to stdout.
+pub(crate) fn print_bytes(bytes: &[u8]) -> Result<(), Failure> {
     let mut out = io::stdout().lock();
-    out.write_all(text.as_bytes())
-        .and_then(|()| out.flush())
-        .map_err(|error| Failure::output(&error))
+    out.write_all(bytes).and_then(|()| out.flush()).map_err(|error| Failure::output(&error))
 }

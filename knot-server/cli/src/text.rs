@@ -9,6 +9,19 @@ pub(crate) fn clean(text: &str) -> String {
     text.chars().map(|character| if character.is_control() { ' ' } else { character }).collect()
 }
 
+/// Escapes the control characters that JSON allows in strings: DEL, and those from U+0080, which
+/// some terminals obey. The JSON keeps its meaning.
+pub(crate) fn clean_json(json: &str) -> String {
+    let mut cleaned = String::with_capacity(json.len());
+    for character in json.chars() {
+        match character {
+            '\u{7f}'..='\u{9f}' => cleaned.push_str(&format!("\\u{:04x}", u32::from(character))),
+            _ => cleaned.push(character),
+        }
+    }
+    cleaned
+}
+
 /// Formats a number of bytes, in the largest unit that is exact or gives at least 10.
 pub(crate) fn bytes(count: u64) -> String {
     const UNITS: [(&str, u64); 4] =
@@ -163,6 +176,14 @@ mod tests {
         let rows = vec![[Cell::coloured("ok", Some(Colour::Good)), "x".into()]];
         let text = table(["STATE", "Y"], rows, true);
         assert!(text.ends_with("\u{1b}[32mok\u{1b}[0m     x\n"), "{text:?}");
+    }
+
+    #[test]
+    fn json_has_no_control_characters_and_keeps_its_meaning() {
+        let value = Value::from("a\u{9b}2J\u{7f}\u{1b}é");
+        let json = clean_json(&value.to_string());
+        assert!(!json.contains(char::is_control), "{json:?}");
+        assert_eq!(serde_json::from_str::<Value>(&json).unwrap(), value);
     }
 
     #[test]

@@ -4,16 +4,33 @@
 //! cost is bounded by its own length and that of its values. An unknown name is an error: when the
 //! template is saved if that can be known then, else when a space starts. No error quotes a value,
 //! because it may be a secret.
+//!
+//! In scripts, `command` and the health check, a value stays text: see the module `shell`.
 
+mod command;
 mod expression;
+mod invocation;
 mod names;
+mod parts;
+mod script;
+mod shell;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use knot_core::model::Template;
+use knot_core::{
+    agent::{MAX_SCRIPT, Probe},
+    model::Template,
+};
 
-use self::expression::{Piece, pieces};
-pub use self::names::{Named, Names};
+pub use self::{
+    command::split_command,
+    names::{Named, Names},
+};
+use self::{
+    expression::{Piece, check_names, pieces},
+    names::{BUILT_IN_NAMES, check_name},
+    parts::Part,
+};
 use crate::rules::{self, Violation};
 
 /// Maximum length of one rendered text, in bytes.
@@ -21,58 +38,48 @@ const MAX_TEXT_LEN: usize = 256 << 10;
 /// Maximum length of all rendered texts of a template, in bytes.
 const MAX_TOTAL_LEN: usize = 1 << 20;
 
-/// The names that expressions can use in addition to variables and parameters.
-const BUILT_IN_NAMES: [&str; 17] = [
-    "space.id",
-    "space.name",
-    "space.first_boot",
-    "template.id",
-    "template.name",
-    "user.id",
-    "user.name",
-    "user.username",
-    "user.timezone",
-    "server.id",
-    "server.name",
-    "server.zone",
-    "server.url",
-    "server.agent_endpoint",
-    "space.owner",
-    "space.zone",
-    "template.platform",
-];
-
 /// Returns a violation for every text with an invalid expression or an impossible name.
 pub fn violations(template: &Template) -> Vec<Violation> {
     let declared = template.declared();
     let mut violations = Vec::new();
     each(template, |field, text| {
-        let result = pieces(text).and_then(|pieces| {
-            for piece in pieces {
-                let Piece::Expression(expression) = piece else { continue };
-                for name in expression.names() {
-                    check_name(name, &|parameter| declared.contains_key(parameter))?;
-                }
-            }
-            Ok(())
-        });
-        if let Err(why) = result {
+        if let Err(why) = check_names(text, &|parameter| declared.contains_key(parameter)) {
             violations.push(Violation { field: field.to_owned(), message: why });
         }
     });
     violations
 }
 
+/// Returns a violation if the health check of a new file has a misspelt name.
+///
+/// This is not one of the [`violations`]: stored checks can contain any text, and their templates
+/// must stay valid.
+pub fn violation_when_saved(template: &Template) -> Option<Violation> {
+    let Ok(Probe::Exec(command)) = template.health.parse() else { return None };
+    let root = |name: &str| name.split('.').next().map(str::to_owned);
+    let is_ours = |name: &&String| {
+        ["param"].iter().chain(&BUILT_IN_NAMES).any(|known| root(known) == root(name))
+    };
+    let declared = template.declared();
+    let check = |name: &String| check_name(name, &|name| declared.contains_key(name)).err();
+    let message = names_in(&command).iter().filter(is_ours).find_map(check)?;
+    Some(Violation { field: "health".to_owned(), message })
+}
+
 /// Returns the variables that a template names, each with the first field that names it.
 pub fn variables(template: &Template) -> BTreeMap<String, String> {
     let mut found = BTreeMap::new();
-    each(template, |field, text| {
+    let mut add = |field: &str, text: &str| {
         for name in names_in(text) {
             if let Some(variable) = name.strip_prefix("var.") {
                 found.entry(variable.to_owned()).or_insert_with(|| field.to_owned());
             }
         }
-    });
+    };
+    each(template, &mut add);
+    if let Some(command) = template.health_command().filter(|text| is_valid(template, text)) {
+        add("health", &command);
+    }
     found
 }
 
@@ -86,22 +93,22 @@ pub fn names_in(text: &str) -> BTreeSet<String> {
     expressions.flat_map(|expression| expression.names().clone()).collect()
 }
 
-/// Fills in the expressions of a template.
+/// Fills in the expressions of a template, except those of its [health check](health_command).
 ///
 /// # Errors
 /// The field that cannot be filled in, or whose new value is invalid, and why.
 pub fn render(template: &Template, names: &Names) -> Result<Template, Violation> {
-    let mut renderer = Renderer { names, remaining: MAX_TOTAL_LEN, secret_fields: BTreeSet::new() };
+    let mut renderer = Renderer::new(names);
     let mut filled = template.clone();
     filled.image = renderer.text("image", &template.image)?;
     filled.registry_user = renderer.text("registry_user", &template.registry_user)?;
     filled.network = renderer.text("network", &template.network)?;
     filled.job = renderer.text("job", &template.job)?;
-    filled.startup_script = renderer.text("startup_script", &template.startup_script)?;
-    filled.shutdown_script = renderer.text("shutdown_script", &template.shutdown_script)?;
-    for word in &mut filled.command {
-        *word = renderer.text("command", word)?;
-    }
+    filled.startup_script =
+        renderer.code("startup_script", &template.startup_script, script::write)?;
+    filled.shutdown_script =
+        renderer.code("shutdown_script", &template.shutdown_script, script::write)?;
+    filled.command = renderer.command(&template.command)?;
     for (name, value) in &mut filled.environment {
         *value = renderer.text(&format!("environment/{name}"), value)?;
     }
@@ -114,7 +121,7 @@ pub fn render(template: &Template, names: &Names) -> Result<Template, Violation>
         let at = renderer.text(&field, path)?;
         filled.mounts.insert(at, renderer.text(&field, source)?);
     }
-    match rules::violations(&filled).into_iter().next() {
+    match rules::violations(&as_text(&filled)).into_iter().next() {
         None => Ok(filled),
         Some(violation) if renderer.quotes_secret(&violation) => Err(Violation {
             message: "its expressions have an invalid value (not shown: it contains a secret)"
@@ -125,12 +132,46 @@ pub fn render(template: &Template, names: &Names) -> Result<Template, Violation>
     }
 }
 
+/// Fills in the expressions of a template's health check; returns `None` if it has none. The result
+/// is a command for `/bin/sh`, and may contain secrets.
+///
+/// A command in which `${{` does not begin valid expressions is returned unchanged.
+///
+/// # Errors
+/// As for [`render`].
+pub fn health_command(template: &Template, names: &Names) -> Result<Option<String>, Violation> {
+    let command = match template.health_command() {
+        Some(command) if is_valid(template, &command) => command,
+        other => return Ok(other),
+    };
+    let command = Renderer::new(names).code("health", &command, shell::write)?;
+    if command.len() > MAX_SCRIPT || command.contains('\0') {
+        let why = format!("the command has more than {MAX_SCRIPT} bytes, or a zero byte");
+        return Err(violation("health", why));
+    }
+    Ok(Some(command))
+}
+
 /// Fills in the expressions of a text that is not a field of the template, such as a password.
 ///
 /// # Errors
 /// As for [`render`].
 pub fn text(field: &str, text: &str, names: &Names) -> Result<String, Violation> {
-    Renderer { names, remaining: MAX_TOTAL_LEN, secret_fields: BTreeSet::new() }.text(field, text)
+    Renderer::new(names).text(field, text)
+}
+
+/// Returns a filled template in which the rules do not take a value's `${{` for an expression.
+fn as_text(filled: &Template) -> Template {
+    let mut copy = filled.clone();
+    let scripts = [&mut copy.startup_script, &mut copy.shutdown_script];
+    for text in scripts.into_iter().chain(&mut copy.command).chain(copy.environment.values_mut()) {
+        *text = text.replace("${{", "$__");
+    }
+    copy
+}
+
+fn violation(field: &str, message: String) -> Violation {
+    Violation { field: field.to_owned(), message }
 }
 
 struct Renderer<'a> {
@@ -140,36 +181,61 @@ struct Renderer<'a> {
     secret_fields: BTreeSet<String>,
 }
 
-impl Renderer<'_> {
+impl<'a> Renderer<'a> {
+    fn new(names: &'a Names) -> Self {
+        Self { names, remaining: MAX_TOTAL_LEN, secret_fields: BTreeSet::new() }
+    }
+
     fn text(&mut self, field: &str, text: &str) -> Result<String, Violation> {
-        let violation = |why: String| Violation { field: field.to_owned(), message: why };
-        let mut filled = String::new();
+        self.parts(field, text).map(|parts| parts::join(&parts))
+    }
+
+    /// Fills in a text that an interpreter reads. `write` keeps its values from becoming code.
+    fn code(
+        &mut self,
+        field: &str,
+        text: &str,
+        write: fn(&[Part]) -> Result<String, String>,
+    ) -> Result<String, Violation> {
+        write(&self.parts(field, text)?).map_err(|why| violation(field, why))
+    }
+
+    fn command(&mut self, words: &[String]) -> Result<Vec<String>, Violation> {
+        let words: Result<Vec<_>, _> =
+            words.iter().map(|word| self.parts("command", word)).collect();
+        command::write(&words?).map_err(|why| violation("command", why))
+    }
+
+    fn parts(&mut self, field: &str, text: &str) -> Result<Vec<Part>, Violation> {
+        let violation = |why: String| violation(field, why);
+        let (mut parts, mut len) = (Vec::new(), 0);
         for piece in pieces(text).map_err(violation)? {
-            match piece {
-                Piece::Plain(plain) => filled.push_str(plain),
+            let more = match piece {
+                Piece::Plain(plain) => vec![Part::Code(plain.to_owned())],
                 Piece::Expression(expression) => {
+                    let mut secret = false;
                     for name in expression.names() {
-                        match self.names.get(name) {
-                            Some(value) if value.secret => {
-                                self.secret_fields.insert(field.to_owned());
-                            }
-                            Some(_) => {}
-                            None => return Err(violation(self.names.missing(name))),
-                        }
+                        let missing = || violation(self.names.missing(name));
+                        secret |= self.names.get(name).ok_or_else(missing)?.secret;
                     }
-                    filled.push_str(&expression.eval(self.names).map_err(violation)?);
+                    if secret {
+                        self.secret_fields.insert(field.to_owned());
+                    }
+                    expression.eval(self.names, secret).map_err(violation)?
                 }
-            }
-            if filled.len() > MAX_TEXT_LEN {
+            };
+            len += parts::join(&more).len();
+            if len > MAX_TEXT_LEN {
                 return Err(violation(format!("the value has more than {MAX_TEXT_LEN} bytes")));
             }
+            parts.extend(more.into_iter().filter(|part| *part != Part::Code(String::new())));
         }
-        self.remaining = self.remaining.checked_sub(filled.len()).ok_or_else(|| {
+        self.remaining = self.remaining.checked_sub(len).ok_or_else(|| {
             violation(format!(
                 "the values of the template have more than {MAX_TOTAL_LEN} bytes in total"
             ))
         })?;
-        Ok(filled)
+        Ok(parts)
     }
 
     /// Returns whether the message of a violation may quote a secret. For a map, the message may
@@ -181,23 +247,13 @@ impl Renderer<'_> {
     }
 }
 
-/// Checks that a name can exist; `declares` tells whether the template declares a parameter.
-fn check_name(name: &str, declares: &dyn Fn(&str) -> bool) -> Result<(), String> {
-    match name.split_once('.') {
-        Some(("var", variable)) if !variable.contains('.') => Ok(()),
-        Some(("param", parameter)) if declares(parameter) => Ok(()),
-        Some(("param", parameter)) => {
-            Err(format!("unknown parameter `.param.{parameter}`: the template does not declare it"))
-        }
-        _ if BUILT_IN_NAMES.contains(&name) => Ok(()),
-        _ => Err(format!(
-            "unknown name `.{name}`: expected .var.NAME, .param.NAME, .{}",
-            BUILT_IN_NAMES.join(", .")
-        )),
-    }
+/// Whether all expressions in a text are valid in this template.
+fn is_valid(template: &Template, text: &str) -> bool {
+    let declared = template.declared();
+    check_names(text, &|parameter| declared.contains_key(parameter)).is_ok()
 }
 
-/// Calls `with` for every text of a template that may contain expressions.
+/// Calls `with` for every text of a template in which `${{` must begin an expression.
 fn each(template: &Template, mut with: impl FnMut(&str, &str)) {
     with("image", &template.image);
     with("registry_user", &template.registry_user);

@@ -33,12 +33,29 @@ pub struct ResolvedTemplate {
     pub config_hash: String,
     /// The credentials for the image's registry, once they are filled in.
     pub registry: Option<RegistryAuth>,
+    /// The command of a health check with expressions, once they are filled in.
+    pub health_command: Option<String>,
 }
 
 impl ResolvedTemplate {
     /// Wraps a template whose expressions are not filled in yet.
     pub fn new(id: Id<Template>, template: Template) -> Self {
-        Self { id, config_hash: template.config_hash(), template, registry: None }
+        Self {
+            id,
+            config_hash: template.config_hash(),
+            template,
+            registry: None,
+            health_command: None,
+        }
+    }
+
+    /// Returns the template without its scripts, command and health check. A helper runs none of
+    /// them, so a value that they refuse does not keep users from their files.
+    pub(crate) fn without_programs(mut self) -> Self {
+        let Template { startup_script, shutdown_script, health, command, .. } = &mut self.template;
+        [startup_script, shutdown_script, health].into_iter().for_each(String::clear);
+        command.clear();
+        self
     }
 
     /// Returns the config hash of a start from this template.
@@ -85,7 +102,13 @@ pub fn resolve(
         let password = render::text("registry_password", &password, &names)?;
         Ok(RegistryAuth { user: filled.registry_user.clone(), password })
     });
-    Ok(ResolvedTemplate { template: filled, registry: registry.transpose()?, ..chosen.clone() })
+    let health_command = render::health_command(template, &names)?;
+    Ok(ResolvedTemplate {
+        template: filled,
+        registry: registry.transpose()?,
+        health_command,
+        ..chosen.clone()
+    })
 }
 
 /// Returns a causality token for what a start reads in addition to the template: the variables that

@@ -241,11 +241,12 @@ fn applied(
 }
 
 /// Returns the violations that depend on other documents: variables that do not exist, and what the
-/// host policy does not allow.
+/// host policy does not allow. Adds those that only new files are checked for.
 fn violations_here(app: &App, template: &model::Template) -> Vec<Violation> {
     let mut violations = unknown_variables(app, template);
     let policy = host_policy::current(&app.replica);
     violations.extend(host_policy::violations_when_saved(&policy, template));
+    violations.extend(render::violation_when_saved(template));
     violations
 }
 

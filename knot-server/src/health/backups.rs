@@ -159,6 +159,8 @@ impl BackupHealth {
 
     fn of_spaces(&self) -> Option<Finding> {
         let (name, why) = self.spaces.first()?;
+        // It can quote the output of a program in the space, and `doctor` prints it to a terminal.
+        let why = why.replace(char::is_control, " ");
         Some(problem(
             "backups/volumes",
             format!(

@@ -29,7 +29,7 @@ use super::{
     pool::Pool,
     proxy::{self, ProxyRequest},
     resolve::{HttpPort, Rules, access_of, find, may_open},
-    start,
+    start, upload,
 };
 use crate::access::{
     App, Caller, Code, DrainReason, Lookup, PortSettings,
@@ -113,7 +113,7 @@ impl Ports {
     pub(super) async fn visit(&self, target: PortRequest, request: Request) -> Response {
         let (method, headers) = (request.method().clone(), request.headers().clone());
         let retry_url = start::retry_url(target.prefix.as_deref(), request.uri());
-        match self.open(target, request).await {
+        match self.open(target, request.map(upload::lingering)).await {
             Ok(response) => response,
             Err(reply) => reply.respond(&method, &headers, Some(&retry_url)),
         }
@@ -187,6 +187,12 @@ impl Ports {
             _ if caller.is_some() => return Err(ErrorReply::not_found()),
             _ if wants_page(&parts.headers) && parts.method.is_safe() => {
                 return Ok(enter::redirect_to_sign_in(&url, settings, &parts));
+            }
+            _ if parts.headers.contains_key(ORIGIN) => {
+                let detail = "sign in first: a request from a page cannot sign a browser in to a \
+                              port; open this port in a tab once, or send the request through the \
+                              page's own server";
+                return Err(ErrorReply::new(Code::Unauthenticated, "Not signed in", detail));
             }
             _ => {
                 let detail = "sign in first: open the port in a browser, or send an API token of knot \

@@ -23,3 +23,4 @@ mod ports;
 mod relayed;
 mod stopped;
 mod terminal;
+mod values;

@@ -72,6 +72,14 @@ impl HealthCheck {
     }
 }
 
+impl Probe {
+    /// Returns whether this is a command that may contain expressions. An agent never runs such a
+    /// command, but [`Launch::health_command`](super::Launch::health_command) in its place.
+    pub fn has_expressions(&self) -> bool {
+        matches!(self, Self::Exec(command) if command.contains("${{"))
+    }
+}
+
 impl FromStr for Probe {
     type Err = ParseProbeError;
 

@@ -19,6 +19,7 @@ mod accounts;
 mod cp;
 mod exec;
 mod failover;
+mod logs;
 mod server;
 mod terminal;
 

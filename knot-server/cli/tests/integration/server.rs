@@ -138,6 +138,7 @@ fn routes(state: SharedState) -> Router {
         .route("/spaces/{name}", get(show).delete(delete))
         .route("/spaces/{name}/{action}", post(act))
         .route("/spaces/{name}/ports", get(async || Json(ports())))
+        .route("/spaces/{name}/logs", get(super::logs::serve))
         .route("/spaces/{name}/exec", get(super::exec::serve))
         .route("/spaces/{name}/terminals", get(async || Json(super::terminal::list())))
         .route(

@@ -74,7 +74,7 @@ impl<'a> Storage<'a> {
         })?;
         Ok(Self {
             context,
-            template: ResolvedTemplate::new(space.template, template),
+            template: ResolvedTemplate::new(space.template, template).without_programs(),
             space,
             driver,
         })

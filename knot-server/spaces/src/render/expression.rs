@@ -2,9 +2,12 @@
 
 use std::{cell::OnceCell, collections::BTreeSet};
 
-use minijinja::{Environment, Error, ErrorKind, UndefinedBehavior, Value};
+use minijinja::{Environment, ErrorKind, UndefinedBehavior, Value};
 
-use super::Names;
+use super::{
+    names::{Names, check_name},
+    parts::{Part, Splitter, json},
+};
 
 /// Maximum length of an expression, in bytes.
 const MAX_EXPRESSION_LEN: usize = 500;
@@ -20,6 +23,8 @@ pub(super) enum Piece<'a> {
 /// An expression with valid syntax.
 pub(super) struct Expression {
     source: String,
+    /// The expression as errors show it.
+    shown: String,
     names: BTreeSet<String>,
 }
 
@@ -42,6 +47,15 @@ pub(super) fn pieces(text: &str) -> Result<Vec<Piece<'_>>, String> {
     Ok(pieces)
 }
 
+/// Checks the expressions of a text, and that their names can exist.
+pub(super) fn check_names(text: &str, declares: &dyn Fn(&str) -> bool) -> Result<(), String> {
+    for piece in pieces(text)? {
+        let Piece::Expression(expression) = piece else { continue };
+        expression.names().iter().try_for_each(|name| check_name(name, declares))?;
+    }
+    Ok(())
+}
+
 impl Expression {
     fn read(source: &str) -> Result<Self, String> {
         let shown = || format!("`${{{{{}}}}}`", source.chars().take(80).collect::<String>());
@@ -61,7 +75,7 @@ impl Expression {
                 .compile_expression(&source)
                 .map_err(|error| invalid(error.detail().unwrap_or("syntax error")))?;
             let names = expression.undeclared_variables(true).into_iter().collect();
-            Ok(Self { source: source.clone(), names })
+            Ok(Self { source: source.clone(), shown: shown(), names })
         })
     }
 
@@ -70,22 +84,21 @@ impl Expression {
         &self.names
     }
 
-    /// Evaluates the expression.
-    pub(super) fn eval(&self, names: &Names) -> Result<String, String> {
-        with_environment(|environment| {
-            let value = environment
-                .compile_expression(&self.source)
-                .and_then(|expression| expression.eval(names.value()))
-                .map_err(|error| match error.kind() {
-                    ErrorKind::OutOfFuel => "evaluating an expression takes too long".to_owned(),
-                    // The message of the original error may quote a value.
-                    _ => {
-                        "evaluating an expression failed: use only the filters that the book lists"
-                            .to_owned()
-                    }
-                })?;
-            Ok(value.to_string())
-        })
+    /// Evaluates the expression. `secret` tells whether one of its names is a secret.
+    pub(super) fn eval(&self, names: &Names, secret: bool) -> Result<Vec<Part>, String> {
+        let values = names.value();
+        let eval = |source: &str| {
+            with_environment(|environment| {
+                environment.compile_expression(source)?.eval(values.clone())
+            })
+        };
+        let result = eval(&self.source).map_err(|error| match error.kind() {
+            ErrorKind::OutOfFuel => "evaluating an expression takes too long",
+            // The message of the original error may quote a value.
+            _ => "evaluating an expression failed: use only the filters that the book lists",
+        })?;
+        let splitter = Splitter { eval: &|source| eval(source).ok(), secret, shown: &self.shown };
+        Ok(splitter.split(&self.source, result.to_string()))
     }
 }
 
@@ -141,6 +154,7 @@ fn environment() -> Environment<'static> {
     environment.add_filter("trim", |text: String| text.trim().to_owned());
     environment.add_filter("json", |text: String| json(&text));
     environment.add_filter("quote", |text: String| json(&text));
+    environment.add_filter("raw", |value: Value| value);
     environment.add_filter(
         "default",
         |value: Value, other: Value| {
@@ -148,10 +162,4 @@ fn environment() -> Environment<'static> {
         },
     );
     environment
-}
-
-fn json(text: &str) -> Result<String, Error> {
-    serde_json::to_string(text).map_err(|_| {
-        Error::new(ErrorKind::InvalidOperation, "the value cannot be converted to JSON")
-    })
 }

@@ -4,6 +4,43 @@ use std::collections::BTreeMap;
 
 use minijinja::Value;
 
+/// The names that expressions can use in addition to variables and parameters.
+pub(super) const BUILT_IN_NAMES: [&str; 17] = [
+    "space.id",
+    "space.name",
+    "space.first_boot",
+    "template.id",
+    "template.name",
+    "user.id",
+    "user.name",
+    "user.username",
+    "user.timezone",
+    "server.id",
+    "server.name",
+    "server.zone",
+    "server.url",
+    "server.agent_endpoint",
+    "space.owner",
+    "space.zone",
+    "template.platform",
+];
+
+/// Checks that a name can exist; `declares` tells whether the template declares a parameter.
+pub(super) fn check_name(name: &str, declares: &dyn Fn(&str) -> bool) -> Result<(), String> {
+    match name.split_once('.') {
+        Some(("var", variable)) if !variable.contains('.') => Ok(()),
+        Some(("param", parameter)) if declares(parameter) => Ok(()),
+        Some(("param", parameter)) => {
+            Err(format!("unknown parameter `.param.{parameter}`: the template does not declare it"))
+        }
+        _ if BUILT_IN_NAMES.contains(&name) => Ok(()),
+        _ => Err(format!(
+            "unknown name `.{name}`: expected .var.NAME, .param.NAME, .{}",
+            BUILT_IN_NAMES.join(", .")
+        )),
+    }
+}
+
 /// A value that expressions can use.
 #[derive(Clone)]
 pub struct Named {

@@ -94,6 +94,89 @@ fn no_error_quotes_a_secret() {
     assert!(!found.to_string().contains("hunter"), "{found}");
 }
 
+const HOSTILE: &str = "pa$$w0rd`echo RAN` '\"${{";
+
+/// Returns the `command` that a start uses, for words in which `V` names a hostile value.
+fn command(words: &[&str]) -> Vec<String> {
+    let mut names = names();
+    names.insert("var.v", Named::secret(HOSTILE));
+    let command = words.iter().map(|word| word.replace('V', ".var.v")).collect();
+    render(&Template { command, ..template("x") }, &names).unwrap().command
+}
+
+#[test]
+fn words_of_a_command_arrive_unchanged() {
+    let words = command(&["x", "${{ V }}", "${{ V | quote }}", "--a=${{ V | quote }}"]);
+    assert_eq!(words, ["x", HOSTILE, HOSTILE, &format!("--a={HOSTILE}")]);
+    let words = command(&["${{ .space.name | json }}", "print(${{ .space.name | quote }})"]);
+    assert_eq!(words, ["\"dev\"", "print(\"dev\")"]);
+    for words in [
+        &["sh", "-c", "printf %s ${{ V }}"][..],
+        &["/usr/bin/env", "bash", "-ec", "printf %s \"${{ V | quote }}\""],
+        &["sh", "-c", "printf %s \"$1\"", "sh", "${{ V }}"],
+    ] {
+        let words = command(words);
+        let output = std::process::Command::new(&words[0]).args(&words[1..]).output().unwrap();
+        assert_eq!(String::from_utf8_lossy(&output.stdout), HOSTILE, "{words:?}");
+    }
+}
+
+#[test]
+fn a_command_in_one_string_keeps_its_expressions_intact() {
+    for (text, words) in [
+        ("a 'b c'", &["a", "b c"][..]),
+        ("a -${{ .var.b | default('c d') }} e", &["a", "-${{ .var.b | default('c d') }}", "e"]),
+        ("sh -c 'a ${{ .var.b ~ 'c' }}'", &["sh", "-c", "a ${{ .var.b ~ 'c' }}"]),
+        (r#"a "${{ .var.b ~ \"c\" }}""#, &["a", r#"${{ .var.b ~ "c" }}"#]),
+    ] {
+        assert_eq!(split_command(text).unwrap(), words, "{text}");
+    }
+    assert_eq!(split_command("a '${{ .var.b }}"), None);
+}
+
+#[test]
+fn a_health_check_is_filled_in_but_never_makes_a_stored_template_invalid() {
+    let checking = |health: &str| Template { health: health.to_owned(), ..template("x") };
+    let filled = |health: &str| health_command(&checking(health), &names());
+    assert_eq!(filled("exec:test -d ${{ .space.name }}").unwrap().unwrap(), "test -d dev");
+    assert_eq!(filled("exec:true").unwrap(), None);
+    assert_eq!(filled("exec:ls ${{ .var.gone }}").unwrap_err().field, "health");
+    assert_eq!(variables(&checking("exec:ls ${{ .var.a }}"))["a"], "health");
+    for (command, is_misspelt) in
+        [("grep '${{' f", false), ("grep '${{ a.b }}' f", false), ("ls ${{ .param.no }}", true)]
+    {
+        let health = format!("exec:{command}");
+        assert_eq!(filled(&health).unwrap().unwrap(), command);
+        assert_eq!(crate::validity::violations(&checking(&health)), []);
+        assert_eq!(violation_when_saved(&checking(&health)).is_some(), is_misspelt, "{command}");
+    }
+}
+
+#[test]
+fn other_interpreters_get_plain_values_and_strings() {
+    let mut names = names();
+    let value = format!("{HOSTILE}\\\n#{{1}}é\u{2028}😀");
+    names.insert("var.v", Named::secret(&value));
+    let script = |text: &str| {
+        let startup_script = text.replace('V', ".var.v");
+        render(&Template { startup_script, ..template("x") }, &names).map(|to| to.startup_script)
+    };
+    assert_eq!(script("#!/bin/perl\n'${{ .space.name }}'").unwrap(), "#!/bin/perl\n'dev'");
+    for (text, remedy) in [
+        ("#!/usr/bin/python3\nprint('${{ V }}')", "`| quote`"),
+        ("#!/usr/bin/env perl\nprint ${{ V | quote }}", "`environment`"),
+    ] {
+        let message = script(text).unwrap_err().message;
+        assert!(message.contains(remedy) && !message.contains("w0rd"), "{message}");
+    }
+    let python = "#!/usr/bin/env -S python3.11 -u\nprint(${{ V | quote }}, ${{ V | json }})";
+    let mut command = std::process::Command::new("python3");
+    let output = command.args(["-X", "utf8", "-c", &script(python).unwrap()]).output();
+    if knot_test_support::engine::have("python3", output.is_ok()) {
+        assert_eq!(String::from_utf8_lossy(&output.unwrap().stdout), format!("{value} {value}\n"));
+    }
+}
+
 #[test]
 fn output_is_bounded() {
     let mut names = names();

@@ -219,6 +219,7 @@ impl Worker {
             helper: false,
             startup_script: template.startup_script.clone(),
             shutdown_script: template.shutdown_script.clone(),
+            health_command: template.health_command.clone(),
         };
         let spec = InstanceSpec {
             launch,

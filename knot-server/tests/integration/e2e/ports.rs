@@ -217,6 +217,48 @@ fn curl_opens_a_port_through_any_server() {
     });
 }
 
+/// Starts an HTTP server that answers each request with 413 and closes the connection, without
+/// reading the body. Returns its port.
+fn refusing_server() -> u16 {
+    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+    let port = listener.local_addr().unwrap().port();
+    std::thread::spawn(move || {
+        for stream in listener.incoming() {
+            let mut stream = stream.unwrap();
+            stream.read_exact(&mut [0; 4_096]).ok();
+            let head = "HTTP/1.1 413 Too Large\r\nConnection: close\r\nContent-Length: 10";
+            stream.write_all(format!("{head}\r\n\r\ntoo large ").as_bytes()).ok();
+        }
+    });
+    port
+}
+
+#[test]
+fn a_response_that_comes_before_the_end_of_an_upload_arrives() {
+    if !have("curl", Command::new("curl").arg("--version").output().is_ok()) {
+        return;
+    }
+    let cluster = DevCluster::start_on_shared_network(2);
+    cluster.json(1, &["space", "create", "dev", "--template", "shell", "--start"]);
+    let (port, bearer) = (refusing_server(), format!("Authorization: Bearer {}", cluster.token()));
+    let file = cluster.directory.path().join("big");
+    std::fs::File::create(&file).unwrap().set_len(60 << 20).unwrap();
+    for round in 0..10 {
+        let http_port = cluster.url(1 + round % 2).rsplit_once(':').unwrap().1;
+        let url = format!("http://{port}--dev--admin.localhost:{http_port}/up");
+        for version in ["--http1.1", "--http2-prior-knowledge"] {
+            // Without a token, knot itself responds early.
+            for (header, end) in [(&*bearer, "too large 413"), ("A: b", "401")] {
+                let mut curl = Command::new("curl");
+                curl.args(["-sS", "-m", "60", "-w", "%{http_code}", "-H", "Expect:", "-H", header]);
+                let output = curl.args([version, &url, "-T"]).arg(&file).output().unwrap();
+                let arrived = output.status.success() && output.stdout.ends_with(end.as_bytes());
+                assert!(arrived, "{version}: {}", describe(&output));
+            }
+        }
+    }
+}
+
 #[test]
 fn a_space_can_forward_a_port_to_another_space() {
     let cluster = DevCluster::start_on_shared_network(2);

@@ -2,6 +2,7 @@
 
 use std::fmt;
 
+use knot_spaces::render::split_command;
 use serde::{Deserialize, Deserializer, Serialize, Serializer, de};
 use utoipa::ToSchema;
 
@@ -44,7 +45,7 @@ impl<'de> Deserialize<'de> for Command {
             }
 
             fn visit_str<E: de::Error>(self, text: &str) -> Result<Command, E> {
-                let words = shlex::split(text);
+                let words = split_command(text);
                 words.map(Command).ok_or_else(|| E::custom("missing closing quote in the command"))
             }
 

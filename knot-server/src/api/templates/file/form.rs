@@ -12,7 +12,7 @@ type StringMap = BTreeMap<String, String>;
 /// A knot template, from which spaces are created.
 ///
 /// Where marked, values may contain expressions such as `${{ .space.name }}` or `${{ .var.proxy }}`. They are
-/// evaluated at each start.
+/// evaluated at each start. In scripts and commands, a value stays text: `| quote` makes it one word, and `| raw` code.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 #[schema(as = Template)]
@@ -230,7 +230,8 @@ pub(crate) struct Features {
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct Health {
-    /// The check: `tcp:PORT`, an `http://` or `https://` URL, or `exec:` and a shell command.
+    /// The check: `tcp:PORT`, an `http://` or `https://` URL, or `exec:` and a shell command. The command supports
+    /// expressions.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) check: Option<String>,
     /// The time between two checks: 30s.

@@ -101,7 +101,9 @@ pub(crate) fn parse(key: &str, text: &str, like: &Scalar) -> Result<Scalar, Stri
         (Notation::Duration, _) => {
             stored(Duration::deserialize(StrDeserializer::<Error>::new(word)).map(|time| time.0))
         }
-        (Notation::Words, _) => stored(shlex::split(word).ok_or("missing closing quote")),
+        (Notation::Words, _) => {
+            stored(knot_spaces::render::split_command(word).ok_or("missing closing quote"))
+        }
         (Notation::Port, _) => stored(word.parse::<Port>()),
         (Notation::Hours, _) => stored(word.parse::<TimeRange>()),
         (Notation::ParameterKind, _) => {
