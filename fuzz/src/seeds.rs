@@ -252,7 +252,7 @@ fn agent_frames() -> Vec<Vec<u8>> {
             modes: vec![(53, 0)],
         })),
         encoded(&Open::Connect(here.clone())),
-        encoded(&Open::Listen { listener: SERVER.0, at: Target::Unix(String::new()) }),
+        encoded(&Open::Listen { listener: SERVER.0, at: Target::Unix(String::new()), user: None }),
         encoded(&Open::Accept { listener: SERVER.0, connection: 1 }),
         encoded(&Open::Datagrams(53)),
         encoded(&Answer::Listening(here)),

@@ -1,11 +1,16 @@
-//! Records when the space was last used: by a session, through a port, or by high CPU usage.
+//! Records when the space was last used: by a connected client, through a port, or by high CPU
+//! usage.
 
 use std::{
+    convert::Infallible,
     sync::Arc,
     time::{Duration, Instant},
 };
 
 use parking_lot::Mutex;
+
+/// How often to record a use that lasts.
+const RECORD_INTERVAL: Duration = Duration::from_millis(500);
 
 /// The time when the space was last used. Clones share it.
 #[derive(Clone, Debug)]
@@ -26,6 +31,16 @@ impl Activity {
     pub fn touch_at(&self, then: Instant) {
         let mut last = self.0.lock();
         *last = then.max(*last);
+    }
+
+    /// Records use whenever the condition holds, for as long as the future is polled.
+    pub async fn touch_while(&self, is_used: impl Fn() -> bool) -> Infallible {
+        loop {
+            if is_used() {
+                self.touch();
+            }
+            tokio::time::sleep(RECORD_INTERVAL).await;
+        }
     }
 
     /// Returns how long the space has not been used.

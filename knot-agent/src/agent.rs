@@ -2,19 +2,22 @@
 
 use std::{
     collections::HashMap,
+    convert::Infallible,
+    future::pending,
     io,
     net::IpAddr,
-    process::Stdio,
+    pin::pin,
     sync::Arc,
     time::{Duration, Instant},
 };
 
 use knot_protocol::agent::{
-    Command, CommandSpec, Hello, MonitorConfig, Report, SHUTDOWN_LIMIT, STARTUP_LIMIT,
-    ServerAddress, Startup,
+    Command, CommandSpec, Hello, Launch, MonitorConfig, Report, SHUTDOWN_LIMIT, ServerAddress,
+    Startup,
 };
 use knot_protocol::version::Protocols;
 use rand::RngExt as _;
+use rustix::process::{getpid, set_child_subreaper};
 use tokio::{
     signal::unix::{SignalKind, signal},
     sync::{mpsc, watch},
@@ -26,7 +29,7 @@ use uuid::Uuid;
 
 use crate::{
     activity::Activity,
-    children::{Child, Children, GRACE, hang_up, in_own_group},
+    children::Children,
     enrol,
     forwards::{Forwards, ServerLinks},
     helper,
@@ -35,15 +38,17 @@ use crate::{
     links::{Action, Input, Links},
     log_receiver::LogReceiver,
     monitor::{self, Monitor},
-    process,
+    output::{Sink, Tail},
+    profile,
     program::CommandContext,
-    script::{self, Shell},
+    script::Shell,
     sessions::Sessions,
+    startup::{Notice, Progress},
+    stop,
 };
 
-/// How long sessions may take to end when the agent stops: [`GRACE`] after the hangup, and time to
-/// send the remaining output.
-const SESSIONS_TIMEOUT: Duration = GRACE.saturating_add(Duration::from_secs(2));
+/// How long sessions and the log may take to receive the last output when the agent stops.
+const LAST_OUTPUT_TIMEOUT: Duration = Duration::from_millis(1_500);
 /// How long the agent waits for its connections to close when it stops.
 const CLOSE_TIMEOUT: Duration = Duration::from_millis(500);
 /// How long other servers may take to learn of a new key. Until then, failed links are expected.
@@ -71,13 +76,14 @@ pub enum Error {
 /// # Errors
 /// Fails if the system refuses a socket or a signal handler, or if the agent cannot enrol.
 pub async fn run(settings: Settings) -> Result<(), Error> {
-    let Settings { mut launch, secret, command, trees, mut environment } = settings;
+    let Settings { mut launch, secret, command, directory, trees, mut environment } = settings;
     ServerAddress::replace_loopback(&mut launch.servers, launch.host);
     let mut terminate = signal(SignalKind::terminate()).map_err(Error::Runtime)?;
     let mut interrupt = signal(SignalKind::interrupt()).map_err(Error::Runtime)?;
-    // The handler does nothing, but under `nohup` SIGHUP would otherwise be ignored, and sessions
-    // would inherit that. They do not inherit handlers.
+    // The handlers do nothing. But under `nohup`, or in the background of a script, these signals
+    // would otherwise be ignored, and sessions would inherit that. They do not inherit handlers.
     let _hangup = signal(SignalKind::hangup()).map_err(Error::Runtime)?;
+    let _quit = signal(SignalKind::quit()).map_err(Error::Runtime)?;
     let endpoint = link::endpoint().map_err(Error::Socket)?;
     if launch.helper {
         tokio::select! {
@@ -86,18 +92,28 @@ pub async fn run(settings: Settings) -> Result<(), Error> {
         }
         return Ok(());
     }
+    // Daemons must stay descendants of an agent that is not process 1, or a stop would miss them.
+    set_child_subreaper(Some(getpid())).map_err(|error| Error::Runtime(error.into()))?;
     let children = Children::default();
     let home = monitor::home(&environment);
     let log_receiver = LogReceiver::bind().await;
     log_receiver.export_addresses(&mut environment);
+    let _profile = profile::install(&mut environment);
     let context = CommandContext::new(launch.name.clone(), environment);
     let activity = Activity::new(Instant::now());
+    let (progress, startup) = watch::channel(Progress::default());
+    let script_output = Tail::default();
+    let notice = Notice {
+        space: launch.name.clone(),
+        progress: startup.clone(),
+        output: script_output.clone(),
+    };
     let sessions = Sessions::new(context.clone(), children.clone(), activity.clone(), trees);
+    sessions.greet_with(notice);
     let shell = Shell { context, children: children.clone() };
     let (events, incoming) = mpsc::channel(EVENT_QUEUE_CAPACITY);
     let (report_updates, reports) = watch::channel(Report::default());
     let (config_updates, config) = watch::channel(MonitorConfig::default());
-    let (startup_updates, startup) = watch::channel(Startup::default());
     let version = env!("CARGO_PKG_VERSION").to_owned();
     let hello = Hello {
         space: launch.space,
@@ -137,28 +153,27 @@ pub async fn run(settings: Settings) -> Result<(), Error> {
         home,
     };
 
-    // The first token cancels a running startup script, the second one everything else.
-    let (cancel_startup, stop) = (CancellationToken::new(), CancellationToken::new());
-    let work = async {
-        if start_up(&shell, &launch.startup_script, &startup_updates, &cancel_startup).await {
-            main_command(&command, &shell, &stop).await;
-        }
-    };
-    let shutdown = async {
+    let main = (!command.is_empty()).then(|| CommandSpec {
+        command: Command::Program(command),
+        directory,
+        ..CommandSpec::default()
+    });
+    let lifetime = async {
+        // The file of a script that still runs must outlive the stop.
+        let mut start = pin!(start_up(&shell, &launch, main, &script_output, &progress));
         tokio::select! {
+            never = &mut start => match never {},
             _ = terminate.recv() => {}
             _ = interrupt.recv() => {}
         }
         tracing::info!("agent stopping");
-        cancel_startup.cancel();
-        if *startup_updates.borrow() == Startup::Done {
+        if progress.borrow().script == Startup::Done {
             shut_down(&shell, &launch.shutdown_script).await;
         }
-        stop.cancel();
-        sessions.end(SESSIONS_TIMEOUT).await;
-    };
-    let lifetime = async {
-        tokio::join!(shutdown, work);
+        sessions.announce_stop();
+        stop::end_processes(launch.grace(), &shell, || sessions.close_terminals()).await;
+        let logged = children.outputs().flush(LAST_OUTPUT_TIMEOUT);
+        tokio::join!(sessions.end(LAST_OUTPUT_TIMEOUT), logged);
     };
     let result = tokio::select! {
         () = lifetime => Ok(()),
@@ -179,7 +194,7 @@ async fn keep_links(
     servers: Vec<ServerAddress>,
     host: Option<IpAddr>,
     mut incoming: mpsc::Receiver<Event>,
-) -> std::convert::Infallible {
+) -> Infallible {
     let mut links = Links::new(rand::rng().random());
     let mut tasks = Tasks {
         dialler,
@@ -258,31 +273,43 @@ impl Tasks {
     }
 }
 
-/// Runs the startup script, if any, and publishes the result. Returns whether the main command may
-/// start.
+/// Runs the startup script and then the main command, if there are any, and publishes how they fare.
 async fn start_up(
     shell: &Shell,
-    script: &str,
-    startup: &watch::Sender<Startup>,
-    cancel: &CancellationToken,
-) -> bool {
-    let outcome = if script.is_empty() {
-        Startup::Done
-    } else {
+    launch: &Launch,
+    main: Option<CommandSpec>,
+    script_output: &Tail,
+    progress: &watch::Sender<Progress>,
+) -> Infallible {
+    if !launch.startup_script.is_empty() {
         tracing::info!("startup script started");
-        match shell.run(script, STARTUP_LIMIT, true, cancel).await {
-            Ok(_) => Startup::Done,
-            // The agent is stopping, so the script has neither succeeded nor failed.
-            Err(script::Error::Cancelled) => return false,
-            Err(error) => {
-                tracing::error!(%error, "startup script failed");
-                Startup::Failed(error.to_string())
+        let (script, limit) = (&launch.startup_script, launch.startup_limit());
+        if let Err(error) = shell.run_into(script, limit, Sink::Stderr, script_output).await {
+            tracing::error!(%error, "startup script failed");
+            progress.send_modify(|progress| progress.script = Startup::Failed(error.to_string()));
+            return pending().await;
+        }
+        tracing::info!("startup script succeeded");
+    }
+    let publish = |command_failure: Option<String>| {
+        if let Some(why) = &command_failure {
+            tracing::error!("main command {why}");
+        }
+        progress.send_replace(Progress { script: Startup::Done, command_failure });
+    };
+    match main.map(|main| shell.start(&main, Sink::Stdout, Sink::Stderr, &Tail::default())) {
+        None => publish(None),
+        Some(Err(error)) => publish(Some(format!("could not start: {error}"))),
+        Some(Ok(job)) => {
+            tracing::info!("main command started");
+            publish(None);
+            match job.finished().await {
+                Ok(_) => tracing::info!("main command ended"),
+                Err(error) => publish(Some(format!("failed: {error}"))),
             }
         }
-    };
-    let done = outcome == Startup::Done;
-    startup.send_replace(outcome);
-    done
+    }
+    pending().await
 }
 
 /// Runs the shutdown script, if any.
@@ -291,42 +318,8 @@ async fn shut_down(shell: &Shell, script: &str) {
         return;
     }
     tracing::info!("shutdown script started");
-    let never_cancelled = CancellationToken::new();
-    if let Err(error) = shell.run(script, SHUTDOWN_LIMIT, true, &never_cancelled).await {
-        tracing::error!(%error, "shutdown script failed");
+    match shell.run_into(script, SHUTDOWN_LIMIT, Sink::Stderr, &Tail::default()).await {
+        Ok(_) => tracing::info!("shutdown script succeeded"),
+        Err(error) => tracing::error!(%error, "shutdown script failed"),
     }
-}
-
-/// Runs the space's main command, if any, and hangs it up when the agent stops.
-async fn main_command(command: &[String], shell: &Shell, stop: &CancellationToken) {
-    if command.is_empty() || stop.is_cancelled() {
-        return;
-    }
-    match start_main(command, &shell.context, &shell.children) {
-        Ok(mut child) => {
-            tracing::info!(process = child.id(), "main command started");
-            let group = child.group();
-            tokio::select! {
-                exit = child.ended() => tracing::info!(?exit, "main command ended"),
-                () = stop.cancelled() => hang_up(|| vec![group]).await,
-            }
-        }
-        Err(error) => tracing::error!(%error, "main command not started"),
-    }
-}
-
-fn start_main(
-    command: &[String],
-    context: &CommandContext,
-    children: &Children,
-) -> Result<Child, process::Error> {
-    let spec =
-        CommandSpec { command: Command::Program(command.to_vec()), ..CommandSpec::default() };
-    let program = context.resolve(&spec)?;
-    let mut command = process::command(&program);
-    in_own_group(&mut command, Stdio::null());
-    children.spawn(&mut command).map(|(child, _)| child).map_err(|cause| process::Error::Start {
-        program: program.file.to_string_lossy().into_owned(),
-        cause,
-    })
 }

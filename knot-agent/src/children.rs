@@ -1,6 +1,6 @@
 //! The agent's child processes: collects their exit statuses, and signals process groups.
 //!
-//! In a container, the agent is process 1 and inherits every orphaned process. So it waits for
+//! The agent inherits every orphaned process of the space. So it waits for
 //! *any* child, and passes each exit status to the task that started the process. Nothing else in
 //! the agent may wait for a process, or it would take another task's status.
 
@@ -27,6 +27,8 @@ use tokio::{
     time::{Instant, sleep},
 };
 
+use crate::output::Outputs;
+
 /// How long a process group has between SIGHUP and SIGKILL.
 pub const GRACE: Duration = Duration::from_secs(2);
 /// How often to check whether a process group is empty. Linux has no event for that.
@@ -34,7 +36,10 @@ const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// All children of this process.
 #[derive(Clone, Debug, Default)]
-pub struct Children(Arc<Mutex<HashMap<Pid, oneshot::Sender<Exit>>>>);
+pub struct Children {
+    waiters: Arc<Mutex<HashMap<Pid, oneshot::Sender<Exit>>>>,
+    outputs: Outputs,
+}
 
 /// A child process, which leads its own process group.
 #[derive(Debug)]
@@ -66,6 +71,11 @@ impl Children {
         Ok((Child { group, exit, ended: None }, pipes))
     }
 
+    /// Returns the tasks that copy the output of children to the log.
+    pub fn outputs(&self) -> &Outputs {
+        &self.outputs
+    }
+
     /// Collects exit statuses for as long as the future is polled.
     pub async fn reap(&self) -> io::Result<()> {
         let mut signals = signal(SignalKind::child())?;
@@ -88,7 +98,7 @@ impl Children {
     }
 
     fn waiters(&self) -> MutexGuard<'_, HashMap<Pid, oneshot::Sender<Exit>>> {
-        self.0.lock()
+        self.waiters.lock()
     }
 }
 
@@ -143,7 +153,7 @@ impl Group {
     }
 }
 
-/// Ends process groups: sends SIGHUP, then SIGKILL to those that remain after [`GRACE`].
+/// Ends process groups that have exceeded a time limit: sends SIGHUP, then SIGKILL to those that remain after [`GRACE`].
 ///
 /// Calls `groups` repeatedly, because a shell may start another group in the meantime.
 pub async fn hang_up(mut groups: impl FnMut() -> Vec<Group>) {

@@ -42,6 +42,8 @@ pub struct Settings {
     pub secret: KeyPair,
     /// Program and arguments of the space's main command; empty if it has none.
     pub command: Vec<String>,
+    /// The working directory of the main command; `None` for the home directory.
+    pub directory: Option<String>,
     /// The volumes and the home directory.
     pub trees: Trees,
     /// The environment for everything that the agent starts: its own, without the secrets.
@@ -66,7 +68,9 @@ impl Settings {
         let paths = environment.remove(OsStr::new(TREES_VARIABLE));
         let paths = paths.map(|paths| parse(TREES_VARIABLE, &paths)).transpose()?;
         let trees = Trees::new(paths.unwrap_or_default(), launch.helper);
-        Ok(Self { launch, secret, command, trees, environment })
+        let directory = environment.remove(OsStr::new("KNOT_AGENT_DIRECTORY"));
+        let directory = directory.map(|path| path.to_string_lossy().into_owned());
+        Ok(Self { launch, secret, command, directory, trees, environment })
     }
 }
 

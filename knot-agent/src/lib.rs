@@ -11,7 +11,8 @@
 //! - [`sessions`] serves one stream each: a command, a connection, a listener, files, datagrams, or
 //!   a viewer of a terminal.
 //! - [`process`] starts commands, which [`program`] resolves. [`pty`], [`modes`] and
-//!   [`session_leader`] provide a terminal, and [`children`] collects exit statuses.
+//!   [`session_leader`] provide a terminal, and [`children`] collects exit statuses. [`profile`]
+//!   keeps `PATH` in login shells.
 //! - [`account`] and [`dns`] look up users and host names without the C library.
 //! - [`monitor`] watches the space and reports: [`checks`] schedules health checks, [`probe`] runs
 //!   them, [`activity`] records when the space was last used, and [`usage`] measures resource
@@ -19,7 +20,10 @@
 //! - [`files`] reads and writes volumes, for backups and moves. A [`helper`] does nothing else.
 //! - [`forwards`] connects ports of this space to other spaces.
 //! - [`log_receiver`] accepts log lines from programs in the space.
-//! - [`script`] runs the startup and shutdown scripts.
+//! - [`script`] runs the template's scripts and its main command, with the [`interpreter`] that
+//!   they name, and [`output`] logs what they write. [`startup`] tells users who enter how the start
+//!   went.
+//! - [`stop`] ends the [`processes`] of the space.
 
 #![forbid(unsafe_code)]
 
@@ -33,17 +37,23 @@ pub mod enrol;
 pub mod files;
 pub mod forwards;
 pub mod helper;
+pub mod interpreter;
 pub mod launch;
 pub mod link;
 pub mod links;
 pub mod log_receiver;
 pub mod modes;
 pub mod monitor;
+pub mod output;
 pub mod probe;
 pub mod process;
+pub mod processes;
+pub mod profile;
 pub mod program;
 pub mod pty;
 pub mod script;
 pub mod session_leader;
 pub mod sessions;
+pub mod startup;
+pub mod stop;
 pub mod usage;

@@ -2,7 +2,6 @@
 
 use std::{
     convert::Infallible,
-    ffi::OsStr,
     io,
     path::PathBuf,
     time::{Duration, Instant},
@@ -12,11 +11,13 @@ use knot_protocol::agent::{HealthCheck, MonitorConfig, Probe, REPORT_PERIOD, Rep
 use tokio::{sync::watch, task::JoinSet, time::sleep_until};
 
 use crate::{
+    account::Account,
     activity::Activity,
     checks::{Check, HealthChecks},
     probe,
-    program::Environment,
+    program::{self, Environment},
     script::Shell,
+    startup::Progress,
     usage::{self, Sample},
 };
 
@@ -34,8 +35,8 @@ pub struct Monitor {
     pub activity: Activity,
     /// The configuration from the servers.
     pub config: watch::Receiver<MonitorConfig>,
-    /// The state of the startup script.
-    pub startup: watch::Receiver<Startup>,
+    /// The progress of the start.
+    pub startup: watch::Receiver<Progress>,
     /// Receives the reports.
     pub report_updates: watch::Sender<Report>,
     /// Runs health checks that are commands.
@@ -48,7 +49,9 @@ pub struct Monitor {
 
 /// Returns the home directory, whose disk usage is reported.
 pub fn home(environment: &Environment) -> PathBuf {
-    environment.get(OsStr::new("HOME")).map_or_else(|| PathBuf::from("/root"), PathBuf::from)
+    let home = program::home(environment, &Account::current());
+    // A scan of the root directory would count the image and `/proc`.
+    if home.parent().is_none() { PathBuf::from("/root") } else { home }
 }
 
 impl Monitor {
@@ -68,7 +71,7 @@ impl Monitor {
             let now = Instant::now();
             let config = self.config.borrow_and_update().clone();
             // Health checks start only after the startup script has succeeded.
-            let set_up = *self.startup.borrow() == Startup::Done;
+            let set_up = self.startup.borrow().script == Startup::Done;
             state.checks.set(self.health_check(&config).filter(|_| set_up), now);
             if let Some(check) = state.checks.next_check(now) {
                 let shell = self.shell.clone();
@@ -137,7 +140,8 @@ impl Monitor {
 
     fn publish(&mut self, state: &mut State) {
         let now = Instant::now();
-        state.report.startup = self.startup.borrow_and_update().clone();
+        let Progress { script, command_failure } = self.startup.borrow_and_update().clone();
+        (state.report.startup, state.report.command_failure) = (script, command_failure);
         state.report.health = state.checks.health().cloned();
         state.report.idle = self.activity.idle(now).as_secs();
         state.reported_at = now;
@@ -173,7 +177,9 @@ impl State {
 
     /// Returns whether to publish a report now.
     fn is_report_due(&self, monitor: &Monitor, config: &MonitorConfig, now: Instant) -> bool {
-        *monitor.startup.borrow() != self.report.startup
+        let progress = monitor.startup.borrow();
+        progress.script != self.report.startup
+            || progress.command_failure != self.report.command_failure
             || self.checks.health() != self.report.health.as_ref()
             || now >= self.reported_at + REPORT_PERIOD
             || self.idle_due(monitor, config, now).is_some_and(|due| due <= now)
@@ -208,7 +214,7 @@ mod tests {
         let monitor = Monitor {
             activity: Activity::new(Instant::now()),
             config: watch::channel(MonitorConfig::default()).1,
-            startup: watch::channel(Startup::Done).1,
+            startup: watch::channel(Progress::default()).1,
             report_updates,
             shell: Shell { context, children: Children::default() },
             health_command: None,

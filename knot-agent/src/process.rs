@@ -1,19 +1,20 @@
 //! Starts the command of a session, with a terminal or with pipes.
 
 use std::{
-    io, iter,
+    fs::File,
+    io::{self, Write as _},
     os::fd::OwnedFd,
     process::{Command, Stdio},
 };
 
-use knot_protocol::agent::{CommandSpec, TerminalSize};
+use knot_protocol::agent::{self, CommandSpec, TerminalSize};
 use tokio::{
     io::{AsyncRead, AsyncWrite},
     net::unix::pipe,
 };
 
 use crate::{
-    children::{Child, Children, Group, hang_up, in_own_group},
+    children::{Child, Children, Group},
     modes,
     program::{self, CommandContext, Program},
     pty::{Pty, PtyPair},
@@ -59,6 +60,8 @@ pub struct Process {
 pub struct Control {
     group: Group,
     terminal: Option<Pty>,
+    /// Whether the command is a login shell on a terminal.
+    has_prompt: bool,
 }
 
 impl Control {
@@ -80,10 +83,23 @@ impl Control {
         self.terminal.as_ref().and_then(Pty::end_of_file)
     }
 
+    /// Returns whether the command is a login shell that waits at its prompt.
+    pub fn is_at_prompt(&self) -> bool {
+        self.has_prompt && self.terminal.as_ref().and_then(Pty::foreground) == Some(self.group)
+    }
+
+    /// Hangs up the terminal, if there is one, once the input and the output are dropped too. Linux
+    /// then sends SIGHUP as for any other terminal. Processes that ignore it live on.
+    pub fn close(&self) {
+        self.terminal.iter().for_each(Pty::close);
+    }
+
     /// Ends the command, and the foreground groups of its terminal, within a bounded time.
+    #[deprecated = "processes outlive their session: use `close`"]
     pub async fn hang_up(self) {
         let foreground = || self.terminal.as_ref().and_then(Pty::foreground);
-        hang_up(|| iter::once(self.group).chain(foreground()).collect()).await;
+        let groups = || std::iter::once(self.group).chain(foreground()).collect();
+        crate::children::hang_up(groups).await;
     }
 }
 
@@ -97,32 +113,39 @@ pub fn start(
     context: &CommandContext,
     children: &Children,
 ) -> Result<Process, Error> {
+    start_after(None, spec, context, children)
+}
+
+/// Like [`start`]. On a terminal, a few lines of `notice` come before the command's output.
+///
+/// # Errors
+/// As for [`start`].
+pub fn start_after(
+    notice: Option<&str>,
+    spec: &CommandSpec,
+    context: &CommandContext,
+    children: &Children,
+) -> Result<Process, Error> {
     let program = context.resolve(spec)?;
     match spec.terminal {
-        Some(size) => on_terminal(&program, size, &spec.modes, children),
+        Some(size) => on_terminal(program, size, spec, notice, children),
         None => on_pipes(&program, children),
     }
 }
 
 /// Creates a command with its environment and working directory, but without stdin and outputs.
 pub fn command(program: &Program) -> Command {
-    use std::os::unix::process::CommandExt as _;
-    let mut command = Command::new(&program.file);
-    command.arg0(&program.name).args(&program.arguments);
-    apply_environment(&mut command, program);
-    command
-}
-
-fn apply_environment(command: &mut Command, program: &Program) {
+    let mut command = session_leader::command(program);
     command.env_clear().envs(&program.environment).current_dir(&program.directory);
+    command
 }
 
 fn on_pipes(program: &Program, children: &Children) -> Result<Process, Error> {
     let failed = |cause| start_error(program, cause);
     let mut command = command(program);
-    in_own_group(&mut command, Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
+    command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
     let (child, pipes) = children.spawn(&mut command).map_err(failed)?;
-    let control = Control { group: child.group(), terminal: None };
+    let control = Control { group: child.group(), terminal: None, has_prompt: false };
     let streams = || -> Option<(OwnedFd, OwnedFd, OwnedFd)> {
         Some((pipes.stdin?.into(), pipes.stdout?.into(), pipes.stderr?.into()))
     };
@@ -148,20 +171,28 @@ fn on_pipes(program: &Program, children: &Children) -> Result<Process, Error> {
 }
 
 fn on_terminal(
-    program: &Program,
+    mut program: Program,
     size: TerminalSize,
-    terminal_modes: &[(u8, u32)],
+    spec: &CommandSpec,
+    notice: Option<&str>,
     children: &Children,
 ) -> Result<Process, Error> {
-    let PtyPair { terminal, input, output, theirs } = Pty::open(size).map_err(Error::Terminal)?;
-    modes::apply(&theirs, terminal_modes).map_err(Error::Terminal)?;
+    let PtyPair { terminal, input, output, theirs, path } =
+        Pty::open(size).map_err(Error::Terminal)?;
+    // The terminal is new, so it buffers this much without a reader.
+    let mut theirs = File::from(theirs);
+    theirs.write_all(notice.unwrap_or_default().as_bytes()).map_err(Error::Terminal)?;
+    modes::apply(&theirs, &spec.modes).map_err(Error::Terminal)?;
+    if spec.environment.contains_key("SSH_CONNECTION") {
+        program.environment.insert("SSH_TTY".into(), path.into());
+    }
     let duplicate = || theirs.try_clone().map(Stdio::from).map_err(Error::Terminal);
-    let mut command = session_leader::command(program);
-    apply_environment(&mut command, program);
+    let mut command = command(&program);
     command.stdin(duplicate()?).stdout(duplicate()?).stderr(duplicate()?);
-    let (child, _) = children.spawn(&mut command).map_err(|cause| start_error(program, cause))?;
+    let (child, _) = children.spawn(&mut command).map_err(|cause| start_error(&program, cause))?;
+    let has_prompt = spec.command == agent::Command::Login;
     Ok(Process {
-        control: Control { group: child.group(), terminal: Some(terminal) },
+        control: Control { group: child.group(), terminal: Some(terminal), has_prompt },
         child,
         input: Box::new(input),
         output: Box::new(output),

@@ -9,7 +9,8 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use knot_protocol::agent::{Command, CommandSpec};
+use knot_protocol::agent::{Command, CommandSpec, profile::PATH_VARIABLE};
+use rustix::fs::{Access, access};
 
 use crate::account::Account;
 
@@ -21,6 +22,10 @@ const DEFAULT_PATH: &str = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/s
 /// Value of `TERM` if the session sets none. The browser and the `knot` client emulate this
 /// terminal.
 const DEFAULT_TERM: &str = "xterm-256color";
+/// Value of `LANG` if nothing names a locale. glibc and musl have it without a package.
+const DEFAULT_LANG: &str = "C.UTF-8";
+/// The home directory that a driver creates for a user who has none.
+const SPARE_HOME: &str = "/.knot/home";
 /// Environment variable with the name of the space.
 const SPACE_VARIABLE: &str = "KNOT_SPACE";
 /// Shells to fall back to, best first.
@@ -137,6 +142,7 @@ impl CommandContext {
         let mut environment = self.environment.clone();
         // The session must not inherit the type of the agent's own terminal.
         environment.remove(OsStr::new("TERM"));
+        environment.insert("HOME".into(), home(&self.environment, account).into());
         environment.extend(spec.environment.iter().map(|(k, v)| (k.into(), v.into())));
         let mut default = |name: &str, value: &str| {
             let current = environment.entry(name.into()).or_default();
@@ -148,6 +154,7 @@ impl CommandContext {
         default("USER", &account.name);
         default("LOGNAME", &account.name);
         default("PATH", DEFAULT_PATH);
+        default("LANG", DEFAULT_LANG);
         if let Some(shell) = login_shell(account) {
             default("SHELL", &shell);
         }
@@ -155,7 +162,23 @@ impl CommandContext {
             default("TERM", DEFAULT_TERM);
         }
         environment.insert(SPACE_VARIABLE.into(), self.space.as_str().into());
+        let path = environment.get(OsStr::new("PATH")).cloned().unwrap_or_default();
+        environment.insert(PATH_VARIABLE.into(), path);
         environment
+    }
+}
+
+/// Returns the home directory: `HOME`, or that of the account.
+///
+/// For a user without a home directory, engines set `HOME` to `/` or to a path that does not exist.
+pub fn home(environment: &Environment, account: &Account) -> PathBuf {
+    let set = environment.get(OsStr::new("HOME")).filter(|home| !home.is_empty());
+    let home = set.map_or_else(|| PathBuf::from(&account.home), PathBuf::from);
+    let is_missing = home == Path::new("/") || (home == Path::new(&account.home) && !home.is_dir());
+    if is_missing && access(SPARE_HOME, Access::WRITE_OK).is_ok() {
+        SPARE_HOME.into()
+    } else {
+        home
     }
 }
 
@@ -235,6 +258,7 @@ mod tests {
             assert!(value(&program, name).is_some_and(|value| !value.is_empty()), "{name}");
         }
         assert_eq!(value(&program, "PATH"), Some(DEFAULT_PATH));
+        assert_eq!(value(&program, "LANG"), Some("C.UTF-8"));
         assert_eq!(value(&program, "KNOT_SPACE"), Some("calm-otter"));
         assert_eq!(value(&program, "TERM"), None, "the session has no terminal");
         assert!(program.file.is_absolute() && program.name == "sh");

@@ -8,18 +8,22 @@ use std::{
 };
 
 use knot_protocol::agent::TerminalSize;
+use parking_lot::Mutex;
 use rustix::{
     fs::{OFlags, fcntl_getfl, fcntl_setfl},
     pty::{OpenptFlags, grantpt, openpt, ptsname, unlockpt},
-    termios::{SpecialCodeIndex, Winsize, tcgetattr, tcgetpgrp, tcsetwinsize},
+    termios::{
+        InputModes, OptionalActions, SpecialCodeIndex, Winsize, tcgetattr, tcgetpgrp, tcsetattr,
+        tcsetwinsize,
+    },
 };
 use tokio::net::unix::pipe;
 
 use crate::children::Group;
 
-/// The agent's end of a pseudoterminal. Clones share it.
+/// The agent's end of a pseudoterminal, until it is closed. Clones share it.
 #[derive(Clone, Debug)]
-pub struct Pty(Arc<OwnedFd>);
+pub struct Pty(Arc<Mutex<Option<OwnedFd>>>);
 
 /// A new pseudoterminal with both of its ends.
 #[derive(Debug)]
@@ -34,10 +38,12 @@ pub struct PtyPair {
     pub output: pipe::Receiver,
     /// The end that becomes stdin, stdout and stderr of a command.
     pub theirs: OwnedFd,
+    /// The path of that end.
+    pub path: String,
 }
 
 impl Pty {
-    /// Opens a new terminal.
+    /// Opens a new terminal for UTF-8.
     ///
     /// # Errors
     /// Fails if the system cannot open a pseudoterminal.
@@ -46,19 +52,23 @@ impl Pty {
         grantpt(&ours)?;
         unlockpt(&ours)?;
         tcsetwinsize(&ours, winsize(size))?;
-        let name = ptsname(&ours, Vec::new())?;
+        let path = ptsname(&ours, Vec::new())?.to_string_lossy().into_owned();
         let theirs = OpenOptions::new()
             .read(true)
             .write(true)
             .custom_flags(i32::from_ne_bytes(OFlags::NOCTTY.bits().to_ne_bytes()))
-            .open(name.to_string_lossy().as_ref())?;
+            .open(&path)?;
+        let mut modes = tcgetattr(&theirs)?;
+        modes.input_modes.insert(InputModes::IUTF8);
+        tcsetattr(&theirs, OptionalActions::Now, &modes)?;
         let flags = fcntl_getfl(&ours)?;
         fcntl_setfl(&ours, flags | OFlags::NONBLOCK)?;
         Ok(PtyPair {
             input: pipe::Sender::from_owned_fd_unchecked(ours.try_clone()?)?,
             output: pipe::Receiver::from_owned_fd_unchecked(ours.try_clone()?)?,
-            terminal: Self(Arc::new(ours)),
+            terminal: Self(Arc::new(Mutex::new(Some(ours)))),
             theirs: theirs.into(),
+            path,
         })
     }
 
@@ -67,17 +77,23 @@ impl Pty {
     /// # Errors
     /// Fails if the system refuses.
     pub fn resize(&self, size: TerminalSize) -> io::Result<()> {
-        Ok(tcsetwinsize(&self.0, winsize(size))?)
+        self.0.lock().as_ref().map_or(Ok(()), |ours| Ok(tcsetwinsize(ours, winsize(size))?))
     }
 
     /// Returns the foreground process group.
     pub fn foreground(&self) -> Option<Group> {
-        tcgetpgrp(&self.0).ok().map(Group::new)
+        tcgetpgrp(self.0.lock().as_ref()?).ok().map(Group::new)
     }
 
     /// Returns the character that ends the input, by default control-D.
     pub fn end_of_file(&self) -> Option<u8> {
-        tcgetattr(&self.0).ok().map(|modes| modes.special_codes[SpecialCodeIndex::VEOF])
+        let modes = tcgetattr(self.0.lock().as_ref()?).ok()?;
+        Some(modes.special_codes[SpecialCodeIndex::VEOF])
+    }
+
+    /// Closes this end. Linux hangs up the terminal once its input and output are dropped too.
+    pub fn close(&self) {
+        self.0.lock().take();
     }
 }
 

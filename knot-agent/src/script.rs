@@ -1,22 +1,22 @@
-//! Runs the template's scripts with `/bin/sh`, for a limited time, and logs their output.
+//! Runs the template's scripts and its main command, and logs their output.
 
-use std::{fmt, sync::Arc, time::Duration};
+use std::{fmt, io, time::Duration};
 
-use knot_protocol::agent::{Command, CommandSpec, Exit, excerpt};
-use parking_lot::Mutex;
-use tokio::{
-    io::{AsyncRead, AsyncReadExt as _, AsyncWriteExt as _},
-    time::timeout,
+use knot_protocol::agent::{CommandSpec, Exit, excerpt};
+use tokio::{task::JoinHandle, time::timeout};
+use tokio_util::sync::CancellationToken;
+
+use crate::{
+    children::{Child, Children, hang_up},
+    interpreter::Script,
+    output::{Sink, Tail},
+    process,
+    program::CommandContext,
 };
-use tokio_util::{sync::CancellationToken, task::AbortOnDropHandle};
 
-use crate::{children::Children, process, program::CommandContext};
-
-/// How much of the end of the output an error quotes, in bytes.
-const MAX_QUOTED_OUTPUT: usize = 2 << 10;
-/// How long to keep reading the output after a script has ended, if background processes hold it
+/// How long to wait for the last output of a script that has ended, if background processes hold it
 /// open.
-const OUTPUT_TIMEOUT: Duration = Duration::from_millis(500);
+const OUTPUT_TIMEOUT: Duration = Duration::from_millis(100);
 
 /// Runs scripts in the space.
 #[derive(Clone, Debug)]
@@ -33,6 +33,8 @@ pub struct Shell {
 pub enum Error {
     /// It could not be started.
     Start(process::Error),
+    /// It could not be stored for its interpreter.
+    Store(io::Error),
     /// It failed with this status. The string is the end of its output.
     Exit(Exit, String),
     /// It exceeded this time limit and was killed. The string is the end of its output.
@@ -45,6 +47,7 @@ impl fmt::Display for Error {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let output = match self {
             Self::Start(error) => return error.fmt(f),
+            Self::Store(error) => return write!(f, "cannot store it in a temporary file: {error}"),
             Self::Cancelled => return f.write_str("cancelled"),
             Self::Exit(Exit::Code(code), output) => {
                 write!(f, "exited with status {code}")?;
@@ -67,9 +70,10 @@ impl std::error::Error for Error {}
 
 impl Shell {
     /// Runs a script, and returns the end of its output; `log_output` also copies all output to the
-    /// log.
+    /// log. What the script leaves running keeps that output.
     ///
-    /// The script's process group is killed after `limit`, or when `cancel` is cancelled.
+    /// The script's process group is killed after `limit`. If `cancel` is cancelled, the script is
+    /// left to the stop of the space.
     ///
     /// # Errors
     /// Fails if the script cannot be started, exits with another status than 0, exceeds the limit,
@@ -81,68 +85,84 @@ impl Shell {
         log_output: bool,
         cancel: &CancellationToken,
     ) -> Result<String, Error> {
-        let command = Command::Program(["/bin/sh", "-c", script].map(str::to_owned).to_vec());
-        let spec = CommandSpec { command, ..CommandSpec::default() };
-        let started = process::start(&spec, &self.context, &self.children);
-        let process::Process { mut child, input, output, stderr, control } =
-            started.map_err(Error::Start)?;
-        drop(input);
-        let (stdout_tail, stderr_tail) = (OutputTail::default(), OutputTail::default());
-        let mut outputs = vec![AbortOnDropHandle::new(tokio::spawn(
-            stdout_tail.clone().collect(output, log_output),
-        ))];
-        if let Some(errors) = stderr {
-            outputs.push(AbortOnDropHandle::new(tokio::spawn(
-                stderr_tail.clone().collect(errors, log_output),
-            )));
+        let sink = if log_output { Sink::Stderr } else { Sink::Nowhere };
+        let tail = Tail::default();
+        let finished = self.run_into(script, limit, sink, &tail);
+        cancel.run_until_cancelled(finished).await.unwrap_or(Err(Error::Cancelled))
+    }
+
+    /// Like [`Shell::run`], and keeps the end of both outputs in `tail`.
+    ///
+    /// # Errors
+    /// As for [`Shell::run`].
+    pub async fn run_into(
+        &self,
+        script: &str,
+        limit: Duration,
+        sink: Sink,
+        tail: &Tail,
+    ) -> Result<String, Error> {
+        let script = Script::new(script, &self.context).map_err(Error::Store)?;
+        let mut job = self.start(&script.spec, sink, sink, tail)?;
+        if timeout(limit, job.child.ended()).await.is_ok() {
+            return job.finished().await;
         }
-        let ended = tokio::select! {
-            ended = timeout(limit, child.ended()) => ended.ok(),
-            () = cancel.cancelled() => {
-                control.hang_up().await;
-                return Err(Error::Cancelled);
-            }
-        };
-        if ended.is_none() {
-            control.hang_up().await;
-        }
-        let rest = async {
-            for output in outputs {
-                // A reader that panicked has nothing more to deliver.
-                let _ = output.await;
-            }
-        };
-        let _ = timeout(OUTPUT_TIMEOUT, rest).await;
-        let tail = Some(stderr_tail.excerpt()).filter(|tail| !tail.is_empty());
-        let tail = tail.unwrap_or_else(|| stdout_tail.excerpt());
-        match ended {
-            Some(Exit::Code(0)) => Ok(tail),
-            Some(exit) => Err(Error::Exit(exit, tail)),
-            None => Err(Error::TimedOut(limit, tail)),
-        }
+        hang_up(|| vec![job.child.group()]).await;
+        Err(Error::TimedOut(limit, job.last_output().await))
+    }
+
+    /// Starts a command without input. The end of both outputs goes to `tail` too.
+    ///
+    /// # Errors
+    /// Fails if the command cannot be started.
+    pub fn start(
+        &self,
+        spec: &CommandSpec,
+        stdout_sink: Sink,
+        stderr_sink: Sink,
+        tail: &Tail,
+    ) -> Result<Job, Error> {
+        let process::Process { child, output, stderr, .. } =
+            process::start(spec, &self.context, &self.children).map_err(Error::Start)?;
+        let (outputs, errors) = (self.children.outputs(), Tail::default());
+        let mut copies = vec![outputs.copy(output, stdout_sink, vec![tail.clone()])];
+        let tails = vec![tail.clone(), errors.clone()];
+        copies.extend(stderr.map(|stderr| outputs.copy(stderr, stderr_sink, tails)));
+        Ok(Job { child, copies, output: tail.clone(), errors })
     }
 }
 
-/// Collects the end of one output.
-#[derive(Clone, Default)]
-struct OutputTail(Arc<Mutex<Vec<u8>>>);
+/// A running script or main command. It keeps running if this is dropped.
+#[derive(Debug)]
+pub struct Job {
+    child: Child,
+    copies: Vec<JoinHandle<()>>,
+    output: Tail,
+    errors: Tail,
+}
 
-impl OutputTail {
-    async fn collect(self, mut from: impl AsyncRead + Unpin, log_output: bool) {
-        let (mut buffer, mut log) = (vec![0; 4 << 10], tokio::io::stderr());
-        while let Ok(n @ 1..) = from.read(&mut buffer).await {
-            let new = buffer.get(..n).unwrap_or_default();
-            if log_output && log.write_all(new).await.is_err() {
-                tracing::debug!("cannot log a script's output");
-            }
-            let mut tail = self.0.lock();
-            tail.extend_from_slice(new);
-            let excess = tail.len().saturating_sub(MAX_QUOTED_OUTPUT);
-            tail.drain(..excess);
+impl Job {
+    /// Waits for the first process to exit, and returns the end of the output.
+    ///
+    /// # Errors
+    /// Fails if the exit status is not 0.
+    pub async fn finished(mut self) -> Result<String, Error> {
+        match (self.child.ended().await, self.last_output().await) {
+            (Exit::Code(0), output) => Ok(output),
+            (exit, output) => Err(Error::Exit(exit, output)),
         }
     }
 
-    fn excerpt(&self) -> String {
-        excerpt(&self.0.lock())
+    /// Returns the end of stderr, or of stdout if there is none.
+    async fn last_output(self) -> String {
+        let copied = async {
+            for copy in self.copies {
+                // A task that panicked has nothing more to deliver.
+                let _ = copy.await;
+            }
+        };
+        let _ = timeout(OUTPUT_TIMEOUT, copied).await;
+        let errors = Some(excerpt(&self.errors.bytes())).filter(|errors| !errors.is_empty());
+        errors.unwrap_or_else(|| excerpt(&self.output.bytes()))
     }
 }

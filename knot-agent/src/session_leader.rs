@@ -1,17 +1,22 @@
-//! Makes a command the leader of a new POSIX session on its terminal.
+//! Prepares a new process for its command: makes it the leader of a new POSIX session, as `sshd`
+//! does, and lets the kernel kill it before the agent if memory runs out.
 //!
 //! Only the process itself can leave its old session and acquire a controlling terminal, between
 //! fork and exec. Code that runs there is unsafe in Rust. So the agent starts a second copy of
-//! itself with [`ARGUMENT`], which does both and then becomes the command.
+//! itself with [`ARGUMENT`], which does all this and then becomes the command.
 
 use std::{
     ffi::{OsStr, OsString},
-    io,
+    fs, io,
     os::unix::process::CommandExt as _,
     process::{Command, ExitCode, Stdio},
 };
 
-use rustix::process::{ioctl_tiocsctty, setsid};
+use rustix::{
+    process::{ioctl_tiocsctty, setsid},
+    stdio::stdin,
+    termios::isatty,
+};
 
 use crate::program::Program;
 
@@ -21,12 +26,15 @@ pub const ARGUMENT: &str = "session-leader";
 /// The agent's own program, even if its file was deleted or replaced.
 const SELF: &str = "/proc/self/exe";
 
+/// The kernel adds this many thousandths of the memory limit to the size of a process, and kills the
+/// largest one. So with the maximum, the agent is always the smallest.
+const OOM_SCORE: &str = "1000";
+
 /// The exit statuses with which shells report a missing or unusable program.
 const NOT_FOUND: u8 = 127;
 const CANNOT_RUN: u8 = 126;
 
-/// Creates a command that becomes `program`, as the leader of a new session on the terminal at
-/// stdin.
+/// Creates a command that becomes `program`, as the leader of a new session.
 pub fn command(program: &Program) -> Command {
     let mut command = Command::new(SELF);
     command
@@ -38,17 +46,20 @@ pub fn command(program: &Program) -> Command {
     command
 }
 
-/// Starts a new session on the terminal at stdin, and becomes the command.
+/// Starts a new session, on the terminal at stdin if there is one, and becomes the command.
 ///
-/// Returns only if that failed, after it has printed the reason on the terminal.
+/// Returns only if that failed, after it has printed the reason on stderr.
 pub fn run(mut arguments: impl Iterator<Item = OsString>) -> ExitCode {
     let (Some(file), Some(name)) = (arguments.next(), arguments.next()) else {
         return failed(OsStr::new(ARGUMENT), &io::ErrorKind::InvalidInput.into());
     };
-    let terminal = setsid().and_then(|_| ioctl_tiocsctty(rustix::stdio::stdin()));
-    if let Err(error) = terminal {
+    let session =
+        setsid().and_then(|_| if isatty(stdin()) { ioctl_tiocsctty(stdin()) } else { Ok(()) });
+    if let Err(error) = session {
         return failed(&file, &error.into());
     }
+    // A sandbox may forbid this. The command is then as likely to be killed as before.
+    let _ = fs::write("/proc/self/oom_score_adj", OOM_SCORE);
     let error = Command::new(&file)
         .arg0(name)
         .args(arguments)
@@ -60,6 +71,6 @@ pub fn run(mut arguments: impl Iterator<Item = OsString>) -> ExitCode {
 }
 
 fn failed(file: &OsStr, error: &io::Error) -> ExitCode {
-    eprintln!("knot-agent: cannot run {}: {error}\r", file.to_string_lossy());
+    eprintln!("knot-agent: cannot run {}: {error}", file.to_string_lossy());
     ExitCode::from(if error.kind() == io::ErrorKind::NotFound { NOT_FOUND } else { CANNOT_RUN })
 }

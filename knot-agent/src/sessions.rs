@@ -8,12 +8,16 @@ mod datagrams;
 mod listen;
 mod run;
 mod sftp;
+mod sockets;
 mod terminals;
 
-use std::{sync::Arc, time::Duration};
+use std::{
+    sync::{Arc, OnceLock},
+    time::Duration,
+};
 
 use knot_protocol::{
-    agent::{Answer, FromAgent, Open, Refusal},
+    agent::{Answer, CommandSpec, FromAgent, Open, Refusal},
     wire::{self, MAX_AGENT_FRAME, read_frame, write_frame},
 };
 use quinn::{RecvStream, SendStream};
@@ -21,8 +25,13 @@ use serde::Serialize;
 use tokio::{sync::Semaphore, time::timeout};
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
 
-use self::{connect::connect, datagrams::exchange, listen::Listeners, terminals::Terminals};
-use crate::{activity::Activity, children::Children, files::Trees, program::CommandContext};
+use self::{
+    connect::connect, datagrams::exchange, listen::Listeners, sockets::Sockets,
+    terminals::Terminals,
+};
+use crate::{
+    activity::Activity, children::Children, files::Trees, program::CommandContext, startup::Notice,
+};
 
 /// Maximum number of simultaneous sessions.
 pub const MAX_SESSIONS: usize = 1_000;
@@ -42,9 +51,16 @@ struct Shared {
     activity: Activity,
     trees: Trees,
     listeners: Listeners,
+    sockets: Sockets,
     terminals: Terminals,
+    notice: OnceLock<Notice>,
     slots: Semaphore,
     tasks: TaskTracker,
+    /// Cancelled when the processes of the space get SIGTERM.
+    stopping: CancellationToken,
+    /// Cancelled when the terminals must close after that.
+    closing_terminals: CancellationToken,
+    /// Cancelled when the processes of the space have ended.
     shutdown: CancellationToken,
 }
 
@@ -86,7 +102,11 @@ impl Sessions {
             activity,
             trees,
             listeners: Listeners::default(),
+            sockets: Sockets::default(),
             terminals: Terminals::default(),
+            notice: OnceLock::new(),
+            stopping: CancellationToken::new(),
+            closing_terminals: CancellationToken::new(),
             slots: Semaphore::new(MAX_SESSIONS),
             tasks: TaskTracker::new(),
             shutdown: CancellationToken::new(),
@@ -102,8 +122,25 @@ impl Sessions {
         });
     }
 
-    /// Hangs up all sessions, and waits for them to end, for at most `limit`.
+    /// Shows this notice to users who start a command or a terminal. Only the first call counts.
+    pub fn greet_with(&self, notice: Notice) {
+        let _ = self.0.notice.set(notice);
+    }
+
+    /// Refuses new terminals. The viewers of those that end from now on learn that the space stops.
+    pub fn announce_stop(&self) {
+        self.0.stopping.cancel();
+    }
+
+    /// Hangs up all terminals.
+    pub fn close_terminals(&self) {
+        self.announce_stop();
+        self.0.closing_terminals.cancel();
+    }
+
+    /// Ends all sessions, and waits for them, for at most `limit`.
     pub async fn end(&self, limit: Duration) {
+        self.close_terminals();
         self.0.shutdown.cancel();
         self.0.tasks.close();
         if timeout(limit, self.0.tasks.wait()).await.is_err() {
@@ -113,6 +150,11 @@ impl Sessions {
 }
 
 impl Shared {
+    /// Returns what a user who enters the space now must know about its start.
+    fn notice(&self) -> Option<String> {
+        self.notice.get()?.text()
+    }
+
     async fn serve(&self, send: SendStream, mut receive: RecvStream) -> Result<(), Disconnected> {
         let slot = self.slots.try_acquire();
         let opened = timeout(OPEN_TIMEOUT, read_frame::<_, Open>(&mut receive, MAX_AGENT_FRAME));
@@ -135,8 +177,11 @@ impl Shared {
                 _ => refuse(send, Refused { refusal: Refusal::TooMany, why }).await,
             };
         };
-        // A backup must not keep an idle space running.
-        if !matches!(open, Open::Files { .. }) {
+        // Neither a backup nor a page that lists the terminals may keep an idle space running.
+        if !matches!(
+            open,
+            Open::Files { .. } | Open::Terminals | Open::Exec(CommandSpec { unattended: true, .. })
+        ) {
             self.activity.touch();
         }
         match open {
@@ -145,7 +190,9 @@ impl Shared {
                 Ok(connection) => self.proxy(connection, send, receive).await,
                 Err(refused) => refuse(send, refused).await,
             },
-            Open::Listen { listener, at } => self.listen(listener, at, send, receive).await,
+            Open::Listen { listener, at, user } => {
+                self.listen(listener, at, user, send, receive).await
+            }
             Open::Accept { listener, connection } => {
                 match self.listeners.take(listener, connection) {
                     Some(connection) => self.proxy(connection, send, receive).await,

@@ -4,12 +4,13 @@
 //! otherwise from the agent's process tree.
 
 use std::{
-    collections::BTreeMap,
     fs, io,
     os::unix::fs::MetadataExt as _,
     path::{Path, PathBuf},
     time::{Duration, Instant},
 };
+
+use crate::processes;
 
 /// Maximum number of files that a disk usage scan counts.
 const MAX_FILES: usize = 200_000;
@@ -60,45 +61,14 @@ fn cgroup_usage(directory: &Path) -> Option<(Duration, u64)> {
     Some((cpu, memory.saturating_sub(cached)))
 }
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-struct ProcessStat {
-    parent: u32,
-    ticks: u64,
-    pages: u64,
-}
-
-/// Returns CPU time and memory of this process and its descendants, including exited children.
+/// Returns CPU time and memory of the space's processes, including exited children.
 fn process_tree_usage() -> io::Result<(Duration, u64)> {
-    let mut all = BTreeMap::new();
-    for entry in fs::read_dir("/proc")? {
-        let name = entry?.file_name();
-        let Some(id) = name.to_str().and_then(|name| name.parse::<u32>().ok()) else { continue };
-        // The process may have exited in the meantime.
-        let line = fs::read(format!("/proc/{id}/stat")).unwrap_or_default();
-        all.extend(parse(&String::from_utf8_lossy(&line)).map(|stat| (id, stat)));
-    }
-    let mut tree = vec![std::process::id()];
-    let mut at = 0;
-    while let Some(&parent) = tree.get(at) {
-        tree.extend(all.iter().filter(|(_, stat)| stat.parent == parent).map(|(id, _)| *id));
-        at += 1;
-    }
-    let members = || tree.iter().filter_map(|id| all.get(id));
-    let ticks: u64 = members().map(|stat| stat.ticks).sum();
-    let pages: u64 = members().map(|stat| stat.pages).sum();
+    let members = processes::of_space()?;
+    let ticks: u64 = members.iter().map(|process| process.ticks).sum();
+    let pages: u64 = members.iter().map(|process| process.pages).sum();
     let millis = ticks.saturating_mul(1_000) / rustix::param::clock_ticks_per_second().max(1);
     let page = u64::try_from(rustix::param::page_size()).unwrap_or(4_096);
     Ok((Duration::from_millis(millis), pages.saturating_mul(page)))
-}
-
-/// Parses a line of `/proc/<pid>/stat`. The program's name may contain spaces and brackets, so the
-/// fields are counted from the last bracket.
-fn parse(line: &str) -> Option<ProcessStat> {
-    let fields: Vec<&str> = line.rsplit_once(')')?.1.split_ascii_whitespace().collect();
-    let number = |at: usize| fields.get(at)?.parse::<u64>().ok();
-    // The line's third field has index 0 here.
-    let ticks = (11..=14).map(number).sum::<Option<u64>>()?;
-    Some(ProcessStat { parent: fields.get(1)?.parse().ok()?, ticks, pages: number(21)? })
 }
 
 /// Returns the disk usage of a directory in bytes; `None` if it has too many files.
@@ -130,14 +100,6 @@ pub fn disk_usage(directory: &Path) -> Option<u64> {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn program_names_do_not_break_the_parsing_of_stat_lines() {
-        let line =
-            "77 (a) R 1 (b) S 5 77 77 0 -1 4194560 1 2 3 4 10 20 30 40 20 0 1 0 424242 9 7 9";
-        assert_eq!(parse(line), Some(ProcessStat { parent: 5, ticks: 100, pages: 7 }));
-        assert_eq!(parse("77 (x) S 5"), None);
-    }
 
     #[test]
     fn cpu_usage_is_computed_between_samples() {

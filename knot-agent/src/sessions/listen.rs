@@ -5,10 +5,8 @@
 
 use std::{
     collections::HashMap,
-    fs, io,
+    io,
     net::{Ipv4Addr, Ipv6Addr, SocketAddr},
-    os::unix::fs::{DirBuilderExt as _, PermissionsExt as _},
-    path::PathBuf,
     sync::Arc,
     time::Duration,
 };
@@ -19,10 +17,7 @@ use knot_protocol::{
 };
 use parking_lot::Mutex;
 use quinn::{RecvStream, SendStream};
-use tokio::{
-    net::{TcpListener, UnixListener},
-    time::sleep,
-};
+use tokio::{net::TcpListener, time::sleep};
 use tokio_util::task::AbortOnDropHandle;
 use uuid::Uuid;
 
@@ -30,6 +25,7 @@ use super::{
     Disconnected, Refused, Shared, answer,
     connect::{Connection, addresses},
     refuse,
+    sockets::Claim,
 };
 
 /// How long a connection waits for the server to accept it.
@@ -57,24 +53,7 @@ impl std::fmt::Debug for Waiting {
 /// The open sockets of a listener.
 enum Listener {
     Tcp(Vec<TcpListener>),
-    Unix { listener: UnixListener, _socket: SocketFile },
-}
-
-/// The file of a Unix socket, and the directory that was created for it, if any. Dropping it
-/// deletes both.
-struct SocketFile {
-    path: PathBuf,
-    directory: Option<PathBuf>,
-}
-
-impl Drop for SocketFile {
-    fn drop(&mut self) {
-        // The file may already be gone.
-        let _ = fs::remove_file(&self.path);
-        if let Some(directory) = &self.directory {
-            let _ = fs::remove_dir(directory);
-        }
-    }
+    Unix(Claim),
 }
 
 impl Listeners {
@@ -123,10 +102,11 @@ impl Shared {
         &self,
         id: Uuid,
         at: Target,
+        user: Option<Uuid>,
         mut send: SendStream,
         mut receive: RecvStream,
     ) -> Result<(), Disconnected> {
-        let (listener, bound) = match bind(&at).await {
+        let (listener, bound) = match bind(&at, |path| self.sockets.claim(path, id, user)).await {
             Ok(bound) => bound,
             Err(refused) => return refuse(send, refused).await,
         };
@@ -178,9 +158,7 @@ impl Listener {
                         accepted = accept(second) => accepted,
                     }
                 }
-                Self::Unix { listener, .. } => {
-                    listener.accept().await.map(|(stream, _)| (stream.into(), None))
-                }
+                Self::Unix(claim) => claim.accept().await.map(|stream| (stream.into(), None)),
             };
             match accepted {
                 Ok(accepted) => return accepted,
@@ -204,7 +182,10 @@ async fn accept(listener: Option<&TcpListener>) -> io::Result<(Connection, Optio
 }
 
 /// Listens on `at`, and returns the actual address, with the port or path that was chosen.
-async fn bind(at: &Target) -> Result<(Listener, Target), Refused> {
+async fn bind(
+    at: &Target,
+    claim: impl FnOnce(&str) -> io::Result<Claim>,
+) -> Result<(Listener, Target), Refused> {
     let failed = |at: &str, error: &io::Error| Refused {
         refusal: Refusal::Failed,
         why: format!("cannot listen on {at} in this space: {error}"),
@@ -217,9 +198,9 @@ async fn bind(at: &Target) -> Result<(Listener, Target), Refused> {
             Ok((Listener::Tcp(listeners), Target::Tcp { host: host.clone(), port: bound }))
         }
         Target::Unix(path) => {
-            let (listener, socket) = unix(path).map_err(|error| failed(path, &error))?;
-            let bound = Target::Unix(socket.path.to_string_lossy().into_owned());
-            Ok((Listener::Unix { listener, _socket: socket }, bound))
+            let claim = claim(path).map_err(|error| failed(path, &error))?;
+            let bound = Target::Unix(claim.path().to_string_lossy().into_owned());
+            Ok((Listener::Unix(claim), bound))
         }
     }
 }
@@ -249,23 +230,4 @@ async fn tcp(host: &str, port: u16) -> Result<io::Result<(Vec<TcpListener>, u16)
         }
     }
     .await)
-}
-
-/// Listens on `path`, or in a new directory if it is empty. Only the space's user can connect.
-fn unix(path: &str) -> io::Result<(UnixListener, SocketFile)> {
-    let socket = if path.is_empty() {
-        let base = std::env::temp_dir();
-        fs::create_dir_all(&base)?;
-        let directory = base.join(format!("knot-{}", Uuid::new_v4().simple()));
-        fs::DirBuilder::new().mode(0o700).create(&directory)?;
-        SocketFile { path: directory.join("socket"), directory: Some(directory) }
-    } else if fs::symlink_metadata(path).is_ok() {
-        // Refuse, because dropping this listener would delete somebody else's file.
-        return Err(io::ErrorKind::AlreadyExists.into());
-    } else {
-        SocketFile { path: path.into(), directory: None }
-    };
-    let listener = UnixListener::bind(&socket.path)?;
-    fs::set_permissions(&socket.path, fs::Permissions::from_mode(0o600))?;
-    Ok((listener, socket))
 }

@@ -1,11 +1,18 @@
 //! Runs one command on one stream: its input, its outputs and its exit status.
+//!
+//! As with `sshd`, the end of the stream closes the command's pipes or hangs up its terminal, and
+//! nothing more.
 
-use std::{convert::Infallible, future::pending, time::Duration};
+use std::{
+    convert::Infallible,
+    future::pending,
+    time::{Duration, Instant},
+};
 
 use bytes::{Bytes, BytesMut};
 use knot_protocol::{
     agent::{CommandSpec, Exit, FromAgent, MAX_CHUNK, ToAgent},
-    wire::{self, MAX_AGENT_FRAME, read_raw, write_data_frame},
+    wire::{self, MAX_AGENT_FRAME, read_raw, write_data_frame, write_frame},
 };
 use quinn::{RecvStream, SendStream};
 use rustix::process::Signal;
@@ -14,97 +21,124 @@ use tokio::{
     sync::mpsc,
     time::sleep,
 };
+use tokio_util::sync::CancellationToken;
 
 use super::{Disconnected, FINAL_FRAME_TIMEOUT, Shared, finish};
 use crate::{
     activity::Activity,
     children::Child,
+    output::Sink,
     process::{self, Control},
 };
 
 /// Number of input chunks that wait if the command does not read.
 const INPUT_QUEUE_CAPACITY: usize = 4;
-/// How long to wait for more output after the command has exited, if background processes hold its
-/// outputs open.
+/// How long to wait for more output of a command that ends with its first process, if background
+/// processes hold its outputs open.
 const OUTPUT_IDLE_TIMEOUT: Duration = Duration::from_millis(200);
-/// How many bytes to read after the command has exited.
+/// How many bytes of such a command to read after that process has exited.
 ///
 /// Its own output is in the pipes by then, and by default no Linux pipe holds more than this.
 const MAX_OUTPUT_AFTER_EXIT: usize = 2 << 20;
 
+/// When a command counts as ended.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum EndsWith {
+    /// When its first process has exited, and all processes have closed its outputs.
+    Outputs,
+    /// When its first process has exited.
+    FirstProcess,
+}
+
 impl Shared {
-    /// Runs a command until it exits, or until the server is gone.
+    /// Runs a command until it has ended, or until the server is gone.
     pub(super) async fn run(
         &self,
         spec: &CommandSpec,
         mut send: SendStream,
         mut receive: RecvStream,
     ) -> Result<(), Disconnected> {
-        let last = match process::start(spec, &self.context, &self.children) {
-            Ok(process) => self.supervise(process, &mut send, &mut receive).await?,
+        let notice = self.notice().filter(|_| !spec.unattended);
+        if let (Some(notice), None) = (&notice, spec.terminal) {
+            let frame = FromAgent::Stderr(notice.clone().into());
+            write_frame(&mut send, &frame, MAX_AGENT_FRAME).await?;
+        }
+        let started = process::start_after(notice.as_deref(), spec, &self.context, &self.children);
+        let last = match started {
+            Ok(process) => {
+                FromAgent::Exit(self.supervise(spec, process, &mut send, &mut receive).await?)
+            }
             Err(error) => FromAgent::Failed(error.to_string()),
         };
         finish(send, &last).await
     }
 
-    /// Forwards input and output until the command exits, or until the server is gone.
+    /// Forwards input and output until the command has ended, or until the server is gone.
     async fn supervise(
         &self,
+        spec: &CommandSpec,
         process: process::Process,
         send: &mut SendStream,
         receive: &mut RecvStream,
-    ) -> Result<FromAgent, Disconnected> {
+    ) -> Result<Exit, Disconnected> {
         let process::Process { mut child, input, output, stderr, control } = process;
         let id = child.id();
         tracing::debug!(process = id, "session started");
-        let stopped = send.stopped();
-        let ended = {
-            let outputs = forward_output(&mut child, output, stderr, send, &self.activity);
-            let inputs = forward_input(receive, input, &control, &self.activity);
-            let hung_up = async {
-                self.shutdown.cancelled().await;
-                control.clone().hang_up().await;
-                // By now the outputs have ended, or processes that do not end hold them open.
-                sleep(FINAL_FRAME_TIMEOUT).await;
-            };
-            tokio::select! {
-                ended = outputs => ended,
-                never = inputs => match never {
-                    Ok(never) => match never {},
-                    Err(disconnected) => Err(disconnected),
-                },
-                _ = stopped => Err(Disconnected),
-                () = hung_up => Err(Disconnected),
-            }
+        let (mut output, mut stderr) = (Source::new(Some(output)), Source::new(stderr));
+        let has_terminal = spec.terminal.is_some();
+        let ends_with = if has_terminal || spec.unattended {
+            EndsWith::FirstProcess
+        } else {
+            EndsWith::Outputs
         };
-        match ended {
-            Ok(exit) => {
-                tracing::debug!(process = id, ?exit, "session ended");
-                if self.shutdown.is_cancelled() {
-                    // Other processes of the group may still run.
-                    self.tasks.spawn(control.hang_up());
-                }
-                Ok(FromAgent::Exit(exit))
-            }
-            Err(disconnected) => {
-                tracing::debug!(process = id, "session hung up");
-                control.hang_up().await;
-                Err(disconnected)
+        let activity =
+            if spec.unattended { &Activity::new(Instant::now()) } else { &self.activity };
+        let (stopped, exited) = (send.stopped(), CancellationToken::new());
+        let abandoned = async {
+            self.shutdown.cancelled().await;
+            // By now the outputs have ended, or processes that do not end hold them open.
+            sleep(FINAL_FRAME_TIMEOUT).await;
+        };
+        let outputs = forward_output(
+            &mut child,
+            &mut output,
+            &mut stderr,
+            ends_with,
+            &exited,
+            send,
+            activity,
+        );
+        let ended = tokio::select! {
+            ended = outputs => ended,
+            never = forward_input(receive, input, &exited, &control, activity) => match never {
+                Ok(never) => match never {},
+                Err(disconnected) => Err(disconnected),
+            },
+            // A client waits for the command, however quiet that is.
+            never = activity.touch_while(|| !control.is_at_prompt()) => match never {},
+            _ = stopped => Err(Disconnected),
+            () = abandoned => Err(Disconnected),
+        };
+        tracing::debug!(process = id, exit = ?ended.as_ref().ok(), "session ended");
+        if spec.unattended {
+            for open in [output.stream, stderr.stream].into_iter().flatten() {
+                self.children.outputs().copy(open, Sink::Stderr, Vec::new());
             }
         }
+        ended
     }
 }
 
-/// Sends all output, and returns how the command ended.
-async fn forward_output(
+/// Sends all output, and returns how the command ended. Cancels `exited` when its first process has.
+async fn forward_output<R: AsyncRead + Unpin>(
     child: &mut Child,
-    output: impl AsyncRead + Unpin,
-    stderr: Option<impl AsyncRead + Unpin>,
+    output: &mut Source<R>,
+    stderr: &mut Source<R>,
+    ends_with: EndsWith,
+    exited: &CancellationToken,
     send: &mut SendStream,
     activity: &Activity,
 ) -> Result<Exit, Disconnected> {
-    let mut output = Source::new(Some(output));
-    let mut stderr = Source::new(stderr);
     let mut ended = None;
     let mut remaining = MAX_OUTPUT_AFTER_EXIT;
     loop {
@@ -114,6 +148,7 @@ async fn forward_output(
         {
             return Ok(exit);
         }
+        let is_ending = ended.is_some() && ends_with == EndsWith::FirstProcess;
         let chunk = tokio::select! {
             more = output.next(), if output.is_open() => {
                 more.then_some((FromAgent::Stdout(Bytes::new()), &output.chunk))
@@ -123,16 +158,17 @@ async fn forward_output(
             }
             exit = child.ended(), if ended.is_none() => {
                 ended = Some(exit);
+                exited.cancel();
                 continue;
             }
-            () = sleep(OUTPUT_IDLE_TIMEOUT), if ended.is_some() => {
+            () = sleep(OUTPUT_IDLE_TIMEOUT), if is_ending => {
                 remaining = 0;
                 continue;
             }
         };
         let Some((empty, chunk)) = chunk else { continue };
         activity.touch();
-        if ended.is_some() {
+        if is_ending {
             remaining = remaining.saturating_sub(chunk.len());
         }
         write_data_frame(send, &empty, chunk, MAX_AGENT_FRAME).await?;
@@ -171,16 +207,18 @@ impl<R: AsyncRead + Unpin> Source<R> {
     }
 }
 
-/// Handles frames from the server until it is gone.
+/// Handles frames from the server until it is gone. Closes the input once the first process has
+/// `exited`, so that no background process waits for it.
 async fn forward_input(
     receive: &mut RecvStream,
     input: impl AsyncWrite + Unpin,
+    exited: &CancellationToken,
     control: &Control,
     activity: &Activity,
 ) -> Result<Infallible, Disconnected> {
     let (chunks, waiting) = mpsc::channel(INPUT_QUEUE_CAPACITY);
     let written = async {
-        write_input(waiting, input, control).await;
+        exited.run_until_cancelled(write_input(waiting, input, control)).await;
         pending().await
     };
     tokio::select! {
@@ -205,7 +243,7 @@ async fn receive_frames(
         match message {
             ToAgent::Stdin(bytes) => {
                 if let Some(chunks) = &chunks {
-                    // The receiver outlives this loop, so this cannot fail.
+                    // This fails if the command has exited, and then its input is discarded.
                     let _ = chunks.send(bytes).await;
                 }
             }

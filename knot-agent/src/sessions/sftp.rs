@@ -90,7 +90,7 @@ impl Shared {
                 return refuse(send, Refused { refusal: Refusal::Failed, why }).await;
             }
         };
-        let process::Process { child: _child, input, output, stderr, control } = process;
+        let process::Process { child: _child, input, output, stderr, .. } = process;
         let _stderr_log = stderr.map(|stderr| {
             AbortOnDropHandle::new(tokio::spawn(async move {
                 let mut stderr = stderr;
@@ -101,8 +101,6 @@ impl Shared {
                 }
             }))
         });
-        let ended = self.proxy(Connection { reader: output, writer: input }, send, receive).await;
-        control.hang_up().await;
-        ended
+        self.proxy(Connection { reader: output, writer: input }, send, receive).await
     }
 }

@@ -127,7 +127,7 @@ impl Shared {
             return Ok(Arc::clone(terminal));
         }
         let NewTerminal { run: spec, name } = attach.create.clone().ok_or_else(not_found)?;
-        if self.shutdown.is_cancelled() {
+        if self.stopping.is_cancelled() {
             let why = "the space is stopping".to_owned();
             return Err(Refused { refusal: Refusal::Failed, why });
         }
@@ -147,14 +147,15 @@ impl Shared {
         let name = names.find(|name| !taken(name)).unwrap_or(base);
         let size = screen::bounded(attach.size);
         let spec = knot_protocol::agent::CommandSpec { terminal: Some(size), ..spec };
-        let process = process::start(&spec, &self.context, &self.children)
-            .map_err(|error| Refused { refusal: Refusal::Failed, why: error.to_string() })?;
+        let process =
+            process::start_after(self.notice().as_deref(), &spec, &self.context, &self.children)
+                .map_err(|error| Refused { refusal: Refusal::Failed, why: error.to_string() })?;
         let (terminal, task) = Terminal::new(attach.terminal, name, command, size, process);
         let terminal = Arc::new(terminal);
         tracing::debug!(terminal = %attach.terminal, "terminal created");
-        let (running_terminal, activity, shutdown) =
-            (Arc::clone(&terminal), self.activity.clone(), self.shutdown.clone());
-        self.tasks.spawn(async move { running_terminal.run(task, &activity, &shutdown).await });
+        let (running, activity) = (Arc::clone(&terminal), self.activity.clone());
+        let (stopping, closing) = (self.stopping.clone(), self.closing_terminals.clone());
+        self.tasks.spawn(async move { running.run(task, &activity, &stopping, &closing).await });
         all.insert(attach.terminal, Arc::clone(&terminal));
         Ok(terminal)
     }

@@ -1,6 +1,6 @@
 //! Commands without a terminal.
 
-use knot_protocol::agent::{Exit, FromAgent, MAX_CHUNK, ToAgent};
+use knot_protocol::agent::{CommandSpec, Exit, FromAgent, MAX_CHUNK, ToAgent};
 use quinn::VarInt;
 
 use crate::fixture::{Outcome, Session, command, connected_agent, run, runs, shell, until, within};
@@ -91,53 +91,40 @@ async fn large_output_is_complete_and_does_not_block_other_sessions() {
 }
 
 #[tokio::test]
-async fn a_background_process_does_not_delay_the_exit_status() {
+async fn an_unattended_command_ends_with_its_first_process_and_leaves_a_working_output() {
     let (_server, _agent, link) = connected_agent().await;
-    let outcome = run(&link, &shell("sleep 1000 & echo $!; seq 1 2000; exit 4")).await;
+    let directory = tempfile::tempdir().unwrap();
+    let [go, done] = ["go", "done"].map(|name| directory.path().join(name));
+    let (go_path, done_path) = (go.display(), done.display());
+    let script = format!(
+        "(until [ -e {go_path} ]; do sleep 0.01; done; echo late && touch {done_path}) & seq 2000; exit 4"
+    );
+    let outcome = run(&link, &CommandSpec { unattended: true, ..shell(&script) }).await;
     assert_eq!(outcome.exit, Some(Exit::Code(4)));
-    let text = String::from_utf8(outcome.output).unwrap();
-    assert!(text.ends_with("\n2000\n"));
-    let background = numbers(&text)[0];
-    assert!(runs(background), "the background process still runs");
-    run(&link, &shell(&format!("kill {background}"))).await;
+    assert!(outcome.output.ends_with(b"\n2000\n"));
+    std::fs::write(go, "").unwrap();
+    until("the background process to write", || done.exists()).await;
 }
 
 #[tokio::test]
-async fn a_background_process_that_keeps_writing_does_not_delay_the_exit_status() {
-    let (_server, _agent, link) = connected_agent().await;
-    let outcome = run(&link, &shell("yes & echo $! >&2")).await;
-    assert_eq!(outcome.exit, Some(Exit::Code(0)));
-    let background = numbers(std::str::from_utf8(&outcome.stderr).unwrap())[0];
-    until("SIGPIPE", || !runs(background)).await;
-}
-
-#[tokio::test]
-async fn hanging_up_a_session_ends_its_process_group() {
-    let (_server, _agent, link) = connected_agent().await;
-    // The second process ignores SIGHUP.
-    let script = "(trap '' HUP; sleep 1000 & echo $!; wait) & echo $$; wait";
-    for action in ["stop", "reset", "drop"] {
-        let mut session = Session::open(&link.connection, &shell(script)).await;
-        let mut processes = Vec::new();
-        while processes.len() < 2 {
-            processes.extend(numbers(&session.output_up_to("\n").await));
-        }
+async fn the_end_of_a_stream_only_closes_the_pipes() {
+    for action in ["stop", "reset", "drop", "disconnect"] {
+        let (_server, _agent, link) = connected_agent().await;
+        let directory = tempfile::tempdir().unwrap();
+        let file = directory.path().join("done");
+        // A signal would end the shell. The loop ends when its output is closed.
+        let script =
+            format!("echo on; cat; (while echo more; do :; done); touch {}", file.display());
+        let mut session = Session::open(&link.connection, &shell(&script)).await;
+        session.output_up_to("on\n").await;
         match action {
             "stop" => session.receive.stop(VarInt::from_u32(0)).unwrap(),
             "reset" => session.send.reset(VarInt::from_u32(0)).unwrap(),
-            _ => drop(session),
+            "drop" => drop(session),
+            _ => link.connection.close(VarInt::from_u32(0), b""),
         }
-        until("the processes to end", || !processes.iter().any(|process| runs(*process))).await;
+        until("the command to finish", || file.exists()).await;
     }
-}
-
-#[tokio::test]
-async fn a_lost_link_hangs_up_its_sessions() {
-    let (_server, _agent, link) = connected_agent().await;
-    let mut session = Session::open(&link.connection, &shell("echo $$; exec sleep 1000")).await;
-    let process = numbers(&session.output_up_to("\n").await)[0];
-    link.connection.close(VarInt::from_u32(0), b"");
-    until("the command to end", || !runs(process)).await;
 }
 
 #[tokio::test]

@@ -119,7 +119,7 @@ async fn a_server_accepts_the_connections_of_a_listener() {
     let (_server, _agent, link) = connected_agent().await;
     let listener = Uuid::new_v4();
     let (send, mut receive, answer) =
-        session(&link, Open::Listen { listener, at: tcp("localhost", 0) }).await;
+        session(&link, Open::Listen { listener, at: tcp("localhost", 0), user: None }).await;
     let Answer::Listening(Target::Tcp { port, .. }) = answer else { panic!("{answer:?}") };
     assert_ne!(port, 0);
     for host in ["127.0.0.1", "::1"] {
@@ -153,8 +153,11 @@ async fn a_server_accepts_the_connections_of_a_listener() {
 #[tokio::test]
 async fn a_unix_listener_leaves_no_file_behind() {
     let (_server, _agent, link) = connected_agent().await;
-    let listen =
-        |listener, path: &str| Open::Listen { listener, at: Target::Unix(path.to_owned()) };
+    let listen = |listener, path: &str| Open::Listen {
+        listener,
+        at: Target::Unix(path.to_owned()),
+        user: None,
+    };
     let listener = Uuid::new_v4();
     let (send, mut receive, answer) = session(&link, listen(listener, "")).await;
     let Answer::Listening(Target::Unix(path)) = answer else { panic!("{answer:?}") };
@@ -169,6 +172,43 @@ async fn a_unix_listener_leaves_no_file_behind() {
     drop(send);
     let directory = std::path::Path::new(&path).parent().unwrap().to_owned();
     crate::fixture::until("its directory to be deleted", || !directory.exists()).await;
+}
+
+#[tokio::test]
+async fn leftovers_do_not_block_a_unix_listener() {
+    let (_server, _agent, link) = connected_agent().await;
+    let directory = tempfile::tempdir().unwrap();
+    let path = directory.path().join("socket").to_str().unwrap().to_owned();
+    let listen = async |user| {
+        let (at, user) = (Target::Unix(path.clone()), Some(Uuid::from_u128(user)));
+        session(&link, Open::Listen { listener: Uuid::new_v4(), at, user }).await
+    };
+    let is_refused = async |user| matches!(listen(user).await.2, Answer::Refused { .. });
+    std::fs::write(&path, "precious").unwrap();
+    assert!(is_refused(1).await, "a file is not replaced");
+    std::fs::remove_file(&path).unwrap();
+    let program = std::os::unix::net::UnixListener::bind(&path).unwrap();
+    assert!(is_refused(1).await, "a program listens");
+    drop(program);
+
+    // A process that another test starts may hold the socket for a moment.
+    let (_older, mut to_older, _) = within("the socket to be replaced", async {
+        loop {
+            let opened = listen(1).await;
+            if matches!(opened.2, Answer::Listening(_)) {
+                return opened;
+            }
+        }
+    })
+    .await;
+    assert!(is_refused(2).await, "another user listens");
+    let (mut newer, mut to_newer, _) = listen(1).await;
+    let _first = UnixStream::connect(&path).await.unwrap();
+    next::<Incoming>(&mut to_newer).await;
+    newer.finish().unwrap();
+    within("the newer listener to end", to_newer.read_to_end(0)).await.unwrap();
+    let _second = UnixStream::connect(&path).await.unwrap();
+    assert_eq!(next::<Incoming>(&mut to_older).await.connection, 0);
 }
 
 #[tokio::test]

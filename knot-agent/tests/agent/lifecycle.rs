@@ -6,7 +6,7 @@ use knot_protocol::agent::{COMMAND_VARIABLE, Exit, LAUNCH_VARIABLE, Launch};
 use rustix::process::Signal;
 use tokio::process::Command;
 
-use crate::fixture::{Agent, Server, Session, connected_agent, run, runs, shell, until, within};
+use crate::fixture::{Agent, Server, Session, run, runs, shell, until, within};
 
 #[tokio::test]
 async fn without_valid_settings_the_agent_exits_with_status_2() {
@@ -30,24 +30,30 @@ async fn the_agent_prints_its_version() {
 }
 
 #[tokio::test]
-async fn a_stopping_agent_hangs_up_its_sessions() {
+async fn a_stopping_agent_ends_its_descendants_and_nothing_else() {
+    let mut neighbour = Command::new("sleep").arg("1000").kill_on_drop(true).spawn().unwrap();
     for signal in [Signal::TERM, Signal::INT] {
-        let (_server, mut agent, link) = connected_agent().await;
-        let script = "sh -c \"trap '' HUP; echo \\$\\$; while :; do sleep 1000; done\"; true";
-        let mut stubborn = Session::open(&link.connection, &shell(script)).await;
+        let mut server = Server::start(1, "a");
+        let servers = vec![server.address.clone()];
+        let launch = Launch { servers, stop_grace: Some(2), ..Launch::default() };
+        let mut agent = Agent::with_settings(launch, &[]);
+        let link = server.link().await;
+        let daemon = "setsid sh -c \"trap '' TERM; echo \\$\\$; exec sleep 1000 >&- 2>&-\" &";
+        let stubborn = run(&link, &shell(daemon)).await.output;
+        let stubborn = String::from_utf8(stubborn).unwrap().trim().parse().unwrap();
         // The shell starts its child before it waits, because dash loses a signal that arrives
         // during its `vfork`.
-        let polite = "trap 'echo bye; exit 3' HUP; sleep 1000 & echo on; wait";
+        let polite = "trap 'echo bye; exit 3' TERM; sleep 1000 & echo on; wait";
         let mut polite = Session::open(&link.connection, &shell(polite)).await;
         polite.output_up_to("on\n").await;
-        let process = stubborn.output_up_to("\n").await.trim().parse().unwrap();
         agent.signal(signal);
         let outcome = polite.read_to_end().await;
         assert_eq!((outcome.output.as_slice(), outcome.exit), (&b"bye\n"[..], Some(Exit::Code(3))));
         let status = within("the agent to end", agent.0.wait()).await.unwrap();
         assert_eq!(status.code(), Some(0));
-        until("the process that ignores SIGHUP to end", || !runs(process)).await;
+        assert!(!runs(stubborn), "the daemon that ignores SIGTERM is killed");
     }
+    assert!(neighbour.try_wait().unwrap().is_none());
 }
 
 #[tokio::test]

@@ -65,18 +65,19 @@ async fn a_signal_reaches_the_foreground_process_group() {
 }
 
 #[tokio::test]
-async fn hanging_up_a_terminal_ends_its_processes() {
+async fn a_process_that_ignores_the_hangup_of_its_terminal_lives_on() {
     let (_server, _agent, link) = connected_agent().await;
-    // The job has its own process group, which may not exist yet when the session is hung up.
-    let sleep = sleep_of_this_run(1013);
-    let script = format!("trap '' HUP; set -m; stty -echo; echo $$; {sleep}; {sleep}");
+    let directory = tempfile::tempdir().unwrap();
+    let file = directory.path().join("done");
+    let script = format!(
+        "sleep 1000 & (trap '' HUP; echo $!; cat; while kill -0 $!; do sleep 0.01; done; touch {}); :",
+        file.display()
+    );
     let mut session = Session::open(&link.connection, &on_terminal(shell(&script))).await;
     let process = session.output_up_to("\n").await.trim().parse().unwrap();
     drop(session);
-    until("the shell to end", || !runs(process)).await;
-    let gone = format!("until ! pgrep -f '^{sleep}$' >/dev/null; do :; done");
-    let outcome = run(&link, &shell(&gone)).await;
-    assert_eq!(outcome.exit, Some(Exit::Code(0)));
+    until("the hangup to end the other process", || !runs(process)).await;
+    until("the process to finish", || file.exists()).await;
 }
 
 #[tokio::test]

@@ -17,6 +17,7 @@
 pub mod escape_sequences;
 pub mod files;
 mod health;
+pub mod profile;
 mod report;
 mod session;
 mod terminals;
@@ -59,7 +60,7 @@ pub const LAUNCH_VARIABLE: &str = "KNOT_AGENT_LAUNCH";
 /// Environment variable that contains the space's main command: a JSON array of program and
 /// arguments.
 ///
-/// The agent starts the command once, without input and with the agent's own output. The space
+/// The agent starts the command once, without input, and copies its output to the log. The space
 /// lives as long as its agent, not as long as this command. If the variable is absent or an empty
 /// array, the space has no main command.
 pub const COMMAND_VARIABLE: &str = "KNOT_AGENT_COMMAND";
@@ -71,11 +72,17 @@ pub const TREES_VARIABLE: &str = "KNOT_AGENT_TREES";
 /// Maximum payload of one data frame, in bytes. Larger reads are sent as several frames.
 pub const MAX_CHUNK: usize = 32 << 10;
 
-/// Time limit of a startup script. The agent then kills the script and reports it as failed.
+/// Default time limit of a startup script. The agent then kills the script and reports it as failed.
 pub const STARTUP_LIMIT: Duration = Duration::from_secs(5 * 60);
 
 /// Time limit of a shutdown script. The agent then kills the script.
 pub const SHUTDOWN_LIMIT: Duration = Duration::from_secs(30);
+
+/// Default time between SIGTERM and SIGKILL for the processes of a space that stops.
+pub const STOP_GRACE: Duration = Duration::from_secs(10);
+
+/// How long an agent may take to exit after the grace period of its processes.
+pub const EXIT_LIMIT: Duration = Duration::from_secs(3);
 
 /// Maximum length of a script, in bytes. Scripts are passed in an environment variable.
 pub const MAX_SCRIPT: usize = 32 << 10;
@@ -107,12 +114,11 @@ pub struct Launch {
     /// not that machine's. See [`ServerAddress::replace_loopback`].
     #[serde(default)]
     pub host: Option<IpAddr>,
-    /// Script that `/bin/sh` runs before the main command, for at most [`STARTUP_LIMIT`]; empty for
-    /// none. If it fails, the main command is not started.
+    /// Script that runs before the main command; empty for none. If it fails, the main command is
+    /// not started. A first line with `#!` names the interpreter, by default `/bin/sh`.
     #[serde(default)]
     pub startup_script: String,
-    /// Script that `/bin/sh` runs before the agent stops, for at most [`SHUTDOWN_LIMIT`]; empty for
-    /// none.
+    /// Script that runs before the agent stops, for at most [`SHUTDOWN_LIMIT`]; empty for none.
     #[serde(default)]
     pub shutdown_script: String,
     /// The command of the health check with its expressions filled in, if it has any. Servers send
@@ -124,6 +130,35 @@ pub struct Launch {
     /// server, with `key` and ALPN [`HELPER_ALPN`]. It exits when that connection ends.
     #[serde(default)]
     pub helper: bool,
+    /// Time limit of the startup script in seconds; [`STARTUP_LIMIT`] if not set.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub startup_timeout: Option<u64>,
+    /// Seconds between SIGTERM and SIGKILL at a stop; [`STOP_GRACE`] if not set.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub stop_grace: Option<u64>,
+}
+
+impl Launch {
+    /// Returns the time limit of the startup script.
+    pub fn startup_limit(&self) -> Duration {
+        self.startup_timeout.map_or(STARTUP_LIMIT, Duration::from_secs)
+    }
+
+    /// Returns the time between SIGTERM and SIGKILL at a stop.
+    pub fn grace(&self) -> Duration {
+        self.stop_grace.map_or(STOP_GRACE, Duration::from_secs)
+    }
+
+    /// Returns how long the agent may take from its own SIGTERM to its exit.
+    pub fn stop_limit(&self) -> Duration {
+        stop_limit(self.grace(), !self.shutdown_script.is_empty())
+    }
+}
+
+/// Returns how long an agent may take to stop, if its processes have `grace` to end.
+pub fn stop_limit(grace: Duration, has_shutdown_script: bool) -> Duration {
+    let script = if has_shutdown_script { SHUTDOWN_LIMIT } else { Duration::ZERO };
+    grace.saturating_add(script).saturating_add(EXIT_LIMIT)
 }
 
 /// Address of a server, and the keys that identify it.

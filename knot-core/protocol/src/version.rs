@@ -20,7 +20,7 @@ impl Protocols {
     /// The numbers that this version supports between servers.
     pub const PEER: Self = Self { oldest: 1, newest: 1 };
     /// The numbers that this version supports between a server and an agent.
-    pub const AGENT: Self = Self { oldest: 1, newest: 1 };
+    pub const AGENT: Self = Self { oldest: 1, newest: 2 };
 
     /// Returns the highest number that both sides support.
     pub fn common(self, other: Self) -> Option<u32> {

@@ -8,10 +8,11 @@ use knot_protocol::{
     clock::Timestamp,
 };
 use parking_lot::{Mutex, MutexGuard};
+use rustix::process::Signal;
 use tokio::{
     io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _},
     sync::{mpsc, watch},
-    time::{sleep, sleep_until, timeout},
+    time::{sleep_until, timeout},
 };
 use tokio_util::sync::CancellationToken;
 use uuid::Uuid;
@@ -25,14 +26,13 @@ use crate::{
 
 /// Number of input chunks that wait if the command does not read.
 const INPUT_QUEUE_CAPACITY: usize = 4;
-/// How long to wait for more output after the command has exited, if background processes hold the
-/// terminal open.
-const OUTPUT_IDLE_TIMEOUT: Duration = Duration::from_millis(200);
+/// How long to wait for more output before the terminal closes, if processes still hold it open.
+const LAST_OUTPUT_TIMEOUT: Duration = Duration::from_millis(200);
 /// How many bytes to read after the command has exited. The kernel buffers far less of its own
 /// output.
 const MAX_OUTPUT_AFTER_EXIT: usize = 1 << 20;
-/// How long a killed process may take to exit.
-const KILL_TIMEOUT: Duration = Duration::from_secs(1);
+/// How long to wait for the exit status after a hangup. A process that ignores SIGHUP lives on.
+const HANGUP_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// One terminal.
 pub(super) struct Terminal {
@@ -111,7 +111,7 @@ impl Terminal {
         *lock(&self.ended)
     }
 
-    /// Hangs up the command, without waiting for it.
+    /// Hangs up the terminal, without waiting for its command.
     pub(super) fn hang_up(&self) {
         self.hang_up.cancel();
     }
@@ -145,12 +145,14 @@ impl Terminal {
         &self.input
     }
 
-    /// Forwards input and output until the command exits or is hung up.
+    /// Forwards input and output until the command exits, or until the terminal is hung up or
+    /// `closing`.
     pub(super) async fn run(
         &self,
         task: TerminalTask,
         activity: &Activity,
-        shutdown: &CancellationToken,
+        stopping: &CancellationToken,
+        closing: &CancellationToken,
     ) {
         let TerminalTask { mut child, mut output, mut input, mut queued_input } = task;
         let written = async {
@@ -174,25 +176,27 @@ impl Terminal {
             let ended = tokio::select! {
                 exit = exited => Some(exit),
                 () = self.hang_up.cancelled() => None,
-                () = shutdown.cancelled() => None,
-            };
-            let ended = match ended {
-                Some(exit) => Some(exit),
-                None => {
-                    self.control.clone().hang_up().await;
-                    timeout(KILL_TIMEOUT, child.ended()).await.ok()
-                }
+                () = closing.cancelled() => None,
             };
             self.read_remaining(&mut output).await;
             ended
         };
+        let is_awaited = || self.state().viewers() > 0 && !self.control.is_at_prompt();
         let exit = tokio::select! {
             exit = work => exit,
             () = written => None,
+            never = activity.touch_while(is_awaited) => match never {},
         };
-        let exit = exit.unwrap_or(Exit::Signal(rustix::process::Signal::KILL.as_raw()));
+        drop((input, output));
+        self.control.close();
+        let exit = match exit {
+            Some(exit) => exit,
+            None => timeout(HANGUP_TIMEOUT, child.ended())
+                .await
+                .unwrap_or(Exit::Signal(Signal::HUP.as_raw())),
+        };
         let reason =
-            if shutdown.is_cancelled() { EndReason::Stopping } else { EndReason::Exit(exit) };
+            if stopping.is_cancelled() { EndReason::Stopping } else { EndReason::Exit(exit) };
         tracing::debug!(terminal = %self.id, ?exit, "terminal ended");
         *lock(&self.ended) = Some(Instant::now());
         self.change(|state| state.end(reason));
@@ -216,7 +220,9 @@ impl Terminal {
             buffer.reserve(MAX_CHUNK);
             match (&mut *output).take(MAX_CHUNK as u64).read_buf(&mut buffer).await {
                 Ok(count) if count > 0 => {
-                    activity.touch();
+                    if self.state().viewers() > 0 {
+                        activity.touch();
+                    }
                     let bytes = buffer.split();
                     self.change(|state| state.output(&bytes, Instant::now()));
                 }
@@ -225,16 +231,18 @@ impl Terminal {
         }
     }
 
-    /// Reads the remaining output after the command has exited.
+    /// Reads the remaining output before the terminal closes.
     async fn read_remaining(&self, output: &mut (impl AsyncRead + Unpin)) {
         let mut remaining = MAX_OUTPUT_AFTER_EXIT;
         let mut buffer = BytesMut::new();
+        let deadline = Instant::now() + LAST_OUTPUT_TIMEOUT;
         while remaining > 0 {
             buffer.reserve(MAX_CHUNK);
             let mut source = (&mut *output).take(MAX_CHUNK as u64);
             let read = tokio::select! {
+                biased;
                 read = source.read_buf(&mut buffer) => read,
-                () = sleep(OUTPUT_IDLE_TIMEOUT) => return,
+                () = sleep_until(deadline.into()) => return,
             };
             let (Ok(1..), bytes) = (read, buffer.split()) else { return };
             remaining = remaining.saturating_sub(bytes.len());

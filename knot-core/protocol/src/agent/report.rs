@@ -12,11 +12,14 @@ pub struct Report {
     pub startup: Startup,
     /// Result of the health check. `None` without a check, or before the first conclusive result.
     pub health: Option<Health>,
-    /// Seconds since the space was last in use: input or output of a session, traffic on a port, or
-    /// a busy CPU.
+    /// Seconds since the space was last in use: by a connected client, through a port, or by a busy
+    /// CPU.
     pub idle: u64,
     /// Current resource usage.
     pub usage: Usage,
+    /// Why the main command could not start, or how it failed.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub command_failure: Option<String>,
 }
 
 /// Progress of the startup script.
@@ -57,6 +60,9 @@ impl Report {
     #[must_use]
     pub fn bounded(mut self) -> Self {
         if let Startup::Failed(why) = &mut self.startup {
+            *why = excerpt(why.as_bytes());
+        }
+        if let Some(why) = &mut self.command_failure {
             *why = excerpt(why.as_bytes());
         }
         if let Some(health) = &mut self.health {

@@ -16,11 +16,11 @@ pub const ACCEPT_QUEUE_CAPACITY: usize = 64;
 
 /// First frame of an agent session, from the server: its purpose.
 ///
-/// The agent hangs the session up if the server stops the agent's half of the stream, resets its
-/// own half, or loses the connection.
+/// The session ends if the server stops the agent's half of the stream, resets its own half, or
+/// loses the connection. The agent then closes the pipes of a command, or hangs up its terminal.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Open {
-    /// Run a command for as long as the stream lives. [`ToAgent`] and [`FromAgent`] frames follow,
+    /// Run a command. [`ToAgent`] and [`FromAgent`] frames follow,
     /// until [`FromAgent::Exit`] or [`FromAgent::Failed`]. The server finishes its half when there
     /// is no more input.
     Exec(CommandSpec),
@@ -37,6 +37,10 @@ pub enum Open {
         /// Address to listen on. Port 0 picks a free port. An empty path creates a socket in a new
         /// directory.
         at: Target,
+        /// The user who listens. Of this user's listeners on one Unix socket, the newest gets the
+        /// connections.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        user: Option<Uuid>,
     },
     /// Accept a connection from a listener. The stream continues as for [`Open::Connect`].
     Accept {
@@ -91,6 +95,10 @@ pub struct CommandSpec {
     /// or unknown keep the system's value.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub modes: Vec<(u8, u32)>,
+    /// Whether knot runs the command for the template, and not for a user. It then does not count as
+    /// use, and ends with its first process. The output of what it leaves running goes to the log.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub unattended: bool,
 }
 
 /// Program to run, and its arguments.
@@ -203,8 +211,8 @@ pub enum FromAgent {
     Stderr(Bytes),
     /// The command has ended, and all of its output was sent. This is the last frame.
     ///
-    /// A background process may keep the output open. The agent does not wait for what that process
-    /// still writes.
+    /// Without a terminal, the agent waits until background processes have closed the outputs too,
+    /// unless the command is [unattended](CommandSpec::unattended).
     Exit(Exit),
     /// The command could not be run, for this reason. This is the last frame.
     Failed(String),
