@@ -15,6 +15,7 @@ pub(crate) mod keys;
 mod limits;
 mod listen;
 mod login;
+mod readiness;
 mod session;
 mod stream;
 

@@ -360,9 +360,31 @@ pub struct SpaceStatus {
     /// This server's part in restoring or moving the space's files.
     #[serde(default, skip_serializing_if = "FilesStatus::is_empty")]
     pub files: FilesStatus,
+    /// The time limit of the newest generation's startup script in seconds, if the template set one.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub startup_timeout: Option<u64>,
+    /// Whether the instance was left running when its startup script failed, so that users can
+    /// enter it. Only counts while the state is `failed`.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub left_running: bool,
+    /// Why the newest generation's main command could not start, or how it failed.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub command_failure: Option<String>,
+    /// Why the home restarts the space by itself, or has done so for the newest generation.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub restart_reason: Option<String>,
 }
 
 impl SpaceStatus {
+    /// Returns whether the start has ended, and has left an instance that users can enter. Its
+    /// startup script may have failed.
+    pub fn is_usable(&self) -> bool {
+        match self.state {
+            ObservedState::Failed => self.left_running,
+            state => state == ObservedState::Running,
+        }
+    }
+
     /// Returns the last term in which the space had files on this server; `None` if it never had.
     pub fn files_term(&self) -> Option<u64> {
         let has_files = self.generation.n > 0 || self.files.installed > 0;

@@ -292,8 +292,9 @@ mod tests {
         let checked = Template { health: "exec:ls ${{ .var.a }}".to_owned(), ..plain.clone() };
         // Fields that are not set add nothing, so this is the start of SHA-256 of no bytes.
         assert_eq!(plain.config_hash(), "e3b0c44298fc1c14");
-        let hashes = [plain, image, network, limited, privileged, patient, shared, pulled, entered, checked]
-            .map(|template| template.config_hash());
+        let hashes =
+            [plain, image, network, limited, privileged, patient, shared, pulled, entered, checked]
+                .map(|template| template.config_hash());
         for (at, hash) in hashes.iter().enumerate() {
             assert!(!hashes.iter().skip(at + 1).any(|other| other == hash));
         }

@@ -20,7 +20,7 @@ use crate::{
     agent::{Enrol, Enrolled},
     generation::Generation,
     id::{DocId, Id, Kind},
-    model::{ObservedState, Space, SpaceStatus},
+    model::{Space, SpaceStatus},
     replica::Replica,
     wire::{self, MAX_UNAUTHENTICATED_FRAME},
 };
@@ -122,9 +122,7 @@ impl Enrolling {
                 );
                 Enrolled::SecretUsed
             }
-            _ if status.skipped_to > generation.n
-                || (known.is_err() && status.state == ObservedState::Running) =>
-            {
+            _ if status.skipped_to > generation.n || (known.is_err() && status.is_usable()) => {
                 tracing::error!(%space, "the agent's key may have been lost: restart the space");
                 Enrolled::SecretUsed
             }

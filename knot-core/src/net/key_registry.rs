@@ -210,17 +210,18 @@ fn superseded_keys(server: &Doc<Server>) -> Vec<KeyFingerprint> {
 fn agent_roles(replica: &Replica, id: Id<Space>) -> Vec<(KeyFingerprint, Role)> {
     let Some(space) = replica.get(id) else { return Vec::new() };
     let status = replica.record::<SpaceStatus>(id, space.placement.server);
+    let is_usable = status.as_ref().is_some_and(SpaceStatus::is_usable);
     let Some(SpaceStatus { state, generation, agent: Some(key), .. }) = status else {
         return Vec::new();
     };
-    let runs = matches!(
-        state,
-        ObservedState::Provisioning
-            | ObservedState::Starting
-            | ObservedState::Running
-            | ObservedState::Stopping
-            | ObservedState::Unknown
-    );
+    let runs = is_usable
+        || matches!(
+            state,
+            ObservedState::Provisioning
+                | ObservedState::Starting
+                | ObservedState::Stopping
+                | ObservedState::Unknown
+        );
     if !runs || generation.term != space.placement.term {
         return Vec::new();
     }

@@ -101,6 +101,10 @@ pub struct Space {
     pub desired: Desired,
     /// The observed state.
     pub observed: Observed,
+    /// Whether commands and terminals work now. They also do while the startup script runs, and after
+    /// it has failed.
+    #[serde(default)]
+    pub enterable: bool,
     /// The reason for the observed state, if there is one. Always set if the state is `failed`.
     pub cause: Option<String>,
     /// When the space entered the observed state.

@@ -11,8 +11,6 @@ volumes:
   # Only files in volumes outlive a stop.
   home: /root
 memory: 4g
-# A login shell would forget the PATH of the image.
-startup_script: echo "export PATH=$PATH" > /etc/profile.d/image.sh
 idle_timeout: 2h
 start_on_connect: true
 readme: |

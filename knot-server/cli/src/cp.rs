@@ -22,7 +22,7 @@ use self::copied::Copied;
 use self::copy_path::CopyPath;
 use self::files::Files;
 use super::context::Context;
-use super::ensure_running::open_when_running;
+use super::ensure_running::{Entry, open_when_running};
 use super::failure::Failure;
 use super::progress::Progress;
 
@@ -66,5 +66,5 @@ pub(crate) async fn run(context: &Context, options: Cp) -> Result<(), Failure> {
 async fn open(context: &Context, space: &str) -> Result<Files, Failure> {
     let client = context.client()?;
     let open = async || stream::open(&client, space).await;
-    Ok(Files::new(open_when_running(context, &client, space, open).await?).await?)
+    Ok(Files::new(open_when_running(context, &client, space, Entry::Program, open).await?).await?)
 }

@@ -1,4 +1,4 @@
-//! Starts a stopped space for the commands that need a running one.
+//! Starts a stopped or failed space for the commands that need a running one.
 //!
 //! This happens only once, when the command begins. Later connections start nothing: otherwise a
 //! page that was left open would start the space again whenever somebody stops it.
@@ -6,6 +6,7 @@
 use std::time::Duration;
 
 use reqwest::Method;
+use tokio::time::sleep;
 
 use crate::client::{ApiResponse, Client};
 use crate::context::Context;
@@ -17,29 +18,67 @@ use knot_api::{Desired, Observed, Space};
 /// Time limit for a start. The home has its own, shorter deadline.
 const START_TIMEOUT: Duration = Duration::from_secs(15 * 60);
 
-/// Starts the space if it is stopped, and waits until it is running. Fails if it is stopped and its
-/// template does not set `start_on_connect`.
+/// How long to wait for a startup script before entering the space anyway.
+const SCRIPT_PATIENCE: Duration = Duration::from_secs(5);
+/// How often to check whether the agent of a space that starts has connected.
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
+
+/// Who enters a space.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Entry {
+    /// A user at a terminal.
+    Interactive,
+    /// A command without a terminal, a copy or a forwarded port.
+    Program,
+}
+
+/// Waits until the space can be entered. Starts it if it has failed, or if it is stopped and its
+/// template sets `start_on_connect`.
+///
+/// A program that starts the space waits for the startup script, and fails with it. All others enter
+/// after [`SCRIPT_PATIENCE`], and also if the script has failed.
 pub(crate) async fn ensure_running(
     context: &Context,
     client: &Client,
     space: Space,
+    entry: Entry,
 ) -> Result<(), Failure> {
+    let start = async || {
+        let path = ["spaces", space.id.as_str(), "start"];
+        let response = client.query(Method::POST, &path, &[("connecting", "true")]).await;
+        response.map(|response: ApiResponse<Space>| response.value)
+    };
     let started = match (space.desired, space.observed) {
         // If its home cannot be reached, the space may still be running: try to connect.
         (Desired::Running, Observed::Running | Observed::Unreachable) => return Ok(()),
-        (Desired::Running, Observed::Failed) => return Err(failed(&space)),
+        (Desired::Running, Observed::Failed) if space.enterable => return Ok(()),
+        (Desired::Running, Observed::Failed) => Some(start().await.map_err(|_| failed(&space))?),
         (Desired::Running, _) => None,
-        (Desired::Stopped, _) => {
-            let path = ["spaces", space.id.as_str(), "start"];
-            let response: ApiResponse<Space> =
-                client.query(Method::POST, &path, &[("connecting", "true")]).await?;
-            Some(response.value)
-        }
+        (Desired::Stopped, _) => Some(start().await?),
     };
+    let needs_script = started.is_some() && entry == Entry::Program;
     let progress = Progress::new(&space.name, context.shows_progress());
     let expectation = Expectation::new(Goal::Running, Some(&space));
     let now = started.as_ref().unwrap_or(&space);
-    outcome(client, &expectation, now, START_TIMEOUT, &progress).await.map(drop)
+    let is_enterable = async || {
+        let response = client.get::<Space>(&["spaces", &space.id]).await;
+        response.is_ok_and(|response| response.value.enterable)
+    };
+    let script_takes_long = async {
+        sleep(POLL_INTERVAL).await;
+        while !is_enterable().await {
+            sleep(POLL_INTERVAL).await;
+        }
+        sleep(SCRIPT_PATIENCE).await;
+    };
+    let ended = tokio::select! {
+        ended = outcome(client, &expectation, now, START_TIMEOUT, &progress) => ended,
+        () = script_takes_long, if !needs_script => return Ok(()),
+    };
+    match ended {
+        Err(_) if !needs_script && is_enterable().await => Ok(()),
+        ended => ended.map(drop),
+    }
 }
 
 /// Calls `open`. If it fails because the space is not running, calls [`ensure_running`] and then
@@ -48,12 +87,13 @@ pub(crate) async fn open_when_running<T>(
     context: &Context,
     client: &Client,
     space: &str,
+    entry: Entry,
     open: impl AsyncFn() -> Result<T, Failure>,
 ) -> Result<T, Failure> {
     match open().await {
         Err(failure) if failure.has_code("not_running") => {
             let space: ApiResponse<Space> = client.get(&["spaces", space]).await?;
-            ensure_running(context, client, space.value).await?;
+            ensure_running(context, client, space.value, entry).await?;
             open().await
         }
         result => result,

@@ -4,7 +4,7 @@ use std::io::{self, Write as _};
 
 use super::client::Client;
 use super::context::{Context, variable};
-use super::ensure_running::open_when_running;
+use super::ensure_running::{Entry, open_when_running};
 use super::exit_status::shell_status;
 use super::failure::Failure;
 use super::socket::{End, Signals, Socket};
@@ -22,7 +22,7 @@ pub(crate) async fn run(context: &Context, space: &str, open: Open) -> Result<u8
 }
 
 /// Runs a command on this terminal. Returns its exit status. Unlike a `knot space terminal`, the
-/// command ends with the connection.
+/// terminal is hung up when the connection ends.
 pub(crate) async fn run_on_terminal(
     context: &Context,
     space: &str,
@@ -62,8 +62,11 @@ async fn connect(
     space: &str,
     open: &Open,
 ) -> Result<Socket, Failure> {
-    open_when_running(context, client, space, async || Socket::open(client, space, open).await)
-        .await
+    let entry = if open.terminal.is_some() { Entry::Interactive } else { Entry::Program };
+    open_when_running(context, client, space, entry, async || {
+        Socket::open(client, space, open).await
+    })
+    .await
 }
 
 fn exit_status(client: &Client, space: &str, end: End) -> Result<u8, Failure> {

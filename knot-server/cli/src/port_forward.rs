@@ -100,7 +100,8 @@ pub(crate) async fn run(context: &Context, options: PortForward) -> Result<(), F
         bound.push((bind(at, options.udp).await?, pair.remote));
     }
     let (id, name) = (space.value.id.clone(), space.value.name.clone());
-    ensure_running::ensure_running(context, &client, space.value).await?;
+    ensure_running::ensure_running(context, &client, space.value, ensure_running::Entry::Program)
+        .await?;
     let forwarder = Rc::new(Forwarder { client, space: id });
     let local = LocalSet::new();
     for ((listener, at), port) in bound {

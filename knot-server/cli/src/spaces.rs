@@ -168,8 +168,11 @@ pub(crate) async fn wait_and_print(
         let generation = space.generation.as_ref().filter(|_| space.observed == Observed::Running);
         let generation =
             generation.map(|generation| format!(", generation {generation}")).unwrap_or_default();
+        // For example a command that could not start.
+        let remark = space.cause.as_ref().filter(|_| space.observed == Observed::Running);
+        let remark = remark.map(|remark| format!("; {remark}")).unwrap_or_default();
         clean(&format!(
-            "{} is {} on {}{generation} (after {elapsed})",
+            "{} is {} on {}{generation} (after {elapsed}){remark}",
             space.name, space.observed, space.home
         )) + "\n"
     })

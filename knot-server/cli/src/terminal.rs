@@ -27,7 +27,7 @@ pub(crate) use self::manage::list;
 use self::view::View;
 use super::client::{ApiResponse, Client};
 use super::context::{Context, variable};
-use super::ensure_running::ensure_running;
+use super::ensure_running::{Entry, ensure_running};
 use super::exit_status::shell_status;
 use super::failure::Failure;
 use super::socket::{CLOSE_TIMEOUT, LocalEvent, Signals};
@@ -64,7 +64,7 @@ pub(crate) struct Arguments {
     /// Name of the new terminal; with --join, rename the existing one
     #[arg(long = "name", value_name = "NAME")]
     title: Option<String>,
-    /// End a terminal, by name or id, and the programs in it
+    /// End a terminal, by name or id, and hang up the programs in it
     #[arg(long, value_name = "TERMINAL", conflicts_with_all = ["join", "title"])]
     end: Option<String>,
 }
@@ -117,7 +117,7 @@ pub(crate) async fn run(context: &Context, arguments: Arguments) -> Result<u8, F
     if make.is_some() {
         let response: ApiResponse<Space> =
             client.get(&["spaces", &space]).await.map_err(Failure::into_could_not_run)?;
-        ensure_running(context, &client, response.value)
+        ensure_running(context, &client, response.value, Entry::Interactive)
             .await
             .map_err(Failure::into_could_not_run)?;
     }

@@ -292,6 +292,10 @@ impl Waiting<'_> {
                 self.progress.report(&self.expectation.message(&space.value));
                 Ok(None)
             }
+            WaitStatus::Failed(cause) if space.value.enterable => Err(Failure::operation(format!(
+                "{name} could not be {}: {cause}; it still runs: enter it with `knot space terminal {name}`",
+                self.expectation.goal.past_participle()
+            ))),
             WaitStatus::Failed(cause) => Err(Failure::operation(format!(
                 "{name} could not be {}: {cause}",
                 self.expectation.goal.past_participle()
@@ -322,6 +326,7 @@ mod tests {
             disabled_features: Vec::new(),
             desired,
             observed,
+            enterable: false,
             cause: None,
             health: None,
             since: Some(text("2026-11-22T14:39:05Z")),

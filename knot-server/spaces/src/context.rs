@@ -1,5 +1,7 @@
 //! The handles that all background tasks of this crate share.
 
+use std::sync::Arc;
+
 use knot_backups::volumes::Repositories;
 use knot_core::{id::ServerId, net::Net, replica::Replica};
 use tokio::sync::{Mutex, Semaphore};
@@ -24,6 +26,8 @@ pub(super) struct Context {
     pub(super) freshness: DataFreshness,
     /// Limits how many spaces are provisioned at the same time.
     pub(super) starts: Semaphore,
+    /// Limits how many spaces that the home restarts by itself are starting at the same time.
+    pub(super) revivals: Arc<Semaphore>,
     /// Limits how many spaces get the files of a backup at the same time.
     pub(super) restores: Semaphore,
     /// Limits how many spaces copy their files to this server at the same time.

@@ -104,6 +104,23 @@ pub trait Driver: Send + Sync {
         grace: Duration,
     ) -> BoxFuture<'a, Result<Stopped, StopError>>;
 
+    /// Like [`Driver::stop`], and returns the instance's last output as [`Driver::logs`] does; nothing
+    /// if that cannot be read. A driver whose instances write output while they stop must include it.
+    ///
+    /// # Errors
+    /// As [`Driver::stop`].
+    fn stop_and_read<'a>(
+        &'a self,
+        instance: &'a Instance,
+        grace: Duration,
+        bytes: usize,
+    ) -> BoxFuture<'a, Result<Vec<u8>, StopError>> {
+        Box::pin(async move {
+            let output = self.logs(instance, bytes).await.unwrap_or_default();
+            self.stop(instance, grace).await.map(|_| output)
+        })
+    }
+
     /// Returns every instance on the engine that carries this cluster's and this home's labels.
     ///
     /// # Errors

@@ -20,7 +20,10 @@ use tokio::{
 use tokio_util::sync::CancellationToken;
 use uuid::Uuid;
 
-use super::drivers::{Driver, Error, Instance, Inventory, Job, Kept, Platform, StartError};
+use super::{
+    drivers::{Driver, Error, Instance, Inventory, Job, Kept, Platform, StartError},
+    port_variables::PortUrls,
+};
 
 /// How often to query each engine.
 const POLL_INTERVAL: Duration = Duration::from_secs(2);
@@ -93,13 +96,25 @@ pub struct Engines {
     /// When a worker last changed a space's instances. Results of earlier queries must not
     /// overwrite that.
     changed_at: Arc<Mutex<HashMap<(Platform, Uuid), Instant>>>,
+    pub(super) port_urls: Option<Arc<dyn PortUrls>>,
 }
 
 impl Engines {
     /// Creates the engines for these drivers, one for each platform.
     pub fn new(drivers: impl IntoIterator<Item = Arc<dyn Driver>>) -> Self {
         let drivers = drivers.into_iter().map(|driver| (driver.platform(), driver)).collect();
-        Self { drivers: Arc::new(drivers), snapshot: Arc::default(), changed_at: Arc::default() }
+        Self {
+            drivers: Arc::new(drivers),
+            snapshot: Arc::default(),
+            changed_at: Arc::default(),
+            port_urls: None,
+        }
+    }
+
+    /// Tells the spaces that start on these engines the addresses of their ports.
+    #[must_use]
+    pub fn with_port_urls(self, urls: Arc<dyn PortUrls>) -> Self {
+        Self { port_urls: Some(urls), ..self }
     }
 
     pub(super) fn driver(&self, platform: Platform) -> Option<&Arc<dyn Driver>> {
@@ -157,11 +172,17 @@ impl Engines {
         on: Option<Platform>,
     ) -> Option<Vec<(Platform, Instance)>> {
         let snapshot = self.snapshot.borrow();
-        let unresponsive = on.is_some_and(|platform| {
-            self.drivers.contains_key(&platform) && !snapshot.responding.contains(&platform)
-        });
-        let unknown = snapshot.unknown.contains_key(&space);
-        (!unresponsive && !unknown).then(|| snapshot.of(space).to_vec())
+        let is_known = !self.is_down(&snapshot, on) && !snapshot.unknown.contains_key(&space);
+        is_known.then(|| snapshot.of(space).to_vec())
+    }
+
+    /// Returns `false` if this server has an engine for the platform, and its last query failed.
+    pub(super) fn responds(&self, on: Option<Platform>) -> bool {
+        !self.is_down(&self.snapshot.borrow(), on)
+    }
+
+    fn is_down(&self, snapshot: &EngineSnapshot, on: Option<Platform>) -> bool {
+        on.is_some_and(|on| self.drivers.contains_key(&on) && !snapshot.responding.contains(&on))
     }
 
     /// Marks the instances of a space as unknown, because a start was dropped. The engine may still

@@ -46,7 +46,7 @@ pub(crate) async fn open(context: &Context, id: Id<Space>) -> Result<Files, Fail
     let instances = context.engines.instances_of(id.uuid(), Some(storage.driver.platform()));
     let is_idle = instances.is_some_and(|instances| instances.is_empty());
     let mounted = match status.state {
-        ObservedState::Running => {
+        _ if status.is_usable() => {
             stream::trees(context.net.agents().open(id.uuid()).await?).await?
         }
         state if is_idle && state != ObservedState::Provisioning => Vec::new(),

@@ -158,20 +158,29 @@ impl DataFreshness {
 
     /// Returns whether [`Self::wait_for_peer`] has something to wait for.
     pub(super) fn awaits_peer(&self, replica: &Replica) -> bool {
+        self.awaits_peer_within(replica, STARTUP_GRACE)
+    }
+
+    fn awaits_peer_within(&self, replica: &Replica, limit: Duration) -> bool {
         let me = Id::from_uuid(replica.me().0);
         let is_peer = |server: &Doc<Server>| server.id() != me && server.key.is_some();
         self.now() != Freshness::Current
-            && Instant::now() < self.started + STARTUP_GRACE
+            && Instant::now() < self.started + limit
             && replica.list::<Server>().iter().any(is_peer)
     }
 
     /// Waits until the database is current. Returns at once if this server has no peers, and at the
     /// latest five seconds after the server's start.
     pub async fn wait_for_peer(&self, replica: &Replica) {
-        if self.awaits_peer(replica) {
+        self.wait_for_peer_within(replica, STARTUP_GRACE).await;
+    }
+
+    /// Like [`Self::wait_for_peer`], until `limit` after the server's start.
+    pub(super) async fn wait_for_peer_within(&self, replica: &Replica, limit: Duration) {
+        if self.awaits_peer_within(replica, limit) {
             let mut freshness = self.watch();
             let current = freshness.wait_for(|freshness| *freshness == Freshness::Current);
-            tokio::time::timeout_at(self.started + STARTUP_GRACE, current).await.ok();
+            tokio::time::timeout_at(self.started + limit, current).await.ok();
         }
     }
 

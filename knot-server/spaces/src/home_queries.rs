@@ -142,7 +142,8 @@ impl HomeQueryServer {
         let generations = |kind| self.0.logs.generations(space, kind);
         let (provision, container) = (generations(Kind::Provision), generations(Kind::Container));
         // The output of a running container comes from its engine.
-        let runs = matches!(status.state, ObservedState::Running | ObservedState::Stopping);
+        let runs = status.is_usable()
+            || matches!(status.state, ObservedState::Starting | ObservedState::Stopping);
         let running = Some(status.generation).filter(|_| runs);
         let all: BTreeSet<_> =
             provision.iter().chain(&container).chain(&running).copied().collect();
@@ -253,10 +254,18 @@ impl HomeQueryServer {
         let mut ticks = tokio::time::interval(FOLLOW_INTERVAL);
         ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
         while self.0.stop.run_until_cancelled(ticks.tick()).await.is_some() {
-            let Some(output) = self.output(space, generation).await else { break };
-            to.write_all(new_part(&sent, &output)).await?;
-            to.flush().await?;
-            sent = output;
+            let Some(output) = self.output(space, generation).await else {
+                // The stored log has the last lines, from the stop.
+                let stored = self.0.logs.read(space, generation, Kind::Container);
+                to.write_all(new_part(&sent, &stored.unwrap_or_default())).await?;
+                return to.flush().await;
+            };
+            // A container that is being removed has no output.
+            if !output.is_empty() {
+                to.write_all(new_part(&sent, &output)).await?;
+                to.flush().await?;
+                sent = output;
+            }
         }
         Ok(())
     }

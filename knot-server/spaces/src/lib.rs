@@ -21,6 +21,7 @@ mod persistence;
 pub mod placement;
 pub mod plan;
 pub mod policy;
+pub mod port_variables;
 pub mod render;
 pub mod rendezvous;
 pub mod resolved_template;

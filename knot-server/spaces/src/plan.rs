@@ -3,6 +3,7 @@
 //! Each call returns one step. The worker carries it out, records the result, and calls again.
 
 mod files;
+mod interruption;
 
 use std::time::Duration;
 
@@ -16,6 +17,7 @@ use knot_core::{
 
 pub(crate) use self::files::copying_move;
 pub use self::files::{FilesStep, MOVE_DEADLINE, Target};
+pub use self::interruption::Interruption;
 use super::{
     drivers::{Instance, Platform, State},
     freshness::Freshness,
@@ -68,6 +70,9 @@ pub struct Inputs<'a> {
     /// Whether this process began the generation in `status`. If not, and the start is unfinished,
     /// its enrolment secret is lost.
     pub begun_here: bool,
+    /// Whether this process has seen the generation in `status` run, and its engine has responded
+    /// ever since.
+    pub seen_running: bool,
     /// How up to date this server's database is.
     pub freshness: Freshness,
     /// Whether the data from before the space's last volume reset is archived.
@@ -99,6 +104,10 @@ pub enum Step {
     WaitFor(Duration),
     /// Record whether the space is healthy, and the message of the check; `None` without a check.
     Health(Option<(bool, String)>),
+    /// Remove the instance that something outside the space has ended, and start the space again.
+    Revive(Interruption),
+    /// Record why the main command could not start, or how it failed.
+    CommandFailure(String),
     /// Reset the restart counter.
     ResetRestarts,
     /// Place the space on its new home. Nothing of it runs here any longer.
@@ -140,7 +149,12 @@ impl Cause {
 
     /// Returns whether the instance must be stopped after this failure.
     pub fn stops_instance(&self) -> bool {
-        self.is_crash() || matches!(self, Self::Startup(_) | Self::SlowStartup)
+        self.is_crash()
+    }
+
+    /// Returns whether the instance keeps running, so that users can enter it and repair the cause.
+    pub fn leaves_running(&self) -> bool {
+        matches!(self, Self::Startup(_) | Self::SlowStartup)
     }
 }
 
@@ -361,6 +375,7 @@ fn run(inputs: &Inputs<'_>, space: &Space) -> Step {
     }
     match status.state {
         ObservedState::Starting | ObservedState::Running => check_instance(inputs),
+        ObservedState::Failed if status.left_running => check_end(inputs).unwrap_or(Step::Idle),
         // A failed start stays failed until a user requests a restart, or a retry is due.
         _ => retry_delay(inputs).map_or(Step::Idle, Step::IdleFor),
     }
@@ -401,12 +416,8 @@ fn target_generation(inputs: &Inputs<'_>, space: &Space) -> Generation {
 /// is healthy.
 fn check_instance(inputs: &Inputs<'_>) -> Step {
     let status = inputs.status;
-    match inputs.instances.iter().find(|instance| instance.labels.generation == status.generation) {
-        None => return Step::Fail(Cause::Vanished),
-        Some(Instance { state: State::Ended(ended), .. }) => {
-            return Step::Fail(Cause::Ended(ended.to_string()));
-        }
-        Some(_) => {}
+    if let Some(step) = check_end(inputs) {
+        return step;
     }
     let starting = status.state == ObservedState::Starting;
     if inputs.linked < Some(status.generation) {
@@ -416,15 +427,35 @@ fn check_instance(inputs: &Inputs<'_>) -> Step {
         let late = Step::Fail(Cause::NoAgent);
         return remaining(inputs, status.since, link_deadline(status)).map_or(late, Step::IdleFor);
     }
+    let command_failure = inputs.report.and_then(|report| report.command_failure.as_ref());
+    if let (Some(why), None) = (command_failure, &status.command_failure) {
+        return Step::CommandFailure(why.clone());
+    }
     match inputs.report.map(|report| &report.startup) {
         Some(Startup::Failed(why)) => Step::Fail(Cause::Startup(why.clone())),
         Some(Startup::Done) if starting => Step::SetState(ObservedState::Running),
         None | Some(Startup::Running) if starting => {
-            let deadline = link_deadline(status).saturating_add(STARTUP_LIMIT);
+            let limit = status.startup_timeout.map_or(STARTUP_LIMIT, Duration::from_secs);
+            let deadline = link_deadline(status).saturating_add(limit);
             let late = Step::Fail(Cause::SlowStartup);
             remaining(inputs, status.since, deadline).map_or(late, Step::IdleFor)
         }
         _ => check_health(inputs),
+    }
+}
+
+/// Returns what to do if the instance of a generation that was started no longer runs.
+fn check_end(inputs: &Inputs<'_>) -> Option<Step> {
+    let mut instances = inputs.instances.iter();
+    let instance = instances.find(|one| one.labels.generation == inputs.status.generation);
+    let state = instance.map(|instance| &instance.state);
+    if let Some(interruption) = Interruption::of(state, inputs) {
+        return Some(Step::Revive(interruption));
+    }
+    match state {
+        None => Some(Step::Fail(Cause::Vanished)),
+        Some(State::Ended(ended)) => Some(Step::Fail(Cause::Ended(ended.to_string()))),
+        Some(State::Created | State::Running) => None,
     }
 }
 

@@ -77,7 +77,7 @@ pub fn decide(inputs: &Inputs<'_>) -> Action {
         }
         if let (Some(limit), Some(report)) =
             (template.idle_timeout.filter(|limit| *limit > 0), inputs.report)
-            && status.state == ObservedState::Running
+            && status.is_usable()
             && report.idle >= limit
         {
             return Action::Stop(
@@ -119,10 +119,8 @@ fn follow_schedule(
 }
 
 fn is_up(status: &SpaceStatus) -> bool {
-    matches!(
-        status.state,
-        ObservedState::Provisioning | ObservedState::Starting | ObservedState::Running
-    )
+    status.is_usable()
+        || matches!(status.state, ObservedState::Provisioning | ObservedState::Starting)
 }
 
 /// Formats a number of seconds for users.

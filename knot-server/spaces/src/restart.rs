@@ -13,6 +13,19 @@ const MAX_BACKOFF: Duration = Duration::from_secs(5 * 60);
 /// Delay before the next attempt to stop an instance that could not be stopped.
 const STOP_RETRY_DELAY: Duration = Duration::from_secs(60);
 
+/// Number of restarts in a row up to which an interrupted space starts again at once. A machine may
+/// restart its engine first, and then itself.
+const IMMEDIATE_REVIVALS: u64 = 3;
+/// Number of restarts in a row after which an interrupted space stays failed.
+pub(crate) const MAX_REVIVALS: u64 = 10;
+
+/// Returns the delay before an interrupted space starts again, after `restarts` in a row; `None` if
+/// it stays failed.
+pub(crate) fn revival_delay(restarts: u64) -> Option<Duration> {
+    let delay = restarts.checked_sub(IMMEDIATE_REVIVALS).map_or(Duration::ZERO, backoff);
+    (restarts < MAX_REVIVALS).then_some(delay)
+}
+
 /// Returns when to retry a space that failed for this cause, and a suffix for the failure message.
 ///
 /// `max_restarts` is the number of restarts in a row that the template allows after a crash.
@@ -58,6 +71,12 @@ mod tests {
         let waits: Vec<_> = (0..8).map(|restarts| backoff(restarts).as_secs()).collect();
         assert_eq!(waits, [10, 20, 40, 80, 160, 300, 300, 300]);
         assert_eq!(backoff(u64::MAX), MAX_BACKOFF);
+    }
+
+    #[test]
+    fn a_space_that_is_interrupted_again_and_again_slows_down_and_gives_up() {
+        let delays = [0, 2, 3, 4, 9, 10].map(|n| revival_delay(n).map(|delay| delay.as_secs()));
+        assert_eq!(delays, [Some(0), Some(0), Some(10), Some(20), Some(300), None]);
     }
 
     #[test]

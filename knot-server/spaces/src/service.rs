@@ -43,6 +43,8 @@ use super::{
 
 /// Maximum number of spaces that are provisioned at the same time.
 const MAX_CONCURRENT_STARTS: usize = 8;
+/// Maximum number of spaces that start at the same time after a restart of their engine or machine.
+const MAX_CONCURRENT_REVIVALS: usize = 4;
 /// Maximum number of spaces whose files are restored at the same time, and of those that move here.
 const MAX_CONCURRENT_TRANSFERS: usize = 4;
 /// How often to check that this server's record is published. A commit may have failed.
@@ -77,6 +79,7 @@ impl Service {
             usages: Usages::load(data.join("usage")),
             freshness,
             starts: Semaphore::new(MAX_CONCURRENT_STARTS),
+            revivals: Arc::new(Semaphore::new(MAX_CONCURRENT_REVIVALS)),
             restores: Semaphore::new(MAX_CONCURRENT_TRANSFERS),
             moves: Semaphore::new(MAX_CONCURRENT_TRANSFERS),
             volumes: Mutex::default(),

@@ -141,7 +141,7 @@ impl Usages {
 /// Returns what the agent of a running space of this home last reported.
 pub(super) fn usage_now(replica: &Replica, net: &Net, space: Id<Space>) -> Option<agent::Usage> {
     let status: SpaceStatus = replica.record(space, replica.me())?;
-    let runs = matches!(status.state, ObservedState::Starting | ObservedState::Running);
+    let runs = status.is_usable() || status.state == ObservedState::Starting;
     let report = net.agents().report(space, status.generation).filter(|_| runs)?;
     Some(report.usage)
 }

@@ -5,6 +5,7 @@ mod decide;
 mod end;
 mod files;
 mod observe;
+mod revive;
 mod shared;
 mod start;
 
@@ -23,7 +24,10 @@ use knot_core::{
 use tokio::{sync::Notify, time::timeout};
 
 pub(super) use self::decide::has_files;
-use self::decide::{Action, Decision, Memory, Observation, decide};
+use self::{
+    decide::{Action, Decision, Memory, Observation, decide},
+    revive::Turn,
+};
 use super::{
     context::Context,
     drivers::{Instance, Platform},
@@ -47,6 +51,8 @@ pub(super) struct Worker {
     held: Option<ChangeHash>,
     /// The requested move with the time of its target's last update, and when this worker first saw them.
     heard: Option<((Placement, Option<Timestamp>), Timestamp)>,
+    /// Held while the space starts, if the home has restarted it by itself.
+    turn: Option<Turn>,
 }
 
 /// When a worker takes its next step.
@@ -65,11 +71,12 @@ impl Worker {
     pub(super) fn new(context: Arc<Context>, space: Id<Space>, wake: Arc<Notify>) -> Self {
         let memory = Memory {
             begun: None,
+            seen_running: None,
             waiting_since: None,
             watched_since: Timestamp::now(),
             archived: None,
         };
-        Self { context, space, wake, memory, held: None, heard: None }
+        Self { context, space, wake, memory, held: None, heard: None, turn: None }
     }
 
     /// Runs until this server has nothing left to do for the space, or stops.
@@ -81,6 +88,8 @@ impl Worker {
     /// Takes one step, and waits until the next one is due. Returns `false` if there is none.
     async fn step(&mut self) -> bool {
         let seen = self.observe().await;
+        self.remember_instance(&seen);
+        self.turn.take_if(|_| seen.status.state != ObservedState::Starting);
         let Decision { action, waiting_since, stale } = decide(&seen);
         self.context.engines.set_stale(self.space.uuid(), stale);
         self.memory.waiting_since = waiting_since;
@@ -176,6 +185,10 @@ impl Worker {
                     result.map(|(healthy, message)| SpaceHealth { healthy, since, message });
                 self.write(SpaceStatus { health, ..status }).await?;
             }
+            Step::Revive(interruption) => self.revive(interruption, status, found).await?,
+            Step::CommandFailure(why) => {
+                self.write(SpaceStatus { command_failure: Some(why), ..status }).await?;
+            }
             Step::ResetRestarts => self.write(SpaceStatus { restarts: 0, ..status }).await?,
             Step::Start(generation) => {
                 if let Some(space) = space {
@@ -268,11 +281,19 @@ impl Worker {
         state: ObservedState,
         status: SpaceStatus,
     ) -> Result<(), EditError> {
-        let status = SpaceStatus { state, cause: None, ..status };
+        let status = SpaceStatus { state, cause: None, left_running: false, ..status };
         let status = match state {
             ObservedState::Stopped => {
                 let notice = status.notice.clone().filter(|notice| !is_outcome(notice));
-                SpaceStatus { health: None, retry: None, restarts: 0, notice, ..status }
+                SpaceStatus {
+                    health: None,
+                    retry: None,
+                    restarts: 0,
+                    command_failure: None,
+                    restart_reason: None,
+                    notice,
+                    ..status
+                }
             }
             ObservedState::Running => SpaceStatus {
                 retry: None,

@@ -192,7 +192,7 @@ impl Bridge {
                 end = &mut revoked => Err(end),
             }
         };
-        // If the stream ends before the command, the agent ends the command.
+        // If the stream ends before the command, the agent closes its pipes or its terminal.
         drop(writer);
         match last {
             Ok(last) => close(sink, stream, last).await,
@@ -248,8 +248,7 @@ pub(super) async fn client_idle(activity: &ClientActivity) {
 
 fn agent_lost(why: &str) -> End {
     End::Failed(format!(
-        "lost the connection to the space's agent ({why}): the command may have ended; run it \
-         again"
+        "lost the connection to the space's agent ({why}): the command may still be running"
     ))
 }
 
@@ -301,7 +300,7 @@ async fn receive_command(socket: &mut WebSocket) -> Result<agent::CommandSpec, S
         environment: open.environment,
         directory: open.directory,
         terminal: open.terminal.map(size),
-        modes: Vec::new(),
+        ..agent::CommandSpec::default()
     })
 }
 

@@ -235,8 +235,8 @@ pub(super) async fn get(
 #[derive(Debug, Deserialize, IntoParams)]
 #[into_params(parameter_in = Query)]
 pub(super) struct StartQuery {
-    /// Whether the start is for a connection. If so, it only succeeds if the template has
-    /// `start_on_connect`.
+    /// Whether the start is for a connection. If so, a stopped space only starts if its template has
+    /// `start_on_connect`, and a failed one only if it cannot be entered.
     #[serde(default)]
     connecting: bool,
 }
@@ -253,7 +253,9 @@ pub(super) async fn start(
     QueryParams(StartQuery { connecting }): QueryParams<StartQuery>,
 ) -> SpaceResult {
     let space = to_change(&app, &caller, &key, SpaceAction::Run)?;
-    if connecting && !starts_on_connect(&app.replica, &space).await {
+    let failed = failed_status(&app, &space);
+    let should_run = space.desired == DesiredState::Running;
+    if connecting && !should_run && !starts_on_connect(&app.replica, &space).await {
         let name = Lookup::new(&app).space_name(&space);
         return Err(Problem::new(
             Code::NotRunning,
@@ -263,7 +265,9 @@ pub(super) async fn start(
             ),
         ));
     }
-    run(&app, &caller, &space, failed_status(&app, &space)).await
+    // Other users may be working in a space whose startup script has failed.
+    let ended = failed.filter(|failed| !(connecting && failed.is_usable()));
+    run(&app, &caller, &space, ended).await
 }
 
 /// Restarts a space, whether it is running or not.

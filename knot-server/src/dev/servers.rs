@@ -26,7 +26,7 @@ use crate::{
 /// How often to ask a starting server for its status.
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 /// How long a server may take to stop before it is killed.
-const STOP_TIMEOUT: Duration = Duration::from_secs(40);
+const STOP_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Writes the configuration of a server, and loads it as `knot-server run` does.
 pub(super) fn configure(

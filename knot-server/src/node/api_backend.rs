@@ -121,7 +121,7 @@ impl Agents {
         let Some(space) = replica.get(id) else { return ReachError::NotRunning };
         let home = space.placement.server;
         let status = replica.record::<SpaceStatus>(id, home).unwrap_or_default();
-        let runs = matches!(status.state, ObservedState::Starting | ObservedState::Running);
+        let runs = status.is_usable() || status.state == ObservedState::Starting;
         if !runs || status.generation == Generation::default() {
             return ReachError::NotRunning;
         }

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use knot_core::{
+    agent::stop_limit,
     clock::Timestamp,
     id::Id,
     model::{ObservedState, Space, SpaceStatus},
@@ -50,7 +51,7 @@ async fn end(
     config: &Config,
     replica: &Replica,
 ) -> Result<(), String> {
-    let grace = config.spaces.stop_grace;
+    let grace = stop_limit(config.spaces.stop_grace, false);
     let stopped = timeout(grace.saturating_add(ENGINE_TIMEOUT), driver.stop(instance, grace)).await;
     stopped
         .map_err(|_| "its engine did not respond in time".to_owned())?

@@ -5,6 +5,7 @@
 
 use std::{convert::Infallible, time::Duration};
 
+use knot_core::agent::stop_limit;
 use knot_core::net::{ClusterStatus, Terms};
 use knot_spaces::drivers::{Driver, Instance, Isolation};
 use tokio::time::timeout;
@@ -51,7 +52,7 @@ impl Node {
 
     async fn stop_outdated(&self, driver: &dyn Driver, terms: &Terms) {
         let Ok(Ok(instances)) = timeout(ENGINE_TIMEOUT, driver.list()).await else { return };
-        let grace = self.config.spaces.stop_grace;
+        let grace = stop_limit(self.config.spaces.stop_grace, false);
         for instance in instances {
             let (space, term) = (instance.labels.space, instance.labels.generation.term);
             if terms.get(&space).is_some_and(|current| *current > term) {

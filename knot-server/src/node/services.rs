@@ -107,7 +107,10 @@ pub(super) fn spaces_and_app(node: &Node, engines: Engines) -> (knot_spaces::Ser
         node.freshness.clone(),
         replica.clone(),
         net.clone(),
-        engines.clone(),
+        match port_settings(config) {
+            Some(ports) => engines.clone().with_port_urls(Arc::new(ports)),
+            None => engines.clone(),
+        },
         backups.clone(),
     );
     let app = app(node, &spaces, engines, backups);
@@ -131,14 +134,19 @@ fn app(node: &Node, spaces: &knot_spaces::Service, engines: Engines, backups: Re
         activity: node.activity.clone(),
         backups,
     });
-    if config.ports_domain.is_some() || config.ports_url.is_some() {
-        app.open_ports(access::PortSettings {
-            domain: config.ports_domain.clone(),
-            url: config.ports_url.clone(),
-            main: config.http_url.clone(),
-        });
+    if let Some(ports) = port_settings(config) {
+        app.open_ports(ports);
     }
     app
+}
+
+/// Returns the addresses of ports, if this server serves any.
+fn port_settings(config: &Config) -> Option<access::PortSettings> {
+    (config.ports_domain.is_some() || config.ports_url.is_some()).then(|| access::PortSettings {
+        domain: config.ports_domain.clone(),
+        url: config.ports_url.clone(),
+        main: config.http_url.clone(),
+    })
 }
 
 /// Updates the name, zone and addresses in this server's own document if they have changed.

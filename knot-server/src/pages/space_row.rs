@@ -111,7 +111,12 @@ impl SpaceRow {
 
     /// Whether the user can open a terminal now.
     pub(crate) fn has_terminal(&self) -> bool {
-        self.allows_terminal() && self.is_running()
+        self.allows_terminal() && self.can_be_entered()
+    }
+
+    /// Whether terminals and SSH work now.
+    pub(super) fn can_be_entered(&self) -> bool {
+        self.enterable || self.is_running()
     }
 
     pub(super) fn is_running(&self) -> bool {

@@ -5,12 +5,15 @@
 //! seconds would restart its space each time it is stopped. For the same reason, knot's own waiting
 //! page reloads at an address that never starts a space.
 
+use std::time::Duration;
+
 use axum::{
     extract::Query,
     http::{HeaderMap, Uri},
     response::Response,
 };
 use knot_core::{
+    clock::Timestamp,
     model::{DesiredState, ObservedState, Space, SpaceStatus},
     replica::Doc,
 };
@@ -26,6 +29,8 @@ use crate::access::{self, App, Caller, Code, Lookup, Reachability, may_enter};
 /// Path of the waiting page, under a port's host or path prefix. It hides any page that the space
 /// has there.
 pub(super) const WAIT_PATH: &str = "/_knot/wait";
+/// How long after a failed start requests for ports cause no other one.
+const RETRY_AFTER: Duration = Duration::from_secs(60);
 /// Headers with which browsers mark a request as prefetching.
 const PREFETCH_HEADERS: [&str; 3] = ["sec-purpose", "purpose", "x-moz"];
 
@@ -91,8 +96,18 @@ pub(super) async fn not_running(
     may_start: bool,
 ) -> ErrorReply {
     let Some(space) = app.replica.get(resolved.space.id()) else { return ErrorReply::not_found() };
-    match state(app, &space) {
-        State::Stopped if may_start && starts_for(app, &space, caller).await => {
+    let state = state(app, &space);
+    let starts = may_start
+        && match state {
+            State::Stopped => starts_for(app, &space, caller).await,
+            State::Failed(_) if is_worth_a_start(&status(app, &space), Timestamp::now()) => {
+                caller.is_some_and(|caller| may_enter(app, caller, &space))
+                    || starts_for(app, &space, None).await
+            }
+            _ => false,
+        };
+    match state {
+        _ if starts => {
             let user = caller.filter(|caller| may_enter(app, caller, &space));
             let requested = match user {
                 Some(caller) => access::start::request(app, caller, space.id()).await,
@@ -115,6 +130,12 @@ pub(super) async fn not_running(
         State::Running => starting(app, &space, status(app, &space).state),
         State::Starting(state) => starting(app, &space, state),
     }
+}
+
+/// Whether a request for a port starts a failed space again. A program repeats its request, and must
+/// learn of a start that has just failed instead of causing the next one.
+fn is_worth_a_start(status: &SpaceStatus, now: Timestamp) -> bool {
+    status.ready.is_some() || status.since.plus(RETRY_AFTER) <= now
 }
 
 /// Whether the space starts when this caller opens a port. With `start_on_connect`, it starts for
@@ -141,7 +162,7 @@ fn state(app: &App, space: &Doc<Space>) -> State {
     let status = status(app, space);
     match (space.desired, status.state) {
         (DesiredState::Stopped, _) => State::Stopped,
-        (DesiredState::Running, ObservedState::Running) => State::Running,
+        (DesiredState::Running, _) if status.is_usable() => State::Running,
         (DesiredState::Running, ObservedState::Failed) => State::Failed(status.cause),
         (DesiredState::Running, state) => State::Starting(state),
     }

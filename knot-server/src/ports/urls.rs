@@ -2,9 +2,28 @@
 
 use axum::http::Uri;
 use knot_core::{id::Id, model::Space};
+use knot_spaces::port_variables::{PLACEHOLDER, PortUrls};
 
 use super::address::Address;
 use crate::access::PortSettings;
+
+impl PortUrls for PortSettings {
+    fn url(&self, port: u16, space: Id<Space>, name: &str, owner: &str) -> Option<String> {
+        self.port_url(port, space, name, owner)
+    }
+
+    fn pattern(&self, space: Id<Space>, name: &str, owner: &str) -> Option<String> {
+        let url = self.port_url_pattern(space, name, owner)?;
+        Some(match url.strip_suffix("/PORT/") {
+            Some(rest) => format!("{rest}/{PLACEHOLDER}/"),
+            None => url.replacen("://PORT", &format!("://{PLACEHOLDER}"), 1),
+        })
+    }
+
+    fn domain(&self) -> Option<&str> {
+        self.domain.as_deref()
+    }
+}
 
 impl PortSettings {
     /// Whether browsers use HTTPS for ports: on the separate listener if `by_path` is set,

@@ -24,7 +24,7 @@ use tokio_util::{sync::CancellationToken, task::TaskTracker};
 
 use super::{
     connector::SpaceConnector, handler::Handler, inbox::Inbox, keys::Permissions, limits::Slot,
-    stream::Abortable,
+    listen::AgentSocket, stream::Abortable,
 };
 use crate::access::{App, Caller, DrainReason};
 
@@ -82,6 +82,10 @@ pub(super) struct Connection {
     pub(super) listeners: Mutex<HashMap<Listening, CancellationToken>>,
     /// Number of listeners that are still being opened.
     pub(super) pending_listeners: AtomicUsize,
+    /// Whether the client has offered its SSH agent. All later sessions get it.
+    pub(super) forwards_agent: AtomicBool,
+    /// The socket of that agent in the space. It lives as long as the connection.
+    pub(super) agent_socket: tokio::sync::Mutex<Option<AgentSocket>>,
     /// Whether other connections are nested in this one. It may then outlive its space.
     pub(super) has_jumps: AtomicBool,
 }
@@ -227,6 +231,8 @@ where
             channels: Mutex::default(),
             listeners: Mutex::default(),
             pending_listeners: AtomicUsize::default(),
+            forwards_agent: AtomicBool::default(),
+            agent_socket: tokio::sync::Mutex::default(),
             has_jumps: AtomicBool::default(),
         });
         let (signed_in, login) = oneshot::channel();

@@ -1,22 +1,28 @@
 //! Connects SSH sessions to their space: starts the space if allowed, and waits for it.
 
-use std::time::Duration;
+use std::{sync::Arc, time::Duration};
 
 use knot_core::{
     agent::{Open, Refusal, Target},
     generation::Generation,
     id::Id,
     model::{DesiredState, ObservedState, Space, SpaceStatus},
+    net::AgentRoute,
     schema::Entity as _,
 };
+use parking_lot::Mutex;
 use tokio::time::{Instant, sleep, timeout};
+use uuid::Uuid;
 
+use super::readiness::{Entry, Readiness, readiness};
 use crate::access::{
     self, AgentReader, AgentWriter, App, Caller, Feature, ReachError, agent_stream,
 };
 
 /// How long a space may take to start. Its home has a shorter deadline of its own.
 const START_TIMEOUT: Duration = Duration::from_secs(15 * 60);
+/// How long to wait for a startup script before entering the space anyway.
+const SCRIPT_PATIENCE: Duration = Duration::from_secs(5);
 /// How long an agent may take to reconnect.
 const RELINK_TIMEOUT: Duration = Duration::from_secs(20);
 /// How often to check the state again if this server learns of no change.
@@ -32,25 +38,31 @@ pub(super) struct SpaceConnector {
     caller: Caller,
     space: Id<Space>,
     name: String,
+    history: Arc<Mutex<History>>,
 }
 
-/// Whether a space can be used now.
-enum Readiness {
-    Running,
-    /// The space is starting. Contains the progress, or an empty string.
-    Starting(&'static str),
-    /// Nobody has requested a start.
-    Stopped,
-    Failed(String),
+/// What the channels of one connection have done to the space.
+#[derive(Default)]
+struct History {
+    /// Whether one has requested the start that they wait for.
+    awaits_own_start: bool,
+    /// Whether one has ever requested a start. A start that has failed is not requested again.
+    has_started: bool,
+    /// The generation that one has entered.
+    entered: Option<Generation>,
 }
 
 impl SpaceConnector {
     pub(super) fn new(app: App, caller: Caller, space: Id<Space>, name: String) -> Self {
-        Self { app, caller, space, name }
+        Self { app, caller, space, name, history: Arc::default() }
     }
 
     pub(super) fn space(&self) -> Id<Space> {
         self.space
+    }
+
+    pub(super) fn user(&self) -> Uuid {
+        self.caller.user.uuid()
     }
 
     /// Opens a stream to the agent and sends `open` as its first frame. Starts the space if
@@ -62,7 +74,7 @@ impl SpaceConnector {
     ) -> Result<(AgentReader, AgentWriter), String> {
         let started = Instant::now();
         loop {
-            self.ensure_running(progress).await?;
+            self.ensure_running(Entry::Program, progress).await?;
             match agent_stream::open(&*self.app.reach, self.space, open).await {
                 Ok(stream) => return Ok(stream),
                 Err(ReachError::NotRunning | ReachError::NoAgent { .. })
@@ -85,7 +97,7 @@ impl SpaceConnector {
         let refused = |why| agent_stream::Error::Refused { refusal: Refusal::Failed, why };
         let started = Instant::now();
         loop {
-            self.ensure_running(progress).await.map_err(refused)?;
+            self.ensure_running(Entry::Program, progress).await.map_err(refused)?;
             match agent_stream::open_ready(&*self.app.reach, self.space, open).await {
                 Err(agent_stream::Error::Reach(
                     ReachError::NotRunning | ReachError::NoAgent { .. },
@@ -142,6 +154,7 @@ impl SpaceConnector {
                 .as_ref()
                 .and_then(|space| self.app.replica.record(self.space, space.placement.server));
             let status: SpaceStatus = status.unwrap_or_default();
+            current = current.or(self.history.lock().entered);
             match run_status(space.as_deref(), &status, current) {
                 RunStatus::NotStarted => {}
                 RunStatus::Running(generation) => current = Some(generation),
@@ -157,53 +170,101 @@ impl SpaceConnector {
         }
     }
 
-    /// Waits until the space is running, and starts it if its template allows that. Fails if the
-    /// template disables SSH.
-    async fn ensure_running(&self, progress: ProgressFn<'_>) -> Result<(), String> {
+    /// Waits until the space can be entered. Starts it if it has failed, or if it is stopped and its
+    /// template allows that. Fails if the template disables SSH.
+    ///
+    /// A program that starts the space waits for the startup script, and fails with it. All others
+    /// enter after [`SCRIPT_PATIENCE`], and also if the script has failed.
+    pub(super) async fn ensure_running(
+        &self,
+        entry: Entry,
+        progress: ProgressFn<'_>,
+    ) -> Result<(), String> {
         let mut changes = self.app.replica.watch(&[Space::KIND]);
-        let started = Instant::now();
+        let (name, started) = (&self.name, Instant::now());
         let mut before_request: Option<SpaceStatus> = None;
-        let mut reported = "";
+        let (mut reported, mut script_seen, mut has_waited) = ("", None, false);
         loop {
             let Some(space) = self.app.replica.get(self.space) else {
-                return Err(format!("{} was deleted", self.name));
+                return Err(format!("{name} was deleted"));
             };
             let allowed = access::check_feature(&self.app.replica, &space, Feature::Ssh).await;
             allowed.map_err(|off| off.to_string())?;
             let status: SpaceStatus =
                 self.app.replica.record(self.space, space.placement.server).unwrap_or_default();
-            let step = match readiness(&space, &status, before_request.as_ref()) {
-                Readiness::Running => return Ok(()),
-                Readiness::Starting(step) => step,
-                Readiness::Failed(why) => return Err(format!("{} failed: {why}", self.name)),
+            let (needs_script, has_started, entered) = {
+                let History { awaits_own_start, has_started, entered } = *self.history.lock();
+                (awaits_own_start && entry == Entry::Program, has_started, entered)
+            };
+            let has_agent = self.app.reach.route(self.space) != AgentRoute::None;
+            let step = match readiness(&space, &status, before_request.as_ref(), has_agent) {
+                Readiness::ScriptFailed(why) if needs_script => {
+                    self.history.lock().awaits_own_start = false;
+                    return Err(format!(
+                        "{name} failed: {why}; it still runs: connect again to enter it"
+                    ));
+                }
+                Readiness::Running | Readiness::ScriptFailed(_) => None,
+                Readiness::ScriptRuns if entered == Some(status.generation) => None,
+                Readiness::ScriptRuns => {
+                    let waited = script_seen.get_or_insert_with(Instant::now).elapsed();
+                    match (waited < SCRIPT_PATIENCE, needs_script) {
+                        (true, _) => Some("is starting"),
+                        (false, true) => {
+                            Some("runs its startup script: another connection can enter it now")
+                        }
+                        (false, false) => None,
+                    }
+                }
+                Readiness::Starting(step) => Some(step),
+                Readiness::Failed(why) => {
+                    let failed = format!("{name} failed: {why}");
+                    let should_run = space.desired == DesiredState::Running;
+                    if has_waited || has_started || entered.is_some() || !should_run {
+                        return Err(failed);
+                    }
+                    self.request_start().await.map_err(|_| failed.clone())?;
+                    progress(format!("{failed}; starting it again"));
+                    before_request = Some(status);
+                    continue;
+                }
                 Readiness::Stopped => {
                     if !access::starts_on_connect(&self.app.replica, &space).await {
                         return Err(format!(
-                            "{name} is not running: start it with `knot space start {name}` or on its page",
-                            name = self.name
+                            "{name} is not running: start it with `knot space start {name}` or on its page"
                         ));
                     }
-                    progress(format!("{} is stopped: starting it", self.name));
-                    let requested =
-                        access::start::request(&self.app, &self.caller, self.space).await;
-                    requested.map_err(|problem| problem.detail)?;
+                    progress(format!("{name} is stopped: starting it"));
+                    self.request_start().await?;
                     before_request = Some(status);
                     continue;
                 }
             };
+            let Some(step) = step else {
+                let mut history = self.history.lock();
+                (history.entered, history.awaits_own_start) = (Some(status.generation), false);
+                return Ok(());
+            };
             if step != reported && !step.is_empty() {
-                progress(format!("{} {step}", self.name));
+                progress(format!("{name} {step}"));
                 reported = step;
             }
-            if started.elapsed() > START_TIMEOUT {
-                return Err(format!(
-                    "{} is still not running: its page shows the cause",
-                    self.name
-                ));
+            let script_limit = Duration::from_secs(status.startup_timeout.unwrap_or_default());
+            if started.elapsed() > START_TIMEOUT.saturating_add(script_limit) {
+                return Err(format!("{name} is still not running: its page shows the cause"));
             }
+            has_waited = true;
             let _ = timeout(POLL_INTERVAL, changes.next()).await;
             while changes.try_next().is_some() {}
         }
+    }
+
+    async fn request_start(&self) -> Result<(), String> {
+        let requested = access::start::request(&self.app, &self.caller, self.space).await;
+        requested.map_err(|problem| problem.detail)?;
+        let mut history = self.history.lock();
+        (history.awaits_own_start, history.has_started) = (true, true);
+        Ok(())
     }
 }
 
@@ -215,36 +276,6 @@ pub(super) fn space_not_found(login: &str) -> String {
         "there is no space `{name}` that you can use: connect with `ssh SPACE@…`; `knot space ls` \
          lists your spaces"
     )
-}
-
-/// Returns whether the space can be used now. `before_request` is its status when the caller last
-/// requested a start.
-fn readiness(
-    space: &Space,
-    status: &SpaceStatus,
-    before_request: Option<&SpaceStatus>,
-) -> Readiness {
-    // The home has not reacted to the request yet, so its status is that of an earlier start.
-    let is_stale = before_request.is_some_and(|before_request| {
-        before_request.since == status.since && before_request.state == status.state
-    });
-    let should_run = space.desired == DesiredState::Running;
-    match status.state {
-        ObservedState::Running if should_run && status.generation != Generation::default() => {
-            Readiness::Running
-        }
-        ObservedState::Provisioning if should_run => Readiness::Starting("is being prepared"),
-        ObservedState::Starting if should_run => Readiness::Starting("is starting"),
-        ObservedState::Stopping if should_run => Readiness::Starting("is still stopping"),
-        ObservedState::Failed if !is_stale => {
-            Readiness::Failed(status.cause.clone().unwrap_or_else(|| "see its page".to_owned()))
-        }
-        ObservedState::Deleting | ObservedState::Gone => {
-            Readiness::Failed("it was deleted".to_owned())
-        }
-        _ if should_run => Readiness::Starting(""),
-        _ => Readiness::Stopped,
-    }
 }
 
 /// State of one generation of a space.
@@ -265,7 +296,7 @@ fn run_status(space: Option<&Space>, status: &SpaceStatus, known: Option<Generat
     let ending = |message: &str| RunStatus::Ending(message.to_owned());
     let should_run = space.is_some_and(|space| space.desired == DesiredState::Running);
     let Some(known) = known else {
-        let runs = should_run && status.state == ObservedState::Running;
+        let runs = should_run && status.is_usable();
         return if runs { RunStatus::Running(status.generation) } else { RunStatus::NotStarted };
     };
     if space.is_none() {
@@ -278,7 +309,7 @@ fn run_status(space: Option<&Space>, status: &SpaceStatus, known: Option<Generat
         (ObservedState::Stopped, _) => ended("was stopped"),
         (ObservedState::Deleting | ObservedState::Gone, _) => ended("was deleted"),
         // Perhaps only the attempt to stop the space has failed.
-        (ObservedState::Failed, _) => {
+        (ObservedState::Failed, _) if !status.is_usable() => {
             ending(&format!("failed: {}", status.cause.as_deref().unwrap_or("see its page")))
         }
         (_, false) => ending("is being stopped"),
@@ -289,38 +320,7 @@ fn run_status(space: Option<&Space>, status: &SpaceStatus, known: Option<Generat
 
 #[cfg(test)]
 mod tests {
-    use knot_core::clock::Timestamp;
-
     use super::*;
-
-    fn describe(readiness: Readiness) -> String {
-        match readiness {
-            Readiness::Running => "runs".to_owned(),
-            Readiness::Starting(step) => format!("wait {step}"),
-            Readiness::Stopped => "stopped".to_owned(),
-            Readiness::Failed(why) => format!("failed {why}"),
-        }
-    }
-
-    #[test]
-    fn a_status_from_before_the_request_is_ignored() {
-        let mut space = Space::default();
-        let mut status = SpaceStatus { state: ObservedState::Stopped, ..SpaceStatus::default() };
-        assert_eq!(describe(readiness(&space, &status, None)), "stopped");
-        space.desired = DesiredState::Running;
-        assert_eq!(describe(readiness(&space, &status, None)), "wait ");
-        status.state = ObservedState::Failed;
-        status.cause = Some("no image".to_owned());
-        let asked = status.clone();
-        assert_eq!(describe(readiness(&space, &status, Some(&asked))), "wait ");
-        status.since = Timestamp(1);
-        assert_eq!(describe(readiness(&space, &status, Some(&asked))), "failed no image");
-        status.state = ObservedState::Running;
-        status.generation = Generation { term: 1, n: 1 };
-        assert_eq!(describe(readiness(&space, &status, None)), "runs");
-        space.desired = DesiredState::Stopped;
-        assert_eq!(describe(readiness(&space, &status, None)), "stopped");
-    }
 
     #[test]
     fn a_generation_ends_only_after_it_has_started() {

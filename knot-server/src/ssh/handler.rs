@@ -1,7 +1,10 @@
 //! Callbacks of the SSH library. They run in the connection's only loop, so they return at once and
 //! leave slow work to tasks.
 
-use std::{collections::HashMap, sync::Arc};
+use std::{
+    collections::HashMap,
+    sync::{Arc, atomic::Ordering::Relaxed},
+};
 
 use knot_api::ActivityEntry;
 use knot_core::{
@@ -204,7 +207,6 @@ impl russh::server::Handler for Handler {
             .into(),
             terminal: None,
             modes: Vec::new(),
-            agent: false,
         };
         self.requests.insert(id, request);
         reply.accept().await;
@@ -342,8 +344,9 @@ impl russh::server::Handler for Handler {
         _: &mut Session,
     ) -> Result<bool, russh::Error> {
         let allowed = self.login().is_some_and(|login| login.permissions.agent);
-        let request = self.requests.get_mut(&channel).filter(|_| allowed);
-        Ok(request.map(|request| request.agent = true).is_some())
+        let granted = allowed && self.requests.contains_key(&channel);
+        self.connection.forwards_agent.fetch_or(granted, Relaxed);
+        Ok(granted)
     }
 
     async fn x11_request(
@@ -368,12 +371,7 @@ impl russh::server::Handler for Handler {
         line: &[u8],
         session: &mut Session,
     ) -> Done {
-        match String::from_utf8(line.to_vec()) {
-            Ok(line) => {
-                self.start_session(channel, session, SessionKind::Command(Command::Line(line)))
-            }
-            Err(_) => session.channel_failure(channel),
-        }
+        self.start_session(channel, session, SessionKind::Command(Command::Line(as_text(line))))
     }
 
     async fn subsystem_request(
@@ -456,6 +454,18 @@ impl Handler {
     fn login(&self) -> Option<&Login> {
         self.connection.login.get()
     }
+}
+
+/// Returns a command line as text. One that is not UTF-8, for example because of a file's name,
+/// becomes a command for POSIX shells that runs the same bytes.
+fn as_text(line: &[u8]) -> String {
+    String::from_utf8(line.to_vec()).unwrap_or_else(|_| {
+        let escaped = line.iter().map(|byte| match char::from(*byte) {
+            plain if plain.is_ascii_alphanumeric() => plain.to_string(),
+            _ => format!("\\{byte:03o}"),
+        });
+        format!("eval \"$(printf '{}')\"", escaped.collect::<String>())
+    })
 }
 
 fn size(columns: u32, rows: u32) -> TerminalSize {

@@ -17,12 +17,12 @@ use tokio::{
     sync::{OwnedSemaphorePermit, oneshot},
     time::timeout,
 };
-use tokio_util::sync::{CancellationToken, DropGuard};
+use tokio_util::sync::CancellationToken;
 use uuid::Uuid;
 
 use super::{
     connection::{Connection, Listening},
-    connector::{ProgressFn, SpaceConnector},
+    connector::SpaceConnector,
     forward::{CONNECT_TIMEOUT, pump},
     run_until,
     session::ChannelWriter,
@@ -32,22 +32,30 @@ use crate::access::{AgentReader, AgentWriter, ReachError, agent_stream};
 /// How long to block a client's connection for the reply to a request to listen.
 const REPLY_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// A listener in the space. It closes when this is dropped.
-pub(super) struct Listener {
-    _ended: DropGuard,
+/// The socket in the space that leads to the client's SSH agent.
+pub(super) struct AgentSocket {
+    path: String,
+    /// Cancelled when the socket is gone, because the connection has ended or its route has broken.
+    ended: CancellationToken,
 }
 
-/// Listens in the space for connections to the client's SSH agent. Returns the path of the socket,
-/// for programs in the space.
+/// Returns the path of the socket that leads to the client's SSH agent, if the client has offered
+/// that. The first session of a connection creates the socket.
 pub(super) async fn agent(
     connection: &Connection,
     connector: &SpaceConnector,
     handle: &Handle,
-    progress: ProgressFn<'_>,
-) -> Result<(String, Listener), String> {
+) -> Result<Option<String>, String> {
+    if !connection.forwards_agent.load(Relaxed) {
+        return Ok(None);
+    }
+    let mut socket = connection.agent_socket.lock().await;
+    if let Some(open) = socket.as_ref().filter(|socket| !socket.ended.is_cancelled()) {
+        return Ok(Some(open.path.clone()));
+    }
     let listener = Uuid::new_v4();
-    let at = Target::Unix(String::new());
-    let opened = connector.ready(&Open::Listen { listener, at }, progress).await;
+    let open = Open::Listen { listener, at: Target::Unix(String::new()), user: None };
+    let opened = connector.ready(&open, &|_| {}).await;
     let (reader, writer, bound) = opened.map_err(|error| error.to_string())?;
     let Some(Target::Unix(path)) = bound else {
         return Err("the agent did not return the path of its socket".to_owned());
@@ -64,9 +72,11 @@ pub(super) async fn agent(
         if let Some(connection) = connection_ref.upgrade() {
             run_until(&task_ended, acceptor.accept_loop(&connection, reader)).await;
         }
+        task_ended.cancel();
         drop(writer);
     });
-    Ok((path, Listener { _ended: ended.drop_guard() }))
+    *socket = Some(AgentSocket { path: path.clone(), ended });
+    Ok(Some(path))
 }
 
 /// Listens in the space for the client. Returns the port (0 for a Unix socket), or `None` if the
@@ -167,7 +177,7 @@ impl RemoteForward {
     async fn run(mut self, connection: Arc<Connection>, reply: oneshot::Sender<Option<u32>>) {
         let ended = self.ended.clone();
         let listener = Uuid::new_v4();
-        let open = Open::Listen { listener, at: self.target.clone() };
+        let open = self.request(listener);
         let pending = PendingListener::new(&connection.pending_listeners);
         let opened = async {
             match self.connector.ready(&open, &|_| {}).await {
@@ -199,6 +209,10 @@ impl RemoteForward {
             return;
         }
         run_until(&ended, self.accept_loop(&connection, listener, opened)).await;
+    }
+
+    fn request(&self, listener: Uuid) -> Open {
+        Open::Listen { listener, at: self.target.clone(), user: Some(self.connector.user()) }
     }
 
     /// Records the address that the space listens on. Returns the port, or 0 for a Unix socket.
@@ -242,7 +256,7 @@ impl RemoteForward {
                 .await;
             drop(writer);
             listener = Uuid::new_v4();
-            let open = Open::Listen { listener, at: self.target.clone() };
+            let open = self.request(listener);
             opened = match self.connector.reopen(&open).await {
                 Ok(opened) => opened,
                 Err(error) => {

@@ -19,7 +19,9 @@ use tokio::{
 
 use super::{
     connection::{ChannelState, Connection, Login},
-    forward, listen, run_until,
+    forward, listen,
+    readiness::Entry,
+    run_until,
 };
 use crate::access::{AgentReader, AgentWriter};
 
@@ -36,8 +38,6 @@ pub(super) struct SessionRequest {
     pub(super) environment: BTreeMap<String, String>,
     pub(super) terminal: Option<TerminalSize>,
     pub(super) modes: Vec<(u8, u32)>,
-    /// Whether to forward the client's SSH agent.
-    pub(super) agent: bool,
 }
 
 /// What to run on a channel.
@@ -155,8 +155,8 @@ pub(super) async fn run(
 ) {
     let Some(login) = connection.login.get() else { return };
     let terminal = request.terminal.is_some();
-    let SessionRequest { channel: out, environment, terminal: size, modes, agent } = request;
-    let request = CommandRequest { environment, size, modes, agent };
+    let SessionRequest { channel: out, environment, terminal: size, modes } = request;
+    let request = CommandRequest { environment, size, modes };
     let ended = run_until(&state.closed, async {
         let mut notices = NoticeFeed { notices: connection.notice.subscribe(), printed: false };
         let end = tokio::select! {
@@ -191,7 +191,6 @@ struct CommandRequest {
     environment: BTreeMap<String, String>,
     size: Option<TerminalSize>,
     modes: Vec<(u8, u32)>,
-    agent: bool,
 }
 
 async fn execute(
@@ -218,6 +217,10 @@ async fn execute(
         std::future::pending().await
     };
     let running = async {
+        let entry = if terminal { Entry::Interactive } else { Entry::Program };
+        if let Err(why) = connector.ensure_running(entry, &print).await {
+            return End::Lost(why);
+        }
         match kind {
             SessionKind::Files => match connector.ready(&Open::Sftp, &print).await {
                 Ok((reader, writer, _)) => {
@@ -228,30 +231,24 @@ async fn execute(
             },
             SessionKind::Command(command) => {
                 let mut environment = request.environment;
-                let mut agent_listener = None;
-                if request.agent {
-                    match listen::agent(connection, connector, &out.handle, &print).await {
-                        Ok((path, listener)) => {
-                            environment.insert("SSH_AUTH_SOCK".to_owned(), path);
-                            agent_listener = Some(listener);
-                        }
-                        Err(error) => print(format!("cannot forward your SSH agent: {error}")),
+                match listen::agent(connection, connector, &out.handle).await {
+                    Ok(socket) => {
+                        environment.extend(socket.map(|at| ("SSH_AUTH_SOCK".to_owned(), at)))
                     }
+                    Err(error) => print(format!("cannot forward your SSH agent: {error}")),
                 }
                 let run = CommandSpec {
                     command,
                     environment,
-                    directory: None,
                     // The terminal may have been resized while the space was starting.
                     terminal: request.size.map(|size| state.size.borrow().unwrap_or(size)),
                     modes: request.modes,
+                    ..CommandSpec::default()
                 };
-                let end = match connector.stream(&Open::Exec(run), &print).await {
+                match connector.stream(&Open::Exec(run), &print).await {
                     Ok((reader, writer)) => run_command(state, out, reader, writer).await,
                     Err(why) => End::Lost(why),
-                };
-                drop(agent_listener);
-                end
+                }
             }
         }
     };
@@ -294,7 +291,7 @@ async fn run_command(
 
 fn connection_lost(why: &str) -> End {
     End::Broken(format!(
-        "lost the connection to the space's agent ({why}): the command may have ended too"
+        "lost the connection to the space's agent ({why}): the command may still be running"
     ))
 }
 

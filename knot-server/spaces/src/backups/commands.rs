@@ -3,10 +3,14 @@
 use std::time::Duration;
 
 use knot_core::{
-    agent::{Command, CommandSpec, Exit, FromAgent, Open},
+    agent::{Command, CommandSpec, Exit, FromAgent, Open, ToAgent},
     wire::{MAX_AGENT_FRAME, read_frame, write_frame},
 };
-use tokio::time::{sleep, timeout};
+use rustix::process::Signal;
+use tokio::{
+    io::{AsyncRead, copy, sink},
+    time::{sleep, timeout},
+};
 
 use super::{due::Facts, record};
 use crate::{context::Context, failure::Failure};
@@ -18,6 +22,13 @@ const AGENT_TIMEOUT: Duration = Duration::from_secs(30);
 const AGENT_POLL_INTERVAL: Duration = Duration::from_millis(200);
 /// How much of the end of a command's stderr a problem quotes, in bytes.
 const MAX_QUOTED_LEN: usize = 200;
+
+/// How a command has ended.
+enum Outcome {
+    Exit(Exit),
+    NotStarted,
+    TimedOut,
+}
 
 /// Runs the first command, and returns its problem if it failed. From now on, the second one is due.
 pub(super) async fn before(context: &Context, facts: &Facts) -> Result<Option<String>, Failure> {
@@ -55,39 +66,57 @@ async fn run(
         return Ok(None);
     }
     let mut stderr = Vec::new();
-    let how = match timeout(COMMAND_TIMEOUT, execute(context, facts, line, &mut stderr)).await {
-        Ok(Ok(Some(Exit::Code(0)))) => return Ok(None),
-        Ok(Ok(Some(Exit::Code(status)))) => format!("exited with status {status}"),
-        Ok(Ok(Some(Exit::Signal(signal)))) => format!("was killed by signal {signal}"),
-        Ok(Ok(None)) => "could not be started".to_owned(),
-        Ok(Err(Failure(why))) => {
+    let how = match execute(context, facts, line, &mut stderr).await {
+        Ok(Outcome::Exit(Exit::Code(0))) => return Ok(None),
+        Ok(Outcome::Exit(Exit::Code(status))) => format!("exited with status {status}"),
+        Ok(Outcome::Exit(Exit::Signal(signal))) => format!("was killed by signal {signal}"),
+        Ok(Outcome::NotStarted) => "could not be started".to_owned(),
+        Err(Failure(why)) => {
             return Err(Failure(format!(
                 "the command `{name}` was interrupted: {why:.MAX_QUOTED_LEN$}"
             )));
         }
-        Err(_) => format!("did not end within {} min", COMMAND_TIMEOUT.as_secs() / 60),
+        Ok(Outcome::TimedOut) => {
+            format!("did not end within {} min", COMMAND_TIMEOUT.as_secs() / 60)
+        }
     };
     let stderr = String::from_utf8_lossy(&stderr).replace(char::is_control, " ");
     let problem = format!("the command `{name}` {how}: {stderr}");
     Ok(Some(problem.trim_end_matches([':', ' ']).to_owned()))
 }
 
-/// Returns the exit status of a command line, or `None` if it could not be started.
+/// Runs a command line, and keeps the end of its stderr.
 async fn execute(
     context: &Context,
     facts: &Facts,
     line: &str,
     stderr: &mut Vec<u8>,
-) -> Result<Option<Exit>, Failure> {
+) -> Result<Outcome, Failure> {
     let (mut send, mut receive) = context.net.agents().open(facts.id.uuid()).await?;
-    let spec = CommandSpec { command: Command::Line(line.to_owned()), ..CommandSpec::default() };
+    let command = Command::Line(line.to_owned());
+    let spec = CommandSpec { command, unattended: true, ..CommandSpec::default() };
     write_frame(&mut send, &Open::Exec(spec), MAX_AGENT_FRAME).await?;
-    send.finish()?;
+    write_frame(&mut send, &ToAgent::StdinEof, MAX_AGENT_FRAME).await?;
+    let Ok(exit) = timeout(COMMAND_TIMEOUT, read_exit(&mut receive, stderr)).await else {
+        // The end of the stream would leave the command running.
+        let kill = ToAgent::Signal(Signal::KILL.as_raw());
+        write_frame(&mut send, &kill, MAX_AGENT_FRAME).await?;
+        drop(timeout(AGENT_TIMEOUT, copy(&mut receive, &mut sink())).await);
+        return Ok(Outcome::TimedOut);
+    };
+    Ok(exit?.map_or(Outcome::NotStarted, Outcome::Exit))
+}
+
+/// Returns the exit status of a command, or `None` if it could not be started.
+async fn read_exit(
+    receive: &mut (impl AsyncRead + Unpin),
+    stderr: &mut Vec<u8>,
+) -> Result<Option<Exit>, Failure> {
     let mut quote = |bytes: &[u8]| {
         stderr.extend(bytes);
         stderr.drain(..stderr.len().saturating_sub(MAX_QUOTED_LEN));
     };
-    while let Some(frame) = read_frame(&mut receive, MAX_AGENT_FRAME).await? {
+    while let Some(frame) = read_frame(receive, MAX_AGENT_FRAME).await? {
         match frame {
             FromAgent::Stdout(_) => {}
             FromAgent::Stderr(bytes) => quote(&bytes),

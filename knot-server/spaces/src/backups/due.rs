@@ -61,7 +61,7 @@ impl Facts {
 
     /// Returns the next job and its time.
     pub(super) fn next(&self, now: Timestamp) -> Option<(Timestamp, Job)> {
-        let is_running = self.status.state == ObservedState::Running;
+        let is_running = self.status.is_usable();
         if self.is_settled() && is_running && self.record.after_due {
             return Some((AT_ONCE, Job::RunAfter));
         }
@@ -80,7 +80,7 @@ impl Facts {
         let current = match status.state {
             ObservedState::Gone => return None,
             _ if !self.is_settled() || !self.has_current_files() => None,
-            ObservedState::Running => {
+            _ if status.is_usable() => {
                 let next = after(record.checked, interval);
                 Some((
                     next.max(after(status.since, WARM_UP.min(interval))),
@@ -103,7 +103,7 @@ impl Facts {
         let Template { backup_interval, backup_before, backup_after, .. } = &self.template;
         let has_own_plan =
             backup_interval.is_some() || !backup_before.is_empty() || !backup_after.is_empty();
-        !has_own_plan && self.is_settled() && self.status.state == ObservedState::Running
+        !has_own_plan && self.is_settled() && self.status.is_usable()
     }
 
     /// Returns whether this is the home, and nothing is about to start, stop or move the space.
@@ -114,7 +114,7 @@ impl Facts {
             && match status.state {
                 state if self.is_deleted => state == ObservedState::Deleting,
                 _ if space.moving_to().is_some() => false,
-                ObservedState::Running => should_run && self.has_current_files(),
+                _ if status.is_usable() => should_run && self.has_current_files(),
                 ObservedState::Created | ObservedState::Stopped => !should_run,
                 ObservedState::Failed => status.retry.is_none(),
                 _ => false,

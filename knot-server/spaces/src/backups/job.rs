@@ -5,10 +5,7 @@ use std::time::Duration;
 use knot_backups::volumes::{Draft, Writer, retention::add};
 use knot_core::{
     clock::Timestamp,
-    model::{
-        BackupFailure, BackupProgress, BackupReason, ObservedState, Placement, Snapshot,
-        SpaceBackups,
-    },
+    model::{BackupFailure, BackupProgress, BackupReason, Placement, Snapshot, SpaceBackups},
 };
 use parking_lot::Mutex;
 use tokio::time::{sleep, timeout};
@@ -128,7 +125,7 @@ impl Backup<'_> {
 
     /// Returns whether programs are using the files.
     fn is_live(&self) -> bool {
-        self.facts.status.state == ObservedState::Running && self.reason != BackupReason::Archived
+        self.facts.status.is_usable() && self.reason != BackupReason::Archived
     }
 
     /// Returns whether the space was started or stopped during the backup. Another one follows then.

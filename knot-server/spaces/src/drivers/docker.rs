@@ -198,11 +198,16 @@ impl Driver for Docker {
         instance: &'a Instance,
         grace: Duration,
     ) -> BoxFuture<'a, Result<Stopped, StopError>> {
-        Box::pin(async move {
-            let stopped = self.bring_down(instance, grace.min(MAX_GRACE)).await?;
-            self.remove_unused_for(self.keep).await;
-            Ok(stopped)
-        })
+        Box::pin(async move { Ok(self.bring_down(instance, grace, 0).await?.0) })
+    }
+
+    fn stop_and_read<'a>(
+        &'a self,
+        instance: &'a Instance,
+        grace: Duration,
+        bytes: usize,
+    ) -> BoxFuture<'a, Result<Vec<u8>, StopError>> {
+        Box::pin(async move { Ok(self.bring_down(instance, grace, bytes).await?.1) })
     }
 
     fn list(&self) -> BoxFuture<'_, Result<Vec<Instance>, Error>> {

@@ -116,7 +116,13 @@ impl Local {
             .unwrap_or_else(|failure| Err(Platform::Local.unknown(action, failure).into()))
     }
 
-    async fn bring_down(&self, instance: &Instance, grace: Duration) -> Result<Stopped, StopError> {
+    /// Stops and removes an instance. Also returns the last `bytes` of its output.
+    async fn bring_down(
+        &self,
+        instance: &Instance,
+        grace: Duration,
+        bytes: usize,
+    ) -> Result<(Stopped, Vec<u8>), StopError> {
         let expected = instance.labels.clone();
         let guard = self.inner.locks.lock(expected.space).await;
         let directory = self.inner.space(expected.space);
@@ -127,7 +133,7 @@ impl Local {
                 inner.refresh(&target).map_err(|error| StopError::from(failed(action)(error)))
             })
             .await?;
-        let Some(found) = found else { return Ok(Stopped::Gone) };
+        let Some(found) = found else { return Ok((Stopped::Gone, Vec::new())) };
         instance.expect(Some(&found.labels))?;
         let traits = Traits { mark: &mark(&expected), user: found.user };
         let survivors = process::end(found.process.as_ref(), &traits, grace, KILL_TIMEOUT)
@@ -145,10 +151,11 @@ impl Local {
         self.inner.reaper.remove(&expected);
         self.blocking("remove the state of the space", move |_| {
             let _guard = guard;
-            directory.clear().map_err(failed("remove the state of the space"))
+            let output = log::last(&directory.log(), bytes.min(MAX_LOG)).unwrap_or_default();
+            directory.clear().map_err(failed("remove the state of the space"))?;
+            Ok((stopped, output))
         })
-        .await?;
-        Ok(stopped)
+        .await
     }
 
     async fn find(&self) -> Result<Vec<Instance>, Error> {
@@ -304,7 +311,16 @@ impl Driver for Local {
         instance: &'a Instance,
         grace: Duration,
     ) -> BoxFuture<'a, Result<Stopped, StopError>> {
-        Box::pin(self.bring_down(instance, grace))
+        Box::pin(async move { Ok(self.bring_down(instance, grace, 0).await?.0) })
+    }
+
+    fn stop_and_read<'a>(
+        &'a self,
+        instance: &'a Instance,
+        grace: Duration,
+        bytes: usize,
+    ) -> BoxFuture<'a, Result<Vec<u8>, StopError>> {
+        Box::pin(async move { Ok(self.bring_down(instance, grace, bytes).await?.1) })
     }
 
     fn list(&self) -> BoxFuture<'_, Result<Vec<Instance>, Error>> {

@@ -99,10 +99,18 @@ impl Nomad {
         }
     }
 
-    async fn read_log(&self, instance: &Instance, bytes: usize) -> EngineResult<Vec<u8>> {
+    /// Reads the output of an instance. Nomad also keeps that of one that was stopped, which this
+    /// returns with `or_stopped`.
+    async fn read_log(
+        &self,
+        instance: &Instance,
+        bytes: usize,
+        or_stopped: bool,
+    ) -> EngineResult<Vec<u8>> {
         let bytes = bytes.min(MAX_LOG);
         let Some(found) = self.find(instance.labels.space).await? else { return Ok(Vec::new()) };
-        let is_current = found.meta.labels == instance.labels && found.instance().is_some();
+        let is_current =
+            found.meta.labels == instance.labels && (or_stopped || found.instance().is_some());
         let Some(allocation) = found.allocation.as_ref().filter(|_| is_current) else {
             return Ok(Vec::new());
         };
@@ -223,13 +231,25 @@ impl Driver for Nomad {
         })
     }
 
+    fn stop_and_read<'a>(
+        &'a self,
+        instance: &'a Instance,
+        grace: Duration,
+        bytes: usize,
+    ) -> BoxFuture<'a, Result<Vec<u8>, StopError>> {
+        Box::pin(async move {
+            self.stop(instance, grace).await?;
+            Ok(self.read_log(instance, bytes, true).await.unwrap_or_default())
+        })
+    }
+
     fn logs<'a>(
         &'a self,
         instance: &'a Instance,
         bytes: usize,
     ) -> BoxFuture<'a, Result<Vec<u8>, Error>> {
         Box::pin(async move {
-            let read = self.read_log(instance, bytes).await;
+            let read = self.read_log(instance, bytes, false).await;
             read.map_err(|failure| failure.into_error("read a task's output"))
         })
     }

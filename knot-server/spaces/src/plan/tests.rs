@@ -43,6 +43,7 @@ struct Case {
     waits_for: Vec<String>,
     engine_unresponsive: bool,
     begun_here: bool,
+    seen_running: bool,
     watched_since: i64,
     freshness: Freshness,
     archived: bool,
@@ -63,6 +64,7 @@ impl Default for Case {
             restarts: 0,
             waits_for: Vec::new(),
             engine_unresponsive: false,
+            seen_running: true,
             begun_here: true,
             watched_since: 0,
             freshness: Freshness::Current,
@@ -89,6 +91,7 @@ fn check(case: Case, expected: Step) {
         waiting_since: Timestamp(0),
         engine_unresponsive: case.engine_unresponsive,
         begun_here: case.begun_here,
+        seen_running: case.seen_running,
         freshness: case.freshness,
         archived: case.archived,
         target: &case.target,
@@ -546,5 +549,50 @@ fn an_instance_of_an_earlier_home_on_a_shared_engine_is_stopped() {
     for desired in [DesiredState::Stopped, DesiredState::Running] {
         check(moved(desired, ObservedState::Created), Step::SetState(ObservedState::Stopping));
         check(moved(desired, ObservedState::Stopping), Step::Stop(left.clone()));
+    }
+}
+
+#[test]
+fn an_end_from_outside_is_not_a_crash() {
+    let exited = |status| Some(State::Ended(Ended { status, ..Ended::default() }));
+    let (stopped, lost) = (Step::Revive(Interruption::Stopped), Step::Revive(Interruption::Lost));
+    let crash = |how: &str| Step::Fail(Cause::Ended(format!("exited with {how}")));
+    for (driver, state, seen_running, expected) in [
+        ("docker", exited(Some(0)), true, stopped),
+        ("docker", exited(Some(255)), true, lost.clone()),
+        ("docker", exited(Some(137)), false, lost.clone()),
+        ("docker", exited(Some(137)), true, crash("status 137")),
+        ("docker", exited(Some(1)), false, crash("status 1")),
+        ("docker", None, false, lost.clone()),
+        ("docker", None, true, Step::Fail(Cause::Vanished)),
+        ("podman", Some(State::Created), false, lost.clone()),
+        ("local", exited(None), false, lost),
+        // The machine that Nomad has lost may still run the space.
+        ("nomad", exited(None), false, crash("unknown status")),
+        ("nomad", None, false, Step::Fail(Cause::Vanished)),
+    ] {
+        for (state_of_space, left_running) in
+            [(ObservedState::Running, false), (ObservedState::Failed, true)]
+        {
+            let driver = driver.to_owned();
+            let status = SpaceStatus { driver, left_running, ..status(state_of_space, 1) };
+            let instances = state.iter().map(|state| instance(1, state.clone())).collect();
+            check(Case { status, instances, seen_running, ..Case::default() }, expected.clone());
+        }
+    }
+}
+
+#[test]
+fn a_space_whose_script_has_failed_runs_until_it_is_stopped_or_restarted() {
+    let case = |space| Case {
+        space: Some(space),
+        status: SpaceStatus { left_running: true, ..status(ObservedState::Failed, 1) },
+        instances: vec![instance(1, State::Running)],
+        ..Case::default()
+    };
+    check(case(space(DesiredState::Running)), Step::Idle);
+    let restarted = Space { restart: generation(1), ..space(DesiredState::Running) };
+    for space in [space(DesiredState::Stopped), restarted] {
+        check(case(space), Step::SetState(ObservedState::Stopping));
     }
 }

@@ -81,6 +81,8 @@ pub(super) struct Observation<S = Doc<Space>, T = Doc<Template>> {
 pub(super) struct Memory {
     /// The generation that this process began.
     pub(super) begun: Option<Generation>,
+    /// The generation that this process has seen run, if its engine has responded ever since.
+    pub(super) seen_running: Option<Generation>,
     /// When the space began to wait for an engine or for its dependencies.
     pub(super) waiting_since: Option<Timestamp>,
     /// When this worker began to watch the space.
@@ -212,6 +214,7 @@ impl<S: Deref<Target = Space>, T: Deref<Target = Template>> Observation<S, T> {
             waiting_since: memory.waiting_since.unwrap_or(*now),
             engine_unresponsive: self.instances.is_none(),
             begun_here: memory.begun == Some(status.generation),
+            seen_running: memory.seen_running == Some(status.generation),
             freshness: self.freshness,
             archived: memory.archived == space.map(|space| space.volumes_reset_at),
             target: &self.target,

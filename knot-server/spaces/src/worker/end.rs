@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use knot_core::{
-    agent::SHUTDOWN_LIMIT,
+    agent::stop_limit,
     clock::Timestamp,
     model::{Notice, NoticeKind, ObservedState, Space, SpaceStatus},
     replica::{Doc, EditError},
@@ -25,8 +25,8 @@ use crate::{
 const MAX_QUOTED_LEN: usize = 600;
 /// How much of a container's output is stored when it stops, in bytes.
 const MAX_STORED_OUTPUT: usize = 256 << 10;
-/// How long an engine may take to stop an instance, in addition to the grace period, or to return
-/// its output.
+/// How long an engine may take to stop an instance and to return its output, in addition to the time
+/// that the agent has.
 const ENGINE_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The outcome of stopping an instance.
@@ -38,7 +38,7 @@ pub(crate) struct StopOutcome {
 }
 
 impl Worker {
-    /// Stops and removes an instance, and stores its output.
+    /// Stops and removes an instance, and stores its output, including that of the stop.
     pub(crate) async fn stop_instance(
         &self,
         instance: &Instance,
@@ -51,9 +51,13 @@ impl Worker {
         else {
             return StopOutcome { last_line: None, result: Ok(()) };
         };
-        let last_line = self.store_output(&**driver, instance).await;
-        let result = self.stop_with_driver(&**driver, instance, status).await;
-        StopOutcome { last_line, result }
+        let output = match self.stop_with_driver(&**driver, instance, status).await {
+            Ok(output) => output,
+            Err(failure) => return StopOutcome { last_line: None, result: Err(failure) },
+        };
+        let last_line = self.store_output(instance, &output);
+        self.context.engines.set_instance(driver.platform(), instance, false);
+        StopOutcome { last_line, result: Ok(()) }
     }
 
     async fn stop_with_driver(
@@ -61,33 +65,23 @@ impl Worker {
         driver: &dyn Driver,
         instance: &Instance,
         status: &SpaceStatus,
-    ) -> Result<(), Failure> {
-        let mut grace = self.context.options.stop_grace;
-        if status.has_shutdown {
-            grace = grace.saturating_add(SHUTDOWN_LIMIT);
-        }
+    ) -> Result<Vec<u8>, Failure> {
+        let grace = stop_limit(self.context.options.stop_grace, status.has_shutdown);
         let limit = grace.saturating_add(ENGINE_TIMEOUT);
-        match timeout(limit, driver.stop(instance, grace)).await {
-            Ok(stopped) => stopped.map(drop)?,
-            Err(_) => {
-                let seconds = limit.as_secs();
-                return Err(Failure(format!("no result from the engine within {seconds} s")));
-            }
-        }
-        self.context.engines.set_instance(driver.platform(), instance, false);
-        Ok(())
+        let stopped =
+            timeout(limit, driver.stop_and_read(instance, grace, MAX_STORED_OUTPUT)).await;
+        let late = |_| Failure(format!("no result from the engine within {} s", limit.as_secs()));
+        Ok(stopped.map_err(late)??)
     }
 
     /// Stores the output of a container, and returns its last line.
-    async fn store_output(&self, driver: &dyn Driver, instance: &Instance) -> Option<String> {
-        let output =
-            timeout(ENGINE_TIMEOUT, driver.logs(instance, MAX_STORED_OUTPUT)).await.ok()?.ok()?;
+    fn store_output(&self, instance: &Instance, output: &[u8]) -> Option<String> {
         let log = self.context.logs.replace(
             self.space.uuid(),
             instance.labels.generation,
             Kind::Container,
         );
-        log.write(&output);
+        log.write(output);
         let last = output.get(output.len().saturating_sub(MAX_QUOTED_LEN)..).unwrap_or_default();
         let last = String::from_utf8_lossy(last);
         let line = last.lines().rev().find(|line| !line.trim().is_empty())?;
@@ -118,13 +112,19 @@ impl Worker {
         let max_restarts = template.and_then(|template| template.health_restarts).unwrap_or(0);
         let (retry, retry_message) =
             restart::next_retry(&cause, &status, max_restarts, Timestamp::now());
+        let restart_reason = match retry {
+            Some(_) if cause.is_crash() => Some(reason.clone()),
+            _ => status.restart_reason.clone(),
+        };
         reason.push_str(&retry_message);
         tracing::warn!(space = %self.space, reason, "space failed");
+        let left_running = cause.leaves_running();
         let generation = match cause {
             Cause::WaitedFor(generation, _) => generation,
             _ => status.generation,
         };
-        let status = SpaceStatus { generation, retry, notice: None, ..status };
+        let status =
+            SpaceStatus { generation, retry, restart_reason, left_running, notice: None, ..status };
         self.write(SpaceStatus { state: ObservedState::Failed, cause: Some(reason), ..status })
             .await
     }

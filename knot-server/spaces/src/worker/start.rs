@@ -1,6 +1,6 @@
 //! Starts a generation of a space.
 
-use std::{sync::Arc, time::Duration};
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use knot_core::{
     agent::{Launch, ServerAddress},
@@ -25,6 +25,7 @@ use crate::{
     host_policy,
     logs::Kind,
     plan::copying_move,
+    port_variables,
     resolved_template::{ResolvedTemplate, resolve},
     transfer, volumes,
 };
@@ -48,19 +49,35 @@ impl Worker {
         if !self.should_run(space) {
             return Ok(());
         }
+        let before = self.status();
+        let is_retry =
+            before.state == ObservedState::Failed || before.state == ObservedState::Stopping;
+        let is_retry = is_retry && before.retry.is_some() && space.restart < before.generation;
+        if is_retry {
+            self.turn = tokio::select! {
+                turn = self.wait_for_turn() => turn,
+                // A user who asks for the start does not queue.
+                () = self.wait_while(|| {
+                    let now = self.context.replica.get(self.space);
+                    self.should_run(space) && now.is_some_and(|now| now.restart == space.restart)
+                }) => return Ok(()),
+            };
+            if !self.should_run(space) {
+                return Ok(());
+            }
+        }
         let template = tokio::select! {
             template = self.template(space) => template,
             () = self.cancelled(space) => return Ok(()),
         };
         let before = self.status();
-        let is_retry =
-            before.state == ObservedState::Failed || before.state == ObservedState::Stopping;
-        let is_retry = is_retry && before.retry.is_some() && space.restart < before.generation;
         let status = SpaceStatus {
             state: ObservedState::Provisioning,
             generation,
             started: Timestamp::now(),
             restarts: if is_retry { before.restarts.saturating_add(1) } else { 0 },
+            restart_reason: before.restart_reason.filter(|_| is_retry),
+            startup_timeout: template.as_ref().ok().and_then(|template| template.startup_timeout),
             schedule: before.schedule,
             disk: before.disk,
             notice: before.notice.filter(is_outcome),
@@ -100,8 +117,12 @@ impl Worker {
             Err(Failure(why)) => {
                 tracing::warn!(space = %self.space, %generation, why, "start failed");
                 self.context.logs.open(self.space.uuid(), generation, Kind::Provision).line(&why);
+                // An engine that is restarting must not leave the space failed. The plan waits for it.
+                let on = platform(&status.driver);
+                let is_engine_down = !self.context.engines.responds(on);
+                let retry = (is_retry && is_engine_down).then(Timestamp::now);
                 let failed =
-                    SpaceStatus { state: ObservedState::Failed, cause: Some(why), ..status };
+                    SpaceStatus { state: ObservedState::Failed, cause: Some(why), retry, ..status };
                 self.write(failed).await
             }
         }
@@ -220,6 +241,8 @@ impl Worker {
             startup_script: template.startup_script.clone(),
             shutdown_script: template.shutdown_script.clone(),
             health_command: template.health_command.clone(),
+            startup_timeout: template.startup_timeout,
+            stop_grace: Some(self.context.options.stop_grace.as_secs()),
         };
         let spec = InstanceSpec {
             launch,
@@ -228,7 +251,7 @@ impl Worker {
             pull: template.pull,
             entrypoint: template.entrypoint,
             command: template.command.clone(),
-            environment: template.environment.clone(),
+            environment: self.environment(space, template),
             network: Some(template.network.clone()).filter(|network| !network.is_empty()),
             allow_sudo: template.allow_sudo,
             memory: template.memory,
@@ -264,6 +287,18 @@ impl Worker {
         Ok((driver.platform(), self.launch(&**driver, &spec, &progress).await?))
     }
 
+    /// Returns the template's environment, with the addresses of the space's ports.
+    fn environment(&self, space: &Space, template: &Template) -> BTreeMap<String, String> {
+        let mut environment = template.environment.clone();
+        let owner = self.context.replica.get(space.owner());
+        if let (Some(urls), Some(owner)) = (&self.context.engines.port_urls, owner) {
+            let (name, owner) = (&space.name, &owner.name);
+            environment
+                .extend(port_variables::variables(&**urls, self.space, name, owner, template));
+        }
+        environment
+    }
+
     /// Starts a generation. If another server of the cluster runs an earlier term of the space on
     /// the same engine, this stops that instance first: this server holds the document that ended
     /// the term.
@@ -283,7 +318,7 @@ impl Worker {
                         earlier = %earlier.labels,
                         "stopping an earlier term"
                     );
-                    let ended = driver.stop(&earlier, self.context.options.stop_grace).await;
+                    let ended = driver.stop(&earlier, spec.launch.stop_limit()).await;
                     // The error of the start names the instance that is in the way.
                     if ended.is_err() {
                         return Err(StartError::Elsewhere(earlier));

@@ -57,7 +57,10 @@ fn running(app: &App, caller: &Caller) -> Vec<RunningSpace> {
     let mut running: Vec<_> = spaces
         .iter()
         .map(|space| views.show(space))
-        .filter(|space| effective_state(space) == types::Observed::Running && has_terminal(space))
+        .filter(|space| {
+            (space.enterable || effective_state(space) == types::Observed::Running)
+                && has_terminal(space)
+        })
         .map(|types::Space { id, name, template, template_icon, .. }| RunningSpace {
             id,
             name,

@@ -92,6 +92,7 @@ pub(super) fn show(context: SpaceContext<'_>) -> Space {
                 .clone()
                 .or(context.progress)
                 .or_else(|| status.notice.as_ref().map(|notice| notice.message.clone()));
+            let message = with_remarks(message, status);
             (observed(status.state), Some(status.since), message)
         }
     };
@@ -102,6 +103,12 @@ pub(super) fn show(context: SpaceContext<'_>) -> Space {
     let stale_data = server.filter(|_| exclusive).and_then(|server| stale_data(server, id, &home));
     let cause = stale_data.or(cause);
     let started = status.filter(|status| status.generation > Generation::default());
+    let enterable = match observed {
+        Observed::Running => true,
+        Observed::Failed => status.is_some_and(SpaceStatus::is_usable),
+        Observed::Starting | Observed::Unreachable => context.route.is_some(),
+        _ => false,
+    };
     Space {
         id: id.to_string(),
         name: name.to_owned(),
@@ -119,6 +126,7 @@ pub(super) fn show(context: SpaceContext<'_>) -> Space {
             model::DesiredState::Running => Desired::Running,
         },
         observed,
+        enterable,
         cause,
         since: since.map(|since| since.to_string()),
         health: started.and_then(|status| status.health.as_ref()).map(|health| Health {
@@ -156,6 +164,20 @@ pub(super) fn show(context: SpaceContext<'_>) -> Space {
     }
 }
 
+/// Adds to the message about a space why it was restarted, and what became of its command.
+fn with_remarks(message: Option<String>, status: &SpaceStatus) -> Option<String> {
+    use model::ObservedState::{Provisioning, Running, Starting, Stopping};
+    let restart = status.restart_reason.as_ref().and_then(|why| match status.state {
+        Stopping if status.retry.is_some() => Some(format!("restarting because {why}")),
+        Provisioning | Starting | Running => Some(format!("restarted because {why}")),
+        _ => None,
+    });
+    let command = status.command_failure.as_ref().filter(|_| status.state == Running);
+    let command = command.map(|why| format!("the command {why}"));
+    let parts: Vec<_> = [message, command, restart].into_iter().flatten().collect();
+    (!parts.is_empty()).then(|| parts.join("; "))
+}
+
 /// Returns a message if the home does not act on the space because its database may be stale.
 fn stale_data(server: &ServerStatus, id: Id<model::Space>, home: &str) -> Option<String> {
     let why = match (server.restored, server.stale_spaces.contains(&id.uuid())) {
@@ -181,7 +203,7 @@ fn update_available(status: Option<&SpaceStatus>, config_hash: Option<&str>) -> 
             | model::ObservedState::Running
             | model::ObservedState::Stopping
     );
-    running && status.config_hash != config_hash
+    (running || status.is_usable()) && status.config_hash != config_hash
 }
 
 /// Returns a parameter's value for display, without secrets.

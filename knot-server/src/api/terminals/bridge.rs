@@ -454,8 +454,7 @@ async fn receive_attach(socket: &mut WebSocket, terminal: Uuid) -> Result<agent:
             },
             environment: new.environment,
             directory: new.directory,
-            terminal: None,
-            modes: Vec::new(),
+            ..agent::CommandSpec::default()
         },
     });
     let (viewer, size) = (view.viewer, to_agent(view.size));

@@ -115,6 +115,8 @@ fn body(flavour: Flavour, blueprint: &Blueprint<'_>) -> Result<ContainerCreateBo
         labels: Some(all_labels),
         exposed_ports: Some(spec.published.iter().map(port_key).collect()),
         stop_signal: Some("SIGTERM".to_owned()),
+        // An engine that shuts down waits this long for the agent.
+        stop_timeout: Some(i64::try_from(spec.launch.stop_limit().as_secs()).unwrap_or(i64::MAX)),
         host_config: Some(host_config(blueprint)),
         ..ContainerCreateBody::default()
     })

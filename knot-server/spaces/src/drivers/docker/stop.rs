@@ -5,7 +5,7 @@ use std::time::Duration;
 use bollard::query_parameters::{RemoveContainerOptionsBuilder, StopContainerOptionsBuilder};
 
 use super::{
-    Docker, OPERATION_TIMEOUT, POLL_INTERVAL,
+    Docker, MAX_GRACE, OPERATION_TIMEOUT, POLL_INTERVAL,
     failure::{EngineResult, is_status, with_timeout},
     find::{self, inspect, state},
     flavour::Client,
@@ -16,27 +16,39 @@ use crate::drivers::{Ended, Instance, State, StopError, Stopped};
 const REMOVAL_TIMEOUT: Duration = Duration::from_secs(30);
 
 impl Docker {
+    /// Stops and removes a container. Also returns the last `bytes` of its output.
     pub(super) async fn bring_down(
         &self,
         instance: &Instance,
         grace: Duration,
-    ) -> Result<Stopped, StopError> {
+        bytes: usize,
+    ) -> Result<(Stopped, Vec<u8>), StopError> {
         let id = instance.id.0.as_str();
-        let _guard = self.locks.lock(instance.labels.space).await;
+        let guard = self.locks.lock(instance.labels.space).await;
         let failed = |failure| StopError::from(self.flavour.engine("stop the container", failure));
         let client = self.client().await.map_err(failed)?;
         let Some(details) = inspect(&client, id).await.map_err(failed)? else {
-            return Ok(Stopped::Gone);
+            drop(guard);
+            self.remove_unused_for(self.keep).await;
+            return Ok((Stopped::Gone, Vec::new()));
         };
         let found = find::instance(id, details);
         instance.expect(found.as_ref().map(|found| &found.labels))?;
         let stopped = match found.map(|found| found.state) {
-            Some(State::Running) => stop(&client, id, grace).await.map_err(failed)?,
+            Some(State::Running) => {
+                stop(&client, id, grace.min(MAX_GRACE)).await.map_err(failed)?
+            }
             Some(State::Created) | None => Stopped::NeverStarted,
             Some(State::Ended(ended)) => Stopped::Ended(ended),
         };
+        let output = match bytes {
+            0 => Vec::new(),
+            _ => self.read_log(instance, bytes).await.unwrap_or_default(),
+        };
         remove(&client, id).await.map_err(failed)?;
-        Ok(stopped)
+        drop(guard);
+        self.remove_unused_for(self.keep).await;
+        Ok((stopped, output))
     }
 }
 

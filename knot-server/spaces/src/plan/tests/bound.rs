@@ -85,6 +85,7 @@ impl Model {
         }
         self.status.retry =
             restart::next_retry(cause, &self.status, behaviour.restarts, self.now).0;
+        self.status.left_running = cause.leaves_running();
         self.status.cause = Some(format!("{cause:?}"));
         self.become_state(ObservedState::Failed);
     }
@@ -115,6 +116,7 @@ impl Model {
             waiting_since: self.waiting_since.unwrap_or(self.now),
             engine_unresponsive: !behaviour.engine_answers,
             begun_here: self.begun == Some(self.status.generation),
+            seen_running: true,
             freshness: Freshness::Current,
             archived: true,
             target: &Target::default(),
@@ -159,6 +161,7 @@ impl Model {
             }
             Step::Stop(_) => self.now = self.now.plus(Duration::from_secs(42)),
             Step::Fail(cause) => self.fail(&cause, behaviour),
+            Step::Revive(_) | Step::CommandFailure(_) => panic!("{step:?} cannot occur here"),
             Step::RemoveLeftovers => self.become_state(ObservedState::Gone),
             Step::Health(_) | Step::ResetRestarts => self.status.restarts = 0,
         }

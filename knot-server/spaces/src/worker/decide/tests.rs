@@ -37,6 +37,7 @@ fn running() -> Seen {
         unreadable: false,
         target: plan::Target::default(),
         memory: Memory {
+            seen_running: None,
             begun: Some(GENERATION),
             waiting_since: None,
             watched_since: Timestamp(0),

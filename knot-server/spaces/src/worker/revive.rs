@@ -1,0 +1,100 @@
+//! Brings back spaces that a restart of their engine or machine has ended, a few at a time.
+
+use std::{sync::Arc, time::Duration};
+
+use knot_core::{
+    clock::Timestamp,
+    model::{ObservedState, SpaceStatus},
+    replica::EditError,
+};
+use tokio::time::sleep;
+use tokio_util::task::AbortOnDropHandle;
+
+use super::{Worker, decide::Observation};
+use crate::{
+    drivers::{Instance, Platform, State},
+    failure::Failure,
+    plan::Interruption,
+    restart::{MAX_REVIVALS, revival_delay},
+};
+
+/// How long one space's start may keep the next one waiting.
+const MAX_TURN: Duration = Duration::from_secs(20);
+/// How long after its own start a server waits for a peer before it restarts spaces by itself. While
+/// it was down, they may have been recovered on another server.
+const PEER_TIMEOUT: Duration = Duration::from_secs(30);
+
+/// A place among the spaces that the home restarts at the same time. It ends on drop, or after
+/// [`MAX_TURN`].
+pub(super) struct Turn {
+    _holder: AbortOnDropHandle<()>,
+}
+
+impl Worker {
+    /// Notes whether this process could have seen the end of the space's instance.
+    pub(super) fn remember_instance(&mut self, seen: &Observation) {
+        let Some(instances) = &seen.instances else {
+            self.memory.seen_running = None;
+            return;
+        };
+        let generation = seen.status.generation;
+        let runs =
+            |one: &Instance| one.labels.generation == generation && one.state == State::Running;
+        if instances.iter().any(|(_, instance)| runs(instance)) {
+            self.memory.seen_running = Some(generation);
+        }
+    }
+
+    /// Removes an instance that was interrupted, and records that the space must start again.
+    pub(super) async fn revive(
+        &self,
+        interruption: Interruption,
+        status: SpaceStatus,
+        found: &[(Platform, Instance)],
+    ) -> Result<(), EditError> {
+        tracing::warn!(space = %self.space, reason = %interruption, "space interrupted");
+        let delay = revival_delay(status.restarts);
+        let (state, cause) = match delay {
+            // The plan removes the instance, and starts the next generation only after that.
+            Some(Duration::ZERO) => (ObservedState::Stopping, None),
+            _ => {
+                let mut cause = match delay {
+                    Some(delay) => format!("{interruption}; restarting in {} s", delay.as_secs()),
+                    None => {
+                        format!("{interruption}; gave up after {MAX_REVIVALS} restarts in a row")
+                    }
+                };
+                for (_, instance) in found {
+                    if let Err(Failure(error)) =
+                        self.stop_instance(instance, &status, found).await.result
+                    {
+                        cause.push_str(&format!("; removing the container failed: {error}"));
+                    }
+                }
+                (ObservedState::Failed, Some(cause))
+            }
+        };
+        self.write(SpaceStatus {
+            state,
+            cause,
+            retry: delay.map(|delay| Timestamp::now().plus(delay)),
+            restart_reason: Some(interruption.to_string()),
+            left_running: false,
+            health: None,
+            notice: None,
+            ..status
+        })
+        .await
+    }
+
+    /// Waits until the home may restart the space by itself.
+    pub(super) async fn wait_for_turn(&self) -> Option<Turn> {
+        self.context.freshness.wait_for_peer_within(&self.context.replica, PEER_TIMEOUT).await;
+        let permit = Arc::clone(&self.context.revivals).acquire_owned().await.ok()?;
+        let holder = tokio::spawn(async move {
+            sleep(MAX_TURN).await;
+            drop(permit);
+        });
+        Some(Turn { _holder: AbortOnDropHandle::new(holder) })
+    }
+}
