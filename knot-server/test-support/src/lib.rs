@@ -11,6 +11,7 @@
 )]
 
 pub mod balancer;
+pub mod debian;
 pub mod engine;
 pub mod leftovers;
 pub mod logs;

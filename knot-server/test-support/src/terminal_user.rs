@@ -5,7 +5,7 @@ use std::{
     process::{Child, Command},
 };
 
-use rustix::termios::{OptionalActions, SpecialCodeIndex, tcgetattr, tcsetattr};
+use rustix::termios::{InputModes, OptionalActions, SpecialCodeIndex, tcgetattr, tcsetattr};
 
 use crate::screen::{Screen, put_on, resize};
 
@@ -17,12 +17,13 @@ pub struct TerminalUser {
 }
 
 impl TerminalUser {
-    /// Starts a program on a new terminal of 101 columns and 33 rows, whose erase key is Ctrl+H.
+    /// Starts a program on a new UTF-8 terminal of 101 columns and 33 rows, whose erase key is Ctrl+H.
     pub fn at(command: &mut Command) -> Self {
         let (screen, line) = Screen::new();
         resize(&line, 101, 33);
         let mut modes = tcgetattr(&line).unwrap();
         modes.special_codes[SpecialCodeIndex::VERASE] = 8;
+        modes.input_modes.insert(InputModes::IUTF8);
         tcsetattr(&line, OptionalActions::Now, &modes).unwrap();
         let child = put_on(command, &line).spawn().unwrap();
         Self { screen, line, child }

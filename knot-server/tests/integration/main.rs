@@ -16,6 +16,7 @@ mod api;
 mod availability;
 mod data;
 mod e2e;
+mod machine;
 mod pages;
 mod recovery;
 mod ssh;

@@ -1,0 +1,13 @@
+//! A space as a machine: Linux and OpenSSH are its specification.
+//!
+//! The tests run on Docker with a user by name, and on `local`. With `KNOT_MACHINES=all`, they also
+//! run on Podman, and for the other kinds of users.
+
+mod cases;
+mod comparison;
+mod day;
+mod fixture;
+mod interruptions;
+mod life;
+mod reference;
+mod scripts;
