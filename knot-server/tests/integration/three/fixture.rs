@@ -393,11 +393,11 @@ pub(crate) fn instances_below(directory: &str) -> BTreeSet<(String, String, Stri
 impl Drop for TestCluster {
     fn drop(&mut self) {
         let had_containers = |server: &&Server| {
-            let log = std::fs::read_to_string(server.data.with_extension("log"));
+            let log = fs::read_to_string(server.data.with_extension("log"));
             log.is_ok_and(|log| log.contains("the container gets network"))
         };
         let home = self.servers.iter().find(had_containers);
-        let identity = home.and_then(|home| knot_core::net::Identity::load(&home.data).ok());
+        let identity = home.and_then(|home| knot_core::net::identity::Identity::load(&home.data).ok());
         self.servers.clear();
         kill_all_below(self.directory.path());
         if let Some(identity) = identity {

@@ -123,13 +123,13 @@ fn body(flavour: Flavour, blueprint: &Blueprint<'_>) -> Result<ContainerCreateBo
 }
 
 fn host_config(blueprint: &Blueprint<'_>) -> HostConfig {
-    let Blueprint { spec, labels, network, agent, machine_memory, .. } = *blueprint;
+    let Blueprint { spec, labels, network, agent, ownership, machine_memory, .. } = *blueprint;
     let signed = |bytes| i64::try_from(bytes).unwrap_or(i64::MAX);
     let memory = spec.memory.map(signed);
     let volumes = spec.mounts.iter().map(|mount| Mount {
         typ: Some(MountType::VOLUME),
         source: Some(volume::name(labels.owner, mount.volume.id)),
-        target: Some(mount.path.clone()),
+        target: Some(ownership.mount_point(&mount.path).to_owned()),
         ..Mount::default()
     });
     let bind_mounts = spec.bind_mounts.iter().map(|bind_mount| Mount {

@@ -9,7 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::{
     Docker,
     archive::{self, Access, Entry, Kind, Skeleton},
-    failure::EngineResult,
+    failure::{EngineResult, is_status},
     flavour::{Client, Flavour},
     image::Image,
     survey::{Place, Survey},
@@ -23,9 +23,14 @@ pub(super) const SPARE_HOME: &str = "/.knot/home";
 /// Where engines mount file systems of the kernel.
 const KERNEL_MOUNTS: [&str; 3] = ["/dev", "/proc", "/sys"];
 
-/// The directories of a container that its user must get, each after its parent.
+/// The directories of a container that its user must get.
 #[derive(Debug, Default)]
-pub(super) struct Ownership(Vec<Claim>);
+pub(super) struct Ownership {
+    /// Each comes after its parent.
+    claims: Vec<Claim>,
+    /// The paths of volumes without the image's links, by their paths in the template.
+    mount_points: BTreeMap<String, String>,
+}
 
 #[derive(Debug)]
 struct Claim {
@@ -66,13 +71,18 @@ struct Volume {
 impl Ownership {
     /// Returns whether the user gets [`SPARE_HOME`].
     pub(super) fn has_spare_home(&self) -> bool {
-        self.0.iter().any(|claim| claim.path == SPARE_HOME)
+        self.claims.iter().any(|claim| claim.path == SPARE_HOME)
+    }
+
+    /// Returns where to mount a volume. At a link, Podman would give it to the link's owner.
+    pub(super) fn mount_point<'a>(&'a self, path: &'a str) -> &'a str {
+        self.mount_points.get(path).map_or(path, String::as_str)
     }
 
     /// Creates the directories in a container that has not started, or changes their owner.
     pub(super) async fn apply(&self, client: &Client, container: &str) -> EngineResult<()> {
         let mut archives: BTreeMap<&str, Vec<Entry<'_>>> = BTreeMap::new();
-        for Claim { path, access, volume } in &self.0 {
+        for Claim { path, access, volume } in &self.claims {
             // Docker unpacks through mounts. Podman unpacks into either the root file system or one
             // volume. At a volume's first use, it copies owner and files from the former, but files
             // only if the volume is still empty.
@@ -91,10 +101,15 @@ impl Ownership {
                 });
             }
         }
+        // What one volume contains must not spoil the others.
+        let mut result = Ok(());
         for (base, entries) in archives {
-            archive::unpack(client, container, base, &entries).await?;
+            match archive::unpack(client, container, base, &entries).await {
+                Err(failure) if is_status(&failure, 500) => result = Err(failure),
+                other => other?,
+            }
         }
-        Ok(())
+        result
     }
 }
 
@@ -128,23 +143,30 @@ async fn find(
         return Ok(Ownership::default());
     };
     let mut mounts = BTreeMap::from(KERNEL_MOUNTS.map(|path| (path.to_owned(), Mounted::Foreign)));
-    for bind_mount in &spec.bind_mounts {
-        if let Some(path) = resolve(survey, &bind_mount.path).await? {
-            mounts.insert(path, Mounted::Foreign);
+    let volumes = spec.mounts.iter().zip(volumes).map(|(mount, name)| (&mount.path, Some(name)));
+    let bind_mounts = spec.bind_mounts.iter().map(|mount| (&mount.path, None));
+    let mut mount_points = BTreeMap::new();
+    // Sorted, so that each mount comes after those that it is in.
+    for (path, volume) in volumes.chain(bind_mounts).collect::<BTreeMap<_, _>>() {
+        let Some(resolved) = resolve(survey, path, &mounts).await? else { continue };
+        let mounted = match volume {
+            Some(name) => Mounted::Volume(Volume::read(survey, name, &resolved).await?),
+            None => Mounted::Foreign,
+        };
+        // Links can lead two mounts to one path. Only the engine knows which of them is on top.
+        if mounts.insert(resolved.clone(), mounted).is_some() {
+            mounts.insert(resolved.clone(), Mounted::Foreign);
+            mount_points.retain(|_, other| *other != resolved);
+            continue;
         }
-    }
-    for (mount, name) in spec.mounts.iter().zip(volumes) {
-        if let Some(path) = resolve(survey, &mount.path).await? {
-            let volume = Volume::read(survey, name, &path).await?;
-            mounts.insert(path, Mounted::Volume(volume));
-        }
+        mount_points.insert(path.clone(), resolved);
     }
     let to_mounts: BTreeSet<String> = mounts.keys().flat_map(|path| way_to(path)).collect();
     let mut wanted = to_mounts.clone();
     let variable = spec.environment.get("HOME").or(image.home.as_ref());
     let mut has_home = variable.is_some();
     for home in variable.into_iter().chain([&user.home]) {
-        if let Some(home) = resolve(survey, home).await?
+        if let Some(home) = resolve(survey, home, &mounts).await?
             && !KERNEL_MOUNTS.iter().any(|mount| is_within(&home, mount))
         {
             wanted.extend(way_to(&home));
@@ -158,7 +180,7 @@ async fn find(
     if !has_home {
         finder.claim(SPARE_HOME.to_owned(), 0o700, None);
     }
-    Ok(Ownership(finder.claims))
+    Ok(Ownership { claims: finder.claims, mount_points })
 }
 
 impl Volume {
@@ -241,14 +263,19 @@ impl Finder {
 
 /// Replaces the image's links in a path by their targets, as an engine does with a mount point. Returns
 /// `None` if the path cannot be a directory other than `/`.
-async fn resolve(survey: &mut Survey<'_>, path: &str) -> EngineResult<Option<String>> {
+async fn resolve(
+    survey: &mut Survey<'_>,
+    path: &str,
+    mounts: &BTreeMap<String, Mounted>,
+) -> EngineResult<Option<String>> {
     if !path.starts_with('/') || path.split('/').any(|part| part == "..") {
         return Ok(None);
     }
     let (mut resolved, mut exists) = (String::new(), true);
     for part in path.split('/').filter(|part| !matches!(*part, "" | ".")) {
+        let is_hidden = mounts.keys().any(|mount| is_within(&resolved, mount));
         resolved = format!("{resolved}/{part}");
-        if !exists {
+        if !exists || is_hidden {
             continue;
         }
         let mut kind = survey.kind(Place::Image(&resolved)).await?;

@@ -250,12 +250,13 @@ async fn used_volumes_keep_their_owners_and_unused_ones_go_to_the_user(fixture: 
 }
 
 async fn a_template_can_run_the_entry_point(fixture: &Fixture) {
-    let settings = [
+    let mut settings = vec![
         r#"ENTRYPOINT ["/bin/busybox", "echo"]"#,
         r#"CMD ["from", "the image"]"#,
         "WORKDIR /app",
-        "STOPSIGNAL 3",
     ];
+    // Docker 20.10 cannot import an image with this setting.
+    settings.extend((fixture.platform == Platform::Podman).then_some("STOPSIGNAL 3"));
     with_image(fixture, &[("app/", 0)], &settings, async |mut spec| {
         for (entrypoint, command, expected) in [
             (false, vec![], json!([])),
