@@ -3,8 +3,9 @@
 use std::{
     fs::File,
     process::{Command, Stdio},
-    sync::{Mutex, PoisonError},
 };
+
+use parking_lot::Mutex;
 
 use crate::tools::tool;
 
@@ -37,7 +38,7 @@ pub fn image(host: Option<&str>, user: &str) -> Option<String> {
     let name = |variant: &str| format!("localhost/knot-test-debian:{version}-{variant}");
     let docker = |arguments: &[&str]| try_docker(host, arguments);
     let (base, image) = (name("base"), name(&user.replace(':', ".")));
-    let _importing = IMPORTING.lock().unwrap_or_else(PoisonError::into_inner);
+    let _importing = IMPORTING.lock();
     if docker(&["image", "inspect", &base]).is_err() {
         let import =
             docker_command(host).args(["import", "-", &base]).stdin(files).output().unwrap();

@@ -1,15 +1,13 @@
 //! Reads and writes the files of a container that does not run. Engines transfer them as tar archives.
 
-use std::{
-    io,
-    time::{SystemTime, UNIX_EPOCH},
-};
+use std::io;
 
 use bollard::query_parameters::{
     ContainerArchiveInfoOptionsBuilder, DownloadFromContainerOptionsBuilder,
     UploadToContainerOptionsBuilder,
 };
 use futures_util::TryStreamExt as _;
+use knot_core::clock::Timestamp;
 
 use super::{
     OPERATION_TIMEOUT, RESPONSE_TIMEOUT,
@@ -158,7 +156,7 @@ pub(super) async fn unpack(
     path: &str,
     entries: &[Entry<'_>],
 ) -> EngineResult<()> {
-    let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_secs();
+    let now = u64::try_from(Timestamp::now().0 / 1_000).unwrap_or_default();
     let mut archive = tar::Builder::new(Vec::new());
     for Entry { path, access, content } in entries {
         let mut header = tar::Header::new_gnu();

@@ -6,6 +6,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use knot_core::agent::profile;
+
 use super::{
     Docker,
     archive::{self, Access, Entry, Kind, Skeleton},
@@ -30,6 +32,8 @@ pub(super) struct Ownership {
     claims: Vec<Claim>,
     /// The paths of volumes without the image's links, by their paths in the template.
     mount_points: BTreeMap<String, String>,
+    /// Whether to add [`profile::FILE`], which the agent of an ordinary user cannot write.
+    needs_profile: bool,
 }
 
 #[derive(Debug)]
@@ -100,6 +104,13 @@ impl Ownership {
                     content: None,
                 });
             }
+        }
+        if self.needs_profile {
+            archives.entry("/").or_default().push(Entry {
+                path: profile::FILE.trim_start_matches('/'),
+                access: Access { mode: 0o644, ..Access::ROOT },
+                content: Some(profile::SCRIPT.as_bytes()),
+            });
         }
         // What one volume contains must not spoil the others.
         let mut result = Ok(());
@@ -173,6 +184,10 @@ async fn find(
             has_home = true;
         }
     }
+    let profiles = profile::FILE.rsplit_once('/').map_or("", |(directory, _)| directory);
+    let needs_profile = !mounts.keys().any(|mount| is_within(profile::FILE, mount))
+        && resolve(survey, profiles, &mounts).await?.as_deref() == Some(profiles)
+        && survey.kind(Place::Image(profiles)).await? == Kind::Directory;
     let mut finder = Finder { user, mounts, to_mounts, blocked: Vec::new(), claims: Vec::new() };
     for path in wanted {
         finder.visit(survey, path).await?;
@@ -180,7 +195,7 @@ async fn find(
     if !has_home {
         finder.claim(SPARE_HOME.to_owned(), 0o700, None);
     }
-    Ok(Ownership { claims: finder.claims, mount_points })
+    Ok(Ownership { claims: finder.claims, mount_points, needs_profile })
 }
 
 impl Volume {
