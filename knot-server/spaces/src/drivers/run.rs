@@ -23,8 +23,8 @@ const MIN_MEMORY: u64 = 6 << 20;
 /// Default maximum number of processes and threads in a space. It stops fork bombs, and is enough
 /// for several editors and compilers.
 const DEFAULT_MAX_PROCESSES: u64 = 4_096;
-/// The size that engines give `/dev/shm` by default, in bytes.
-const ENGINE_SHM_SIZE: u64 = 64 << 20;
+/// Minimum size of `/dev/shm` unless the template sets it, in bytes. It is Docker's default.
+const MIN_DEFAULT_SHM_SIZE: u64 = 64 << 20;
 
 /// One generation of a space, ready to be started.
 #[derive(Clone, Default, PartialEq)]
@@ -266,7 +266,7 @@ impl InstanceSpec {
     /// that the space can use, as on any Linux machine. `None` leaves it to the engine.
     pub(super) fn shared_memory(&self, machine_memory: Option<u64>) -> Option<u64> {
         let half = self.memory.or(machine_memory).map(|memory| memory / 2);
-        self.shm_size.or(half.filter(|half| *half > ENGINE_SHM_SIZE))
+        self.shm_size.or(half.map(|half| half.max(MIN_DEFAULT_SHM_SIZE)))
     }
 
     /// Returns whether all servers that the agent could connect to have loopback addresses.
