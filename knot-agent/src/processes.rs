@@ -15,7 +15,7 @@ pub struct Entry {
     pub has_exited: bool,
     /// Whether it has a controlling terminal.
     pub has_terminal: bool,
-    /// Whether it ignores SIGTTOU, as every shell with job control does.
+    /// Whether it ignores SIGTSTP, as every shell with job control does.
     pub controls_jobs: bool,
     /// CPU time in clock ticks, including that of its exited children.
     pub ticks: u64,
@@ -86,7 +86,7 @@ fn parse(line: &str) -> Option<Entry> {
         // If only the first thread has exited, the state is the same.
         has_exited: matches!(field(3)?, "Z" | "X") && count(20)? <= 1,
         has_terminal: field(7)? != "0",
-        controls_jobs: count(33)? & (1 << (Signal::TTOU.as_raw() - 1)) != 0,
+        controls_jobs: count(33)? & (1 << (Signal::TSTP.as_raw() - 1)) != 0,
         ticks: (14..=17).map(count).sum::<Option<u64>>()?,
         pages: count(24)?,
     })

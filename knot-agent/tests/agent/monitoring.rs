@@ -5,7 +5,9 @@ use std::{
     time::{Duration, Instant},
 };
 
-use knot_protocol::agent::{HealthCheck, Launch, MonitorConfig, Startup, ToAgent};
+use knot_protocol::agent::{
+    CommandSpec, FromAgent, HealthCheck, Launch, MonitorConfig, Startup, TerminalSize, ToAgent,
+};
 use rustix::process::Signal;
 use tokio::{
     io::{AsyncBufReadExt as _, AsyncReadExt as _, AsyncWriteExt as _, BufReader},
@@ -113,10 +115,13 @@ async fn idleness_is_reported_after_the_idle_timeout() {
         );
         tokio::task::yield_now().await;
     }
-    // An open session that nobody uses does not count as use.
-    link.report("idleness", |report| report.idle >= 2).await;
     session.send_frame(ToAgent::StdinEof).await;
     session.read_to_end().await;
+    // A login shell at its prompt does not count as use.
+    let terminal = Some(TerminalSize { columns: 80, rows: 24 });
+    let login = CommandSpec { terminal, ..CommandSpec::default() };
+    let _prompt = Session::open(&link.connection, &login).await;
+    link.report("idleness", |report| report.idle >= 2).await;
 }
 
 #[tokio::test]
@@ -187,7 +192,9 @@ async fn a_running_startup_script_does_not_delay_the_agents_exit() {
 async fn a_cancelled_startup_script_is_not_reported_as_failed() {
     let (_server, mut agent, mut link) = started("sleep 1000", &[]).await;
     link.report("the first", |report| report.usage.memory > 0).await;
-    let mut stubborn = Session::open(&link.connection, &shell("trap '' HUP; echo on; cat")).await;
+    let mut stubborn =
+        Session::open(&link.connection, &shell("trap 'sleep 1' TERM; echo on; cat")).await;
+    assert!(matches!(stubborn.next().await, Some(FromAgent::Stderr(_))), "a notice comes first");
     stubborn.output_up_to("on\n").await;
     agent.signal(Signal::TERM);
     let mut states = Vec::new();

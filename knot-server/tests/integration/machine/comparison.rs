@@ -43,7 +43,9 @@ impl Machine<'_> {
             (Way::Exec, Self::Space(site)) => {
                 site.knot(&["space", "exec", "dev", "--", "bash", "-c"])
             }
-            (Way::ExecTerminal, Self::Space(site)) => site.knot(&["space", "exec", "-t", "dev"]),
+            (Way::ExecTerminal, Self::Space(site)) => {
+                site.knot(&["space", "exec", "-t", "dev", "--", "bash", "-c", "exec -l bash"])
+            }
             (Way::Terminal, Self::Space(site)) => {
                 site.knot(&["space", "terminal", "dev", "--name", title])
             }
@@ -107,10 +109,13 @@ impl Machine<'_> {
     }
 
     fn on_terminal(&self, way: Way, name: &str, case: &Case) -> String {
-        let script = format!(
-            "{FUNCTIONS}cd {name}; trap 'set -- $?; echo END; exit $1' EXIT; echo BEGIN\n{}\n",
-            str::from_utf8(case.script).unwrap()
-        );
+        // With a trap, bash would not pass a hangup on to its jobs.
+        let trap = match case.client {
+            Client::Vanishes => "",
+            _ => "trap 'set -- $?; echo END; exit $1' EXIT; ",
+        };
+        let script = str::from_utf8(case.script).unwrap();
+        let script = format!("{FUNCTIONS}cd {name}; {trap}echo BEGIN\n{script}\n");
         let mut store = self.ssh(&[]);
         let mut store = store
             .arg(format!("mkdir {name}; cat > {name}/script"))

@@ -40,7 +40,8 @@ fn a_space_returns_unless_it_has_crashed_and_then_a_connection_starts_it() {
 fn after_a_reboot_spaces_start_a_few_at_a_time_and_none_twice() {
     let Some(mut site) = Site::start_on(Kind::LOCAL, None, 2) else { return };
     let names = ["a", "b", "c", "d", "e", "f"];
-    let script = format!("startup_script: ${{{{ .space.first_boot }}}} || {}", until_exists("go"));
+    let script =
+        format!("startup_script: ${{{{ .space.first_boot | lower }}}} || {}", until_exists("go"));
     for name in names {
         site.run(name, &script);
     }
