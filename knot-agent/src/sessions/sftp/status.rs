@@ -30,21 +30,20 @@ impl Failed {
     }
 }
 
-/// Chooses the code as OpenSSH does. If the code does not name the cause, the message does.
+/// Chooses code and message as OpenSSH does, but names the cause where it only says "Failure".
 impl From<Errno> for Failed {
     fn from(errno: Errno) -> Self {
-        let code = match errno {
+        match errno {
             Errno::NOENT | Errno::NOTDIR | Errno::BADF | Errno::LOOP => {
-                return Self::new(Code::NO_SUCH_FILE, "No such file");
+                Self::new(Code::NO_SUCH_FILE, "No such file")
             }
             Errno::PERM | Errno::ACCESS | Errno::FAULT => {
-                return Self::new(Code::PERMISSION_DENIED, "Permission denied");
+                Self::new(Code::PERMISSION_DENIED, "Permission denied")
             }
-            Errno::NAMETOOLONG | Errno::INVAL => Code::BAD_MESSAGE,
-            Errno::NOSYS => Code::UNSUPPORTED,
-            _ => Code::FAILURE,
-        };
-        Self::new(code, errno.to_string())
+            Errno::NAMETOOLONG | Errno::INVAL => Self::new(Code::BAD_MESSAGE, "Bad message"),
+            Errno::NOSYS => Self::new(Code::UNSUPPORTED, "Operation unsupported"),
+            _ => Self::new(Code::FAILURE, errno.to_string()),
+        }
     }
 }
 

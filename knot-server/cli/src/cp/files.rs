@@ -302,6 +302,7 @@ fn failed(path: &RemotePath, response: Response) -> Error {
         Code::OK => return Error::invalid(),
         Code::NO_SUCH_FILE => "no such file or directory".to_owned(),
         Code::PERMISSION_DENIED => "permission denied".to_owned(),
+        Code::BAD_MESSAGE => "the name is too long or invalid".to_owned(),
         _ => shown(&message),
     };
     Error::Entry(Failure::operation(format!("cannot access {path} in the space: {reason}")))
