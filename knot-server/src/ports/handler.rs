@@ -113,7 +113,9 @@ impl Ports {
     pub(super) async fn visit(&self, target: PortRequest, request: Request) -> Response {
         let (method, headers) = (request.method().clone(), request.headers().clone());
         let retry_url = start::retry_url(target.prefix.as_deref(), request.uri());
+        let is_http2_upload = upload::is_over_http2(&request);
         match self.open(target, request.map(upload::lingering)).await {
+            Ok(response) if is_http2_upload => upload::in_one_piece(response).await,
             Ok(response) => response,
             Err(reply) => reply.respond(&method, &headers, Some(&retry_url)),
         }

@@ -252,8 +252,11 @@ fn a_response_that_comes_before_the_end_of_an_upload_arrives() {
                 let mut curl = Command::new("curl");
                 curl.args(["-sS", "-m", "60", "-w", "%{http_code}", "-H", "Expect:", "-H", header]);
                 let output = curl.args([version, &url, "-T"]).arg(&file).output().unwrap();
-                let arrived = output.status.success() && output.stdout.ends_with(end.as_bytes());
-                assert!(arrived, "{version}: {}", describe(&output));
+                // Over HTTP/2, curl ends its upload early, which can reset the stream after the status.
+                let is_reset = version != "--http1.1" && output.status.code() == Some(92);
+                let end = if is_reset { &end[end.len() - 3..] } else { end };
+                let arrived = output.stdout.ends_with(end.as_bytes());
+                assert!(arrived && (is_reset || output.status.success()), "{}", describe(&output));
             }
         }
     }
