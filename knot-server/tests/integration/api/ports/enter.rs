@@ -19,6 +19,9 @@ async fn only_users_of_a_space_can_open_its_ports() {
 
     fetch(token(fixture.get("/echo"), &fixture.bert)).await.problem("not_found");
     fetch(fixture.get("/echo")).await.problem("unauthenticated");
+    let from_page = fetch(fixture.get("/echo").header(header::ORIGIN, fixture.origin())).await;
+    assert!(from_page.text.contains("open this port in a tab"), "{}", from_page.text);
+    from_page.problem("unauthenticated");
     // A missing space gives the same responses.
     let missing_host = fixture.host().replace("web", "nothing");
     fetch(token(fixture.request_to(&missing_host, Method::GET, "/"), &fixture.bert))

@@ -16,7 +16,8 @@ async fn stopped(more: &str) -> Fixture {
 
 async fn set_state(fixture: &Fixture, state: ObservedState, cause: Option<&str>) {
     let cause = cause.map(str::to_owned);
-    let status = SpaceStatus { state, cause, ..SpaceStatus::default() };
+    let since = knot_core::clock::Timestamp::now();
+    let status = SpaceStatus { state, cause, since, ..SpaceStatus::default() };
     fixture.server.publish_status(&fixture.space, status).await;
 }
 

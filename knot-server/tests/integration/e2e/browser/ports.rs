@@ -17,11 +17,6 @@ pub(super) async fn page_server() -> u16 {
     let cookies = async |headers: axum::http::HeaderMap| {
         headers.get("cookie").map(|value| value.to_str().unwrap().to_owned()).unwrap_or_default()
     };
-    let shared = async |headers: axum::http::HeaderMap| {
-        let origin =
-            ("access-control-allow-origin", headers["origin"].to_str().unwrap().to_owned());
-        ([origin, ("access-control-allow-credentials", "true".to_owned())], "shared")
-    };
     let socket = async |upgrade: axum::extract::WebSocketUpgrade| {
         upgrade.on_upgrade(async |mut socket: axum::extract::ws::WebSocket| {
             while let Some(Ok(message)) = socket.recv().await {
@@ -34,7 +29,6 @@ pub(super) async fn page_server() -> u16 {
     let routes = Router::new()
         .route("/", get(async || Html(PAGE)))
         .route("/cookies", get(cookies))
-        .route("/shared", get(shared))
         .route("/socket", get(socket));
     tokio::spawn(async move { axum::serve(listener, routes).await });
     port
@@ -96,16 +90,6 @@ async fn a_page_served_by_a_space_requires_a_sign_in_and_cannot_read_the_api() {
     browser.open(&url("other")).await;
     browser.until("document.querySelector('h1')?.innerText === 'A program'").await;
     assert_eq!(fetch_from_page(&mut browser, &format!("{}cookies", url("dev"))).await, "refused");
-
-    // It can call another port with CORS, once the browser is signed in to that port.
-    let second = format!("http://{}--other--admin.localhost:{http_port}/", page_server().await);
-    assert_eq!(fetch_from_page(&mut browser, &format!("{second}shared")).await, "refused");
-    for page in [&second, &url("other")] {
-        browser.open(page).await;
-        browser.until(&format!("location.href === {page:?} && document.querySelector('h1')")).await;
-    }
-    let fetched = fetch_from_page(&mut browser, &format!("{second}shared")).await;
-    println!("FETCHED {fetched}");
 
     // The page can open a WebSocket to its own server.
     let echo = "new Promise((done, failed) => { const socket = new WebSocket('/socket'); \
