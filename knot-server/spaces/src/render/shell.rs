@@ -105,7 +105,7 @@ fn commands(
 fn unquote(document: &Document, values: &[Value]) -> Vec<Edit> {
     let body = layout::text(&document.body, values);
     let lines: BTreeSet<_> = body.lines().collect();
-    let mut names = (0..=lines.len()).map(|number| format!("KNOT_END_{number}"));
+    let mut names = (0..=lines.len()).map(|number| format!("_knot_end_{number}"));
     let name = names.find(|name| !lines.contains(name.as_str())).unwrap_or_default();
     let mut edits = Vec::new();
     for units in [&document.delimiter, &document.terminator] {

@@ -31,7 +31,7 @@ const ONE_WORD: &[(&str, &str)] = &[
     (r#"p "$(case a in a) p "§";; esac)" "$((1 << (2)))§""#, "[[§]][4§]"),
     ("cat <<EOF\n§\nit's \"$((1+1))\" $(p \"§\")\nEOF", "§\nit's \"2\" [§]\n"),
     ("cat <<'EOF'\n§\n$a `b` \\\nEOF\np \"§\"", "§\n$a `b` \\\n[§]"),
-    ("cat <<-\\E; cat <<\"a b\"\n\t§\n\tE\n§\nKNOT_END_0\na b", "§\n§\nKNOT_END_0\n"),
+    ("cat <<-\\E; cat <<\"a b\"\n\t§\n\tE\n§\n_knot_end_0\na b", "§\n§\n_knot_end_0\n"),
     ("a=$(cat <<'EOF'\n§\n$.\nEOF\n); p \"$a\"", "[§\n$.]"),
     ("a=`cat <<'EOF'\n§\n$.\nEOF\n`; p \"$a\"", "[§\n$.]"),
     (r#"sh -c 'printf "[%s]" "§" '\''§'\'"#, "[§][§]"),
@@ -125,7 +125,7 @@ fn arrives_everywhere(value: &str) {
 #[test]
 fn awkward_values_arrive_unchanged() {
     for value in
-        [HOSTILE, "", "two words", "EOF", "OF", "a\nEOF\n>RAN\n\n", "*", "-n", "esac", "\\"]
+        [HOSTILE, "", "two words", "EOF", "OF", "a\nEOF\n>RAN\n\n", "*", "-n", "esac", "é", "\\"]
     {
         arrives_everywhere(value);
     }
@@ -138,7 +138,7 @@ fn values() -> impl Strategy<Value = String> {
         ";>RAN;",
         "\nEOF\n",
         "\nEND\n",
-        "KNOT_END_0",
+        "_knot_end_0",
         "${{",
         "}}",
         "${HOME}",

@@ -65,7 +65,9 @@ impl Reader<'_> {
         });
         for (slot, alone) in self.slots(&text).zip(alone) {
             slot.alone = alone;
-            slot.fragile |= values.get(slot.value).is_some_and(|one| delimiter.contains(&one.text));
+            // dash loses a byte that is not ASCII, if it follows the beginning of the delimiter.
+            let is_fragile = |text: &str| delimiter.contains(text) || !text.is_ascii();
+            slot.fragile |= values.get(slot.value).is_some_and(|one| is_fragile(&one.text));
         }
         let mut reader = self.part(&terminator);
         while !reader.is_at_end() {
