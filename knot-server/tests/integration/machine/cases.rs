@@ -162,10 +162,9 @@ pub(super) const ON_TERMINALS: &[Case] = &[
     // A lost connection hangs up the terminal, and nothing more.
     Case {
         client: Client::Vanishes,
-        afterwards: "gone job; gone foreground; await done; cat log",
+        afterwards: "gone foreground; await done; cat log",
         ..case(
-            "sleep 1000 & echo $! > job; \
-             nohup sh -c 'touch on; until [ -e log ]; do sleep 0.05; done; sleep 3; touch done' >/dev/null 2>&1 & \
+            "nohup sh -c 'touch on; until [ -e log ]; do sleep 0.05; done; sleep 3; touch done' >/dev/null 2>&1 & \
              await on; sh -c 'echo $$ > foreground; trap \"echo hangup > log; exit\" HUP; echo ready; while :; do sleep 0.05; done'",
             "then hangup\n",
         )

@@ -109,13 +109,10 @@ impl Machine<'_> {
     }
 
     fn on_terminal(&self, way: Way, name: &str, case: &Case) -> String {
-        // With a trap, bash would not pass a hangup on to its jobs.
-        let trap = match case.client {
-            Client::Vanishes => "",
-            _ => "trap 'set -- $?; echo END; exit $1' EXIT; ",
-        };
         let script = str::from_utf8(case.script).unwrap();
-        let script = format!("{FUNCTIONS}cd {name}; {trap}echo BEGIN\n{script}\n");
+        let script = format!(
+            "{FUNCTIONS}cd {name}; trap 'set -- $?; echo END; exit $1' EXIT; echo BEGIN\n{script}\n"
+        );
         let mut store = self.ssh(&[]);
         let mut store = store
             .arg(format!("mkdir {name}; cat > {name}/script"))

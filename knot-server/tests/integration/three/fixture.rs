@@ -397,7 +397,8 @@ impl Drop for TestCluster {
             log.is_ok_and(|log| log.contains("the container gets network"))
         };
         let home = self.servers.iter().find(had_containers);
-        let identity = home.and_then(|home| knot_core::net::identity::Identity::load(&home.data).ok());
+        let identity =
+            home.and_then(|home| knot_core::net::identity::Identity::load(&home.data).ok());
         self.servers.clear();
         kill_all_below(self.directory.path());
         if let Some(identity) = identity {
