@@ -40,6 +40,8 @@ fn main() -> ExitCode {
             return ExitCode::from(EXIT_USAGE);
         }
     };
+    // A local server may have inherited open descriptors. Commands must not get them.
+    close_fds::set_fds_cloexec(3, &[]);
     start_log();
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
     let result = match runtime {

@@ -64,8 +64,11 @@ pub(super) const EVERYWHERE: &[Case] = &[
     case("no-such-program 2>/dev/null; echo $?", "127\n"),
     case("umask", "0022\n"),
     case("ls /proc/self/fd | xargs", "0 1 2 3\n"),
-    // A login shell ignores the signals of job control, but its commands do not.
-    case("grep -E '^Sig(Blk|Ign)' /proc/self/status | tr -d '\\t0'", "SigBlk:\nSigIgn:\n"),
+    // Except for the signals of job control, and those that the C library keeps for itself.
+    case(
+        "for mask in $(env grep -E '^Sig(Blk|Ign)' /proc/self/status | cut -f 2); do echo $((0x$mask & 0x7fc7ffff)); done",
+        "0\n0\n",
+    ),
     case("[ $(ps -o sid= $$) = $$ ] && [ $(ps -o pgid= $$) = $$ ] && echo leader", "leader\n"),
     case("[ \"$OLDPWD\" -ef \"$HOME\" ] && [ -w \"$HOME\" ] && echo at home", "at home\n"),
     case("[ -x \"$SHELL\" ] && [ \"${USER:?}\" = \"$LOGNAME\" ] && echo account", "account\n"),
