@@ -387,7 +387,7 @@ fn a_failed_start_prints_the_cause_and_exits_with_1() {
 }
 
 #[test]
-fn a_port_forward_to_a_failed_space_prints_the_cause_and_starts_nothing() {
+fn a_port_forward_to_a_failed_space_asks_for_one_start_and_prints_the_cause_if_refused() {
     let mut failed = space("running", "failed", "1.3");
     failed["cause"] = json!("the image x:1 is not there: correct the template");
     let server = TestServer::start(Script::states(&[failed]));
@@ -396,7 +396,7 @@ fn a_port_forward_to_a_failed_space_prints_the_cause_and_starts_nothing() {
     let expected_message = "knot: dev failed: the image x:1 is not there: correct the template; start it again with \
                  `knot space start dev`\n";
     assert_eq!(errors, expected_message);
-    assert!(server.requests().iter().all(|request| !request.ends_with("/start")));
+    assert_eq!(server.requests().iter().filter(|request| request.ends_with("/start")).count(), 1);
 }
 
 #[test]
