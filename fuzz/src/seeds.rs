@@ -250,6 +250,7 @@ fn agent_frames() -> Vec<Vec<u8>> {
             directory: Some("/work".to_owned()),
             terminal: Some(size),
             modes: vec![(53, 0)],
+            unattended: false,
         })),
         encoded(&Open::Connect(here.clone())),
         encoded(&Open::Listen { listener: SERVER.0, at: Target::Unix(String::new()), user: None }),
