@@ -35,20 +35,15 @@ pub fn image(host: Option<&str>, user: &str) -> Option<String> {
     let files = File::open(tool("debian.tar")?).unwrap();
     let version = files.metadata().unwrap().modified().unwrap();
     let version = version.duration_since(std::time::UNIX_EPOCH).unwrap().as_secs();
-    let name = |variant: &str| format!("localhost/knot-test-debian:{version}-{variant}");
-    let docker = |arguments: &[&str]| try_docker(host, arguments);
-    let (base, image) = (name("base"), name(&user.replace(':', ".")));
+    let image = format!("localhost/knot-test-debian:{version}-{}", user.replace(':', "."));
     let _importing = IMPORTING.lock();
-    if docker(&["image", "inspect", &base]).is_err() {
-        let import =
-            docker_command(host).args(["import", "-", &base]).stdin(files).output().unwrap();
-        assert!(import.status.success(), "{import:?}");
-    }
-    if docker(&["image", "inspect", &image]).is_err() {
-        let container = docker(&["create", "--network=none", &base, "true"]).unwrap();
+    // Each user gets an import, since Podman 4 rejects the request of `docker commit`.
+    if try_docker(host, &["image", "inspect", &image]).is_err() {
         let changes = [format!("--change=USER {user}"), format!("--change=ENV PATH={PATH}")];
-        docker(&["commit", &changes[0], &changes[1], &container, &image]).unwrap();
-        docker(&["rm", &container]).unwrap();
+        let mut import = docker_command(host);
+        import.arg("import").args(changes).args(["-", &image]).stdin(files);
+        let output = import.output().unwrap();
+        assert!(output.status.success(), "{output:?}");
     }
     Some(image)
 }
