@@ -41,7 +41,7 @@ pub(super) struct SpaceConnector {
     history: Arc<Mutex<History>>,
 }
 
-/// What the channels of one connection have done to the space.
+/// The starts and entries of one connection's channels.
 #[derive(Default)]
 struct History {
     /// Whether one has requested the start that they wait for.

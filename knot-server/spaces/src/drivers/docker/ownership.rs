@@ -45,7 +45,7 @@ struct Claim {
     volume: Option<(String, Content)>,
 }
 
-/// What a volume contains when its container starts.
+/// The content of a volume when its container starts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Content {
     /// It is empty, and gets at most a few directories from the image.
@@ -112,7 +112,7 @@ impl Ownership {
                 content: Some(profile::SCRIPT.as_bytes()),
             });
         }
-        // What one volume contains must not spoil the others.
+        // The content of one volume must not spoil the others.
         let mut result = Ok(());
         for (base, entries) in archives {
             match archive::unpack(client, container, base, &entries).await {
