@@ -1,54 +1,39 @@
-//! The HTTP API, version 1, under `/api/v1`, and everything else that a server serves over HTTP.
+//! The HTTP API, version 1, under `/api/v1`, with a module for each resource.
 //!
 //! Handlers only read and write the replica. To start or stop a space, they write its desired
-//! state, and its home acts on it. [`access`](crate::access) identifies callers, decides who may do
-//! what and defines the errors; `spaces::show` builds the API's view of a space.
+//! state, and its home acts on it. [`access`](crate::access) identifies callers and decides who may do
+//! what; `spaces::show` builds the API's view of a space.
 
 mod account;
-mod activity;
-mod agent;
+pub(crate) mod activity;
+pub(crate) mod agent;
 mod authorities;
-mod body;
-mod caller;
-mod causality;
 mod cluster_backups;
-mod compression;
-mod display;
-mod etag;
-mod events;
+pub(crate) mod events;
 mod exec;
 mod files;
-mod groups;
-mod health;
+pub(crate) mod groups;
+pub(crate) mod health;
 mod host_policy;
-mod idempotency;
 mod keys;
-mod limits;
-mod list;
+pub(crate) mod limits;
 mod merge;
 mod notifications;
 mod offers;
-mod pages;
-mod ports;
-mod providers;
-mod restriction;
-mod roles;
-mod scim;
-mod seal;
-mod serve;
-mod servers;
-mod sign_in;
-mod spaces;
-mod templates;
-mod terminals;
-mod trace;
-mod undelete;
-mod users;
-mod variables;
-mod volumes;
+pub(crate) mod ports;
+pub(crate) mod providers;
+pub(crate) mod roles;
+pub(crate) mod servers;
+pub(crate) mod sign_in;
+pub(crate) mod spaces;
+pub(crate) mod templates;
+pub(crate) mod terminals;
+pub(crate) mod undelete;
+pub(crate) mod users;
+pub(crate) mod variables;
+pub(crate) mod volumes;
 
-use axum::{Extension, Router, extract::DefaultBodyLimit, http::header, middleware, routing::get};
-use knot_api as types;
+use axum::{Router, http::header, middleware, routing::get};
 use utoipa::{
     Modify, OpenApi,
     openapi::{
@@ -58,39 +43,27 @@ use utoipa::{
 };
 use utoipa_axum::{router::OpenApiRouter, routes};
 
-use crate::access::{App, Code, Problem, cookies::SESSION_COOKIE};
-pub(crate) use health::{close_if_draining, unavailable};
-pub use serve::serve;
-pub(crate) use serve::serve_with;
+use crate::{
+    app::App,
+    auth::cookies::SESSION_COOKIE,
+    http::{etag, list},
+    problem::{Code, Problem},
+};
 
-/// Returns the routes of everything that a server serves over HTTP.
-pub fn router(app: App) -> Router {
+pub(crate) use health::{close_if_draining, unavailable};
+
+#[doc(hidden)]
+pub use crate::compat::api::*;
+
+/// Returns the routes under `/api/v1`.
+pub(crate) fn endpoints(app: &App) -> Router<App> {
     let (api, description) = described();
     let text = description.to_pretty_json().unwrap_or_default();
     let description = get(async move || ([(header::CONTENT_TYPE, "application/json")], text));
-    let api = api
-        .route("/api/v1/openapi.json", description)
+    api.route("/api/v1/openapi.json", description)
         .route("/api/v1/{*path}", axum::routing::any(no_such_path))
         .method_not_allowed_fallback(no_such_method)
-        .layer(middleware::from_fn_with_state(etag::Conditions::new(app.clone()), etag::check));
-    Router::new()
-        .route("/health", get(health::health))
-        .route("/sign-in/link", get(sign_in::link))
-        .merge(api)
-        .nest(scim::PATH, scim::router())
-        .merge(pages::router(&app))
-        .route("/ports/enter", get(crate::ports::enter::enter))
-        .route("/agent/{file}", get(agent::archive))
-        .layer(Extension(events::feed::Feed::default()))
-        .layer(middleware::from_fn_with_state(
-            compression::Compressor::new(),
-            compression::compress,
-        ))
-        .layer(DefaultBodyLimit::max(body::MAX_BODY_SIZE))
-        .layer(middleware::from_fn_with_state(app.clone(), activity::record))
-        .layer(middleware::from_fn_with_state(app.clone(), trace::trace))
-        .with_state(app.clone())
-        .merge(health::probes(app.health.clone()))
+        .layer(middleware::from_fn_with_state(etag::Conditions::new(app.clone()), etag::check))
 }
 
 /// Responds to paths that do not exist.
@@ -115,10 +88,10 @@ pub fn openapi() -> utoipa::openapi::OpenApi {
 #[openapi(
     info(title = "knot", description = "Development environments on a team's own machines."),
     components(schemas(
-        types::Problem, types::Clashes,
-        types::exec::Open, types::exec::ClientMessage, types::exec::ServerMessage,
-        types::terminals::View, types::terminals::ClientMessage, types::terminals::ServerMessage,
-        types::SpaceDeleted, types::TemplateDeleted, spaces::diagnostics::LogKind
+        knot_api::Problem, knot_api::Clashes,
+        knot_api::exec::Open, knot_api::exec::ClientMessage, knot_api::exec::ServerMessage,
+        knot_api::terminals::View, knot_api::terminals::ClientMessage, knot_api::terminals::ServerMessage,
+        knot_api::SpaceDeleted, knot_api::TemplateDeleted, spaces::diagnostics::LogKind
     )),
     security(("token" = []), ("session" = [])),
     modifiers(&Common)

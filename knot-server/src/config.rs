@@ -1,6 +1,12 @@
 //! The server's configuration. Flags override environment variables, which override the file, which
 //! overrides the defaults.
 
+mod check;
+mod file;
+pub mod https;
+mod proxies;
+mod store;
+
 use std::{
     io,
     net::{IpAddr, SocketAddr},
@@ -8,18 +14,9 @@ use std::{
     time::Duration,
 };
 
-use knot_spaces::{
-    self,
-    drivers::config::{DriverConfig, DriverFlags, InvalidSetting},
-};
+use knot_spaces::drivers::config::{DriverConfig, DriverFlags, InvalidSetting};
 
-use crate::access::Network;
-
-mod check;
-mod file;
-pub mod https;
-mod proxies;
-mod store;
+use crate::auth::Network;
 
 pub use store::StoreLocation;
 

@@ -1,26 +1,40 @@
 //! The server: what it serves over HTTP, SSH and its control socket, and how it is put together.
 //!
-//! From bottom to top: [`access`] has what all users' requests share, [`pages`] renders HTML, [`ports`] and `ssh` connect
-//! users to spaces, [`api`] has the handlers, and [`node`] runs all of it. [`dev`] runs whole clusters.
+//! From bottom to top: [`auth`] checks credentials, [`app`] is the server's state, and [`access`] decides who may do
+//! what. [`accounts`] and `spaces` have the rules that all interfaces share. These are [`ports`], `ssh`, `scim`, the
+//! [`api`] and the [`pages`]. [`node`] runs all of it, and [`dev`] runs whole clusters.
 
 #![forbid(unsafe_code)]
 
 pub mod access;
+pub mod accounts;
 pub mod activity;
 pub mod api;
+pub mod app;
+pub mod auth;
 pub mod backups;
+mod compat;
 pub mod config;
 pub mod control;
 pub mod data;
 pub mod dev;
+mod display;
 pub mod health;
+pub mod html;
+pub mod http;
 pub mod https;
 pub mod metrics;
+mod names;
 pub mod node;
 pub mod notifications;
 pub mod pages;
 pub mod ports;
+pub mod problem;
 pub mod recovery;
+pub mod routes;
+mod scim;
+mod spaces;
 mod ssh;
 pub mod telemetry;
+mod template_file;
 pub mod undo;

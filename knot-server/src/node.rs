@@ -20,8 +20,6 @@ mod setup;
 
 use std::{io, net::SocketAddr, path::PathBuf, sync::Arc};
 
-pub use drain::Stop;
-pub use drill::drill;
 use knot_core::{
     net::{
         self, Net,
@@ -36,22 +34,26 @@ use knot_spaces::{
     drivers::{Driver, Isolation, IsolationError, Owner},
     freshness::DataFreshness,
 };
-pub(crate) use leftovers::stop_leftovers;
-pub use operator::{reset_admin, rotate_key};
-pub use recover::{RecoverError, Recovered, recover_alone};
-pub use setup::{InitError, JoinError, NewCluster, init, join_cluster};
 use tokio::{sync::watch, task::block_in_place};
 use tokio_util::{sync::CancellationToken, task::AbortOnDropHandle};
 
 use self::{drain::Drain, services::Services};
 use crate::{
-    access::{RestoreGate, auth},
     activity,
+    app::RestoreGate,
+    auth,
     config::Config,
     data::{self, Database, OpenError, StoreState, rebuild::Cause, removal_marker},
     health::Health,
     https,
 };
+
+pub use drain::Stop;
+pub use drill::drill;
+pub(crate) use leftovers::stop_leftovers;
+pub use operator::{reset_admin, rotate_key};
+pub use recover::{RecoverError, Recovered, recover_alone};
+pub use setup::{InitError, JoinError, NewCluster, init, join_cluster};
 
 /// The server could not be started, or cannot continue.
 #[derive(Debug, thiserror::Error)]

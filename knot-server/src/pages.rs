@@ -1,4 +1,4 @@
-//! The web pages: the data that each page shows, which handlers fill in, and its response.
+//! The web pages, each with its data and its handler. They show the same data as the API.
 //!
 //! The server renders complete pages. The small modules in `web/static` add what HTML cannot do:
 //! live updates, buttons that call the API, and the terminal. All text for users is in
@@ -6,67 +6,79 @@
 
 mod account;
 mod activity;
-mod arrival;
-mod assets;
 mod browser;
 mod chrome;
 mod cluster_backups;
 mod conflicts;
 mod deleted;
 mod error;
+mod failover;
 mod forms;
-mod headers;
-mod icons;
+mod groups;
 mod invitation;
 mod listing;
-mod local_path;
 mod markdown;
 mod new_space;
 mod palette;
 mod people;
 mod providers;
 mod recovery;
+mod roles;
+mod rows;
 mod search;
 mod second_factor;
 mod servers;
-mod sign_in;
+pub(crate) mod sign_in;
 mod space;
 mod space_row;
 mod spaces;
 mod ssh_target;
+mod starts;
 mod status;
 mod templates;
 mod terminal;
 mod users;
 mod variables;
+mod visitor;
 mod volumes;
 
-use askama::Template;
-use axum::http::{HeaderValue, StatusCode, header};
-use axum::response::{Html, IntoResponse, Response};
+use axum::{
+    Router,
+    extract::{Request, State},
+    middleware::{self, Next},
+    response::Response,
+    routing::get,
+};
+
+use self::{
+    conflicts::conflict,
+    error::not_found,
+    sign_in::{openid, sign_in, sign_in_code},
+};
+use crate::{
+    accounts,
+    app::App,
+    html::{asset_set, foreign_asset, security_headers, static_router},
+};
 
 pub use account::AccountPage;
 pub use activity::{ActivityPage, ActivityRow};
-pub use arrival::ArrivalPage;
-pub(crate) use assets::{asset, asset_set, foreign_asset};
-pub use assets::{static_router, static_url};
 pub use chrome::{Allowed, Chrome, RunningSpace, Viewer};
 pub use cluster_backups::{ClusterBackupsPage, PointKind, PointRow};
 pub use conflicts::{Conflict, ConflictingValue, ListedConflict};
 pub use deleted::DeletedPage;
 pub use error::ErrorPage;
+pub use failover::ArrivalPage;
 pub use forms::{Input, ParameterField, ServerChoice};
-pub(crate) use headers::allow_requests_to;
-pub use headers::security_headers;
-pub(crate) use icons::icon_names;
+pub use groups::{GroupPage, GroupRow, GroupsPage};
 pub use invitation::InvitationPage;
 pub use listing::{Listing, ListingQuery};
-pub use local_path::LocalPath;
 pub use markdown::Markdown;
 pub use new_space::{ChosenTemplate, NewSpacePage, TemplateChoice};
 pub use palette::{Effect, Palette, PaletteOption};
 pub use providers::ProvidersPage;
 pub use recovery::RecoveryPage;
+pub use roles::{RoleRow, RolesPage};
 pub(crate) use search::Search;
 pub use second_factor::{QrImage, SecondFactorPage};
 pub use servers::{ServerPage, ServersPage};
@@ -81,37 +93,84 @@ pub(crate) use spaces::PAGE_LEN;
 pub use spaces::{Column, Outage, Scope, SpaceCounts, SpaceQuery, SpacesPage};
 pub use ssh_target::SshTarget;
 pub use templates::{
-    FieldRow, HistoryPage, Invalid, RevisionRow, SavedTemplate, StartersPage, TemplateFilePage,
-    TemplatePage, TemplateRow, TemplateSpace, TemplateSpacesPage, TemplatesPage,
+    FieldRow, Invalid, SavedTemplate, StartersPage, TemplateFilePage, TemplateRow, TemplatesPage,
+    about::TemplatePage,
+    history::{HistoryPage, RevisionRow},
+    spaces::{TemplateSpace, TemplateSpacesPage},
 };
 pub use terminal::TerminalPage;
-pub use users::{
-    GroupPage, GroupRow, GroupsPage, RoleChoice, RoleRow, RolesPage, SignInProtection, UserCounts,
-    UserPage, UserRow, UsersPage,
-};
+pub use users::{RoleChoice, SignInProtection, UserCounts, UserPage, UserRow, UsersPage};
 pub use variables::{VariableRow, VariablesPage};
 pub use volumes::{VolumeActions, VolumeLocation, VolumeRow, VolumesPage};
 
-/// Renders a page as a response with status 200.
-pub fn html(page: &impl Template) -> Response {
-    html_with_status(StatusCode::OK, page)
+#[doc(hidden)]
+pub use crate::compat::pages::*;
+
+/// Returns the routes of the pages and their static files.
+pub(crate) fn router(app: &App) -> Router<App> {
+    Router::new()
+        .route("/", get(spaces::page))
+        .route("/search", get(palette::options))
+        .route("/sign-in", get(sign_in))
+        .route("/sign-in/code", get(sign_in_code))
+        .route("/sign-in/with/{provider}", get(openid::begin))
+        .route(accounts::providers::CALLBACK, get(openid::callback))
+        .route(failover::PATH, get(failover::probe).post(failover::arrive))
+        .route("/failover/ticket", get(failover::ticket))
+        .route("/invitation", get(invitation::page))
+        .route("/account", get(account::page))
+        .route("/account/second-factor", get(second_factor::page))
+        .route("/spaces/new", get(new_space::page))
+        .route("/spaces/{space}", get(space::overview::page))
+        .route("/spaces/{space}/logs", get(space::logs))
+        .route("/spaces/{space}/activity", get(space::activity))
+        .route("/spaces/{space}/sharing", get(space::settings::sharing))
+        .route("/spaces/{space}/settings", get(space::settings::page))
+        .route("/spaces/{space}/backups", get(space::backups))
+        .route("/spaces/{space}/backups/{backup}", get(space::backup))
+        .route("/spaces/{space}/terminal", get(terminal::page))
+        .route("/templates", get(templates::list))
+        .route("/templates/new", get(templates::new))
+        .route("/templates/{template}", get(templates::about::page))
+        .route("/templates/{template}/file", get(templates::file))
+        .route("/templates/{template}/spaces", get(templates::spaces::page))
+        .route("/templates/{template}/history", get(templates::history::page))
+        .route("/deleted", get(deleted::page))
+        .route("/volumes", get(volumes::page))
+        .route("/servers/{server}/recover", get(recovery::page))
+        .route("/backups", get(cluster_backups::show))
+        .route("/servers", get(servers::list))
+        .route("/servers/{server}", get(servers::one))
+        .route("/variables", get(variables::variables))
+        .route("/activity", get(activity::page))
+        .route("/users", get(users::users))
+        .route("/users/{user}", get(users::user))
+        .route("/groups", get(groups::groups))
+        .route("/groups/{group}", get(groups::group))
+        .route("/roles", get(roles::roles))
+        .route("/providers", get(providers::providers))
+        .merge(
+            static_router()
+                .route_layer(middleware::from_fn_with_state(app.clone(), asset_of_other_release)),
+        )
+        .fallback(not_found)
+        .layer(middleware::map_response(security_headers))
+        .layer(middleware::from_fn_with_state(app.clone(), failover::allow_targets))
 }
 
-/// Renders a page as a response. Browsers must not cache it, because it shows one user's data and
-/// is soon out of date.
-pub fn html_with_status(status: StatusCode, page: &impl Template) -> Response {
-    match page.render() {
-        Ok(body) => {
-            let no_store = (header::CACHE_CONTROL, HeaderValue::from_static("no-store"));
-            (status, [no_store], Html(body)).into_response()
-        }
-        Err(error) => {
-            tracing::error!(%error, "cannot render page");
-            (
-                StatusCode::INTERNAL_SERVER_ERROR,
-                "This page could not be rendered. The server's log shows the cause.\n",
-            )
-                .into_response()
-        }
+/// Fetches a static file from a peer if its address is that of another release. Behind a load
+/// balancer, a page and its files come from different servers.
+pub(crate) async fn asset_of_other_release(
+    State(app): State<App>,
+    request: Request,
+    next: Next,
+) -> Response {
+    let uri = request.uri().clone();
+    if let Some((set, name)) = uri.path().trim_start_matches("/static/").split_once('/')
+        && set != asset_set()
+        && let Some(content) = app.cluster.asset(set, name).await
+    {
+        return foreign_asset(name, content);
     }
+    next.run(request).await
 }

@@ -31,7 +31,7 @@ use axum::{
 };
 
 use self::handler::{PortRequest, Ports};
-use crate::access::App;
+use crate::app::App;
 
 /// Wraps knot's own router for the HTTP address: requests to host names of ports go to the ports,
 /// all others to `own`. Without a domain, returns `own` unchanged.

@@ -31,7 +31,7 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
 
 use self::{connection::Peer, limits::Limits};
-use crate::access::App;
+use crate::app::App;
 
 /// How long to wait before another attempt to create the host key or to listen.
 const RETRY_INTERVAL: Duration = Duration::from_secs(5);

@@ -12,14 +12,15 @@ use knot_core::{
 };
 use tokio::time::timeout;
 
-use super::{
+use crate::{
+    activity::notes::note_user,
     app::App,
-    auth::{self, Credential, Rejection},
-    cookies,
-    permissions::{Permission, Permissions, of_role, requires_second_factor},
+    auth::{
+        self, Credential, Rejection, cookies,
+        roles::{Permission, Permissions, of_role, requires_second_factor},
+    },
     problem::{Code, Problem},
 };
-use crate::activity::notes::note_user;
 
 /// The user that a request or connection acts for.
 #[derive(Clone, Debug)]

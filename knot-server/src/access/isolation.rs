@@ -10,10 +10,12 @@ use knot_core::{
 use knot_spaces::drivers::Platform;
 
 use super::{
-    app::App,
     caller::Caller,
-    lookup::server_name,
-    permissions::{self, Permission, SpaceAction},
+    permissions::{self, SpaceAction},
+};
+use crate::{
+    app::{App, cluster::server_name},
+    auth::roles::Permission,
     problem::{Code, Problem},
 };
 

@@ -11,16 +11,17 @@ use parking_lot::MutexGuard;
 use uuid::Uuid;
 
 use super::{
-    app::App,
     caller::Caller,
-    index::Index,
     isolation::check_isolation,
-    names::{self, lookup_problem},
-    permissions::{self, Action, OfferState, Permission, SpaceAction},
-    problem::{Code, Problem},
-    users,
+    permissions::{self, Action, OfferState, SpaceAction},
 };
-use crate::activity::notes::note_entry;
+use crate::{
+    activity::notes::note_entry,
+    app::{App, index::Index},
+    auth::roles::Permission,
+    names::{self, lookup_problem, users},
+    problem::{Code, Problem},
+};
 
 /// Looks up spaces and their display names in an index, which [`Lookup::new`] updates.
 pub(crate) struct Lookup<'a> {
@@ -305,12 +306,6 @@ pub(crate) fn volume_owner(app: &App, volume: &Volume) -> Id<User> {
     app.replica.get(volume.space).map_or(volume.owner, |space| space.owner())
 }
 
-/// Returns a server's name, or the id if this server does not know it.
-pub(crate) fn server_name(app: &App, server: ServerId) -> String {
-    let known = app.replica.get(server_id(server));
-    known.map_or_else(|| server.to_string(), |server| server.name.clone())
-}
-
 /// Returns all templates, with their display names.
 pub(crate) fn template_names(app: &App) -> (Vec<Doc<Template>>, Names<()>) {
     let templates = app.replica.list::<Template>();
@@ -362,7 +357,8 @@ pub(crate) fn find_server(app: &App, key: &str) -> Result<Doc<Server>, Problem> 
     app.replica.get(Id::from_uuid(id)).ok_or_else(|| Problem::not_found("server", key))
 }
 
-/// Returns the id of a server's document.
-pub(crate) fn server_id(server: ServerId) -> Id<Server> {
-    Id::from_uuid(server.0)
+/// Returns the document of the caller's account.
+pub(crate) fn caller_document(app: &App, caller: &Caller) -> Result<Doc<model::User>, Problem> {
+    let gone = || Problem::new(Code::Unauthenticated, "your account was deleted: ask an admin");
+    app.replica.get(caller.user).ok_or_else(gone)
 }

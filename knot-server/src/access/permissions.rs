@@ -3,20 +3,14 @@
 //! Roles grant [`Permission`]s. The actions below say which permission they need. If a caller may
 //! not know that a resource exists, the response is the same as if it did not exist.
 
-mod roles;
-
 use knot_core::{
     id::Id,
     model::{Space, Template, User},
 };
 
-pub(crate) use roles::{
-    ALL_SCOPES, BUILT_IN, Permission, Permissions, built_in_document, of_role,
-    requires_second_factor, role_names,
-};
-
-use super::{
-    caller::Caller,
+use super::caller::Caller;
+use crate::{
+    auth::roles::{Permission, Permissions},
     problem::{Code, Problem},
 };
 
@@ -262,7 +256,7 @@ mod tests {
     use uuid::Uuid;
 
     use super::*;
-    use crate::access::auth::Credential;
+    use crate::auth::Credential;
 
     fn caller(permissions: &[Permission]) -> Caller {
         let (user, token) = (Id::default(), Id::default());

@@ -9,7 +9,8 @@ use knot_core::{
     schema::Entity as _,
 };
 
-use super::{app::App, caller::Caller, isolation::may_enter, permissions};
+use super::{caller::Caller, isolation::may_enter, permissions};
+use crate::app::App;
 
 /// How often to recheck the credential of an open connection: some expire without any change of
 /// data.

@@ -15,22 +15,20 @@ use axum::{
     http::{StatusCode, header},
     response::{IntoResponse as _, Response},
 };
+use knot_api::{CreateToken, CreatedToken, Credentials};
 
-use super::{
-    body::Body,
-    caller::PathParam,
-    causality::WithToken,
-    restriction::{check_scopes, expiry},
-    sign_in::{check_token_name, token_problem},
-    types::{CreateToken, CreatedToken, Credentials},
-    users::credentials,
-};
-use crate::access::{
-    App, Caller, Code, Problem,
-    auth::{self, Credential, NewToken},
-    cookies::session_cookie,
-    lookup::own_account,
-    users,
+use super::users::credentials;
+use crate::{
+    access::{Caller, lookup::own_account},
+    accounts::{
+        restriction::{check_scopes, expiry},
+        tokens::{check_token_name, token_problem},
+        users,
+    },
+    app::App,
+    auth::{self, Credential, NewToken, cookies::session_cookie},
+    http::{body::Body, causality::WithToken, extract::PathParam},
+    problem::{Code, Problem},
 };
 
 /// Maximum number of valid API tokens per user.

@@ -6,6 +6,7 @@ mod record;
 mod values;
 
 use axum::{Json, extract::State};
+use knot_api::{Activity, ActivityEntry, ActivityOutcome};
 use knot_core::{
     id::{DocId, Id, ServerId},
     model::{Server, Space},
@@ -13,19 +14,19 @@ use knot_core::{
 };
 use serde::Deserialize;
 
-use super::{
-    caller::QueryParams,
-    causality::WithToken,
-    types::{Activity, ActivityEntry, ActivityOutcome},
-};
 use crate::{
     access::{
-        App, Caller, Code, Problem, Reachability,
-        permissions::{self, Action, Permission},
+        Caller,
+        permissions::{self, Action},
     },
     activity::{Error, Filter, Page, Position},
+    app::{App, Reachability},
+    auth::roles::Permission,
+    http::{causality::WithToken, extract::QueryParams},
+    problem::{Code, Problem},
 };
-pub(super) use record::record;
+
+pub(crate) use record::record;
 
 /// The default and the maximum number of entries in a response.
 const LIMITS: (usize, usize) = (50, 500);
@@ -35,16 +36,16 @@ const MAX_WITH_FIELDS: usize = 50;
 /// Selects a part of the log.
 #[derive(Clone, Debug, Default, Deserialize)]
 #[serde(default)]
-pub(super) struct Query {
-    pub(super) user: Option<String>,
-    pub(super) object: Option<String>,
-    pub(super) action: Option<String>,
-    pub(super) server: Option<String>,
-    pub(super) refused: bool,
-    pub(super) before: Option<String>,
-    pub(super) after: Option<String>,
-    pub(super) limit: Option<usize>,
-    pub(super) fields: bool,
+pub(crate) struct Query {
+    pub(crate) user: Option<String>,
+    pub(crate) object: Option<String>,
+    pub(crate) action: Option<String>,
+    pub(crate) server: Option<String>,
+    pub(crate) refused: bool,
+    pub(crate) before: Option<String>,
+    pub(crate) after: Option<String>,
+    pub(crate) limit: Option<usize>,
+    pub(crate) fields: bool,
 }
 
 /// Lists the activity log, newest entries first. Requires the permission `activity`.
@@ -79,14 +80,14 @@ pub(super) async fn list(
 }
 
 /// Returns the selected part of the log, if the caller may read it.
-pub(super) async fn read(app: &App, caller: &Caller, query: Query) -> Result<Activity, Problem> {
+pub(crate) async fn read(app: &App, caller: &Caller, query: Query) -> Result<Activity, Problem> {
     permissions::check(caller, Action::ReadActivity)?;
     select(app, caller, query).await
 }
 
 /// Returns what users have done with a space that the caller may see. Addresses and refused
 /// requests require the permission `activity`.
-pub(super) async fn read_about(
+pub(crate) async fn read_about(
     app: &App,
     caller: &Caller,
     space: Id<Space>,

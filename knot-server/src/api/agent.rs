@@ -6,11 +6,10 @@ use axum::{
     http::{StatusCode, header},
     response::{IntoResponse, Response},
 };
-
 use knot_spaces::drivers::Archive;
 
 /// `GET /agent/<hash>.tar.gz`: this server's agent, or 404 if its hash is a different one.
-pub(super) async fn archive(Path(file): Path<String>) -> Response {
+pub(crate) async fn archive(Path(file): Path<String>) -> Response {
     // The first call compresses the archive, which takes a while.
     let own = tokio::task::spawn_blocking(Archive::own).await.ok().flatten();
     match own.filter(|archive| archive.path().ends_with(&format!("/{file}"))) {

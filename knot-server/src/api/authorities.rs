@@ -3,19 +3,25 @@
 //! So an authority can become every user, and only those who may do everything can change the list.
 
 use axum::{Json, extract::State, http::StatusCode, response::Response};
+use knot_api::{AddAuthority, SshKey, SshKeys};
 use knot_core::model::{Authority, Restriction};
 
-use super::{
-    body::Body,
-    caller::PathParam,
-    causality::{WithToken, recent, tombstone_token},
-    keys,
-    list::ListQuery,
-    types::{AddAuthority, SshKey, SshKeys},
-};
-use crate::access::{
-    App, Caller, Problem, names,
-    permissions::{self, Action, Permissions},
+use super::keys;
+use crate::{
+    access::{
+        Caller,
+        permissions::{self, Action},
+    },
+    app::App,
+    auth::roles::Permissions,
+    http::{
+        body::Body,
+        causality::{WithToken, recent, tombstone_token},
+        extract::PathParam,
+        list::ListQuery,
+    },
+    names,
+    problem::Problem,
 };
 
 /// Lists the SSH certificate authorities. Requires the permission `users`.

@@ -2,19 +2,21 @@
 //! can change them, on a server's own machine.
 
 use axum::{Json, extract::State};
+use knot_api::{BackupSchedule, ClusterBackups};
 use knot_core::{model::BackupSettings, replica::CausalityToken};
 
-use super::{
-    body::Body,
-    causality::{WithToken, document_token},
-    types::{BackupSchedule, ClusterBackups},
-};
 use crate::{
     access::{
-        App, Caller, Code, Problem,
+        Caller,
         permissions::{self, Action},
     },
+    app::App,
     backups::{self, Error},
+    http::{
+        body::Body,
+        causality::{WithToken, document_token},
+    },
+    problem::{Code, Problem},
 };
 
 type Answer = Result<WithToken<Json<ClusterBackups>>, Problem>;

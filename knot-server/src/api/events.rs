@@ -5,7 +5,7 @@
 //! latest state.
 
 mod causes;
-pub(super) mod feed;
+pub(crate) mod feed;
 
 use std::{
     collections::{BTreeMap, BTreeSet, VecDeque},
@@ -20,6 +20,7 @@ use axum::{
     response::sse::{Event, KeepAlive, Sse},
 };
 use futures_util::{Stream, stream};
+use knot_api::{SpaceDeleted, TemplateDeleted};
 use knot_core::{
     id::Id,
     model::{Group, Role, Server, SessionKey, Space, Template, Token, User},
@@ -30,11 +31,13 @@ use serde::Serialize;
 use tokio::{sync::watch, time::Instant};
 
 use self::feed::{Feed, Subject};
-use super::{
-    causality::WithToken,
-    types::{SpaceDeleted, TemplateDeleted},
+use crate::{
+    access::Caller,
+    app::App,
+    auth::roles::Permissions,
+    http::causality::WithToken,
+    problem::{Code, Problem},
 };
-use crate::access::{App, Caller, Code, Problem, permissions::Permissions};
 
 /// How often to send a keep-alive on an idle stream, and to recheck the caller's credential.
 const KEEP_ALIVE: Duration = Duration::from_secs(15);

@@ -20,6 +20,7 @@ use futures_util::{
     SinkExt, StreamExt,
     stream::{SplitSink, SplitStream},
 };
+use knot_api::exec::{ClientMessage, ERROR_OUTPUT, Ended, OUTPUT, Open, ServerMessage};
 use knot_core::{
     agent::{self, Exit, FromAgent, MAX_CHUNK, ToAgent},
     model,
@@ -34,13 +35,12 @@ use tokio::{
 };
 use tokio_util::task::AbortOnDropHandle;
 
-use super::{
-    caller::{OriginCheck, PathParam, host, same_origin},
-    types::exec::{ClientMessage, ERROR_OUTPUT, Ended, OUTPUT, Open, ServerMessage},
-};
-use crate::access::{
-    self, AgentReader, AgentWriter, App, Caller, Code, Feature, Lookup, Problem, ReachError,
+use crate::{
+    access::{self, Caller, Feature, Lookup},
+    app::{AgentReader, AgentWriter, App, ReachError},
     auth::Credential,
+    http::extract::{OriginCheck, PathParam, host, same_origin},
+    problem::{Code, Problem},
 };
 
 /// Maximum size of a message from a client, in bytes.

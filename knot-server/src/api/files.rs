@@ -4,14 +4,18 @@ use axum::{extract::State, response::Response};
 use knot_core::agent::Open;
 
 use super::{
-    caller::PathParam,
     exec::Upgrade,
     ports::{
         access_problem,
         bridge::{Bridge, Kind},
     },
 };
-use crate::access::{self, App, Caller, Code, Feature, Lookup, Problem, agent_stream};
+use crate::{
+    access::{self, Caller, Feature, Lookup},
+    app::{App, agent_stream},
+    http::extract::PathParam,
+    problem::{Code, Problem},
+};
 
 /// Opens an SFTP session to a space's files, over a WebSocket.
 ///

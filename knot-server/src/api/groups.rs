@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use axum::{Json, extract::State, http::StatusCode, response::Response};
+use knot_api::{CreateGroup, Group, GroupSource, Groups};
 use knot_core::{
     id::Id,
     model::{self, Provider, Template, User},
@@ -10,20 +11,26 @@ use knot_core::{
     schema::Edit,
 };
 
-use super::{
-    body::Body,
-    caller::PathParam,
-    causality::{WithToken, document_token, recent, tombstone_token},
-    list::ListQuery,
-    providers, roles,
-    types::{CreateGroup, Group, GroupSource, Groups},
-};
-use crate::access::{
-    App, Caller, Code, Problem,
-    lookup::find_user,
+use crate::{
+    access::{
+        Caller,
+        lookup::find_user,
+        permissions::{self, Action},
+    },
+    accounts::{
+        groups::{find, find_to_change, find_to_change_members, provider_name},
+        provider_accounts, providers, roles,
+    },
+    app::App,
+    auth::roles::{Permission, role_names},
+    http::{
+        body::Body,
+        causality::{WithToken, document_token, recent, tombstone_token},
+        extract::PathParam,
+        list::ListQuery,
+    },
     names,
-    permissions::{self, Action, Permission, role_names},
-    provider_accounts,
+    problem::{Code, Problem},
 };
 
 type GroupResult = Result<WithToken<Json<Group>>, Problem>;
@@ -42,7 +49,7 @@ pub(super) async fn list(
 }
 
 /// Returns the groups that a caller may see, sorted by name.
-pub(super) fn all(app: &App, caller: &Caller) -> Vec<Group> {
+pub(crate) fn all(app: &App, caller: &Caller) -> Vec<Group> {
     let users = app.replica.list::<User>();
     let mut groups = app.replica.list::<model::Group>();
     groups.retain(|group| caller.may(Permission::Users) || caller.groups.contains(&group.id()));
@@ -229,20 +236,6 @@ async fn change(
     Ok(caller.answer(Json(show(app, &group, &app.replica.list::<User>())), &committed.token()))
 }
 
-/// Returns the group with this name, if the caller may change it: nobody can change a group whose
-/// roles grant more than they may do.
-pub(super) fn find_to_change(
-    app: &App,
-    caller: &Caller,
-    name: &str,
-) -> Result<Doc<model::Group>, Problem> {
-    permissions::check(caller, Action::Users)?;
-    let group = find(app, name)?;
-    let granted = roles::granted_by(&app.replica, &group.roles);
-    permissions::check_all(caller, granted, "change this group")?;
-    Ok(group)
-}
-
 /// Returns the provider and the id there, if no group has this source yet.
 fn check_source(app: &App, source: GroupSource) -> Result<(Id<Provider>, String), Problem> {
     let GroupSource { provider, external_id } = source;
@@ -259,33 +252,6 @@ fn check_source(app: &App, source: GroupSource) -> Result<(Id<Provider>, String)
         }
         None => Ok((provider, external_id)),
     }
-}
-
-/// Returns the group with this name, if the caller may change its members.
-pub(super) fn find_to_change_members(
-    app: &App,
-    caller: &Caller,
-    name: &str,
-) -> Result<Doc<model::Group>, Problem> {
-    let group = find_to_change(app, caller, name)?;
-    let Some(provider) = provider_name(app, group.provider) else { return Ok(group) };
-    let detail = format!(
-        "the identity provider {provider} manages the members of {name}: change them there"
-    );
-    Err(Problem::new(Code::Forbidden, detail))
-}
-
-/// Returns the name of the identity provider that an account or a group belongs to, if it exists.
-pub(super) fn provider_name(app: &App, provider: Option<Id<Provider>>) -> Option<String> {
-    Some(app.replica.get(provider?)?.name.clone())
-}
-
-/// Returns the group with this name, without checking permissions.
-pub(super) fn find(app: &App, name: &str) -> Result<Doc<model::Group>, Problem> {
-    let mut groups = app.replica.list::<model::Group>();
-    groups.retain(|group| group.name == name);
-    groups.sort_by_key(Doc::id);
-    groups.into_iter().next().ok_or_else(|| Problem::not_found("group", name))
 }
 
 fn show(app: &App, group: &Doc<model::Group>, users: &[Doc<User>]) -> Group {

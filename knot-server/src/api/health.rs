@@ -7,22 +7,24 @@ use axum::{
     middleware::{self, Next},
     routing::get,
 };
-use serde::Serialize;
-
-use super::servers;
-use crate::{
-    access::{App, Code, Problem, Reachability, Rights, permissions::Permission},
-    health::{Check, Fault, Health},
-};
 use knot_core::{
     clock::Timestamp,
     id::ServerId,
     model::{ProviderTrust, User},
     replica::Doc,
 };
+use serde::Serialize;
+
+use crate::{
+    access::Rights,
+    app::{App, Reachability, cluster},
+    auth::roles::Permission,
+    health::{Check, Fault, Health},
+    problem::{Code, Problem},
+};
 
 /// Returns the routes for probes. `/livez` returns 200 while the process responds.
-pub(super) fn probes(health: Health) -> Router {
+pub(crate) fn probes(health: Health) -> Router {
     Router::new().route("/livez", get("live\n")).route("/readyz", get(ready)).with_state(health)
 }
 
@@ -68,7 +70,7 @@ pub(crate) fn close_if_draining(router: Router, health: Health) -> Router {
 
 /// The server's state. Anyone can read it without signing in, so it names no servers.
 #[derive(Serialize)]
-pub(super) struct Summary {
+pub(crate) struct Summary {
     status: &'static str,
     version: &'static str,
     servers: usize,
@@ -78,8 +80,8 @@ pub(super) struct Summary {
 }
 
 /// `GET /health`: the state for operators, with the number of members that this server can reach.
-pub(super) async fn health(State(app): State<App>) -> Json<Summary> {
-    let servers = servers::all(&app);
+pub(crate) async fn health(State(app): State<App>) -> Json<Summary> {
+    let servers = cluster::members(&app);
     let reachable = servers
         .iter()
         .filter(|server| app.reachability(ServerId(server.id().uuid())) == Reachability::Reachable);

@@ -1,19 +1,23 @@
 //! The host policy: what templates may ask of the machines that run containers.
 
 use axum::{Json, extract::State};
+use knot_api::HostPolicy;
 use knot_core::{
     model::{self, HostAccess},
     replica::CausalityToken,
 };
 
-use super::{
-    caller::PathParam,
-    causality::{WithToken, document_token},
-    types::HostPolicy,
-};
-use crate::access::{
-    App, Caller, Code, Problem,
-    permissions::{self, Action},
+use crate::{
+    access::{
+        Caller,
+        permissions::{self, Action},
+    },
+    app::App,
+    http::{
+        causality::{WithToken, document_token},
+        extract::PathParam,
+    },
+    problem::{Code, Problem},
 };
 
 /// Returns what templates may ask of the machines that run containers. Requires the permission

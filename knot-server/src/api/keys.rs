@@ -1,26 +1,27 @@
 //! The SSH keys of a user, and the host key and addresses of the cluster's SSH gateways.
 
 use axum::{Json, extract::State, http::StatusCode, response::Response};
+use knot_api::{AddKey, Gateway, Gateways, SshKey, SshKeys};
 use knot_core::{
     clock::Timestamp,
     model::{self, Restriction, User, UserKey},
     replica::{Committed, Doc},
 };
 
-use super::{
-    body::Body,
-    caller::PathParam,
-    causality::{WithToken, document_token},
-    list::ListQuery,
-    restriction, servers,
-    types::{AddKey, Gateway, Gateways, SshKey, SshKeys},
-};
 use crate::{
     access::{
-        App, Caller, Code, Problem,
+        Caller,
         lookup::{own_account, server_names},
-        users,
     },
+    accounts::{restriction, users},
+    app::{App, cluster},
+    http::{
+        body::Body,
+        causality::{WithToken, document_token},
+        extract::PathParam,
+        list::ListQuery,
+    },
+    problem::{Code, Problem},
     ssh::{self, keys::AuthorizedKey},
 };
 
@@ -132,14 +133,14 @@ pub(super) async fn ssh(
         return Err(Problem::new(Code::Behind, detail));
     };
     let names = server_names(&app);
-    let servers = servers::all(&app);
+    let servers = cluster::members(&app);
     let gateways = servers.iter().filter(|server| !server.ssh.is_empty()).map(|server| {
         let name = names.of(server.id().uuid()).unwrap_or_default().to_owned();
         Gateway { server: name, address: server.ssh.clone() }
     });
     let mut gateways: Vec<_> = gateways.collect();
     gateways.sort_by(|a, b| a.server.cmp(&b.server));
-    let token = super::causality::recent::<model::Server>(&app.replica, |_| true);
+    let token = crate::http::causality::recent::<model::Server>(&app.replica, |_| true);
     Ok(caller.answer(Json(Gateways { host_key, gateways }), &token))
 }
 

@@ -2,27 +2,29 @@
 //! of all users.
 
 use axum::{Json, extract::State};
+use knot_api::{Limits, UserLimits, amount};
 use knot_core::{
     id::Id,
     model::{Amount, Amounts, DefaultLimits, Group, Resource, Space, User},
     replica::Doc,
 };
 
-use super::{
-    body::Body,
-    caller::PathParam,
-    causality::{WithToken, document_token, recent},
-    groups,
-    sign_in::caller_document,
-    templates::file,
-    types::{Limits, UserLimits, amount},
-    users,
-};
-use crate::access::{
-    App, Caller, Code, Problem,
-    lookup::find_user,
-    permissions::{self, Action},
-    quota::Quota,
+use crate::{
+    access::{
+        Caller,
+        lookup::{caller_document, find_user},
+        permissions::{self, Action},
+    },
+    accounts::{groups, users},
+    app::App,
+    http::{
+        body::Body,
+        causality::{WithToken, document_token, recent},
+        extract::PathParam,
+    },
+    problem::{Code, Problem},
+    spaces::quota::Quota,
+    template_file,
 };
 
 /// Changed limits: `None` removes a limit.
@@ -171,7 +173,7 @@ fn answer_user(app: &App, caller: &Caller, user: &Doc<User>) -> WithToken<Json<U
 }
 
 /// Returns what a user's spaces use, and how much they may.
-pub(super) fn of(app: &App, user: &Doc<User>) -> UserLimits {
+pub(crate) fn of(app: &App, user: &Doc<User>) -> UserLimits {
     UserLimits { own: show(&user.limits), usage: Quota::of(app, user.id()).usage() }
 }
 
@@ -180,7 +182,9 @@ fn show(limits: &Amounts) -> Limits {
     let text = |resource: Resource| {
         let limit = *limits.get(&resource)?;
         Some(match (resource, limit) {
-            (Resource::Memory | Resource::Disk, Amount::Number(bytes)) => file::size(bytes),
+            (Resource::Memory | Resource::Disk, Amount::Number(bytes)) => {
+                template_file::size(bytes)
+            }
             _ => amount(resource.as_str(), limit.number()),
         })
     };
@@ -216,9 +220,9 @@ fn parse_limit(resource: Resource, text: &str) -> Result<Option<Amount>, Problem
         (Resource::Spaces | Resource::Running, _) => text
             .parse::<u64>()
             .map_err(|_| format!("invalid number of spaces `{text}`: expected a number such as 5")),
-        (Resource::Cpus, _) => file::parse_cpus(text).map_err(|error| error.to_string()),
+        (Resource::Cpus, _) => template_file::parse_cpus(text).map_err(|error| error.to_string()),
         (Resource::Memory | Resource::Disk, _) => {
-            file::parse_size(text).map_err(|error| error.to_string())
+            template_file::parse_size(text).map_err(|error| error.to_string())
         }
     };
     let number = number.map_err(|why| {

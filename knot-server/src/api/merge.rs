@@ -6,6 +6,7 @@
 
 use std::collections::BTreeMap;
 
+use knot_api::{Choice, Chosen, Clash, Clashes, EditBasis, Resolution};
 use knot_core::{
     doc::history::{Change, History},
     id::{ChangeHash, DocId},
@@ -13,13 +14,14 @@ use knot_core::{
     schema::{Edit, Entity, Fields, Scalar, View},
 };
 
-use super::{
-    causality::catch_up,
+use crate::{
+    access::Caller,
+    app::App,
     display::author,
-    templates::file::notation::{label, text},
-    types::{Choice, Chosen, Clash, Clashes, EditBasis, Resolution},
+    http::causality::catch_up,
+    problem::{Code, Problem},
+    template_file::notation::{label, text},
 };
-use crate::access::{App, Caller, Code, Problem};
 
 /// Maximum number of heads, and of choices, in an edit.
 const MAX_ENTRIES: usize = 256;

@@ -3,21 +3,24 @@
 
 use axum::{Json, extract::State, http::StatusCode, response::Response};
 use futures_util::future::join_all;
+use knot_api::{Channels, Deliveries, Notify, SetChannel};
 use knot_core::{model::Notifications, replica::CausalityToken, schema::Edit};
 
-use super::{
-    body::Body,
-    caller::PathParam,
-    causality::{WithToken, recent},
-    list::ListQuery,
-    types::{self, Channels, Deliveries, Notify, SetChannel},
-};
 use crate::{
     access::{
-        App, Caller, Code, Problem, names,
+        Caller,
         permissions::{self, Action},
     },
+    app::App,
+    http::{
+        body::Body,
+        causality::{WithToken, recent},
+        extract::PathParam,
+        list::ListQuery,
+    },
+    names,
     notifications::{Channel, Message},
+    problem::{Code, Problem},
 };
 
 /// Maximum number of channels.
@@ -39,7 +42,7 @@ pub(super) async fn list(
 /// Adds a channel, or replaces its settings. Requires the permission `servers`.
 #[utoipa::path(
     put, path = "/channels/{channel}", tag = "notifications", request_body = SetChannel,
-    responses((status = 200, body = types::Channel)),
+    responses((status = 200, body = knot_api::Channel)),
     params(("channel" = String, Path, description = "The channel's name."))
 )]
 pub(super) async fn set(
@@ -47,7 +50,7 @@ pub(super) async fn set(
     caller: Caller,
     PathParam(name): PathParam,
     Body(settings): Body<SetChannel>,
-) -> Result<WithToken<Json<types::Channel>>, Problem> {
+) -> Result<WithToken<Json<knot_api::Channel>>, Problem> {
     if channels(&app, &caller)?.iter().filter(|other| other.name != name).count() >= MAX_CHANNELS {
         let detail = format!("the cluster has {MAX_CHANNELS} channels: delete one first");
         return Err(Problem::new(Code::InvalidValue, detail));

@@ -4,6 +4,7 @@
 //! end, even if another server grants them at the same time.
 
 use axum::{Json, extract::State, http::StatusCode, response::Response};
+use knot_api::{AcceptedSpace, ForUser, Offer, Offers};
 use knot_core::{
     id::Id,
     model::{Ownership, Space, User},
@@ -11,22 +12,26 @@ use knot_core::{
     schema::Edit,
 };
 
-use super::{
-    body::Body,
-    caller::PathParam,
-    causality::{WithToken, document_token, recent},
-    list::ListQuery,
-    spaces::{self, views::SpaceViews},
-    types::{self, AcceptedSpace, ForUser, Offer, Offers},
-};
-use crate::access::{
-    App, Caller, Code, Lookup, Problem,
-    lookup::{find_user, user_name},
-    permissions::{self, Action, OfferState, Permission, SpaceAction, offer_state},
-    quota::{self, Change},
+use super::spaces::{self, views::SpaceViews};
+use crate::{
+    access::{
+        Caller, Lookup,
+        lookup::{find_user, user_name},
+        permissions::{self, Action, OfferState, SpaceAction, offer_state},
+    },
+    app::App,
+    auth::roles::Permission,
+    http::{
+        body::Body,
+        causality::{WithToken, document_token, recent},
+        extract::PathParam,
+        list::ListQuery,
+    },
+    problem::{Code, Problem},
+    spaces::quota::{self, Change},
 };
 
-type SpaceResult = Result<WithToken<(StatusCode, Json<types::Space>)>, Problem>;
+type SpaceResult = Result<WithToken<(StatusCode, Json<knot_api::Space>)>, Problem>;
 
 /// The warning for a new owner about the volumes.
 const WARNING: &str = "The volumes still contain the previous owner's files, maybe with keys and \
@@ -58,7 +63,7 @@ pub(super) async fn list(
 /// The volumes keep their content, including secrets: remove those first.
 #[utoipa::path(
     post, path = "/spaces/{space}/transfer", tag = "spaces", request_body = ForUser,
-    responses((status = 200, body = types::Space)),
+    responses((status = 200, body = knot_api::Space)),
     params(("space" = String, Path, description = "The space's name or id."))
 )]
 pub(super) async fn offer(
@@ -86,7 +91,7 @@ pub(super) async fn offer(
 /// Withdraws the offer of a space to a user, unless the user has accepted it.
 #[utoipa::path(
     delete, path = "/spaces/{space}/transfer/{user}", tag = "spaces",
-    responses((status = 200, body = types::Space)),
+    responses((status = 200, body = knot_api::Space)),
     params(
         ("space" = String, Path, description = "The space's name or id."),
         ("user" = String, Path, description = "The user's name or id."),

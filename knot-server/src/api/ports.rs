@@ -5,6 +5,10 @@
 pub(super) mod bridge;
 
 use axum::{Json, extract::State, http::StatusCode, response::Response};
+use knot_api::{
+    Space,
+    ports::{Access, Port, Ports, SetForward, SharePort},
+};
 use knot_core::{
     agent::{Open, Refusal, Target},
     model::{self, PortAccess, PortGrant, Protocol},
@@ -15,27 +19,21 @@ use serde::Deserialize;
 use utoipa::IntoParams;
 
 use self::bridge::{Bridge, Kind};
-use super::{
-    body::Body,
-    caller::{PathParam, QueryParams},
-    causality::{WithToken, document_token},
-    exec::Upgrade,
-    list::ListQuery,
-    spaces::change,
-    types::{
-        Space,
-        ports::{Access, Port, Ports, SetForward, SharePort},
-    },
-};
+use super::{exec::Upgrade, spaces::change};
 use crate::{
-    access::{
-        App, Caller, Code, Lookup, Problem, ReachError, TurnedOff, agent_stream, lookup::user_name,
-        permissions::SpaceAction,
+    access::{Caller, Lookup, TurnedOff, lookup::user_name, permissions::SpaceAction},
+    app::{App, ReachError, agent_stream},
+    http::{
+        body::Body,
+        causality::{WithToken, document_token},
+        extract::{PathParam, QueryParams},
+        list::ListQuery,
     },
     ports::{
         address::PortName,
         resolve::{Rules, access_of, may_forward},
     },
+    problem::{Code, Problem},
 };
 
 /// Maximum number of shared ports, and of forwarded ports, per space.
@@ -59,7 +57,7 @@ pub(super) async fn list(
 }
 
 /// Returns the ports of a space.
-pub(super) async fn of_space(app: &App, space: &Doc<model::Space>) -> Ports {
+pub(crate) async fn of_space(app: &App, space: &Doc<model::Space>) -> Ports {
     let rules = Rules::of(&app.replica, space).await;
     let (rules, enabled) = match rules {
         Ok(rules) => (rules, true),

@@ -9,6 +9,7 @@ pub(super) mod users;
 use std::{collections::BTreeSet, net::IpAddr};
 
 use axum::{Json, extract::State, http::StatusCode, response::Response};
+use knot_api::{AddProvider, EditProvider, Provider, Providers};
 use knot_core::{
     id::Id,
     model::{self, ProviderTrust, Server},
@@ -18,22 +19,31 @@ use knot_core::{
 };
 use reqwest::Url;
 
-use super::{
-    body::Body,
-    caller::PathParam,
-    causality::{WithToken, recent, tombstone_token},
-    list::ListQuery,
-    roles, scim,
-    seal::seal_if_changed,
-    sign_in::openid,
-    types::{AddProvider, EditProvider, Provider, Providers},
-};
-use crate::access::{
-    App, Caller, Code, Problem, names,
-    openid::{OpenIdError, Registration},
-    permissions::{self, Action, Permissions, role_names},
-    provider_accounts::secret_location,
-    users::DEFAULT_ROLE,
+use crate::{
+    access::{
+        Caller,
+        permissions::{self, Action},
+    },
+    accounts::{
+        provider_accounts::secret_location,
+        providers::{self, check_change, find},
+        roles,
+        users::DEFAULT_ROLE,
+    },
+    app::{App, seal::seal_if_changed},
+    auth::{
+        openid::{OpenIdError, Registration},
+        roles::role_names,
+    },
+    http::{
+        body::Body,
+        causality::{WithToken, recent, tombstone_token},
+        extract::PathParam,
+        list::ListQuery,
+    },
+    names,
+    problem::{Code, Problem},
+    scim,
 };
 
 type ProviderResult<T = Json<Provider>> = Result<WithToken<T>, Problem>;
@@ -60,18 +70,10 @@ pub(super) async fn list(
 }
 
 /// Returns all identity providers, sorted by name.
-pub(super) fn all(app: &App) -> Vec<Provider> {
+pub(crate) fn all(app: &App) -> Vec<Provider> {
     let mut providers = app.replica.list::<model::Provider>();
     providers.sort_by(|a, b| (&a.name, a.id()).cmp(&(&b.name, b.id())));
     providers.iter().map(|provider| show(app, provider)).collect()
-}
-
-/// Returns the names of the providers that sign users in, sorted.
-pub(super) fn for_sign_in(app: &App) -> Vec<String> {
-    let providers = app.replica.list::<model::Provider>();
-    let signing_in = providers.iter().filter(|provider| !provider.issuer.is_empty());
-    let names: BTreeSet<_> = signing_in.map(|provider| provider.name.clone()).collect();
-    names.into_iter().collect()
 }
 
 /// Adds an identity provider. Requires all permissions.
@@ -106,7 +108,7 @@ pub(super) async fn add(
                     format!("cannot read the issuer's configuration: {cause}; check the URL");
                 Problem::new(Code::InvalidValue, detail).of_field("issuer")
             }
-            error => openid::problem(error),
+            error => providers::problem(error),
         })?;
     }
     let _guard = app.names.lock().await;
@@ -173,21 +175,6 @@ pub(super) async fn delete(
     app.replica.delete(provider.id(), caller.author()).await?;
     tracing::info!(provider = %provider.id(), user = %caller.user, "identity provider deleted");
     Ok(caller.answer(StatusCode::NO_CONTENT, &tombstone_token(provider.id().into())))
-}
-
-/// Returns the provider with this name.
-pub(super) fn find(app: &App, name: &str) -> Result<Doc<model::Provider>, Problem> {
-    let mut providers = app.replica.list::<model::Provider>();
-    providers.retain(|provider| provider.name == name);
-    providers.sort_by_key(Doc::id);
-    let first = providers.into_iter().next();
-    first.ok_or_else(|| Problem::not_found("identity provider", name))
-}
-
-/// Returns an error unless the caller may change identity providers.
-pub(super) fn check_change(caller: &Caller) -> Result<(), Problem> {
-    permissions::check(caller, Action::Users)?;
-    permissions::check_all(caller, Permissions::all(), "change the identity providers")
 }
 
 /// Returns an error unless the issuer is a URL with HTTPS, or one on this machine.
@@ -309,7 +296,7 @@ fn show(app: &App, provider: &Doc<model::Provider>) -> Provider {
         .list::<Server>()
         .iter()
         .filter(|server| !server.http.is_empty())
-        .map(|server| format!("{}{}", server.http.trim_end_matches('/'), openid::CALLBACK))
+        .map(|server| format!("{}{}", server.http.trim_end_matches('/'), providers::CALLBACK))
         .collect();
     let redirect_uris = if provider.issuer.is_empty() { BTreeSet::new() } else { addresses };
     let labels: BTreeSet<_> = provider.scim_tokens.values().cloned().collect();

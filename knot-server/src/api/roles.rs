@@ -1,26 +1,30 @@
 //! Roles: named sets of permissions, which users and groups can have.
 
-use std::collections::BTreeSet;
-
 use axum::{Json, extract::State, http::StatusCode, response::Response};
-use knot_core::{
-    model,
-    replica::{Doc, Replica},
-};
+use knot_api::{RequireSecondFactor, Role, Roles, SetRole};
+use knot_core::{model, replica::Doc};
 
-use super::{
-    body::Body,
-    caller::PathParam,
-    causality::{WithToken, document_token, recent, tombstone_token},
-    list::ListQuery,
-    types::{RequireSecondFactor, Role, Roles, SetRole},
-};
-use crate::access::{
-    App, Caller, Code, Problem, auth, names,
-    permissions::{
-        self, Action, BUILT_IN, Permission, Permissions, built_in_document, of_role,
-        requires_second_factor,
+use crate::{
+    access::{
+        Caller,
+        permissions::{self, Action},
     },
+    accounts::roles::{find, find_custom},
+    app::App,
+    auth::{
+        self,
+        roles::{
+            BUILT_IN, Permission, Permissions, built_in_document, of_role, requires_second_factor,
+        },
+    },
+    http::{
+        body::Body,
+        causality::{WithToken, document_token, recent, tombstone_token},
+        extract::PathParam,
+        list::ListQuery,
+    },
+    names,
+    problem::{Code, Problem},
 };
 
 /// Lists all roles. Requires the permission `users`.
@@ -36,7 +40,7 @@ pub(super) async fn list(
 }
 
 /// Returns the built-in roles, then the others by name.
-pub(super) fn all(app: &App) -> Vec<Role> {
+pub(crate) fn all(app: &App) -> Vec<Role> {
     let mut custom = app.replica.list::<model::Role>();
     custom.retain(|role| built_in_document(&role.name).is_none());
     custom.sort_by(|a, b| (&a.name, a.id()).cmp(&(&b.name, b.id())));
@@ -159,39 +163,6 @@ pub(super) async fn delete(
     app.replica.delete(role.id(), caller.author()).await?;
     tracing::info!(role = %role.id(), user = %caller.user, "role deleted");
     Ok(caller.answer(StatusCode::NO_CONTENT, &tombstone_token(role.id().into())))
-}
-
-/// Returns a role in the form in which users and groups store it: a built-in one as its name, any
-/// other as its id.
-pub(super) fn find(app: &App, name: &str) -> Result<String, Problem> {
-    match BUILT_IN.iter().any(|role| role.name == name) {
-        true => Ok(name.to_owned()),
-        false => Ok(find_custom(app, name)?.id().to_string()),
-    }
-}
-
-/// Returns roles in the form in which users and groups store them, if the caller may give them.
-pub(super) fn find_to_give(
-    app: &App,
-    caller: &Caller,
-    names: &[String],
-) -> Result<BTreeSet<String>, Problem> {
-    let found = names.iter().map(|name| find(app, name)).collect::<Result<BTreeSet<_>, _>>();
-    let roles = found.map_err(|problem| problem.of_field("roles"))?;
-    permissions::check_all(caller, granted_by(&app.replica, &roles), "give these roles")?;
-    Ok(roles)
-}
-
-/// Returns what roles grant together.
-pub(super) fn granted_by(replica: &Replica, roles: &BTreeSet<String>) -> Permissions {
-    let granted = roles.iter().map(|role| of_role(replica, role));
-    granted.fold(Permissions::default(), Permissions::and)
-}
-
-fn find_custom(app: &App, name: &str) -> Result<Doc<model::Role>, Problem> {
-    let mut roles = app.replica.list::<model::Role>();
-    roles.retain(|role| role.name == name);
-    roles.pop().ok_or_else(|| Problem::not_found("role", name))
 }
 
 /// Returns an error if a role is built in, so that nobody can change it.

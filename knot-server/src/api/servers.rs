@@ -1,6 +1,7 @@
 //! The cluster's servers: listing, inviting and removing them.
 
 use axum::{Json, extract::State, http::StatusCode, response::Response};
+use knot_api::{Invitation, Invite, Server, ServerState, Servers};
 use knot_core::{
     id::ServerId,
     model::{self, ServerStatus},
@@ -9,18 +10,21 @@ use knot_core::{
     secrets,
 };
 
-use super::{
-    body::Body,
-    caller::{PathParam, QueryParams},
-    causality::{WithToken, recent, tombstone_token},
-    list::ListQuery,
-    types::{Invitation, Invite, Server, ServerState, Servers},
-};
-use crate::access::{
-    App, Caller, Code, Problem, Reachability, left_on_drained,
-    lookup::{find_server, server_names},
+use crate::{
+    access::{
+        Caller,
+        lookup::{find_server, server_names},
+        permissions::{self, Action},
+    },
+    app::{App, Reachability, cluster, left_on_drained},
+    http::{
+        body::Body,
+        causality::{WithToken, recent, tombstone_token},
+        extract::{PathParam, QueryParams},
+        list::ListQuery,
+    },
     names,
-    permissions::{self, Action},
+    problem::{Code, Problem},
 };
 
 /// Lists the servers of the cluster, and whether this server can reach them.
@@ -31,7 +35,8 @@ pub(super) async fn list(
     query: ListQuery,
 ) -> Result<WithToken<Response>, Problem> {
     let names = server_names(&app);
-    let mut servers: Vec<_> = all(&app).iter().map(|server| show(&app, server, &names)).collect();
+    let mut servers: Vec<_> =
+        cluster::members(&app).iter().map(|server| show(&app, server, &names)).collect();
     servers.sort_by(|a, b| (&a.name, &a.id).cmp(&(&b.name, &b.id)));
     let token = recent::<model::Server>(&app.replica, |_| true);
     query.answer(&caller, &Servers { servers }, &token)
@@ -110,16 +115,8 @@ pub(super) async fn delete(
     Ok(caller.answer(StatusCode::NO_CONTENT, &tombstone_token(server.id().into())))
 }
 
-/// Returns the servers that have joined, without invitations.
-pub(super) fn all(app: &App) -> Vec<Doc<model::Server>> {
-    let me = app.replica.me();
-    let mut servers = app.replica.list::<model::Server>();
-    servers.retain(|server| server.key.is_some() || ServerId(server.id().uuid()) == me);
-    servers
-}
-
 /// Returns a server in the API's form.
-pub(super) fn show(app: &App, server: &Doc<model::Server>, names: &Names<()>) -> Server {
+pub(crate) fn show(app: &App, server: &Doc<model::Server>, names: &Names<()>) -> Server {
     let id = ServerId(server.id().uuid());
     let status: Option<ServerStatus> = app.replica.record(server.id(), id);
     let non_empty = |text: &String| Some(text.clone()).filter(|text| !text.is_empty());

@@ -3,16 +3,15 @@
 
 #![allow(unused_qualifications, reason = "utoipa's macro produces them for handlers with a query")]
 
-pub(super) mod backups;
+pub(crate) mod backups;
 pub(crate) mod diagnostics;
 pub(super) mod edit;
 pub(crate) mod parameters;
-pub(super) mod place;
-pub(super) mod recover;
+pub(crate) mod recover;
 pub(super) mod rehome;
 pub(super) mod resolve;
 mod show;
-pub(super) mod views;
+pub(crate) mod views;
 
 use axum::{
     Json,
@@ -20,6 +19,7 @@ use axum::{
     http::{HeaderMap, StatusCode},
     response::Response,
 };
+use knot_api::{CreateSpace, EditBasis, Space, Spaces};
 use knot_core::{
     clock::Timestamp,
     id::Id,
@@ -28,30 +28,36 @@ use knot_core::{
     replica::{CausalityToken, Committed, Doc},
     schema::Edit,
 };
-
-use self::views::SpaceViews;
-use super::{
-    body::Body,
-    caller::{PathParam, QueryParams},
-    causality::{WithToken, document_token, recent, tombstone_token},
-    idempotency::idempotency_key,
-    list::ListQuery,
-    merge::{self, Base},
-    types::{CreateSpace, EditBasis, Space, Spaces},
-};
-use crate::access::{
-    App, Caller, Code, Lookup, Problem, check_isolation,
-    lookup::find_template_of,
-    names,
-    permissions::{self, Action, SpaceAction},
-    quota::{self, Change},
-    start::{failed_status, set_running, template_heads},
-    starts_on_connect,
-};
 use knot_spaces::resolved_template;
 use serde::Deserialize;
 use utoipa::IntoParams;
 use uuid::Uuid;
+
+use self::views::SpaceViews;
+use super::merge::{self, Base};
+use crate::{
+    access::{
+        Caller, Lookup, check_isolation,
+        lookup::find_template_of,
+        permissions::{self, Action, SpaceAction},
+        starts_on_connect,
+    },
+    app::App,
+    http::{
+        body::Body,
+        causality::{WithToken, document_token, recent, tombstone_token},
+        extract::{PathParam, QueryParams},
+        idempotency::idempotency_key,
+        list::ListQuery,
+    },
+    names,
+    problem::{Code, Problem},
+    spaces::{
+        place,
+        quota::{self, Change},
+        start::{failed_status, set_running, template_heads},
+    },
+};
 
 type SpaceResponse = WithToken<(StatusCode, Json<Space>)>;
 type SpaceResult = Result<SpaceResponse, Problem>;

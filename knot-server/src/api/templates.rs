@@ -1,9 +1,8 @@
 //! Templates, from which spaces are created. Users write and read them as files.
 
-pub(super) mod check;
+pub(crate) mod check;
 mod diff;
 pub(super) mod edit;
-pub(crate) mod file;
 pub(crate) mod revisions;
 mod write;
 
@@ -15,6 +14,10 @@ use axum::{
     http::{StatusCode, header},
     response::{IntoResponse, Response},
 };
+use knot_api::{
+    AppliedTemplate, ApplyOutcome, InvalidField, InvalidMerge, Template, TemplateParameter,
+    Templates,
+};
 use knot_core::{
     id::Id,
     model::{self, Group, Space, Variable},
@@ -23,29 +26,28 @@ use knot_core::{
     schema::Edit,
     secrets::{Sealed, SecretLocation},
 };
-use knot_spaces::rules::Violation;
+use knot_spaces::{host_policy, render, rules::Violation};
 use uuid::Uuid;
 
-use self::{file::Password, write::put};
-use super::{
-    body::Yaml,
-    caller::PathParam,
-    causality::{WithToken, document_token, recent, tombstone_token},
-    display::conflicts,
-    list::ListQuery,
-    seal::seal_if_changed,
-    types::{
-        AppliedTemplate, ApplyOutcome, InvalidField, InvalidMerge, Template, TemplateParameter,
-        Templates,
+use self::write::put;
+use crate::{
+    access::{
+        Caller, check_author,
+        lookup::{find_template_of, template_names},
+        permissions::{self, Action},
     },
-};
-use crate::access::{
-    App, Caller, Code, Problem, check_author,
-    lookup::{find_template_of, template_names},
+    app::{App, seal::seal_if_changed},
+    display::conflicts,
+    http::{
+        body::Yaml,
+        causality::{WithToken, document_token, recent, tombstone_token},
+        extract::PathParam,
+        list::ListQuery,
+    },
     names::lookup_problem,
-    permissions::{self, Action},
+    problem::{Code, Problem},
+    template_file::{self, Password},
 };
-use knot_spaces::{host_policy, render};
 
 /// How many spaces an error message names at most.
 const MAX_NAMED_SPACES: usize = 5;
@@ -93,15 +95,19 @@ pub(super) async fn apply(
 }
 
 /// Parses a file that the caller wants to save.
-async fn parse_as(app: &App, caller: &Caller, text: &str) -> Result<file::ParsedFile, Problem> {
-    let parsed = file::parse(text)?;
+async fn parse_as(
+    app: &App,
+    caller: &Caller,
+    text: &str,
+) -> Result<template_file::ParsedFile, Problem> {
+    let parsed = template_file::parse(text)?;
     check_author(app, caller, &parsed.template)?;
     check_job(app, &parsed).await?;
     Ok(parsed)
 }
 
 /// Checks a file against other documents, and fills in the ids of its groups.
-fn complete(app: &App, parsed: &mut file::ParsedFile) -> Result<(), Problem> {
+fn complete(app: &App, parsed: &mut template_file::ParsedFile) -> Result<(), Problem> {
     let (groups, unknown) = group_ids(app, &parsed.groups);
     parsed.template.groups = groups;
     parsed.check(violations_here(app, &parsed.template).into_iter().chain(unknown).collect())
@@ -112,9 +118,9 @@ async fn store(
     app: &App,
     caller: &Caller,
     before: Option<&Doc<model::Template>>,
-    parsed: file::ParsedFile,
+    parsed: template_file::ParsedFile,
 ) -> Result<WithToken<Json<AppliedTemplate>>, Problem> {
-    let file::ParsedFile { template: mut wanted, password, .. } = parsed;
+    let template_file::ParsedFile { template: mut wanted, password, .. } = parsed;
     let id = before.map_or_else(|| Id::from_uuid(Uuid::now_v7()), Doc::id);
     let stored = before.and_then(|before| before.registry_password.clone());
     wanted.registry_password = sealed(app, id, password, stored)?;
@@ -138,7 +144,7 @@ async fn store(
     responses((status = 200, content_type = "application/schema+json", body = Object))
 )]
 pub(super) async fn schema() -> impl IntoResponse {
-    let text = serde_json::to_string_pretty(&file::schema()).unwrap_or_default();
+    let text = serde_json::to_string_pretty(&template_file::schema()).unwrap_or_default();
     ([(header::CONTENT_TYPE, "application/schema+json")], text + "\n")
 }
 
@@ -302,7 +308,7 @@ fn deleted_groups(app: &App, template: &model::Template) -> Vec<String> {
 }
 
 /// Lets the engine validate the file's job specification, if there is one.
-async fn check_job(app: &App, parsed: &file::ParsedFile) -> Result<(), Problem> {
+async fn check_job(app: &App, parsed: &template_file::ParsedFile) -> Result<(), Problem> {
     let template = &parsed.template;
     // With expressions, the job is only complete at a start.
     if !template.job.is_empty()
@@ -342,14 +348,14 @@ fn sealed(
 pub(crate) fn source(app: &App, template: &Doc<model::Template>) -> Result<String, Problem> {
     let name = template_names(app).1.of(template.id().uuid()).unwrap_or_default().to_owned();
     let renamed = model::Template { name, ..(**template).clone() };
-    file::write(&renamed, group_names(app, template)).map_err(|error| {
+    template_file::write(&renamed, group_names(app, template)).map_err(|error| {
         tracing::error!(template = %template.id(), %error, "exporting a template failed");
         Problem::internal()
     })
 }
 
 /// Returns a template in the API's form.
-pub(super) fn show(app: &App, doc: &Doc<model::Template>, names: &Names<()>) -> Template {
+pub(crate) fn show(app: &App, doc: &Doc<model::Template>, names: &Names<()>) -> Template {
     let non_empty = |text: &String| Some(text.clone()).filter(|text| !text.is_empty());
     let validation = app.validations.of(doc);
     let invalid = (!validation.violations.is_empty()).then(|| InvalidMerge {
@@ -388,13 +394,13 @@ pub(super) fn show(app: &App, doc: &Doc<model::Template>, names: &Names<()>) -> 
         volumes: doc.volumes.clone(),
         network: non_empty(&doc.network),
         memory: doc.memory,
-        cpus: doc.millicpus.map(file::cpus),
+        cpus: doc.millicpus.map(template_file::cpus),
         parameters: doc.declared().into_iter().map(parameter).collect(),
         everybody: doc.everybody == Some(true),
         groups: group_names(app, doc).unwrap_or_default(),
         deleted_groups: deleted_groups(app, doc),
         zones: doc.zones.iter().cloned().collect(),
-        file: file::json(doc, group_names(app, doc)),
+        file: template_file::json(doc, group_names(app, doc)),
         config_hash: validation.config_hash.clone().unwrap_or_default(),
         heads: doc.heads().iter().map(ToString::to_string).collect(),
         invalid,

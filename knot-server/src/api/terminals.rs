@@ -10,6 +10,7 @@ use axum::{
     http::StatusCode,
     response::{IntoResponse as _, Response},
 };
+use knot_api::terminals::{EditTerminal, Terminal, TerminalList, TerminalSize};
 use knot_core::{
     agent::{Open, Refusal, TerminalInfo},
     model,
@@ -20,16 +21,17 @@ use tokio::time::timeout;
 use uuid::Uuid;
 
 use self::bridge::Bridge;
-use super::{
-    body::Body,
-    caller::PathParam,
-    causality::{WithToken, document_token},
-    exec::Upgrade,
-    list::ListQuery,
-    types::terminals::{EditTerminal, Terminal, TerminalList, TerminalSize},
-};
-use crate::access::{
-    self, AgentReader, App, Caller, Code, Feature, Lookup, Problem, ReachError, agent_stream,
+use super::exec::Upgrade;
+use crate::{
+    access::{self, Caller, Feature, Lookup},
+    app::{AgentReader, App, ReachError, agent_stream},
+    http::{
+        body::Body,
+        causality::{WithToken, document_token},
+        extract::PathParam,
+        list::ListQuery,
+    },
+    problem::{Code, Problem},
 };
 
 /// How long an agent may take to send its list.
@@ -55,7 +57,7 @@ pub(super) async fn list(
 }
 
 /// Asks the agent of a space for its terminals.
-pub(super) async fn of_space(
+pub(crate) async fn of_space(
     app: &App,
     space: &Doc<model::Space>,
 ) -> Result<Vec<Terminal>, Problem> {

@@ -2,6 +2,7 @@
 //! request can be repeated through any server.
 
 use axum::{Json, extract::State, response::Response};
+use knot_api::{ActivityEntry, ActivityOutcome, Deleted, DeletedList, Undeleted};
 use knot_core::{
     clock::Timestamp,
     id::Id,
@@ -9,20 +10,22 @@ use knot_core::{
     replica::{CausalityToken, Doc},
 };
 
-use super::{
-    caller::PathParam,
-    causality::{WithToken, document_token, tombstone_token},
-    list::ListQuery,
-    spaces::views::SpaceViews,
-    types::{ActivityEntry, ActivityOutcome, Deleted, DeletedList, Undeleted},
-};
+use super::spaces::views::SpaceViews;
 use crate::{
     access::{
-        App, Caller, Code, Lookup, Problem,
-        permissions::{self, Action, Permission, SpaceAction},
-        quota::{self, Change},
+        Caller, Lookup,
+        permissions::{self, Action, SpaceAction},
         rights,
     },
+    app::App,
+    auth::roles::Permission,
+    http::{
+        causality::{WithToken, document_token, tombstone_token},
+        extract::PathParam,
+        list::ListQuery,
+    },
+    problem::{Code, Problem},
+    spaces::quota::{self, Change},
     undo::{Files, Plan, Successors, Undeletable, UndeleteError},
 };
 
@@ -143,19 +146,19 @@ impl Resource for User {
 }
 
 /// The deleted documents, as one caller sees them.
-pub(super) struct Bin<'a> {
+pub(crate) struct Bin<'a> {
     app: &'a App,
     caller: &'a Caller,
     successors: Successors,
 }
 
 impl<'a> Bin<'a> {
-    pub(super) fn new(app: &'a App, caller: &'a Caller) -> Self {
+    pub(crate) fn new(app: &'a App, caller: &'a Caller) -> Self {
         Self { app, caller, successors: Successors::read(&app.replica) }
     }
 
     /// Returns everything that the caller can undelete.
-    pub(super) fn list(&self) -> Vec<Deleted> {
+    pub(crate) fn list(&self) -> Vec<Deleted> {
         let replica = &self.app.replica;
         let space = |space: &Doc<Space>| Deleted {
             owner: replica.name_of(space.owner().into()),
@@ -172,7 +175,7 @@ impl<'a> Bin<'a> {
     }
 
     /// Returns the path of the request that undoes a deletion in the activity log, if there is one.
-    pub(super) fn path_for(&self, entry: &ActivityEntry) -> Option<String> {
+    pub(crate) fn path_for(&self, entry: &ActivityEntry) -> Option<String> {
         let kind = entry
             .action
             .strip_prefix("delete-")

@@ -3,7 +3,7 @@
 //! Nobody can change a user who may do more than they may, or give a permission that they lack.
 //! Otherwise, every caller with the permission `users` could become an admin.
 
-pub(super) mod credentials;
+pub(crate) mod credentials;
 pub(super) mod delete;
 pub(super) mod reset;
 pub(super) mod status;
@@ -14,30 +14,36 @@ use axum::{
     http::{HeaderMap, StatusCode},
     response::Response,
 };
+use knot_api::{CreateUser, EditUser, PasswordLink, User, Users};
 use knot_core::{
     id::Id,
     model::{self, Basis, Group, Role},
-    names::Purpose,
     replica::{CausalityToken, Committed, Doc},
 };
 use uuid::Uuid;
 
 use self::reset::password_link;
-use super::{
-    body::Body,
-    caller::PathParam,
-    causality::{WithToken, document_token, recent},
-    groups,
-    idempotency::idempotency_key,
-    list::ListQuery,
-    roles,
-    types::{CreateUser, EditUser, PasswordLink, User, Users},
-};
-use crate::access::{
-    App, Caller, Code, Problem,
-    lookup::find_user,
-    permissions::{self, Action, Permission, role_names},
-    rights, users,
+use crate::{
+    access::{
+        Caller,
+        lookup::find_user,
+        permissions::{self, Action},
+        rights,
+    },
+    accounts::{
+        groups, roles,
+        users::{self, check_other, find_to_change},
+    },
+    app::App,
+    auth::roles::{Permission, role_names},
+    http::{
+        body::Body,
+        causality::{WithToken, document_token, recent},
+        extract::PathParam,
+        idempotency::idempotency_key,
+        list::ListQuery,
+    },
+    problem::{Code, Problem},
 };
 
 type UserResult = Result<WithToken<Json<User>>, Problem>;
@@ -97,7 +103,7 @@ pub(super) async fn create(
     {
         return answer_created(&app, &caller, StatusCode::OK, &user, CausalityToken::new());
     }
-    check_name(&app, &wanted.name, None)?;
+    users::check_new_name(&app, &wanted.name, None)?;
     let roles = wanted.roles.unwrap_or_else(|| vec![users::DEFAULT_ROLE.to_owned()]);
     let roles = roles::find_to_give(&app, &caller, &roles)?;
     let groups =
@@ -183,7 +189,7 @@ pub(super) async fn edit(
     let _guard = app.names.lock().await;
     let user = find_to_change(&app, &caller, &key)?;
     if let Some(name) = &wanted.name {
-        check_name(&app, name, Some(user.id()))?;
+        users::check_new_name(&app, name, Some(user.id()))?;
     }
     let roles = match &wanted.roles {
         Some(roles) => {
@@ -212,42 +218,6 @@ pub(super) async fn edit(
     respond(&app, &caller, &committed)
 }
 
-/// Returns the user that a name or id refers to, if the caller may change the user.
-pub(super) fn find_to_change(
-    app: &App,
-    caller: &Caller,
-    key: &str,
-) -> Result<Doc<model::User>, Problem> {
-    permissions::check(caller, Action::Users)?;
-    let user = find_user(app, key)?;
-    permissions::check_all(caller, rights(&app.replica, &user).0, "change this user")?;
-    Ok(user)
-}
-
-/// Returns an error if a user is the caller. So the last admin cannot lock everybody out by mistake.
-fn check_other(caller: &Caller, user: &Doc<model::User>, what: &str) -> Result<(), Problem> {
-    if user.id() != caller.user {
-        return Ok(());
-    }
-    Err(Problem::new(Code::Forbidden, format!("you cannot {what}: ask another admin")))
-}
-
-/// Returns an error if a name is invalid, or if a user other than `except` has it.
-pub(super) fn check_name(
-    app: &App,
-    name: &str,
-    except: Option<Id<model::User>>,
-) -> Result<(), Problem> {
-    users::check_name(name)
-        .map_err(|error| Problem::new(Code::InvalidName, error.to_string()).of_field("name"))?;
-    let found = users::names(&app.replica).find(&(), name, Purpose::Reading);
-    if found.is_ok_and(|found| Some(found) != except.map(Id::uuid)) {
-        let detail = format!("another user has the name {name}: choose another one");
-        return Err(Problem::new(Code::NameTaken, detail).of_field("name"));
-    }
-    Ok(())
-}
-
 /// Returns the response to a change of a user, with the user's new state.
 fn respond(app: &App, caller: &Caller, committed: &Committed<model::User>) -> UserResult {
     let user = app.replica.get(committed.id).ok_or_else(Problem::internal)?;
@@ -255,7 +225,7 @@ fn respond(app: &App, caller: &Caller, committed: &Committed<model::User>) -> Us
 }
 
 /// Returns a user in the API's form.
-pub(super) fn to_api(app: &App, user: &Doc<model::User>) -> User {
+pub(crate) fn to_api(app: &App, user: &Doc<model::User>) -> User {
     let (permissions, groups) = rights(&app.replica, user);
     let mut groups: Vec<_> =
         groups.into_iter().filter_map(|group| app.replica.get(group)).collect();

@@ -3,21 +3,25 @@
 use std::collections::BTreeSet;
 
 use axum::{Json, extract::State, http::StatusCode, response::Response};
+use knot_api::{MAX_VARIABLE_LEN, SetVariable, Variable, Variables};
 use knot_core::{id::Id, model, replica::Doc, secrets::SecretLocation};
 use uuid::Uuid;
 
-use super::{
-    body::Body,
-    caller::PathParam,
-    causality::{WithToken, document_token, recent, tombstone_token},
+use crate::{
+    access::{
+        Caller,
+        permissions::{self, Action},
+    },
+    app::{App, seal::seal_if_changed},
     display::{SEALED, conflicts},
-    list::ListQuery,
-    seal::seal_if_changed,
-    types::{MAX_VARIABLE_LEN, SetVariable, Variable, Variables},
-};
-use crate::access::{
-    App, Caller, Code, Problem, names,
-    permissions::{self, Action},
+    http::{
+        body::Body,
+        causality::{WithToken, document_token, recent, tombstone_token},
+        extract::PathParam,
+        list::ListQuery,
+    },
+    names,
+    problem::{Code, Problem},
 };
 
 /// Maximum number of zones per variable.
@@ -39,7 +43,7 @@ pub(super) async fn list(
 }
 
 /// Returns all variables, sorted by name and zones.
-pub(super) fn all(app: &App) -> Vec<Variable> {
+pub(crate) fn all(app: &App) -> Vec<Variable> {
     let variables = app.replica.list::<model::Variable>();
     let mut variables: Vec<_> = variables.iter().map(|variable| show(app, variable)).collect();
     variables.sort_by(|a, b| (&a.name, &a.zones, &a.id).cmp(&(&b.name, &b.zones, &b.id)));

@@ -3,32 +3,37 @@
 
 pub(super) mod attach;
 pub(super) mod reattach;
-pub(super) mod show;
+pub(crate) mod show;
 
 use axum::{Json, extract::State, http::StatusCode, response::Response};
+use knot_api::{CreateVolume, DiscardVolume, EditVolume, Volume, Volumes};
 use knot_core::{
     id::{Id, ServerId},
     model::{self, Server, ServerStatus},
     replica::{Committed, Doc},
     schema::Edit,
 };
+use knot_spaces::{drivers::Platform, engine_id};
 use uuid::Uuid;
 
 use self::show::{all, orphans, records, show};
-use super::{
-    body::Body,
-    caller::PathParam,
-    causality::{WithToken, recent, tombstone_token},
-    list::ListQuery,
-    types::{CreateVolume, DiscardVolume, EditVolume, Volume, Volumes},
-};
-use crate::access::{
-    App, Caller, Code, Lookup, Problem,
-    lookup::{find_server, server_name, volume_owner},
+use crate::{
+    access::{
+        Caller, Lookup,
+        lookup::{find_server, volume_owner},
+        permissions::{self, Action, SpaceAction},
+    },
+    app::{App, cluster::server_name},
+    auth::roles::Permission,
+    http::{
+        body::Body,
+        causality::{WithToken, recent, tombstone_token},
+        extract::PathParam,
+        list::ListQuery,
+    },
     names,
-    permissions::{self, Action, Permission, SpaceAction},
+    problem::{Code, Problem},
 };
-use knot_spaces::{drivers::Platform, engine_id};
 
 type VolumeResult = Result<WithToken<(StatusCode, Json<Volume>)>, Problem>;
 
@@ -263,12 +268,12 @@ fn may_see(app: &App, caller: &Caller, volume: &model::Volume) -> bool {
     in_space || caller.may(Permission::ChangeSpaces) || volume_owner(app, volume) == caller.user
 }
 
-pub(super) fn is_declared(volume: &Doc<model::Volume>) -> bool {
+pub(crate) fn is_declared(volume: &Doc<model::Volume>) -> bool {
     volume.is_declared(volume.id())
 }
 
 /// Returns whether a caller may change a volume.
-pub(super) fn may_change(app: &App, caller: &Caller, volume: &model::Volume) -> bool {
+pub(crate) fn may_change(app: &App, caller: &Caller, volume: &model::Volume) -> bool {
     match app.replica.get(volume.space) {
         Some(space) => permissions::may(caller, &space, SpaceAction::Volumes),
         None => caller.may(Permission::ChangeSpaces) || volume_owner(app, volume) == caller.user,

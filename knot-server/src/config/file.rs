@@ -17,7 +17,7 @@ use toml::{
 };
 
 use super::{Config, Error, FILE};
-use crate::access::Network;
+use crate::auth::Network;
 
 /// Content of the configuration file. All keys are optional.
 #[derive(Clone, Debug, Default, Deserialize, Serialize)]

@@ -1,7 +1,7 @@
 //! Configuration of the proxies in front of this server.
 
 use super::{Error, Flags};
-use crate::access::Network;
+use crate::auth::Network;
 
 /// Merges flags and file. An empty flag or variable overrides the file too.
 pub(super) fn load(flags: &Flags, file: Option<Vec<String>>) -> Result<Vec<Network>, Error> {

@@ -9,7 +9,7 @@ use tokio::time::{Instant, sleep, timeout};
 
 use super::Node;
 use crate::{
-    access::lookup::server_id,
+    app::cluster::server_id,
     health::{Finding, ServerOverview, Vitals},
     notifications::{
         Channel, Message,

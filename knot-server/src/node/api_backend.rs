@@ -23,6 +23,11 @@ use knot_core::{
     net::{AgentRoute, Net, OpenError, OpenStreamError},
     replica::CausalityToken,
 };
+use knot_spaces::{
+    Engines,
+    drivers::Platform,
+    home_queries::{HomeQuery, HomeQueryServer},
+};
 use tokio::{
     io::{AsyncRead, DuplexStream, ReadBuf},
     sync::watch,
@@ -33,14 +38,12 @@ use super::{
     Node,
     peer_queries::{ask_home, fetch_asset, wait_for_members},
 };
-use crate::access::{
-    AgentConnector, AgentReader, AgentWriter, ClusterControl, Code, JoinTokenError, Problem,
-    ReachError, Reachability,
-};
-use knot_spaces::{
-    Engines,
-    drivers::Platform,
-    home_queries::{HomeQuery, HomeQueryServer},
+use crate::{
+    app::{
+        AgentConnector, AgentReader, AgentWriter, ClusterControl, JoinTokenError, ReachError,
+        Reachability,
+    },
+    problem::{Code, Problem},
 };
 
 /// Opens streams to agents and sends queries to homes.

@@ -45,9 +45,11 @@ use uuid::Uuid;
 
 use super::{Node, monitor, operator, services};
 use crate::{
-    api, data,
+    data,
     health::{Disk, Health},
+    http::serve,
     recovery::{Error, Progress, scratch::Scratch},
+    routes,
 };
 
 /// The scratch directory within the data directory.
@@ -171,8 +173,8 @@ async fn serve_one_user(node: &Node) -> Result<(), Error> {
     let (_spaces, app) = services::spaces_and_app(node, Engines::new(Vec::new()));
     let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await.map_err(Error::step)?;
     let url = format!("http://{}", listener.local_addr().map_err(Error::step)?);
-    let router = api::router(app);
-    let _server = AbortOnDropHandle::new(tokio::spawn(api::serve(
+    let router = routes::router(app);
+    let _server = AbortOnDropHandle::new(tokio::spawn(serve::serve(
         listener,
         router,
         CancellationToken::new(),

@@ -25,7 +25,7 @@ use tokio::{
 use tokio_util::sync::CancellationToken;
 
 use super::{Node, peer_queries::holds};
-use crate::{api, metrics::METRICS};
+use crate::{http::serve, metrics::METRICS};
 
 const OPEN_METRICS: &str = "application/openmetrics-text; version=1.0.0; charset=utf-8";
 /// How often to ask peers whether they hold this server's last edit.
@@ -53,7 +53,7 @@ pub(super) async fn run(node: Node) {
     };
     let router = Router::new().route("/metrics", get(scrape));
     tokio::join!(
-        api::serve(listener, router, CancellationToken::new()),
+        serve(listener, router, CancellationToken::new()),
         measure_lag(&node, &unconfirmed),
         count_starts(&node.replica),
     );

@@ -11,11 +11,12 @@ use tokio_util::{sync::CancellationToken, task::TaskTracker};
 
 use super::Error;
 use crate::{
-    access::Network,
     api,
+    auth::Network,
     config::Config,
     data::rebuild::Rebuild,
     health::Health,
+    http::serve,
     https::{self, Certificate},
 };
 
@@ -102,7 +103,7 @@ impl Listeners {
     ) -> impl Future<Output = ()> + use<> {
         let router = api::close_if_draining(router, self.health.clone());
         let router = https::strict_transport_security(router, self.tls.as_ref());
-        api::serve_with(listener, self.tls.clone(), self.proxies.clone(), router, stop.clone())
+        serve::serve_with(listener, self.tls.clone(), self.proxies.clone(), router, stop.clone())
     }
 
     /// Closes the listeners, and waits until their requests have ended or timed out.

@@ -13,7 +13,7 @@ use crate::{
     health::{
         Contact, CpuHistory, Debounce, Disk, Fault, Overview, Readiness, ServerOverview, Vitals,
     },
-    pages,
+    html::assets,
 };
 
 /// How often to run the checks.
@@ -89,7 +89,7 @@ impl Monitor {
                 .filter_map(|(fault, fails)| fails.then_some(fault))
                 .collect(),
             store_error,
-            assets: pages::asset_set().to_owned(),
+            assets: assets::asset_set().to_owned(),
             incomplete: freshness.now() == Freshness::Incomplete,
             duplicate: !net.refused_by().borrow().is_empty(),
             ..Vitals::default()

@@ -15,14 +15,14 @@ use rand::distr::{Alphanumeric, SampleString as _};
 
 use super::{Node, api_backend::REMOVED};
 use crate::{
-    access::{
-        auth::{self, NewToken},
-        left_on_drained, users,
-    },
+    accounts,
     activity::notes::object,
+    app::left_on_drained,
+    auth::{self, NewToken},
     config::Config,
     control::{self, AdminAccess, Reply, Request, Status},
     data,
+    names::users,
     ssh::{self, host_key},
 };
 
@@ -224,10 +224,11 @@ impl Node {
 /// Creates an admin account of this name if there is none, sets a new password and returns both.
 pub(super) async fn admin(replica: &Replica, name: &str) -> Result<(Id<User>, String), String> {
     let password = new_password();
-    let user =
-        users::ensure_admin(replica, name, &password).await.map_err(|error| error.to_string())?;
+    let user = accounts::users::ensure_admin(replica, name, &password)
+        .await
+        .map_err(|error| error.to_string())?;
     let author = Author::Server(replica.me());
-    users::set_password(replica, user, &password, author)
+    accounts::users::set_password(replica, user, &password, author)
         .await
         .map_err(|error| error.to_string())?;
     Ok((user, password))

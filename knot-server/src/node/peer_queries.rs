@@ -20,10 +20,10 @@ use tracing::{Instrument as _, Span};
 
 use super::Node;
 use crate::{
-    access::AgentReader,
     activity::{LogQuery, LogReply, Peers},
+    app::AgentReader,
     health::Vitals,
-    pages,
+    html::assets,
     telemetry::continue_trace,
 };
 
@@ -95,7 +95,7 @@ async fn answer(stream: AppStream, node: Node, spaces: HomeQueryServer) {
             PeerQuery::CatchUp => {
                 reply(&mut send, node.net.catch_up(peer, QUERY_TIMEOUT).await.is_ok()).await
             }
-            PeerQuery::Asset { name } => reply(&mut send, pages::asset(&name)).await,
+            PeerQuery::Asset { name } => reply(&mut send, assets::asset(&name)).await,
         }
     };
     tokio::select! {

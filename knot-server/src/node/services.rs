@@ -17,11 +17,10 @@ use super::{
     Error, Node, Stop, alarms, api_backend, backups, enabled_drivers, http::Listeners, peer_queries,
 };
 use crate::{
-    access::{self, App},
-    api,
+    app::{self, App},
     config::Config,
     data::members,
-    health, ports, ssh,
+    health, ports, routes, ssh,
 };
 
 /// How long terminals, commands and SSH connections may take to end.
@@ -71,7 +70,7 @@ impl Services {
         let gateway = ssh::Gateway::start(app.clone(), config.ssh.then_some(options));
 
         stop.requested.run_until_cancelled(app.restored.wait_for_peer(replica)).await;
-        let router = api_backend::refuse_writes_if_removed(api::router(app.clone()), net);
+        let router = api_backend::refuse_writes_if_removed(routes::router(app.clone()), net);
         let listeners = listeners.serve(ports::router(&app, router), ports::apart(&app));
         Ok(Self { app, listeners, gateway, spaces, activity: (log, stop_log), _tasks: tasks })
     }
@@ -119,7 +118,7 @@ pub(super) fn spaces_and_app(node: &Node, engines: Engines) -> (knot_spaces::Ser
 
 fn app(node: &Node, spaces: &knot_spaces::Service, engines: Engines, backups: Repositories) -> App {
     let config = &node.config;
-    let app = App::new(access::Parts {
+    let app = App::new(app::Parts {
         replica: node.replica.clone(),
         keys: node.keys.clone(),
         name: config.name.clone(),
@@ -141,8 +140,8 @@ fn app(node: &Node, spaces: &knot_spaces::Service, engines: Engines, backups: Re
 }
 
 /// Returns the addresses of ports, if this server serves any.
-fn port_settings(config: &Config) -> Option<access::PortSettings> {
-    (config.ports_domain.is_some() || config.ports_url.is_some()).then(|| access::PortSettings {
+fn port_settings(config: &Config) -> Option<app::PortSettings> {
+    (config.ports_domain.is_some() || config.ports_url.is_some()).then(|| app::PortSettings {
         domain: config.ports_domain.clone(),
         url: config.ports_url.clone(),
         main: config.http_url.clone(),

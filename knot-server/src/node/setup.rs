@@ -14,12 +14,12 @@ use knot_core::{
     replica::{EditError, Replica},
     secrets::{Keyring, SessionKeys},
 };
-
+use knot_spaces::drivers::{Driver as _, Owner, Platform};
 use tokio::time::{sleep, timeout};
 
 use super::operator::new_password;
 use crate::{
-    access::users,
+    accounts::users,
     config::{self, Config},
     data::{
         self,
@@ -27,7 +27,6 @@ use crate::{
     },
     ssh::host_key,
 };
-use knot_spaces::drivers::{Driver as _, Owner, Platform};
 
 /// How long a new server waits for its own document, and then for the rest of the data.
 const SYNC_TIMEOUT: Duration = Duration::from_secs(20);

@@ -1,9 +1,25 @@
 //! The page of the user's own account.
 
 use askama::Template;
+use axum::{
+    extract::State,
+    response::{IntoResponse as _, Response},
+};
 use knot_api::{Credentials, ResourceUsage, User};
+use knot_core::model::Token;
 
-use super::Chrome;
+use super::{Chrome, visitor::Visitor};
+use crate::{
+    access::lookup::own_account,
+    accounts::passkeys,
+    api::{
+        limits,
+        users::{credentials, to_api},
+    },
+    app::App,
+    html::html,
+    http::causality::{document_token, recent},
+};
 
 /// `/account`: the password, keys, API tokens and sessions of the signed-in user.
 #[derive(Template)]
@@ -29,4 +45,25 @@ impl AccountPage {
     fn has_working_passkey(&self) -> bool {
         self.credentials.passkeys.iter().any(|passkey| !passkey.expired)
     }
+}
+
+pub(super) async fn page(State(app): State<App>, visitor: Visitor) -> Response {
+    let user = match own_account(&app, &visitor.caller) {
+        Ok(user) => user,
+        Err(problem) => return visitor.show_problem(problem),
+    };
+    let Visitor { caller, chrome } = visitor;
+    let scopes = caller.permissions.iter().map(|permission| permission.as_str().to_owned());
+    let page = html(&AccountPage {
+        chrome,
+        user: to_api(&app, &user),
+        usage: limits::of(&app, &user).usage,
+        credentials: credentials::show(&app, &caller, &user),
+        has_password: user.password().is_some(),
+        passkeys: passkeys::are_possible(&app),
+        scopes: scopes.collect(),
+    });
+    let mut token = document_token(&user);
+    token.extend(&recent::<Token>(&app.replica, |_| true));
+    caller.answer(page, &token).into_response()
 }

@@ -1,5 +1,17 @@
 //! The frame around every page: the sidebar, and what it offers the signed-in user.
 
+use knot_core::{id::ServerId, model::DesiredState};
+
+use super::effective_state;
+use crate::{
+    access::{Caller, Lookup, permissions::may_see},
+    accounts::{passkeys, providers},
+    api::spaces::views::SpaceViews,
+    app::{App, Reachability, cluster},
+    auth::roles::{Permission, role_names},
+    notifications::banner,
+};
+
 /// The frame of a page.
 #[derive(Clone, Debug)]
 pub struct Chrome {
@@ -70,4 +82,70 @@ pub struct RunningSpace {
     pub template: String,
     /// The name of its template's icon; may be empty.
     pub template_icon: String,
+}
+
+/// Maximum number of running spaces in the sidebar.
+const MAX_RUNNING: usize = 6;
+
+/// Returns the frame of a page: the user, if there is one, and the server's name.
+pub(super) fn chrome(app: &App, caller: Option<&Caller>) -> Chrome {
+    Chrome {
+        user: caller.map(|caller| viewer(app, caller)),
+        server: app.name.clone(),
+        banner: banner(&app.replica),
+    }
+}
+
+fn viewer(app: &App, caller: &Caller) -> Viewer {
+    let user = app.replica.get(caller.user);
+    let servers = cluster::members(app);
+    let states = servers.iter().map(|server| app.reachability(ServerId(server.id().uuid())));
+    Viewer {
+        id: caller.user.to_string(),
+        servers: servers.len(),
+        servers_online: states.filter(|state| *state == Reachability::Reachable).count(),
+        passkeys: passkeys::are_possible(app),
+        providers: providers::for_sign_in(app),
+        name: caller.name.clone(),
+        roles: user.map(|user| role_names(&app.replica, &user.roles)).unwrap_or_default(),
+        may: Allowed {
+            create_spaces: caller.may(Permission::OwnSpaces),
+            edit_templates: caller.may(Permission::Templates),
+            variables: caller.may(Permission::Variables),
+            users: caller.may(Permission::Users),
+            backups: caller.may(Permission::Backups),
+            activity: caller.may(Permission::Activity),
+        },
+        running: running(app, caller),
+    }
+}
+
+/// Returns the caller's own spaces that run and have terminals, by name.
+fn running(app: &App, caller: &Caller) -> Vec<RunningSpace> {
+    let lookup = Lookup::new(app);
+    let views = SpaceViews::new(app, &lookup);
+    let mut spaces = lookup.owned_by(caller.user);
+    spaces.retain(|space| may_see(caller, space) && space.desired == DesiredState::Running);
+    let mut running: Vec<_> = spaces
+        .iter()
+        .map(|space| views.show(space))
+        .filter(|space| {
+            (space.enterable || effective_state(space) == knot_api::Observed::Running)
+                && has_terminal(space)
+        })
+        .map(|knot_api::Space { id, name, template, template_icon, .. }| RunningSpace {
+            id,
+            name,
+            template,
+            template_icon,
+        })
+        .collect();
+    running.sort_by(|a, b| (&a.name, &a.id).cmp(&(&b.name, &b.id)));
+    running.truncate(MAX_RUNNING);
+    running
+}
+
+/// Returns whether the template of a space allows terminals.
+fn has_terminal(space: &knot_api::Space) -> bool {
+    space.disabled_features.iter().all(|feature| feature != "terminal")
 }

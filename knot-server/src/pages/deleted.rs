@@ -1,12 +1,19 @@
 //! The page of deleted spaces, templates and users.
 
 use askama::Template;
+use axum::{
+    extract::State,
+    response::{IntoResponse as _, Response},
+};
 use knot_api::Deleted;
+use knot_core::replica::CausalityToken;
 
 use super::{
-    Chrome,
+    Chrome, ListingQuery,
     listing::{Listed, Listing},
+    visitor::Visitor,
 };
+use crate::{api::undelete::Bin, app::App, html::html, http::extract::QueryParams};
 
 /// `/deleted`: everything that the user can undelete.
 #[derive(Template)]
@@ -33,4 +40,16 @@ impl Listed for Deleted {
             _ => Vec::from_iter(self.owner.as_deref()),
         }
     }
+}
+
+pub(super) async fn page(
+    State(app): State<App>,
+    Visitor { caller, chrome }: Visitor,
+    QueryParams(query): QueryParams<ListingQuery>,
+) -> Response {
+    let mut deleted = Bin::new(&app, &caller).list();
+    deleted.sort_by(|a, b| b.deleted.cmp(&a.deleted));
+    let listing = Listing::select(&query, &mut deleted);
+    let page = html(&DeletedPage { chrome, deleted, listing });
+    caller.answer(page, &CausalityToken::new()).into_response()
 }

@@ -1,10 +1,19 @@
 //! The page for errors.
 
 use askama::Template;
-use axum::http::StatusCode;
-use axum::response::{IntoResponse, Response};
+use axum::{
+    extract::{OriginalUri, State},
+    http::{StatusCode, header, request::Parts},
+    response::{IntoResponse, Response},
+};
 
-use super::{Chrome, html_with_status};
+use super::{Chrome, chrome::chrome};
+use crate::{
+    access::Caller,
+    app::App,
+    html::html_with_status,
+    problem::{Code, Problem},
+};
 
 /// An error page: what happened, and what to do.
 #[derive(Template)]
@@ -64,4 +73,60 @@ impl IntoResponse for ErrorPage {
     fn into_response(self) -> Response {
         html_with_status(self.status, &self)
     }
+}
+
+/// Returns a problem as an HTML page.
+pub(super) fn problem_page(chrome: Chrome, problem: Problem) -> Response {
+    match problem.code {
+        Code::NotFound => ErrorPage::not_found(chrome),
+        Code::Forbidden => ErrorPage::forbidden(chrome, problem.detail),
+        Code::Internal => ErrorPage::internal(chrome),
+        code => ErrorPage {
+            chrome,
+            status: code.status(),
+            title: code.title().to_owned(),
+            detail: problem.detail,
+        },
+    }
+    .into_response()
+}
+
+/// Responds to paths that do not exist: with a page for browsers, with a problem for programs.
+pub(super) async fn not_found(
+    State(app): State<App>,
+    OriginalUri(uri): OriginalUri,
+    parts: Parts,
+) -> Response {
+    let accept = parts.headers.get(header::ACCEPT).and_then(|value| value.to_str().ok());
+    if !accept.is_some_and(|accept| accept.contains("text/html")) {
+        return Problem::new(Code::NotFound, format!("no such path: {}", uri.path()))
+            .into_response();
+    }
+    let caller = Caller::identify(&app, &parts.headers).await.ok();
+    ErrorPage::not_found(chrome(&app, caller.as_ref())).into_response()
+}
+
+/// Returns the page for an invalid sign-in link.
+pub(crate) fn bad_link(app: &App, detail: &str) -> Response {
+    ErrorPage {
+        chrome: chrome(app, None),
+        status: StatusCode::UNAUTHORIZED,
+        title: "Invalid sign-in link".to_owned(),
+        detail: detail.to_owned(),
+    }
+    .into_response()
+}
+
+/// Returns the page for a failed sign-in that began on another site.
+pub(crate) fn not_signed_in(app: &App, problem: Problem) -> Response {
+    let page = ErrorPage {
+        chrome: chrome(app, None),
+        status: problem.code.status(),
+        title: "You are not signed in".to_owned(),
+        detail: problem.detail,
+    };
+    let mut response = page.into_response();
+    // The activity log recognises failed sign-ins by their code.
+    response.extensions_mut().insert(problem.code);
+    response
 }

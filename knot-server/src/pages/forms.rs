@@ -1,6 +1,21 @@
 //! Form fields for template parameters and servers.
 
+use std::collections::BTreeMap;
+
 use knot_api::TemplateParameter;
+use knot_core::{
+    id::ServerId,
+    model::{Server, Template},
+    replica::Doc,
+};
+
+use super::rows::named_zone;
+use crate::{
+    access::lookup::template_names,
+    api::templates,
+    app::{App, Reachability, cluster::server_id},
+    spaces::place,
+};
 
 /// A form field for a template parameter.
 #[derive(Clone, Debug)]
@@ -156,4 +171,47 @@ pub struct ServerChoice {
     pub name: String,
     /// The server's zone; may be empty.
     pub zone: String,
+}
+
+/// Returns the parameters of a template with the values of a space, followed by values for
+/// parameters that the template no longer has.
+pub(super) fn parameters(
+    app: &App,
+    template: Option<&Doc<Template>>,
+    values: &BTreeMap<String, String>,
+) -> Vec<ParameterField> {
+    let declared = template
+        .map(|template| templates::show(app, template, &template_names(app).1).parameters)
+        .unwrap_or_default();
+    let obsolete =
+        values.iter().filter(|(name, _)| declared.iter().all(|parameter| parameter.name != **name));
+    let obsolete: Vec<_> = obsolete
+        .map(|(name, value)| ParameterField::removed(name.clone(), value.clone()))
+        .collect();
+    let fields = declared.into_iter().map(|parameter| {
+        let value = values.get(&parameter.name).map(String::as_str);
+        ParameterField::new(parameter, value)
+    });
+    fields.chain(obsolete).collect()
+}
+
+/// Returns the reachable servers that can be the home of a template's spaces, without `except`,
+/// sorted by name.
+pub(super) fn servers(
+    app: &App,
+    template: &Template,
+    except: Option<ServerId>,
+) -> Vec<ServerChoice> {
+    let candidates = place::candidates(app, template).into_iter().filter(|id| Some(*id) != except);
+    let reachable = candidates.filter(|id| app.reachability(*id) == Reachability::Reachable);
+    let servers = reachable.filter_map(|id| app.replica.get(server_id(id)));
+    let mut servers: Vec<_> = servers
+        .map(|server: Doc<Server>| ServerChoice {
+            id: server.id().to_string(),
+            name: server.name.clone(),
+            zone: named_zone(&server),
+        })
+        .collect();
+    servers.sort_by(|a, b| (&a.name, &a.id).cmp(&(&b.name, &b.id)));
+    servers
 }

@@ -1,8 +1,21 @@
 //! The options of the command palette.
 
-use askama::Template;
+use std::cmp::Reverse;
 
-use super::SpaceRow;
+use askama::Template;
+use axum::{Extension, extract::State, response::Response};
+use knot_core::model::User;
+use serde::Deserialize;
+
+use super::{Scope, Search, SpaceRow, rows::ListedSpace, visitor::Visitor};
+use crate::{
+    access::{Caller, lookup::template_names, permissions},
+    api::events::feed::Feed,
+    app::{App, cluster},
+    auth::roles::Permission,
+    html::html,
+    http::extract::QueryParams,
+};
 
 /// `/search`: a fragment that the palette shows.
 #[derive(Template)]
@@ -36,4 +49,99 @@ pub enum Effect {
     Types(&'static str),
     /// Clicks the button with this selector.
     Clicks(&'static str),
+}
+
+/// Maximum number of options below one heading.
+const MAX_OPTIONS: usize = 5;
+/// Maximum number of spaces that are checked for whether a verb applies to them.
+const MAX_CANDIDATES: usize = 500;
+const VERBS: [&str; 3] = ["start", "stop", "restart"];
+
+#[derive(Deserialize)]
+pub(super) struct PaletteQuery {
+    #[serde(default)]
+    q: String,
+}
+
+pub(super) async fn options(
+    State(app): State<App>,
+    Extension(feed): Extension<Feed>,
+    Visitor { caller, .. }: Visitor,
+    QueryParams(PaletteQuery { q }): QueryParams<PaletteQuery>,
+) -> Response {
+    let (first, rest) = q.split_once(' ').unwrap_or_default();
+    let verb = VERBS.into_iter().find(|verb| verb.eq_ignore_ascii_case(first));
+    let text = if verb.is_some() { rest } else { &q }.trim();
+    let search = Search::new(text);
+
+    let all = ListedSpace::all(&app, &feed, &caller).await;
+    let mut found: Vec<_> = all.iter().filter(|space| search.finds(&space.texts())).collect();
+    found.sort_by_cached_key(|space| {
+        let name = &space.view.name;
+        Reverse((name == text, name.contains(text), space.scope != Scope::All, space.used()))
+    });
+    let rows = found.iter().take(MAX_CANDIDATES).map(|space| space.row(&app, &caller));
+    let rows = rows.filter(|row| verb.is_none_or(|verb| row.offers().contains(&verb)));
+    let spaces = rows.take(MAX_OPTIONS).collect();
+
+    let mut groups = vec![("Commands", commands(&caller))];
+    if !text.is_empty() {
+        groups.extend(others(&app, &caller));
+    }
+    groups.retain_mut(|(_, options)| {
+        options.retain(|option| verb.is_none() && search.finds(&[&option.label]));
+        options.sort_by_key(|option| option.label != text);
+        options.truncate(MAX_OPTIONS);
+        !options.is_empty()
+    });
+    html(&Palette { verb, spaces, groups })
+}
+
+fn commands(caller: &Caller) -> Vec<PaletteOption> {
+    use Permission::{Activity, Backups, OwnSpaces, Templates, Users, Variables};
+    let opens = |path: &str| Effect::Opens(path.to_owned());
+    let all = [
+        (Some(OwnSpaces), "plus", "New space", opens("/spaces/new")),
+        (None, "start", "Start a space…", Effect::Types("start ")),
+        (None, "stop", "Stop a space…", Effect::Types("stop ")),
+        (None, "restart", "Restart a space…", Effect::Types("restart ")),
+        (None, "key", "Add SSH key", opens("/account#keys")),
+        (None, "space", "Go to spaces", opens("/")),
+        (None, "template", "Go to templates", opens("/templates")),
+        (None, "volume", "Go to volumes", opens("/volumes")),
+        (None, "undo", "Undelete: go to recently deleted", opens("/deleted")),
+        (None, "server", "Go to servers", opens("/servers")),
+        (Some(Users), "users", "Go to users", opens("/users")),
+        (Some(Users), "users", "Go to groups", opens("/groups")),
+        (Some(Variables), "variable", "Go to variables", opens("/variables")),
+        (Some(Activity), "activity", "Go to activity", opens("/activity")),
+        (Some(Backups), "backup", "Go to backups", opens("/backups")),
+        (Some(Templates), "plus", "New template", opens("/templates/new")),
+        (None, "settings", "Account settings", opens("/account")),
+        (None, "theme", "Change theme: light, dark or system", Effect::Clicks("#theme")),
+        (None, "keyboard", "Keyboard shortcuts", Effect::Clicks("#show-shortcuts")),
+        (None, "signout", "Sign out", Effect::Clicks("#sign-out button")),
+    ];
+    all.into_iter()
+        .filter(|(needs, ..)| needs.is_none_or(|permission| caller.may(permission)))
+        .map(|(_, icon, label, effect)| PaletteOption { icon, label: label.to_owned(), effect })
+        .collect()
+}
+
+/// Returns the templates, users and servers whose pages the caller can open.
+fn others(app: &App, caller: &Caller) -> [(&'static str, Vec<PaletteOption>); 3] {
+    let option = |icon, label: &str, path| PaletteOption {
+        icon,
+        label: label.to_owned(),
+        effect: Effect::Opens(path),
+    };
+    let templates = template_names(app).0.into_iter();
+    let templates = templates
+        .filter(|template| permissions::may_use_template(caller, template))
+        .map(|one| option("template", &one.name, format!("/templates/{}", one.id())));
+    let users = app.replica.list::<User>().into_iter().filter(|_| caller.may(Permission::Users));
+    let users = users.map(|user| option("users", &user.name, format!("/users/{}", user.id())));
+    let servers = cluster::members(app).into_iter();
+    let servers = servers.map(|one| option("server", &one.name, format!("/servers/{}", one.id())));
+    [("Templates", templates.collect()), ("Users", users.collect()), ("Servers", servers.collect())]
 }

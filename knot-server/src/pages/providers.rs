@@ -1,9 +1,22 @@
 //! The page of identity providers, for admins.
 
 use askama::Template;
+use axum::{
+    extract::State,
+    response::{IntoResponse as _, Response},
+};
 use knot_api::Provider;
+use knot_core::model;
 
-use super::{Chrome, UserCounts};
+use super::{Chrome, UserCounts, users::counts, visitor::Visitor};
+use crate::{
+    access::permissions::{self, Action},
+    accounts::providers,
+    api::{providers as api_providers, roles as api_roles},
+    app::App,
+    html::html,
+    http::causality::recent,
+};
 
 /// `/providers`: each identity provider with its settings, and a form that adds one.
 #[derive(Template)]
@@ -21,4 +34,20 @@ pub struct ProvidersPage {
     pub redirect_uri: String,
     /// Whether the visitor may change providers.
     pub may_change: bool,
+}
+
+pub(super) async fn providers(State(app): State<App>, visitor: Visitor) -> Response {
+    if let Err(problem) = permissions::check(&visitor.caller, Action::Users) {
+        return visitor.show_problem(problem);
+    }
+    let Visitor { caller, chrome } = visitor;
+    let page = html(&ProvidersPage {
+        chrome,
+        counts: counts(&app),
+        providers: api_providers::all(&app),
+        roles: api_roles::all(&app).into_iter().map(|role| role.name).collect(),
+        redirect_uri: format!("{}{}", app.address(), providers::CALLBACK),
+        may_change: providers::check_change(&caller).is_ok(),
+    });
+    caller.answer(page, &recent::<model::Provider>(&app.replica, |_| true)).into_response()
 }

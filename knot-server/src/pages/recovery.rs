@@ -1,10 +1,20 @@
 //! The page that recovers the spaces of a lost server.
 
 use askama::Template;
-use knot_api::Recovery;
+use axum::{
+    extract::State,
+    response::{IntoResponse as _, Response},
+};
+use knot_api::{RecoverSpace, Recovery};
 use knot_core::id::ServerId;
 
-use super::Chrome;
+use super::{Chrome, visitor::Visitor};
+use crate::{
+    api::spaces::recover::{find_lost, plan_all},
+    app::{App, cluster::server_name},
+    html::html,
+    http::extract::PathParam,
+};
 
 /// `/servers/{id}/recover`.
 #[derive(Template)]
@@ -24,4 +34,19 @@ impl RecoveryPage {
     fn recoverable(&self) -> usize {
         self.spaces.iter().filter(|space| space.server.is_some()).count()
     }
+}
+
+pub(super) async fn page(
+    State(app): State<App>,
+    visitor: Visitor,
+    PathParam(key): PathParam,
+) -> Response {
+    let request = RecoverSpace::default();
+    let server_id = match find_lost(&app, &key, &request) {
+        Ok(server) => server,
+        Err(problem) => return visitor.show_problem(problem),
+    };
+    let (shown, _) = plan_all(&app, &visitor.caller, server_id, &request).await;
+    let (chrome, server) = (visitor.chrome, server_name(&app, server_id));
+    html(&RecoveryPage { chrome, server, server_id, spaces: shown.spaces }).into_response()
 }

@@ -3,9 +3,19 @@
 use std::fmt::Write as _;
 
 use askama::Template;
+use axum::{
+    extract::State,
+    http::Uri,
+    response::{IntoResponse as _, Response},
+};
+use knot_core::replica::CausalityToken;
 use qrcode::{Color, QrCode};
 
-use super::Chrome;
+use super::{Chrome, visitor::Visitor};
+use crate::{
+    access::lookup::own_account, accounts::second_factor::check_may_set_up, app::App,
+    auth::Authenticator, html::html, problem::Problem,
+};
 
 /// Width of the empty border around a QR code, in modules. Without it, apps do not find the code.
 const BORDER: usize = 4;
@@ -47,6 +57,30 @@ impl QrImage {
         }
         Some(Self { size: width + 2 * BORDER, path })
     }
+}
+
+pub(super) async fn page(State(app): State<App>, visitor: Visitor) -> Response {
+    let user = own_account(&app, &visitor.caller);
+    let user = match user.and_then(|user| check_may_set_up(&visitor.caller, &user).map(|()| user)) {
+        Ok(user) => user,
+        Err(problem) => return visitor.show_problem(problem),
+    };
+    let authenticator = Authenticator::new();
+    let Some(image) = QrImage::new(&authenticator.url(&user.name, &host(&app))) else {
+        tracing::error!(user = %user.id(), "the address of an authenticator app is too long");
+        return visitor.show_problem(Problem::internal());
+    };
+    let Visitor { caller, chrome } = visitor;
+    let page = html(&SecondFactorPage { chrome, secret: authenticator.secret(), image });
+    caller.answer(page, &CausalityToken::new()).into_response()
+}
+
+/// Returns the host name of this server. It tells the clusters in an authenticator app apart.
+fn host(app: &App) -> String {
+    let address = app.address().parse::<Uri>().ok();
+    let host = address.as_ref().and_then(Uri::host);
+    // The brackets of an IPv6 address would have to be escaped.
+    host.filter(|host| !host.starts_with('[')).unwrap_or("knot").to_owned()
 }
 
 #[cfg(test)]

@@ -1,10 +1,23 @@
 //! The pages of all servers and of one.
 
 use askama::Template;
+use axum::{extract::State, response::Response};
 use knot_core::model::ObservedState;
 
-use super::{Chrome, status::Status};
-use crate::health::{Contact, Finding, Overview, ServerOverview, Severity};
+use super::{Chrome, status::Status, visitor::Visitor};
+use crate::{
+    access::{
+        Caller, Lookup,
+        lookup::{find_server, server_names},
+        permissions::{self, Action},
+    },
+    api::{servers::show, spaces::views::SpaceViews},
+    app::App,
+    health::{Contact, Finding, Overview, ServerOverview, Severity},
+    html::html,
+    http::extract::PathParam,
+    problem::Problem,
+};
 
 /// A rack shows its spaces as up to three rows of twelve squares.
 const COLUMNS: usize = 12;
@@ -118,4 +131,49 @@ impl Finding {
             Severity::Warning => "warning",
         }
     }
+}
+
+/// Maximum number of spaces on the page of a server.
+const MAX_SPACES: usize = 12;
+
+pub(super) async fn list(State(app): State<App>, visitor: Visitor) -> Response {
+    html(&ServersPage {
+        may_manage: may_manage(&visitor.caller),
+        chrome: visitor.chrome,
+        overview: app.cluster.overview(&app.replica),
+    })
+}
+
+pub(super) async fn one(
+    State(app): State<App>,
+    visitor: Visitor,
+    PathParam(key): PathParam,
+) -> Response {
+    match details(&app, &visitor, &key) {
+        Ok(page) => html(&page),
+        Err(problem) => visitor.show_problem(problem),
+    }
+}
+
+fn details(app: &App, visitor: &Visitor, key: &str) -> Result<ServerPage, Problem> {
+    let document = find_server(app, key)?;
+    let mut members = app.cluster.overview(&app.replica).servers.into_iter();
+    let server = members.find(|member| member.id == document.id());
+    let lookup = Lookup::new(app);
+    let views = SpaceViews::new(app, &lookup);
+    let mut spaces = lookup.spaces_of(&visitor.caller);
+    spaces.retain(|space| space.placement.server.0 == document.id().uuid());
+    spaces.sort_by(|a, b| (&a.name, a.id()).cmp(&(&b.name, b.id())));
+    Ok(ServerPage {
+        chrome: visitor.chrome.clone(),
+        server: server.ok_or_else(|| Problem::not_found("server", key))?,
+        member: show(app, &document, &server_names(app)),
+        spaces: spaces.iter().take(MAX_SPACES).map(|space| views.show(space)).collect(),
+        visible_spaces: spaces.len(),
+        may_manage: may_manage(&visitor.caller),
+    })
+}
+
+fn may_manage(caller: &Caller) -> bool {
+    permissions::check(caller, Action::InviteServer).is_ok()
 }

@@ -1,8 +1,28 @@
 //! The sign-in pages.
 
-use askama::Template;
+pub(super) mod openid;
 
-use super::{Chrome, LocalPath};
+use askama::Template;
+use axum::{
+    extract::State,
+    http::{HeaderMap, HeaderValue, header, request::Parts},
+    response::{IntoResponse, Redirect, Response},
+};
+use serde::Deserialize;
+
+use super::{Chrome, chrome::chrome, error};
+use crate::{
+    access::Caller,
+    accounts::{passkeys, providers, sign_in::client},
+    api::sign_in::code,
+    app::App,
+    auth::{self, Factors},
+    html::{LocalPath, html},
+    http::{
+        extract::{ClientAddress, QueryParams},
+        session::with_session,
+    },
+};
 
 /// `/sign-in`: a form for user name and password. The page's script sends it to the API.
 #[derive(Template)]
@@ -26,4 +46,79 @@ pub struct SignInCodePage {
     pub chrome: Chrome,
     /// Where to send the browser after signing in.
     pub next: LocalPath,
+}
+
+/// The query that names the page to open after signing in.
+#[derive(Deserialize)]
+pub(crate) struct Next {
+    next: Option<String>,
+}
+
+impl Next {
+    /// Returns the page if it is on this server, or else the first page.
+    pub(crate) fn path(&self) -> LocalPath {
+        self.next.as_deref().and_then(LocalPath::parse).unwrap_or_else(LocalPath::root)
+    }
+}
+
+pub(super) async fn sign_in(
+    State(app): State<App>,
+    QueryParams(next): QueryParams<Next>,
+    parts: Parts,
+) -> Response {
+    let next = next.path();
+    if Caller::identify(&app, &parts.headers).await.is_ok() {
+        return Redirect::to(&next.to_string()).into_response();
+    }
+    html(&SignInPage {
+        chrome: chrome(&app, None),
+        next,
+        passkeys: passkeys::are_possible(&app),
+        providers: providers::for_sign_in(&app),
+    })
+}
+
+pub(super) async fn sign_in_code(State(app): State<App>, parts: Parts) -> Response {
+    let confirmed = code::confirmed(&app, &parts.headers);
+    match confirmed.and_then(|confirmed| LocalPath::parse(&confirmed.next)) {
+        Some(next) => html(&SignInCodePage { chrome: chrome(&app, None), next }),
+        None => Redirect::to("/sign-in").into_response(),
+    }
+}
+
+#[derive(Deserialize)]
+pub(crate) struct LinkCode {
+    #[serde(default)]
+    code: String,
+}
+
+/// `GET /sign-in/link`: signs a user in with the code of a link.
+pub(crate) async fn link(
+    State(app): State<App>,
+    ClientAddress(address): ClientAddress,
+    headers: HeaderMap,
+    QueryParams(link): QueryParams<LinkCode>,
+) -> Response {
+    let user = match auth::read_link(&app.keys, &app.replica, &link.code) {
+        Ok(user) => user,
+        Err(_) => {
+            return error::bad_link(
+                &app,
+                "It has expired, or belongs to another cluster. To create a new one, run \
+                 `knot-server admin NAME` on a server.",
+            );
+        }
+    };
+    tracing::info!(user = %user.id(), "signed in with a link");
+    let client = client("link", address, &headers);
+    // Only the operator of a server can create such a link.
+    let signed_in = with_session(&app, &user, Factors::Two, client, Redirect::to("/"));
+    let mut response = match signed_in.await {
+        Ok(response) => response,
+        Err(problem) => return problem.into_response(),
+    };
+    let headers = response.headers_mut();
+    headers.insert(header::REFERRER_POLICY, HeaderValue::from_static("no-referrer"));
+    headers.insert(header::CACHE_CONTROL, HeaderValue::from_static("no-store"));
+    response
 }

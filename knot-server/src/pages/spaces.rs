@@ -1,15 +1,34 @@
 //! The list of spaces.
 
 mod query;
+mod select;
 
 use std::{collections::BTreeMap, fmt};
 
 use askama::Template;
+use axum::{
+    Extension,
+    extract::State,
+    http::HeaderMap,
+    response::{IntoResponse as _, Response},
+};
 use knot_api::{Offer, counted};
 
-pub(crate) use self::query::PAGE_LEN;
-pub use self::query::{Column, Scope, SpaceQuery};
-use super::{Chrome, SpaceRow, TemplateChoice};
+use super::{
+    Chrome, SpaceRow, TemplateChoice, new_space::choices, rows::ListedSpace, visitor::Visitor,
+};
+use crate::{
+    access::{Caller, Lookup, lookup::user_name, permissions},
+    api::events::feed::Feed,
+    app::App,
+    auth::roles::Permission,
+    html::html,
+    http::{causality::recent, extract::QueryParams},
+    problem::Problem,
+};
+
+pub(crate) use query::PAGE_LEN;
+pub use query::{Column, Scope, SpaceQuery};
 
 /// With at most this number of spaces, the page also offers templates.
 const FEW_SPACES: usize = 6;
@@ -101,4 +120,51 @@ impl fmt::Display for Outage {
             waiting => write!(f, "{waiting} spaces wait for it."),
         }
     }
+}
+
+/// The header in which an open page names its rows when it refreshes.
+const SHOWN: &str = "knot-shown";
+
+pub(super) async fn page(
+    State(app): State<App>,
+    Extension(feed): Extension<Feed>,
+    visitor: Visitor,
+    headers: HeaderMap,
+    query: Result<QueryParams<SpaceQuery>, Problem>,
+) -> Response {
+    let QueryParams(mut query) = match query {
+        Ok(query) => query,
+        Err(problem) => return visitor.show_problem(problem),
+    };
+    let Visitor { caller, chrome } = visitor;
+    let all = ListedSpace::all(&app, &feed, &caller).await;
+    let shown = headers.get(SHOWN).and_then(|value| value.to_str().ok()).unwrap_or_default();
+    let (rows, counts) = select::select(&all, &mut query, shown);
+    let lookup = Lookup::new(&app);
+    let token = recent(&app.replica, |id| {
+        lookup.space(id).is_some_and(|space| permissions::may_see(&caller, &space))
+    });
+    let page = html(&SpacesPage {
+        chrome,
+        query,
+        spaces: rows.iter().map(|space| space.row(&app, &caller)).collect(),
+        counts,
+        templates: choices(&app, &caller).into_iter().map(|(_, choice)| choice).collect(),
+        offers: offers(&app, &lookup, &caller),
+    });
+    caller.answer(page, &token).into_response()
+}
+
+/// Returns the spaces that others want to give to the caller, by name.
+fn offers(app: &App, lookup: &Lookup<'_>, caller: &Caller) -> Vec<knot_api::Offer> {
+    let mut spaces = lookup.all_spaces();
+    spaces.retain(|space| caller.may(Permission::OwnSpaces) && space.is_offered_to(caller.user));
+    let offers = spaces.iter().map(|space| knot_api::Offer {
+        space: space.id().to_string(),
+        name: lookup.space_name(space),
+        owner: user_name(app, space.owner()),
+    });
+    let mut offers: Vec<_> = offers.collect();
+    offers.sort_by(|a, b| (&a.name, &a.space).cmp(&(&b.name, &b.space)));
+    offers
 }

@@ -1,14 +1,38 @@
 //! The pages of templates: the list, the starters, and the tabs of one template.
 
+pub(super) mod about;
+pub(super) mod history;
+pub(super) mod spaces;
+
+use std::collections::BTreeMap;
+
 use askama::Template;
-use knot_api::{Observed, Starter, TemplateParameter};
+use axum::{
+    extract::{FromRequestParts, State},
+    http::request::Parts,
+    response::{IntoResponse, Response},
+};
+use knot_api::Starter;
+use knot_core::{model, names::Purpose, replica::Doc};
+use serde::Deserialize;
 
-use super::{Chrome, Conflict, Markdown, status::Status};
-
-/// Maximum number of fields that the title of a revision names.
-const MAX_TITLE_FIELDS: usize = 2;
-/// Maximum length of a value in the title of a revision, in bytes.
-const MAX_TITLE_VALUE: usize = 24;
+use self::{history::MAX_TITLE_VALUE, spaces::Member};
+use super::{Chrome, Conflict, conflicts::conflict, starts::median_starts, visitor::Visitor};
+use crate::{
+    access::{
+        Lookup,
+        lookup::{find_template_of, template_names},
+        permissions::{self, Action},
+    },
+    api::templates::{self, revisions},
+    app::App,
+    html::html,
+    http::{
+        causality::{document_token, recent},
+        extract::{PathParam, QueryParams},
+    },
+    problem::Problem,
+};
 
 /// `/templates`: the templates that the user may see.
 #[derive(Template)]
@@ -81,26 +105,6 @@ pub struct StartersPage {
     pub starters: &'static [Starter],
 }
 
-/// `/templates/{id}`: the read-me, the main settings and the rolling update.
-#[derive(Template)]
-#[template(path = "template.html")]
-pub struct TemplatePage {
-    /// The frame of the page.
-    pub chrome: Chrome,
-    /// The template.
-    pub saved: SavedTemplate,
-    /// Instructions for users; may be empty.
-    pub readme: Markdown,
-    /// The main settings, each with its label.
-    pub facts: Vec<(&'static str, String)>,
-    /// The values that users set for each space.
-    pub parameters: Vec<TemplateParameter>,
-    /// The first outdated spaces that the user may restart, in the order of the update.
-    pub to_update: Vec<TemplateSpace>,
-    /// The last revisions, newest first.
-    pub revisions: Vec<RevisionRow>,
-}
-
 /// `/templates/{id}/file` and `/templates/new?starter=…`: the template file, to view and edit.
 #[derive(Template)]
 #[template(path = "template_file.html")]
@@ -111,114 +115,6 @@ pub struct TemplateFilePage {
     pub saved: Option<SavedTemplate>,
     /// The template file, in YAML.
     pub source: String,
-}
-
-/// `/templates/{id}/spaces`: the spaces of a template.
-#[derive(Template)]
-#[template(path = "template_spaces.html")]
-pub struct TemplateSpacesPage {
-    /// The frame of the page.
-    pub chrome: Chrome,
-    /// The template.
-    pub saved: SavedTemplate,
-    /// The first spaces, by name.
-    pub spaces: Vec<TemplateSpace>,
-}
-
-/// A space on the pages of its template.
-#[derive(Clone, Debug)]
-pub struct TemplateSpace {
-    /// The space's id.
-    pub id: String,
-    /// The space's name.
-    pub name: String,
-    /// Name of the owner.
-    pub owner: String,
-    /// Name of the home.
-    pub home: String,
-    /// The observed state.
-    pub observed: Observed,
-    /// Whether the space runs an older revision.
-    pub update_available: bool,
-    /// Whether the space was used in the last minutes.
-    pub in_use: bool,
-}
-
-impl TemplateSpace {
-    fn status(&self) -> Status {
-        Status::of_space(self.observed)
-    }
-}
-
-/// `/templates/{id}/history`: the changes to a template.
-#[derive(Template)]
-#[template(path = "template_history.html")]
-pub struct HistoryPage {
-    /// The frame of the page.
-    pub chrome: Chrome,
-    /// The template.
-    pub saved: SavedTemplate,
-    /// One page of revisions, newest first.
-    pub revisions: Vec<RevisionRow>,
-    /// The revision whose differences are shown.
-    pub selected: RevisionRow,
-    /// Value of `after` for this page; empty on the first page.
-    pub after: String,
-    /// Value of `after` for the next page; empty on the last page.
-    pub next: String,
-}
-
-impl HistoryPage {
-    fn is_current(&self) -> bool {
-        self.saved.heads == [self.selected.id.as_str()]
-    }
-
-    /// Returns the revision that the page offers to restore: the selected one, or the one before the
-    /// current one.
-    fn restorable(&self) -> Option<&str> {
-        match (self.is_current(), self.selected.parents.as_slice()) {
-            (false, _) => Some(&self.selected.id),
-            (true, [before]) => Some(before),
-            (true, _) => None,
-        }
-    }
-}
-
-/// A revision in the history.
-#[derive(Clone, Debug)]
-pub struct RevisionRow {
-    /// Hash of the change.
-    pub id: String,
-    /// The revisions that the author saw.
-    pub parents: Vec<String>,
-    /// Name of the author.
-    pub author: String,
-    /// Time of the change.
-    pub time: String,
-    /// The changed fields, compared with the revisions that the author saw.
-    pub fields: Vec<FieldRow>,
-    /// Whether starts use this revision, because the merged template is invalid.
-    pub used: bool,
-    /// Number of spaces that run this revision.
-    pub spaces: usize,
-}
-
-impl RevisionRow {
-    /// Returns what the revision changed, in a few words.
-    fn title(&self) -> String {
-        let fields: Vec<_> =
-            self.fields.iter().filter(|one| !one.field.starts_with("comment ")).collect();
-        let named = fields.iter().take(MAX_TITLE_FIELDS).map(|one| one.field.as_str());
-        let named = named.collect::<Vec<_>>().join(", ");
-        match fields.as_slice() {
-            _ if self.parents.is_empty() => "Created".to_owned(),
-            [] if self.fields.is_empty() => "No value changed".to_owned(),
-            [] => "Comments".to_owned(),
-            [only] => only.short_value().map_or(named, |value| format!("{}: {value}", only.field)),
-            all if all.len() <= MAX_TITLE_FIELDS => named,
-            all => format!("{named} and {} more", all.len() - MAX_TITLE_FIELDS),
-        }
-    }
 }
 
 /// A field that a revision changed.
@@ -242,4 +138,114 @@ impl FieldRow {
         let lines = self.lines.iter().filter(|line| !line.starts_with("@@ -1,"));
         lines.filter_map(|line| line.split_at_checked(1))
     }
+}
+
+/// A visit to one of the tabs of a template.
+pub(super) struct Tab {
+    visitor: Visitor,
+    template: Doc<model::Template>,
+    shown: knot_api::Template,
+    /// The template's spaces that the visitor may see.
+    members: Vec<Member>,
+}
+
+impl FromRequestParts<App> for Tab {
+    type Rejection = Response;
+
+    async fn from_request_parts(parts: &mut Parts, app: &App) -> Result<Self, Response> {
+        let visitor = Visitor::from_request_parts(parts, app).await?;
+        let found = <PathParam>::from_request_parts(parts, app).await.and_then(|PathParam(key)| {
+            find_template_of(app, &visitor.caller, &key, Purpose::Reading)
+        });
+        let template = match found {
+            Ok(template) => template,
+            Err(problem) => return Err(visitor.show_problem(problem)),
+        };
+        let mut spaces = Lookup::new(app).spaces_of(&visitor.caller);
+        spaces.retain(|space| space.template == template.id());
+        let members = spaces.into_iter().map(|space| Member::new(app, space)).collect();
+        let shown = templates::show(app, &template, &template_names(app).1);
+        Ok(Self { visitor, template, shown, members })
+    }
+}
+
+impl Tab {
+    fn render<P: Template>(self, page: impl FnOnce(Chrome, SavedTemplate) -> P) -> Response {
+        let page = html(&page(self.visitor.chrome, saved(self.shown, &self.members)));
+        self.visitor.caller.answer(page, &document_token(&self.template)).into_response()
+    }
+}
+
+pub(super) async fn list(State(app): State<App>, visitor: Visitor) -> Response {
+    let mut members = BTreeMap::<_, Vec<_>>::new();
+    for space in Lookup::new(&app).spaces_of(&visitor.caller) {
+        members.entry(space.template).or_default().push(Member::new(&app, space));
+    }
+    let (mut templates, names) = template_names(&app);
+    templates.retain(|template| permissions::may_use_template(&visitor.caller, template));
+    templates.sort_by_key(|template| names.of(template.id().uuid()));
+    let (starts, mut rows) = (median_starts(&app), Vec::new());
+    for template in templates {
+        let shown = templates::show(&app, &template, &names);
+        let newest = revisions::newest(&app, &template).await;
+        rows.push(TemplateRow {
+            image: if shown.image.is_empty() { &shown.platform } else { &shown.image }.clone(),
+            groups: shown.groups.clone(),
+            ready_in: starts.get(&template.id()).copied().map(about::duration),
+            last_change: newest.map(|revision| (revision.author, revision.time)),
+            saved: saved(shown, &members.remove(&template.id()).unwrap_or_default()),
+        });
+    }
+    let page = html(&TemplatesPage { chrome: visitor.chrome, templates: rows });
+    visitor.caller.answer(page, &recent::<model::Template>(&app.replica, |_| true)).into_response()
+}
+
+#[derive(Deserialize)]
+pub(super) struct New {
+    starter: Option<String>,
+}
+
+pub(super) async fn new(visitor: Visitor, query: Result<QueryParams<New>, Problem>) -> Response {
+    let name = match permissions::check(&visitor.caller, Action::WriteTemplate).and(query) {
+        Ok(QueryParams(New { starter: Some(name) })) => name,
+        Ok(_) => return html(&StartersPage { chrome: visitor.chrome, starters: Starter::ALL }),
+        Err(problem) => return visitor.show_problem(problem),
+    };
+    let Some(Starter { file, .. }) = Starter::named(&name) else {
+        return visitor.show_problem(Problem::not_found("starter", &name));
+    };
+    html(&TemplateFilePage { chrome: visitor.chrome, saved: None, source: file.to_owned() })
+}
+
+pub(super) async fn file(State(app): State<App>, tab: Tab) -> Response {
+    match templates::source(&app, &tab.template) {
+        Ok(source) => {
+            tab.render(|chrome, saved| TemplateFilePage { chrome, saved: Some(saved), source })
+        }
+        Err(problem) => tab.visitor.show_problem(problem),
+    }
+}
+
+fn saved(shown: knot_api::Template, members: &[Member]) -> SavedTemplate {
+    SavedTemplate {
+        spaces: members.len(),
+        running: members.iter().filter(|member| member.config.is_some()).count(),
+        outdated: members.iter().filter(|member| member.is_outdated(&shown)).count(),
+        id: shown.id,
+        name: shown.name,
+        description: shown.description,
+        icon: shown.icon,
+        heads: shown.heads,
+        retired: shown.retired,
+        invalid: shown.invalid.map(|invalid| Invalid {
+            problems: invalid.problems.iter().map(ToString::to_string).collect(),
+            used: invalid.used.as_deref().map(knot_api::short).unwrap_or_default(),
+        }),
+        conflicts: shown.conflicts.into_iter().map(conflict).collect(),
+    }
+}
+
+/// Returns the difference of a field as pages show it.
+pub(super) fn field(difference: knot_api::FieldDifference) -> FieldRow {
+    FieldRow { lines: difference.lines(), field: difference.field }
 }

@@ -1,17 +1,43 @@
-//! The pages of users and their groups and roles, for admins.
+//! The pages of all users and of one, for admins.
 
 use askama::Template;
+use axum::{
+    extract::State,
+    response::{IntoResponse as _, Response},
+};
 use knot_api::{Credentials, Limits, ResourceUsage};
-use knot_core::clock::Timestamp;
-
-use super::{
-    Chrome,
-    listing::{Listed, Listing},
-    status::Status,
+use knot_core::{
+    clock::Timestamp,
+    model::{Group, ProviderTrust, Role, SignIns, Token, User},
+    replica::{CausalityToken, Doc, Replica},
 };
 
-/// Maximum number of avatars in the row of a group.
-const MAX_FACES: usize = 6;
+use super::{
+    Chrome, ListingQuery,
+    listing::{Listed, Listing},
+    status::Status,
+    visitor::Visitor,
+};
+use crate::{
+    access::{
+        Caller,
+        lookup::find_user,
+        permissions::{self, Action},
+        rights,
+    },
+    accounts::users::DEFAULT_ROLE,
+    api::{
+        groups as api_groups, limits, roles as api_roles,
+        users::{credentials, to_api},
+    },
+    app::App,
+    auth::roles::{Permission, Permissions},
+    html::html,
+    http::{
+        causality::recent,
+        extract::{PathParam, QueryParams},
+    },
+};
 
 /// The numbers in the tabs of these pages.
 #[derive(Clone, Copy, Debug, Default)]
@@ -185,109 +211,130 @@ pub struct UserPage {
     pub account: String,
 }
 
-/// `/groups`.
-#[derive(Template)]
-#[template(path = "groups.html")]
-pub struct GroupsPage {
-    /// The frame of the page.
-    pub chrome: Chrome,
-    /// The groups, sorted by name.
-    pub groups: Vec<GroupRow>,
-    /// The search, the filters and the page.
-    pub listing: Listing,
-    /// The numbers in the tabs.
-    pub counts: UserCounts,
-}
-
-/// `/groups/{name}`: the members and roles of a group.
-#[derive(Template)]
-#[template(path = "group.html")]
-pub struct GroupPage {
-    /// The frame of the page.
-    pub chrome: Chrome,
-    /// The group, with one page of its members.
-    pub group: GroupRow,
-    /// The search among the members, and the page.
-    pub listing: Listing,
-    /// Names of the roles that the visitor can give.
-    pub roles: Vec<String>,
-}
-
-/// A group in the list.
-#[derive(Clone, Debug)]
-pub struct GroupRow {
-    /// The group's name.
-    pub name: String,
-    /// The group's description; may be empty.
-    pub description: String,
-    /// Names of the members.
-    pub members: Vec<String>,
-    /// Names of the roles that all members have.
-    pub roles: Vec<String>,
-    /// The name of the identity provider that manages the members.
-    pub provider: Option<String>,
-    /// The templates that are restricted to this group, as id and name.
-    pub templates: Vec<(String, String)>,
-}
-
-impl Listed for GroupRow {
-    const FILTERS: &[&str] = &["role"];
-
-    fn texts(&self) -> Vec<&str> {
-        self.members.iter().chain([&self.name, &self.description]).map(String::as_str).collect()
+pub(super) async fn users(
+    State(app): State<App>,
+    visitor: Visitor,
+    QueryParams(query): QueryParams<ListingQuery>,
+) -> Response {
+    if let Err(problem) = permissions::check(&visitor.caller, Action::Users) {
+        return visitor.show_problem(problem);
     }
+    let Visitor { caller, chrome } = visitor;
+    let users = app.replica.list::<User>();
+    let mut rows: Vec<_> = users.iter().map(|user| user_row(&app, user)).collect();
+    rows.sort_by(|a, b| (&a.name, &a.id).cmp(&(&b.name, &b.id)));
+    let page = html(&UsersPage {
+        chrome,
+        listing: Listing::select(&query, &mut rows),
+        counts: counts(&app),
+        users: rows,
+        roles: roles_to_give(&app, &caller, &[DEFAULT_ROLE.to_owned()]),
+        groups: group_names(&app, &caller),
+    });
+    caller.answer(page, &recent_changes(&app.replica)).into_response()
+}
 
-    fn values(&self, _role: &str) -> Vec<&str> {
-        self.roles.iter().map(String::as_str).collect()
+fn user_row(app: &App, user: &Doc<User>) -> UserRow {
+    let shown = to_api(app, user);
+    let mut contact = vec![user.display_name.as_str(), user.email.as_str()];
+    contact.retain(|part| !part.is_empty());
+    let records = app.replica.all_records::<SignIns>(user.id()).into_iter();
+    UserRow {
+        id: shown.id,
+        name: shown.name,
+        roles: shown.roles,
+        groups: shown.groups,
+        usage: limits::of(app, user).usage,
+        disabled: shown.disabled,
+        has_password: user.password().is_some(),
+        provider: shown.provider,
+        contact: contact.join(", "),
+        protection: protection(app, user),
+        last_sign_in: records.flat_map(|(_, one)| one.sessions).map(|one| one.started).max(),
     }
 }
 
-/// `/roles`: what each role may do.
-#[derive(Template)]
-#[template(path = "roles.html")]
-pub struct RolesPage {
-    /// The frame of the page.
-    pub chrome: Chrome,
-    /// The built-in roles, then the others by name.
-    pub roles: Vec<RoleRow>,
-    /// The numbers in the tabs.
-    pub counts: UserCounts,
-    /// The permissions that the visitor can put into a role.
-    pub grantable: Vec<String>,
-}
-
-impl RolesPage {
-    /// Returns an empty role, for the form that creates one.
-    fn blank(&self) -> RoleRow {
-        RoleRow::default()
+fn protection(app: &App, user: &User) -> SignInProtection {
+    let provider = user.provider.and_then(|provider| app.replica.get(provider));
+    if user.valid_passkeys().any(|(_, key)| !key.restriction.has_expired(Timestamp::now())) {
+        SignInProtection::Passkey
+    } else if user.totp_secret().is_some() {
+        SignInProtection::Authenticator
+    } else if provider.is_some_and(|one| one.trusted_with.contains(&ProviderTrust::SecondFactor)) {
+        SignInProtection::Provider
+    } else {
+        SignInProtection::None
     }
 }
 
-/// A role in the list.
-#[derive(Clone, Debug, Default)]
-pub struct RoleRow {
-    /// The role's name.
-    pub name: String,
-    /// The purpose of the role; may be empty.
-    pub description: String,
-    /// Names of the permissions that it grants.
-    pub permissions: Vec<String>,
-    /// Whether it exists in every cluster and cannot be changed.
-    pub built_in: bool,
-    /// Number of users who have it themselves.
-    pub members: usize,
-    /// Whether the visitor may change it.
-    pub may_change: bool,
-    /// Whether it counts only for users who have signed in with a second factor.
-    pub second_factor: bool,
-    /// Whether the visitor may change that.
-    pub may_protect: bool,
+pub(super) fn counts(app: &App) -> UserCounts {
+    UserCounts {
+        users: app.replica.list::<User>().len(),
+        groups: app.replica.list::<Group>().len(),
+        roles: api_roles::all(app).len(),
+    }
 }
 
-impl RoleRow {
-    /// Whether the role grants all of these permissions, whose names are separated by spaces.
-    pub(super) fn grants(&self, permissions: &str) -> bool {
-        let mut wanted = permissions.split(' ');
-        wanted.all(|wanted| self.permissions.iter().any(|permission| permission == wanted))
-    }
+/// Returns the roles that a caller can give. Those in `chosen` are chosen.
+pub(super) fn roles_to_give(app: &App, caller: &Caller, chosen: &[String]) -> Vec<RoleChoice> {
+    let roles = api_roles::all(app).into_iter();
+    roles
+        .filter(|role| caller.permissions.includes(granted(&role.permissions)))
+        .map(|role| RoleChoice {
+            chosen: chosen.contains(&role.name),
+            name: role.name,
+            description: role.description,
+        })
+        .collect()
+}
+
+pub(super) fn granted(names: &[String]) -> Permissions {
+    names.iter().filter_map(|name| Permission::from_name(name)).collect()
+}
+
+/// Returns the groups whose members admins manage.
+fn group_names(app: &App, caller: &Caller) -> Vec<String> {
+    api_groups::all(app, caller)
+        .into_iter()
+        .filter(|group| group.provider.is_none())
+        .map(|group| group.name)
+        .collect()
+}
+
+/// Returns the token for everything that decides what users may do.
+pub(super) fn recent_changes(replica: &Replica) -> CausalityToken {
+    let mut token = recent::<User>(replica, |_| true);
+    token.extend(&recent::<Group>(replica, |_| true));
+    token.extend(&recent::<Role>(replica, |_| true));
+    token
+}
+
+pub(super) async fn user(
+    State(app): State<App>,
+    visitor: Visitor,
+    PathParam(key): PathParam,
+) -> Response {
+    let found = permissions::check(&visitor.caller, Action::Users);
+    let user = match found.and_then(|()| find_user(&app, &key)) {
+        Ok(user) => user,
+        Err(problem) => return visitor.show_problem(problem),
+    };
+    let Visitor { caller, chrome } = visitor;
+    let row = user_row(&app, &user);
+    let mut other_groups = group_names(&app, &caller);
+    other_groups.retain(|group| !row.groups.contains(group));
+    let page = html(&UserPage {
+        chrome,
+        is_self: user.id() == caller.user,
+        may_change: caller.permissions.includes(rights(&app.replica, &user).0),
+        roles: roles_to_give(&app, &caller, &row.roles),
+        other_groups,
+        limits: limits::of(&app, &user).own,
+        credentials: credentials::show(&app, &caller, &user),
+        account: format!("users/{}", user.id()),
+        user: row,
+    });
+    let mut token = recent_changes(&app.replica);
+    token.extend(&recent::<Token>(&app.replica, |_| true));
+    caller.answer(page, &token).into_response()
 }

@@ -1,10 +1,26 @@
 //! The page of variables, for admins.
 
+use std::collections::BTreeSet;
+
 use askama::Template;
+use axum::{
+    extract::State,
+    response::{IntoResponse as _, Response},
+};
+use knot_core::model::{Server, Variable};
 
 use super::{
-    Chrome, Conflict,
+    Chrome, Conflict, ListingQuery,
+    conflicts::conflict,
     listing::{Listed, Listing},
+    visitor::Visitor,
+};
+use crate::{
+    access::permissions::{self, Action},
+    api::variables as api_variables,
+    app::App,
+    html::html,
+    http::{causality::recent, extract::QueryParams},
 };
 
 /// `/variables`.
@@ -48,4 +64,32 @@ impl Listed for VariableRow {
     fn values(&self, _zone: &str) -> Vec<&str> {
         self.zones.iter().map(String::as_str).collect()
     }
+}
+
+pub(super) async fn variables(
+    State(app): State<App>,
+    visitor: Visitor,
+    QueryParams(query): QueryParams<ListingQuery>,
+) -> Response {
+    if let Err(problem) = permissions::check(&visitor.caller, Action::Variables) {
+        return visitor.show_problem(problem);
+    }
+    let mut variables = api_variables::all(&app)
+        .into_iter()
+        .map(|variable| VariableRow {
+            id: variable.id,
+            name: variable.name,
+            description: variable.description,
+            zones: variable.zones,
+            value: variable.value,
+            conflicts: variable.conflicts.into_iter().map(conflict).collect(),
+        })
+        .collect();
+    let listing = Listing::select(&query, &mut variables);
+    let zones: BTreeSet<_> =
+        app.replica.list::<Server>().into_iter().map(|server| server.zone.clone()).collect();
+    let zones = zones.into_iter().filter(|zone| !zone.is_empty()).collect();
+    let page = html(&VariablesPage { chrome: visitor.chrome, variables, listing, zones });
+    let token = recent::<Variable>(&app.replica, |_| true);
+    visitor.caller.answer(page, &token).into_response()
 }

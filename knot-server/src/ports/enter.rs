@@ -22,9 +22,12 @@ use super::{
     resolve::may_open,
 };
 use crate::{
-    access::{App, Caller, Code, Lookup, PortSettings, auth, cookies::cookie, may_enter},
+    access::{Caller, Lookup, may_enter},
     activity::notes::note_entry,
-    pages::LocalPath,
+    app::{App, PortSettings},
+    auth::{self, cookies::cookie},
+    html::LocalPath,
+    problem::Code,
 };
 
 /// Path where a port's host accepts tickets. It hides any page that the space has there.

@@ -31,12 +31,11 @@ use super::{
     resolve::{HttpPort, Rules, access_of, find, may_open},
     start, upload,
 };
-use crate::access::{
-    App, Caller, Code, DrainReason, Lookup, PortSettings,
-    auth::{self, ports::SpacePort},
-    client_address,
-    cookies::cookie,
-    may_enter,
+use crate::{
+    access::{Caller, Lookup, may_enter},
+    app::{App, DrainReason, PortSettings},
+    auth::{self, client_address, cookies::cookie, ports::SpacePort},
+    problem::Code,
 };
 
 /// Handles requests for ports. Clones share their state.

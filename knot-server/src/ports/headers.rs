@@ -14,7 +14,7 @@ use axum::http::{
     },
 };
 
-use crate::access::auth::TOKEN_PREFIX;
+use crate::auth::TOKEN_PREFIX;
 
 /// Header for knot's token if the space needs `Authorization` itself.
 pub(super) const KNOT_AUTHORIZATION: HeaderName = HeaderName::from_static("knot-authorization");

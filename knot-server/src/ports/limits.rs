@@ -15,7 +15,7 @@ use super::{
     admission::{Activity, Admission, Client, Holder, Seat},
     pages::ErrorReply,
 };
-use crate::access::{Caller, Code};
+use crate::{access::Caller, problem::Code};
 
 /// Maximum number of requests on a listener. It is well below the number of connections, so that
 /// knot's pages and API stay reachable.

@@ -9,8 +9,8 @@ use axum::{
 };
 
 use crate::{
-    access::{Code, Problem},
-    pages::html_with_status,
+    html::html_with_status,
+    problem::{Code, Problem},
 };
 
 /// After how many seconds the page reloads, and clients should retry.

@@ -32,7 +32,10 @@ use tokio::{
 use tokio_rustls::TlsConnector;
 
 use super::revocable::Counted;
-use crate::access::{App, agent_stream, auth::ports::SpacePort};
+use crate::{
+    app::{App, agent_stream},
+    auth::ports::SpacePort,
+};
 
 /// How long to keep an idle connection. Shorter than in most programs, which could otherwise close
 /// a connection just as a request is sent on it.

@@ -35,7 +35,12 @@ use super::{
     revocable::{Counted, Revocable},
     start::{self, sentence, with_space_link},
 };
-use crate::access::{App, Caller, Code, Lookup, ReachError, agent_stream, auth::ports::SpacePort};
+use crate::{
+    access::{Caller, Lookup},
+    app::{App, ReachError, agent_stream},
+    auth::ports::SpacePort,
+    problem::Code,
+};
 
 /// How many minutes a request may be idle before its response begins.
 const RESPONSE_TIMEOUT_MINUTES: u64 = 5;

@@ -9,7 +9,11 @@ use knot_core::{
 };
 
 use super::address::{Address, PortName};
-use crate::access::{self, App, Caller, Feature, Lookup, TurnedOff, may_enter, users};
+use crate::{
+    access::{self, Caller, Feature, Lookup, TurnedOff, may_enter},
+    app::App,
+    names::users,
+};
 
 /// Ports that a template allows its spaces to open.
 #[derive(Clone, Debug, Default)]

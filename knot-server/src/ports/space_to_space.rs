@@ -18,7 +18,10 @@ use tokio::{
 };
 
 use super::resolve::{Rules, may_forward};
-use crate::access::{AgentReader, AgentWriter, App, Lookup, agent_stream};
+use crate::{
+    access::Lookup,
+    app::{AgentReader, AgentWriter, App, agent_stream},
+};
 
 /// How long an agent may take to send its request, and to read the reply.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);

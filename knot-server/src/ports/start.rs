@@ -24,7 +24,12 @@ use super::{
     handler::{RequestUrl, ResolvedPort, redirect},
     pages::{ErrorReply, wants_page},
 };
-use crate::access::{self, App, Caller, Code, Lookup, Reachability, may_enter};
+use crate::{
+    access::{self, Caller, Lookup, may_enter},
+    app::{App, Reachability},
+    problem::Code,
+    spaces::start,
+};
 
 /// Path of the waiting page, under a port's host or path prefix. It hides any page that the space
 /// has there.
@@ -110,8 +115,8 @@ pub(super) async fn not_running(
         _ if starts => {
             let user = caller.filter(|caller| may_enter(app, caller, &space));
             let requested = match user {
-                Some(caller) => access::start::request(app, caller, space.id()).await,
-                None => access::start::request_for_visitor(app, &space).await,
+                Some(caller) => start::request(app, caller, space.id()).await,
+                None => start::request_for_visitor(app, &space).await,
             };
             let user_name = user.map(|caller| caller.name.as_str());
             match requested {

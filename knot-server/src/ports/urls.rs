@@ -5,7 +5,7 @@ use knot_core::{id::Id, model::Space};
 use knot_spaces::port_variables::{PLACEHOLDER, PortUrls};
 
 use super::address::Address;
-use crate::access::PortSettings;
+use crate::app::PortSettings;
 
 impl PortUrls for PortSettings {
     fn url(&self, port: u16, space: Id<Space>, name: &str, owner: &str) -> Option<String> {

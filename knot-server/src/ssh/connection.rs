@@ -26,7 +26,10 @@ use super::{
     connector::SpaceConnector, handler::Handler, inbox::Inbox, keys::Permissions, limits::Slot,
     listen::AgentSocket, stream::Abortable,
 };
-use crate::access::{App, Caller, DrainReason};
+use crate::{
+    access::Caller,
+    app::{App, DrainReason},
+};
 
 /// How long a client may take to sign in.
 const SIGN_IN_TIMEOUT: Duration = Duration::from_secs(20);

@@ -15,8 +15,10 @@ use tokio::time::{Instant, sleep, timeout};
 use uuid::Uuid;
 
 use super::readiness::{Entry, Readiness, readiness};
-use crate::access::{
-    self, AgentReader, AgentWriter, App, Caller, Feature, ReachError, agent_stream,
+use crate::{
+    access::{self, Caller, Feature},
+    app::{AgentReader, AgentWriter, App, ReachError, agent_stream},
+    spaces::start,
 };
 
 /// How long a space may take to start. Its home has a shorter deadline of its own.
@@ -260,7 +262,7 @@ impl SpaceConnector {
     }
 
     async fn request_start(&self) -> Result<(), String> {
-        let requested = access::start::request(&self.app, &self.caller, self.space).await;
+        let requested = start::request(&self.app, &self.caller, self.space).await;
         requested.map_err(|problem| problem.detail)?;
         let mut history = self.history.lock();
         (history.awaits_own_start, history.has_started) = (true, true);

@@ -17,7 +17,7 @@ use super::{
     login, run_until,
     session::{ChannelWriter, copy_in, copy_out},
 };
-use crate::access::{AgentReader, AgentWriter, agent_stream};
+use crate::app::{AgentReader, AgentWriter, agent_stream};
 
 /// Port number that a jump to another space uses.
 pub(super) const SSH_PORT: u32 = 22;

@@ -29,8 +29,9 @@ use super::{
     session::{self, ChannelWriter, SessionKind, SessionRequest, signal_number},
 };
 use crate::{
-    access::{Caller, Code},
+    access::Caller,
     activity::notes::{add_owner, object},
+    problem::Code,
 };
 
 /// Maximum number of environment variables from a client, and maximum length of each, in bytes.

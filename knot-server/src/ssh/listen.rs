@@ -27,7 +27,7 @@ use super::{
     run_until,
     session::ChannelWriter,
 };
-use crate::access::{AgentReader, AgentWriter, ReachError, agent_stream};
+use crate::app::{AgentReader, AgentWriter, ReachError, agent_stream};
 
 /// How long to block a client's connection for the reply to a request to listen.
 const REPLY_TIMEOUT: Duration = Duration::from_secs(1);

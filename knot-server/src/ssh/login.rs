@@ -8,9 +8,11 @@ use knot_core::{
 };
 
 use super::keys::AuthorizedKey;
-use crate::access::{
-    App, Caller, Lookup, Problem,
+use crate::{
+    access::{Caller, Lookup},
+    app::App,
     auth::{self, Credential},
+    problem::Problem,
 };
 
 /// Returns the user that an SSH key signs in. If two users have the key, after concurrent edits in two partitions, it

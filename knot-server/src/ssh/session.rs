@@ -23,7 +23,7 @@ use super::{
     readiness::Entry,
     run_until,
 };
-use crate::access::{AgentReader, AgentWriter};
+use crate::app::{AgentReader, AgentWriter};
 
 /// Exit status if a command did not run or was lost, as `ssh` uses it.
 const EXIT_STATUS_LOST: u32 = 255;

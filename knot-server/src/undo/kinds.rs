@@ -11,9 +11,9 @@ use super::{
     Files, Plan, Undeletable, UndeleteError,
     fields::{field_of, set},
 };
-use crate::access::{
+use crate::{
+    accounts::provider_accounts::{self, Provided as _},
     names,
-    provider_accounts::{self, Provided as _},
 };
 
 /// The fields that an undeleted space keeps. The others are requests to the home of the deleted one.

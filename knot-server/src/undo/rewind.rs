@@ -23,7 +23,7 @@ use super::{
     Extent, Outcome, Plan, Rewound, Successors, Undeletable, UndeleteError, fields::field_of,
     writes,
 };
-use crate::access::permissions::{BUILT_IN, built_in_document};
+use crate::auth::roles::{BUILT_IN, built_in_document};
 
 /// The options of [`rewind`].
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

@@ -8,25 +8,22 @@ use axum::{
     http::{HeaderMap, StatusCode, header},
     response::{IntoResponse as _, Response},
 };
+use knot_api::{AddPasskey, PasskeyOptions};
 use knot_core::{
     clock::Timestamp,
     model::{Passkey, User},
     replica::{CausalityToken, Doc, EditError},
 };
 
-use super::{
-    super::{
-        body::Body,
-        caller::PathParam,
-        causality::WithToken,
-        restriction,
-        types::{self, AddPasskey, PasskeyOptions},
+use crate::{
+    access::{Caller, lookup::own_account},
+    accounts::{
+        passkeys, restriction, sealed_cookie::SealedCookie, second_factor::check_may_set_up, users,
     },
-    second_factor::check_may_set_up,
-};
-use crate::access::{
-    App, Caller, Code, Problem, lookup::own_account, names, passkeys, sealed_cookie::SealedCookie,
-    users,
+    app::App,
+    http::{body::Body, causality::WithToken, extract::PathParam},
+    names,
+    problem::{Code, Problem},
 };
 
 const COOKIE: SealedCookie<'_> =
@@ -70,14 +67,14 @@ fn check(app: &App, caller: &Caller) -> Result<Doc<User>, Problem> {
 /// Adds a passkey to the caller's account, with the answer of the caller's authenticator.
 #[utoipa::path(
     post, path = "/me/passkeys", tag = "account", request_body = AddPasskey,
-    responses((status = 201, body = types::Passkey))
+    responses((status = 201, body = knot_api::Passkey))
 )]
 pub(in crate::api) async fn add(
     State(app): State<App>,
     caller: Caller,
     headers: HeaderMap,
     Body(AddPasskey { label, answer, restriction }): Body<AddPasskey>,
-) -> Result<WithToken<(StatusCode, Json<types::Passkey>)>, Problem> {
+) -> Result<WithToken<(StatusCode, Json<knot_api::Passkey>)>, Problem> {
     let user = check(&app, &caller)?;
     names::check_label(&label)?;
     let restriction =
@@ -137,14 +134,14 @@ pub(in crate::api) async fn remove_of(
 }
 
 /// Returns a user's passkeys as the API shows them, oldest first.
-pub(in crate::api) fn of(user: &User) -> Vec<types::Passkey> {
+pub(in crate::api) fn of(user: &User) -> Vec<knot_api::Passkey> {
     let mut passkeys: Vec<_> = user.valid_passkeys().collect();
     passkeys.sort_by_key(|(id, passkey)| (passkey.created, *id));
     passkeys.into_iter().map(|(id, passkey)| show(id, passkey)).collect()
 }
 
-fn show(id: &str, Passkey { label, created, restriction, .. }: &Passkey) -> types::Passkey {
-    types::Passkey {
+fn show(id: &str, Passkey { label, created, restriction, .. }: &Passkey) -> knot_api::Passkey {
+    knot_api::Passkey {
         id: id.to_owned(),
         label: label.clone(),
         created: created.to_string(),

@@ -11,28 +11,30 @@ use axum::{
     http::{HeaderMap, StatusCode},
     response::{IntoResponse as _, Response},
 };
+use knot_api::{AcceptInvitation, ChangePassword, SignedIn};
 use knot_core::{
     id::Author,
     model::{Basis, User},
     replica::{Doc, EditError},
 };
 
-use super::super::{
-    body::{Body, MAX_ANONYMOUS_SIZE},
-    caller::ClientAddress,
-    causality,
-    idempotency::idempotency_key,
-    sign_in::{FromOwnPages, admit, attempt, client, password_problem, verify, with_session},
-    types::{AcceptInvitation, ChangePassword, SignedIn},
-    users::to_api,
-};
-use crate::access::{
-    App, Caller, Code, Problem,
-    auth::{self, Attempt, Credential, Factors, Invitation, Rejection},
-    lookup::own_account,
-    permissions::Permission,
-    rights,
-    users::{self, Reset},
+use crate::{
+    access::{Caller, lookup::own_account, rights},
+    accounts::{
+        sign_in::{admit, attempt, client, password_problem, verify},
+        users::{self, Reset},
+    },
+    api::users::to_api,
+    app::App,
+    auth::{self, Attempt, Credential, Factors, Invitation, Rejection, roles::Permission},
+    http::{
+        body::{Body, MAX_ANONYMOUS_SIZE},
+        causality,
+        extract::{ClientAddress, FromOwnPages},
+        idempotency::idempotency_key,
+        session::with_session,
+    },
+    problem::{Code, Problem},
 };
 
 /// Changes the caller's password. Ends all other sessions and all API tokens; SSH keys stay valid.

@@ -10,26 +10,24 @@ use axum::{
     http::{HeaderMap, StatusCode},
     response::{IntoResponse as _, Response},
 };
+use knot_api::{ConfirmSecondFactor, RecoveryCodes, SetUpSecondFactor};
 use knot_core::{
     model::User,
     replica::{Committed, Doc, EditError},
     secrets::Sealed,
 };
 
-use super::super::{
-    body::Body,
-    caller::ClientAddress,
-    causality::WithToken,
-    seal::seal_if_changed,
-    sign_in::{admit, attempt, client, with_session},
-    types::{ConfirmSecondFactor, RecoveryCodes, SetUpSecondFactor},
-};
-use crate::access::{
-    App, Caller, Code, Problem, Rights,
+use crate::{
+    access::{Caller, Rights, lookup::own_account, permissions},
+    accounts::{
+        second_factor::{self, check_may_set_up},
+        sign_in::{admit, attempt, client},
+        users,
+    },
+    app::{App, seal::seal_if_changed},
     auth::{Authenticator, Credential, Factors, recovery_code_hash, recovery_codes},
-    lookup::own_account,
-    permissions::{self, Permissions},
-    second_factor, users,
+    http::{body::Body, causality::WithToken, extract::ClientAddress, session::with_session},
+    problem::{Code, Problem},
 };
 
 /// Sets up an authenticator app as the caller's second factor.
@@ -80,26 +78,6 @@ pub(in crate::api) async fn set_up(
     }
     let user = app.replica.get(user.id()).ok_or_else(Problem::internal)?;
     with_session(&app, &user, Factors::Two, client("code", address, &headers), Json(codes)).await
-}
-
-/// Returns an error if the caller may not add an authenticator app or a passkey. A thief who has only
-/// the password must not be able to add one.
-pub(in crate::api) fn check_may_set_up(caller: &Caller, user: &Doc<User>) -> Result<(), Problem> {
-    let from_link = matches!(caller.credential, Credential::Session { factors: Factors::Link, .. });
-    if from_link || caller.withheld == Permissions::default() {
-        return Ok(());
-    }
-    if user.has_second_factor() {
-        let detail = "you already have a second factor: sign in with it first; if it has expired, ask \
-                      an admin to reset your account";
-        return Err(Problem::new(Code::Forbidden, detail));
-    }
-    if !caller.withheld.is_administrative() {
-        return Ok(());
-    }
-    let detail = "your role has administrative permissions, so a password is not enough to set up a \
-                  second factor: ask an admin to reset your account, and use the link";
-    Err(Problem::new(Code::Forbidden, detail))
 }
 
 /// Removes the caller's second factor. Roles that require one then count only in sessions that began

@@ -6,6 +6,7 @@ use std::{
     time::Duration,
 };
 
+use knot_api::{ActivityEntry, ActivityObject, FieldDifference};
 use knot_core::{
     doc::history::History,
     id::{Author, ChangeHash, DocId},
@@ -15,11 +16,7 @@ use knot_core::{
 
 use super::values::{Names, element, value};
 use crate::{
-    access::{App, Caller, permissions::Permission},
-    api::{
-        templates::revisions::compare,
-        types::{ActivityEntry, ActivityObject, FieldDifference},
-    },
+    access::Caller, api::templates::revisions::compare, app::App, auth::roles::Permission,
 };
 
 /// How long a request may take between its change and its entry. An older change is not its own: the

@@ -8,9 +8,11 @@ use axum::{
     middleware::Next,
     response::Response,
 };
+use knot_api::{ActivityEntry, ActivityObject, ActivityOutcome};
 use knot_core::{
     id::{ChangeHash, DocId},
     model::User,
+    net::Origin,
     replica::Replica,
     schema::Entity as _,
 };
@@ -18,16 +20,12 @@ use parking_lot::Mutex;
 use tokio::runtime::Handle;
 
 use super::actions;
-use knot_core::net::Origin;
-
 use crate::{
-    access::{App, Code},
     activity::notes::{self, Notes, add_owner, with_notes},
-    api::{
-        caller::ClientAddress,
-        types::{ActivityEntry, ActivityObject, ActivityOutcome},
-    },
+    app::App,
+    http::extract::ClientAddress,
     metrics::METRICS,
+    problem::Code,
 };
 
 /// Actions of users who have no credential yet.
@@ -41,7 +39,7 @@ const MAX_NAME_LEN: usize = 100;
 
 /// Runs a request. Records it before the response leaves, if it changed something, signed a user in,
 /// entered another user's space or was refused.
-pub(in crate::api) async fn record(
+pub(crate) async fn record(
     State(app): State<App>,
     ClientAddress(address): ClientAddress,
     request: Request,

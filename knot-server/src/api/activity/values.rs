@@ -1,6 +1,7 @@
 //! Shows the values of documents as users know them: names instead of ids, times as dates, sizes with
 //! their unit.
 
+use knot_api::{amount, size};
 use knot_core::{
     clock::Timestamp,
     id::{DocId, Id},
@@ -11,10 +12,7 @@ use knot_core::{
     schema::{Entity, FieldValue as _, Scalar},
 };
 
-use crate::{
-    api::types::{amount, size},
-    health::minute,
-};
+use crate::health::minute;
 
 /// Returns the name of a document, or its id if the name is unknown.
 pub(super) type Names<'a> = &'a dyn Fn(DocId) -> String;

@@ -24,11 +24,12 @@ use uuid::Uuid;
 use super::causes::Causes;
 use crate::{
     access::{
-        App, Caller, Lookup,
+        Caller, Lookup,
         lookup::{server_names, template_names, user_name},
         may_see, permissions,
     },
-    api::{servers, spaces::views::SpaceViews, templates, types},
+    api::{servers, spaces::views::SpaceViews, templates},
+    app::{App, cluster},
 };
 
 /// Maximum number of changes that a board remembers. A stream that has missed more compares all
@@ -45,7 +46,7 @@ pub(super) enum Subject {
 
 /// The board of a server, which its first reader creates. Clones share it.
 #[derive(Clone, Default)]
-pub(in crate::api) struct Feed(Arc<Mutex<Option<Board>>>);
+pub(crate) struct Feed(Arc<Mutex<Option<Board>>>);
 
 impl Feed {
     /// Brings the board up to date with the replica, and reads it.
@@ -57,11 +58,11 @@ impl Feed {
     }
 
     /// Returns the spaces that the caller may see, each with its view.
-    pub(in crate::api) async fn spaces(
+    pub(crate) async fn spaces(
         &self,
         app: &App,
         caller: &Caller,
-    ) -> Vec<(Doc<Space>, Arc<types::Space>)> {
+    ) -> Vec<(Doc<Space>, Arc<knot_api::Space>)> {
         let visible = |item: &Item| match &item.source {
             Source::Space(space, view) if may_see(caller, space) => {
                 Some((space.clone(), Arc::clone(view)))
@@ -99,7 +100,7 @@ pub(super) struct Item {
 
 /// The document that an item shows, as it was read for the text. It decides who may see the text.
 enum Source {
-    Space(Doc<Space>, Arc<types::Space>),
+    Space(Doc<Space>, Arc<knot_api::Space>),
     Template(Doc<Template>),
     Server,
 }
@@ -315,7 +316,7 @@ impl Board {
                 }
                 Subject::Server(id) => {
                     let (all, names) =
-                        servers.get_or_init(|| (servers::all(app), server_names(app)));
+                        servers.get_or_init(|| (cluster::members(app), server_names(app)));
                     let server = all.iter().find(|server| server.id().uuid() == id);
                     server.and_then(|server| {
                         let view = servers::show(app, server, names);

@@ -20,6 +20,7 @@ use futures_util::{
     SinkExt as _, StreamExt as _,
     stream::{SplitSink, SplitStream},
 };
+use knot_api::ports::{END, MAX_DATAGRAM};
 use knot_core::{
     id::Id,
     model::Space,
@@ -33,8 +34,8 @@ use tokio::{
 use tokio_util::task::AbortOnDropHandle;
 
 use crate::{
-    access::{AgentReader, AgentWriter, App, Caller},
-    api::types::ports::{END, MAX_DATAGRAM},
+    access::Caller,
+    app::{AgentReader, AgentWriter, App},
 };
 
 /// Maximum size of a message from a client, in bytes.

@@ -2,19 +2,18 @@
 
 use axum::{Json, extract::State, http::StatusCode};
 use base64::{Engine as _, prelude::BASE64_URL_SAFE_NO_PAD};
+use knot_api::{AddScimToken, AddedScimToken};
 use knot_core::model::Provider;
 
-use super::{
-    super::{
-        body::Body,
-        caller::PathParam,
-        causality::WithToken,
-        scim,
-        types::{AddScimToken, AddedScimToken},
-    },
-    check_change, find,
+use crate::{
+    access::Caller,
+    accounts::providers::{check_change, find},
+    app::App,
+    http::{body::Body, causality::WithToken, extract::PathParam},
+    names,
+    problem::{Code, Problem},
+    scim,
 };
-use crate::access::{App, Caller, Code, Problem, names};
 
 /// Maximum number of tokens of a provider: enough to replace one.
 const MAX_TOKENS: usize = 10;

@@ -1,21 +1,24 @@
 //! Accounts that an admin creates for users of an identity provider.
 
 use axum::{Json, extract::State, http::StatusCode};
+use knot_api::{AddProviderUser, User};
 use knot_core::model;
 
-use super::{
-    super::{
-        body::Body,
-        caller::PathParam,
-        causality::{WithToken, document_token},
-        types::{AddProviderUser, User},
-        users::{check_name, to_api},
+use crate::{
+    access::Caller,
+    accounts::{
+        provider_accounts::{self, MAX_TEXT_LEN},
+        providers::{check_change, find},
+        users::check_new_name,
     },
-    check_change, find,
-};
-use crate::access::{
-    App, Caller, Code, Problem,
-    provider_accounts::{self, MAX_TEXT_LEN},
+    api::users::to_api,
+    app::App,
+    http::{
+        body::Body,
+        causality::{WithToken, document_token},
+        extract::PathParam,
+    },
+    problem::{Code, Problem},
 };
 
 /// Creates the account of a provider's user. Requires all permissions.
@@ -45,7 +48,7 @@ pub(in crate::api) async fn add(
         let detail = format!("this user already has an account: {}", user.name);
         return Err(Problem::new(Code::NameTaken, detail).of_field("external_id"));
     }
-    check_name(&app, &name, None)?;
+    check_new_name(&app, &name, None)?;
     let author = caller.author();
     let created =
         provider_accounts::create(&app, &provider, &external_id, name, author, |_| ()).await?;

@@ -9,6 +9,7 @@ use axum::{
     http::HeaderMap,
     response::{IntoResponse as _, Redirect, Response},
 };
+use knot_api::{ConfirmSecondFactor, SignedIn};
 use knot_core::{
     id::Id,
     model::{Basis, User},
@@ -16,15 +17,21 @@ use knot_core::{
 };
 use serde::{Deserialize, Serialize};
 
-use super::{FromOwnPages, admit, attempt, client, with_session};
 use crate::{
-    access::{App, Code, Problem, auth::Factors, sealed_cookie::SealedCookie, second_factor},
-    api::{
-        body::{Body, MAX_ANONYMOUS_SIZE},
-        caller::ClientAddress,
-        types::{ConfirmSecondFactor, SignedIn},
-        users::to_api,
+    accounts::{
+        sealed_cookie::SealedCookie,
+        second_factor,
+        sign_in::{admit, attempt, client},
     },
+    api::users::to_api,
+    app::App,
+    auth::Factors,
+    http::{
+        body::{Body, MAX_ANONYMOUS_SIZE},
+        extract::{ClientAddress, FromOwnPages},
+        session::with_session,
+    },
+    problem::{Code, Problem},
 };
 
 const COOKIE: SealedCookie<'_> =
@@ -32,20 +39,20 @@ const COOKIE: SealedCookie<'_> =
 
 /// A user whom a provider has identified, and who still has to enter a code.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub(in crate::api) struct Confirmed {
+pub(crate) struct Confirmed {
     user: Id<User>,
     basis: Basis,
     /// The page to open afterwards.
-    pub(in crate::api) next: String,
+    pub(crate) next: String,
 }
 
 /// Returns whom a provider has identified in this browser, if a code is still missing.
-pub(in crate::api) fn confirmed(app: &App, headers: &HeaderMap) -> Option<Confirmed> {
+pub(crate) fn confirmed(app: &App, headers: &HeaderMap) -> Option<Confirmed> {
     COOKIE.read(app, headers)
 }
 
 /// Sends the browser to the page that asks for the code.
-pub(super) fn ask(app: &App, user: &Doc<User>, next: String) -> Result<Response, Problem> {
+pub(crate) fn ask(app: &App, user: &Doc<User>, next: String) -> Result<Response, Problem> {
     let confirmed = Confirmed { user: user.id(), basis: user.session_basis(), next };
     let cookie = COOKIE.store(app, &confirmed)?;
     let mut response = Redirect::to("/sign-in/code").into_response();

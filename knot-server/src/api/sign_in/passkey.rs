@@ -9,17 +9,19 @@ use axum::{
     http::{HeaderMap, HeaderValue, header},
     response::{IntoResponse as _, Response},
 };
+use knot_api::{PasskeyAnswer, PasskeyOptions, SignedIn};
 
-use super::{FromOwnPages, client, with_session};
 use crate::{
-    access::{App, Code, Problem, passkeys, sealed_cookie::SealedCookie, second_factor},
-    api::{
+    accounts::{passkeys, sealed_cookie::SealedCookie, second_factor, sign_in::client},
+    api::users::to_api,
+    app::App,
+    http::{
         body::{Body, MAX_ANONYMOUS_SIZE},
-        caller::ClientAddress,
         causality,
-        types::{PasskeyAnswer, PasskeyOptions, SignedIn},
-        users::to_api,
+        extract::{ClientAddress, FromOwnPages},
+        session::with_session,
     },
+    problem::{Code, Problem},
 };
 
 const COOKIE: SealedCookie<'_> =

@@ -10,7 +10,7 @@ use axum::{
     http::{HeaderMap, StatusCode},
     response::Response,
 };
-use knot_api::counted;
+use knot_api::{CreateSpace, RestoreBackup, Space, SpaceBackup, SpaceBackups, counted, size};
 use knot_backups::volumes::catalogue;
 use knot_core::{
     model::{self, BackupProgress, Snapshot},
@@ -23,18 +23,18 @@ use knot_spaces::backups::Coverage;
 use super::{SpaceResult, change, create_with, to_change};
 use crate::{
     access::{
-        App, Caller, Code, Lookup, Problem, Reachability,
-        lookup::server_name,
+        Caller, Lookup,
         permissions::{self, SpaceAction},
     },
-    api::{
+    app::{App, Reachability, cluster::server_name},
+    display::is_sealed,
+    http::{
         body::Body,
-        caller::PathParam,
         causality::{WithToken, document_token},
-        display::is_sealed,
+        extract::PathParam,
         list::ListQuery,
-        types::{CreateSpace, RestoreBackup, Space, SpaceBackup, SpaceBackups, size},
     },
+    problem::{Code, Problem},
 };
 
 /// Lists the backups of a space's home directory and volumes.
@@ -114,7 +114,7 @@ pub(in crate::api) async fn restore(
 }
 
 /// Returns the backups of a space as a caller may see them.
-pub(in crate::api) fn show(app: &App, caller: &Caller, space: &Doc<model::Space>) -> SpaceBackups {
+pub(crate) fn show(app: &App, caller: &Caller, space: &Doc<model::Space>) -> SpaceBackups {
     // Problems contain the names of files, and the output of commands.
     let may_enter = permissions::may(caller, space, SpaceAction::Enter);
     let backup = |snapshot: Snapshot| SpaceBackup {

@@ -10,12 +10,18 @@ use axum::{
     response::{IntoResponse as _, Response},
 };
 use futures_util::StreamExt as _;
+use knot_api::{GenerationLogs, Generations, SpaceUsage, UsageSample};
 use knot_core::{
     generation::Generation,
     model,
     names::Purpose,
     replica::Doc,
     wire::{self, MAX_PEER_FRAME},
+};
+use knot_spaces::{
+    home_queries::{self, HomeQuery, HomeReply},
+    logs::Kind,
+    usage::Sample,
 };
 use serde::Deserialize;
 use tokio::{
@@ -26,20 +32,14 @@ use tokio_util::io::ReaderStream;
 use utoipa::{IntoParams, ToSchema};
 
 use crate::{
-    access::{
-        AgentReader, App, Caller, Code, Lookup, Problem, ReachError, permissions::SpaceAction,
-    },
-    api::{
-        caller::{PathParam, QueryParams},
+    access::{Caller, Lookup, permissions::SpaceAction},
+    app::{AgentReader, App, ReachError},
+    http::{
         causality::{WithToken, document_token},
+        extract::{PathParam, QueryParams},
         list::ListQuery,
-        types::{GenerationLogs, Generations, SpaceUsage, UsageSample},
     },
-};
-use knot_spaces::{
-    home_queries::{self, HomeQuery, HomeReply},
-    logs::Kind,
-    usage::Sample,
+    problem::{Code, Problem},
 };
 
 /// How long a home may take to reply.

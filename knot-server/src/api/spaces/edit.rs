@@ -3,19 +3,17 @@
 use std::collections::BTreeSet;
 
 use axum::extract::State;
+use knot_api::{EditSpace, ForUser, Space};
 use knot_core::{id::Id, model, names::Purpose, replica::Doc, schema::Edit};
 
-use super::{
-    super::{
-        body::Body,
-        caller::PathParam,
-        merge::Base,
-        types::{EditSpace, ForUser, Space},
-    },
-    SpaceResult, base_of, change, change_since, to_change,
-};
-use crate::access::{
-    App, Caller, Code, Lookup, Problem, lookup::find_user, names, permissions::SpaceAction,
+use super::{SpaceResult, base_of, change, change_since, to_change};
+use crate::{
+    access::{Caller, Lookup, lookup::find_user, permissions::SpaceAction},
+    api::merge::Base,
+    app::App,
+    http::{body::Body, extract::PathParam},
+    names,
+    problem::{Code, Problem},
 };
 
 /// Maximum length of a description or note, in bytes.

@@ -3,28 +3,27 @@
 use std::collections::BTreeMap;
 
 use axum::extract::State;
+use knot_api::{SetParameters, Space};
 use knot_core::{
     id::Id,
     model::{self, Parameter, ParameterKind, Template},
     replica::Doc,
     secrets::SecretLocation,
 };
-
-use super::{SpaceResult, base_of, change_since, to_change};
-use crate::{
-    access::{App, Caller, Code, Problem, permissions::SpaceAction, start::template_deleted},
-    api::{
-        body::Body,
-        caller::PathParam,
-        display::is_sealed,
-        merge::Base,
-        seal::seal_if_changed,
-        types::{SetParameters, Space},
-    },
-};
 use knot_spaces::{
     current::{self, NoValidRevision},
     resolved_template,
+};
+
+use super::{SpaceResult, base_of, change_since, to_change};
+use crate::{
+    access::{Caller, permissions::SpaceAction},
+    api::merge::Base,
+    app::{App, seal::seal_if_changed},
+    display::is_sealed,
+    http::{body::Body, extract::PathParam},
+    problem::{Code, Problem},
+    spaces::start::template_deleted,
 };
 
 /// Sets parameters of a space. They apply from its next start.

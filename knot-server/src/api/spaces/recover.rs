@@ -3,30 +3,30 @@
 //! A recovery raises the term immediately, since no home can do it. The old copy may run until the
 //! old home learns of the new term.
 
-mod plan;
-
 use axum::{Json, extract::State};
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
+use knot_api::{RecoverSpace, Recoveries, Recovery, Space};
 use knot_core::{
     id::ServerId,
     model::{self, DesiredState, Server},
     replica::{CausalityToken, Doc},
 };
 
-use self::plan::{Plan, Planner, Scope};
 use super::{SpaceResult, change, to_change};
 use crate::{
     access::{
-        App, Caller, Code, Lookup, Problem, Reachability,
-        lookup::{find_server, server_name},
+        Caller, Lookup,
+        lookup::find_server,
         permissions::{self, SpaceAction},
     },
-    api::{
+    app::{App, Reachability, cluster::server_name},
+    http::{
         body::Body,
-        caller::{PathParam, QueryParams},
         causality::{WithToken, document_token},
-        types::{RecoverSpace, Recoveries, Recovery, Space},
+        extract::{PathParam, QueryParams},
     },
+    problem::{Code, Problem},
+    spaces::recover::plan::{self, Plan, Planner, Scope},
 };
 
 /// Maximum number of edits that wait for their commit. Other requests queue behind them.
@@ -47,7 +47,7 @@ pub(in crate::api) async fn preview_recovery(
     Ok(caller.answer(Json(preview(&app, &caller, &space, &request)?), &document_token(&space)))
 }
 
-pub(in crate::api) fn preview(
+pub(crate) fn preview(
     app: &App,
     caller: &Caller,
     space: &Doc<model::Space>,
@@ -139,7 +139,7 @@ fn plan_one(
 }
 
 /// Plans the recovery of those spaces of a server that the caller may move, running ones first.
-pub(in crate::api) async fn plan_all(
+pub(crate) async fn plan_all(
     app: &App,
     caller: &Caller,
     lost: ServerId,
@@ -162,11 +162,7 @@ pub(in crate::api) async fn plan_all(
 }
 
 /// Finds an unreachable member, or a server that was removed.
-pub(in crate::api) fn find_lost(
-    app: &App,
-    key: &str,
-    request: &RecoverSpace,
-) -> Result<ServerId, Problem> {
+pub(crate) fn find_lost(app: &App, key: &str, request: &RecoverSpace) -> Result<ServerId, Problem> {
     let server = find_server(app, key).or_else(|problem| {
         let mut removed = app.replica.all_deleted::<Server>().into_iter();
         removed.rfind(|one| one.name == key || one.id().to_string() == key).ok_or(problem)

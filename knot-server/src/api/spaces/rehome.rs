@@ -4,25 +4,23 @@
 //! same engine, the space keeps its volumes. Otherwise the target copies them first.
 
 use axum::extract::State;
+use knot_api::{MoveSpace, NewVolumes, Space, size};
 use knot_core::{
-    id::ServerId,
-    model::{
-        self, Move, MovedVolumes, ObservedState, Source, SpaceStatus, Stage, Template, Volume,
-    },
+    model::{self, Move, MovedVolumes, ObservedState, Source, SpaceStatus, Stage},
     replica::Doc,
 };
-use knot_spaces::{drivers::Platform, engines::share_engine};
+use knot_spaces::engines::share_engine;
 
-use super::{SpaceResult, change, place, to_change};
+use super::{SpaceResult, change, to_change};
 use crate::{
-    access::{
-        App, Caller, Code, Lookup, Problem, Reachability, check_isolation, lookup::server_name,
-        permissions::SpaceAction, start::template_deleted,
-    },
-    api::{
-        body::Body,
-        caller::PathParam,
-        types::{MoveSpace, NewVolumes, Space, size},
+    access::{Caller, check_isolation, permissions::SpaceAction},
+    app::{App, Reachability, cluster::server_name},
+    http::{body::Body, extract::PathParam},
+    problem::{Code, Problem},
+    spaces::{
+        place,
+        recover::{already_there, stored_data},
+        start::template_deleted,
     },
 };
 
@@ -79,29 +77,6 @@ pub(in crate::api) async fn move_to(
     let shown = shown.await?;
     tracing::info!(space = %space.id(), %to, ?volumes, by = %caller.user, "move requested");
     Ok(shown)
-}
-
-pub(super) fn already_there(app: &App, space: &Doc<model::Space>, home: ServerId) -> Problem {
-    let (name, home) = (Lookup::new(app).space_name(space), server_name(app, home));
-    Problem::new(Code::InvalidValue, format!("{name} is already on {home}: choose another server"))
-}
-
-/// Returns descriptions of the data that a space has on its home's engine. `volumes` must include
-/// all of its own.
-pub(super) fn stored_data(
-    space: &Doc<model::Space>,
-    template: &Template,
-    volumes: &[Doc<Volume>],
-) -> Vec<String> {
-    let others = volumes.iter().filter(|volume| {
-        let declared =
-            volume.is_declared(volume.id()) && template.volumes.contains_key(&volume.name);
-        volume.space == space.id() && !declared
-    });
-    let names = template.volumes.keys().chain(others.map(|volume| &volume.name));
-    let home =
-        (template.platform == Platform::Local.as_str()).then(|| "its home directory".to_owned());
-    names.map(|name| format!("volume {name}")).chain(home).collect()
 }
 
 /// Describes the progress of a move or a restore, if there is one.

@@ -2,19 +2,18 @@
 //! that normally sets its field.
 
 use axum::{extract::State, http::StatusCode};
+use knot_api::{EditSpace, Resolution, SetParameters, Space};
 use knot_core::{model, replica::Doc};
 
 use super::{SpaceResult, edit, parameters, respond, run, stop, to_change};
 use crate::{
-    access::{App, Caller, Problem, permissions::SpaceAction},
-    api::{
-        body::Body,
-        caller::PathParam,
-        display::SEALED,
-        merge,
-        templates::file::notation::text,
-        types::{EditSpace, Resolution, SetParameters, Space},
-    },
+    access::{Caller, permissions::SpaceAction},
+    api::merge,
+    app::App,
+    display::SEALED,
+    http::{body::Body, extract::PathParam},
+    problem::Problem,
+    template_file::notation::text,
 };
 
 /// Resolves the conflict of a field, with one of its values or another one.

@@ -1,5 +1,6 @@
 //! Builds the API's view of a space: a pure function of the documents and records about it.
 
+use knot_api::{Conflict, Desired, Health, Observed, Route, Space, ports::Forward};
 use knot_core::{
     generation::Generation,
     id::{ChangeHash, Id, ServerId},
@@ -8,11 +9,8 @@ use knot_core::{
 use knot_spaces::drivers::Platform;
 
 use crate::{
-    access::Reachability,
-    api::{
-        display::{SEALED, is_sealed},
-        types::{Conflict, Desired, Health, Observed, Route, Space, ports::Forward},
-    },
+    app::Reachability,
+    display::{SEALED, is_sealed},
 };
 
 /// Everything that the view of a space depends on.

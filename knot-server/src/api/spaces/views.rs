@@ -21,15 +21,19 @@ use uuid::Uuid;
 use super::show::{SpaceContext, show};
 use crate::{
     access::{
-        App, Caller, Lookup, Reachability,
-        lookup::{server_id, server_name, template_names, user_name},
+        Caller, Lookup,
+        lookup::{template_names, user_name},
         may_see,
     },
-    api::{display::conflicts, types},
+    app::{
+        App, Reachability,
+        cluster::{server_id, server_name},
+    },
+    display::conflicts,
 };
 
 /// Builds the views of spaces for one response, and caches what several of them show.
-pub(in crate::api) struct SpaceViews<'a> {
+pub(crate) struct SpaceViews<'a> {
     app: &'a App,
     lookup: &'a Lookup<'a>,
     templates: OnceCell<Names<()>>,
@@ -39,13 +43,13 @@ pub(in crate::api) struct SpaceViews<'a> {
 }
 
 impl<'a> SpaceViews<'a> {
-    pub(in crate::api) fn new(app: &'a App, lookup: &'a Lookup<'a>) -> Self {
+    pub(crate) fn new(app: &'a App, lookup: &'a Lookup<'a>) -> Self {
         let (templates, servers, last) = Default::default();
         Self { app, lookup, templates, servers, last }
     }
 
     /// Returns a space in the API's form.
-    pub(in crate::api) fn show(&self, doc: &Doc<model::Space>) -> types::Space {
+    pub(crate) fn show(&self, doc: &Doc<model::Space>) -> knot_api::Space {
         let space: &model::Space = doc;
         let owner = self.app.replica.get(space.owner());
         let template = self.app.replica.get(space.template);
@@ -74,7 +78,7 @@ impl<'a> SpaceViews<'a> {
                 .filter_map(|(port, to)| {
                     let other = self.app.replica.get(to.space);
                     let other = other.map(|other| self.lookup.space_name(&other));
-                    Some(types::ports::Forward {
+                    Some(knot_api::ports::Forward {
                         port: port.parse().ok()?,
                         space: other.unwrap_or_else(|| to.space.to_string()),
                         space_id: to.space.to_string(),
@@ -99,7 +103,7 @@ impl<'a> SpaceViews<'a> {
 
     /// Returns one field of a space in the API's form. The fields that users often filter or sort
     /// by do not need the complete view.
-    pub(in crate::api) fn field(&self, doc: &Doc<model::Space>, name: &str) -> Value {
+    pub(crate) fn field(&self, doc: &Doc<model::Space>, name: &str) -> Value {
         let home = doc.placement.server;
         match name {
             "id" => doc.id().to_string().into(),
@@ -122,36 +126,32 @@ impl<'a> SpaceViews<'a> {
     }
 
     /// Returns a deleted space that its home has not removed yet, if the caller may see it.
-    pub(in crate::api) fn deleting_space(
-        &self,
-        caller: &Caller,
-        key: &str,
-    ) -> Option<types::Space> {
+    pub(crate) fn deleting_space(&self, caller: &Caller, key: &str) -> Option<knot_api::Space> {
         let id = Id::from_uuid(Uuid::parse_str(key).ok()?);
         let doc = self.app.replica.deleted(id)?;
         may_see(caller, &doc).then(|| self.show_deleting(&doc)).flatten()
     }
 
     /// Returns a deleted space in the API's form, if its home has not removed it yet.
-    pub(in crate::api) fn show_deleting(&self, doc: &Doc<model::Space>) -> Option<types::Space> {
+    pub(crate) fn show_deleting(&self, doc: &Doc<model::Space>) -> Option<knot_api::Space> {
         let home = doc.placement.server;
         let status: SpaceStatus = self.app.replica.record(doc.id(), home)?;
         let reachable = self.app.reachability(home) == Reachability::Reachable;
         if !reachable || status.state == model::ObservedState::Gone {
             return None;
         }
-        let (name, observed) = (doc.name.clone(), types::Observed::Deleting);
-        Some(types::Space { name, observed, ..self.show(doc) })
+        let (name, observed) = (doc.name.clone(), knot_api::Observed::Deleting);
+        Some(knot_api::Space { name, observed, ..self.show(doc) })
     }
 
-    fn route(&self, space: Id<model::Space>) -> Option<types::Route> {
+    fn route(&self, space: Id<model::Space>) -> Option<knot_api::Route> {
         let (direct, servers) = match self.app.reach.route(space) {
             AgentRoute::Direct => (true, Vec::new()),
             AgentRoute::Relayed(servers) => (false, servers),
             AgentRoute::None => return None,
         };
         let via = servers.into_iter().map(|server| server_name(self.app, server)).collect();
-        Some(types::Route { direct, via })
+        Some(knot_api::Route { direct, via })
     }
 
     /// Returns the record that a server publishes about itself.

@@ -1,6 +1,7 @@
 //! Checks a template file while a user edits it, and says what saving it would cause.
 
 use axum::{Json, extract::State};
+use knot_api::{CheckTemplate, EditBasis, FileError, TemplateCheck};
 use knot_core::{
     id::ServerId,
     model::{DesiredState, ObservedState, Server, ServerStatus, Space, SpaceStatus, Template},
@@ -11,21 +12,19 @@ use knot_core::{
 use super::{
     complete,
     edit::{changes, name_taken},
-    file::{self, notation::label},
 };
 use crate::{
     access::{
-        App, Caller, Code, Problem,
+        Caller,
         lookup::find_template_of,
         permissions::{self, Action},
     },
-    api::{
-        body::Body,
-        causality::WithToken,
-        display::author,
-        merge::{Base, Writes, merged},
-        types::{CheckTemplate, EditBasis, FileError, TemplateCheck},
-    },
+    api::merge::{Base, Writes, merged},
+    app::App,
+    display::author,
+    http::{body::Body, causality::WithToken},
+    problem::{Code, Problem},
+    template_file::{self, notation::label},
 };
 
 /// Maximum number of changed fields that are examined one by one.
@@ -58,7 +57,7 @@ async fn effects(
     caller: &Caller,
     request: CheckTemplate,
 ) -> Result<TemplateCheck, Problem> {
-    let mut parsed = file::parse(&request.file)?;
+    let mut parsed = template_file::parse(&request.file)?;
     complete(app, &mut parsed)?;
     let missing_engine =
         Some(parsed.template.platform.clone()).filter(|name| !has_engine(app, name));
@@ -85,7 +84,7 @@ async fn effects(
 }
 
 /// Returns the config hash with which a space was started, if the space is running.
-pub(in crate::api) fn running_config(app: &App, space: &Doc<Space>) -> Option<String> {
+pub(crate) fn running_config(app: &App, space: &Doc<Space>) -> Option<String> {
     if space.desired != DesiredState::Running {
         return None;
     }

@@ -2,6 +2,7 @@
 //! edited file, and resolving a conflict.
 
 use axum::{Json, extract::State};
+use knot_api::{AppliedTemplate, EditTemplate, Resolution};
 use knot_core::{
     model::Template,
     names::Purpose,
@@ -10,24 +11,22 @@ use knot_core::{
 };
 use knot_spaces::{rules::Violation, validity};
 
-use super::{
-    applied, complete,
-    file::{ParsedFile, Password, notation},
-    outcome, parse_as, put, sealed, store, violations_here,
-};
+use super::{applied, complete, outcome, parse_as, sealed, store, violations_here, write::put};
 use crate::{
     access::{
-        App, Caller, Code, Problem, check_author,
+        Caller, check_author,
         lookup::{find_template_of, template_names},
         permissions::{self, Action},
     },
-    api::{
+    api::merge::{self, Base, Writes},
+    app::App,
+    http::{
         body::{Body, Yaml},
-        caller::PathParam,
         causality::WithToken,
-        merge::{self, Base, Writes},
-        types::{AppliedTemplate, EditTemplate, Resolution},
+        extract::PathParam,
     },
+    problem::{Code, Problem},
+    template_file::{ParsedFile, Password, notation},
 };
 
 type Applied = Result<WithToken<Json<AppliedTemplate>>, Problem>;

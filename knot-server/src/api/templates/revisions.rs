@@ -4,6 +4,10 @@
 use std::collections::BTreeSet;
 
 use axum::{Json, extract::State};
+use knot_api::{
+    AppliedTemplate, FieldDifference, RetireTemplate, RevertTemplate, TemplateDifference,
+    TemplateRevision, TemplateRevisions,
+};
 use knot_core::{
     doc::history::{Change, History},
     id::ChangeHash,
@@ -12,28 +16,27 @@ use knot_core::{
     replica::Doc,
     schema::{Edit, Entity as _, Fields, Scalar},
 };
+use knot_spaces::validity;
 use serde::Deserialize;
 
-use super::{applied, diff, file::notation, outcome};
+use super::{applied, diff, outcome};
 use crate::{
     access::{
-        App, Caller, Code, Problem, check_author,
+        Caller, check_author,
         lookup::find_template_of,
         permissions::{self, Action},
     },
-    api::{
+    api::merge::{Writes, merged, with_history},
+    app::App,
+    display::{SEALED, author, is_sealed},
+    http::{
         body::Body,
-        caller::{PathParam, QueryParams},
         causality::{WithToken, document_token},
-        display::{SEALED, author, is_sealed},
-        merge::{Writes, merged, with_history},
-        types::{
-            AppliedTemplate, FieldDifference, RetireTemplate, RevertTemplate, TemplateDifference,
-            TemplateRevision, TemplateRevisions,
-        },
+        extract::{PathParam, QueryParams},
     },
+    problem::{Code, Problem},
+    template_file::notation,
 };
-use knot_spaces::validity;
 
 /// The default and the maximum number of revisions in a response.
 const PAGE_LIMITS: (usize, usize) = (50, 500);

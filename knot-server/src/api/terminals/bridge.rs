@@ -11,6 +11,9 @@ use futures_util::{
     SinkExt as _, StreamExt as _,
     stream::{SplitSink, SplitStream},
 };
+use knot_api::terminals::{
+    Attached, ClientMessage, Closed, Reason, ServerMessage, Snapshot, TerminalSize, View, WINDOW,
+};
 use knot_core::{
     agent::{self, FromTerminal, MAX_TERMINAL_NAME, Refusal, ToTerminal},
     model,
@@ -26,19 +29,12 @@ use uuid::Uuid;
 
 use super::input::{AgentMessage, Input};
 use crate::{
-    access::{
-        self, AgentReader, AgentWriter, App, Caller, DrainReason, Feature, ReachError, agent_stream,
+    access::{self, Caller, Feature},
+    api::exec::{
+        ACCESS_REVOKED, CLOSE_TIMEOUT, ClientActivity, FRAME_QUEUE_CAPACITY, OPEN_TIMEOUT,
+        PING_INTERVAL, client_idle, ended, read_frames,
     },
-    api::{
-        exec::{
-            ACCESS_REVOKED, CLOSE_TIMEOUT, ClientActivity, FRAME_QUEUE_CAPACITY, OPEN_TIMEOUT,
-            PING_INTERVAL, client_idle, ended, read_frames,
-        },
-        types::terminals::{
-            Attached, ClientMessage, Closed, Reason, ServerMessage, Snapshot, TerminalSize, View,
-            WINDOW,
-        },
-    },
+    app::{AgentReader, AgentWriter, App, DrainReason, ReachError, agent_stream},
     metrics::METRICS,
 };
 
@@ -53,7 +49,7 @@ type Sink = SplitSink<WebSocket, Message>;
 type Stream = SplitStream<WebSocket>;
 
 /// The connection of one viewer.
-pub(in super::super) struct Bridge {
+pub(crate) struct Bridge {
     app: App,
     caller: Caller,
     space: Doc<model::Space>,

@@ -3,6 +3,7 @@
 use std::cmp::Reverse;
 
 use axum::{Json, extract::State, http::StatusCode};
+use knot_api::{Credentials, SecondFactor, Session, Token};
 use knot_core::{
     clock::Timestamp,
     id::Id,
@@ -10,22 +11,21 @@ use knot_core::{
     replica::Doc,
 };
 
-use super::{
-    super::{
-        account::passkeys,
-        caller::PathParam,
-        causality::{WithToken, document_token, recent, tombstone_token},
-        keys,
-        types::{Credentials, SecondFactor, Session, Token},
+use crate::{
+    access::{
+        Caller, Rights,
+        lookup::find_user,
+        permissions::{self, Action},
     },
-    find_to_change,
-};
-use crate::access::{
-    App, Caller, Problem, Rights,
+    accounts::{second_factor::accepted_twice, users::find_to_change},
+    api::{account::passkeys, keys},
+    app::{App, cluster::server_id},
     auth::{self, Credential},
-    lookup::{find_user, server_id},
-    permissions::{self, Action},
-    second_factor::accepted_twice,
+    http::{
+        causality::{WithToken, document_token, recent, tombstone_token},
+        extract::PathParam,
+    },
+    problem::Problem,
 };
 
 /// Returns everything with which a user can sign in, except the password. Requires the permission
@@ -128,7 +128,7 @@ pub(in crate::api) fn answer(
 }
 
 /// Returns everything with which a user can sign in, except the password.
-pub(in crate::api) fn show(app: &App, caller: &Caller, user: &Doc<model::User>) -> Credentials {
+pub(crate) fn show(app: &App, caller: &Caller, user: &Doc<model::User>) -> Credentials {
     let current = match caller.credential {
         Credential::Session { id, .. } => Some(auth::session_id(id)),
         _ => None,

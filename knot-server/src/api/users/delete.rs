@@ -9,16 +9,17 @@ use knot_core::{
 };
 use serde::Deserialize;
 
-use super::{
-    super::{
-        caller::{PathParam, QueryParams},
+use crate::{
+    access::{Caller, Lookup, lookup::find_user},
+    accounts::users::{check_other, find_to_change},
+    api::{offers::check_names, volumes::is_declared},
+    app::App,
+    http::{
         causality::{WithToken, tombstone_token},
-        offers::check_names,
-        volumes::is_declared,
+        extract::{PathParam, QueryParams},
     },
-    check_other, find_to_change,
+    problem::{Code, Problem},
 };
-use crate::access::{App, Caller, Code, Lookup, Problem, lookup::find_user};
 
 #[derive(Deserialize)]
 pub(in crate::api) struct NewOwner {

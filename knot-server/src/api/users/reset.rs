@@ -7,26 +7,23 @@ use axum::{
     extract::State,
     http::{HeaderMap, StatusCode},
 };
+use knot_api::{PasswordLink, ResetUser};
 use knot_core::{
     clock::Timestamp,
     model::{self, Basis},
     replica::Doc,
 };
 
-use super::{
-    super::{
-        body::Body,
-        caller::PathParam,
-        causality::document_token,
-        idempotency::idempotency_key,
-        types::{PasswordLink, ResetUser},
-    },
-    LinkResult, find_to_change, to_api,
-};
-use crate::access::{
-    App, Caller, Problem,
+use super::{LinkResult, to_api};
+use crate::{
+    access::Caller,
+    accounts::users::{self, Reset, find_to_change},
+    app::App,
     auth::{self, Invitation},
-    users::{self, Reset},
+    http::{
+        body::Body, causality::document_token, extract::PathParam, idempotency::idempotency_key,
+    },
+    problem::Problem,
 };
 
 /// How long a password link is valid.

@@ -2,11 +2,14 @@
 
 use axum::extract::State;
 
-use super::{
-    super::{body::Body, caller::PathParam, types},
-    UserResult, check_other, find_to_change, respond,
+use super::{UserResult, respond};
+use crate::{
+    access::Caller,
+    accounts::users::{self, check_other, find_to_change},
+    app::App,
+    http::{body::Body, extract::PathParam},
+    problem::{Code, Problem},
 };
-use crate::access::{App, Caller, Code, Problem, users};
 
 /// Maximum length of a reason, in bytes.
 const MAX_REASON_LEN: usize = 1_000;
@@ -15,15 +18,15 @@ const MAX_REASON_LEN: usize = 1_000;
 ///
 /// Nothing is deleted. Requires the permission `users`, and all permissions of the user.
 #[utoipa::path(
-    post, path = "/users/{user}/disable", tag = "users", request_body = types::DisableUser,
-    responses((status = 200, body = types::User)),
+    post, path = "/users/{user}/disable", tag = "users", request_body = knot_api::DisableUser,
+    responses((status = 200, body = knot_api::User)),
     params(("user" = String, Path, description = "The user's name or id."))
 )]
 pub(in crate::api) async fn disable(
     State(app): State<App>,
     caller: Caller,
     PathParam(key): PathParam,
-    Body(types::DisableUser { reason }): Body<types::DisableUser>,
+    Body(knot_api::DisableUser { reason }): Body<knot_api::DisableUser>,
 ) -> UserResult {
     if reason.len() > MAX_REASON_LEN {
         let detail = format!("the reason is too long: send at most {MAX_REASON_LEN} bytes");
@@ -42,7 +45,7 @@ pub(in crate::api) async fn disable(
 /// `users`, and all permissions of the user.
 #[utoipa::path(
     post, path = "/users/{user}/enable", tag = "users",
-    responses((status = 200, body = types::User)),
+    responses((status = 200, body = knot_api::User)),
     params(("user" = String, Path, description = "The user's name or id."))
 )]
 pub(in crate::api) async fn enable(
@@ -62,7 +65,7 @@ pub(in crate::api) async fn enable(
 /// Requires the permission `users`, and all permissions of the user.
 #[utoipa::path(
     post, path = "/users/{user}/sign-out", tag = "users",
-    responses((status = 200, body = types::User)),
+    responses((status = 200, body = knot_api::User)),
     params(("user" = String, Path, description = "The user's name or id."))
 )]
 pub(in crate::api) async fn sign_out(

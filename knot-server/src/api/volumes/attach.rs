@@ -1,31 +1,26 @@
 //! Attaches volumes to spaces, and detaches them.
 
 use axum::extract::State;
+use knot_api::AttachVolume;
 use knot_core::{
     id::{Id, ServerId},
     model,
     replica::Doc,
 };
-
-use super::{
-    super::{
-        body::Body,
-        caller::PathParam,
-        types::{self, AttachVolume},
-    },
-    VolumeResult, change, find, in_use, is_declared,
-};
-use crate::access::{
-    App, Caller, Code, Lookup, Problem,
-    lookup::{server_name, volume_owner},
-    permissions::SpaceAction,
-};
 use knot_spaces::current;
+
+use super::{VolumeResult, change, find, in_use, is_declared};
+use crate::{
+    access::{Caller, Lookup, lookup::volume_owner, permissions::SpaceAction},
+    app::{App, cluster::server_name},
+    http::{body::Body, extract::PathParam},
+    problem::{Code, Problem},
+};
 
 /// Attaches a volume to a space of the same owner, from the space's next start.
 #[utoipa::path(
     post, path = "/volumes/{volume}/attach", tag = "volumes", request_body = AttachVolume,
-    responses((status = 200, body = types::Volume)),
+    responses((status = 200, body = knot_api::Volume)),
     params(("volume" = String, Path, description = "The volume's id or name."))
 )]
 pub(in crate::api) async fn attach(
@@ -109,7 +104,7 @@ async fn mounted_at(app: &App, space: &Doc<model::Space>, path: &str) -> Option<
 /// Detaches a volume from its space. A running space keeps it until it stops.
 #[utoipa::path(
     post, path = "/volumes/{volume}/detach", tag = "volumes",
-    responses((status = 200, body = types::Volume)),
+    responses((status = 200, body = knot_api::Volume)),
     params(("volume" = String, Path, description = "The volume's id or name."))
 )]
 pub(in crate::api) async fn detach(

@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use axum::{Json, extract::State, http::StatusCode};
+use knot_api::{ReattachVolume, Volume};
 use knot_core::{
     id::{Id, ServerId},
     model::{self, DesiredState, ObservedState, Reattach, Server, SpaceStatus},
@@ -10,17 +11,13 @@ use knot_core::{
 };
 use uuid::Uuid;
 
-use super::{
-    super::{
-        body::Body,
-        caller::PathParam,
-        causality::WithToken,
-        types::{ReattachVolume, Volume},
-    },
-    change, find, in_use, is_declared,
-    show::records,
+use super::{change, find, in_use, is_declared, show::records};
+use crate::{
+    access::Caller,
+    app::{App, cluster::server_name},
+    http::{body::Body, causality::WithToken, extract::PathParam},
+    problem::{Code, Problem},
 };
-use crate::access::{App, Caller, Code, Problem, lookup::server_name};
 
 /// Gives a space an archived volume back, from its next start.
 ///

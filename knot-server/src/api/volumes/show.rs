@@ -3,24 +3,25 @@
 
 use std::collections::BTreeSet;
 
+use knot_api::{Orphan, Volume};
 use knot_core::{
     id::{Id, ServerId},
     model::{self, Server, ServerStatus, VolumeStatus},
     replica::Doc,
 };
 
-use super::{
-    super::types::{Orphan, Volume},
-    expected_engine_id, may_see,
-};
-use crate::access::{
-    App, Caller, Lookup, Reachability,
-    lookup::{server_name, user_name, volume_owner},
+use super::{expected_engine_id, may_see};
+use crate::{
+    access::{
+        Caller, Lookup,
+        lookup::{user_name, volume_owner},
+    },
+    app::{App, Reachability, cluster::server_name},
 };
 
 /// Returns the volumes that a caller may see, including archived ones, sorted by space and name;
 /// and the ids of their documents.
-pub(in crate::api) fn all(
+pub(crate) fn all(
     app: &App,
     lookup: &Lookup<'_>,
     servers: &[Doc<Server>],
@@ -131,7 +132,7 @@ fn archived(
 }
 
 /// Returns the volumes on engines that belong to no document.
-pub(in crate::api) fn orphans(app: &App, servers: &[Doc<Server>]) -> Vec<Orphan> {
+pub(crate) fn orphans(app: &App, servers: &[Doc<Server>]) -> Vec<Orphan> {
     let mut found = Vec::new();
     for server in servers {
         let id = ServerId(server.id().uuid());

@@ -6,11 +6,12 @@ use knot_core::{
     replica::Statistics,
 };
 
-use super::{Node, Unconfirmed};
+use super::Unconfirmed;
 use crate::{
     data::rebuild::FILES,
     health::{BackupHealth, Check, Contact, Disk, Overview, ServerOverview},
     metrics::METRICS,
+    node::Node,
 };
 
 pub(super) fn all(node: &Node, unconfirmed: &Unconfirmed) {

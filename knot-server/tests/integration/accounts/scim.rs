@@ -4,7 +4,7 @@ mod dialects;
 mod directory;
 
 use futures_util::future::join_all;
-use knot_server::access::users;
+use knot_server::accounts::users;
 use knot_test_support::{tools::tool, wait::TIMEOUT};
 use serde_json::json;
 use tokio::{process::Command, time::timeout};

@@ -3,9 +3,9 @@
 use std::time::Duration;
 
 use knot_core::{clock::Timestamp, id::Id, secrets::remove_server};
-use knot_server::access::{
+use knot_server::{
+    accounts::users,
     auth::{self, Factors, NewToken},
-    users,
 };
 use serde_json::json;
 

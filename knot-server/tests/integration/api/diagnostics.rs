@@ -1,7 +1,7 @@
 //! Logs and resource usage. Every server forwards these requests to the home of the space.
 
 use knot_core::{agent::Usage, clock::Timestamp, generation::Generation};
-use knot_server::access::ReachError;
+use knot_server::app::ReachError;
 use knot_spaces::{
     home_queries::{HomeQuery, HomeReply, Start},
     logs::Kind,

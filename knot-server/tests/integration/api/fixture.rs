@@ -17,13 +17,12 @@ use knot_core::{
     store::sqlite::SqliteStore,
 };
 use knot_server::{
-    access::{
-        App, Parts, RestoreGate,
-        auth::{self, Keys, NewToken, Passwords},
-        users::{self, Reset},
-    },
+    accounts::users::{self, Reset},
     activity::{self, Log},
-    api::{router, serve},
+    app::{App, Parts, RestoreGate},
+    auth::{self, Keys, NewToken, Passwords},
+    http::serve,
+    routes::router,
 };
 use knot_spaces::freshness::DataFreshness;
 use serde_json::json;

@@ -22,9 +22,11 @@ use knot_core::{
     wire::{self, MAX_AGENT_FRAME},
 };
 use knot_server::{
-    access::{PortSettings, ReachError, users},
-    api::{router, serve},
+    accounts::users,
+    app::{PortSettings, ReachError},
+    http::serve,
     ports,
+    routes::router,
 };
 use reqwest::{Method, RequestBuilder, StatusCode, header};
 use serde_json::{Value, json};

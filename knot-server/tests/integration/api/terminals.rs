@@ -9,7 +9,7 @@ use knot_core::{
     clock::Timestamp,
     wire::{self, MAX_AGENT_FRAME},
 };
-use knot_server::access::ReachError;
+use knot_server::app::ReachError;
 use serde_json::{Value, json};
 use tokio::{io::DuplexStream, net::TcpStream};
 use tokio_tungstenite::{

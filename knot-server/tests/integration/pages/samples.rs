@@ -9,11 +9,14 @@ use knot_api::{
     BackupDirectory, BackupEntry, Observed, Orphan, SpaceBackup, SpaceBackups, TemplateParameter,
 };
 use knot_server::health::{Contact, Overview, ServerOverview};
-use knot_server::pages::{
-    Allowed, ArrivalPage, BackupsTab, ChosenTemplate, Chrome, Conflict, ConflictingValue,
-    ErrorPage, Gauge, Listing, LocalPath, NewSpacePage, ParameterField, RunningSpace, ServerChoice,
-    ServersPage, SignInPage, Tab, TerminalPage, VariableRow, VariablesPage, Viewer, VolumeLocation,
-    VolumesPage,
+use knot_server::{
+    html::LocalPath,
+    pages::{
+        Allowed, ArrivalPage, BackupsTab, ChosenTemplate, Chrome, Conflict, ConflictingValue,
+        ErrorPage, Gauge, Listing, NewSpacePage, ParameterField, RunningSpace, ServerChoice,
+        ServersPage, SignInPage, Tab, TerminalPage, VariableRow, VariablesPage, Viewer,
+        VolumeLocation, VolumesPage,
+    },
 };
 
 use spaces::{choice, details, volumes};

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use axum::Router;
 use axum::response::IntoResponse;
 use axum::routing::get;
-use knot_server::pages::{self, ErrorPage};
+use knot_server::{html, pages::ErrorPage};
 
 use super::{
     samples::{chrome, every_page},
@@ -14,10 +14,10 @@ use super::{
 
 /// Serves the static files and two pages on a local port, and returns the URL.
 async fn serve_pages() -> String {
-    let app: Router = pages::static_router()
+    let app: Router = html::static_router()
         .route("/error", get(async || ErrorPage::not_found(chrome()).into_response()))
         .route("/terminal", get(async || terminal().into_response()))
-        .layer(axum::middleware::map_response(pages::security_headers));
+        .layer(axum::middleware::map_response(html::security_headers));
     let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.expect("a free port");
     let address = listener.local_addr().expect("an address");
     tokio::spawn(axum::serve(listener, app).into_future());
@@ -46,7 +46,7 @@ fn static_urls(text: &str, base: &str) -> Vec<String> {
 #[tokio::test]
 async fn all_referenced_files_are_served_and_cached_permanently() {
     let server = serve_pages().await;
-    let base = pages::static_url("");
+    let base = html::static_url("");
     let mut pending: Vec<String> =
         every_page().iter().flat_map(|page| static_urls(page, &base)).collect();
     let mut seen = BTreeSet::new();
@@ -79,13 +79,13 @@ async fn all_referenced_files_are_served_and_cached_permanently() {
         "live.js",
         "fonts/jetbrains-mono-latin.woff2",
     ] {
-        assert!(seen.contains(&pages::static_url(name)), "no page or file names {name}");
+        assert!(seen.contains(&html::static_url(name)), "no page or file names {name}");
     }
 }
 
 #[tokio::test]
 async fn all_icons_that_pages_use_exist() {
-    let icons = fetch(&format!("{}{}", serve_pages().await, pages::static_url("icons.svg"))).await;
+    let icons = fetch(&format!("{}{}", serve_pages().await, html::static_url("icons.svg"))).await;
     let icons = icons.text().await.expect("valid text");
     let pages = every_page();
     let used: BTreeSet<&str> = pages
@@ -105,7 +105,7 @@ async fn files_of_another_release_are_served_without_caching() {
     let response = fetch(&format!("{server}/static/0123456789abcdef/terminal.js")).await;
     assert_eq!(response.status(), 200);
     assert_eq!(header(&response, "cache-control"), "no-store");
-    assert_eq!(fetch(&format!("{server}{}", pages::static_url("nothing.js"))).await.status(), 404);
+    assert_eq!(fetch(&format!("{server}{}", html::static_url("nothing.js"))).await.status(), 404);
 }
 
 #[tokio::test]

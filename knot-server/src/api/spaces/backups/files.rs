@@ -10,6 +10,7 @@ use axum::{
     response::{IntoResponse as _, Response},
 };
 use futures_util::StreamExt as _;
+use knot_api::{BackupDirectory, BackupEntry};
 use knot_backups::volumes::{self, Reader};
 use knot_core::{
     agent::files::{Entry, Kind},
@@ -22,12 +23,13 @@ use serde::Deserialize;
 use utoipa::IntoParams;
 
 use crate::{
-    access::{self, App, Caller, Code, Feature, Lookup, Problem},
-    api::{
-        caller::{PathParam, QueryParams},
+    access::{self, Caller, Feature, Lookup},
+    app::App,
+    http::{
         causality::{WithToken, document_token},
-        types::{BackupDirectory, BackupEntry},
+        extract::{PathParam, QueryParams},
     },
+    problem::{Code, Problem},
 };
 
 /// Maximum number of entries in a response.
@@ -105,7 +107,7 @@ pub(in crate::api) async fn download(
 }
 
 /// Returns a space, and a page of a directory in one of its backups.
-pub(in crate::api) async fn directory(
+pub(crate) async fn directory(
     app: &App,
     caller: &Caller,
     key: &str,

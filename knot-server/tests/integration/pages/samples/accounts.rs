@@ -4,10 +4,13 @@ use knot_api::{
     Credentials, Limits, Passkey, Provider, ResourceUsage, SecondFactor, Session, SshKey, Token,
     User,
 };
-use knot_server::pages::{
-    AccountPage, ActivityPage, ActivityRow, FieldRow, GroupPage, GroupRow, GroupsPage,
-    InvitationPage, Listing, LocalPath, ProvidersPage, QrImage, RoleChoice, RoleRow, RolesPage,
-    SecondFactorPage, SignInCodePage, UserCounts, UserPage, UserRow, UsersPage,
+use knot_server::{
+    html::LocalPath,
+    pages::{
+        AccountPage, ActivityPage, ActivityRow, FieldRow, GroupPage, GroupRow, GroupsPage,
+        InvitationPage, Listing, ProvidersPage, QrImage, RoleChoice, RoleRow, RolesPage,
+        SecondFactorPage, SignInCodePage, UserCounts, UserPage, UserRow, UsersPage,
+    },
 };
 
 use super::{HOSTILE, chrome, entrance, pair, rendered};

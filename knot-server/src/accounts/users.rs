@@ -1,0 +1,342 @@
+//! Creates and changes user accounts, by the rules that `knot_core::model::User` explains.
+
+use std::collections::BTreeSet;
+
+use base64::{Engine as _, prelude::BASE64_URL_SAFE_NO_PAD};
+use knot_core::{
+    id::{Author, Id},
+    model::{self, Basis, Passkey, User, UserKey},
+    names::Purpose,
+    replica::{Committed, Doc, EditError, Replica},
+};
+use sha2::{Digest as _, Sha256};
+
+use crate::{
+    access::{
+        Caller,
+        lookup::find_user,
+        permissions::{self, Action},
+        rights,
+    },
+    app::App,
+    auth::{PasswordError, Passwords, mark},
+    names::users::{self, find},
+    problem::{Code, Problem},
+};
+
+pub use crate::names::users::find;
+
+/// The role that may do everything.
+pub const ADMIN: &str = "admin";
+/// The role that new users get.
+pub(crate) const DEFAULT_ROLE: &str = "user";
+/// Maximum number of users with the same name that a sign-in considers.
+const MAX_HOLDERS: usize = 4;
+
+/// The user could not be created or changed. Nothing was changed.
+#[derive(Debug, thiserror::Error)]
+#[non_exhaustive]
+pub enum Error {
+    /// The name is invalid.
+    #[error(
+        "invalid user name `{0}`: expected 1 to 63 letters, digits, dots, dashes or underscores, starting \
+         with a letter or digit"
+    )]
+    Name(String),
+    /// An identity provider manages the user, and could undo the change.
+    #[error("an identity provider manages the user {0}: choose another name for the admin")]
+    Provided(String),
+    /// The password is invalid, or could not be hashed.
+    #[error(transparent)]
+    Password(#[from] PasswordError),
+    /// The user could not be written.
+    #[error("cannot write the user")]
+    Edit(#[from] EditError),
+}
+
+/// Creates a user without a password.
+///
+/// # Errors
+/// The name is invalid, or the user could not be written.
+pub async fn create(
+    replica: &Replica,
+    id: Id<User>,
+    name: &str,
+    roles: BTreeSet<String>,
+    author: Author,
+) -> Result<Committed<User>, Error> {
+    check_name(name)?;
+    let name = name.to_owned();
+    let put = replica.put(id, author, move |edit| {
+        edit.set(User::name, name);
+        for role in &roles {
+            edit.insert(User::roles, role);
+        }
+        Ok(())
+    });
+    Ok(put.await?)
+}
+
+/// Creates an admin with this name and password. If the user exists, it becomes an admin who may
+/// sign in, and keeps its password if it has one.
+///
+/// # Errors
+/// The name or password is invalid, or the user could not be written.
+pub async fn ensure_admin(
+    replica: &Replica,
+    name: &str,
+    password: &str,
+) -> Result<Id<User>, Error> {
+    let author = Author::Server(replica.me());
+    let user = match find(replica, name) {
+        Some(user) if user.provider.is_some() => return Err(Error::Provided(name.to_owned())),
+        Some(user) => user.id(),
+        None => {
+            create(replica, Id::from_uuid(uuid::Uuid::now_v7()), name, BTreeSet::new(), author)
+                .await?
+                .id
+        }
+    };
+    let edit = replica.edit(user, author, |edit| {
+        edit.insert(User::roles, &ADMIN.to_owned());
+        for mark in edit.disabled.keys().cloned().collect::<Vec<_>>() {
+            edit.remove_entry(User::disabled, &mark);
+        }
+        Ok(())
+    });
+    edit.await?;
+    if replica.get(user).is_some_and(|user| user.password().is_none()) {
+        reset(replica, user, Reset::with_password(hash(password).await?), author).await?;
+    }
+    Ok(user)
+}
+
+/// A reset of a user's credentials. It ends all sessions and API tokens.
+#[derive(Clone, Debug)]
+pub struct Reset {
+    /// Identifies the reset, so that a request that is repeated through another server has the same
+    /// effect.
+    pub mark: String,
+    /// The hash of the new password; `None` for no password.
+    pub password: Option<String>,
+    /// Whether the user's SSH keys stay valid.
+    pub keep_keys: bool,
+    /// Whether the user keeps the second factor and the passkeys.
+    pub keep_second_factor: bool,
+    /// The basis that the user must still have, so that an old password or link cannot override a
+    /// later reset; `None` for any.
+    pub only_from: Option<Basis>,
+}
+
+impl Reset {
+    /// Returns a reset that sets a password and keeps no other credential.
+    pub fn with_password(hash: String) -> Self {
+        Self {
+            mark: mark(),
+            password: Some(hash),
+            keep_keys: false,
+            keep_second_factor: false,
+            only_from: None,
+        }
+    }
+
+    /// Returns the mark that a request's idempotency key determines.
+    pub(crate) fn mark_of(key: &[u8]) -> String {
+        let hash = Sha256::digest(key);
+        BASE64_URL_SAFE_NO_PAD.encode(hash.get(..12).unwrap_or_default())
+    }
+}
+
+/// Resets a user's credentials.
+///
+/// # Errors
+/// The user does not exist or could not be written, or was reset in the meantime.
+pub async fn reset(
+    replica: &Replica,
+    user: Id<User>,
+    reset: Reset,
+    author: Author,
+) -> Result<Committed<User>, EditError> {
+    let edit = replica.edit(user, author, move |edit| {
+        let (before, after) = (edit.basis(), Basis::with(&edit.resets, &reset.mark));
+        if let Some(basis) = reset.only_from {
+            check_basis(edit, basis)?;
+        }
+        edit.insert(User::resets, &reset.mark);
+        if let Some(hash) = reset.password {
+            edit.put(User::passwords, &after, hash);
+        }
+        let old = edit.passwords.keys().filter(|basis| **basis != after).copied();
+        for basis in old.collect::<Vec<_>>() {
+            edit.remove_entry(User::passwords, &basis);
+        }
+        let kept = edit.keys.clone().into_iter().filter(|(_, key)| key.basis == before);
+        for (fingerprint, key) in kept.filter(|_| reset.keep_keys) {
+            edit.put(User::keys, &fingerprint, UserKey { basis: after, ..key });
+        }
+        let kept = edit.passkeys.clone().into_iter().filter(|(_, key)| key.basis == before);
+        for (id, passkey) in kept.filter(|_| reset.keep_second_factor) {
+            edit.put(User::passkeys, &id, Passkey { basis: after, ..passkey });
+        }
+        let old = edit.totp.keys().filter(|basis| **basis != after).copied();
+        for basis in old.collect::<Vec<_>>() {
+            edit.remove_entry(User::totp, &basis);
+        }
+        if let Some(secret) = edit.totp_secret().cloned().filter(|_| reset.keep_second_factor) {
+            edit.put(User::totp, &after, secret);
+            for hash in edit.valid_recovery_codes().cloned().collect::<Vec<_>>() {
+                edit.put(User::recovery_codes, &hash, after);
+            }
+        }
+        Ok(())
+    });
+    edit.await
+}
+
+/// Returns an error if a user was reset after having this basis.
+///
+/// # Errors
+/// The user has another basis.
+pub(crate) fn check_basis(user: &User, basis: Basis) -> Result<(), EditError> {
+    if user.basis() == basis {
+        return Ok(());
+    }
+    let why = "the credentials were reset in the meantime: sign in again";
+    Err(EditError::Refused(why.to_owned()))
+}
+
+/// Sets a user's password, and ends the sessions and tokens that began with the old one.
+///
+/// # Errors
+/// The password is invalid, the user does not exist, or it could not be written.
+pub async fn set_password(
+    replica: &Replica,
+    user: Id<User>,
+    password: &str,
+    author: Author,
+) -> Result<Committed<User>, Error> {
+    let password = hash(password).await?;
+    Ok(reset(replica, user, Reset::with_password(password), author).await?)
+}
+
+async fn hash(password: &str) -> Result<String, PasswordError> {
+    Passwords::default().hash(password).await
+}
+
+/// Ends all sessions of a user, on each server as it learns of the change.
+///
+/// # Errors
+/// The user does not exist, or could not be written.
+pub async fn sign_out_everywhere(
+    replica: &Replica,
+    user: Id<User>,
+    author: Author,
+) -> Result<Committed<User>, EditError> {
+    let edit = replica.edit(user, author, |edit| {
+        edit.insert(User::sign_outs, &mark());
+        Ok(())
+    });
+    edit.await
+}
+
+/// Disables a user: ends all access until every mark is removed. `reason` is for admins.
+///
+/// # Errors
+/// The user does not exist, or could not be written.
+pub async fn disable(
+    replica: &Replica,
+    user: Id<User>,
+    reason: String,
+    author: Author,
+) -> Result<Committed<User>, EditError> {
+    let edit = replica.edit(user, author, move |edit| {
+        edit.put(User::disabled, &mark(), reason);
+        Ok(())
+    });
+    edit.await
+}
+
+/// Lifts all disablings that this server knows of.
+///
+/// # Errors
+/// The user does not exist, or could not be written.
+pub async fn enable(
+    replica: &Replica,
+    user: Id<User>,
+    author: Author,
+) -> Result<Committed<User>, EditError> {
+    let edit = replica.edit(user, author, |edit| {
+        for mark in edit.disabled.keys().cloned().collect::<Vec<_>>() {
+            edit.remove_entry(User::disabled, &mark);
+        }
+        Ok(())
+    });
+    edit.await
+}
+
+/// Returns the users that a name may mean at a sign-in. Two partitions may each have created one;
+/// both then sign in with the same name and their own passwords.
+pub(crate) fn holders(replica: &Replica, name: &str) -> Vec<Doc<User>> {
+    let mut holders = replica.list::<User>();
+    holders.retain(|user| user.name == name);
+    holders.sort_by_key(Doc::id);
+    holders.truncate(MAX_HOLDERS);
+    match holders.is_empty() {
+        true => find(replica, name).into_iter().collect(),
+        false => holders,
+    }
+}
+
+/// Returns an error if a user name is invalid.
+///
+/// # Errors
+/// The name is invalid.
+pub(crate) fn check_name(name: &str) -> Result<(), Error> {
+    let allowed = |c: char| c.is_ascii_alphanumeric() || matches!(c, '.' | '-' | '_');
+    let valid_start = name.starts_with(|c: char| c.is_ascii_alphanumeric());
+    if valid_start && name.len() <= 63 && name.chars().all(allowed) {
+        Ok(())
+    } else {
+        Err(Error::Name(name.chars().take(80).collect()))
+    }
+}
+
+/// Returns the user that a name or id refers to, if the caller may change the user.
+pub(crate) fn find_to_change(
+    app: &App,
+    caller: &Caller,
+    key: &str,
+) -> Result<Doc<model::User>, Problem> {
+    permissions::check(caller, Action::Users)?;
+    let user = find_user(app, key)?;
+    permissions::check_all(caller, rights(&app.replica, &user).0, "change this user")?;
+    Ok(user)
+}
+
+/// Returns an error if a user is the caller. So the last admin cannot lock everybody out by mistake.
+pub(crate) fn check_other(
+    caller: &Caller,
+    user: &Doc<model::User>,
+    what: &str,
+) -> Result<(), Problem> {
+    if user.id() != caller.user {
+        return Ok(());
+    }
+    Err(Problem::new(Code::Forbidden, format!("you cannot {what}: ask another admin")))
+}
+
+/// Returns an error if a name is invalid, or if a user other than `except` has it.
+pub(crate) fn check_new_name(
+    app: &App,
+    name: &str,
+    except: Option<Id<model::User>>,
+) -> Result<(), Problem> {
+    check_name(name)
+        .map_err(|error| Problem::new(Code::InvalidName, error.to_string()).of_field("name"))?;
+    let found = users::names(&app.replica).find(&(), name, Purpose::Reading);
+    if found.is_ok_and(|found| Some(found) != except.map(Id::uuid)) {
+        let detail = format!("another user has the name {name}: choose another one");
+        return Err(Problem::new(Code::NameTaken, detail).of_field("name"));
+    }
+    Ok(())
+}

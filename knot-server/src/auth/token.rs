@@ -1,0 +1,143 @@
+//! API tokens.
+
+use std::collections::BTreeSet;
+
+use base64::{Engine as _, prelude::BASE64_URL_SAFE_NO_PAD};
+use knot_core::{
+    clock::Timestamp,
+    id::{Author, Id},
+    model::{Basis, Token, User},
+    replica::{Committed, Doc, EditError, Replica},
+};
+use sha2::{Digest as _, Sha256};
+use uuid::Uuid;
+
+use super::{
+    Credential, Fields, Keys, LEEWAY, NoKey, Rejection, UNKNOWN_TOKEN_LIFETIME,
+    keys::{Purpose, Signed},
+    known,
+    roles::{Permission, Permissions},
+};
+
+/// The prefix of API tokens, so that users and secret scanners recognise them.
+pub(crate) const TOKEN_PREFIX: &str = "knot_";
+/// The flag of a token whose owner had signed in with a second factor.
+const SECOND_FACTOR: u8 = 1;
+/// The flag of a token whose scopes include the owner's spaces. Servers that have not received the
+/// other scopes yet accept it for these spaces.
+const OWN_SPACES: u8 = 2;
+
+/// An API token to create.
+#[derive(Clone, Debug, Default)]
+pub struct NewToken {
+    /// The purpose of the token.
+    pub name: String,
+    /// The token's scopes: names of permissions, or `all`.
+    pub scopes: BTreeSet<String>,
+    /// When it expires; `None` for never.
+    pub expires: Option<Timestamp>,
+    /// Whether its owner has signed in with a second factor.
+    pub second_factor: bool,
+}
+
+/// No API token could be created.
+#[derive(Debug, thiserror::Error)]
+#[non_exhaustive]
+pub enum TokenError {
+    /// This server cannot sign it.
+    #[error(transparent)]
+    NoKey(#[from] NoKey),
+    /// Its document could not be written.
+    #[error("cannot write the token")]
+    Edit(#[from] EditError),
+}
+
+/// Creates an API token for a user. Only the returned text contains the secret.
+///
+/// # Errors
+/// This server has not received a session key yet, or the document could not be written.
+pub async fn create_token(
+    keys: &Keys,
+    replica: &Replica,
+    user: &Doc<User>,
+    new: NewToken,
+    author: Author,
+) -> Result<(String, Committed<Token>), TokenError> {
+    let (id, basis, user) = (Id::<Token>::from_uuid(Uuid::now_v7()), user.basis(), user.id());
+    // Nobody can forge the token with a session key alone: the random part is in no document.
+    let random: [u8; 16] = rand::random();
+    let (token, owner) = (*id.uuid().as_bytes(), *user.uuid().as_bytes());
+    let own_spaces = Permissions::of_scopes(&new.scopes).contains(Permission::OwnSpaces);
+    let second_factor = if new.second_factor { SECOND_FACTOR } else { 0 };
+    let flags = [second_factor | if own_spaces { OWN_SPACES } else { 0 }];
+    let payload = [&token[..], &owner, &basis.to_bytes(), &flags, &random].concat();
+    let text = format!("{TOKEN_PREFIX}{}", keys.sign(Purpose::Token, &payload)?);
+    let hash = hash_of(&text);
+    let put = replica.put::<Token, _>(id, author, move |token| {
+        token.set(Token::name, new.name);
+        token.set(Token::user, user);
+        token.set(Token::hash, hash);
+        token.set(Token::basis, basis);
+        for scope in &new.scopes {
+            token.insert(Token::scopes, scope);
+        }
+        token.set(Token::created, Timestamp::now());
+        token.set(Token::expires, new.expires);
+        Ok(())
+    });
+    Ok((text, put.await?))
+}
+
+/// Returns the credential of an API token. Its document decides whether the token is valid; until
+/// that has arrived, its signature does, if the token may use its owner's spaces.
+///
+/// # Errors
+/// The token is not valid, or this server does not have the key that signed it yet.
+pub fn read_token(keys: &Keys, replica: &Replica, text: &str) -> Result<Credential, Rejection> {
+    let signed = text.strip_prefix(TOKEN_PREFIX).and_then(Signed::decode);
+    let signed = signed.ok_or(Rejection::Invalid)?;
+    let Payload { token, user, basis, flags } =
+        Payload::decode(&signed.payload).ok_or(Rejection::Invalid)?;
+    match replica.get(token) {
+        Some(document) if document.user == user && document.hash == hash_of(text) => {}
+        Some(_) => return Err(Rejection::Invalid),
+        None => {
+            // A removed server knows the retired keys. So only a document can prove what they signed.
+            let retired = keys.check(Purpose::Token, &signed)?.retired;
+            if retired || flags & OWN_SPACES == 0 {
+                drop(known(replica, token)?);
+            }
+        }
+    }
+    Ok(Credential::Token { user, token, basis, second_factor: flags & SECOND_FACTOR != 0 })
+}
+
+/// The signed part of a token, without the random bytes at its end.
+struct Payload {
+    token: Id<Token>,
+    user: Id<User>,
+    basis: Basis,
+    flags: u8,
+}
+
+impl Payload {
+    fn decode(payload: &[u8]) -> Option<Self> {
+        let mut fields = Fields(payload);
+        let (token, user, basis) = (fields.id()?, fields.id()?, fields.basis()?);
+        let [flags] = fields.take()?;
+        Some(Self { token, user, basis, flags })
+    }
+}
+
+/// Returns until when a token is valid on servers that have not received its document.
+pub(super) fn unknown_until(token: Id<Token>) -> Timestamp {
+    let created = token.uuid().get_timestamp().map_or(0, |at| {
+        let (seconds, nanos) = at.to_unix();
+        i64::try_from(seconds * 1_000).unwrap_or_default() + i64::from(nanos / 1_000_000)
+    });
+    Timestamp(created).plus(UNKNOWN_TOKEN_LIFETIME).plus(LEEWAY)
+}
+
+fn hash_of(text: &str) -> String {
+    BASE64_URL_SAFE_NO_PAD.encode(Sha256::digest(text))
+}

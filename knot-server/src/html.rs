@@ -1,0 +1,43 @@
+//! What all HTML responses share: rendering, static files, icons and security headers.
+
+pub(crate) mod assets;
+pub(crate) mod headers;
+mod icons;
+mod local_path;
+
+use askama::Template;
+use axum::{
+    http::{HeaderValue, StatusCode, header},
+    response::{Html, IntoResponse, Response},
+};
+
+pub(crate) use assets::{asset, asset_set, foreign_asset};
+pub use assets::{static_router, static_url};
+pub(crate) use headers::allow_requests_to;
+pub use headers::security_headers;
+pub(crate) use icons::icon_names;
+pub use local_path::LocalPath;
+
+/// Renders a page as a response with status 200.
+pub fn html(page: &impl Template) -> Response {
+    html_with_status(StatusCode::OK, page)
+}
+
+/// Renders a page as a response. Browsers must not cache it, because it shows one user's data and
+/// is soon out of date.
+pub fn html_with_status(status: StatusCode, page: &impl Template) -> Response {
+    match page.render() {
+        Ok(body) => {
+            let no_store = (header::CACHE_CONTROL, HeaderValue::from_static("no-store"));
+            (status, [no_store], Html(body)).into_response()
+        }
+        Err(error) => {
+            tracing::error!(%error, "cannot render page");
+            (
+                StatusCode::INTERNAL_SERVER_ERROR,
+                "This page could not be rendered. The server's log shows the cause.\n",
+            )
+                .into_response()
+        }
+    }
+}

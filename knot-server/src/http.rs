@@ -1,0 +1,14 @@
+//! What the handlers of the API, the pages and SCIM share: extractors, middleware and connections.
+
+pub(crate) mod body;
+pub(crate) mod causality;
+pub(crate) mod compression;
+pub(crate) mod etag;
+pub(crate) mod extract;
+pub(crate) mod idempotency;
+pub(crate) mod list;
+pub(crate) mod serve;
+pub(crate) mod session;
+pub(crate) mod trace;
+
+pub use serve::serve;

@@ -1,0 +1,244 @@
+//! Identifies the caller of a request before a handler runs. This is the one place that checks the
+//! credential and the request's origin, and waits until this server holds what the caller has seen.
+
+use std::net::{IpAddr, SocketAddr};
+
+use axum::{
+    extract::{ConnectInfo, FromRequestParts, Path, Query},
+    http::{HeaderMap, header, request::Parts},
+    response::{IntoResponse, Response},
+};
+use knot_core::replica::CausalityToken;
+use serde::de::DeserializeOwned;
+
+use super::causality::{self, WithToken};
+use crate::{
+    access::Caller,
+    app::App,
+    auth::{Credential, client_address, roles::Permissions},
+    problem::{Code, Problem},
+};
+
+impl Caller {
+    /// Returns the caller of a request after all checks, once this server holds what the caller has
+    /// seen.
+    pub(crate) async fn admit(parts: &Parts, app: &App) -> Result<Self, Problem> {
+        // First, because the account itself may be new to this server.
+        let seen = causality::seen(&parts.headers, app.https)?;
+        causality::catch_up(&app.replica, &seen).await?;
+        let caller = Self::identify(app, &parts.headers).await?;
+        let browser = matches!(caller.credential, Credential::Session { .. });
+        if browser && !parts.method.is_safe() {
+            same_origin(&parts.headers, host(parts), app.https, OriginCheck::Proof)?;
+        }
+        Ok(Self { seen, ..caller })
+    }
+
+    /// Returns a response with the causality token of what it shows, `shown`.
+    pub(crate) fn answer<T: IntoResponse>(&self, body: T, shown: &CausalityToken) -> WithToken<T> {
+        let browser = matches!(self.credential, Credential::Session { .. }).then_some(self.https);
+        WithToken::new(body, &self.seen, shown, browser)
+    }
+}
+
+/// As a handler's argument, a [`Caller`] rejects requests without a valid credential.
+impl FromRequestParts<App> for Caller {
+    type Rejection = Response;
+
+    async fn from_request_parts(parts: &mut Parts, app: &App) -> Result<Self, Response> {
+        let admitted = Self::admit(parts, app).await;
+        let caller = admitted.map_err(|problem| {
+            let code = problem.code;
+            clear_seen_if_behind(code, app.https, problem.into_response())
+        })?;
+        let Self { credential, permissions, .. } = caller;
+        parts.extensions.insert(Admitted { credential, permissions });
+        Ok(caller)
+    }
+}
+
+/// The rights that the caller of a request had when its headers arrived.
+///
+/// The body can arrive much later. Without another check, an attacker could begin requests in
+/// advance, and complete them after losing access.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Admitted {
+    credential: Credential,
+    permissions: Permissions,
+}
+
+impl Admitted {
+    /// Returns an error if the caller has lost access or a permission since.
+    pub(crate) fn check(self, app: &App) -> Result<(), Problem> {
+        match Caller::with(app, self.credential) {
+            Ok(now) if now.permissions.includes(self.permissions) => Ok(()),
+            Ok(_) => Err(Problem::new(
+                Code::Forbidden,
+                "you lost a permission while this request was being sent: try again",
+            )),
+            Err(_) => Err(Problem::new(
+                Code::Unauthenticated,
+                "your access ended while this request was being sent: sign in again",
+            )),
+        }
+    }
+}
+
+/// Makes a browser forget what it has seen, if this server cannot catch up with it.
+pub(crate) fn clear_seen_if_behind(code: Code, https: bool, mut response: Response) -> Response {
+    if code == Code::Behind {
+        response.headers_mut().append(header::SET_COOKIE, causality::clear_seen_cookie(https));
+    }
+    response
+}
+
+/// The name or id in a path, or a pair of them.
+pub(crate) struct PathParam<T = String>(pub(crate) T);
+
+impl<S: Send + Sync, T: DeserializeOwned + Send> FromRequestParts<S> for PathParam<T> {
+    type Rejection = Problem;
+
+    async fn from_request_parts(parts: &mut Parts, state: &S) -> Result<Self, Problem> {
+        match Path::<T>::from_request_parts(parts, state).await {
+            Ok(Path(key)) => Ok(Self(key)),
+            Err(_) => Err(Problem::new(
+                Code::MalformedRequest,
+                "invalid name or id in the path: expected UTF-8",
+            )),
+        }
+    }
+}
+
+/// The parameters in the query of a URL.
+pub(crate) struct QueryParams<T>(pub(crate) T);
+
+impl<S: Send + Sync, T: DeserializeOwned> FromRequestParts<S> for QueryParams<T> {
+    type Rejection = Problem;
+
+    async fn from_request_parts(parts: &mut Parts, state: &S) -> Result<Self, Problem> {
+        let read = Query::<T>::from_request_parts(parts, state).await;
+        read.map(|Query(params)| Self(params)).map_err(|error| {
+            Problem::new(Code::MalformedRequest, format!("invalid query: {error}"))
+        })
+    }
+}
+
+/// What [`same_origin`] requires of a request.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum OriginCheck {
+    /// Proof that a page of this server sent it.
+    Proof,
+    /// No evidence to the contrary. Programs other than browsers send neither header.
+    NoContradiction,
+}
+
+/// Rejects a request that a page of another site made the browser send.
+pub(crate) fn same_origin(
+    headers: &HeaderMap,
+    host: Option<&str>,
+    https: bool,
+    check: OriginCheck,
+) -> Result<(), Problem> {
+    let refused = || {
+        Err(Problem::new(
+            Code::CrossOrigin,
+            "a request with a session cookie must come from this server's own pages: use an API \
+             token in programs; behind a proxy, make sure that it forwards the Host header",
+        ))
+    };
+    if let Some(site) = headers.get("sec-fetch-site") {
+        return if site == "same-origin" { Ok(()) } else { refused() };
+    }
+    match headers.get(header::ORIGIN) {
+        None if check == OriginCheck::NoContradiction => Ok(()),
+        None => refused(),
+        Some(origin) => {
+            let origin = origin.to_str().ok().and_then(|origin| origin.split_once("://"));
+            match origin {
+                Some((scheme, authority))
+                    if Some(authority) == host
+                        && (scheme == "https" || (scheme == "http" && !https)) =>
+                {
+                    Ok(())
+                }
+                _ => refused(),
+            }
+        }
+    }
+}
+
+/// Returns the host and port that the request was sent to, as its sender wrote them.
+pub(crate) fn host(parts: &Parts) -> Option<&str> {
+    let authority = parts.uri.authority().map(|authority| authority.as_str());
+    authority.or_else(|| parts.headers.get(header::HOST)?.to_str().ok())
+}
+
+/// The client's IP address, as a trusted proxy reports it if there is one.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct ClientAddress(pub(crate) Option<IpAddr>);
+
+impl FromRequestParts<App> for ClientAddress {
+    type Rejection = std::convert::Infallible;
+
+    async fn from_request_parts(parts: &mut Parts, app: &App) -> Result<Self, Self::Rejection> {
+        let peer = parts.extensions.get::<ConnectInfo<SocketAddr>>();
+        let address = peer.map(|ConnectInfo(peer)| {
+            client_address(peer.ip(), &parts.headers, &app.trusted_proxies)
+        });
+        Ok(Self(address))
+    }
+}
+
+/// Rejects requests that a page of another site makes a browser send, even without a session.
+/// Otherwise such a page could sign its visitor in as another user.
+pub(crate) struct FromOwnPages;
+
+impl axum::extract::FromRequestParts<App> for FromOwnPages {
+    type Rejection = Problem;
+
+    async fn from_request_parts(parts: &mut Parts, app: &App) -> Result<Self, Problem> {
+        same_origin(&parts.headers, host(parts), app.https, OriginCheck::NoContradiction)
+            .map(|()| Self)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn is_accepted(headers: &[(&'static str, &str)], https: bool, check: OriginCheck) -> bool {
+        let mut map = HeaderMap::new();
+        for (name, value) in headers {
+            map.insert(*name, value.parse().unwrap());
+        }
+        same_origin(&map, Some("knot.example:7443"), https, check).is_ok()
+    }
+
+    #[test]
+    fn only_pages_of_this_server_may_send_the_cookie() {
+        for (headers, https, accepted) in [
+            (&[("origin", "https://knot.example:7443")][..], true, true),
+            (&[("origin", "http://knot.example:7443")], true, false),
+            (&[("origin", "http://knot.example:7443")], false, true),
+            (&[("origin", "https://knot.example")], true, false),
+            (&[("origin", "https://evil.example:7443")], true, false),
+            (&[("origin", "null")], true, false),
+            (&[("sec-fetch-site", "same-origin")], true, true),
+            (&[("sec-fetch-site", "same-site")], true, false),
+            (
+                &[("sec-fetch-site", "cross-site"), ("origin", "https://knot.example:7443")],
+                true,
+                false,
+            ),
+            (&[], true, false),
+        ] {
+            assert_eq!(is_accepted(headers, https, OriginCheck::Proof), accepted, "{headers:?}");
+        }
+        assert!(is_accepted(&[], true, OriginCheck::NoContradiction));
+        assert!(!is_accepted(
+            &[("origin", "https://evil.example")],
+            true,
+            OriginCheck::NoContradiction
+        ));
+    }
+}

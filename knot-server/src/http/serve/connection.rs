@@ -1,0 +1,307 @@
+//! One HTTP connection: serves its requests, and closes it if it is idle or the server stops.
+
+use std::{
+    convert::Infallible,
+    net::SocketAddr,
+    pin::{Pin, pin},
+    sync::{Arc, OnceLock},
+    task::{Context, Poll},
+    time::Duration,
+};
+
+use axum::{
+    Router,
+    body::{Body, Bytes},
+    extract::ConnectInfo,
+    http::{StatusCode, Version},
+    response::IntoResponse as _,
+};
+use hyper::{
+    Request,
+    body::{Body as HttpBody, Frame, Incoming, SizeHint},
+    service::{Service as _, service_fn},
+};
+use hyper_util::{
+    rt::{TokioExecutor, TokioIo, TokioTimer},
+    server::conn::auto::Builder,
+    service::TowerToHyperService,
+};
+use tokio::{
+    io::{AsyncRead, AsyncWrite},
+    net::TcpStream,
+    sync::watch,
+    time::timeout,
+};
+use tokio_rustls::TlsAcceptor;
+use tokio_util::sync::CancellationToken;
+
+use super::CAPACITY;
+use crate::{
+    auth::{Network, client_address},
+    metrics::METRICS,
+    ports::admission::{Activity, Admission, Client, Seat, Watched},
+    problem::{Code, Problem},
+};
+
+/// How long a TLS handshake may take.
+const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
+/// How long a client may keep a connection without a request, and how long the headers of a request
+/// may take.
+const IDLE_TIMEOUT: Duration = Duration::from_secs(75);
+/// The same for trusted proxies. Longer than load balancers keep idle connections, which is 10
+/// minutes on Google Cloud: otherwise they would send a request just as the server closes one.
+const PROXY_IDLE_TIMEOUT: Duration = Duration::from_secs(11 * 60);
+/// Maximum size of the headers, in bytes; for HTTP/2, also after decompression.
+const MAX_HEADER_SIZE: usize = 64 << 10;
+const MAX_HEADER_LIST: u32 = 64 << 10;
+/// How often to ping an idle HTTP/2 connection, and how long the reply may take.
+const KEEP_ALIVE: (Duration, Duration) = (Duration::from_secs(30), Duration::from_secs(20));
+/// Maximum number of concurrent requests on one HTTP/2 connection.
+const MAX_STREAMS: u32 = 100;
+/// Receive window of an HTTP/2 connection, in bytes. It has room for four streams, so that one body
+/// that nobody reads does not block the others.
+const CONNECTION_WINDOW: u32 = 2 << 20;
+/// Receive window of one HTTP/2 stream, in bytes: 10 MB/s at a round trip of 50 ms.
+const STREAM_WINDOW: u32 = 512 << 10;
+/// How much of a response to keep for an HTTP/2 client that reads slowly, in bytes.
+const SEND_BUFFER: usize = 128 << 10;
+/// How long a client may take to agree that an idle connection is closed.
+const CLOSE_TIMEOUT: Duration = Duration::from_secs(5);
+/// How long requests may continue after the server was told to stop.
+const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(10);
+/// How long a stopping server waits for the first request of a connection.
+const FIRST_REQUEST_TIMEOUT: Duration = Duration::from_secs(1);
+/// After how many seconds a client should repeat a rejected request.
+const RETRY_SECONDS: u64 = 2;
+
+/// State that the connections of a listener share.
+pub(super) struct Listener {
+    tls: Option<TlsAcceptor>,
+    proxies: Vec<Network>,
+    router: Router,
+    admission: Admission<Client>,
+    stop: CancellationToken,
+}
+
+/// The other end of a connection.
+struct Peer {
+    address: SocketAddr,
+    is_proxy: bool,
+    activity: Arc<Activity>,
+    upgraded: UpgradedSeat,
+}
+
+/// The seat of the request that upgraded a connection, for example to a WebSocket. It is taken
+/// until the connection is closed.
+type UpgradedSeat = Arc<OnceLock<Option<Seat<Client>>>>;
+
+/// An accepted connection.
+pub(super) struct Connection {
+    stream: Watched<TcpStream, (Seat<Client>, UpgradedSeat)>,
+    peer: Peer,
+    listener: Arc<Listener>,
+}
+
+impl Listener {
+    pub(super) fn new(
+        tls: Option<TlsAcceptor>,
+        proxies: Vec<Network>,
+        router: Router,
+        stop: CancellationToken,
+    ) -> Self {
+        Self { tls, proxies, router, admission: Admission::new(CAPACITY), stop }
+    }
+
+    /// Admits a connection, or returns `None` if there are too many.
+    pub(super) fn admit(
+        self: &Arc<Self>,
+        stream: TcpStream,
+        address: SocketAddr,
+    ) -> Option<Connection> {
+        // Terminal input is small, and Nagle's algorithm would delay it.
+        stream.set_nodelay(true).ok();
+        let is_proxy = self.proxies.iter().any(|network| network.contains(address.ip()));
+        let client = (!is_proxy).then(|| Client::from(address.ip()));
+        let activity = Activity::start();
+        let seat = self.admission.admit(client.as_slice(), &activity)?;
+        let upgraded = UpgradedSeat::default();
+        let held = (seat, Arc::clone(&upgraded));
+        Some(Connection {
+            stream: Watched::new(stream, Arc::clone(&activity), held),
+            peer: Peer { address, is_proxy, activity, upgraded },
+            listener: Arc::clone(self),
+        })
+    }
+
+    /// Takes a seat for a request. A client's own HTTP/1.1 connection has one request at a time, so
+    /// there the connection's seat is enough.
+    fn admit_request<B>(
+        &self,
+        request: &Request<B>,
+        peer: &Peer,
+    ) -> Result<Option<Seat<Client>>, Problem> {
+        if !peer.is_proxy && request.version() != Version::HTTP_2 {
+            return Ok(None);
+        }
+        let client = client_address(peer.address.ip(), request.headers(), &self.proxies);
+        let seat = self.admission.admit(&[client.into()], &peer.activity);
+        seat.map(Some).ok_or_else(|| {
+            let detail = "too many requests are in progress, from your address or in total: wait \
+                          until some have completed";
+            Problem { retry_after: Some(RETRY_SECONDS), ..Problem::new(Code::Busy, detail) }
+        })
+    }
+}
+
+impl Connection {
+    /// Serves the connection until it is closed or upgraded.
+    pub(super) async fn run(self) {
+        let Self { stream, peer, listener } = self;
+        let address = peer.address;
+        let Some(tls) = &listener.tls else { return serve(stream, peer, &listener).await };
+        match timeout(HANDSHAKE_TIMEOUT, tls.accept(stream)).await {
+            Ok(Ok(stream)) => serve(stream, peer, &listener).await,
+            Ok(Err(error)) => tracing::debug!(peer = %address, %error, "TLS handshake failed"),
+            Err(_) => tracing::debug!(peer = %address, "TLS handshake timed out"),
+        }
+    }
+}
+
+async fn serve<S>(stream: S, peer: Peer, listener: &Arc<Listener>)
+where
+    S: AsyncRead + AsyncWrite + Send + Unpin + 'static,
+{
+    let address = peer.address;
+    let idle_timeout = if peer.is_proxy { PROXY_IDLE_TIMEOUT } else { IDLE_TIMEOUT };
+    let (requests, mut first_request) = watch::channel(0);
+    let _counted = METRICS.http_connections.enter();
+    let service = {
+        let router = TowerToHyperService::new(listener.router.clone());
+        let (listener, requests) = (Arc::clone(listener), requests.clone());
+        service_fn(move |mut request: Request<Incoming>| {
+            let in_progress = InProgress::begin(&requests);
+            let upgraded = Arc::clone(&peer.upgraded);
+            let admitted = listener.admit_request(&request, &peer).map(|seat| {
+                request.extensions_mut().insert(ConnectInfo(peer.address));
+                (router.call(request), seat)
+            });
+            async move {
+                let (response, mut seat) = match admitted {
+                    Ok((response, seat)) => (response.await?, seat),
+                    Err(problem) => (problem.into_response(), None),
+                };
+                if response.status() == StatusCode::SWITCHING_PROTOCOLS {
+                    upgraded.set(seat.take()).ok();
+                }
+                let body = |body| ResponseBody { body, _request: (in_progress, seat) };
+                Ok::<_, Infallible>(response.map(body))
+            }
+        })
+    };
+    let builder = builder(idle_timeout);
+    let mut served = pin!(builder.serve_connection_with_upgrades(TokioIo::new(stream), service));
+    let mut stopped = pin!(async {
+        listener.stop.cancelled().await;
+        // A client that has just connected is about to send a request.
+        timeout(FIRST_REQUEST_TIMEOUT, first_request.changed()).await.ok();
+    });
+    let mut closing = false;
+    let ended = loop {
+        let limit = if closing { CLOSE_TIMEOUT } else { idle_timeout };
+        tokio::select! {
+            ended = served.as_mut() => break ended,
+            () = no_request(&requests, limit) => {
+                if closing {
+                    return;
+                }
+                // A request that has just arrived is still completed.
+                served.as_mut().graceful_shutdown();
+                closing = true;
+            }
+            () = stopped.as_mut() => {
+                served.as_mut().graceful_shutdown();
+                match timeout(SHUTDOWN_TIMEOUT, served.as_mut()).await {
+                    Ok(ended) => break ended,
+                    Err(_) => return tracing::warn!(
+                        peer = %address,
+                        "connection closed: request exceeded the shutdown timeout"
+                    ),
+                }
+            }
+        }
+    };
+    if let Err(error) = ended {
+        tracing::debug!(peer = %address, error, "connection failed");
+    }
+}
+
+fn builder(header_timeout: Duration) -> Builder<TokioExecutor> {
+    let mut builder = Builder::new(TokioExecutor::new());
+    builder
+        .http1()
+        .timer(TokioTimer::new())
+        .header_read_timeout(header_timeout)
+        .max_buf_size(MAX_HEADER_SIZE);
+    builder
+        .http2()
+        .timer(TokioTimer::new())
+        .keep_alive_interval(KEEP_ALIVE.0)
+        .keep_alive_timeout(KEEP_ALIVE.1)
+        .max_concurrent_streams(MAX_STREAMS)
+        .initial_connection_window_size(CONNECTION_WINDOW)
+        .initial_stream_window_size(STREAM_WINDOW)
+        .max_send_buf_size(SEND_BUFFER)
+        .max_header_list_size(MAX_HEADER_LIST);
+    builder
+}
+
+/// Returns once no request has been in progress for `limit`.
+async fn no_request(requests: &watch::Sender<usize>, limit: Duration) {
+    let mut changes = requests.subscribe();
+    while timeout(limit, changes.changed()).await.is_ok() || *requests.borrow() > 0 {}
+}
+
+/// A request that counts as in progress until this is dropped.
+struct InProgress(watch::Sender<usize>);
+
+impl InProgress {
+    fn begin(requests: &watch::Sender<usize>) -> Self {
+        requests.send_modify(|count| *count += 1);
+        Self(requests.clone())
+    }
+}
+
+impl Drop for InProgress {
+    fn drop(&mut self) {
+        self.0.send_modify(|count| *count -= 1);
+    }
+}
+
+/// A response body whose request is in progress until the body has been sent.
+struct ResponseBody {
+    body: Body,
+    _request: (InProgress, Option<Seat<Client>>),
+}
+
+impl HttpBody for ResponseBody {
+    type Data = Bytes;
+    type Error = axum::Error;
+
+    fn poll_frame(
+        mut self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+    ) -> Poll<Option<Result<Frame<Bytes>, axum::Error>>> {
+        Pin::new(&mut self.body).poll_frame(context)
+    }
+
+    fn is_end_stream(&self) -> bool {
+        self.body.is_end_stream()
+    }
+
+    fn size_hint(&self) -> SizeHint {
+        self.body.size_hint()
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,74 @@
+//! Gives each request an id and a tracing span, and counts it. The id is also in the response.
+
+use std::{net::SocketAddr, time::Duration};
+
+use axum::{
+    extract::{ConnectInfo, MatchedPath, Request, State},
+    http::HeaderName,
+    middleware::Next,
+    response::Response,
+};
+use knot_core::net::Origin;
+use tokio::time::Instant;
+use tracing::{Instrument as _, field::Empty};
+use uuid::Uuid;
+
+use crate::{
+    app::App,
+    metrics::METRICS,
+    problem::Code,
+    telemetry::{TRACEPARENT, continue_trace, trace_parent},
+};
+
+/// The header with the request's id, which users can report to an operator.
+const REQUEST_ID: HeaderName = HeaderName::from_static("knot-request-id");
+/// Maximum length of an id from a load balancer.
+const MAX_ID_LEN: usize = 64;
+
+/// Runs a request in a span, and logs its status and duration. Logs the route instead of the path,
+/// since paths can contain names.
+pub(crate) async fn trace(State(app): State<App>, request: Request, next: Next) -> Response {
+    let id = from_proxy(&app, &request, "x-request-id").filter(|id| is_valid(id));
+    let id = id.map_or_else(|| Uuid::now_v7().simple().to_string(), str::to_owned);
+    let route = request.extensions().get::<MatchedPath>().cloned();
+    let route = route.as_ref().map_or("-", MatchedPath::as_str);
+    let span =
+        tracing::info_span!("request", id, method = %request.method(), route, status = Empty);
+    if let Some(parent) = from_proxy(&app, &request, TRACEPARENT) {
+        continue_trace(&span, parent);
+    }
+    let (origin, began) =
+        (Origin { request: id.clone(), trace: trace_parent(&span) }, Instant::now());
+    let mut response = origin.scope(next.run(request)).instrument(span.clone()).await;
+    span.record("status", response.status().as_u16());
+    span.in_scope(|| count(route, &response, began.elapsed()));
+    if let Ok(id) = id.parse() {
+        response.headers_mut().insert(REQUEST_ID, id);
+    }
+    response
+}
+
+/// Returns a header if a trusted proxy has sent the request. Other clients could forge log entries.
+fn from_proxy<'a>(app: &App, request: &'a Request, name: &str) -> Option<&'a str> {
+    let ConnectInfo(peer) = request.extensions().get::<ConnectInfo<SocketAddr>>()?;
+    app.trusted_proxies.iter().find(|proxy| proxy.contains(peer.ip()))?;
+    request.headers().get(name)?.to_str().ok()
+}
+
+fn is_valid(id: &str) -> bool {
+    (1..=MAX_ID_LEN).contains(&id.len())
+        && id.chars().all(|c| c.is_ascii_alphanumeric() || c == '-')
+}
+
+fn count(route: &str, response: &Response, took: Duration) {
+    let (status, code) = (response.status(), response.extensions().get::<Code>());
+    METRICS.http_requests.add([route, status.as_str()], 1);
+    METRICS.http_request_duration_seconds.observe([route], took);
+    METRICS.http_behind.add([], u64::from(code == Some(&Code::Behind)));
+    // The cause of a 503 lasts for many requests, and is logged where it begins.
+    if status.is_server_error() && status != 503 {
+        tracing::warn!(millis = took.as_millis(), "request completed");
+    } else {
+        tracing::debug!(millis = took.as_millis(), "request completed");
+    }
+}

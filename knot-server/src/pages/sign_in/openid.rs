@@ -1,0 +1,159 @@
+//! Signing in at an identity provider. The browser goes there, and returns with a code.
+
+use std::time::Duration;
+
+use axum::{
+    extract::State,
+    http::{HeaderMap, HeaderValue, header},
+    response::{IntoResponse as _, Redirect, Response},
+};
+use knot_core::model::ProviderTrust;
+use serde::{Deserialize, Serialize};
+
+use super::Next;
+use crate::{
+    accounts::{
+        provider_accounts::{self, registration},
+        providers::{self, CALLBACK, problem},
+        sealed_cookie::SealedCookie,
+        sign_in::{admit, client},
+    },
+    api::sign_in::code,
+    app::App,
+    auth::{
+        self, Attempt, Factors,
+        cookies::{self, browser_cookie_name},
+        openid::{Begun, OpenIdError},
+    },
+    http::{
+        extract::{ClientAddress, PathParam, QueryParams},
+        session::with_session,
+    },
+    pages::error,
+    problem::{Code, Problem},
+};
+
+/// How long a user may take at the provider.
+const LIFETIME: Duration = Duration::from_secs(10 * 60);
+
+/// A sign-in that waits for the user to come back.
+#[derive(Serialize, Deserialize)]
+struct Away {
+    begun: Begun,
+    /// The page to open afterwards.
+    next: String,
+}
+
+/// Each sign-in has a cookie of its own, so that users can begin several.
+fn cookie_name(state: &str) -> String {
+    let start = state.chars().filter(char::is_ascii_alphanumeric).take(12);
+    format!("openid_{}", start.collect::<String>())
+}
+
+/// `GET /sign-in/with/{provider}`: sends the browser to an identity provider.
+pub(crate) async fn begin(
+    State(app): State<App>,
+    PathParam(provider): PathParam,
+    QueryParams(next): QueryParams<Next>,
+) -> Response {
+    let next = next.path();
+    let begun = async {
+        let registration = registration(&app, &providers::find(&app, &provider)?)?;
+        let redirect_uri = format!("{}{CALLBACK}", app.address());
+        let begun = app.openid.begin(&registration, redirect_uri).await;
+        let (address, begun) = begun.map_err(problem)?;
+        let name = cookie_name(&begun.state);
+        let cookie = SealedCookie { name: &name, lifetime: LIFETIME };
+        let away = Away { begun, next: next.to_string() };
+        Ok::<_, Problem>((address, cookie.store(&app, &away)?))
+    };
+    match begun.await {
+        Ok((address, cookie)) => {
+            let mut response = Redirect::to(&address).into_response();
+            let headers = response.headers_mut();
+            headers.insert(header::SET_COOKIE, cookie);
+            headers.insert(header::CACHE_CONTROL, HeaderValue::from_static("no-store"));
+            response
+        }
+        Err(problem) => error::not_signed_in(&app, problem),
+    }
+}
+
+/// The query with which a provider sends a user back.
+#[derive(Deserialize)]
+pub(crate) struct Answer {
+    #[serde(default)]
+    state: String,
+    code: Option<String>,
+    error: Option<String>,
+    error_description: Option<String>,
+}
+
+/// `GET /sign-in/callback`: signs in a user whom an identity provider has sent back. Any server can
+/// do this, not only the one at which the sign-in began.
+pub(crate) async fn callback(
+    State(app): State<App>,
+    ClientAddress(address): ClientAddress,
+    headers: HeaderMap,
+    QueryParams(answer): QueryParams<Answer>,
+) -> Response {
+    let name = cookie_name(&answer.state);
+    let cookie = SealedCookie { name: &name, lifetime: LIFETIME };
+    // A browser without the cookie did not begin this sign-in. An attacker may want its user to work in
+    // another account without noticing.
+    let away = cookie.read(&app, &headers).filter(|away: &Away| away.begun.state == answer.state);
+    let finished = async {
+        let away = away.ok_or_else(|| {
+            let detail =
+                "this sign-in did not begin in this browser, or took too long: sign in again";
+            Problem::new(Code::InvalidLink, detail)
+        })?;
+        let Some(authorization) = answer.code else {
+            let why = answer.error_description.or(answer.error).unwrap_or_default();
+            let why = why.chars().filter(|c| !c.is_control()).take(200).collect();
+            return Err(problem(OpenIdError::NotConfirmed(why)));
+        };
+        let provider = app.replica.get(away.begun.provider);
+        let provider = provider.ok_or_else(|| Problem::not_found("identity provider", ""))?;
+        let registration = registration(&app, &provider)?;
+        // Each attempt costs a request to the provider, so failures are limited like wrong passwords.
+        let browser = cookies::cookie(&headers, browser_cookie_name(app.https))
+            .filter(|mark| auth::marked_user(&app.keys, mark).is_some());
+        let attempt = Attempt { name: &answer.state, address, browser };
+        admit(&app, &attempt)?;
+        let identity = app.openid.finish(&registration, away.begun, authorization).await;
+        if !matches!(identity, Err(OpenIdError::NotConfirmed(_))) {
+            app.limiter.forgive(&attempt);
+        }
+        let identity = identity.map_err(problem)?;
+        let user = provider_accounts::sign_in(&app, &provider, identity).await?;
+        let factors = match provider.trusted_with.contains(&ProviderTrust::SecondFactor) {
+            true => Factors::Two,
+            false if user.totp_secret().is_some() => {
+                return code::ask(&app, &user, away.next);
+            }
+            false => Factors::One,
+        };
+        tracing::info!(user = %user.id(), provider = %provider.id(), ?address, "signed in");
+        let client = client("openid", address, &headers);
+        with_session(&app, &user, factors, client, Redirect::to(&away.next)).await
+    };
+    let mut response = match finished.await {
+        Ok(response) => response,
+        Err(problem) => {
+            tracing::info!(
+                ?address,
+                code = problem.code.as_str(),
+                "sign-in with a provider failed"
+            );
+            error::not_signed_in(&app, problem)
+        }
+    };
+    let headers = response.headers_mut();
+    headers.insert(header::REFERRER_POLICY, HeaderValue::from_static("no-referrer"));
+    headers.insert(header::CACHE_CONTROL, HeaderValue::from_static("no-store"));
+    if let Some(cookie) = cookie.clear(&app) {
+        headers.append(header::SET_COOKIE, cookie);
+    }
+    response
+}

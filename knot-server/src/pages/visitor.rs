@@ -1,0 +1,63 @@
+//! The signed-in user who visits a page. Other visitors are sent to the sign-in page.
+
+use axum::{
+    extract::FromRequestParts,
+    http::{Uri, request::Parts},
+    response::{IntoResponse, Redirect, Response},
+};
+
+use super::{Chrome, chrome::chrome, error::problem_page};
+use crate::{
+    access::Caller,
+    app::App,
+    http::extract::clear_seen_if_behind,
+    problem::{Code, Problem},
+};
+
+/// A signed-in user who visits a page.
+pub(super) struct Visitor {
+    caller: Caller,
+    chrome: Chrome,
+}
+
+impl FromRequestParts<App> for Visitor {
+    type Rejection = Response;
+
+    async fn from_request_parts(parts: &mut Parts, app: &App) -> Result<Self, Response> {
+        let identified = Caller::identify(app, &parts.headers).await;
+        if identified.is_err_and(|problem| problem.code == Code::Unauthenticated) {
+            return Err(to_sign_in(&parts.uri));
+        }
+        match Caller::admit(parts, app).await {
+            Ok(caller) => {
+                let chrome = chrome(app, Some(&caller));
+                Ok(Self { caller, chrome })
+            }
+            Err(problem) => {
+                let response = problem_page(chrome(app, None), problem.clone());
+                Err(clear_seen_if_behind(problem.code, app.https, response))
+            }
+        }
+    }
+}
+
+impl Visitor {
+    fn show_problem(self, problem: Problem) -> Response {
+        problem_page(self.chrome, problem)
+    }
+}
+
+fn to_sign_in(uri: &Uri) -> Response {
+    let path = uri.path_and_query().map_or("/", |path| path.as_str());
+    let query = in_query(path);
+    let to = if path == "/" { "/sign-in".to_owned() } else { format!("/sign-in?next={query}") };
+    Redirect::to(&to).into_response()
+}
+
+/// Percent-encodes a string for the query of a URL.
+pub(super) fn in_query(text: &str) -> String {
+    let plain = |byte: u8| byte.is_ascii_alphanumeric() || b"-._~/".contains(&byte);
+    text.bytes()
+        .map(|byte| if plain(byte) { char::from(byte).to_string() } else { format!("%{byte:02X}") })
+        .collect()
+}

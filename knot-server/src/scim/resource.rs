@@ -1,0 +1,154 @@
+//! The requests that accounts and groups have in common.
+
+use axum::{
+    Router,
+    extract::Path,
+    http::StatusCode,
+    routing::{get, post},
+};
+use knot_core::replica::{Committed, Doc};
+use serde_json::{Value, json};
+
+use super::{
+    Attributes, Directory, Input, Scim, ScimError, ScimResult, filter, patch, query::Query,
+};
+use crate::{accounts::provider_accounts::Provided, app::App, http::causality::tombstone_token};
+
+/// A type of document that providers manage.
+pub(super) trait Resource: Provided {
+    /// The name of the type in SCIM. Its path is the plural.
+    const NAME: &str;
+    /// The id of its schema.
+    const SCHEMA: &str;
+    /// The attribute that every resource of this type has.
+    const REQUIRED: &str;
+    /// The attributes that filters can use.
+    const FILTERED: &[&str];
+
+    /// Returns the attributes that the provider can write.
+    fn attributes(&self, directory: &Directory) -> Attributes;
+
+    /// Writes these attributes to an existing document, or to a new one. Hold the lock on names.
+    fn write(
+        directory: &Directory,
+        existing: Option<&Doc<Self>>,
+        attributes: &Attributes,
+    ) -> impl Future<Output = Result<Committed<Self>, ScimError>> + Send;
+}
+
+/// Returns the routes for a type of resource.
+pub(super) fn routes<R: Resource>() -> Router<App> {
+    let all = format!("/{}s", R::NAME);
+    let one = format!("{all}/{{{}}}", R::KIND);
+    Router::new()
+        .route(&all, get(list::<R>).post(create::<R>))
+        .route(&format!("{all}/"), get(list::<R>))
+        .route(&format!("{all}/.search"), post(search::<R>))
+        .route(&one, get(read::<R>).put(replace::<R>).patch(change::<R>).delete(delete::<R>))
+}
+
+async fn list<R: Resource>(directory: Directory, query: Query) -> ScimResult {
+    query.answer(show_all::<R>(&directory), R::FILTERED)
+}
+
+async fn search<R: Resource>(directory: Directory, Input(query): Input<Query>) -> ScimResult {
+    list::<R>(directory, query).await
+}
+
+async fn read<R: Resource>(
+    directory: Directory,
+    Path(id): Path<String>,
+    query: Query,
+) -> ScimResult {
+    let found = directory.find::<R>(&id)?;
+    Ok(Scim(StatusCode::OK, query.select(show(&directory, &found))))
+}
+
+async fn create<R: Resource>(directory: Directory, Input(attributes): Input) -> ScimResult {
+    let guard = directory.app.names.lock().await;
+    let committed = R::write(&directory, None, &attributes).await?;
+    drop(guard);
+    answer(&directory, StatusCode::CREATED, committed).await
+}
+
+async fn replace<R: Resource>(
+    directory: Directory,
+    Path(id): Path<String>,
+    Input(mut attributes): Input,
+) -> ScimResult {
+    // Okta can leave out the id by which sign-ins find the account.
+    let with_id = |before: &R| {
+        if filter::get(&attributes, "externalId").is_none() {
+            attributes.extend(before.attributes(&directory).remove_entry("externalId"));
+        }
+        Ok(attributes)
+    };
+    update(&directory, &id, with_id).await
+}
+
+async fn change<R: Resource>(
+    directory: Directory,
+    Path(id): Path<String>,
+    Input(patch): Input<Value>,
+) -> ScimResult {
+    let patched = |before: &R| {
+        let mut attributes = before.attributes(&directory);
+        patch::apply(&mut attributes, &patch)?;
+        if !attributes.contains_key(R::REQUIRED) {
+            return Err(ScimError::invalid(
+                "mutability",
+                format!("`{}` cannot be removed", R::REQUIRED),
+            ));
+        }
+        Ok(attributes)
+    };
+    update(&directory, &id, patched).await
+}
+
+/// Replaces the attributes of a resource. The lock keeps simultaneous patches from undoing each other.
+async fn update<R: Resource>(
+    directory: &Directory,
+    id: &str,
+    attributes: impl FnOnce(&R) -> Result<Attributes, ScimError>,
+) -> ScimResult {
+    let guard = directory.app.names.lock().await;
+    let before = directory.find::<R>(id)?;
+    let committed = R::write(directory, Some(&before), &attributes(&before)?).await?;
+    drop(guard);
+    answer(directory, StatusCode::OK, committed).await
+}
+
+/// Deletes a resource, even if it is in use. The spaces of a user then stop, and only admins can use
+/// the templates of a group.
+async fn delete<R: Resource>(directory: Directory, Path(id): Path<String>) -> ScimResult {
+    let id = directory.find::<R>(&id)?.id();
+    directory.app.replica.delete(id, directory.author()).await?;
+    tracing::info!(kind = %R::KIND, %id, "deleted by an identity provider");
+    Ok(directory.changed(StatusCode::NO_CONTENT, Value::Null, tombstone_token(id.into())).await)
+}
+
+async fn answer<R: Resource>(
+    directory: &Directory,
+    status: StatusCode,
+    committed: Committed<R>,
+) -> ScimResult {
+    tracing::info!(kind = %R::KIND, id = %committed.id, "written by an identity provider");
+    let written = directory.app.replica.get(committed.id).ok_or_else(ScimError::not_found)?;
+    Ok(directory.changed(status, show(directory, &written), committed.token()).await)
+}
+
+/// Returns all of a provider's resources of one type.
+pub(super) fn show_all<R: Resource>(directory: &Directory) -> Vec<Value> {
+    directory.all::<R>().iter().map(|one| show(directory, one)).collect()
+}
+
+fn show<R: Resource>(directory: &Directory, resource: &Doc<R>) -> Value {
+    let location = directory.location(&format!("{}s/{}", R::NAME, resource.id()));
+    let mut shown = resource.attributes(directory);
+    shown.extend([
+        ("schemas".to_owned(), json!([R::SCHEMA])),
+        ("id".to_owned(), resource.id().to_string().into()),
+        ("meta".to_owned(), json!({"resourceType": R::NAME, "location": location})),
+    ]);
+    shown.into()
+}

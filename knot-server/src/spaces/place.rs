@@ -1,0 +1,150 @@
+//! Chooses the home of a space.
+
+use knot_core::{
+    id::{Id, ServerId},
+    model::{self, Placement, Server, ServerStatus, Template},
+    replica::Doc,
+};
+use knot_spaces::placement::{self, Candidate, reservation};
+
+use crate::{
+    access::{Caller, Lookup, check_isolation, lookup::find_server},
+    app::{
+        App, Reachability,
+        cluster::{self, server_name},
+    },
+    health::Vitals,
+    problem::{Code, Problem},
+};
+
+/// A space that needs a home.
+pub(crate) struct NewSpace<'a> {
+    pub(crate) app: &'a App,
+    pub(crate) caller: &'a Caller,
+    pub(crate) id: Id<model::Space>,
+    pub(crate) template: &'a Doc<Template>,
+}
+
+impl NewSpace<'_> {
+    /// Chooses a reachable server with much free memory.
+    pub(crate) fn place(&self, lookup: &Lookup<'_>) -> Result<Placement, Problem> {
+        let available = self.available(self.candidates(lookup));
+        let home = placement::choose(
+            self.id.uuid(),
+            reservation(Some(self.template)),
+            self.app.replica.me(),
+            available,
+        );
+        Ok(Placement { term: 1, server: home.ok_or_else(|| no_engine(self.template))? })
+    }
+
+    /// Chooses a server for a request with an idempotency key, so that at most one side of a
+    /// partition accepts it: the larger side, or of equal sides the one with the key's first choice.
+    pub(crate) fn place_by_key(&self, lookup: &Lookup<'_>) -> Result<Placement, Problem> {
+        let mut ranked = self.candidates(lookup);
+        placement::rank(self.id.uuid(), &mut ranked);
+        let first = ranked.first().ok_or_else(|| no_engine(self.template))?.server;
+        let members = cluster::members(self.app);
+        let reached = members.iter().filter(|one| self.reaches(ServerId(one.id().uuid()))).count();
+        if 2 * reached + usize::from(self.reaches(first)) <= members.len() {
+            let detail = format!(
+                "{} reaches only {reached} of {} servers, and the others may have accepted this \
+                 idempotency key: use another server, name a home, or send no key",
+                server_name(self.app, self.app.replica.me()),
+                members.len()
+            );
+            return Err(Problem::new(Code::HomeUnreachable, detail));
+        }
+        let server = self.available(ranked).first().ok_or_else(|| no_engine(self.template))?.server;
+        // The first choice may have created the space just before it failed. As after a recovery, a
+        // higher term makes it stop its copy.
+        Ok(Placement { term: if self.reaches(first) { 1 } else { 2 }, server })
+    }
+
+    fn candidates(&self, lookup: &Lookup<'_>) -> Vec<Candidate> {
+        let Self { app, caller, template, .. } = *self;
+        let isolates =
+            |server: &ServerId| check_isolation(app, caller, template.id(), *server).is_ok();
+        let candidate = |server: ServerId| {
+            let status = app.replica.record::<ServerStatus>(server.document(), server);
+            Candidate {
+                server,
+                capacity: status.unwrap_or_default().memory,
+                reserved: lookup.reserved(server),
+            }
+        };
+        prefer(candidates(app, template), isolates).into_iter().map(candidate).collect()
+    }
+
+    /// Returns the reachable candidates; only the healthy ones if there are any.
+    fn available(&self, mut candidates: Vec<Candidate>) -> Vec<Candidate> {
+        candidates.retain(|one| self.reaches(one.server));
+        prefer(candidates, |one| {
+            Vitals::of(&self.app.replica, one.server).is_some_and(|vitals| vitals.is_healthy())
+        })
+    }
+
+    fn reaches(&self, server: ServerId) -> bool {
+        self.app.reachability(server) == Reachability::Reachable
+    }
+}
+
+/// Returns the items that are preferred, or all if none is.
+fn prefer<T>(items: Vec<T>, is_preferred: impl Fn(&T) -> bool) -> Vec<T> {
+    let (preferred, others): (Vec<_>, _) = items.into_iter().partition(is_preferred);
+    if preferred.is_empty() { others } else { preferred }
+}
+
+/// Returns the server that a caller has named, if it can be the home.
+pub(crate) fn check_home(app: &App, key: &str, template: &Template) -> Result<ServerId, Problem> {
+    let server = find_server(app, key)?;
+    let id = ServerId(server.id().uuid());
+    if app.reachability(id) != Reachability::Reachable {
+        return Err(Problem::new(
+            Code::HomeUnreachable,
+            format!("server {} is unreachable: choose another one", server.name),
+        ));
+    }
+    if !candidates(app, template).contains(&id) {
+        return Err(Problem::new(
+            Code::NoEngine,
+            format!(
+                "server {} has no engine for platform {}, is outside the template's zones, or too \
+                 old for it: choose another one, or start the engine there",
+                server.name, template.platform
+            ),
+        ));
+    }
+    Ok(id)
+}
+
+/// Returns the servers that can run a template: they are in its zones, have the features that it
+/// needs, and report an engine for its platform.
+pub(crate) fn candidates(app: &App, template: &Template) -> Vec<ServerId> {
+    let servers = app.replica.list::<Server>();
+    let candidates = servers.iter().filter_map(|server| {
+        let id = ServerId(server.id().uuid());
+        let status: ServerStatus = app.replica.record(server.id(), id)?;
+        let has_engine = status.platforms.contains(&template.platform);
+        let is_new_enough = template.needs.is_subset(&status.features);
+        (has_engine && is_new_enough && template.allows_zone(&server.zone)).then_some(id)
+    });
+    candidates.collect()
+}
+
+fn no_engine(template: &Template) -> Problem {
+    let zones: Vec<_> = template.zones.iter().map(String::as_str).collect();
+    let zones = match zones.is_empty() {
+        true => String::new(),
+        false => format!(" in the template's zones ({})", zones.join(", ")),
+    };
+    let platform = &template.platform;
+    Problem::new(
+        Code::NoEngine,
+        format!(
+            "no reachable server{zones} has an engine for platform {platform}: start the engine on \
+             a server, or change the template's platform; GET /api/v1/servers lists the platforms \
+             of each server"
+        ),
+    )
+}

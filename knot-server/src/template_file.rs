@@ -1,0 +1,188 @@
+//! Template files: the YAML format in which users write and export templates.
+//!
+//! A file describes the complete template; fields that it leaves out become empty. Errors name the
+//! line, column and field. The rules are those of [`knot_core::model::Template::violations`] and of
+//! the template's expressions, which each start checks too.
+
+mod comments;
+mod convert;
+mod fields;
+mod form;
+mod locations;
+pub(crate) mod notation;
+mod schema;
+mod syntax;
+
+use knot_core::model::Template;
+use knot_spaces::{rules::Violation, validity};
+use serde::{
+    Deserialize as _,
+    de::{IntoDeserializer as _, value},
+};
+use serde_saphyr::Location;
+
+use self::{
+    fields::{Bytes, Cpus},
+    form::Form,
+    locations::Node,
+};
+use crate::problem::{Code, Problem, SourceLocation};
+
+pub(crate) use convert::Password;
+pub(crate) use fields::size;
+pub(crate) use schema::schema;
+
+/// A parsed template file.
+pub(crate) struct ParsedFile {
+    /// The template. If the file contains a registry password, this contains an empty one instead.
+    pub(crate) template: Template,
+    /// The registry password.
+    pub(crate) password: Option<Password>,
+    /// The names of the groups that may use the template, whose ids are missing in `template`.
+    pub(crate) groups: Vec<String>,
+    text: String,
+}
+
+/// Parses and validates a template file.
+///
+/// # Errors
+/// The first error in the file, with its location.
+pub(crate) fn parse(text: &str) -> Result<ParsedFile, Problem> {
+    let options = || serde_saphyr::options! { with_snippet: false };
+    let form: Form = serde_saphyr::from_str_with_options(text, options()).map_err(|error| {
+        if let Some((position, why)) = syntax::error(text) {
+            return problem_at(text, position, &why);
+        }
+        let error = error.without_snippet();
+        let message = error.render_with_formatter(&serde_saphyr::UserMessageFormatter);
+        problem(text, error.location(), &plain(&message))
+    })?;
+    let listed = form.groups.clone();
+    let groups = listed.clone().unwrap_or_default();
+    let read =
+        |template, password| ParsedFile { template, password, groups, text: text.to_owned() };
+    match convert::template(form) {
+        Ok((template, password)) => {
+            let mut read = read(template, password);
+            read.check(validity::violations(&read.template))?;
+            let exported = write(&read.template, listed).unwrap_or_default();
+            read.template.comments = comments::extract(text, &exported);
+            Ok(read)
+        }
+        Err(convert::InvalidValue(field, why)) => {
+            let read = read(Template::default(), None);
+            read.check(vec![Violation { field, message: why }]).map(|()| read)
+        }
+    }
+}
+
+impl ParsedFile {
+    /// Returns an error for the violation that comes first in the file, if there are any.
+    ///
+    /// # Errors
+    /// That violation, with its location.
+    pub(crate) fn check(&self, violations: Vec<Violation>) -> Result<(), Problem> {
+        if violations.is_empty() {
+            return Ok(());
+        }
+        let options = serde_saphyr::options! { with_snippet: false };
+        let nodes: Option<Node> = serde_saphyr::from_str_with_options(&self.text, options).ok();
+        let location = |violation: &Violation| {
+            nodes.as_ref().and_then(|nodes| nodes.location(&violation.field))
+        };
+        let order = |violation: &Violation| {
+            location(violation).map(|location| (location.line(), location.column()))
+        };
+        let Some(first) = violations.iter().min_by_key(|violation| order(violation)) else {
+            return Ok(());
+        };
+        Err(problem(&self.text, location(first), &first.message))
+    }
+}
+
+/// Returns a template as a file; applying the file produces the same template. `groups` are the names
+/// of the groups that may use it; `None` if all users may.
+///
+/// # Errors
+/// YAML cannot represent the template. This does not happen for valid documents.
+pub(crate) fn write(
+    template: &Template,
+    groups: Option<Vec<String>>,
+) -> Result<String, serde_saphyr::ser::Error> {
+    let text = serde_saphyr::to_string(&convert::form(template, groups))?;
+    Ok(if template.comments.is_empty() {
+        text
+    } else {
+        comments::insert(&text, &template.comments)
+    })
+}
+
+/// Returns a template in the structure of its file, as JSON.
+pub(crate) fn json(template: &Template, groups: Option<Vec<String>>) -> serde_json::Value {
+    serde_json::to_value(convert::form(template, groups)).unwrap_or_default()
+}
+
+/// Parses a size in bytes as template files write it, such as `512m`.
+pub(crate) fn parse_size(text: &str) -> Result<u64, value::Error> {
+    Bytes::deserialize(text.into_deserializer()).map(|Bytes(size)| size)
+}
+
+/// Parses a number of CPUs as template files write it, such as `0.5`, into thousandths.
+pub(crate) fn parse_cpus(text: &str) -> Result<u64, value::Error> {
+    Cpus::deserialize(text.into_deserializer()).map(|Cpus(thousandths)| thousandths)
+}
+
+/// Converts thousandths of a CPU to CPUs.
+#[expect(clippy::cast_precision_loss, reason = "the number of CPUs is small")]
+pub(crate) fn cpus(thousandths: u64) -> f64 {
+    thousandths as f64 / 1_000.0
+}
+
+/// Returns the problem for an error at a location in the file.
+fn problem(text: &str, location: Option<Location>, why: &str) -> Problem {
+    let Some(location) = location.filter(|location| location.line() > 0) else {
+        return Problem::new(Code::InvalidTemplate, why);
+    };
+    let (line, column) = (location.line(), location.column());
+    match syntax::continuation(text, (line, column)) {
+        Some(position) => {
+            let why = format!("this indented line continues the value in line {line}: {why}");
+            problem_at(text, position, &why)
+        }
+        None => problem_at(text, (line, column), why),
+    }
+}
+
+fn problem_at(text: &str, (line, column): syntax::Position, why: &str) -> Problem {
+    let field = field_at(text, line);
+    let within = field.as_ref().map(|field| format!(", in `{field}`")).unwrap_or_default();
+    let detail = format!("line {line}, column {column}{within}: {why}");
+    let location = Some(SourceLocation { line, column, field });
+    Problem { location, ..Problem::new(Code::InvalidTemplate, detail) }
+}
+
+/// Rewrites a message of the YAML parser for users, and removes the location, which is reported
+/// separately.
+fn plain(message: &str) -> String {
+    let message = message.rsplit_once(" at line ").map_or(message, |(message, _)| message);
+    match message {
+        "expected mapping start" => "expected lines of `name: value`".to_owned(),
+        "expected string scalar" => "expected a string or a number".to_owned(),
+        "null is not allowed here" => "missing value: write \"\" for an empty one".to_owned(),
+        other => other.to_owned(),
+    }
+}
+
+/// Returns the top-level field that a line belongs to.
+fn field_at(text: &str, line: u64) -> Option<String> {
+    let lines = usize::try_from(line).ok()?;
+    text.lines()
+        .take(lines)
+        .filter(|line| line.starts_with(|first: char| first.is_ascii_alphabetic()))
+        .filter_map(|line| line.split_once(':'))
+        .map(|(key, _)| key.trim().to_owned())
+        .last()
+}
+
+#[cfg(test)]
+mod tests;

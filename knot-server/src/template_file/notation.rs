@@ -1,0 +1,126 @@
+//! Single keys and values of a document in the notation of template files: `cpus` and `0.5` instead
+//! of `millicpus` and `500`. An empty string stands for no value.
+
+use std::fmt::Display;
+
+use knot_core::{
+    model::{ParameterKind, Port, PullPolicy, TimeRange},
+    schema::{FieldValue, Scalar},
+};
+use serde::{
+    Deserialize as _,
+    de::value::{Error, StrDeserializer},
+};
+
+use super::{
+    convert::{EXPECTED_PULL_POLICY, MAX_README_LEN},
+    cpus,
+    fields::Duration,
+    locations::steps,
+    parse_cpus, parse_size, size,
+};
+use crate::display::{SEALED, is_sealed};
+
+/// How the values of a key are written.
+enum Notation {
+    Size,
+    Cpus,
+    Duration,
+    Words,
+    Port,
+    Hours,
+    ParameterKind,
+    PullPolicy,
+    Plain,
+}
+
+impl Notation {
+    fn of(key: &str) -> Self {
+        match key.split_once('/').unwrap_or((key, "")) {
+            ("memory" | "shm_size" | "volume_sizes", _) => Self::Size,
+            ("millicpus", _) => Self::Cpus,
+            ("health_interval" | "health_timeout" | "backup_interval", _)
+            | ("idle_timeout" | "max_uptime" | "startup_timeout", _) => Self::Duration,
+            ("command", _) => Self::Words,
+            ("parameters", part) if part.ends_with("/choices") => Self::Words,
+            ("parameters", part) if part.ends_with("/type") => Self::ParameterKind,
+            ("pull", _) => Self::PullPolicy,
+            ("ports", _) => Self::Port,
+            ("schedule", _) => Self::Hours,
+            _ => Self::Plain,
+        }
+    }
+}
+
+/// Returns the name of a key for users.
+pub(crate) fn label(key: &str) -> String {
+    match key.split_once('/') {
+        Some(("comments", place)) => format!("comment {}", place.replacen('/', " ", 1)),
+        Some(("volume_sizes", name)) => format!("volumes/{name}/size"),
+        Some(("volume_kinds", name)) => format!("volumes/{name}/kind"),
+        Some(("volume_keeps", name)) => format!("volumes/{name}/keep"),
+        // The file has the opposite value.
+        Some(("disabled_features", _)) => key.to_owned(),
+        // A file expresses this by leaving out `groups`.
+        None if key == "everybody" => "for all users".to_owned(),
+        _ => steps(key).join("/"),
+    }
+}
+
+/// Returns a value of a key for users. A secret is only called sealed.
+pub(crate) fn text(key: &str, value: &Scalar) -> String {
+    match (value, Notation::of(key)) {
+        (Scalar::Null, _) => String::new(),
+        (Scalar::Bool(value), _) => value.to_string(),
+        (Scalar::Int(bytes), Notation::Size) => size(bytes.unsigned_abs()),
+        (Scalar::Int(thousandths), Notation::Cpus) => cpus(thousandths.unsigned_abs()).to_string(),
+        (Scalar::Int(seconds), Notation::Duration) => Duration(seconds.unsigned_abs()).to_string(),
+        (Scalar::Int(number), _) => number.to_string(),
+        (Scalar::Text(text), _) if is_sealed(text) => SEALED.to_owned(),
+        (Scalar::Text(text), Notation::Words) => Vec::<String>::from_scalar(value)
+            .and_then(|words| shlex::try_join(words.iter().map(String::as_str)).ok())
+            .unwrap_or_else(|| text.clone()),
+        (Scalar::Text(text), _) => text.clone(),
+    }
+}
+
+/// Parses the output of [`text`]. `like` is another value of the key, and has the expected type.
+///
+/// # Errors
+/// A message for the user who typed the text.
+pub(crate) fn parse(key: &str, text: &str, like: &Scalar) -> Result<Scalar, String> {
+    fn stored(parsed: Result<impl FieldValue, impl Display>) -> Result<Scalar, String> {
+        parsed.map(|value| value.to_scalar()).map_err(|error| error.to_string())
+    }
+    let word = text.trim();
+    let parsed = match (Notation::of(key), like) {
+        _ if word.is_empty() => Ok(Scalar::Null),
+        _ if text.len() > MAX_README_LEN => Err(format!("expected at most {MAX_README_LEN} bytes")),
+        (Notation::Size, _) => stored(parse_size(word)),
+        (Notation::Cpus, _) => stored(parse_cpus(word)),
+        (Notation::Duration, _) => {
+            stored(Duration::deserialize(StrDeserializer::<Error>::new(word)).map(|time| time.0))
+        }
+        (Notation::Words, _) => {
+            stored(knot_spaces::render::split_command(word).ok_or("missing closing quote"))
+        }
+        (Notation::Port, _) => stored(word.parse::<Port>()),
+        (Notation::Hours, _) => stored(word.parse::<TimeRange>()),
+        (Notation::ParameterKind, _) => {
+            let kind = ParameterKind::from_name(word).map(|kind| kind.to_string());
+            stored(kind.ok_or("expected text, number, bool, choice or secret"))
+        }
+        (Notation::PullPolicy, _) => {
+            stored(PullPolicy::from_name(word).ok_or(EXPECTED_PULL_POLICY))
+        }
+        // Sets store no `false`, and other fields read null as false.
+        (Notation::Plain, Scalar::Bool(_)) => stored(
+            word.parse().map(|on: bool| on.then_some(true)).or(Err("expected true or false")),
+        ),
+        (Notation::Plain, Scalar::Int(_)) => {
+            stored(word.parse::<u64>().or(Err("expected a number")))
+        }
+        (Notation::Plain, _) => Ok(Scalar::Text(text.to_owned())),
+    };
+    parsed.map_err(|why| format!("in `{}`: {why}", label(key)))
+}
