@@ -131,6 +131,11 @@ impl Caller {
         self.permissions.contains(permission)
     }
 
+    /// Returns whether the request comes from a browser, with a session cookie.
+    pub(crate) fn is_browser(&self) -> bool {
+        matches!(self.credential, Credential::Session { .. })
+    }
+
     /// Returns the author that the history shows for changes made by this request.
     pub(crate) fn author(&self) -> Author {
         Author::User(self.user.uuid())

@@ -16,12 +16,12 @@ use knot_core::{
     secrets::SecretLocation,
 };
 
+use super::users;
 use crate::{
-    accounts,
     activity::notes,
     app::App,
     auth::openid::{Identity, Registration},
-    names::{self, users},
+    names,
     problem::{Code, Problem},
 };
 
@@ -103,7 +103,7 @@ pub(crate) fn new_id<E: Provided>(replica: &Replica, provider: Id<Provider>, key
 ///
 /// # Errors
 /// The user has no account, or may not use it.
-pub(crate) async fn sign_in(
+pub(super) async fn sign_in(
     app: &App,
     provider: &Doc<Provider>,
     identity: Identity,
@@ -111,10 +111,8 @@ pub(crate) async fn sign_in(
     app.restored.check(None)?;
     let key = &identity.external_id;
     let id = match find::<User>(&app.replica, provider.id(), key) {
-        Some(user) if !user.disabled.is_empty() => {
-            return Err(forbidden("your account is disabled: ask an admin"));
-        }
         Some(user) => {
+            users::check_enabled(&user)?;
             update(app, provider, &user, &identity).await?;
             user.id()
         }
@@ -303,7 +301,7 @@ pub(crate) fn secret_location(provider: Id<Provider>) -> SecretLocation<'static>
 /// address. Hold the lock on names.
 pub(crate) fn free_name(replica: &Replica, wanted: &str) -> String {
     let name = user_name(wanted);
-    let names = users::names(replica);
+    let names = names::users::names(replica);
     free(&name, |name| names.find(&(), name, Purpose::Reading).is_err())
 }
 
@@ -365,7 +363,7 @@ mod tests {
                 (user_name(wanted), group_name(wanted)),
                 (user.to_owned(), group.to_owned())
             );
-            accounts::users::check_name(&user_name(wanted)).unwrap();
+            users::check_name(&user_name(wanted)).unwrap();
             names::check(&group_name(wanted)).unwrap();
         }
     }

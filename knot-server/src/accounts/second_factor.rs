@@ -15,6 +15,7 @@ use knot_core::{
     secrets::{OpenError, SecretLocation},
 };
 
+use super::attempts::{self, ClientInfo};
 use crate::{
     access::Caller,
     app::App,
@@ -100,11 +101,24 @@ pub(crate) fn secret_location(user: Id<User>) -> SecretLocation<'static> {
     SecretLocation { doc: user.into(), field: "totp" }
 }
 
+/// Accepts a code like [`accept`], within the limit on attempts. `wrong` is the code of the problem for
+/// a wrong or used code.
+pub(super) async fn check_code(
+    app: &App,
+    client: &ClientInfo,
+    user: &Doc<User>,
+    code: &str,
+    wrong: Code,
+) -> Result<Accepted, Problem> {
+    let check = async { accept(app, user, code).await.map_err(|error| error.into_problem(wrong)) };
+    attempts::limit(app, client.attempt_of(app, user), wrong, check).await
+}
+
 /// Accepts a code of a user's authenticator app, or one of the user's recovery codes.
 ///
 /// # Errors
 /// The code is wrong or was used, or this server cannot tell.
-pub(crate) async fn accept(app: &App, user: &Doc<User>, code: &str) -> Result<Accepted, CodeError> {
+pub(super) async fn accept(app: &App, user: &Doc<User>, code: &str) -> Result<Accepted, CodeError> {
     let hash = recovery_code_hash(code);
     if user.valid_recovery_codes().any(|valid| *valid == hash) {
         return use_recovery_code(app, user.id(), hash).await.map(|()| Accepted::RecoveryCode);
@@ -120,7 +134,7 @@ pub(crate) async fn accept(app: &App, user: &Doc<User>, code: &str) -> Result<Ac
 ///
 /// # Errors
 /// The code is wrong or was used, or its use could not be recorded.
-pub(crate) async fn accept_from(
+pub(super) async fn accept_from(
     app: &App,
     user: Id<User>,
     authenticator: &Authenticator,
@@ -138,7 +152,7 @@ pub(crate) async fn accept_from(
 ///
 /// # Errors
 /// A server has accepted the value before, or its use could not be recorded.
-pub(crate) async fn use_once(app: &App, user: Id<User>, value: String) -> Result<(), CodeError> {
+pub(super) async fn use_once(app: &App, user: Id<User>, value: String) -> Result<(), CodeError> {
     let now = Timestamp::now();
     let _guard = app.sign_ins.lock().await;
     let (me, mut own, mut others) = (app.replica.me(), SignIns::default(), Vec::new());

@@ -1,34 +1,65 @@
-//! Decides who may sign in, and limits failed attempts.
+//! Decides who may sign in: one function for each way to do so. The exception is the password link,
+//! which also sets a password: see [`passwords::accept_link`].
 
-use std::net::IpAddr;
+use std::time::Duration;
 
-use axum::http::{HeaderMap, header};
-use knot_core::{model, replica::Doc};
-use tokio::time::Instant;
+use knot_core::{
+    id::Id,
+    model::{Basis, ProviderTrust, User},
+    replica::Doc,
+};
+use serde::{Deserialize, Serialize};
+use serde_json::Value;
 
-use super::second_factor;
+use super::{
+    attempts::{self, ClientInfo},
+    passkeys::{self, SigningIn},
+    passwords, provider_accounts, providers,
+    sealed_cookie::SealedCookie,
+    second_factor,
+    sessions::Proven,
+    users,
+};
 use crate::{
     app::App,
-    auth::{
-        self, Attempt, Client, Factors, PasswordError,
-        cookies::{browser_cookie_name, cookie},
-    },
+    auth::{self, Factors, Rejection, openid::Begun},
     problem::{Code, Problem},
 };
 
-/// A user who may sign in.
-pub(crate) struct Proven {
-    pub(crate) user: Doc<model::User>,
-    /// How the user signs in, as records name it.
-    pub(crate) method: &'static str,
-    pub(crate) factors: Factors,
+/// The cookie with which a browser holds a [`Confirmed`].
+pub(crate) const CONFIRMED: SealedCookie<'_> =
+    SealedCookie { name: "confirmed", lifetime: Duration::from_secs(5 * 60) };
+
+/// Signs a user in with a name and a password, and a code if the user has a second factor.
+pub(crate) async fn with_password(
+    app: &App,
+    client: &ClientInfo,
+    name: &str,
+    password: &str,
+    code: Option<&str>,
+) -> Result<Proven, Problem> {
+    let holders = users::holders(&app.replica, name);
+    app.restored.check(holders.first().map(Doc::id))?;
+    let name = holders.first().map_or(name, |user| &user.name);
+    let attempt =
+        client.attempt(app, name, |user| holders.iter().any(|holder| holder.id() == user));
+    let address = client.address;
+    let check = async {
+        prove(app, &holders, password, code).await.inspect_err(|problem| {
+            // Not with the name: people often type their password there.
+            tracing::info!(?address, code = problem.code.as_str(), "sign-in failed");
+        })
+    };
+    let proven = attempts::limit(app, attempt, Code::InvalidCredentials, check).await?;
+    tracing::info!(user = %proven.user.id(), ?address, method = proven.method, "signed in");
+    Ok(proven)
 }
 
 /// Returns which of these users the password belongs to, after checking the code if the user has a
 /// second factor.
-pub(crate) async fn prove(
+async fn prove(
     app: &App,
-    holders: &[Doc<model::User>],
+    holders: &[Doc<User>],
     password: &str,
     code: Option<&str>,
 ) -> Result<Proven, Problem> {
@@ -36,9 +67,7 @@ pub(crate) async fn prove(
         let detail = "wrong name or password: try again, or ask an admin for a new password";
         return Err(Problem::new(Code::InvalidCredentials, detail));
     };
-    if !user.disabled.is_empty() {
-        return Err(Problem::new(Code::Forbidden, "your account is disabled: ask an admin"));
-    }
+    users::check_enabled(&user)?;
     if user.totp_secret().is_none() {
         return Ok(Proven { user, method: "password", factors: Factors::One });
     }
@@ -52,74 +81,113 @@ pub(crate) async fn prove(
     Ok(Proven { user, method: accepted.method(), factors: Factors::Two })
 }
 
-/// Returns the attempt of a signed-in user to prove who they are again.
-pub(crate) fn attempt<'a>(
-    app: &App,
-    user: &'a Doc<model::User>,
-    address: Option<IpAddr>,
-    headers: &'a HeaderMap,
-) -> Attempt<'a> {
-    let browser = cookie(headers, browser_cookie_name(app.https))
-        .filter(|mark| auth::marked_user(&app.keys, mark) == Some(user.id()));
-    Attempt { name: &user.name, address, browser }
-}
-
-/// Counts an attempt as a failure, unless there were too many; see [`auth::Limiter::admit`].
-pub(crate) fn admit(app: &App, attempt: &Attempt<'_>) -> Result<(), Problem> {
-    app.limiter.admit(attempt, Instant::now()).map_err(|wait| {
-        let seconds = wait.as_secs() + 1;
-        let detail = format!(
-            "too many failed sign-ins for this name or from this network: try again in {seconds} s, or \
-             in a browser in which you have signed in before"
-        );
-        Problem { retry_after: Some(seconds), ..Problem::new(Code::TooManyAttempts, detail) }
-    })
-}
-
 /// Returns which of these users has a password. Takes the same time if there are none.
 async fn find_by_password(
     app: &App,
-    users: &[Doc<model::User>],
+    users: &[Doc<User>],
     password: &str,
-) -> Result<Option<Doc<model::User>>, Problem> {
+) -> Result<Option<Doc<User>>, Problem> {
     if users.is_empty() {
-        verify(app, password, None).await?;
+        passwords::verify(app, password, None).await?;
     }
     for user in users {
-        if verify(app, password, user.password()).await? {
+        if passwords::verify(app, password, user.password()).await? {
             return Ok(Some(user.clone()));
         }
     }
     Ok(None)
 }
 
-/// Returns whether a password matches a hash.
-pub(crate) async fn verify(app: &App, password: &str, hash: Option<&str>) -> Result<bool, Problem> {
-    app.passwords.verify(password, hash).await.map_err(password_problem)
+/// Signs a user in with the answer of an authenticator to the challenge in `state`.
+pub(crate) async fn with_passkey(
+    app: &App,
+    client: &ClientInfo,
+    state: SigningIn,
+    answer: Value,
+) -> Result<Proven, Problem> {
+    let passkeys::Confirmed { user, factors, once } = passkeys::finish_sign_in(app, state, answer)?;
+    users::check_enabled(&user)?;
+    let used = second_factor::use_once(app, user.id(), once).await;
+    used.map_err(|error| error.into_problem(Code::InvalidCredentials))?;
+    tracing::info!(user = %user.id(), address = ?client.address, "signed in with a passkey");
+    Ok(Proven { user, method: "passkey", factors })
 }
 
-/// Returns the problem for a password that could not be hashed or verified.
-pub(crate) fn password_problem(error: PasswordError) -> Problem {
-    match error {
-        PasswordError::Busy => {
-            Problem { retry_after: Some(5), ..Problem::new(Code::Busy, error.to_string()) }
-        }
-        PasswordError::Length => {
-            Problem::new(Code::InvalidValue, error.to_string()).of_field("password")
-        }
-        error => {
-            tracing::error!(%error, "hashing a password failed");
-            Problem::internal()
-        }
-    }
+/// Signs a user in with the code of a sign-in link.
+pub(crate) fn with_link(app: &App, code: &str) -> Result<Proven, Rejection> {
+    let user = auth::read_link(&app.keys, &app.replica, code)?;
+    tracing::info!(user = %user.id(), "signed in with a link");
+    // Only the operator of a server can create such a link.
+    Ok(Proven { user, method: "link", factors: Factors::Two })
 }
 
-/// Returns what to record about the client of a sign-in.
-pub(crate) fn client(method: &'static str, address: Option<IpAddr>, headers: &HeaderMap) -> Client {
-    let browser = headers.get(header::USER_AGENT).and_then(|name| name.to_str().ok());
-    Client {
-        method,
-        address: address.map(|address| address.to_canonical().to_string()).unwrap_or_default(),
-        browser: browser.unwrap_or_default().to_owned(),
+/// How far a user has come after an identity provider has identified them.
+pub(crate) enum Identified {
+    /// The sign-in is complete.
+    Proven(Proven),
+    /// The user still has to enter a code; see [`with_code`].
+    NeedsCode(Confirmed),
+}
+
+/// A user whom a provider has identified, and who still has to enter a code.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(crate) struct Confirmed {
+    user: Id<User>,
+    basis: Basis,
+    /// The page to open afterwards.
+    pub(crate) next: String,
+}
+
+/// Signs in a user whom an identity provider has sent back with an authorization code. `next` is the
+/// page to open afterwards.
+pub(crate) async fn with_provider(
+    app: &App,
+    client: &ClientInfo,
+    begun: Begun,
+    authorization: String,
+    next: &str,
+) -> Result<Identified, Problem> {
+    let provider = app.replica.get(begun.provider);
+    let provider = provider.ok_or_else(|| Problem::not_found("identity provider", ""))?;
+    let registration = provider_accounts::registration(app, &provider)?;
+    // Each attempt costs a request to the provider, so failures are limited like wrong passwords.
+    let state = begun.state.clone();
+    let attempt = client.attempt(app, &state, |_| true);
+    let check = async {
+        app.openid.finish(&registration, begun, authorization).await.map_err(providers::problem)
+    };
+    let identity = attempts::limit(app, attempt, Code::InvalidCredentials, check).await?;
+    let user = provider_accounts::sign_in(app, &provider, identity).await?;
+    let factors = match provider.trusted_with.contains(&ProviderTrust::SecondFactor) {
+        true => Factors::Two,
+        false if user.totp_secret().is_some() => {
+            let (user, basis, next) = (user.id(), user.session_basis(), next.to_owned());
+            return Ok(Identified::NeedsCode(Confirmed { user, basis, next }));
+        }
+        false => Factors::One,
+    };
+    tracing::info!(user = %user.id(), provider = %provider.id(), address = ?client.address, "signed in");
+    Ok(Identified::Proven(Proven { user, method: "openid", factors }))
+}
+
+/// Completes a sign-in at an identity provider with the user's second factor. `confirmed` is what the
+/// browser holds.
+pub(crate) async fn with_code(
+    app: &App,
+    client: &ClientInfo,
+    confirmed: Option<Confirmed>,
+    code: &str,
+) -> Result<Proven, Problem> {
+    let expired = || {
+        let detail = "this sign-in took too long, or did not begin in this browser: sign in again";
+        Problem::new(Code::InvalidLink, detail)
+    };
+    let confirmed = confirmed.ok_or_else(expired)?;
+    let user = app.replica.get(confirmed.user).ok_or_else(expired)?;
+    if user.session_basis() != confirmed.basis || users::check_enabled(&user).is_err() {
+        return Err(expired());
     }
+    second_factor::check_code(app, client, &user, code, Code::InvalidCredentials).await?;
+    tracing::info!(user = %user.id(), address = ?client.address, "signed in with a provider and a code");
+    Ok(Proven { user, method: "openid", factors: Factors::Two })
 }

@@ -1,15 +1,35 @@
-//! The rules for new API tokens.
+//! API tokens: creates, lists and deletes them.
 
+use std::{cmp::Reverse, collections::BTreeSet, time::Duration};
+
+use knot_api::CreateToken;
+use knot_core::{
+    clock::Timestamp,
+    id::{Author, Id},
+    model::{Token, User},
+    replica::{Committed, Doc},
+};
+
+use super::{
+    restriction::{check_scopes, expiry},
+    sessions::Proven,
+};
 use crate::{
-    auth,
+    access::{Caller, lookup::own_account},
+    app::App,
+    auth::{self, Factors, NewToken},
     problem::{Code, Problem},
 };
 
 /// Maximum length of a token's name, in characters.
 const MAX_TOKEN_NAME_LEN: usize = 100;
+/// Maximum number of valid API tokens per user.
+const MAX_TOKENS: usize = 100;
+/// How long the API token of a sign-in is valid.
+const SIGN_IN_TOKEN_LIFETIME: Duration = Duration::from_secs(90 * 24 * 60 * 60);
 
 /// Returns an error if the name of an API token is invalid.
-pub(crate) fn check_token_name(name: &str) -> Result<(), Problem> {
+pub(crate) fn check_name(name: &str) -> Result<(), Problem> {
     let count = name.chars().count();
     if (1..=MAX_TOKEN_NAME_LEN).contains(&count) && !name.chars().any(char::is_control) {
         return Ok(());
@@ -21,9 +41,75 @@ pub(crate) fn check_token_name(name: &str) -> Result<(), Problem> {
 }
 
 /// Returns the problem for an API token that could not be created.
-pub(crate) fn token_problem(error: auth::TokenError) -> Problem {
+fn problem(error: auth::TokenError) -> Problem {
     match error {
         auth::TokenError::NoKey(error) => error.into(),
         auth::TokenError::Edit(error) => error.into(),
     }
+}
+
+/// Creates an API token of the caller, and returns its secret.
+pub(crate) async fn create(
+    app: &App,
+    caller: &Caller,
+    CreateToken { name, scopes, days }: CreateToken,
+) -> Result<(String, Committed<Token>), Problem> {
+    let user = own_account(app, caller)?;
+    check_name(&name).map_err(|problem| problem.of_field("name"))?;
+    let scopes: BTreeSet<_> = scopes.into_iter().collect();
+    check_scopes(app, caller, &user, &scopes, "create a token with these scopes")?;
+    let inherited = caller.credential.inherited_expiry(&app.replica, &user);
+    let expires = days.map(expiry).transpose()?.into_iter().chain(inherited).min();
+    let _guard = app.names.lock().await;
+    if valid(app, &user).len() >= MAX_TOKENS {
+        let detail =
+            format!("you have reached the limit of {MAX_TOKENS} API tokens: delete one first");
+        return Err(Problem::new(Code::InvalidValue, detail));
+    }
+    let second_factor = caller.credential.has_second_factor(&user);
+    let new = NewToken { name, scopes, expires, second_factor };
+    let created = auth::create_token(&app.keys, &app.replica, &user, new, caller.author()).await;
+    let (secret, committed) = created.map_err(problem)?;
+    tracing::info!(token = %committed.id, user = %caller.user, "API token created");
+    Ok((secret, committed))
+}
+
+/// Creates the API token with which a program signs in, and returns its secret.
+pub(crate) async fn for_sign_in(
+    app: &App,
+    proven: &Proven,
+    name: String,
+) -> Result<(String, Committed<Token>), Problem> {
+    let expires = Some(Timestamp::now().plus(SIGN_IN_TOKEN_LIFETIME));
+    let second_factor = proven.factors == Factors::Two;
+    let new = NewToken { name, scopes: ["all".to_owned()].into(), expires, second_factor };
+    let author = Author::User(proven.user.id().uuid());
+    auth::create_token(&app.keys, &app.replica, &proven.user, new, author).await.map_err(problem)
+}
+
+/// Returns the valid API tokens of a user, newest first.
+pub(crate) fn valid(app: &App, user: &Doc<User>) -> Vec<Doc<Token>> {
+    let (now, basis) = (Timestamp::now(), user.basis());
+    let mut tokens = app.replica.list::<Token>();
+    tokens.retain(|token| {
+        let expired = token.expires.is_some_and(|at| at <= now);
+        token.user == user.id() && token.basis == basis && !expired
+    });
+    tokens.sort_by_key(|token| Reverse(token.created));
+    tokens
+}
+
+/// Deletes an API token of a user. Servers reject it as soon as they learn of it.
+pub(crate) async fn delete(
+    app: &App,
+    caller: &Caller,
+    user: &Doc<User>,
+    id: &str,
+) -> Result<Id<Token>, Problem> {
+    let token = id.parse::<Id<Token>>().ok().and_then(|id| app.replica.get(id));
+    let token = token.filter(|token| token.user == user.id());
+    let token = token.ok_or_else(|| Problem::not_found("API token", id))?.id();
+    app.replica.delete(token, caller.author()).await?;
+    tracing::info!(%token, user = %user.id(), by = %caller.user, "API token deleted");
+    Ok(token)
 }

@@ -3,11 +3,13 @@
 use std::collections::BTreeSet;
 
 use base64::{Engine as _, prelude::BASE64_URL_SAFE_NO_PAD};
+use knot_api::EditMe;
 use knot_core::{
     id::{Author, Id},
     model::{self, Basis, Passkey, User, UserKey},
     names::Purpose,
     replica::{Committed, Doc, EditError, Replica},
+    schema::Edit,
 };
 use sha2::{Digest as _, Sha256};
 
@@ -22,9 +24,8 @@ use crate::{
     auth::{PasswordError, Passwords, mark},
     names::users::{self, find},
     problem::{Code, Problem},
+    template_file::Password,
 };
-
-pub use crate::names::users::find;
 
 /// The role that may do everything.
 pub const ADMIN: &str = "admin";
@@ -193,6 +194,14 @@ pub async fn reset(
     edit.await
 }
 
+/// Returns an error if a user is disabled. Every way to sign in checks this.
+pub(super) fn check_enabled(user: &User) -> Result<(), Problem> {
+    match user.disabled.is_empty() {
+        true => Ok(()),
+        false => Err(Problem::new(Code::Forbidden, "your account is disabled: ask an admin")),
+    }
+}
+
 /// Returns an error if a user was reset after having this basis.
 ///
 /// # Errors
@@ -337,6 +346,25 @@ pub(crate) fn check_new_name(
     if found.is_ok_and(|found| Some(found) != except.map(Id::uuid)) {
         let detail = format!("another user has the name {name}: choose another one");
         return Err(Problem::new(Code::NameTaken, detail).of_field("name"));
+    }
+    Ok(())
+}
+
+/// Changes the settings of the caller's own account.
+pub(crate) async fn edit_own(app: &App, caller: &Caller, wanted: EditMe) -> Result<(), Problem> {
+    permissions::check(caller, Action::Account)?;
+    if let Some(zone) = wanted.time_zone {
+        if !zone.is_empty() && jiff::tz::TimeZone::get(&zone).is_err() {
+            return Err(Problem::new(
+                Code::InvalidValue,
+                format!("invalid time zone `{zone}`: expected a name such as Europe/Athens or UTC"),
+            ));
+        }
+        let edit = app.replica.edit(caller.user, caller.author(), move |edit| {
+            edit.set(User::time_zone, zone);
+            Ok(())
+        });
+        edit.await?;
     }
     Ok(())
 }

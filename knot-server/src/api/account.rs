@@ -7,8 +7,6 @@ pub(super) mod passkeys;
 pub(super) mod password;
 pub(super) mod second_factor;
 
-use std::collections::BTreeSet;
-
 use axum::{
     Json,
     extract::State,
@@ -20,19 +18,12 @@ use knot_api::{CreateToken, CreatedToken, Credentials};
 use super::users::credentials;
 use crate::{
     access::{Caller, lookup::own_account},
-    accounts::{
-        restriction::{check_scopes, expiry},
-        tokens::{check_token_name, token_problem},
-        users,
-    },
+    accounts::{tokens, users},
     app::App,
-    auth::{self, Credential, NewToken, cookies::session_cookie},
+    auth::cookies::session_cookie,
     http::{body::Body, causality::WithToken, extract::PathParam},
-    problem::{Code, Problem},
+    problem::Problem,
 };
-
-/// Maximum number of valid API tokens per user.
-const MAX_TOKENS: usize = 100;
 
 /// Returns everything with which the caller can sign in, except the password.
 #[utoipa::path(
@@ -73,7 +64,7 @@ pub(super) async fn sign_out_everywhere(
     tracing::info!(%user, "signed out everywhere");
     let answer = caller.answer(StatusCode::NO_CONTENT, &committed.token());
     let mut response = answer.into_response();
-    if is_browser(&caller)
+    if caller.is_browser()
         && let Some(cookie) = session_cookie(None, app.https)
     {
         response.headers_mut().append(header::SET_COOKIE, cookie);
@@ -92,25 +83,9 @@ pub(super) async fn sign_out_everywhere(
 pub(super) async fn create_token(
     State(app): State<App>,
     caller: Caller,
-    Body(CreateToken { name, scopes, days }): Body<CreateToken>,
+    Body(wanted): Body<CreateToken>,
 ) -> Result<WithToken<(StatusCode, Json<CreatedToken>)>, Problem> {
-    let user = own_account(&app, &caller)?;
-    check_token_name(&name).map_err(|problem| problem.of_field("name"))?;
-    let scopes: BTreeSet<_> = scopes.into_iter().collect();
-    check_scopes(&app, &caller, &user, &scopes, "create a token with these scopes")?;
-    let inherited = caller.credential.inherited_expiry(&app.replica, &user);
-    let expires = days.map(expiry).transpose()?.into_iter().chain(inherited).min();
-    let _guard = app.names.lock().await;
-    if credentials::tokens(&app, &user).len() >= MAX_TOKENS {
-        let detail =
-            format!("you have reached the limit of {MAX_TOKENS} API tokens: delete one first");
-        return Err(Problem::new(Code::InvalidValue, detail));
-    }
-    let second_factor = caller.credential.has_second_factor(&user);
-    let new = NewToken { name, scopes, expires, second_factor };
-    let created = auth::create_token(&app.keys, &app.replica, &user, new, caller.author()).await;
-    let (secret, committed) = created.map_err(token_problem)?;
-    tracing::info!(token = %committed.id, user = %caller.user, "API token created");
+    let (secret, committed) = tokens::create(&app, &caller, wanted).await?;
     let token = app.replica.get(committed.id).ok_or_else(Problem::internal)?;
     let body = CreatedToken { token: credentials::show_token(&token), secret };
     Ok(caller.answer((StatusCode::CREATED, Json(body)), &committed.token()))
@@ -128,9 +103,4 @@ pub(super) async fn delete_token(
 ) -> Result<WithToken<StatusCode>, Problem> {
     let user = own_account(&app, &caller)?;
     credentials::delete_token_of(&app, &caller, &user, &token).await
-}
-
-/// Returns whether a request comes from a browser, with a session cookie.
-fn is_browser(caller: &Caller) -> bool {
-    matches!(caller.credential, Credential::Session { .. })
 }

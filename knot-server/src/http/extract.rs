@@ -14,8 +14,13 @@ use serde::de::DeserializeOwned;
 use super::causality::{self, WithToken};
 use crate::{
     access::Caller,
+    accounts::attempts::ClientInfo,
     app::App,
-    auth::{Credential, client_address, roles::Permissions},
+    auth::{
+        Credential, Rejection, client_address,
+        cookies::{browser_cookie_name, cookie},
+        roles::Permissions,
+    },
     problem::{Code, Problem},
 };
 
@@ -27,8 +32,7 @@ impl Caller {
         let seen = causality::seen(&parts.headers, app.https)?;
         causality::catch_up(&app.replica, &seen).await?;
         let caller = Self::identify(app, &parts.headers).await?;
-        let browser = matches!(caller.credential, Credential::Session { .. });
-        if browser && !parts.method.is_safe() {
+        if caller.is_browser() && !parts.method.is_safe() {
             same_origin(&parts.headers, host(parts), app.https, OriginCheck::Proof)?;
         }
         Ok(Self { seen, ..caller })
@@ -36,7 +40,7 @@ impl Caller {
 
     /// Returns a response with the causality token of what it shows, `shown`.
     pub(crate) fn answer<T: IntoResponse>(&self, body: T, shown: &CausalityToken) -> WithToken<T> {
-        let browser = matches!(self.credential, Credential::Session { .. }).then_some(self.https);
+        let browser = self.is_browser().then_some(self.https);
         WithToken::new(body, &self.seen, shown, browser)
     }
 }
@@ -199,6 +203,20 @@ impl axum::extract::FromRequestParts<App> for FromOwnPages {
     async fn from_request_parts(parts: &mut Parts, app: &App) -> Result<Self, Problem> {
         same_origin(&parts.headers, host(parts), app.https, OriginCheck::NoContradiction)
             .map(|()| Self)
+    }
+}
+
+impl FromRequestParts<App> for ClientInfo {
+    type Rejection = std::convert::Infallible;
+
+    async fn from_request_parts(parts: &mut Parts, app: &App) -> Result<Self, Self::Rejection> {
+        let ClientAddress(address) = ClientAddress::from_request_parts(parts, app).await?;
+        let user_agent = parts.headers.get(header::USER_AGENT).and_then(|name| name.to_str().ok());
+        Ok(Self {
+            address,
+            user_agent: user_agent.unwrap_or_default().to_owned(),
+            mark: cookie(&parts.headers, browser_cookie_name(app.https)).map(str::to_owned),
+        })
     }
 }
 

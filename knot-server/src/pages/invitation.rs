@@ -6,15 +6,11 @@ use axum::{
     http::StatusCode,
     response::{IntoResponse as _, Response},
 };
-use knot_core::{model::User, replica::Doc};
 use serde::Deserialize;
 
 use super::{Chrome, ErrorPage, chrome::chrome};
 use crate::{
-    app::App,
-    auth::{self, Rejection},
-    html::html,
-    http::extract::QueryParams,
+    accounts::passwords, app::App, auth::Rejection, html::html, http::extract::QueryParams,
 };
 
 /// `/invitation`: a form for a new password. The page's script sends it to the API.
@@ -41,7 +37,7 @@ pub(super) async fn page(
     QueryParams(Link { code }): QueryParams<Link>,
 ) -> Response {
     let chrome = chrome(&app, None);
-    let user = match find_user(&app, &code) {
+    let user = match passwords::user_of_link(&app, &code) {
         Ok(user) => Some(user.name.clone()),
         // The form works as soon as this server has caught up.
         Err(Rejection::Behind | Rejection::UnknownKey) => None,
@@ -56,11 +52,4 @@ pub(super) async fn page(
         }
     };
     html(&InvitationPage { chrome, code, user })
-}
-
-/// Returns the user who can choose a password with a link.
-fn find_user(app: &App, code: &str) -> Result<Doc<User>, Rejection> {
-    let invitation = auth::read_invitation(&app.keys, code)?;
-    let user = auth::known(&app.replica, invitation.user)?;
-    auth::same_basis(invitation.basis, user.basis()).map(|()| user)
 }

@@ -5,7 +5,7 @@ pub(super) mod openid;
 use askama::Template;
 use axum::{
     extract::State,
-    http::{HeaderMap, HeaderValue, header, request::Parts},
+    http::{HeaderValue, header, request::Parts},
     response::{IntoResponse, Redirect, Response},
 };
 use serde::Deserialize;
@@ -13,15 +13,14 @@ use serde::Deserialize;
 use super::{Chrome, chrome::chrome, error};
 use crate::{
     access::Caller,
-    accounts::{passkeys, providers, sign_in::client},
-    api::sign_in::code,
-    app::App,
-    auth::{self, Factors},
-    html::{LocalPath, html},
-    http::{
-        extract::{ClientAddress, QueryParams},
-        session::with_session,
+    accounts::{
+        attempts::ClientInfo,
+        passkeys, providers,
+        sign_in::{self, CONFIRMED, Confirmed},
     },
+    app::App,
+    html::{LocalPath, html},
+    http::{extract::QueryParams, session::with_session},
 };
 
 /// `/sign-in`: a form for user name and password. The page's script sends it to the API.
@@ -79,7 +78,7 @@ pub(super) async fn sign_in(
 }
 
 pub(super) async fn sign_in_code(State(app): State<App>, parts: Parts) -> Response {
-    let confirmed = code::confirmed(&app, &parts.headers);
+    let confirmed: Option<Confirmed> = CONFIRMED.read(&app, &parts.headers);
     match confirmed.and_then(|confirmed| LocalPath::parse(&confirmed.next)) {
         Some(next) => html(&SignInCodePage { chrome: chrome(&app, None), next }),
         None => Redirect::to("/sign-in").into_response(),
@@ -95,24 +94,17 @@ pub(crate) struct LinkCode {
 /// `GET /sign-in/link`: signs a user in with the code of a link.
 pub(crate) async fn link(
     State(app): State<App>,
-    ClientAddress(address): ClientAddress,
-    headers: HeaderMap,
+    client: ClientInfo,
     QueryParams(link): QueryParams<LinkCode>,
 ) -> Response {
-    let user = match auth::read_link(&app.keys, &app.replica, &link.code) {
-        Ok(user) => user,
-        Err(_) => {
-            return error::bad_link(
-                &app,
-                "It has expired, or belongs to another cluster. To create a new one, run \
-                 `knot-server admin NAME` on a server.",
-            );
-        }
+    let Ok(proven) = sign_in::with_link(&app, &link.code) else {
+        return error::bad_link(
+            &app,
+            "It has expired, or belongs to another cluster. To create a new one, run \
+             `knot-server admin NAME` on a server.",
+        );
     };
-    tracing::info!(user = %user.id(), "signed in with a link");
-    let client = client("link", address, &headers);
-    // Only the operator of a server can create such a link.
-    let signed_in = with_session(&app, &user, Factors::Two, client, Redirect::to("/"));
+    let signed_in = with_session(&app, &proven, &client, Redirect::to("/"));
     let mut response = match signed_in.await {
         Ok(response) => response,
         Err(problem) => return problem.into_response(),

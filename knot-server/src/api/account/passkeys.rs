@@ -52,7 +52,7 @@ pub(in crate::api) async fn begin(
 
 fn check(app: &App, caller: &Caller) -> Result<Doc<User>, Problem> {
     let user = own_account(app, caller)?;
-    if !super::is_browser(caller) {
+    if !caller.is_browser() {
         let detail = "an API token cannot add a passkey: use the page Account";
         return Err(Problem::new(Code::Forbidden, detail));
     }

@@ -11,15 +11,14 @@ use axum::{
 };
 use knot_api::{PasskeyAnswer, PasskeyOptions, SignedIn};
 
+use super::signed_in;
 use crate::{
-    accounts::{passkeys, sealed_cookie::SealedCookie, second_factor, sign_in::client},
-    api::users::to_api,
+    accounts::{attempts::ClientInfo, passkeys, sealed_cookie::SealedCookie, sign_in},
     app::App,
     http::{
         body::{Body, MAX_ANONYMOUS_SIZE},
         causality,
-        extract::{ClientAddress, FromOwnPages},
-        session::with_session,
+        extract::FromOwnPages,
     },
     problem::{Code, Problem},
 };
@@ -47,7 +46,7 @@ pub(in crate::api) async fn begin(State(app): State<App>) -> Result<Response, Pr
 )]
 pub(in crate::api) async fn finish(
     State(app): State<App>,
-    ClientAddress(address): ClientAddress,
+    client: ClientInfo,
     headers: HeaderMap,
     _: FromOwnPages,
     Body(PasskeyAnswer { answer }): Body<PasskeyAnswer, MAX_ANONYMOUS_SIZE>,
@@ -58,17 +57,8 @@ pub(in crate::api) async fn finish(
         let detail = "this sign-in took too long, or did not begin in this browser: try again";
         Problem::new(Code::InvalidCredentials, detail)
     })?;
-    let passkeys::Confirmed { user, factors, once } =
-        passkeys::finish_sign_in(&app, state, answer)?;
-    if !user.disabled.is_empty() {
-        return Err(Problem::new(Code::Forbidden, "your account is disabled: ask an admin"));
-    }
-    let used = second_factor::use_once(&app, user.id(), once).await;
-    used.map_err(|error| error.into_problem(Code::InvalidCredentials))?;
-    tracing::info!(user = %user.id(), ?address, "signed in with a passkey");
-    let client = client("passkey", address, &headers);
-    let body = Json(SignedIn { user: to_api(&app, &user), token: None });
-    let mut response = with_session(&app, &user, factors, client, body).await?;
+    let proven = sign_in::with_passkey(&app, &client, state, answer).await?;
+    let mut response = signed_in(&app, &proven, &client).await?;
     if let Some(cookie) = COOKIE.clear(&app) {
         response.headers_mut().append(header::SET_COOKIE, cookie);
     }

@@ -1,15 +1,8 @@
 //! Everything with which a user can sign in: shows it in one place, and ends single parts of it.
 
-use std::cmp::Reverse;
-
 use axum::{Json, extract::State, http::StatusCode};
 use knot_api::{Credentials, SecondFactor, Session, Token};
-use knot_core::{
-    clock::Timestamp,
-    id::Id,
-    model::{self, SignIn, SignIns},
-    replica::Doc,
-};
+use knot_core::{model, replica::Doc};
 
 use crate::{
     access::{
@@ -17,9 +10,9 @@ use crate::{
         lookup::find_user,
         permissions::{self, Action},
     },
-    accounts::{second_factor::accepted_twice, users::find_to_change},
+    accounts::{second_factor::accepted_twice, sessions, tokens, users::find_to_change},
     api::{account::passkeys, keys},
-    app::{App, cluster::server_id},
+    app::App,
     auth::{self, Credential},
     http::{
         causality::{WithToken, document_token, recent, tombstone_token},
@@ -133,7 +126,7 @@ pub(crate) fn show(app: &App, caller: &Caller, user: &Doc<model::User>) -> Crede
         Credential::Session { id, .. } => Some(auth::session_id(id)),
         _ => None,
     };
-    let sessions = sessions(app, user).into_iter().map(|session| Session {
+    let sessions = sessions::valid(app, user).into_iter().map(|session| Session {
         current: current.as_ref() == Some(&session.id),
         id: session.id,
         method: session.method,
@@ -144,7 +137,7 @@ pub(crate) fn show(app: &App, caller: &Caller, user: &Doc<model::User>) -> Crede
     });
     Credentials {
         sessions: sessions.collect(),
-        tokens: tokens(app, user).iter().map(show_token).collect(),
+        tokens: tokens::valid(app, user).iter().map(show_token).collect(),
         keys: keys::of_user(user),
         passkeys: passkeys::of(user),
         second_factor: SecondFactor {
@@ -154,34 +147,6 @@ pub(crate) fn show(app: &App, caller: &Caller, user: &Doc<model::User>) -> Crede
             accepted_twice: accepted_twice(app, user.id()).map(|at| at.to_string()),
         },
     }
-}
-
-/// Returns the valid sessions of a user that members have recorded, newest first.
-fn sessions(app: &App, user: &Doc<model::User>) -> Vec<SignIn> {
-    let (now, basis) = (Timestamp::now(), user.session_basis());
-    // After the removal of a server, sessions that only it has recorded are no longer valid.
-    let is_member = |server| app.replica.get(server_id(server)).is_some_and(|it| !it.compromised);
-    let records = app.replica.all_records::<SignIns>(user.id()).into_iter();
-    let records = records.filter(|(server, _)| is_member(*server));
-    let mut sessions: Vec<_> = records.flat_map(|(_, record)| record.sessions).collect();
-    sessions.retain(|session| {
-        let ended = user.ended_sessions.contains_key(&session.id);
-        session.basis == basis && session.expires > now && !ended
-    });
-    sessions.sort_by_key(|session| Reverse(session.started));
-    sessions
-}
-
-/// Returns the valid API tokens of a user, newest first.
-pub(in crate::api) fn tokens(app: &App, user: &Doc<model::User>) -> Vec<Doc<model::Token>> {
-    let (now, basis) = (Timestamp::now(), user.basis());
-    let mut tokens = app.replica.list::<model::Token>();
-    tokens.retain(|token| {
-        let expired = token.expires.is_some_and(|at| at <= now);
-        token.user == user.id() && token.basis == basis && !expired
-    });
-    tokens.sort_by_key(|token| Reverse(token.created));
-    tokens
 }
 
 /// Returns an API token in the API's form.
@@ -202,13 +167,7 @@ pub(in crate::api) async fn end_session_of(
     user: &Doc<model::User>,
     id: &str,
 ) -> Result<WithToken<StatusCode>, Problem> {
-    let mut sessions = sessions(app, user).into_iter();
-    let session = sessions.find(|session| session.id == id);
-    let SignIn { id, expires, .. } = session.ok_or_else(|| Problem::not_found("session", id))?;
-    let (now, author) = (Timestamp::now(), caller.author());
-    auth::end_session_as(author, &app.replica, user.id(), id, expires, now).await?;
-    tracing::info!(user = %user.id(), by = %caller.user, "session ended");
-    let user = app.replica.get(user.id()).ok_or_else(Problem::internal)?;
+    let user = sessions::end(app, caller, user, id).await?;
     Ok(caller.answer(StatusCode::NO_CONTENT, &document_token(&user)))
 }
 
@@ -219,10 +178,6 @@ pub(in crate::api) async fn delete_token_of(
     user: &Doc<model::User>,
     id: &str,
 ) -> Result<WithToken<StatusCode>, Problem> {
-    let token = id.parse::<Id<model::Token>>().ok().and_then(|id| app.replica.get(id));
-    let token = token.filter(|token| token.user == user.id());
-    let token = token.ok_or_else(|| Problem::not_found("API token", id))?.id();
-    app.replica.delete(token, caller.author()).await?;
-    tracing::info!(%token, user = %user.id(), by = %caller.user, "API token deleted");
+    let token = tokens::delete(app, caller, user, id).await?;
     Ok(caller.answer(StatusCode::NO_CONTENT, &tombstone_token(token.into())))
 }

@@ -7,26 +7,21 @@ use axum::{
     http::{HeaderMap, HeaderValue, header},
     response::{IntoResponse as _, Redirect, Response},
 };
-use knot_core::model::ProviderTrust;
 use serde::{Deserialize, Serialize};
 
 use super::Next;
 use crate::{
     accounts::{
-        provider_accounts::{self, registration},
+        attempts::ClientInfo,
+        provider_accounts::registration,
         providers::{self, CALLBACK, problem},
         sealed_cookie::SealedCookie,
-        sign_in::{admit, client},
+        sign_in::{self, CONFIRMED, Confirmed, Identified},
     },
-    api::sign_in::code,
     app::App,
-    auth::{
-        self, Attempt, Factors,
-        cookies::{self, browser_cookie_name},
-        openid::{Begun, OpenIdError},
-    },
+    auth::openid::{Begun, OpenIdError},
     http::{
-        extract::{ClientAddress, PathParam, QueryParams},
+        extract::{PathParam, QueryParams},
         session::with_session,
     },
     pages::error,
@@ -93,7 +88,7 @@ pub(crate) struct Answer {
 /// do this, not only the one at which the sign-in began.
 pub(crate) async fn callback(
     State(app): State<App>,
-    ClientAddress(address): ClientAddress,
+    client: ClientInfo,
     headers: HeaderMap,
     QueryParams(answer): QueryParams<Answer>,
 ) -> Response {
@@ -113,39 +108,21 @@ pub(crate) async fn callback(
             let why = why.chars().filter(|c| !c.is_control()).take(200).collect();
             return Err(problem(OpenIdError::NotConfirmed(why)));
         };
-        let provider = app.replica.get(away.begun.provider);
-        let provider = provider.ok_or_else(|| Problem::not_found("identity provider", ""))?;
-        let registration = registration(&app, &provider)?;
-        // Each attempt costs a request to the provider, so failures are limited like wrong passwords.
-        let browser = cookies::cookie(&headers, browser_cookie_name(app.https))
-            .filter(|mark| auth::marked_user(&app.keys, mark).is_some());
-        let attempt = Attempt { name: &answer.state, address, browser };
-        admit(&app, &attempt)?;
-        let identity = app.openid.finish(&registration, away.begun, authorization).await;
-        if !matches!(identity, Err(OpenIdError::NotConfirmed(_))) {
-            app.limiter.forgive(&attempt);
-        }
-        let identity = identity.map_err(problem)?;
-        let user = provider_accounts::sign_in(&app, &provider, identity).await?;
-        let factors = match provider.trusted_with.contains(&ProviderTrust::SecondFactor) {
-            true => Factors::Two,
-            false if user.totp_secret().is_some() => {
-                return code::ask(&app, &user, away.next);
+        match sign_in::with_provider(&app, &client, away.begun, authorization, &away.next).await? {
+            Identified::Proven(proven) => {
+                with_session(&app, &proven, &client, Redirect::to(&away.next)).await
             }
-            false => Factors::One,
-        };
-        tracing::info!(user = %user.id(), provider = %provider.id(), ?address, "signed in");
-        let client = client("openid", address, &headers);
-        with_session(&app, &user, factors, client, Redirect::to(&away.next)).await
+            Identified::NeedsCode(confirmed) => ask_for_code(&app, &confirmed),
+        }
     };
     let mut response = match finished.await {
         Ok(response) => response,
         Err(problem) => {
             tracing::info!(
-                ?address,
-                code = problem.code.as_str(),
-                "sign-in with a provider failed"
-            );
+            address = ?client.address,
+                            code = problem.code.as_str(),
+                            "sign-in with a provider failed"
+                        );
             error::not_signed_in(&app, problem)
         }
     };
@@ -156,4 +133,14 @@ pub(crate) async fn callback(
         headers.append(header::SET_COOKIE, cookie);
     }
     response
+}
+
+/// Sends the browser to the page that asks for the code.
+fn ask_for_code(app: &App, confirmed: &Confirmed) -> Result<Response, Problem> {
+    let cookie = CONFIRMED.store(app, confirmed)?;
+    let mut response = Redirect::to("/sign-in/code").into_response();
+    response.headers_mut().append(header::SET_COOKIE, cookie);
+    // The sign-in is not complete, so the activity log leaves it out.
+    response.extensions_mut().insert(Code::SecondFactorRequired);
+    Ok(response)
 }
