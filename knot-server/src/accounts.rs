@@ -4,6 +4,8 @@
 pub(crate) mod attempts;
 pub(crate) mod authenticator;
 pub(crate) mod groups;
+pub(crate) mod keys;
+pub(crate) mod manage_users;
 pub(crate) mod passkeys;
 pub(crate) mod passwords;
 pub(crate) mod provider_accounts;

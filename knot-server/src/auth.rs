@@ -47,8 +47,8 @@ pub(crate) use link::{invitation, read_invitation, read_link};
 pub use password::{PasswordError, Passwords};
 pub(crate) use session::{Client, end_session_as, mark, record_session, session_id};
 pub use session::{SESSION_LIFETIME, end_session, read_session, start_session};
-pub(crate) use token::TOKEN_PREFIX;
 pub use token::{NewToken, TokenError, create_token, read_token};
+pub(crate) use token::{TOKEN_PREFIX, bearer};
 pub(crate) use totp::{Authenticator, recovery_code_hash, recovery_codes};
 
 /// How far the clocks of two servers may differ before one rejects the other's credentials as

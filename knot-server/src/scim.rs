@@ -20,7 +20,6 @@ use axum::{
     response::{IntoResponse, Response},
     routing::{any, get, post},
 };
-use base64::{Engine as _, prelude::BASE64_URL_SAFE_NO_PAD};
 use knot_core::{
     id::{Author, Id},
     model::{Group, Provider, User},
@@ -28,21 +27,22 @@ use knot_core::{
 };
 use serde::de::DeserializeOwned;
 use serde_json::{Map, Value, json};
-use sha2::{Digest as _, Sha256};
 
 use self::{filter::get as attribute, patch::PatchError, query::Query};
 use crate::{
-    accounts::provider_accounts::{self, MAX_TEXT_LEN, Provided},
+    accounts::{
+        provider_accounts::{self, MAX_TEXT_LEN, Provided},
+        providers,
+    },
     activity::notes::{self, note},
     app::App,
+    auth::{self},
     http::body::Body,
     problem::{Code, Problem},
 };
 
 /// The path below which SCIM is served.
 pub(crate) const PATH: &str = "/scim/v2";
-/// The beginning of each token, so that tools that search for leaked secrets recognise them.
-pub(crate) const TOKEN_PREFIX: &str = "knot_scim_";
 
 /// The attributes of a resource, or of a part of it.
 type Attributes = Map<String, Value>;
@@ -67,11 +67,6 @@ async fn search(directory: Directory, Input(query): Input<Query>) -> ScimResult 
     query.answer(all.concat(), &["id", "externalId", "userName", "displayName"])
 }
 
-/// Returns the form in which a provider's document stores a token.
-pub(crate) fn token_hash(token: &str) -> String {
-    BASE64_URL_SAFE_NO_PAD.encode(Sha256::digest(token))
-}
-
 /// The accounts and groups of the provider that sent a request.
 #[derive(Clone)]
 struct Directory {
@@ -85,13 +80,8 @@ impl FromRequestParts<App> for Directory {
     async fn from_request_parts(parts: &mut Parts, app: &App) -> Result<Self, ScimError> {
         app.restored.check(None)?;
         let value = parts.headers.get(header::AUTHORIZATION).and_then(|value| value.to_str().ok());
-        let token = value.and_then(|value| {
-            let (scheme, token) = value.split_once(' ')?;
-            scheme.eq_ignore_ascii_case("bearer").then(|| token_hash(token.trim()))
-        });
-        let mut providers = app.replica.list::<Provider>().into_iter();
-        let provider = token
-            .and_then(|token| providers.find(|provider| provider.scim_tokens.contains_key(&token)));
+        let provider =
+            value.and_then(auth::bearer).and_then(|token| providers::by_token(app, token));
         let provider = provider.ok_or_else(|| {
             let detail = "invalid token: create one with `knot provider add-token`";
             ScimError { status: StatusCode::UNAUTHORIZED, kind: None, detail: detail.to_owned() }

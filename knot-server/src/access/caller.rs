@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
-use axum::http::{HeaderMap, HeaderValue, header};
+use axum::http::{HeaderMap, header};
 use knot_core::{
     clock::Timestamp,
     id::{Author, Id},
@@ -64,7 +64,8 @@ impl Caller {
         let attempt = || {
             let credential = match (authorization, cookie) {
                 (Some(value), _) => {
-                    let token = bearer(value).ok_or(Rejection::Invalid)?;
+                    let token =
+                        value.to_str().ok().and_then(auth::bearer).ok_or(Rejection::Invalid)?;
                     auth::read_token(&app.keys, &app.replica, token)?
                 }
                 (None, cookie) => auth::read_session(&app.keys, cookie.unwrap_or_default())?,
@@ -167,11 +168,6 @@ async fn settled<T>(app: &App, attempt: impl Fn() -> Result<T, Rejection>) -> Re
         }
     };
     timeout(CATCH_UP_TIMEOUT, known).await.unwrap_or(first)
-}
-
-fn bearer(value: &HeaderValue) -> Option<&str> {
-    let (scheme, token) = value.to_str().ok()?.split_once(' ')?;
-    scheme.eq_ignore_ascii_case("bearer").then_some(token.trim())
 }
 
 /// Returns what a user may do according to the roles of the user and of the user's groups, and

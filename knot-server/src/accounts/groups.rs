@@ -1,18 +1,22 @@
-//! Finds groups, and decides who may change them.
+//! The rules for groups: who may create, change and delete them.
 
+use knot_api::{CreateGroup, GroupSource};
 use knot_core::{
     id::Id,
-    model::{self, Provider},
-    replica::Doc,
+    model::{Group, Provider, Template},
+    replica::{Committed, Doc},
+    schema::Edit,
 };
 
-use super::roles;
+use super::{provider_accounts, providers, roles};
 use crate::{
     access::{
         Caller,
+        lookup::find_user,
         permissions::{self, Action},
     },
     app::App,
+    names,
     problem::{Code, Problem},
 };
 
@@ -22,7 +26,7 @@ pub(crate) fn find_to_change(
     app: &App,
     caller: &Caller,
     name: &str,
-) -> Result<Doc<model::Group>, Problem> {
+) -> Result<Doc<Group>, Problem> {
     permissions::check(caller, Action::Users)?;
     let group = find(app, name)?;
     let granted = roles::granted_by(&app.replica, &group.roles);
@@ -35,7 +39,7 @@ pub(crate) fn find_to_change_members(
     app: &App,
     caller: &Caller,
     name: &str,
-) -> Result<Doc<model::Group>, Problem> {
+) -> Result<Doc<Group>, Problem> {
     let group = find_to_change(app, caller, name)?;
     let Some(provider) = provider_name(app, group.provider) else { return Ok(group) };
     let detail = format!(
@@ -50,9 +54,157 @@ pub(crate) fn provider_name(app: &App, provider: Option<Id<Provider>>) -> Option
 }
 
 /// Returns the group with this name, without checking permissions.
-pub(crate) fn find(app: &App, name: &str) -> Result<Doc<model::Group>, Problem> {
-    let mut groups = app.replica.list::<model::Group>();
+pub(crate) fn find(app: &App, name: &str) -> Result<Doc<Group>, Problem> {
+    let mut groups = app.replica.list::<Group>();
     groups.retain(|group| group.name == name);
     groups.sort_by_key(Doc::id);
     groups.into_iter().next().ok_or_else(|| Problem::not_found("group", name))
+}
+
+/// Creates a group.
+pub(crate) async fn create(
+    app: &App,
+    caller: &Caller,
+    wanted: CreateGroup,
+) -> Result<Doc<Group>, Problem> {
+    permissions::check(caller, Action::Users)?;
+    names::check(&wanted.name).map_err(|problem| problem.of_field("name"))?;
+    let roles = roles::find_to_give(app, caller, &wanted.roles)?;
+    let _guard = app.names.lock().await;
+    if find(app, &wanted.name).is_ok() {
+        return Err(Problem::new(
+            Code::NameTaken,
+            format!("the group {} already exists: choose another name", wanted.name),
+        )
+        .of_field("name"));
+    }
+    let source = wanted.source.map(|source| check_source(app, source)).transpose()?;
+    let id = match &source {
+        Some((provider, key)) => provider_accounts::new_id(&app.replica, *provider, key),
+        None => {
+            names::natural_id(&app.replica, |incarnation| Group::id_of(&wanted.name, incarnation))
+        }
+    };
+    let committed = app
+        .replica
+        .put::<Group, _>(id, caller.author(), move |edit| {
+            edit.set(Group::name, wanted.name);
+            edit.set(Group::description, wanted.description);
+            if let Some((provider, external_id)) = source {
+                edit.set(Group::provider, Some(provider));
+                edit.set(Group::external_name, external_id.clone());
+                edit.set(Group::external_id, external_id);
+            }
+            for role in &roles {
+                edit.insert(Group::roles, role);
+            }
+            Ok(())
+        })
+        .await?;
+    tracing::info!(group = %committed.id, user = %caller.user, "group created");
+    app.replica.get(committed.id).ok_or_else(Problem::internal)
+}
+
+/// Returns the provider and the id there, if no group has this source yet.
+fn check_source(app: &App, source: GroupSource) -> Result<(Id<Provider>, String), Problem> {
+    let GroupSource { provider, external_id } = source;
+    let provider = providers::find(app, &provider);
+    let provider = provider.map_err(|problem| problem.of_field("source/provider"))?.id();
+    let invalid = |code, detail: &str| Problem::new(code, detail).of_field("source/external_id");
+    if external_id.is_empty() || external_id.len() > provider_accounts::MAX_TEXT_LEN {
+        let detail = "invalid id: enter the one that the provider has for the group";
+        return Err(invalid(Code::InvalidValue, detail));
+    }
+    match provider_accounts::find::<Group>(&app.replica, provider, &external_id) {
+        Some(group) => {
+            Err(invalid(Code::NameTaken, &format!("the group {} has this id", group.name)))
+        }
+        None => Ok((provider, external_id)),
+    }
+}
+
+/// Deletes a group, if no template is restricted to it.
+pub(crate) async fn delete(app: &App, caller: &Caller, name: &str) -> Result<Id<Group>, Problem> {
+    let _guard = app.names.lock().await;
+    let group = find_to_change(app, caller, name)?;
+    let templates = app.replica.list::<Template>();
+    if let Some(template) = templates.iter().find(|template| template.groups.contains(&group.id()))
+    {
+        return Err(Problem::new(
+            Code::GroupInUse,
+            format!(
+                "the template {} is restricted to this group: change the template first",
+                template.name
+            ),
+        ));
+    }
+    app.replica.delete(group.id(), caller.author()).await?;
+    tracing::info!(group = %group.id(), user = %caller.user, "group deleted");
+    Ok(group.id())
+}
+
+/// Adds a user to a group.
+pub(crate) async fn add(
+    app: &App,
+    caller: &Caller,
+    group: &str,
+    user: &str,
+) -> Result<Committed<Group>, Problem> {
+    let group = find_to_change_members(app, caller, group)?;
+    let user = find_user(app, user)?.id();
+    change(app, caller, &group, move |edit| edit.insert(Group::members, &user)).await
+}
+
+/// Removes a user from a group.
+pub(crate) async fn remove(
+    app: &App,
+    caller: &Caller,
+    group: &str,
+    user: &str,
+) -> Result<Committed<Group>, Problem> {
+    let group = find_to_change_members(app, caller, group)?;
+    let user = find_user(app, user)?.id();
+    change(app, caller, &group, move |edit| edit.remove(Group::members, &user)).await
+}
+
+/// Gives a role to a group.
+pub(crate) async fn grant(
+    app: &App,
+    caller: &Caller,
+    group: &str,
+    role: &str,
+) -> Result<Committed<Group>, Problem> {
+    let group = find_to_change(app, caller, group)?;
+    let roles = roles::find_to_give(app, caller, &[role.to_owned()])?;
+    let grant = move |edit: &mut Edit<'_, Group>| {
+        roles.iter().for_each(|role| edit.insert(Group::roles, role));
+    };
+    change(app, caller, &group, grant).await
+}
+
+/// Takes a role from a group.
+pub(crate) async fn revoke(
+    app: &App,
+    caller: &Caller,
+    group: &str,
+    role: &str,
+) -> Result<Committed<Group>, Problem> {
+    let group = find_to_change(app, caller, group)?;
+    let role = roles::find(app, role)?;
+    change(app, caller, &group, move |edit| edit.remove(Group::roles, &role)).await
+}
+
+async fn change(
+    app: &App,
+    caller: &Caller,
+    group: &Doc<Group>,
+    apply: impl FnOnce(&mut Edit<'_, Group>) + Send + 'static,
+) -> Result<Committed<Group>, Problem> {
+    let edit = app.replica.edit(group.id(), caller.author(), move |edit| {
+        apply(edit);
+        Ok(())
+    });
+    let committed = edit.await?;
+    tracing::info!(group = %committed.id, user = %caller.user, "group changed");
+    Ok(committed)
 }

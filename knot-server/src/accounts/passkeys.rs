@@ -6,11 +6,12 @@
 use std::fmt::Display;
 
 use base64::{Engine as _, prelude::BASE64_URL_SAFE_NO_PAD};
+use knot_api::AddPasskey;
 use knot_core::{
     clock::Timestamp,
     id::Id,
-    model::User,
-    replica::{Doc, Replica},
+    model::{Passkey, User},
+    replica::{Committed, Doc, EditError, Replica},
 };
 use reqwest::Url;
 use serde::{Deserialize, Serialize};
@@ -24,11 +25,17 @@ use webauthn_rs::{
     },
 };
 
+use super::{restriction, second_factor::check_may_set_up, users};
 use crate::{
+    access::{Caller, lookup::own_account},
     app::App,
     auth::Factors,
+    names,
     problem::{Code, Problem},
 };
+
+/// Maximum number of passkeys of a user.
+const MAX_PASSKEYS: usize = 20;
 
 /// A passkey that is being added. The browser keeps it until the authenticator has answered.
 #[derive(Debug, Serialize, Deserialize)]
@@ -43,11 +50,11 @@ pub(crate) struct SigningIn(DiscoverableAuthentication);
 
 /// A passkey as the user's document stores it.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Added {
+struct Added {
     /// The id that the authenticator has chosen, in base64url.
-    pub(crate) id: String,
+    id: String,
     /// The public key, as JSON.
-    pub(crate) credential: String,
+    credential: String,
 }
 
 /// A sign-in that an authenticator has confirmed.
@@ -89,7 +96,7 @@ pub(crate) fn begin_adding(app: &App, user: &Doc<User>) -> Result<(Value, Adding
 ///
 /// # Errors
 /// The answer is not valid, or another user has the passkey.
-pub(crate) fn finish_adding(
+fn finish_adding(
     app: &App,
     user: &Doc<User>,
     adding: &Adding,
@@ -130,7 +137,7 @@ pub(crate) fn begin_sign_in(app: &App) -> Result<(Value, SigningIn), Problem> {
 ///
 /// # Errors
 /// The answer is not valid, or this server does not know the passkey.
-pub(crate) fn finish_sign_in(
+pub(super) fn finish_sign_in(
     app: &App,
     begun: SigningIn,
     answer: Value,
@@ -185,4 +192,79 @@ fn not_added(error: impl Display) -> Problem {
 fn not_confirmed(error: impl Display) -> Problem {
     let detail = format!("the passkey did not sign you in ({error}): try again");
     Problem::new(Code::InvalidCredentials, detail)
+}
+
+/// Returns the caller's account, if the caller may add a passkey to it.
+pub(crate) fn check_may_add(app: &App, caller: &Caller) -> Result<Doc<User>, Problem> {
+    let user = own_account(app, caller)?;
+    if !caller.is_browser() {
+        let detail = "an API token cannot add a passkey: use the page Account";
+        return Err(Problem::new(Code::Forbidden, detail));
+    }
+    check_may_set_up(caller, &user)?;
+    if user.valid_passkeys().count() < MAX_PASSKEYS {
+        return Ok(user);
+    }
+    let detail = format!("you have {MAX_PASSKEYS} passkeys: remove one first");
+    Err(Problem::new(Code::InvalidValue, detail))
+}
+
+/// Adds a passkey to the caller's account, and returns it with its id. `state` is what the browser holds
+/// from [`begin_adding`].
+pub(crate) async fn add(
+    app: &App,
+    caller: &Caller,
+    AddPasskey { label, answer, restriction }: AddPasskey,
+    state: Option<Adding>,
+) -> Result<(String, Passkey, Committed<User>), Problem> {
+    let user = check_may_add(app, caller)?;
+    names::check_label(&label)?;
+    let restriction = restriction::of_new_key(app, caller, &user, restriction, "add this passkey")?;
+    let state = state.ok_or_else(|| {
+        let detail = "this took too long, or did not begin in this browser: try again";
+        Problem::new(Code::InvalidValue, detail)
+    })?;
+    let added = finish_adding(app, &user, &state, answer)?;
+    let (basis, created) = (user.basis(), Timestamp::now());
+    let passkey = Passkey { basis, created, credential: added.credential, label, restriction };
+    let (id, stored) = (added.id.clone(), passkey.clone());
+    let edit = app.replica.edit(user.id(), caller.author(), move |edit| {
+        users::check_basis(edit, basis)?;
+        edit.put(User::passkeys, &added.id, stored);
+        Ok(())
+    });
+    let committed = edit.await?;
+    tracing::info!(user = %user.id(), "passkey added");
+    Ok((id, passkey, committed))
+}
+
+/// Removes a passkey of the caller.
+pub(crate) async fn remove_own(
+    app: &App,
+    caller: &Caller,
+    id: String,
+) -> Result<Committed<User>, Problem> {
+    let user = own_account(app, caller)?;
+    // Otherwise a stolen password could remove the passkey, and then set up another second factor.
+    check_may_set_up(caller, &user)?;
+    remove(app, caller, &user, id).await
+}
+
+/// Removes a passkey of a user.
+pub(crate) async fn remove(
+    app: &App,
+    caller: &Caller,
+    user: &Doc<User>,
+    id: String,
+) -> Result<Committed<User>, Problem> {
+    if !user.passkeys.contains_key(&id) {
+        return Err(Problem::not_found("passkey", &id));
+    }
+    let edit = app.replica.edit(user.id(), caller.author(), move |edit| {
+        edit.remove_entry(User::passkeys, &id);
+        Ok::<_, EditError>(())
+    });
+    let committed = edit.await?;
+    tracing::info!(user = %user.id(), by = %caller.user, "passkey removed");
+    Ok(committed)
 }

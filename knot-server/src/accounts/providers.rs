@@ -1,34 +1,61 @@
-//! Finds identity providers, and decides who may change them.
+//! The rules for identity providers.
+//!
+//! A provider can become each of its users, and give them its roles. So only those who may do
+//! everything can change the list.
 
-use std::collections::BTreeSet;
+use std::{collections::BTreeSet, net::IpAddr};
 
-use axum::response::IntoResponse as _;
-use knot_core::{model, replica::Doc};
+use base64::{Engine as _, prelude::BASE64_URL_SAFE_NO_PAD};
+use knot_api::{AddProvider, AddProviderUser, EditProvider};
+use knot_core::{
+    id::Id,
+    model::{Provider, ProviderTrust, User},
+    replica::{Committed, Doc},
+    schema::Edit,
+    secrets::Sealed,
+};
+use reqwest::Url;
+use sha2::{Digest as _, Sha256};
 
+use super::{
+    provider_accounts::{self, MAX_TEXT_LEN, secret_location},
+    roles,
+    users::{DEFAULT_ROLE, check_new_name},
+};
 use crate::{
     access::{
         Caller,
         permissions::{self, Action},
     },
-    app::App,
-    auth::{openid::OpenIdError, roles::Permissions},
+    app::{App, seal::seal_if_changed},
+    auth::{
+        openid::{OpenIdError, Registration},
+        roles::Permissions,
+    },
+    names,
     problem::{Code, Problem},
 };
 
 /// The path to which providers return users.
 pub(crate) const CALLBACK: &str = "/sign-in/callback";
+/// Maximum length of an address, a client id, a client secret or the name of a claim, in bytes.
+const MAX_SETTING_LEN: usize = 2_000;
+/// Maximum number of tokens of a provider: enough to replace one.
+const MAX_TOKENS: usize = 10;
+/// The beginning of each SCIM token, so that tools that search for leaked secrets recognise them.
+const TOKEN_PREFIX: &str = "knot_scim_";
 
 /// Returns the names of the providers that sign users in, sorted.
 pub(crate) fn for_sign_in(app: &App) -> Vec<String> {
-    let providers = app.replica.list::<model::Provider>();
+    let providers = app.replica.list::<Provider>();
     let signing_in = providers.iter().filter(|provider| !provider.issuer.is_empty());
     let names: BTreeSet<_> = signing_in.map(|provider| provider.name.clone()).collect();
     names.into_iter().collect()
 }
 
 /// Returns the provider with this name.
-pub(crate) fn find(app: &App, name: &str) -> Result<Doc<model::Provider>, Problem> {
-    let mut providers = app.replica.list::<model::Provider>();
+pub(crate) fn find(app: &App, name: &str) -> Result<Doc<Provider>, Problem> {
+    let mut providers = app.replica.list::<Provider>();
     providers.retain(|provider| provider.name == name);
     providers.sort_by_key(Doc::id);
     let first = providers.into_iter().next();
@@ -36,7 +63,7 @@ pub(crate) fn find(app: &App, name: &str) -> Result<Doc<model::Provider>, Proble
 }
 
 /// Returns an error unless the caller may change identity providers.
-pub(crate) fn check_change(caller: &Caller) -> Result<(), Problem> {
+fn check_change(caller: &Caller) -> Result<(), Problem> {
     permissions::check(caller, Action::Users)?;
     permissions::check_all(caller, Permissions::all(), "change the identity providers")
 }
@@ -49,4 +76,282 @@ pub(crate) fn problem(error: OpenIdError) -> Problem {
         OpenIdError::NotConfirmed(_) => Code::InvalidCredentials,
     };
     Problem::new(code, error.to_string())
+}
+
+/// Adds a provider, after checking that its issuer responds.
+pub(crate) async fn add(
+    app: &App,
+    caller: &Caller,
+    AddProvider { name, issuer, client_id, settings }: AddProvider,
+) -> Result<Committed<Provider>, Problem> {
+    check_change(caller)?;
+    names::check(&name).map_err(|problem| problem.of_field("name"))?;
+    check_issuer(&issuer, &client_id)?;
+    let change = Change::check(app, settings)?;
+    let id_of = |incarnation| Provider::id_of(&name, incarnation);
+    let id = names::natural_id(&app.replica, id_of);
+    if !issuer.is_empty() {
+        let registration = Registration {
+            provider: id,
+            issuer: issuer.clone(),
+            client_id: client_id.clone(),
+            client_secret: None,
+            id_claim: String::new(),
+            groups_claim: String::new(),
+        };
+        let checked = app.openid.check(&registration).await;
+        checked.map_err(|error| match error {
+            OpenIdError::Provider(cause) => {
+                let detail =
+                    format!("cannot read the issuer's configuration: {cause}; check the URL");
+                Problem::new(Code::InvalidValue, detail).of_field("issuer")
+            }
+            error => problem(error),
+        })?;
+    }
+    let _guard = app.names.lock().await;
+    if find(app, &name).is_ok() {
+        let detail = format!("the identity provider {name} already exists: choose another name");
+        return Err(Problem::new(Code::NameTaken, detail).of_field("name"));
+    }
+    let secret = change.seal(app, id, None)?;
+    let put = app.replica.put::<Provider, _>(id, caller.author(), move |edit| {
+        edit.set(Provider::name, name);
+        edit.set(Provider::issuer, issuer);
+        edit.set(Provider::client_id, client_id);
+        edit.set(Provider::id_claim, "sub".to_owned());
+        edit.insert(Provider::roles, &DEFAULT_ROLE.to_owned());
+        change.write(edit, secret);
+        Ok(())
+    });
+    let committed = put.await?;
+    tracing::info!(provider = %committed.id, user = %caller.user, "identity provider added");
+    Ok(committed)
+}
+
+/// Changes the settings of a provider.
+pub(crate) async fn edit(
+    app: &App,
+    caller: &Caller,
+    name: &str,
+    wanted: EditProvider,
+) -> Result<Committed<Provider>, Problem> {
+    check_change(caller)?;
+    let provider = find(app, name)?;
+    let change = Change::check(app, wanted)?;
+    let secret = change.seal(app, provider.id(), Some(provider.client_secret.clone()))?;
+    let edit = app.replica.edit(provider.id(), caller.author(), move |edit| {
+        change.write(edit, secret);
+        Ok(())
+    });
+    let committed = edit.await?;
+    tracing::info!(provider = %committed.id, user = %caller.user, "identity provider changed");
+    Ok(committed)
+}
+
+/// Deletes a provider. Its users stay.
+pub(crate) async fn delete(
+    app: &App,
+    caller: &Caller,
+    name: &str,
+) -> Result<Id<Provider>, Problem> {
+    check_change(caller)?;
+    let provider = find(app, name)?;
+    app.replica.delete(provider.id(), caller.author()).await?;
+    tracing::info!(provider = %provider.id(), user = %caller.user, "identity provider deleted");
+    Ok(provider.id())
+}
+
+/// Creates the account of a provider's user.
+pub(crate) async fn add_user(
+    app: &App,
+    caller: &Caller,
+    provider: &str,
+    AddProviderUser { external_id, name }: AddProviderUser,
+) -> Result<Doc<User>, Problem> {
+    check_change(caller)?;
+    let provider = find(app, provider)?;
+    if external_id.is_empty() || external_id.len() > MAX_TEXT_LEN {
+        let detail = "invalid id: enter the one that the provider has for the user";
+        return Err(Problem::new(Code::InvalidValue, detail).of_field("external_id"));
+    }
+    let _guard = app.names.lock().await;
+    let known = provider_accounts::find::<User>(&app.replica, provider.id(), &external_id);
+    if let Some(user) = known {
+        let detail = format!("this user already has an account: {}", user.name);
+        return Err(Problem::new(Code::NameTaken, detail).of_field("external_id"));
+    }
+    check_new_name(app, &name, None)?;
+    let author = caller.author();
+    let created =
+        provider_accounts::create(app, &provider, &external_id, name, author, |_| ()).await?;
+    tracing::info!(user = %created.id, by = %caller.user, "account of a provider's user created");
+    app.replica.get(created.id).ok_or_else(Problem::internal)
+}
+
+/// Creates a SCIM token of a provider, and returns its secret.
+pub(crate) async fn add_token(
+    app: &App,
+    caller: &Caller,
+    provider: &str,
+    label: String,
+) -> Result<(String, Committed<Provider>), Problem> {
+    check_change(caller)?;
+    let provider = find(app, provider)?;
+    let invalid = |detail| Err(Problem::new(Code::InvalidValue, detail).of_field("label"));
+    names::check_label(&label)?;
+    if provider.scim_tokens.values().any(|taken| *taken == label) {
+        return invalid(format!("another token has the label {label}: choose another one"));
+    }
+    if provider.scim_tokens.len() >= MAX_TOKENS {
+        return invalid(format!("there are {MAX_TOKENS} tokens: delete one first"));
+    }
+    let random: [u8; 32] = rand::random();
+    let secret = format!("{TOKEN_PREFIX}{}", BASE64_URL_SAFE_NO_PAD.encode(random));
+    let hash = token_hash(&secret);
+    let edit = app.replica.edit(provider.id(), caller.author(), move |edit| {
+        edit.put(Provider::scim_tokens, &hash, label);
+        Ok(())
+    });
+    let committed = edit.await?;
+    tracing::info!(provider = %committed.id, user = %caller.user, "SCIM token created");
+    // The provider's first request may reach another server.
+    app.cluster.spread(&committed.token()).await;
+    Ok((secret, committed))
+}
+
+/// Deletes the SCIM tokens of a provider that have this label.
+pub(crate) async fn delete_token(
+    app: &App,
+    caller: &Caller,
+    provider: &str,
+    label: &str,
+) -> Result<Committed<Provider>, Problem> {
+    check_change(caller)?;
+    let provider = find(app, provider)?;
+    let tokens = provider.scim_tokens.iter().filter(|(_, named)| **named == label);
+    let hashes: Vec<_> = tokens.map(|(hash, _)| hash.clone()).collect();
+    if hashes.is_empty() {
+        return Err(Problem::not_found("token", label));
+    }
+    let edit = app.replica.edit(provider.id(), caller.author(), move |edit| {
+        hashes.iter().for_each(|hash| edit.remove_entry(Provider::scim_tokens, hash));
+        Ok(())
+    });
+    let committed = edit.await?;
+    tracing::info!(provider = %committed.id, user = %caller.user, "SCIM token deleted");
+    Ok(committed)
+}
+
+/// Returns the provider that a SCIM token belongs to.
+pub(crate) fn by_token(app: &App, token: &str) -> Option<Doc<Provider>> {
+    let hash = token_hash(token);
+    app.replica
+        .list::<Provider>()
+        .into_iter()
+        .find(|provider| provider.scim_tokens.contains_key(&hash))
+}
+
+/// Returns the form in which a provider's document stores a token.
+fn token_hash(token: &str) -> String {
+    BASE64_URL_SAFE_NO_PAD.encode(Sha256::digest(token))
+}
+
+/// Returns an error unless the issuer is a URL with HTTPS, or one on this machine.
+fn check_issuer(issuer: &str, client_id: &str) -> Result<(), Problem> {
+    if issuer.is_empty() && client_id.is_empty() {
+        return Ok(());
+    }
+    let invalid =
+        |field: &str, detail: &str| Err(Problem::new(Code::InvalidValue, detail).of_field(field));
+    if client_id.is_empty() || client_id.len() > MAX_SETTING_LEN {
+        return invalid("client_id", "invalid client id: enter the one that the provider shows");
+    }
+    let is_valid = Url::parse(issuer).is_ok_and(|url| {
+        let host = url.host_str().unwrap_or_default();
+        let address = host.trim_matches(['[', ']']).parse::<IpAddr>();
+        let is_here = host == "localhost" || address.is_ok_and(|address| address.is_loopback());
+        (url.scheme() == "https" || (url.scheme() == "http" && is_here))
+            && url.query().is_none()
+            && url.fragment().is_none()
+    });
+    if is_valid && issuer.len() <= MAX_SETTING_LEN {
+        return Ok(());
+    }
+    invalid("issuer", "invalid issuer: expected a URL that begins with https://")
+}
+
+/// Checked changes to a provider.
+struct Change {
+    wanted: EditProvider,
+    /// The roles as documents store them.
+    roles: Option<BTreeSet<String>>,
+}
+
+impl Change {
+    fn check(app: &App, wanted: EditProvider) -> Result<Self, Problem> {
+        for (field, value) in [
+            ("client_secret", &wanted.client_secret),
+            ("id_claim", &wanted.id_claim),
+            ("groups_claim", &wanted.groups_claim),
+        ] {
+            let is_missing = field == "id_claim" && value.as_ref().is_some_and(String::is_empty);
+            if is_missing || value.as_ref().is_some_and(|value| value.len() > MAX_SETTING_LEN) {
+                let detail = format!("invalid value: expected at most {MAX_SETTING_LEN} bytes");
+                return Err(Problem::new(Code::InvalidValue, detail).of_field(field));
+            }
+        }
+        let roles = wanted.roles.as_ref().map(|names| {
+            let found: Result<BTreeSet<_>, _> =
+                names.iter().map(|name| roles::find(app, name)).collect();
+            found.map_err(|problem: Problem| problem.of_field("roles"))
+        });
+        Ok(Self { roles: roles.transpose()?, wanted })
+    }
+
+    /// Returns the sealed client secret; `None` if it stays as it is.
+    fn seal(
+        &self,
+        app: &App,
+        provider: Id<Provider>,
+        stored: Option<Sealed>,
+    ) -> Result<Option<Sealed>, Problem> {
+        match self.wanted.client_secret.as_deref() {
+            None => Ok(None),
+            Some("") => Ok(Some(Sealed::default())),
+            Some(secret) => {
+                seal_if_changed(app, secret_location(provider), secret, stored).map(Some)
+            }
+        }
+    }
+
+    fn write(self, edit: &mut Edit<'_, Provider>, secret: Option<Sealed>) {
+        let EditProvider { id_claim, groups_claim, new_users, second_factor, .. } = self.wanted;
+        if let Some(secret) = secret {
+            edit.set(Provider::client_secret, secret);
+        }
+        if let Some(claim) = id_claim {
+            edit.set(Provider::id_claim, claim);
+        }
+        if let Some(claim) = groups_claim {
+            edit.set(Provider::groups_claim, claim);
+        }
+        let trust =
+            [(ProviderTrust::NewUsers, new_users), (ProviderTrust::SecondFactor, second_factor)];
+        for (trust, wanted) in trust {
+            match wanted {
+                Some(true) => edit.insert(Provider::trusted_with, &trust),
+                Some(false) => edit.remove(Provider::trusted_with, &trust),
+                None => {}
+            }
+        }
+        if let Some(roles) = self.roles {
+            // A new provider has the default role in this edit only.
+            let before = edit.roles.clone().into_iter().chain([DEFAULT_ROLE.to_owned()]);
+            for role in before.filter(|role| !roles.contains(role)).collect::<Vec<_>>() {
+                edit.remove(Provider::roles, &role);
+            }
+            roles.iter().for_each(|role| edit.insert(Provider::roles, role));
+        }
+    }
 }

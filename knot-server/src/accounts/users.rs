@@ -6,10 +6,9 @@ use base64::{Engine as _, prelude::BASE64_URL_SAFE_NO_PAD};
 use knot_api::EditMe;
 use knot_core::{
     id::{Author, Id},
-    model::{self, Basis, Passkey, User, UserKey},
+    model::{Basis, Passkey, User, UserKey},
     names::Purpose,
     replica::{Committed, Doc, EditError, Replica},
-    schema::Edit,
 };
 use sha2::{Digest as _, Sha256};
 
@@ -22,10 +21,11 @@ use crate::{
     },
     app::App,
     auth::{PasswordError, Passwords, mark},
-    names::users::{self, find},
+    names,
     problem::{Code, Problem},
-    template_file::Password,
 };
+
+pub use crate::names::users::find;
 
 /// The role that may do everything.
 pub const ADMIN: &str = "admin";
@@ -311,38 +311,22 @@ pub(crate) fn check_name(name: &str) -> Result<(), Error> {
 }
 
 /// Returns the user that a name or id refers to, if the caller may change the user.
-pub(crate) fn find_to_change(
-    app: &App,
-    caller: &Caller,
-    key: &str,
-) -> Result<Doc<model::User>, Problem> {
+pub(crate) fn find_to_change(app: &App, caller: &Caller, key: &str) -> Result<Doc<User>, Problem> {
     permissions::check(caller, Action::Users)?;
     let user = find_user(app, key)?;
     permissions::check_all(caller, rights(&app.replica, &user).0, "change this user")?;
     Ok(user)
 }
 
-/// Returns an error if a user is the caller. So the last admin cannot lock everybody out by mistake.
-pub(crate) fn check_other(
-    caller: &Caller,
-    user: &Doc<model::User>,
-    what: &str,
-) -> Result<(), Problem> {
-    if user.id() != caller.user {
-        return Ok(());
-    }
-    Err(Problem::new(Code::Forbidden, format!("you cannot {what}: ask another admin")))
-}
-
 /// Returns an error if a name is invalid, or if a user other than `except` has it.
 pub(crate) fn check_new_name(
     app: &App,
     name: &str,
-    except: Option<Id<model::User>>,
+    except: Option<Id<User>>,
 ) -> Result<(), Problem> {
     check_name(name)
         .map_err(|error| Problem::new(Code::InvalidName, error.to_string()).of_field("name"))?;
-    let found = users::names(&app.replica).find(&(), name, Purpose::Reading);
+    let found = names::users::names(&app.replica).find(&(), name, Purpose::Reading);
     if found.is_ok_and(|found| Some(found) != except.map(Id::uuid)) {
         let detail = format!("another user has the name {name}: choose another one");
         return Err(Problem::new(Code::NameTaken, detail).of_field("name"));

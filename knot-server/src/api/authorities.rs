@@ -1,6 +1,4 @@
 //! SSH certificate authorities. A certificate signs in the user whose name it contains.
-//!
-//! So an authority can become every user, and only those who may do everything can change the list.
 
 use axum::{Json, extract::State, http::StatusCode, response::Response};
 use knot_api::{AddAuthority, SshKey, SshKeys};
@@ -12,15 +10,14 @@ use crate::{
         Caller,
         permissions::{self, Action},
     },
+    accounts::keys::{add_authority, check_authorities, remove_authority},
     app::App,
-    auth::roles::Permissions,
     http::{
         body::Body,
         causality::{WithToken, recent, tombstone_token},
         extract::PathParam,
         list::ListQuery,
     },
-    names,
     problem::Problem,
 };
 
@@ -55,20 +52,12 @@ pub(super) async fn add(
     caller: Caller,
     Body(AddAuthority { key }): Body<AddAuthority>,
 ) -> Result<WithToken<(StatusCode, Json<SshKey>)>, Problem> {
-    check_change(&caller)?;
+    check_authorities(&caller)?;
     let mut key = keys::parse(&key)?;
     // Lines of `authorized_keys` mark authorities. Here, every key is one.
     key.authority = false;
-    let (line, shown) = (key.line(), keys::show(&key, &Restriction::default()));
-    let id = names::natural_id(&app.replica, |incarnation| {
-        Authority::id_of(&shown.fingerprint, incarnation)
-    });
-    let put = app.replica.put::<Authority, _>(id, caller.author(), move |authority| {
-        authority.set(Authority::line, line);
-        Ok(())
-    });
-    let committed = put.await?;
-    tracing::info!(authority = %committed.id, user = %caller.user, "SSH authority added");
+    let shown = keys::show(&key, &Restriction::default());
+    let committed = add_authority(&app, &caller, key.line(), &shown.fingerprint).await?;
     Ok(caller.answer((StatusCode::CREATED, Json(shown)), &committed.token()))
 }
 
@@ -83,18 +72,10 @@ pub(super) async fn remove(
     caller: Caller,
     PathParam(key): PathParam,
 ) -> Result<WithToken<StatusCode>, Problem> {
-    check_change(&caller)?;
+    check_authorities(&caller)?;
     let authorities = app.replica.list::<Authority>();
     let lines = authorities.iter().map(|authority| authority.line.as_str());
     let fingerprint = keys::find(lines, &key)?.fingerprint();
-    let id =
-        names::natural_id(&app.replica, |incarnation| Authority::id_of(&fingerprint, incarnation));
-    app.replica.delete(id, caller.author()).await?;
-    tracing::info!(authority = %id, user = %caller.user, "SSH authority removed");
+    let id = remove_authority(&app, &caller, &fingerprint).await?;
     Ok(caller.answer(StatusCode::NO_CONTENT, &tombstone_token(id.into())))
-}
-
-fn check_change(caller: &Caller) -> Result<(), Problem> {
-    permissions::check(caller, Action::Users)?;
-    permissions::check_all(caller, Permissions::all(), "change the SSH certificate authorities")
 }

@@ -4,8 +4,8 @@ use axum::{Json, extract::State, http::StatusCode, response::Response};
 use knot_api::{AddKey, Gateway, Gateways, SshKey, SshKeys};
 use knot_core::{
     clock::Timestamp,
-    model::{self, Restriction, User, UserKey},
-    replica::{Committed, Doc},
+    model::{self, Restriction, User},
+    replica::Doc,
 };
 
 use crate::{
@@ -13,7 +13,7 @@ use crate::{
         Caller,
         lookup::{own_account, server_names},
     },
-    accounts::{restriction, users},
+    accounts::{keys, restriction},
     app::{App, cluster},
     http::{
         body::Body,
@@ -24,9 +24,6 @@ use crate::{
     problem::{Code, Problem},
     ssh::{self, keys::AuthorizedKey},
 };
-
-/// Maximum number of keys per user.
-const MAX_KEYS: usize = 64;
 
 /// Lists the caller's SSH keys.
 #[utoipa::path(get, path = "/me/keys", tag = "keys", responses((status = 200, body = SshKeys)))]
@@ -61,34 +58,9 @@ pub(super) async fn add(
         let detail = "only admins can add a certificate authority: see `knot authority add`";
         return Err(Problem::new(Code::InvalidValue, detail).of_field("key"));
     }
-    let fingerprint = key.fingerprint();
-    let _guard = app.names.lock().await;
-    let user = own_account(&app, &caller)?;
-    if user.valid_keys().count() >= MAX_KEYS && user.key(&fingerprint).is_none() {
-        let detail = format!("you have reached the limit of {MAX_KEYS} keys: remove one first");
-        return Err(Problem::new(Code::InvalidValue, detail));
-    }
-    if owned_by_other(&app, &caller, &fingerprint) {
-        return Err(Problem::new(
-            Code::KeyTaken,
-            "another user has this key, and a key identifies one user: use a different one",
-        ));
-    }
-    let strong = caller.credential.has_second_factor(&user);
-    let restriction =
-        restriction::of_new_key(&app, &caller, &user, wanted.restriction, "add this SSH key")?;
-    let (line, answer, basis) = (key.line(), show(&key, &restriction), user.basis());
-    let edit = app.replica.edit(caller.user, caller.author(), move |user| {
-        users::check_basis(user, basis)?;
-        // A password alone must not widen a key that was added with a second factor.
-        let unchanged = user.key(&fingerprint).filter(|key| key.restriction == restriction);
-        let second_factor = strong || unchanged.is_some_and(|key| key.second_factor);
-        user.put(User::keys, &fingerprint, UserKey { basis, second_factor, line, restriction });
-        Ok(())
-    });
-    let committed: Committed<User> = edit.await?;
-    tracing::info!(user = %caller.user, fingerprint = answer.fingerprint, "SSH key added");
-    Ok(caller.answer((StatusCode::CREATED, Json(answer)), &committed.token()))
+    let (restriction, committed) =
+        keys::add(&app, &caller, key.line(), key.fingerprint(), wanted.restriction).await?;
+    Ok(caller.answer((StatusCode::CREATED, Json(show(&key, &restriction))), &committed.token()))
 }
 
 /// Removes an SSH key, and closes the connections that were made with it.
@@ -113,12 +85,7 @@ pub(super) async fn remove_from(
     key: &str,
 ) -> Result<WithToken<StatusCode>, Problem> {
     let fingerprint = find(user.valid_keys().map(|key| key.line.as_str()), key)?.fingerprint();
-    let edit = app.replica.edit(user.id(), caller.author(), move |user| {
-        user.remove_entry(User::keys, &fingerprint);
-        Ok(())
-    });
-    let committed: Committed<User> = edit.await?;
-    tracing::info!(user = %user.id(), by = %caller.user, "SSH key removed");
+    let committed = keys::remove(app, caller, user, fingerprint).await?;
     Ok(caller.answer(StatusCode::NO_CONTENT, &committed.token()))
 }
 
@@ -169,12 +136,6 @@ pub(super) fn find<'a>(
         }
         (None, _) => Err(Problem::not_found("key", key)),
     }
-}
-
-fn owned_by_other(app: &App, caller: &Caller, fingerprint: &str) -> bool {
-    let users = app.replica.list::<User>();
-    let mut others = users.iter().filter(|user| user.id() != caller.user);
-    others.any(|user| user.key(fingerprint).is_some())
 }
 
 /// Returns a stored key in the API's form.

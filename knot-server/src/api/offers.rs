@@ -1,24 +1,12 @@
 //! Giving a space away: its owner offers it, and the other user accepts or declines.
-//!
-//! Accepting begins a new ownership. Shares, public ports and other offers name the old one, so they
-//! end, even if another server grants them at the same time.
 
 use axum::{Json, extract::State, http::StatusCode, response::Response};
 use knot_api::{AcceptedSpace, ForUser, Offer, Offers};
-use knot_core::{
-    id::Id,
-    model::{Ownership, Space, User},
-    replica::{Doc, EditError},
-    schema::Edit,
-};
+use knot_core::model::Space;
 
 use super::spaces::{self, views::SpaceViews};
 use crate::{
-    access::{
-        Caller, Lookup,
-        lookup::{find_user, user_name},
-        permissions::{self, Action, OfferState, SpaceAction, offer_state},
-    },
+    access::{Caller, Lookup, lookup::user_name},
     app::App,
     auth::roles::Permission,
     http::{
@@ -27,8 +15,8 @@ use crate::{
         extract::PathParam,
         list::ListQuery,
     },
-    problem::{Code, Problem},
-    spaces::quota::{self, Change},
+    problem::Problem,
+    spaces::owners,
 };
 
 type SpaceResult = Result<WithToken<(StatusCode, Json<knot_api::Space>)>, Problem>;
@@ -72,20 +60,8 @@ pub(super) async fn offer(
     PathParam(key): PathParam,
     Body(ForUser { user }): Body<ForUser>,
 ) -> SpaceResult {
-    let space = Lookup::new(&app).find_for(&caller, &key, SpaceAction::Transfer)?;
-    let user = find_user(&app, &user)?;
-    if user.id() == space.owner() {
-        let detail = format!("{} owns the space: choose another user", user.name);
-        return Err(Problem::new(Code::InvalidValue, detail).of_field("user"));
-    }
-    let to = user.id();
-    let insert = move |edit: &mut Edit<'_, Space>| {
-        let ownership = edit.ownership;
-        edit.put(Space::offers, &to, ownership);
-    };
-    let shown = spaces::change(&app, &caller, &space, insert).await?;
-    tracing::info!(space = %space.id(), %to, by = %caller.user, "space offered");
-    Ok(shown)
+    let committed = owners::offer(&app, &caller, &key, &user).await?;
+    spaces::respond(&app, &caller, StatusCode::OK, &committed)
 }
 
 /// Withdraws the offer of a space to a user, unless the user has accepted it.
@@ -102,16 +78,8 @@ pub(super) async fn withdraw(
     caller: Caller,
     PathParam((key, user)): PathParam<(String, String)>,
 ) -> SpaceResult {
-    let space = Lookup::new(&app).find_for(&caller, &key, SpaceAction::Transfer)?;
-    // A deleted user can only be identified by id.
-    let to = match user.parse() {
-        Ok(id) => id,
-        Err(_) => find_user(&app, &user)?.id(),
-    };
-    let remove = move |edit: &mut Edit<'_, Space>| edit.remove_entry(Space::offers, &to);
-    let shown = spaces::change(&app, &caller, &space, remove).await?;
-    tracing::info!(space = %space.id(), %to, by = %caller.user, "offer of a space withdrawn");
-    Ok(shown)
+    let committed = owners::withdraw(&app, &caller, &key, &user).await?;
+    spaces::respond(&app, &caller, StatusCode::OK, &committed)
 }
 
 /// Accepts a space that another user has offered to the caller.
@@ -128,31 +96,7 @@ pub(super) async fn accept(
     caller: Caller,
     PathParam(key): PathParam,
 ) -> Result<WithToken<Json<AcceptedSpace>>, Problem> {
-    permissions::check(&caller, Action::CreateSpace)?;
-    let _guard = app.names.lock().await;
-    let space = find(&app, &caller, &key, &[OfferState::Open, OfferState::Accepted])?;
-    // Otherwise, an earlier attempt of the same request has succeeded.
-    if space.is_offered_to(caller.user) {
-        let user = app.replica.get(caller.user).ok_or_else(Problem::internal)?;
-        check_names(&Lookup::new(&app), &space, &user)?;
-        let change = Change::Accept(&space);
-        let _quota = quota::admit(&app, caller.author(), caller.user, change).await?;
-        let to = caller.user;
-        let edit = app.replica.edit(space.id(), caller.author(), move |edit| {
-            if !edit.is_offered_to(to) {
-                return Err(EditError::Refused("the offer has just ended".to_owned()));
-            }
-            let term = edit.ownership.term.saturating_add(1);
-            edit.set(Space::ownership, Ownership { term, user: to });
-            Ok(())
-        });
-        edit.await.map_err(|error| match error {
-            EditError::Refused(_) => Lookup::new(&app).not_found(&caller, &key),
-            error => error.into(),
-        })?;
-        tracing::info!(space = %space.id(), from = %space.owner(), %to, "space accepted");
-    }
-    let space = app.replica.get(space.id()).ok_or_else(|| Problem::not_found("space", &key))?;
+    let space = owners::accept(&app, &caller, &key).await?;
     let lookup = Lookup::new(&app);
     let shown = SpaceViews::new(&app, &lookup).show(&space);
     let accepted = AcceptedSpace { space: shown, warning: WARNING.to_owned() };
@@ -169,61 +113,6 @@ pub(super) async fn decline(
     caller: Caller,
     PathParam(key): PathParam,
 ) -> Result<WithToken<StatusCode>, Problem> {
-    permissions::check(&caller, Action::CreateSpace)?;
-    let space = find(&app, &caller, &key, &[OfferState::Open])?;
-    let user = caller.user;
-    let edit = app.replica.edit(space.id(), caller.author(), move |edit| {
-        edit.remove_entry(Space::offers, &user);
-        Ok(())
-    });
-    let committed = edit.await?;
-    tracing::info!(space = %space.id(), %user, "offer of a space declined");
+    let committed = owners::decline(&app, &caller, &key).await?;
     Ok(caller.answer(StatusCode::NO_CONTENT, &committed.token()))
-}
-
-/// Returns the space with this name or id that was offered to the caller, if the offer is in one of
-/// these states.
-fn find(
-    app: &App,
-    caller: &Caller,
-    key: &str,
-    states: &[OfferState],
-) -> Result<Doc<Space>, Problem> {
-    let lookup = Lookup::new(app);
-    let id = key.parse::<Id<Space>>().ok();
-    let mut found = lookup.all_spaces();
-    found.retain(|space| {
-        offer_state(space, caller.user).is_some_and(|state| states.contains(&state))
-            && id.map_or_else(|| lookup.space_name(space) == key, |id| space.id() == id)
-    });
-    match (found.pop(), found.is_empty()) {
-        (Some(space), true) => Ok(space),
-        (None, _) => Err(lookup.not_found(caller, key)),
-        (Some(space), false) => {
-            let ids: Vec<_> =
-                found.iter().chain([&space]).map(|one| one.id().to_string()).collect();
-            let detail = format!(
-                "several spaces named {key} were offered to you: use one of the ids {}",
-                ids.join(" or ")
-            );
-            Err(Problem::new(Code::AmbiguousName, detail))
-        }
-    }
-}
-
-/// Returns an error if a user cannot become the owner of a space, because another space of the user
-/// has one of its names.
-pub(super) fn check_names(
-    lookup: &Lookup<'_>,
-    space: &Doc<Space>,
-    owner: &Doc<User>,
-) -> Result<(), Problem> {
-    let mut names = std::iter::once(&space.name).chain(space.alt_names.keys());
-    match names.find(|name| lookup.is_taken(owner.id(), name, Some(space.id()))) {
-        None => Ok(()),
-        Some(name) => Err(Problem::new(
-            Code::NameTaken,
-            format!("{} already has a space named {name}: rename one of them first", owner.name),
-        )),
-    }
 }

@@ -9,22 +9,16 @@ use crate::{
         Caller,
         permissions::{self, Action},
     },
-    accounts::roles::{find, find_custom},
+    accounts::roles,
     app::App,
-    auth::{
-        self,
-        roles::{
-            BUILT_IN, Permission, Permissions, built_in_document, of_role, requires_second_factor,
-        },
-    },
+    auth::roles::{BUILT_IN, built_in_document, requires_second_factor},
     http::{
         body::Body,
         causality::{WithToken, document_token, recent, tombstone_token},
         extract::PathParam,
         list::ListQuery,
     },
-    names,
-    problem::{Code, Problem},
+    problem::Problem,
 };
 
 /// Lists all roles. Requires the permission `users`.
@@ -69,31 +63,7 @@ pub(super) async fn set(
     PathParam(name): PathParam,
     Body(wanted): Body<SetRole>,
 ) -> Result<WithToken<Json<Role>>, Problem> {
-    permissions::check(&caller, Action::Users)?;
-    check_custom(&name)?;
-    names::check(&name).map_err(|problem| problem.of_field("name"))?;
-    let granted = parse(&wanted.permissions)?;
-    let _guard = app.names.lock().await;
-    let id = names::natural_id(&app.replica, |incarnation| model::Role::id_of(&name, incarnation));
-    let involved = granted.and(of_role(&app.replica, &id.to_string()));
-    permissions::check_all(&caller, involved, "change this role")?;
-    let committed = app
-        .replica
-        .put::<model::Role, _>(id, caller.author(), move |edit| {
-            edit.set(model::Role::name, name);
-            edit.set(model::Role::description, wanted.description);
-            let before = edit.permissions.clone();
-            let after = granted.iter().map(|one| one.as_str().to_owned()).collect();
-            for permission in before.difference(&after) {
-                edit.remove(model::Role::permissions, permission);
-            }
-            for permission in after.difference(&before) {
-                edit.insert(model::Role::permissions, permission);
-            }
-            Ok(())
-        })
-        .await?;
-    tracing::info!(role = %committed.id, user = %caller.user, "role set");
+    let committed = roles::set(&app, &caller, name, wanted).await?;
     let role = app.replica.get(committed.id).ok_or_else(Problem::internal)?;
     Ok(caller.answer(Json(show(&role)), &document_token(&role)))
 }
@@ -114,32 +84,7 @@ pub(super) async fn require_second_factor(
     PathParam(name): PathParam,
     Body(RequireSecondFactor { required }): Body<RequireSecondFactor>,
 ) -> Result<WithToken<Json<Role>>, Problem> {
-    permissions::check(&caller, Action::Users)?;
-    let granted = of_role(&app.replica, &find(&app, &name)?);
-    permissions::check_all(&caller, granted, "change this role")?;
-    let user = app.replica.get(caller.user);
-    if required && !user.is_some_and(|user| caller.credential.has_second_factor(&user)) {
-        let detail = "you could lose your own permissions: first set up a second factor on your \
-                      account page, and sign in with it";
-        return Err(Problem::new(Code::Forbidden, detail));
-    }
-    let id = match built_in_document(&name) {
-        Some(id) => id,
-        None => find_custom(&app, &name)?.id(),
-    };
-    let named = name.clone();
-    let edit = app.replica.put::<model::Role, _>(id, caller.author(), move |edit| {
-        edit.set(model::Role::name, named);
-        if !required {
-            let marks = edit.second_factor.clone();
-            marks.iter().for_each(|mark| edit.remove(model::Role::second_factor, mark));
-        } else if edit.second_factor.is_empty() {
-            edit.insert(model::Role::second_factor, &auth::mark());
-        }
-        Ok(())
-    });
-    let committed = edit.await?;
-    tracing::info!(role = %committed.id, user = %caller.user, required, "second factor of a role set");
+    let committed = roles::require_second_factor(&app, &caller, &name, required).await?;
     let role = all(&app).into_iter().find(|role| role.name == name);
     Ok(caller.answer(Json(role.ok_or_else(Problem::internal)?), &committed.token()))
 }
@@ -155,36 +100,8 @@ pub(super) async fn delete(
     caller: Caller,
     PathParam(name): PathParam,
 ) -> Result<WithToken<StatusCode>, Problem> {
-    permissions::check(&caller, Action::Users)?;
-    check_custom(&name)?;
-    let role = find_custom(&app, &name)?;
-    let granted = of_role(&app.replica, &role.id().to_string());
-    permissions::check_all(&caller, granted, "delete this role")?;
-    app.replica.delete(role.id(), caller.author()).await?;
-    tracing::info!(role = %role.id(), user = %caller.user, "role deleted");
-    Ok(caller.answer(StatusCode::NO_CONTENT, &tombstone_token(role.id().into())))
-}
-
-/// Returns an error if a role is built in, so that nobody can change it.
-fn check_custom(name: &str) -> Result<(), Problem> {
-    if BUILT_IN.iter().all(|role| role.name != name) {
-        return Ok(());
-    }
-    let detail =
-        format!("{name} is built in, and cannot be changed: create a role of another name");
-    Err(Problem::new(Code::NameTaken, detail).of_field("name"))
-}
-
-fn parse(names: &[String]) -> Result<Permissions, Problem> {
-    let parse = |name: &String| {
-        Permission::from_name(name).ok_or_else(|| {
-            let all: Vec<_> = Permission::ALL.iter().map(|one| one.as_str()).collect();
-            let name: String = name.chars().take(80).collect();
-            let detail = format!("unknown permission `{name}`: expected one of {}", all.join(", "));
-            Problem::new(Code::InvalidValue, detail).of_field("permissions")
-        })
-    };
-    names.iter().map(parse).collect()
+    let role = roles::delete(&app, &caller, &name).await?;
+    Ok(caller.answer(StatusCode::NO_CONTENT, &tombstone_token(role.into())))
 }
 
 fn show(role: &Doc<model::Role>) -> Role {

@@ -53,7 +53,7 @@ use crate::{
     names,
     problem::{Code, Problem},
     spaces::{
-        place,
+        self, place,
         quota::{self, Change},
         start::{failed_status, set_running, template_heads},
     },
@@ -362,11 +362,7 @@ pub(super) async fn change(
     space: &Doc<model::Space>,
     apply: impl FnOnce(&mut Edit<'_, model::Space>) + Send + 'static,
 ) -> SpaceResult {
-    let edited = app.replica.edit(space.id(), caller.author(), move |edit| {
-        apply(edit);
-        Ok(())
-    });
-    respond(app, caller, StatusCode::OK, &edited.await?)
+    respond(app, caller, StatusCode::OK, &spaces::change(app, caller, space, apply).await?)
 }
 
 /// Returns the state of a space that an edit is based on, if the edit names one.
@@ -396,7 +392,7 @@ async fn change_since(
 }
 
 /// Returns the response to a write, with the space's new state.
-fn respond(
+pub(super) fn respond(
     app: &App,
     caller: &Caller,
     status: StatusCode,

@@ -1,7 +1,4 @@
 //! Users: listing, creating and changing them.
-//!
-//! Nobody can change a user who may do more than they may, or give a permission that they lack.
-//! Otherwise, every caller with the permission `users` could become an admin.
 
 pub(crate) mod credentials;
 pub(super) mod delete;
@@ -16,11 +13,9 @@ use axum::{
 };
 use knot_api::{CreateUser, EditUser, PasswordLink, User, Users};
 use knot_core::{
-    id::Id,
     model::{self, Basis, Group, Role},
-    replica::{CausalityToken, Committed, Doc},
+    replica::{Committed, Doc},
 };
-use uuid::Uuid;
 
 use self::reset::password_link;
 use crate::{
@@ -31,11 +26,11 @@ use crate::{
         rights,
     },
     accounts::{
-        groups, roles,
-        users::{self, check_other, find_to_change},
+        groups,
+        manage_users::{self, Created},
     },
     app::App,
-    auth::roles::{Permission, role_names},
+    auth::roles::role_names,
     http::{
         body::Body,
         causality::{WithToken, document_token, recent},
@@ -43,7 +38,7 @@ use crate::{
         idempotency::idempotency_key,
         list::ListQuery,
     },
-    problem::{Code, Problem},
+    problem::Problem,
 };
 
 type UserResult = Result<WithToken<Json<User>>, Problem>;
@@ -89,70 +84,14 @@ pub(super) async fn create(
     headers: HeaderMap,
     Body(wanted): Body<CreateUser>,
 ) -> LinkResult {
-    permissions::check(&caller, Action::Users)?;
-    // Every user has this permission. So an API token without it cannot create credentials, neither
-    // for its owner nor with another user.
-    let account = [Permission::Account].into_iter().collect();
-    permissions::check_all(&caller, account, "create users")?;
-    let by = caller.user.uuid();
     let key = idempotency_key(&headers)?;
-    let key = key.map(|key| Id::from_natural_key(&[b"user", by.as_bytes(), key]));
-    let _guard = app.names.lock().await;
-    if let Some(id) = key
-        && let Some(user) = created_before(&app, id)?
-    {
-        return answer_created(&app, &caller, StatusCode::OK, &user, CausalityToken::new());
-    }
-    users::check_new_name(&app, &wanted.name, None)?;
-    let roles = wanted.roles.unwrap_or_else(|| vec![users::DEFAULT_ROLE.to_owned()]);
-    let roles = roles::find_to_give(&app, &caller, &roles)?;
-    let groups =
-        wanted.groups.iter().map(|name| groups::find_to_change_members(&app, &caller, name));
-    let groups = groups.collect::<Result<Vec<_>, _>>();
-    let groups = groups.map_err(|problem| problem.of_field("groups"))?;
-    let id = key.unwrap_or_else(|| Id::from_uuid(Uuid::now_v7()));
-    // The user comes last: if the user exists, the request was carried out completely.
-    let mut token = CausalityToken::new();
-    for group in groups {
-        let edit = app.replica.edit(group.id(), caller.author(), move |group| {
-            group.insert(Group::members, &id);
-            Ok(())
-        });
-        token.extend(&edit.await?.token());
-    }
-    let created = users::create(&app.replica, id, &wanted.name, roles, caller.author());
-    created.await.map_err(|error| match error {
-        users::Error::Edit(error) => error.into(),
-        error => Problem::new(Code::InvalidValue, error.to_string()),
-    })?;
-    tracing::info!(user = %id, by = %caller.user, "user created");
-    let user = app.replica.get(id).ok_or_else(Problem::internal)?;
-    answer_created(&app, &caller, StatusCode::CREATED, &user, token)
-}
-
-/// Returns the user if an earlier request with the same idempotency key has created it.
-fn created_before(app: &App, id: Id<model::User>) -> Result<Option<Doc<model::User>>, Problem> {
-    match app.replica.tombstone(id) {
-        None => Ok(app.replica.get(id)),
-        Some(_) => Err(Problem::new(
-            Code::NotFound,
-            "the user created with this idempotency key was deleted: use a new key",
-        )),
-    }
-}
-
-/// Returns the response to the creation of a user. `token` covers the groups.
-fn answer_created(
-    app: &App,
-    caller: &Caller,
-    status: StatusCode,
-    user: &Doc<model::User>,
-    mut token: CausalityToken,
-) -> LinkResult {
+    let Created { user, is_new, groups } = manage_users::create(&app, &caller, wanted, key).await?;
     // Once the user has chosen a password, repeating the request returns a link that no longer
     // works, instead of a new one.
-    let link = password_link(app, caller, user, Basis::default())?;
-    token.extend(&document_token(user));
+    let link = password_link(&app, &caller, &user, Basis::default())?;
+    let mut token = groups;
+    token.extend(&document_token(&user));
+    let status = if is_new { StatusCode::CREATED } else { StatusCode::OK };
     Ok(caller.answer((status, Json(link)), &token))
 }
 
@@ -186,35 +125,7 @@ pub(super) async fn edit(
     PathParam(key): PathParam,
     Body(wanted): Body<EditUser>,
 ) -> UserResult {
-    let _guard = app.names.lock().await;
-    let user = find_to_change(&app, &caller, &key)?;
-    if let Some(name) = &wanted.name {
-        users::check_new_name(&app, name, Some(user.id()))?;
-    }
-    let roles = match &wanted.roles {
-        Some(roles) => {
-            check_other(&caller, &user, "change your own roles")?;
-            Some(roles::find_to_give(&app, &caller, roles)?)
-        }
-        None => None,
-    };
-    let edit = app.replica.edit(user.id(), caller.author(), move |edit| {
-        if let Some(name) = wanted.name {
-            edit.set(model::User::name, name);
-        }
-        if let Some(roles) = roles {
-            let before = edit.roles.clone();
-            for role in before.difference(&roles) {
-                edit.remove(model::User::roles, role);
-            }
-            for role in roles.difference(&before) {
-                edit.insert(model::User::roles, role);
-            }
-        }
-        Ok(())
-    });
-    let committed = edit.await?;
-    tracing::info!(user = %user.id(), by = %caller.user, "user changed");
+    let committed = manage_users::edit(&app, &caller, &key, wanted).await?;
     respond(&app, &caller, &committed)
 }
 

@@ -33,6 +33,7 @@ use crate::{
     },
     names,
     problem::{Code, Problem},
+    spaces::volumes::is_declared,
 };
 
 type VolumeResult = Result<WithToken<(StatusCode, Json<Volume>)>, Problem>;
@@ -266,10 +267,6 @@ fn may_see(app: &App, caller: &Caller, volume: &model::Volume) -> bool {
     let space = app.replica.get(volume.space);
     let in_space = space.is_some_and(|space| permissions::may_see(caller, &space));
     in_space || caller.may(Permission::ChangeSpaces) || volume_owner(app, volume) == caller.user
-}
-
-pub(crate) fn is_declared(volume: &Doc<model::Volume>) -> bool {
-    volume.is_declared(volume.id())
 }
 
 /// Returns whether a caller may change a volume.

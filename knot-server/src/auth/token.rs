@@ -141,3 +141,9 @@ pub(super) fn unknown_until(token: Id<Token>) -> Timestamp {
 fn hash_of(text: &str) -> String {
     BASE64_URL_SAFE_NO_PAD.encode(Sha256::digest(text))
 }
+
+/// Returns the token in the value of an `Authorization` header.
+pub(crate) fn bearer(value: &str) -> Option<&str> {
+    let (scheme, token) = value.split_once(' ')?;
+    scheme.eq_ignore_ascii_case("bearer").then_some(token.trim())
+}

@@ -7,7 +7,7 @@ use axum::{
     extract::State,
     response::{IntoResponse as _, Response},
 };
-use knot_api::{Orphan, size};
+use knot_api::Orphan;
 use knot_core::{
     id::{Id, ServerId},
     model::{self, Server, ServerStatus, Space},
@@ -28,13 +28,14 @@ use crate::{
         permissions::{self, SpaceAction},
     },
     api::volumes::{
-        is_declared, may_change,
+        may_change,
         show::{all, orphans},
     },
     app::{App, Reachability},
     auth::roles::Permission,
     html::html,
     http::{causality::recent, extract::QueryParams},
+    spaces::volumes::is_declared,
 };
 
 /// `/volumes`: the volumes that the user may see, and a form for a new one.

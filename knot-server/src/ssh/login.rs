@@ -10,6 +10,7 @@ use knot_core::{
 use super::keys::AuthorizedKey;
 use crate::{
     access::{Caller, Lookup},
+    accounts::keys,
     app::App,
     auth::{self, Credential},
     problem::Problem,
@@ -18,9 +19,7 @@ use crate::{
 /// Returns the user that an SSH key signs in. If two users have the key, after concurrent edits in two partitions, it
 /// signs in neither.
 pub(super) fn by_key(app: &App, fingerprint: &str) -> Option<Caller> {
-    let mut users = app.replica.list::<User>();
-    users.retain(|user| user.key(fingerprint).is_some());
-    match users.as_slice() {
+    match keys::holders(app, fingerprint).as_slice() {
         [user] => {
             let key = auth::read_fingerprint(fingerprint)?;
             Caller::with(app, Credential::Key { user: user.id(), key }).ok()

@@ -2,15 +2,10 @@
 
 use axum::{Json, extract::State, http::StatusCode};
 use knot_api::{AddProviderUser, User};
-use knot_core::model;
 
 use crate::{
     access::Caller,
-    accounts::{
-        provider_accounts::{self, MAX_TEXT_LEN},
-        providers::{check_change, find},
-        users::check_new_name,
-    },
+    accounts::providers,
     api::users::to_api,
     app::App,
     http::{
@@ -18,7 +13,7 @@ use crate::{
         causality::{WithToken, document_token},
         extract::PathParam,
     },
-    problem::{Code, Problem},
+    problem::Problem,
 };
 
 /// Creates the account of a provider's user. Requires all permissions.
@@ -34,25 +29,8 @@ pub(in crate::api) async fn add(
     State(app): State<App>,
     caller: Caller,
     PathParam(provider): PathParam,
-    Body(AddProviderUser { external_id, name }): Body<AddProviderUser>,
+    Body(wanted): Body<AddProviderUser>,
 ) -> Result<WithToken<(StatusCode, Json<User>)>, Problem> {
-    check_change(&caller)?;
-    let provider = find(&app, &provider)?;
-    if external_id.is_empty() || external_id.len() > MAX_TEXT_LEN {
-        let detail = "invalid id: enter the one that the provider has for the user";
-        return Err(Problem::new(Code::InvalidValue, detail).of_field("external_id"));
-    }
-    let _guard = app.names.lock().await;
-    let known = provider_accounts::find::<model::User>(&app.replica, provider.id(), &external_id);
-    if let Some(user) = known {
-        let detail = format!("this user already has an account: {}", user.name);
-        return Err(Problem::new(Code::NameTaken, detail).of_field("external_id"));
-    }
-    check_new_name(&app, &name, None)?;
-    let author = caller.author();
-    let created =
-        provider_accounts::create(&app, &provider, &external_id, name, author, |_| ()).await?;
-    tracing::info!(user = %created.id, by = %caller.user, "account of a provider's user created");
-    let user = app.replica.get(created.id).ok_or_else(Problem::internal)?;
+    let user = providers::add_user(&app, &caller, &provider, wanted).await?;
     Ok(caller.answer((StatusCode::CREATED, Json(to_api(&app, &user))), &document_token(&user)))
 }

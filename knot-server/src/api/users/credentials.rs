@@ -1,8 +1,8 @@
 //! Everything with which a user can sign in: shows it in one place, and ends single parts of it.
 
 use axum::{Json, extract::State, http::StatusCode};
-use knot_api::{Credentials, SecondFactor, Session, Token};
-use knot_core::{model, replica::Doc};
+use knot_api::{Credentials, Passkey, SecondFactor, Session, Token};
+use knot_core::{clock::Timestamp, model, replica::Doc};
 
 use crate::{
     access::{
@@ -10,8 +10,11 @@ use crate::{
         lookup::find_user,
         permissions::{self, Action},
     },
-    accounts::{second_factor::accepted_twice, sessions, tokens, users::find_to_change},
-    api::{account::passkeys, keys},
+    accounts::{
+        passkeys, restriction, second_factor::accepted_twice, sessions, tokens,
+        users::find_to_change,
+    },
+    api::keys,
     app::App,
     auth::{self, Credential},
     http::{
@@ -104,7 +107,8 @@ pub(in crate::api) async fn remove_passkey(
     PathParam((user, passkey)): PathParam<(String, String)>,
 ) -> Result<WithToken<StatusCode>, Problem> {
     let user = find_to_change(&app, &caller, &user)?;
-    passkeys::remove_of(&app, &caller, &user, passkey).await
+    let committed = passkeys::remove(&app, &caller, &user, passkey).await?;
+    Ok(caller.answer(StatusCode::NO_CONTENT, &committed.token()))
 }
 
 /// Returns the response that shows a user's credentials.
@@ -139,7 +143,7 @@ pub(crate) fn show(app: &App, caller: &Caller, user: &Doc<model::User>) -> Crede
         sessions: sessions.collect(),
         tokens: tokens::valid(app, user).iter().map(show_token).collect(),
         keys: keys::of_user(user),
-        passkeys: passkeys::of(user),
+        passkeys: passkeys_of(user),
         second_factor: SecondFactor {
             enabled: user.totp_secret().is_some(),
             required: Rights::of(&app.replica, user).need_second_factor(),
@@ -180,4 +184,26 @@ pub(in crate::api) async fn delete_token_of(
 ) -> Result<WithToken<StatusCode>, Problem> {
     let token = tokens::delete(app, caller, user, id).await?;
     Ok(caller.answer(StatusCode::NO_CONTENT, &tombstone_token(token.into())))
+}
+
+/// Returns a user's passkeys as the API shows them, oldest first.
+fn passkeys_of(user: &model::User) -> Vec<Passkey> {
+    let mut passkeys: Vec<_> = user.valid_passkeys().collect();
+    passkeys.sort_by_key(|(id, passkey)| (passkey.created, *id));
+    passkeys.into_iter().map(|(id, passkey)| show_passkey(id, passkey)).collect()
+}
+
+/// Returns a passkey in the API's form.
+pub(in crate::api) fn show_passkey(
+    id: &str,
+    model::Passkey { label, created, restriction, .. }: &model::Passkey,
+) -> Passkey {
+    Passkey {
+        id: id.to_owned(),
+        label: label.clone(),
+        created: created.to_string(),
+        scopes: restriction::scopes(restriction),
+        expires: restriction.expires.map(|at| at.to_string()),
+        expired: restriction.has_expired(Timestamp::now()),
+    }
 }

@@ -1,24 +1,17 @@
-//! Deleting a user. Another user gets the spaces and volumes, so that no data is left without an
-//! owner.
+//! Deleting a user.
 
 use axum::{extract::State, http::StatusCode};
-use knot_core::{
-    id::Id,
-    model::{self, Ownership, Space, Volume},
-    replica::{CausalityToken, Doc},
-};
 use serde::Deserialize;
 
 use crate::{
-    access::{Caller, Lookup, lookup::find_user},
-    accounts::users::{check_other, find_to_change},
-    api::{offers::check_names, volumes::is_declared},
+    access::Caller,
+    accounts::manage_users,
     app::App,
     http::{
         causality::{WithToken, tombstone_token},
         extract::{PathParam, QueryParams},
     },
-    problem::{Code, Problem},
+    problem::Problem,
 };
 
 #[derive(Deserialize)]
@@ -43,86 +36,7 @@ pub(in crate::api) async fn delete(
     PathParam(key): PathParam,
     QueryParams(NewOwner { spaces_to }): QueryParams<NewOwner>,
 ) -> Result<WithToken<StatusCode>, Problem> {
-    let _guard = app.names.lock().await;
-    let user = find_to_change(&app, &caller, &key)?;
-    check_other(&caller, &user, "delete your own account")?;
-    let belongings = Belongings::of(&app, user.id());
-    let mut token = match spaces_to {
-        Some(owner) => belongings.give_to(&app, &caller, &user, &find_user(&app, &owner)?).await?,
-        None if belongings.is_empty() => CausalityToken::new(),
-        None => {
-            let detail = format!(
-                "{} still owns spaces or volumes: name their new owner in `spaces_to`, or delete them \
-                 first",
-                user.name
-            );
-            return Err(Problem::new(Code::UserInUse, detail));
-        }
-    };
-    app.replica.delete(user.id(), caller.author()).await?;
-    tracing::info!(user = %user.id(), by = %caller.user, "user deleted");
-    token.extend(&tombstone_token(user.id().into()));
+    let (user, mut token) = manage_users::delete(&app, &caller, &key, spaces_to).await?;
+    token.extend(&tombstone_token(user.into()));
     Ok(caller.answer(StatusCode::NO_CONTENT, &token))
-}
-
-/// What a user owns.
-struct Belongings {
-    spaces: Vec<Doc<Space>>,
-    /// Volumes that belong to no space, or that outlast a deleted one.
-    volumes: Vec<Doc<Volume>>,
-}
-
-impl Belongings {
-    fn of(app: &App, user: Id<model::User>) -> Self {
-        let mut spaces = app.replica.list::<Space>();
-        spaces.retain(|space| space.owner() == user);
-        let mut volumes = app.replica.list::<Volume>();
-        volumes.retain(|volume| {
-            let stays = volume.keep || !is_declared(volume);
-            stays && volume.owner == user && app.replica.get(volume.space).is_none()
-        });
-        Self { spaces, volumes }
-    }
-
-    fn is_empty(&self) -> bool {
-        self.spaces.is_empty() && self.volumes.is_empty()
-    }
-
-    /// Makes another user the owner of everything. If it fails halfway, it can be repeated.
-    async fn give_to(
-        self,
-        app: &App,
-        caller: &Caller,
-        from: &Doc<model::User>,
-        to: &Doc<model::User>,
-    ) -> Result<CausalityToken, Problem> {
-        if from.id() == to.id() {
-            let detail = format!("{} is being deleted: choose another new owner", to.name);
-            return Err(Problem::new(Code::InvalidValue, detail));
-        }
-        let lookup = Lookup::new(app);
-        self.spaces.iter().try_for_each(|space| check_names(&lookup, space, to))?;
-        let mut token = CausalityToken::new();
-        let (from, to) = (from.id(), to.id());
-        for space in self.spaces {
-            let edit = app.replica.edit(space.id(), caller.author(), move |edit| {
-                // Unless another user has accepted it in the meantime.
-                if edit.owner() == from {
-                    let term = edit.ownership.term.saturating_add(1);
-                    edit.set(Space::ownership, Ownership { term, user: to });
-                }
-                Ok(())
-            });
-            token.extend(&edit.await?.token());
-            tracing::info!(space = %space.id(), %to, by = %caller.user, "space transferred");
-        }
-        for volume in self.volumes {
-            let edit = app.replica.edit(volume.id(), caller.author(), move |edit| {
-                edit.set(Volume::owner, to);
-                Ok(())
-            });
-            token.extend(&edit.await?.token());
-        }
-        Ok(token)
-    }
 }

@@ -1,41 +1,31 @@
 //! Disabling and enabling users, and ending all their sessions.
 
 use axum::extract::State;
+use knot_api::{DisableUser, User};
 
 use super::{UserResult, respond};
 use crate::{
     access::Caller,
-    accounts::users::{self, check_other, find_to_change},
+    accounts::manage_users,
     app::App,
     http::{body::Body, extract::PathParam},
-    problem::{Code, Problem},
 };
-
-/// Maximum length of a reason, in bytes.
-const MAX_REASON_LEN: usize = 1_000;
 
 /// Disables a user: ends all sessions and connections, on each server as soon as it learns of it.
 ///
 /// Nothing is deleted. Requires the permission `users`, and all permissions of the user.
 #[utoipa::path(
-    post, path = "/users/{user}/disable", tag = "users", request_body = knot_api::DisableUser,
-    responses((status = 200, body = knot_api::User)),
+    post, path = "/users/{user}/disable", tag = "users", request_body = DisableUser,
+    responses((status = 200, body = User)),
     params(("user" = String, Path, description = "The user's name or id."))
 )]
 pub(in crate::api) async fn disable(
     State(app): State<App>,
     caller: Caller,
     PathParam(key): PathParam,
-    Body(knot_api::DisableUser { reason }): Body<knot_api::DisableUser>,
+    Body(DisableUser { reason }): Body<DisableUser>,
 ) -> UserResult {
-    if reason.len() > MAX_REASON_LEN {
-        let detail = format!("the reason is too long: send at most {MAX_REASON_LEN} bytes");
-        return Err(Problem::new(Code::InvalidValue, detail).of_field("reason"));
-    }
-    let user = find_to_change(&app, &caller, &key)?;
-    check_other(&caller, &user, "disable your own account")?;
-    let committed = users::disable(&app.replica, user.id(), reason, caller.author()).await?;
-    tracing::info!(user = %user.id(), by = %caller.user, "user disabled");
+    let committed = manage_users::disable(&app, &caller, &key, reason).await?;
     respond(&app, &caller, &committed)
 }
 
@@ -45,7 +35,7 @@ pub(in crate::api) async fn disable(
 /// `users`, and all permissions of the user.
 #[utoipa::path(
     post, path = "/users/{user}/enable", tag = "users",
-    responses((status = 200, body = knot_api::User)),
+    responses((status = 200, body = User)),
     params(("user" = String, Path, description = "The user's name or id."))
 )]
 pub(in crate::api) async fn enable(
@@ -53,9 +43,7 @@ pub(in crate::api) async fn enable(
     caller: Caller,
     PathParam(key): PathParam,
 ) -> UserResult {
-    let user = find_to_change(&app, &caller, &key)?;
-    let committed = users::enable(&app.replica, user.id(), caller.author()).await?;
-    tracing::info!(user = %user.id(), by = %caller.user, "user enabled");
+    let committed = manage_users::enable(&app, &caller, &key).await?;
     respond(&app, &caller, &committed)
 }
 
@@ -65,7 +53,7 @@ pub(in crate::api) async fn enable(
 /// Requires the permission `users`, and all permissions of the user.
 #[utoipa::path(
     post, path = "/users/{user}/sign-out", tag = "users",
-    responses((status = 200, body = knot_api::User)),
+    responses((status = 200, body = User)),
     params(("user" = String, Path, description = "The user's name or id."))
 )]
 pub(in crate::api) async fn sign_out(
@@ -73,8 +61,6 @@ pub(in crate::api) async fn sign_out(
     caller: Caller,
     PathParam(key): PathParam,
 ) -> UserResult {
-    let user = find_to_change(&app, &caller, &key)?;
-    let committed = users::sign_out_everywhere(&app.replica, user.id(), caller.author()).await?;
-    tracing::info!(user = %user.id(), by = %caller.user, "all sessions of a user ended");
+    let committed = manage_users::sign_out(&app, &caller, &key).await?;
     respond(&app, &caller, &committed)
 }

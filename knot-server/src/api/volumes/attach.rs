@@ -9,12 +9,13 @@ use knot_core::{
 };
 use knot_spaces::current;
 
-use super::{VolumeResult, change, find, in_use, is_declared};
+use super::{VolumeResult, change, find, in_use};
 use crate::{
     access::{Caller, Lookup, lookup::volume_owner, permissions::SpaceAction},
     app::{App, cluster::server_name},
     http::{body::Body, extract::PathParam},
     problem::{Code, Problem},
+    spaces::volumes::is_declared,
 };
 
 /// Attaches a volume to a space of the same owner, from the space's next start.

@@ -11,12 +11,13 @@ use knot_core::{
 };
 use uuid::Uuid;
 
-use super::{change, find, in_use, is_declared, show::records};
+use super::{change, find, in_use, show::records};
 use crate::{
     access::Caller,
     app::{App, cluster::server_name},
     http::{body::Body, causality::WithToken, extract::PathParam},
     problem::{Code, Problem},
+    spaces::volumes::is_declared,
 };
 
 /// Gives a space an archived volume back, from its next start.
