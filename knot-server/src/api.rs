@@ -8,6 +8,7 @@ mod account;
 pub(crate) mod activity;
 pub(crate) mod agent;
 mod authorities;
+mod bridge;
 mod cluster_backups;
 pub(crate) mod events;
 mod exec;
@@ -17,7 +18,6 @@ pub(crate) mod health;
 mod host_policy;
 mod keys;
 pub(crate) mod limits;
-mod merge;
 mod notifications;
 mod offers;
 pub(crate) mod ports;
@@ -32,6 +32,7 @@ pub(crate) mod undelete;
 pub(crate) mod users;
 pub(crate) mod variables;
 pub(crate) mod volumes;
+mod websocket;
 
 use axum::{Router, http::header, middleware, routing::get};
 use utoipa::{

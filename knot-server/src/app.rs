@@ -1,6 +1,7 @@
 //! The state of a server that the HTTP API, ports and the SSH gateway share.
 
 pub(crate) mod agent_stream;
+pub(crate) mod causality;
 pub(crate) mod cluster;
 mod drain;
 pub(crate) mod index;

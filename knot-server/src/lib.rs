@@ -23,6 +23,7 @@ pub mod health;
 pub mod html;
 pub mod http;
 pub mod https;
+mod merge;
 pub mod metrics;
 mod names;
 pub mod node;

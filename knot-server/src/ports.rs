@@ -16,6 +16,7 @@ mod pool;
 mod proxy;
 pub(crate) mod resolve;
 mod revocable;
+pub(crate) mod sharing;
 pub(crate) mod space_to_space;
 mod start;
 mod upload;

@@ -12,6 +12,7 @@ use uuid::Uuid;
 
 use super::{
     caller::Caller,
+    features::{Feature, check_feature},
     isolation::check_isolation,
     permissions::{self, Action, OfferState, SpaceAction},
 };
@@ -284,6 +285,25 @@ pub(crate) fn find_user(app: &App, key: &str) -> Result<Doc<User>, Problem> {
     app.replica.get(Id::from_uuid(id)).ok_or_else(|| Problem::not_found("user", key))
 }
 
+/// Returns the id of a user like [`find_user`], but accepts any id. A deleted user can only be identified
+/// that way.
+pub(crate) fn find_user_id(app: &App, key: &str) -> Result<Id<User>, Problem> {
+    key.parse().or_else(|_| Ok(find_user(app, key)?.id()))
+}
+
+/// Finds a space like [`Lookup::find_to_enter`], and checks that its template allows a feature.
+pub(crate) async fn find_with_feature(
+    app: &App,
+    caller: &Caller,
+    key: &str,
+    feature: Feature,
+) -> Result<Doc<model::Space>, Problem> {
+    let space = Lookup::new(app).find_to_enter(caller, key)?;
+    let allowed = check_feature(&app.replica, &space, feature).await;
+    allowed.map_err(|off| Problem::new(Code::Forbidden, off.to_string()))?;
+    Ok(space)
+}
+
 /// Returns the caller's own user, if the caller may change the account.
 ///
 /// The caller's credential is valid for the returned state of the user. So a credential that is
@@ -358,7 +378,7 @@ pub(crate) fn find_server(app: &App, key: &str) -> Result<Doc<Server>, Problem> 
 }
 
 /// Returns the document of the caller's account.
-pub(crate) fn caller_document(app: &App, caller: &Caller) -> Result<Doc<model::User>, Problem> {
+pub(crate) fn caller_document(app: &App, caller: &Caller) -> Result<Doc<User>, Problem> {
     let gone = || Problem::new(Code::Unauthenticated, "your account was deleted: ask an admin");
     app.replica.get(caller.user).ok_or_else(gone)
 }

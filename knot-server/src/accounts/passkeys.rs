@@ -10,7 +10,7 @@ use knot_api::AddPasskey;
 use knot_core::{
     clock::Timestamp,
     id::Id,
-    model::{Passkey, User},
+    model::{self, User},
     replica::{Committed, Doc, EditError, Replica},
 };
 use reqwest::Url;
@@ -216,7 +216,7 @@ pub(crate) async fn add(
     caller: &Caller,
     AddPasskey { label, answer, restriction }: AddPasskey,
     state: Option<Adding>,
-) -> Result<(String, Passkey, Committed<User>), Problem> {
+) -> Result<(String, model::Passkey, Committed<User>), Problem> {
     let user = check_may_add(app, caller)?;
     names::check_label(&label)?;
     let restriction = restriction::of_new_key(app, caller, &user, restriction, "add this passkey")?;
@@ -226,7 +226,8 @@ pub(crate) async fn add(
     })?;
     let added = finish_adding(app, &user, &state, answer)?;
     let (basis, created) = (user.basis(), Timestamp::now());
-    let passkey = Passkey { basis, created, credential: added.credential, label, restriction };
+    let passkey =
+        model::Passkey { basis, created, credential: added.credential, label, restriction };
     let (id, stored) = (added.id.clone(), passkey.clone());
     let edit = app.replica.edit(user.id(), caller.author(), move |edit| {
         users::check_basis(edit, basis)?;

@@ -63,7 +63,7 @@ pub(crate) fn find(app: &App, name: &str) -> Result<Doc<Provider>, Problem> {
 }
 
 /// Returns an error unless the caller may change identity providers.
-fn check_change(caller: &Caller) -> Result<(), Problem> {
+pub(crate) fn check_change(caller: &Caller) -> Result<(), Problem> {
     permissions::check(caller, Action::Users)?;
     permissions::check_all(caller, Permissions::all(), "change the identity providers")
 }

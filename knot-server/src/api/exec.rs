@@ -5,56 +5,38 @@
 //! the caller loses access, or when this server drains. If the client is still connected, the last
 //! message says why.
 
-use std::time::Duration;
-
 use axum::{
     extract::{
-        FromRequestParts, State, WebSocketUpgrade,
+        State,
         ws::{CloseFrame, Message, WebSocket, close_code},
     },
-    http::request::Parts,
     response::Response,
 };
-use bytes::{BufMut, Bytes, BytesMut};
+use bytes::{BufMut as _, Bytes, BytesMut};
 use futures_util::{
-    SinkExt, StreamExt,
+    SinkExt as _, StreamExt as _,
     stream::{SplitSink, SplitStream},
 };
-use knot_api::exec::{ClientMessage, ERROR_OUTPUT, Ended, OUTPUT, Open, ServerMessage};
+use knot_api::exec::{ClientMessage, ERROR_OUTPUT, OUTPUT, Open, ServerMessage};
 use knot_core::{
-    agent::{self, Exit, FromAgent, MAX_CHUNK, ToAgent},
+    agent::{self, FromAgent, MAX_CHUNK, ToAgent},
     model,
     replica::Doc,
     wire::{self, MAX_AGENT_FRAME},
 };
-use parking_lot::Mutex;
-use serde::de::DeserializeOwned;
-use tokio::{
-    sync::mpsc,
-    time::{Instant, timeout},
-};
+use tokio::{sync::mpsc, time::timeout};
 use tokio_util::task::AbortOnDropHandle;
 
+use super::websocket::{
+    ACCESS_REVOKED, CLOSE_TIMEOUT, ClientActivity, FRAME_QUEUE_CAPACITY, MAX_MESSAGE, OPEN_TIMEOUT,
+    PING_INTERVAL, Upgrade, client_idle, ended, read_frames,
+};
 use crate::{
     access::{self, Caller, Feature, Lookup},
     app::{AgentReader, AgentWriter, App, ReachError},
-    auth::Credential,
-    http::extract::{OriginCheck, PathParam, host, same_origin},
+    http::extract::PathParam,
     problem::{Code, Problem},
 };
-
-/// Maximum size of a message from a client, in bytes.
-const MAX_MESSAGE: usize = 1 << 20;
-/// How long the client's first message may take, and opening a stream to the agent.
-pub(super) const OPEN_TIMEOUT: Duration = Duration::from_secs(10);
-/// How often to ping a client.
-pub(super) const PING_INTERVAL: Duration = Duration::from_secs(15);
-/// How long a client may send nothing, not even replies to pings, before it counts as gone.
-const IDLE_TIMEOUT: Duration = Duration::from_secs(50);
-/// How long a client may take to receive the last message.
-pub(super) const CLOSE_TIMEOUT: Duration = Duration::from_secs(2);
-/// How many frames from the agent may wait for the client.
-pub(super) const FRAME_QUEUE_CAPACITY: usize = 4;
 
 type Sink = SplitSink<WebSocket, Message>;
 type Stream = SplitStream<WebSocket>;
@@ -97,43 +79,6 @@ pub(super) async fn exec(
             tracing::info!(%space, "command session ended");
         })
     }))
-}
-
-/// Tells a client that it has lost access to the space.
-pub(super) const ACCESS_REVOKED: &str = "your session has ended, or you no longer have access to \
-                                         the space: sign in again, or ask its owner";
-
-/// A WebSocket request from a page of this server, or from a program with an API token.
-pub(super) struct Upgrade(pub(super) WebSocketUpgrade);
-
-impl Upgrade {
-    /// Limits messages to a number of bytes in both directions, and disables write buffering.
-    pub(super) fn limited(self, max_size: usize) -> WebSocketUpgrade {
-        self.0
-            .max_message_size(max_size)
-            .max_frame_size(max_size)
-            .write_buffer_size(0)
-            .max_write_buffer_size(max_size)
-    }
-}
-
-impl FromRequestParts<App> for Upgrade {
-    type Rejection = Problem;
-
-    async fn from_request_parts(parts: &mut Parts, app: &App) -> Result<Self, Problem> {
-        // Browsers let any page open a WebSocket here, and send the cookie along.
-        let caller = Caller::identify(app, &parts.headers).await?;
-        if matches!(caller.credential, Credential::Session { .. }) {
-            same_origin(&parts.headers, host(parts), app.https, OriginCheck::Proof)?;
-        }
-        WebSocketUpgrade::from_request_parts(parts, app).await.map(Self).map_err(|rejection| {
-            let reason = rejection.body_text();
-            Problem::new(
-                Code::WebSocketOnly,
-                format!("open this path as a WebSocket over HTTP/1.1: {reason}"),
-            )
-        })
-    }
 }
 
 struct Bridge {
@@ -238,37 +183,10 @@ impl Bridge {
     }
 }
 
-/// Waits until the client has been idle for too long.
-pub(super) async fn client_idle(activity: &ClientActivity) {
-    let mut ticks = tokio::time::interval(PING_INTERVAL);
-    while activity.silence() <= IDLE_TIMEOUT {
-        ticks.tick().await;
-    }
-}
-
 fn agent_lost(why: &str) -> End {
     End::Failed(format!(
         "lost the connection to the space's agent ({why}): the command may still be running"
     ))
-}
-
-/// Reads frames and queues them. Runs as a task of its own, since cancelling a read would lose part
-/// of a frame.
-pub(super) async fn read_frames<T: DeserializeOwned>(
-    mut reader: AgentReader,
-    frames: mpsc::Sender<Result<T, wire::Error>>,
-) {
-    loop {
-        let frame = match wire::read_known_frame(&mut reader, MAX_AGENT_FRAME).await {
-            Ok(Some(frame)) => Ok(frame),
-            Ok(None) => return,
-            Err(error) => Err(error),
-        };
-        let failed = frame.is_err();
-        if frames.send(frame).await.is_err() || failed {
-            return;
-        }
-    }
 }
 
 /// Waits for the client's first message, and returns the command in it.
@@ -287,7 +205,7 @@ async fn receive_command(socket: &mut WebSocket) -> Result<agent::CommandSpec, S
     let open: Open = serde_json::from_str(&text).map_err(|error| {
         format!("the first message is not a valid `Open` ({error}): nothing was run")
     })?;
-    let size = |size: super::types::exec::TerminalSize| agent::TerminalSize {
+    let size = |size: knot_api::exec::TerminalSize| agent::TerminalSize {
         columns: size.columns,
         rows: size.rows,
     };
@@ -367,13 +285,6 @@ fn binary(stream: u8, data: &[u8]) -> Message {
     Message::Binary(bytes.freeze())
 }
 
-pub(super) fn ended(exit: Exit) -> Ended {
-    match exit {
-        Exit::Code(code) => Ended::Code(code),
-        Exit::Signal(signal) => Ended::Signal(signal),
-    }
-}
-
 /// Sends the last message, and waits until the client has closed its end: dropping a connection
 /// with unread bytes may lose the message.
 async fn close(mut sink: Sink, mut stream: Stream, last: ServerMessage) {
@@ -387,48 +298,5 @@ async fn close(mut sink: Sink, mut stream: Stream, last: ServerMessage) {
     };
     if timeout(CLOSE_TIMEOUT, closed).await.is_err() {
         tracing::debug!("a client did not close its connection in time");
-    }
-}
-
-/// Tracks when a client last sent something, to notice clients that are gone.
-pub(super) struct ClientActivity(Mutex<(Instant, u32)>);
-
-impl Default for ClientActivity {
-    fn default() -> Self {
-        Self(Mutex::new((Instant::now(), 0)))
-    }
-}
-
-impl ClientActivity {
-    pub(super) fn touch(&self) {
-        self.with(|(activity, _)| *activity = Instant::now());
-    }
-
-    /// Stops the clock until the returned value is dropped, while this server itself blocks the
-    /// client.
-    pub(super) fn pause(&self) -> ActivityPause<'_> {
-        self.with(|(_, pauses)| *pauses += 1);
-        ActivityPause(self)
-    }
-
-    fn silence(&self) -> Duration {
-        self.with(
-            |(activity, pauses)| if *pauses > 0 { Duration::ZERO } else { activity.elapsed() },
-        )
-    }
-
-    fn with<T>(&self, access: impl FnOnce(&mut (Instant, u32)) -> T) -> T {
-        access(&mut self.0.lock())
-    }
-}
-
-pub(super) struct ActivityPause<'a>(&'a ClientActivity);
-
-impl Drop for ActivityPause<'_> {
-    fn drop(&mut self) {
-        self.0.with(|(activity, pauses)| {
-            *pauses = pauses.saturating_sub(1);
-            *activity = Instant::now();
-        });
     }
 }

@@ -4,17 +4,14 @@ use axum::{extract::State, response::Response};
 use knot_core::agent::Open;
 
 use super::{
-    exec::Upgrade,
-    ports::{
-        access_problem,
-        bridge::{Bridge, Kind},
-    },
+    bridge::{Bridge, Kind, access_problem},
+    websocket::Upgrade,
 };
 use crate::{
-    access::{self, Caller, Feature, Lookup},
+    access::{Caller, Feature, lookup::find_with_feature},
     app::{App, agent_stream},
     http::extract::PathParam,
-    problem::{Code, Problem},
+    problem::Problem,
 };
 
 /// Opens an SFTP session to a space's files, over a WebSocket.
@@ -31,12 +28,10 @@ pub(super) async fn files(
     PathParam(key): PathParam,
     Upgrade(upgrade): Upgrade,
 ) -> Result<Response, Problem> {
-    let space = Lookup::new(&app).find_to_enter(&caller, &key)?;
-    app.refuse_if_draining()?;
     // This needs no feature of its own: a user who may run commands can read and write files
     // anyway.
-    let allowed = access::check_feature(&app.replica, &space, Feature::Exec).await;
-    allowed.map_err(|off| Problem::new(Code::Forbidden, off.to_string()))?;
+    let space = find_with_feature(&app, &caller, &key, Feature::Exec).await?;
+    app.refuse_if_draining()?;
     let opened = agent_stream::open_ready(&*app.reach, space.id(), &Open::Sftp).await;
     let (reader, writer, _) = opened.map_err(access_problem)?;
     let bridge = Bridge { app, caller, space: space.id(), kind: Kind::Bytes };

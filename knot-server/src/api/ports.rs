@@ -2,27 +2,28 @@
 
 #![allow(unused_qualifications, reason = "utoipa's macro produces them for handlers with a query")]
 
-pub(super) mod bridge;
-
 use axum::{Json, extract::State, http::StatusCode, response::Response};
 use knot_api::{
     Space,
     ports::{Access, Port, Ports, SetForward, SharePort},
 };
 use knot_core::{
-    agent::{Open, Refusal, Target},
-    model::{self, PortAccess, PortGrant, Protocol},
+    agent::{Open, Target},
+    model::{self, PortAccess, Protocol},
     names::Purpose,
     replica::Doc,
 };
 use serde::Deserialize;
 use utoipa::IntoParams;
 
-use self::bridge::{Bridge, Kind};
-use super::{exec::Upgrade, spaces::change};
+use super::{
+    bridge::{Bridge, Kind, access_problem},
+    spaces::respond,
+    websocket::Upgrade,
+};
 use crate::{
-    access::{Caller, Lookup, TurnedOff, lookup::user_name, permissions::SpaceAction},
-    app::{App, ReachError, agent_stream},
+    access::{Caller, Lookup, TurnedOff, lookup::user_name},
+    app::{App, agent_stream},
     http::{
         body::Body,
         causality::{WithToken, document_token},
@@ -31,13 +32,11 @@ use crate::{
     },
     ports::{
         address::PortName,
-        resolve::{Rules, access_of, may_forward},
+        resolve::{Rules, access_of},
+        sharing,
     },
-    problem::{Code, Problem},
+    problem::Problem,
 };
-
-/// Maximum number of shared ports, and of forwarded ports, per space.
-const MAX_ENTRIES: usize = 200;
 
 type SpaceResult = Result<WithToken<(StatusCode, Json<Space>)>, Problem>;
 
@@ -120,19 +119,8 @@ pub(super) async fn share(
     PathParam((key, port)): PathParam<(String, String)>,
     Body(SharePort { access }): Body<SharePort>,
 ) -> SpaceResult {
-    let space = Lookup::new(&app).find_for(&caller, &key, SpaceAction::Share)?;
-    let rules = Rules::of(&app.replica, &space).await.map_err(disabled)?;
-    let declared = PortName::parse(&port).and_then(|port| rules.http_port(&port));
-    let number = declared.ok_or_else(|| port_closed(&port))?.number.to_string();
-    if !space.port_access.contains_key(&number) && space.port_access.len() >= MAX_ENTRIES {
-        return Err(too_many());
-    }
-    let access = match access {
-        Access::Owner => PortAccess::Owner,
-        Access::SignedIn => PortAccess::SignedIn,
-        Access::Public => PortAccess::Public,
-    };
-    set_access(&app, &caller, &space, number, access).await
+    let committed = sharing::share(&app, &caller, &key, &port, access).await?;
+    respond(&app, &caller, StatusCode::OK, &committed)
 }
 
 /// Restricts a port of a space to the space's users.
@@ -151,40 +139,8 @@ pub(super) async fn unshare(
     caller: Caller,
     PathParam((key, port)): PathParam<(String, String)>,
 ) -> SpaceResult {
-    let space = Lookup::new(&app).find_for(&caller, &key, SpaceAction::Share)?;
-    // By number, this also works for ports that the template no longer declares.
-    let number = match PortName::parse(&port) {
-        Some(PortName::Number(number)) => Some(number),
-        Some(name) => Rules::of(&app.replica, &space)
-            .await
-            .map_err(disabled)?
-            .http_port(&name)
-            .map(|port| port.number),
-        None => None,
-    };
-    let number = number.ok_or_else(|| port_closed(&port))?.to_string();
-    set_access(&app, &caller, &space, number, PortAccess::Owner).await
-}
-
-async fn set_access(
-    app: &App,
-    caller: &Caller,
-    space: &Doc<model::Space>,
-    number: String,
-    access: PortAccess,
-) -> SpaceResult {
-    let port = number.clone();
-    let shown = change(app, caller, space, move |edit| match access {
-        // In the document, removals override concurrent changes.
-        PortAccess::Owner => edit.remove_entry(model::Space::port_access, &number),
-        access => {
-            let ownership = edit.ownership;
-            edit.put(model::Space::port_access, &number, PortGrant { access, ownership });
-        }
-    })
-    .await?;
-    tracing::info!(space = %space.id(), port, %access, by = %caller.user, "port access changed");
-    Ok(shown)
+    let committed = sharing::unshare(&app, &caller, &key, &port).await?;
+    respond(&app, &caller, StatusCode::OK, &committed)
 }
 
 /// Forwards a port of a space to a port of another space.
@@ -204,30 +160,8 @@ pub(super) async fn forward(
     PathParam((key, port)): PathParam<(String, String)>,
     Body(wanted): Body<SetForward>,
 ) -> SpaceResult {
-    let number = read_number(&port)?;
-    let lookup = Lookup::new(&app);
-    let space = lookup.find_for(&caller, &key, SpaceAction::Forward)?;
-    let other = lookup.find(&caller, &wanted.space, Purpose::Using)?;
-    if wanted.port == 0 {
-        return Err(Problem::new(Code::InvalidValue, "invalid port: expected 1 to 65535"));
-    }
-    if !may_forward(&space, &other) {
-        let (name, other) = (lookup.space_name(&space), lookup.space_name(&other));
-        return Err(Problem::new(
-            Code::Forbidden,
-            format!(
-                "the owner of {name} may not use {other}: ask the owner of {other} to share it"
-            ),
-        ));
-    }
-    if !space.forwards.contains_key(&number.to_string()) && space.forwards.len() >= MAX_ENTRIES {
-        return Err(too_many());
-    }
-    let to = model::Forward { space: other.id(), port: wanted.port };
-    change(&app, &caller, &space, move |edit| {
-        edit.put(model::Space::forwards, &number.to_string(), to);
-    })
-    .await
+    let committed = sharing::forward(&app, &caller, &key, &port, wanted).await?;
+    respond(&app, &caller, StatusCode::OK, &committed)
 }
 
 /// Stops forwarding a port of a space.
@@ -244,12 +178,8 @@ pub(super) async fn unforward(
     caller: Caller,
     PathParam((key, port)): PathParam<(String, String)>,
 ) -> SpaceResult {
-    let number = read_number(&port)?;
-    let space = Lookup::new(&app).find_for(&caller, &key, SpaceAction::Forward)?;
-    change(&app, &caller, &space, move |edit| {
-        edit.remove_entry(model::Space::forwards, &number.to_string());
-    })
-    .await
+    let committed = sharing::unforward(&app, &caller, &key, &port).await?;
+    respond(&app, &caller, StatusCode::OK, &committed)
 }
 
 /// Selects a port.
@@ -275,7 +205,7 @@ pub(super) async fn connect(
     QueryParams(PortQuery { port }): QueryParams<PortQuery>,
     Upgrade(upgrade): Upgrade,
 ) -> Result<Response, Problem> {
-    let space = find_space(&app, &caller, &key, port, false).await?;
+    let space = sharing::find_space(&app, &caller, &key, port, false).await?;
     let target = Target::Tcp { host: "localhost".to_owned(), port };
     let opened = agent_stream::open_ready(&*app.reach, space.id(), &Open::Connect(target)).await;
     let (reader, writer, _) = opened.map_err(access_problem)?;
@@ -297,67 +227,9 @@ pub(super) async fn datagrams(
     QueryParams(PortQuery { port }): QueryParams<PortQuery>,
     Upgrade(upgrade): Upgrade,
 ) -> Result<Response, Problem> {
-    let space = find_space(&app, &caller, &key, port, true).await?;
+    let space = sharing::find_space(&app, &caller, &key, port, true).await?;
     let opened = agent_stream::open_ready(&*app.reach, space.id(), &Open::Datagrams(port)).await;
     let (reader, writer, _) = opened.map_err(access_problem)?;
     let bridge = Bridge { app, caller, space: space.id(), kind: Kind::Datagrams };
     Ok(bridge.answer(upgrade, reader, writer))
-}
-
-/// Returns the space, if the caller may connect to this port.
-async fn find_space(
-    app: &App,
-    caller: &Caller,
-    key: &str,
-    port: u16,
-    udp: bool,
-) -> Result<Doc<model::Space>, Problem> {
-    let space = Lookup::new(app).find_to_enter(caller, key)?;
-    app.refuse_if_draining()?;
-    let rules = Rules::of(&app.replica, &space).await.map_err(disabled)?;
-    match port > 0 && rules.may_forward_port(port, udp) {
-        true => Ok(space),
-        false => Err(port_closed(&port.to_string())),
-    }
-}
-
-/// Returns the problem for a stream to the agent that could not be opened.
-pub(super) fn access_problem(error: agent_stream::Error) -> Problem {
-    let code = match &error {
-        agent_stream::Error::Reach(ReachError::NotRunning) => Code::NotRunning,
-        agent_stream::Error::Reach(_) => Code::AgentUnreachable,
-        agent_stream::Error::Refused { refusal: Refusal::NotListening, .. } => Code::NotListening,
-        agent_stream::Error::Refused { refusal: Refusal::TooMany, .. } => Code::Busy,
-        agent_stream::Error::Refused { .. } => Code::UpstreamFailed,
-    };
-    Problem::new(code, error.to_string())
-}
-
-fn disabled(error: TurnedOff) -> Problem {
-    Problem::new(Code::PortClosed, error.to_string())
-}
-
-fn port_closed(port: &str) -> Problem {
-    let port: String = port.chars().take(80).collect();
-    Problem::new(
-        Code::PortClosed,
-        format!(
-            "the space's template does not allow port {port}: ask an admin to add it to `ports`, \
-             or to set `any_port: true`"
-        ),
-    )
-}
-
-fn too_many() -> Problem {
-    Problem::new(
-        Code::InvalidValue,
-        format!("the space has {MAX_ENTRIES} ports of this kind already: remove one first"),
-    )
-}
-
-fn read_number(text: &str) -> Result<u16, Problem> {
-    text.parse()
-        .ok()
-        .filter(|number| *number > 0)
-        .ok_or_else(|| Problem::new(Code::InvalidValue, "invalid port: expected 1 to 65535"))
 }

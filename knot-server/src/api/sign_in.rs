@@ -20,11 +20,12 @@ use crate::{
         sessions::{self, Proven},
         sign_in, tokens, users,
     },
-    app::App,
+    app::{App, causality},
     auth::cookies::session_cookie,
     http::{
+        self,
         body::{Body, MAX_ANONYMOUS_SIZE},
-        causality::{self, WithToken, clear_seen_cookie, document_token},
+        causality::{WithToken, clear_seen_cookie, document_token},
         extract::FromOwnPages,
         session::with_session,
     },
@@ -51,7 +52,7 @@ pub(super) async fn sign_in(
         tokens::check_name(token_name)?;
     }
     // The account or its password may be new to this server.
-    causality::catch_up(&app.replica, &causality::seen(&headers, app.https)?).await?;
+    causality::catch_up(&app.replica, &http::causality::seen(&headers, app.https)?).await?;
     let proven = sign_in::with_password(&app, &client, &name, &password, code.as_deref()).await?;
     let Some(token_name) = token_name else { return signed_in(&app, &proven, &client).await };
     let (secret, committed) = tokens::for_sign_in(&app, &proven, token_name).await?;

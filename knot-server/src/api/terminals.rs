@@ -21,9 +21,9 @@ use tokio::time::timeout;
 use uuid::Uuid;
 
 use self::bridge::Bridge;
-use super::exec::Upgrade;
+use super::websocket::Upgrade;
 use crate::{
-    access::{self, Caller, Feature, Lookup},
+    access::{Caller, Feature, Lookup, lookup::find_with_feature},
     app::{AgentReader, App, ReachError, agent_stream},
     http::{
         body::Body,
@@ -150,10 +150,7 @@ pub(super) async fn view(
 }
 
 async fn find(app: &App, caller: &Caller, key: &str) -> Result<Doc<model::Space>, Problem> {
-    let space = Lookup::new(app).find_to_enter(caller, key)?;
-    let allowed = access::check_feature(&app.replica, &space, Feature::Terminal).await;
-    allowed.map_err(|disabled| Problem::new(Code::Forbidden, disabled.to_string()))?;
-    Ok(space)
+    find_with_feature(app, caller, key, Feature::Terminal).await
 }
 
 /// Sends a request to the space's agent, and returns the stream once the agent has accepted it.

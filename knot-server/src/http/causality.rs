@@ -25,8 +25,6 @@ use crate::{
 pub(crate) const SEEN_COOKIE: &str = "knot_causality";
 /// The same cookie over HTTPS. Pages on neighbouring host names cannot set it.
 const SECURE_SEEN_COOKIE: &str = "__Host-knot_causality";
-/// How long a request waits until this server holds what the caller has seen.
-const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(5);
 /// Maximum length of the cookie, in bytes; browsers silently drop longer ones.
 const MAX_COOKIE: usize = 3_500;
 /// How long a browser keeps the cookie, in seconds. No connected server is that far behind.
@@ -52,17 +50,6 @@ pub(crate) fn seen(headers: &HeaderMap, https: bool) -> Result<CausalityToken, P
         token.extend(&seen);
     }
     Ok(token)
-}
-
-/// Waits until this server holds what the caller has seen.
-///
-/// # Errors
-/// It does not hold all of it in time.
-pub(crate) async fn catch_up(replica: &Replica, seen: &CausalityToken) -> Result<(), Problem> {
-    replica.wait_for(seen, CATCH_UP_TIMEOUT).await.map_err(|behind| {
-        let retry_after = Some(1);
-        Problem { retry_after, ..Problem::new(Code::Behind, behind.to_string()) }
-    })
 }
 
 /// Returns a token that a server satisfies once it knows that the document is deleted.

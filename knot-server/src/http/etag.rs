@@ -31,10 +31,10 @@ use sha2::{Digest as _, Sha256};
 use tokio::sync::Mutex;
 use uuid::Uuid;
 
-use super::{body::MAX_BODY_SIZE, causality::catch_up};
+use super::body::MAX_BODY_SIZE;
 use crate::{
     access::Caller,
-    app::App,
+    app::{App, causality::catch_up},
     problem::{Code, Problem},
 };
 

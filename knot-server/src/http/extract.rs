@@ -15,9 +15,9 @@ use super::causality::{self, WithToken};
 use crate::{
     access::Caller,
     accounts::attempts::ClientInfo,
-    app::App,
+    app::{App, causality::catch_up},
     auth::{
-        Credential, Rejection, client_address,
+        Credential, client_address,
         cookies::{browser_cookie_name, cookie},
         roles::Permissions,
     },
@@ -30,7 +30,7 @@ impl Caller {
     pub(crate) async fn admit(parts: &Parts, app: &App) -> Result<Self, Problem> {
         // First, because the account itself may be new to this server.
         let seen = causality::seen(&parts.headers, app.https)?;
-        causality::catch_up(&app.replica, &seen).await?;
+        catch_up(&app.replica, &seen).await?;
         let caller = Self::identify(app, &parts.headers).await?;
         if caller.is_browser() && !parts.method.is_safe() {
             same_origin(&parts.headers, host(parts), app.https, OriginCheck::Proof)?;
@@ -197,7 +197,7 @@ impl FromRequestParts<App> for ClientAddress {
 /// Otherwise such a page could sign its visitor in as another user.
 pub(crate) struct FromOwnPages;
 
-impl axum::extract::FromRequestParts<App> for FromOwnPages {
+impl FromRequestParts<App> for FromOwnPages {
     type Rejection = Problem;
 
     async fn from_request_parts(parts: &mut Parts, app: &App) -> Result<Self, Problem> {

@@ -10,10 +10,10 @@ use knot_core::id::ServerId;
 
 use super::{Chrome, visitor::Visitor};
 use crate::{
-    api::spaces::recover::{find_lost, plan_all},
     app::{App, cluster::server_name},
     html::html,
     http::extract::PathParam,
+    spaces::recover::{find_lost, preview_all},
 };
 
 /// `/servers/{id}/recover`.
@@ -46,7 +46,7 @@ pub(super) async fn page(
         Ok(server) => server,
         Err(problem) => return visitor.show_problem(problem),
     };
-    let (shown, _) = plan_all(&app, &visitor.caller, server_id, &request).await;
+    let shown = preview_all(&app, &visitor.caller, server_id, &request).await;
     let (chrome, server) = (visitor.chrome, server_name(&app, server_id));
     html(&RecoveryPage { chrome, server, server_id, spaces: shown.spaces }).into_response()
 }

@@ -27,15 +27,12 @@ use crate::{
         lookup::{server_names, volume_owner},
         permissions::{self, SpaceAction},
     },
-    api::volumes::{
-        may_change,
-        show::{all, orphans},
-    },
+    api::volumes::show::{all, orphans},
     app::{App, Reachability},
     auth::roles::Permission,
     html::html,
     http::{causality::recent, extract::QueryParams},
-    spaces::volumes::is_declared,
+    spaces::volumes::{is_declared, may_change},
 };
 
 /// `/volumes`: the volumes that the user may see, and a form for a new one.
@@ -158,7 +155,7 @@ impl VolumeRow {
 
     /// Returns the size for users, such as `1.5 GiB`.
     pub(super) fn size_label(&self) -> Option<String> {
-        self.size.map(size)
+        self.size.map(knot_api::size)
     }
 
     /// Returns the size in GiB, for the form.

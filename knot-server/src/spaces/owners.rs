@@ -17,7 +17,7 @@ use super::{
 use crate::{
     access::{
         Caller, Lookup,
-        lookup::find_user,
+        lookup::{find_user, find_user_id},
         permissions::{self, Action, OfferState, SpaceAction, offer_state},
     },
     app::App,
@@ -55,11 +55,7 @@ pub(crate) async fn withdraw(
     user: &str,
 ) -> Result<Committed<Space>, Problem> {
     let space = Lookup::new(app).find_for(caller, key, SpaceAction::Transfer)?;
-    // A deleted user can only be identified by id.
-    let to = match user.parse() {
-        Ok(id) => id,
-        Err(_) => find_user(app, user)?.id(),
-    };
+    let to = find_user_id(app, user)?;
     let remove = move |edit: &mut Edit<'_, Space>| edit.remove_entry(Space::offers, &to);
     let committed = super::change(app, caller, &space, remove).await?;
     tracing::info!(space = %space.id(), %to, by = %caller.user, "offer of a space withdrawn");

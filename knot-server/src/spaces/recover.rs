@@ -1,29 +1,43 @@
 //! Recovers the spaces of a lost server on other servers.
+//!
+//! A recovery raises the term immediately, since no home can do it. The old copy may run until the
+//! old home learns of the new term.
 
-pub(crate) mod plan;
+mod plan;
 
+use futures_util::{StreamExt as _, TryStreamExt as _, stream};
+use knot_api::{RecoverSpace, Recoveries, Recovery};
 use knot_core::{
     id::ServerId,
-    model::{self, Template, Volume},
-    replica::Doc,
+    model::{DesiredState, Server, Space, Template, Volume},
+    replica::{CausalityToken, Committed, Doc},
 };
 use knot_spaces::drivers::Platform;
 
+use self::plan::{Plan, Planner, Scope};
+use super::{change, to_change};
 use crate::{
-    access::Lookup,
-    app::{App, cluster::server_name},
+    access::{
+        Caller, Lookup,
+        lookup::find_server,
+        permissions::{self, SpaceAction},
+    },
+    app::{App, Reachability, cluster::server_name},
     problem::{Code, Problem},
 };
 
-pub(crate) fn already_there(app: &App, space: &Doc<model::Space>, home: ServerId) -> Problem {
+/// Maximum number of edits that wait for their commit. Other requests queue behind them.
+const MAX_CONCURRENT_EDITS: usize = 32;
+
+pub(super) fn already_there(app: &App, space: &Doc<Space>, home: ServerId) -> Problem {
     let (name, home) = (Lookup::new(app).space_name(space), server_name(app, home));
     Problem::new(Code::InvalidValue, format!("{name} is already on {home}: choose another server"))
 }
 
 /// Returns descriptions of the data that a space has on its home's engine. `volumes` must include
 /// all of its own.
-pub(crate) fn stored_data(
-    space: &Doc<model::Space>,
+pub(super) fn stored_data(
+    space: &Doc<Space>,
     template: &Template,
     volumes: &[Doc<Volume>],
 ) -> Vec<String> {
@@ -36,4 +50,120 @@ pub(crate) fn stored_data(
     let home =
         (template.platform == Platform::Local.as_str()).then(|| "its home directory".to_owned());
     names.map(|name| format!("volume {name}")).chain(home).collect()
+}
+
+/// Returns what a recovery of a space would do.
+pub(crate) fn preview(
+    app: &App,
+    caller: &Caller,
+    space: &Doc<Space>,
+    request: &RecoverSpace,
+) -> Result<Recovery, Problem> {
+    Ok(plan::describe(app, space, Ok(&plan_one(app, caller, space, request)?)))
+}
+
+/// Gives a space a new home immediately.
+pub(crate) async fn recover(
+    app: &App,
+    caller: &Caller,
+    key: &str,
+    request: &RecoverSpace,
+) -> Result<Committed<Space>, Problem> {
+    let space = to_change(app, caller, key, SpaceAction::Relocate)?;
+    let plan = plan_one(app, caller, &space, request)?;
+    let (from, to) = (space.placement.server, plan.to);
+    let committed = change(app, caller, &space, move |edit| plan.apply(edit)).await?;
+    tracing::warn!(space = %space.id(), %from, %to, request.force, by = %caller.user,
+        "space recovered; its old home may still be running it");
+    Ok(committed)
+}
+
+/// Recovers all spaces of a lost server that the caller may move. The returned token covers the edits.
+pub(crate) async fn recover_all(
+    app: &App,
+    caller: &Caller,
+    key: &str,
+    request: &RecoverSpace,
+) -> Result<(Recoveries, CausalityToken), Problem> {
+    let (shown, plans) = plan_all(app, caller, find_lost(app, key, request)?, request).await;
+    tracing::warn!(from = key, spaces = plans.len(), by = %caller.user, "recovering spaces");
+    let edits = stream::iter(plans).map(|plan| {
+        app.replica.edit(plan.space, caller.author(), move |edit| {
+            plan.apply(edit);
+            Ok(())
+        })
+    });
+    let (mut edits, mut token) = (edits.buffered(MAX_CONCURRENT_EDITS), CausalityToken::new());
+    while let Some(committed) = edits.try_next().await? {
+        token.extend(&committed.token());
+    }
+    Ok((shown, token))
+}
+
+/// Returns what a recovery of all spaces of a lost server would do.
+pub(crate) async fn preview_all(
+    app: &App,
+    caller: &Caller,
+    lost: ServerId,
+    request: &RecoverSpace,
+) -> Recoveries {
+    plan_all(app, caller, lost, request).await.0
+}
+
+fn plan_one(
+    app: &App,
+    caller: &Caller,
+    space: &Doc<Space>,
+    request: &RecoverSpace,
+) -> Result<Plan, Problem> {
+    // A space that still waits for its files does not run, so users may choose again.
+    if space.pending_fill().is_none() {
+        check_lost(app, space.placement.server, request)?;
+    }
+    Planner::new(app, caller, request, Scope::Space).plan(space)
+}
+
+/// Plans the recovery of those spaces of a server that the caller may move, running ones first.
+async fn plan_all(
+    app: &App,
+    caller: &Caller,
+    lost: ServerId,
+    request: &RecoverSpace,
+) -> (Recoveries, Vec<Plan>) {
+    let mut spaces = Lookup::new(app).spaces_of(caller);
+    spaces.retain(|space| {
+        space.placement.server == lost && permissions::may(caller, space, SpaceAction::Relocate)
+    });
+    spaces.sort_by_cached_key(|space| (space.desired != DesiredState::Running, space.name.clone()));
+    let mut planner = Planner::new(app, caller, request, Scope::Server);
+    let (mut shown, mut plans) = (Recoveries::default(), Vec::new());
+    for space in spaces {
+        let plan = planner.plan(&space);
+        shown.spaces.push(plan::describe(app, &space, plan.as_ref()));
+        plans.extend(plan);
+        tokio::task::consume_budget().await;
+    }
+    (shown, plans)
+}
+
+/// Finds an unreachable member, or a server that was removed.
+pub(crate) fn find_lost(app: &App, key: &str, request: &RecoverSpace) -> Result<ServerId, Problem> {
+    let server = find_server(app, key).or_else(|problem| {
+        let mut removed = app.replica.all_deleted::<Server>().into_iter();
+        removed.rfind(|one| one.name == key || one.id().to_string() == key).ok_or(problem)
+    });
+    let server = ServerId(server?.id().uuid());
+    check_lost(app, server, request).map(|()| server)
+}
+
+fn check_lost(app: &App, home: ServerId, request: &RecoverSpace) -> Result<(), Problem> {
+    if request.force || app.reachability(home) != Reachability::Reachable {
+        return Ok(());
+    }
+    let detail = format!(
+        "the home {} is reachable: use a move instead; with `force`, a space may run on both servers \
+         for a while",
+        server_name(app, home)
+    );
+    Err(Problem::new(Code::HomeReachable, detail))
 }

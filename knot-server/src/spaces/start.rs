@@ -1,4 +1,4 @@
-//! Requests that spaces start: checks whether they can, and writes their desired state. The space's
+//! Requests that spaces start or stop: checks whether they can, and writes their desired state. The space's
 //! home acts on it.
 
 use knot_core::{
@@ -8,19 +8,22 @@ use knot_core::{
 };
 use knot_spaces::resolved_template;
 
-use super::quota::{self, Change};
+use super::{
+    change,
+    quota::{self, Change},
+    to_change,
+};
 use crate::{
-    access::{Caller, check_isolation, lookup::Lookup, permissions::SpaceAction},
+    access::{
+        Caller, check_isolation, lookup::Lookup, permissions::SpaceAction, starts_on_connect,
+    },
     app::App,
     problem::{Code, Problem},
 };
 
 /// Requests that a space starts, if the caller may start it.
 pub(crate) async fn request(app: &App, caller: &Caller, space: Id<Space>) -> Result<(), Problem> {
-    let space = Lookup::new(app).find_for(caller, &space.to_string(), SpaceAction::Run)?;
-    check_isolation(app, caller, space.template, space.placement.server)?;
-    let failed = failed_status(app, &space);
-    set_running(app, caller.author(), &space, failed).await.map(drop)
+    start(app, caller, &space.to_string(), false).await.map(drop)
 }
 
 /// Requests that a space starts for a visitor of one of its ports. The visitor may be anonymous:
@@ -32,14 +35,14 @@ pub(crate) async fn request_for_visitor(app: &App, space: &Doc<Space>) -> Result
 
 /// Returns the status of a space if its last start failed. The home leaves a failed generation
 /// alone until a request ends it.
-pub(crate) fn failed_status(app: &App, space: &Doc<Space>) -> Option<SpaceStatus> {
+fn failed_status(app: &App, space: &Doc<Space>) -> Option<SpaceStatus> {
     let status: Option<SpaceStatus> = app.replica.record(space.id(), space.placement.server);
     status.filter(|status| status.state == ObservedState::Failed)
 }
 
 /// Requests that a space runs, and first ends the generation in `ended`. Does not check
 /// permissions.
-pub(crate) async fn set_running(
+async fn set_running(
     app: &App,
     author: Author,
     space: &Doc<Space>,
@@ -104,4 +107,62 @@ pub(crate) fn template_deleted(space: &str) -> Problem {
              delete it"
         ),
     )
+}
+
+/// Starts a space. If its last start failed, starts it again. A start for a connection needs the
+/// template's consent, and leaves a failed space alone if it can be entered.
+pub(crate) async fn start(
+    app: &App,
+    caller: &Caller,
+    key: &str,
+    connecting: bool,
+) -> Result<Committed<Space>, Problem> {
+    let space = to_change(app, caller, key, SpaceAction::Run)?;
+    let failed = failed_status(app, &space);
+    let should_run = space.desired == DesiredState::Running;
+    if connecting && !should_run && !starts_on_connect(&app.replica, &space).await {
+        let name = Lookup::new(app).space_name(&space);
+        return Err(Problem::new(
+            Code::NotRunning,
+            format!(
+                "{name} is not running, and its template does not allow connections to start it: \
+                 start it with `knot space start {name}`, or on its page"
+            ),
+        ));
+    }
+    // Other users may be working in a space whose startup script has failed.
+    let ended = failed.filter(|failed| !(connecting && failed.is_usable()));
+    run(app, caller, &space, ended).await
+}
+
+/// Restarts a space, whether it is running or not.
+pub(crate) async fn restart(
+    app: &App,
+    caller: &Caller,
+    key: &str,
+) -> Result<Committed<Space>, Problem> {
+    let space = to_change(app, caller, key, SpaceAction::Run)?;
+    let status = app.replica.record(space.id(), space.placement.server);
+    run(app, caller, &space, status).await
+}
+
+/// Stops a space.
+pub(crate) async fn stop(
+    app: &App,
+    caller: &Caller,
+    key: &str,
+) -> Result<Committed<Space>, Problem> {
+    let space = to_change(app, caller, key, SpaceAction::Run)?;
+    change(app, caller, &space, |edit| edit.set(Space::desired, DesiredState::Stopped)).await
+}
+
+/// Requests that a space runs, and first ends the generation in `ended`. The caller may start the space.
+pub(super) async fn run(
+    app: &App,
+    caller: &Caller,
+    space: &Doc<Space>,
+    ended: Option<SpaceStatus>,
+) -> Result<Committed<Space>, Problem> {
+    check_isolation(app, caller, space.template, space.placement.server)?;
+    set_running(app, caller.author(), space, ended).await
 }

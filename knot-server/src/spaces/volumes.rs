@@ -1,7 +1,248 @@
-//! The rules for volumes.
+//! The rules for volumes. They write what volumes should exist, and the server whose engine stores a
+//! volume acts on it.
 
-use knot_core::{model, replica::Doc};
+pub(crate) mod attach;
+pub(crate) mod reattach;
 
-pub(crate) fn is_declared(volume: &Doc<model::Volume>) -> bool {
+use knot_api::{CreateVolume, EditVolume};
+use knot_core::{
+    id::{Id, ServerId},
+    model::{Server, ServerStatus, Volume, VolumeStatus},
+    replica::{Committed, Doc},
+    schema::Edit,
+};
+use knot_spaces::{drivers::Platform, engine_id};
+use uuid::Uuid;
+
+use crate::{
+    access::{
+        Caller, Lookup,
+        lookup::{find_server, volume_owner},
+        permissions::{self, Action, SpaceAction},
+    },
+    app::{App, cluster::server_name},
+    auth::roles::Permission,
+    names,
+    problem::{Code, Problem},
+};
+
+pub(crate) fn is_declared(volume: &Doc<Volume>) -> bool {
     volume.is_declared(volume.id())
+}
+
+/// Creates a volume on a server's engine. The caller owns it.
+pub(crate) async fn create(
+    app: &App,
+    caller: &Caller,
+    wanted: CreateVolume,
+) -> Result<Committed<Volume>, Problem> {
+    permissions::check(caller, Action::CreateSpace)?;
+    names::check(&wanted.name).map_err(|problem| problem.of_field("name"))?;
+    let _guard = app.names.lock().await;
+    let taken = |volume: &Doc<Volume>| {
+        volume_owner(app, volume) == caller.user
+            && volume.name == wanted.name
+            && !is_declared(volume)
+    };
+    if app.replica.list::<Volume>().iter().any(taken) {
+        return Err(Problem::new(
+            Code::NameTaken,
+            format!("you already have a volume named {}: choose another name", wanted.name),
+        )
+        .of_field("name"));
+    }
+    let server = find_server(app, &wanted.server)?.id();
+    let id = ServerId(server.uuid());
+    let status: Option<ServerStatus> = app.replica.record(server, id);
+    if !status.is_some_and(|status| status.platforms.contains(&wanted.platform)) {
+        return Err(Problem::new(
+            Code::NoEngine,
+            format!(
+                "server {} has no engine for platform {}: choose another one; GET /api/v1/servers \
+                 lists the platforms of each",
+                server_name(app, id),
+                wanted.platform
+            ),
+        ));
+    }
+    if wanted.size.is_some() {
+        check_size_support(&wanted.platform)?;
+    }
+    let owner = caller.user;
+    let committed = app
+        .replica
+        .create::<Volume, _>(caller.author(), move |edit| {
+            edit.set(Volume::name, wanted.name);
+            edit.set(Volume::owner, owner);
+            edit.set(Volume::platform, wanted.platform);
+            edit.set(Volume::server, server);
+            edit.set(Volume::size, wanted.size);
+            Ok(())
+        })
+        .await?;
+    Ok(committed)
+}
+
+/// Changes the size limit of a volume, or whether it outlasts its space.
+pub(crate) async fn edit(
+    app: &App,
+    caller: &Caller,
+    key: &str,
+    wanted: EditVolume,
+) -> Result<Committed<Volume>, Problem> {
+    let volume = find(app, caller, key)?;
+    if wanted.size.is_some() {
+        check_size_support(&volume.platform)?;
+    }
+    change(app, caller, &volume, move |edit| {
+        if let Some(keep) = wanted.keep {
+            edit.set(Volume::keep, keep);
+        }
+        if let Some(size) = wanted.size {
+            edit.set(Volume::size, Some(size));
+        }
+    })
+    .await
+}
+
+/// Deletes a volume that belongs to no space.
+pub(crate) async fn delete(app: &App, caller: &Caller, key: &str) -> Result<Id<Volume>, Problem> {
+    let volume = find(app, caller, key)?;
+    if app.replica.get(volume.space).is_some() {
+        let reason = match is_declared(&volume) {
+            true => "is deleted with its space: delete the space",
+            false => "is attached: detach it, or delete the space",
+        };
+        return Err(in_use(format!("{} {reason}", volume.name)));
+    }
+    app.replica.delete(volume.id(), caller.author()).await?;
+    tracing::info!(volume = %volume.id(), user = %caller.user, "volume deleted");
+    Ok(volume.id())
+}
+
+/// Deletes an archived volume, by its name on the engine.
+pub(crate) async fn discard(
+    app: &App,
+    caller: &Caller,
+    key: &str,
+    engine_id: String,
+) -> Result<Committed<Volume>, Problem> {
+    let volume = find(app, caller, key)?;
+    let servers = app.replica.list::<Server>();
+    let mut records = records(app, &servers, volume.id());
+    if !records.any(|(_, status)| status.archived.contains(&engine_id)) {
+        return Err(Problem::not_found("archived volume", &engine_id));
+    }
+    if expected_engine_id(app, &volume) == engine_id {
+        return Err(in_use(format!("{engine_id} is in use by its space again")));
+    }
+    change(app, caller, &volume, move |edit| edit.insert(Volume::discard, &engine_id)).await
+}
+
+async fn change(
+    app: &App,
+    caller: &Caller,
+    volume: &Doc<Volume>,
+    apply: impl FnOnce(&mut Edit<'_, Volume>) + Send + 'static,
+) -> Result<Committed<Volume>, Problem> {
+    let edited = app.replica.edit(volume.id(), caller.author(), move |edit| {
+        apply(edit);
+        Ok(())
+    });
+    Ok(edited.await?)
+}
+
+/// Returns the volume that a key refers to, if the caller may change it. The key is an id, the name
+/// of one of the caller's own volumes, or `SPACE:NAME`.
+fn find(app: &App, caller: &Caller, key: &str) -> Result<Doc<Volume>, Problem> {
+    let lookup = Lookup::new(app);
+    let not_found = || Problem::not_found("volume", key);
+    let volume = if let Ok(id) = Uuid::parse_str(key) {
+        app.replica.get(Id::<Volume>::from_uuid(id)).ok_or_else(not_found)?
+    } else if let Some((space, name)) = key.split_once(':') {
+        let space = lookup.find_for(caller, space, SpaceAction::Volumes)?;
+        app.replica.get(Volume::id_of(space.id(), name)).ok_or_else(not_found)?
+    } else {
+        let mut named = app.replica.list::<Volume>();
+        named.retain(|volume| {
+            volume.name == key && volume_owner(app, volume) == caller.user && !is_declared(volume)
+        });
+        if named.len() > 1 {
+            let ids: Vec<_> = named.iter().map(|volume| volume.id().to_string()).collect();
+            let detail = format!(
+                "{} volumes have the name {key}: use one of the ids {}",
+                ids.len(),
+                ids.join(" or ")
+            );
+            return Err(Problem::new(Code::AmbiguousName, detail));
+        }
+        named.pop().ok_or_else(not_found)?
+    };
+    if !may_see(app, caller, &volume) {
+        return Err(not_found());
+    }
+    match app.replica.get(volume.space) {
+        Some(space) => {
+            permissions::check_space(
+                caller,
+                &space,
+                &lookup.space_name(&space),
+                SpaceAction::Volumes,
+            )?;
+        }
+        None if caller.may(Permission::ChangeSpaces)
+            || volume_owner(app, &volume) == caller.user => {}
+        None => return Err(not_found()),
+    }
+    Ok(volume)
+}
+
+/// Returns the name on the engine that the volume should have according to its document.
+pub(crate) fn expected_engine_id(app: &App, volume: &Doc<Volume>) -> String {
+    let space = app.replica.get(volume.space).or_else(|| app.replica.deleted(volume.space));
+    engine_id(volume.id(), volume, space.as_deref()).to_string()
+}
+
+/// Returns whether a caller may see a volume.
+pub(crate) fn may_see(app: &App, caller: &Caller, volume: &Volume) -> bool {
+    let space = app.replica.get(volume.space);
+    let in_space = space.is_some_and(|space| permissions::may_see(caller, &space));
+    in_space || caller.may(Permission::ChangeSpaces) || volume_owner(app, volume) == caller.user
+}
+
+/// Returns whether a caller may change a volume.
+pub(crate) fn may_change(app: &App, caller: &Caller, volume: &Volume) -> bool {
+    match app.replica.get(volume.space) {
+        Some(space) => permissions::may(caller, &space, SpaceAction::Volumes),
+        None => caller.may(Permission::ChangeSpaces) || volume_owner(app, volume) == caller.user,
+    }
+}
+
+/// Returns an error if the platform's engine does not support size limits.
+fn check_size_support(platform: &str) -> Result<(), Problem> {
+    if platform.parse().is_ok_and(|platform: Platform| !platform.bounds_volumes()) {
+        return Err(Problem::new(
+            Code::NotSupported,
+            format!(
+                "platform {platform} does not support size limits for volumes: leave the size out"
+            ),
+        ));
+    }
+    Ok(())
+}
+
+fn in_use(detail: String) -> Problem {
+    Problem::new(Code::VolumeInUse, detail)
+}
+
+/// Returns the records that servers have published about a volume.
+pub(crate) fn records<'a>(
+    app: &'a App,
+    servers: &'a [Doc<Server>],
+    volume: Id<Volume>,
+) -> impl Iterator<Item = (&'a Doc<Server>, VolumeStatus)> {
+    servers.iter().filter_map(move |server| {
+        let status = app.replica.record(volume, ServerId(server.id().uuid()))?;
+        Some((server, status))
+    })
 }

@@ -11,10 +11,10 @@ use crate::{
     access::Caller,
     accounts::{attempts::ClientInfo, passwords},
     api::sign_in::signed_in,
-    app::App,
+    app::{App, causality},
     http::{
+        self,
         body::{Body, MAX_ANONYMOUS_SIZE},
-        causality,
         extract::FromOwnPages,
         idempotency::idempotency_key,
         session::with_session,
@@ -60,7 +60,7 @@ pub(in crate::api) async fn accept(
 ) -> Result<Response, Problem> {
     let AcceptInvitation { code, password } = request;
     app.restored.check(None)?;
-    causality::catch_up(&app.replica, &causality::seen(&headers, app.https)?).await?;
+    causality::catch_up(&app.replica, &http::causality::seen(&headers, app.https)?).await?;
     let key = idempotency_key(&headers)?;
     let proven = passwords::accept_link(&app, &client, &code, &password, key).await?;
     signed_in(&app, &proven, &client).await

@@ -14,10 +14,10 @@ use knot_api::{PasskeyAnswer, PasskeyOptions, SignedIn};
 use super::signed_in;
 use crate::{
     accounts::{attempts::ClientInfo, passkeys, sealed_cookie::SealedCookie, sign_in},
-    app::App,
+    app::{App, causality},
     http::{
+        self,
         body::{Body, MAX_ANONYMOUS_SIZE},
-        causality,
         extract::FromOwnPages,
     },
     problem::{Code, Problem},
@@ -52,7 +52,7 @@ pub(in crate::api) async fn finish(
     Body(PasskeyAnswer { answer }): Body<PasskeyAnswer, MAX_ANONYMOUS_SIZE>,
 ) -> Result<Response, Problem> {
     // The account or its passkey may be new to this server.
-    causality::catch_up(&app.replica, &causality::seen(&headers, app.https)?).await?;
+    causality::catch_up(&app.replica, &http::causality::seen(&headers, app.https)?).await?;
     let state = COOKIE.read(&app, &headers).ok_or_else(|| {
         let detail = "this sign-in took too long, or did not begin in this browser: try again";
         Problem::new(Code::InvalidCredentials, detail)

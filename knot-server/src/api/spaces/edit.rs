@@ -1,25 +1,15 @@
 //! Editing and sharing spaces.
 
-use std::collections::BTreeSet;
-
-use axum::extract::State;
+use axum::{extract::State, http::StatusCode};
 use knot_api::{EditSpace, ForUser, Space};
-use knot_core::{id::Id, model, names::Purpose, replica::Doc, schema::Edit};
 
-use super::{SpaceResult, base_of, change, change_since, to_change};
+use super::{SpaceResult, respond};
 use crate::{
-    access::{Caller, Lookup, lookup::find_user, permissions::SpaceAction},
-    api::merge::Base,
+    access::Caller,
     app::App,
     http::{body::Body, extract::PathParam},
-    names,
-    problem::{Code, Problem},
+    spaces::edit,
 };
-
-/// Maximum length of a description or note, in bytes.
-const MAX_TEXT_LEN: usize = 8 << 10;
-/// Maximum number of alternative names, and of dependencies.
-const MAX_ENTRIES: usize = 64;
 
 /// Changes a space. Fields that are left out stay as they are.
 #[utoipa::path(
@@ -31,145 +21,10 @@ pub(in crate::api) async fn edit(
     State(app): State<App>,
     caller: Caller,
     PathParam(key): PathParam,
-    Body(mut wanted): Body<EditSpace>,
+    Body(wanted): Body<EditSpace>,
 ) -> SpaceResult {
-    let space = to_change(&app, &caller, &key, SpaceAction::Edit)?;
-    let base = base_of(&app, &space, &wanted.basis).await?;
-    for (field, value) in base.iter().flat_map(Base::typed) {
-        set_field(&mut wanted, field, value)?;
-    }
-    let _guard = app.names.lock().await;
-    let space = to_change(&app, &caller, &space.id().to_string(), SpaceAction::Edit)?;
-    check(&app, &space, &wanted)?;
-    let depends_on = wanted.depends_on.as_ref();
-    let depends_on =
-        depends_on.map(|keys| dependencies(&app, &caller, &space, keys)).transpose()?;
-    change_since(&app, &caller, &space, base, move |edit| {
-        if let Some(name) = wanted.name {
-            edit.set(model::Space::name, name);
-        }
-        if let Some(description) = wanted.description {
-            edit.set(model::Space::description, description);
-        }
-        if let Some(note) = wanted.note {
-            edit.set(model::Space::note, note);
-        }
-        for (name, port) in wanted.alt_names.unwrap_or_default() {
-            match port {
-                Some(port) => edit.put(model::Space::alt_names, &name, u64::from(port)),
-                None => edit.remove_entry(model::Space::alt_names, &name),
-            }
-        }
-        if let Some(depends_on) = depends_on {
-            let before = edit.depends_on.clone();
-            for id in before.difference(&depends_on) {
-                edit.remove(model::Space::depends_on, id);
-            }
-            for id in depends_on.difference(&before) {
-                edit.insert(model::Space::depends_on, id);
-            }
-        }
-    })
-    .await
-}
-
-/// Adds a value that a user has typed for a key of the space's document to an edit.
-pub(super) fn set_field(edit: &mut EditSpace, key: &str, value: &str) -> Result<(), Problem> {
-    match key.split_once('/').unwrap_or((key, "")) {
-        ("name", "") => edit.name = Some(value.to_owned()),
-        ("description", "") => edit.description = Some(value.to_owned()),
-        ("note", "") => edit.note = Some(value.to_owned()),
-        ("alt_names", name) => {
-            // `check` rejects port 0.
-            let port = (!value.is_empty()).then(|| value.trim().parse().unwrap_or(0));
-            edit.alt_names.get_or_insert_default().insert(name.to_owned(), port);
-        }
-        _ => return Err(invalid("invalid value for this field: choose one of those shown")),
-    }
-    Ok(())
-}
-
-fn check(app: &App, space: &Doc<model::Space>, wanted: &EditSpace) -> Result<(), Problem> {
-    let lookup = Lookup::new(app);
-    let alternatives = wanted.alt_names.iter().flatten();
-    let added = alternatives.filter(|(_, port)| port.is_some()).map(|(name, _)| name);
-    for name in wanted.name.iter().chain(added) {
-        let field = match wanted.name.as_ref() == Some(name) {
-            true => "name",
-            false => "alt_names",
-        };
-        names::check(name).map_err(|problem| problem.of_field(field))?;
-        if lookup.is_taken(space.owner(), name, Some(space.id())) {
-            return Err(Problem::new(
-                Code::NameTaken,
-                format!("another space of the owner has the name {name}: choose another one"),
-            )
-            .of_field(field));
-        }
-    }
-    if wanted.alt_names.iter().flatten().any(|(_, port)| *port == Some(0)) {
-        return Err(invalid("invalid port: expected 1 to 65535").of_field("alt_names"));
-    }
-    let mut texts = wanted.description.iter().chain(&wanted.note);
-    if texts.any(|text| text.len() > MAX_TEXT_LEN) {
-        return Err(invalid(&format!(
-            "the description or note is too long: send at most {MAX_TEXT_LEN} bytes"
-        )));
-    }
-    // Concurrent edits can exceed the limit. Requests that remove entries must still succeed then.
-    let depends_on = wanted.depends_on.as_ref().map_or(0, Vec::len);
-    if alt_names_after(space, wanted) > space.alt_names.len().max(MAX_ENTRIES)
-        || depends_on > space.depends_on.len().max(MAX_ENTRIES)
-    {
-        return Err(invalid(&format!(
-            "too many alternative names or dependencies: send at most {MAX_ENTRIES}"
-        )));
-    }
-    Ok(())
-}
-
-/// Returns the number of alternative names that a space has after an edit.
-fn alt_names_after(space: &model::Space, wanted: &EditSpace) -> usize {
-    let mut names: BTreeSet<_> = space.alt_names.keys().collect();
-    for (name, port) in wanted.alt_names.iter().flatten() {
-        match port {
-            Some(_) => names.insert(name),
-            None => names.remove(name),
-        };
-    }
-    names.len()
-}
-
-fn invalid(why: &str) -> Problem {
-    Problem::new(Code::InvalidValue, why)
-}
-
-/// Returns the spaces that a space should depend on, or an error if that creates a cycle.
-fn dependencies(
-    app: &App,
-    caller: &Caller,
-    space: &Doc<model::Space>,
-    keys: &[String],
-) -> Result<BTreeSet<Id<model::Space>>, Problem> {
-    let lookup = Lookup::new(app);
-    let mut wanted = BTreeSet::new();
-    for key in keys {
-        wanted.insert(lookup.find(caller, key, Purpose::Using)?.id());
-    }
-    let (mut seen, mut next) = (BTreeSet::new(), wanted.iter().copied().collect::<Vec<_>>());
-    while let Some(id) = next.pop() {
-        if id == space.id() {
-            return Err(invalid(&format!(
-                "{} would depend on itself through these dependencies: remove one",
-                lookup.space_name(space)
-            ))
-            .of_field("depends_on"));
-        }
-        if seen.insert(id) {
-            next.extend(app.replica.get(id).into_iter().flat_map(|space| space.depends_on.clone()));
-        }
-    }
-    Ok(wanted)
+    let committed = edit::edit(&app, &caller, &key, wanted).await?;
+    respond(&app, &caller, StatusCode::OK, &committed)
 }
 
 /// Shares a space with a user, who can then see it, open terminals in it, start it and stop it.
@@ -184,19 +39,8 @@ pub(in crate::api) async fn share(
     PathParam(key): PathParam,
     Body(ForUser { user }): Body<ForUser>,
 ) -> SpaceResult {
-    let space = to_change(&app, &caller, &key, SpaceAction::Share)?;
-    let user = find_user(&app, &user)?;
-    if user.id() == space.owner() {
-        return Err(invalid(&format!("{} owns the space: choose another user", user.name)));
-    }
-    let id = user.id();
-    let insert = move |edit: &mut Edit<'_, model::Space>| {
-        let ownership = edit.ownership;
-        edit.put(model::Space::shares, &id, ownership);
-    };
-    let shown = change(&app, &caller, &space, insert).await?;
-    tracing::info!(space = %space.id(), with = %id, by = %caller.user, "space shared");
-    Ok(shown)
+    let committed = edit::share(&app, &caller, &key, &user).await?;
+    respond(&app, &caller, StatusCode::OK, &committed)
 }
 
 /// Stops sharing a space with a user.
@@ -213,16 +57,6 @@ pub(in crate::api) async fn unshare(
     PathParam(key): PathParam,
     Body(ForUser { user }): Body<ForUser>,
 ) -> SpaceResult {
-    let space = to_change(&app, &caller, &key, SpaceAction::Share)?;
-    // A deleted user can only be identified by id.
-    let id = match user.parse() {
-        Ok(id) => id,
-        Err(_) => find_user(&app, &user)?.id(),
-    };
-    let remove = move |edit: &mut Edit<'_, model::Space>| {
-        edit.remove_entry(model::Space::shares, &id);
-    };
-    let shown = change(&app, &caller, &space, remove).await?;
-    tracing::info!(space = %space.id(), with = %id, by = %caller.user, "space no longer shared");
-    Ok(shown)
+    let committed = edit::unshare(&app, &caller, &key, &user).await?;
+    respond(&app, &caller, StatusCode::OK, &committed)
 }

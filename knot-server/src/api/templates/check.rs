@@ -19,10 +19,10 @@ use crate::{
         lookup::find_template_of,
         permissions::{self, Action},
     },
-    api::merge::{Base, Writes, merged},
     app::App,
     display::author,
     http::{body::Body, causality::WithToken},
+    merge::{Base, Writes, merged},
     problem::{Code, Problem},
     template_file::{self, notation::label},
 };

@@ -18,13 +18,13 @@ use crate::{
         lookup::{find_template_of, template_names},
         permissions::{self, Action},
     },
-    api::merge::{self, Base, Writes},
     app::App,
     http::{
         body::{Body, Yaml},
         causality::WithToken,
         extract::PathParam,
     },
+    merge::{self, Base, Writes},
     problem::{Code, Problem},
     template_file::{ParsedFile, Password, notation},
 };

@@ -26,7 +26,6 @@ use crate::{
         lookup::find_template_of,
         permissions::{self, Action},
     },
-    api::merge::{Writes, merged, with_history},
     app::App,
     display::{SEALED, author, is_sealed},
     http::{
@@ -34,6 +33,7 @@ use crate::{
         causality::{WithToken, document_token},
         extract::{PathParam, QueryParams},
     },
+    merge::{Writes, merged, with_history},
     problem::{Code, Problem},
     template_file::notation,
 };

@@ -30,7 +30,7 @@ use uuid::Uuid;
 use super::input::{AgentMessage, Input};
 use crate::{
     access::{self, Caller, Feature},
-    api::exec::{
+    api::websocket::{
         ACCESS_REVOKED, CLOSE_TIMEOUT, ClientActivity, FRAME_QUEUE_CAPACITY, OPEN_TIMEOUT,
         PING_INTERVAL, client_idle, ended, read_frames,
     },

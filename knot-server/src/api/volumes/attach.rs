@@ -1,21 +1,14 @@
 //! Attaches volumes to spaces, and detaches them.
 
-use axum::extract::State;
+use axum::{extract::State, http::StatusCode};
 use knot_api::AttachVolume;
-use knot_core::{
-    id::{Id, ServerId},
-    model,
-    replica::Doc,
-};
-use knot_spaces::current;
 
-use super::{VolumeResult, change, find, in_use};
+use super::{VolumeResult, respond};
 use crate::{
-    access::{Caller, Lookup, lookup::volume_owner, permissions::SpaceAction},
-    app::{App, cluster::server_name},
+    access::Caller,
+    app::App,
     http::{body::Body, extract::PathParam},
-    problem::{Code, Problem},
-    spaces::volumes::is_declared,
+    spaces::volumes::attach,
 };
 
 /// Attaches a volume to a space of the same owner, from the space's next start.
@@ -28,78 +21,10 @@ pub(in crate::api) async fn attach(
     State(app): State<App>,
     caller: Caller,
     PathParam(key): PathParam,
-    Body(AttachVolume { space, path }): Body<AttachVolume>,
+    Body(wanted): Body<AttachVolume>,
 ) -> VolumeResult {
-    let volume = find(&app, &caller, &key)?;
-    let space = Lookup::new(&app).find_for(&caller, &space, SpaceAction::Volumes)?;
-    if is_declared(&volume) || !volume.space.uuid().is_nil() {
-        return Err(in_use(format!("{} belongs to a space: detach it first", volume.name)));
-    }
-    if volume_owner(&app, &volume) != space.owner() {
-        return Err(Problem::new(
-            Code::Forbidden,
-            format!(
-                "{} and {} have different owners: transfer one of them first",
-                volume.name, space.name
-            ),
-        ));
-    }
-    let home = space.placement.server;
-    if volume.server.uuid() != home.0 {
-        return Err(in_use(format!(
-            "{} is on {}, but {} is on {}: move the space, or create a volume on its server",
-            volume.name,
-            server_name(&app, ServerId(volume.server.uuid())),
-            space.name,
-            server_name(&app, home)
-        )));
-    }
-    if let Some(platform) =
-        app.replica.get(space.template).map(|template| template.platform.clone())
-        && platform != volume.platform
-    {
-        return Err(Problem::new(
-            Code::InvalidValue,
-            format!(
-                "{} is on platform {}, but {} runs on {platform}: create a volume on that platform",
-                volume.name, volume.platform, space.name
-            ),
-        ));
-    }
-    knot_spaces::rules::check_path("a volume", &path)
-        .map_err(|why| Problem::new(Code::InvalidValue, why).of_field("path"))?;
-    if let Some(other) = mounted_at(&app, &space, &path).await {
-        return Err(Problem::new(
-            Code::InvalidValue,
-            format!("{other} is already mounted at {path} in {}: choose another path", space.name),
-        ));
-    }
-    let space_id = space.id();
-    change(&app, &caller, &volume, move |edit| {
-        edit.set(model::Volume::space, space_id);
-        edit.set(model::Volume::path, path);
-    })
-    .await
-}
-
-/// Returns what is already mounted at a path of a space, by its template or an attached volume.
-/// Paths with expressions are ignored, since they are only known at a start.
-async fn mounted_at(app: &App, space: &Doc<model::Space>, path: &str) -> Option<String> {
-    if let Some(template) = app.replica.get(space.template) {
-        let template = match current::current(&app.replica, &template).await {
-            Ok(current) => current.template,
-            Err(_) => (*template).clone(),
-        };
-        if let Some((name, _)) = template.volumes.iter().find(|(_, at)| *at == path) {
-            return Some(format!("the template's volume {name}"));
-        }
-        if template.mounts.contains_key(path) {
-            return Some("a bind mount of the template".to_owned());
-        }
-    }
-    let volumes = app.replica.list::<model::Volume>();
-    let other = volumes.iter().find(|volume| volume.space == space.id() && volume.path == path)?;
-    Some(format!("the volume {}", other.name))
+    let committed = attach::attach(&app, &caller, &key, wanted).await?;
+    respond(&app, &caller, StatusCode::OK, &committed)
 }
 
 /// Detaches a volume from its space. A running space keeps it until it stops.
@@ -113,19 +38,6 @@ pub(in crate::api) async fn detach(
     caller: Caller,
     PathParam(key): PathParam,
 ) -> VolumeResult {
-    let volume = find(&app, &caller, &key)?;
-    if is_declared(&volume) {
-        return Err(in_use(format!(
-            "{} belongs to its space's template: it is deleted with the space",
-            volume.name
-        )));
-    }
-    // The space may have another owner than when the volume was attached.
-    let owner = volume_owner(&app, &volume);
-    change(&app, &caller, &volume, move |edit| {
-        edit.set(model::Volume::owner, owner);
-        edit.set(model::Volume::space, Id::default());
-        edit.set(model::Volume::path, String::new());
-    })
-    .await
+    let committed = attach::detach(&app, &caller, &key).await?;
+    respond(&app, &caller, StatusCode::OK, &committed)
 }

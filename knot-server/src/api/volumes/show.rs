@@ -10,13 +10,13 @@ use knot_core::{
     replica::Doc,
 };
 
-use super::{expected_engine_id, may_see};
 use crate::{
     access::{
         Caller, Lookup,
         lookup::{user_name, volume_owner},
     },
     app::{App, Reachability, cluster::server_name},
+    spaces::volumes::{expected_engine_id, may_see, records},
 };
 
 /// Returns the volumes that a caller may see, including archived ones, sorted by space and name;
@@ -37,18 +37,6 @@ pub(crate) fn all(
     let mut volumes: Vec<Volume> = rows.collect();
     volumes.sort_by(|a, b| (&a.space, &a.name, &a.id).cmp(&(&b.space, &b.name, &b.id)));
     (volumes, visible.iter().map(Doc::id).collect())
-}
-
-/// Returns the records that servers have published about a volume.
-pub(super) fn records<'a>(
-    app: &'a App,
-    servers: &'a [Doc<Server>],
-    volume: Id<model::Volume>,
-) -> impl Iterator<Item = (&'a Doc<Server>, VolumeStatus)> {
-    servers.iter().filter_map(move |server| {
-        let status = app.replica.record(volume, ServerId(server.id().uuid()))?;
-        Some((server, status))
-    })
 }
 
 /// Returns the server whose engine stores a volume, or should.

@@ -17,7 +17,7 @@ use crate::{
         lookup::user_name,
         permissions::{self, SpaceAction},
     },
-    api::{ports, spaces::recover},
+    api::ports,
     app::App,
     display::author,
     pages::{
@@ -25,6 +25,7 @@ use crate::{
         forms::{parameters, servers},
         volumes,
     },
+    spaces::recover,
 };
 
 /// Maximum number of spaces that the form offers as further dependencies.

@@ -1,7 +1,5 @@
 //! The files in a backup. Each server reads them from the backup store, without the space's home.
 
-use std::sync::Arc;
-
 use axum::{
     Json,
     body::Body,
@@ -11,33 +9,28 @@ use axum::{
 };
 use futures_util::StreamExt as _;
 use knot_api::{BackupDirectory, BackupEntry};
-use knot_backups::volumes::{self, Reader};
 use knot_core::{
     agent::files::{Entry, Kind},
     clock::Timestamp,
-    id::Id,
-    model::{SnapshotRef, Space, User},
+    model::Space,
     replica::Doc,
 };
 use serde::Deserialize;
 use utoipa::IntoParams;
 
 use crate::{
-    access::{self, Caller, Feature, Lookup},
+    access::Caller,
     app::App,
     http::{
         causality::{WithToken, document_token},
         extract::{PathParam, QueryParams},
     },
-    problem::{Code, Problem},
+    problem::Problem,
+    spaces::backups::{find_readable, open, problem},
 };
 
 /// Maximum number of entries in a response.
 const PAGE_SIZE: usize = 1_000;
-/// Maximum number of backups that are open at once. Each has its repository's index in memory.
-const MAX_OPEN: usize = 12;
-/// Maximum number of those for one user.
-const MAX_OPEN_PER_USER: usize = 3;
 
 /// Selects a file or a page of a directory.
 #[derive(Debug, Deserialize, IntoParams)]
@@ -120,52 +113,6 @@ pub(crate) async fn directory(
     let next = Some(query.offset.saturating_add(PAGE_SIZE)).filter(|next| *next < all.len());
     let entries = all.iter().skip(query.offset).take(PAGE_SIZE).map(show).collect();
     Ok((space, BackupDirectory { backup: snapshot.id, entries, next }))
-}
-
-/// Finds a backup, if the caller could also copy files out of the running space.
-async fn find_readable(
-    app: &App,
-    caller: &Caller,
-    key: &str,
-    backup: &str,
-) -> Result<(Doc<Space>, SnapshotRef), Problem> {
-    let space = Lookup::new(app).find_to_enter(caller, key)?;
-    let allowed = access::check_feature(&app.replica, &space, Feature::Exec).await;
-    allowed.map_err(|off| Problem::new(Code::Forbidden, off.to_string()))?;
-    let snapshot = super::find(app, &space, backup)?;
-    Ok((space, snapshot.reference))
-}
-
-/// Opens a backup. It counts towards the limits until the second value is dropped.
-pub(super) async fn open(
-    app: &App,
-    caller: &Caller,
-    snapshot: &SnapshotRef,
-) -> Result<(Reader, Arc<Id<User>>), Problem> {
-    let slot = Arc::new(caller.user);
-    {
-        let mut open = app.open_backups.lock();
-        open.retain(|slot| Arc::strong_count(slot) > 1);
-        let own = open.iter().filter(|other| **other == slot).count();
-        if open.len() >= MAX_OPEN || own >= MAX_OPEN_PER_USER {
-            let detail = "too many backups are being read: try again when a download has ended";
-            return Err(Problem { retry_after: Some(1), ..Problem::new(Code::Busy, detail) });
-        }
-        open.push(Arc::clone(&slot));
-    }
-    Ok((app.backups.open(snapshot).await.map_err(problem)?, slot))
-}
-
-fn problem(error: volumes::Error) -> Problem {
-    if let volumes::Error::NotFound(..) = error {
-        let detail =
-            format!("{error}: paths begin with `home` or `volumes`; see `knot backup files`");
-        return Problem::new(Code::NotFound, detail);
-    }
-    tracing::error!(%error, "reading a backup failed");
-    let detail =
-        "cannot read the backup from the backup store: ask an admin to check the server's log";
-    Problem::new(Code::UpstreamFailed, detail)
 }
 
 fn show(entry: &Entry) -> BackupEntry {

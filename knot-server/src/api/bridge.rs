@@ -3,10 +3,7 @@
 //! The bridge buffers at most one message in each direction, so a slow reader slows down the writer
 //! at the other end.
 
-use std::{
-    sync::atomic::{AtomicBool, Ordering::Relaxed},
-    time::Duration,
-};
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 
 use axum::{
     extract::{
@@ -22,6 +19,7 @@ use futures_util::{
 };
 use knot_api::ports::{END, MAX_DATAGRAM};
 use knot_core::{
+    agent::Refusal,
     id::Id,
     model::Space,
     wire::{self, MAX_AGENT_FRAME},
@@ -33,21 +31,17 @@ use tokio::{
 };
 use tokio_util::task::AbortOnDropHandle;
 
+use super::websocket::{CLOSE_TIMEOUT, IDLE_TIMEOUT, PING_INTERVAL};
 use crate::{
     access::Caller,
-    app::{AgentReader, AgentWriter, App},
+    app::{AgentReader, AgentWriter, App, ReachError, agent_stream},
+    problem::{Code, Problem},
 };
 
 /// Maximum size of a message from a client, in bytes.
 const MAX_MESSAGE: usize = 1 << 20;
 /// Maximum size of a message to a client, in bytes.
 const MAX_CHUNK: usize = 64 << 10;
-/// How often to ping a client.
-const PING_INTERVAL: Duration = Duration::from_secs(15);
-/// How long a client may send nothing, not even replies to pings, before it counts as gone.
-const IDLE_TIMEOUT: Duration = Duration::from_secs(50);
-/// How long a client may take to close its end.
-const CLOSE_TIMEOUT: Duration = Duration::from_secs(2);
 /// How many datagrams may wait for the client. Further ones are dropped, as UDP allows.
 const DATAGRAM_QUEUE_CAPACITY: usize = 64;
 
@@ -69,7 +63,7 @@ const AGENT_LOST: &str = "lost the connection to the space's agent";
 
 /// What a stream carries.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(in crate::api) enum Kind {
+pub(super) enum Kind {
     /// Bytes. Each direction ends separately.
     Bytes,
     /// Frames that contain one datagram each.
@@ -77,16 +71,16 @@ pub(in crate::api) enum Kind {
 }
 
 /// A connection to a space's agent, with the caller that it belongs to.
-pub(in crate::api) struct Bridge {
-    pub(in crate::api) app: App,
-    pub(in crate::api) caller: Caller,
-    pub(in crate::api) space: Id<Space>,
-    pub(in crate::api) kind: Kind,
+pub(super) struct Bridge {
+    pub(super) app: App,
+    pub(super) caller: Caller,
+    pub(super) space: Id<Space>,
+    pub(super) kind: Kind,
 }
 
 impl Bridge {
     /// Accepts the WebSocket, and copies data until either side ends.
-    pub(in crate::api) fn answer(
+    pub(super) fn answer(
         self,
         upgrade: WebSocketUpgrade,
         reader: AgentReader,
@@ -284,4 +278,16 @@ async fn send(sink: &mut Sink, message: Message, blocked: &AtomicBool) -> Result
     let sent = sink.send(message).await;
     blocked.store(false, Relaxed);
     sent.map_err(|_| End::Client)
+}
+
+/// Returns the problem for a stream to the agent that could not be opened.
+pub(super) fn access_problem(error: agent_stream::Error) -> Problem {
+    let code = match &error {
+        agent_stream::Error::Reach(ReachError::NotRunning) => Code::NotRunning,
+        agent_stream::Error::Reach(_) => Code::AgentUnreachable,
+        agent_stream::Error::Refused { refusal: Refusal::NotListening, .. } => Code::NotListening,
+        agent_stream::Error::Refused { refusal: Refusal::TooMany, .. } => Code::Busy,
+        agent_stream::Error::Refused { .. } => Code::UpstreamFailed,
+    };
+    Problem::new(code, error.to_string())
 }

@@ -16,9 +16,8 @@ use knot_core::{
 
 use crate::{
     access::Caller,
-    app::App,
+    app::{App, causality::catch_up},
     display::author,
-    http::causality::catch_up,
     problem::{Code, Problem},
     template_file::notation::{label, text},
 };
@@ -27,10 +26,10 @@ use crate::{
 const MAX_ENTRIES: usize = 256;
 
 /// Values to store, by key.
-pub(super) type Writes = BTreeMap<String, Scalar>;
+pub(crate) type Writes = BTreeMap<String, Scalar>;
 
 /// The state of a document that an edit is based on, with the choices of the edit's author.
-pub(super) struct Base {
+pub(crate) struct Base {
     view: View,
     choices: Vec<Choice>,
 }
@@ -38,7 +37,7 @@ pub(super) struct Base {
 impl Base {
     /// Reads a document at the heads of an edit, or as it is if there are none. Hold no lock: this
     /// waits for heads that come from another server.
-    pub(super) async fn read<E: Entity>(
+    pub(crate) async fn read<E: Entity>(
         app: &App,
         doc: &Doc<E>,
         EditBasis { heads, choices }: EditBasis,
@@ -64,12 +63,12 @@ impl Base {
     }
 
     /// Returns the document as the edit's author read it.
-    pub(super) fn document<E: Entity>(&self) -> E {
+    pub(crate) fn document<E: Entity>(&self) -> E {
         E::read(&self.view.fields)
     }
 
     /// Returns the fields for which the author has typed a third value, with that value.
-    pub(super) fn typed(&self) -> impl Iterator<Item = (&str, &str)> {
+    pub(crate) fn typed(&self) -> impl Iterator<Item = (&str, &str)> {
         self.choices.iter().filter_map(|choice| match &choice.chosen {
             Chosen::Value(value) => Some((choice.field.as_str(), value.as_str())),
             Chosen::Mine | Chosen::Theirs => None,
@@ -77,7 +76,7 @@ impl Base {
     }
 
     /// Returns what an edit changes in this state.
-    pub(super) fn changes<E: Entity>(&self, edit: impl FnOnce(&mut Edit<'_, E>)) -> Writes {
+    pub(crate) fn changes<E: Entity>(&self, edit: impl FnOnce(&mut Edit<'_, E>)) -> Writes {
         let mut writes = Edit::preview(&self.view, edit);
         writes.retain(|key, value| match self.choice(key) {
             // A third value is a change even if the field had it before.
@@ -88,7 +87,7 @@ impl Base {
     }
 
     /// Returns the keys that have another value by now, each with the change that wrote the value.
-    pub(super) async fn overtaken<E: Entity>(
+    pub(crate) async fn overtaken<E: Entity>(
         &self,
         app: &App,
         now: &Doc<E>,
@@ -109,7 +108,7 @@ impl Base {
     }
 
     /// Returns an error if `changes` would replace a value that their author has not seen.
-    pub(super) async fn check<E: Entity>(
+    pub(crate) async fn check<E: Entity>(
         &self,
         app: &App,
         now: &Doc<E>,
@@ -144,7 +143,7 @@ impl Base {
 }
 
 /// Returns a document as it would be after some writes.
-pub(super) fn merged<E: Entity>(fields: &Fields, writes: Writes) -> E {
+pub(crate) fn merged<E: Entity>(fields: &Fields, writes: Writes) -> E {
     let mut fields = fields.clone();
     fields.extend(writes);
     fields.retain(|_, value| *value != Scalar::Null);
@@ -152,7 +151,7 @@ pub(super) fn merged<E: Entity>(fields: &Fields, writes: Writes) -> E {
 }
 
 /// Stores values, unless one of their keys has changed since `doc` was read.
-pub(super) async fn commit<E: Entity + Default>(
+pub(crate) async fn commit<E: Entity + Default>(
     app: &App,
     caller: &Caller,
     doc: &Doc<E>,
@@ -178,7 +177,7 @@ pub(super) async fn commit<E: Entity + Default>(
 ///
 /// # Errors
 /// The conflict was resolved with another value.
-pub(super) fn candidates<E: Entity>(
+pub(crate) fn candidates<E: Entity>(
     doc: &Doc<E>,
     Resolution { field, value: wanted }: &Resolution,
 ) -> Result<Vec<Scalar>, Problem> {
@@ -195,7 +194,7 @@ pub(super) fn candidates<E: Entity>(
 
 /// Runs `work` on a document's history, on a blocking thread: it takes some milliseconds per thousand
 /// changes.
-pub(super) async fn with_history<T: Send + 'static>(
+pub(crate) async fn with_history<T: Send + 'static>(
     app: &App,
     doc: DocId,
     work: impl FnOnce(&History) -> Result<T, Problem> + Send + 'static,

@@ -1,0 +1,157 @@
+//! Creates and deletes spaces.
+
+use knot_api::CreateSpace;
+use knot_core::{
+    clock::Timestamp,
+    id::Id,
+    model::{self, DesiredState, Ownership, Placement, Space, Volume},
+    names::Purpose,
+    replica::{Committed, Doc},
+};
+use knot_spaces::resolved_template;
+use uuid::Uuid;
+
+use super::{
+    parameters, place,
+    quota::{self, Change},
+    start::template_heads,
+    to_change,
+};
+use crate::{
+    access::{
+        Caller, Lookup, check_isolation,
+        lookup::find_template_of,
+        permissions::{self, Action, SpaceAction},
+    },
+    app::App,
+    names,
+    problem::{Code, Problem},
+};
+
+/// A space that a request has created.
+pub(crate) enum Created {
+    /// By this attempt.
+    Now(Committed<Space>),
+    /// By an earlier attempt of the same request.
+    Before(Doc<Space>),
+}
+
+/// Creates a space, which begins with the files of a snapshot if there is one.
+///
+/// The idempotency key `key` determines the id. So repeated requests create one space, even through
+/// different servers.
+pub(crate) async fn create(
+    app: &App,
+    caller: &Caller,
+    key: Option<&[u8]>,
+    wanted: CreateSpace,
+    files: Option<model::SnapshotRef>,
+) -> Result<Created, Problem> {
+    permissions::check(caller, Action::CreateSpace)?;
+    names::check(&wanted.name).map_err(|problem| problem.of_field("name"))?;
+    let user = caller.user.uuid();
+    let key = key.map(|key| Id::from_natural_key(&[b"space", user.as_bytes(), key]));
+    let _guard = app.names.lock().await;
+    if let Some(id) = key
+        && let Some(space) = created_before(app, caller, id)?
+    {
+        return Ok(Created::Before(space));
+    }
+    let template = find_template_of(app, caller, &wanted.template, Purpose::Using)?;
+    parameters::check_template(app, &template).await?;
+    let id = key.unwrap_or_else(|| Id::from_uuid(Uuid::now_v7()));
+    let values = parameters::validate(app, id, &template, wanted.parameters)?;
+    let variables = resolved_template::variables_token(&app.replica, &template);
+    let placement = {
+        let lookup = Lookup::new(app);
+        if lookup.is_taken(caller.user, &wanted.name, None) {
+            return Err(Problem::new(
+                Code::NameTaken,
+                format!("you already have a space named {}: choose another name", wanted.name),
+            )
+            .of_field("name"));
+        }
+        let new = place::NewSpace { app, caller, id, template: &template };
+        match (&wanted.server, key) {
+            (Some(server), _) => place::check_home(app, server, &template)
+                .map(|server| Placement { term: 1, server })
+                .map_err(|problem| problem.of_field("server"))?,
+            (None, Some(_)) => new.place_by_key(&lookup)?,
+            (None, None) => new.place(&lookup)?,
+        }
+    };
+    let server = placement.server;
+    check_isolation(app, caller, template.id(), server)?;
+    let change = Change::Create { template: &template, start: wanted.start };
+    let _quota = quota::admit(app, caller.author(), caller.user, change).await?;
+    let (owner, template_id, heads) = (caller.user, template.id(), template_heads(&template));
+    let committed = app
+        .replica
+        .put::<Space, _>(id, caller.author(), move |edit| {
+            edit.set(Space::name, wanted.name);
+            edit.set(Space::ownership, Ownership { term: 1, user: owner });
+            edit.set(Space::template, template_id);
+            edit.set(Space::placement, placement);
+            edit.set(Space::created, Timestamp::now());
+            for (name, value) in values {
+                edit.put(Space::parameters, &name, value);
+            }
+            if let Some(snapshot) = files {
+                Space::replace_volumes(edit, placement, model::Source::Snapshot(snapshot));
+            }
+            if wanted.start {
+                edit.set(Space::desired, DesiredState::Running);
+                edit.set(Space::template_heads, heads);
+                edit.set(Space::variables_seen, variables);
+            } else {
+                edit.set(Space::desired, DesiredState::Stopped);
+            }
+            Ok(())
+        })
+        .await?;
+    tracing::info!(space = %committed.id, %server, user = %caller.user, "space created");
+    Ok(Created::Now(committed))
+}
+
+/// Returns the space if an earlier request with the same idempotency key has created it.
+fn created_before(
+    app: &App,
+    caller: &Caller,
+    id: Id<Space>,
+) -> Result<Option<Doc<Space>>, Problem> {
+    if app.replica.tombstone(id).is_some() {
+        return Err(Problem::new(
+            Code::NotFound,
+            "the space created with this idempotency key was deleted: use a new key",
+        ));
+    }
+    let lookup = Lookup::new(app);
+    let Some(space) = lookup.space(id) else { return Ok(None) };
+    if !permissions::may_see(caller, &space) {
+        return Err(Problem::new(
+            Code::NotFound,
+            "the space created with this idempotency key now belongs to another user: use a new \
+             key",
+        ));
+    }
+    Ok(Some(space))
+}
+
+/// Deletes a space.
+pub(crate) async fn delete(app: &App, caller: &Caller, key: &str) -> Result<Id<Space>, Problem> {
+    let space = to_change(app, caller, key, SpaceAction::Delete)?;
+    // Volumes that outlast the space belong to its last owner.
+    let (id, owner) = (space.id(), space.owner());
+    let mut volumes = app.replica.list::<Volume>();
+    volumes.retain(|volume| volume.space == id && volume.owner != owner);
+    for volume in volumes {
+        let edit = app.replica.edit(volume.id(), caller.author(), move |edit| {
+            edit.set(Volume::owner, owner);
+            Ok(())
+        });
+        edit.await?;
+    }
+    app.replica.delete(id, caller.author()).await?;
+    tracing::info!(space = %space.id(), user = %caller.user, "space deleted");
+    Ok(id)
+}

@@ -1,0 +1,65 @@
+//! Resolves the conflicts of a space. A value that changes the space passes the checks of the function
+//! that normally sets its field.
+
+use knot_api::{EditSpace, Resolution, SetParameters};
+use knot_core::{
+    model::Space,
+    replica::{Committed, Doc},
+};
+
+use super::{edit, parameters, start, to_change};
+use crate::{
+    access::{Caller, permissions::SpaceAction},
+    app::App,
+    display::SEALED,
+    merge,
+    problem::Problem,
+    template_file::notation::text,
+};
+
+/// Resolves the conflict of a field, with one of its values or another one.
+pub(crate) async fn resolve(
+    app: &App,
+    caller: &Caller,
+    key: &str,
+    wanted: Resolution,
+) -> Result<Committed<Space>, Problem> {
+    let (field, value) = (wanted.field.as_str(), wanted.value.as_str());
+    let parameter = parameters::entry(field, value);
+    let action = match field {
+        "desired" => SpaceAction::Run,
+        _ if parameter.is_some() => SpaceAction::Parameters,
+        _ => SpaceAction::Edit,
+    };
+    let space = to_change(app, caller, key, action)?;
+    let mut candidates = merge::candidates(&space, &wanted)?.into_iter().enumerate();
+    // The value in effect needs no check, and a secret allows none.
+    if let Some((rank, chosen)) = candidates.find(|(_, one)| text(field, one) == value)
+        && (rank == 0 || (parameter.is_some() && value == SEALED))
+    {
+        return merge::commit(app, caller, &space, [(wanted.field, chosen)].into()).await;
+    }
+    let id = space.id().to_string();
+    match (field, value, parameter) {
+        ("desired", "running", _) => start::run(app, caller, &space, None).await,
+        ("desired", "stopped", _) => start::stop(app, caller, &id).await,
+        (.., Some(entry)) => {
+            let request = SetParameters { parameters: [entry].into(), ..SetParameters::default() };
+            parameters::set(app, caller, &id, request).await
+        }
+        _ => edit::edit(app, caller, &id, as_edit(&space, field, value)?).await,
+    }
+}
+
+fn as_edit(space: &Doc<Space>, key: &str, value: &str) -> Result<EditSpace, Problem> {
+    let mut request = EditSpace::default();
+    match key.strip_prefix("depends_on/") {
+        Some(other) => {
+            let rest = space.depends_on.iter().map(ToString::to_string).filter(|id| id != other);
+            request.depends_on =
+                Some(rest.chain((value == "true").then(|| other.to_owned())).collect());
+        }
+        None => edit::set_field(&mut request, key, value)?,
+    }
+    Ok(request)
+}
