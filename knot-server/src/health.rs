@@ -5,6 +5,7 @@
 
 mod backups;
 mod cpu;
+mod finding;
 mod findings;
 mod overview;
 mod readiness;
@@ -16,7 +17,7 @@ use knot_core::clock::Timestamp;
 
 pub use backups::BackupHealth;
 pub(crate) use cpu::CpuHistory;
-pub use findings::{Finding, Severity};
+pub use finding::{Finding, Severity};
 pub use overview::{Contact, Overview, ServerOverview, Zone};
 pub(crate) use readiness::Debounce;
 pub use readiness::{Check, Fault, Health, Readiness};

@@ -62,7 +62,7 @@ use crate::{
 };
 
 pub use account::AccountPage;
-pub use activity::{ActivityPage, ActivityRow};
+pub use activity::{ActivityPage, ActivityRow, ActivityTab};
 pub use chrome::{Allowed, Chrome, RunningSpace, Viewer};
 pub use cluster_backups::{ClusterBackupsPage, PointKind, PointRow};
 pub use conflicts::{Conflict, ConflictingValue, ListedConflict};
@@ -79,18 +79,19 @@ pub use palette::{Effect, Palette, PaletteOption};
 pub use providers::ProvidersPage;
 pub use recovery::RecoveryPage;
 pub use roles::{RoleRow, RolesPage};
+pub use rows::Scope;
 pub(crate) use search::Search;
 pub use second_factor::{QrImage, SecondFactorPage};
 pub use servers::{ServerPage, ServersPage};
 pub use sign_in::{SignInCodePage, SignInPage};
 pub use space::{
-    ActivityTab, BackupsTab, Dependency, LogsTab, MoveTargets, OverviewTab, SettingsTab,
-    SharingTab, SpacePage, StartProgress, Tab,
+    BackupsTab, Dependency, LogsTab, MoveTargets, OverviewTab, SettingsTab, SharingTab, SpacePage,
+    StartProgress, Tab,
 };
 pub use space_row::{Gauge, Load, SpaceRights, SpaceRow};
 pub(crate) use space_row::{effective_state, state_label};
 pub(crate) use spaces::PAGE_LEN;
-pub use spaces::{Column, Outage, Scope, SpaceCounts, SpaceQuery, SpacesPage};
+pub use spaces::{Column, Outage, SpaceCounts, SpaceQuery, SpacesPage};
 pub use ssh_target::SshTarget;
 pub use templates::{
     FieldRow, Invalid, SavedTemplate, StartersPage, TemplateFilePage, TemplateRow, TemplatesPage,

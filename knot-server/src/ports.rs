@@ -14,6 +14,7 @@ mod limits;
 mod pages;
 mod pool;
 mod proxy;
+mod request;
 pub(crate) mod resolve;
 mod revocable;
 pub(crate) mod sharing;
@@ -31,7 +32,7 @@ use axum::{
     routing::any,
 };
 
-use self::handler::{PortRequest, Ports};
+use self::{handler::Ports, request::PortRequest};
 use crate::app::App;
 
 /// Wraps knot's own router for the HTTP address: requests to host names of ports go to the ports,

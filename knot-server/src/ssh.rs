@@ -5,6 +5,7 @@
 //! data into the queue of a channel, or start tasks that talk to agents. This way, no channel waits
 //! for another one; see [`inbox`].
 
+mod channel;
 mod connection;
 mod connector;
 mod forward;
@@ -12,6 +13,7 @@ mod handler;
 pub(crate) mod host_key;
 mod inbox;
 pub(crate) mod keys;
+mod lifetime;
 mod limits;
 mod listen;
 mod login;
@@ -126,7 +128,7 @@ async fn serve(app: App, options: Options, tracker: TaskTracker) {
         disable_nagle(&stream);
         let peer = Peer { address: from, jumped: None, depth: 0, slot: Some(slot) };
         let (app, config, tasks) = (app.clone(), Arc::clone(&config), tracker.clone());
-        tracker.spawn(connection::serve(app, config, tasks, stream, peer));
+        tracker.spawn(lifetime::serve(app, config, tasks, stream, peer));
     }
 }
 

@@ -12,9 +12,8 @@ use tokio::time::{MissedTickBehavior, interval, timeout};
 use super::{
     Log,
     chain::{Fault, Head, compare},
-    entry::Body,
     notes::object,
-    store::{Chain, Error},
+    store::{Batch, Chain, Error},
 };
 
 /// How often to ask peers for new entries.
@@ -54,16 +53,6 @@ pub enum LogReply {
     Entries(Batch),
     /// The server does not have this chain, or its database failed.
     Missing,
-}
-
-/// Consecutive entries of a chain.
-#[derive(Clone, Debug, Serialize, Deserialize)]
-pub struct Batch {
-    pub(super) chain: i64,
-    pub(super) server: ServerId,
-    /// The position before the first entry.
-    pub(super) from: Head,
-    pub(super) bodies: Vec<Body>,
 }
 
 impl Log {

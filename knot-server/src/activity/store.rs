@@ -11,11 +11,11 @@ use base64::{Engine as _, prelude::BASE64_URL_SAFE_NO_PAD};
 use knot_api::ActivityEntry;
 use knot_core::{clock::Timestamp, id::ServerId, wire};
 use rusqlite::{Connection, OptionalExtension as _, Row, params, params_from_iter};
+use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
 use super::{
     chain::Head,
-    copy::Batch,
     entry::{ALL, Body, Filter},
 };
 
@@ -372,4 +372,14 @@ fn read_cursor(text: &str) -> Result<BTreeMap<i64, i64>, Error> {
     let bytes = BASE64_URL_SAFE_NO_PAD.decode(text).ok();
     let read = bytes.and_then(|bytes| wire::decode(&bytes).ok());
     read.ok_or_else(|| Error::Cursor(text.chars().take(40).collect()))
+}
+
+/// Consecutive entries of a chain.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct Batch {
+    pub(super) chain: i64,
+    pub(super) server: ServerId,
+    /// The position before the first entry.
+    pub(super) from: Head,
+    pub(super) bodies: Vec<Body>,
 }

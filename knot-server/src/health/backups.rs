@@ -15,7 +15,7 @@ use serde::{Deserialize, Serialize};
 
 use super::{
     Finding,
-    findings::{problem, warning},
+    finding::{problem, warning},
     span,
 };
 

@@ -3,77 +3,14 @@
 use std::collections::BTreeSet;
 
 use knot_api::{counted, size};
-use serde::Serialize;
 
-use super::{Contact, Fault, Overview, ServerOverview, Vitals};
+use super::{
+    Contact, Fault, Overview, ServerOverview, Vitals,
+    finding::{CAPACITY, Finding, OFFLINE, problem, warning},
+};
 
 /// Maximum number of names in a sentence.
 const MAX_NAMES: usize = 5;
-/// The prefix of the keys of zones for whose spaces the other zones have no room.
-const CAPACITY: &str = "capacity/";
-/// The prefix of the keys of unreachable servers.
-const OFFLINE: &str = "offline/";
-
-/// How urgent a finding is.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
-#[serde(rename_all = "snake_case")]
-pub enum Severity {
-    /// Something does not work.
-    Problem,
-    /// Everything works for now.
-    Warning,
-}
-
-/// Something that an operator should know. Commands in the texts are between backticks.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
-pub struct Finding {
-    /// Identifies the finding on every server while its texts change, such as `offline/athens-1`.
-    pub key: String,
-    /// How urgent it is.
-    pub severity: Severity,
-    /// What is wrong.
-    pub what: String,
-    /// Whom it affects, and how.
-    pub effect: String,
-    /// What to do.
-    pub remedy: String,
-}
-
-impl Finding {
-    pub(crate) fn is_offline_server(&self) -> bool {
-        self.key.starts_with(OFFLINE)
-    }
-
-    /// Returns whether the cluster's channels must learn of it. Missing capacity breaks nothing yet, but
-    /// it is too late to add some once a zone has failed.
-    pub(crate) fn is_alarm(&self) -> bool {
-        self.severity == Severity::Problem || self.key.starts_with(CAPACITY)
-    }
-}
-
-pub(super) fn problem(
-    key: impl Into<String>,
-    what: String,
-    effect: impl Into<String>,
-    remedy: impl Into<String>,
-) -> Finding {
-    Finding {
-        key: key.into(),
-        severity: Severity::Problem,
-        what,
-        effect: effect.into(),
-        remedy: remedy.into(),
-    }
-}
-
-pub(super) fn warning(
-    key: impl Into<String>,
-    what: String,
-    effect: impl Into<String>,
-    remedy: impl Into<String>,
-) -> Finding {
-    Finding { severity: Severity::Warning, ..problem(key, what, effect, remedy) }
-}
 
 impl Overview {
     /// Returns everything that is wrong, problems first.

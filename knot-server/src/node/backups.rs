@@ -3,7 +3,7 @@
 //! Every server stores its own identity, and looks for a claim on it. One server of each connected
 //! group also writes the data and runs the drills: the first by rendezvous hash that can use the store.
 
-mod drills;
+pub(super) mod drills;
 mod turn;
 
 use std::{pin::pin, sync::Arc, time::Duration};

@@ -43,7 +43,7 @@ use tokio::net::TcpListener;
 use tokio_util::{sync::CancellationToken, task::AbortOnDropHandle};
 use uuid::Uuid;
 
-use super::{Node, monitor, operator, services};
+use super::{Node, backups::drills::SCRATCH, monitor, operator, services};
 use crate::{
     data,
     health::{Disk, Health},
@@ -52,8 +52,6 @@ use crate::{
     routes,
 };
 
-/// The scratch directory within the data directory.
-pub(super) const SCRATCH: &str = "drill";
 /// Time limit for each request to the copy.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(60);
 
@@ -174,11 +172,8 @@ async fn serve_one_user(node: &Node) -> Result<(), Error> {
     let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await.map_err(Error::step)?;
     let url = format!("http://{}", listener.local_addr().map_err(Error::step)?);
     let router = routes::router(app);
-    let _server = AbortOnDropHandle::new(tokio::spawn(serve::serve(
-        listener,
-        router,
-        CancellationToken::new(),
-    )));
+    let _server =
+        AbortOnDropHandle::new(tokio::spawn(serve(listener, router, CancellationToken::new())));
     let name = format!("drill-{:08x}", rand::random::<u32>());
     let (_, password) = operator::admin(&node.replica, &name).await.map_err(Error::Step)?;
     sign_in_and_list(&url, &name, &password).await.map_err(Error::step)

@@ -14,7 +14,7 @@ use knot_core::{
 };
 
 use super::{
-    ActivityTab, Chrome, FieldRow, ListedConflict, conflicts,
+    Chrome, FieldRow, ListedConflict, conflicts,
     templates::field,
     visitor::{Visitor, in_query},
 };
@@ -186,6 +186,15 @@ fn path(app: &App, caller: &Caller, object: &ActivityObject) -> Option<String> {
         }
         _ => None,
     }
+}
+
+/// The entries of the activity log that concern a space.
+#[derive(Clone, Debug, Default)]
+pub struct ActivityTab {
+    /// The entries of each day, with its date.
+    pub days: Vec<(String, Vec<ActivityRow>)>,
+    /// The position of the next page; `None` on the last one.
+    pub older: Option<String>,
 }
 
 #[cfg(test)]

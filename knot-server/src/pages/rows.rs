@@ -9,8 +9,9 @@ use knot_core::{
     net::AgentPresence,
     replica::Doc,
 };
+use serde::{Deserialize, Serialize};
 
-use super::{Gauge, Load, Scope, SpaceRights, SpaceRow, SshTarget};
+use super::{Gauge, Load, SpaceRights, SpaceRow, SshTarget};
 use crate::{
     access::{
         Caller,
@@ -138,4 +139,17 @@ fn last_use(app: &App, space: &Doc<Space>, view: &knot_api::Space) -> Option<Tim
 pub(super) fn report(app: &App, space: &Doc<Space>) -> Option<Report> {
     let agents = app.replica.presence::<AgentPresence>(space.id()).into_iter();
     agents.max_by_key(|(_, agent)| (agent.generation, agent.report.is_some()))?.1.report
+}
+
+/// The group of spaces that a list shows.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Scope {
+    /// The user's own.
+    Mine,
+    /// Those that are shared with the user.
+    Shared,
+    /// All that the user may see.
+    #[default]
+    All,
 }

@@ -22,8 +22,11 @@ use serde::Deserialize;
 
 use self::start::StepState;
 use super::{
-    ActivityRow, Chrome, Conflict, ParameterField, ServerChoice, SpaceRow, VolumeRow, activity,
-    conflicts::conflict, rows::ListedSpace, visitor::Visitor,
+    ActivityRow, Chrome, Conflict, ParameterField, ServerChoice, SpaceRow, VolumeRow,
+    activity::{self, ActivityTab},
+    conflicts::conflict,
+    rows::ListedSpace,
+    visitor::Visitor,
 };
 use crate::{
     access::{
@@ -156,15 +159,6 @@ pub struct LogsTab {
     pub earlier: Vec<String>,
     /// The generation and the text of the log, or why there is none.
     pub log: Result<(String, String), String>,
-}
-
-/// The entries of the activity log that concern a space.
-#[derive(Clone, Debug, Default)]
-pub struct ActivityTab {
-    /// The entries of each day, with its date.
-    pub days: Vec<(String, Vec<ActivityRow>)>,
-    /// The position of the next page; `None` on the last one.
-    pub older: Option<String>,
 }
 
 /// The backups of a space.

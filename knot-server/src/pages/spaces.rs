@@ -15,7 +15,10 @@ use axum::{
 use knot_api::{Offer, counted};
 
 use super::{
-    Chrome, SpaceRow, TemplateChoice, new_space::choices, rows::ListedSpace, visitor::Visitor,
+    Chrome, SpaceRow, TemplateChoice,
+    new_space::choices,
+    rows::{ListedSpace, Scope},
+    visitor::Visitor,
 };
 use crate::{
     access::{Caller, Lookup, lookup::user_name, permissions},
@@ -28,7 +31,7 @@ use crate::{
 };
 
 pub(crate) use query::PAGE_LEN;
-pub use query::{Column, Scope, SpaceQuery};
+pub use query::{Column, SpaceQuery};
 
 /// With at most this number of spaces, the page also offers templates.
 const FEW_SPACES: usize = 6;
@@ -156,10 +159,10 @@ pub(super) async fn page(
 }
 
 /// Returns the spaces that others want to give to the caller, by name.
-fn offers(app: &App, lookup: &Lookup<'_>, caller: &Caller) -> Vec<knot_api::Offer> {
+fn offers(app: &App, lookup: &Lookup<'_>, caller: &Caller) -> Vec<Offer> {
     let mut spaces = lookup.all_spaces();
     spaces.retain(|space| caller.may(Permission::OwnSpaces) && space.is_offered_to(caller.user));
-    let offers = spaces.iter().map(|space| knot_api::Offer {
+    let offers = spaces.iter().map(|space| Offer {
         space: space.id().to_string(),
         name: lookup.space_name(space),
         owner: user_name(app, space.owner()),

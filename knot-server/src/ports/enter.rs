@@ -15,10 +15,10 @@ use serde::Deserialize;
 
 use super::{
     address,
-    handler::{
+    pages::ErrorReply,
+    request::{
         self, PASS_COOKIE, PortError, PortRequest, RequestUrl, ResolvedPort, redirect, set_cookie,
     },
-    pages::ErrorReply,
     resolve::may_open,
 };
 use crate::{
@@ -141,7 +141,7 @@ async fn issue_ticket(app: &App, parts: &Parts) -> Result<Response, ErrorReply> 
         let here = parts.uri.path_and_query().map_or("/", |path| path.as_str());
         return Ok(redirect(&format!("/sign-in?next={}", encode_query_value(here))));
     };
-    let resolved = match handler::resolve_port(app, &target).await {
+    let resolved = match request::resolve_port(app, &target).await {
         Ok(resolved) if may_open(app, Some(&caller), &resolved.space, resolved.access) => resolved,
         Err(PortError::Closed(space, reply)) if may_enter(app, &caller, &space) => {
             return Err(reply);

@@ -26,11 +26,11 @@ use tokio::{
 use super::{
     address::PortName,
     admission::{Activity, Seat, Watched},
-    handler::ResolvedPort,
     headers::{self, ForwardedInfo},
     limits::{self, Party},
     pages::ErrorReply,
     pool::{self, Pool, PoolKey},
+    request::ResolvedPort,
     resolve::{Rules, access_of, may_open},
     revocable::{Counted, Revocable},
     start::{self, sentence, with_space_link},

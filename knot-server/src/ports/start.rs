@@ -21,8 +21,8 @@ use serde::Deserialize;
 
 use super::{
     enter::{encode_query_value, return_path},
-    handler::{RequestUrl, ResolvedPort, redirect},
     pages::{ErrorReply, wants_page},
+    request::{RequestUrl, ResolvedPort, redirect},
 };
 use crate::{
     access::{self, Caller, Lookup, may_enter},

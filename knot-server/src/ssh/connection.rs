@@ -1,51 +1,30 @@
-//! A single SSH connection: its login, its channels, and what ends it.
+//! The state of a single SSH connection: its login and its channels.
 
 use std::{
-    borrow::Cow,
     collections::HashMap,
     net::SocketAddr,
     sync::{
         Arc, OnceLock, Weak,
         atomic::{AtomicBool, AtomicUsize, Ordering::Relaxed},
     },
-    time::Duration,
 };
 
-use futures_util::future::BoxFuture;
 use knot_core::agent::TerminalSize;
 use parking_lot::Mutex;
-use russh::{ChannelId, Disconnect, server};
+use russh::{ChannelId, server};
 use tokio::{
-    io::{AsyncRead, AsyncWrite},
-    sync::{Semaphore, mpsc, oneshot, watch},
-    time::timeout,
+    io::DuplexStream,
+    sync::{Semaphore, mpsc, watch},
 };
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
 
-use super::{
-    connector::SpaceConnector, handler::Handler, inbox::Inbox, keys::Permissions, limits::Slot,
-    listen::AgentSocket, stream::Abortable,
-};
-use crate::{
-    access::Caller,
-    app::{App, DrainReason},
-};
+use super::{connector::SpaceConnector, inbox::Inbox, keys::Permissions, limits::Slot};
+use crate::{access::Caller, app::App};
 
-/// How long a client may take to sign in.
-const SIGN_IN_TIMEOUT: Duration = Duration::from_secs(20);
 /// Maximum number of open channels, listeners and forwarded connections.
 const MAX_CHANNELS: usize = 256;
 /// Number of signals that wait for a command that is still starting.
 const SIGNAL_QUEUE_CAPACITY: usize = 16;
-/// How long sessions may continue after they were notified that the server is stopping.
-const DRAIN_TIMEOUT: Duration = Duration::from_secs(6);
-/// How long a last message to the client may take.
-const GOODBYE_TIMEOUT: Duration = Duration::from_secs(1);
-
-const STOPPING: &str = "this server is stopping: connect again to reach another one";
-const REMOVED: &str = "this server was removed from its cluster: connect to another one";
-const ACCESS_REVOKED: &str =
-    "your key was removed or has expired, or the space is no longer shared with you";
 
 /// The client of a connection.
 pub(super) struct Peer {
@@ -66,6 +45,9 @@ pub(super) struct Login {
     pub(super) space: Result<SpaceConnector, String>,
     pub(super) permissions: Permissions,
 }
+
+/// Starts to serve a connection that arrives through another one.
+pub(super) type Nest = fn(&Connection, DuplexStream, Peer);
 
 /// State that the tasks of a connection share.
 pub(super) struct Connection {
@@ -91,6 +73,8 @@ pub(super) struct Connection {
     pub(super) agent_socket: tokio::sync::Mutex<Option<AgentSocket>>,
     /// Whether other connections are nested in this one. It may then outlive its space.
     pub(super) has_jumps: AtomicBool,
+    /// Serves another connection within this one, for a jump.
+    pub(super) nest: Nest,
 }
 
 /// Address that a client has asked the space to listen on.
@@ -123,6 +107,35 @@ impl ChannelState {
 }
 
 impl Connection {
+    /// Returns the state of a connection on which nothing has happened yet.
+    pub(super) fn new(
+        app: App,
+        config: Arc<server::Config>,
+        tasks: TaskTracker,
+        peer: Peer,
+        abort: CancellationToken,
+        nest: Nest,
+    ) -> Arc<Self> {
+        Arc::new_cyclic(|weak| Self {
+            weak: weak.clone(),
+            app,
+            config,
+            peer,
+            login: OnceLock::new(),
+            abort,
+            notice: watch::Sender::new(None),
+            permits: Arc::new(Semaphore::new(MAX_CHANNELS)),
+            tasks,
+            channels: Mutex::default(),
+            listeners: Mutex::default(),
+            pending_listeners: AtomicUsize::default(),
+            forwards_agent: AtomicBool::default(),
+            agent_socket: tokio::sync::Mutex::default(),
+            has_jumps: AtomicBool::default(),
+            nest,
+        })
+    }
+
     /// Returns the state of a channel, and creates it if there is none.
     pub(super) fn channel_state(&self, channel: ChannelId) -> Arc<ChannelState> {
         let create = || {
@@ -182,7 +195,7 @@ impl Connection {
 
     /// Waits until the generation of the space that this connection uses has ended, and returns
     /// what happened to it. Notifies the sessions as soon as it is about to end.
-    async fn space_ended(&self) -> String {
+    pub(super) async fn space_ended(&self) -> String {
         let Some(Ok(connector)) = self.login.get().map(|login| &login.space) else {
             return std::future::pending().await;
         };
@@ -195,7 +208,7 @@ impl Connection {
     }
 
     /// Waits until the user loses access.
-    async fn access_lost(&self) {
+    pub(super) async fn access_lost(&self) {
         let Some(login) = self.login.get() else { return std::future::pending().await };
         match &login.space {
             Ok(connector) => login.caller.access_revoked(&self.app, connector.space()).await,
@@ -204,95 +217,9 @@ impl Connection {
     }
 }
 
-/// Serves one connection until it ends. Returns a boxed future, because connections can be nested.
-pub(super) fn serve<S>(
-    app: App,
-    config: Arc<server::Config>,
-    tasks: TaskTracker,
-    stream: S,
-    peer: Peer,
-) -> BoxFuture<'static, ()>
-where
-    S: AsyncRead + AsyncWrite + Send + Unpin + 'static,
-{
-    Box::pin(async move {
-        let from = peer.address;
-        let mut peer = peer;
-        let slot = peer.slot.take();
-        let abort = CancellationToken::new();
-        let _abort_on_drop = abort.clone().drop_guard();
-        let connection = Arc::new_cyclic(|weak| Connection {
-            weak: weak.clone(),
-            app,
-            config,
-            peer,
-            login: OnceLock::new(),
-            abort: abort.clone(),
-            notice: watch::Sender::new(None),
-            permits: Arc::new(Semaphore::new(MAX_CHANNELS)),
-            tasks,
-            channels: Mutex::default(),
-            listeners: Mutex::default(),
-            pending_listeners: AtomicUsize::default(),
-            forwards_agent: AtomicBool::default(),
-            agent_socket: tokio::sync::Mutex::default(),
-            has_jumps: AtomicBool::default(),
-        });
-        let (signed_in, login) = oneshot::channel();
-        let handler = Handler::new(Arc::clone(&connection), signed_in);
-        let stream = Abortable::new(stream, abort);
-        let config = Arc::clone(&connection.config);
-        let started = timeout(SIGN_IN_TIMEOUT, async {
-            let session = server::run_stream(config, stream, handler).await?;
-            Ok::<_, russh::Error>((session, login))
-        });
-        match started.await {
-            Ok(Ok((session, login))) => supervise(&connection, session, login, slot).await,
-            Ok(Err(error)) => tracing::debug!(%from, %error, "SSH handshake failed"),
-            Err(_) => tracing::debug!(%from, "SSH handshake timed out"),
-        }
-    })
-}
-
-async fn supervise(
-    connection: &Connection,
-    session: server::RunningSession<Handler>,
-    login: oneshot::Receiver<()>,
-    slot: Option<Slot>,
-) {
-    let from = connection.peer.address;
-    let handle = session.handle();
-    tokio::pin!(session);
-    tokio::select! {
-        ended = &mut session => {
-            tracing::debug!(%from, error = ?ended.err(), "SSH client left without signing in");
-            return;
-        }
-        login = timeout(SIGN_IN_TIMEOUT, login) => if !matches!(login, Ok(Ok(()))) {
-            tracing::debug!(%from, "SSH sign-in timed out");
-            return;
-        },
-    }
-    drop(slot);
-    let _counted = crate::metrics::METRICS.ssh_connections.enter();
-    let (why, grace): (Cow<'static, str>, _) = tokio::select! {
-        ended = &mut session => {
-            tracing::debug!(%from, error = ?ended.err(), "SSH connection ended");
-            return;
-        }
-        drain_reason = connection.app.drained() => match drain_reason {
-            DrainReason::Stopping => (STOPPING.into(), DRAIN_TIMEOUT),
-            DrainReason::Removed => (REMOVED.into(), GOODBYE_TIMEOUT),
-        },
-        () = connection.access_lost() => (ACCESS_REVOKED.into(), GOODBYE_TIMEOUT),
-        why = connection.space_ended() => (why.into(), GOODBYE_TIMEOUT),
-    };
-    connection.notify(why.to_string());
-    if connection.is_idle() || timeout(grace, &mut session).await.is_err() {
-        let disconnected =
-            handle.disconnect(Disconnect::ByApplication, why.to_string(), String::new());
-        let _ = timeout(GOODBYE_TIMEOUT, disconnected).await;
-        let _ = timeout(GOODBYE_TIMEOUT, &mut session).await;
-    }
-    tracing::info!(%from, %why, "SSH connection ended by this server");
+/// The socket in the space that leads to the client's SSH agent.
+pub(super) struct AgentSocket {
+    pub(super) path: String,
+    /// Cancelled when the socket is gone, because the connection has ended or its route has broken.
+    pub(super) ended: CancellationToken,
 }

@@ -10,12 +10,12 @@ use russh::{
     Channel, ChannelOpenFailure,
     server::{ChannelOpenHandle, Handle, Msg},
 };
-use tokio::{io::split, time::timeout};
+use tokio::io::split;
 
 use super::{
-    connection::{self, ChannelState, Connection, Peer},
+    channel::{ChannelWriter, pump},
+    connection::{Connection, Peer},
     login, run_until,
-    session::{ChannelWriter, copy_in, copy_out},
 };
 use crate::app::{AgentReader, AgentWriter, agent_stream};
 
@@ -27,40 +27,6 @@ const MAX_JUMPS: usize = 4;
 const BUFFER_SIZE: usize = 256 << 10;
 /// How long a space may take to open a connection whose progress nobody sees.
 pub(super) const CONNECT_TIMEOUT: Duration = Duration::from_secs(60);
-/// How long a program in a space may take to read what a client had sent before it closed a channel.
-const DELIVERY_TIMEOUT: Duration = Duration::from_secs(5 * 60);
-
-/// Copies a channel's data in both directions until both have ended, or the client closes the channel.
-/// Sends EOF to the client when the space's side ends.
-pub(super) async fn pump(
-    connection: &Connection,
-    state: &ChannelState,
-    out: &ChannelWriter,
-    mut reader: AgentReader,
-    mut writer: AgentWriter,
-) {
-    let outgoing = run_until(&state.closed, async {
-        let complete = copy_out(out, &mut reader).await;
-        complete && out.half.eof().await.is_ok()
-    });
-    let incoming = async {
-        let copying = copy_in(state, &mut writer);
-        tokio::pin!(copying);
-        if let Some(complete) = run_until(&state.closed, copying.as_mut()).await {
-            return complete;
-        }
-        // Clients close the channel once they have sent everything. The space may still read it.
-        state.inbox.end();
-        let rest = run_until(&connection.abort, copying);
-        matches!(timeout(DELIVERY_TIMEOUT, rest).await, Ok(Some(true)))
-    };
-    tokio::pin!(outgoing, incoming);
-    // One direction may last much longer than the other. If one breaks, both end.
-    tokio::select! {
-        complete = &mut outgoing => if complete != Some(false) { incoming.await; },
-        complete = &mut incoming => if complete { outgoing.await; },
-    }
-}
 
 /// Connects a channel that the client opens, and replies to the client.
 pub(super) async fn connect(
@@ -133,9 +99,7 @@ fn jump(connection: &Arc<Connection>, host: &str) -> Option<(AgentReader, AgentW
         depth: connection.peer.depth + 1,
         slot: None,
     };
-    let (app, config) = (connection.app.clone(), Arc::clone(&connection.config));
-    let tasks = connection.tasks.clone();
-    connection.tasks.spawn(connection::serve(app, config, tasks, theirs, peer));
+    (connection.nest)(connection, theirs, peer);
     let (reader, writer) = split(ours);
     Some((Box::new(reader), Box::new(writer)))
 }

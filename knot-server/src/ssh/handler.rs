@@ -20,13 +20,14 @@ use tokio::sync::oneshot;
 
 use super::{
     WINDOW_SIZE,
+    channel::{ChannelWriter, signal_number},
     connection::{Connection, Listening, Login},
     connector::{SpaceConnector, space_not_found},
     forward,
     inbox::{FULL_DELAY, TRICKLE},
     keys::{self, Permissions},
     listen, login,
-    session::{self, ChannelWriter, SessionKind, SessionRequest, signal_number},
+    session::{self, SessionKind, SessionRequest},
 };
 use crate::{
     access::Caller,

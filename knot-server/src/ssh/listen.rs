@@ -21,23 +21,16 @@ use tokio_util::sync::CancellationToken;
 use uuid::Uuid;
 
 use super::{
-    connection::{Connection, Listening},
+    channel::{ChannelWriter, pump},
+    connection::{AgentSocket, Connection, Listening},
     connector::SpaceConnector,
-    forward::{CONNECT_TIMEOUT, pump},
+    forward::CONNECT_TIMEOUT,
     run_until,
-    session::ChannelWriter,
 };
 use crate::app::{AgentReader, AgentWriter, ReachError, agent_stream};
 
 /// How long to block a client's connection for the reply to a request to listen.
 const REPLY_TIMEOUT: Duration = Duration::from_secs(1);
-
-/// The socket in the space that leads to the client's SSH agent.
-pub(super) struct AgentSocket {
-    path: String,
-    /// Cancelled when the socket is gone, because the connection has ended or its route has broken.
-    ended: CancellationToken,
-}
 
 /// Returns the path of the socket that leads to the client's SSH agent, if the client has offered
 /// that. The first session of a connection creates the socket.

@@ -2,24 +2,20 @@
 
 use std::{collections::BTreeMap, time::Duration};
 
-use bytes::{Bytes, BytesMut};
+use bytes::Bytes;
 use knot_core::{
     agent::{self, CommandSpec, Exit, FromAgent, MAX_CHUNK, Open, TerminalSize, ToAgent},
     wire::{self, MAX_AGENT_FRAME},
 };
-use russh::{
-    ChannelWriteHalf, Sig,
-    server::{Handle, Msg},
-};
 use tokio::{
-    io::{AsyncReadExt as _, AsyncWriteExt as _},
     sync::{mpsc, watch},
     time::timeout,
 };
 
 use super::{
+    channel::{self, ChannelWriter},
     connection::{ChannelState, Connection, Login},
-    forward, listen,
+    listen,
     readiness::Entry,
     run_until,
 };
@@ -44,12 +40,6 @@ pub(super) struct SessionRequest {
 pub(super) enum SessionKind {
     Command(agent::Command),
     Files,
-}
-
-/// Writes to a client on one channel.
-pub(super) struct ChannelWriter {
-    pub(super) half: ChannelWriteHalf<Msg>,
-    pub(super) handle: Handle,
 }
 
 /// How a session ended.
@@ -99,49 +89,6 @@ impl NoticeFeed {
         if let Some(message) = message {
             self.printed = true;
             out.print(terminal, &message).await;
-        }
-    }
-}
-
-impl ChannelWriter {
-    /// Writes to the command's standard output. Waits until the client accepts the data.
-    pub(super) async fn write_stdout(&self, bytes: Bytes) -> Result<(), russh::Error> {
-        self.half.data_bytes(bytes).await
-    }
-
-    async fn write_stderr(&self, bytes: Bytes) -> Result<(), russh::Error> {
-        self.half.extended_data_bytes(1, bytes).await
-    }
-
-    /// Prints a message for the user: on the terminal, or on standard error if there is none.
-    async fn print(&self, terminal: bool, message: &str) {
-        let line = Bytes::from(match terminal {
-            true => format!("\r\nknot: {message}\r\n"),
-            false => format!("knot: {message}\n"),
-        });
-        // Fails only if the client has disconnected.
-        let _ = match terminal {
-            true => self.write_stdout(line).await,
-            false => self.write_stderr(line).await,
-        };
-    }
-
-    /// Sends the exit status and closes the channel, in the order that clients rely on.
-    async fn end(&self, end: Exit) {
-        let sent = match end {
-            Exit::Code(code) => {
-                let status = u32::from_ne_bytes(code.to_ne_bytes());
-                self.half.exit_status(status).await.is_ok()
-            }
-            Exit::Signal(signal) => {
-                let (id, name) = (self.half.id(), signal_name(signal));
-                let signalled =
-                    self.handle.exit_signal_request(id, name, false, String::new(), String::new());
-                signalled.await.is_ok()
-            }
-        };
-        if sent && self.half.eof().await.is_ok() {
-            let _ = self.half.close().await;
         }
     }
 }
@@ -224,7 +171,7 @@ async fn execute(
         match kind {
             SessionKind::Files => match connector.ready(&Open::Sftp, &print).await {
                 Ok((reader, writer, _)) => {
-                    forward::pump(connection, state, out, reader, writer).await;
+                    channel::pump(connection, state, out, reader, writer).await;
                     End::Files
                 }
                 Err(error) => End::Lost(error.to_string()),
@@ -341,89 +288,5 @@ async fn next_signal(signals: &mut Option<mpsc::Receiver<i32>>) -> Option<i32> {
     match signals {
         Some(signals) => signals.recv().await,
         None => std::future::pending().await,
-    }
-}
-
-/// Copies bytes from the agent to the client. Returns whether the stream ended without an error.
-pub(super) async fn copy_out(out: &ChannelWriter, reader: &mut AgentReader) -> bool {
-    let mut buffer = BytesMut::new();
-    loop {
-        buffer.reserve(MAX_CHUNK);
-        match reader.read_buf(&mut buffer).await {
-            Ok(0) => return true,
-            Ok(_) => {}
-            Err(_) => return false,
-        }
-        if out.write_stdout(buffer.split().freeze()).await.is_err() {
-            return false;
-        }
-    }
-}
-
-/// Copies bytes from the client to the agent. Returns whether the stream ended without an error.
-pub(super) async fn copy_in(state: &ChannelState, writer: &mut AgentWriter) -> bool {
-    while let Some(data) = state.inbox.next().await {
-        if writer.write_all(&data).await.is_err() {
-            return false;
-        }
-    }
-    writer.shutdown().await.is_ok()
-}
-
-/// Linux numbers of the signals that clients can name.
-const SIGNALS: [(&str, i32); 15] = [
-    ("HUP", 1),
-    ("INT", 2),
-    ("QUIT", 3),
-    ("ILL", 4),
-    ("ABRT", 6),
-    ("FPE", 8),
-    ("KILL", 9),
-    ("USR1", 10),
-    ("SEGV", 11),
-    ("USR2", 12),
-    ("PIPE", 13),
-    ("ALRM", 14),
-    ("TERM", 15),
-    ("CONT", 18),
-    ("WINCH", 28),
-];
-
-/// Returns the number of a signal that a client names, or `None` if it is unknown.
-pub(super) fn signal_number(signal: &Sig) -> Option<i32> {
-    let name = match signal {
-        Sig::ABRT => "ABRT",
-        Sig::ALRM => "ALRM",
-        Sig::FPE => "FPE",
-        Sig::HUP => "HUP",
-        Sig::ILL => "ILL",
-        Sig::INT => "INT",
-        Sig::KILL => "KILL",
-        Sig::PIPE => "PIPE",
-        Sig::QUIT => "QUIT",
-        Sig::SEGV => "SEGV",
-        Sig::TERM => "TERM",
-        Sig::USR1 => "USR1",
-        Sig::Custom(name) => name.split('@').next().unwrap_or_default(),
-    };
-    SIGNALS.iter().find(|(known, _)| *known == name).map(|(_, number)| *number)
-}
-
-fn signal_name(number: i32) -> Sig {
-    match number {
-        1 => Sig::HUP,
-        2 => Sig::INT,
-        3 => Sig::QUIT,
-        4 => Sig::ILL,
-        6 => Sig::ABRT,
-        8 => Sig::FPE,
-        9 => Sig::KILL,
-        10 => Sig::USR1,
-        11 => Sig::SEGV,
-        12 => Sig::Custom("USR2".to_owned()),
-        13 => Sig::PIPE,
-        14 => Sig::ALRM,
-        15 => Sig::TERM,
-        other => Sig::Custom(format!("{other}@knot")),
     }
 }

@@ -12,10 +12,7 @@ use tokio::{
 };
 
 use crate::{
-    backups::fulfilled_drill_request,
-    health::BackupHealth,
-    node::{Node, drill::SCRATCH},
-    recovery::scratch::Scratch,
+    backups::fulfilled_drill_request, health::BackupHealth, node::Node, recovery::scratch::Scratch,
 };
 
 /// The first drill waits this long, so that there are volume backups to test.
@@ -23,6 +20,8 @@ const FIRST_DELAY: Duration = Duration::from_secs(10 * 60);
 /// How soon a failed drill is repeated.
 const RETRY_DELAY: Duration = Duration::from_secs(3_600);
 const DRILL_TIMEOUT: Duration = Duration::from_secs(6 * 3_600);
+/// The scratch directory within the data directory.
+pub(in crate::node) const SCRATCH: &str = "drill";
 
 pub(super) fn is_due(replica: &Replica, settings: &BackupSettings) -> bool {
     let Some(health) = BackupHealth::of_cluster_data(replica, Timestamp::now()) else {

@@ -4,6 +4,8 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use url::form_urlencoded::Serializer;
 
+use crate::pages::rows::Scope;
+
 /// The number of spaces on a page.
 pub(crate) const PAGE_LEN: usize = 50;
 
@@ -29,19 +31,6 @@ pub struct SpaceQuery {
     pub reverse: bool,
     /// The number of the page, from 1.
     pub page: usize,
-}
-
-/// The group of spaces that a list shows.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "snake_case")]
-pub enum Scope {
-    /// The user's own.
-    Mine,
-    /// Those that are shared with the user.
-    Shared,
-    /// All that the user may see.
-    #[default]
-    All,
 }
 
 /// A column to sort by.
