@@ -2,7 +2,7 @@
 
 pub(crate) mod assets;
 pub(crate) mod headers;
-mod icons;
+pub(crate) mod icons;
 mod local_path;
 
 use askama::Template;
@@ -10,6 +10,7 @@ use axum::{
     http::{HeaderValue, StatusCode, header},
     response::{Html, IntoResponse, Response},
 };
+use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 
 pub(crate) use assets::{asset, asset_set, foreign_asset};
 pub use assets::{static_router, static_url};
@@ -40,4 +41,11 @@ pub fn html_with_status(status: StatusCode, page: &impl Template) -> Response {
                 .into_response()
         }
     }
+}
+
+/// Percent-encodes a string as a value in a URL's query.
+pub(crate) fn in_query(text: &str) -> String {
+    const ENCODED: &AsciiSet =
+        &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_').remove(b'~').remove(b'/');
+    utf8_percent_encode(text, ENCODED).to_string()
 }

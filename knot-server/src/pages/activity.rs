@@ -13,11 +13,7 @@ use knot_core::{
     replica::{CausalityToken, Doc},
 };
 
-use super::{
-    Chrome, FieldRow, ListedConflict, conflicts,
-    templates::field,
-    visitor::{Visitor, in_query},
-};
+use super::{Chrome, FieldRow, ListedConflict, conflicts, templates::field, visitor::Visitor};
 use crate::{
     access::{Caller, permissions::may_see},
     api::{
@@ -26,7 +22,7 @@ use crate::{
     },
     app::App,
     auth::roles::Permission,
-    html::html,
+    html::{html, in_query},
     http::extract::QueryParams,
     problem::Problem,
 };

@@ -10,14 +10,15 @@ use super::{Chrome, chrome::chrome, error::problem_page};
 use crate::{
     access::Caller,
     app::App,
+    html::in_query,
     http::extract::clear_seen_if_behind,
     problem::{Code, Problem},
 };
 
 /// A signed-in user who visits a page.
 pub(super) struct Visitor {
-    caller: Caller,
-    chrome: Chrome,
+    pub(super) caller: Caller,
+    pub(super) chrome: Chrome,
 }
 
 impl FromRequestParts<App> for Visitor {
@@ -42,7 +43,7 @@ impl FromRequestParts<App> for Visitor {
 }
 
 impl Visitor {
-    fn show_problem(self, problem: Problem) -> Response {
+    pub(super) fn show_problem(self, problem: Problem) -> Response {
         problem_page(self.chrome, problem)
     }
 }
@@ -52,12 +53,4 @@ fn to_sign_in(uri: &Uri) -> Response {
     let query = in_query(path);
     let to = if path == "/" { "/sign-in".to_owned() } else { format!("/sign-in?next={query}") };
     Redirect::to(&to).into_response()
-}
-
-/// Percent-encodes a string for the query of a URL.
-pub(super) fn in_query(text: &str) -> String {
-    let plain = |byte: u8| byte.is_ascii_alphanumeric() || b"-._~/".contains(&byte);
-    text.bytes()
-        .map(|byte| if plain(byte) { char::from(byte).to_string() } else { format!("%{byte:02X}") })
-        .collect()
 }

@@ -26,7 +26,7 @@ use crate::{
     activity::notes::note_entry,
     app::{App, PortSettings},
     auth::{self, cookies::cookie},
-    html::LocalPath,
+    html::{LocalPath, in_query},
     problem::Code,
 };
 
@@ -52,7 +52,7 @@ pub(super) fn redirect_to_sign_in(
     let state = existing.map_or_else(|| format!("{:032x}", rand::random::<u128>()), str::to_owned);
     let first = format!("{}/", url.prefix.as_deref().unwrap_or_default());
     let path = if url.path.len() > MAX_PATH_LEN { &first } else { &url.path };
-    let to = encode_query_value(&format!("{}{path}", url.origin()));
+    let to = in_query(&format!("{}{path}", url.origin()));
     let ties = hex(auth::ports::binding(&state, &url.authority));
     let mut response = redirect(&settings.page(&format!("/ports/enter?to={to}&ties={ties}")));
     set_cookie(&mut response, &format!("{name}={state}; Max-Age={STATE_MAX_AGE}{rest}"));
@@ -139,7 +139,7 @@ async fn issue_ticket(app: &App, parts: &Parts) -> Result<Response, ErrorReply> 
     let session = Caller::by_session(app, &parts.headers);
     let Some(caller) = session else {
         let here = parts.uri.path_and_query().map_or("/", |path| path.as_str());
-        return Ok(redirect(&format!("/sign-in?next={}", encode_query_value(here))));
+        return Ok(redirect(&format!("/sign-in?next={}", in_query(here))));
     };
     let resolved = match request::resolve_port(app, &target).await {
         Ok(resolved) if may_open(app, Some(&caller), &resolved.space, resolved.access) => resolved,
@@ -163,20 +163,12 @@ async fn issue_ticket(app: &App, parts: &Parts) -> Result<Response, ErrorReply> 
     }
     tracing::info!(user = %caller.user, space = %resolved.space.id(), port = resolved.port.number, "port opened");
     let prefix = target.prefix.as_deref().unwrap_or_default();
-    let path = encode_query_value(to.path_and_query().map_or("/", |path| path.as_str()));
+    let path = in_query(to.path_and_query().map_or("/", |path| path.as_str()));
     Ok(redirect(&format!("{scheme}://{authority}{prefix}{PATH}?ticket={ticket}&to={path}")))
 }
 
 fn is_state(text: &str) -> bool {
     text.len() == 32 && text.bytes().all(|byte| byte.is_ascii_hexdigit())
-}
-
-/// Percent-encodes a string as a value in a URL's query.
-pub(super) fn encode_query_value(text: &str) -> String {
-    let plain = |byte: u8| byte.is_ascii_alphanumeric() || b"-._~/".contains(&byte);
-    text.bytes()
-        .map(|byte| if plain(byte) { char::from(byte).to_string() } else { format!("%{byte:02X}") })
-        .collect()
 }
 
 fn hex(bytes: [u8; 16]) -> String {

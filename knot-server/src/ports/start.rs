@@ -20,13 +20,14 @@ use knot_core::{
 use serde::Deserialize;
 
 use super::{
-    enter::{encode_query_value, return_path},
+    enter::return_path,
     pages::{ErrorReply, wants_page},
     request::{RequestUrl, ResolvedPort, redirect},
 };
 use crate::{
     access::{self, Caller, Lookup, may_enter},
     app::{App, Reachability},
+    html::in_query,
     problem::Code,
     spaces::start,
 };
@@ -61,7 +62,7 @@ pub(super) fn retry_url(prefix: Option<&str>, uri: &Uri) -> String {
     if uri.path().strip_prefix(prefix) == Some(WAIT_PATH) {
         return here.to_owned();
     }
-    format!("{prefix}{WAIT_PATH}?to={}", encode_query_value(here))
+    format!("{prefix}{WAIT_PATH}?to={}", in_query(here))
 }
 
 #[derive(Deserialize)]

@@ -15,6 +15,7 @@ use knot_core::{
     model::Space,
     replica::Doc,
 };
+use percent_encoding::percent_encode_byte;
 use serde::Deserialize;
 use utoipa::IntoParams;
 
@@ -82,7 +83,7 @@ pub(in crate::api) async fn download(
     let (reader, slot) = open(&app, &caller, &snapshot).await?;
     let (size, content) = reader.file(&unescape(&path)).await.map_err(problem)?;
     let name = path.rsplit('/').next().unwrap_or_default();
-    let name: String = name.bytes().map(|byte| format!("%{byte:02X}")).collect();
+    let name: String = name.bytes().map(percent_encode_byte).collect();
     // The space chose the content, so no browser may render it or run it as a script.
     let headers = [
         (header::CONTENT_TYPE, "application/octet-stream".to_owned()),
