@@ -67,8 +67,8 @@ pub struct Inputs<'a> {
     pub waiting_since: Timestamp,
     /// Whether an engine that may run the space does not respond. `instances` is then meaningless.
     pub engine_unresponsive: bool,
-    /// Whether this process began the generation in `status`. If not, and the start is unfinished,
-    /// its enrolment secret is lost.
+    /// Whether this process is still starting the generation in `status`. If not, and the start is
+    /// unfinished, it was cancelled or its server was killed, and its enrolment secret is lost.
     pub begun_here: bool,
     /// Whether this process has seen the generation in `status` run, and its engine has responded
     /// ever since.

@@ -70,7 +70,6 @@ enum Next {
 impl Worker {
     pub(super) fn new(context: Arc<Context>, space: Id<Space>, wake: Arc<Notify>) -> Self {
         let memory = Memory {
-            begun: None,
             seen_running: None,
             waiting_since: None,
             watched_since: Timestamp::now(),

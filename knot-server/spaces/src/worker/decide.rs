@@ -79,8 +79,6 @@ pub(super) struct Observation<S = Doc<Space>, T = Doc<Template>> {
 /// What a worker remembers from one step to the next.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Memory {
-    /// The generation that this process began.
-    pub(super) begun: Option<Generation>,
     /// The generation that this process has seen run, if its engine has responded ever since.
     pub(super) seen_running: Option<Generation>,
     /// When the space began to wait for an engine or for its dependencies.
@@ -213,7 +211,8 @@ impl<S: Deref<Target = Space>, T: Deref<Target = Template>> Observation<S, T> {
             watched_since: memory.watched_since,
             waiting_since: memory.waiting_since.unwrap_or(*now),
             engine_unresponsive: self.instances.is_none(),
-            begun_here: memory.begun == Some(status.generation),
+            // A worker decides only after its start has ended.
+            begun_here: false,
             seen_running: memory.seen_running == Some(status.generation),
             freshness: self.freshness,
             archived: memory.archived == space.map(|space| space.volumes_reset_at),

@@ -92,7 +92,6 @@ impl Worker {
             agent: Some(key.public()),
             ..SpaceStatus::default()
         };
-        self.memory.begun = Some(generation);
         self.write(status.clone()).await?;
         self.context.helpers.interrupt(self.space).await;
         let started = match template {

@@ -130,8 +130,16 @@ fn random_requests_and_faults_leave_a_consistent_state() {
     }
     cluster.wait_until_connected();
     let healed = Instant::now();
+    let mut shown = String::new();
     let spaces = eventually("all servers to agree on the state of every space", || {
-        settled_spaces(&cluster, seed)
+        // The last line before a timeout says what was stuck.
+        let show = |why: &String| {
+            if *why != shown {
+                println!("not settled: {why}");
+                shown.clone_from(why);
+            }
+        };
+        settled_spaces(&cluster).inspect_err(show).ok()
     });
     let elapsed = healed.elapsed();
     let (checks, duplicates) = monitor.end();
@@ -235,31 +243,33 @@ fn request(cluster: &TestCluster, random: &mut Random, acknowledged: &mut Acknow
     *acknowledged.rejected.entry(code).or_default() += 1;
 }
 
-/// Returns all spaces by id, once all servers show the same and no space is changing.
-fn settled_spaces(cluster: &TestCluster, seed: u64) -> Option<BTreeMap<String, Value>> {
-    let lists: Vec<BTreeMap<String, Value>> =
-        (0..3).map(|n| list(cluster, n)).collect::<Option<_>>()?;
-    let summary = |list: &BTreeMap<String, Value>| -> Vec<Value> {
+/// Returns all spaces by id if all servers show the same and no space is changing, or else what differs.
+fn settled_spaces(cluster: &TestCluster) -> Result<BTreeMap<String, Value>, String> {
+    let lists: Option<Vec<_>> = (0..3).map(|n| list(cluster, n)).collect();
+    let mut lists = lists.ok_or("a server does not answer")?;
+    let summary = |space: &Value| -> Value {
         let fields =
             ["id", "name", "desired", "observed", "home", "term", "generation", "moving_to"];
-        list.values()
-            .map(|space| fields.iter().map(|field| space[field].clone()).collect())
-            .collect()
+        fields.iter().map(|field| space[field].clone()).collect()
     };
-    if lists.iter().any(|list| summary(list) != summary(&lists[0])) {
-        return None;
-    }
-    for space in lists[0].values() {
-        let state = space["observed"].as_str()?;
-        let is_settled = match space["desired"].as_str()? {
-            "running" => state == "running" || (state == "failed" && space["cause"].is_string()),
-            _ => ["created", "stopped"].contains(&state),
-        };
-        if !is_settled || !space["moving_to"].is_null() {
-            return None;
+    for id in lists.iter().flat_map(BTreeMap::keys) {
+        let views: Vec<_> = lists.iter().map(|list| list.get(id).map(summary)).collect();
+        if views.iter().any(|view| *view != views[0]) {
+            return Err(format!("the servers show {}", json!(views)));
         }
     }
-    let running: BTreeSet<_> = lists[0]
+    let spaces = lists.swap_remove(0);
+    for space in spaces.values() {
+        let state = space["observed"].as_str().unwrap_or_default();
+        let is_settled = match space["desired"] == "running" {
+            true => state == "running" || (state == "failed" && space["cause"].is_string()),
+            false => ["created", "stopped"].contains(&state),
+        };
+        if !is_settled || !space["moving_to"].is_null() {
+            return Err(format!("{} is changing", summary(space)));
+        }
+    }
+    let running: BTreeSet<_> = spaces
         .values()
         .filter(|space| space["observed"] == "running")
         .map(|space| {
@@ -267,11 +277,11 @@ fn settled_spaces(cluster: &TestCluster, seed: u64) -> Option<BTreeMap<String, V
             (field("home_id"), field("id"), field("generation"))
         })
         .collect();
-    if cluster.all_instances() != running {
-        return None;
+    let instances = cluster.all_instances();
+    if instances != running {
+        return Err(format!("{instances:?} run instead of {running:?}"));
     }
-    println!("seed {seed}: {} of {} spaces run", running.len(), lists[0].len());
-    lists.into_iter().next()
+    Ok(spaces)
 }
 
 fn list(cluster: &TestCluster, n: usize) -> Option<BTreeMap<String, Value>> {

@@ -62,7 +62,6 @@ struct Model {
     status: SpaceStatus,
     instances: Vec<Instance>,
     waiting_since: Option<Timestamp>,
-    begun: Option<Generation>,
     now: Timestamp,
     states: Vec<ObservedState>,
 }
@@ -115,7 +114,7 @@ impl Model {
             watched_since: Timestamp(0),
             waiting_since: self.waiting_since.unwrap_or(self.now),
             engine_unresponsive: !behaviour.engine_answers,
-            begun_here: self.begun == Some(self.status.generation),
+            begun_here: false,
             seen_running: true,
             freshness: Freshness::Current,
             archived: true,
@@ -137,7 +136,6 @@ impl Model {
                 }
             }
             Step::Start(generation) => {
-                self.begun = Some(generation);
                 self.status.restarts += u64::from(self.status.retry.is_some());
                 self.status.generation = generation;
                 self.status.retry = None;
@@ -207,7 +205,6 @@ proptest! {
             Request::Run, Request::Restart, Request::Stop, Request::Delete,
         ]),
         has_instance in any::<bool>(),
-        begun_here in any::<bool>(),
         behaviour in behaviour(),
     ) {
         // A space that is being deleted has a tombstone, which is permanent.
@@ -225,7 +222,6 @@ proptest! {
             status: status(state, n),
             instances: if has_instance && n > 0 { vec![instance(1, State::Running)] } else { Vec::new() },
             waiting_since: None,
-            begun: begun_here.then_some(generation(n)),
             now: Timestamp(0),
             states: vec![state],
         };
@@ -245,8 +241,11 @@ proptest! {
         prop_assert!(model.now <= deadline, "{:?} at {}", model.states, model.now);
         let busy = matches!(
             model.status.state,
-            ObservedState::Starting | ObservedState::Stopping | ObservedState::Deleting
-        ) || model.status.state == ObservedState::Provisioning && model.begun != Some(model.status.generation);
+            ObservedState::Provisioning
+                | ObservedState::Starting
+                | ObservedState::Stopping
+                | ObservedState::Deleting
+        );
         prop_assert!(!busy, "the space is idle in {} after {:?}", model.status.state, model.states);
     }
 
@@ -259,7 +258,6 @@ proptest! {
             status: status(state, 1),
             instances: vec![instance(1, State::Running)],
             waiting_since: None,
-            begun: Some(generation(1)),
             now: Timestamp(0),
             states: vec![state],
         };

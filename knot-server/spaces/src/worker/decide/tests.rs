@@ -38,7 +38,6 @@ fn running() -> Seen {
         target: plan::Target::default(),
         memory: Memory {
             seen_running: None,
-            begun: Some(GENERATION),
             waiting_since: None,
             watched_since: Timestamp(0),
             archived: None,

@@ -180,3 +180,21 @@ async fn stopping_the_home_ends_unfinished_starts() {
     home.wait_for_status(spaces[0], "the first step of the start", has_begun).await;
     home.stop().await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_start_that_is_cancelled_and_requested_again_finishes() {
+    let home = start_home(|_| ()).await;
+    let mut spaces = Vec::new();
+    // A start may be faster than the request to stop it, so several try.
+    for n in 0..4 {
+        let space = home.space(&format!("web-{n}"), DesiredState::Running, &[]).await;
+        home.wait_for_status(space, "the start", |status| status.generation.n > 0).await;
+        home.set_desired(space, DesiredState::Stopped).await;
+        home.set_desired(space, DesiredState::Running).await;
+        spaces.push(space);
+    }
+    for space in spaces {
+        home.wait_for_state(space, ObservedState::Running).await;
+    }
+    home.stop().await;
+}
