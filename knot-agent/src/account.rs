@@ -8,6 +8,10 @@ use std::{fs, path::Path};
 /// Maximum size of `/etc/passwd`, in bytes. A larger file is ignored.
 const MAX_PASSWD_LEN: u64 = 1 << 20;
 
+/// The comment of the entry that Podman adds for a user whom the image does not list. Nobody chose the
+/// `/bin/sh` in it.
+const PODMAN_COMMENT: &str = "container user";
+
 /// The account of the agent and of all processes that it starts.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Account {
@@ -42,8 +46,9 @@ impl Account {
         if fields.nth(1)?.parse() != Ok(id) {
             return None;
         }
-        let home = fields.nth(2).filter(|home| home.starts_with('/')).unwrap_or("/");
-        let shell = fields.next().filter(|shell| shell.starts_with('/'));
+        let is_made_up = fields.nth(1) == Some(PODMAN_COMMENT);
+        let home = fields.next().filter(|home| home.starts_with('/')).unwrap_or("/");
+        let shell = fields.next().filter(|shell| shell.starts_with('/') && !is_made_up);
         Some(Self { name: name.to_owned(), home: home.to_owned(), shell: shell.map(str::to_owned) })
     }
 }
@@ -67,5 +72,6 @@ mod tests {
         let root = Account::find("", 0);
         assert_eq!((root.name.as_str(), root.home.as_str()), ("root", "/"));
         assert_eq!(Account::find(PASSWD, 7).name, "7");
+        assert_eq!(Account::find("7:*:7:0:container user:/:/bin/sh", 7), Account::find("", 7));
     }
 }
