@@ -19,6 +19,10 @@ const EXIT_USAGE: u8 = 2;
 /// nobody reads.
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(1);
 
+/// How long a thread for blocking tasks stays without work. At the space's limit of processes no new one
+/// can start, and tokio panics if there is none. So this outlasts a long stall between two measurements.
+const THREAD_KEEP_ALIVE: Duration = Duration::from_secs(300);
+
 fn main() -> ExitCode {
     let mut arguments = env::args_os().skip(1);
     match arguments.next() {
@@ -43,7 +47,8 @@ fn main() -> ExitCode {
     // A local server may have inherited open descriptors. Commands must not get them.
     close_fds::set_fds_cloexec(3, &[]);
     start_log();
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
+    let mut builder = tokio::runtime::Builder::new_current_thread();
+    let runtime = builder.enable_all().thread_keep_alive(THREAD_KEEP_ALIVE).build();
     let result = match runtime {
         Ok(runtime) => {
             let result = runtime.block_on(agent::run(settings));

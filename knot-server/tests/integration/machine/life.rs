@@ -1,6 +1,6 @@
 //! The agent as process 1, and what keeps a space from being idle.
 
-use std::process::Command;
+use std::process::{Command, Output};
 
 use knot_test_support::{terminal_user::TerminalUser, wait::eventually};
 
@@ -71,12 +71,19 @@ fn processes_that_sudo_has_started_get_sigterm_too() {
 fn the_agent_outlives_programs_that_use_up_memory_or_processes() {
     let Some(mut site) = Site::start(Kind::DOCKER) else { return };
     site.run("dev", "memory: 96m\nmax_processes: 100");
-    // Each of them is smaller than the agent.
-    let many = "for i in $(seq 60); do perl -e '$x = q(a) x (2 << 20); sleep 5' & all=\"$all $!\"; done; \
-                for one in $all; do wait $one; echo $?; done";
-    assert!(site.shell("dev", many).contains("137\n"), "memory has not run out");
+    // While memory or processes are used up, any session may fail.
+    let prints = |line: &str, text: &str| {
+        let has_text = |output: Output| String::from_utf8_lossy(&output.stdout).contains(text);
+        eventually(line, || has_text(output(site.ssh(&[], "dev").arg(line))).then_some(()));
+    };
+    // Each of them is smaller than the agent. They end once the kernel has killed one.
+    let many = "$n = 3 << 20; fork or do { $x = q(a) x $n; sleep 1 until -s q(killed); exit } for 1 .. 60; \
+                wait; print qq(signal $?)";
+    output(site.ssh(&[], "dev").arg(format!("perl -e '{many}' > killed 2>&1 &")));
+    prints("cat killed", "signal 9");
+    prints("pgrep perl || echo none", "none");
     output(site.ssh(&[], "dev").arg("perl -e '1 while fork; sleep 6'"));
-    assert_eq!(site.shell("dev", "echo alive"), "alive\n");
+    prints("echo alive", "alive");
     assert_eq!(site.cluster.space(0, "dev")["generation"], "1.1");
 }
 
