@@ -37,7 +37,7 @@ async fn started(script: &str, environment: &[(&str, &str)]) -> (Server, Agent, 
     (server, agent, link)
 }
 
-/// Answers every connection with these bytes, and returns the port.
+/// Answers each request for `/ready` with these bytes, and returns the port.
 async fn serve(response: &'static str) -> u16 {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let port = listener.local_addr().unwrap().port();
@@ -45,9 +45,9 @@ async fn serve(response: &'static str) -> u16 {
         while let Ok((mut stream, _)) = listener.accept().await {
             let mut request = [0; 1_024];
             let read = stream.read(&mut request).await.unwrap_or(0);
-            assert!(
-                read == 0 || request.starts_with(b"GET /ready HTTP/1.1\r\nHost: localhost\r\n")
-            );
+            let expected = b"GET /ready HTTP/1.1\r\nHost: localhost\r\n";
+            let is_expected = request[..read].starts_with(expected);
+            let response = if is_expected { response } else { "HTTP/1.1 400 Bad Request\r\n\r\n" };
             stream.write_all(response.as_bytes()).await.ok();
         }
     });
