@@ -27,9 +27,14 @@ pub fn eventually<T>(what: &str, mut condition: impl FnMut() -> Option<T>) -> T 
 /// Runs `work`, which reads a child process's output or waits for its end. Kills the child if that
 /// takes too long.
 pub fn bounded<T>(child: u32, work: impl FnOnce() -> T) -> T {
+    bounded_by(TIMEOUT, child, work)
+}
+
+/// Like [`bounded`], for a child that computes for a long time.
+pub fn bounded_by<T>(limit: Duration, child: u32, work: impl FnOnce() -> T) -> T {
     let (done, is_done) = channel::<()>();
     let watch = std::thread::spawn(move || {
-        if is_done.recv_timeout(TIMEOUT) == Err(RecvTimeoutError::Timeout) {
+        if is_done.recv_timeout(limit) == Err(RecvTimeoutError::Timeout) {
             eprintln!("process {child} timed out and is killed");
             let pid = Pid::from_raw(i32::try_from(child).unwrap()).unwrap();
             kill_process(pid, Signal::KILL).ok();

@@ -6,7 +6,10 @@ use std::{
     process::{Command, Stdio},
 };
 
-use knot_test_support::{tools::tool, wait::bounded};
+use knot_test_support::{
+    tools::tool,
+    wait::{TIMEOUT, bounded_by},
+};
 
 use super::fixture::{DevCluster, describe};
 
@@ -66,7 +69,7 @@ fn generated_requests_get_responses_that_the_description_allows() {
             .stderr(Stdio::piped())
             .spawn()
             .unwrap();
-        let output = bounded(run.id(), || run.wait_with_output()).unwrap();
+        let output = bounded_by(5 * TIMEOUT, run.id(), || run.wait_with_output()).unwrap();
         assert!(output.status.success(), "{}", describe(&output));
     }
     // Otherwise, the requests above would have tested little.
