@@ -21,6 +21,7 @@ fn mixed_cluster() -> Option<TestCluster> {
 }
 
 #[test]
+#[ignore = "run it with `.ci/release future`"]
 fn unknown_frame() {
     let Some(cluster) = mixed_cluster() else { return };
     for (name, home, through) in [("new", 0, 1), ("old", 1, 0)] {
@@ -36,6 +37,7 @@ fn unknown_frame() {
 }
 
 #[test]
+#[ignore = "run it with `.ci/release future`"]
 fn old_server_between() {
     let Some(mut cluster) = mixed_cluster() else { return };
     cluster.set_blocked(0, 2, true);
@@ -62,6 +64,7 @@ fn old_server_between() {
 }
 
 #[test]
+#[ignore = "run it with `.ci/release future`"]
 fn page_of_two_releases() {
     let Some(cluster) = mixed_cluster() else { return };
     let get = |n, path: &str| cluster.fetch(&format!("http://{}{path}", cluster.http(n))).unwrap();
@@ -75,6 +78,7 @@ fn page_of_two_releases() {
 }
 
 #[test]
+#[ignore = "run it with `.ci/release future`"]
 fn servers_are_upgraded_and_downgraded_under_load() {
     let Some(mut cluster) = mixed_cluster() else { return };
     let spaces =
