@@ -70,7 +70,7 @@ impl std::error::Error for Error {}
 
 impl Shell {
     /// Runs a script, and returns the end of its output; `log_output` also copies all output to the
-    /// log. What the script leaves running keeps that output.
+    /// log. Programs that the script leaves running keep that output.
     ///
     /// The script's process group is killed after `limit`. If `cancel` is cancelled, the script is
     /// left to the stop of the space.

@@ -8,7 +8,7 @@ use crate::output::Tail;
 /// Number of lines of output that a notice shows.
 const NOTICE_LINES: usize = 10;
 
-/// What the startup script and the main command have achieved.
+/// The state of the startup script and of the main command.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Progress {
     /// The state of the startup script.

@@ -109,8 +109,8 @@ fn refused(target: &str, error: &io::Error) -> Refused {
 
 impl Shared {
     /// Copies a connection's bytes in both directions until both halves have ended, or one has
-    /// failed. What a program sent before it closed the connection still arrives, even if it did not
-    /// read all its input.
+    /// failed. A program's last bytes still arrive after it has closed the connection, even if it did
+    /// not read all its input.
     pub(super) async fn proxy(
         &self,
         connection: Connection,

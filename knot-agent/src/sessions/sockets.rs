@@ -1,6 +1,6 @@
 //! Unix sockets that the agent listens on.
 //!
-//! What an earlier start or a dead connection left at a path must not block the next connection. So
+//! A socket file from an earlier start or a dead connection must not block the next connection. So
 //! a socket on which nothing listens is replaced, and the listeners of one user share a socket: the
 //! newest one gets the connections.
 
@@ -115,7 +115,7 @@ impl Socket {
 
 impl Drop for Socket {
     fn drop(&mut self) {
-        // What cannot be removed is replaced by the next listener.
+        // If this fails, the next listener replaces the file.
         if self.exists() {
             let _ = fs::remove_file(&self.path);
         }

@@ -275,7 +275,7 @@ pub trait Driver: Send + Sync {
 /// A part of what a driver keeps for later starts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Kept {
-    /// What no instance has used for some time.
+    /// Everything that no instance has used for some time.
     Expired,
     /// Everything that no instance uses now.
     All,

@@ -38,7 +38,7 @@ impl Copied {
         Self { progress, last_report, files, unchanged, resumed, bytes, skipped, failed }
     }
 
-    /// Counts bytes of a file, of which `done` of `size` are now copied.
+    /// Counts `bytes` more as copied. `done` of the file's `size` bytes have now arrived.
     pub(super) fn advance(&mut self, name: impl Display, bytes: usize, done: u64, size: u64) {
         self.bytes += bytes as u64;
         if self.last_report.elapsed() >= PROGRESS_INTERVAL {

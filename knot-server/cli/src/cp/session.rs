@@ -1,4 +1,4 @@
-//! An SFTP session: matches responses to requests, of which several may be under way.
+//! An SFTP session: matches responses to requests. Several requests may be under way.
 
 use std::collections::BTreeMap;
 use std::io;

@@ -17,7 +17,7 @@ pub(super) enum Way {
     Terminal,
 }
 
-/// What the client does while a script runs.
+/// The behaviour of the client while a script runs.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Client {
     /// It sends this input, and waits for the end.

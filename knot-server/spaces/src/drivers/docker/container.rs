@@ -23,7 +23,7 @@ use super::{
 };
 use crate::drivers::{InstanceId, InstanceSpec, Labels, MilliCpus, StartError, instance::USER};
 
-/// What a container is created from.
+/// The inputs for creating a container.
 pub(super) struct Blueprint<'a> {
     pub(super) spec: &'a InstanceSpec,
     pub(super) labels: &'a Labels,

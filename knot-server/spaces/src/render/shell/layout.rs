@@ -94,7 +94,7 @@ pub(super) enum Shell {
     New,
 }
 
-/// What must be known of a script to insert its values.
+/// The structure of a script, as far as it matters for inserting values.
 #[derive(Debug, Default)]
 pub(super) struct Layout {
     pub(super) slots: Vec<Slot>,
