@@ -12,7 +12,7 @@ const NIL: &str = "-";
 /// stays as it is.
 pub(super) fn parse(message: &[u8]) -> String {
     let text = sanitize(strip_length(message));
-    let Some((priority, rest)) = priority(&text) else { return text };
+    let Some((priority, rest)) = priority(&text) else { return sanitize(message) };
     let severity = severity(priority % 8);
     let (program, text) = parse_rfc5424(rest).unwrap_or_else(|| parse_rfc3164(rest));
     match program {

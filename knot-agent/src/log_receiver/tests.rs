@@ -29,6 +29,7 @@ fn both_syslog_formats_are_parsed() {
         ("<11>just some words", "error just some words"),
         ("57 <34>1 2003-10-11T22:14:15.003Z host su - - - counted", "crit su: counted"),
         ("no syslog at all", "no syslog at all"),
+        ("12 <b>not counted</b>", "12 <b>not counted</b>"),
         ("<999>too high", "<999>too high"),
     ] {
         assert_eq!(syslog::parse(message.as_bytes()), line, "{message}");
