@@ -1,8 +1,8 @@
 //! Template files: the YAML format in which users write and export templates.
 //!
 //! A file describes the complete template; fields that it leaves out become empty. Errors name the
-//! line, column and field. The rules are those of [`knot_core::model::Template::violations`] and of
-//! the template's expressions, which each start checks too.
+//! line, column and field. The rules are those of [`validity::violations`], which each start
+//! checks too.
 
 mod comments;
 mod convert;
@@ -19,7 +19,7 @@ use serde::{
     Deserialize as _,
     de::{IntoDeserializer as _, value},
 };
-use serde_saphyr::Location;
+use serde_saphyr::{Error, Location, Options};
 
 use self::{
     fields::{Bytes, Cpus},
@@ -31,6 +31,10 @@ use crate::problem::{Code, Problem, SourceLocation};
 pub(crate) use convert::Password;
 pub(crate) use fields::size;
 pub(crate) use schema::schema;
+
+/// Maximum number of values and brackets that the aliases of a file may stand for. Nested aliases
+/// multiply, so a short file could otherwise keep a CPU busy for seconds.
+const MAX_ALIASED_EVENTS: usize = 20_000;
 
 /// A parsed template file.
 pub(crate) struct ParsedFile {
@@ -48,14 +52,12 @@ pub(crate) struct ParsedFile {
 /// # Errors
 /// The first error in the file, with its location.
 pub(crate) fn parse(text: &str) -> Result<ParsedFile, Problem> {
-    let options = || serde_saphyr::options! { with_snippet: false };
     let form: Form = serde_saphyr::from_str_with_options(text, options()).map_err(|error| {
         if let Some((position, why)) = syntax::error(text) {
             return problem_at(text, position, &why);
         }
         let error = error.without_snippet();
-        let message = error.render_with_formatter(&serde_saphyr::UserMessageFormatter);
-        problem(text, error.location(), &plain(&message))
+        problem(text, error.location(), &plain(error))
     })?;
     let listed = form.groups.clone();
     let groups = listed.clone().unwrap_or_default();
@@ -85,8 +87,7 @@ impl ParsedFile {
         if violations.is_empty() {
             return Ok(());
         }
-        let options = serde_saphyr::options! { with_snippet: false };
-        let nodes: Option<Node> = serde_saphyr::from_str_with_options(&self.text, options).ok();
+        let nodes: Option<Node> = serde_saphyr::from_str_with_options(&self.text, options()).ok();
         let location = |violation: &Violation| {
             nodes.as_ref().and_then(|nodes| nodes.location(&violation.field))
         };
@@ -138,6 +139,13 @@ pub(crate) fn cpus(thousandths: u64) -> f64 {
     thousandths as f64 / 1_000.0
 }
 
+fn options() -> Options {
+    serde_saphyr::options! {
+        with_snippet: false,
+        alias_limits: serde_saphyr::alias_limits! { max_total_replayed_events: MAX_ALIASED_EVENTS },
+    }
+}
+
 /// Returns the problem for an error at a location in the file.
 fn problem(text: &str, location: Option<Location>, why: &str) -> Problem {
     let Some(location) = location.filter(|location| location.line() > 0) else {
@@ -161,10 +169,17 @@ fn problem_at(text: &str, (line, column): syntax::Position, why: &str) -> Proble
     Problem { location, ..Problem::new(Code::InvalidTemplate, detail) }
 }
 
-/// Rewrites a message of the YAML parser for users, and removes the location, which is reported
+/// Describes an error of the YAML parser for users, without the location, which is reported
 /// separately.
-fn plain(message: &str) -> String {
-    let message = message.rsplit_once(" at line ").map_or(message, |(message, _)| message);
+fn plain(error: &Error) -> String {
+    let message = match error {
+        Error::AliasError { error, .. } => return plain(error),
+        Error::AliasReplayLimitExceeded { .. } => {
+            return "the aliases (`*name`) stand for too many values: use fewer".to_owned();
+        }
+        error => error.render_with_formatter(&serde_saphyr::UserMessageFormatter),
+    };
+    let message = message.rsplit_once(" at line ").map_or(&*message, |(message, _)| message);
     match message {
         "expected mapping start" => "expected lines of `name: value`".to_owned(),
         "expected string scalar" => "expected a string or a number".to_owned(),

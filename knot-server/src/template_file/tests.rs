@@ -249,6 +249,24 @@ fn a_command_may_be_a_string() {
 }
 
 #[test]
+fn aliases_work_but_cannot_multiply_a_file() {
+    let file = |levels: usize| {
+        let level = |n: usize| format!(", &a{} {{<<: [{}]}}", n + 1, format!("*a{n}, ").repeat(9));
+        let levels: String = (0..levels).map(level).collect();
+        format!("name: a\nplatform: local\nenvironment:\n  <<: [&a0 {{A: b}}{levels}]\n")
+    };
+    assert_eq!(read(&file(2)).environment["A"], "b");
+    let detail = parse(&file(11)).err().unwrap().detail;
+    assert!(detail.ends_with("stand for too many values: use fewer"), "{detail}");
+}
+
+#[test]
+fn an_error_in_an_alias_has_a_complete_message() {
+    let detail = parse("name: &n a\nplatform: local\nenvironment: *n\n").err().unwrap().detail;
+    assert!(detail.ends_with(": expected lines of `name: value`"), "{detail}");
+}
+
+#[test]
 fn an_error_names_line_column_and_field() {
     let base = "name: a\nplatform: docker\nimage: x\n";
     for (text, line, field, expected) in [
