@@ -1,5 +1,5 @@
 //! Helpers for the fuzz targets: decoding frames as a connection does, splitting an input into
-//! changes, and a panic hook for code that catches its own panics.
+//! changes, writing and checking log messages, and a panic hook for code that catches its own panics.
 //!
 //! Run them from the root of the repository, on stable Rust and with a C++ compiler:
 //!
@@ -15,6 +15,7 @@ pub mod seeds;
 use std::{
     backtrace::Backtrace,
     future::Future,
+    io::Read as _,
     panic,
     pin::pin,
     task::{Context, Poll, Waker},
@@ -22,6 +23,10 @@ use std::{
 };
 
 use bytes::Bytes;
+use flate2::{
+    Compression,
+    read::{GzEncoder, ZlibEncoder},
+};
 use knot_core::{
     id::ServerId,
     membership::{self, Membership},
@@ -105,6 +110,25 @@ pub fn check_replies(message: Message) {
             frame.expect("a reply is within the limit");
         }
     }
+}
+
+/// Checks that a line of a space's log is short, and cannot control a terminal.
+pub fn check_log_line(line: &str) {
+    assert!(line.len() < 9_000, "{} bytes", line.len());
+    assert!(line.chars().all(|character| character == '\t' || !character.is_control()), "{line:?}");
+}
+
+/// Returns a message compressed with gzip, and with zlib.
+pub fn compressed(message: &[u8]) -> [Vec<u8>; 2] {
+    let (mut gzip, mut zlib) = (Vec::new(), Vec::new());
+    GzEncoder::new(message, Compression::fast()).read_to_end(&mut gzip).expect("it is in memory");
+    ZlibEncoder::new(message, Compression::fast()).read_to_end(&mut zlib).expect("it is in memory");
+    [gzip, zlib]
+}
+
+/// Returns the datagram with one of the `count` chunks of a GELF message.
+pub fn gelf_chunk(id: u8, number: u8, count: u8, content: &[u8]) -> Vec<u8> {
+    [&[0x1e, 0x0f][..], &[id; 8], &[number, count], content].concat()
 }
 
 /// The header of an automerge change: magic bytes, checksum and type.

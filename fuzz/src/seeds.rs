@@ -1,6 +1,8 @@
 //! Initial inputs for the fuzz targets, created by the code that writes such bytes. A fuzzer alone
 //! would need days to find them.
 
+mod text;
+
 use std::{
     collections::{BTreeMap, BTreeSet, VecDeque},
     fs, io,
@@ -44,11 +46,15 @@ pub fn write(corpus: &Path) -> io::Result<()> {
         ("agent_frame", agent_frames()),
         ("causality_token", causality_tokens()),
         ("change", histories()),
+        ("gelf", text::gelf_messages()),
         ("join_token", join_tokens()),
         ("membership", datagrams()),
         ("message", messages()),
+        ("scim_filter", text::scim_filters()),
         ("sftp", sftp_packets()),
         ("stored", stored()),
+        ("syslog", text::syslog_messages()),
+        ("template_file", text::template_files()),
     ] {
         let directory = corpus.join(target);
         fs::create_dir_all(&directory)?;

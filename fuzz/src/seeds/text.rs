@@ -1,0 +1,55 @@
+//! Initial inputs in the formats that users and other programs write.
+
+use crate::{compressed, gelf_chunk};
+
+fn bytes(texts: &[&str]) -> Vec<Vec<u8>> {
+    texts.iter().map(|text| text.as_bytes().to_vec()).collect()
+}
+
+pub(super) fn syslog_messages() -> Vec<Vec<u8>> {
+    bytes(&[
+        r#"<165>1 2003-10-11T22:14:15.003Z host app 99 ID [a@1 b="x \]\" y"][c] two words"#,
+        "<14>1 - - - - - - \u{feff}text",
+        "<30>Oct 11 22:14:15 host cron[42]: began",
+        "19 <11>app: \x1b[31mone\ntwo",
+    ])
+}
+
+pub(super) fn gelf_messages() -> Vec<Vec<u8>> {
+    let full = br#"{"short_message":"a","full_message":"a\n\u001b","level":3,"_app":"web"}"#;
+    let chunks = [gelf_chunk(1, 1, 2, &full[9..]), gelf_chunk(1, 0, 2, &full[..9])];
+    let mut seeds = bytes(&[r#"{"version":"1.1","short_message":"a","facility":"cron"}"#]);
+    seeds.extend([full.to_vec(), chunks.join(&b'\n')]);
+    seeds.extend(compressed(full));
+    seeds
+}
+
+pub(super) fn scim_filters() -> Vec<Vec<u8>> {
+    bytes(&[
+        r#"userName eq "anna" and active eq true"#,
+        r#"urn:ietf:params:scim:schemas:core:2.0:User:id Eq "\u0037""#,
+        r#"emails[type eq "work" and primary eq null].value eq "a@b""#,
+        r#"emails[type eq "home"].value"#,
+        r#"emails[value eq "a@b"]"#,
+        "name.givenName",
+    ])
+}
+
+/// Valid files. Each has a few fields, so that most mutations leave the others intact.
+pub(super) fn template_files() -> Vec<Vec<u8>> {
+    [
+        "# above\ndescription: 'a: b' # after\n\nretired: false # off\n# end",
+        "command: sh -c 'echo \"a b\"'\nenvironment: {A: &a 1, B: *a}\ngroups: [dev]",
+        "ports:\n  ssh: 22/tcp/2222\nmounts: {/a: '/b:ro'}\nregistry: {user: me, password: x}",
+        "volumes:\n  a: /a\n  b: {path: /b, size: 2g, keep: true}\nmemory: 512m\ncpus: 0.5",
+        "parameters:\n  a: {type: choice, choices: [x, y], default: x}\n  b: {pattern: 'a*'}",
+        "parameters: {n: {type: number, min: 1, max: 2.5}}\nzones:\n  - '!a' # not there",
+        "parameters: {p: {type: secret}}\nnetwork: ${{ .param.p | lower if true else 'a' }}",
+        "parameters: {p: {}}\nstartup_script: |\n  a \"$(b ${{ .param.p }})\" <<E\n  ${{ .param.p }}\n  E",
+        "parameters: {p: {}}\ncommand: [sh, -c, \"eval 'a ${{ .param.p | quote }}'\"]",
+        "health: {check: 'tcp:80', interval: 30s}\nschedule: {fri: 22:00-06:00, start: true}",
+        "backup: {interval: 6h, keep: {last: 3}}\nfeatures: {ssh: false}\nreadme: >+\n  a\n\n",
+    ]
+    .map(|fields| format!("name: a\nplatform: docker\nimage: b\n{fields}\n").into_bytes())
+    .to_vec()
+}
