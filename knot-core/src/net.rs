@@ -37,7 +37,6 @@ pub use knot_protocol::net::{Authority, KeyFingerprint, KeyPair, dial_socket, ke
 pub use links::{LinkStatistics, MAX_CLOCK_SKEW_MS, PeerLinks, PeerStatus, Traffic};
 pub use maintenance::RotationError;
 pub use origin::Origin;
-pub use replaced::Terms;
 pub use service::{Net, Service, bind};
-pub use shared::ClusterStatus;
+pub use shared::{ClusterStatus, Terms};
 pub use socket::Socket;

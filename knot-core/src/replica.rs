@@ -29,9 +29,9 @@ use std::{
     sync::{Arc, Weak},
 };
 
+pub use self::core::DurableError;
 pub use authored::{ChangeKind, ServerChange, ServerChanges};
 pub use changes::{Changes, Event};
-pub use durable::DurableError;
 pub use export::{Advance, Cut, Delta};
 pub use history::{HistoryError, difference};
 pub use import::{ImportError, Imported};

@@ -14,6 +14,7 @@
 //!
 //! All frames are those of [`crate::wire`], with at most [`crate::wire::MAX_AGENT_FRAME`] bytes.
 
+mod command;
 pub mod escape_sequences;
 pub mod files;
 mod health;
@@ -32,11 +33,12 @@ use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
 pub use self::{
+    command::{Command, CommandSpec, Exit, TerminalSize},
     health::{FAILURES_RANGE, HealthCheck, INTERVAL_RANGE, ParseProbeError, Probe, TIMEOUT_RANGE},
     report::{Health, Report, Startup, Usage, excerpt},
     session::{
-        ACCEPT_QUEUE_CAPACITY, Answer, Command, CommandSpec, Exit, FromAgent, Incoming, Open,
-        Outgoing, Refusal, Target, TerminalSize, ToAgent,
+        ACCEPT_QUEUE_CAPACITY, Answer, FromAgent, Incoming, Open, Outgoing, Refusal, Target,
+        ToAgent,
     },
     terminals::{
         Attach, Attached, FromTerminal, MAX_TERMINAL_NAME, MAX_TERMINALS, MAX_VIEWERS, NewTerminal,

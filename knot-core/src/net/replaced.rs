@@ -4,15 +4,14 @@
 //! link only to the largest one. The *replaced* run gets no data except the terms of all spaces, so
 //! that it can stop its copies of those that run elsewhere by now.
 
-use std::{collections::BTreeMap, time::Duration};
+use std::time::Duration;
 
 use quinn::{Connection, RecvStream, SendStream};
 use tokio::time::timeout;
-use uuid::Uuid;
 
 use super::{
     peer::{CLOSE_REFUSED, Established},
-    shared::{ClusterStatus, Shared},
+    shared::{ClusterStatus, Shared, Terms},
 };
 use crate::{
     id::{Id, ServerId},
@@ -24,9 +23,6 @@ use crate::{
 /// Time limit for sending the terms.
 const TERMS_TIMEOUT: Duration = Duration::from_secs(10);
 const REASON: &[u8] = b"a server that was restored from a backup has replaced this run";
-
-/// The term of each space's placement, and `u64::MAX` for deleted spaces.
-pub type Terms = BTreeMap<Uuid, u64>;
 
 /// Returns the largest restore number of a server that this one knows.
 pub(super) fn latest_restore(shared: &Shared, server: ServerId) -> RestoreNumber {

@@ -19,7 +19,6 @@ use super::{
     key_registry::KeyRegistry,
     links::PeerLinks,
     own_keys::OwnKeys,
-    replaced::Terms,
     swim::Swim,
 };
 use crate::{
@@ -28,6 +27,9 @@ use crate::{
     replica::{Doc, Replica},
     secrets::Keyring,
 };
+
+/// The term of each space's placement, and `u64::MAX` for deleted spaces.
+pub type Terms = BTreeMap<Uuid, u64>;
 
 /// Whether a server is a member of its cluster, as far as it knows.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

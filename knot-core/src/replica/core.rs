@@ -26,6 +26,7 @@ use std::{
 };
 
 use acks::Acks;
+pub use acks::DurableError;
 pub(crate) use acks::DurableReply;
 use batch::Batch;
 pub(crate) use batch::{EditFn, Reply};

@@ -9,6 +9,7 @@
 //! So a driver lists only what carries its own [`Owner`], and it stops an instance only if all
 //! labels match those that the caller names.
 
+mod checks;
 pub mod config;
 mod docker;
 mod error;

@@ -1,5 +1,6 @@
-//! The modules directly below the `src/` of each crate form layers: they import each other in one direction only. So a newcomer
-//! can read a crate from the bottom up, and a part can be moved into a crate of its own.
+//! The modules directly below the `src/` of each crate form layers: they import each other in one direction only. So do
+//! the submodules of each of them. So a newcomer can read a crate from the bottom up, and a part can be moved into a
+//! crate of its own.
 
 #![allow(clippy::unwrap_used, clippy::panic, reason = "a test fails by panicking")]
 
@@ -7,15 +8,18 @@ use std::{
     collections::{BTreeMap, BTreeSet},
     fs,
     path::{Path, PathBuf},
+    slice,
 };
 
 use syn::{
-    Attribute, ItemMod, ItemUse, UseTree,
+    Attribute, Ident, Item, ItemMod, ItemUse, UseTree,
     visit::{self, Visit},
 };
 
-/// Which first-level module imports which others, each with one file that does.
+/// Which module imports which of its siblings, each with one file that does.
 type Graph = BTreeMap<String, BTreeMap<String, PathBuf>>;
+/// A path from the root of a crate, such as `["api", "spaces"]`.
+type Parts = Vec<String>;
 
 /// The crates that the code map in `architecture.md` lists completely, with their directories.
 const MAPPED: [(&str, &str); 7] = [
@@ -30,6 +34,11 @@ const MAPPED: [(&str, &str); 7] = [
 /// The crates with a module for each resource or command, which the code map does not list.
 const UNMAPPED: [(&str, &str); 2] =
     [("knot-api", "knot-server/api"), ("knot-cli", "knot-server/cli")];
+
+/// The modules whose submodules may import each other. Documents refer to each other by typed ids, in both directions.
+const INTERWOVEN: [(&str, &str); 1] = [("knot-core", "model")];
+/// The module with the paths of earlier releases. They lead in every direction, and only other crates use them.
+const COMPAT: &str = "compat";
 
 #[test]
 fn the_code_map_lists_exactly_the_modules_that_exist() {
@@ -52,20 +61,37 @@ fn the_code_map_lists_exactly_the_modules_that_exist() {
 
 #[test]
 fn modules_form_layers() {
+    let mut circles = String::new();
     for (name, directory) in MAPPED.into_iter().chain(UNMAPPED) {
-        let source = workspace().join(directory).join("src");
-        let mut graph = Graph::new();
-        for (module, path) in modules(&source) {
-            // Old paths lead upwards, and only other crates use them.
-            if module != "compat" {
-                read(&source, &path, graph.entry(module).or_default());
+        let files = read_crate(directory);
+        assert!(graph(&files, &[]).len() > 1, "no modules in {directory}");
+        let first_level: BTreeSet<_> = files.keys().map(|module| module.first().unwrap()).collect();
+        let parents =
+            first_level.into_iter().filter(|parent| !INTERWOVEN.contains(&(name, parent)));
+        for parent in parents.map(|parent| vec![parent.clone()]).chain([Vec::new()]) {
+            if let Some(circle) = circle(&graph(&files, &parent)) {
+                circles += &format!("in {name}/{}:\n{circle}", parent.join("/"));
             }
         }
-        assert!(graph.len() > 1, "no modules below {}", source.display());
-        if let Some(circle) = circle(&graph) {
-            panic!("modules of {name} import each other in a circle:\n{circle}");
-        }
     }
+    assert!(circles.is_empty(), "modules import each other in a circle\n{circles}");
+}
+
+#[test]
+fn a_circle_through_the_parent_is_found() {
+    let files = |second: &str| {
+        let texts = [
+            ("api", "mod a; mod b; pub use a::A; fn shared() {}"),
+            ("api/a", "use super::{b, shared};"),
+            ("api/b", second),
+        ];
+        let parse = |(path, text): (&str, &str)| Source::parse(Path::new(path), text);
+        texts.into_iter().map(parse).map(|file| (file.module.clone(), file)).collect()
+    };
+    let has_circle = |second| circle(&graph(&files(second), &["api".to_owned()])).is_some();
+    assert!(has_circle("use super::A;"));
+    assert!(has_circle("fn f() { crate::api::a::f() }"));
+    assert!(!has_circle("use super::shared; #[cfg(test)] mod tests { use crate::api::A; }"));
 }
 
 fn workspace() -> PathBuf {
@@ -81,69 +107,113 @@ fn modules(source: &Path) -> impl Iterator<Item = (String, PathBuf)> {
         .filter(|(module, _)| !["lib", "main", "bin"].contains(&module.as_str()))
 }
 
-/// Adds what a file, or the files of a directory, import from other first-level modules.
-fn read(source: &Path, path: &Path, imports: &mut BTreeMap<String, PathBuf>) {
-    if path.is_dir() {
-        for entry in fs::read_dir(path).unwrap() {
-            read(source, &entry.unwrap().path(), imports);
+/// Returns the source files of a crate by their modules, without tests.
+fn read_crate(directory: &str) -> BTreeMap<Parts, Source> {
+    let source = workspace().join(directory).join("src");
+    let modules = modules(&source).filter(|(module, _)| module != COMPAT);
+    let mut paths: Vec<_> = modules.map(|(_, path)| path).collect();
+    let mut files = BTreeMap::new();
+    while let Some(path) = paths.pop() {
+        if path.file_stem().is_some_and(|name| name == "tests") {
+            continue;
         }
-        return;
+        if path.is_dir() {
+            paths.extend(fs::read_dir(path).unwrap().map(|entry| entry.unwrap().path()));
+        } else if path.extension().is_some_and(|extension| extension == "rs") {
+            let text = fs::read_to_string(&path).unwrap();
+            let file = Source::parse(path.strip_prefix(&source).unwrap(), &text);
+            files.insert(file.module.clone(), file);
+        }
     }
-    let module = path.strip_prefix(source).unwrap().with_extension("");
-    let module: Vec<_> = module.iter().map(|part| part.to_str().unwrap().to_owned()).collect();
-    if path.extension().is_none_or(|extension| extension != "rs")
-        || module.contains(&"tests".into())
-    {
-        return;
-    }
-    let file = syn::parse_file(&fs::read_to_string(path).unwrap()).unwrap();
-    let mut reader = Reader { module, found: BTreeSet::new() };
-    reader.visit_file(&file);
-    let own = reader.module.first().unwrap().clone();
-    for import in reader.found.into_iter().filter(|import| *import != own) {
-        imports.entry(import).or_insert_with(|| path.strip_prefix(source).unwrap().to_owned());
-    }
+    files
 }
 
-/// Collects the first-level modules that a file names.
-struct Reader {
-    /// The path of the module that is read.
-    module: Vec<String>,
-    found: BTreeSet<String>,
-}
-
-impl Reader {
-    fn add(&mut self, path: &[String]) {
-        let (first, rest) = path.split_first().unwrap();
-        let mut absolute = match first.as_str() {
-            "crate" => Vec::new(),
-            "super" | "self" => self.module.clone(),
-            _ => return,
-        };
-        let rest = if first == "super" { path } else { rest };
-        for part in rest {
-            if part == "super" {
-                absolute.pop();
-            } else {
-                absolute.push(part.clone());
+/// Returns how the submodules of `parent` import each other, also through names that `parent` imports.
+fn graph(files: &BTreeMap<Parts, Source>, parent: &[String]) -> Graph {
+    let child = |path: &[String]| path.strip_prefix(parent)?.first().cloned();
+    let mut graph = Graph::new();
+    for file in files.values() {
+        let Some(own) = child(&file.module) else { continue };
+        let imports = graph.entry(own.clone()).or_default();
+        for name in file.found.iter().filter_map(|path| child(path)) {
+            let origin = files.get(parent).and_then(|parent| child(parent.names.get(&name)?));
+            let is_module = files.contains_key(&[parent, slice::from_ref(&name)].concat());
+            let import = origin.filter(|_| !is_module).unwrap_or(name);
+            if import != own {
+                imports.entry(import).or_insert_with(|| file.path.clone());
             }
         }
-        self.found.extend(absolute.into_iter().next());
+    }
+    graph
+}
+
+/// What a source file names in its own crate.
+#[derive(Default)]
+struct Source {
+    path: PathBuf,
+    /// The path of the module that is read.
+    module: Parts,
+    /// The submodules that the file declares.
+    children: BTreeSet<String>,
+    found: BTreeSet<Parts>,
+    /// The names that the file imports, each with its origin.
+    names: BTreeMap<String, Parts>,
+}
+
+impl Source {
+    /// Reads the text of a file. `path` begins below `src/`.
+    fn parse(path: &Path, text: &str) -> Self {
+        let module = path.with_extension("");
+        let module = module.iter().map(|part| part.to_str().unwrap().to_owned()).collect();
+        let file = syn::parse_file(text).unwrap();
+        let children = file.items.iter().filter_map(|item| match item {
+            Item::Mod(child) => Some(child.ident.to_string()),
+            _ => None,
+        });
+        let children = children.collect();
+        let mut source = Self { path: path.to_owned(), module, children, ..Self::default() };
+        source.visit_file(&file);
+        source
+    }
+
+    /// Adds a path, and returns it from the root of the crate, unless it leads to another crate.
+    fn add(&mut self, path: &[String]) -> Option<Parts> {
+        let (mut absolute, rest) = match path.split_first()? {
+            (first, rest) if first == "crate" => (Vec::new(), rest),
+            (first, _) if first == "super" || first == "self" || self.children.contains(first) => {
+                (self.module.clone(), path)
+            }
+            (first, rest) => (self.names.get(first)?.clone(), rest),
+        };
+        for part in rest {
+            match part.as_str() {
+                "super" => drop(absolute.pop()),
+                "self" => {}
+                _ => absolute.push(part.clone()),
+            }
+        }
+        self.found.insert(absolute.clone());
+        Some(absolute)
     }
 
     fn add_tree(&mut self, tree: &UseTree, above: &[String]) {
-        let with = |name: String| [above, &[name]].concat();
-        match tree {
-            UseTree::Path(path) => self.add_tree(&path.tree, &with(path.ident.to_string())),
-            UseTree::Name(name) => self.add(&with(name.ident.to_string())),
-            UseTree::Rename(rename) => self.add(&with(rename.ident.to_string())),
-            UseTree::Glob(_) => self.add(above),
-            UseTree::Group(group) => group.items.iter().for_each(|tree| self.add_tree(tree, above)),
+        let with = |name: &Ident| [above, &[name.to_string()]].concat();
+        let (name, rename) = match tree {
+            UseTree::Path(path) => return self.add_tree(&path.tree, &with(&path.ident)),
+            UseTree::Group(group) => {
+                return group.items.iter().for_each(|tree| self.add_tree(tree, above));
+            }
+            UseTree::Glob(_) => return drop(self.add(above)),
+            UseTree::Name(name) => (&name.ident, None),
+            UseTree::Rename(rename) => (&rename.ident, Some(rename.rename.to_string())),
+        };
+        if let Some(origin) = self.add(&with(name)) {
+            self.names.extend(rename.or(origin.last().cloned()).map(|name| (name, origin)));
         }
     }
 }
 
-impl<'ast> Visit<'ast> for Reader {
+impl<'ast> Visit<'ast> for Source {
     fn visit_item_use(&mut self, item: &'ast ItemUse) {
         self.add_tree(&item.tree, &[]);
     }
@@ -167,7 +237,7 @@ impl<'ast> Visit<'ast> for Reader {
 
 fn is_test(attribute: &Attribute) -> bool {
     attribute.path().is_ident("cfg")
-        && attribute.parse_args::<syn::Ident>().is_ok_and(|condition| condition == "test")
+        && attribute.parse_args::<Ident>().is_ok_and(|condition| condition == "test")
 }
 
 /// Removes modules that import nothing any more, until none is left or only circles are. Returns the imports of these.

@@ -14,7 +14,6 @@ use std::{
 use super::{Core, Effects};
 use crate::{
     id::{ChangeHash, DocId, ServerId},
-    replica::DurableError,
     sync::{DocHeads, Message},
 };
 
@@ -28,6 +27,36 @@ const MAX_HEADS: usize = 1_024;
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 /// How long to keep a deferred request that the peer does not repeat.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// An error that leaves it unconfirmed whether enough servers hold an edit.
+///
+/// **The edit remains valid**: it is durable on this server and will still reach the others.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+#[non_exhaustive]
+pub enum DurableError {
+    /// Too few servers are linked to confirm the edit. The call returned without waiting.
+    #[error("committed, but {wanted} servers cannot confirm it while {linked} are linked")]
+    TooFew {
+        /// The number of servers asked for.
+        wanted: usize,
+        /// The number of servers that could confirm it now, including this one.
+        linked: usize,
+    },
+    /// The time is up. Other servers may hold the edit without having confirmed it.
+    #[error("committed, but not yet on {wanted} servers: {held} confirmed")]
+    NotYet {
+        /// The number of servers asked for.
+        wanted: usize,
+        /// The number of servers known to hold the edit, including this one.
+        held: usize,
+    },
+    /// Too many edits are already waiting. The call returned without waiting.
+    #[error("committed, but not confirmed by other servers: too many edits are waiting")]
+    Busy,
+    /// The replica was stopped while waiting.
+    #[error("committed, but not confirmed by other servers: this server is stopping")]
+    Stopped,
+}
 
 /// Receives `Ok` once enough servers hold an edit, or the reason why they do not.
 pub(crate) type DurableReply = Box<dyn FnOnce(Result<(), DurableError>) + Send>;

@@ -4,6 +4,7 @@ use std::{path::Path, sync::Arc, time::Duration};
 
 use serde::{Deserialize, Serialize};
 
+pub use super::error::InvalidSetting;
 use super::{
     DesiredChanges, Docker, Driver, Isolation, IsolationError, IsolationSettings, Local, Manual,
     Owner, RequiredIsolation, UserRange, launcher, nomad,
@@ -74,14 +75,6 @@ impl Default for Enabled {
     fn default() -> Self {
         Self(true)
     }
-}
-
-/// A setting of a driver is invalid.
-#[derive(Debug, thiserror::Error)]
-#[error("invalid `{key}`: {why}")]
-pub struct InvalidSetting {
-    pub(super) key: &'static str,
-    pub(super) why: String,
 }
 
 impl DriverConfig {

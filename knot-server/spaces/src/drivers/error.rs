@@ -314,3 +314,11 @@ pub enum LeftoversError {
     #[error("{0} still exists: stop it first")]
     InUse(Box<Labels>),
 }
+
+/// A setting of a driver is invalid.
+#[derive(Debug, thiserror::Error)]
+#[error("invalid `{key}`: {why}")]
+pub struct InvalidSetting {
+    pub(super) key: &'static str,
+    pub(super) why: String,
+}

@@ -6,8 +6,6 @@ use knot_core::generation::Generation;
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
-use super::{StopError, VolumeError};
-
 pub(super) const CLUSTER: &str = "knot.cluster";
 const SPACE: &str = "knot.space";
 const HOME: &str = "knot.home";
@@ -36,20 +34,6 @@ impl Owner {
         ]
         .map(|(key, value)| (key.to_owned(), value))
         .into()
-    }
-
-    /// Checks that a volume, which `maker` created, belongs to this server's cluster.
-    pub(super) fn check_cluster(
-        self,
-        volume: Uuid,
-        maker: Option<Self>,
-    ) -> Result<(), VolumeError> {
-        let maker = match maker {
-            Some(maker) if maker.cluster == self.cluster => return Ok(()),
-            Some(maker) => format!("server {} of cluster {}", maker.home, maker.cluster),
-            None => "something other than knot".to_owned(),
-        };
-        Err(VolumeError::Foreign { volume, maker })
     }
 
     /// Returns the server that created a volume, if `labels` are those of the volume with this id.
@@ -139,16 +123,6 @@ pub struct Instance {
     pub labels: Labels,
     /// Its current state.
     pub state: State,
-}
-
-impl Instance {
-    /// Checks that what was found under this instance's id has exactly its labels.
-    pub(super) fn expect(&self, found: Option<&Labels>) -> Result<(), StopError> {
-        if found == Some(&self.labels) {
-            return Ok(());
-        }
-        Err(StopError::Foreign { id: self.id.to_string(), wanted: Box::new(self.labels.clone()) })
-    }
 }
 
 /// The state of an instance.

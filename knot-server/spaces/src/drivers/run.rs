@@ -12,7 +12,7 @@ use knot_core::{
 };
 use uuid::Uuid;
 
-use super::{Labels, Owner, Platform, VolumeError};
+use super::{Labels, Owner};
 
 /// Environment variable that says to which generation of which space a process belongs. All
 /// descendants of an agent have it, unless they clear their environment.
@@ -127,18 +127,6 @@ pub struct VolumeSpec {
     /// What provides the volume, if not the platform's default: `host`, or `csi:` and a plugin's
     /// id.
     pub kind: Option<String>,
-}
-
-impl VolumeSpec {
-    /// Rejects an explicit kind, for platforms that support only their default.
-    pub(super) fn require_default_kind(&self, platform: Platform) -> Result<(), VolumeError> {
-        match &self.kind {
-            None => Ok(()),
-            Some(kind) => {
-                Err(VolumeError::Kind { name: self.name.clone(), kind: kind.clone(), platform })
-            }
-        }
-    }
 }
 
 /// Thousandths of a CPU.

@@ -6,7 +6,7 @@ use reqwest::Url;
 use serde::{Deserialize, Serialize};
 
 use super::{Archive, Nomad, Settings};
-use crate::drivers::{DesiredChanges, Error, Owner, Platform, config::InvalidSetting};
+use crate::drivers::{DesiredChanges, Error, Owner, Platform, error::InvalidSetting};
 
 /// How long Nomad may take to release the claim on a volume.
 const CLAIM_RELEASE_TIMEOUT: Duration = Duration::from_secs(60);
