@@ -5,6 +5,7 @@ pub(crate) mod attempts;
 pub(crate) mod authenticator;
 pub(crate) mod groups;
 pub(crate) mod keys;
+pub(crate) mod limits;
 pub(crate) mod manage_users;
 pub(crate) mod passkeys;
 pub(crate) mod passwords;

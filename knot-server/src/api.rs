@@ -19,7 +19,7 @@ mod host_policy;
 mod keys;
 pub(crate) mod limits;
 mod notifications;
-mod offers;
+pub(crate) mod offers;
 pub(crate) mod ports;
 pub(crate) mod providers;
 pub(crate) mod roles;

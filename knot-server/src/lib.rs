@@ -1,8 +1,8 @@
 //! The server: what it serves over HTTP, SSH and its control socket, and how it is put together.
 //!
 //! From bottom to top: [`auth`] checks credentials, [`app`] is the server's state, and [`access`] decides who may do
-//! what. [`accounts`] and `spaces` have the rules that all interfaces share. These are [`ports`], `ssh`, `scim`, the
-//! [`api`] and the [`pages`]. [`node`] runs all of it, and [`dev`] runs whole clusters.
+//! what. `templates`, `spaces` and [`accounts`] have the rules. [`ports`], `ssh`, `scim`, the [`api`] and the [`pages`]
+//! share them. [`node`] runs all of it, and [`dev`] runs whole clusters.
 
 #![forbid(unsafe_code)]
 
@@ -38,4 +38,5 @@ mod spaces;
 mod ssh;
 pub mod telemetry;
 mod template_file;
+mod templates;
 pub mod undo;

@@ -1,5 +1,4 @@
-//! The rules for placing, starting and recovering spaces. The API, the pages, ports and the SSH gateway
-//! share them.
+//! The rules for spaces and their volumes. The API, the pages, ports and the SSH gateway share them.
 
 pub(crate) mod backups;
 pub(crate) mod edit;

@@ -17,7 +17,8 @@ use crate::{
         causality::{WithToken, document_token},
         extract::PathParam,
     },
-    problem::{Code, Problem},
+    problem::Problem,
+    templates::policy,
 };
 
 /// Returns what templates may ask of the machines that run containers. Requires the permission
@@ -49,7 +50,8 @@ pub(super) async fn allow(
     caller: Caller,
     PathParam(element): PathParam,
 ) -> Result<WithToken<Json<HostPolicy>>, Problem> {
-    change(&app, &caller, &element, true).await
+    policy::change(&app, &caller, &element, true).await?;
+    Ok(answer(&app, &caller))
 }
 
 /// No longer allows templates to ask for something. Requires the permission `host-policy`.
@@ -66,34 +68,8 @@ pub(super) async fn deny(
     caller: Caller,
     PathParam(element): PathParam,
 ) -> Result<WithToken<Json<HostPolicy>>, Problem> {
-    change(&app, &caller, &element, false).await
-}
-
-async fn change(
-    app: &App,
-    caller: &Caller,
-    element: &str,
-    allow: bool,
-) -> Result<WithToken<Json<HostPolicy>>, Problem> {
-    permissions::check(caller, Action::HostPolicy)?;
-    let access: HostAccess = element.parse().map_err(|error: model::ParseHostAccessError| {
-        Problem::new(Code::InvalidValue, error.to_string()).of_field("access")
-    })?;
-    let id = model::HostPolicy::id();
-    let is_allowed = app.replica.get(id).is_some_and(|policy| policy.allowed.contains(&access));
-    if !allow && !is_allowed {
-        return Err(Problem::not_found("element of the host policy", element));
-    }
-    let edit = app.replica.put::<model::HostPolicy, _>(id, caller.author(), move |policy| {
-        match allow {
-            true => policy.insert(model::HostPolicy::allowed, &access),
-            false => policy.remove(model::HostPolicy::allowed, &access),
-        }
-        Ok(())
-    });
-    edit.await?;
-    tracing::info!(element, allow, user = %caller.user, "host policy changed");
-    Ok(answer(app, caller))
+    policy::change(&app, &caller, &element, false).await?;
+    Ok(answer(&app, &caller))
 }
 
 fn answer(app: &App, caller: &Caller) -> WithToken<Json<HostPolicy>> {

@@ -33,17 +33,25 @@ pub(super) async fn list(
     query: ListQuery,
 ) -> Result<WithToken<Response>, Problem> {
     let lookup = Lookup::new(&app);
+    let offers = all(&app, &lookup, &caller);
+    let token = recent::<Space>(&app.replica, |id| {
+        offers.iter().any(|offer| offer.space == id.to_string())
+    });
+    query.answer(&caller, &Offers { offers }, &token)
+}
+
+/// Returns the offers to a caller, sorted by name.
+pub(crate) fn all(app: &App, lookup: &Lookup<'_>, caller: &Caller) -> Vec<Offer> {
     let mut spaces = lookup.all_spaces();
     spaces.retain(|space| caller.may(Permission::OwnSpaces) && space.is_offered_to(caller.user));
     let offers = spaces.iter().map(|space| Offer {
         space: space.id().to_string(),
         name: lookup.space_name(space),
-        owner: user_name(&app, space.owner()),
+        owner: user_name(app, space.owner()),
     });
     let mut offers: Vec<_> = offers.collect();
     offers.sort_by(|a, b| (&a.name, &a.space).cmp(&(&b.name, &b.space)));
-    let token = recent::<Space>(&app.replica, |id| spaces.iter().any(|space| space.id() == id));
-    query.answer(&caller, &Offers { offers }, &token)
+    offers
 }
 
 /// Offers a space to a user, with its volumes. It changes hands once the other user accepts.

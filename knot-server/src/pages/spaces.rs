@@ -21,10 +21,9 @@ use super::{
     visitor::Visitor,
 };
 use crate::{
-    access::{Caller, Lookup, lookup::user_name, permissions},
-    api::events::feed::Feed,
+    access::{Lookup, permissions},
+    api::{events::feed::Feed, offers},
     app::App,
-    auth::roles::Permission,
     html::html,
     http::{causality::recent, extract::QueryParams},
     problem::Problem,
@@ -153,21 +152,7 @@ pub(super) async fn page(
         spaces: rows.iter().map(|space| space.row(&app, &caller)).collect(),
         counts,
         templates: choices(&app, &caller).into_iter().map(|(_, choice)| choice).collect(),
-        offers: offers(&app, &lookup, &caller),
+        offers: offers::all(&app, &lookup, &caller),
     });
     caller.answer(page, &token).into_response()
-}
-
-/// Returns the spaces that others want to give to the caller, by name.
-fn offers(app: &App, lookup: &Lookup<'_>, caller: &Caller) -> Vec<Offer> {
-    let mut spaces = lookup.all_spaces();
-    spaces.retain(|space| caller.may(Permission::OwnSpaces) && space.is_offered_to(caller.user));
-    let offers = spaces.iter().map(|space| Offer {
-        space: space.id().to_string(),
-        name: lookup.space_name(space),
-        owner: user_name(app, space.owner()),
-    });
-    let mut offers: Vec<_> = offers.collect();
-    offers.sort_by(|a, b| (&a.name, &a.space).cmp(&(&b.name, &b.space)));
-    offers
 }

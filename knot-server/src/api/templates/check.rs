@@ -9,10 +9,6 @@ use knot_core::{
     replica::{CausalityToken, Doc},
 };
 
-use super::{
-    complete,
-    edit::{changes, name_taken},
-};
 use crate::{
     access::{
         Caller,
@@ -25,6 +21,10 @@ use crate::{
     merge::{Base, Writes, merged},
     problem::{Code, Problem},
     template_file::{self, notation::label},
+    templates::{
+        complete,
+        edit::{changes, name_taken},
+    },
 };
 
 /// Maximum number of changed fields that are examined one by one.

@@ -1,32 +1,19 @@
-//! Writes to templates that never replace another user's work unseen: creating a template, merging an
-//! edited file, and resolving a conflict.
+//! Creating a template, saving an edited file, and resolving a conflict.
 
 use axum::{Json, extract::State};
 use knot_api::{AppliedTemplate, EditTemplate, Resolution};
-use knot_core::{
-    model::Template,
-    names::Purpose,
-    replica::Doc,
-    schema::{FieldValue as _, Scalar},
-};
-use knot_spaces::{rules::Violation, validity};
 
-use super::{applied, complete, outcome, parse_as, sealed, store, violations_here, write::put};
+use super::applied;
 use crate::{
-    access::{
-        Caller, check_author,
-        lookup::{find_template_of, template_names},
-        permissions::{self, Action},
-    },
+    access::Caller,
     app::App,
     http::{
         body::{Body, Yaml},
         causality::WithToken,
         extract::PathParam,
     },
-    merge::{self, Base, Writes},
-    problem::{Code, Problem},
-    template_file::{ParsedFile, Password, notation},
+    problem::Problem,
+    templates::edit,
 };
 
 type Applied = Result<WithToken<Json<AppliedTemplate>>, Problem>;
@@ -42,12 +29,7 @@ pub(in crate::api) async fn create(
     caller: Caller,
     Yaml(text): Yaml,
 ) -> Applied {
-    permissions::check(&caller, Action::WriteTemplate)?;
-    let mut parsed = parse_as(&app, &caller, &text).await?;
-    let _guard = app.names.lock().await;
-    complete(&app, &mut parsed)?;
-    parsed.check(name_taken(&app, &parsed.template.name).into_iter().collect())?;
-    store(&app, &caller, None, parsed).await
+    applied(&app, &caller, edit::create(&app, &caller, &text).await?)
 }
 
 /// Saves what has changed in a template's file. Requires the permission `templates`.
@@ -64,21 +46,7 @@ pub(in crate::api) async fn edit(
     PathParam(key): PathParam,
     Body(request): Body<EditTemplate>,
 ) -> Applied {
-    permissions::check(&caller, Action::WriteTemplate)?;
-    let template = find_template_of(&app, &caller, &key, Purpose::Writing)?;
-    let base = Base::read(&app, &template, request.basis).await?;
-    let mut parsed = parse_as(&app, &caller, &request.file).await?;
-    let _guard = app.names.lock().await;
-    let template = app.replica.get(template.id()).unwrap_or(template);
-    complete(&app, &mut parsed)?;
-    let mut changes = changes(&app, &template, &base, parsed)?;
-    for (key, text) in base.typed() {
-        let Some(mine) = changes.get_mut(key) else { continue };
-        let like = template.fields().get(key).unwrap_or(mine);
-        *mine = typed(&app, &template, key, text, like)?;
-    }
-    base.check(&app, &template, &changes).await?;
-    save(&app, &caller, &template, changes).await
+    applied(&app, &caller, edit::edit(&app, &caller, &key, request).await?)
 }
 
 /// Resolves the conflict of a field, with one of its values or another one. Requires the permission
@@ -94,97 +62,5 @@ pub(in crate::api) async fn resolve(
     PathParam(key): PathParam,
     Body(wanted): Body<Resolution>,
 ) -> Applied {
-    permissions::check(&caller, Action::WriteTemplate)?;
-    let _guard = app.names.lock().await;
-    let template = find_template_of(&app, &caller, &key, Purpose::Writing)?;
-    let candidates = merge::candidates(&template, &wanted)?;
-    let Resolution { field, value } = wanted;
-    let value = match candidates.iter().find(|one| notation::text(&field, one) == value) {
-        Some(chosen) => chosen.clone(),
-        None => {
-            let like = candidates.iter().find(|one| **one != Scalar::Null);
-            typed(&app, &template, &field, &value, like.unwrap_or(&Scalar::Null))?
-        }
-    };
-    save(&app, &caller, &template, [(field, value)].into()).await
-}
-
-/// Returns what a file changes in the state that it was exported from.
-pub(super) fn changes(
-    app: &App,
-    template: &Doc<Template>,
-    base: &Base,
-    parsed: ParsedFile,
-) -> Result<Writes, Problem> {
-    let ParsedFile { template: mut wanted, password, .. } = parsed;
-    let stored = match password {
-        Some(Password::Unchanged) => base.document::<Template>().registry_password,
-        _ => template.registry_password.clone(),
-    };
-    wanted.registry_password = sealed(app, template.id(), password, stored)?;
-    // If two templates share a name, the file has it with a suffix.
-    if template_names(app).1.of(template.id().uuid()) == Some(wanted.name.as_str()) {
-        wanted.name.clone_from(&template.name);
-    }
-    Ok(base.changes(|edit| put(edit, wanted)))
-}
-
-/// Returns a violation if a template has this name.
-pub(super) fn name_taken(app: &App, name: &str) -> Option<Violation> {
-    app.replica.list::<Template>().iter().any(|other| other.name == name).then(|| Violation {
-        field: "name".to_owned(),
-        message: format!("another template has the name {name}: choose another one"),
-    })
-}
-
-/// Returns the value to store for what a user has typed. `like` is another value of the key.
-fn typed(
-    app: &App,
-    template: &Doc<Template>,
-    key: &str,
-    text: &str,
-    like: &Scalar,
-) -> Result<Scalar, Problem> {
-    if key == Template::registry_password.key() && !text.is_empty() {
-        let password = Some(Password::Plain(text.to_owned()));
-        return Ok(sealed(app, template.id(), password, None)?.to_scalar());
-    }
-    notation::parse(key, text, like).map_err(|why| Problem::new(Code::InvalidValue, why))
-}
-
-/// Returns the values that make `needs` match the other fields, after single ones were chosen.
-fn missing_needs(template: &Template) -> Writes {
-    let needed = template.needed_features();
-    let write = |feature: &&str| {
-        let is_needed = needed.contains(*feature);
-        let value = if is_needed { Scalar::Bool(true) } else { Scalar::Null };
-        (is_needed != template.needs.contains(*feature))
-            .then(|| (format!("needs/{feature}"), value))
-    };
-    Template::FEATURES.iter().filter_map(write).collect()
-}
-
-/// Stores changes, unless they add a violation to the template. The caller holds the lock of names.
-async fn save(
-    app: &App,
-    caller: &Caller,
-    template: &Doc<Template>,
-    mut changes: Writes,
-) -> Applied {
-    let merged: Template = merge::merged(template.fields(), changes.clone());
-    changes.extend(missing_needs(&merged));
-    check_author(app, caller, &merged)?;
-    let violations = |of: &Template| [validity::violations(of), violations_here(app, of)].concat();
-    let known = violations(template);
-    let added = violations(&merged).into_iter().find(|violation| !known.contains(violation));
-    let taken = name_taken(app, &merged.name).filter(|_| merged.name != template.name);
-    if let Some(violation) = added.or(taken) {
-        let detail =
-            format!("nothing was saved, as the template would become invalid: {violation}");
-        return Err(Problem::new(Code::InvalidTemplate, detail));
-    }
-    let committed = merge::commit(app, caller, template, changes).await?;
-    let outcome = outcome(Some(template), &committed);
-    tracing::info!(template = %committed.id, ?outcome, user = %caller.user, "template edited");
-    applied(app, caller, &committed, outcome)
+    applied(&app, &caller, edit::resolve(&app, &caller, &key, wanted).await?)
 }

@@ -11,21 +11,16 @@ use knot_api::{
 use knot_core::{
     doc::history::{Change, History},
     id::ChangeHash,
-    model::{self, Template},
+    model::Template,
     names::Purpose,
     replica::Doc,
-    schema::{Edit, Entity as _, Fields, Scalar},
+    schema::Scalar,
 };
-use knot_spaces::validity;
 use serde::Deserialize;
 
-use super::{applied, diff, outcome};
+use super::{applied, diff};
 use crate::{
-    access::{
-        Caller, check_author,
-        lookup::find_template_of,
-        permissions::{self, Action},
-    },
+    access::{Caller, lookup::find_template_of},
     app::App,
     display::{SEALED, author, is_sealed},
     http::{
@@ -34,16 +29,15 @@ use crate::{
         extract::{PathParam, QueryParams},
     },
     merge::{Writes, merged, with_history},
-    problem::{Code, Problem},
+    problem::Problem,
     template_file::notation,
+    templates::revisions::{self, find, state, unknown},
 };
 
 /// The default and the maximum number of revisions in a response.
 const PAGE_LIMITS: (usize, usize) = (50, 500);
 /// Values with more lines or bytes are compared line by line.
 const MAX_INLINE: (usize, usize) = (1, 120);
-/// Minimum number of digits that identify a revision.
-const MIN_REVISION_DIGITS: usize = 6;
 
 #[derive(Deserialize)]
 pub(crate) struct Page {
@@ -142,43 +136,7 @@ pub(crate) async fn revert(
     PathParam(key): PathParam,
     Body(wanted): Body<RevertTemplate>,
 ) -> Result<WithToken<Json<AppliedTemplate>>, Problem> {
-    permissions::check(&caller, Action::WriteTemplate)?;
-    // Held until the write is done, so that no group is deleted in the meantime.
-    let _guard = app.names.lock().await;
-    let template = find_template_of(&app, &caller, &key, Purpose::Writing)?;
-    let name = template.name.clone();
-    let work = move |history: &History| {
-        let hash = find(history, &wanted.revision)?;
-        Ok((hash, Template { name, ..Template::read(&state(history, &[hash])?) }))
-    };
-    let (hash, restored) = with_history(&app, template.id().into(), work).await?;
-    check_author(&app, &caller, &restored)?;
-    let unknown = || super::violations_here(&app, &restored).into_iter().next();
-    if let Some(violation) = validity::violations(&restored).into_iter().next().or_else(unknown) {
-        return Err(Problem::new(
-            Code::InvalidTemplate,
-            format!(
-                "cannot restore this revision: {violation}; choose another one, or apply a file"
-            ),
-        ));
-    }
-    if let Some(group) = super::deleted_groups(&app, &restored).first() {
-        return Err(Problem::new(
-            Code::InvalidTemplate,
-            format!(
-                "cannot restore this revision: the group {group} was deleted; choose another one, or \
-                 apply a file"
-            ),
-        ));
-    }
-    let write = move |edit: &mut Edit<'_, Template>| {
-        super::put(edit, restored);
-        Ok(())
-    };
-    let committed = app.replica.edit(template.id(), caller.author(), write).await?;
-    let outcome = outcome(Some(&template), &committed);
-    tracing::info!(template = %committed.id, to = %hash, user = %caller.user, "template reverted");
-    applied(&app, &caller, &committed, outcome)
+    applied(&app, &caller, revisions::revert(&app, &caller, &key, wanted).await?)
 }
 
 /// A revision with what it changed, in the notation of template files.
@@ -242,45 +200,11 @@ fn page(
     Ok((changes, next))
 }
 
-fn unknown(error: impl std::fmt::Display) -> Problem {
-    Problem::new(Code::NotFound, error.to_string())
-}
-
-/// Returns the change that a hash, or its first digits, refers to.
-fn find(history: &History, text: &str) -> Result<ChangeHash, Problem> {
-    let hex = |byte: u8| byte.is_ascii_digit() || (b'a'..=b'f').contains(&byte);
-    if text.len() < MIN_REVISION_DIGITS || text.len() > 64 || !text.bytes().all(hex) {
-        return Err(Problem::new(
-            Code::MalformedRequest,
-            format!(
-                "invalid revision `{text}`: expected at least the first {MIN_REVISION_DIGITS} of \
-                 its 64 hexadecimal digits"
-            ),
-        ));
-    }
-    let found = history.find_by_prefix(text);
-    match (found.first(), found.get(1)) {
-        (Some(hash), None) => Ok(*hash),
-        (None, _) => Err(Problem::not_found("revision", text)),
-        (Some(_), Some(_)) => Err(Problem::new(
-            Code::AmbiguousName,
-            format!("several revisions begin with {text}: enter more digits"),
-        )),
-    }
-}
-
 /// Returns the changes that a set of changes is based on, without those in the set.
 fn parents(history: &History, of: &[ChangeHash]) -> Vec<ChangeHash> {
     let changes = of.iter().filter_map(|hash| history.change(hash));
     let parents: BTreeSet<_> = changes.flat_map(|change| change.parents).collect();
     parents.into_iter().filter(|parent| !of.contains(parent)).collect()
-}
-
-fn state(history: &History, heads: &[ChangeHash]) -> Result<Fields, Problem> {
-    if heads.is_empty() {
-        return Ok(Fields::new());
-    }
-    Ok(history.at(heads, Template::KIND, &model::schema()).map_err(unknown)?.fields)
 }
 
 fn show(app: &App, change: &Change, fallback: Option<ChangeHash>) -> TemplateRevision {
@@ -340,16 +264,5 @@ pub(crate) async fn retire(
     PathParam(key): PathParam,
     Body(wanted): Body<RetireTemplate>,
 ) -> Result<WithToken<Json<AppliedTemplate>>, Problem> {
-    permissions::check(&caller, Action::WriteTemplate)?;
-    // Held until the write is done, so that no space of the template is created in the meantime.
-    let _guard = app.names.lock().await;
-    let template = find_template_of(&app, &caller, &key, Purpose::Writing)?;
-    let write = move |edit: &mut Edit<'_, Template>| {
-        edit.set(Template::retired, wanted.retired);
-        Ok(())
-    };
-    let committed = app.replica.edit(template.id(), caller.author(), write).await?;
-    let outcome = outcome(Some(&template), &committed);
-    tracing::info!(template = %template.id(), retired = wanted.retired, "template retirement changed");
-    applied(&app, &caller, &committed, outcome)
+    applied(&app, &caller, revisions::retire(&app, &caller, &key, wanted).await?)
 }
