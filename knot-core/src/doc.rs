@@ -38,6 +38,8 @@ use layer::{HoldOptions, Layer};
 pub use stored::{Chunk, Compaction, Stored, StoredChange};
 use validate::ValidChange;
 
+#[doc(hidden)]
+pub use crate::compat::doc::*;
 use crate::{
     clock::Timestamp,
     id::{Author, ChangeHash},

@@ -90,6 +90,7 @@ pub use knot_protocol::net::KeyFingerprint;
 pub use knot_protocol::{agent, clock, generation, version, wire};
 
 mod causes;
+mod compat;
 pub mod doc;
 pub mod file;
 pub mod id;

@@ -41,6 +41,8 @@ pub use user::{
 };
 pub use variable::Variable;
 
+#[doc(hidden)]
+pub use crate::compat::model::*;
 use crate::schema::Schema;
 
 /// Returns a schema with all of knot's document types.

@@ -27,6 +27,8 @@ mod socket;
 pub mod sole_survivor;
 mod swim;
 
+#[doc(hidden)]
+pub use crate::compat::net::*;
 pub use addresses::server_addresses;
 pub use agents::{AgentPresence, AgentRoute, AgentStream, Agents, OpenError};
 pub use app_streams::{AppStream, OpenStreamError};

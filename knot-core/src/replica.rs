@@ -53,6 +53,8 @@ pub(crate) use self::core::{Core, EditFn, Effects, Input as CoreInput, Shown};
 #[cfg(not(feature = "sim"))]
 use self::core::{EditFn, Shown};
 use self::{core::Input, index::Entry};
+#[doc(hidden)]
+pub use crate::compat::replica::*;
 use crate::{
     clock::Timestamp,
     doc,

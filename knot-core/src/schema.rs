@@ -20,6 +20,8 @@ pub(crate) use value::by_text;
 pub use value::{FieldValue, Fields, MapKey, Scalar};
 pub use view::{Conflict, ConflictingValue, View};
 
+#[doc(hidden)]
+pub use crate::compat::schema::*;
 use crate::id::{DocId, Id, Kind};
 
 /// The rule that chooses which of several concurrent values of a key is read.

@@ -26,6 +26,8 @@ pub use sessions::{SessionKeys, SigningKey};
 use uuid::Uuid;
 use zeroize::Zeroizing;
 
+#[doc(hidden)]
+pub use crate::compat::secrets::*;
 pub use crate::sealing::{
     ParseSealedError, Plaintext, Sealed, SealingKey, SealingKeyPair, SecretLocation, WrapError,
     Wrapped,

@@ -57,6 +57,8 @@ mod simulation;
 
 use std::{fmt, time::Duration};
 
+#[doc(hidden)]
+pub use crate::compat::sim::*;
 pub use action::{Action, Operation};
 pub use disk::Fault;
 pub use network::{Delivery, Network, Traffic};

@@ -11,6 +11,8 @@ mod packed;
 pub mod plumtree;
 mod tree;
 
+#[doc(hidden)]
+pub use crate::compat::sync::*;
 pub use anti_entropy::{AntiEntropy, Input, Output};
 pub use message::{DocChanges, DocHeads, Message, Updates, Want};
 pub use packed::{Buckets, Items, Nodes};

@@ -45,6 +45,8 @@ pub use self::{
         TerminalInfo, ToTerminal,
     },
 };
+#[doc(hidden)]
+pub use crate::compat::agent::*;
 use crate::{generation::Generation, net::KeyFingerprint, version::Protocols};
 
 /// ALPN protocol name of an agent's connection.

@@ -12,6 +12,7 @@
 
 pub mod agent;
 pub mod clock;
+mod compat;
 pub mod generation;
 pub mod net;
 mod parse_error;

@@ -29,6 +29,8 @@ use super::{
     socket::Socket,
     tls::{self, Accept},
 };
+#[doc(hidden)]
+pub use crate::compat::join::*;
 use crate::{
     agent::ServerAddress,
     id::{Author, Id, ServerId},

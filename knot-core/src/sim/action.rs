@@ -77,8 +77,8 @@ pub trait Operation: Clone + fmt::Debug + 'static {
     ///
     /// It is called after each step of a server, so it must be quick.
     fn check_always(replica: &Replica) -> Result<(), String> {
-        let _ = replica;
-        Ok(())
+        #[expect(deprecated, reason = "older implementations define this one")]
+        Self::always(replica)
     }
 
     /// Checks what must hold of all replicas after they have converged.
@@ -86,8 +86,13 @@ pub trait Operation: Clone + fmt::Debug + 'static {
     /// The simulation has already checked that they are equal, that they show what was written, and
     /// that nothing was lost.
     fn check_converged(replicas: &[Replica]) -> Result<(), String> {
-        let _ = replicas;
-        Ok(())
+        #[expect(deprecated, reason = "older implementations define this one")]
+        Self::settled(replicas)
+    }
+
+    knot_protocol::old_names! {
+        "check_always" fn always(_: &Replica) -> Result<(), String> { Ok(()) }
+        "check_converged" fn settled(_: &[Replica]) -> Result<(), String> { Ok(()) }
     }
 }
 

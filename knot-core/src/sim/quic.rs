@@ -65,6 +65,8 @@ use tokio::{
 use uuid::{Builder, Uuid};
 
 use super::{Action, Failure, action::ActionKind, disk::Disk};
+#[doc(hidden)]
+pub use crate::compat::quic::*;
 use crate::{
     agent::ServerAddress,
     clock::Timestamp,

@@ -30,6 +30,8 @@ use recent::Recent;
 use view::Link;
 
 use super::{message::Message, packed::Items, tree::ItemKey};
+#[doc(hidden)]
+pub use crate::compat::plumtree::*;
 use crate::id::ServerId;
 
 /// The id of an update: its item, and 64 bits of the hash of the change or of the item's digest.

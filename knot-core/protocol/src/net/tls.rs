@@ -25,6 +25,8 @@ use rustls::{
 use sha2::{Digest, Sha256};
 
 use super::keys::{KeyFingerprint, KeyPair};
+#[doc(hidden)]
+pub use crate::compat::tls::*;
 
 /// Time without incoming packets after which a connection is closed, in milliseconds.
 ///
