@@ -98,6 +98,7 @@ pub async fn run(settings: Settings) -> Result<(), Error> {
     let home = monitor::home(&environment);
     let log_receiver = LogReceiver::bind().await;
     log_receiver.export_addresses(&mut environment);
+    crate::compat::add_old_variables(&mut environment);
     let _profile = profile::install(&mut environment);
     let context = CommandContext::new(launch.name.clone(), environment);
     let activity = Activity::new(Instant::now());

@@ -32,6 +32,7 @@ pub mod activity;
 pub mod agent;
 pub mod checks;
 pub mod children;
+mod compat;
 pub mod dns;
 pub mod enrol;
 pub mod files;

@@ -262,6 +262,7 @@ fn described() -> (Router<App>, utoipa::openapi::OpenApi) {
         }
     }
     list::describe(&mut openapi);
+    knot_api::compat::describe(&mut openapi);
     (router, openapi)
 }
 

@@ -1,7 +1,12 @@
-//! The paths under which earlier releases exported what has moved since. Programs that use them keep
-//! compiling; this crate itself uses none of them.
+//! Deprecated names, which `docs/src/upgrading.md` lists. New code needs none of this.
 //!
-//! Each module here is re-exported, hidden, by the module with the same name.
+//! The submodules in files translate requests, settings and template files. The others have the paths
+//! under which earlier releases exported what has moved since. Each of these is re-exported, hidden, by
+//! the module with the same name.
+
+pub(crate) mod requests;
+pub(crate) mod settings;
+pub(crate) mod template_fields;
 
 pub(crate) mod access {
     pub use crate::{

@@ -5,6 +5,7 @@ use axum::{Extension, Router, extract::DefaultBodyLimit, middleware, routing::ge
 use crate::{
     api::{activity, agent, endpoints, events, health},
     app::App,
+    compat,
     http::{body, compression, trace},
     pages::{self, sign_in},
     scim,
@@ -12,7 +13,7 @@ use crate::{
 
 /// Returns the routes of everything that a server serves over HTTP.
 pub fn router(app: App) -> Router {
-    Router::new()
+    let current = Router::new()
         .route("/health", get(health::health))
         .route("/sign-in/link", get(sign_in::link))
         .merge(endpoints(&app))
@@ -29,5 +30,6 @@ pub fn router(app: App) -> Router {
         .layer(middleware::from_fn_with_state(app.clone(), activity::record))
         .layer(middleware::from_fn_with_state(app.clone(), trace::trace))
         .with_state(app.clone())
-        .merge(health::probes(app.health.clone()))
+        .merge(health::probes(app.health.clone()));
+    compat::requests::with_old_names(current)
 }

@@ -4,6 +4,7 @@ use std::{
     collections::HashMap,
     env,
     io::{self, IsTerminal as _},
+    net::SocketAddr,
 };
 
 use opentelemetry::{propagation::TextMapPropagator as _, trace::TracerProvider as _};
@@ -41,7 +42,10 @@ impl Telemetry {
     /// # Errors
     /// The settings for traces are invalid.
     pub fn start(format: LogFormat, level: &str) -> Result<Self, ExporterBuildError> {
-        let filter = EnvFilter::try_from_env("KNOT_LOG").unwrap_or_else(|_| EnvFilter::new(level));
+        // Inside a space, the variable is also the deprecated name of `KNOT_LOG_ADDRESS`.
+        let filter = env::var("KNOT_LOG").ok().filter(|text| text.parse::<SocketAddr>().is_err());
+        let filter = filter.and_then(|text| EnvFilter::try_new(text).ok());
+        let filter = filter.unwrap_or_else(|| EnvFilter::new(level));
         // At trace level, bollard logs request bodies, which contain the keys of agents.
         // rustic logs the names of users' files, and warns about what knot reports itself.
         let quiet = ["bollard=info", "rustic_core=error"].into_iter().flat_map(str::parse);

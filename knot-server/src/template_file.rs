@@ -52,6 +52,7 @@ pub(crate) struct ParsedFile {
 /// # Errors
 /// The first error in the file, with its location.
 pub(crate) fn parse(text: &str) -> Result<ParsedFile, Problem> {
+    let text = &crate::compat::template_fields::rename(text);
     let form: Form = serde_saphyr::from_str_with_options(text, options()).map_err(|error| {
         if let Some((position, why)) = syntax::error(text) {
             return problem_at(text, position, &why);

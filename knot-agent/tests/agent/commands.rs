@@ -156,6 +156,8 @@ async fn commands_get_the_sessions_environment_without_secrets() {
     let lines: Vec<_> = text.lines().collect();
     assert!(lines.contains(&"COLOUR=green") && lines.contains(&"KNOT_SPACE=calm-otter"), "{text}");
     assert!(!text.contains("KNOT_AGENT_LAUNCH"), "{text}");
+    let value = |name: &str| lines.iter().find_map(|line| line.strip_prefix(name)).unwrap();
+    assert_eq!(value("KNOT_LOG="), value("KNOT_LOG_ADDRESS="), "the deprecated name");
     open = command(&["pwd"]);
     open.directory = Some("/usr".to_owned());
     assert_eq!(run(&link, &open).await.output, b"/usr\n");

@@ -21,6 +21,9 @@ mod own_thread;
 mod processes;
 mod quic;
 mod reconciliation;
+#[expect(deprecated, reason = "the examples use the names of their release")]
+#[path = "../../../knot-server/tests/releases/examples.rs"]
+mod released_examples;
 mod replica;
 mod schedules;
 mod thing;

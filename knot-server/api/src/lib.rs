@@ -29,6 +29,8 @@ pub use self::volumes::*;
 
 mod activity;
 mod cluster_backups;
+#[doc(hidden)]
+pub mod compat;
 mod counted;
 mod edits;
 pub mod exec;
@@ -117,6 +119,7 @@ impl fmt::Display for ServerState {
 
 /// A server of the cluster.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(remote = "Self")] // `compat` adds deprecated fields.
 pub struct Server {
     /// The server's identifier.
     pub id: String,

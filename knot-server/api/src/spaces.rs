@@ -78,6 +78,7 @@ impl fmt::Display for Observed {
 
 /// A space: a user's development environment.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, ToSchema)]
+#[serde(remote = "Self")] // `compat` adds deprecated fields.
 pub struct Space {
     /// The space's identifier.
     pub id: String,
@@ -245,6 +246,7 @@ pub struct GenerationLogs {
 
 /// The result of a space's health check.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(remote = "Self")] // `compat` adds deprecated fields.
 pub struct Health {
     /// Whether the space is healthy.
     pub healthy: bool,

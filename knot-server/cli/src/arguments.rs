@@ -3,13 +3,13 @@
 use std::ffi::OsString;
 
 use clap::error::ErrorKind;
-use clap::{Parser, Subcommand};
+use clap::{CommandFactory as _, FromArgMatches as _, Parser, Subcommand};
 
 use super::context::GlobalOptions;
 use super::failure::Failure;
 use super::host_policy;
 use super::{
-    activity, authorities, backups, cp, groups, keys, limits, login, notifications, offers,
+    activity, authorities, backups, compat, cp, groups, keys, limits, login, notifications, offers,
     port_forward, ports, providers, roles, sessions, spaces, ssh_config, ssh_dial, templates,
     tokens, undelete, users, variables, volumes,
 };
@@ -147,6 +147,8 @@ pub(crate) enum Space {
     Manage(spaces::Command),
     #[command(flatten)]
     Offer(offers::Command),
+    #[command(flatten)]
+    Old(compat::Command),
 }
 
 #[derive(Debug, Subcommand)]
@@ -173,10 +175,16 @@ pub(crate) enum Parsed {
     },
 }
 
+/// Returns all commands and options, including the deprecated ones.
+pub fn definition() -> clap::Command {
+    compat::with_aliases(Arguments::command(), compat::ALIASES)
+}
+
 /// Parses the command line, including the program's name.
 pub(crate) fn parse(arguments: impl Iterator<Item = OsString>) -> Parsed {
     let arguments: Vec<OsString> = arguments.collect();
-    let error = match Arguments::try_parse_from(&arguments) {
+    let matches = definition().try_get_matches_from(&arguments);
+    let error = match matches.and_then(|matches| Arguments::from_arg_matches(&matches)) {
         Ok(parsed) => return Parsed::Run(Box::new(parsed)),
         Err(error) => error,
     };
@@ -211,8 +219,6 @@ fn one_line(text: &str) -> String {
 mod tests {
     use std::time::Duration;
 
-    use clap::CommandFactory;
-
     use super::*;
 
     fn parse(line: &str) -> Parsed {
@@ -234,7 +240,7 @@ mod tests {
 
     #[test]
     fn clap_accepts_the_definition() {
-        Arguments::command().debug_assert();
+        definition().debug_assert();
     }
 
     #[test]

@@ -12,6 +12,9 @@ use super::output::OutputFormat;
 /// Help heading of the options that every command accepts.
 const GLOBAL_OPTIONS: &str = "Global options";
 
+/// The environment variable for `--no-failover`, and its deprecated name.
+const NO_FAILOVER_VARIABLES: [&str; 2] = ["KNOT_NO_FAILOVER", "KNOT_ONE_SERVER"];
+
 /// Options that every command accepts.
 #[derive(Debug, Args)]
 pub(crate) struct GlobalOptions {
@@ -54,7 +57,8 @@ impl Context {
             config_dir,
             output: OutputFormat::detect(options.json),
             given_url: options.url,
-            no_failover: options.no_failover || variable("KNOT_NO_FAILOVER").is_some(),
+            no_failover: options.no_failover
+                || NO_FAILOVER_VARIABLES.into_iter().any(|name| variable(name).is_some()),
             given_token: options.token,
         })
     }

@@ -23,6 +23,8 @@ mod backups;
 mod causality;
 mod client;
 mod colours_only;
+#[doc(hidden)]
+pub mod compat;
 mod config;
 mod context;
 mod cp;
@@ -69,6 +71,8 @@ mod volumes;
 mod wait;
 mod websocket;
 
+#[doc(hidden)]
+pub use arguments::definition;
 pub use text::plain_table;
 
 /// Runs the command that the program's arguments name, and returns its exit code.
@@ -113,6 +117,7 @@ async fn run(arguments: Arguments) -> Result<u8, Failure> {
         Command::Template(command) => templates::run(&context, command).await,
         Command::Space(Space::Manage(command)) => return spaces::run(&context, command).await,
         Command::Space(Space::Offer(command)) => offers::run(&context, command).await,
+        Command::Space(Space::Old(command)) => compat::run(&context, command).await,
         Command::Variable(command) => variables::run(&context, command).await,
         Command::User(command) => users::run(&context, command).await,
         Command::Group(command) => groups::run(&context, command).await,

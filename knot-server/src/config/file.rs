@@ -112,7 +112,8 @@ pub(super) fn read(named: Option<&Path>, data: &Path) -> Result<File, Error> {
 
 /// Parses the sections of drivers separately. With serde's `flatten`, errors would name no line.
 fn parse(text: &str) -> Result<File, toml::de::Error> {
-    let all = DeTable::parse(text)?;
+    let mut all = DeTable::parse(text)?;
+    crate::compat::settings::rename_keys(all.get_mut());
     let span = all.span();
     let (drivers, own): (Vec<_>, Vec<_>) = all
         .into_inner()

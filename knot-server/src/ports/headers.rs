@@ -86,7 +86,8 @@ pub(super) fn to_space(headers: &mut HeaderMap, from: &ForwardedInfo<'_>) -> Opt
     for name in ours.iter().chain(&FORWARDING_HEADERS) {
         headers.remove(name);
     }
-    headers.remove("knot-causality-token");
+    headers.remove(knot_api::CAUSALITY_HEADER);
+    headers.remove(knot_api::compat::OLD_CAUSALITY_HEADER);
     if headers.get(AUTHORIZATION).is_some_and(is_knot_token) {
         headers.remove(AUTHORIZATION);
     }
@@ -277,6 +278,7 @@ mod tests {
             ("authorization", "Bearer knot_secret"),
             ("knot-authorization", "Bearer knot_secret"),
             ("knot-causality-token", "secret"),
+            ("knot-token", "secret"),
             ("connection", "close, X-Private"),
             ("x-private", "secret"),
             ("x-forwarded-for", "1.2.3.4"),

@@ -34,6 +34,7 @@ pub(crate) fn schema() -> Value {
         icon.insert("examples".to_owned(), icon_names().collect());
     }
     make_references_local(&mut schema);
+    crate::compat::template_fields::describe(&mut schema);
     schema
 }
 

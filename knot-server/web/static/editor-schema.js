@@ -89,7 +89,8 @@ function valuesAt(path) {
 }
 
 function keysAt(state, parents) {
-  const names = schemasAt(parents).flatMap((form) => Object.keys(form.properties ?? {}));
+  const fields = schemasAt(parents).flatMap((form) => Object.entries(form.properties ?? {}));
+  const names = fields.filter(([, field]) => !field.deprecated).map(([name]) => name);
   const text = `\n${state.doc}`;
   return names.filter((name) => parents.length > 0 || !text.includes(`\n${name}:`)).map((label) => {
     const forms = schemasAt([...parents, label]);

@@ -161,6 +161,10 @@ mod tests {
             let path = path.strip_prefix("/api/v1").unwrap();
             for method in ["get", "post", "put", "patch", "delete"] {
                 let Some(operation) = methods.get(method) else { continue };
+                // A deprecated route is logged as its replacement.
+                if operation["deprecated"] == true {
+                    continue;
+                }
                 let route = format!("{} {path}", method.to_uppercase());
                 let enters = operation["responses"].get("101").is_some();
                 if !unknown.remove(&route) && (method != "get" || enters) {

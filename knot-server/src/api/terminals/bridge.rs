@@ -5,14 +5,15 @@
 
 use std::time::Duration;
 
-use axum::extract::ws::{CloseFrame, Message, WebSocket};
+use axum::extract::ws::{CloseFrame, Message, Utf8Bytes, WebSocket};
 use bytes::Bytes;
 use futures_util::{
     SinkExt as _, StreamExt as _,
     stream::{SplitSink, SplitStream},
 };
+use knot_api::compat::Dialect;
 use knot_api::terminals::{
-    Attached, ClientMessage, Closed, Reason, ServerMessage, Snapshot, TerminalSize, View, WINDOW,
+    Attached, ClientMessage, Closed, Reason, ServerMessage, Snapshot, TerminalSize, WINDOW,
 };
 use knot_core::{
     agent::{self, FromTerminal, MAX_TERMINAL_NAME, Refusal, ToTerminal},
@@ -80,6 +81,7 @@ struct ViewerPosition {
 
 /// The client's side of the connection, which both directions use.
 struct Client {
+    dialect: Dialect,
     activity: ClientActivity,
     input: Input,
     acked_output: watch::Sender<u64>,
@@ -107,11 +109,14 @@ impl Bridge {
     /// Runs the connection until the terminal or the client ends it.
     pub(super) async fn run(self, mut socket: WebSocket) {
         let _counted = METRICS.terminals.enter();
+        // Even a refusal must use the names of the viewer's first message.
+        let first = receive_text(&mut socket).await;
+        let dialect = first.as_deref().map(Dialect::of).unwrap_or_default();
         let attach =
             match access::check_feature(&self.app.replica, &self.space, Feature::Terminal).await {
                 Ok(()) => match self.app.drain_reason() {
                     Some(reason) => Err(draining(reason)),
-                    None => receive_attach(&mut socket, self.terminal).await,
+                    None => parse_attach(first.as_deref(), dialect, self.terminal),
                 },
                 Err(disabled) => Err(closed(Reason::FeatureDisabled, disabled.to_string())),
             };
@@ -119,6 +124,7 @@ impl Bridge {
         let end = match attach {
             Ok(attach) => {
                 let client = Client {
+                    dialect,
                     activity: ClientActivity::default(),
                     input: Input::new(attach.acked, attach.size),
                     acked_output: watch::Sender::new(0),
@@ -145,7 +151,7 @@ impl Bridge {
             Err(end) => end,
         };
         if let End::Closed(last) = end {
-            close(sink, stream, last).await;
+            close(sink, stream, dialect, last).await;
         }
     }
 
@@ -257,7 +263,7 @@ impl ViewerPosition {
         pings: &mut Interval,
     ) -> Result<End, String> {
         for message in self.attached(attached, client) {
-            if let Err(end) = send(sink, &message).await {
+            if let Err(end) = send(sink, client.dialect, &message).await {
                 return Ok(end);
             }
         }
@@ -348,7 +354,7 @@ impl ViewerPosition {
             FromTerminal::Stopping => return Err(closed(Reason::SpaceStopped, SPACE_STOPPED)),
             FromTerminal::Replaced => return Err(closed(Reason::Replaced, VIEWER_REPLACED)),
         };
-        Ok(text(&message))
+        Ok(Message::text(client.dialect.format(&message)))
     }
 }
 
@@ -373,7 +379,7 @@ impl Client {
                         return closed(Reason::Refused, error.to_string());
                     }
                 }
-                Message::Text(text) => match serde_json::from_str(&text) {
+                Message::Text(text) => match self.dialect.parse_message(&text) {
                     Ok(ClientMessage::Resize(size)) => self.input.resize(to_agent(size)),
                     Ok(ClientMessage::Ack(acked)) => {
                         self.acked_output.send_replace(acked);
@@ -424,9 +430,8 @@ async fn pinging<T>(
     }
 }
 
-/// Waits for the client's first message, and returns the request to attach.
-async fn receive_attach(socket: &mut WebSocket, terminal: Uuid) -> Result<agent::Attach, End> {
-    let invalid = |why: String| closed(Reason::Refused, why);
+/// Waits for the client's first message. Returns `None` unless it is text, and arrives in time.
+async fn receive_text(socket: &mut WebSocket) -> Option<Utf8Bytes> {
     let received = timeout(OPEN_TIMEOUT, async {
         loop {
             match socket.recv().await {
@@ -435,10 +440,21 @@ async fn receive_attach(socket: &mut WebSocket, terminal: Uuid) -> Result<agent:
             }
         }
     });
-    let Ok(Some(Ok(Message::Text(text)))) = received.await else {
+    let Ok(Some(Ok(Message::Text(text)))) = received.await else { return None };
+    Some(text)
+}
+
+/// Returns the request to attach that the client's first message makes.
+fn parse_attach(
+    text: Option<&str>,
+    dialect: Dialect,
+    terminal: Uuid,
+) -> Result<agent::Attach, End> {
+    let invalid = |why: String| closed(Reason::Refused, why);
+    let Some(text) = text else {
         return Err(invalid("expected a `TerminalView` as the first message, as text".to_owned()));
     };
-    let view: View = serde_json::from_str(&text).map_err(|error| {
+    let view = dialect.parse_view(text).map_err(|error| {
         invalid(format!("the first message is not a valid `TerminalView` ({error})"))
     })?;
     let create = view.create.map(|new| agent::NewTerminal {
@@ -480,20 +496,16 @@ fn to_agent(size: TerminalSize) -> agent::TerminalSize {
     agent::TerminalSize { columns: size.columns, rows: size.rows }
 }
 
-fn text(message: &ServerMessage) -> Message {
-    Message::Text(serde_json::to_string(message).unwrap_or_default().into())
-}
-
-async fn send(sink: &mut Sink, message: &ServerMessage) -> Result<(), End> {
-    sink.send(text(message)).await.map_err(|_| End::Client)
+async fn send(sink: &mut Sink, dialect: Dialect, message: &ServerMessage) -> Result<(), End> {
+    sink.send(Message::text(dialect.format(message))).await.map_err(|_| End::Client)
 }
 
 /// Sends the last message, and waits until the client has closed its end: dropping a connection with unread bytes may
 /// lose the message.
-async fn close(mut sink: Sink, mut stream: Stream, last: Closed) {
+async fn close(mut sink: Sink, mut stream: Stream, dialect: Dialect, last: Closed) {
     let code = last.reason.close_code();
     let closed = async {
-        send(&mut sink, &ServerMessage::Closed(last)).await.ok()?;
+        send(&mut sink, dialect, &ServerMessage::Closed(last)).await.ok()?;
         let frame = CloseFrame { code, reason: "closed".into() };
         sink.send(Message::Close(Some(frame))).await.ok()?;
         while let Some(Ok(_)) = stream.next().await {}

@@ -3,6 +3,7 @@
 
 mod backup;
 mod commands;
+mod compat;
 mod operations;
 mod progress;
 mod restore;
@@ -10,7 +11,7 @@ mod serve;
 
 use std::{path::PathBuf, process::ExitCode};
 
-use clap::{Parser, Subcommand};
+use clap::{CommandFactory as _, FromArgMatches as _, Parser, Subcommand};
 use knot_server::{
     config::{Config, Flags},
     control::{self, Reply, Request},
@@ -216,7 +217,9 @@ fn main() -> ExitCode {
     }
     // reqwest and bollard use the provider that the process has installed.
     rustls::crypto::ring::default_provider().install_default().ok();
-    let arguments = Arguments::parse();
+    let is_set = |variable: &str| std::env::var_os(variable).is_some();
+    let matches = compat::with_old_names(Arguments::command(), is_set).get_matches();
+    let arguments = Arguments::from_arg_matches(&matches).unwrap_or_else(|error| error.exit());
     // These print their own summary. The servers of `dev` log to files in their data directories.
     let level = if matches!(arguments.command, Command::Dev(_) | Command::Drill(_)) {
         "error"

@@ -1,0 +1,113 @@
+//! Compares both command lines with those of each release, in `tests/releases/COMMIT/commands.txt`.
+
+use std::{fs, path::Path};
+
+use clap::{Arg, Command, CommandFactory as _, FromArgMatches as _};
+
+use super::with_old_names;
+use crate::Arguments;
+
+/// Returns today's programs, as they are if `is_set` tells which variables are set.
+fn programs(is_set: impl Fn(&str) -> bool) -> [Command; 2] {
+    [knot_cli::definition(), with_old_names(Arguments::command(), is_set)].map(|mut program| {
+        program.build();
+        program
+    })
+}
+
+fn has_name(option: &Arg, name: &str) -> bool {
+    let longs = option.get_long().into_iter().chain(option.get_all_aliases().unwrap_or_default());
+    let shorts =
+        option.get_short().into_iter().chain(option.get_all_short_aliases().unwrap_or_default());
+    longs
+        .map(|long| format!("--{long}"))
+        .chain(shorts.map(|short| format!("-{short}")))
+        .chain(option.get_env().map(|variable| format!("${}", variable.display())))
+        .any(|known| known == name)
+}
+
+/// Returns what no longer works of a line such as `knot cp : <SOURCE> <TARGET> [--recursive|-r]`.
+fn faults(programs: &[Command], line: &str) -> Vec<String> {
+    let (path, parts) = line.split_once(" :").unwrap();
+    let mut words = path.split(' ');
+    let program = words.next().unwrap();
+    let program = programs.iter().find(|one| one.get_name() == program).unwrap();
+    let Some(command) = words.try_fold(program, Command::find_subcommand) else {
+        return vec![format!("`{path}` is gone")];
+    };
+    let mut faults = Vec::new();
+    let mut positionals = command.get_positionals();
+    // What a user of the release always writes.
+    let mut required = Vec::new();
+    for part in parts.split_whitespace() {
+        let names = part.trim_matches(['[', ']']);
+        let found: Vec<_> = if names.starts_with('-') {
+            let takes_value = names.ends_with('=');
+            let find = |name| {
+                let option = command.get_arguments().find(|option| has_name(option, name));
+                (name, option.filter(|option| option.get_action().takes_values() == takes_value))
+            };
+            names.trim_end_matches('=').split('|').map(find).collect()
+        } else {
+            let takes_all = |one: &&Arg| {
+                !part.ends_with("...") || one.get_num_args().is_some_and(|n| n.max_values() > 1)
+            };
+            vec![(part, positionals.next().filter(takes_all))]
+        };
+        for (name, argument) in found {
+            match argument {
+                None => faults.push(format!("`{path}` no longer accepts {name}")),
+                Some(argument) if !part.starts_with('[') => required.push(argument.get_id()),
+                Some(_) => {}
+            }
+        }
+    }
+    let is_new = |one: &&Arg| one.is_required_set() && !required.contains(&one.get_id());
+    let new = command.get_arguments().filter(is_new);
+    faults.extend(new.map(|argument| format!("`{path}` now requires {argument}")));
+    faults
+}
+
+#[test]
+fn the_command_lines_of_all_releases_still_work() {
+    let releases = fs::read_dir(Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/releases"));
+    let releases = releases.unwrap().map(|entry| entry.unwrap().path()).filter(|one| one.is_dir());
+    let releases: Vec<_> = releases.collect();
+    assert!(!releases.is_empty());
+    for release in releases {
+        let lines = fs::read_to_string(release.join("commands.txt")).unwrap();
+        let programs = programs(|variable| lines.contains(&format!("${variable}")));
+        let faults: Vec<_> = lines.lines().flat_map(|line| faults(&programs, line)).collect();
+        assert!(faults.is_empty(), "{}:\n{}", release.display(), faults.join("\n"));
+    }
+}
+
+#[test]
+fn old_options_have_the_effect_of_their_replacements() {
+    use crate::Command::{Recover, Remove, RotateKey, Run};
+    let parse = |line: &str| {
+        let program = with_old_names(Arguments::command(), |_| false);
+        let matches = program.try_get_matches_from(line.split(' ')).unwrap();
+        Arguments::from_arg_matches(&matches).unwrap().command
+    };
+    assert!(matches!(parse("knot-server recover --alone"), Recover { force: false, .. }));
+    let forced = parse("knot-server recover --alone --yes-others-are-gone");
+    assert!(matches!(forced, Recover { force: true, .. }));
+    assert!(matches!(parse("knot-server remove b --stolen"), Remove { compromised: true, .. }));
+    let finished = parse("knot-server renew-key --drop-old --whoever-knows");
+    assert!(matches!(finished, RotateKey { finish: true, force: true, .. }));
+    let plain = parse("knot-server run --http-plain");
+    assert!(matches!(plain, Run { flags, .. } if flags.http_allow_plain));
+}
+
+#[test]
+fn help_shows_no_old_name() {
+    let mut commands = programs(|variable| variable == "KNOT_HTTP_PLAIN").to_vec();
+    while let Some(mut command) = commands.pop() {
+        let help = command.render_long_help().to_string();
+        for old in ["--one-server", "--stolen", "--alone", "_HTTP_PLAIN", "rekey", "  transfer "] {
+            assert!(!help.contains(old), "{help}");
+        }
+        commands.extend(command.get_subcommands().cloned());
+    }
+}

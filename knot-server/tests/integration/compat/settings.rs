@@ -1,0 +1,58 @@
+//! The configuration files and keys of each release.
+
+use std::{fs, process::Command, time::Duration};
+
+use knot_server::config::{Config, Error, FILE, Flags};
+
+use super::of_each_release;
+
+fn load(text: &str) -> Result<Config, Error> {
+    let data = tempfile::tempdir().unwrap();
+    fs::write(data.path().join(FILE), text).unwrap();
+    Config::load(&Flags { data: Some(data.path().to_owned()), ..Flags::default() })
+}
+
+#[test]
+fn the_file_that_a_release_wrote_loads() {
+    for file in of_each_release(FILE) {
+        let loaded = load(&fs::read_to_string(&file).unwrap());
+        let config = loaded.unwrap_or_else(|error| panic!("{}: {error}", file.display()));
+        assert_eq!(config.name, "one");
+    }
+}
+
+#[test]
+fn every_key_of_a_release_is_known() {
+    // No key accepts this value, so a known one fails for its type.
+    let error = |key: &str| load(&format!("{key} = [[1.5]]")).unwrap_err().to_string();
+    assert!(error("http.never").contains("unknown field"));
+    for file in of_each_release("settings.txt") {
+        for key in fs::read_to_string(&file).unwrap().lines() {
+            assert!(!error(key).contains("unknown field"), "{}: {}", file.display(), error(key));
+        }
+    }
+}
+
+#[test]
+fn old_keys_have_the_effect_of_their_replacements() {
+    let config = load("[http]\nplain = true\n[spaces]\nvolume_grace_hours = 2\n").unwrap();
+    assert!(config.http_allow_plain);
+    assert_eq!(config.spaces.volume_retention, Duration::from_secs(7_200));
+    assert!(!load("[http]\nplain = true\nallow_plain = false\n").unwrap().http_allow_plain);
+    let error = load("[http]\n\nplain = 7\n").unwrap_err().to_string();
+    assert!(error.contains("line 3"), "{error}");
+}
+
+#[test]
+fn the_old_variable_allows_plain_http_unless_the_new_one_is_set() {
+    let data = tempfile::tempdir().unwrap();
+    let allows = |variables: &[(&str, &str)]| {
+        let mut check = Command::new(crate::SERVER);
+        check.args(["config", "check", "--data"]).arg(data.path());
+        let output = check.env_clear().envs(variables.iter().copied()).output().unwrap();
+        assert!(output.status.success(), "{output:?}");
+        String::from_utf8(output.stdout).unwrap().contains("allow_plain = true")
+    };
+    assert!(allows(&[("KNOT_HTTP_PLAIN", "true")]));
+    assert!(!allows(&[("KNOT_HTTP_PLAIN", "true"), ("KNOT_HTTP_ALLOW_PLAIN", "false")]));
+}

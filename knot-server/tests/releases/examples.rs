@@ -1,0 +1,65 @@
+//! The examples of each release of knot-core, against today's code. Written by `.ci/release-interfaces`.
+
+#[path = "0fe145f/examples/convergence_test.rs"]
+mod convergence_test_of_0fe145f;
+
+#[test]
+fn convergence_test_of_0fe145f_runs() {
+    convergence_test_of_0fe145f::main().unwrap();
+}
+
+#[path = "0fe145f/examples/one_replica.rs"]
+mod one_replica_of_0fe145f;
+
+#[test]
+fn one_replica_of_0fe145f_runs() {
+    one_replica_of_0fe145f::main().unwrap();
+}
+
+#[path = "0fe145f/examples/own_kinds.rs"]
+mod own_kinds_of_0fe145f;
+
+#[test]
+fn own_kinds_of_0fe145f_runs() {
+    own_kinds_of_0fe145f::main().unwrap();
+}
+
+#[path = "0fe145f/examples/two_nodes.rs"]
+mod two_nodes_of_0fe145f;
+
+#[test]
+fn two_nodes_of_0fe145f_runs() {
+    two_nodes_of_0fe145f::main().unwrap();
+}
+
+#[path = "ff38aad/examples/convergence_test.rs"]
+mod convergence_test_of_ff38aad;
+
+#[test]
+fn convergence_test_of_ff38aad_runs() {
+    convergence_test_of_ff38aad::main().unwrap();
+}
+
+#[path = "ff38aad/examples/one_replica.rs"]
+mod one_replica_of_ff38aad;
+
+#[test]
+fn one_replica_of_ff38aad_runs() {
+    one_replica_of_ff38aad::main().unwrap();
+}
+
+#[path = "ff38aad/examples/own_kinds.rs"]
+mod own_kinds_of_ff38aad;
+
+#[test]
+fn own_kinds_of_ff38aad_runs() {
+    own_kinds_of_ff38aad::main().unwrap();
+}
+
+#[path = "ff38aad/examples/two_nodes.rs"]
+mod two_nodes_of_ff38aad;
+
+#[test]
+fn two_nodes_of_ff38aad_runs() {
+    two_nodes_of_ff38aad::main().unwrap();
+}
