@@ -5,6 +5,8 @@
 
 use std::{fs, path::Path};
 
+use rustix::process::getuid;
+
 /// Maximum size of `/etc/passwd`, in bytes. A larger file is ignored.
 const MAX_PASSWD_LEN: u64 = 1 << 20;
 
@@ -26,11 +28,12 @@ pub struct Account {
 impl Account {
     /// Returns the account of this process, or a default one if the image does not list it.
     pub fn current() -> Self {
-        let id = rustix::process::getuid().as_raw();
-        let passwd = Path::new("/etc/passwd");
-        let short = fs::metadata(passwd).is_ok_and(|file| file.len() <= MAX_PASSWD_LEN);
-        let text = if short { fs::read(passwd).unwrap_or_default() } else { Vec::new() };
-        Self::find(&String::from_utf8_lossy(&text), id)
+        Self::find(&read_passwd(), getuid().as_raw())
+    }
+
+    /// Returns whether the image lists the account of this process.
+    pub(crate) fn is_listed() -> bool {
+        read_passwd().lines().any(|line| Self::parse(line, getuid().as_raw()).is_some())
     }
 
     fn find(passwd: &str, id: u32) -> Self {
@@ -51,6 +54,14 @@ impl Account {
         let shell = fields.next().filter(|shell| shell.starts_with('/') && !is_made_up);
         Some(Self { name: name.to_owned(), home: home.to_owned(), shell: shell.map(str::to_owned) })
     }
+}
+
+/// Returns the text of `/etc/passwd`, or an empty one if the file is unusable.
+fn read_passwd() -> String {
+    let passwd = Path::new("/etc/passwd");
+    let short = fs::metadata(passwd).is_ok_and(|file| file.len() <= MAX_PASSWD_LEN);
+    let bytes = if short { fs::read(passwd).unwrap_or_default() } else { Vec::new() };
+    String::from_utf8_lossy(&bytes).into_owned()
 }
 
 #[cfg(test)]

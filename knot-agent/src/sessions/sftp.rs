@@ -20,7 +20,7 @@ use tokio::io::AsyncReadExt as _;
 use tokio_util::task::AbortOnDropHandle;
 
 use super::{Disconnected, Refused, Shared, connect::Connection, refuse};
-use crate::{process, program::is_executable};
+use crate::{account::Account, process, program::is_executable};
 
 /// Where distributions install OpenSSH's SFTP server.
 const SERVER_PATHS: [&str; 5] = [
@@ -59,8 +59,10 @@ impl Shared {
         let use_built_in = configured.is_some_and(|configured| configured == BUILT_IN);
         let configured = configured.map(PathBuf::from).filter(|path| !path.as_os_str().is_empty());
         let server = configured.or_else(|| {
-            let known = SERVER_PATHS.into_iter().map(Path::new);
-            known.filter(|path| is_executable(path)).map(Path::to_owned).next()
+            let mut known = SERVER_PATHS.into_iter().map(Path::new);
+            let found = known.find(|path| is_executable(path));
+            // OpenSSH's server refuses to run for a user who has no name.
+            found.filter(|_| Account::is_listed()).map(Path::to_owned)
         });
         match server.filter(|_| !use_built_in) {
             Some(program) => self.image_sftp(&program, send, receive).await,
