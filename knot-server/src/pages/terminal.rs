@@ -1,4 +1,7 @@
 //! The terminal page.
+//!
+//! Agents do not know users. So the id of each terminal that the page creates begins with a *mark* of
+//! its user, by which any browser finds the user's terminals. A mark grants nothing.
 
 use askama::Template;
 use axum::{
