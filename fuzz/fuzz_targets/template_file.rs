@@ -10,6 +10,9 @@ extern crate self as knot_spaces;
 
 #[path = "../../knot-server/src"]
 mod server {
+    pub mod compat {
+        pub mod template_fields;
+    }
     pub mod template_file;
 }
 
@@ -31,7 +34,7 @@ use knot_core::model::Template;
 use libfuzzer_sys::fuzz_target;
 
 use self::{
-    server::template_file,
+    server::{compat, template_file},
     spaces::{drivers, render, rules, validity},
     stand_ins::{display, html, problem, volumes},
 };

@@ -48,6 +48,7 @@ pub(super) fn template_files() -> Vec<Vec<u8>> {
         "parameters: {p: {}}\nstartup_script: |\n  a \"$(b ${{ .param.p }})\" <<E\n  ${{ .param.p }}\n  E",
         "parameters: {p: {}}\ncommand: [sh, -c, \"eval 'a ${{ .param.p | quote }}'\"]",
         "health: {check: 'tcp:80', interval: 30s}\nschedule: {fri: 22:00-06:00, start: true}",
+        "'idle_stop': 1h # deprecated\nlinks: 3\nparameters: {n: {type: number, least: 1}}",
         "backup: {interval: 6h, keep: {last: 3}}\nfeatures: {ssh: false}\nreadme: >+\n  a\n\n",
     ]
     .map(|fields| format!("name: a\nplatform: docker\nimage: b\n{fields}\n").into_bytes())
