@@ -138,6 +138,11 @@ impl Schema {
         self
     }
 
+    /// Creates a schema that only knows how to merge the fields of one kind.
+    pub(crate) fn of_rules(kind: Kind, rules: Vec<(&'static str, MergeRule)>) -> Self {
+        Self { kinds: [(kind, KindSchema { version: 0, fields: &[], rules })].into() }
+    }
+
     /// Returns each kind with its [`Entity::VERSION`] and [`Entity::FIELDS`].
     pub fn declarations(&self) -> impl Iterator<Item = (Kind, u32, &'static [&'static str])> {
         self.kinds.iter().map(|(kind, schema)| (*kind, schema.version, schema.fields))

@@ -11,7 +11,7 @@ use crate::{
     doc::{Compaction, Stored, StoredChange},
     id::{ChangeHash, DocId, ServerId},
     record::Tombstone,
-    schema::View,
+    schema::{Schema, View},
 };
 #[doc(hidden)]
 pub use crate::{compat::store::*, record::Record};
@@ -109,11 +109,10 @@ pub enum Error {
     /// Another process has the database open.
     #[error("the database {0} is in use by another process; stop that process first")]
     InUse(String),
-    /// The database was written by an unreleased version, and its format cannot be converted.
-    /// Nothing was changed.
+    /// The database has a format that no release has written. Nothing was changed.
     #[error(
-        "cannot read database format {found}: an unreleased version wrote it, and this version reads \
-         format {known}; start with an empty data directory"
+        "cannot read database format {found}: no release wrote it, and this version reads \
+         format {known}; run the build that wrote it, or start with an empty data directory"
     )]
     TooOld {
         /// The format found.
@@ -156,6 +155,20 @@ pub enum Error {
 
 /// A durable store. Calls block, and come one at a time.
 pub trait Store: Send {
+    /// Converts data of an earlier release. A replica calls this before [`Store::open`].
+    ///
+    /// If `schema` has a type of its own under the kind of one of knot's types, the fields of these
+    /// documents stay as they are. So a store that wraps another one should pass this call on.
+    fn migrate(&mut self, _schema: &Schema) -> Result<(), Error> {
+        Ok(())
+    }
+
+    /// Returns the new hash of a change that a migration has rewritten. Clients may still name the old
+    /// one in their causality tokens.
+    fn successor(&mut self, _change: ChangeHash) -> Option<ChangeHash> {
+        None
+    }
+
     /// Returns everything that a replica needs to start. Each call begins a new run.
     fn open(&mut self) -> Result<Contents, Error>;
 
@@ -192,6 +205,14 @@ pub trait Store: Send {
 }
 
 impl<S: Store + ?Sized> Store for Box<S> {
+    fn migrate(&mut self, schema: &Schema) -> Result<(), Error> {
+        (**self).migrate(schema)
+    }
+
+    fn successor(&mut self, change: ChangeHash) -> Option<ChangeHash> {
+        (**self).successor(change)
+    }
+
     fn open(&mut self) -> Result<Contents, Error> {
         (**self).open()
     }

@@ -1,5 +1,7 @@
 //! The history of a document: who changed what and when, and the document's state at any point.
 
+pub(crate) mod rewrite;
+
 use std::collections::{BTreeSet, HashSet};
 
 use automerge::legacy::{Key, OpType};
@@ -44,6 +46,11 @@ impl History {
     /// milliseconds per thousand changes.
     pub(crate) fn read(stored: &Stored) -> Self {
         Self { document: Document::load(stored, super::LayerPolicy::default()).0 }
+    }
+
+    /// Returns whether stored changes were left out because they are damaged.
+    pub(crate) fn is_damaged(&self) -> bool {
+        self.document.is_damaged()
     }
 
     /// Returns the number of held changes.

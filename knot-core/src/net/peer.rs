@@ -47,7 +47,7 @@ pub(super) struct Hello {
     pub(super) accepts: Vec<KeyFingerprint>,
     /// The sender's clock, to report clock skew. It decides nothing.
     pub(super) now: Timestamp,
-    #[serde(default)]
+    #[serde(default = "before_protocols")]
     pub(super) protocol: Protocols,
     /// The restore from which the sender's disk stems.
     #[serde(default)]
@@ -55,6 +55,12 @@ pub(super) struct Hello {
     /// The latest restore of the receiver that the sender knows.
     #[serde(default)]
     pub(super) your_restore: RestoreNumber,
+}
+
+/// Returns the numbers of release `0fe145f`, which states none. Its documents have other fields, so it
+/// must not link to a server that has migrated.
+fn before_protocols() -> Protocols {
+    Protocols { oldest: 0, newest: 0 }
 }
 
 impl Hello {

@@ -198,6 +198,7 @@ impl Core {
         wall: Timestamp,
         layering: LayerPolicy,
     ) -> Result<Self, StoreError> {
+        store.migrate(&schema)?;
         let contents = store.open()?;
         let shown = Arc::<Shown>::default();
         let mut rng = StdRng::from_seed(seed);

@@ -8,6 +8,7 @@ use crate::{
     clock::Timestamp,
     doc::{LayerPolicy, Stored},
     id::{Author, ChangeHash, DocId},
+    schema::Schema,
     schema::{Fields, Scalar},
     store::{Contents, Error as StoreError, Store},
     sync::{DocChanges, Updates},
@@ -58,7 +59,8 @@ impl Replica {
     /// Fails if the other database cannot be read, or if this one cannot be written.
     pub async fn import(&self, other: Box<dyn Store>) -> Result<Imported, ImportError> {
         let (items, mut next) = mpsc::channel(READ_AHEAD);
-        let reader = tokio::task::spawn_blocking(move || read(other, &items));
+        let schema = self.schema.clone();
+        let reader = tokio::task::spawn_blocking(move || read(other, &schema, &items));
         let mut imported = Imported::default();
         while let Some(item) = next.recv().await {
             match item {
@@ -128,7 +130,12 @@ impl Replica {
 }
 
 /// Reads a database, tombstones first. Stops early if the receiver is gone.
-fn read(mut store: Box<dyn Store>, items: &mpsc::Sender<ImportItem>) -> Result<(), StoreError> {
+fn read(
+    mut store: Box<dyn Store>,
+    schema: &Schema,
+    items: &mpsc::Sender<ImportItem>,
+) -> Result<(), StoreError> {
+    store.migrate(schema)?;
     let Contents { documents, tombstones, records, .. } = store.open()?;
     let rest = Updates { tombstones, records, ..Updates::default() };
     if items.blocking_send(ImportItem::Rest(rest)).is_err() {

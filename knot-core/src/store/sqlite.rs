@@ -6,6 +6,7 @@
 //! see `tail.rs`.
 
 mod checksum;
+mod migrate;
 mod pages;
 mod read;
 mod salvage;
@@ -25,10 +26,12 @@ use tail::Tail;
 use super::{Contents, Error, Store, Transaction};
 use crate::{
     doc::Stored,
-    id::{DocId, Kind},
+    id::{ChangeHash, DocId, Kind},
+    model,
+    schema::Schema,
 };
 
-/// The format of the tables below. Formats 1 to 3 were never released.
+/// The format of the tables below. Raising it needs a step in `migrate.rs`.
 ///
 /// A later version may add tables, and columns with defaults, without raising it. So every statement
 /// names its columns.
@@ -108,6 +111,8 @@ const PAD_INTERVAL: u64 = 8;
 #[derive(Debug)]
 pub struct SqliteStore {
     connection: Connection,
+    /// The path of the database, as long as it has the format of an earlier release.
+    outdated: Option<PathBuf>,
     /// The path of the write-ahead log.
     log: PathBuf,
     /// The length of the log when it was last padded.
@@ -121,57 +126,34 @@ pub struct SqliteStore {
 impl SqliteStore {
     /// Opens the database at `path`, or creates it, and locks it against other processes.
     ///
+    /// A database of an earlier release is migrated when a replica starts on it; see
+    /// [`Store::migrate`].
+    ///
     /// # Errors
-    /// The database is in use, was written by another version, or cannot be read.
+    /// The database is in use, was written by a later version, or cannot be read.
     pub fn open(path: &Path) -> Result<Self, Error> {
-        let in_use = |error: rusqlite::Error| match error.sqlite_error_code() {
-            Some(ErrorCode::DatabaseBusy | ErrorCode::DatabaseLocked) => {
-                Error::InUse(path.display().to_string())
-            }
-            _ => failed("opening the file")(error),
-        };
-        let connection = Connection::open(path).map_err(in_use)?;
-        connection.busy_timeout(Duration::ZERO).map_err(failed("opening the file"))?;
-        // A database that is refused or damaged must stay as it is.
-        checkpoint_on_close(&connection, false)?;
-        // Exclusive: the file is locked until the process ends, and WAL needs no shared memory.
-        connection
-            .execute_batch(
-                "PRAGMA locking_mode = EXCLUSIVE;
-                 PRAGMA journal_mode = WAL;
-                 PRAGMA synchronous = FULL;
-                 PRAGMA fullfsync = ON;
-                 PRAGMA checkpoint_fullfsync = ON;
-                 PRAGMA wal_autocheckpoint = 0;
-                 PRAGMA cache_size = -4096;
-                 PRAGMA secure_delete = ON;
-                 PRAGMA temp_store = MEMORY;
-                 BEGIN EXCLUSIVE;
-                 COMMIT;",
-            )
-            .map_err(in_use)?;
-        connection.set_prepared_statement_cache_capacity(32);
-        let log = wal::path_of(path);
+        let (connection, log) = (connect(path)?, wal::path_of(path));
         wal::check(&log)?;
+        let tail = Tail::default();
         let mut store =
-            Self { connection, log, padded: 0, tail: Tail::default(), commits: 0, failing: false };
-        store.prepare()?;
+            Self { connection, outdated: None, log, padded: 0, tail, commits: 0, failing: false };
+        match format_of(&store.connection)? {
+            FORMAT => {}
+            0 => store.create_tables().map_err(failed("creating the tables"))?,
+            found if migrate::is_possible(found) => {
+                return Ok(Self { outdated: Some(path.to_owned()), ..store });
+            }
+            found @ 1..FORMAT => return Err(Error::TooOld { found, known: FORMAT }),
+            found => return Err(Error::TooNew { found, known: FORMAT }),
+        }
         store.tail = Tail::read(&store.connection).map_err(failed("reading the newest changes"))?;
         checkpoint_on_close(&store.connection, true)?;
         Ok(store)
     }
 
-    fn prepare(&mut self) -> Result<(), Error> {
-        let found: i64 = self
-            .connection
-            .pragma_query_value(None, "user_version", |row| row.get(0))
-            .map_err(failed("reading the format version"))?;
-        match found {
-            FORMAT => Ok(()),
-            0 => self.create_tables().map_err(failed("creating the tables")),
-            1..FORMAT => Err(Error::TooOld { found, known: FORMAT }),
-            found => Err(Error::TooNew { found, known: FORMAT }),
-        }
+    /// Migrates the database for a caller that has not named its schema.
+    fn ensure_migrated(&mut self) -> Result<(), Error> {
+        if self.outdated.is_some() { self.migrate(&model::schema()) } else { Ok(()) }
     }
 
     fn create_tables(&self) -> Result<(), rusqlite::Error> {
@@ -232,7 +214,20 @@ impl SqliteStore {
 }
 
 impl Store for SqliteStore {
+    fn migrate(&mut self, schema: &Schema) -> Result<(), Error> {
+        let Some(path) = &self.outdated else { return Ok(()) };
+        migrate::run(&mut self.connection, path, schema)?;
+        // A step leaves the tail empty.
+        self.outdated = None;
+        checkpoint_on_close(&self.connection, true)
+    }
+
+    fn successor(&mut self, change: ChangeHash) -> Option<ChangeHash> {
+        migrate::successor(&self.connection, change)
+    }
+
     fn open(&mut self) -> Result<Contents, Error> {
+        self.ensure_migrated()?;
         let run = self.next_run().map_err(failed("raising the run number"))?;
         let contents = read::contents(&self.connection, &self.tail, run);
         // Frees the page cache: later reads need other pages.
@@ -243,6 +238,7 @@ impl Store for SqliteStore {
     }
 
     fn load(&mut self, doc: DocId, all_layers: bool) -> Result<Stored, Error> {
+        self.ensure_migrated()?;
         self.resolve_in_doubt()?;
         let mut stored =
             read::stored(&self.connection, doc, all_layers).map_err(failed("reading changes"))?;
@@ -251,10 +247,12 @@ impl Store for SqliteStore {
     }
 
     fn has_tombstone(&mut self, doc: DocId) -> Result<bool, Error> {
+        self.ensure_migrated()?;
         read::has_tombstone(&self.connection, doc).map_err(failed("reading a tombstone"))
     }
 
     fn commit(&mut self, transaction: &Transaction) -> Result<(), Error> {
+        self.ensure_migrated()?;
         self.resolve_in_doubt()?;
         let merge_tail = self.tail.must_merge(transaction);
         self.write(transaction, merge_tail)
@@ -275,6 +273,7 @@ impl Store for SqliteStore {
     }
 
     fn maintain(&mut self) -> Result<(), Error> {
+        self.ensure_migrated()?;
         self.resolve_in_doubt()?;
         if self.tail.is_due() {
             self.write(&Transaction::default(), true)
@@ -296,6 +295,43 @@ impl Store for SqliteStore {
     fn is_local(&self) -> bool {
         true
     }
+}
+
+/// Opens a database, and locks it.
+fn connect(path: &Path) -> Result<Connection, Error> {
+    let in_use = |error: rusqlite::Error| match error.sqlite_error_code() {
+        Some(ErrorCode::DatabaseBusy | ErrorCode::DatabaseLocked) => {
+            Error::InUse(path.display().to_string())
+        }
+        _ => failed("opening the file")(error),
+    };
+    let connection = Connection::open(path).map_err(in_use)?;
+    connection.busy_timeout(Duration::ZERO).map_err(failed("opening the file"))?;
+    // A database that is refused or damaged must stay as it is.
+    checkpoint_on_close(&connection, false)?;
+    // Exclusive: the file is locked until the process ends, and WAL needs no shared memory.
+    connection
+        .execute_batch(
+            "PRAGMA locking_mode = EXCLUSIVE;
+                 PRAGMA journal_mode = WAL;
+                 PRAGMA synchronous = FULL;
+                 PRAGMA fullfsync = ON;
+                 PRAGMA checkpoint_fullfsync = ON;
+                 PRAGMA wal_autocheckpoint = 0;
+                 PRAGMA cache_size = -4096;
+                 PRAGMA secure_delete = ON;
+                 PRAGMA temp_store = MEMORY;
+                 BEGIN EXCLUSIVE;
+                 COMMIT;",
+        )
+        .map_err(in_use)?;
+    connection.set_prepared_statement_cache_capacity(32);
+    Ok(connection)
+}
+
+fn format_of(connection: &Connection) -> Result<i64, Error> {
+    let format = connection.pragma_query_value(None, "user_version", |row| row.get(0));
+    format.map_err(failed("reading the format version"))
 }
 
 fn doc_id(kind: String, uuid: Vec<u8>) -> Option<DocId> {

@@ -82,7 +82,7 @@ fn a_database_of_another_format_is_not_changed() {
         SqliteStore::open(&path).unwrap_err()
     };
     assert!(matches!(with_format(99), Error::TooNew { found: 99, .. }));
-    let old = with_format(2);
-    assert!(matches!(old, Error::TooOld { found: 2, .. }));
+    let old = with_format(3);
+    assert!(matches!(old, Error::TooOld { found: 3, .. }));
     assert!(old.to_string().contains("empty data directory"), "{old}");
 }

@@ -205,6 +205,8 @@ impl Core {
         if heads.iter().all(|head| shown.contains(head)) {
             return true;
         }
+        let heads: Vec<_> =
+            heads.iter().map(|head| self.store.successor(*head).unwrap_or(*head)).collect();
         let all = |document: &Document| -> Result<bool, LayersNotLoaded> {
             heads.iter().try_fold(true, |all, head| Ok(all && document.holds(head)?))
         };

@@ -72,7 +72,7 @@ pub(super) fn recent(connection: &Connection) -> Result<Vec<DocId>, rusqlite::Er
 }
 
 /// Returns the decoded bodies of a table. Damaged rows are logged and left out.
-fn bodies<T: DeserializeOwned>(
+pub(super) fn bodies<T: DeserializeOwned>(
     connection: &Connection,
     table: &'static str,
 ) -> Result<Vec<T>, rusqlite::Error> {

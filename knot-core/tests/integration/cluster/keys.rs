@@ -12,6 +12,7 @@ use knot_core::{
         join,
         tls::{self, Accept, KeyStatus},
     },
+    version::Protocols,
     wire,
 };
 use serde::Serialize;
@@ -166,6 +167,7 @@ struct Hello {
     process: Uuid,
     accepts: Vec<KeyFingerprint>,
     now: Timestamp,
+    protocol: Protocols,
 }
 
 #[tokio::test]
@@ -189,7 +191,14 @@ async fn clock_skew_is_reported_and_decides_nothing() {
     let (mut send, _receive) = connection.open_bi().await.unwrap();
     let sent_at = Timestamp::now();
     let now = sent_at.plus(Duration::from_secs(300));
-    let hello = Hello { server, run, process: Uuid::new_v4(), accepts: Vec::new(), now };
+    let hello = Hello {
+        server,
+        run,
+        process: Uuid::new_v4(),
+        accepts: Vec::new(),
+        now,
+        protocol: Protocols::PEER,
+    };
     wire::write_frame(&mut send, &hello, wire::MAX_UNAUTHENTICATED_FRAME).await.unwrap();
     let mut reach = one.net.links().watch();
     let seen = reach.wait_for(|reach| reach.get(&server).is_some_and(|one| one.is_skewed()));

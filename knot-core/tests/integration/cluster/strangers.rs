@@ -14,6 +14,7 @@ use knot_core::{
         tls::{self, Accept, KeyStatus},
     },
     sync::Message,
+    version::Protocols,
     wire,
 };
 use uuid::Uuid;
@@ -55,6 +56,7 @@ struct Hello {
     process: Uuid,
     accepts: Vec<KeyFingerprint>,
     now: Timestamp,
+    protocol: Protocols,
 }
 
 /// A connection with the key of a server, but without a server behind it: it never responds.
@@ -77,6 +79,7 @@ pub(crate) async fn impersonate(identity: &Identity, node: &Node) -> Impersonato
         process: Uuid::new_v4(),
         accepts: Vec::new(),
         now: Timestamp::now(),
+        protocol: Protocols::PEER,
     };
     wire::write_frame(&mut send, &hello, wire::MAX_UNAUTHENTICATED_FRAME).await.unwrap();
     let _: Option<Hello> =
