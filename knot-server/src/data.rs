@@ -6,6 +6,7 @@
 mod audit;
 mod backups;
 mod database;
+mod former_names;
 mod import;
 mod lock;
 pub(crate) mod members;

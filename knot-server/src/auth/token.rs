@@ -96,8 +96,13 @@ pub async fn create_token(
 pub fn read_token(keys: &Keys, replica: &Replica, text: &str) -> Result<Credential, Rejection> {
     let signed = text.strip_prefix(TOKEN_PREFIX).and_then(Signed::decode);
     let signed = signed.ok_or(Rejection::Invalid)?;
+    let first_format = Payload::decode_first_format(&signed.payload);
+    if let Some(Payload { token, .. }) = first_format {
+        // Its signature proves nothing to this version, so only its document can.
+        drop(known(replica, token)?);
+    }
     let Payload { token, user, basis, flags } =
-        Payload::decode(&signed.payload).ok_or(Rejection::Invalid)?;
+        first_format.or_else(|| Payload::decode(&signed.payload)).ok_or(Rejection::Invalid)?;
     match replica.get(token) {
         Some(document) if document.user == user && document.hash == hash_of(text) => {}
         Some(_) => return Err(Rejection::Invalid),
@@ -126,6 +131,14 @@ impl Payload {
         let (token, user, basis) = (fields.id()?, fields.id()?, fields.basis()?);
         let [flags] = fields.take()?;
         Some(Self { token, user, basis, flags })
+    }
+
+    /// Decodes a token of release `0fe145f`, which knew neither resets nor second factors.
+    fn decode_first_format(payload: &[u8]) -> Option<Self> {
+        let mut fields = Fields(payload);
+        let (token, user) = (fields.id()?, fields.id()?);
+        let _random: [u8; 16] = fields.take()?;
+        fields.0.is_empty().then_some(Self { token, user, basis: Basis::default(), flags: 0 })
     }
 }
 

@@ -15,7 +15,7 @@ use knot_stores::{RemoteStore, StoreUrl};
 use tokio::sync::watch;
 
 use super::{
-    DATABASE, Lock, OpenError, members,
+    DATABASE, Lock, OpenError, former_names, members,
     modes::open_private,
     monitored::{Monitored, StoreState},
     notes::{Note as _, Runs},
@@ -58,6 +58,7 @@ pub(crate) fn create(
 pub(crate) fn open(config: &Config, identity: &Identity) -> Result<(Database, Replica), OpenError> {
     protect(&config.data)?;
     let lock = Lock::take(&config.data)?;
+    former_names::rename(&config.data)?;
     check_is_intact(&config.store, &config.data)?;
     start(reconnect(&config.store, &config.data, identity.server)?, config, identity, Some(lock))
 }
@@ -69,6 +70,7 @@ pub(crate) fn open_or_salvage(
     identity: &Identity,
 ) -> Result<(Database, Replica), OpenError> {
     let (dir, me) = (&config.data, identity.server);
+    former_names::rename(dir)?;
     let freshness = DataFreshness::new(dir);
     let open = || {
         rebuild::salvage_if_due(dir, me)?;

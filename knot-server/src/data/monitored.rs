@@ -4,7 +4,8 @@ use std::{path::PathBuf, time::Instant};
 
 use knot_core::{
     doc::Stored,
-    id::DocId,
+    id::{ChangeHash, DocId},
+    schema::Schema,
     store::{Contents, Error, Store, Transaction},
     with_causes,
 };
@@ -60,6 +61,14 @@ impl Monitored {
 }
 
 impl Store for Monitored {
+    fn migrate(&mut self, schema: &Schema) -> Result<(), Error> {
+        self.store.migrate(schema)
+    }
+
+    fn successor(&mut self, change: ChangeHash) -> Option<ChangeHash> {
+        self.store.successor(change)
+    }
+
     fn open(&mut self) -> Result<Contents, Error> {
         let contents = self.store.open()?;
         let runs = Runs::update(&self.dir, |runs| runs.last = contents.run.max(runs.last + 1));

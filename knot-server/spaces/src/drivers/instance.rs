@@ -11,6 +11,8 @@ const SPACE: &str = "knot.space";
 const HOME: &str = "knot.home";
 const GENERATION: &str = "knot.generation";
 const CONFIG_HASH: &str = "knot.config-hash";
+/// The name of [`CONFIG_HASH`] in release `0fe145f`.
+const REVISION: &str = "knot.revision";
 pub(super) const VOLUME: &str = "knot.volume";
 /// Label of a space's container and of a user's network, with the id of the owner.
 pub(super) const USER: &str = "knot.user";
@@ -53,6 +55,7 @@ pub struct Labels {
     /// The generation of the space.
     pub generation: Generation,
     /// The config hash of the template that the instance was created from.
+    #[serde(alias = "revision")]
     pub config_hash: String,
 }
 
@@ -92,7 +95,7 @@ impl Labels {
             owner: Owner { cluster: id(CLUSTER)?, home: id(HOME)? },
             space: id(SPACE)?,
             generation: map.get(GENERATION)?.parse().ok()?,
-            config_hash: map.get(CONFIG_HASH)?.clone(),
+            config_hash: map.get(CONFIG_HASH).or_else(|| map.get(REVISION))?.clone(),
         })
     }
 }
@@ -195,6 +198,20 @@ mod tests {
             less.remove(key);
             assert_eq!(Labels::from_map(&less), None, "without {key}");
         }
+    }
+
+    #[test]
+    fn labels_of_the_first_release_are_read() {
+        let id = Uuid::nil().to_string();
+        let labels = [
+            ("cluster", &*id),
+            ("space", &id),
+            ("home", &id),
+            ("generation", "1.2"),
+            ("revision", "abc"),
+        ];
+        let map = labels.map(|(key, value)| (format!("knot.{key}"), value.to_owned())).into();
+        assert_eq!(Labels::from_map(&map).unwrap().config_hash, "abc");
     }
 
     #[test]

@@ -240,14 +240,15 @@ fn all() -> io::Result<BTreeMap<u32, Stat>> {
 }
 
 fn is_marked(id: u32, mark: &str) -> io::Result<bool> {
-    let expected = format!("{INSTANCE_VARIABLE}={mark}");
+    // Release `0fe145f` gave the variable the second name.
+    let expected = [INSTANCE_VARIABLE, "KNOT_RUN"].map(|name| format!("{name}={mark}"));
     match read(id, "environ") {
         // The process belongs to another user, or hides its environment.
         Err(error) if error.kind() == io::ErrorKind::PermissionDenied => Ok(false),
         all => Ok(all?
             .unwrap_or_default()
             .split(|byte| *byte == 0)
-            .any(|variable| variable == expected.as_bytes())),
+            .any(|variable| expected.iter().any(|one| variable == one.as_bytes()))),
     }
 }
 
