@@ -1,9 +1,9 @@
 //! Tests of high availability with real servers: damaged databases, drains, load balancers, other
 //! databases and versions, and monitoring.
 
-mod balancers;
+pub(crate) mod balancers;
 mod drain;
-mod load;
+pub(crate) mod load;
 mod monitoring;
 mod placement;
 mod rebuild;
@@ -72,7 +72,7 @@ impl TestCluster {
 
 /// Ways to damage the database of a stopped server.
 impl Server {
-    fn database(&self) -> Connection {
+    pub(crate) fn database(&self) -> Connection {
         Connection::open(self.data.join("knot.db")).unwrap()
     }
 

@@ -23,6 +23,7 @@ mod recovery;
 mod ssh;
 mod terminals;
 mod three;
+mod upgrades;
 mod web;
 
 /// The server's executable.

@@ -41,7 +41,7 @@ fn kept_connections_and_no_lost_write_behind_caddy() {
 
 fn check(product: Product) {
     let Some(switch) = Switch::enter() else { return };
-    let mut cluster = start_on(&switch);
+    let mut cluster = start_on(&switch, crate::SERVER);
     let servers = [0, 1, 2].map(|n| cluster.http(n));
     let Some(balancer) = Balancer::start(product, cluster.directory.path(), servers) else {
         return;
@@ -79,11 +79,12 @@ fn check(product: Product) {
     check_terminal(&cluster);
 }
 
-fn start_on(switch: &Switch) -> TestCluster {
+/// Starts a server from this executable on each machine of the switch.
+pub(crate) fn start_on(switch: &Switch, program: &str) -> TestCluster {
     TestCluster::start_custom(3, |n, server| {
         let address = |port| format!("10.0.0.{}:{port}", n + 1).parse().unwrap();
         (server.http, server.quic) = (address(3000), address(7300));
-        server.program.splice(..0, switch.prefix(n));
+        server.program = [switch.prefix(n), vec![program.to_owned()]].concat();
         server.set("KNOT_QUIC_ADVERTISE", server.quic);
         server.set("KNOT_HTTP_ALLOW_PLAIN", true);
         server.set("KNOT_HTTP_TRUSTED_PROXIES", "10.0.0.254");

@@ -10,7 +10,7 @@ use tokio::task::JoinSet;
 
 use crate::{api::fixture::Client, three::fixture::TestCluster};
 
-pub(super) struct Load {
+pub(crate) struct Load {
     tally: Arc<Mutex<Tally>>,
     clients: JoinSet<()>,
 }
@@ -23,14 +23,14 @@ struct Tally {
 
 impl Load {
     /// Starts three clients. Each one pauses for `pause` between its writes.
-    pub(super) fn start(cluster: &TestCluster, client: &Client, pause: Duration) -> Self {
+    pub(crate) fn start(cluster: &TestCluster, client: &Client, pause: Duration) -> Self {
         let tally = Arc::<Mutex<Tally>>::default();
         let run = |n| run(client.clone(), n, pause, Arc::clone(&tally));
         Self { clients: cluster.block_on(async { (0..3).map(run).collect() }), tally }
     }
 
     /// Waits for some more writes. Returns the failures since the last call.
-    pub(super) fn failures(&self) -> Vec<String> {
+    pub(crate) fn failures(&self) -> Vec<String> {
         let count = || self.tally.lock().acknowledged.len();
         let before = count();
         eventually("more writes", || (count() >= before + 10).then_some(()));
@@ -38,7 +38,7 @@ impl Load {
     }
 
     /// Ends the load, and waits until these servers hold every acknowledged write.
-    pub(super) fn verify(mut self, cluster: &TestCluster, servers: &[usize]) {
+    pub(crate) fn verify(mut self, cluster: &TestCluster, servers: &[usize]) {
         cluster.block_on(self.clients.shutdown());
         let acknowledged = &self.tally.lock().acknowledged;
         for n in servers {

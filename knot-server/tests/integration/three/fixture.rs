@@ -103,7 +103,9 @@ impl TestCluster {
             .unwrap();
         let token = String::new();
         let mut cluster = Self { servers, directory, runtime, http, token, _turn: turn };
-        cluster.sign_in_as_operator(0);
+        // The first release has no command `status`.
+        cluster.servers[0].wait_for_log("server up");
+        cluster.reset_admin(0);
         cluster.wait_until_connected();
         // Until then, they allow it less than its user may do.
         eventually("all servers to know the API token", || {
@@ -117,6 +119,10 @@ impl TestCluster {
     /// Resets the admin on a server's machine, and uses a new API token from then on.
     pub(crate) fn sign_in_as_operator(&mut self, n: usize) {
         eventually("the server to run", || self.servers[n].try_command(&["status"]).ok());
+        self.reset_admin(n);
+    }
+
+    fn reset_admin(&mut self, n: usize) {
         let password = self.servers[n].succeed(&["admin", "admin"]);
         self.token = eventually("a sign-in", || {
             let credentials =

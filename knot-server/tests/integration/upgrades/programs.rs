@@ -1,0 +1,233 @@
+//! Upgrades with the programs of releases. `.ci/release` builds them, and runs these tests.
+
+use std::{
+    fs,
+    path::Path,
+    process::Command,
+    sync::atomic::{AtomicBool, Ordering},
+    thread,
+    time::Duration,
+};
+
+use knot_test_support::{
+    balancer::{Balancer, Product},
+    engine::have_docker,
+    namespaces::Switch,
+    wait::eventually,
+};
+use serde_json::json;
+
+use super::{output, releases};
+use crate::{
+    api::fixture::Client,
+    availability::{balancers::start_on, load::Load},
+    three::{docker::containers, fixture::TestCluster},
+};
+
+/// Returns the path of a program that `.ci/build-release` has built.
+fn program(commit: &str, name: &str) -> String {
+    let workspace = Path::new(env!("CARGO_MANIFEST_DIR")).parent().unwrap();
+    let path = workspace.join("target/releases").join(commit).join(name);
+    assert!(path.exists(), "run .ci/build-release {commit}");
+    path.to_str().unwrap().to_owned()
+}
+
+/// The `knot` command of a release, with a home directory for what it remembers.
+struct Knot {
+    program: String,
+    environment: [(&'static str, String); 3],
+}
+
+impl Knot {
+    fn of(commit: &str, cluster: &TestCluster, url: String) -> Self {
+        let home = cluster.directory.path().join(commit).to_str().unwrap().to_owned();
+        fs::create_dir_all(&home).unwrap();
+        let environment = [("HOME", home), ("KNOT_URL", url), ("KNOT_TOKEN", cluster.token())];
+        Self { program: program(commit, "knot"), environment }
+    }
+
+    fn try_run(&self, arguments: &[&str]) -> Result<String, String> {
+        output(
+            Command::new(&self.program).env_clear().envs(self.environment.clone()).args(arguments),
+        )
+    }
+
+    #[track_caller]
+    fn run(&self, line: &str) -> String {
+        self.try_run(&line.split(' ').collect::<Vec<_>>()).unwrap()
+    }
+
+    #[track_caller]
+    fn shell(&self, space: &str, script: &str) -> String {
+        self.try_run(&["space", "exec", space, "--", "sh", "-c", script]).unwrap()
+    }
+}
+
+/// An image with a shell. On drop, it is removed with its containers.
+struct Busybox(String);
+
+impl Busybox {
+    fn import() -> Self {
+        let name = format!("knot-test-{}:1", uuid::Uuid::new_v4().simple());
+        let root = tempfile::tempdir().unwrap();
+        let script = "mkdir bin && cp /bin/busybox bin && ln -s busybox bin/sh && ln -s busybox bin/cat \
+                      && tar -c . | docker import - \"$0\"";
+        output(Command::new("sh").args(["-c", script, &name]).current_dir(&root)).unwrap();
+        Self(name)
+    }
+}
+
+impl Drop for Busybox {
+    fn drop(&mut self) {
+        let script =
+            "docker ps -aq --filter ancestor=\"$0\" | xargs -r docker rm -f; docker rmi \"$0\"";
+        output(Command::new("sh").args(["-c", script, &self.0])).ok();
+    }
+}
+
+/// Sets its flag on drop, so also after a failed assertion.
+struct SetOnDrop<'a>(&'a AtomicBool);
+
+impl Drop for SetOnDrop<'_> {
+    fn drop(&mut self) {
+        self.0.store(true, Ordering::Relaxed);
+    }
+}
+
+#[test]
+#[ignore = "needs .ci/build-release"]
+fn rolling_upgrade_fails_no_request() {
+    let Some(switch) = Switch::enter() else { return };
+    let mut cluster = start_on(&switch, &program("ff38aad", "knot-server"));
+    let addresses = [0, 1, 2].map(|n| cluster.http(n));
+    let Some(balancer) = Balancer::start(Product::HaProxy, cluster.directory.path(), addresses)
+    else {
+        return;
+    };
+    let url = format!("http://{}", balancer.address);
+    let knot = Knot::of("ff38aad", &cluster, url.clone());
+    let spaces = ["one", "two", "three"];
+    for (home, space) in spaces.into_iter().enumerate() {
+        cluster.create_running_space(space, home);
+        knot.shell(space, &format!("echo {space} >file"));
+    }
+    let client = Client { base: url, ..cluster.admin(0) };
+    let load = Load::start(&cluster, &client, Duration::from_millis(200));
+    let done = AtomicBool::new(false);
+    thread::scope(|scope| {
+        let _done = SetOnDrop(&done);
+        scope.spawn(|| {
+            for space in spaces.iter().cycle().take_while(|_| !done.load(Ordering::Relaxed)) {
+                assert_eq!(knot.shell(space, "cat file"), format!("{space}\n"));
+                assert!(knot.run("space ls").contains(space));
+            }
+        });
+        for n in 0..3 {
+            cluster.servers[n].succeed(&["drain"]);
+            cluster.servers[n].wait_for_end();
+            *cluster.servers[n].program.last_mut().unwrap() = crate::SERVER.to_owned();
+            cluster.run(n);
+            cluster.wait_until_ready(n);
+            assert_eq!(load.failures(), [""; 0]);
+            // A space with today's agent, reached through a server that may still be old.
+            let space = format!("new-{n}");
+            cluster.create_running_space(&space, n);
+            cluster.wait_for((n + 1) % 3, &space, "observed", "running");
+            output(cluster.client((n + 1) % 3).args(["space", "exec", &space, "--", "true"]))
+                .unwrap();
+        }
+    });
+    assert_eq!(load.failures(), [""; 0]);
+    load.verify(&cluster, &[0, 1, 2]);
+    for space in spaces {
+        assert_eq!(cluster.wait_for(0, space, "observed", "running")["generation"], "1.1");
+    }
+}
+
+#[test]
+#[ignore = "needs .ci/build-release"]
+fn stopped_cluster_migrates_with_its_containers() {
+    if !have_docker() {
+        return;
+    }
+    let Busybox(image) = &Busybox::import();
+    let old = program("0fe145f", "knot-server");
+    let mut cluster = TestCluster::start_custom(3, |_, server| {
+        server.program = vec![old.clone()];
+        server.settings =
+            "volume_grace_hours = 0\n[podman]\nenabled = false\n[ssh]\nenabled = false\n"
+                .to_owned();
+        server.drain_seconds = None;
+    });
+    cluster.apply(
+        0,
+        &format!("name: box\nplatform: docker\nimage: {image}\nvolumes: {{data: /data}}\n"),
+    );
+    let knot = Knot::of("0fe145f", &cluster, format!("http://{}", cluster.http(0)));
+    eventually("beta to offer Docker", || {
+        let space = json!({"name": "box", "template": "box", "server": "beta"});
+        cluster.post(0, "/spaces", space).status.is_success().then_some(())
+    });
+    knot.run("space start box");
+    knot.shell("box", "echo in a volume >/data/file");
+    cluster.create_running_space("local", 2);
+    knot.shell("local", "echo at home >file");
+    let id = cluster.space(0, "box")["id"].as_str().unwrap().to_owned();
+
+    for server in &mut cluster.servers {
+        server.stop();
+        server.program = vec![crate::SERVER.to_owned()];
+    }
+    assert_eq!(containers(&id).len(), 1);
+    // A server that was not migrated yet gets no link.
+    cluster.servers[0].program = vec![old];
+    cluster.servers[0].run();
+    cluster.servers[1].run();
+    cluster.servers[1].wait_for_log("upgrade the older one");
+    cluster.servers[0].stop();
+    cluster.servers[0].program = vec![crate::SERVER.to_owned()];
+    cluster.servers[0].run();
+    cluster.servers[2].run();
+    cluster.wait_until_connected();
+
+    for (space, file, text) in
+        [("box", "/data/file", "in a volume\n"), ("local", "file", "at home\n")]
+    {
+        cluster.wait_for(0, space, "generation", "1.2");
+        cluster.wait_for(0, space, "observed", "running");
+        let mut cat = cluster.client(0);
+        assert_eq!(output(cat.args(["space", "exec", space, "--", "cat", file])).unwrap(), text);
+    }
+    assert_eq!(containers(&id).len(), 1);
+    let old_agent = cluster.servers[2].data.join("agent");
+    let agents = knot_test_support::leftovers::processes_below(&old_agent);
+    let is_old = |pid: &rustix::process::Pid| {
+        let environment = fs::read(format!("/proc/{}/environ", pid.as_raw_nonzero()));
+        String::from_utf8_lossy(&environment.unwrap_or_default()).contains("KNOT_RUN=")
+    };
+    assert!(!agents.iter().any(is_old), "the old local agent still runs");
+    cluster.delete_space(0, &id).ok();
+    eventually("the container and its volume to go", || {
+        let volumes = cluster.get(1, "/volumes").ok();
+        (containers(&id).is_empty() && volumes["volumes"] == json!([])).then_some(())
+    });
+}
+
+#[test]
+#[ignore = "needs .ci/build-release"]
+fn each_release_runs_a_space_with_its_own_command() {
+    let cluster = TestCluster::start_custom(1, |_, _| ());
+    for commit in releases() {
+        let knot = Knot::of(&commit, &cluster, format!("http://{}", cluster.http(0)));
+        let space = format!("from-{commit}");
+        knot.run(&format!("space create {space} --template shell --start"));
+        assert_eq!(knot.shell(&space, "echo hello | tee file"), "hello\n");
+        knot.run(&format!("space restart {space}"));
+        assert_eq!(knot.shell(&space, "cat file"), "hello\n");
+        assert!(knot.run(&format!("space show {space}")).contains("running"));
+        assert!(knot.run("space ls").contains(&space));
+        knot.run(&format!("space stop {space}"));
+        knot.run(&format!("space delete {space}"));
+        assert!(!knot.run("space ls").contains(&space));
+    }
+}
