@@ -322,20 +322,23 @@ fn lose_disks(sim: &mut Simulation, empty: &[Backup], which: &[usize]) {
     }
 }
 
-proptest! {
-    #![proptest_config(ProptestConfig { cases: 48, failure_persistence: None, ..ProptestConfig::default() })]
-
-    /// After the confirmation, the edit survives the loss of all servers but one that it was
-    /// confirmed for.
-    #[test]
-    fn durable_edits_survive_the_loss_of_other_servers(
-        seed in any::<u64>(),
-        servers in 2_usize..=5,
-        copies in 2_usize..=5,
-        loss in 0_u8..=30,
-        faults in prop::collection::vec((0_usize..5, 0_u8..4), 0..8),
-        order in Just(vec![0_usize, 1, 2, 3, 4]).prop_shuffle(),
-    ) {
+/// After the confirmation, the edit survives the loss of all servers but one that it was confirmed
+/// for.
+#[test]
+fn durable_edits_survive_the_loss_of_other_servers() {
+    const CASES: u32 = 48;
+    let faults = prop::collection::vec((0_usize..5, 0_u8..4), 0..8);
+    let order = Just(vec![0_usize, 1, 2, 3, 4]).prop_shuffle();
+    let inputs = (any::<u64>(), 2_usize..=5, 2_usize..=5, 0_u8..=30, faults, order);
+    // Only confirmed edits count as cases, and the test fails if too few are confirmed.
+    let config = ProptestConfig {
+        cases: CASES,
+        max_global_rejects: 4 * CASES,
+        failure_persistence: None,
+        ..ProptestConfig::default()
+    };
+    let mut runner = proptest::test_runner::TestRunner::new(config);
+    let result = runner.run(&inputs, |(seed, servers, copies, loss, faults, order)| {
         let copies = copies.min(servers);
         let schema = Schema::new().with::<Deed>().with::<Server>();
         let network = Network { delay: 1..=60, delivery: Delivery::Loose { loss, duplicates: 10 } };
@@ -348,18 +351,21 @@ proptest! {
                 0 => sim.fail_next_commit(at, Fault::InDoubt),
                 1 => sim.break_link(at, (at + 1) % servers),
                 2 => sim.fail_next_commit(at, Fault::Fails),
-                _ => { sim.ask(at, write(1, &format!("other {n}"))); }
+                _ => {
+                    sim.ask(at, write(1, &format!("other {n}")));
+                }
             }
         }
         let request = sim.ask_durable(0, sign("anna"), copies, TIMEOUT);
-        if outcome(&mut sim, request) == Outcome::Done {
-            let lost: Vec<_> = order.into_iter().filter(|at| *at < servers).take(copies - 1).collect();
-            lose_disks(&mut sim, &empty, &lost);
-            sim.settle().unwrap();
-            for at in 0..servers {
-                let deed = sim.replica(at).unwrap().get(id(1)).unwrap();
-                prop_assert!(deed.signed.contains("anna"), "lost at {at}");
-            }
+        prop_assume!(outcome(&mut sim, request) == Outcome::Done, "the edit was not confirmed");
+        let lost: Vec<_> = order.into_iter().filter(|at| *at < servers).take(copies - 1).collect();
+        lose_disks(&mut sim, &empty, &lost);
+        sim.settle().unwrap();
+        for at in 0..servers {
+            let deed = sim.replica(at).unwrap().get(id(1)).unwrap();
+            prop_assert!(deed.signed.contains("anna"), "lost at {at}");
         }
-    }
+        Ok(())
+    });
+    result.unwrap();
 }
