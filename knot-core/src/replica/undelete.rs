@@ -35,6 +35,12 @@ impl<E: Entity> Doc<E> {
     pub fn predecessor(&self) -> Option<Id<E>> {
         Self::PREDECESSOR.read(self.fields())
     }
+
+    /// Returns an id for the undeleted copy of a document, the same on every server. Unlike
+    /// [`Doc::predecessor`], it still links the two after their content has been purged.
+    pub fn successor_id(deleted: Id<E>) -> Id<E> {
+        Id::from_natural_key(&[b"undeleted", deleted.uuid().as_bytes()])
+    }
 }
 
 impl Replica {

@@ -7,6 +7,7 @@ mod backend;
 pub mod catalogue;
 mod error;
 mod feed;
+pub mod lineage;
 mod node;
 mod pipe;
 mod read;

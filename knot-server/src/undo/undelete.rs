@@ -53,7 +53,7 @@ impl<E: Undeletable> Plan<E> {
         old: &Doc<E>,
         fields: Fields,
     ) -> Result<Self, UndeleteError> {
-        let id = Id::from_natural_key(&[b"undeleted", old.id().uuid().as_bytes()]);
+        let id = Doc::<E>::successor_id(old.id());
         let mut plan = Self { old: old.clone(), id, fields, parts: Vec::new(), notes: Vec::new() };
         E::adapt(&mut plan, keyring.replica())?;
         plan.seal_again(keyring)?;

@@ -9,7 +9,7 @@ use knot_core::{
     schema::Entity as _,
 };
 
-use super::retention::share_hour;
+use super::{lineage, retention::share_hour};
 
 /// Returns the records of all servers about the backups of a space.
 fn records(replica: &Replica, space: Id<Space>) -> impl Iterator<Item = SpaceBackups> + use<> {
@@ -21,8 +21,14 @@ pub fn served(replica: &Replica, space: Id<Space>) -> u64 {
     records(replica, space).map(|record| record.served).max().unwrap_or_default()
 }
 
-/// Returns the snapshots of a space, which may be deleted, newest first. No clock decides the order.
+/// Returns the snapshots of a space, which may be deleted, newest first. They include those from
+/// before it was undeleted. No clock decides the order.
 pub fn of_space(replica: &Replica, space: Id<Space>) -> Vec<Snapshot> {
+    lineage::ids(replica, space).flat_map(|id| of_id(replica, id)).collect()
+}
+
+/// Returns the snapshots that were written under one id of a space, newest first.
+fn of_id(replica: &Replica, space: Id<Space>) -> Vec<Snapshot> {
     let written = records(replica, space).flat_map(|record| record.snapshots.into_iter().rev());
     let mut snapshots: Vec<_> = written.collect();
     snapshots.sort_by_key(|one| Reverse((one.files_of, one.generation)));
@@ -32,25 +38,29 @@ pub fn of_space(replica: &Replica, space: Id<Space>) -> Vec<Snapshot> {
 /// Returns the snapshot that is closest to a space's current files: the newest complete one, or the
 /// one that the space was restored from since. It is incomplete only if there is no other.
 pub fn latest(replica: &Replica, space: Id<Space>) -> Option<Snapshot> {
-    let snapshots = of_space(replica, space);
+    lineage::ids(replica, space).find_map(|id| latest_of_id(replica, id))
+}
+
+fn latest_of_id(replica: &Replica, id: Id<Space>) -> Option<Snapshot> {
+    let snapshots = of_id(replica, id);
     let mut own = snapshots.iter().filter(|one| one.reason != BackupReason::Archived);
     let newest = own.clone().find(|one| one.is_complete()).or_else(|| own.next());
-    let space = replica.get(space).or_else(|| replica.deleted(space));
+    let space = replica.get(id).or_else(|| replica.deleted(id));
     let restored = space.and_then(|space| match &space.fill.source {
         Source::Snapshot(source)
             if newest.is_none_or(|one| one.files_of < space.fill.placement) =>
         {
-            snapshots.iter().find(|one| one.reference == *source)
+            of_space(replica, id).into_iter().find(|one| one.reference == *source)
         }
         _ => None,
     });
-    restored.or(newest).cloned()
+    restored.or_else(|| newest.cloned())
 }
 
 /// Returns a snapshot that retention keeps for hours, and is at most an hour older than [`latest`].
 pub fn lasting(replica: &Replica, space: Id<Space>) -> Option<Snapshot> {
     let latest = latest(replica, space)?;
-    of_space(replica, space).into_iter().rfind(|one| share_hour(one, &latest)).or(Some(latest))
+    of_id(replica, space).into_iter().rfind(|one| share_hour(one, &latest)).or(Some(latest))
 }
 
 /// Returns the snapshots that can stand in for a backup of changes, newest first: the earlier
@@ -74,5 +84,5 @@ pub fn spaces(replica: &Replica) -> Vec<Id<Space>> {
 
 /// Returns the snapshots of all spaces. Those of one space are adjacent, newest first.
 pub fn all(replica: &Replica) -> Vec<Snapshot> {
-    spaces(replica).into_iter().flat_map(|space| of_space(replica, space)).collect()
+    spaces(replica).into_iter().flat_map(|space| of_id(replica, space)).collect()
 }

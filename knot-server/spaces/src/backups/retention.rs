@@ -4,12 +4,12 @@ use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
 use knot_backups::{
     cuts::status::Drills,
-    volumes::{catalogue, retention},
+    volumes::{catalogue, lineage, retention},
 };
 use knot_core::{
     clock::Timestamp,
     id::Id,
-    model::{Snapshot, SnapshotRef, Source, Space},
+    model::{Snapshot, SnapshotRef, Source, Space, SpaceBackups},
     replica::Replica,
 };
 use tokio::time::{Instant, sleep};
@@ -93,19 +93,33 @@ pub(super) async fn apply(
     .await
 }
 
-/// Returns the snapshots of a space that must remain; `None` for all of them.
+/// Returns the snapshots under one id of a space that must remain; `None` for all of them.
 fn kept(
     replica: &Replica,
     space: Id<Space>,
     snapshots: &[Snapshot],
     named: &BTreeSet<SnapshotRef>,
 ) -> Option<BTreeSet<SnapshotRef>> {
-    if let Some(tombstone) = replica.tombstone(space) {
-        let is_old = tombstone.deleted_at.plus(KEEP_DELETED) < Timestamp::now();
-        let is_final = is_old && replica.deleted(space).is_none();
-        return is_final.then(|| retention::kept_after_deletion(snapshots, named));
+    let last = lineage::last_id(replica, space);
+    if is_recently_deleted(replica, space) || is_recently_deleted(replica, last) {
+        return None;
     }
-    let template = replica.get(space)?.template;
+    if replica.tombstone(last).is_some() {
+        return Some(retention::kept_after_deletion(snapshots, named));
+    }
+    let template = replica.get(last)?.template;
     let template = replica.get(template).or_else(|| replica.deleted(template))?;
-    Some(retention::kept(snapshots, &template.backup_keep))
+    // If the space was undeleted, the backups under its later ids displace these.
+    let later: Vec<_> = lineage::ids(replica, last).take_while(|id| *id != space).collect();
+    let record = |id| replica.record::<SpaceBackups>(SpaceBackups::subject(id), replica.me());
+    let later = later.into_iter().rev().filter_map(record).flat_map(|record| record.snapshots);
+    let all: Vec<_> = snapshots.iter().cloned().chain(later).collect();
+    Some(retention::kept(&all, &template.backup_keep))
+}
+
+fn is_recently_deleted(replica: &Replica, space: Id<Space>) -> bool {
+    replica.tombstone(space).is_some_and(|tombstone| {
+        Timestamp::now() <= tombstone.deleted_at.plus(KEEP_DELETED)
+            || replica.deleted(space).is_some()
+    })
 }

@@ -128,6 +128,10 @@ fn empty_backups() {
 #[test]
 fn a_space_is_backed_up_by_schedule_and_before_its_files_are_removed() {
     let site = Site::local(1, "backup: {interval: 1s}");
+    site.shell("dev", "echo draft > thesis");
+    site.knot("backup now dev");
+    let before = site.wait_for_backup("requested")["id"].as_str().unwrap().to_owned();
+    site.shell("dev", "rm thesis");
     site.wait_for_backup("scheduled");
     // A running backup would create a missing directory again, so a file takes its place.
     let (store, file) = (site.path("store"), site.path("kit"));
@@ -144,7 +148,12 @@ fn a_space_is_backed_up_by_schedule_and_before_its_files_are_removed() {
     site.cluster.servers[0].wait_for_log("state=gone");
     site.knot("undelete space dev");
     site.knot("space start dev");
-    assert_eq!(site.shell("dev", "cat words"), "last\n");
+    assert_eq!(site.shell("dev", "cat words; test ! -e thesis"), "last\n");
+    // The undeleted space still has its earlier backups.
+    assert!(site.knot("backup ls dev").contains(&before[..8]));
+    assert_eq!(site.knot(&format!("backup get dev -b {before} home/thesis -")), "draft\n");
+    site.knot(&format!("backup restore dev --backup {before}"));
+    assert_eq!(site.shell("dev", "cat thesis"), "draft\n");
 
     site.cluster.apply(0, "name: box\nplatform: local\nbackup: {enabled: false}\n");
     assert!(site.refused("backup now dev").contains("does not enable backups"));

@@ -21,6 +21,7 @@ use knot_core::{
     id::Id,
     model::{DesiredState, Snapshot, Space, SpaceBackups, Template, Tree},
     record::Tombstone,
+    replica::Doc,
     sync::Updates,
 };
 use knot_test_support::engine::have;
@@ -60,10 +61,30 @@ async fn back_up(home: &Fixture, space: Id<Space>) -> Vec<Snapshot> {
 
 async fn deleted_space(home: &Fixture, days_ago: u32) -> Id<Space> {
     let space = Id::from_uuid(uuid::Uuid::new_v4());
+    delete(home, space, days_ago).await;
+    space
+}
+
+/// Adds the tombstone of a space whose content has been purged.
+async fn delete(home: &Fixture, space: Id<Space>, days_ago: u32) {
     let deleted_at = Timestamp::now().minus(days_ago * DAY);
     let tombstones = vec![Tombstone { doc: space.into(), deleted_by: home.author, deleted_at }];
     home.replica.merge(Updates { tombstones, ..Updates::default() }).await.unwrap();
-    space
+}
+
+/// Returns the first and the last id of a space that was deleted and undeleted twice, long ago.
+async fn undeleted_space(home: &Fixture) -> [Id<Space>; 2] {
+    let first = deleted_space(home, 40).await;
+    let second = Doc::<Space>::successor_id(first);
+    delete(home, second, 35).await;
+    let (template, last) = (home.template, Doc::<Space>::successor_id(second));
+    let put = home.replica.put::<Space, _>(last, home.author, move |edit| {
+        edit.set(Space::template, template);
+        edit.set(Doc::PREDECESSOR, Some(second));
+        Ok(())
+    });
+    put.await.unwrap();
+    [first, last]
 }
 
 async fn pass_drill(home: &Fixture, tested: &Snapshot) {
@@ -93,10 +114,15 @@ async fn old_backups_are_removed_and_pruned_except_for_the_tested_one() {
     .await;
     let store = set_up_store(&home).await;
     let living = home.space("dev", DesiredState::Stopped, &[]).await;
+    let ([idle, idle_now], [busy, busy_now]) =
+        (undeleted_space(&home).await, undeleted_space(&home).await);
     let cases = [
         (living, [true, false, true]),
         (deleted_space(&home, 29).await, [true, true, true]),
         (deleted_space(&home, 31).await, [false, true, true]),
+        (idle, [false, false, true]),
+        (busy, [false, false, false]),
+        (busy_now, [false, false, true]),
     ];
     let mut written = Vec::new();
     for (space, stays) in cases {
@@ -115,6 +141,7 @@ async fn old_backups_are_removed_and_pruned_except_for_the_tested_one() {
         }
     });
     pruned.await.unwrap();
+    assert_eq!(catalogue::of_space(&home.replica, idle_now).len(), 1);
     let listed = catalogue::all(&home.replica);
     for (Snapshot { reference, .. }, stays) in written {
         assert_eq!(listed.iter().any(|one| one.reference == reference), stays);
