@@ -3,6 +3,7 @@
 //! Every restore and drill first reads the backups into a scratch directory. Nothing else changes
 //! until that has succeeded, so each one can be interrupted and repeated.
 
+mod as_of;
 pub(crate) mod files;
 mod restore;
 pub(crate) mod scratch;
@@ -13,16 +14,28 @@ use std::{
 };
 
 use knot_backups::cuts::{self, claim::Claim, read::Report};
-use knot_core::{net, replica::EditError, store};
-pub use restore::{Options, Restored, merge, restore};
+use knot_core::{clock::Timestamp, net, replica::EditError, store};
+pub use restore::{Options, Restored, merge, merge_with, restore, restore_with};
 
-use crate::{config, data};
+use crate::{config, data, undo::Rewound};
 
 /// The number of items that a message lists.
 const MAX_LISTED: usize = 20;
 
 /// Receives a line about each step of a restore or a drill.
 pub type Progress<'a> = &'a dyn Fn(&str);
+
+/// Receives the dry run of `--as-of`, and returns whether to carry it out.
+pub type Consent<'a> = &'a dyn Fn(&Rewound) -> bool;
+
+/// The operator who runs a restore.
+#[derive(Clone, Copy)]
+pub struct Operator<'a> {
+    /// Shows the progress.
+    pub progress: Progress<'a>,
+    /// Asks before anything is undone; `None` if nobody can answer.
+    pub agrees: Option<Consent<'a>>,
+}
 
 /// A restore or a drill has failed.
 #[derive(Debug, thiserror::Error)]
@@ -60,6 +73,28 @@ pub enum Error {
         "this server was already restored at {} to {}: add --again to replace that one", .0.time, .0.place
     )]
     Claimed(Claim),
+    /// The time of `--as-of` is before the cluster existed.
+    #[error("cannot go back to {time}: the cluster was created at {created}; check the time")]
+    BeforeCluster {
+        /// The requested time.
+        time: Timestamp,
+        /// When the cluster was created.
+        created: Timestamp,
+    },
+    /// `--delete-newer` has a time before the oldest backup.
+    #[error(
+        "cannot delete what was created after {time}: the oldest backup is of {oldest}; check the \
+         time, or leave out --delete-newer"
+    )]
+    BeforeBackups {
+        /// The requested time.
+        time: Timestamp,
+        /// The time of the oldest backup.
+        oldest: Timestamp,
+    },
+    /// The operator has declined the dry run of `--as-of`.
+    #[error("cancelled: nothing was undone")]
+    Cancelled,
     /// The configuration names a database server.
     #[error(
         "a restore writes to SQLite: remove the setting `store`, and run `knot-server store migrate` \

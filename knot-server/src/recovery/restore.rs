@@ -6,7 +6,7 @@ use knot_backups::{
     cuts::{
         self, Kit, Signer, Source, Target,
         claim::{self, Claim},
-        read::{Report, heads_at},
+        read::Report,
         retention::pinned,
         server_files::ServerFiles,
     },
@@ -23,16 +23,15 @@ use knot_core::{
     },
     replica::{Doc, Replica},
     secrets::{Keyring, SessionKeys},
-    wire,
 };
 use knot_spaces::freshness::{DataFreshness, mark_restored};
 
-use super::{Error, Progress, files, scratch::Scratch};
+use super::{Error, Operator, Progress, as_of::AsOf, files, scratch::Scratch};
 use crate::{
     config::{self, Config, Flags, StoreLocation},
     control::{DataReply, DataRequest, Import},
     data::{self, DATABASE, Lock, rebuild, removal_marker},
-    undo::Rewound,
+    undo::{RewindOptions, Rewound},
 };
 
 /// The scratch directory within the data directory, whose parent may not be writable.
@@ -73,6 +72,13 @@ pub struct Options {
     pub allow_incomplete: bool,
 }
 
+impl Options {
+    fn going_back(&self) -> Option<AsOf> {
+        let options = RewindOptions { dry_run: self.dry_run, delete_newer: self.delete_newer };
+        Some(AsOf { time: self.as_of?, options })
+    }
+}
+
 fn parse_time(text: &str) -> Result<Timestamp, &'static str> {
     let time = text.parse::<jiff::Timestamp>().map(|time| Timestamp(time.as_millisecond()));
     time.map_err(
@@ -104,7 +110,20 @@ pub async fn restore(
     options: &Options,
     progress: Progress<'_>,
 ) -> Result<Restored, Error> {
-    let data = Config::load(flags)?.data;
+    restore_with(kit, flags, options, Operator { progress, agrees: None }).await
+}
+
+/// Like [`restore`], for an operator who can be asked.
+///
+/// # Errors
+/// As for [`restore`], or the operator declines.
+pub async fn restore_with(
+    kit: &Kit,
+    flags: &Flags,
+    options: &Options,
+    operator: Operator<'_>,
+) -> Result<Restored, Error> {
+    let (data, progress) = (Config::load(flags)?.data, operator.progress);
     let has_identity = Identity::exists(&data);
     let was_interrupted = data.join(SCRATCH).exists() && !has_identity;
     if data.join(DATABASE).exists() && !was_interrupted {
@@ -113,7 +132,7 @@ pub async fn restore(
     let scratch = Scratch::create(&data.join(SCRATCH))?;
     let _lock = Lock::take(&data)?;
     let source = claim::without_voided(kit.source()?, options.until).await?;
-    let (report, servers) = download(&scratch, &source, options, progress).await?;
+    let (report, servers) = download(kit, &scratch, &source, options, progress).await?;
     let server = choose(servers, options.server.as_deref())?;
     let id = ServerId(server.id().uuid());
     if has_identity && Identity::load(&data)?.server != id {
@@ -129,7 +148,10 @@ pub async fn restore(
     identity.save(&scratch.config.data)?;
     let since = report.newest.time.minus(RECENT);
     let changed_accounts = take_over(&scratch.config, &identity, kit, options, since).await?;
-    let rewound = rewind(&scratch.config, &scratch, &source, options, progress).await?;
+    let rewound = match options.going_back() {
+        Some(as_of) => Some(as_of.rewind(&scratch.config, &scratch, &source, operator).await?),
+        None => None,
+    };
     write_claim(&source, &identity, &data, options).await?;
     install(&scratch.config.data, &config, options).map_err(Error::file(&data))?;
     data::protect(&data)?;
@@ -147,7 +169,20 @@ pub async fn merge(
     options: &Options,
     progress: Progress<'_>,
 ) -> Result<Restored, Error> {
-    let identity = Identity::load(&config.data)?;
+    merge_with(kit, config, options, Operator { progress, agrees: None }).await
+}
+
+/// Like [`merge`], for an operator who can be asked.
+///
+/// # Errors
+/// As for [`merge`], or the operator declines. The backups are merged then, and nothing is undone.
+pub async fn merge_with(
+    kit: &Kit,
+    config: &Config,
+    options: &Options,
+    operator: Operator<'_>,
+) -> Result<Restored, Error> {
+    let (identity, progress) = (Identity::load(&config.data)?, operator.progress);
     if identity.cluster != kit.cluster {
         return Err(cuts::Error::Kit("it belongs to another cluster".to_owned()).into());
     }
@@ -155,7 +190,7 @@ pub async fn merge(
     data::protect(&config.data)?;
     let scratch = Scratch::create(&config.data.join(SCRATCH))?;
     let source = claim::without_voided(kit.source()?, None).await?;
-    let (report, _) = download(&scratch, &source, options, progress).await?;
+    let (report, _) = download(kit, &scratch, &source, options, progress).await?;
     let mut restored = Restored { report, ..Restored::default() };
     if !options.dry_run {
         progress("Merging");
@@ -165,16 +200,22 @@ pub async fn merge(
             restored.merged = Some(done);
         }
     }
-    restored.rewound = rewind(config, &scratch, &source, options, progress).await?;
+    if let Some(as_of) = options.going_back() {
+        restored.rewound = Some(as_of.rewind(config, &scratch, &source, operator).await?);
+    }
     Ok(restored)
 }
 
 async fn download(
+    kit: &Kit,
     scratch: &Scratch,
     source: &Source,
     options: &Options,
     progress: Progress<'_>,
 ) -> Result<(Report, Vec<Doc<Server>>), Error> {
+    if let Some(as_of) = options.going_back() {
+        as_of.check(kit, source).await?;
+    }
     let filled = scratch.fill(source, progress, Replica::list::<Server>);
     match pinned(&source.bucket, filled).await? {
         (report, _) if !report.is_complete() && !options.allow_incomplete => {
@@ -287,29 +328,6 @@ async fn changed_accounts(replica: &Replica, since: Timestamp) -> BTreeSet<Strin
         }
     }
     names
-}
-
-/// Carries out `--as-of` on the server of `config`.
-async fn rewind(
-    config: &Config,
-    scratch: &Scratch,
-    source: &Source,
-    options: &Options,
-    progress: Progress<'_>,
-) -> Result<Option<Rewound>, Error> {
-    let Options { as_of: Some(time), dry_run, delete_newer, .. } = *options else {
-        return Ok(None);
-    };
-    progress(&format!("Going back to {time}"));
-    let heads = pinned(&source.bucket, heads_at(source, time)).await?;
-    let path = scratch.config.data.join("heads");
-    file::replace(&path, &wire::encode(&heads).map_err(Error::step)?)
-        .map_err(Error::file(&path))?;
-    let request = DataRequest::Rewind { time, heads: Some(path), dry_run, delete_newer };
-    match data::run(config, request).await.map_err(Error::Step)? {
-        DataReply::Rewound(rewound) => Ok(Some(rewound)),
-        _ => Err(Error::Step("the server sent an unexpected reply: is it another version?".into())),
-    }
 }
 
 async fn write_claim(

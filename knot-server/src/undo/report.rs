@@ -72,6 +72,12 @@ impl Rewound {
         self.sections.get(&outcome).map_or(&[], |section| &section.lines)
     }
 
+    /// Returns whether any document is reverted, undeleted or deleted.
+    pub(crate) fn changes_anything(&self) -> bool {
+        let changes = [Outcome::Reverted, Outcome::Undeleted, Outcome::Deleted];
+        changes.iter().any(|outcome| self.sections.contains_key(outcome))
+    }
+
     /// Returns whether no document has failed.
     pub fn is_complete(&self) -> bool {
         self.lines(Outcome::Failed).is_empty()

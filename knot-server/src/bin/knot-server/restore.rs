@@ -1,6 +1,10 @@
 //! `knot-server restore` and `knot-server drill`, and what they print.
 
-use std::{path::PathBuf, process::ExitCode};
+use std::{
+    io::{self, IsTerminal as _},
+    path::PathBuf,
+    process::ExitCode,
+};
 
 use clap::Args;
 use knot_api::counted;
@@ -11,7 +15,8 @@ use knot_server::{
     control::BackupRequest,
     health::span,
     node,
-    recovery::{self, Error, Options, Restored},
+    recovery::{self, Consent, Error, Operator, Options, Restored},
+    undo::Rewound,
 };
 
 use crate::{
@@ -26,6 +31,9 @@ pub(crate) struct Restore {
     kit: PathBuf,
     #[command(flatten)]
     options: Options,
+    /// With --as-of: do not ask for confirmation on a terminal
+    #[arg(long, short, requires = "as_of")]
+    yes: bool,
     /// Run the restored server, as `knot-server run` does
     #[arg(long, conflicts_with = "dry_run")]
     run: bool,
@@ -45,14 +53,18 @@ pub(crate) struct Drill {
 }
 
 pub(crate) async fn restore(
-    Restore { kit, options, run, flags }: &Restore,
+    Restore { kit, options, yes, run, flags }: &Restore,
 ) -> Result<ExitCode, Failure> {
     let (kit, config) = (&read_kit(kit)?, &Config::load(flags)?);
     let is_lost = options.server.is_some() || options.all_lost || options.again;
     let merges = options.dry_run || (Identity::exists(&config.data) && !is_lost);
-    let restored = progress::show("Listing the backups", async |step| match merges {
-        true => recovery::merge(kit, config, options, &step).await,
-        false => recovery::restore(kit, flags, options, &step).await,
+    let asks = !yes && io::stdin().is_terminal() && io::stderr().is_terminal();
+    let restored = progress::show("Listing the backups", async |step| {
+        let operator = Operator { progress: &step, agrees: asks.then_some::<Consent<'_>>(&agrees) };
+        match merges {
+            true => recovery::merge_with(kit, config, options, operator).await,
+            false => recovery::restore_with(kit, flags, options, operator).await,
+        }
     });
     let restored = restored.await.map_err(|error| match error {
         Error::Incomplete(_) => Failure(format!(
@@ -78,6 +90,13 @@ pub(crate) async fn restore(
         println!("Start it with `knot-server run --data {}`", config.data.display());
     }
     Ok(ExitCode::SUCCESS)
+}
+
+/// Prints a dry run, and asks for confirmation. It blocks, so no progress line follows the question.
+fn agrees(dry_run: &Rewound) -> bool {
+    eprint!("{dry_run}\nContinue? [y/N] ");
+    let answer = io::stdin().lines().next().and_then(Result::ok);
+    answer.is_some_and(|answer| matches!(answer.trim(), "y" | "Y" | "yes"))
 }
 
 fn print_result(Restored { report, merged, rewound, changed_accounts }: &Restored) {

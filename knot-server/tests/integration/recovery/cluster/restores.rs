@@ -3,7 +3,7 @@
 use std::{fs, process::Command, thread};
 
 use knot_core::clock::Timestamp;
-use knot_test_support::{engine::have, wait::eventually};
+use knot_test_support::{engine::have, terminal_user::TerminalUser, wait::eventually};
 use reqwest::Method;
 use rustix::process::Signal;
 use serde_json::json;
@@ -80,6 +80,44 @@ fn a_restore_into_a_living_cluster_merges_and_rolls_nothing_back() {
     cluster.servers[0].succeed(&["restore", &cluster.kit()]);
     assert_eq!(Vec::from_iter(cluster.written(0)), ["newer", "only-in-the-backup"]);
     cluster.wait_for_write(1, "only-in-the-backup");
+}
+
+#[test]
+fn going_back_refuses_a_mistyped_time_and_asks_only_on_a_terminal() {
+    let cluster = TestCluster::start_custom(1, |_, _| ());
+    let before_backups = Timestamp::now().to_string();
+    cluster.write(0, "old");
+    cluster.begin_backups();
+    let (server, kit, time) = (&cluster.servers[0], cluster.kit(), Timestamp::now().to_string());
+    let restore =
+        |time, more: &[&'static str]| [&["restore", &kit, "--as-of", time], more].concat();
+    for (time, more, why) in [
+        ("2016-03-01T14:05Z", &["--delete-newer"][..], "the cluster was created at"),
+        ("2016-03-01T14:05Z", &[], "the cluster was created at"),
+        (&before_backups, &["--delete-newer"], "the oldest backup is of"),
+    ] {
+        let refused = server.try_command(&restore(time, more)).unwrap_err();
+        assert!(refused.contains(why), "{refused}");
+    }
+    assert!(server.succeed(&restore(&before_backups, &[])).contains("Created since, and kept"));
+
+    let delete_newer = restore(&time, &["--delete-newer"]);
+    cluster.write(0, "new");
+    for (answer, result, left) in [("n\n", "nothing was undone", 2), ("y\n", "Went back", 1)] {
+        let mut operator = TerminalUser::at(&mut server.command(&delete_newer));
+        assert!(operator.sees("Continue? [y/N]").contains("`new`"));
+        operator.types(answer);
+        operator.sees(result);
+        assert_eq!(operator.child.wait().unwrap().success(), left == 1);
+        assert_eq!(cluster.written(0).len(), left);
+    }
+    cluster.write(0, "unasked");
+    let mut confirmed = TerminalUser::at(server.command(&delete_newer).arg("--yes"));
+    confirmed.sees("Went back");
+    confirmed.child.wait().unwrap();
+    cluster.write(0, "by-script");
+    server.succeed(&delete_newer);
+    assert_eq!(Vec::from_iter(cluster.written(0)), ["old"]);
 }
 
 #[test]
