@@ -161,6 +161,7 @@ fn described() -> (Router<App>, utoipa::openapi::OpenApi) {
         .routes(routes!(providers::list, providers::add))
         .routes(routes!(providers::edit, providers::delete))
         .routes(routes!(providers::users::add))
+        .routes(routes!(providers::users::link, providers::users::unlink))
         .routes(routes!(providers::tokens::add))
         .routes(routes!(providers::tokens::delete))
         .routes(routes!(roles::list))

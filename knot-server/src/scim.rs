@@ -39,6 +39,7 @@ use crate::{
     auth::{self},
     http::body::Body,
     problem::{Code, Problem},
+    undo::Successors,
 };
 
 /// The path below which SCIM is served.
@@ -103,9 +104,32 @@ impl Directory {
 
     /// Returns the provider's account or group with this id.
     fn find<E: Provided>(&self, id: &str) -> Result<Doc<E>, ScimError> {
-        let found = id.parse().ok().and_then(|id: Id<E>| self.app.replica.get(id));
+        let found = id.parse().ok().and_then(|id: Id<E>| self.app.replica.get(self.current(id)));
         let found = found.filter(|found| found.provider_id() == Some(self.provider.id()));
         found.ok_or_else(ScimError::not_found)
+    }
+
+    /// Returns the id that a document has now. The provider does not learn of the new id of an undeleted
+    /// user, and must still be able to end the user's access.
+    fn current<E: Provided>(&self, id: Id<E>) -> Id<E> {
+        let replica = &self.app.replica;
+        replica.tombstone(id).map_or(id, |_| Successors::read(replica).latest(id))
+    }
+
+    /// Replaces the old ids of undeleted users in the values and filters of a patch.
+    fn update_ids(&self, patch: &mut Value) {
+        let update = |part: &str| match part.parse().map(|id: Id<User>| (id, self.current(id))) {
+            Ok((old, new)) if old != new => new.to_string(),
+            _ => part.to_owned(),
+        };
+        match patch {
+            Value::String(text) => {
+                *text = text.split('"').map(update).collect::<Vec<_>>().join("\"")
+            }
+            Value::Array(values) => values.iter_mut().for_each(|value| self.update_ids(value)),
+            Value::Object(values) => values.values_mut().for_each(|value| self.update_ids(value)),
+            Value::Null | Value::Bool(_) | Value::Number(_) => {}
+        }
     }
 
     /// Returns the author of the provider's changes.

@@ -10,9 +10,9 @@ crate::entity! {
     /// An identity provider. It signs users in with OpenID Connect, manages accounts with SCIM, or
     /// both.
     ///
-    /// The name, the issuer and the client id never change: others belong to a new document.
-    /// Otherwise two partitions could combine the issuer of one provider with the client of another.
-    pub struct Provider("provider", 1) {
+    /// The name never changes, because the id derives from it. If two partitions change the issuer
+    /// and the client, the result can combine both; sign-ins then fail until an admin corrects it.
+    pub struct Provider("provider", 2) {
         /// The name, which users see on the button that signs them in.
         name: Field<String>,
         /// The issuer's URL; empty if the provider does not sign users in.
@@ -32,6 +32,9 @@ crate::entity! {
         roles: Set<String> [RemovalWins],
         /// The tokens with which the provider manages accounts: their SHA-256, each with a label.
         scim_tokens: Map<String, String> [RemovalWins],
+        /// The users whose accounts were deleted or unlinked, each as the first [`User::id_at`], if
+        /// no document has that id. A sign-in creates no account for them.
+        former_users: Set<Id<User>>,
     }
 }
 

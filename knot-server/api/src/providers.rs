@@ -50,12 +50,33 @@ pub struct AddProvider {
     /// The id under which the provider knows this cluster. Required with an issuer.
     #[serde(default)]
     pub client_id: String,
-    /// Everything that can change later.
+    /// The other settings.
     #[serde(flatten)]
     pub settings: EditProvider,
 }
 
 /// Changes to an identity provider. Fields that are left out stay as they are.
+#[derive(Clone, Default, Serialize, Deserialize, ToSchema)]
+pub struct ChangeProvider {
+    /// The issuer's URL. A new issuer must give all users the ids that the old one did, and needs
+    /// `client_secret` again.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub issuer: Option<String>,
+    /// The id under which the provider knows this cluster.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub client_id: Option<String>,
+    /// The current name. It cannot be changed.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub name: Option<String>,
+    /// The labels of the current tokens. They cannot be changed with this request.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub scim_tokens: Option<Vec<String>>,
+    /// The other settings.
+    #[serde(flatten)]
+    pub settings: EditProvider,
+}
+
+/// The settings of an identity provider. Fields that are left out stay as they are.
 #[derive(Clone, Default, Serialize, Deserialize, ToSchema)]
 pub struct EditProvider {
     /// The secret that belongs to the client id; empty for a public client.
@@ -86,6 +107,17 @@ pub struct AddProviderUser {
     pub external_id: String,
     /// The user's name here.
     pub name: String,
+}
+
+/// The user of an identity provider to whom an existing account is linked.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct LinkProviderUser {
+    /// The user's id at the provider.
+    pub external_id: String,
+    /// The user's name at the provider, by which SCIM looks for the account. By default, the one that
+    /// the account has, or else the id.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub external_name: Option<String>,
 }
 
 /// A token to create, with which an identity provider manages accounts.

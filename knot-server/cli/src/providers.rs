@@ -4,14 +4,14 @@ use clap::{Args, Subcommand};
 use reqwest::Method;
 use serde_json::json;
 
-use super::client::{ApiResponse, Body};
+use super::client::{ApiResponse, Body, EMPTY};
 use super::context::Context;
 use super::failure::Failure;
 use super::login::read_secret;
 use super::text::{clean, table};
 use knot_api::{
-    AddProvider, AddProviderUser, AddScimToken, AddedScimToken, EditProvider, Provider, Providers,
-    User,
+    AddProvider, AddProviderUser, AddScimToken, AddedScimToken, ChangeProvider, EditProvider,
+    LinkProviderUser, Provider, Providers, User,
 };
 
 #[derive(Debug, Subcommand)]
@@ -36,6 +36,12 @@ pub(crate) enum Command {
     Set {
         /// Name of the provider
         name: String,
+        /// New URL of the issuer; users must have the same ids there
+        #[arg(long, value_name = "URL")]
+        issuer: Option<String>,
+        /// New id under which the provider knows this cluster
+        #[arg(long, value_name = "ID")]
+        client_id: Option<String>,
         #[command(flatten)]
         settings: Settings,
     },
@@ -54,6 +60,25 @@ pub(crate) enum Command {
         /// Name of the user here
         user: String,
     },
+    /// Let the provider sign in and manage an existing account
+    LinkUser {
+        /// Name of the provider
+        name: String,
+        /// Id of the user at the provider
+        id: String,
+        /// Name or id of the user here
+        user: String,
+        /// Name of the user at the provider, by which SCIM looks for the account
+        #[arg(long, value_name = "NAME")]
+        user_name: Option<String>,
+    },
+    /// Take an account from the provider, and from its groups
+    UnlinkUser {
+        /// Name of the provider
+        name: String,
+        /// Name or id of the user here
+        user: String,
+    },
     /// Create a token with which the provider manages accounts (SCIM), and print it
     AddToken {
         /// Name of the provider
@@ -70,7 +95,7 @@ pub(crate) enum Command {
     },
 }
 
-/// Everything that can change later.
+/// The options that `add` and `set` share.
 #[derive(Debug, Args)]
 pub(crate) struct Settings {
     /// Read the secret that belongs to the client id from stdin
@@ -127,12 +152,11 @@ pub(crate) async fn run(context: &Context, command: Command) -> Result<(), Failu
             })
         }
         Command::Ls => list(context).await,
-        Command::Set { name, settings } => {
-            let path = ["providers", name.as_str()];
-            let request = settings.read()?;
-            let response: ApiResponse<Provider> =
-                client.send(Method::PATCH, &path, Body::Json(&request)).await?;
-            context.output.show(&response.raw, |_| format!("Changed provider {}\n", clean(&name)))
+        Command::Set { name, issuer, client_id, settings } => {
+            let settings = settings.read()?;
+            let request =
+                ChangeProvider { issuer, client_id, settings, ..ChangeProvider::default() };
+            set(context, &name, request).await
         }
         Command::Delete { name } => {
             client.delete(&["providers", &name]).await?;
@@ -148,6 +172,22 @@ pub(crate) async fn run(context: &Context, command: Command) -> Result<(), Failu
                 clean(&format!("Created user {}, who signs in at {name}", response.value.name))
                     + "\n"
             })
+        }
+        Command::LinkUser { name, id, user, user_name } => {
+            let request = LinkProviderUser { external_id: id, external_name: user_name };
+            let path = ["providers", &name, "users", &user];
+            let response: ApiResponse<User> =
+                client.send(Method::PUT, &path, Body::Json(&request)).await?;
+            context
+                .output
+                .show(&response.raw, |_| clean(&format!("Linked {user} to {name}")) + "\n")
+        }
+        Command::UnlinkUser { name, user } => {
+            let path = ["providers", &name, "users", &user];
+            let response: ApiResponse<User> = client.send(Method::DELETE, &path, EMPTY).await?;
+            context
+                .output
+                .show(&response.raw, |_| clean(&format!("Unlinked {user} from {name}")) + "\n")
         }
         Command::AddToken { name, label } => {
             let path = ["providers", name.as_str(), "tokens"];
@@ -167,6 +207,19 @@ pub(crate) async fn run(context: &Context, command: Command) -> Result<(), Failu
             context.output.show(&result, |_| format!("Deleted token {}\n", clean(&label)))
         }
     }
+}
+
+async fn set(context: &Context, name: &str, request: ChangeProvider) -> Result<(), Failure> {
+    let response: ApiResponse<Provider> =
+        context.client()?.send(Method::PATCH, &["providers", name], Body::Json(&request)).await?;
+    let Provider { issuer, client_id, .. } = &response.value;
+    if request.issuer.is_some_and(|wanted| wanted != *issuer)
+        || request.client_id.is_some_and(|wanted| wanted != *client_id)
+    {
+        let why = "the server has kept the issuer and the client id, and changed only the rest: upgrade it";
+        return Err(Failure::local(why));
+    }
+    context.output.show(&response.raw, |_| format!("Changed provider {}\n", clean(name)))
 }
 
 async fn list(context: &Context) -> Result<(), Failure> {

@@ -185,8 +185,12 @@ async fn print_link(
         let PasswordLink { user, url, expires } = &response.value;
         let (name, url) = (clean(&user.name), clean(url));
         let expires = clean(&expiry(expires, response.now));
+        let warning = user.provider.as_deref().map(clean).map(|provider| {
+            format!("A password lets {name} sign in without {provider}. To prevent that, discard the link.\n")
+        });
+        let warning = warning.unwrap_or_default();
         format!(
-            "{done}\nSend {name} this link to choose a password. It works once, and expires \
+            "{done}\n{warning}Send {name} this link to choose a password. It works once, and expires \
              {expires}:\n{url}\n"
         )
     })

@@ -8,7 +8,10 @@ use knot_core::{
     schema::Edit,
 };
 
-use super::{provider_accounts, providers, roles};
+use super::{
+    own_rights::{self, Loss},
+    provider_accounts, providers, roles,
+};
 use crate::{
     access::{
         Caller,
@@ -41,11 +44,17 @@ pub(crate) fn find_to_change_members(
     name: &str,
 ) -> Result<Doc<Group>, Problem> {
     let group = find_to_change(app, caller, name)?;
-    let Some(provider) = provider_name(app, group.provider) else { return Ok(group) };
+    match provider_name(app, group.provider) {
+        Some(provider) => Err(managed_by(&provider, name)),
+        None => Ok(group),
+    }
+}
+
+fn managed_by(provider: &str, group: &str) -> Problem {
     let detail = format!(
-        "the identity provider {provider} manages the members of {name}: change them there"
+        "the identity provider {provider} manages the members of {group}: change them there"
     );
-    Err(Problem::new(Code::Forbidden, detail))
+    Problem::new(Code::Forbidden, detail)
 }
 
 /// Returns the name of the identity provider that an account or a group belongs to, if it exists.
@@ -127,6 +136,7 @@ fn check_source(app: &App, source: GroupSource) -> Result<(Id<Provider>, String)
 pub(crate) async fn delete(app: &App, caller: &Caller, name: &str) -> Result<Id<Group>, Problem> {
     let _guard = app.names.lock().await;
     let group = find_to_change(app, caller, name)?;
+    own_rights::check(app, caller, Loss::Groups(&[group.id()]))?;
     let templates = app.replica.list::<Template>();
     if let Some(template) = templates.iter().find(|template| template.groups.contains(&group.id()))
     {
@@ -162,8 +172,17 @@ pub(crate) async fn remove(
     group: &str,
     user: &str,
 ) -> Result<Committed<Group>, Problem> {
-    let group = find_to_change_members(app, caller, group)?;
+    let group = find_to_change(app, caller, group)?;
+    // Without a groups claim and without SCIM, the provider cannot remove anybody.
+    if let Some(provider) = group.provider.and_then(|id| app.replica.get(id))
+        && !(provider.groups_claim.is_empty() && provider.scim_tokens.is_empty())
+    {
+        return Err(managed_by(&provider.name, &group.name));
+    }
     let user = find_user(app, user)?.id();
+    if user == caller.user {
+        own_rights::check(app, caller, Loss::Groups(&[group.id()]))?;
+    }
     change(app, caller, &group, move |edit| edit.remove(Group::members, &user)).await
 }
 
@@ -191,6 +210,7 @@ pub(crate) async fn revoke(
 ) -> Result<Committed<Group>, Problem> {
     let group = find_to_change(app, caller, group)?;
     let role = roles::find(app, role)?;
+    own_rights::check(app, caller, Loss::RoleOfGroup(group.id(), &role))?;
     change(app, caller, &group, move |edit| edit.remove(Group::roles, &role)).await
 }
 

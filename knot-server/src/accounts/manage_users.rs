@@ -12,7 +12,7 @@ use knot_core::{
 use uuid::Uuid;
 
 use super::{
-    groups, roles,
+    groups, provider_links, roles,
     users::{self, find_to_change},
 };
 use crate::{
@@ -161,13 +161,25 @@ pub(crate) async fn disable(
     Ok(committed)
 }
 
-/// Enables a user again.
+/// Enables a user again, unless a provider has deactivated the user and can undo that itself.
 pub(crate) async fn enable(
     app: &App,
     caller: &Caller,
     key: &str,
 ) -> Result<Committed<User>, Problem> {
+    let _guard = app.names.lock().await;
     let user = find_to_change(app, caller, key)?;
+    if let Some(provider) = user.provider.and_then(|id| app.replica.get(id))
+        && !provider.scim_tokens.is_empty()
+        && users::scim_marks(&user).next().is_some()
+    {
+        let (provider, user) = (&provider.name, &user.name);
+        let detail = format!(
+            "the identity provider {provider} has deactivated {user}: activate the user there, or \
+             first run `knot provider unlink-user {provider} {user}`"
+        );
+        return Err(Problem::new(Code::Forbidden, detail));
+    }
     let committed = users::enable(&app.replica, user.id(), caller.author()).await?;
     tracing::info!(user = %user.id(), by = %caller.user, "user enabled");
     Ok(committed)
@@ -209,7 +221,7 @@ pub(crate) async fn delete(
             return Err(Problem::new(Code::UserInUse, detail));
         }
     };
-    app.replica.delete(user.id(), caller.author()).await?;
+    provider_links::delete_user(&app.replica, &user, caller.author()).await?;
     tracing::info!(user = %user.id(), by = %caller.user, "user deleted");
     Ok((user.id(), token))
 }

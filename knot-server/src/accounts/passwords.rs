@@ -136,15 +136,15 @@ pub(crate) fn user_of_link(app: &App, code: &str) -> Result<Doc<User>, Rejection
     auth::same_basis(invitation.basis, user.basis()).map(|()| user)
 }
 
-/// Sets the password of the user with a password link, and signs the user in. `key` is the request's
-/// idempotency key.
+/// Sets the password of the user with a password link, and signs the user in unless that needs a code.
+/// `key` is the request's idempotency key.
 pub(crate) async fn accept_link(
     app: &App,
     client: &ClientInfo,
     code: &str,
     password: &str,
     key: Option<&[u8]>,
-) -> Result<Proven, Problem> {
+) -> Result<Chosen, Problem> {
     let address = client.address;
     let mark = match key {
         Some(key) => Reset::mark_of(&[code.as_bytes(), b"\0", key].concat()),
@@ -185,7 +185,20 @@ pub(crate) async fn accept_link(
         tracing::info!(user = %user.id(), ?address, "password chosen with a link");
     }
     let user = app.replica.get(user.id()).ok_or_else(Problem::internal)?;
-    Ok(Proven { user, method: "link", factors: Factors::Link })
+    // A link proves no more than a password does.
+    if user.totp_secret().is_some() {
+        return Ok(Chosen::NeedsCode(user));
+    }
+    let factors = if user.has_second_factor() { Factors::One } else { Factors::Link };
+    Ok(Chosen::Proven(Proven { user, method: "link", factors }))
+}
+
+/// How far a user has come after choosing a password with a link.
+pub(crate) enum Chosen {
+    /// The user is signed in.
+    Proven(Proven),
+    /// The user has to sign in with the new password and a code.
+    NeedsCode(Doc<User>),
 }
 
 /// A password link that works, or that an earlier attempt of the same request has used.

@@ -96,6 +96,12 @@ pub(crate) fn new_id<E: Provided>(replica: &Replica, provider: Id<Provider>, key
     names::unused_id(replica, |incarnation| E::derive_id(provider, key, incarnation))
 }
 
+/// Returns whether an account was created for a provider's user, or has stopped belonging to one.
+pub(super) fn has_had_account(replica: &Replica, provider: &Doc<Provider>, key: &str) -> bool {
+    let first = User::id_at(provider.id(), key, 0);
+    provider.former_users.contains(&first) || new_id::<User>(replica, provider.id(), key) != first
+}
+
 /// Signs in a user whom the provider has identified. Creates the account if the provider may do that.
 ///
 /// A sign-in never brings back a deleted account. Otherwise, users who have left could return as long
@@ -140,9 +146,8 @@ async fn create_from(
         // Another sign-in held the lock.
         return Ok(user.id());
     }
-    let first = User::id_at(provider.id(), &external_id, 0);
-    if new_id::<User>(&app.replica, provider.id(), &external_id) != first {
-        return Err(forbidden("your account was deleted: ask an admin to create a new one"));
+    if has_had_account(&app.replica, provider, &external_id) {
+        return Err(forbidden("your account was deleted or unlinked: ask an admin for a new one"));
     }
     if !provider.trusted_with.contains(&ProviderTrust::NewUsers) {
         return Err(forbidden("you have no account here yet: ask an admin to create one"));

@@ -6,10 +6,10 @@
 use std::{collections::BTreeSet, net::IpAddr};
 
 use base64::{Engine as _, prelude::BASE64_URL_SAFE_NO_PAD};
-use knot_api::{AddProvider, AddProviderUser, EditProvider};
+use knot_api::{AddProvider, ChangeProvider, EditProvider};
 use knot_core::{
     id::Id,
-    model::{Provider, ProviderTrust, User},
+    model::{Provider, ProviderTrust},
     replica::{Committed, Doc},
     schema::Edit,
     secrets::Sealed,
@@ -17,11 +17,7 @@ use knot_core::{
 use reqwest::Url;
 use sha2::{Digest as _, Sha256};
 
-use super::{
-    provider_accounts::{self, MAX_TEXT_LEN, secret_location},
-    roles,
-    users::{DEFAULT_ROLE, check_new_name},
-};
+use super::{provider_accounts::secret_location, roles, users::DEFAULT_ROLE};
 use crate::{
     access::{
         Caller,
@@ -72,7 +68,10 @@ pub(crate) fn check_change(caller: &Caller) -> Result<(), Problem> {
 pub(crate) fn problem(error: OpenIdError) -> Problem {
     let code = match error {
         OpenIdError::Busy => Code::Busy,
-        OpenIdError::Provider(_) | OpenIdError::NoId(_) => Code::UpstreamFailed,
+        OpenIdError::Provider(_) | OpenIdError::NoId(_) | OpenIdError::TooManyGroups => {
+            Code::UpstreamFailed
+        }
+        OpenIdError::Unverified(_) => Code::Forbidden,
         OpenIdError::NotConfirmed(_) => Code::InvalidCredentials,
     };
     Problem::new(code, error.to_string())
@@ -86,29 +85,10 @@ pub(crate) async fn add(
 ) -> Result<Committed<Provider>, Problem> {
     check_change(caller)?;
     names::check(&name).map_err(|problem| problem.of_field("name"))?;
-    check_issuer(&issuer, &client_id)?;
     let change = Change::check(app, settings)?;
     let id_of = |incarnation| Provider::id_of(&name, incarnation);
     let id = names::natural_id(&app.replica, id_of);
-    if !issuer.is_empty() {
-        let registration = Registration {
-            provider: id,
-            issuer: issuer.clone(),
-            client_id: client_id.clone(),
-            client_secret: None,
-            id_claim: String::new(),
-            groups_claim: String::new(),
-        };
-        let checked = app.openid.check(&registration).await;
-        checked.map_err(|error| match error {
-            OpenIdError::Provider(cause) => {
-                let detail =
-                    format!("cannot read the issuer's configuration: {cause}; check the URL");
-                Problem::new(Code::InvalidValue, detail).of_field("issuer")
-            }
-            error => problem(error),
-        })?;
-    }
+    check_registration(app, id, &issuer, &client_id).await?;
     let _guard = app.names.lock().await;
     if find(app, &name).is_ok() {
         let detail = format!("the identity provider {name} already exists: choose another name");
@@ -134,13 +114,21 @@ pub(crate) async fn edit(
     app: &App,
     caller: &Caller,
     name: &str,
-    wanted: EditProvider,
+    wanted: ChangeProvider,
 ) -> Result<Committed<Provider>, Problem> {
     check_change(caller)?;
     let provider = find(app, name)?;
-    let change = Change::check(app, wanted)?;
+    check_changes(app, &provider, &wanted).await?;
+    let ChangeProvider { issuer, client_id, settings, .. } = wanted;
+    let change = Change::check(app, settings)?;
     let secret = change.seal(app, provider.id(), Some(provider.client_secret.clone()))?;
     let edit = app.replica.edit(provider.id(), caller.author(), move |edit| {
+        if let Some(issuer) = issuer {
+            edit.set(Provider::issuer, issuer);
+        }
+        if let Some(client_id) = client_id {
+            edit.set(Provider::client_id, client_id);
+        }
         change.write(edit, secret);
         Ok(())
     });
@@ -160,33 +148,6 @@ pub(crate) async fn delete(
     app.replica.delete(provider.id(), caller.author()).await?;
     tracing::info!(provider = %provider.id(), user = %caller.user, "identity provider deleted");
     Ok(provider.id())
-}
-
-/// Creates the account of a provider's user.
-pub(crate) async fn add_user(
-    app: &App,
-    caller: &Caller,
-    provider: &str,
-    AddProviderUser { external_id, name }: AddProviderUser,
-) -> Result<Doc<User>, Problem> {
-    check_change(caller)?;
-    let provider = find(app, provider)?;
-    if external_id.is_empty() || external_id.len() > MAX_TEXT_LEN {
-        let detail = "invalid id: enter the one that the provider has for the user";
-        return Err(Problem::new(Code::InvalidValue, detail).of_field("external_id"));
-    }
-    let _guard = app.names.lock().await;
-    let known = provider_accounts::find::<User>(&app.replica, provider.id(), &external_id);
-    if let Some(user) = known {
-        let detail = format!("this user already has an account: {}", user.name);
-        return Err(Problem::new(Code::NameTaken, detail).of_field("external_id"));
-    }
-    check_new_name(app, &name, None)?;
-    let author = caller.author();
-    let created =
-        provider_accounts::create(app, &provider, &external_id, name, author, |_| ()).await?;
-    tracing::info!(user = %created.id, by = %caller.user, "account of a provider's user created");
-    app.replica.get(created.id).ok_or_else(Problem::internal)
 }
 
 /// Creates a SCIM token of a provider, and returns its secret.
@@ -257,16 +218,76 @@ fn token_hash(token: &str) -> String {
     BASE64_URL_SAFE_NO_PAD.encode(Sha256::digest(token))
 }
 
-/// Returns an error unless the issuer is a URL with HTTPS, or one on this machine.
-fn check_issuer(issuer: &str, client_id: &str) -> Result<(), Problem> {
+/// Returns an error if a request changes what cannot change, or names an unusable issuer or client.
+async fn check_changes(
+    app: &App,
+    provider: &Doc<Provider>,
+    wanted: &ChangeProvider,
+) -> Result<(), Problem> {
+    if wanted.name.as_ref().is_some_and(|name| *name != provider.name) {
+        return invalid(
+            "name",
+            "the name cannot change: add another provider, and link the accounts",
+        );
+    }
+    let labels = BTreeSet::from_iter(provider.scim_tokens.values());
+    if wanted.scim_tokens.as_ref().is_some_and(|wanted| BTreeSet::from_iter(wanted) != labels) {
+        let detail =
+            "this request cannot change tokens: use `knot provider add-token` or `delete-token`";
+        return invalid("scim_tokens", detail);
+    }
+    let issuer = wanted.issuer.as_ref().unwrap_or(&provider.issuer);
+    let client_id = wanted.client_id.as_ref().unwrap_or(&provider.client_id);
+    if (issuer, client_id) == (&provider.issuer, &provider.client_id) {
+        return Ok(());
+    }
+    // Otherwise a mistyped issuer would receive the secret of the old one.
+    let keeps_secret =
+        wanted.settings.client_secret.is_none() && !provider.client_secret.is_empty();
+    if keeps_secret && !issuer.is_empty() && *issuer != provider.issuer {
+        return invalid(
+            "client_secret",
+            "a new issuer does not get the stored secret: enter it again",
+        );
+    }
+    check_registration(app, provider.id(), issuer, client_id).await
+}
+
+/// Returns an error unless the issuer and the client id are both empty, or the issuer responds.
+async fn check_registration(
+    app: &App,
+    provider: Id<Provider>,
+    issuer: &str,
+    client_id: &str,
+) -> Result<(), Problem> {
     if issuer.is_empty() && client_id.is_empty() {
         return Ok(());
     }
-    let invalid =
-        |field: &str, detail: &str| Err(Problem::new(Code::InvalidValue, detail).of_field(field));
     if client_id.is_empty() || client_id.len() > MAX_SETTING_LEN {
         return invalid("client_id", "invalid client id: enter the one that the provider shows");
     }
+    if !is_valid_issuer(issuer) {
+        return invalid("issuer", "invalid issuer: expected a URL that begins with https://");
+    }
+    let registration = Registration {
+        provider,
+        issuer: issuer.to_owned(),
+        client_id: client_id.to_owned(),
+        client_secret: None,
+        id_claim: String::new(),
+        groups_claim: String::new(),
+    };
+    match app.openid.check(&registration).await {
+        Err(OpenIdError::Provider(cause)) => invalid(
+            "issuer",
+            &format!("cannot read the issuer's configuration: {cause}; check the URL"),
+        ),
+        checked => checked.map_err(problem),
+    }
+}
+
+/// Returns whether an issuer is a URL with HTTPS, or one on this machine.
+fn is_valid_issuer(issuer: &str) -> bool {
     let is_valid = Url::parse(issuer).is_ok_and(|url| {
         let host = url.host_str().unwrap_or_default();
         let address = host.trim_matches(['[', ']']).parse::<IpAddr>();
@@ -275,10 +296,11 @@ fn check_issuer(issuer: &str, client_id: &str) -> Result<(), Problem> {
             && url.query().is_none()
             && url.fragment().is_none()
     });
-    if is_valid && issuer.len() <= MAX_SETTING_LEN {
-        return Ok(());
-    }
-    invalid("issuer", "invalid issuer: expected a URL that begins with https://")
+    is_valid && issuer.len() <= MAX_SETTING_LEN
+}
+
+fn invalid(field: &str, detail: &str) -> Result<(), Problem> {
+    Err(Problem::new(Code::InvalidValue, detail).of_field(field))
 }
 
 /// Checked changes to a provider.

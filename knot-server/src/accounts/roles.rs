@@ -9,6 +9,7 @@ use knot_core::{
     replica::{Committed, Doc, Replica},
 };
 
+use super::own_rights::{self, Loss};
 use crate::{
     access::{
         Caller,
@@ -71,6 +72,7 @@ pub(crate) async fn set(
     let id = names::natural_id(&app.replica, |incarnation| Role::id_of(&name, incarnation));
     let involved = granted.and(of_role(&app.replica, &id.to_string()));
     permissions::check_all(caller, involved, "change this role")?;
+    own_rights::check(app, caller, Loss::Role(&id.to_string(), granted))?;
     let committed = app
         .replica
         .put::<Role, _>(id, caller.author(), move |edit| {
@@ -134,6 +136,7 @@ pub(crate) async fn delete(app: &App, caller: &Caller, name: &str) -> Result<Id<
     let role = find_custom(app, name)?;
     let granted = of_role(&app.replica, &role.id().to_string());
     permissions::check_all(caller, granted, "delete this role")?;
+    own_rights::check(app, caller, Loss::Role(&role.id().to_string(), Permissions::default()))?;
     app.replica.delete(role.id(), caller.author()).await?;
     tracing::info!(role = %role.id(), user = %caller.user, "role deleted");
     Ok(role.id())

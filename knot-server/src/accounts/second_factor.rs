@@ -227,10 +227,9 @@ fn clock_difference(
 }
 
 /// Returns an error if the caller may not add an authenticator app or a passkey. A thief who has only
-/// the password must not be able to add one.
+/// the password, or a password link, must not be able to add one.
 pub(crate) fn check_may_set_up(caller: &Caller, user: &Doc<User>) -> Result<(), Problem> {
-    let from_link = matches!(caller.credential, Credential::Session { factors: Factors::Link, .. });
-    if from_link || caller.withheld == Permissions::default() {
+    if caller.withheld == Permissions::default() {
         return Ok(());
     }
     if user.has_second_factor() {
@@ -238,7 +237,8 @@ pub(crate) fn check_may_set_up(caller: &Caller, user: &Doc<User>) -> Result<(), 
                       an admin to reset your account";
         return Err(Problem::new(Code::Forbidden, detail));
     }
-    if !caller.withheld.is_administrative() {
+    let from_link = matches!(caller.credential, Credential::Session { factors: Factors::Link, .. });
+    if from_link || !caller.withheld.is_administrative() {
         return Ok(());
     }
     let detail = "your role has administrative permissions, so a password is not enough to set up a \

@@ -31,6 +31,9 @@ pub use crate::names::users::find;
 pub const ADMIN: &str = "admin";
 /// The role that new users get.
 pub(crate) const DEFAULT_ROLE: &str = "user";
+/// The beginning of the marks with which providers disable users. A provider lifts only those, not a
+/// disabling by an admin.
+pub(crate) const SCIM_MARK: &str = "scim-";
 /// Maximum number of users with the same name that a sign-in considers.
 const MAX_HOLDERS: usize = 4;
 
@@ -90,7 +93,9 @@ pub async fn ensure_admin(
 ) -> Result<Id<User>, Error> {
     let author = Author::Server(replica.me());
     let user = match find(replica, name) {
-        Some(user) if user.provider.is_some() => return Err(Error::Provided(name.to_owned())),
+        Some(user) if user.provider.is_some_and(|id| replica.tombstone(id).is_none()) => {
+            return Err(Error::Provided(name.to_owned()));
+        }
         Some(user) => user.id(),
         None => {
             create(replica, Id::from_uuid(uuid::Uuid::now_v7()), name, BTreeSet::new(), author)
@@ -281,6 +286,11 @@ pub async fn enable(
         Ok(())
     });
     edit.await
+}
+
+/// Returns the marks with which a provider has disabled a user.
+pub(crate) fn scim_marks(user: &User) -> impl Iterator<Item = &String> {
+    user.disabled.keys().filter(|mark| mark.starts_with(SCIM_MARK))
 }
 
 /// Returns the users that a name may mean at a sign-in. Two partitions may each have created one;

@@ -6,7 +6,7 @@ pub(super) mod users;
 use std::collections::BTreeSet;
 
 use axum::{Json, extract::State, http::StatusCode, response::Response};
-use knot_api::{AddProvider, EditProvider, Provider, Providers};
+use knot_api::{AddProvider, ChangeProvider, Provider, Providers};
 use knot_core::{
     model::{self, ProviderTrust, Server},
     replica::{Committed, Doc},
@@ -73,9 +73,9 @@ pub(super) async fn add(
 
 /// Changes an identity provider. Requires all permissions.
 ///
-/// The name, the issuer and the client id never change: add another provider instead.
+/// Its users keep their accounts, also with a new issuer or client id. The name never changes.
 #[utoipa::path(
-    patch, path = "/providers/{provider}", tag = "providers", request_body = EditProvider,
+    patch, path = "/providers/{provider}", tag = "providers", request_body = ChangeProvider,
     responses((status = 200, body = Provider)),
     params(("provider" = String, Path, description = "The provider's name."))
 )]
@@ -83,7 +83,7 @@ pub(super) async fn edit(
     State(app): State<App>,
     caller: Caller,
     PathParam(name): PathParam,
-    Body(wanted): Body<EditProvider>,
+    Body(wanted): Body<ChangeProvider>,
 ) -> ProviderResult {
     let committed = providers::edit(&app, &caller, &name, wanted).await?;
     answer(&app, &caller, &committed, Json)
@@ -91,7 +91,8 @@ pub(super) async fn edit(
 
 /// Deletes an identity provider. Requires all permissions.
 ///
-/// Its users stay, with their spaces and other credentials. They can no longer sign in there.
+/// Its users stay, with their spaces and other credentials. They can no longer sign in there, until
+/// you link their accounts to another provider.
 #[utoipa::path(
     delete, path = "/providers/{provider}", tag = "providers", responses((status = 204)),
     params(("provider" = String, Path, description = "The provider's name."))

@@ -70,6 +70,13 @@ pub(super) async fn space(
         .replica
         .get(new.template)
         .ok_or_else(|| Problem::not_found("template", &new.template.to_string()))?;
+    if new.owner() == caller.user && !permissions::may_use_template(&caller, &template) {
+        let detail = format!(
+            "you may no longer use the template of {}: ask an admin to undelete it",
+            old.name
+        );
+        return Err(Problem::new(Code::Forbidden, detail));
+    }
     let change = Change::Create { template: &template, start: false };
     let _quota = quota::admit(&app, caller.author(), new.owner(), change).await?;
     bin.finish(&old, Some(plan)).await

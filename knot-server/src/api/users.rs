@@ -130,7 +130,11 @@ pub(super) async fn edit(
 }
 
 /// Returns the response to a change of a user, with the user's new state.
-fn respond(app: &App, caller: &Caller, committed: &Committed<model::User>) -> UserResult {
+pub(super) fn respond(
+    app: &App,
+    caller: &Caller,
+    committed: &Committed<model::User>,
+) -> UserResult {
     let user = app.replica.get(committed.id).ok_or_else(Problem::internal)?;
     Ok(caller.answer(Json(to_api(app, &user)), &committed.token()))
 }

@@ -84,6 +84,18 @@ pub(crate) enum OpenIdError {
          correct the provider's settings"
     )]
     NoId(String),
+    /// The claim with the user's id is an address that the provider has not verified.
+    #[error(
+        "the identity provider has not verified your `{0}`, which identifies you: verify it there, \
+         and sign in again"
+    )]
+    Unverified(String),
+    /// The provider left out the user's groups because of their number.
+    #[error(
+        "the identity provider did not send your groups, because you have too many: ask an admin to \
+         let it send only the groups that knot uses"
+    )]
+    TooManyGroups,
 }
 
 /// How this cluster is registered with a provider.
@@ -201,16 +213,20 @@ impl OpenId {
             verified.map_err(|error| OpenIdError::NotConfirmed(error.to_string()))?;
         }
         let mut claims = claims(token).ok_or_else(|| unexpected(NoIdToken))?;
+        let mut unread = None;
         // The provider may send most claims only here.
         if known.metadata.userinfo_endpoint().is_some() {
             match user_info(&client, &tokens, &claims, &http).await {
                 Ok(more) => more.into_iter().for_each(|(name, value)| {
                     claims.entry(name).or_insert(value);
                 }),
-                Err(error) => tracing::warn!(%error, "cannot read further claims of a user"),
+                Err(error) => {
+                    tracing::warn!(%error, "cannot read further claims of a user");
+                    unread = Some(error);
+                }
             }
         }
-        identity(&claims, registration)
+        identity(&claims, registration, unread.as_ref())
     }
 
     /// Checks that a provider responds correctly.

@@ -7,7 +7,7 @@ use knot_core::{
     model::{Group, User},
     replica::{Committed, Doc},
 };
-use serde_json::{Value, json};
+use serde_json::json;
 
 use super::{
     Attributes, Directory, ScimError, filter::get, required, resource::Resource, schema, text,
@@ -65,6 +65,11 @@ impl Resource for Group {
         });
         Ok(put.await?)
     }
+
+    async fn delete(directory: &Directory, group: &Doc<Self>) -> Result<(), ScimError> {
+        directory.app.replica.delete(group.id(), directory.author()).await?;
+        Ok(())
+    }
 }
 
 /// Returns the members of a group, except for deleted users.
@@ -74,20 +79,34 @@ fn known_members(directory: &Directory, group: &Group) -> BTreeSet<Id<User>> {
 }
 
 /// Returns the members that a request names. Each must be a user of the provider.
+///
+/// Deleted and unlinked users are skipped: the provider may not know of that, and the request can also
+/// remove members.
 fn members(
     directory: &Directory,
     attributes: &Attributes,
 ) -> Result<BTreeSet<Id<User>>, ScimError> {
-    let member = |member: &Value| {
-        let id = get(member.as_object()?, "value")?.as_str()?;
-        Some(directory.find::<User>(id).ok()?.id())
+    let replica = &directory.app.replica;
+    let is_gone = |id: Id<User>| match replica.get(id) {
+        Some(user) => !user.external_key().is_empty(),
+        None => replica.tombstone(id).is_some(),
     };
-    let members = match get(attributes, "members") {
-        None | Some(Value::Null) => Some(BTreeSet::new()),
-        Some(members) => members.as_array().and_then(|all| all.iter().map(member).collect()),
-    };
-    members.ok_or_else(|| {
+    let invalid = || {
         let detail = "invalid `members`: expected a list with ids of this provider's users";
         ScimError::invalid("invalidValue", detail)
-    })
+    };
+    let Some(named) = get(attributes, "members").filter(|named| !named.is_null()) else {
+        return Ok(BTreeSet::new());
+    };
+    let mut members = BTreeSet::new();
+    for member in named.as_array().ok_or_else(invalid)? {
+        let id = member.as_object().and_then(|member| get(member, "value")?.as_str());
+        let id = id.ok_or_else(invalid)?;
+        match directory.find::<User>(id) {
+            Ok(user) => members.extend([user.id()]),
+            Err(_) if id.parse().is_ok_and(is_gone) => {}
+            Err(_) => return Err(invalid()),
+        }
+    }
+    Ok(members)
 }

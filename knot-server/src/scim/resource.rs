@@ -34,6 +34,12 @@ pub(super) trait Resource: Provided {
         existing: Option<&Doc<Self>>,
         attributes: &Attributes,
     ) -> impl Future<Output = Result<Committed<Self>, ScimError>> + Send;
+
+    /// Deletes a document.
+    fn delete(
+        directory: &Directory,
+        doc: &Doc<Self>,
+    ) -> impl Future<Output = Result<(), ScimError>> + Send;
 }
 
 /// Returns the routes for a type of resource.
@@ -89,8 +95,9 @@ async fn replace<R: Resource>(
 async fn change<R: Resource>(
     directory: Directory,
     Path(id): Path<String>,
-    Input(patch): Input<Value>,
+    Input(mut patch): Input<Value>,
 ) -> ScimResult {
+    directory.update_ids(&mut patch);
     let patched = |before: &R| {
         let mut attributes = before.attributes(&directory);
         patch::apply(&mut attributes, &patch)?;
@@ -121,8 +128,9 @@ async fn update<R: Resource>(
 /// Deletes a resource, even if it is in use. The spaces of a user then stop, and only admins can use
 /// the templates of a group.
 async fn delete<R: Resource>(directory: Directory, Path(id): Path<String>) -> ScimResult {
-    let id = directory.find::<R>(&id)?.id();
-    directory.app.replica.delete(id, directory.author()).await?;
+    let found = directory.find::<R>(&id)?;
+    R::delete(&directory, &found).await?;
+    let id = found.id();
     tracing::info!(kind = %R::KIND, %id, "deleted by an identity provider");
     Ok(directory.changed(StatusCode::NO_CONTENT, Value::Null, tombstone_token(id.into())).await)
 }

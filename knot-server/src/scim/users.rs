@@ -14,13 +14,14 @@ use super::{
     without_empty,
 };
 use crate::{
-    accounts::provider_accounts::{self, Provided as _, external_key, free_name},
+    accounts::{
+        provider_accounts::{self, Provided as _, external_key, free_name},
+        provider_links,
+        users::{SCIM_MARK, scim_marks},
+    },
     auth::mark,
 };
 
-/// The beginning of the marks with which providers disable users. A provider lifts only those, not a
-/// disabling by an admin.
-const MARK_PREFIX: &str = "scim-";
 /// The key of the type of the email address among a user's `external_details`.
 const EMAIL_TYPE: &str = "emailType";
 /// The key that is among them if the provider sent no `displayName`, so that knot derived it.
@@ -44,7 +45,7 @@ impl Resource for User {
             "displayName": (!details.contains_key(DERIVED_NAME)).then_some(&self.display_name),
             "name": (!name.is_empty()).then_some(name),
             "emails": email.as_slice(),
-            "active": (!self.active_omitted).then(|| marks(self).next().is_none()),
+            "active": (!self.active_omitted).then(|| scim_marks(self).next().is_none()),
         }))
     }
 
@@ -75,6 +76,10 @@ impl Resource for User {
             Ok(())
         });
         Ok(edit.await?)
+    }
+
+    async fn delete(directory: &Directory, user: &Doc<Self>) -> Result<(), ScimError> {
+        Ok(provider_links::delete_user(&directory.app.replica, user, directory.author()).await?)
     }
 }
 
@@ -133,19 +138,14 @@ impl Wanted {
         edit.replace(User::external_details, &details, &self.details);
         edit.set_sparse(User::active_omitted, self.active.is_none());
         let Some(active) = self.active else { return };
-        let old: Vec<_> = marks(edit).cloned().collect();
+        let old: Vec<_> = scim_marks(edit).cloned().collect();
         old.iter().for_each(|mark| edit.remove_entry(User::disabled, mark));
         if !active {
             // Always a new mark, since another partition may have lifted the old ones.
             let reason = format!("inactive at {provider}");
-            edit.put(User::disabled, &format!("{MARK_PREFIX}{}", mark()), reason);
+            edit.put(User::disabled, &format!("{SCIM_MARK}{}", mark()), reason);
         }
     }
-}
-
-/// Returns the marks with which the provider has disabled a user.
-fn marks(user: &User) -> impl Iterator<Item = &String> {
-    user.disabled.keys().filter(|mark| mark.starts_with(MARK_PREFIX))
 }
 
 fn display_name(resource: &Attributes) -> Result<String, ScimError> {

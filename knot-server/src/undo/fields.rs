@@ -12,6 +12,8 @@ use knot_core::{
     schema::{Field, FieldValue, Fields, MergeRule, Scalar, Schema},
 };
 
+use crate::accounts::users::SCIM_MARK;
+
 static SCHEMA: LazyLock<Schema> = LazyLock::new(model::schema);
 
 /// The changes that an operator wants to undo.
@@ -34,16 +36,22 @@ enum Rule {
     Keep,
 }
 
-fn rule(kind: Kind, field: &str, extent: Extent) -> Rule {
+fn rule(kind: Kind, key: &str, extent: Extent) -> Rule {
+    let field = field_of(key);
+    let is_by_scim = key.split_once('/').is_some_and(|(_, mark)| mark.starts_with(SCIM_MARK));
     match (kind.as_str(), field) {
-        ("user", "passwords" | "keys" | "passkeys" | "recovery_codes") => match extent {
+        ("user", "passwords" | "keys" | "passkeys" | "recovery_codes" | "provider") => match extent
+        {
             Extent::Document => Rule::OnlyRemove,
             Extent::Cluster => Rule::Keep,
         },
-        ("user", "totp" | "ended_sessions" | "external_id")
+        // A provider does not send an activation again.
+        ("user", "disabled") if is_by_scim && extent == Extent::Cluster => Rule::Keep,
+        ("user", "totp" | "ended_sessions" | "external_id" | "external_name")
         | ("space", "template_heads" | "variables_seen") => Rule::Keep,
         ("user", "disabled" | "resets" | "sign_outs")
         | ("role", "second_factor")
+        | ("provider", "former_users")
         | ("server" | "session-key", "retired" | "compromised")
         | ("backups", "volume_keys") => Rule::OnlyAdd,
         _ => match SCHEMA.rule(kind, field) {
@@ -56,7 +64,7 @@ fn rule(kind: Kind, field: &str, extent: Extent) -> Rule {
 
 /// Returns the values that bring a document as close to `then` as is safe. Null removes a key.
 pub(crate) fn writes(kind: Kind, now: &Fields, then: &Fields, extent: Extent) -> Fields {
-    let allowed = |(key, value): (String, Scalar)| match rule(kind, field_of(&key), extent) {
+    let allowed = |(key, value): (String, Scalar)| match rule(kind, &key, extent) {
         Rule::Restore => Some((key, value)),
         Rule::OnlyRemove => now.contains_key(&key).then_some((key, Scalar::Null)),
         Rule::OnlyAdd => {
@@ -97,6 +105,8 @@ mod tests {
             ("space", "port_access/80=public", "port_access/80=signed-in", "port_access/80"),
             ("user", "passwords/0=old", "resets/x=1 passwords/1=new", "passwords/1"),
             ("user", "disabled/x=left", "disabled/y=stolen totp/0=app", "disabled/x=left"),
+            ("user", "provider=a external_id=1", "provider=b external_id=2", "provider"),
+            ("provider", "", "former_users/x=1", ""),
             ("role", "", "second_factor/x=1", ""),
             ("server", "", "retired/key=1 compromised=1", ""),
         ] {

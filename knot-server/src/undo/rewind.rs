@@ -79,6 +79,8 @@ impl Rewind<'_> {
         self.leave_deleted::<Group>().await;
         self.leave_deleted::<Role>().await;
         self.leave_deleted::<Provider>().await;
+        self.leave_deleted::<Authority>().await;
+        self.leave_deleted::<Token>().await;
         if !self.options.dry_run
             && let Err(error) = self.successors.redirect(self.replica, self.author).await
         {
@@ -111,7 +113,13 @@ impl Rewind<'_> {
             spaces.iter().flat_map(|space| [space.owner().uuid(), space.template.uuid()]);
         let mut volumes = self.replica.list::<Volume>();
         volumes.retain(|volume| volume.space.uuid().is_nil());
-        let needed = of_spaces.chain(volumes.iter().map(|volume| volume.owner.uuid())).collect();
+        let mut needed: BTreeSet<_> =
+            of_spaces.chain(volumes.iter().map(|volume| volume.owner.uuid())).collect();
+        let mut users = self.replica.list::<User>();
+        users.retain(|user| {
+            !self.newer.contains(&user.id().uuid()) || needed.contains(&user.id().uuid())
+        });
+        needed.extend(users.iter().filter_map(|user| Some(user.provider?.uuid())));
         self.settle_newer::<Space>(&needed).await;
         self.settle_newer::<Template>(&needed).await;
         self.settle_newer::<Variable>(&needed).await;
@@ -124,7 +132,7 @@ impl Rewind<'_> {
     }
 
     async fn undelete<E: Undeletable>(&mut self) {
-        for (old, then) in self.deleted_since::<E>().await {
+        for (old, then) in self.deleted_since::<E>(Outcome::Failed).await {
             // The document may have been undeleted since, and even deleted again.
             let Some(last) = self.replica.deleted(self.successors.latest(old.id())) else {
                 continue;
@@ -154,19 +162,22 @@ impl Rewind<'_> {
     }
 
     async fn leave_deleted<E: Entity>(&mut self) {
-        for (old, _) in self.deleted_since::<E>().await {
+        for (old, _) in self.deleted_since::<E>(Outcome::Withheld).await {
             self.note(Outcome::Withheld, old.id(), "deleted");
         }
     }
 
-    /// Returns the deleted documents that existed at the time, with their fields then.
-    async fn deleted_since<E: Entity>(&mut self) -> Vec<(Doc<E>, Fields)> {
+    /// Returns the deleted documents that existed at the time, with their fields then. Those whose
+    /// content is gone get the outcome `if_purged`.
+    async fn deleted_since<E: Entity>(&mut self, if_purged: Outcome) -> Vec<(Doc<E>, Fields)> {
         let mut found = Vec::new();
         for tombstone in self.replica.tombstones(E::KIND) {
             let id = Id::<E>::from_uuid(tombstone.doc.uuid);
             match self.replica.deleted(id) {
                 _ if tombstone.deleted_at <= self.time => {}
-                None => self.note(Outcome::Failed, id, "this server does not have its content"),
+                None => {
+                    self.note(if_purged, id, "deleted, and this server does not have its content")
+                }
                 Some(old) => {
                     let then = self.then(&old).await.filter(|then| !then.is_empty());
                     found.extend(then.map(|then| (old, then)));
@@ -228,7 +239,7 @@ impl Rewind<'_> {
             if !self.options.delete_newer {
                 self.note(Outcome::Newer, id, "");
             } else if needed.contains(&id.uuid()) {
-                self.note(Outcome::Newer, id, "a remaining space or volume needs it");
+                self.note(Outcome::Newer, id, "a remaining space, volume or user needs it");
             } else if !self.options.dry_run
                 && let Err(error) = self.replica.delete(id, self.author).await
             {
@@ -241,8 +252,7 @@ impl Rewind<'_> {
 
     fn list_backups(&mut self) {
         for space in self.replica.list::<Space>() {
-            let ids = [space.id()].into_iter().chain(space.predecessor());
-            let mut snapshots = ids.flat_map(|id| catalogue::of_space(self.replica, id));
+            let mut snapshots = catalogue::of_space(self.replica, space.id()).into_iter();
             if let Some(last) = snapshots.find(|one| one.time <= self.time && one.is_complete()) {
                 self.note(
                     Outcome::Files,

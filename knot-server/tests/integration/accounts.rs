@@ -4,9 +4,11 @@
 //! schedule of that name. A and B are two servers; what each does in a schedule happens during a
 //! partition between them.
 
+mod authenticator;
 mod connections;
 mod grants;
 mod groups;
+mod links;
 mod offers;
 mod openid;
 mod passkeys;

@@ -3,7 +3,7 @@
 
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic, clippy::indexing_slicing)]
 
-mod command;
+pub(crate) mod command;
 mod description;
 mod diagnostics;
 mod edits;

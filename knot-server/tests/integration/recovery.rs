@@ -2,7 +2,7 @@
 
 mod alarms;
 mod cluster;
-mod rewind;
+pub(crate) mod rewind;
 mod spaces;
 mod undelete;
 mod volumes;

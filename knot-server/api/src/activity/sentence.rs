@@ -32,6 +32,7 @@ const PHRASES: &[(&str, &str)] = &[
     ("end-terminal", "end terminal {terminal} in space {space} of {owner}"),
     ("give-role", "give role {role} to group {group}"),
     ("invite-server", "invite a server"),
+    ("link-user", "link user {user} to identity provider {provider}"),
     ("lose-log", "lose entries {entries} of its activity log"),
     ("notify", "post a message to all users"),
     ("open-backup", "open a backup of space {space} of {owner}"),
@@ -68,6 +69,7 @@ const PHRASES: &[(&str, &str)] = &[
     ("share-port", "share port {port} of space {space} of {owner}"),
     ("sign-out-everywhere", "end all sign-in sessions of {owner}"),
     ("take-role", "take role {role} from group {group}"),
+    ("unlink-user", "unlink user {user} from identity provider {provider}"),
     ("unshare-port", "unshare port {port} of space {space} of {owner}"),
     ("withdraw-space", "withdraw the offer of space {space} to {user}"),
 ];

@@ -1,20 +1,26 @@
 //! Setting one's own password: with the current one, or with a link from an admin.
 
 use axum::{
+    Json,
     extract::State,
     http::{HeaderMap, StatusCode},
     response::{IntoResponse as _, Response},
 };
 use knot_api::{AcceptInvitation, ChangePassword, SignedIn};
+use knot_core::replica::CausalityToken;
 
 use crate::{
     access::Caller,
-    accounts::{attempts::ClientInfo, passwords},
-    api::sign_in::signed_in,
+    accounts::{
+        attempts::ClientInfo,
+        passwords::{self, Chosen},
+    },
+    api::{sign_in::signed_in, users::to_api},
     app::{App, causality},
     http::{
         self,
         body::{Body, MAX_ANONYMOUS_SIZE},
+        causality::{WithToken, document_token},
         extract::FromOwnPages,
         idempotency::idempotency_key,
         session::with_session,
@@ -44,7 +50,8 @@ pub(in crate::api) async fn change(
 
 /// Sets the password of the user with a password link, and signs the user in.
 ///
-/// If the user has a second factor, roles that require one count only after the next sign-in.
+/// If the user has an authenticator app, the response begins no session: sign in with the new password
+/// and a code. Roles that require a second factor count only after a sign-in with one.
 #[utoipa::path(
     post, path = "/invitations/accept", tag = "sessions", request_body = AcceptInvitation,
     responses((status = 200, body = SignedIn)), security(()),
@@ -62,6 +69,12 @@ pub(in crate::api) async fn accept(
     app.restored.check(None)?;
     causality::catch_up(&app.replica, &http::causality::seen(&headers, app.https)?).await?;
     let key = idempotency_key(&headers)?;
-    let proven = passwords::accept_link(&app, &client, &code, &password, key).await?;
-    signed_in(&app, &proven, &client).await
+    match passwords::accept_link(&app, &client, &code, &password, key).await? {
+        Chosen::Proven(proven) => signed_in(&app, &proven, &client).await,
+        Chosen::NeedsCode(user) => {
+            let body = Json(SignedIn { user: to_api(&app, &user), token: None });
+            let (seen, shown) = (CausalityToken::new(), document_token(&user));
+            Ok(WithToken::new(body, &seen, &shown, Some(app.https)).into_response())
+        }
+    }
 }

@@ -42,6 +42,8 @@ const ACTIONS: &[(&str, &str)] = &[
     ("POST /providers/{provider}/tokens", "create-scim-token"),
     ("DELETE /providers/{provider}/tokens/{label}", "delete-scim-token"),
     ("POST /providers/{provider}/users", "create-user"),
+    ("PUT /providers/{provider}/users/{user}", "link-user"),
+    ("DELETE /providers/{provider}/users/{user}", "unlink-user"),
     ("PUT /roles/{role}", "set-role"),
     ("DELETE /roles/{role}", "delete-role"),
     ("PUT /roles/{role}/second-factor", "require-second-factor"),

@@ -32,7 +32,8 @@ pub(in crate::api) async fn disable(
 /// Enables a user again, unless another server disables the user at the same time.
 ///
 /// Sessions, API tokens and SSH keys that are still valid work again. Requires the permission
-/// `users`, and all permissions of the user.
+/// `users`, and all permissions of the user. If SCIM has deactivated the user, only the identity provider
+/// can undo that, as long as it has a token.
 #[utoipa::path(
     post, path = "/users/{user}/enable", tag = "users",
     responses((status = 200, body = User)),

@@ -15,14 +15,16 @@ pub(crate) struct Identity {
     pub(crate) name: String,
     pub(crate) display_name: String,
     pub(crate) email: String,
-    /// The user's groups; `None` if the provider does not say.
+    /// The user's groups; `None` if sign-ins do not change groups.
     pub(crate) groups: Option<BTreeSet<String>>,
 }
 
-/// Returns the identity in verified claims.
+/// Returns the identity in verified claims. `unread` is the error that has prevented reading further
+/// claims, if any: then a missing claim says nothing.
 pub(super) fn identity(
     claims: &Map<String, Value>,
     registration: &Registration,
+    unread: Option<&OpenIdError>,
 ) -> Result<Identity, OpenIdError> {
     let text = |name: &str| match claims.get(name) {
         Some(Value::String(text)) => text.clone(),
@@ -32,20 +34,54 @@ pub(super) fn identity(
     };
     let external_id = text(&registration.id_claim);
     if external_id.is_empty() {
-        return Err(OpenIdError::NoId(registration.id_claim.clone()));
+        let no_id = || OpenIdError::NoId(registration.id_claim.clone());
+        return Err(unread.map_or_else(no_id, Clone::clone));
     }
+    check_verified(claims, &registration.id_claim, unread)?;
     let email = text("email");
     let name = Some(text("preferred_username")).filter(|name| !name.is_empty());
-    // With very many groups, some providers leave the claim out. So a missing one means nothing.
-    let groups = claims.get(&registration.groups_claim).and_then(|groups| match groups {
-        Value::Array(groups) => {
-            Some(groups.iter().filter_map(Value::as_str).map(str::to_owned).collect())
-        }
-        Value::String(group) => Some([group.clone()].into()),
-        _ => None,
-    });
+    let groups = match registration.groups_claim.as_str() {
+        "" => None,
+        claim => Some(groups(claims, claim, unread)?),
+    };
     let name = name.unwrap_or_else(|| email.clone());
     Ok(Identity { external_id, name, display_name: text("name"), email, groups })
+}
+
+/// Returns an error if users are identified by an address that the provider has not verified. Any user
+/// could enter the address of another one. Providers that manage the addresses send no such claim.
+fn check_verified(
+    claims: &Map<String, Value>,
+    id_claim: &str,
+    unread: Option<&OpenIdError>,
+) -> Result<(), OpenIdError> {
+    if !matches!(id_claim, "email" | "phone_number") {
+        return Ok(());
+    }
+    match claims.get(&format!("{id_claim}_verified")) {
+        None => unread.cloned().map_or(Ok(()), Err),
+        Some(verified) if *verified == true || *verified == "true" => Ok(()),
+        Some(_) => Err(OpenIdError::Unverified(id_claim.to_owned())),
+    }
+}
+
+/// Returns a user's groups. Providers omit the claim for a user in no group.
+fn groups(
+    claims: &Map<String, Value>,
+    claim: &str,
+    unread: Option<&OpenIdError>,
+) -> Result<BTreeSet<String>, OpenIdError> {
+    // The standard's way and Entra ID's way to say that the list is too long for a token.
+    let is_elsewhere = claims.get("_claim_names").is_some_and(|names| names.get(claim).is_some())
+        || (claim == "groups" && claims.get("hasgroups").is_some_and(|has| *has != false));
+    match claims.get(claim) {
+        Some(Value::Array(groups)) => {
+            Ok(groups.iter().filter_map(Value::as_str).map(str::to_owned).collect())
+        }
+        Some(Value::String(group)) => Ok([group.clone()].into()),
+        _ if is_elsewhere => Err(OpenIdError::TooManyGroups),
+        _ => unread.cloned().map_or_else(|| Ok(BTreeSet::new()), Err),
+    }
 }
 
 #[cfg(test)]
@@ -67,7 +103,7 @@ mod tests {
     }
 
     fn read(claims: Value) -> Result<Identity, OpenIdError> {
-        identity(claims.as_object().unwrap(), &registration())
+        identity(claims.as_object().unwrap(), &registration(), None)
     }
 
     #[test]
@@ -80,11 +116,33 @@ mod tests {
     }
 
     #[test]
-    fn a_missing_claim_is_not_an_empty_list_of_groups() {
-        let groups = |claims| read(claims).unwrap().groups.map(|groups| groups.len());
-        assert_eq!(groups(json!({"oid": "7"})), None);
-        assert_eq!(groups(json!({"oid": "7", "groups": []})), Some(0));
-        assert_eq!(groups(json!({"oid": "7", "groups": "staff"})), Some(1));
-        assert_eq!(groups(json!({"oid": "7", "groups": ["staff", "ops"]})), Some(2));
+    fn a_missing_claim_means_no_groups_unless_the_list_is_elsewhere() {
+        let groups = |claims| read(claims).map(|identity| identity.groups.unwrap().len());
+        assert_eq!(groups(json!({"oid": "7"})), Ok(0));
+        assert_eq!(groups(json!({"oid": "7", "groups": []})), Ok(0));
+        assert_eq!(groups(json!({"oid": "7", "groups": "staff"})), Ok(1));
+        assert_eq!(groups(json!({"oid": "7", "groups": ["staff", "ops"]})), Ok(2));
+        assert_eq!(groups(json!({"oid": "7", "_claim_names": {"address": "src1"}})), Ok(0));
+        let too_many = json!({"oid": "7", "_claim_names": {"groups": "src1"}});
+        assert_eq!(groups(too_many), Err(OpenIdError::TooManyGroups));
+    }
+
+    #[test]
+    fn an_address_identifies_a_user_unless_it_may_be_unverified() {
+        let registration = Registration { id_claim: "email".to_owned(), ..registration() };
+        for (verified, unread, is_accepted) in [
+            (Some(json!(true)), Some(OpenIdError::Busy), true),
+            (Some(json!("true")), None, true),
+            (Some(json!(false)), None, false),
+            (Some(json!("false")), None, false),
+            (None, None, true),
+            (None, Some(OpenIdError::Busy), false),
+        ] {
+            let claims = json!({"email": "a@example.org", "groups": []});
+            let mut claims = claims.as_object().unwrap().clone();
+            claims.extend(verified.map(|value| ("email_verified".to_owned(), value)));
+            let identity = identity(&claims, &registration, unread.as_ref());
+            assert_eq!(identity.is_ok(), is_accepted, "{claims:?} {unread:?}");
+        }
     }
 }

@@ -2,7 +2,7 @@
 
 use serde_json::{Value, json};
 
-use crate::api::fixture::{Client, Cluster};
+use crate::api::fixture::{Client, Cluster, start_server};
 
 fn template(groups: &str) -> String {
     format!("name: lab\nplatform: docker\nimage: busybox\ngroups: {groups}\n")
@@ -11,6 +11,48 @@ fn template(groups: &str) -> String {
 /// Returns the permissions of a client's user.
 async fn permissions(client: &Client) -> Value {
     client.get("/me").await.ok()["permissions"].clone()
+}
+
+#[tokio::test]
+async fn nobody_takes_a_permission_from_themselves() {
+    let server = start_server().await;
+    let (root, anna) = (server.root().await, server.create_user("anna").await);
+    root.put("/roles/manager", json!({"permissions": ["users"]})).await.ok();
+    for (group, role) in [("managers", "manager"), ("staff", "user")] {
+        root.post("/groups", json!({"name": group, "roles": [role]})).await.ok();
+        root.put(&format!("/groups/{group}/members/anna"), json!(null)).await.ok();
+    }
+    let before = permissions(&anna).await;
+    for path in [
+        "/groups/managers/members/anna",
+        "/groups/managers/roles/manager",
+        "/groups/managers",
+        "/roles/manager",
+    ] {
+        let refused = anna.delete(path).await.problem("forbidden");
+        assert!(refused["detail"].as_str().unwrap().contains("ask another admin"), "{refused}");
+    }
+    anna.put("/roles/manager", json!({"permissions": ["own-spaces"]})).await.problem("forbidden");
+    // She has these permissions through her own role too.
+    anna.delete("/groups/staff/members/anna").await.ok();
+    anna.put("/roles/manager", json!({"permissions": ["users", "own-spaces"]})).await.ok();
+    assert_eq!(permissions(&anna).await, before);
+    root.delete("/groups/managers/members/anna").await.ok();
+}
+
+#[tokio::test]
+async fn a_user_who_left_the_group_of_a_template_cannot_undelete_its_spaces() {
+    let server = start_server().await;
+    let (root, anna) = (server.root().await, server.create_user("anna").await);
+    root.post("/groups", json!({"name": "red"})).await.ok();
+    root.put("/groups/red/members/anna", json!(null)).await.ok();
+    root.apply(&template("[red]")).await.ok();
+    let space = format!("/spaces/{}", anna.create_space("web", "lab").await);
+    root.delete("/groups/red/members/anna").await.ok();
+    root.delete(&space).await.ok();
+    anna.post(&format!("{space}/undelete"), json!({})).await.problem("forbidden");
+    root.post(&format!("{space}/undelete"), json!({})).await.ok();
+    anna.get("/spaces/web").await.ok();
 }
 
 /// `last-two-groups`: a template is restricted to two groups. A removes one, while B removes the

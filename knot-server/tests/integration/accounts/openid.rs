@@ -1,6 +1,6 @@
 //! Signing in at a real identity provider.
 
-mod provider;
+pub(super) mod provider;
 
 use serde_json::json;
 
@@ -15,7 +15,7 @@ use crate::{
 };
 
 #[track_caller]
-fn assert_refused(sign_in: Result<Client, String>, reason: &str) {
+pub(super) fn assert_refused(sign_in: Result<Client, String>, reason: &str) {
     let page = sign_in.err().expect("the user was signed in");
     assert!(page.contains(reason), "{page}");
 }
@@ -79,11 +79,37 @@ async fn each_sign_in_updates_the_groups_of_the_provider() {
     let anna = provider.sign_in(&cluster.a, "login=anna&group=g7&group=lab").await.unwrap();
     assert_eq!(anna.get("/me").await.ok()["groups"], json!(["ops"]));
     root.delete("/groups/ops/members/anna").await.problem("forbidden");
+    // The claim is missing in all three sign-ins, but only the last one says that she has no group.
+    for (form, why) in
+        [("broken", "does not respond"), (r#"claims={"hasgroups":true}"#, "too many")]
+    {
+        assert_refused(provider.sign_in(&cluster.a, &format!("login=anna&{form}")).await, why);
+        assert_eq!(anna.get("/me").await.ok()["groups"], json!(["ops"]));
+    }
     provider.sign_in(&cluster.a, "login=anna").await.unwrap();
     assert_eq!(anna.get("/me").await.ok()["groups"], json!([]));
     let log = root.get("/activity?user=acme").await.ok();
     let actions = log["entries"].as_array().unwrap().iter().map(|entry| &entry["action"]);
     assert_eq!(actions.collect::<Vec<_>>(), ["remove-member", "add-member", "create-user"]);
+
+    // Without the claim and without SCIM, only admins can still remove members.
+    provider.sign_in(&cluster.a, "login=anna&group=g7").await.unwrap();
+    root.patch("/providers/acme", json!({"groups_claim": ""})).await.ok();
+    root.delete("/groups/ops/members/anna").await.ok();
+}
+
+#[tokio::test]
+async fn an_unverified_address_identifies_nobody() {
+    let Some((provider, cluster, root)) = Provider::with_cluster().await else { return };
+    root.patch("/providers/acme", json!({"id_claim": "email"})).await.ok();
+    let sign_in = async |login: &str, verified: bool| {
+        let claims = json!({"email": "anna@example.org", "email_verified": verified});
+        provider.sign_in(&cluster.a, &format!("login={login}&claims={claims}")).await
+    };
+    sign_in("anna", true).await.unwrap();
+    assert_refused(sign_in("bert", false).await, "has not verified");
+    root.patch("/providers/acme", json!({"id_claim": "sub"})).await.ok();
+    assert_eq!(sign_in("bert", false).await.unwrap().get("/me").await.ok()["name"], "anna-2");
 }
 
 #[tokio::test]
@@ -173,4 +199,6 @@ async fn a_sign_in_finds_the_account_after_scim_has_corrected_its_id() {
     let anna = provider.sign_in(&cluster.a, "login=u17").await.unwrap();
     assert_eq!(anna.get("/me").await.ok()["id"], id);
     assert!(provider.sign_in(&cluster.a, "login=anna").await.is_err());
+    directory.delete(&format!("Users/{id}")).await.ok();
+    assert_refused(provider.sign_in(&cluster.a, "login=u17").await, "was deleted");
 }

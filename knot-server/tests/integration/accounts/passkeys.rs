@@ -10,7 +10,7 @@ use crate::{
 };
 
 /// Gives servers the first one's address as a host name, as if it were their load balancer.
-async fn share_address(servers: &[&Server]) -> String {
+pub(super) async fn share_address(servers: &[&Server]) -> String {
     let address = format!("http://localhost:{}", servers[0].address.port());
     for server in servers {
         let (id, address) =

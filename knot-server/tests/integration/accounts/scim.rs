@@ -6,6 +6,7 @@ mod directory;
 use futures_util::future::join_all;
 use knot_server::accounts::users;
 use knot_test_support::{tools::tool, wait::TIMEOUT};
+use reqwest::Method;
 use serde_json::json;
 use tokio::{process::Command, time::timeout};
 
@@ -86,6 +87,34 @@ async fn simultaneous_patches_of_a_group_all_take_effect() {
     let add = |id| json!([{"op": "add", "path": "members", "value": [{"value": id}]}]);
     join_all(users.iter().map(|id| directory.patch(&group, add(id)))).await;
     assert_eq!(directory.get(&group).await.ok()["members"].as_array().unwrap().len(), 5);
+}
+
+#[tokio::test]
+async fn a_deleted_member_does_not_prevent_the_removal_of_others() {
+    let server = start_server().await;
+    let root = server.root().await;
+    let directory = Directory::add(&root).await;
+    let [anna, bert, carl] = <[String; 3]>::try_from(
+        join_all(["anna", "bert", "carl"].map(|name| directory.create_user(name))).await,
+    )
+    .unwrap();
+    let group = format!("Groups/{}", directory.create_group("Staff", &[&anna, &bert, &carl]).await);
+    root.delete("/users/anna").await.ok();
+    let without_bert =
+        json!({"displayName": "Staff", "members": [{"value": anna}, {"value": carl}]});
+    directory.send(Method::PUT, &group, Some(without_bert)).await.ok();
+    assert_eq!(root.get("/groups").await.ok()["groups"][0]["members"], json!(["carl"]));
+}
+
+#[tokio::test]
+async fn the_operator_can_make_a_user_of_a_deleted_provider_an_admin() {
+    let server = start_server().await;
+    let root = server.root().await;
+    let directory = Directory::add(&root).await;
+    directory.set_active(&directory.create_user("anna").await, false).await;
+    root.delete("/providers/acme").await.ok();
+    users::ensure_admin(&server.replica, "anna", PASSWORD).await.unwrap();
+    server.sign_in("anna").await.get("/users").await.ok();
 }
 
 /// `rehired`: both sides delete anna, and SCIM creates her again at A.

@@ -9,13 +9,13 @@ use knot_core::{
 use serde_json::{Value, json};
 use totp_rs::{Builder, Totp};
 
-use super::{choose_password, sign_in};
+use super::{authenticator::Authenticator, choose_password, passkeys::share_address, sign_in};
 use crate::api::fixture::{Client, Cluster, HttpResponse, PASSWORD, Server, start_server};
 
 /// An authenticator app.
 pub(crate) struct Phone {
     totp: Totp,
-    recovery_codes: Vec<String>,
+    pub(super) recovery_codes: Vec<String>,
 }
 
 impl Phone {
@@ -187,6 +187,36 @@ async fn a_second_factor_survives_a_new_password_but_not_a_reset() {
         }
     }
     sign_in(&server, "anna", PASSWORD).await.ok();
+}
+
+#[tokio::test]
+async fn a_password_link_does_not_get_past_a_second_factor() {
+    let server = start_server().await;
+    share_address(&[&server]).await;
+    let root = server.root().await;
+    let follow_link = async |user: &str, keep: bool| {
+        let reset = json!({"keep_second_factor": keep});
+        let link = root.post(&format!("/users/{user}/reset"), reset).await.ok();
+        let chosen = choose_password(&server, &link, PASSWORD).await;
+        let cookies = chosen.cookies();
+        chosen.ok();
+        Client { cookies, ..server.anonymous() }
+    };
+    // As with the password, nobody signs in without the code, even if no role requires it.
+    let (phone, _) = Phone::set_up(&server.create_user("anna").await).await;
+    follow_link("anna", true).await.get("/me").await.problem("unauthenticated");
+    sign_in_with(&server, "anna", &phone.code(1)).await.ok();
+
+    server.create_user("bert").await;
+    require_for_users(&server).await;
+    let first = follow_link("bert", false).await;
+    let passkey = Authenticator::add(&first).await;
+    first.get("/me/passkeys/options").await.problem("forbidden");
+    let again = follow_link("bert", true).await;
+    again.get("/me/passkeys/options").await.problem("forbidden");
+    again.put("/me/second-factor", Phone::new().request()).await.problem("forbidden");
+    again.delete(&format!("/me/passkeys/{}", passkey.id())).await.problem("forbidden");
+    passkey.sign_in(&server.anonymous()).await.ok();
 }
 
 #[tokio::test]

@@ -13,13 +13,18 @@ use tokio::{io::AsyncWriteExt as _, process::Command};
 
 use crate::api::fixture::{PASSWORD, Server, start_server, wait_until, within};
 
-struct CommandResult {
-    code: Option<i32>,
-    output: String,
-    errors: String,
+pub(crate) struct CommandResult {
+    pub(crate) code: Option<i32>,
+    pub(crate) output: String,
+    pub(crate) errors: String,
 }
 
-async fn knot(server: &Server, home: &Path, arguments: &[&str], input: &str) -> CommandResult {
+pub(crate) async fn knot(
+    server: &Server,
+    home: &Path,
+    arguments: &[&str],
+    input: &str,
+) -> CommandResult {
     let mut child = Command::new(crate::knot())
         .args(arguments)
         .env_clear()

@@ -2,7 +2,13 @@
 
 use std::collections::BTreeMap;
 
-use knot_core::{clock::Timestamp, id::Id, model::Space};
+use knot_core::{
+    clock::Timestamp,
+    id::Id,
+    model::{Space, Token},
+    record::Tombstone,
+    sync::Updates,
+};
 use knot_server::{
     control::{self, DataReply, DataRequest, Reply, Request},
     undo::{Outcome, RewindOptions, Rewound, rewind},
@@ -12,18 +18,18 @@ use reqwest::Method;
 use serde_json::{Value, json};
 
 use crate::{
-    accounts::KEY,
+    accounts::{KEY, scim::Directory},
     api::fixture::{Client, PASSWORD, start_server},
     three::fixture::{TestCluster, path},
 };
 
 /// Returns a time that lies before all further changes.
-fn moment() -> Timestamp {
+pub(crate) fn moment() -> Timestamp {
     let time = Timestamp::now();
     eventually("the clock to advance", || (Timestamp::now() > time).then_some(time))
 }
 
-fn rewind_alpha(cluster: &TestCluster, time: Timestamp) -> Rewound {
+pub(crate) fn rewind_alpha(cluster: &TestCluster, time: Timestamp) -> Rewound {
     let request = Request::Data(DataRequest::Rewind {
         time,
         heads: None,
@@ -135,6 +141,39 @@ async fn a_rewind_undeletes_and_deletes_newer_documents_only_on_request() {
     let credentials = json!({"user": "anna", "password": PASSWORD});
     server.anonymous().post("/sign-in", credentials).await.problem("forbidden");
     root.delete("/variables/region").await.ok();
+}
+
+#[tokio::test]
+async fn a_rewind_names_each_permanent_deletion_and_keeps_the_links_to_providers() {
+    let server = start_server().await;
+    let root = server.root().await;
+    let deleted = ["/groups/old", "/roles/old", "/providers/old", "/authorities/laptop"];
+    root.post("/groups", json!({"name": "old"})).await.ok();
+    root.put("/roles/old", json!({"permissions": ["own-spaces"]})).await.ok();
+    root.post("/providers", json!({"name": "old"})).await.ok();
+    root.post("/authorities", json!({"key": KEY})).await.ok();
+    root.post("/providers/old/users", json!({"external_id": "1", "name": "anna"})).await.ok();
+    let token = root.post("/me/tokens", json!({"name": "ci", "scopes": ["all"]})).await.ok();
+    let time = moment();
+    for path in deleted {
+        root.delete(path).await.ok();
+    }
+    root.delete(&format!("/me/tokens/{}", token["id"].as_str().unwrap())).await.ok();
+    // Of another token, only the tombstone is left.
+    let doc = Id::<Token>::from_uuid(uuid::Uuid::now_v7()).into();
+    let purged = Tombstone { doc, deleted_by: server.author(), deleted_at: Timestamp::now() };
+    server.replica.merge(Updates { tombstones: vec![purged], ..Updates::default() }).await.unwrap();
+    let directory = Directory::add(&root).await;
+    root.put("/providers/acme/users/anna", json!({"external_id": "u17"})).await.ok();
+
+    let options = RewindOptions { dry_run: false, delete_newer: true };
+    let report = rewind(server.app.keys.keyring(), time, &BTreeMap::new(), options).await;
+    let lines = report.lines(Outcome::Withheld).iter().filter(|line| line.ends_with("deleted"));
+    let kinds: Vec<_> = lines.map(|line| line.split_once('/').unwrap().0).collect();
+    assert_eq!(kinds, ["group", "role", "provider", "authority", "token"], "{report}");
+    assert!(report.is_complete(), "{report}");
+    let anna = directory.get("Users").await.ok()["Resources"][0].take();
+    assert_eq!([&anna["externalId"], &anna["userName"]], ["u17", "u17"], "{report}");
 }
 
 #[tokio::test]

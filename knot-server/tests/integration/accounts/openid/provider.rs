@@ -18,18 +18,23 @@ const SCRIPT: &str =
     concat!(env!("CARGO_MANIFEST_DIR"), "/tests/integration/accounts/openid/provider.mjs");
 
 /// A running provider. It is stopped on drop.
-pub(super) struct Provider {
-    pub(super) issuer: String,
+pub(crate) struct Provider {
+    pub(crate) issuer: String,
     _process: BackgroundProcess,
 }
 
 impl Provider {
     /// Starts a provider that knows these servers. Returns `None` if it is not installed.
-    pub(super) fn start(servers: &[&Server]) -> Option<Self> {
+    pub(crate) fn start(servers: &[&Server]) -> Option<Self> {
+        Self::start_for(servers.iter().map(|server| server.url("")))
+    }
+
+    /// Like [`Provider::start`], for servers with these URLs.
+    pub(crate) fn start_for(servers: impl IntoIterator<Item = String>) -> Option<Self> {
         let mut process = Command::new("node")
             .arg(SCRIPT)
             .arg(tool("node_modules/oidc-provider/lib/index.js")?)
-            .args(servers.iter().map(|server| server.url("/sign-in/callback")))
+            .args(servers.into_iter().map(|url| url + "/sign-in/callback"))
             .stdout(Stdio::piped())
             .stderr(Stdio::null())
             .spawn()
@@ -43,7 +48,7 @@ impl Provider {
     }
 
     /// Starts two servers with a provider called `acme`, whose sign-ins create accounts.
-    pub(super) async fn with_cluster() -> Option<(Self, Cluster, Client)> {
+    pub(crate) async fn with_cluster() -> Option<(Self, Cluster, Client)> {
         let cluster = Cluster::start().await;
         let provider = Self::start(&cluster.servers())?;
         let request = json!({
@@ -57,8 +62,13 @@ impl Provider {
     }
 
     /// Begins a sign-in at a server, and submits `form` on the provider's page.
-    pub(super) async fn visit(&self, server: &Server, form: &str) -> Callback {
-        let begun = get(&server.url("/sign-in/with/acme"), "").await;
+    pub(crate) async fn visit(&self, server: &Server, form: &str) -> Callback {
+        self.visit_as("acme", &server.anonymous(), form).await
+    }
+
+    /// Like [`Provider::visit`], if the visitor's server knows the provider by this name.
+    pub(crate) async fn visit_as(&self, name: &str, visitor: &Client, form: &str) -> Callback {
+        let begun = get(&format!("{}/sign-in/with/{name}", visitor.base), "").await;
         let page = get(self.target(&begun).as_str(), "").await;
         let submitted = get(&format!("{}?{form}", self.target(&page)), &page.cookies()).await;
         let confirmed = get(self.target(&submitted).as_str(), &page.cookies()).await;
@@ -69,7 +79,7 @@ impl Provider {
     }
 
     /// Signs a user in through one server. Returns the browser, or the page with the error.
-    pub(super) async fn sign_in(&self, server: &Server, form: &str) -> Result<Client, String> {
+    pub(crate) async fn sign_in(&self, server: &Server, form: &str) -> Result<Client, String> {
         self.visit(server, form).await.open(server).await
     }
 
@@ -81,18 +91,23 @@ impl Provider {
 }
 
 /// A browser on its way back from the provider.
-pub(super) struct Callback {
-    pub(super) query: String,
-    pub(super) cookies: String,
+pub(crate) struct Callback {
+    pub(crate) query: String,
+    pub(crate) cookies: String,
 }
 
 impl Callback {
     /// Arrives at a server. Returns the browser, or the page with the error.
-    pub(super) async fn open(&self, server: &Server) -> Result<Client, String> {
-        let url = server.url(&format!("/sign-in/callback?{}", self.query));
+    pub(crate) async fn open(&self, server: &Server) -> Result<Client, String> {
+        self.open_as(&server.anonymous()).await
+    }
+
+    /// Like [`Callback::open`], at the visitor's server.
+    pub(crate) async fn open_as(&self, visitor: &Client) -> Result<Client, String> {
+        let url = format!("{}/sign-in/callback?{}", visitor.base, self.query);
         let response = get(&url, &self.cookies).await;
         match response.status.is_redirection() {
-            true => Ok(Client { cookies: response.cookies(), ..server.anonymous() }),
+            true => Ok(Client { cookies: response.cookies(), ..visitor.clone() }),
             false => Err(response.text),
         }
     }

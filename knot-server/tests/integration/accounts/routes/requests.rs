@@ -141,6 +141,10 @@ impl Requests {
             }
             "user" => {
                 self.server.create_user(&name).await;
+                if let Some(provider) = earlier.get("provider") {
+                    let link = format!("/providers/{provider}/users/{name}");
+                    self.root.put(&link, json!({"external_id": name})).await.ok();
+                }
             }
             "channel" => {
                 self.root.put("/channels/chat", channel()).await.ok();
@@ -221,6 +225,7 @@ impl Requests {
                 json!({"code": code, "password": PASSWORD})
             }
             "POST /providers/{provider}/tokens" => json!({"label": name}),
+            "PUT /providers/{provider}/users/{user}" => json!({"external_id": name}),
             "POST /providers/{provider}/users" => json!({"external_id": name, "name": name}),
             "POST /me/passkeys" | "POST /sign-in/passkey" => json!({"label": name, "answer": {}}),
             "POST /sign-in/code" => json!({"code": "000000"}),

@@ -1,0 +1,152 @@
+//! Decides which account belongs to which user of an identity provider, if an admin says so: creates,
+//! links and unlinks accounts.
+
+use knot_api::{AddProviderUser, LinkProviderUser};
+use knot_core::{
+    id::{Author, Id},
+    model::{Group, Provider, User},
+    replica::{Committed, Doc, EditError, Replica},
+};
+
+use super::{
+    own_rights::{self, Loss},
+    provider_accounts::{self, MAX_TEXT_LEN, Provided as _},
+    providers,
+    users::check_new_name,
+};
+use crate::{
+    access::{Caller, lookup::find_user},
+    app::App,
+    problem::{Code, Problem},
+};
+
+/// Creates the account of a provider's user.
+pub(crate) async fn create(
+    app: &App,
+    caller: &Caller,
+    provider: &str,
+    AddProviderUser { external_id, name }: AddProviderUser,
+) -> Result<Doc<User>, Problem> {
+    providers::check_change(caller)?;
+    let provider = providers::find(app, provider)?;
+    let _guard = app.names.lock().await;
+    check_new_id(app, provider.id(), &external_id)?;
+    check_new_name(app, &name, None)?;
+    let author = caller.author();
+    let created =
+        provider_accounts::create(app, &provider, &external_id, name, author, |_| ()).await?;
+    tracing::info!(user = %created.id, by = %caller.user, "account of a provider's user created");
+    app.replica.get(created.id).ok_or_else(Problem::internal)
+}
+
+/// Lets a provider sign in and manage an existing account. The account keeps its credentials.
+pub(crate) async fn link(
+    app: &App,
+    caller: &Caller,
+    provider: &str,
+    user: &str,
+    LinkProviderUser { external_id, external_name }: LinkProviderUser,
+) -> Result<Committed<User>, Problem> {
+    providers::check_change(caller)?;
+    let _guard = app.names.lock().await;
+    let (provider, user) = (providers::find(app, provider)?.id(), find_user(app, user)?);
+    if external_name.as_ref().is_some_and(|name| name.is_empty() || name.len() > MAX_TEXT_LEN) {
+        let detail = "invalid name: enter the one that the provider has for the user";
+        return Err(Problem::new(Code::InvalidValue, detail).of_field("external_name"));
+    }
+    if user.provider != Some(provider) || user.external_key() != external_id {
+        check_new_id(app, provider, &external_id)?;
+        release(app, caller, &user).await?;
+    }
+    let known = Some(user.external_name.clone()).filter(|name| *name != user.external_id);
+    let external_name = external_name.or(known).unwrap_or_else(|| external_id.clone());
+    let edit = app.replica.edit(user.id(), caller.author(), move |edit| {
+        edit.set(User::provider, Some(provider));
+        edit.set(User::external_id, external_id);
+        edit.set(User::external_name, external_name);
+        Ok(())
+    });
+    let committed = edit.await?;
+    tracing::info!(user = %user.id(), by = %caller.user, "account linked to a provider");
+    Ok(committed)
+}
+
+/// Takes an account from its provider, so that only admins manage it. It keeps its id at the provider.
+pub(crate) async fn unlink(
+    app: &App,
+    caller: &Caller,
+    provider: &str,
+    key: &str,
+) -> Result<Committed<User>, Problem> {
+    providers::check_change(caller)?;
+    let _guard = app.names.lock().await;
+    let (provider, user) = (providers::find(app, provider)?, find_user(app, key)?);
+    if user.provider != Some(provider.id()) {
+        return Err(Problem::not_found(&format!("user of {}", provider.name), key));
+    }
+    release(app, caller, &user).await?;
+    let edit = app.replica.edit(user.id(), caller.author(), |edit| {
+        edit.set(User::provider, None);
+        Ok(())
+    });
+    let committed = edit.await?;
+    tracing::info!(user = %user.id(), by = %caller.user, "account unlinked from its provider");
+    Ok(committed)
+}
+
+/// Returns an error if the id of a provider's user is invalid, or if an account has it.
+fn check_new_id(app: &App, provider: Id<Provider>, id: &str) -> Result<(), Problem> {
+    if id.is_empty() || id.len() > MAX_TEXT_LEN {
+        let detail = "invalid id: enter the one that the provider has for the user";
+        return Err(Problem::new(Code::InvalidValue, detail).of_field("external_id"));
+    }
+    let Some(user) = provider_accounts::find::<User>(&app.replica, provider, id) else {
+        return Ok(());
+    };
+    let detail = format!("this user already has the account {}: use or delete it", user.name);
+    Err(Problem::new(Code::NameTaken, detail).of_field("external_id"))
+}
+
+/// Deletes an account. If it belongs to a provider, no sign-in creates it again.
+pub(crate) async fn delete_user(
+    replica: &Replica,
+    user: &Doc<User>,
+    author: Author,
+) -> Result<(), EditError> {
+    note_former_user(replica, user, author).await?;
+    replica.delete(user.id(), author).await.map(drop)
+}
+
+/// Removes a user from the groups of the current provider, which could no longer do that.
+async fn release(app: &App, caller: &Caller, user: &Doc<User>) -> Result<(), Problem> {
+    let Some(provider) = user.provider.and_then(|id| app.replica.get(id)) else { return Ok(()) };
+    let (id, mut groups) =
+        (user.id(), provider_accounts::all::<Group>(&app.replica, provider.id()));
+    groups.retain(|group| group.members.contains(&id));
+    let groups: Vec<_> = groups.iter().map(Doc::id).collect();
+    if id == caller.user {
+        own_rights::check(app, caller, Loss::Groups(&groups))?;
+    }
+    for group in groups {
+        let edit = app.replica.edit(group, caller.author(), move |edit| {
+            edit.remove(Group::members, &id);
+            Ok(())
+        });
+        edit.await?;
+    }
+    Ok(note_former_user(&app.replica, user, caller.author()).await?)
+}
+
+/// Notes that a provider's user has had an account, unless the account's id already proves that.
+async fn note_former_user(replica: &Replica, user: &User, author: Author) -> Result<(), EditError> {
+    let Some(provider) = user.provider.and_then(|id| replica.get(id)) else { return Ok(()) };
+    if provider_accounts::has_had_account(replica, &provider, user.external_key()) {
+        return Ok(());
+    }
+    let first = User::id_at(provider.id(), user.external_key(), 0);
+    let edit = replica.edit(provider.id(), author, move |edit| {
+        edit.insert(Provider::former_users, &first);
+        Ok(())
+    });
+    edit.await.map(drop)
+}
