@@ -11,6 +11,7 @@ mod groups;
 mod links;
 mod offers;
 mod openid;
+mod pairs;
 mod passkeys;
 mod quota;
 mod resets;

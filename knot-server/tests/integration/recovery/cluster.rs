@@ -1,5 +1,6 @@
 //! Backups of cluster data with real servers: restores, drills, and the recovery plan.
 
+mod deletions;
 mod drills;
 mod old_disks;
 mod plan;
@@ -55,7 +56,7 @@ impl TestCluster {
     }
 
     /// Waits until a server knows of two more cuts. The second has all earlier edits.
-    fn wait_for_cut(&self, n: usize) {
+    pub(crate) fn wait_for_cut(&self, n: usize) {
         for _ in 0..2 {
             let now = Timestamp::now().to_string();
             let is_stored = || self.get(n, "/backups").ok()["last_backup"].as_str() > Some(&now);
@@ -81,14 +82,14 @@ impl TestCluster {
         String::from_utf8(eventually(command, run).stdout).unwrap()
     }
 
-    fn lose_all(&mut self) {
+    pub(crate) fn lose_all(&mut self) {
         self.servers.iter_mut().for_each(Server::kill);
         self.servers.iter_mut().for_each(Server::lose_machine);
     }
 
     /// Restores a server and starts it. Returns the output of the restore.
     #[track_caller]
-    fn restore_server(&mut self, n: usize, flags: &[&str]) -> String {
+    pub(crate) fn restore_server(&mut self, n: usize, flags: &[&str]) -> String {
         let output = self.servers[n].restore(&self.kit(), flags).unwrap();
         self.run(n);
         output
