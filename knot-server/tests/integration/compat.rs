@@ -1,6 +1,7 @@
 //! What clients and users of a release rely on still works. `tests/releases` has each release's
 //! interfaces. The command lines are compared in `src/bin/knot-server/compat/tests.rs`.
 
+mod description;
 mod old_clients;
 mod schemas;
 mod settings;

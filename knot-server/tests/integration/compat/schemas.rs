@@ -79,7 +79,8 @@ impl Comparison<'_> {
 fn forms(document: &Value, schema: &Value) -> Vec<Value> {
     let of_all = |key| items(&schema[key]).flat_map(|part| forms(document, part));
     if let Some(reference) = schema["$ref"].as_str() {
-        forms(document, document.pointer(&reference[1..]).unwrap_or(&Value::Null))
+        // The description of `0fe145f` has a reference without a target.
+        document.pointer(&reference[1..]).map_or(Vec::new(), |target| forms(document, target))
     } else if schema.get("allOf").is_some() {
         let parts: Vec<_> = of_all("allOf").collect();
         let fields = parts.iter().flat_map(|part| entries(&part["properties"]));
