@@ -1,8 +1,11 @@
-//! Deprecated environment variables of spaces: those of release `0fe145f`.
+//! What earlier releases had: deprecated environment variables of spaces, and marker traits.
 
-use std::ffi::OsStr;
+use std::{
+    ffi::OsStr,
+    panic::{RefUnwindSafe, UnwindSafe},
+};
 
-use crate::program::Environment;
+use crate::{program::Environment, pty::Pty};
 
 /// Each old name, with the variable whose value it repeats.
 const VARIABLES: [(&str, &str); 2] =
@@ -16,3 +19,7 @@ pub(crate) fn add_old_variables(environment: &mut Environment) {
         }
     }
 }
+
+// As in release `ff38aad`. A terminal only holds a descriptor, which no panic leaves half changed.
+impl UnwindSafe for Pty {}
+impl RefUnwindSafe for Pty {}
