@@ -13,6 +13,7 @@ pub mod api;
 pub mod app;
 pub mod auth;
 pub mod backups;
+mod cluster;
 mod compat;
 pub mod config;
 pub mod control;

@@ -1,5 +1,6 @@
 //! The rules for templates, and for what they depend on: variables and the host policy.
 
+pub(crate) mod check;
 pub(crate) mod edit;
 pub(crate) mod policy;
 pub(crate) mod revisions;

@@ -4,6 +4,7 @@
 //! Nothing is removed from a history. Each of these writes new changes, which reach other servers and
 //! merge like any edit.
 
+pub(crate) mod bin;
 mod fields;
 mod files;
 mod kinds;
@@ -13,8 +14,6 @@ mod rewind;
 mod undelete;
 
 pub(crate) use fields::{Extent, writes};
-pub(crate) use files::Files;
 pub(crate) use references::Successors;
 pub use report::{Outcome, Rewound};
 pub use rewind::{RewindOptions, rewind};
-pub(crate) use undelete::{Plan, Undeletable, UndeleteError};

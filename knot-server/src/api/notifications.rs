@@ -1,32 +1,22 @@
-//! Channels, and the banner on all pages. Each route requires the permission `servers`, because a
-//! channel lets servers send requests to any address.
+//! Channels, and the banner on all pages.
 
 use axum::{Json, extract::State, http::StatusCode, response::Response};
-use futures_util::future::join_all;
 use knot_api::{Channels, Deliveries, Notify, SetChannel};
-use knot_core::{model::Notifications, replica::CausalityToken, schema::Edit};
+use knot_core::{model::Notifications, replica::CausalityToken};
 
 use crate::{
-    access::{
-        Caller,
-        permissions::{self, Action},
-    },
+    access::Caller,
     app::App,
+    cluster::channels,
     http::{
         body::Body,
         causality::{WithToken, recent},
         extract::PathParam,
         list::ListQuery,
     },
-    names,
-    notifications::{Channel, Message},
-    problem::{Code, Problem},
+    notifications::Channel,
+    problem::Problem,
 };
-
-/// Maximum number of channels.
-const MAX_CHANNELS: usize = 16;
-/// Maximum length of the banner, in characters.
-const MAX_BANNER_LEN: usize = 500;
 
 /// Lists the channels that receive alarms. Requires the permission `servers`.
 #[utoipa::path(get, path = "/channels", tag = "notifications", responses((status = 200, body = Channels)))]
@@ -35,7 +25,7 @@ pub(super) async fn list(
     caller: Caller,
     query: ListQuery,
 ) -> Result<WithToken<Response>, Problem> {
-    let channels = channels(&app, &caller)?.iter().map(Channel::to_api).collect();
+    let channels = channels::all(&app, &caller)?.iter().map(Channel::to_api).collect();
     query.answer(&caller, &Channels { channels }, &recent::<Notifications>(&app.replica, |_| true))
 }
 
@@ -51,18 +41,7 @@ pub(super) async fn set(
     PathParam(name): PathParam,
     Body(settings): Body<SetChannel>,
 ) -> Result<WithToken<Json<knot_api::Channel>>, Problem> {
-    if channels(&app, &caller)?.iter().filter(|other| other.name != name).count() >= MAX_CHANNELS {
-        let detail = format!("the cluster has {MAX_CHANNELS} channels: delete one first");
-        return Err(Problem::new(Code::InvalidValue, detail));
-    }
-    names::check(&name)?;
-    let channel = Channel::new(name.clone(), settings)
-        .map_err(|error| Problem::new(Code::InvalidValue, error.to_string()).of_field("target"))?;
-    let sealed = channel
-        .seal(app.keys.keyring())
-        .map_err(|error| Problem::new(Code::Busy, error.to_string()))?;
-    let token =
-        write(&app, &caller, move |edit| edit.put(Notifications::channels, &name, sealed)).await?;
+    let (channel, token) = channels::set(&app, &caller, name, settings).await?;
     Ok(caller.answer(Json(channel.to_api()), &token))
 }
 
@@ -76,9 +55,7 @@ pub(super) async fn delete(
     caller: Caller,
     PathParam(name): PathParam,
 ) -> Result<WithToken<StatusCode>, Problem> {
-    find(&app, &caller, &name)?;
-    let token =
-        write(&app, &caller, move |edit| edit.remove_entry(Notifications::channels, &name)).await?;
+    let token = channels::delete(&app, &caller, name).await?;
     Ok(caller.answer(StatusCode::NO_CONTENT, &token))
 }
 
@@ -93,10 +70,8 @@ pub(super) async fn test(
     caller: Caller,
     PathParam(name): PathParam,
 ) -> Result<WithToken<Json<Deliveries>>, Problem> {
-    let channel = find(&app, &caller, &name)?;
-    let message = Message::plain(&app.name, &format!("{} tests the channel {name}.", caller.name));
-    let deliveries = vec![channel.send(&message).await];
-    Ok(caller.answer(Json(Deliveries { deliveries }), &CausalityToken::new()))
+    let deliveries = channels::test(&app, &caller, &name).await?;
+    Ok(caller.answer(Json(deliveries), &CausalityToken::new()))
 }
 
 /// Shows a message on every page, and sends it to all channels. Requires the permission `servers`.
@@ -109,17 +84,8 @@ pub(super) async fn notify(
     caller: Caller,
     Body(Notify { message: line }): Body<Notify>,
 ) -> Result<WithToken<Json<Deliveries>>, Problem> {
-    let mut channels = channels(&app, &caller)?;
-    channels.retain(|channel| !channel.is_heartbeat());
-    if !(1..=MAX_BANNER_LEN).contains(&line.chars().count()) || line.contains(char::is_control) {
-        let detail =
-            format!("invalid message: expected one line of 1 to {MAX_BANNER_LEN} characters");
-        return Err(Problem::new(Code::InvalidValue, detail).of_field("message"));
-    }
-    let message = Message::plain(&app.name, &line);
-    let token = write(&app, &caller, |edit| edit.set(Notifications::banner, line)).await?;
-    let deliveries = join_all(channels.iter().map(|channel| channel.send(&message))).await;
-    Ok(caller.answer(Json(Deliveries { deliveries }), &token))
+    let (deliveries, token) = channels::announce(&app, &caller, line).await?;
+    Ok(caller.answer(Json(deliveries), &token))
 }
 
 /// Removes the message from all pages. Requires the permission `servers`.
@@ -128,30 +94,6 @@ pub(super) async fn clear(
     State(app): State<App>,
     caller: Caller,
 ) -> Result<WithToken<StatusCode>, Problem> {
-    permissions::check(&caller, Action::Notifications)?;
-    let token = write(&app, &caller, |edit| edit.set(Notifications::banner, String::new())).await?;
+    let token = channels::clear_banner(&app, &caller).await?;
     Ok(caller.answer(StatusCode::NO_CONTENT, &token))
-}
-
-/// Returns all channels, if the caller may use them.
-fn channels(app: &App, caller: &Caller) -> Result<Vec<Channel>, Problem> {
-    permissions::check(caller, Action::Notifications)?;
-    Ok(Channel::all(app.keys.keyring()))
-}
-
-fn find(app: &App, caller: &Caller, name: &str) -> Result<Channel, Problem> {
-    let found = channels(app, caller)?.into_iter().find(|channel| channel.name == name);
-    found.ok_or_else(|| Problem::not_found("channel", name))
-}
-
-async fn write(
-    app: &App,
-    caller: &Caller,
-    apply: impl FnOnce(&mut Edit<'_, Notifications>) + Send + 'static,
-) -> Result<CausalityToken, Problem> {
-    let put = app.replica.put(Notifications::id(), caller.author(), |edit| {
-        apply(edit);
-        Ok(())
-    });
-    Ok(put.await?.token())
 }

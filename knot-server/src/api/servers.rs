@@ -7,24 +7,19 @@ use knot_core::{
     model::{self, ServerStatus},
     names::Names,
     replica::Doc,
-    secrets,
 };
 
 use crate::{
-    access::{
-        Caller,
-        lookup::{find_server, server_names},
-        permissions::{self, Action},
-    },
-    app::{App, Reachability, cluster, left_on_drained},
+    access::{Caller, lookup::server_names},
+    app::{App, Reachability, cluster},
+    cluster::servers,
     http::{
         body::Body,
         causality::{WithToken, recent, tombstone_token},
         extract::{PathParam, QueryParams},
         list::ListQuery,
     },
-    names,
-    problem::{Code, Problem},
+    problem::Problem,
 };
 
 /// Lists the servers of the cluster, and whether this server can reach them.
@@ -52,22 +47,7 @@ pub(super) async fn invite(
     caller: Caller,
     Body(wanted): Body<Invite>,
 ) -> Result<WithToken<(StatusCode, Json<Invitation>)>, Problem> {
-    permissions::check(&caller, Action::InviteServer)?;
-    names::check(&wanted.name)?;
-    let _guard = app.names.lock().await;
-    if server_names(&app).is_taken(&(), &wanted.name) {
-        return Err(Problem::new(
-            Code::NameTaken,
-            format!(
-                "a server or an invitation named {} already exists: choose another name",
-                wanted.name
-            ),
-        ));
-    }
-    let token = app.cluster.join_token(wanted.name, caller.author()).await.map_err(|error| {
-        tracing::error!(%error, "creating a join token failed");
-        Problem::internal()
-    })?;
+    let token = servers::invite(&app, &caller, wanted.name).await?;
     let shown = recent::<model::Server>(&app.replica, |_| true);
     Ok(caller.answer((StatusCode::CREATED, Json(Invitation { token })), &shown))
 }
@@ -94,25 +74,8 @@ pub(super) async fn delete(
     PathParam(key): PathParam,
     QueryParams(query): QueryParams<DeleteQuery>,
 ) -> Result<WithToken<StatusCode>, Problem> {
-    permissions::check(&caller, Action::DeleteServer)?;
-    let server = find_server(&app, &key)?;
-    if ServerId(server.id().uuid()) == app.replica.me() {
-        return Err(Problem::new(
-            Code::CannotRemoveSelf,
-            "a server cannot remove itself: send the request to another server",
-        ));
-    }
-    if let Some(left) = left_on_drained(&app.replica, &server).filter(|_| !query.abandon) {
-        return Err(Problem::new(
-            Code::ServerInUse,
-            format!("{left}, or give them up with `abandon=true`"),
-        ));
-    }
-    // The removed server could still open secrets. So this also creates a new data key for later
-    // ones.
-    secrets::remove_server(app.keys.sessions(), server.id(), false, caller.author()).await?;
-    tracing::warn!(server = %server.id(), name = server.name, user = %caller.user, "server removed");
-    Ok(caller.answer(StatusCode::NO_CONTENT, &tombstone_token(server.id().into())))
+    let server = servers::remove(&app, &caller, &key, query.abandon).await?;
+    Ok(caller.answer(StatusCode::NO_CONTENT, &tombstone_token(server.into())))
 }
 
 /// Returns a server in the API's form.

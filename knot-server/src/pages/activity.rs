@@ -16,15 +16,13 @@ use knot_core::{
 use super::{Chrome, FieldRow, ListedConflict, conflicts, templates::field, visitor::Visitor};
 use crate::{
     access::{Caller, permissions::may_see},
-    api::{
-        activity::{Query, read, read_about},
-        undelete::Bin,
-    },
+    api::activity::{Query, read, read_about},
     app::App,
     auth::roles::Permission,
     html::{html, in_query},
     http::extract::QueryParams,
     problem::Problem,
+    undo::bin::Bin,
 };
 
 /// `/activity`: who did what, newest first.

@@ -13,7 +13,7 @@ use super::{
     listing::{Listed, Listing},
     visitor::Visitor,
 };
-use crate::{api::undelete::Bin, app::App, html::html, http::extract::QueryParams};
+use crate::{app::App, html::html, http::extract::QueryParams, undo::bin::Bin};
 
 /// `/deleted`: everything that the user can undelete.
 #[derive(Template)]

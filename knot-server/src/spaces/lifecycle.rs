@@ -4,7 +4,7 @@ use knot_api::CreateSpace;
 use knot_core::{
     clock::Timestamp,
     id::Id,
-    model::{self, DesiredState, Ownership, Placement, Space, Volume},
+    model::{self, DesiredState, ObservedState, Ownership, Placement, Space, SpaceStatus, Volume},
     names::Purpose,
     replica::{Committed, Doc},
 };
@@ -23,7 +23,7 @@ use crate::{
         lookup::find_template_of,
         permissions::{self, Action, SpaceAction},
     },
-    app::App,
+    app::{App, Reachability},
     names,
     problem::{Code, Problem},
 };
@@ -154,4 +154,12 @@ pub(crate) async fn delete(app: &App, caller: &Caller, key: &str) -> Result<Id<S
     app.replica.delete(id, caller.author()).await?;
     tracing::info!(space = %space.id(), user = %caller.user, "space deleted");
     Ok(id)
+}
+
+/// Returns whether the home of a deleted space is reachable, and has not removed the space yet.
+pub(crate) fn awaits_removal(app: &App, deleted: &Doc<Space>) -> bool {
+    let home = deleted.placement.server;
+    let status: Option<SpaceStatus> = app.replica.record(deleted.id(), home);
+    status.is_some_and(|status| status.state != ObservedState::Gone)
+        && app.reachability(home) == Reachability::Reachable
 }

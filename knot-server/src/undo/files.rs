@@ -12,7 +12,7 @@ use knot_core::{
 };
 use knot_spaces::{drivers::Platform, engine_id, last_backup};
 
-use super::{Plan, fields::set};
+use super::{fields::set, undelete::Plan};
 use crate::health::minute;
 
 /// The newest files that are left of a deleted space.

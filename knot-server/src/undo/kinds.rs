@@ -8,8 +8,9 @@ use knot_core::{
 };
 
 use super::{
-    Files, Plan, Undeletable, UndeleteError,
     fields::{field_of, set},
+    files::Files,
+    undelete::{Plan, Undeletable, UndeleteError},
 };
 use crate::{
     accounts::provider_accounts::{self, Provided as _},

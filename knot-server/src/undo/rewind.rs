@@ -20,7 +20,9 @@ use knot_core::{
 use uuid::Uuid;
 
 use super::{
-    Extent, Outcome, Plan, Rewound, Successors, Undeletable, UndeleteError, fields::field_of,
+    Extent, Outcome, Rewound, Successors,
+    fields::field_of,
+    undelete::{Plan, Undeletable, UndeleteError},
     writes,
 };
 use crate::auth::roles::{BUILT_IN, built_in_document};

@@ -26,10 +26,11 @@ use crate::{
         may_see,
     },
     app::{
-        App, Reachability,
+        App,
         cluster::{server_id, server_name},
     },
     display::conflicts,
+    spaces::lifecycle::awaits_removal,
 };
 
 /// Builds the views of spaces for one response, and caches what several of them show.
@@ -134,10 +135,7 @@ impl<'a> SpaceViews<'a> {
 
     /// Returns a deleted space in the API's form, if its home has not removed it yet.
     pub(crate) fn show_deleting(&self, doc: &Doc<model::Space>) -> Option<knot_api::Space> {
-        let home = doc.placement.server;
-        let status: SpaceStatus = self.app.replica.record(doc.id(), home)?;
-        let reachable = self.app.reachability(home) == Reachability::Reachable;
-        if !reachable || status.state == model::ObservedState::Gone {
+        if !awaits_removal(self.app, doc) {
             return None;
         }
         let (name, observed) = (doc.name.clone(), knot_api::Observed::Deleting);

@@ -13,9 +13,10 @@ use crate::{
         Lookup,
         permissions::{self, SpaceAction},
     },
-    api::{spaces::views::SpaceViews, templates::check::running_config},
+    api::spaces::views::SpaceViews,
     app::App,
     pages::{Chrome, rows::report, status::Status},
+    templates::check::running_config,
 };
 
 /// Maximum number of spaces on a page.

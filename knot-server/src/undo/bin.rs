@@ -1,0 +1,280 @@
+//! The rules for undeleting spaces, templates and users. A caller may undelete what the caller could have
+//! deleted. Each request can be repeated through any server.
+
+use knot_api::{ActivityEntry, ActivityOutcome, Deleted, Undeleted};
+use knot_core::{
+    clock::Timestamp,
+    id::{ChangeHash, Id},
+    model::{Space, SpaceBackups, Template, User},
+    replica::{CausalityToken, Doc},
+};
+
+use super::{
+    files::Files,
+    references::Successors,
+    undelete::{Plan, Undeletable, UndeleteError},
+};
+use crate::{
+    access::{
+        Caller,
+        permissions::{self, Action, SpaceAction},
+        rights,
+    },
+    app::App,
+    auth::roles::Permission,
+    problem::{Code, Problem},
+    spaces::{
+        lifecycle,
+        quota::{self, Change},
+    },
+};
+
+/// The copy of a deleted document, and a token for everything that was written.
+pub(crate) type Done = (Undeleted, CausalityToken);
+
+/// Undeletes a space, once its home has stopped it and backed it up.
+pub(crate) async fn undelete_space(app: &App, caller: &Caller, key: &str) -> Result<Done, Problem> {
+    let _guard = app.names.lock().await;
+    let bin = Bin::new(app, caller);
+    let old = bin.find::<Space>(key)?;
+    let Some(plan) = bin.plan(&old)? else { return bin.finish(&old, None).await };
+    if bin.is_being_removed(&old) {
+        let detail = format!(
+            "the home of {} is still stopping it or backing it up: try again in a moment",
+            old.name
+        );
+        return Err(Problem::new(Code::StillDeleting, detail));
+    }
+    let new = plan.document();
+    let template = app
+        .replica
+        .get(new.template)
+        .ok_or_else(|| Problem::not_found("template", &new.template.to_string()))?;
+    if new.owner() == caller.user && !permissions::may_use_template(caller, &template) {
+        let detail = format!(
+            "you may no longer use the template of {}: ask an admin to undelete it",
+            old.name
+        );
+        return Err(Problem::new(Code::Forbidden, detail));
+    }
+    let change = Change::Create { template: &template, start: false };
+    let _quota = quota::admit(app, caller.author(), new.owner(), change).await?;
+    bin.finish(&old, Some(plan)).await
+}
+
+pub(crate) async fn undelete_template(
+    app: &App,
+    caller: &Caller,
+    key: &str,
+) -> Result<Done, Problem> {
+    permissions::check(caller, Action::WriteTemplate)?;
+    undelete::<Template>(app, caller, key).await
+}
+
+pub(crate) async fn undelete_user(app: &App, caller: &Caller, key: &str) -> Result<Done, Problem> {
+    permissions::check(caller, Action::Users)?;
+    undelete::<User>(app, caller, key).await
+}
+
+async fn undelete<E: Resource>(app: &App, caller: &Caller, key: &str) -> Result<Done, Problem> {
+    let _guard = app.names.lock().await;
+    let bin = Bin::new(app, caller);
+    let old = bin.find::<E>(key)?;
+    bin.finish(&old, bin.plan(&old)?).await
+}
+
+/// A type whose documents users can undelete.
+trait Resource: Undeletable {
+    fn may_undelete(bin: &Bin<'_>, doc: &Doc<Self>) -> bool;
+
+    /// Returns the user among whose documents the name is unique, if it is not unique in the cluster.
+    fn name_scope(&self) -> Option<Id<User>> {
+        None
+    }
+}
+
+impl Resource for Space {
+    fn may_undelete(bin: &Bin<'_>, space: &Doc<Self>) -> bool {
+        let mut space = (**space).clone();
+        space.ownership.user = bin.successors.latest(space.owner());
+        permissions::may(bin.caller, &space, SpaceAction::Delete)
+    }
+
+    fn name_scope(&self) -> Option<Id<User>> {
+        Some(self.owner())
+    }
+}
+
+impl Resource for Template {
+    fn may_undelete(bin: &Bin<'_>, _: &Doc<Self>) -> bool {
+        permissions::may_write_templates(bin.caller)
+    }
+}
+
+impl Resource for User {
+    fn may_undelete(Bin { app, caller, .. }: &Bin<'_>, user: &Doc<Self>) -> bool {
+        caller.may(Permission::Users) && caller.permissions.includes(rights(&app.replica, user).0)
+    }
+}
+
+/// The deleted documents, as one caller sees them.
+pub(crate) struct Bin<'a> {
+    app: &'a App,
+    caller: &'a Caller,
+    successors: Successors,
+}
+
+impl<'a> Bin<'a> {
+    pub(crate) fn new(app: &'a App, caller: &'a Caller) -> Self {
+        Self { app, caller, successors: Successors::read(&app.replica) }
+    }
+
+    /// Returns everything that the caller can undelete.
+    pub(crate) fn list(&self) -> Vec<Deleted> {
+        let replica = &self.app.replica;
+        let space = |space: &Doc<Space>| Deleted {
+            owner: replica.name_of(space.owner().into()),
+            files: Some(match self.is_being_removed(space) {
+                true => "not known yet".to_owned(),
+                false => Files::of(replica, space).to_string(),
+            }),
+            ..self.show(space)
+        };
+        let mut deleted: Vec<_> = self.all().iter().map(space).collect();
+        deleted.extend(self.all::<Template>().iter().map(|template| self.show(template)));
+        deleted.extend(self.all::<User>().iter().map(|user| self.show(user)));
+        deleted
+    }
+
+    /// Returns the path of the request that undoes a deletion in the activity log, if there is one.
+    pub(crate) fn path_for(&self, entry: &ActivityEntry) -> Option<String> {
+        let kind = entry
+            .action
+            .strip_prefix("delete-")
+            .filter(|_| entry.outcome != ActivityOutcome::Refused)?;
+        let id = &entry.objects.iter().find(|object| object.kind == kind)?.id;
+        let replica = &self.app.replica;
+        let offered = match kind {
+            "space" => self.offers::<Space>(&replica.deleted(id.parse().ok()?)?),
+            "template" => self.offers::<Template>(&replica.deleted(id.parse().ok()?)?),
+            "user" => self.offers::<User>(&replica.deleted(id.parse().ok()?)?),
+            _ => false,
+        };
+        offered.then(|| format!("/api/v1/{kind}s/{id}/undelete"))
+    }
+
+    fn offers<E: Resource>(&self, doc: &Doc<E>) -> bool {
+        self.successors.latest(doc.id()) == doc.id() && E::may_undelete(self, doc)
+    }
+
+    fn all<E: Resource>(&self) -> Vec<Doc<E>> {
+        self.app.replica.all_deleted().into_iter().filter(|doc| self.offers(doc)).collect()
+    }
+
+    fn show<E: Resource>(&self, doc: &Doc<E>) -> Deleted {
+        Deleted {
+            kind: E::KIND.to_string(),
+            id: doc.id().to_string(),
+            name: self.name(doc.id()),
+            deleted: self.deleted_at(doc).to_string(),
+            owner: None,
+            files: None,
+        }
+    }
+
+    fn name<E: Resource>(&self, id: Id<E>) -> String {
+        self.app.replica.name_of(id.into()).unwrap_or_default()
+    }
+
+    fn deleted_at<E: Resource>(&self, doc: &Doc<E>) -> Timestamp {
+        self.app
+            .replica
+            .tombstone(doc.id())
+            .map(|tombstone| tombstone.deleted_at)
+            .unwrap_or_default()
+    }
+
+    /// Returns whether the home of a deleted space may still change its files, or back them up.
+    fn is_being_removed(&self, space: &Doc<Space>) -> bool {
+        let replica = &self.app.replica;
+        // While backups fail, that lasts for a day, and then the volumes are lost.
+        let needs_volumes_now = || {
+            let backups = replica
+                .record::<SpaceBackups>(SpaceBackups::subject(space.id()), space.placement.server);
+            backups.is_some_and(|record| record.failure.is_some())
+                && matches!(Files::of(replica, space), Files::Volumes { is_local: false, .. })
+        };
+        lifecycle::awaits_removal(self.app, space) && !needs_volumes_now()
+    }
+
+    /// Returns the document with this id, or the last deleted one with this name. The caller's own spaces
+    /// come first.
+    fn find<E: Resource>(&self, key: &str) -> Result<Doc<E>, Problem> {
+        let mut found = self.app.replica.all_deleted::<E>();
+        found.retain(|doc| {
+            (key.parse() == Ok(doc.id()) || self.name(doc.id()) == key)
+                && E::may_undelete(self, doc)
+        });
+        let is_own = |doc: &Doc<E>| doc.name_scope() == Some(self.caller.user);
+        let last = found.iter().max_by_key(|doc| (is_own(doc), self.deleted_at(doc)));
+        let last = last.ok_or_else(|| not_found::<E>(key))?;
+        if !is_own(last) && found.iter().any(|other| other.name_scope() != last.name_scope()) {
+            let detail =
+                format!("several users had a space {key}: use the id that `knot undelete` lists");
+            return Err(Problem::new(Code::AmbiguousName, detail));
+        }
+        Ok(last.clone())
+    }
+
+    /// Returns `None` if an earlier request has undeleted the document.
+    fn plan<E: Resource>(&self, old: &Doc<E>) -> Result<Option<Plan<E>>, UndeleteError> {
+        let plan = || Plan::new(self.app.keys.keyring(), old, self.successors.follow(old.fields()));
+        self.offers(old).then(plan).transpose()
+    }
+
+    /// Carries out a plan. Even without one, an earlier request may have left references to update.
+    async fn finish<E: Resource>(
+        &self,
+        old: &Doc<E>,
+        plan: Option<Plan<E>>,
+    ) -> Result<Done, Problem> {
+        let (replica, author) = (&self.app.replica, self.caller.author());
+        let (mut token, id, notes) = match plan {
+            Some(plan) => (plan.write(replica, author).await?, plan.id, plan.notes),
+            None => {
+                let new = replica.get(self.successors.latest(old.id()));
+                let new = new.ok_or_else(|| not_found::<E>(&old.id().to_string()))?;
+                let mut token = CausalityToken::new();
+                token.add(new.id().into(), new.heads());
+                (token, new.id(), vec!["An earlier request had already done that.".to_owned()])
+            }
+        };
+        // So the activity log names this document, and not one that refers to it.
+        token.add(old.id().into(), &[ChangeHash::TOMBSTONE]);
+        let mut successor = Successors::default();
+        successor.add(old.id(), id);
+        token.extend(&successor.redirect(replica, author).await?);
+        tracing::info!(kind = %E::KIND, old = %old.id(), new = %id, user = %self.caller.user, "undeleted");
+        Ok((Undeleted { id: id.to_string(), name: self.name(id), notes }, token))
+    }
+}
+
+fn not_found<E: Resource>(key: &str) -> Problem {
+    let detail = format!(
+        "there is no {} `{key:.80}` that you can undelete: `knot undelete` lists them",
+        E::KIND
+    );
+    Problem::new(Code::NotFound, detail)
+}
+
+impl From<UndeleteError> for Problem {
+    fn from(error: UndeleteError) -> Self {
+        let code = match error {
+            UndeleteError::Edit(error) => return error.into(),
+            UndeleteError::Needs { .. } => Code::NotFound,
+            UndeleteError::Replaced(_) => Code::NameTaken,
+            UndeleteError::Open(_) | UndeleteError::Seal(_) => Code::Behind,
+        };
+        Self::new(code, error.to_string())
+    }
+}
