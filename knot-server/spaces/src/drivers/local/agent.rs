@@ -12,6 +12,7 @@ use std::{
 };
 
 use knot_core::agent::{TREES_VARIABLE, files::HOME};
+use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
 
@@ -104,12 +105,15 @@ impl AgentCommand {
 
 /// Writes the agent to `directory` if it is not there yet, and returns its path.
 pub(super) fn install(directory: &Path, agent: &[u8]) -> io::Result<PathBuf> {
+    // Concurrent starts would write the same temporary file.
+    static INSTALLING: Mutex<()> = Mutex::new(());
     let mut name = "knot-agent-".to_owned();
     for byte in Sha256::digest(agent).iter().take(8) {
         // Writing to a string cannot fail.
         let _ = write!(name, "{byte:02x}");
     }
     let path = directory.join(name);
+    let _installing = INSTALLING.lock();
     let is_installed = fs::metadata(&path).is_ok_and(|found| found.len() == agent.len() as u64);
     if !is_installed {
         files::create_private_dir(directory)?;
@@ -170,4 +174,21 @@ pub(super) fn retry_while_busy<T>(mut start: impl FnMut() -> io::Result<T>) -> i
         }
     }
     start()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn concurrent_starts_all_get_the_whole_agent() {
+        let (directory, agent) = (tempfile::tempdir().unwrap(), vec![7; 4 << 20]);
+        let together = std::sync::Barrier::new(8);
+        let start = || {
+            together.wait();
+            let path = install(directory.path(), &agent).unwrap();
+            assert!(fs::read(path).unwrap() == agent);
+        };
+        std::thread::scope(|scope| (0..8).for_each(|_| drop(scope.spawn(start))));
+    }
 }
