@@ -107,7 +107,13 @@ fn a_container_outlives_the_server_that_started_it() {
         "1.1",
         "the server did not reattach to the container"
     );
-    cluster.knot(1, &["space", "exec", "box", "--", "/.knot/agent", "--version"]);
+    // The agent's links may still be changing, which ends the sessions on them.
+    eventually("a command to run through the home", || {
+        let mut exec = cluster.client(1);
+        let output =
+            exec.args(["space", "exec", "box", "--", "/.knot/agent", "--version"]).output();
+        output.unwrap().stdout.starts_with(b"knot-agent ").then_some(())
+    });
     cluster.knot(3, &["space", "delete", "box"]);
     let filter = format!("label=knot.space={}", id.as_str().unwrap());
     let containers =
