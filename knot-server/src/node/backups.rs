@@ -44,6 +44,10 @@ const PATIENCE: Duration = Duration::from_secs(20);
 /// How often a server takes a cut from which it could continue the writer's logs.
 const STANDBY_INTERVAL: Duration = Duration::from_secs(5 * 60);
 
+/// How long a server leaves the replacement of compromised keys to the writer. The writer may not know
+/// of the compromise: a server's tombstone can overtake the change that marks it.
+const ROTATION_DELAY: Duration = Duration::from_secs(10);
+
 /// The cluster's settings, ready for use.
 struct Setup {
     settings: Doc<BackupSettings>,
@@ -85,12 +89,21 @@ struct Task {
     /// The last two cuts for standby, the older one first, and the time of the newer one.
     standby: Option<([Arc<Cut>; 2], Instant)>,
     turn: Option<Turn>,
+    /// Since when this server has known that the current keys are compromised.
+    compromised_since: Option<Instant>,
 }
 
 /// Runs until the future is dropped.
 pub(super) async fn run(node: Node) {
-    let mut task =
-        Task { node, setup: None, upkeep: None, stored_files: None, standby: None, turn: None };
+    let mut task = Task {
+        node,
+        setup: None,
+        upkeep: None,
+        stored_files: None,
+        standby: None,
+        turn: None,
+        compromised_since: None,
+    };
     offer(&task.node.replica, task.has_current_data()).await;
     task.node.freshness.wait_for_peer(&task.node.replica).await;
     loop {
@@ -196,7 +209,10 @@ impl Task {
             self.stored_files = Some(files.write(&target, identity.server).await?);
             tracing::info!("identity backed up");
         }
-        if self.is_chosen() && self.are_keys_compromised(&setup.settings) {
+        let since = self.compromised_since.unwrap_or_else(Instant::now);
+        self.compromised_since = self.are_keys_compromised(&setup.settings).then_some(since);
+        let is_due = |since: Instant| self.is_chosen() || since.elapsed() >= ROTATION_DELAY;
+        if self.compromised_since.is_some_and(is_due) {
             settings::rotate_keys(net.keyring(), Author::Server(identity.server)).await?;
         }
         Ok(())
