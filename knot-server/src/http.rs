@@ -1,4 +1,4 @@
-//! What the handlers of the API, the pages and SCIM share: extractors, middleware and connections.
+//! Extractors, middleware and connections for the handlers of the API, the pages and SCIM.
 
 pub(crate) mod body;
 pub(crate) mod causality;

@@ -1,4 +1,4 @@
-//! What admins do with users: creating, changing, disabling and deleting them.
+//! The rules for creating, changing, disabling and deleting users.
 //!
 //! Nobody can change a user who may do more than they may, or give a permission that they lack.
 //! Otherwise, every caller with the permission `users` could become an admin.

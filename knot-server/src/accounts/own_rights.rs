@@ -10,7 +10,7 @@ use crate::{
     problem::{Code, Problem},
 };
 
-/// What a change takes away. Roles are in the form in which users and groups store them.
+/// The rights that a change takes away. Roles are in the form in which users and groups store them.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Loss<'a> {
     /// The caller is no longer in these groups.

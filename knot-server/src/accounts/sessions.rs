@@ -30,11 +30,11 @@ impl Proven {
     }
 }
 
-/// What a browser gets for a new session.
+/// The values that a browser gets for a new session.
 pub(crate) struct Started {
     /// The value of the session cookie.
     pub(crate) session: String,
-    /// The mark by which later sign-ins recognise the browser.
+    /// Later sign-ins recognise the browser by this mark.
     pub(crate) mark: String,
 }
 

@@ -257,7 +257,7 @@ fn allowed_actions(
     }
 }
 
-/// What a volume and a space must have in common: owner, server and platform.
+/// Owner, server and platform. A volume and its space must have the same ones.
 type Location = (Id<model::User>, ServerId, String);
 
 /// The spaces to which the caller may attach volumes, by location. Looked up at the first use.

@@ -1,4 +1,4 @@
-//! Who may open the ports of a space: sharing them over HTTP, connections, and forwards between spaces.
+//! Access to the ports of a space: sharing them over HTTP, connections, and forwards between spaces.
 
 use knot_api::ports::{Access, SetForward};
 use knot_core::{

@@ -22,7 +22,7 @@ impl AsOf {
     /// Returns an error if the time is probably mistyped.
     ///
     /// The histories of documents reach back further than the backups. So a time before the oldest
-    /// backup is refused only for deletions, some of which are permanent.
+    /// backup is refused only for deletions, because some are permanent.
     pub(super) async fn check(self, kit: &Kit, source: &Source) -> Result<(), Error> {
         let time = self.time;
         if let Some(created) = creation(kit).filter(|created| time < *created) {

@@ -147,7 +147,7 @@ fn graph(files: &BTreeMap<Parts, Source>, parent: &[String]) -> Graph {
     graph
 }
 
-/// What a source file names in its own crate.
+/// The items of its own crate that a source file names.
 #[derive(Default)]
 struct Source {
     path: PathBuf,

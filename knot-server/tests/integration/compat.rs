@@ -1,4 +1,4 @@
-//! What clients and users of a release rely on still works. `tests/releases` has each release's
+//! The clients and files of each release still work. `tests/releases` has each release's
 //! interfaces. The command lines are compared in `src/bin/knot-server/compat/tests.rs`.
 
 mod description;

@@ -15,7 +15,7 @@ pub(super) struct OldField {
     /// The name of the schema that has the field.
     pub(super) owner: &'static str,
     pub(super) name: &'static str,
-    /// What clients should use instead.
+    /// The replacement that clients should use.
     pub(super) replacement: &'static str,
     pub(super) schema: fn() -> RefOr<Schema>,
 }

@@ -51,7 +51,7 @@ const NEW_PASSWORD: Step =
 const NEW_CODES: Step = Own(r#"POST /me/second-factor/recovery-codes {"code": "<code>"}"#);
 const EXPIRE_KEY: Step = Own(r#"POST /me/keys {"key": "<key>", "expires": "2020-01-01T00:00Z"}"#);
 
-/// What each credential achieves after the steps: `+` it reaches a shared space, `o` it only signs
+/// The access of each credential after the steps: `+` it reaches a shared space, `o` it only signs
 /// in, `-` it is refused. The columns are:
 ///
 /// 1. password with a code, password with a recovery code, passkey, sign-in at the provider;

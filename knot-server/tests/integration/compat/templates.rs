@@ -24,7 +24,7 @@ async fn the_schema_accepts_what_that_of_a_release_did() {
 async fn the_template_files_of_each_release_apply() {
     let server = start_server().await;
     let root = server.root().await;
-    // What the examples in the book refer to.
+    // The examples in the book refer to these.
     root.put("/host-policy/any", json!(null)).await.ok();
     root.post("/groups", json!({"name": "backend"})).await.ok();
     root.put("/variables/registry", json!({"value": "registry.example"})).await.ok();
