@@ -1,17 +1,20 @@
-//! Spaces and their volumes: the state that users ask for, and the state that the home observes.
+//! The document of a space: the state that users ask for, and where it runs.
 
 mod copies;
 mod files;
+mod status;
+mod volume;
 
-use std::{collections::BTreeSet, fmt, str::FromStr};
+use std::{fmt, str::FromStr};
 
-use knot_protocol::net::KeyFingerprint;
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
 pub use self::{
     copies::RestoredCopy,
     files::{FilesStatus, Fill, Incoming, Source, Stage, Tree},
+    status::{Notice, NoticeKind, ScheduleCursor, SpaceHealth, SpaceStatus, StandInStatus},
+    volume::{Reattach, Volume, VolumeStatus},
 };
 use super::{Server, Template, User, string_enum};
 use crate::{
@@ -309,180 +312,6 @@ crate::entity! {
     }
 }
 
-/// The state of a space that its home publishes, as the record about the `Space` document.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct SpaceStatus {
-    /// The observed state.
-    pub state: ObservedState,
-    /// The start of this state, by the home's clock.
-    pub since: Timestamp,
-    /// The newest generation that was started.
-    pub generation: Generation,
-    /// The template's config hash with which that generation was started.
-    pub config_hash: String,
-    /// The driver that runs the space.
-    pub driver: String,
-    /// The cause, if the state is `failed`.
-    pub cause: Option<String>,
-    /// The key of the running generation's agent. Servers accept no other.
-    pub agent: Option<KeyFingerprint>,
-    /// The start time of the newest generation, by the home's clock.
-    #[serde(default)]
-    pub started: Timestamp,
-    /// When that generation's instance had started, by the home's clock.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub provisioned: Option<Timestamp>,
-    /// When that generation was first ready for users, by the home's clock.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub ready: Option<Timestamp>,
-    /// The result of the newest generation's health checks; `None` without a health check.
-    #[serde(default)]
-    pub health: Option<SpaceHealth>,
-    /// A message for users about something that the home did, or waits for.
-    #[serde(default)]
-    pub notice: Option<Notice>,
-    /// Number of times in a row that the home restarted the space because it was unhealthy or had
-    /// crashed.
-    #[serde(default)]
-    pub restarts: u64,
-    /// The time of the next retry after a failure, by the home's clock; `None` if there is none.
-    #[serde(default)]
-    pub retry: Option<Timestamp>,
-    /// The point up to which the home has applied the schedule.
-    #[serde(default)]
-    pub schedule: Option<ScheduleCursor>,
-    /// Whether the newest generation has a shutdown script, so that stopping it takes longer.
-    #[serde(default)]
-    pub has_shutdown: bool,
-    /// The index that a shared engine had given to the space's last event when this record was
-    /// written; 0 if the engine has no such index.
-    #[serde(default)]
-    pub engine_index: u64,
-    /// The state seen by a server that stands in for the unreachable home on a shared engine.
-    #[serde(default)]
-    pub stand_in: Option<StandInStatus>,
-    /// The size of the space's files in bytes, as its agent last reported it; updated only after
-    /// larger changes.
-    #[serde(default)]
-    pub disk: u64,
-    /// The number above which the next generation must be. A rebuilt database may have forgotten
-    /// starts, so the home then skips numbers.
-    #[serde(default)]
-    pub skipped_to: u64,
-    /// This server's part in restoring or moving the space's files.
-    #[serde(default, skip_serializing_if = "FilesStatus::is_empty")]
-    pub files: FilesStatus,
-    /// The time limit of the newest generation's startup script in seconds, if the template set one.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub startup_timeout: Option<u64>,
-    /// Whether the instance was left running when its startup script failed, so that users can
-    /// enter it. Only counts while the state is `failed`.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub left_running: bool,
-    /// Why the newest generation's main command could not start, or how it failed.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub command_failure: Option<String>,
-    /// Why the home restarts the space by itself, or has done so for the newest generation.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub restart_reason: Option<String>,
-    /// Whether the newest generation's agent should be connected, but has reached no server for some
-    /// time. Stays set if the start has failed for this reason.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub agent_missing: bool,
-}
-
-impl SpaceStatus {
-    /// Returns whether the start has ended, and has left an instance that users can enter. Its
-    /// startup script may have failed.
-    pub fn is_usable(&self) -> bool {
-        match self.state {
-            ObservedState::Failed => self.left_running,
-            state => state == ObservedState::Running,
-        }
-    }
-
-    /// Returns the last term in which the space had files on this server; `None` if it never had.
-    pub fn files_term(&self) -> Option<u64> {
-        let has_files = self.generation.n > 0 || self.files.installed > 0;
-        has_files.then_some(self.generation.term.max(self.files.installed))
-    }
-
-    /// Returns whether the server has only stood in for the home, and never run the space itself.
-    pub fn is_stand_in_only(&self) -> bool {
-        self.stand_in.is_some() && self.generation.n == 0 && self.state == ObservedState::Created
-    }
-}
-
-/// Something users should know about a space whose state is as expected.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Notice {
-    /// What the notice is about; programs decide by this field.
-    pub kind: NoticeKind,
-    /// The notice itself, for users.
-    pub message: String,
-}
-
-impl Notice {
-    /// Creates a notice.
-    pub fn new(kind: NoticeKind, message: impl Into<String>) -> Self {
-        Self { kind, message: message.into() }
-    }
-}
-
-/// What a [`Notice`] is about.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "snake_case")]
-pub enum NoticeKind {
-    /// The home started or stopped the space on its own, for example by a schedule.
-    Automatic,
-    /// The start waits for something, such as another space or an agent that users start themselves.
-    Waiting,
-    /// Another partition manages the space on an engine that servers share.
-    ManagedElsewhere,
-    /// The outcome of a restore or a move. It stays until users stop the space.
-    Outcome,
-    /// A kind from a newer version.
-    #[serde(other)]
-    Unknown,
-}
-
-/// The state of a space on a shared engine, as seen by a stand-in for its home.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct StandInStatus {
-    /// The observed state.
-    pub state: ObservedState,
-    /// The start of this state, by the stand-in's clock.
-    pub since: Timestamp,
-    /// The generation on the engine.
-    pub generation: Generation,
-    /// The engine's index of the last event. Of several records, the one with the highest index is
-    /// valid.
-    pub engine_index: u64,
-    /// A message for users.
-    pub message: Option<String>,
-}
-
-/// The result of a space's health checks.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct SpaceHealth {
-    /// Whether the space is healthy.
-    pub healthy: bool,
-    /// The time of the last change, by the home's clock.
-    pub since: Timestamp,
-    /// The output of the check that decided the result.
-    pub message: String,
-}
-
-/// The point up to which a schedule has been applied.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct ScheduleCursor {
-    /// The schedule and its time zone as one string. If they change, the new schedule applies from
-    /// when the home first reads it.
-    pub rule: String,
-    /// All starts and stops up to this time are done, by the home's clock.
-    pub processed_until: Timestamp,
-}
-
 impl Space {
     /// Returns the owner.
     pub fn owner(&self) -> Id<User> {
@@ -516,123 +345,6 @@ impl Space {
         let requested = self.moving.placement;
         (requested.term > self.placement.term && requested > self.move_ended).then_some(self.moving)
     }
-}
-
-/// An archived volume that will become the space's volume again.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Reattach {
-    /// The id of the archived volume on the engine.
-    pub engine: Uuid,
-    /// The space's [`volumes_reset_at`](struct@Space) when the user chose this volume. The choice
-    /// ends when the volumes are reset again.
-    pub volumes_reset_at: Placement,
-}
-
-impl fmt::Display for Reattach {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}@{}", self.engine, self.volumes_reset_at)
-    }
-}
-
-impl FromStr for Reattach {
-    type Err = ();
-
-    fn from_str(text: &str) -> Result<Self, ()> {
-        let (engine, volumes_reset_at) = text.split_once('@').ok_or(())?;
-        Ok(Self {
-            engine: engine.parse().map_err(|_| ())?,
-            volumes_reset_at: volumes_reset_at.parse()?,
-        })
-    }
-}
-
-by_text!([] Reattach);
-
-crate::entity! {
-    /// Storage that outlives the generations of its space.
-    ///
-    /// A volume that a template declares gets its id from the space and the name, see
-    /// [`Volume::id_of`]. Other volumes have random ids.
-    pub struct Volume("volume", 5) {
-        /// The name.
-        name: Field<String>,
-        /// The space that the volume belongs to; nil for none.
-        space: Field<Id<Space>>,
-        /// The owner. If the volume belongs to a space, the space's owner counts instead.
-        owner: Field<Id<User>>,
-        /// The platform whose engine has the volume.
-        platform: Field<String>,
-        /// The server whose engine has the volume; nil if it has not been created yet.
-        server: Field<Id<Server>>,
-        /// The mount point in the space, if no template declares the volume.
-        path: Field<String>,
-        /// The id on the engine, if it cannot be derived from the document.
-        engine: Field<Option<Uuid>>,
-        /// The archived volume that takes this volume's place at the next start of the space.
-        reattach: Field<Option<Reattach>>,
-        /// Archived volumes to remove, by their ids on the engine.
-        discard: Set<String>,
-        /// The size in bytes, if there is one.
-        size: Field<Option<u64>>,
-        /// The kind of the volume if it is not the platform's default, as in
-        /// [`Template::volume_kinds`](struct@Template).
-        volume_kind: Field<String>,
-        /// Whether the volume outlives its space.
-        keep: Field<bool>,
-    }
-}
-
-impl Volume {
-    /// Returns the id of the volume `name` of `space`, the same on every server.
-    pub fn id_of(space: Id<Space>, name: &str) -> Id<Self> {
-        Id::from_natural_key(&[space.uuid().as_bytes(), name.as_bytes()])
-    }
-
-    /// Returns the id of a volume on the engine of the space's home.
-    ///
-    /// The id changes with each reset of the space's volumes, so that an archived volume is never
-    /// attached by mistake.
-    pub fn engine_id_of(id: Id<Self>, volumes_reset_at: Placement) -> Uuid {
-        if volumes_reset_at == Placement::default() {
-            return id.uuid();
-        }
-        let reset = volumes_reset_at.to_string();
-        Id::<Self>::from_natural_key(&[id.uuid().as_bytes(), reset.as_bytes()]).uuid()
-    }
-
-    /// Returns the id of this volume on the engine. If users chose an archived volume since the
-    /// last reset, this is the archived volume's id.
-    pub fn engine_id_since(&self, id: Id<Self>, volumes_reset_at: Placement) -> Uuid {
-        let reattach =
-            self.reattach.filter(|reattach| reattach.volumes_reset_at == volumes_reset_at);
-        reattach
-            .map_or_else(|| Self::engine_id_of(id, volumes_reset_at), |reattach| reattach.engine)
-    }
-
-    /// Returns whether a template declares the volume. Users create all others.
-    pub fn is_declared(&self, id: Id<Self>) -> bool {
-        !self.space.uuid().is_nil() && Self::id_of(self.space, &self.name) == id
-    }
-}
-
-/// The state of a volume that a server publishes for its own engine.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct VolumeStatus {
-    /// The volume's id on the engine; `None` once it has been removed.
-    pub engine_id: Option<String>,
-    /// Volumes that were archived when the space moved away from this server, by their ids on the
-    /// engine. They are neither attached nor removed unless a user asks for it.
-    #[serde(default)]
-    pub archived: BTreeSet<String>,
-    /// The cause, if creating, resizing or removing the volume failed.
-    #[serde(default)]
-    pub cause: Option<String>,
-    /// Whether the volume disappeared from its engine without a request to remove it.
-    #[serde(default)]
-    pub lost: bool,
-    /// The size that was last requested from the engine, in bytes.
-    #[serde(default)]
-    pub size: Option<u64>,
 }
 
 #[cfg(test)]

@@ -1,0 +1,130 @@
+//! Volumes: their documents, and the state that servers publish about them.
+
+use std::{collections::BTreeSet, fmt, str::FromStr};
+
+use serde::{Deserialize, Serialize};
+use uuid::Uuid;
+
+use super::{Placement, Space};
+use crate::{
+    id::Id,
+    model::{Server, User},
+    schema::by_text,
+};
+
+/// An archived volume that will become the space's volume again.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Reattach {
+    /// The id of the archived volume on the engine.
+    pub engine: Uuid,
+    /// The space's [`volumes_reset_at`](struct@Space) when the user chose this volume. The choice
+    /// ends when the volumes are reset again.
+    pub volumes_reset_at: Placement,
+}
+
+impl fmt::Display for Reattach {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}@{}", self.engine, self.volumes_reset_at)
+    }
+}
+
+impl FromStr for Reattach {
+    type Err = ();
+
+    fn from_str(text: &str) -> Result<Self, ()> {
+        let (engine, volumes_reset_at) = text.split_once('@').ok_or(())?;
+        Ok(Self {
+            engine: engine.parse().map_err(|_| ())?,
+            volumes_reset_at: volumes_reset_at.parse()?,
+        })
+    }
+}
+
+by_text!([] Reattach);
+
+crate::entity! {
+    /// Storage that outlives the generations of its space.
+    ///
+    /// A volume that a template declares gets its id from the space and the name, see
+    /// [`Volume::id_of`]. Other volumes have random ids.
+    pub struct Volume("volume", 5) {
+        /// The name.
+        name: Field<String>,
+        /// The space that the volume belongs to; nil for none.
+        space: Field<Id<Space>>,
+        /// The owner. If the volume belongs to a space, the space's owner counts instead.
+        owner: Field<Id<User>>,
+        /// The platform whose engine has the volume.
+        platform: Field<String>,
+        /// The server whose engine has the volume; nil if it has not been created yet.
+        server: Field<Id<Server>>,
+        /// The mount point in the space, if no template declares the volume.
+        path: Field<String>,
+        /// The id on the engine, if it cannot be derived from the document.
+        engine: Field<Option<Uuid>>,
+        /// The archived volume that takes this volume's place at the next start of the space.
+        reattach: Field<Option<Reattach>>,
+        /// Archived volumes to remove, by their ids on the engine.
+        discard: Set<String>,
+        /// The size in bytes, if there is one.
+        size: Field<Option<u64>>,
+        /// The kind of the volume if it is not the platform's default, as in
+        /// [`Template::volume_kinds`](struct@Template).
+        volume_kind: Field<String>,
+        /// Whether the volume outlives its space.
+        keep: Field<bool>,
+    }
+}
+
+impl Volume {
+    /// Returns the id of the volume `name` of `space`, the same on every server.
+    pub fn id_of(space: Id<Space>, name: &str) -> Id<Self> {
+        Id::from_natural_key(&[space.uuid().as_bytes(), name.as_bytes()])
+    }
+
+    /// Returns the id of a volume on the engine of the space's home.
+    ///
+    /// The id changes with each reset of the space's volumes, so that an archived volume is never
+    /// attached by mistake.
+    pub fn engine_id_of(id: Id<Self>, volumes_reset_at: Placement) -> Uuid {
+        if volumes_reset_at == Placement::default() {
+            return id.uuid();
+        }
+        let reset = volumes_reset_at.to_string();
+        Id::<Self>::from_natural_key(&[id.uuid().as_bytes(), reset.as_bytes()]).uuid()
+    }
+
+    /// Returns the id of this volume on the engine. If users chose an archived volume since the
+    /// last reset, this is the archived volume's id.
+    pub fn engine_id_since(&self, id: Id<Self>, volumes_reset_at: Placement) -> Uuid {
+        let reattach =
+            self.reattach.filter(|reattach| reattach.volumes_reset_at == volumes_reset_at);
+        reattach
+            .map_or_else(|| Self::engine_id_of(id, volumes_reset_at), |reattach| reattach.engine)
+    }
+
+    /// Returns whether a template declares the volume. Users create all others.
+    pub fn is_declared(&self, id: Id<Self>) -> bool {
+        !self.space.uuid().is_nil() && Self::id_of(self.space, &self.name) == id
+    }
+}
+
+/// The state of a volume that a server publishes for its own engine.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct VolumeStatus {
+    /// The volume's id on the engine; `None` once it has been removed.
+    pub engine_id: Option<String>,
+    /// Volumes that were archived when the space moved away from this server, by their ids on the
+    /// engine. They are neither attached nor removed unless a user asks for it.
+    #[serde(default)]
+    pub archived: BTreeSet<String>,
+    /// The cause, if creating, resizing or removing the volume failed.
+    #[serde(default)]
+    pub cause: Option<String>,
+    /// Whether the volume disappeared from its engine without a request to remove it.
+    #[serde(default)]
+    pub lost: bool,
+    /// The size that was last requested from the engine, in bytes.
+    #[serde(default)]
+    pub size: Option<u64>,
+}
