@@ -24,7 +24,6 @@ use rustix::{
     process::{DumpableBehavior, set_dumpable_behavior},
     stdio::{dup2_stdin, stdin},
 };
-use rustls::pki_types::CertificateDer;
 use tokio::{
     sync::{mpsc, watch},
     task::JoinSet,
@@ -73,7 +72,7 @@ pub enum Error {
     /// The server did not respond in time.
     #[error("no response from the server within {} s", WELCOME_TIMEOUT.as_secs())]
     TimedOut,
-    /// No packet has come back from this address, or no more.
+    /// This address has never replied, or no longer does.
     #[error(
         "no reply from UDP port {} of {}: check that the server runs, and that no firewall blocks \
          UDP between this space and the server",
@@ -174,11 +173,6 @@ async fn connect_at(
     address: SocketAddr,
 ) -> Result<Connected, Error> {
     Ok(Connected(endpoint.connect_with(config, address, SERVER_NAME)?.await?))
-}
-
-fn presented_key(connection: &quinn::Connection) -> Option<KeyFingerprint> {
-    let chain = connection.peer_identity()?.downcast::<Vec<CertificateDer<'static>>>().ok()?;
-    KeyFingerprint::of_certificate(chain.first()?).ok()
 }
 
 /// Returns the endpoint to dial from. Must be called before the agent starts any other process.
@@ -292,7 +286,7 @@ impl Dialler {
             (Ok(None), None) => return Err(Error::Closed),
             (Err(error), None) => return Err(error.into()),
         };
-        let key = presented_key(&connection.0).ok_or(Error::Closed)?;
+        let key = tls::key_of(&connection.0).ok_or(Error::Closed)?;
         let peer = Peer { id: server.id, key, process: welcome.process };
         self.server_links.close_outdated(server.id, &welcome);
         self.apply_config(welcome.monitor).await;

@@ -66,7 +66,7 @@ pub(super) async fn identify(
     // Older servers know only the protocol of links.
     let protocol = if expected.is_some() { PROBE_ALPN } else { peer::ALPN };
     let connection = connect(shared, address, expected, protocol).await?;
-    let role = peer::key_of(&connection).and_then(|key| shared.key_registry.role(&key));
+    let role = tls::key_of(&connection).and_then(|key| shared.key_registry.role(&key));
     if expected.is_some() {
         // The other end would log a failed handshake if this one closed first.
         tokio::spawn(async move { timeout(CONNECT_TIMEOUT, connection.closed()).await });

@@ -4,7 +4,6 @@
 use std::time::Duration;
 
 use quinn::{Connection, ConnectionError, RecvStream, SendStream, VarInt};
-use rustls::pki_types::CertificateDer;
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 use tokio::time::timeout;
 use uuid::Uuid;
@@ -223,12 +222,6 @@ pub(super) async fn accept_handshake(
         Ok(Established { hello, send, receive })
     };
     timeout(HANDSHAKE_TIMEOUT, handshake).await.map_err(|_| Error::Timeout)?
-}
-
-/// Returns the key that the other end of a connection has presented.
-pub(super) fn key_of(connection: &Connection) -> Option<KeyFingerprint> {
-    let chain = connection.peer_identity()?.downcast::<Vec<CertificateDer<'static>>>().ok()?;
-    KeyFingerprint::of_certificate(chain.first()?).ok()
 }
 
 /// Returns whether the connection has ended because the peer is stopping.

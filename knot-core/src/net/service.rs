@@ -35,13 +35,14 @@ use super::{
     locate,
     maintenance::{self, RotationError},
     own_keys::OwnKeys,
-    peer::{self, CLOSE_REFUSED, CLOSE_STOPPING, HANDSHAKE_TIMEOUT, key_of},
+    peer::{self, CLOSE_REFUSED, CLOSE_STOPPING, HANDSHAKE_TIMEOUT},
     removed_servers, replaced,
     routes::RoutedStream,
     server_config::server_config,
     shared::{ClusterStatus, Shared, Terms},
     socket::Socket,
     swim::{self, Swim, SwimTask},
+    tls::key_of,
     udp,
 };
 use crate::{

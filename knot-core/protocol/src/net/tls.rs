@@ -162,6 +162,12 @@ const DATAGRAM_BUFFER_SIZE: usize = 64 << 10;
 /// bytes in total and silently drops more, which would look like a path with a small MTU.
 const MAX_PACKET_SIZE: u16 = 6_500;
 
+/// Returns the key that the other end of a connection has presented.
+pub fn key_of(connection: &quinn::Connection) -> Option<KeyFingerprint> {
+    let chain = connection.peer_identity()?.downcast::<Vec<CertificateDer<'static>>>().ok()?;
+    KeyFingerprint::of_certificate(chain.first()?).ok()
+}
+
 /// Returns the endpoint configuration of servers and agents.
 pub fn endpoint() -> quinn::EndpointConfig {
     let mut endpoint = quinn::EndpointConfig::default();
