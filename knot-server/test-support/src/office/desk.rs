@@ -14,7 +14,7 @@ pub const ROLES: [&str; 5] = ["user", "auditor", "template-author", "operator", 
 const PASSWORD: &str = "a long walk by the river";
 const CAUSALITY: &str = "knot-causality-token";
 
-/// What a user works with.
+/// The client that a user works with.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Tool {
     /// A program that echoes causality tokens, and prefers availability.
@@ -75,27 +75,22 @@ impl<'a> Desk<'a> {
         desk
     }
 
-    /// Returns whether the next step creates a space.
-    pub fn creates_next(&self) -> bool {
-        self.may_write && self.steps % 8 == 7
-    }
-
     /// Sends the next request. Every fourth is a write, if the role allows any. Fails without an answer.
     pub fn step(&mut self) -> Result<(), String> {
-        let (creates, step, space) = (self.creates_next(), self.steps, self.space.clone());
+        let (step, space) = (self.steps, self.space.clone());
         self.steps += 1;
         let (path, note) = (format!("/spaces/{space}"), format!("step {step}"));
         let edits = self.may_write && step % 4 == 3;
         let (text, expected) = match (self.tool, step % 2) {
-            _ if creates => return self.create().map(drop),
+            _ if edits && step % 8 == 7 => return self.create().map(drop),
             (Tool::Command, _) if edits => {
                 return self.knot(&["space", "edit", &space, "--note", &note]).map(drop);
             }
             _ if edits => (self.api(Method::PATCH, &path, &json!({"note": note}))?.text, note),
-            (Tool::Command, 0) => (self.knot(&["space", "ls", "--json"])?, self.listed()),
+            (Tool::Command, 0) => (self.knot(&["space", "ls", "--json"])?, space),
             (Tool::Command, _) => (self.knot(&["space", "show", &space, "--json"])?, space),
             (Tool::Browser, 0) => {
-                (self.send(Method::GET, "/?show=mine", &Value::Null)?.text, self.listed())
+                (self.send(Method::GET, &format!("/?q={}", self.name), &Value::Null)?.text, space)
             }
             (Tool::Browser, _) => (self.send(Method::GET, &path, &Value::Null)?.text, space),
             (_, 0) => (self.api(Method::GET, "/spaces", &Value::Null)?.text, space),
@@ -103,11 +98,6 @@ impl<'a> Desk<'a> {
         };
         assert!(text.contains(&expected), "{} got a wrong answer: {text}", self.name);
         Ok(())
-    }
-
-    /// Returns what the list of a user's own spaces must contain.
-    fn listed(&self) -> String {
-        if self.may_write { self.space.clone() } else { String::new() }
     }
 
     fn sign_in(&mut self) -> Result<(), String> {
