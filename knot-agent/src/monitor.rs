@@ -44,7 +44,7 @@ pub struct Monitor {
     pub home: PathBuf,
 }
 
-/// What a monitor knows about the commands of the template.
+/// The template's health command, and the state of its main command.
 #[derive(Debug)]
 pub(crate) struct Commands {
     /// The command to run for a health check with expressions.

@@ -128,7 +128,7 @@ pub(crate) fn affecting(what: &str, key: &str) -> Option<Mark> {
     })
 }
 
-/// Returns whether a missing change may still arrive, and is no deletion.
+/// Returns whether a missing change may still arrive, and is not a deletion.
 fn is_awaited_edit(missing: &Missing) -> bool {
     missing.absence != Absence::Lost && missing.heads != [ChangeHash::TOMBSTONE]
 }

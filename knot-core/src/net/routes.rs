@@ -96,7 +96,7 @@ async fn open_for(
     let open = match open {
         Open::Application { origin, .. } => Open::Application { origin, from: Some(from) },
         Open::Relay { .. } | Open::Enrol(_) => open,
-        // The others are about the link that they arrive on, or would go on for ever.
+        // The others are about the link that they arrive on, or could be forwarded in a loop.
         _ => return None,
     };
     let link = links.link(to)?;

@@ -11,7 +11,7 @@ use super::context::Context;
 use super::failure::Failure;
 use super::output::{OutputFormat, print, print_bytes};
 
-/// Number of bytes at the end of the printed text by which its place in a log is found again.
+/// Number of printed bytes to keep, to find the same place in the log after a reconnect.
 const TAIL_LEN: usize = 4 * 1024;
 
 /// Maximum number of connections in a row that bring nothing new.

@@ -62,7 +62,7 @@ pub(crate) async fn recover(
     recovery.await.map_err(|error| Problem::new(Code::Internal, error.to_string()))?
 }
 
-/// Returns a silent node of which nothing shows that it is alive, and its spaces.
+/// Returns a silent node and its spaces, unless one of them is still connected.
 async fn find_dead(
     app: &App,
     caller: &Caller,

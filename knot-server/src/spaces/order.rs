@@ -1,6 +1,6 @@
 //! Puts a user's starts and stops in order, if they went to different sides of a partition.
 //!
-//! Such requests are concurrent edits, of which any one could win. But the later one was sent with a
+//! Such requests are concurrent edits, so either could win. But the later one was sent with a
 //! causality token of the earlier one, and notes this in `desired_after`. Once the space's home holds
 //! both, it resolves the conflict in favour of the later one.
 

@@ -12,7 +12,7 @@ use crate::outbound::quote;
 
 /// The header that continues a trace.
 pub(crate) const TRACEPARENT: &str = "traceparent";
-/// The target of these spans, by which the log leaves them out.
+/// The target of these spans. The log filters it out.
 pub(super) const TARGET: &str = "exported_spans";
 /// The methods that OpenTelemetry knows. Clients can make up any number of others.
 const METHODS: [&str; 10] =

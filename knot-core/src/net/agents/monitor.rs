@@ -1,4 +1,4 @@
-//! What an agent must monitor in its space.
+//! Derives an agent's monitoring settings from its template.
 
 use std::collections::BTreeSet;
 

@@ -7,7 +7,7 @@ use object_store::client::HttpError;
 
 /// Maximum number of characters that a message quotes from the store.
 const MAX_QUOTED: usize = 300;
-/// The paths at which the three clouds give credentials to their machines.
+/// The three clouds give credentials to their machines at these paths.
 const METADATA_PATHS: [&str; 4] =
     ["/latest/api/token", "/latest/meta-data/", "/computeMetadata/", "/metadata/identity/"];
 

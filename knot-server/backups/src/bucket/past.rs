@@ -16,7 +16,7 @@ pub(super) struct Past {
     pub(super) objects: BTreeMap<String, Earlier>,
     /// The objects that were created since.
     pub(super) later: Names,
-    /// The objects of which further versions may follow.
+    /// The objects that may have more versions on the next page.
     open: BTreeMap<String, History>,
 }
 

@@ -48,7 +48,7 @@ pub(super) struct Content {
     pub(super) storage_class: String,
 }
 
-/// The place at which a listing continues. The default is its beginning.
+/// The start of the next page of a listing. The default is its beginning.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(super) struct Position {
     key: String,

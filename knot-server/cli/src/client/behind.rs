@@ -115,7 +115,7 @@ impl Client {
     }
 
     /// Whether another server may succeed where the last one was behind. Not if that one has waited
-    /// in vain: the next one would make the user wait again.
+    /// until its timeout: the next one would make the user wait again.
     fn is_worth_repeating(&self, failure: &Failure) -> bool {
         let causality = self.causality.borrow();
         failure.has_code(CODE_BEHIND)

@@ -75,7 +75,7 @@ fn create_on_every_side(office: &Office) -> String {
     ids[0].clone()
 }
 
-/// One copy must go on running, and the files of the two others must be archived.
+/// One copy must keep running, and the files of the two others must be archived.
 fn check_files(office: &Office, id: &str) {
     eventually("two archives", || {
         let volumes = office.get(0, "/volumes");

@@ -1,4 +1,4 @@
-//! The identity of an engine, by which servers notice that they share it.
+//! The identity of an engine. Servers compare it to notice that they share one.
 
 use bollard::{errors::Error as Failure, models::VolumeCreateRequest};
 use tracing::warn;
