@@ -69,7 +69,7 @@ crate::entity! {
         /// The size in bytes, if there is one.
         size: Field<Option<u64>>,
         /// The kind of the volume if it is not the platform's default, as in
-        /// [`Template::volume_kinds`](struct@Template).
+        /// [`Template::volume_kinds`](struct@crate::model::Template).
         volume_kind: Field<String>,
         /// Whether the volume outlives its space.
         keep: Field<bool>,
