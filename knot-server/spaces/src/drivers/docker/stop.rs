@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use bollard::query_parameters::{RemoveContainerOptionsBuilder, StopContainerOptionsBuilder};
+use tracing::warn;
 
 use super::{
     Docker, MAX_GRACE, OPERATION_TIMEOUT, POLL_INTERVAL,
@@ -65,18 +66,27 @@ async fn stop(client: &Client, id: &str, grace: Duration) -> EngineResult<Stoppe
         if is_status(&failure, 404) {
             return Ok(Stopped::Gone);
         }
+        // Podman also fails if it cannot clean up after a container that has ended.
+        if let Ok(Some(State::Ended(ended))) = current_state(client, id).await {
+            warn!(container = id, %failure, "the engine reported an error after a stop");
+            return Ok(Stopped::Ended(ended));
+        }
         // A paused container does not handle signals, and some engines refuse to stop it.
         with_timeout(OPERATION_TIMEOUT, client.api.unpause_container(id))
             .await
             .map_err(|_| failure)?;
         with_timeout(timeout, client_with_timeout.stop_container(id, Some(options))).await?;
     }
-    Ok(match inspect(client, id).await?.and_then(|details| details.state).map(state) {
+    Ok(match current_state(client, id).await? {
         Some(State::Ended(ended)) => Stopped::Ended(ended),
         // If the container runs although the engine has reported success, its removal kills it.
         Some(State::Running | State::Created) => Stopped::Ended(Ended::default()),
         None => Stopped::Gone,
     })
+}
+
+async fn current_state(client: &Client, id: &str) -> EngineResult<Option<State>> {
+    Ok(inspect(client, id).await?.and_then(|details| details.state).map(state))
 }
 
 /// Removes a container and its anonymous volumes, but no named ones.
@@ -93,6 +103,12 @@ pub(super) async fn remove(client: &Client, id: &str) -> EngineResult<()> {
                 Ok(())
             };
             tokio::time::timeout(REMOVAL_TIMEOUT, gone).await.unwrap_or(Err(failure))
+        }
+        Err(failure)
+            if is_status(&failure, 500) && matches!(inspect(client, id).await, Ok(None)) =>
+        {
+            warn!(container = id, %failure, "the engine reported an error after a removal");
+            Ok(())
         }
         done => done,
     }

@@ -82,9 +82,17 @@ fn podman_service_has_the_selected_version() {
 
 /// A stand-in for an engine, for answers that a real one gives only for an instant, or after an upgrade.
 struct Scripted {
-    /// The status and body for each path, without its query.
-    answers: Arc<Mutex<Vec<(String, u16, Value)>>>,
+    /// The status and body for each path, without its query. Of several, each but the last is used once.
+    answers: Arc<Mutex<Vec<Answer>>>,
     directory: tempfile::TempDir,
+}
+
+type Answer = (String, u16, Value);
+
+fn take_answer(answers: &mut Vec<Answer>, path: &str) -> Option<Answer> {
+    let first = answers.iter().position(|(known, ..)| known == path)?;
+    let has_more = answers[first + 1..].iter().any(|(known, ..)| known == path);
+    Some(if has_more { answers.remove(first) } else { answers[first].clone() })
 }
 
 impl Scripted {
@@ -98,7 +106,7 @@ impl Scripted {
                 let request = lines.next_line().await.unwrap().unwrap();
                 while !lines.next_line().await.unwrap().unwrap().is_empty() {}
                 let path = request.split([' ', '?']).nth(1).unwrap();
-                let found = answers.lock().iter().find(|(known, ..)| known == path).cloned();
+                let found = take_answer(&mut answers.lock(), path);
                 let (_, status, body) =
                     found.unwrap_or((String::new(), 400, json!({"message": path})));
                 let response =
@@ -162,6 +170,42 @@ fn no_state_of_one_container_fails_the_list() {
         let found = engine.driver(fixture).list().await.unwrap();
         let states: Vec<_> = found.into_iter().map(|instance| instance.state).collect();
         assert_eq!(states, cases.map(|(.., expected)| expected));
+    });
+}
+
+#[test]
+fn an_engine_error_fails_a_stop_only_if_the_container_remains() {
+    check(Platform::Manual, async |fixture| {
+        let engine = Scripted::start();
+        let labels = json!({
+            "knot.cluster": fixture.owner.cluster, "knot.home": fixture.owner.home,
+            "knot.space": Uuid::new_v4(), "knot.generation": "1.1", "knot.config-hash": "first",
+        });
+        for (later, succeeds) in [
+            (&[Some("exited"), None][..], true),
+            (&[Some("running")], false),
+            (&[Some("exited")], false),
+        ] {
+            engine.install("1.24", "1.41", "linux");
+            let listed = json!([{"Id": "one", "State": "running", "Labels": labels}]);
+            engine.answer("/v1.41/containers/json", 200, listed);
+            for request in ["/v1.41/containers/one/stop", "/v1.41/containers/one"] {
+                engine.answer(request, 500, json!({"message": "netavark: no static ips provided"}));
+            }
+            for status in [Some("running")].iter().chain(later) {
+                let (code, body) = match status {
+                    Some(status) => {
+                        (200, json!({"State": {"Status": status}, "Config": {"Labels": labels}}))
+                    }
+                    None => (404, json!({"message": "no such container"})),
+                };
+                engine.answer("/v1.41/containers/one/json", code, body);
+            }
+            let driver = engine.driver(fixture);
+            let instance = driver.list().await.unwrap().remove(0);
+            let stopped = driver.stop(&instance, std::time::Duration::ZERO).await;
+            assert_eq!(stopped.is_ok(), succeeds, "{later:?}: {stopped:?}");
+        }
     });
 }
 
