@@ -94,6 +94,7 @@ mod compat;
 pub mod doc;
 pub mod file;
 pub mod id;
+pub mod lines;
 pub mod membership;
 pub mod model;
 pub mod names;

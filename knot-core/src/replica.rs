@@ -13,6 +13,7 @@ mod history;
 mod import;
 mod index;
 mod inventory;
+mod propose;
 mod recent;
 mod records;
 mod seen;

@@ -1,6 +1,7 @@
 //! The history of a document: who changed what and when, and the document's state at any point.
 
 pub(crate) mod rewrite;
+mod text;
 
 use std::collections::{BTreeSet, HashSet};
 

@@ -16,6 +16,7 @@ mod damage;
 mod durable;
 mod examples;
 mod gossip;
+mod lines;
 mod membership;
 mod own_thread;
 mod pauses;

@@ -7,4 +7,5 @@ mod changes;
 mod deletion;
 mod fixture;
 mod layers;
+mod text;
 mod traffic;
