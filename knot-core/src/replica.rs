@@ -4,6 +4,7 @@
 //! server; it never waits for others. Updates from peers are also stored before readers see them.
 
 mod authored;
+mod batch;
 mod catch_up;
 mod changes;
 mod core;
@@ -35,6 +36,7 @@ use std::{
 
 pub use self::core::DurableError;
 pub use authored::{ChangeKind, ServerChange, ServerChanges};
+pub use batch::Batch;
 pub use catch_up::Missing;
 pub use changes::{Changes, Event};
 pub use export::{Advance, Cut, Delta};
@@ -112,6 +114,9 @@ pub enum EditError {
     /// The edit exceeds a limit, or automerge failed to apply it.
     #[error(transparent)]
     Edit(#[from] doc::EditError),
+    /// A [`Batch`] has this many documents, which are too many.
+    #[error("batch too large: it has {0} documents, and the limit is {MAX_DOCUMENTS}; split it")]
+    TooManyDocuments(usize),
     /// The edit could not be committed.
     #[error(transparent)]
     Commit(#[from] CommitError),

@@ -36,7 +36,7 @@ use crate::{
     clock::Timestamp,
     id::{Author, DocId, Id},
     model::{DataKey, Server, SessionKey},
-    replica::{CausalityToken, Committed, Doc, EditError, Replica},
+    replica::{Batch, CausalityToken, Committed, Doc, EditError, Replica},
     schema::{Entity as _, Scalar},
     sealing::Secret,
 };
@@ -90,6 +90,21 @@ pub struct Keyring {
     own: Arc<SealingKeyPair>,
     /// The data keys that have been unwrapped.
     opened: Arc<Mutex<BTreeMap<Id<DataKey>, Secret>>>,
+    /// Held from choosing the receivers of a data key until its commit. Otherwise, a new key could be
+    /// wrapped for a server that is being removed.
+    adding_key: Arc<tokio::sync::Mutex<()>>,
+}
+
+/// A data key in a batch that has not been committed yet.
+pub(crate) struct NewKey {
+    id: Id<DataKey>,
+    secret: Secret,
+}
+
+impl NewKey {
+    fn seal(&self, location: SecretLocation<'_>, secret: &[u8]) -> Result<Sealed, SealError> {
+        Sealed::seal(self.id.uuid(), &self.secret, location, secret).map_err(|_| SealError::Cipher)
+    }
 }
 
 impl fmt::Debug for Keyring {
@@ -101,7 +116,7 @@ impl fmt::Debug for Keyring {
 impl Keyring {
     /// Creates the keyring of the server that owns `replica` and the key pair.
     pub fn new(replica: Replica, own: Arc<SealingKeyPair>) -> Self {
-        Self { replica, own, opened: Arc::default() }
+        Self { replica, own, opened: Arc::default(), adding_key: Arc::default() }
     }
 
     /// Returns the replica that holds the data keys.
@@ -171,21 +186,32 @@ impl Keyring {
     /// # Errors
     /// The key could not be created or written.
     pub async fn add_key(&self, author: Author) -> Result<Committed<DataKey>, EditError> {
+        let _adding = self.adding_key.lock().await;
+        let mut batch = Batch::new(author);
+        let id = self.add_key_to(&mut batch, None)?.id;
+        self.replica.commit(batch).await?.get(id).ok_or(EditError::Unknown(id.into()))
+    }
+
+    /// Adds a new data key to a batch. It is not wrapped for the server that the batch removes.
+    pub(crate) fn add_key_to(
+        &self,
+        batch: &mut Batch,
+        removed: Option<Id<Server>>,
+    ) -> Result<NewKey, EditError> {
         let id = Id::<DataKey>::from_uuid(Uuid::new_v4());
         let secret: Secret = Zeroizing::new(rand::random());
         let keys = self.replica.list::<DataKey>();
         let number = keys.iter().map(|key| key.number).max().unwrap_or(0).saturating_add(1);
-        let wrapped = wrap(id, &secret, self.receivers())?;
-        self.replica
-            .put(id, author, move |key| {
-                key.set(DataKey::number, number);
-                key.set(DataKey::made, Timestamp::now());
-                for (receiver, wrapped) in wrapped {
-                    key.put(DataKey::wrapped, &receiver, wrapped);
-                }
-                Ok(())
-            })
-            .await
+        let wrapped = wrap(id, &secret, self.receivers(removed))?;
+        batch.put(id, move |key| {
+            key.set(DataKey::number, number);
+            key.set(DataKey::made, Timestamp::now());
+            for (receiver, wrapped) in wrapped {
+                key.put(DataKey::wrapped, &receiver, wrapped);
+            }
+            Ok(())
+        });
+        Ok(NewKey { id, secret })
     }
 
     /// Wraps the data keys that this server can open for every member that lacks them. A member
@@ -195,15 +221,15 @@ impl Keyring {
     /// lacked a key.
     ///
     /// # Errors
-    /// A key could not be wrapped or written. The keys before it were.
+    /// A key could not be wrapped or written.
     pub async fn wrap_for_members(&self, author: Author) -> Result<CausalityToken, EditError> {
-        let mut token = CausalityToken::new();
+        let mut batch = Batch::new(author);
         for key in self.replica.list::<DataKey>() {
-            let mut missing = self.receivers();
+            let mut missing = self.receivers(None);
             missing.retain(|receiver| !key.wrapped.contains_key(receiver));
             let Some(secret) = self.unwrap(&key).filter(|_| !missing.is_empty()) else { continue };
             let wrapped = wrap(key.id(), &secret, missing)?;
-            let edit = self.replica.edit(key.id(), author, move |key| {
+            batch.edit(key.id(), move |key| {
                 for (receiver, wrapped) in wrapped {
                     if !key.wrapped.contains_key(&receiver) {
                         key.put(DataKey::wrapped, &receiver, wrapped);
@@ -211,18 +237,19 @@ impl Keyring {
                 }
                 Ok(())
             });
-            token.extend(&edit.await?.token());
         }
-        Ok(token)
+        Ok(self.replica.commit_large(batch).await?.token())
     }
 
-    /// Returns the servers that may open a new data key: all members, and this server unless it was
-    /// removed.
-    fn receivers(&self) -> BTreeSet<SealingKey> {
-        let servers = self.replica.list::<Server>();
+    /// Returns the servers that may open a new data key: all members except `removed`, and this
+    /// server unless it was removed.
+    fn receivers(&self, removed: Option<Id<Server>>) -> BTreeSet<SealingKey> {
+        let mut servers = self.replica.list::<Server>();
+        servers.retain(|server| Some(server.id()) != removed);
         let mut receivers: BTreeSet<_> =
             servers.iter().filter_map(|server| server.sealing_key()).collect();
-        if self.replica.tombstone(Id::<Server>::from_uuid(self.replica.me().0)).is_none() {
+        let own = Id::<Server>::from_uuid(self.replica.me().0);
+        if self.replica.tombstone(own).is_none() && Some(own) != removed {
             receivers.insert(self.own.public());
         }
         receivers

@@ -13,12 +13,12 @@ use super::{
 use crate::{
     id::{Author, Id, ServerId},
     model::Server,
-    replica::{EditError, Replica},
+    replica::{Batch, EditError, Replica},
     secrets::Keyring,
 };
 
-/// The server could not take over. Documents that were already written remain. The next attempt
-/// starts from scratch, with another server id.
+/// The server could not take over. No document was written. The next attempt starts from
+/// scratch, with another server id.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum Error {
@@ -61,9 +61,9 @@ pub async fn take_over(
     old: ServerId,
     server_info: ServerInfo,
 ) -> Result<(), Error> {
-    let author = Author::Server(new.server);
+    let mut batch = Batch::new(Author::Server(new.server));
     let (key, sealing) = (new.key.public(), new.sealing.public());
-    let own = replica.put(Id::<Server>::from_uuid(new.server.0), author, move |server| {
+    batch.put(Id::<Server>::from_uuid(new.server.0), move |server| {
         server.set(Server::name, server_info.name);
         server.set(Server::zone, server_info.zone);
         server.set(Server::key, Some(key));
@@ -72,11 +72,11 @@ pub async fn take_over(
         server.set(Server::http, server_info.http);
         Ok(())
     });
-    own.await?;
     let old = Id::<Server>::from_uuid(old.0);
     if replica.get(old).is_some() {
-        replica.delete(old, author).await?;
+        batch.delete(old);
     }
-    Keyring::new(replica.clone(), Arc::clone(&new.sealing)).add_key(author).await?;
+    Keyring::new(replica.clone(), Arc::clone(&new.sealing)).add_key_to(&mut batch, Some(old))?;
+    replica.commit(batch).await?;
     Ok(())
 }

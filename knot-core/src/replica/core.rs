@@ -30,7 +30,7 @@ use acks::Acks;
 pub use acks::DurableError;
 pub(crate) use acks::DurableReply;
 use batch::Batch;
-pub(crate) use batch::{EditFn, Reply};
+pub(crate) use batch::{EditFn, Reply, Write, WritesReply};
 use document_cache::{DocumentCache, Item};
 use outage::Outage;
 use parking_lot::RwLock;
@@ -71,6 +71,8 @@ pub(crate) enum Input {
     },
     /// Deletes a document.
     Delete { doc: DocId, author: Author, time: Timestamp, reply: Reply },
+    /// Edits and deletes several documents: all of them, or none.
+    Batch { writes: Vec<Write>, author: Author, time: Timestamp, reply: WritesReply },
     /// Publishes this server's record about a subject.
     PublishRecord { subject: DocId, value: Option<bytes::Bytes>, reply: Reply },
     /// Publishes this server's presence about a subject, without storing it.
@@ -336,6 +338,9 @@ impl Core {
                     let outcome = self.delete(&mut batch, doc, author, time);
                     batch.reply(reply, outcome);
                 }
+                Input::Batch { writes, author, time, reply } => {
+                    self.write_all(&mut batch, writes, author, time, reply);
+                }
                 Input::PublishRecord { subject, value, reply } => {
                     let record = self.own_record(subject, value);
                     batch.record(record, None);
@@ -444,6 +449,7 @@ impl Core {
             }
             Input::Edit { .. }
             | Input::Delete { .. }
+            | Input::Batch { .. }
             | Input::PublishRecord { .. }
             | Input::Import { .. } => {}
         }

@@ -4,7 +4,7 @@ use std::{collections::BTreeMap, mem};
 
 use uuid::Uuid;
 
-use super::{Committed, Doc, EditError, EditFn, Input, Replica};
+use super::{Batch, Committed, Doc, EditError, Input, Replica, batch::fields_fn};
 use crate::{
     clock::Timestamp,
     doc::{MAX_EDIT, MAX_PUTS},
@@ -51,7 +51,7 @@ impl Replica {
     ///
     /// # Errors
     /// Fails if the document was not deleted, if its content has been purged, or if the copy cannot
-    /// be written. A partly written copy is deleted again.
+    /// be written.
     pub async fn undelete<E: Entity>(
         &self,
         id: Id<E>,
@@ -80,23 +80,11 @@ impl Replica {
         }
         let fields = content.ok_or(UndeleteError::NothingLeft(doc))?;
         let new = DocId { kind: doc.kind, uuid: Uuid::now_v7() };
-        let mut heads = Vec::new();
-        for puts in split(fields) {
-            match self.put_fields(new, author, |_| puts).await {
-                Ok(written) => heads = written,
-                Err(error) => {
-                    let delete =
-                        |reply| Input::Delete { doc: new, author, time: Timestamp::now(), reply };
-                    // If not even the first part was written, there is nothing to delete.
-                    self.ask(delete).await.ok();
-                    return Err(error.into());
-                }
-            }
-        }
-        if heads.is_empty() {
-            return Err(UndeleteError::NothingLeft(doc));
-        }
-        Ok((new, heads))
+        let mut batch = Batch::new(author);
+        split(fields).into_iter().for_each(|puts| batch.put_fields(new, |_| puts));
+        let token = self.commit(batch).await?.token();
+        let copy = token.entries().map(|(new, heads)| (new, heads.to_vec())).next();
+        copy.ok_or(UndeleteError::NothingLeft(doc))
     }
 
     /// Edits or creates a document of any kind, and returns its new heads. `puts` receives the current
@@ -110,11 +98,7 @@ impl Replica {
         author: Author,
         puts: impl FnOnce(&Fields) -> BTreeMap<String, Scalar> + Send + 'static,
     ) -> Result<Vec<ChangeHash>, EditError> {
-        let edit: EditFn =
-            Box::new(
-                move |now| Ok(puts(now.map_or(&Fields::new(), |now| &now.view.fields)).into()),
-            );
-        let time = Timestamp::now();
+        let (edit, time) = (fields_fn(puts), Timestamp::now());
         self.ask(|reply| Input::Edit { doc, must_exist: false, author, time, edit, reply }).await
     }
 }

@@ -4,9 +4,10 @@ use std::{cell::RefCell, collections::BTreeMap, time::Duration};
 
 use tokio::{sync::oneshot, time::Instant};
 
-use super::{DurableError, Input, Replica};
+use super::{CausalityToken, Committed, DurableError, Input, Replica};
 use crate::{
-    id::{ChangeHash, DocId},
+    id::{ChangeHash, DocId, Id},
+    schema::Entity,
     sync::DocHeads,
 };
 
@@ -39,6 +40,24 @@ impl Writes {
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
+
+    /// Returns the write of one document.
+    pub fn get<E: Entity>(&self, id: Id<E>) -> Option<Committed<E>> {
+        Some(Committed { id, heads: self.0.get(&id.into())?.clone() })
+    }
+
+    /// Returns a causality token for the writes. It covers at most
+    /// [`MAX_DOCUMENTS`](super::MAX_DOCUMENTS) of them.
+    pub fn token(&self) -> CausalityToken {
+        let mut token = CausalityToken::new();
+        self.0.iter().for_each(|(doc, heads)| token.add(*doc, heads));
+        token
+    }
+
+    /// Adds a write to those of the current task, if it collects them.
+    pub(super) fn add_to_current(doc: DocId, heads: &[ChangeHash]) {
+        let _ = CURRENT.try_with(|writes| writes.borrow_mut().add(doc, heads));
+    }
 }
 
 /// A write that has not been committed yet.
@@ -58,10 +77,10 @@ impl PendingWrite {
 
     /// Adds the write to the [`Writes`] of the current task, if it collects them.
     pub(super) fn committed(self, heads: &[ChangeHash]) {
-        let _ = CURRENT.try_with(|writes| match self {
-            Self::Edit(doc) => writes.borrow_mut().add(doc, heads),
-            Self::Deletion(doc) => writes.borrow_mut().add(doc, &[ChangeHash::TOMBSTONE]),
-        });
+        match self {
+            Self::Edit(doc) => Writes::add_to_current(doc, heads),
+            Self::Deletion(doc) => Writes::add_to_current(doc, &[ChangeHash::TOMBSTONE]),
+        }
     }
 }
 

@@ -6,7 +6,7 @@ use super::{Keyring, SessionKeys};
 use crate::{
     id::{Author, DocId, Id},
     model::{DataKey, Server, User},
-    replica::{EditError, Replica},
+    replica::{Batch, EditError, Replica},
 };
 
 /// The result of a removal, and the work that is left for operators.
@@ -29,8 +29,8 @@ pub struct Removal {
 /// users lose their second factor.
 ///
 /// # Errors
-/// A write failed. The server is removed first, so it may be removed while later steps are missing.
-/// A retry completes them.
+/// A write failed. The server is then still a member, perhaps marked as compromised, and a retry
+/// removes it. Its deletion is never committed without the new keys.
 pub async fn remove_server(
     sessions: &SessionKeys,
     server: Id<Server>,
@@ -38,46 +38,47 @@ pub async fn remove_server(
     author: Author,
 ) -> Result<Removal, EditError> {
     let keyring: &Keyring = sessions.keyring();
+    let _adding = keyring.adding_key.lock().await;
     let openable = keyring.openable_by(server);
     let replica = keyring.replica();
     let document = replica.get(server).or_else(|| replica.deleted(server));
     let invitation = document.is_some_and(|server| server.key.is_none());
     if compromised && replica.get(server).is_some() {
+        // A commit of its own: a deleted document keeps only the edits that were committed before.
         let mark = replica.edit(server, author, |server| {
             server.set(Server::compromised, true);
             Ok(())
         });
         mark.await?;
     }
-    replica.delete(server, author).await?;
+    let mut batch = Batch::new(author);
     if invitation {
-        return Ok(Removal::default());
+        batch.delete(server);
+        return replica.commit(batch).await.map(|_| Removal::default());
     }
-    keyring.add_key(author).await?;
-    let session_keys_deleted = match compromised {
-        true => {
-            remove_second_factors(replica, &openable, author).await?;
-            sessions.delete_all(author).await?
-        }
-        false => sessions.retire_all(author).await.map(|()| 0)?,
-    };
+    if compromised {
+        remove_second_factors(replica, &openable, &mut batch);
+    }
+    let data_key = keyring.add_key_to(&mut batch, Some(server))?;
+    sessions.add_to(&mut batch, Some(&data_key))?;
+    let mut session_keys_deleted = 0;
+    match compromised {
+        true => session_keys_deleted = sessions.delete_in(&mut batch),
+        false => sessions.retire_in(&mut batch),
+    }
+    batch.delete(server);
+    replica.commit_large(batch).await?;
     Ok(Removal { exposed: keyring.sealed_with(&openable), session_keys_deleted })
 }
 
-/// Removes the second factor of each user whose secret one of these data keys opens.
-async fn remove_second_factors(
-    replica: &Replica,
-    keys: &BTreeSet<Id<DataKey>>,
-    author: Author,
-) -> Result<(), EditError> {
+/// Lets a batch remove the second factor of each user whose secret one of these data keys opens.
+fn remove_second_factors(replica: &Replica, keys: &BTreeSet<Id<DataKey>>, batch: &mut Batch) {
     let mut users = replica.list::<User>();
     users.retain(|user| user.totp_secret().is_some_and(|secret| keys.contains(&secret.key())));
     for user in users {
-        let edit = replica.edit(user.id(), author, |user| {
+        batch.edit(user.id(), |user| {
             User::remove_second_factor(user);
             Ok(())
         });
-        edit.await?;
     }
-    Ok(())
 }

@@ -9,11 +9,11 @@ use parking_lot::Mutex;
 use uuid::Uuid;
 use zeroize::Zeroizing;
 
-use super::{Keyring, Plaintext, SecretLocation};
+use super::{Keyring, NewKey, Plaintext, SecretLocation};
 use crate::{
     id::{Author, Id},
     model::SessionKey,
-    replica::{Committed, Doc, EditError},
+    replica::{Batch, Committed, Doc, EditError},
 };
 
 /// A key that creates and verifies signatures.
@@ -87,59 +87,77 @@ impl SessionKeys {
     /// # Errors
     /// There is no data key to seal it with, or writing it failed.
     pub async fn add(&self, author: Author) -> Result<Committed<SessionKey>, EditError> {
-        let replica = &self.keyring.replica;
-        let id = Id::<SessionKey>::from_uuid(Uuid::new_v4());
-        let secret = Zeroizing::new(rand::random::<[u8; 32]>());
-        let sealed = self.keyring.seal(location(id), secret.as_slice());
-        let sealed = sealed.map_err(|error| EditError::Refused(error.to_string()))?;
-        let keys = replica.list::<SessionKey>();
-        let number = keys.iter().map(|key| key.number).max().unwrap_or(0).saturating_add(1);
-        replica
-            .put(id, author, move |key| {
-                key.set(SessionKey::number, number);
-                key.set(SessionKey::key, sealed);
-                Ok(())
-            })
-            .await
+        let mut batch = Batch::new(author);
+        let id = self.add_to(&mut batch, None)?;
+        self.keyring.replica.commit(batch).await?.get(id).ok_or(EditError::Unknown(id.into()))
     }
 
-    /// Creates a session key and retires all others. A session that a retired key signed is valid
-    /// only if a member has recorded its sign-in.
+    /// Creates a session key and retires all others, in one commit. A session that a retired key
+    /// signed is valid only if a member has recorded its sign-in.
     ///
     /// # Errors
-    /// As for [`SessionKeys::add`]. Keys that were retired before the error stay retired.
+    /// As for [`SessionKeys::add`].
     pub async fn retire_all(&self, author: Author) -> Result<(), EditError> {
-        let new_key = self.add(author).await?.id;
-        let replica = &self.keyring.replica;
-        let mut others = replica.list::<SessionKey>();
-        others.retain(|key| key.id() != new_key && !key.retired);
-        for key in others {
-            let retired = replica.edit(key.id(), author, |key| {
-                key.set(SessionKey::retired, true);
-                Ok(())
-            });
-            retired.await?;
-        }
-        Ok(())
+        let mut batch = Batch::new(author);
+        self.add_to(&mut batch, None)?;
+        self.retire_in(&mut batch);
+        self.keyring.replica.commit_large(batch).await.map(drop)
     }
 
-    /// Creates a session key and deletes all others, so that all users must sign in again. Returns
-    /// the number of deleted keys.
+    /// Creates a session key and deletes all others in one commit, so that all users must sign in
+    /// again. Returns the number of deleted keys.
     ///
     /// API tokens stay valid on servers that hold their documents.
     ///
     /// # Errors
-    /// As for [`SessionKeys::add`]. Keys that were deleted before the error stay deleted.
+    /// As for [`SessionKeys::add`].
     pub async fn delete_all(&self, author: Author) -> Result<usize, EditError> {
-        let replica = &self.keyring.replica;
-        let new_key = self.add(author).await?.id;
-        let mut deleted = 0;
-        for key in replica.list::<SessionKey>().iter().filter(|key| key.id() != new_key) {
-            replica.delete(key.id(), author).await?;
-            self.opened.lock().remove(&key.id());
-            deleted += 1;
-        }
+        let mut batch = Batch::new(author);
+        self.add_to(&mut batch, None)?;
+        let deleted = self.delete_in(&mut batch);
+        self.keyring.replica.commit_large(batch).await?;
         Ok(deleted)
+    }
+
+    /// Adds a new session key to a batch. It is sealed with the batch's data key, if there is one.
+    pub(super) fn add_to(
+        &self,
+        batch: &mut Batch,
+        data_key: Option<&NewKey>,
+    ) -> Result<Id<SessionKey>, EditError> {
+        let id = Id::<SessionKey>::from_uuid(Uuid::new_v4());
+        let secret = Zeroizing::new(rand::random::<[u8; 32]>());
+        let sealed = match data_key {
+            Some(key) => key.seal(location(id), secret.as_slice()),
+            None => self.keyring.seal(location(id), secret.as_slice()),
+        };
+        let sealed = sealed.map_err(|error| EditError::Refused(error.to_string()))?;
+        let keys = self.keyring.replica.list::<SessionKey>();
+        let number = keys.iter().map(|key| key.number).max().unwrap_or(0).saturating_add(1);
+        batch.put(id, move |key| {
+            key.set(SessionKey::number, number);
+            key.set(SessionKey::key, sealed);
+            Ok(())
+        });
+        Ok(id)
+    }
+
+    /// Lets a batch retire all keys that have been committed.
+    pub(super) fn retire_in(&self, batch: &mut Batch) {
+        for key in self.keyring.replica.list::<SessionKey>().iter().filter(|key| !key.retired) {
+            batch.edit(key.id(), |key| {
+                key.set(SessionKey::retired, true);
+                Ok(())
+            });
+        }
+    }
+
+    /// Lets a batch delete all keys that have been committed, and returns their number.
+    pub(super) fn delete_in(&self, batch: &mut Batch) -> usize {
+        let keys = self.keyring.replica.list::<SessionKey>();
+        keys.iter().for_each(|key| batch.delete(key.id()));
+        self.opened.lock().clear();
+        keys.len()
     }
 }
 

@@ -9,6 +9,7 @@
 )]
 
 mod backpressure;
+mod batches;
 mod cluster;
 mod convergence;
 mod corpus;

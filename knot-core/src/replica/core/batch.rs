@@ -1,7 +1,10 @@
 //! A batch: the data to write in one transaction, and the callers that wait for it.
 
+mod all_or_nothing;
+
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
+pub(crate) use all_or_nothing::{Write, WritesReply};
 use bytes::Bytes;
 
 use super::{CommitError, Core, Effects, into_messages, wire_size};

@@ -140,6 +140,11 @@ impl DocumentCache {
         Ok(store.load(doc, true)?.damaged)
     }
 
+    /// Returns a document if it is in memory.
+    pub(super) fn peek(&self, doc: DocId) -> Option<&Document> {
+        self.documents.get(&doc).map(|(document, _)| document)
+    }
+
     /// Puts a document into the cache.
     pub(super) fn insert(&mut self, doc: DocId, document: Document) {
         self.uses += 1;
