@@ -42,6 +42,7 @@ pub(crate) use searches::{Progress, Sought};
 use super::{
     CommitError,
     index::{Entry, Index},
+    marks::AllMarks,
     watch::{Changed, Watch, Watches},
 };
 use crate::{
@@ -122,6 +123,8 @@ pub(crate) struct Effects {
 pub(crate) struct Shown {
     index: RwLock<Index>,
     watches: Watches,
+    /// The documents that each index has yet to read again.
+    pub(super) marks: AllMarks,
     root: RwLock<Fingerprint>,
     /// See [`Replica::set_rebuilding`](super::Replica::set_rebuilding).
     pub(super) rebuilding: AtomicBool,

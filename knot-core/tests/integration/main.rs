@@ -17,6 +17,7 @@ mod damage;
 mod durable;
 mod examples;
 mod gossip;
+mod indexes;
 mod lines;
 mod membership;
 mod own_thread;

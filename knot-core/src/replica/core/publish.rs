@@ -42,6 +42,7 @@ impl Core {
                 index.documents.insert(*doc, entry.clone());
                 changed.insert(Changed::Document(*doc));
             }
+            self.shown.marks.add(&batch.tombstones.keys().chain(batch.entries.keys()).copied());
             if let Some((doc, _)) = batch.own_changes.last()
                 && let Some(entry) = batch.entries.get(doc)
             {
