@@ -8,15 +8,15 @@
 //! - the one with the higher hash, if two changes have the same actor and sequence number,
 //! - every change that depends on one of these.
 //!
-//! A document is a stack of automerge documents, its *layers*, because the cost of receiving a
-//! change grows with the history of an automerge document. An author writes to the highest layer,
+//! A document is a stack of automerge documents, its *layers*, because the cost of loading and
+//! storing grows with the history of an automerge document. An author writes to the highest layer,
 //! and opens the next one when that is full. The first change of a layer names the heads of the
 //! lower layers that its author held. This needs no agreement: two servers that open a layer at the
 //! same time open the same one.
 //!
 //! Layers are *cold* once every change that starts a layer above them names all their heads. Only a
-//! summary of them stays in memory (`base.rs`). A layer with a single plain change is read directly
-//! from this change (`plain_change.rs`).
+//! summary of them stays in memory (`base.rs`). A layer needs automerge only for its stored
+//! form, and for unusual changes (`plain_change.rs`).
 
 mod base;
 mod commit_message;
@@ -29,7 +29,10 @@ mod scalar;
 mod stored;
 pub mod validate;
 
-use std::collections::{BTreeMap, BTreeSet, HashSet};
+use std::{
+    collections::{BTreeMap, BTreeSet, HashSet},
+    sync::Arc,
+};
 
 use base::ColdLayers;
 use bytes::Bytes;
@@ -63,11 +66,12 @@ const MIN_LAYER_CHANGES: usize = 128;
 pub struct LayerPolicy {
     /// Maximum number of changes in a layer. Then the next one opens.
     pub max_changes: usize,
-    /// Maximum number of stored changes outside a layer's chunk. Then the chunk is rewritten.
+    /// Maximum number of stored changes outside a layer's chunk. Then the chunk is rewritten. For
+    /// layers with many thousands of operations, the limit is a multiple of this.
     pub max_unchunked: usize,
 }
 
-/// With these sizes, a full layer takes 5 KB on disk, and receiving a change takes 0.4 ms.
+/// With these sizes, a full layer takes 5 KB on disk.
 impl Default for LayerPolicy {
     fn default() -> Self {
         Self { max_changes: 2_000, max_unchunked: 256 }
@@ -116,6 +120,14 @@ pub struct Receipt {
     pub waiting: Vec<ValidChange>,
     /// The changes with the actor and sequence number of another held change.
     pub forks: Vec<ChangeHash>,
+}
+
+/// The keys whose values a change may have affected.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) enum Touched {
+    Keys(BTreeSet<Arc<str>>),
+    /// Any key: automerge may have withdrawn changes that were applied before.
+    All,
 }
 
 /// The answer needs cold layers, which are not in memory.
@@ -291,6 +303,12 @@ impl Document {
     ///
     /// Check [`Document::can_receive`] first.
     pub fn receive(&mut self, changes: Vec<ValidChange>) -> Receipt {
+        self.receive_touching(changes).0
+    }
+
+    /// Like [`Document::receive`], and also returns which keys of the view must be read again.
+    pub(crate) fn receive_touching(&mut self, changes: Vec<ValidChange>) -> (Receipt, Touched) {
+        let mut keys = BTreeSet::new();
         let mut receipt = Receipt { waiting: changes, ..Receipt::default() };
         let mut seen = HashSet::new();
         receipt.waiting.retain(|change| seen.insert(change.hash));
@@ -310,6 +328,7 @@ impl Document {
                     forked.insert(change.layer);
                 }
                 grown.insert(change.layer);
+                keys.extend(change.operations.iter().map(|operation| Arc::clone(&operation.key)));
                 let (layer, number, bytes) = (change.layer, self.next, change.bytes.clone());
                 self.next = self.next.saturating_add(1);
                 self.hold(change, Some(number));
@@ -319,12 +338,18 @@ impl Document {
                 break;
             }
         }
+        let mut is_plain = true;
         for number in grown {
             if let Some(layer) = self.layers.get_mut(&number) {
-                if forked.contains(&number) { layer.rebuild() } else { layer.apply_held() }
+                if forked.contains(&number) {
+                    layer.rebuild()
+                } else {
+                    layer.apply_held()
+                }
+                is_plain &= layer.is_plain();
             }
         }
-        receipt
+        (receipt, if is_plain { Touched::Keys(keys) } else { Touched::All })
     }
 
     /// Holds a change whose dependencies are held.

@@ -1,29 +1,25 @@
-//! A layer of a document: the changes that are held in it, and an automerge document with those
-//! that are applied.
+//! A layer of a document: the changes that are held in it, and the values of those that are applied.
 //!
-//! A layer with a single plain change has no automerge document; see `plain_change.rs`.
+//! While all changes are plain (`plain_change.rs`), `registers.rs` has the values. After any other
+//! change, automerge has them (`full.rs`).
 
+mod chunk;
 mod full;
+mod registers;
 
 use std::{
     collections::{BTreeSet, HashMap},
-    panic::{AssertUnwindSafe, catch_unwind},
     sync::Arc,
 };
 
-use automerge::{
-    ActorId, Automerge, Change, ROOT, ReadDoc,
-    transaction::{CommitOptions, Transactable},
-};
+use automerge::{ActorId, Automerge, Change};
 use bytes::Bytes;
-use full::Full;
-pub(super) use full::Origin;
+use registers::Registers;
 
 use super::{
     EditError, commit_message,
-    operation::Operation,
-    plain_change,
-    scalar::{from_automerge, to_automerge},
+    operation::{Operation, OperationId},
+    plain_change::{self, Header},
     validate::ValidChange,
 };
 use crate::{clock::Timestamp, id::ChangeHash, schema::Scalar};
@@ -34,6 +30,8 @@ pub(super) struct Node {
     pub(super) hash: ChangeHash,
     /// The dependencies in this layer, by index.
     deps: Vec<usize>,
+    /// All changes with a lower index than this one are ancestors.
+    covers: usize,
     /// All dependencies, in this layer and in lower ones.
     pub(super) parents: Vec<ChangeHash>,
     pub(super) change: Change,
@@ -54,12 +52,41 @@ pub(super) struct HoldOptions {
     pub(super) invalid: bool,
 }
 
+/// The origin of a value within its layer.
+#[derive(Clone, Debug)]
+pub(super) enum Origin {
+    /// A plain change, by its index.
+    Plain(usize),
+    /// An operation in the automerge document.
+    Operation(automerge::ObjId),
+}
+
+/// The values of the applied changes.
+#[derive(Clone, Debug)]
+enum State {
+    /// All held changes are plain, and applied.
+    Plain(Registers),
+    Full(Box<Automerge>),
+}
+
+impl Default for State {
+    fn default() -> Self {
+        Self::Plain(Registers::default())
+    }
+}
+
+/// An operation of a held change.
+#[derive(Clone, Debug)]
+struct HeldOperation {
+    /// The index of its change.
+    place: usize,
+    key: Arc<str>,
+    deletes: bool,
+}
+
 #[derive(Clone, Debug, Default)]
 pub(super) struct Layer {
-    /// The automerge document. Without it, the layer is empty or has a single plain change.
-    full: Option<Box<Full>>,
-    /// The operations of the plain change.
-    plain: Vec<Operation>,
+    state: State,
     /// The actor id of this process, which is requested at the first write.
     actor: Option<ActorId>,
     /// The held changes, dependencies first.
@@ -69,6 +96,8 @@ pub(super) struct Layer {
     heads: BTreeSet<ChangeHash>,
     /// Indexes of the changes with each actor and sequence number. More than one is a fork.
     by_actor: HashMap<(ActorId, u64), Vec<usize>>,
+    /// The held operations. After a fork, several can have the same id.
+    operations: HashMap<OperationId, Vec<HeldOperation>>,
     /// Number of stored rows outside the layer's chunk.
     unchunked: usize,
 }
@@ -91,8 +120,14 @@ impl Layer {
         &self.heads
     }
 
+    /// Returns whether all held changes are plain. A further plain change then affects only its own
+    /// keys.
+    pub(super) fn is_plain(&self) -> bool {
+        matches!(self.state, State::Plain(_))
+    }
+
     pub(super) fn unapplied(&self) -> usize {
-        self.nodes.iter().filter(|node| !node.applied).count()
+        if self.is_plain() { 0 } else { self.nodes.iter().filter(|node| !node.applied).count() }
     }
 
     /// Returns whether an edit can build on all held changes.
@@ -101,97 +136,103 @@ impl Layer {
         self.heads.iter().all(applied)
     }
 
-    /// Returns the number of stored rows outside the layer's chunk.
-    pub(super) fn unchunked(&self) -> usize {
-        self.unchunked
-    }
-
-    /// Encodes the applied changes as one chunk, and returns it with the rows that it replaces.
-    ///
-    /// Returns `None` if the chunk does not reproduce every change byte for byte. automerge also
-    /// accepts changes that it would encode differently.
-    pub(super) fn compact(&mut self) -> Option<(Bytes, Vec<u32>)> {
-        self.unchunked = 0;
-        let automerge = &self.full().automerge;
-        let saved = AssertUnwindSafe(|| {
-            let chunk = automerge.save();
-            let changes = Automerge::load(&chunk).ok()?.get_changes(&[]);
-            Some((chunk, changes))
-        });
-        let (chunk, changes) = catch_unwind(saved).ok().flatten()?;
-        let same = |change: &Change| {
-            let node = self.node(&ChangeHash(change.hash().0));
-            node.is_some_and(|node| node.applied && node.change.raw_bytes() == change.raw_bytes())
-        };
-        let applied = self.nodes.iter().filter(|node| node.applied).count();
-        if changes.len() != applied || !changes.iter().all(same) {
-            return None;
+    /// Returns the keys that have a value in this layer.
+    pub(super) fn keys(&self) -> Vec<String> {
+        match &self.state {
+            State::Plain(registers) => registers.keys().map(str::to_owned).collect(),
+            State::Full(automerge) => full::keys(automerge),
         }
-        let applied = self.nodes.iter_mut().filter(|node| node.applied);
-        let replaces = applied.filter_map(|node| node.row.take()).collect();
-        Some((chunk.into(), replaces))
     }
 
-    /// Creates a layer from a chunk that [`Layer::compact`] returned. Returns `None` if automerge
-    /// cannot read it.
-    pub(super) fn from_chunk(
-        chunk: &[u8],
-        mut valid: impl FnMut(&ValidChange) -> bool,
-    ) -> Option<Self> {
-        let loaded = catch_unwind(AssertUnwindSafe(|| {
-            let automerge = Automerge::load(chunk).ok()?;
-            let changes = automerge.get_changes(&[]);
-            Some((automerge, changes))
-        }));
-        let (automerge, changes) = loaded.ok()??;
-        let full = Full { automerge, ..Full::default() };
-        let mut layer = Self { full: Some(full.into()), ..Self::default() };
-        for change in changes {
-            let checked = ValidChange::trusted(change)?;
-            let invalid = !valid(&checked);
-            let place = layer.hold(checked, HoldOptions { row: None, invalid });
-            layer.set_applied(place);
+    /// Returns the concurrent values of a key and their origins. The value that automerge chooses
+    /// comes last.
+    pub(super) fn values(&self, key: &str) -> Vec<(Scalar, Origin)> {
+        match &self.state {
+            State::Plain(registers) => {
+                let values = registers.values(key).iter();
+                values.map(|live| (live.value.clone(), Origin::Plain(live.place))).collect()
+            }
+            State::Full(automerge) => full::values(automerge, key),
         }
-        Some(layer)
     }
 
-    /// Holds a change whose dependencies are held, and returns its index.
+    /// Returns the change that a value comes from.
+    pub(super) fn writer(&self, origin: &Origin) -> Option<&Node> {
+        match (origin, &self.state) {
+            (Origin::Plain(place), _) => self.nodes.get(*place),
+            (Origin::Operation(id), State::Full(automerge)) => {
+                self.node(&ChangeHash(automerge.hash_for_opid(id)?.0))
+            }
+            (Origin::Operation(_), State::Plain(_)) => None,
+        }
+    }
+
+    /// Holds a change whose dependencies are held, and returns its index. Call
+    /// [`Layer::apply_held`] before you read the layer.
     pub(super) fn hold(&mut self, checked: ValidChange, options: HoldOptions) -> usize {
-        let ValidChange { hash, deps, below, change, operations, plain, .. } = checked;
+        let ValidChange { hash, deps, below, change, operations, .. } = checked;
         let place = self.nodes.len();
         self.unchunked += usize::from(options.row.is_some());
+        let here: Vec<_> = deps.iter().filter_map(|dep| self.places.get(dep).copied()).collect();
         for dep in &deps {
             self.heads.remove(dep);
         }
+        let inherited = self.nodes_at(&here).map(|dep| dep.covers).max().unwrap_or(0);
+        let covers = if self.heads.is_empty() { place } else { inherited };
         self.heads.insert(hash);
         self.places.insert(hash, place);
-        let here: Vec<_> = deps.iter().filter_map(|dep| self.places.get(dep).copied()).collect();
-        let valid = if plain && place == 0 && !options.invalid && self.full.is_none() {
-            self.plain = operations;
-            true
-        } else {
-            self.materialize();
-            self.hold_operations(place, &change, operations, &here)
-        };
+        let plain = self.stays_plain(&change, &operations, &here);
+        let valid = self.hold_operations(place, &change, &operations, &here);
         let invalid = options.invalid || !valid || here.len() != deps.len();
+        let applied = plain && !invalid;
+        match &mut self.state {
+            State::Plain(registers) if applied => registers.apply(place, &change, operations),
+            _ => self.use_automerge(),
+        }
         let parents = deps.into_iter().chain(below).collect();
         let siblings = self.by_actor.entry((change.actor_id().clone(), change.seq())).or_default();
         siblings.push(place);
         let siblings = if siblings.len() > 1 { siblings.clone() } else { Vec::new() };
-        let (applied, lost_fork) = (false, false);
-        let deps = here;
         self.nodes.push(Node {
             hash,
-            deps,
+            deps: here,
+            covers,
             parents,
             change,
             applied,
-            lost_fork,
+            lost_fork: false,
             invalid,
             row: options.row,
         });
         self.resolve_fork(&siblings);
         place
+    }
+
+    /// Returns whether the layer is plain, and this change follows its dependencies as one that
+    /// automerge wrote.
+    fn stays_plain(&self, change: &Change, operations: &[Operation], deps: &[usize]) -> bool {
+        let State::Plain(registers) = &self.state else { return false };
+        let previous = registers.last_change(change.actor_id());
+        let is_put = |id| self.operations.get(id).into_iter().flatten().all(|held| !held.deletes);
+        plain_change::is_plain(change, operations)
+            && change.seq() == self.seq_after(previous)
+            && previous.is_none_or(|previous| self.descends(deps, previous))
+            && change.start_op().get() == self.counter_after(deps)
+            && operations.iter().flat_map(|operation| &operation.overwrites).all(is_put)
+    }
+
+    /// Returns the sequence number that follows an actor's previous change.
+    fn seq_after(&self, previous: Option<usize>) -> u64 {
+        self.nodes_at(previous.as_slice()).map(|node| node.change.seq()).sum::<u64>() + 1
+    }
+
+    /// Returns the counter of the first operation of a change with these plain dependencies.
+    fn counter_after(&self, deps: &[usize]) -> u64 {
+        self.nodes_at(deps).map(|dep| dep.change.max_op()).max().unwrap_or(0) + 1
+    }
+
+    fn nodes_at(&self, places: &[usize]) -> impl Iterator<Item = &Node> {
+        places.iter().filter_map(|place| self.nodes.get(*place))
     }
 
     /// Records the operations of a change. Returns whether each one overwrites only operations on
@@ -200,31 +241,27 @@ impl Layer {
         &mut self,
         place: usize,
         change: &Change,
-        operations: Vec<Operation>,
+        operations: &[Operation],
         deps: &[usize],
     ) -> bool {
-        let actor = change.actor_id();
         let mut valid = true;
         let counters = change.start_op().get()..;
-        for (counter, Operation { key, overwrites, .. }) in counters.zip(operations) {
-            let seen = |id: &(u64, ActorId)| {
-                let there = self.full.as_ref().and_then(|full| full.operations.get(id));
-                let same_key = |(writer, old): &(usize, Arc<str>)| {
-                    *old == key && (*writer == place || self.descends(deps, *writer))
-                };
-                there.into_iter().flatten().any(same_key)
+        for (counter, Operation { key, overwrites, deletes, .. }) in counters.zip(operations) {
+            let same_key = |held: &HeldOperation| {
+                held.key == *key && (held.place == place || self.descends(deps, held.place))
             };
+            let seen = |id| self.operations.get(id).into_iter().flatten().any(same_key);
             valid &= overwrites.iter().all(seen);
-            let id = (counter, actor.clone());
-            let full = self.full.get_or_insert_default();
-            full.operations.entry(id).or_default().push((place, key));
+            let held = HeldOperation { place, key: Arc::clone(key), deletes: *deletes };
+            let same_id = self.operations.entry((counter, change.actor_id().clone()));
+            same_id.or_insert_with(|| Vec::with_capacity(1)).push(held);
         }
         valid
     }
 
     /// Returns whether `ancestor` is in `from`, or is an ancestor of a change in it.
     fn descends(&self, from: &[usize], ancestor: usize) -> bool {
-        if from.contains(&ancestor) {
+        if from.contains(&ancestor) || self.nodes_at(from).any(|node| node.covers > ancestor) {
             return true;
         }
         // Dependencies come before the changes that depend on them, so one pass backwards is
@@ -265,103 +302,7 @@ impl Layer {
         }
     }
 
-    /// Applies all held changes again, after a fork may have a new winner.
-    ///
-    /// Another process may write with this process's actor id, so the next edit gets a new one.
-    pub(super) fn rebuild(&mut self) {
-        self.actor = None;
-        self.clear();
-        self.nodes.iter_mut().for_each(|node| node.applied = false);
-        self.apply_held();
-    }
-
-    /// Applies all held changes that can be applied: in one batch, or one by one if the batch
-    /// fails.
-    pub(super) fn apply_held(&mut self) {
-        let places = self.applicable();
-        if places.is_empty() {
-            return;
-        }
-        if self.try_apply(&places) {
-            places.into_iter().for_each(|place| self.set_applied(place));
-        } else {
-            self.apply_one_by_one(&places);
-        }
-    }
-
-    /// Applies changes one by one, after automerge failed on the batch and may be in any state.
-    /// Starts from the changes applied before, and leaves out each one that automerge fails on.
-    fn apply_one_by_one(&mut self, places: &[usize]) {
-        self.restore();
-        for place in places {
-            if !self.may_apply(*place) {
-                continue;
-            }
-            if self.try_apply(&[*place]) {
-                self.set_applied(*place);
-            } else {
-                self.restore();
-            }
-        }
-    }
-
-    /// Rebuilds the automerge document from the applied changes.
-    fn restore(&mut self) {
-        self.clear();
-        let applied = self.nodes.iter().enumerate().filter(|(_, node)| node.applied);
-        let places: Vec<_> = applied.map(|(place, _)| place).collect();
-        if !self.try_apply(&places) {
-            // automerge accepted them before, but in several batches.
-            self.clear();
-            for place in places {
-                self.try_apply(&[place]);
-            }
-        }
-    }
-
-    /// Applies changes in one batch, and returns whether automerge accepted all of them. After a
-    /// failure, its document is in an undefined state.
-    fn try_apply(&mut self, places: &[usize]) -> bool {
-        // A single plain change needs no automerge document.
-        let Some(full) = &mut self.full else { return true };
-        let changes = places.iter().filter_map(|place| self.nodes.get(*place));
-        let changes: Vec<_> = changes.map(|node| node.change.clone()).collect();
-        let automerge = &mut full.automerge;
-        let result = catch_unwind(AssertUnwindSafe(|| automerge.apply_changes(changes).is_ok()));
-        let arrived = |place: &usize| {
-            let hash = self.nodes.get(*place).map(|node| automerge::ChangeHash(node.hash.0));
-            hash.is_some_and(|hash| automerge.get_change_meta_by_hash(&hash).is_some())
-        };
-        matches!(result, Ok(true)) && places.iter().all(arrived)
-    }
-
-    fn may_apply(&self, place: usize) -> bool {
-        self.nodes.get(place).is_some_and(|node| {
-            !node.applied
-                && !node.lost_fork
-                && !node.invalid
-                && node.deps.iter().all(|dep| self.nodes.get(*dep).is_some_and(|dep| dep.applied))
-        })
-    }
-
-    /// Returns the indexes of the changes that can be applied, in an order in which they can be.
-    fn applicable(&self) -> Vec<usize> {
-        let mut ready: Vec<bool> = self.nodes.iter().map(|node| node.applied).collect();
-        let mut places = Vec::new();
-        for (place, node) in self.nodes.iter().enumerate() {
-            let may = !node.applied && !node.lost_fork && !node.invalid;
-            if may && node.deps.iter().all(|dep| ready.get(*dep).copied().unwrap_or(false)) {
-                places.push(place);
-                if let Some(ready) = ready.get_mut(place) {
-                    *ready = true;
-                }
-            }
-        }
-        places
-    }
-
-    /// Writes keys in one change. The change is applied; the caller must then hold it with
-    /// [`Layer::hold_own`].
+    /// Writes keys in one change. The caller must then hold it with [`Layer::hold_own`].
     pub(super) fn write(
         &mut self,
         puts: Vec<(String, Scalar)>,
@@ -370,50 +311,30 @@ impl Layer {
         actor: impl FnOnce() -> [u8; 16],
     ) -> Result<Change, EditError> {
         let actor = self.actor.get_or_insert_with(|| ActorId::from(actor())).clone();
-        if self.nodes.is_empty()
-            && self.full.is_none()
-            && let Some(change) = plain_change::write(&puts, &message, time, &actor)
-        {
-            return Ok(change);
-        }
-        let automerge = &mut self.full().automerge;
-        let commit = AssertUnwindSafe(|| {
-            automerge.set_actor(actor);
-            let mut transaction = automerge.transaction();
-            for (key, value) in puts {
-                // automerge ignores a write of a value that is already there, even if it is one of
-                // several concurrent values. A concurrent write could then win over this one.
-                let current = transaction.get_all(ROOT, key.as_str())?;
-                let same = |(found, _): &(_, _)| from_automerge(found).as_ref() == Some(&value);
-                if current.len() > 1 || current.iter().any(same) {
-                    transaction.delete(ROOT, key.as_str())?;
-                }
-                transaction.put(ROOT, key, to_automerge(value))?;
-            }
-            let options = CommitOptions::default().with_message(message).with_time(time.0);
-            transaction.commit_with(options);
-            Ok::<_, automerge::AutomergeError>(automerge.get_last_local_change())
-        });
-        match catch_unwind(commit) {
-            Ok(Ok(Some(change))) => Ok(change),
-            failed => {
-                self.actor = None;
-                self.restore();
-                match failed {
-                    Ok(Err(error)) => Err(EditError::Automerge(error)),
-                    _ => Err(EditError::Failed),
-                }
-            }
-        }
+        let State::Plain(registers) = &self.state else {
+            return self.write_with_automerge(puts, message, time, actor);
+        };
+        // automerge also names the actor's previous change, even if that is not a head.
+        let previous = registers.last_change(&actor);
+        let heads = self.heads.iter().filter_map(|head| self.places.get(head).copied());
+        let deps: Vec<_> = heads.filter(|head| Some(*head) != previous).chain(previous).collect();
+        let header = Header {
+            actor,
+            seq: self.seq_after(previous),
+            first_counter: self.counter_after(&deps),
+            deps: self.nodes_at(&deps).map(|dep| dep.hash).collect(),
+            message,
+            time,
+        };
+        let current = |key: &str| registers.values(key).iter().map(|live| (&live.id, &live.value));
+        plain_change::write(header, puts, |key| current(key).collect()).ok_or(EditError::Failed)
     }
 
-    /// Holds a change that [`Layer::write`] created.
+    /// Holds and applies a change that [`Layer::write`] created.
     pub(super) fn hold_own(&mut self, checked: ValidChange, row: u32) {
-        let is_new = self.full.is_none();
+        let automerge_has_it = !self.is_plain();
         let place = self.hold(checked, HoldOptions { row: Some(row), invalid: false });
-        if !is_new || self.try_apply(&[place]) {
-            self.set_applied(place);
-        }
+        if automerge_has_it { self.set_applied(place) } else { self.apply_held() }
     }
 
     /// Reverts a change that [`Layer::write`] created, but that cannot be held.

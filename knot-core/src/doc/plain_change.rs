@@ -1,14 +1,13 @@
-//! Plain changes: first changes of a layer that can be read without automerge.
+//! Plain changes: those that knot reads and writes without automerge.
 //!
-//! Most documents are created in one change and never edited, and an automerge document costs ten
-//! times as much as reading this change. So a layer gets its automerge document only when it must
-//! hold more than one plain change.
+//! To apply a change, automerge walks through the operations of the whole document. A flat document
+//! needs only a register for each key. So a layer uses automerge's state only after it has received
+//! a change that is not plain.
 //!
-//! Every server must agree on which changes are plain and apply them all. So this follows from the
-//! bytes of a change alone, and automerge must accept every plain change. automerge 0.12 rejects a
-//! change to an empty document only if the change has an operation that it cannot place, a sequence
-//! number or counter that does not start at the beginning, or an actor that it cannot name. A plain
-//! change has none of these, and no concurrent values to choose from.
+//! Every server must apply the same changes, so automerge must accept every plain change, and read
+//! it as `layer/registers.rs` does. A plain change is one that automerge itself could have written:
+//! it has the form that [`is_plain`] checks, continues the sequence numbers of its actor and the
+//! counters of its dependencies, and overwrites only values that its author had seen.
 
 use std::{
     num::NonZeroU64,
@@ -17,61 +16,87 @@ use std::{
 
 use automerge::{
     ActorId, Change, ExpandedChange,
-    legacy::{Key, ObjectId, Op, OpType, SortedVec},
+    legacy::{Key, ObjectId, Op, OpId, OpType},
 };
 
-use super::{operation::Operation, scalar::to_automerge};
-use crate::{clock::Timestamp, schema::Scalar};
+use super::{
+    operation::{Operation, OperationId},
+    scalar::to_automerge,
+};
+use crate::{clock::Timestamp, id::ChangeHash, schema::Scalar};
 
 /// Length of an actor id, in bytes.
 const ACTOR_ID_LEN: usize = 16;
 
-/// Returns whether a change is plain: the first of its actor, without dependencies, writing
-/// supported scalars to keys in ascending order, and nothing else.
-pub(super) fn is_plain(change: &Change, operations: &[Operation]) -> bool {
-    let first = change.seq() == 1 && change.start_op() == NonZeroU64::MIN;
-    let alone = change.deps().is_empty()
-        && change.other_actor_ids().is_empty()
-        && change.actor_id().to_bytes().len() == ACTOR_ID_LEN;
-    let puts = |operation: &Operation| {
-        operation.value.is_some() && operation.overwrites.is_empty() && !operation.key.is_empty()
-    };
-    first
-        && alone
-        && change.extra_bytes().is_empty()
-        && !operations.is_empty()
-        && operations.iter().all(puts)
-        && operations.is_sorted_by(|previous, next| previous.key < next.key)
+/// The parts of a change other than its operations.
+pub(super) struct Header {
+    pub(super) actor: ActorId,
+    pub(super) seq: u64,
+    /// The counter of the first operation.
+    pub(super) first_counter: u64,
+    pub(super) deps: Vec<ChangeHash>,
+    pub(super) message: String,
+    pub(super) time: Timestamp,
 }
 
-/// Creates the change that automerge would create for these keys, which must be in ascending order.
-/// Returns `None` if that change would not be plain.
-pub(super) fn write(
-    puts: &[(String, Scalar)],
-    message: &str,
-    time: Timestamp,
-    actor: &ActorId,
-) -> Option<Change> {
-    if puts.is_empty() || puts.iter().any(|(key, _)| key.is_empty()) {
-        return None;
-    }
-    let put = |(key, value): &(String, Scalar)| Op {
-        action: OpType::Put(to_automerge(value.clone())),
-        obj: ObjectId::Root,
-        key: Key::Map(key.as_str().into()),
-        pred: SortedVec::new(),
-        insert: false,
+/// Returns whether a change has the form of a plain one: it writes supported scalars, deletes values
+/// of earlier changes, and contains nothing else.
+pub(super) fn is_plain(change: &Change, operations: &[Operation]) -> bool {
+    let is_earlier = |(counter, _): &OperationId| *counter < change.start_op().get();
+    let is_usual = |Operation { key, overwrites, value, deletes }: &Operation| {
+        !key.is_empty()
+            && (value.is_some() || (*deletes && !overwrites.is_empty()))
+            && overwrites.iter().all(is_earlier)
+            && overwrites.is_sorted_by(|previous, next| previous < next)
     };
+    let is_used = |actor: &ActorId| {
+        let mut overwritten = operations.iter().flat_map(|operation| &operation.overwrites);
+        actor != change.actor_id() && overwritten.any(|(_, other)| other == actor)
+    };
+    change.actor_id().to_bytes().len() == ACTOR_ID_LEN
+        && change.extra_bytes().is_empty()
+        && change.deps().is_sorted_by(|previous, next| previous < next)
+        && change.other_actor_ids().is_sorted_by(|previous, next| previous < next)
+        && change.other_actor_ids().iter().all(is_used)
+        && !operations.is_empty()
+        && operations.iter().all(is_usual)
+}
+
+/// Creates the change that automerge would create for these keys, byte for byte. `current` returns
+/// the values that a key has in the layer.
+pub(super) fn write<'a>(
+    header: Header,
+    puts: Vec<(String, Scalar)>,
+    current: impl Fn(&str) -> Vec<(&'a OperationId, &'a Scalar)>,
+) -> Option<Change> {
+    let mut operations = Vec::with_capacity(puts.len());
+    for (key, value) in puts {
+        let current = current(&key);
+        let operation = |action, overwrites: &[(&OperationId, &Scalar)]| Op {
+            action,
+            obj: ObjectId::Root,
+            key: Key::Map(key.as_str().into()),
+            pred: overwrites.iter().map(|((counter, by), _)| OpId::new(*counter, by)).collect(),
+            insert: false,
+        };
+        // See `Layer::write_with_automerge`.
+        if current.len() > 1 || current.iter().any(|(_, found)| **found == value) {
+            operations.push(operation(OpType::Delete, &current));
+            operations.push(operation(OpType::Put(to_automerge(value)), &[]));
+        } else {
+            operations.push(operation(OpType::Put(to_automerge(value)), &current));
+        }
+    }
     let change = ExpandedChange {
-        operations: puts.iter().map(put).collect(),
-        actor_id: actor.clone(),
+        operations,
+        actor_id: header.actor,
         author: None,
         hash: None,
-        seq: 1,
-        start_op: NonZeroU64::MIN,
-        time: time.0,
-        message: Some(message.to_owned()),
-        deps: Vec::new(),
+        seq: header.seq,
+        start_op: NonZeroU64::new(header.first_counter)?,
+        time: header.time.0,
+        message: Some(header.message),
+        deps: header.deps.into_iter().map(|dep| automerge::ChangeHash(dep.0)).collect(),
         extra_bytes: Vec::new(),
     };
     catch_unwind(AssertUnwindSafe(|| Change::from(change))).ok()

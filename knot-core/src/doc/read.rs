@@ -8,7 +8,6 @@ use super::{
     Document, LayersNotLoaded,
     base::RemainingValue,
     layer::{Node, Origin},
-    operation::Operation,
 };
 use crate::{
     id::{ChangeHash, Kind},
@@ -31,15 +30,6 @@ impl Document {
     /// Returns the view of the document, with each key merged by its rule.
     pub fn view(&self, kind: Kind, schema: &Schema) -> View {
         let mut view = View { unapplied: self.unapplied(), ..View::default() };
-        if let Some(plain) = self.plain() {
-            // A single value wins under every rule.
-            let set = plain
-                .iter()
-                .filter_map(|operation| Some((&operation.key, operation.value.as_ref()?)));
-            let fields = set.filter(|(_, value)| **value != Scalar::Null);
-            view.fields = fields.map(|(key, value)| (key.to_string(), value.clone())).collect();
-            return view;
-        }
         for key in self.keys() {
             self.read_key(kind, schema, &key, &mut view);
         }
@@ -61,13 +51,6 @@ impl Document {
             self.read_key(kind, schema, key, &mut view);
         }
         view
-    }
-
-    /// Returns the operations of the only held change, if it is a plain one.
-    fn plain(&self) -> Option<&[Operation]> {
-        let (_, only) = self.layers.first_key_value()?;
-        let alone = self.layers.len() == 1 && self.base.first == 0;
-        only.plain().filter(|_| alone)
     }
 
     fn read_key(&self, kind: Kind, schema: &Schema, key: &str, view: &mut View) {

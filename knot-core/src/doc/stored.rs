@@ -177,7 +177,7 @@ impl Document {
             let cold = self.layers.range(..first).map(|(number, _)| *number);
             for number in cold.collect::<Vec<_>>() {
                 if let Some(mut layer) = self.layers.remove(&number) {
-                    compaction.chunk(number, &mut layer, 1);
+                    compaction.chunk(number, &mut layer);
                 }
             }
             self.base = base;
@@ -189,10 +189,11 @@ impl Document {
         }
         // Changes that replaced damaged ones go into a chunk at once, which removes the damaged
         // rows.
-        let min_rows = if self.damaged { 1 } else { self.layering.max_unchunked };
-        self.damaged = false;
+        let damaged = std::mem::take(&mut self.damaged);
         for (number, layer) in &mut self.layers {
-            compaction.chunk(*number, layer, min_rows);
+            if damaged || layer.is_chunk_due(self.layering.max_unchunked) {
+                compaction.chunk(*number, layer);
+            }
         }
         compaction
     }
@@ -251,9 +252,9 @@ impl Document {
 }
 
 impl Compaction {
-    /// Adds a chunk for a layer if it replaces at least `rows` rows.
-    fn chunk(&mut self, number: u32, layer: &mut Layer, rows: usize) {
-        if layer.unchunked() >= rows
+    /// Adds a chunk for a layer if it replaces any row.
+    fn chunk(&mut self, number: u32, layer: &mut Layer) {
+        if layer.has_rows()
             && let Some((bytes, replaces)) = layer.compact()
         {
             self.chunks.push(Chunk { layer: number, bytes, replaces });

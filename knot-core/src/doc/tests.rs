@@ -16,7 +16,7 @@ crate::entity! {
         name: Field<String>,
         /// A set where a removal wins.
         shares: Set<String> [RemovalWins],
-        /// A counter where the largest wins.
+        /// A number where the largest wins.
         count: Field<u64> [LargestWins],
     }
 }

@@ -13,7 +13,7 @@ use automerge::{
 use bytes::Bytes;
 use sha2::{Digest, Sha256};
 
-use super::{commit_message, operation::Operation, plain_change, scalar};
+use super::{commit_message, operation::Operation, scalar};
 use crate::{clock::Timestamp, id::ChangeHash};
 
 /// Maximum length of a change, in bytes: 1 MiB. Fixed by the protocol.
@@ -69,9 +69,6 @@ pub struct ValidChange {
     pub bytes: Bytes,
     pub(super) change: Change,
     pub(super) operations: Vec<Operation>,
-    /// Whether the change can be read without automerge if it is the first of its layer; see
-    /// `plain_change.rs`.
-    pub(super) plain: bool,
 }
 
 impl ValidChange {
@@ -98,8 +95,7 @@ impl ValidChange {
         let deps = change.deps().iter().map(|dep| ChangeHash(dep.0)).collect();
         let hash = ChangeHash(change.hash().0);
         let (layer, below) = (meta.layer, meta.below);
-        let plain = plain_change::is_plain(&change, &operations);
-        Self { hash, layer, deps, below, bytes, change, operations, plain }
+        Self { hash, layer, deps, below, bytes, change, operations }
     }
 
     /// Returns all dependencies, in the same layer and below.
@@ -174,5 +170,6 @@ fn flat(operation: legacy::Op) -> Option<Operation> {
         return None;
     }
     let overwrites = operation.pred.iter().map(|id| (id.0, id.1.clone())).collect();
-    Some(Operation { key: key.as_str().into(), overwrites, value })
+    let deletes = operation.action == OpType::Delete;
+    Some(Operation { key: key.as_str().into(), overwrites, value, deletes })
 }

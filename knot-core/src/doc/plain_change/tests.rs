@@ -1,4 +1,4 @@
-//! Compares documents that read a plain change directly with documents that use automerge for
+//! Compares documents that read plain changes directly with documents that use automerge for
 //! everything.
 
 #![allow(unreachable_pub)]
@@ -15,7 +15,7 @@ use proptest::prelude::*;
 use crate::{
     clock::Timestamp,
     doc::{
-        Document, LayersNotLoaded, StoredChange,
+        Document, LayerPolicy, LayersNotLoaded, Stored, StoredChange,
         layer::Layer,
         validate::{self, ValidChange},
     },
@@ -30,7 +30,7 @@ crate::entity! {
         name: Field<String>,
         /// A set where a removal wins.
         shares: Set<String> [RemovalWins],
-        /// A counter where the largest wins.
+        /// A number where the largest wins.
         count: Field<u64> [LargestWins],
     }
 }
@@ -46,7 +46,10 @@ fn with_automerge(layer: u32) -> Document {
 }
 
 fn materialize(document: &mut Document) {
-    document.layers.values_mut().for_each(Layer::materialize);
+    for layer in document.layers.values_mut().filter(|layer| layer.is_plain()) {
+        layer.use_automerge();
+        layer.apply_held();
+    }
 }
 
 /// Everything that callers can observe of a document.
@@ -228,8 +231,7 @@ proptest! {
         let (mut plain, mut reference) = (Document::default(), with_automerge(change.layer));
         plain.receive(vec![change.clone()]);
         reference.receive(vec![change.clone()]);
-        let without_automerge = plain.layers.values().any(|layer| layer.plain().is_some());
-        prop_assert_eq!(without_automerge, change.plain && change.layer == 0);
+        let without_automerge = plain.layers.values().any(Layer::is_plain);
         prop_assert!(!without_automerge || reference.unapplied() == 0, "automerge accepts it");
         prop_assert_eq!(snapshot(&plain), snapshot(&reference));
         for step in steps {
@@ -259,17 +261,134 @@ fn heads_and_view(document: &Document) -> (Vec<ChangeHash>, crate::schema::View)
     (document.heads(), document.view(Kind::new("thing"), &schema))
 }
 
+/// A way in which a change differs from those that automerge writes.
+#[derive(Clone, Copy, Debug)]
+enum Oddity {
+    Seq(u64),
+    Counter(u64),
+    Actor(u8),
+    NoDependencies,
+    NoOverwrites,
+    OverwritesTwice,
+    OverwritesNeighbour,
+    OnlyDeletes,
+    RepeatsOperations,
+}
+
+impl Oddity {
+    fn any() -> impl Strategy<Value = Self> {
+        use Oddity::*;
+        let fixed = [NoDependencies, NoOverwrites, OverwritesTwice, OverwritesNeighbour];
+        prop_oneof![
+            1 => (1..5_u64).prop_map(Seq),
+            1 => (1..9_u64).prop_map(Counter),
+            1 => (1..4_u8).prop_map(Actor),
+            4 => prop::sample::select([&fixed[..], &[OnlyDeletes, RepeatsOperations]].concat()),
+        ]
+    }
+
+    fn apply(self, bytes: &Bytes) -> Bytes {
+        let mut change = Change::from_bytes(bytes.to_vec()).unwrap().decode();
+        let overwritten: Vec<_> = change.operations[0].pred.iter().cloned().collect();
+        match self {
+            Self::Seq(seq) => change.seq = seq,
+            Self::Counter(first) => change.start_op = NonZeroU64::new(first).unwrap(),
+            Self::Actor(actor) => change.actor_id = [actor; 16].into(),
+            Self::NoDependencies => change.deps.clear(),
+            Self::NoOverwrites => change.operations[0].pred = SortedVec::new(),
+            Self::OverwritesTwice => {
+                change.operations[0].pred = [&overwritten[..], &overwritten].concat().into();
+            }
+            Self::OverwritesNeighbour => {
+                let before = |id: &OpId| OpId::new(id.0 - 1, &id.1);
+                change.operations[0].pred = overwritten.iter().map(before).collect();
+            }
+            Self::OnlyDeletes => change.operations[0].action = OpType::Delete,
+            Self::RepeatsOperations => change.operations.extend(change.operations.clone()),
+        }
+        Bytes::copy_from_slice(Change::from(change).raw_bytes())
+    }
+}
+
+/// A step of one of several servers.
+#[derive(Clone, Debug)]
+enum Turn {
+    Edit(Vec<(&'static str, Option<i64>)>),
+    /// Receives an odd form of an edit from another program.
+    Odd(&'static str, Oddity),
+    Pull(usize),
+}
+
+fn turn() -> impl Strategy<Value = Turn> {
+    let key = || prop::sample::select(vec!["name", "count", "shares/a"]);
+    let puts = prop::collection::vec((key(), prop::option::of(0..3_i64)), 1..3);
+    prop_oneof![
+        12 => puts.prop_map(Turn::Edit),
+        1 => (key(), Oddity::any()).prop_map(|(key, oddity)| Turn::Odd(key, oddity)),
+        8 => (0..3_usize).prop_map(Turn::Pull),
+    ]
+}
+
+proptest! {
+    #![proptest_config(ProptestConfig::with_cases(300))]
+    /// Each server exists twice: as it is, and with automerge for everything, like earlier releases.
+    #[test]
+    fn concurrent_plain_changes_are_read_and_written_as_by_automerge(
+        turns in prop::collection::vec((0..3_usize, turn()), 1..30),
+    ) {
+        let mut servers = [(); 3].map(|()| [Document::default(), with_automerge(0)]);
+        let mut is_odd = false;
+        for (at, turn) in turns {
+            let actor = u8::try_from(at).unwrap() + 1;
+            let received = match turn {
+                Turn::Edit(puts) => {
+                    let [made, expected] = servers[at].each_mut().map(|one| edit(one, &puts, actor));
+                    prop_assert_eq!(made, expected);
+                    Vec::new()
+                }
+                Turn::Odd(key, oddity) => {
+                    is_odd = true;
+                    let mut other = load(servers[at][0].changes_since(&[]).unwrap());
+                    let usual = edit(&mut other, &[(key, Some(7))], 9);
+                    usual.iter().map(|bytes| oddity.apply(bytes)).collect()
+                }
+                Turn::Pull(from) => servers[from][0].changes_since(&[]).unwrap(),
+            };
+            for document in &mut servers[at] {
+                document.receive(received.iter().flat_map(validate::change).collect());
+            }
+            let [plain, reference] = &mut servers[at];
+            materialize(reference);
+            prop_assert_eq!(snapshot(plain), snapshot(reference));
+            prop_assert!(is_odd || plain.layers.values().all(Layer::is_plain));
+        }
+    }
+}
+
+fn load(changes: Vec<Bytes>) -> Document {
+    let row = |(number, bytes)| StoredChange {
+        layer: validate::change(&bytes).unwrap().layer,
+        number,
+        bytes,
+    };
+    let changes = (0..).zip(changes).map(row).collect();
+    let stored = Stored { changes, ..Stored::default() };
+    Document::load(&stored, LayerPolicy::default()).0
+}
+
 #[test]
-fn a_second_change_creates_the_automerge_document() {
-    let mut document = Document::default();
-    let first = edit(&mut document, &[("count", Some(1))], 1).unwrap();
-    let is_plain = |document: &Document| document.layers[&0].plain().is_some();
-    assert!(is_plain(&document));
-    let row = StoredChange { layer: 0, number: 0, bytes: first };
-    let stored = crate::doc::Stored { changes: vec![row], ..Default::default() };
-    let (mut loaded, damaged) = Document::load(&stored, document.layering);
-    assert!(is_plain(&loaded) && !damaged);
-    edit(&mut loaded, &[("count", Some(2))], 2);
-    assert!(!is_plain(&loaded));
-    assert_eq!(heads_and_view(&loaded).1.fields["count"], Scalar::Int(2));
+fn a_layer_stays_plain_through_chunks_and_restarts() {
+    let layering = LayerPolicy { max_changes: 100, max_unchunked: 2 };
+    let mut document = Document::new(layering);
+    for n in 1..=6 {
+        edit(&mut document, &[("count", Some(i64::from(n)))], n);
+        let Some(chunk) = document.compact().chunks.pop() else { continue };
+        let stored = Stored { chunks: [(0, chunk.bytes)].into(), ..Stored::default() };
+        let (loaded, damaged) = Document::load(&stored, layering);
+        assert!(!damaged && loaded.layers[&0].is_plain());
+        assert_eq!(snapshot(&loaded), snapshot(&document));
+        document = loaded;
+    }
+    assert!(!document.layers[&0].has_rows());
+    assert_eq!(heads_and_view(&document).1.fields["count"], Scalar::Int(6));
 }
