@@ -16,6 +16,7 @@ mod recovery;
 mod searches;
 #[cfg(feature = "sim")]
 mod snapshot;
+mod views;
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -38,6 +39,7 @@ use pending::Pending;
 use rand::{Rng as _, RngExt as _, SeedableRng as _, rngs::StdRng};
 use searches::Searches;
 pub(crate) use searches::{Progress, Sought};
+use views::Views;
 
 use super::{
     CommitError,
@@ -167,6 +169,7 @@ pub(crate) struct Core {
     shown: Arc<Shown>,
     store: Box<dyn Store>,
     cache: DocumentCache,
+    views: Views,
     anti_entropy: AntiEntropy,
     gossip: Plumtree,
     pending: Pending,
@@ -220,6 +223,7 @@ impl Core {
             shown,
             store,
             cache: DocumentCache::new(layering),
+            views: Views::default(),
             anti_entropy: AntiEntropy::new(me),
             gossip,
             pending: Pending::default(),

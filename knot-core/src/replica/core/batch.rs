@@ -10,11 +10,11 @@ use bytes::Bytes;
 use super::{CommitError, Core, Effects, into_messages, wire_size};
 use crate::{
     clock::Timestamp,
-    doc::{Compaction, Held, StoredChange, validate},
+    doc::{Compaction, Held, StoredChange, Touched, validate},
     id::{Author, ChangeHash, DocId, ServerId},
     record::{Record, Tombstone},
     replica::{EditError, index::Entry},
-    schema::{Puts, Schema, View},
+    schema::{Puts, Schema},
     store::Transaction,
     sync::{DocChanges, ItemKey, Message, Updates, Want, plumtree::UpdateId},
 };
@@ -136,20 +136,19 @@ impl Core {
             return Err(EditError::Unknown(doc));
         }
         let puts = edit(entry.as_ref())?;
-        let keys: Vec<String> = puts.values.keys().cloned().collect();
+        let touched = Touched::Keys(puts.values.keys().map(|key| key.as_str().into()).collect());
         let shown = entry.as_ref().map(|entry| &*entry.heads);
-        let Self { cache, store, rng, schema, .. } = self;
+        let Self { cache, store, rng, schema, views, .. } = self;
         let document =
             cache.get(&mut **store, doc, shown).map_err(|error| EditError::Commit(error.into()))?;
         let held = document.write(puts, author, time, || Self::random(rng))?;
         let Some(held) = held else { return Ok(document.heads()) };
-        let view = entry.map_or_else(View::default, |entry| (*entry.view).clone());
-        let view = document.refreshed(doc.kind, schema, view, keys.iter().map(String::as_str));
+        batch.entries.remove(&doc);
+        batch.entries.insert(doc, views.next(doc, entry, document, touched, schema));
         let heads = document.heads();
         batch.compact(doc, document.compact());
         batch.own_changes.push((doc, held.bytes.clone()));
         batch.changes.push((doc, held));
-        batch.entries.insert(doc, Entry::new(doc.kind, schema, heads.clone(), view));
         Ok(heads)
     }
 
@@ -215,7 +214,7 @@ impl Core {
         changes.extend(self.pending.take(doc));
         let entry = self.entry(batch, doc);
         let shown = entry.as_ref().map(|entry| &*entry.heads);
-        let Self { cache, store, schema, pending, .. } = self;
+        let Self { cache, store, schema, pending, views, .. } = self;
         // Cold layers are read from the store, which does not contain this batch yet.
         let unstored = batch.entries.contains_key(&doc);
         if unstored && !cache.can_receive(doc, &changes) {
@@ -228,7 +227,9 @@ impl Core {
             Ok(document) => document,
             Err(error) => return self.outage.note(&error),
         };
-        let receipt = document.receive(changes);
+        // After damage, the entry shows other changes than the document has.
+        let before = entry.filter(|entry| *entry.heads == document.heads());
+        let (receipt, touched) = document.receive_touching(changes);
         if !receipt.forks.is_empty() {
             let forks = &receipt.forks;
             tracing::error!(%doc, %peer, ?forks, "different changes have the same actor and sequence number: two servers run on copies of one disk, or a server was restored while it ran");
@@ -243,8 +244,8 @@ impl Core {
             // Stored changes may have waited for these ones.
             self.unread.insert(doc);
         }
-        let view = document.view(doc.kind, schema);
-        batch.entries.insert(doc, Entry::new(doc.kind, schema, document.heads(), view));
+        batch.entries.remove(&doc);
+        batch.entries.insert(doc, views.next(doc, before, document, touched, schema));
         batch.compact(doc, document.compact());
         batch.changes.extend(receipt.held.into_iter().map(|held| (doc, held)));
     }

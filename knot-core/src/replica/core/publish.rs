@@ -56,6 +56,7 @@ impl Core {
         for tombstone in batch.tombstones.values() {
             self.put_item(Item::Document(tombstone.doc), tombstone_digest());
             self.cache.evict(tombstone.doc);
+            self.views.forget(tombstone.doc);
             self.pending.remove(tombstone.doc);
         }
         for (doc, entry) in &batch.entries {

@@ -70,6 +70,7 @@ impl Core {
             if batch.tombstones.contains_key(&doc) {
                 continue;
             }
+            self.views.forget(doc);
             let Self { cache, store, schema, .. } = self;
             match cache.get(&mut **store, doc, Some(&[])) {
                 Ok(document) => {

@@ -1,0 +1,95 @@
+//! Updates the view of a document in time that depends on the change, not on the document.
+//!
+//! Readers must see the old view until the commit, so an update needs a second copy. For large
+//! documents, the core keeps the previous view as a *spare*, and brings that up to date instead of
+//! copying the current one.
+
+use std::{
+    collections::{BTreeSet, VecDeque},
+    mem,
+    sync::Arc,
+};
+
+use super::Entry;
+use crate::{
+    doc::{Document, Touched},
+    id::{ChangeHash, DocId},
+    schema::{Schema, View},
+};
+
+/// Views with fewer keys get no spare: copying them is as fast.
+const MIN_KEYS: usize = 32;
+/// The maximum number of spares. The one that was used least recently is dropped.
+const MAX_SPARES: usize = 256;
+
+/// An earlier view of a document.
+struct Spare {
+    doc: DocId,
+    view: Arc<View>,
+    /// The keys in which it differs from the view at `heads`.
+    stale: BTreeSet<Arc<str>>,
+    heads: Arc<[ChangeHash]>,
+}
+
+/// The spares, the most recently used one last.
+#[derive(Default)]
+pub(super) struct Views(VecDeque<Spare>);
+
+impl Views {
+    /// Returns the entry of a document after a change. `before` is its entry right before the
+    /// change.
+    pub(super) fn next(
+        &mut self,
+        doc: DocId,
+        before: Option<Entry>,
+        document: &Document,
+        touched: Touched,
+        schema: &Schema,
+    ) -> Entry {
+        let entry = |view| Entry::new(doc.kind, schema, document.heads(), view);
+        let refresh = |mut view: Arc<View>, keys: &BTreeSet<Arc<str>>| {
+            let own = Arc::make_mut(&mut view);
+            *own = document.refreshed(doc.kind, schema, mem::take(own), keys.iter().map(|k| &**k));
+            entry(view)
+        };
+        let (Some(Entry { heads, view, .. }), Touched::Keys(keys)) = (before, touched) else {
+            self.remove(doc);
+            return entry(Arc::new(document.view(doc.kind, schema)));
+        };
+        if view.fields.len() < MIN_KEYS {
+            return refresh(view, &keys);
+        }
+        let mut spare = self.remove(doc).filter(|spare| spare.heads == heads);
+        spare.iter_mut().for_each(|spare| spare.stale.extend(keys.iter().cloned()));
+        // Nobody else has the view if an earlier input of the same batch created it.
+        let (next, spare) = if Arc::strong_count(&view) == 1 {
+            (refresh(view, &keys), spare.map(|spare| (spare.view, spare.stale)))
+        } else {
+            let next = match spare {
+                Some(spare) => refresh(spare.view, &spare.stale),
+                None => refresh(Arc::clone(&view), &keys),
+            };
+            (next, Some((view, keys)))
+        };
+        if let Some((view, stale)) = spare {
+            if self.0.len() == MAX_SPARES {
+                self.0.pop_front();
+            }
+            self.0.push_back(Spare { doc, view, stale, heads: Arc::clone(&next.heads) });
+        }
+        next
+    }
+
+    /// Drops the spare of a document.
+    pub(super) fn forget(&mut self, doc: DocId) {
+        self.remove(doc);
+    }
+
+    fn remove(&mut self, doc: DocId) -> Option<Spare> {
+        let at = self.0.iter().rposition(|spare| spare.doc == doc)?;
+        self.0.remove(at)
+    }
+}
+
+#[cfg(test)]
+mod tests;
