@@ -4,6 +4,9 @@ namespace "knot" {
     "list-jobs", "read-job", "parse-job", "submit-job", "read-logs", "alloc-lifecycle",
     "host-volume-create", "host-volume-read", "host-volume-delete",
     "csi-list-volume", "csi-read-volume", "csi-write-volume", "csi-mount-volume",
+    # Only to give a running space the servers' addresses, if all of them have changed.
+    # Jobs with the driver raw_exec also need "alloc-node-exec".
+    "alloc-exec",
   ]
 
   # Tells knot's servers that they share this Nomad.

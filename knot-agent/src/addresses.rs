@@ -4,12 +4,16 @@
 //! Programs in the space may control both sources. That gains them nothing, because the agent accepts
 //! only the server's listed keys at any address.
 
-use std::{net::SocketAddr, path::PathBuf};
+use std::{ffi::OsString, net::SocketAddr, path::PathBuf, process::ExitCode};
 
 use knot_protocol::agent::{ADDRESSES_PATH, ADDRESSES_VARIABLE, NewAddresses, ServerAddress};
 use tokio::{fs, io::AsyncReadExt as _};
 
 use crate::dns;
+
+/// The first argument of a second agent, which a home runs if the engine cannot write the file itself.
+/// The next argument is the file's content.
+pub const STORE: &str = "--store-addresses";
 
 /// Maximum number of bytes to read from the file.
 const MAX_FILE_SIZE: u64 = 256 << 10;
@@ -26,13 +30,27 @@ pub(crate) async fn by_name(server: &ServerAddress) -> Vec<SocketAddr> {
 
 /// Returns the server's address in the home's file, if that is another one.
 pub(crate) async fn from_home(server: &ServerAddress) -> Option<SocketAddr> {
-    let path = std::env::var_os(ADDRESSES_VARIABLE).map_or(ADDRESSES_PATH.into(), PathBuf::from);
+    let path = path();
     // Opening a named pipe would block a thread for ever.
     fs::metadata(&path).await.ok().filter(std::fs::Metadata::is_file)?;
     let mut text = Vec::new();
     fs::File::open(&path).await.ok()?.take(MAX_FILE_SIZE).read_to_end(&mut text).await.ok()?;
     let addresses: NewAddresses = serde_json::from_slice(&text).ok()?;
     addresses.get(&server.id).copied().filter(|address| is_other(server, *address))
+}
+
+/// Writes the first argument into the home's file.
+pub fn store(mut arguments: impl Iterator<Item = OsString>) -> ExitCode {
+    let (path, content) = (path(), arguments.next().unwrap_or_default());
+    if let Err(error) = std::fs::write(&path, content.as_encoded_bytes()) {
+        eprintln!("knot-agent: cannot write {}: {error}", path.display());
+        return ExitCode::FAILURE;
+    }
+    ExitCode::SUCCESS
+}
+
+fn path() -> PathBuf {
+    std::env::var_os(ADDRESSES_VARIABLE).map_or(ADDRESSES_PATH.into(), PathBuf::from)
 }
 
 /// Returns whether an address is worth trying. The agent's socket may reach the loopback interface of

@@ -13,6 +13,7 @@
 //! - [`process`] starts commands, which [`program`] resolves. [`pty`], [`modes`] and
 //!   [`session_leader`] provide a terminal, and [`children`] collects exit statuses. [`profile`]
 //!   keeps `PATH` in login shells.
+//! - [`addresses`] finds servers that have moved.
 //! - [`account`] and [`dns`] look up users and host names without the C library.
 //! - [`monitor`] watches the space and reports: [`checks`] schedules health checks, [`probe`] runs
 //!   them, [`activity`] records when the space was last used, and [`usage`] measures resource
@@ -30,7 +31,7 @@
 
 pub mod account;
 pub mod activity;
-mod addresses;
+pub mod addresses;
 pub mod agent;
 pub mod checks;
 pub mod children;

@@ -7,7 +7,7 @@ use std::{
     time::Duration,
 };
 
-use knot_agent::{agent, launch::Settings, ownership, session_leader};
+use knot_agent::{addresses, agent, launch::Settings, ownership, session_leader};
 use tracing_subscriber::{
     filter::{LevelFilter, Targets},
     layer::SubscriberExt as _,
@@ -37,6 +37,7 @@ fn main() -> ExitCode {
             return ExitCode::SUCCESS;
         }
         Some(first) if first == session_leader::ARGUMENT => return session_leader::run(arguments),
+        Some(first) if first == addresses::STORE => return addresses::store(arguments),
         Some(first) if first == ownership::SHOW_USER => return ownership::show_user(arguments),
         Some(first) if first == ownership::GIVE_VOLUMES => {
             return ownership::give_volumes(arguments);

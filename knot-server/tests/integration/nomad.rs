@@ -65,12 +65,21 @@ command: [sh, -c, 'echo "$0" > /tmp/word', '${{NOMAD_DC}}']"#,
         nomad.image("user")
     );
     let settings = format!("volume_retention_hours = 0\n{}", nomad.settings());
-    let site = Site::start(1, &settings, "nomad", &template);
+    let mut site = Site::start(1, &settings, "nomad", &template);
     let owners = site.shell("dev", "stat -c '%u:%g %a' . .cache .cache/tool; touch .cache/tool/a");
     assert_eq!(owners, "1500:1600 755\n".repeat(3));
     assert_eq!(site.shell("dev", r#"echo "$NODE""#), "a ${node.unique.name} ${NOMAD_DC} \"b\"\n");
     let word = "until test -s /tmp/word; do sleep 0.1; done; cat /tmp/word";
     assert_eq!(site.shell("dev", word), "${NOMAD_DC}\n");
+
+    // The running space finds its only server at a new address.
+    site.cluster.kill(0);
+    let server = &mut site.cluster.servers[0];
+    server.quic.set_port(port());
+    server.set("KNOT_QUIC_ADVERTISE", server.quic);
+    server.write_config();
+    site.cluster.run(0);
+    patiently("the agent", || site.try_knot("space exec dev -- test -e /tmp/word").ok());
 
     // A volume of its own joins those of the space, whichever node they are on.
     site.knot("volume create extra --server alpha --platform nomad");

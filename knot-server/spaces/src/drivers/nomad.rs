@@ -12,6 +12,7 @@ mod api;
 mod archive;
 mod cause;
 pub(super) mod config;
+mod exec;
 mod found;
 mod identity;
 mod job;
@@ -139,6 +140,17 @@ impl Nomad {
         }
         output.drain(..output.len().saturating_sub(bytes));
         Ok(output)
+    }
+
+    /// Lets a second copy of an instance's agent write the file with the addresses of servers.
+    async fn store_addresses(&self, instance: &Instance, json: &[u8]) -> EngineResult<()> {
+        let found = self.find(instance.labels.space).await?;
+        let Some(found) = found.filter(|found| found.meta.labels == instance.labels) else {
+            return Ok(());
+        };
+        let Some(allocation) = found.live().next() else { return Ok(()) };
+        let (agent, json) = (job::agent_path(&found.json), String::from_utf8_lossy(json));
+        self.api.exec(allocation, &found.meta.task, &[&agent, "--store-addresses", &json]).await
     }
 
     async fn user_of(&self, volume: Uuid) -> EngineResult<Option<Labels>> {
@@ -297,6 +309,17 @@ impl Driver for Nomad {
         Box::pin(async move {
             self.stop(instance, grace).await?;
             Ok(self.read_log(instance, bytes, true).await.unwrap_or_default())
+        })
+    }
+
+    fn write_addresses<'a>(
+        &'a self,
+        instance: &'a Instance,
+        json: &'a [u8],
+    ) -> BoxFuture<'a, Result<(), Error>> {
+        Box::pin(async move {
+            let stored = self.store_addresses(instance, json).await;
+            stored.map_err(|failure| failure.into_error("give a task the servers' addresses"))
         })
     }
 

@@ -6,7 +6,7 @@
 
 use std::time::Duration;
 
-use reqwest::{Method, Url};
+use reqwest::{Method, StatusCode, Url};
 use serde::{Serialize, de::DeserializeOwned};
 use serde_json::{Value, json};
 
@@ -14,7 +14,7 @@ use super::model::{Allocation, Evaluation, JobStub, Plan, Registered};
 use crate::drivers::{Error, Platform};
 
 /// How long Nomad may take to respond.
-const RESPONSE_TIMEOUT: Duration = Duration::from_secs(30);
+pub(super) const RESPONSE_TIMEOUT: Duration = Duration::from_secs(30);
 /// How long a blocking query may wait for a change. Nomad adds up to a sixteenth of it.
 const QUERY_WAIT: Duration = Duration::from_secs(10);
 /// Maximum size of a response, in bytes.
@@ -244,7 +244,7 @@ impl Api {
         self.send_request(self.request(Method::DELETE, path, query)?).await.map(drop)
     }
 
-    fn request(
+    pub(super) fn request(
         &self,
         method: Method,
         path: &str,
@@ -274,12 +274,12 @@ impl Api {
         Ok((value, index))
     }
 
-    async fn send_request(
+    pub(super) async fn send_request(
         &self,
         request: reqwest::RequestBuilder,
     ) -> EngineResult<reqwest::Response> {
         let response = request.send().await.map_err(|error| self.not_sent(error))?;
-        if response.status().is_success() {
+        if response.status().is_success() || response.status() == StatusCode::SWITCHING_PROTOCOLS {
             return Ok(response);
         }
         let status = response.status().as_u16();
@@ -301,7 +301,7 @@ impl Api {
 }
 
 /// Interprets an unsuccessful response.
-fn classify(status: u16, message: String) -> Failure {
+pub(super) fn classify(status: u16, message: String) -> Failure {
     let lower_case = message.to_ascii_lowercase();
     let is_missing = MISSING.iter().any(|part| lower_case.contains(part))
         || lower_case.starts_with("unknown node");
@@ -330,7 +330,7 @@ async fn body(mut response: reqwest::Response, max_len: usize) -> EngineResult<V
     Ok(bytes)
 }
 
-fn no_response(error: reqwest::Error) -> Failure {
+pub(super) fn no_response(error: reqwest::Error) -> Failure {
     Failure::NoResponse(knot_core::with_causes(&error.without_url()))
 }
 

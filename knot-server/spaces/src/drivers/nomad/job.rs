@@ -12,7 +12,10 @@ mod values;
 
 use std::time::Duration;
 
-use knot_core::{agent::COMMAND_VARIABLE, generation::Generation};
+use knot_core::{
+    agent::{ADDRESSES_VARIABLE, COMMAND_VARIABLE},
+    generation::Generation,
+};
 use serde_json::{Map, Value, json};
 use uuid::Uuid;
 
@@ -79,6 +82,11 @@ pub(super) fn id(cluster: Uuid, space: Uuid) -> String {
 /// Returns the name of the group that contains a generation's agent.
 pub(super) fn group(generation: Generation) -> String {
     format!("knot-{}-{}", generation.term, generation.n)
+}
+
+/// Returns the path of the agent in the task of a complete job.
+pub(super) fn agent_path(job: &Value) -> String {
+    format!("{}{AGENT_DIRECTORY}/agent", if runs_container(job) { "/" } else { "" })
 }
 
 /// Builds the job of a generation, from the template's own job if it has one.
@@ -185,6 +193,7 @@ impl JobBuilder<'_> {
         })?;
         let all = object(task.entry("Env").or_insert_with(|| json!({})))?;
         all.extend(values::environment(environment));
+        all.insert(ADDRESSES_VARIABLE.to_owned(), json!("${NOMAD_TASK_DIR}/knot-addresses"));
         if self.spec.command.is_empty() {
             // The author of a job expects Nomad to fill in the variables in its command.
             all.insert(COMMAND_VARIABLE.to_owned(), json!(json!(command).to_string()));

@@ -56,7 +56,9 @@ impl Tls {
     /// Returns a client for the Nomad at `address`, and the URL to request.
     pub(super) fn client(&self, address: &Url) -> Result<(Client, Url), Error> {
         let failed = |cause| Platform::Nomad.unknown("set up TLS", cause);
-        let (mut http, mut url) = (Client::builder().redirect(Policy::none()), address.clone());
+        // WebSockets need HTTP/1.1.
+        let mut http = Client::builder().redirect(Policy::none()).http1_only();
+        let mut url = address.clone();
         if let Some(authorities) = self.authorities.clone() {
             http = http.tls_certs_only(authorities);
         } else if address.scheme() != "https" {
