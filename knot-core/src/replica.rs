@@ -92,6 +92,9 @@ pub enum CommitError {
     /// The replica has been stopped.
     #[error("commit failed: this server is stopping")]
     Stopped,
+    /// The replica is a [mirror](Replica::make_mirror).
+    #[error("commit failed: the database is unavailable")]
+    Mirror,
 }
 
 impl From<StoreError> for CommitError {
@@ -463,14 +466,23 @@ impl Replica {
         let (reply, response) = oneshot::channel();
         let input = input(Box::new(move |outcome| drop(reply.send(outcome))));
         let write = PendingWrite::of(&input);
-        if let Some(input) = self.process_if_idle(input) {
-            self.send(input).await?;
-        }
+        self.submit(input).await?;
         let heads = response.await.map_err(|_| CommitError::Stopped)??;
         if let Some(write) = write {
             write.committed(&heads);
         }
         Ok(heads)
+    }
+
+    /// Hands a write to the core.
+    async fn submit(&self, input: Input) -> Result<(), EditError> {
+        if self.is_mirror() {
+            return Err(CommitError::Mirror.into());
+        }
+        match self.process_if_idle(input) {
+            Some(input) => self.send(input).await,
+            None => Ok(()),
+        }
     }
 
     async fn send(&self, input: Input) -> Result<(), EditError> {

@@ -50,7 +50,7 @@ pub use password::{PasswordError, Passwords};
 pub(crate) use session::{Client, end_session_as, mark, record_session, session_id};
 pub use session::{SESSION_LIFETIME, end_session, read_session, start_session};
 pub use token::{NewToken, TokenError, create_token, read_token};
-pub(crate) use token::{TOKEN_PREFIX, bearer, is_overdue, read_claims};
+pub(crate) use token::{TOKEN_PREFIX, bearer, create_temporary_token, is_overdue, read_claims};
 pub(crate) use totp::{Authenticator, recovery_code_hash, recovery_codes};
 
 /// How far the clocks of two servers may differ before one rejects the other's credentials as

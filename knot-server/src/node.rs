@@ -10,6 +10,7 @@ mod drill;
 mod exporter;
 mod http;
 mod leftovers;
+mod mirror;
 mod monitor;
 mod operator;
 mod outside;
@@ -129,8 +130,8 @@ impl Error {
 pub enum End {
     /// The server has stopped, as it was told to.
     Stopped,
-    /// The database is damaged, or the server was replaced. Drop the runtime with its tasks, and call
-    /// [`run`] again.
+    /// The database is damaged or back, or the server was replaced. Drop the runtime with its tasks,
+    /// and call [`run`] again.
     Restart,
 }
 
@@ -160,7 +161,10 @@ pub async fn run(config: &Config, stop: &Stop) -> Result<End, Error> {
     let _lock = data::Lock::take(&config.data)?;
     let health = Health::default();
     let listeners = http::Listeners::bind(config, &health)?;
-    let (database, replica) = block_in_place(|| data::open_or_salvage(config, &identity))?;
+    let (database, replica) = block_in_place(|| {
+        data::open_or_salvage(config, &identity)
+            .or_else(|error| data::open_mirror(config, &identity, error))
+    })?;
     let socket = net::bind(config.quic_listen)?;
     let network = net::Service::start(Arc::clone(&identity), replica.clone(), socket)?;
     let node = Node::new(config, identity, &database, replica, network.net(), health)?;
@@ -221,15 +225,23 @@ impl Node {
             },
             lost = self.lose_database() => lost,
             replaced = self.end_if_replaced() => replaced,
+            () = self.database_returns(), if self.replica.is_mirror() => Ok(End::Restart),
         }
     }
 
     /// Serves users and runs spaces, from the end of any rebuild until the server has drained.
     async fn serve(&self, listeners: http::Listeners, stop: &Stop) -> Result<(), Error> {
-        let Some(rebuilt) = stop.requested.run_until_cancelled(self.finish_rebuild()).await else {
+        let complete = async {
+            if self.replica.is_mirror() {
+                listeners.refuse_until_served();
+                return self.fill_mirror().await;
+            }
+            self.finish_rebuild().await
+        };
+        let Some(completed) = stop.requested.run_until_cancelled(complete).await else {
             return Ok(());
         };
-        rebuilt?;
+        completed?;
         let services = Services::start(self, listeners, stop).await?;
         let Config { name, http_listen, quic_listen, .. } = &*self.config;
         tracing::info!(name, http = %http_listen, quic = %quic_listen, "server up");

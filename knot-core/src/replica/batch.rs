@@ -167,9 +167,7 @@ impl Replica {
             let (reply, response) = oneshot::channel();
             let reply = Box::new(move |outcome| drop(reply.send(outcome)));
             let input = Input::Batch { writes, author, time: Timestamp::now(), reply };
-            if let Some(input) = self.process_if_idle(input) {
-                self.send(input).await?;
-            }
+            self.submit(input).await?;
             for (doc, heads) in response.await.map_err(|_| CommitError::Stopped)?? {
                 Writes::add_to_current(doc, &heads);
                 all.add(doc, &heads);

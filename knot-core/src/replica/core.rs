@@ -130,6 +130,8 @@ pub(crate) struct Shown {
     root: RwLock<Fingerprint>,
     /// See [`Replica::set_rebuilding`](super::Replica::set_rebuilding).
     pub(super) rebuilding: AtomicBool,
+    /// See [`Replica::make_mirror`](super::Replica::make_mirror).
+    pub(super) mirror: AtomicBool,
     /// See [`Replica::set_restored`](super::Replica::set_restored).
     pub(super) restored: AtomicBool,
     /// Number of items that anti-entropy has requested from each peer.

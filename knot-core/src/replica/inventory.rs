@@ -63,6 +63,21 @@ impl Replica {
         self.shown.rebuilding.store(rebuilding, Relaxed);
     }
 
+    /// Turns this replica into a mirror of its peers, for a run in which the server's real store is
+    /// unavailable. Call this before it has a link.
+    ///
+    /// A mirror counts as [rebuilding](Replica::set_rebuilding). It refuses all writes, and does not
+    /// publish the server's records again: the real store may have newer ones.
+    pub fn make_mirror(&self) {
+        self.shown.mirror.store(true, Relaxed);
+        self.set_rebuilding(true);
+    }
+
+    /// Returns whether [`Replica::make_mirror`] was called.
+    pub fn is_mirror(&self) -> bool {
+        self.shown.mirror.load(Relaxed)
+    }
+
     /// Marks this replica as one whose data is from a backup, or removes the mark. A peer that has
     /// caught up with such a replica may still be out of date.
     pub fn set_restored(&self, restored: bool) {

@@ -20,6 +20,7 @@ mod gossip;
 mod indexes;
 mod lines;
 mod membership;
+mod mirror;
 mod own_thread;
 mod pauses;
 mod processes;

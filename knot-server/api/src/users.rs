@@ -32,6 +32,9 @@ pub struct SignedIn {
     /// The API token, if the request named one. It is not shown again.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub token: Option<String>,
+    /// Whether the token lasts only an hour, because the server could not store it.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub temporary: bool,
 }
 
 /// A user account.

@@ -146,6 +146,11 @@ pub(crate) async fn request_token(
         }
         response => response?,
     };
+    if response.value.temporary {
+        eprintln!(
+            "knot: warning: the server cannot save changes, so this sign-in lasts only an hour"
+        );
+    }
     match response.value.token {
         Some(token) => Ok((response.value.user, token)),
         None => Err(Failure::not_knot(format!(

@@ -7,7 +7,7 @@ use knot_core::{
     clock::Timestamp,
     id::{Author, Id},
     model::{Token, User},
-    replica::{Committed, Doc},
+    replica::{Committed, Doc, EditError},
 };
 
 use super::{
@@ -74,17 +74,24 @@ pub(crate) async fn create(
     Ok((secret, committed))
 }
 
-/// Creates the API token with which a program signs in, and returns its secret.
+/// Creates the API token with which a program signs in, and returns its secret. If this server cannot
+/// store it, the token is a temporary one, without a document.
 pub(crate) async fn for_sign_in(
     app: &App,
     proven: &Proven,
     name: String,
-) -> Result<(String, Committed<Token>), Problem> {
+) -> Result<(String, Option<Committed<Token>>), Problem> {
     let expires = Some(Timestamp::now().plus(SIGN_IN_TOKEN_LIFETIME));
     let second_factor = proven.factors == Factors::Two;
     let new = NewToken { name, scopes: ["all".to_owned()].into(), expires, second_factor };
     let author = Author::User(proven.user.id().uuid());
-    auth::create_token(&app.keys, &app.replica, &proven.user, new, author).await.map_err(problem)
+    match auth::create_token(&app.keys, &app.replica, &proven.user, new.clone(), author).await {
+        Ok((secret, committed)) => Ok((secret, Some(committed))),
+        Err(auth::TokenError::Edit(EditError::Commit(_))) => {
+            Ok((auth::create_temporary_token(&app.keys, &proven.user, new)?, None))
+        }
+        Err(error) => Err(problem(error)),
+    }
 }
 
 /// Returns the valid API tokens of a user, newest first.

@@ -32,7 +32,8 @@ pub(crate) fn probes(health: Health) -> Router {
 /// doubt their passwords, and programs would create things again.
 pub(crate) fn unavailable() -> Router {
     let health = Health::from(Fault::Rebuilding);
-    let detail = "this server is rebuilding its database: wait, or use another server";
+    let detail =
+        "this server is rebuilding its database, or waits for it: wait, or use another server";
     probes(health).fallback(async move || Problem {
         retry_after: Some(5),
         ..Problem::new(Code::Rebuilding, detail)

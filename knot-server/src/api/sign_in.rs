@@ -54,8 +54,9 @@ pub(super) async fn sign_in(
     let Some(token_name) = token_name else { return signed_in(&app, &proven, &client).await };
     let (secret, committed) = tokens::for_sign_in(&app, &proven, token_name).await?;
     let mut shown = document_token(proven.user());
-    shown.extend(&committed.token());
-    let body = SignedIn { user: to_api(&app, proven.user()), token: Some(secret) };
+    committed.iter().for_each(|committed| shown.extend(&committed.token()));
+    let temporary = committed.is_none();
+    let body = SignedIn { user: to_api(&app, proven.user()), token: Some(secret), temporary };
     Ok(WithToken::new(Json(body), &shown, false).into_response())
 }
 
@@ -65,7 +66,7 @@ pub(super) async fn signed_in(
     proven: &Proven,
     client: &ClientInfo,
 ) -> Result<Response, Problem> {
-    let body = SignedIn { user: to_api(app, proven.user()), token: None };
+    let body = SignedIn { user: to_api(app, proven.user()), token: None, temporary: false };
     with_session(app, proven, client, Json(body)).await
 }
 

@@ -63,17 +63,8 @@ pub async fn create_token(
     new: NewToken,
     author: Author,
 ) -> Result<(String, Committed<Token>), TokenError> {
-    let (id, basis, user) = (Id::<Token>::from_uuid(Uuid::now_v7()), user.basis(), user.id());
-    // Nobody can forge the token with a session key alone: the random part is in no document.
-    let random: [u8; 16] = rand::random();
-    let (token, owner) = (*id.uuid().as_bytes(), *user.uuid().as_bytes());
-    let own_spaces = Permissions::of_scopes(&new.scopes).contains(Permission::OwnSpaces);
-    let second_factor = if new.second_factor { SECOND_FACTOR } else { 0 };
-    let flags = [second_factor | if own_spaces { OWN_SPACES } else { 0 }];
-    // They come last, where release `ff38aad` ignores them.
-    let claims = Claims::new(&new.scopes, new.expires).to_bytes();
-    let payload = [&token[..], &owner, &basis.to_bytes(), &flags, &random, &claims].concat();
-    let text = format!("{TOKEN_PREFIX}{}", keys.sign(Purpose::Token, &payload)?);
+    let (id, text) = sign(keys, user, &new)?;
+    let (basis, user) = (user.basis(), user.id());
     let hash = hash_of(&text);
     let put = replica.put::<Token, _>(id, author, move |token| {
         token.set(Token::name, new.name);
@@ -88,6 +79,33 @@ pub async fn create_token(
         Ok(())
     });
     Ok((text, put.await?))
+}
+
+/// Creates an API token without a document, for a server that cannot store one. Nobody can list or
+/// delete it, so it expires soon.
+pub(crate) fn create_temporary_token(
+    keys: &Keys,
+    user: &Doc<User>,
+    new: NewToken,
+) -> Result<String, NoKey> {
+    let expires = Some(Timestamp::now().plus(UNKNOWN_TOKEN_LIFETIME));
+    sign(keys, user, &NewToken { expires, ..new }).map(|(_, text)| text)
+}
+
+/// Returns the id and the text of a new API token.
+fn sign(keys: &Keys, user: &Doc<User>, new: &NewToken) -> Result<(Id<Token>, String), NoKey> {
+    let id = Id::<Token>::from_uuid(Uuid::now_v7());
+    // Nobody can forge the token with a session key alone: the random part is in no document.
+    let random: [u8; 16] = rand::random();
+    let (token, owner) = (*id.uuid().as_bytes(), *user.id().uuid().as_bytes());
+    let own_spaces = Permissions::of_scopes(&new.scopes).contains(Permission::OwnSpaces);
+    let second_factor = if new.second_factor { SECOND_FACTOR } else { 0 };
+    let flags = [second_factor | if own_spaces { OWN_SPACES } else { 0 }];
+    // They come last, where release `ff38aad` ignores them.
+    let claims = Claims::new(&new.scopes, new.expires).to_bytes();
+    let payload = [&token[..], &owner, &user.basis().to_bytes(), &flags, &random, &claims].concat();
+    let text = format!("{TOKEN_PREFIX}{}", keys.sign(Purpose::Token, &payload)?);
+    Ok((id, text))
 }
 
 /// Returns the credential of an API token. Its document decides whether the token is valid; until

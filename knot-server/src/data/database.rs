@@ -7,7 +7,7 @@ use knot_core::{
     model::{self, Server},
     net::identity::Identity,
     replica::{Replica, Service},
-    store::{self, Store},
+    store::{self, Store, memory::MemoryStore},
     with_causes,
 };
 use knot_spaces::freshness::{DataFreshness, Freshness, mark_restored};
@@ -112,6 +112,53 @@ pub(crate) fn open_or_salvage(
     Ok((database, replica))
 }
 
+/// Starts a mirror in memory instead of a database that has failed to open. Returns that error if the
+/// database will not recover by itself, or if no peer can supply the data.
+pub(crate) fn open_mirror(
+    config: &Config,
+    identity: &Identity,
+    error: OpenError,
+) -> Result<(Database, Replica), OpenError> {
+    let dir = &config.data;
+    // Catching up in memory must not end a rebuild or a restore of the database.
+    let is_intact = || Rebuild::read(dir).is_ok_and(|rebuild| rebuild.is_none());
+    let has_peers = || members::peers(dir, identity.server).is_ok_and(|peers| !peers.is_empty());
+    let is_current = || DataFreshness::new(dir).now().may_act();
+    if !(may_recover(&error) && is_intact() && is_current() && has_peers()) {
+        return Err(error);
+    }
+    let cause = with_causes(&error);
+    let (sender, state) = watch::channel(StoreState::Failing(cause.clone()));
+    let store = Box::new(MemoryStore::new());
+    let store = Monitored { store, dir: dir.clone(), state: sender, is_substitute: true };
+    let started = Service::start(identity.server, model::schema(), Box::new(store));
+    let (service, replica) = started.map_err(|_| error)?;
+    replica.make_mirror();
+    tracing::error!(cause, "cannot open the database: until it is back, this server only reads");
+    Ok((Database { service, state, _lock: None }, replica))
+}
+
+/// Returns whether a database that [`open_mirror`] has replaced is worth another start.
+pub(crate) fn is_back(config: &Config, me: ServerId) -> bool {
+    let opened = match &config.store {
+        StoreLocation::Sqlite if is_missing(&config.store, &config.data) => return true,
+        StoreLocation::Remote { url, .. } => match remote(url, &config.data, me) {
+            // Opening it would hide that from the next start.
+            Ok(store) if store.may_be_stale() => return true,
+            connected => connected.and_then(|mut store| Ok(store.open()?)),
+        },
+        local => connect(local, &config.data, me).and_then(|mut store| {
+            store.migrate(&model::schema())?;
+            Ok(store.open()?)
+        }),
+    };
+    !opened.is_err_and(|error| may_recover(&error))
+}
+
+fn may_recover(error: &OpenError) -> bool {
+    matches!(error, OpenError::Store(store::Error::Away(_) | store::Error::Failed { .. }))
+}
+
 /// Returns an error if only a running server may open the database.
 pub(super) fn check_is_intact(store: &StoreLocation, dir: &Path) -> Result<(), OpenError> {
     let needs_rebuild = is_missing(store, dir) || Rebuild::read(dir)?.is_some();
@@ -167,7 +214,7 @@ fn start(
     lock: Option<Lock>,
 ) -> Result<(Database, Replica), OpenError> {
     let (sender, state) = watch::channel(StoreState::Working);
-    let store = Monitored { store, dir: config.data.clone(), state: sender };
+    let store = Monitored { store, dir: config.data.clone(), state: sender, is_substitute: false };
     let (service, replica) = Service::start(identity.server, model::schema(), Box::new(store))?;
     Ok((Database { service, state, _lock: lock }, replica))
 }

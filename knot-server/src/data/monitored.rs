@@ -36,11 +36,13 @@ pub(super) struct Monitored {
     pub(super) store: Box<dyn Store>,
     pub(super) dir: PathBuf,
     pub(super) state: watch::Sender<StoreState>,
+    /// Whether the store only stands in for the database, whose state it says nothing about.
+    pub(super) is_substitute: bool,
 }
 
 impl Monitored {
     fn set(&self, new: StoreState) {
-        if !self.state.borrow().is_final() && *self.state.borrow() != new {
+        if !self.is_substitute && !self.state.borrow().is_final() && *self.state.borrow() != new {
             self.state.send_replace(new);
         }
     }

@@ -1,6 +1,6 @@
 //! The server's HTTP listeners. They stay open from the start of a run until it drains.
 //!
-//! During an ordinary start, connections wait for a moment. During a rebuild, requests get 503.
+//! During an ordinary start, connections wait for a moment. While data is fetched, requests get 503.
 
 use std::{net::SocketAddr, os::fd::AsFd as _, time::Duration};
 
@@ -33,6 +33,8 @@ pub(super) struct Listeners {
     health: Health,
     /// Cancelled once the real routes are served, or the listeners close.
     started: CancellationToken,
+    /// Cancelled if the start takes too long for connections to wait.
+    delayed: CancellationToken,
     closed: CancellationToken,
     serving: TaskTracker,
     renewal: JoinSet<()>,
@@ -53,6 +55,7 @@ impl Listeners {
             proxies: config.trusted_proxies.clone(),
             health: health.clone(),
             started: closed.child_token(),
+            delayed: CancellationToken::new(),
             closed,
             serving: TaskTracker::new(),
             renewal: JoinSet::new(),
@@ -72,8 +75,9 @@ impl Listeners {
         self.unserved.push(listener);
         let (dir, started) = (config.data.clone(), self.started.clone());
         let refuse = self.run(copy, api::unavailable(), &started);
+        let delayed = self.delayed.clone();
         self.serving.spawn(async move {
-            while !matches!(Rebuild::current(&dir), Ok(Some(_))) {
+            while !delayed.is_cancelled() && !matches!(Rebuild::current(&dir), Ok(Some(_))) {
                 if started.run_until_cancelled(sleep(POLL_INTERVAL)).await.is_none() {
                     return;
                 }
@@ -81,6 +85,11 @@ impl Listeners {
             refuse.await;
         });
         Ok(())
+    }
+
+    /// Answers each request with 503 until [`Self::serve`] is called.
+    pub(super) fn refuse_until_served(&self) {
+        self.delayed.cancel();
     }
 
     /// Begins to serve the real routes.

@@ -76,7 +76,7 @@ impl Monitor {
         let now = self.began.elapsed();
         let checks = [
             (Fault::Draining, *drain.phase.borrow() != Phase::Serving),
-            (Fault::Rebuilding, replica.is_rebuilding()),
+            (Fault::Rebuilding, replica.is_rebuilding() && !replica.is_mirror()),
             (Fault::Restored, freshness.now() == Freshness::Restored && !replica.is_rebuilding()),
             (Fault::DiskFull, self.disk.fails(disk.is_some_and(Disk::is_full), now)),
             (Fault::StoreFailing, self.store.fails(!store_error.is_empty(), now)),

@@ -67,6 +67,9 @@ impl Node {
                 .confirm()
                 .map(|()| Reply::DataTrusted)
                 .map_err(|error| error.to_string()),
+            _ if self.replica.is_mirror() => {
+                Err("the server's database is unavailable: see `knot-server doctor`".to_owned())
+            }
             _ if self.replica.is_rebuilding() => {
                 Err("the server is rebuilding its database: see `knot-server doctor`".to_owned())
             }

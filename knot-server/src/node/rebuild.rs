@@ -25,16 +25,22 @@ const LINK_DELAY: Duration = Duration::from_millis(500);
 /// Number of generations to skip. The lost data may have had starts that no peer or engine knows.
 const SKIPPED_GENERATIONS: u64 = 1_000;
 
+/// The result of one attempt to catch up.
+pub(super) struct CatchUp {
+    /// This server holds the data of all linked peers, and one of them is complete.
+    pub(super) is_complete: bool,
+    /// All linked peers are rebuilding too.
+    all_rebuild: bool,
+}
+
 impl Node {
     /// Finishes a pending rebuild, and returns once the database is as complete as it can be.
     pub(super) async fn finish_rebuild(&self) -> Result<(), Error> {
         let (dir, me) = (&self.config.data, self.replica.me());
         let Some(rebuild) = Rebuild::current(dir)? else { return Ok(()) };
         let salvaged = rebuild.salvaged.clone().unwrap_or_default();
-        let peers = members::peers(dir, me)?;
-        let is_alone =
-            peers.is_empty() && members::current(&self.replica).iter().all(|one| one.id == me);
-        peers.into_iter().for_each(|peer| self.net.introduce_at(peer.id, peer.address, &peer.keys));
+        let is_alone = self.introduce_known_peers()? == 0
+            && members::current(&self.replica).iter().all(|one| one.id == me);
         let caught_up = !is_alone && self.catch_up_with_peers().await;
         let marked = match is_alone && !salvaged.is_complete() {
             true => self.freshness.mark_incomplete(),
@@ -58,6 +64,29 @@ impl Node {
         Ok(())
     }
 
+    /// Dials the peers that the data directory lists, and returns their number.
+    pub(super) fn introduce_known_peers(&self) -> Result<usize, OpenError> {
+        let peers = members::peers(&self.config.data, self.replica.me())?;
+        let count = peers.len();
+        peers.into_iter().for_each(|peer| self.net.introduce_at(peer.id, peer.address, &peer.keys));
+        Ok(count)
+    }
+
+    /// Tries once to get the data of all linked peers.
+    pub(super) async fn catch_up_once(&self) -> CatchUp {
+        sleep(LINK_DELAY).await;
+        let peers = self.net.links().linked();
+        let results =
+            join_all(peers.iter().map(|peer| self.net.catch_up(*peer, CATCH_UP_TIMEOUT))).await;
+        CatchUp {
+            is_complete: results.contains(&Ok(()))
+                && !results.contains(&Err(CatchUpError::Interrupted))
+                && peers == self.net.links().linked(),
+            all_rebuild: !results.is_empty()
+                && results.iter().all(|one| *one == Err(CatchUpError::Rebuilding)),
+        }
+    }
+
     /// Waits until this server holds the data of all linked peers, and one of them is complete.
     /// Returns `false` if the operator ends the wait with `knot-server trust-data`.
     async fn catch_up_with_peers(&self) -> bool {
@@ -67,19 +96,11 @@ impl Node {
         let warning = Once::new();
         loop {
             let trusted = self.freshness.now() == Freshness::Current;
-            sleep(LINK_DELAY).await;
-            let peers = self.net.links().linked();
-            let results =
-                join_all(peers.iter().map(|peer| self.net.catch_up(*peer, CATCH_UP_TIMEOUT))).await;
-            let caught_up = results.contains(&Ok(()))
-                && !results.contains(&Err(CatchUpError::Interrupted))
-                && peers == self.net.links().linked();
-            if caught_up || trusted {
-                return caught_up;
+            let CatchUp { is_complete, all_rebuild } = self.catch_up_once().await;
+            if is_complete || trusted {
+                return is_complete;
             }
-            if !results.is_empty()
-                && results.iter().all(|one| *one == Err(CatchUpError::Rebuilding))
-            {
+            if all_rebuild {
                 warning.call_once(|| tracing::warn!("all reachable peers are rebuilding too"));
             }
         }

@@ -46,20 +46,24 @@ impl Services {
         stop: &Stop,
     ) -> Result<Self, Error> {
         let Node { config, identity, replica, net, .. } = node;
-        update_own_document(config, identity, replica).await?;
-        health::set_drained(replica, false).await?;
-        let isolation = config.drivers.isolation(&config.data).await?;
-        let engines = Engines::new(enabled_drivers(config, identity, replica, isolation))
-            .expecting(config.drivers.named_platforms());
+        let mut tasks = JoinSet::new();
+        // A mirror may lack this server's last writes, so nothing that lasts may follow from it.
+        let mut engines = Engines::new(Vec::new());
+        if !replica.is_mirror() {
+            update_own_document(config, identity, replica).await?;
+            health::set_drained(replica, false).await?;
+            let isolation = config.drivers.isolation(&config.data).await?;
+            engines = Engines::new(enabled_drivers(config, identity, replica, isolation))
+                .expecting(config.drivers.named_platforms());
+            tasks.spawn(members::follow(config.data.clone(), replica.clone()));
+            tasks.spawn(backups::run(node.clone()));
+        }
         let (spaces, app) = spaces_and_app(node, engines);
 
-        let mut tasks = JoinSet::new();
-        tasks.spawn(members::follow(config.data.clone(), replica.clone()));
         tasks.spawn(addresses::watch(node.clone()));
         tasks.spawn(crate::spaces::order::follow(replica.clone()));
         tasks.spawn(storage::keep_reserve(node.clone()));
         tasks.spawn(alarms::run(node.clone()));
-        tasks.spawn(backups::run(node.clone()));
         tasks.spawn(outside::check_providers(app.clone()));
         tasks.spawn(outside::check_traces(replica.clone()));
         if let Some(streams) = net.take_app_streams() {

@@ -2,7 +2,10 @@
 
 mod all_or_nothing;
 
-use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::{
+    collections::{BTreeMap, BTreeSet, HashMap},
+    sync::atomic::Ordering::Relaxed,
+};
 
 pub(crate) use all_or_nothing::{Write, WritesReply};
 use bytes::Bytes;
@@ -267,7 +270,7 @@ impl Core {
         let key = (record.subject, record.server);
         let in_batch = batch.records.get(&key).map(|(record, _)| record.clone());
         let known = in_batch.or_else(|| self.read(|index| index.records.get(&key).cloned()));
-        if record.server != self.me {
+        if record.server != self.me || self.shown.mirror.load(Relaxed) {
             if known.is_none_or(|known| order(&known) < order(&record)) {
                 batch.record(record, Some(peer));
             }

@@ -70,7 +70,7 @@ pub(in crate::api) async fn accept(
     match passwords::accept_link(&app, &client, &code, &password, key).await? {
         Chosen::Proven(proven) => signed_in(&app, &proven, &client).await,
         Chosen::NeedsCode(user) => {
-            let body = Json(SignedIn { user: to_api(&app, &user), token: None });
+            let body = Json(SignedIn { user: to_api(&app, &user), token: None, temporary: false });
             Ok(WithToken::new(body, &document_token(&user), true).into_response())
         }
     }

@@ -52,6 +52,47 @@ fn a_cluster_of_three_stores_survives_outages_of_its_databases() {
 }
 
 #[test]
+fn a_server_starts_and_signs_users_in_while_its_database_is_down() {
+    let Some(mut redis) = Redis::start() else { return };
+    let stores = [redis.url(), "sqlite".to_owned()];
+    let mut cluster =
+        TestCluster::start_custom(2, |n, server| server.set("KNOT_STORE", &stores[n]));
+    let space = cluster.create_running_space("dev", 0);
+    let password = cluster.servers[1].succeed(&["admin", "maya"]).trim().to_owned();
+    cluster.wait_for(1, &space, "observed", "running");
+    let instances = cluster.instances(&space);
+    cluster.servers[0].stop();
+    redis.kill();
+    cluster.write(1, "before");
+
+    cluster.run(0);
+    cluster.wait_for_readiness(0, 503, "store: failed");
+    cluster.wait_for_doctor(1, "cannot reach the database");
+    cluster.write(1, "meanwhile");
+    cluster.wait_for_write(0, "meanwhile");
+    cluster.post(0, "/groups", json!({"name": "refused"})).problem("not_writable");
+    let sign_in = json!({"user": "maya", "password": password, "token_name": "laptop"});
+    let signed_in = cluster.post(0, "/sign-in", sign_in).ok();
+    assert_eq!(signed_in["temporary"], true);
+    for n in 0..2 {
+        let mut exec = cluster.client(n);
+        exec.env("KNOT_TOKEN", signed_in["token"].as_str().unwrap());
+        let listed = exec.args(["user", "ls"]).output().unwrap();
+        assert!(String::from_utf8_lossy(&listed.stdout).contains("maya"), "{listed:?}");
+    }
+    let entered = cluster.client(0).args(["space", "exec", "dev", "--", "true"]).output().unwrap();
+    assert!(entered.status.success(), "{entered:?}");
+
+    redis.restart();
+    cluster.servers[0].wait_for_log("the database is back");
+    cluster.wait_until_ready(0);
+    cluster.write(0, "afterwards");
+    cluster.wait_for_write(0, "before");
+    assert_eq!(cluster.space(0, &space)["generation"], "1.1");
+    assert_eq!(cluster.instances(&space), instances);
+}
+
+#[test]
 fn an_emptied_database_is_filled_from_the_peers() {
     let Some(redis) = Redis::start() else { return };
     let stores = [redis.url(), "sqlite".to_owned()];
