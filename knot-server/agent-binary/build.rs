@@ -6,13 +6,15 @@
 //! of build, test and clippy.
 
 use std::{
-    env,
+    env, fs,
     path::{Path, PathBuf},
     process::{Command, exit},
 };
 
 /// Path of a prebuilt agent to embed instead of building one.
 const PREBUILT_VARIABLE: &str = "KNOT_AGENT";
+/// Paths of prebuilt agents for other architectures, separated by colons.
+const OTHERS_VARIABLE: &str = "KNOT_OTHER_AGENTS";
 /// Passes the path of the agent to the server's code.
 const RESULT_VARIABLE: &str = "KNOT_AGENT_BINARY";
 /// Name of the package and of its program.
@@ -57,16 +59,31 @@ const CLEARED_PREFIXES: &[&str] =
 fn main() {
     println!("cargo::rerun-if-env-changed={PREBUILT_VARIABLE}");
     let agent = match env::var_os(PREBUILT_VARIABLE).filter(|path| !path.is_empty()) {
-        Some(path) => prebuilt(Path::new(&path)),
+        Some(path) => prebuilt(PREBUILT_VARIABLE, Path::new(&path)),
         None => build_agent(),
     };
     println!("cargo::rustc-env={RESULT_VARIABLE}={}", agent.display());
+    list_other_agents();
 }
 
-fn prebuilt(path: &Path) -> PathBuf {
+/// Writes an expression with the agents of other architectures to `OUT_DIR/others.rs`.
+fn list_other_agents() {
+    println!("cargo::rerun-if-env-changed={OTHERS_VARIABLE}");
+    let paths = env::var_os(OTHERS_VARIABLE).unwrap_or_default();
+    let others: Vec<_> = env::split_paths(&paths)
+        .filter(|path| !path.as_os_str().is_empty())
+        .map(|path| format!("include_bytes!({:?})", prebuilt(OTHERS_VARIABLE, &path)))
+        .collect();
+    let list = Path::new(&variable("OUT_DIR")).join("others.rs");
+    if let Err(error) = fs::write(&list, format!("&[{}]", others.join(", "))) {
+        fail(&format!("cannot write {}: {error}", list.display()));
+    }
+}
+
+fn prebuilt(variable: &str, path: &Path) -> PathBuf {
     let Ok(path) = path.canonicalize() else {
         fail(&format!(
-            "invalid {PREBUILT_VARIABLE}: {} does not exist; set it to the path of a static knot-agent, or unset it",
+            "invalid {variable}: {} does not exist; set it to the path of a static knot-agent, or unset it",
             path.display()
         ));
     };

@@ -1,12 +1,44 @@
-//! The agent that this server installs in spaces, embedded in the server's executable.
+//! The agents that this server installs in spaces, embedded in the server's executable.
 
 /// A static, because a constant would be copied to each place that uses it.
 static AGENT: &[u8] = include_bytes!(env!("KNOT_AGENT_BINARY"));
+static OTHERS: &[&[u8]] = include!(concat!(env!("OUT_DIR"), "/others.rs"));
 
 /// Returns the agent's executable. It is linked statically, so it runs in any image of this
 /// architecture.
 pub fn bytes() -> &'static [u8] {
     AGENT
+}
+
+/// Returns the agents for other architectures than the server's. Only packages have any.
+pub fn others() -> &'static [&'static [u8]] {
+    OTHERS
+}
+
+/// The CPU architecture of an agent.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Architecture {
+    /// Its name in Docker, Podman and Nomad, such as `arm64`.
+    pub engine: &'static str,
+    /// Its name in the output of `uname -m`, such as `aarch64`.
+    pub machine: &'static str,
+}
+
+impl Architecture {
+    /// Reads the architecture of an executable. Returns `None` if it is unknown.
+    pub fn of(executable: &[u8]) -> Option<Self> {
+        // The field `e_machine` of ELF.
+        let (engine, machine) = match executable.get(18..20)? {
+            [0x3e, 0] => ("amd64", "x86_64"),
+            [0xb7, 0] => ("arm64", "aarch64"),
+            [0xf3, 0] => ("riscv64", "riscv64"),
+            [0x15, 0] => ("ppc64le", "ppc64le"),
+            [0, 0x16] => ("s390x", "s390x"),
+            _ => return None,
+        };
+        Some(Self { engine, machine })
+    }
 }
 
 #[cfg(test)]

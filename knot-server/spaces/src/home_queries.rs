@@ -168,11 +168,12 @@ impl HomeQueryServer {
                 "the space has no agent command: its platform is not `manual`, or it is stopped";
             return self.write_frame(to, &HomeReply::Missing(why.to_owned())).await;
         };
-        // The first call compresses the agent, which takes a while.
-        let agent = tokio::task::spawn_blocking(Archive::own).await.ok().flatten();
+        // The first call compresses the agents, which takes a while.
+        let agents = tokio::task::spawn_blocking(|| Some((Archive::own()?, Archive::others())));
+        let agents = agents.await.ok().flatten();
         let own = self.0.replica.get(Id::<Server>::from_uuid(self.0.me.0));
-        let fetch = agent.zip(own).map(|(agent, own)| {
-            let url = agent.url(&own.http);
+        let fetch = agents.zip(own).map(|((agent, others), own)| {
+            let url = agent.url_by_machine(others, &own.http);
             format!("curl -fsS {url} | tar -xzO agent > knot-agent && chmod +x knot-agent && ")
         });
         self.write_frame(to, &HomeReply::Text(status.generation)).await?;

@@ -8,11 +8,14 @@ use axum::{
 };
 use knot_spaces::drivers::Archive;
 
-/// `GET /agent/<hash>.tar.gz`: this server's agent, or 404 if its hash is a different one.
+/// `GET /agent/<hash>.tar.gz`: this server's agent with that hash, or 404.
 pub(crate) async fn archive(Path(file): Path<String>) -> Response {
-    // The first call compresses the archive, which takes a while.
-    let own = tokio::task::spawn_blocking(Archive::own).await.ok().flatten();
-    match own.filter(|archive| archive.path().ends_with(&format!("/{file}"))) {
+    // The first call compresses the archives, which takes a while.
+    let find = move || {
+        let mut all = Archive::own().into_iter().chain(Archive::others());
+        all.find(|archive| archive.path().ends_with(&format!("/{file}")))
+    };
+    match tokio::task::spawn_blocking(find).await.ok().flatten() {
         Some(archive) => (
             [
                 (header::CONTENT_TYPE, "application/gzip"),

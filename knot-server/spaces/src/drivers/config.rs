@@ -116,7 +116,8 @@ impl DriverConfig {
     /// Creates the driver for Docker, if it is enabled.
     pub fn docker(&self, owner: Owner) -> Option<Docker> {
         let EngineSection { enabled, host } = self.docker.clone();
-        enabled.0.then(|| Docker::new(owner, host, knot_agent_binary::bytes()))
+        let docker = enabled.0.then(|| Docker::new(owner, host, knot_agent_binary::bytes()))?;
+        Some(docker.with_other_agents(knot_agent_binary::others()))
     }
 
     /// Creates the drivers of all enabled platforms.
@@ -136,7 +137,8 @@ impl DriverConfig {
             drivers.push(Arc::new(docker.keeping_unused(KEEP_UNUSED)));
         }
         if self.podman.enabled.0 {
-            let podman = Docker::podman(owner, self.podman.host.clone(), agent);
+            let podman = Docker::podman(owner, self.podman.host.clone(), agent)
+                .with_other_agents(knot_agent_binary::others());
             drivers.push(Arc::new(podman.keeping_unused(KEEP_UNUSED)));
         }
         if self.manual.enabled.0 {

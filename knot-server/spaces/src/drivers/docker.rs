@@ -65,6 +65,7 @@ pub struct Docker {
     owner: Owner,
     host: Option<String>,
     agent: &'static [u8],
+    other_agents: &'static [&'static [u8]],
     /// Created at first use. The engine may have been upgraded, so each probe and each failed listing
     /// replace it.
     client: Mutex<Option<Client>>,
@@ -109,6 +110,7 @@ impl Docker {
             owner,
             host,
             agent,
+            other_agents: &[],
             client: Mutex::new(None),
             locks: Locks::default(),
             shared_agent: SharedAgent::default(),
@@ -125,6 +127,12 @@ impl Docker {
     #[must_use]
     pub fn keeping_unused(self, keep: Duration) -> Self {
         Self { keep, ..self }
+    }
+
+    /// Adds agents for engines of other architectures.
+    #[must_use]
+    pub fn with_other_agents(self, other_agents: &'static [&'static [u8]]) -> Self {
+        Self { other_agents, ..self }
     }
 
     async fn client(&self) -> EngineResult<Client> {

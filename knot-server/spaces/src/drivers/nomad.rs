@@ -70,6 +70,7 @@ pub struct Nomad {
     owner: Owner,
     settings: Settings,
     agent: Archive,
+    other_agents: Vec<Archive>,
     desired_changes: Arc<dyn DesiredChanges>,
     api: Api,
     locks: Locks,
@@ -106,7 +107,22 @@ impl Nomad {
         let (http, address) = tls.client(&settings.address)?;
         let api = Api::new(http, address, settings.token.clone(), settings.region.clone());
         let (locks, choices) = Default::default();
-        Ok(Self { owner, settings, agent, desired_changes, api, locks, choices })
+        Ok(Self {
+            owner,
+            settings,
+            agent,
+            other_agents: Vec::new(),
+            desired_changes,
+            api,
+            locks,
+            choices,
+        })
+    }
+
+    /// Adds agents for nodes of other architectures.
+    #[must_use]
+    pub fn with_other_agents(self, other_agents: Vec<Archive>) -> Self {
+        Self { other_agents, ..self }
     }
 
     /// Returns the namespace for a space that has no volumes yet.

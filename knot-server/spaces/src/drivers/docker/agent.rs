@@ -96,10 +96,11 @@ impl Docker {
         image: &str,
         source: &Source,
     ) -> EngineResult<()> {
+        let agent = self.agent_for(client);
         let file = |path, content| Entry { path, access: Access::ROOT, content: Some(content) };
         let Source::Shared(volume) = source else {
             let directory = Entry { path: ".knot", access: Access::ROOT, content: None };
-            let entries = [directory, file(".knot/agent", self.agent)];
+            let entries = [directory, file(".knot/agent", agent)];
             return archive::unpack(client, container, "/", &entries).await;
         };
         let _filling = self.shared_agent.filling.lock().await;
@@ -110,7 +111,7 @@ impl Docker {
         }
         let volumes = std::slice::from_ref(volume);
         let scratch = Scratch::create(client, self.owner, &self.scratches, image, volumes).await?;
-        let entries = [file("agent", self.agent), file(MARKER, &[])];
+        let entries = [file("agent", agent), file(MARKER, &[])];
         let path = Scratch::path_of(volume);
         let unpacked = archive::unpack(client, &scratch.name, &path, &entries).await;
         scratch.remove(client).await;

@@ -1,9 +1,11 @@
-//! Refuses an engine whose machine cannot run the agent.
+//! Chooses the agent for an engine's machine, and refuses an engine that can run none.
 //!
-//! A server has the agent for its own architecture only. Another machine may still run it with an
-//! emulator, as Docker Desktop does. No engine says whether it has one, so the driver tries.
+//! A machine may run the agent of another architecture with an emulator, as Docker Desktop does. No
+//! engine says whether it has one, so the driver tries.
 
 use std::time::Duration;
+
+use knot_agent_binary::Architecture;
 
 use super::{Docker, POLL_INTERVAL, find::state, flavour::Client, lenient::inspect, stop::remove};
 use crate::drivers::{Instance, Progress, StartError, State};
@@ -17,22 +19,14 @@ const REFUSAL: &str = "exec format error";
 
 /// The platforms of the agent and of an engine, which differ.
 pub(super) struct Mismatch<'a> {
-    agent: &'static str,
+    agent: String,
     engine: &'a str,
 }
 
 impl<'a> Mismatch<'a> {
     /// Compares the agent's executable with an engine. Returns `None` if they match, or one is unknown.
     pub(super) fn of(agent: &[u8], client: &'a Client) -> Option<Self> {
-        // The field `e_machine` of ELF.
-        let agent = match agent.get(18..20)? {
-            [0x3e, 0] => "linux/amd64",
-            [0xb7, 0] => "linux/arm64",
-            [0xf3, 0] => "linux/riscv64",
-            [0x15, 0] => "linux/ppc64le",
-            [0, 0x16] => "linux/s390x",
-            _ => return None,
-        };
+        let agent = format!("linux/{}", Architecture::of(agent)?.engine);
         let engine = client.about.platform.as_deref()?;
         (agent != engine).then_some(Self { agent, engine })
     }
@@ -54,6 +48,12 @@ impl<'a> Mismatch<'a> {
 }
 
 impl Docker {
+    /// Returns the agent for the engine's machine, whatever the image is for; or else the first agent.
+    pub(super) fn agent_for(&self, client: &Client) -> &'static [u8] {
+        let mut agents = [self.agent].into_iter().chain(self.other_agents.iter().copied());
+        agents.find(|agent| Mismatch::of(agent, client).is_none()).unwrap_or(self.agent)
+    }
+
     /// Passes on the result of a start, unless the agent fails because of the mismatch. Then removes the
     /// container.
     pub(super) async fn try_emulation(

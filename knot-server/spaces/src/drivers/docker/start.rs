@@ -75,7 +75,7 @@ impl Docker {
         progress: &Progress,
     ) -> Result<Instance, StartError> {
         let failed = |failure| self.flavour.engine("look for the space", failure);
-        let mismatch = Mismatch::of(self.agent, client);
+        let mismatch = Mismatch::of(self.agent_for(client), client);
         mismatch.as_ref().map(Mismatch::check_system).transpose()?;
         let filters = Labels::filters_by_space(labels.owner.cluster, labels.space);
         let found = check(labels, find(client, filters).await.map_err(failed)?)?;

@@ -112,6 +112,7 @@ impl Section {
             action: "pack the agent",
             cause: "not enough memory".to_owned(),
         })?;
-        Nomad::with_tls(owner, settings, &tls, archive, desired).map(Some)
+        let nomad = Nomad::with_tls(owner, settings, &tls, archive, desired)?;
+        Ok(Some(nomad.with_other_agents(Archive::others().to_vec())))
     }
 }

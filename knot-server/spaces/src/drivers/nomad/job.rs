@@ -50,6 +50,8 @@ pub(super) struct Site {
     pub(super) namespace: String,
     /// The id of the node, unless the scheduler chooses it.
     pub(super) node: Option<String>,
+    /// The agent, which decides the architecture of the node.
+    agent: Archive,
     /// The megahertz of one core, if the nodes are known.
     core_speed: Option<u64>,
     /// The memory of the largest node in MiB, if the nodes are known.
@@ -58,10 +60,16 @@ pub(super) struct Site {
 
 impl Site {
     /// Returns the site of a job that may run on these nodes.
-    pub(super) fn among(namespace: String, nodes: &[&Node], node: Option<&str>) -> Self {
+    pub(super) fn among(
+        namespace: String,
+        nodes: &[&Node],
+        node: Option<&str>,
+        agent: &Archive,
+    ) -> Self {
         Self {
             namespace,
             node: node.map(str::to_owned),
+            agent: agent.clone(),
             core_speed: nodes.iter().filter_map(|node| node.core_speed()).min(),
             memory: nodes.iter().map(|node| node.memory()).max(),
         }
@@ -95,10 +103,9 @@ pub(super) fn build(
     owner: Owner,
     site: &Site,
     settings: &Settings,
-    agent: &Archive,
     parsed: Option<Value>,
 ) -> Result<Value, StartError> {
-    let builder = JobBuilder { spec, owner, site, settings, agent };
+    let builder = JobBuilder { spec, owner, site, settings };
     let mut job = match parsed {
         Some(job) => job,
         None => fields::convert(spec, site, &settings.datacenters)?,
@@ -134,7 +141,6 @@ struct JobBuilder<'a> {
     owner: Owner,
     site: &'a Site,
     settings: &'a Settings,
-    agent: &'a Archive,
 }
 
 impl JobBuilder<'_> {
@@ -203,17 +209,18 @@ impl JobBuilder<'_> {
     }
 
     fn constraints(&self) -> impl Iterator<Item = Value> {
-        let platform = [("${attr.kernel.name}", "linux"), ("${attr.cpu.arch}", architecture())];
+        let architecture = self.site.agent.architecture();
+        let platform = [("${attr.kernel.name}", "linux"), ("${attr.cpu.arch}", architecture)];
         let node = self.site.node.as_deref().map(|node| (NODE_ID, node));
         let equal = |(left, right)| json!({ "LTarget": left, "Operand": "=", "RTarget": right });
         platform.into_iter().chain(node).map(equal)
     }
 
     fn artifact(&self) -> Value {
-        let url = self.agent.url(&self.settings.agent_url);
+        let url = self.site.agent.url(&self.settings.agent_url);
         json!({
             "GetterSource": url, "GetterMode": "any", "RelativeDest": format!("{AGENT_DIRECTORY}/"),
-            "GetterOptions": { "checksum": self.agent.checksum(), "archive": "tar.gz" },
+            "GetterOptions": { "checksum": self.site.agent.checksum(), "archive": "tar.gz" },
         })
     }
 
@@ -274,13 +281,4 @@ fn has_chosen_task(group: &Value) -> bool {
 fn is_chosen(task: &Value) -> bool {
     let meta = task.get("Meta").and_then(|meta| meta.get(AGENT_TASK_META.0));
     meta.and_then(Value::as_str) == Some(AGENT_TASK_META.1)
-}
-
-/// Returns Nomad's name for the architecture that the agent is built for.
-fn architecture() -> &'static str {
-    match std::env::consts::ARCH {
-        "x86_64" => "amd64",
-        "aarch64" => "arm64",
-        other => other,
-    }
 }

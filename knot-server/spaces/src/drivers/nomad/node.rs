@@ -3,6 +3,8 @@
 //! Nomad cannot tell a dead node from one that it merely cannot reach. So what ran there counts as
 //! running, until the node reports its end or an admin gives the node up.
 
+use std::collections::HashMap;
+
 use knot_core::model::{EngineNode, NodeTrouble};
 use reqwest::Method;
 use serde::Deserialize;
@@ -25,6 +27,7 @@ pub(super) struct Node {
     status: String,
     drain: bool,
     scheduling_eligibility: String,
+    attributes: Option<HashMap<String, String>>,
     node_resources: Option<Resources>,
     reserved_resources: Option<Resources>,
 }
@@ -73,6 +76,11 @@ impl Node {
             (self.node_resources?.cpu, self.reserved_resources.unwrap_or_default());
         let usable = all.cpu_shares.saturating_sub(reserved.cpu.cpu_shares);
         usable.checked_div(all.total_cpu_cores).filter(|speed| *speed > 0)
+    }
+
+    /// Returns the architecture of the node's CPU, such as `arm64`.
+    pub(super) fn architecture(self) -> Option<String> {
+        self.attributes?.remove("cpu.arch")
     }
 
     /// Returns the memory for tasks, in MiB.

@@ -10,7 +10,7 @@ use serde_json::Value;
 use tokio::time::Instant;
 
 use super::{
-    Nomad,
+    Archive, Nomad,
     api::Failure,
     cause,
     job::{self, Site},
@@ -88,7 +88,8 @@ impl Nomad {
         let bound = node_of(&existing, nodes.as_deref())?;
         let usable = nodes.iter().flatten().filter(|node| node.obstacle().is_none());
         let usable: Vec<_> = usable.filter(|node| bound.is_none_or(|id| id == node.id)).collect();
-        let mut site = Site::among(namespace, &usable, bound);
+        let agent = self.agent_for(&usable).await.map_err(failed)?;
+        let mut site = Site::among(namespace, &usable, bound, agent);
         // A job that cannot be built must not leave volumes behind.
         let draft = self.job(spec, &site, parsed.clone())?;
 
@@ -105,9 +106,9 @@ impl Nomad {
         {
             let mut choices = self.choices.lock().await;
             let order = preference(spec, nodes, &all, &choices);
-            let node = self.choose(spec, &site.namespace, parsed.as_ref(), order).await?;
+            let node = self.choose(spec, &site.namespace, parsed.as_ref(), order, agent).await?;
             choices.add(node);
-            site = Site::among(site.namespace, &[node], Some(&node.id));
+            site = Site::among(site.namespace, &[node], Some(&node.id), agent);
         }
         for mount in &host {
             let is_open = !job::runs_container(&draft);
@@ -128,7 +129,25 @@ impl Nomad {
         site: &Site,
         parsed: Option<Value>,
     ) -> Result<Value, StartError> {
-        job::build(spec, self.owner, site, &self.settings, &self.agent, parsed)
+        job::build(spec, self.owner, site, &self.settings, parsed)
+    }
+
+    /// Returns the first agent that one of the nodes can run. So spaces keep to the server's own
+    /// architecture as long as Nomad has such nodes, and images need not exist for both.
+    async fn agent_for(&self, nodes: &[&Node]) -> Result<&Archive, Failure> {
+        if self.other_agents.is_empty() {
+            return Ok(&self.agent);
+        }
+        let mut found = Vec::new();
+        for listed in nodes {
+            // The list of nodes omits their attributes.
+            match self.node(&listed.id).await?.and_then(Node::architecture) {
+                Some(own) if own == self.agent.architecture() => return Ok(&self.agent),
+                other => found.extend(other),
+            }
+        }
+        let fits = |agent: &&Archive| found.iter().any(|name| name == agent.architecture());
+        Ok(self.other_agents.iter().find(fits).unwrap_or(&self.agent))
     }
 
     /// Returns all volumes of the cluster, unless the instance has none.
@@ -166,6 +185,7 @@ impl Nomad {
         namespace: &str,
         parsed: Option<&Value>,
         nodes: Vec<&'a Node>,
+        agent: &Archive,
     ) -> Result<&'a Node, StartError> {
         // The host volumes do not exist yet.
         let mut spec = spec.clone();
@@ -177,7 +197,7 @@ impl Nomad {
                 reasons.push(format!("{} {obstacle}", node.name));
                 continue;
             }
-            let site = Site::among(namespace.to_owned(), &[node], Some(&node.id));
+            let site = Site::among(namespace.to_owned(), &[node], Some(&node.id), agent);
             let job = self.job(&spec, &site, parsed.cloned())?;
             let plan =
                 self.api.plan(namespace, &id, &job).await.map_err(|failure| match failure {

@@ -12,7 +12,7 @@ use tokio::{
 };
 use uuid::Uuid;
 
-use crate::drivers::fixture::{Fixture, agent_bytes, check};
+use crate::drivers::fixture::{Fixture, agent_bytes, check, foreign_agent};
 
 macro_rules! dialects {
     ($($name:ident),* $(,)?) => {
@@ -27,7 +27,8 @@ macro_rules! dialects {
 
 dialects!(
     servers_on_one_engine_see_the_same_identity,
-    an_engine_of_another_architecture_is_refused
+    an_engine_of_another_architecture_is_refused,
+    an_engine_gets_the_agent_of_its_architecture
 );
 
 async fn servers_on_one_engine_see_the_same_identity(fixture: &Fixture) {
@@ -40,14 +41,24 @@ async fn servers_on_one_engine_see_the_same_identity(fixture: &Fixture) {
     assert!(fixture.driver.list_volumes().await.unwrap().unwrap().is_empty(), "it is an orphan");
 }
 
+/// Returns a driver whose own agent is for another architecture than the engine's.
+fn foreign_driver(fixture: &Fixture) -> Docker {
+    let agent = foreign_agent().leak();
+    match fixture.platform {
+        Platform::Podman => Docker::podman(fixture.owner, Some(podman::address()), agent),
+        _ => Docker::new(fixture.owner, None, agent),
+    }
+}
+
+async fn an_engine_gets_the_agent_of_its_architecture(fixture: &Fixture) {
+    let driver = foreign_driver(fixture).with_other_agents(vec![agent_bytes()].leak());
+    let started = driver.start(&fixture.spec(1), &Progress::ignored()).await.unwrap();
+    assert!(!fixture.running(&started).await.is_empty());
+    driver.stop(&started, super::GRACE).await.unwrap();
+}
+
 async fn an_engine_of_another_architecture_is_refused(fixture: &Fixture) {
-    // The agent claims to be for IBM Z. An emulator would not accept it either, since it is little-endian.
-    let mut agent = agent_bytes().to_vec();
-    agent[18..20].copy_from_slice(&[0, 0x16]);
-    let driver = match fixture.platform {
-        Platform::Podman => Docker::podman(fixture.owner, Some(podman::address()), agent.leak()),
-        _ => Docker::new(fixture.owner, None, agent.leak()),
-    };
+    let driver = foreign_driver(fixture);
     let error = driver.start(&fixture.spec(1), &Progress::ignored()).await.unwrap_err();
     assert_eq!(error.code(), "agent", "{error}");
     assert!(

@@ -172,7 +172,14 @@ impl Fixture {
 
     /// Returns a driver of the same server for Nomad, with other settings.
     pub(crate) fn nomad_with(&self, change: impl FnOnce(&mut NomadSettings)) -> Nomad {
-        self.nomad.as_ref().unwrap().driver(self.owner, &self.documents, change)
+        self.nomad.as_ref().unwrap().driver(self.owner, &self.documents, archive(), change)
+    }
+
+    /// Returns a driver for Nomad whose own agent is for another architecture than the nodes'.
+    pub(crate) fn foreign_nomad(&self) -> Nomad {
+        let own = Archive::pack(&foreign_agent()).unwrap();
+        let nomad = self.nomad.as_ref().unwrap().driver(self.owner, &self.documents, own, |_| {});
+        nomad.with_other_agents(vec![archive()])
     }
 
     /// Returns the space's job on Nomad.
@@ -420,7 +427,7 @@ fn driver(
 ) -> Box<dyn Driver> {
     match platform {
         Platform::Manual => Box::new(Manual::new(owner, data)),
-        Platform::Nomad => Box::new(nomad.unwrap().driver(owner, documents, |_| ())),
+        Platform::Nomad => Box::new(nomad.unwrap().driver(owner, documents, archive(), |_| ())),
         Platform::Docker => Box::new(Docker::new(owner, None, agent_bytes())),
         Platform::Podman => Box::new(Docker::podman(owner, Some(podman::address()), agent_bytes())),
         Platform::Local => Box::new(Local::new(owner, data.to_owned(), agent_bytes(), isolation())),
@@ -458,6 +465,7 @@ impl NomadAccess {
         &self,
         owner: Owner,
         documents: &Arc<Documents>,
+        agent: Archive,
         change: impl FnOnce(&mut NomadSettings),
     ) -> Nomad {
         rustls::crypto::ring::default_provider().install_default().ok();
@@ -474,7 +482,7 @@ impl NomadAccess {
         change(&mut settings);
         let [ca, cert, key] = nomad::TLS_FILES.map(|file| self.directory.join(file));
         let tls = NomadTls::load(Some(&ca), Some((&cert, &key)), None).unwrap();
-        Nomad::with_tls(owner, settings, &tls, archive(), Arc::clone(documents) as _).unwrap()
+        Nomad::with_tls(owner, settings, &tls, agent, Arc::clone(documents) as _).unwrap()
     }
 }
 
@@ -547,6 +555,13 @@ pub(crate) async fn import(
         engine.tag_image(&latest, Some(tagged)).await.unwrap();
         engine.remove_image(&latest, None::<RemoveImageOptions>, None).await.unwrap();
     }
+}
+
+/// Returns an agent that claims to be for IBM Z. An emulator would not accept it either, since it is little-endian.
+pub(crate) fn foreign_agent() -> Vec<u8> {
+    let mut agent = agent_bytes().to_vec();
+    agent[18..20].copy_from_slice(&[0, 0x16]);
+    agent
 }
 
 /// Returns the stand-in agent, a program that the drivers put into every space. Builds it on the

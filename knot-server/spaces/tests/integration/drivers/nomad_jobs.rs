@@ -16,7 +16,7 @@ use super::{
 on!(nomad, Nomad:
     a_cpu_is_a_core_on_each_node_and_memory_has_a_default, a_failed_start_has_its_own_cause,
     a_failed_agent_download_is_reported, a_job_in_hcl_gets_the_agent, an_unusable_job_is_reported,
-    an_operator_who_ends_a_space_is_named,
+    an_operator_who_ends_a_space_is_named, nodes_get_the_agent_of_their_architecture,
 );
 
 fn without_volumes(fixture: &Fixture, n: u64) -> InstanceSpec {
@@ -42,6 +42,13 @@ async fn a_cpu_is_a_core_on_each_node_and_memory_has_a_default(fixture: &Fixture
     }
     nodes.sort_unstable();
     assert_eq!(nodes, [0, 1], "the nodes differ in speed, so both must be checked");
+}
+
+async fn nodes_get_the_agent_of_their_architecture(fixture: &Fixture) {
+    let driver = fixture.foreign_nomad();
+    let started = driver.start(&fixture.spec(1), &Progress::ignored()).await.unwrap();
+    assert!(!fixture.running(&started).await.is_empty());
+    driver.stop(&started, GRACE).await.unwrap();
 }
 
 async fn a_failed_start_has_its_own_cause(fixture: &Fixture) {
