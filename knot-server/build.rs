@@ -1,4 +1,4 @@
-//! Prepares the third-party files of the pages, which the server embeds.
+//! Prepares the third-party files of the pages and the manual, which the server embeds.
 
 #[path = "build/assets.rs"]
 mod assets;
@@ -6,9 +6,11 @@ mod assets;
 mod brands;
 #[path = "build/icons.rs"]
 mod icons;
+#[path = "build/manual.rs"]
+mod manual;
 
 fn main() {
-    if let Err(error) = assets::fetch() {
+    if let Err(error) = assets::fetch().and_then(|()| manual::list()) {
         for line in error.lines() {
             println!("cargo::error={line}");
         }

@@ -17,6 +17,7 @@ mod forms;
 mod groups;
 mod invitation;
 mod listing;
+mod manual;
 mod markdown;
 mod new_space;
 mod palette;

@@ -48,6 +48,7 @@ const OWN_FILES: &[(&str, &[u8])] = embed![
     "knot.svg",
     "live.js",
     "logs.js",
+    "manual.css",
     "new-space.js",
     "page.js",
     "pages.css",

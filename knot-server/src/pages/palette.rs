@@ -118,6 +118,7 @@ fn commands(caller: &Caller) -> Vec<PaletteOption> {
         (Some(Backups), "backup", "Go to backups", opens("/backups")),
         (Some(Templates), "plus", "New template", opens("/templates/new")),
         (None, "settings", "Account settings", opens("/account")),
+        (None, "book", "Open the manual", opens("/manual")),
         (None, "theme", "Change theme: light, dark or system", Effect::Clicks("#theme")),
         (None, "keyboard", "Keyboard shortcuts", Effect::Clicks("#show-shortcuts")),
         (None, "signout", "Sign out", Effect::Clicks("#sign-out button")),

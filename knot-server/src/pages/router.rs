@@ -11,8 +11,8 @@ use axum::{
 use super::{
     account, activity, cluster_backups, deleted,
     error::not_found,
-    failover, groups, invitation, new_space, palette, providers, recovery, roles, second_factor,
-    servers,
+    failover, groups, invitation, manual, new_space, palette, providers, recovery, roles,
+    second_factor, servers,
     sign_in::{openid, sign_in, sign_in_code},
     space, spaces, templates, terminal, users, variables, volumes, write_policy,
 };
@@ -51,6 +51,8 @@ pub(crate) fn router(app: &App) -> Router<App> {
         .route("/templates/{template}/file", get(templates::file))
         .route("/templates/{template}/spaces", get(templates::spaces::page))
         .route("/templates/{template}/history", get(templates::history::page))
+        .route("/manual", get(manual::contents))
+        .route("/manual/{*name}", get(manual::page))
         .route("/deleted", get(deleted::page))
         .route("/volumes", get(volumes::page))
         .route("/servers/{server}/recover", get(recovery::page))

@@ -1,7 +1,7 @@
 //! The screens of a terminal, and the snapshots that draw them on another terminal.
 //!
 //! `vt100` emulates the screens, and [`extra_state`] tracks what `vt100` does not.
-//! `docs/src/pages.md` lists what snapshots omit.
+//! `docs/src/terminals.md` lists what snapshots omit.
 
 mod colours;
 mod extra_state;

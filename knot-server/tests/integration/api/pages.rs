@@ -1,5 +1,7 @@
 //! Web pages: access and content.
 
+use std::collections::HashMap;
+
 use knot_core::{
     id::Id,
     model::{self, ServerStatus},
@@ -83,6 +85,40 @@ async fn pages_show_the_data_of_the_api() {
         let policy = page.headers["content-security-policy"].to_str().unwrap();
         assert!(policy.contains("script-src 'self'"));
         assert_eq!(page.headers[header::CACHE_CONTROL], "no-store");
+    }
+}
+
+#[tokio::test]
+async fn the_sidebar_leads_to_the_whole_manual_and_all_its_links_work() {
+    let server = start_server().await;
+    let token = server.root().await.token.unwrap();
+    assert!(open(&server, "/", Some("root")).await.text.contains("href=\"/manual\""));
+    assert_eq!(open(&server, "/manual", None).await.status, StatusCode::SEE_OTHER);
+    assert_eq!(open(&server, "/manual/none", Some("root")).await.status, StatusCode::NOT_FOUND);
+
+    let (mut links, mut pages) = (vec!["/manual".to_owned()], HashMap::new());
+    while let Some(link) = links.pop() {
+        let (path, anchor) = link.split_once('#').unwrap_or((&link, ""));
+        if !pages.contains_key(path) {
+            let response = http().get(server.url(path)).bearer_auth(&token).send().await.unwrap();
+            assert_eq!(response.status(), StatusCode::OK, "{path}");
+            let text = response.text().await.unwrap();
+            let main = text.split("<main").nth(1).unwrap_or_default();
+            let values =
+                ["href=\"", "src=\""].into_iter().flat_map(|name| main.split(name).skip(1));
+            for target in values.filter_map(|rest| rest.split('"').next()) {
+                if target.starts_with('#') {
+                    links.push(format!("{path}{target}"));
+                } else if !target.contains("://") && !target.starts_with("/static/") {
+                    links.push(target.to_owned());
+                }
+            }
+            pages.insert(path.to_owned(), text);
+        }
+        assert!(anchor.is_empty() || pages[path].contains(&format!("id=\"{anchor}\"")), "{link}");
+    }
+    for path in ["/manual/decisions/quic", "/manual/images/space.png", "/api/v1/openapi.json"] {
+        assert!(pages.contains_key(path), "{path}");
     }
 }
 

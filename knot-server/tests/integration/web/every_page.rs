@@ -129,7 +129,7 @@ async fn every_page_is_accessible_and_keeps_to_its_policy() {
         /templates/service/spaces /templates/service/history
         /deleted /volumes /variables /servers /servers/knot-2 /write-policy /activity
         /users /users/anna /groups /groups/team /roles /providers
-        /account /account/second-factor /nowhere";
+        /account /account/second-factor /manual /manual/pages /nowhere";
     inspector.visit(&cluster, pages).await;
     let (kit, data) = (cluster.directory.path().join("kit"), cluster.data(1));
     let setup = ["backup", "setup", path(store.path()), "--kit", path(&kit), "--data", path(&data)];
