@@ -29,10 +29,10 @@ async fn a_terminal_has_the_size_it_is_given() {
 #[tokio::test]
 async fn the_terminal_is_the_sessions_controlling_terminal() {
     let (_server, _agent, link) = connected_agent().await;
-    let open = on_terminal(shell("ps -o tty= -p $$; echo here >/dev/tty; exec sleep 1000"));
+    let open = on_terminal(shell("tty; echo here >/dev/tty; exec sleep 1000"));
     let mut session = Session::open(&link.connection, &open).await;
     let output = session.output_up_to("here\r\n").await;
-    assert!(output.starts_with("pts/"), "{output}");
+    assert!(output.starts_with("/dev/pts/"), "{output}");
     // Control-C.
     session.input("\u{3}").await;
     assert_eq!(session.read_to_end().await.exit, Some(Exit::Signal(2)));
@@ -56,7 +56,8 @@ async fn a_signal_reaches_the_foreground_process_group() {
     let script = format!("set -m; {sleep}; echo status $?; exit 0");
     let mut session = Session::open(&link.connection, &on_terminal(shell(&script))).await;
     // With job control, each job has its own process group, and the signal must reach it.
-    let ready = format!("until pgrep -f '^{sleep}$' >/dev/null; do :; done");
+    let seconds = sleep.trim_start_matches("sleep ");
+    let ready = format!("until grep -qsxzF {seconds} /proc/[0-9]*/cmdline; do :; done");
     let outcome = run(&link, &shell(&ready)).await;
     assert_eq!(outcome.exit, Some(Exit::Code(0)));
     session.send_frame(ToAgent::Signal(15)).await;

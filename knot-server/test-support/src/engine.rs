@@ -11,6 +11,20 @@ pub fn have(what: &str, works: bool) -> bool {
     works
 }
 
+/// Returns whether these programs are installed, like [`have`].
+pub fn have_programs(programs: &[&str]) -> bool {
+    let path = std::env::var_os("PATH").unwrap_or_default();
+    let is_installed = |name| std::env::split_paths(&path).any(|place| place.join(name).exists());
+    programs.iter().all(|name| have(name, is_installed(name)))
+}
+
+/// Returns whether this process may mount file systems and create networks, like [`have`]. Root in a
+/// container may not.
+pub fn have_privileges() -> bool {
+    let tried = Command::new("unshare").args(["--mount", "--net", "true"]).output();
+    have("root with all capabilities", tried.is_ok_and(|output| output.status.success()))
+}
+
 /// Returns whether a Docker engine responds.
 pub fn have_docker() -> bool {
     let info = Command::new("docker").arg("info").output();

@@ -9,11 +9,14 @@ use std::{
 };
 
 use rustix::{
-    process::{Pid, Signal, geteuid, kill_process},
+    process::{Pid, Signal, kill_process},
     thread::move_into_link_name_space,
 };
 
-use crate::{engine::have, wait::eventually};
+use crate::{
+    engine::{have_privileges, have_programs},
+    wait::eventually,
+};
 
 /// The network. On drop, the thread returns to the one that it came from.
 pub struct Switch {
@@ -24,7 +27,7 @@ pub struct Switch {
 impl Switch {
     /// Creates the network, and moves this thread onto it, with all that it starts later. Needs root.
     pub fn enter() -> Option<Self> {
-        if !have("root", geteuid().is_root()) {
+        if !have_privileges() || !have_programs(&["ip", "nsenter"]) {
             return None;
         }
         let outside = File::open("/proc/thread-self/ns/net").unwrap();

@@ -22,7 +22,7 @@ use uuid::Uuid;
 pub use self::proxy::{Faults, NO_LEADER, Proxy, Registration};
 use crate::{
     debian::try_docker,
-    engine::{have, have_docker},
+    engine::{have_docker, have_privileges, have_programs},
     ports::port,
     tools::tool,
     wait::eventually,
@@ -53,7 +53,7 @@ impl Nomad {
     /// Starts a cluster. If something is missing, returns `None`, or panics in CI.
     pub fn start() -> Option<Self> {
         tool("nomad/bin/nomad")?;
-        if !have("root, for Nomad", rustix::process::geteuid().is_root()) || !have_docker() {
+        if !have_privileges() || !have_docker() || !have_programs(&["curl", "/bin/busybox"]) {
             return None;
         }
         // The paths of Nomad's sockets must be short.

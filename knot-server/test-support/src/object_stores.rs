@@ -21,7 +21,9 @@ use parking_lot::Mutex;
 use serde_json::json;
 use tokio::{runtime::Handle, task::JoinHandle, time::sleep};
 
-use crate::{logs::print_if_failed, ports::port, tools::tool, wait::eventually};
+use crate::{
+    engine::have_programs, logs::print_if_failed, ports::port, tools::tool, wait::eventually,
+};
 
 pub const ACCESS_KEY: &str = "knot-test";
 pub const SECRET_KEY: &str = "knot-test-secret";
@@ -56,6 +58,7 @@ pub struct S3 {
 impl S3 {
     /// Starts MinIO in a new directory. Returns `None` if it is not installed.
     pub fn minio(directory: &Path) -> Option<Self> {
+        have_programs(&["curl"]).then_some(())?;
         let (mut minio, port) = (Command::new(tool("minio/bin/minio")?), port());
         minio.args(["server", "--quiet", "--address", &format!("127.0.0.1:{port}"), "data"]);
         minio.envs(
@@ -67,6 +70,7 @@ impl S3 {
 
     /// Starts SeaweedFS in a new directory. Returns `None` if it is not installed.
     pub fn seaweedfs(directory: &Path) -> Option<Self> {
+        have_programs(&["curl"]).then_some(())?;
         let (mut weed, s3) = (Command::new(tool("seaweedfs/bin/weed")?), port());
         weed.args(["server", "-dir=.", "-ip=127.0.0.1", "-ip.bind=127.0.0.1", "-filer", "-s3"]);
         weed.args(["-master.telemetry=false", "-s3.port.iceberg=0", "-s3.config=s3.json"]);

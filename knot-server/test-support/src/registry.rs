@@ -38,10 +38,7 @@ pub fn start() -> bool {
     static STARTED: OnceLock<bool> = OnceLock::new();
     *STARTED.get_or_init(|| {
         remove_stale_directories();
-        if Command::new("docker-registry").arg("--version").output().is_err() {
-            let ci = std::env::var("CI").is_ok_and(|ci| ci == "true");
-            assert!(!ci, "docker-registry is required in CI");
-            eprintln!("SKIPPED: docker-registry is missing: install the Debian package");
+        if !crate::engine::have_programs(&["docker-registry", "/bin/busybox"]) {
             return false;
         }
         let directory = directory();

@@ -10,6 +10,7 @@ use std::{
 };
 
 use knot_test_support::{
+    engine::have_programs,
     namespaces::Switch,
     terminal_user::TerminalUser,
     wait::{TIMEOUT, bounded, eventually},
@@ -224,7 +225,7 @@ fn one_command_joins_servers_and_spaces_that_all_have_new_addresses() {
 
 #[test]
 fn the_agent_the_space_and_doctor_name_blocked_udp() {
-    let Some(switch) = Switch::enter() else { return };
+    let Some(switch) = Switch::enter().filter(|_| have_programs(&["curl"])) else { return };
     let cluster = TestCluster::start_custom(1, |_, server| {
         (server.http, server.quic) =
             ("10.0.0.254:3000".parse().unwrap(), "10.0.0.254:7300".parse().unwrap());

@@ -255,7 +255,7 @@ impl Drop for SmallDisk {
 
 #[test]
 fn all_disks_full() {
-    if !have("root", rustix::process::geteuid().is_root()) {
+    if !knot_test_support::engine::have_privileges() {
         return;
     }
     let mut disks = Vec::new();

@@ -118,7 +118,7 @@ fn ssh_agent(directory: &Path) -> BackgroundProcess {
 
 #[test]
 fn a_day_of_work_survives_a_lost_connection_and_all_restarts() {
-    if !have("dockerd", runs("dockerd", "--version")) {
+    if !have("dockerd", runs("dockerd", "--version")) || !have("curl", runs("curl", "--version")) {
         return;
     }
     let Some(_network) = Switch::enter() else { return };

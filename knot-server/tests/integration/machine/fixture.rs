@@ -8,7 +8,7 @@ use std::{
 
 use knot_test_support::{
     debian::{self, try_docker},
-    engine::have_docker,
+    engine::{have_docker, have_programs},
     nomad::Nomad,
     podman,
     ports::port,
@@ -75,7 +75,12 @@ impl Site {
     /// Starts several servers that use the engine at `host`.
     pub(super) fn start_on(kind: Kind, host: Option<String>, servers: usize) -> Option<Self> {
         let Kind { platform, user } = kind;
-        if !have_ssh() || (kind != Kind::LOCAL && !have_docker()) {
+        // A local space has the programs of this machine.
+        let has_platform = match kind {
+            Kind::LOCAL => have_programs(&["perl", "ps", "tmux"]),
+            _ => have_docker(),
+        };
+        if !has_platform || !have_ssh() {
             return None;
         }
         let nomad = if platform == "nomad" { Some(Nomad::shared()?) } else { None };

@@ -11,7 +11,12 @@ use knot_core::{
     replica::Service,
     store::{Store as _, sqlite::SqliteStore},
 };
-use knot_test_support::{engine::have, leftovers::Leftovers, namespaces::Switch, wait::eventually};
+use knot_test_support::{
+    engine::{have, have_programs},
+    leftovers::Leftovers,
+    namespaces::Switch,
+    wait::eventually,
+};
 use rusqlite::Connection;
 use serde_json::{Value, json};
 use sha2::{Digest as _, Sha256};
@@ -135,7 +140,7 @@ fn each_release_opens_with_everything_in_it() {
 
 fn open(commit: &str) {
     // The servers keep their configuration files, and so their ports.
-    let Some(_network) = Switch::enter() else { return };
+    let Some(_network) = Switch::enter().filter(|_| have_programs(&["curl"])) else { return };
     let mut site = Site::unpack(commit);
     site.mount_at_origin();
     // Alone, alpha must already accept the causality token that its release gave to anna.

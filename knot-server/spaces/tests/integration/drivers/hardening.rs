@@ -16,7 +16,6 @@ use knot_core::{
     generation::Generation,
 };
 use knot_spaces::drivers::{Driver, Instance, InstanceSpec, Platform, Progress};
-use rustix::process::geteuid;
 use serde_json::json;
 use uuid::Uuid;
 
@@ -81,7 +80,7 @@ async fn network_of(fixture: &Fixture, instance: &Instance) -> (String, String) 
 
 /// Only root can run a program on the network of a container.
 fn have_root() -> bool {
-    engine::have("root", geteuid().is_root())
+    engine::have_privileges() && engine::have_programs(&["nsenter", "iptables"])
 }
 
 /// Runs a script with bash on an instance's network.

@@ -51,6 +51,9 @@ async fn with_image(
     settings: &[&str],
     test: impl AsyncFnOnce(InstanceSpec),
 ) {
+    if !knot_test_support::engine::have_programs(&["/bin/busybox", fixture.platform.as_str()]) {
+        return;
+    }
     let name = format!("localhost/knot-images-{}", Uuid::new_v4().simple());
     let mut tar = tar::Builder::new(Vec::new());
     tar.append_path_with_name("/bin/busybox", "bin/busybox").unwrap();

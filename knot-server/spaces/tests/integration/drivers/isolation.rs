@@ -23,7 +23,7 @@ use knot_spaces::drivers::{
     Driver as _, Instance, InstanceSpec, Isolation, IsolationSettings, Level, Local, Mount, Owner,
     Progress, RequiredIsolation, UserRange, VolumeSpec,
 };
-use knot_test_support::engine::have;
+use knot_test_support::engine::{have, have_privileges, have_programs};
 use rustix::{
     process::getuid,
     thread::{LinkNameSpaceType, move_into_link_name_space},
@@ -330,9 +330,7 @@ impl Drop for Neighbour {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_space_reaches_other_machines_but_not_its_own() {
-    let has_ip = Command::new("ip").arg("-V").output().is_ok();
-    if !getuid().is_root() || !have("`ip`, of iproute2", has_ip) {
-        eprintln!("SKIPPED: only root can connect two networks");
+    if !have_privileges() || !have_programs(&["ip"]) {
         return;
     }
     let neighbour = Neighbour::new();
