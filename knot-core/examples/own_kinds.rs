@@ -105,7 +105,8 @@ pub(crate) async fn main() -> Result<(), Box<dyn Error>> {
     let from_left = from_left.await?;
     let from_right = write(&right, |article| {
         article.set(Article::name, "seat".to_owned());
-        article.remove(Article::editors, &"anna".to_owned());
+        // `remove` would write nothing, because this replica has not seen the addition.
+        article.revoke(Article::editors, &"anna".to_owned());
         article.put(Article::texts, &"fr".to_owned(), "chaise".to_owned());
         article.set(Article::counted, 5);
     });
@@ -117,6 +118,7 @@ pub(crate) async fn main() -> Result<(), Box<dyn Error>> {
     right.wait_for(&from_left, TIMEOUT).await?;
     let (at_left, at_right) = (left.get(chair()).ok_or("gone")?, right.get(chair()).ok_or("gone")?);
     assert_eq!(*at_left, *at_right, "both replicas must be equal");
+    assert!(at_left.editors.is_empty(), "the removal must win");
     println!("texts    {:?}", at_left.texts);
     println!("counted  {}", at_left.counted);
     println!("name     {}", at_left.name);

@@ -21,6 +21,8 @@ pub struct Kind([u8; Self::MAX]);
 
 impl Kind {
     const MAX: usize = 16;
+    /// The kind of the documents that define the members.
+    pub(crate) const SERVER: Self = Self::new("server");
 
     /// Returns the kind `name`, for names that are constants in the source code.
     ///
@@ -31,6 +33,20 @@ impl Kind {
             Some(kind) => kind,
             None => Self([b'?'; Self::MAX]),
         }
+    }
+
+    /// Returns whether `name` is a valid kind.
+    pub const fn is_valid(name: &str) -> bool {
+        Self::checked(name.as_bytes()).is_some()
+    }
+
+    /// Returns whether the library uses the kind for documents of its own.
+    #[cfg(feature = "net")]
+    pub(crate) const fn is_reserved(self) -> bool {
+        matches!(
+            self.0,
+            [b'k', b'n', b'o', b't', b'-', ..] | [b's', b'e', b'r', b'v', b'e', b'r', 0, ..]
+        )
     }
 
     #[allow(clippy::indexing_slicing)]
@@ -231,7 +247,7 @@ impl<E> FromStr for Id<E> {
 }
 
 /// A server of the cluster, identified by the UUID of its `Server` document.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct ServerId(pub Uuid);
 
@@ -239,8 +255,15 @@ impl ServerId {
     /// Returns the id of the server's document. If this document is deleted, the server was removed
     /// from the cluster.
     pub fn document(self) -> DocId {
-        const KIND: Kind = Kind::new("server");
-        DocId { kind: KIND, uuid: self.0 }
+        DocId { kind: Kind::SERVER, uuid: self.0 }
+    }
+}
+
+impl FromStr for ServerId {
+    type Err = ParseError;
+
+    fn from_str(text: &str) -> Result<Self, ParseError> {
+        Uuid::parse_str(text).map(Self).map_err(|_| ParseError::new(text, "a UUID"))
     }
 }
 

@@ -85,13 +85,18 @@
 #![forbid(unsafe_code)]
 
 pub use causes::with_causes;
+pub use error::Error;
 /// The fingerprint of a public key, which documents contain also without feature `net`.
 pub use knot_protocol::net::KeyFingerprint;
 pub use knot_protocol::{agent, clock, generation, version, wire};
+#[cfg(feature = "net")]
+pub use node::Node;
 
 mod causes;
+pub mod collection;
 mod compat;
 pub mod doc;
+mod error;
 pub mod file;
 pub mod id;
 pub mod lines;
@@ -100,6 +105,9 @@ pub mod model;
 pub mod names;
 #[cfg(feature = "net")]
 pub mod net;
+#[cfg(feature = "net")]
+pub mod node;
+pub mod prelude;
 pub mod record;
 pub mod replica;
 pub mod schema;

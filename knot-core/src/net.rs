@@ -12,6 +12,7 @@ mod helpers;
 pub mod identity;
 pub mod join;
 mod key_registry;
+pub mod known_peers;
 mod link;
 mod links;
 mod locate;

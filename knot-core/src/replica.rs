@@ -15,6 +15,7 @@ mod import;
 mod index;
 mod indexes;
 mod inventory;
+pub(crate) mod keys;
 mod marks;
 mod propose;
 mod recent;
@@ -33,7 +34,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::{
     fmt,
     ops::{Deref, RangeInclusive},
-    sync::{Arc, Weak},
+    sync::{Arc, Weak, atomic::Ordering::Relaxed},
 };
 
 pub use self::core::DurableError;
@@ -72,7 +73,7 @@ use crate::{
     doc,
     id::{Author, ChangeHash, DocId, Id, Kind, ServerId},
     record::Tombstone,
-    schema::{Conflict, Edit, Entity, Field, FieldValue, Fields, Schema},
+    schema::{Conflict, Edit, Entity, Field, FieldValue, Fields, Scalar, Schema, Unstorable},
     store::Error as StoreError,
     sync::Fingerprint,
 };
@@ -81,6 +82,9 @@ use crate::{record::Record, schema::View};
 
 /// Inputs that can be queued for the replica before callers have to wait.
 const INPUT_QUEUE_CAPACITY: usize = 1_024;
+
+/// The key whose removal creates a document without values. No declaration can name it.
+const EMPTY: &str = "#empty";
 
 /// An error that prevented a commit. Nothing in it is acknowledged, shown to readers or sent.
 #[derive(Clone, Debug, thiserror::Error)]
@@ -117,6 +121,21 @@ pub enum EditError {
     /// The edit closure returned this error message.
     #[error("{0}")]
     Refused(String),
+    /// The edit closure panicked, with this message.
+    #[error("the edit panicked, and wrote nothing: {0}")]
+    Panicked(String),
+    /// The schema does not declare the type, so it could not be read again.
+    #[error("no type of kind `{0}` is declared: add `.with::<T>()` where you open the database")]
+    Undeclared(Kind),
+    /// A value cannot be stored.
+    #[error(transparent)]
+    Unstorable(#[from] Unstorable),
+    /// [`Replica::merge`] has left out an invalid change, for this reason. It has committed the rest.
+    #[error("invalid change of {0}")]
+    Invalid(String),
+    /// The node was removed from its cluster, so no edit would reach the members.
+    #[error("this node was removed from its cluster: join again, with an empty directory")]
+    Removed,
     /// The edit exceeds a limit, or automerge failed to apply it.
     #[error(transparent)]
     Edit(#[from] doc::EditError),
@@ -129,7 +148,6 @@ pub enum EditError {
 }
 
 /// A document as it was read, with its id and heads at that time.
-#[derive(Debug)]
 pub struct Doc<E> {
     id: Id<E>,
     value: Arc<E>,
@@ -172,6 +190,21 @@ impl<E: Entity> Doc<E> {
     /// Returns whether this server holds changes that its version could not apply.
     pub fn is_behind(&self) -> bool {
         self.entry.view.unapplied > 0
+    }
+}
+
+impl<E: fmt::Debug> fmt::Debug for Doc<E> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let (mut doc, view) = (f.debug_struct("Doc"), &self.entry.view);
+        match view.fields.get(keys::KEY) {
+            Some(Scalar::Text(key)) => doc.field("key", key),
+            _ => doc.field("id", &self.id),
+        };
+        doc.field("value", &self.value);
+        if !view.conflicts.is_empty() {
+            doc.field("conflicts", &view.conflicts);
+        }
+        doc.finish()
     }
 }
 
@@ -393,8 +426,9 @@ impl Replica {
     /// Edits an existing document. Returns once the edit is durable on this server.
     ///
     /// # Errors
-    /// Fails if the document does not exist or was deleted, if the closure returns an error, or if
-    /// the edit cannot be applied or committed. The document is then unchanged.
+    /// Fails if the document does not exist or was deleted, if its type is not declared, if the
+    /// closure returns an error or panics, or if the edit cannot be applied or committed.
+    /// The document is then unchanged.
     pub async fn edit<E, F>(
         &self,
         id: Id<E>,
@@ -419,7 +453,8 @@ impl Replica {
         E: Entity + Default,
         F: FnOnce(&mut Edit<'_, E>) -> Result<(), EditError> + Send + 'static,
     {
-        let edit = edit_fn(edit);
+        self.check_declared::<E>()?;
+        let edit = creating(edit_fn(edit));
         let heads = self
             .ask(|reply| Input::Edit {
                 doc: id.into(),
@@ -431,6 +466,34 @@ impl Replica {
             })
             .await?;
         Ok(Committed { id, heads })
+    }
+
+    /// Fails unless the schema declares the kind of `E`.
+    pub(crate) fn check_declared<E: Entity>(&self) -> Result<(), EditError> {
+        self.check_kind(E::KIND)
+    }
+
+    fn check_kind(&self, kind: Kind) -> Result<(), EditError> {
+        // A handwritten `Entity` can have an invalid kind, which every peer would reject.
+        let is_usable = self.schema.knows(kind) && Kind::is_valid(kind.as_str());
+        if is_usable { Ok(()) } else { Err(EditError::Undeclared(kind)) }
+    }
+
+    /// Returns whether edits fail with [`EditError::Removed`].
+    pub(crate) fn is_removed(&self) -> bool {
+        self.shown.removed.load(Relaxed)
+    }
+
+    /// Makes all later edits fail with [`EditError::Removed`].
+    #[cfg(feature = "net")]
+    pub(crate) fn set_removed(&self) {
+        self.shown.removed.store(true, Relaxed);
+    }
+
+    /// Returns the types that this replica can read.
+    #[cfg(feature = "net")]
+    pub(crate) fn schema(&self) -> &Schema {
+        &self.schema
     }
 
     /// Deletes a document permanently. Returns once the tombstone is durable on this server.
@@ -479,6 +542,11 @@ impl Replica {
         if self.is_mirror() {
             return Err(CommitError::Mirror.into());
         }
+        let edits =
+            matches!(input, Input::Edit { .. } | Input::Delete { .. } | Input::Batch { .. });
+        if edits && self.is_removed() {
+            return Err(EditError::Removed);
+        }
         match self.process_if_idle(input) {
             Some(input) => self.send(input).await,
             None => Ok(()),
@@ -503,6 +571,20 @@ where
         let mut puts = Edit::new(&*current, entry.map(|entry| &*entry.view));
         edit(&mut puts)?;
         Ok(puts.into_puts())
+    })
+}
+
+/// Makes an edit create its document, even if it sets no value.
+pub(crate) fn creating(edit: EditFn) -> EditFn {
+    Box::new(move |entry: Option<&Entry>| {
+        let mut puts = edit(entry)?;
+        let is_empty =
+            puts.forced.is_empty() && puts.values.values().all(|one| *one == Scalar::Null);
+        if entry.is_none() && is_empty {
+            puts.values.insert(EMPTY.to_owned(), Scalar::Null);
+            puts.forced.insert(EMPTY.to_owned());
+        }
+        Ok(puts)
     })
 }
 

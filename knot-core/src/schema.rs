@@ -10,13 +10,23 @@
 //! A [`View`] holds the merged values of a document, and the conflicts between them.
 
 mod edit;
+mod entity;
+mod ordinary;
+mod shape;
 mod value;
 mod view;
 
-use std::{collections::BTreeMap, fmt, marker::PhantomData};
+use std::{
+    any::TypeId,
+    collections::{BTreeMap, BTreeSet},
+    fmt,
+    marker::PhantomData,
+};
 
 pub use edit::Edit;
 pub(crate) use edit::Puts;
+pub use ordinary::Serde;
+pub use shape::{Editable, Elements, Shape, Unstorable};
 pub(crate) use value::by_text;
 pub use value::{FieldValue, Fields, MapKey, Scalar};
 pub use view::{Conflict, ConflictingValue, View};
@@ -25,13 +35,23 @@ pub use view::{Conflict, ConflictingValue, View};
 pub use crate::compat::schema::*;
 use crate::id::{DocId, Id, Kind};
 
+/// The functions that the macros call at compile time.
+#[doc(hidden)]
+pub mod checks {
+    pub use super::entity::{allows, count, is_valid_key, version_of};
+}
+
+/// Marks the stored views of kinds with merge rules. Views without it are rebuilt, because they may
+/// lack conflicts in fields where removals win.
+const RULES_REVISION: u32 = 1 << 31;
+
 /// The rule that chooses which of several concurrent values of a key is read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum MergeRule {
     /// An arbitrary one of them, the same on every server. The others are shown as a conflict.
     Register,
-    /// Null, if one of the values is null: a removal beats any concurrent write. For shares,
-    /// permissions, keys and tokens.
+    /// Null, if one of the values is null: a removal beats any concurrent write. Otherwise like a
+    /// register. For shares, permissions, keys and tokens.
     RemovalWins,
     /// The largest value, without a conflict. For counters that only increase.
     LargestWins,
@@ -41,7 +61,7 @@ pub enum MergeRule {
 pub trait Entity: Clone + fmt::Debug + Send + Sync + Sized + 'static {
     /// The kind of these documents.
     const KIND: Kind;
-    /// The version of the declaration. Increase it with every change: views that an earlier version
+    /// The version of the declaration. It differs after every change: views that another version
     /// computed are then rebuilt.
     const VERSION: u32;
     /// The declaration of each field, as text. Tests can find out from it whether a change lacks a new
@@ -116,10 +136,13 @@ impl<E, K, T> Map<E, K, T> {
 #[derive(Clone, Debug, Default)]
 pub struct Schema {
     kinds: BTreeMap<Kind, KindSchema>,
+    /// The kinds that more than one type has declared.
+    redeclared: BTreeSet<Kind>,
 }
 
 #[derive(Clone, Debug)]
 struct KindSchema {
+    entity: Option<TypeId>,
     version: u32,
     fields: &'static [&'static str],
     rules: Vec<(&'static str, MergeRule)>,
@@ -131,17 +154,22 @@ impl Schema {
         Self::default()
     }
 
-    /// Adds the type `E`.
+    /// Adds the type `E`, in place of an earlier type of the same kind. A replica does not start if
+    /// that kind is `server`, whose documents define the members.
     #[must_use]
     pub fn with<E: Entity>(mut self) -> Self {
-        let kind = KindSchema { version: E::VERSION, fields: E::FIELDS, rules: E::rules() };
-        self.kinds.insert(E::KIND, kind);
+        let entity = Some(TypeId::of::<E>());
+        let kind = KindSchema { entity, version: E::VERSION, fields: E::FIELDS, rules: E::rules() };
+        if self.kinds.insert(E::KIND, kind).is_some_and(|earlier| earlier.entity != entity) {
+            self.redeclared.insert(E::KIND);
+        }
         self
     }
 
     /// Creates a schema that only knows how to merge the fields of one kind.
     pub(crate) fn of_rules(kind: Kind, rules: Vec<(&'static str, MergeRule)>) -> Self {
-        Self { kinds: [(kind, KindSchema { version: 0, fields: &[], rules })].into() }
+        let schema = KindSchema { entity: None, version: 0, fields: &[], rules };
+        Self { kinds: [(kind, schema)].into(), ..Self::default() }
     }
 
     /// Returns each kind with its [`Entity::VERSION`] and [`Entity::FIELDS`].
@@ -149,9 +177,23 @@ impl Schema {
         self.kinds.iter().map(|(kind, schema)| (*kind, schema.version, schema.fields))
     }
 
-    /// Returns the version of the declaration for `kind`, or 0 for an unknown kind.
+    /// Returns the version that is stored with the views of `kind`, or 0 for an unknown kind.
     pub(crate) fn version(&self, kind: Kind) -> u32 {
-        self.kinds.get(&kind).map_or(0, |kind| kind.version)
+        self.kinds.get(&kind).map_or(0, |kind| match kind.rules.is_empty() {
+            true => kind.version,
+            false => kind.version ^ RULES_REVISION,
+        })
+    }
+
+    /// Returns the kinds that more than one type has declared.
+    pub(crate) fn redeclared(&self) -> impl Iterator<Item = Kind> {
+        self.redeclared.iter().copied()
+    }
+
+    /// Returns whether `E` is the type of its kind.
+    #[cfg(feature = "net")]
+    pub(crate) fn declares<E: Entity>(&self) -> bool {
+        self.kinds.get(&E::KIND).is_some_and(|kind| kind.entity == Some(TypeId::of::<E>()))
     }
 
     /// Returns the merge rule of a key, which is that of its field.
@@ -167,68 +209,4 @@ impl Schema {
     pub(crate) fn knows(&self, kind: Kind) -> bool {
         self.kinds.contains_key(&kind)
     }
-}
-
-/// Declares a document type.
-///
-/// ```
-/// knot_core::entity! {
-///     /// A task.
-///     pub struct Task("task", 1) {
-///         /// The task in one line.
-///         title: Field<String>,
-///         /// Users who work on it.
-///         assignees: Set<String> [RemovalWins],
-///         /// Notes by topic.
-///         notes: Map<String, String>,
-///     }
-/// }
-/// let task = Task { title: "write".to_owned(), ..Task::default() };
-/// assert!(task.notes.is_empty());
-/// ```
-///
-/// The macro creates a struct with a public member for each field (`T`, `BTreeSet<K>` or
-/// `BTreeMap<K, T>`), and an associated constant of the same name, which the setters of
-/// [`Edit`](crate::schema::Edit) accept.
-#[macro_export]
-macro_rules! entity {
-    (
-        $(#[$doc:meta])*
-        pub struct $name:ident($kind:literal, $version:literal) {
-            $( $(#[$field_doc:meta])* $field:ident : $shape:ident<$($part:ty),+> $([$rule:ident])? ),+ $(,)?
-        }
-    ) => {
-        $(#[$doc])*
-        #[derive(Clone, Debug, Default, PartialEq)]
-        pub struct $name {
-            $( $(#[$field_doc])* pub $field: $crate::entity!(@type $shape<$($part),+>), )+
-        }
-
-        #[allow(non_upper_case_globals)]
-        impl $name {
-            $(
-                $(#[$field_doc])*
-                pub const $field: $crate::schema::$shape<$name, $($part),+> =
-                    $crate::schema::$shape::new(stringify!($field));
-            )+
-        }
-
-        impl $crate::schema::Entity for $name {
-            const KIND: $crate::id::Kind = $crate::id::Kind::new($kind);
-            const VERSION: u32 = $version;
-            const FIELDS: &'static [&'static str] =
-                &[$( stringify!($field: $shape<$($part),+> $([$rule])?), )+];
-
-            fn rules() -> Vec<(&'static str, $crate::schema::MergeRule)> {
-                vec![$( $( (stringify!($field), $crate::schema::MergeRule::$rule), )? )+]
-            }
-
-            fn read(fields: &$crate::schema::Fields) -> Self {
-                Self { $( $field: Self::$field.read(fields), )+ }
-            }
-        }
-    };
-    (@type Field<$type:ty>) => { $type };
-    (@type Set<$key:ty>) => { std::collections::BTreeSet<$key> };
-    (@type Map<$key:ty, $type:ty>) => { std::collections::BTreeMap<$key, $type> };
 }

@@ -9,7 +9,7 @@ use std::{error::Error as StdError, sync::Arc};
 use crate::{
     clock::Timestamp,
     doc::{Compaction, Stored, StoredChange},
-    id::{ChangeHash, DocId, ServerId},
+    id::{ChangeHash, DocId, Kind, ServerId},
     record::Tombstone,
     schema::{Schema, View},
 };
@@ -136,6 +136,9 @@ pub enum Error {
         "another process has taken over the database {0}; give each server a database of its own"
     )]
     Taken(String),
+    /// Two types of the schema have the same kind. Nothing was changed.
+    #[error("two types have the kind `{0}`: give your type another kind")]
+    Redeclared(Kind),
     /// The database server cannot be reached. The store keeps trying to connect.
     #[error("cannot reach the database")]
     Away(#[source] Box<dyn StdError + Send + Sync>),

@@ -16,6 +16,11 @@ pub enum Error {
         /// Cause.
         source: io::Error,
     },
+    /// The replica has a type of its own for the kind `server`.
+    #[error(
+        "the kind `server` is reserved for the members of the cluster: give your type another kind"
+    )]
+    ReservedKind,
     /// TLS could not be set up.
     #[error(transparent)]
     Tls(#[from] tls::Error),

@@ -116,7 +116,7 @@ pub(super) fn handle_refusal(shared: &Shared, peer: ServerId, connection: &Conne
         tracing::error!(
             server = %shared.identity.server, %peer, reason,
             "peers reject this server: another one runs from the same data directory or a copy of \
-             it. Stop one of the two, and `import` its data directory to keep its changes"
+             it. Stop one of the two, and import its database to keep its changes"
         );
     }
 }

@@ -36,7 +36,7 @@ pub enum Error {
         source: io::Error,
     },
     /// The directory contains no identity.
-    #[error("no server in {0}: create one with `knot-server init` or `knot-server join`")]
+    #[error("no server in {0}: create a cluster there, or join one")]
     Missing(PathBuf),
     /// The directory already contains an identity.
     #[error("{0} already contains a server: use another directory")]
@@ -51,10 +51,7 @@ pub enum Error {
     #[error(transparent)]
     Sealing(#[from] WrapError),
     /// A key rotation is still in progress.
-    #[error(
-        "the rotation to key {0} is still in progress: finish it with \
-         `knot-server rotate-key --finish` first"
-    )]
+    #[error("the rotation to key {0} is still in progress: finish it first")]
     RotationInProgress(KeyFingerprint),
 }
 

@@ -4,17 +4,16 @@
 //! the secret that this key is derived from, and the fingerprint of the cluster CA. So the TLS
 //! handshake authenticates both the joining server and the server that it contacts.
 
-use std::{
-    fmt,
-    net::{SocketAddr, UdpSocket},
-    str::FromStr,
-    sync::Arc,
-    time::Duration,
-};
+mod applicant;
+mod resumable;
 
+use std::{fmt, io, net::SocketAddr, path::PathBuf, str::FromStr, sync::Arc, time::Duration};
+
+use applicant::Applicant;
 use base64::{Engine as _, prelude::BASE64_URL_SAFE_NO_PAD};
 use quinn::Connection;
-use rustls::pki_types::CertificateDer;
+pub(crate) use resumable::PENDING;
+pub use resumable::join_into;
 use serde::{Deserialize, Serialize};
 use tokio::time::timeout;
 use uuid::Uuid;
@@ -22,12 +21,12 @@ use uuid::Uuid;
 use super::{
     addresses::server_addresses,
     error,
-    identity::{Identity, Secret},
-    keys::{self, Authority, KeyFingerprint, KeyPair},
+    identity::{self, Identity, Secret},
+    keys::{self, KeyFingerprint, KeyPair},
+    known_peers::{self, KnownPeer},
     peer::CLOSE_REFUSED,
     shared::Shared,
-    socket::Socket,
-    tls::{self, Accept},
+    tls,
 };
 #[doc(hidden)]
 pub use crate::compat::join::*;
@@ -61,14 +60,19 @@ pub struct JoinToken {
 
 impl JoinToken {
     /// Returns the id of the `Server` document that the token's holder may fill in.
-    pub(super) fn server(&self) -> Id<Server> {
+    pub(crate) fn server(&self) -> Id<Server> {
         Id::from_uuid(self.server)
+    }
+
+    /// Returns whether the token is for the cluster of a server.
+    pub(crate) fn is_issued_by(&self, member: &Identity) -> bool {
+        self.authority == tls::fingerprint(member.authority.certificate())
     }
 }
 
 /// The string is not a valid join token.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("invalid join token; create one with `knot-server token` on any member")]
+#[error("invalid join token; any member can create one")]
 pub struct ParseError;
 
 impl fmt::Display for JoinToken {
@@ -132,6 +136,9 @@ struct Admission {
     first_peer: ServerAddress,
     /// Covers the new server's document, and the data keys that were wrapped for it.
     token: CausalityToken,
+    /// All members, in case the first peer fails before the first synchronisation.
+    #[serde(default)]
+    members: Vec<KnownPeer>,
 }
 
 /// Result of a successful join.
@@ -170,6 +177,21 @@ pub enum Error {
     /// The response could not be decoded.
     #[error("invalid response from {0}: use the same version of knot on both servers")]
     InvalidResponse(SocketAddr),
+    /// There is no address to join through.
+    #[error("no address to join through: name the address of a member")]
+    NoAddress,
+    /// A file in the data directory cannot be read or written.
+    #[error("cannot read or write {path}")]
+    File {
+        /// Path of the file.
+        path: PathBuf,
+        /// Cause.
+        #[source]
+        source: io::Error,
+    },
+    /// The identity could not be stored.
+    #[error(transparent)]
+    Identity(#[from] identity::Error),
     /// A key could not be generated or read.
     #[error(transparent)]
     Key(#[from] keys::Error),
@@ -209,6 +231,9 @@ pub async fn invite(
 
 /// Joins the cluster that issued the token, through the server at `address`.
 ///
+/// It stores nothing. Before you save the identity, save the first peer: a server without a peer
+/// stays alone after a crash. [`join_into`] does both, and can be repeated with the same token.
+///
 /// # Errors
 /// See [`Error`].
 pub async fn join(
@@ -216,69 +241,9 @@ pub async fn join(
     token: &JoinToken,
     server_info: ServerInfo,
 ) -> Result<Joined, Error> {
-    let key = Arc::new(KeyPair::generate()?);
-    let sealing = Arc::new(SealingKeyPair::generate());
-    let invitation = KeyPair::from_seed(&token.secret.0)?;
-    let chain = vec![invitation.self_signed("invitee")?];
-    let accept = Accept::SignedBy(token.authority);
-    let config = tls::client_config(&invitation, chain, accept, ALPN)?;
-    let any: SocketAddr = if address.is_ipv4() {
-        SocketAddr::from(([0, 0, 0, 0], 0))
-    } else {
-        SocketAddr::from(([0_u16; 8], 0))
-    };
-    let socket =
-        UdpSocket::bind(any).map_err(|source| error::Error::Listen { address: any, source })?;
-    let endpoint = Socket::from(socket).endpoint(None)?;
-    let connecting =
-        endpoint.connect_with(config, address, "knot").map_err(|_| Error::NoResponse(address))?;
-    let connection = match timeout(STEP_TIMEOUT, connecting).await {
-        Ok(Ok(connection)) => connection,
-        Ok(Err(error)) => return Err(not_accepted(address, error)),
-        Err(_) => return Err(Error::NoResponse(address)),
-    };
-    let request = Request { key: key.public(), sealing: sealing.public(), server_info };
-    let admission = match timeout(STEP_TIMEOUT, send_request(&connection, &request)).await {
-        Ok(Some(Reply::Admitted(admission))) => *admission,
-        Ok(Some(Reply::Refused(message))) => return Err(Error::Refused(message)),
-        Ok(None) => {
-            return Err(match connection.close_reason() {
-                Some(error) => not_accepted(address, error),
-                None => Error::InvalidResponse(address),
-            });
-        }
-        Err(_) => return Err(Error::NoResponse(address)),
-    };
-    endpoint.close(0_u32.into(), b"done");
-    timeout(Duration::from_secs(1), endpoint.wait_idle()).await.ok();
-    let authority_key = KeyPair::from_base64(&admission.authority_key)?;
-    let certificate = CertificateDer::from(admission.authority_certificate);
-    Ok(Joined {
-        identity: Identity {
-            cluster: admission.cluster,
-            server: ServerId(token.server),
-            key,
-            next: None,
-            sealing,
-            authority: Authority::from_parts(authority_key, certificate),
-            restore: Default::default(),
-        },
-        first_peer: admission.first_peer,
-        token: admission.token,
-    })
-}
-
-fn not_accepted(address: SocketAddr, error: quinn::ConnectionError) -> Error {
-    match error {
-        quinn::ConnectionError::TimedOut => Error::NoResponse(address),
-        error => Error::NotAccepted { address, reason: error.to_string() },
-    }
-}
-
-async fn send_request(connection: &Connection, request: &Request) -> Option<Reply> {
-    let (mut send, mut receive) = connection.open_bi().await.ok()?;
-    wire::write_frame(&mut send, request, MAX_UNAUTHENTICATED_FRAME).await.ok()?;
-    wire::read_frame(&mut receive, MAX_PEER_FRAME).await.ok()?
+    let (key, sealing) = (Arc::new(KeyPair::generate()?), Arc::new(SealingKeyPair::generate()));
+    let mut applicant = Applicant { token, server_info, key, sealing, may_be_member: false };
+    Ok(applicant.ask(address, STEP_TIMEOUT).await?.0)
 }
 
 /// Serves a joining server: one request, one reply.
@@ -311,6 +276,7 @@ async fn complete_invitation(
     let name_taken = replica
         .list::<Server>()
         .into_iter()
+        .filter(|server| server.id().uuid() != id.0)
         .any(|server| server.key.is_some() && server.name == server_info.name);
     if name_taken {
         return Err(format!(
@@ -352,6 +318,7 @@ async fn complete_invitation(
         authority_certificate: identity.authority.certificate().to_vec(),
         first_peer: own_address.ok_or("the address of the contacted server does not resolve")?,
         token,
+        members: known_peers::current(replica),
     })
 }
 

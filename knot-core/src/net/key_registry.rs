@@ -98,8 +98,9 @@ impl KeyRegistry {
     }
 
     /// Reads all documents that determine which keys are accepted.
-    pub(super) fn follow_all(&self, replica: &Replica) {
-        for space in replica.list::<Space>() {
+    pub(super) fn follow_all(&self, replica: &Replica, accepts_agents: bool) {
+        let spaces = if accepts_agents { replica.list::<Space>() } else { Vec::new() };
+        for space in spaces {
             self.follow(replica, space.id().into());
         }
         for server in replica.list::<Server>() {

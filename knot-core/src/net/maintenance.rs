@@ -33,7 +33,7 @@ const KEY_POLL_INTERVAL: Duration = Duration::from_secs(1);
 #[non_exhaustive]
 pub enum RotationError {
     /// No rotation is in progress.
-    #[error("no key rotation is in progress: start one with `knot-server rotate-key`")]
+    #[error("no key rotation is in progress: start one first")]
     NoRotation,
     /// These servers do not know the new key yet, and would lock this server out.
     #[error(

@@ -88,7 +88,8 @@ pub fn bind(address: SocketAddr) -> Result<UdpSocket, Error> {
 }
 
 impl Service {
-    /// Starts the network of a server on its socket.
+    /// Starts the network of a server on its socket. It accepts agents if the replica declares knot's
+    /// [`Space`].
     ///
     /// # Errors
     /// The endpoint could not be created.
@@ -97,7 +98,18 @@ impl Service {
         replica: Replica,
         socket: impl Into<Socket>,
     ) -> Result<Self, Error> {
-        let (net, tasks) = Self::prepare(identity, replica, socket.into())?;
+        let agents = replica.schema().declares::<Space>();
+        let (net, tasks) = Self::prepare(identity, replica, socket.into(), agents)?;
+        Ok(Self { net, tasks: tasks() })
+    }
+
+    /// Like [`Service::start`], but accepts no agents, whichever types the replica declares.
+    pub(crate) fn start_without_agents(
+        identity: Arc<Identity>,
+        replica: Replica,
+        socket: UdpSocket,
+    ) -> Result<Self, Error> {
+        let (net, tasks) = Self::prepare(identity, replica, socket.into(), false)?;
         Ok(Self { net, tasks: tasks() })
     }
 
@@ -108,7 +120,7 @@ impl Service {
     /// The endpoint could not be created.
     pub fn isolated(identity: Arc<Identity>, replica: Replica) -> Result<Self, Error> {
         let socket = bind(SocketAddr::from(([127, 0, 0, 1], 0)))?;
-        let (net, _) = Self::prepare(identity, replica, socket.into())?;
+        let (net, _) = Self::prepare(identity, replica, socket.into(), false)?;
         Ok(Self { net, tasks: JoinSet::new() })
     }
 
@@ -117,7 +129,11 @@ impl Service {
         identity: Arc<Identity>,
         replica: Replica,
         socket: Socket,
+        accepts_agents: bool,
     ) -> Result<(Net, impl FnOnce() -> JoinSet<()>), Error> {
+        if replica.schema().knows(Server::KIND) && !replica.schema().declares::<Server>() {
+            return Err(Error::ReservedKind);
+        }
         let key_registry = Arc::new(KeyRegistry::default());
         let own_keys = Arc::new(OwnKeys::new(&identity)?);
         let config = server_config(&key_registry, own_keys.for_peer(identity.server))?;
@@ -165,7 +181,7 @@ impl Service {
             let mut tasks = JoinSet::new();
             tasks.spawn(accept(shared.clone()));
             tasks.spawn(swim::run(swim_task, events));
-            tasks.spawn(follow(shared.clone(), addresses));
+            tasks.spawn(follow(shared.clone(), addresses, accepts_agents));
             tasks.spawn(maintenance::run(shared.clone()));
             tasks.spawn(removed_servers::poll_removed_servers(shared));
             tasks
@@ -376,7 +392,7 @@ async fn identify(shared: &Shared, incoming: Incoming) -> Option<(Connection, Ro
     }
 }
 
-/// Serves a connection according to the role of its key. Each role allows exactly one protocol.
+/// Serves a connection according to the role of its key.
 async fn serve(shared: &Shared, connection: Connection, role: Role, protocol: &[u8]) {
     match role {
         Role::Peer(id) if protocol == peer::ALPN => accept_peer(shared, connection, id).await,
@@ -399,17 +415,28 @@ async fn serve(shared: &Shared, connection: Connection, role: Role, protocol: &[
                 sender.send(connection).ok();
             }
         }
-        Role::Invitee(id) if protocol == join::ALPN => join::admit(shared, &connection, id).await,
+        // A new member asks again with its own key if the reply to its join was lost.
+        Role::Invitee(id) | Role::Peer(id) if protocol == join::ALPN => {
+            join::admit(shared, &connection, id).await;
+        }
         _ => connection.close(CLOSE_REFUSED, b"this key is not accepted for this protocol"),
     }
 }
 
 /// Follows the documents and records that determine which keys are accepted: updates the registry,
 /// dials peers, and closes the connections of revoked keys.
-async fn follow(shared: Shared, addresses: watch::Sender<Vec<ServerAddress>>) {
-    let mut changes = shared.replica.watch(&[Server::KIND, Space::KIND, enrol::KIND]);
+async fn follow(
+    shared: Shared,
+    addresses: watch::Sender<Vec<ServerAddress>>,
+    accepts_agents: bool,
+) {
+    let mut kinds = vec![Server::KIND];
+    if accepts_agents {
+        kinds.extend([Space::KIND, enrol::KIND]);
+    }
+    let mut changes = shared.replica.watch(&kinds);
     let mut diallers: BTreeMap<ServerId, Dialler> = BTreeMap::new();
-    shared.key_registry.follow_all(&shared.replica);
+    shared.key_registry.follow_all(&shared.replica, accepts_agents);
     shared.swim.set_members(dial_peers(&shared, &mut diallers)).await;
     publish_addresses(&shared, &addresses).await;
     loop {

@@ -100,13 +100,13 @@ impl Shared {
                 ClusterStatus::Replaced => tracing::error!(
                     server = %self.identity.server,
                     "this server was replaced by one that was restored from a backup. To keep its \
-                     edits, stop it and `import` its data directory on a member"
+                     edits, stop it and import its database on a member"
                 ),
                 _ => tracing::error!(
                     removed_here = ?self.removed_here(),
                     "this server was removed from its cluster. Members may not know of the servers \
-                     that were removed here: remove those again on a member, or `import` this \
-                     server's data directory there"
+                     that were removed here: remove those again on a member, or import this \
+                     server's database there"
                 ),
             }
         }

@@ -11,11 +11,11 @@ use uuid::Uuid;
 use super::{
     CommitError, EditError, EditFn, MAX_DOCUMENTS, Replica, Writes,
     core::{Input, Write},
-    edit_fn,
+    creating, edit_fn,
 };
 use crate::{
     clock::Timestamp,
-    id::{Author, DocId, Id},
+    id::{Author, DocId, Id, Kind},
     schema::{Edit, Entity, Fields, Scalar},
 };
 
@@ -58,6 +58,8 @@ const MAX_LARGE_BATCH: usize = 1_024;
 pub struct Batch {
     author: Author,
     writes: Vec<Write>,
+    /// The kinds of the typed edits, which the schema must declare.
+    kinds: BTreeSet<Kind>,
 }
 
 impl fmt::Debug for Batch {
@@ -73,7 +75,7 @@ impl fmt::Debug for Batch {
 impl Batch {
     /// Creates an empty batch of an author.
     pub fn new(author: Author) -> Self {
-        Self { author, writes: Vec::new() }
+        Self { author, writes: Vec::new(), kinds: BTreeSet::new() }
     }
 
     /// Adds the creation of a document, and returns its id. Other writes of the batch can refer to it.
@@ -93,7 +95,12 @@ impl Batch {
         E: Entity + Default,
         F: FnOnce(&mut Edit<'_, E>) -> Result<(), EditError> + Send + 'static,
     {
-        self.writes.push(Write::Edit { doc: id.into(), must_exist: false, edit: edit_fn(edit) });
+        self.kinds.insert(E::KIND);
+        self.writes.push(Write::Edit {
+            doc: id.into(),
+            must_exist: false,
+            edit: creating(edit_fn(edit)),
+        });
     }
 
     /// Adds an edit of an existing document.
@@ -102,6 +109,7 @@ impl Batch {
         E: Entity + Default,
         F: FnOnce(&mut Edit<'_, E>) -> Result<(), EditError> + Send + 'static,
     {
+        self.kinds.insert(E::KIND);
         self.writes.push(Write::Edit { doc: id.into(), must_exist: true, edit: edit_fn(edit) });
     }
 
@@ -162,6 +170,7 @@ impl Replica {
     /// # Errors
     /// Fails if a write or a commit fails. Earlier commits remain.
     pub async fn commit_large(&self, batch: Batch) -> Result<Writes, EditError> {
+        batch.kinds.iter().try_for_each(|kind| self.check_kind(*kind))?;
         let (author, mut all) = (batch.author, Writes::default());
         for writes in batch.into_parts(MAX_LARGE_BATCH) {
             let (reply, response) = oneshot::channel();

@@ -134,6 +134,8 @@ pub(crate) struct Shown {
     pub(super) mirror: AtomicBool,
     /// See [`Replica::set_restored`](super::Replica::set_restored).
     pub(super) restored: AtomicBool,
+    /// Set once the node knows that it was removed from its cluster.
+    pub(super) removed: AtomicBool,
     /// Number of items that anti-entropy has requested from each peer.
     pub(super) pulled: RwLock<BTreeMap<ServerId, u64>>,
     /// How often updates for each peer were dropped.
@@ -214,6 +216,9 @@ impl Core {
         wall: Timestamp,
         layering: LayerPolicy,
     ) -> Result<Self, StoreError> {
+        if schema.redeclared().any(|kind| kind == Kind::SERVER) {
+            return Err(StoreError::Redeclared(Kind::SERVER));
+        }
         store.migrate(&schema)?;
         let contents = store.open()?;
         let shown = Arc::<Shown>::default();
@@ -360,8 +365,8 @@ impl Core {
                     self.receive(&mut batch, peer, updates, &mut effects);
                 }
                 Input::Import { updates, reply } => {
-                    self.receive(&mut batch, self.me, updates, &mut effects);
-                    batch.reply(reply, Ok(Vec::new()));
+                    let outcome = self.import(&mut batch, updates);
+                    batch.reply(reply, outcome);
                 }
                 other => others.push(other),
             }

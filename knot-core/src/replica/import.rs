@@ -76,7 +76,10 @@ impl Replica {
                 }
                 ImportItem::Document { doc, updates, damaged } => {
                     let before = self.heads_of(doc);
-                    self.merge(updates).await?;
+                    let damaged = match self.merge(updates).await {
+                        Err(EditError::Invalid(_)) => true,
+                        merged => merged.map(|()| damaged)?,
+                    };
                     imported.documents += 1;
                     imported.damaged += usize::from(damaged);
                     imported.changed += usize::from(before != self.heads_of(doc));
@@ -117,10 +120,11 @@ impl Replica {
     }
 
     /// Merges changes, tombstones and records in one commit, as if a peer had sent them. Ignores the
-    /// changes of deleted documents.
+    /// changes of deleted documents. A change whose dependencies are missing waits for them in
+    /// memory; [`Replica::holds`] tells whether it is stored.
     ///
     /// # Errors
-    /// The commit failed.
+    /// The commit failed, or a change is [invalid](EditError::Invalid).
     pub async fn merge(&self, updates: Updates) -> Result<(), EditError> {
         let (reply, response) = oneshot::channel();
         let reply = Box::new(move |outcome| drop(reply.send(outcome)));

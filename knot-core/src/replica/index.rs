@@ -39,7 +39,9 @@ impl Entry {
     pub(super) fn read<E: Entity>(&self) -> Option<Arc<E>> {
         let read = || Arc::new(E::read(&self.view.fields)) as Arc<dyn Any + Send + Sync>;
         let value = self.value.as_ref()?.get_or_init(read);
-        Arc::downcast(Arc::clone(value)).ok()
+        // The cache holds the type of the first reader, and two types can share a kind.
+        let cached = Arc::downcast(Arc::clone(value));
+        Some(cached.unwrap_or_else(|_| Arc::new(E::read(&self.view.fields))))
     }
 
     pub(super) fn to_stored(&self, doc: DocId, schema: &Schema) -> StoredDocument {
@@ -68,7 +70,7 @@ pub(super) struct Index {
     /// The last states of deleted documents until they are purged, with the time of deletion.
     pub(super) deleted: BTreeMap<DocId, (Entry, Timestamp)>,
     by_deletion_time: BTreeSet<(Timestamp, DocId)>,
-    pub(super) tombstones: HashMap<DocId, Tombstone>,
+    pub(super) tombstones: BTreeMap<DocId, Tombstone>,
     /// When this server learned of deletions of documents that it never held.
     learned_deletions: HashMap<DocId, Timestamp>,
     /// The keys of `learned_deletions`, oldest first.

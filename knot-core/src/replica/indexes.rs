@@ -13,7 +13,7 @@ pub use query::{Cursor, Page, Query};
 use sorted::Sorted;
 use uuid::Uuid;
 
-use super::{Doc, Replica, Shown, ids, marks::Marks};
+use super::{Doc, Replica, Shown, ids, index::Entry, keys as natural_keys, marks::Marks};
 use crate::{
     id::{DocId, Id},
     schema::Entity,
@@ -34,6 +34,8 @@ struct Shared<E, K> {
     shown: Arc<Shown>,
     keys: Keys<E, K>,
     marks: Arc<Marks>,
+    /// Whether to leave out documents that a later one with their natural key supersedes.
+    only_latest: bool,
     /// `None` before the first query, and after `keys` has panicked.
     entries: Mutex<Option<Entries<E, K>>>,
 }
@@ -98,6 +100,20 @@ impl Replica {
         K: Ord + Clone + Send + Sync + 'static,
         I: IntoIterator<Item = K>,
     {
+        self.new_index(false, keys)
+    }
+
+    /// Like [`Replica::index`]. With `only_latest`, each natural key has at most one document.
+    pub(crate) fn new_index<E, K, I>(
+        &self,
+        only_latest: bool,
+        keys: impl Fn(&Doc<E>) -> I + Send + Sync + 'static,
+    ) -> Index<E, K>
+    where
+        E: Entity,
+        K: Ord + Clone + Send + Sync + 'static,
+        I: IntoIterator<Item = K>,
+    {
         let keys = move |doc: &Doc<E>| {
             let mut keys: Vec<K> = keys(doc).into_iter().collect();
             keys.sort_unstable();
@@ -108,6 +124,7 @@ impl Replica {
             shown: Arc::clone(&self.shown),
             keys: Box::new(keys),
             marks: self.shown.marks.register(E::KIND),
+            only_latest,
             entries: Mutex::new(None),
         }))
     }
@@ -151,20 +168,30 @@ impl<E: Entity, K: Ord + Clone + Send + Sync + 'static> Index<E, K> {
 
     /// Brings the entries up to date, and reads them.
     fn read<T>(&self, read: impl FnOnce(&Sorted<(K, Doc<E>)>) -> T) -> T {
-        let Shared { shown, keys, marks, entries } = &*self.0;
+        let Shared { shown, keys, marks, only_latest, entries } = &*self.0;
         let mut slot = entries.lock();
         // Commits set marks under the same lock, so the marks and the documents are of one moment.
-        let (is_all, changed): (_, Vec<_>) =
-            shown.read(|index| match marks.take().filter(|_| slot.is_some()) {
+        let (is_all, changed): (_, Vec<_>) = shown.read(|index| {
+            let state = |doc: DocId, entry: Option<&Entry>| {
+                let is_hidden = *only_latest && natural_keys::is_superseded(index, doc);
+                (doc.uuid, entry.filter(|_| !is_hidden).cloned())
+            };
+            match marks.take().filter(|_| slot.is_some()) {
                 Some(marked) => {
-                    let entry = |uuid| index.documents.get(&DocId { kind: E::KIND, uuid }).cloned();
-                    (false, marked.into_iter().map(|uuid| (uuid, entry(uuid))).collect())
+                    // A change can supersede the earlier documents of its natural key.
+                    let with_earlier = |uuid| {
+                        let doc = DocId { kind: E::KIND, uuid };
+                        natural_keys::live(index, doc).filter(move |old| *old < doc).chain([doc])
+                    };
+                    let changed = marked.into_iter().flat_map(with_earlier);
+                    (false, changed.map(|doc| state(doc, index.documents.get(&doc))).collect())
                 }
                 None => {
                     let all = index.documents.range(ids::<E>());
-                    (true, all.map(|(doc, entry)| (doc.uuid, Some(entry.clone()))).collect())
+                    (true, all.map(|(doc, entry)| state(*doc, Some(entry))).collect())
                 }
-            });
+            }
+        });
         let changed = changed.into_iter().map(|(uuid, entry)| {
             let doc = entry.and_then(|entry| Doc::new(Id::from_uuid(uuid), entry));
             (uuid, doc.map(|doc| (keys(&doc), doc)))

@@ -41,6 +41,22 @@ impl<'a, E: Entity> Edit<'a, E> {
         Self { current, view, puts: BTreeMap::new(), forced: BTreeSet::new() }
     }
 
+    /// Returns the document before the edit.
+    pub(super) fn current(&self) -> &'a E {
+        self.current
+    }
+
+    /// Sets a key, and writes it even if it has this value already.
+    pub(crate) fn force_key(&mut self, key: String, value: Scalar) {
+        self.forced.insert(key.clone());
+        self.puts.insert(key, value);
+    }
+
+    /// Returns whether a key has several concurrent values before the edit.
+    pub(crate) fn key_has_conflict(&self, key: &str) -> bool {
+        self.view.is_some_and(|view| view.conflicts.contains_key(key))
+    }
+
     pub(crate) fn into_puts(self) -> Puts {
         Puts { values: self.puts, forced: self.forced }
     }
@@ -61,7 +77,7 @@ impl<'a, E: Entity> Edit<'a, E> {
 
     /// Returns whether a field has several concurrent values before the edit.
     pub fn has_conflict<T>(&self, field: Field<E, T>) -> bool {
-        self.view.is_some_and(|view| view.conflicts.contains_key(field.name))
+        self.key_has_conflict(field.name)
     }
 
     /// Sets a key, such as one that [`Edit::preview`] has returned. Does not check the value's type.
@@ -100,7 +116,7 @@ impl<'a, E: Entity> Edit<'a, E> {
         self.puts.insert(format!("{}/{}", set.name, element.to_key()), Scalar::Bool(true));
     }
 
-    /// Removes an element from a set. Does nothing if the set does not have it.
+    /// Removes an element from a set. Does nothing if the set does not have it; see [`Edit::revoke`].
     pub fn remove<K: MapKey>(&mut self, set: Set<E, K>, element: &K) {
         self.puts.insert(format!("{}/{}", set.name, element.to_key()), Scalar::Null);
     }
@@ -110,7 +126,7 @@ impl<'a, E: Entity> Edit<'a, E> {
         self.puts.insert(format!("{}/{}", map.name, key.to_key()), value.to_scalar());
     }
 
-    /// Removes an entry from a map. Does nothing if the map does not have it.
+    /// Removes an entry from a map. Does nothing if the map does not have it; see [`Edit::revoke`].
     pub fn remove_entry<K: MapKey, T>(&mut self, map: Map<E, K, T>, key: &K) {
         self.puts.insert(format!("{}/{}", map.name, key.to_key()), Scalar::Null);
     }

@@ -26,7 +26,14 @@ pub enum Scalar {
 pub type Fields = BTreeMap<String, Scalar>;
 
 /// A Rust type that is stored as one scalar.
+#[diagnostic::on_unimplemented(
+    message = "`{Self}` cannot be stored in a field",
+    note = "wrap a serde type as in `Field<Serde<{Self}>>`, or declare an enum with `field_enum!`"
+)]
 pub trait FieldValue: Default {
+    /// Whether the scalars sort like the values, as `[LargestWins]` requires.
+    const IS_ORDERED: bool = true;
+
     /// Encodes the value. Returns null if reading null gives the same value.
     fn to_scalar(&self) -> Scalar;
     /// Decodes a scalar. Returns `None` if the scalar has another type or breaks the rules of this
@@ -35,6 +42,10 @@ pub trait FieldValue: Default {
 }
 
 /// A Rust type that can be an element of a [`Set`] or a key of a [`Map`].
+#[diagnostic::on_unimplemented(
+    message = "`{Self}` cannot be an element of a set or a key of a map",
+    note = "use a string, an integer, an id or an enum from `field_enum!`, or implement `MapKey`"
+)]
 pub trait MapKey: Ord + Sized {
     /// Encodes the key, without the field's name.
     fn to_key(&self) -> String;
@@ -68,21 +79,9 @@ impl FieldValue for bool {
     }
 }
 
-impl FieldValue for u64 {
-    /// Numbers above `i64::MAX` are stored as `i64::MAX`.
-    fn to_scalar(&self) -> Scalar {
-        Scalar::Int(i64::try_from(*self).unwrap_or(i64::MAX))
-    }
-
-    fn from_scalar(scalar: &Scalar) -> Option<Self> {
-        match scalar {
-            Scalar::Int(value) => Self::try_from(*value).ok(),
-            _ => None,
-        }
-    }
-}
-
 impl<T: FieldValue> FieldValue for Option<T> {
+    const IS_ORDERED: bool = T::IS_ORDERED;
+
     fn to_scalar(&self) -> Scalar {
         self.as_ref().map_or(Scalar::Null, T::to_scalar)
     }

@@ -45,7 +45,12 @@ impl View {
         let Some(winner) = winner(rule, &values) else { return };
         let (value, id) = values.swap_remove(winner);
         let others = values.iter().any(|(other, _)| *other != value);
-        if others && rule == MergeRule::Register {
+        let is_decided = match rule {
+            MergeRule::Register => false,
+            MergeRule::RemovalWins => value == Scalar::Null,
+            MergeRule::LargestWins => true,
+        };
+        if others && !is_decided {
             let conflicting = |(value, id): (Scalar, I)| {
                 let (author, time) = written(&id).unwrap_or_default();
                 ConflictingValue { value, author, time }

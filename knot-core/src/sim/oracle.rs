@@ -406,14 +406,11 @@ impl Oracle {
                 conflict.iter().map(|conflicting| conflicting.value.clone()).collect()
             });
             let correct = match self.schema.rule(doc.kind, key) {
-                MergeRule::Register => {
-                    values.contains(shown) && conflict == (values.len() > 1).then(|| values.clone())
+                MergeRule::RemovalWins if values.contains(&Scalar::Null) => {
+                    conflict.is_none() && *shown == Scalar::Null
                 }
-                MergeRule::RemovalWins => {
-                    let removed = values.contains(&Scalar::Null);
-                    conflict.is_none()
-                        && values.contains(shown)
-                        && removed == (*shown == Scalar::Null)
+                MergeRule::Register | MergeRule::RemovalWins => {
+                    values.contains(shown) && conflict == (values.len() > 1).then(|| values.clone())
                 }
                 MergeRule::LargestWins => conflict.is_none() && values.last() == Some(shown),
             };

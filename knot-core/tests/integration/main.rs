@@ -18,6 +18,7 @@ mod durable;
 mod examples;
 mod gossip;
 mod indexes;
+mod library;
 mod lines;
 mod membership;
 mod mirror;

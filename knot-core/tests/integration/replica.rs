@@ -288,18 +288,19 @@ async fn old_view() {
     let (service, replica) = start(&path);
     write(&replica, 1, ANNA, "as it was").await;
     service.stop().await;
-    // The store reports the schema version that each stored view was built with.
+    // The store reports the schema version that each stored view was built with. The highest bit marks
+    // a type with merge rules.
     let schemas = || {
         let mut store = SqliteStore::open(&path).unwrap();
         let documents = store.open().unwrap().documents;
         documents.iter().map(|document| document.schema).collect::<Vec<_>>()
     };
-    assert_eq!(schemas(), [1]);
+    assert_eq!(schemas(), [0x8000_0001]);
     let store = SqliteStore::open(&path).unwrap();
     let schema = Schema::new().with::<later::Note>();
     let (service, replica) = Service::start(ME, schema, Box::new(store)).unwrap();
     let read = replica.get(Id::<later::Note>::from_uuid(note(1).uuid())).unwrap();
     assert_eq!((read.text.as_str(), read.reads), ("as it was", 0));
     service.stop().await;
-    assert_eq!(schemas(), [2], "the view must be rebuilt once");
+    assert_eq!(schemas(), [0x8000_0002], "the view must be rebuilt once");
 }

@@ -206,6 +206,8 @@ fn transport(max_streams: u32) -> quinn::TransportConfig {
     transport
 }
 
+// rustls deprecates ring because it has no post-quantum key exchange. The alternative needs cmake.
+#[allow(deprecated)]
 fn provider() -> Arc<CryptoProvider> {
     Arc::new(rustls::crypto::ring::default_provider())
 }

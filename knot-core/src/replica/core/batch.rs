@@ -3,7 +3,9 @@
 mod all_or_nothing;
 
 use std::{
+    any::Any,
     collections::{BTreeMap, BTreeSet, HashMap},
+    panic::{AssertUnwindSafe, catch_unwind},
     sync::atomic::Ordering::Relaxed,
 };
 
@@ -115,6 +117,10 @@ impl Batch {
         for (reply, outcome) in self.replies {
             reply(match &committed {
                 Ok(()) => outcome,
+                // This outcome would claim that the valid changes were committed.
+                Err(error) if matches!(outcome, Err(EditError::Invalid(_))) => {
+                    Err(EditError::Commit(error.clone()))
+                }
                 Err(error) => outcome.and(Err(EditError::Commit(error.clone()))),
             });
         }
@@ -138,7 +144,7 @@ impl Core {
         if must_exist && entry.is_none() {
             return Err(EditError::Unknown(doc));
         }
-        let puts = edit(entry.as_ref())?;
+        let puts = catch_unwind(AssertUnwindSafe(|| edit(entry.as_ref()))).map_err(panicked)??;
         let touched = Touched::Keys(puts.values.keys().map(|key| key.as_str().into()).collect());
         let shown = entry.as_ref().map(|entry| &*entry.heads);
         let Self { cache, store, rng, schema, views, .. } = self;
@@ -172,6 +178,17 @@ impl Core {
         batch.own_tombstones.push(tombstone);
         delete_document(batch, tombstone);
         Ok(Vec::new())
+    }
+
+    /// Adds data from another database. Fails if it has left out an invalid change.
+    pub(super) fn import(
+        &mut self,
+        batch: &mut Batch,
+        updates: Updates,
+    ) -> Result<Vec<ChangeHash>, EditError> {
+        let mut effects = Effects::default();
+        self.receive(batch, self.me, updates, &mut effects);
+        effects.violators.pop().map_or(Ok(Vec::new()), |(_, why)| Err(EditError::Invalid(why)))
     }
 
     /// Adds data from a peer. It is stored and shown when the batch commits.
@@ -310,6 +327,12 @@ impl Core {
 /// servers use the same.
 fn order(record: &Record) -> (u64, u64, Option<&[u8]>) {
     (record.run, record.n, record.value.as_deref())
+}
+
+fn panicked(payload: Box<dyn Any + Send>) -> EditError {
+    let text = payload.downcast_ref::<&str>().copied();
+    let text = text.or_else(|| payload.downcast_ref::<String>().map(String::as_str));
+    EditError::Panicked(text.unwrap_or("no message").to_owned())
 }
 
 fn delete_document(batch: &mut Batch, tombstone: Tombstone) {

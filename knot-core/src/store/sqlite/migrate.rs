@@ -8,7 +8,6 @@ mod format_2;
 use std::{
     fs::{self, File},
     io,
-    os::unix::fs::OpenOptionsExt as _,
     path::{Path, PathBuf},
 };
 
@@ -87,7 +86,7 @@ impl Scratch {
     /// Creates an empty file with the mode of another one, in place of what a killed migration has left.
     fn create_like(&self, other: &Path) -> io::Result<()> {
         self.remove()?;
-        let file = File::options().write(true).create_new(true).mode(0o600).open(&self.0)?;
+        let file = file::private().write(true).create_new(true).open(&self.0)?;
         file.set_permissions(fs::metadata(other)?.permissions())
     }
 

@@ -3,7 +3,12 @@
 //!
 //! Any byte may be wrong. So nothing here trusts a length, and the caller checks each row.
 
-use std::{collections::HashMap, fs::File, io, os::unix::fs::FileExt as _, path::Path};
+use std::{
+    collections::HashMap,
+    fs::File,
+    io::{self, Read as _, Seek as _, SeekFrom},
+    path::Path,
+};
 
 use bytes::{Buf as _, Bytes};
 
@@ -83,7 +88,9 @@ impl Pages {
             Version::File(number) => {
                 let mut page = vec![0; PAGE_SIZE];
                 let offset = u64::from(number.checked_sub(1)?) * PAGE_SIZE as u64;
-                self.file.as_ref()?.read_exact_at(&mut page, offset).ok()?;
+                let mut file = self.file.as_ref()?;
+                file.seek(SeekFrom::Start(offset)).ok()?;
+                file.read_exact(&mut page).ok()?;
                 Some(page.into())
             }
         }

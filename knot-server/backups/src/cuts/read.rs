@@ -12,7 +12,7 @@ use knot_core::{
     clock::Timestamp,
     id::{ChangeHash, DocId},
     record::Tombstone,
-    replica::Replica,
+    replica::{EditError, Replica},
     sync::{DocHeads, Updates},
 };
 
@@ -223,7 +223,12 @@ impl Reader<'_> {
         let wanted: BTreeSet<_> = lacking.iter().map(|one| one.doc).collect();
         changes.retain(|one| wanted.contains(&one.doc));
         for some in changes.chunks(DOCUMENTS_PER_COMMIT) {
-            self.replica.merge(Updates { changes: some.to_vec(), ..Updates::default() }).await?;
+            let updates = Updates { changes: some.to_vec(), ..Updates::default() };
+            match self.replica.merge(updates).await {
+                // The report lists the document as missing, unless another object has the change.
+                Err(EditError::Invalid(why)) => tracing::warn!(why, "skipped an invalid change"),
+                merged => merged?,
+            }
         }
         self.replica.merge(Updates { records, ..Updates::default() }).await?;
         let still_lacking = self.not_held(lacking).await?;

@@ -1,0 +1,227 @@
+//! A member of a cluster, with its directory, database and network, opened in one call.
+
+mod builder;
+mod directory;
+mod ticket;
+mod upkeep;
+
+use std::{path::PathBuf, sync::Arc, time::Duration};
+
+pub use builder::NodeBuilder;
+use directory::Directory;
+pub use ticket::Ticket;
+use tokio::{runtime::Handle, task::JoinSet};
+
+use crate::{
+    collection::Collection,
+    error::Error,
+    id::{Author, Id, ServerId},
+    model::Server,
+    net::{self, Net, identity::Identity, join},
+    replica::{self, Committed, EditError, Replica, Writes},
+    schema::{Entity, Schema},
+};
+
+/// How long `invite` waits for the linked members to learn of the invitation.
+const INVITATION_TIMEOUT: Duration = Duration::from_secs(2);
+/// Maximum number of addresses in a ticket.
+const MAX_ADDRESSES: usize = 5;
+
+/// Returns the types that every node declares.
+fn own_schema() -> Schema {
+    Schema::new().with::<Server>()
+}
+
+/// A running member of a cluster. Dropping it stops it in the background; [`Node::stop`] waits.
+///
+/// ```
+/// use knot_core::prelude::*;
+///
+/// entity! { struct Flag("flag") { on: Field<bool> } }
+///
+/// # #[tokio::main]
+/// # async fn main() -> Result<(), Error> {
+/// # let directory = tempfile::tempdir().unwrap();
+/// let node = Node::at(&directory).with::<Flag>().listen("127.0.0.1:0").create().await?;
+/// let flags = node.all::<Flag>();
+/// flags.upsert("dark", |flag| flag.on = true).await?;
+/// assert!(flags.get("dark").is_some_and(|flag| flag.on));
+/// println!("another node can join with {}", node.invite().await?);
+/// node.stop().await;
+/// # Ok(())
+/// # }
+/// ```
+#[derive(Debug)]
+pub struct Node {
+    identity: Arc<Identity>,
+    replica: Replica,
+    net: Net,
+    address: String,
+    running: Option<Running>,
+}
+
+/// Everything that ends with a node.
+#[derive(Debug)]
+struct Running {
+    tasks: JoinSet<()>,
+    network: net::Service,
+    database: replica::Service,
+    directory: Directory,
+}
+
+impl Running {
+    async fn stop(mut self) {
+        self.tasks.shutdown().await;
+        self.network.stop().await;
+        self.database.stop().await;
+        drop(self.directory);
+    }
+}
+
+/// A member of the cluster, as this node knows it.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Member {
+    /// The id of the member.
+    pub id: ServerId,
+    /// Its name, for display.
+    pub name: String,
+    /// The address that it has announced: `HOST:PORT`, UDP.
+    pub address: String,
+    /// Whether this node reaches it now, directly or through other members. True for this node.
+    pub is_reachable: bool,
+}
+
+impl Node {
+    /// Begins to open the node whose identity, known peers and database are in `directory`.
+    pub fn at(directory: impl AsRef<std::path::Path>) -> NodeBuilder {
+        NodeBuilder::new(PathBuf::from(directory.as_ref()), own_schema())
+    }
+
+    /// Returns the documents of a type. The type must have been declared with [`NodeBuilder::with`]:
+    /// otherwise edits fail, and reads find nothing.
+    pub fn all<E: Entity>(&self) -> Collection<E> {
+        self.replica.all()
+    }
+
+    /// Returns the id of this member.
+    pub fn id(&self) -> ServerId {
+        self.identity.server
+    }
+
+    /// Returns the address that this node announces: `HOST:PORT`, UDP.
+    pub fn address(&self) -> &str {
+        &self.address
+    }
+
+    /// Returns the replica, for history, records and causality tokens.
+    pub fn replica(&self) -> &Replica {
+        &self.replica
+    }
+
+    /// Returns the network, for links and streams to other members.
+    pub fn net(&self) -> &Net {
+        &self.net
+    }
+
+    /// Returns a ticket with which one more node can join. It is a secret, and valid until it is used
+    /// or [removed](Node::remove).
+    ///
+    /// # Errors
+    /// The invitation cannot be stored.
+    pub async fn invite(&self) -> Result<Ticket, Error> {
+        let invite = join::invite(&self.replica, &self.identity, String::new(), self.author());
+        let (token, writes) = Writes::of(invite).await;
+        let token = token?;
+        self.net.accept_invitation(&token);
+        self.replica.copies(&writes, self.net.links().linked().len() + 1, INVITATION_TIMEOUT).await;
+        Ok(Ticket::new(token, self.addresses()))
+    }
+
+    /// Returns the ids of the tickets that have not been used.
+    pub fn invitations(&self) -> Vec<ServerId> {
+        let unused = self.replica.list::<Server>().into_iter().filter(|one| one.key.is_none());
+        unused.map(|invitation| ServerId(invitation.id().uuid())).collect()
+    }
+
+    /// Returns all members, including this one.
+    pub fn members(&self) -> Vec<Member> {
+        let joined = self.replica.list::<Server>().into_iter().filter(|one| one.key.is_some());
+        let members = joined.map(|server| {
+            let id = ServerId(server.id().uuid());
+            let is_reachable = id == self.id() || self.net.links().is_reachable(id);
+            Member { id, name: server.name.clone(), address: server.quic.clone(), is_reachable }
+        });
+        members.collect()
+    }
+
+    /// Removes another member permanently, or revokes an unused ticket. Each member rejects its key
+    /// as soon as it learns of this. Edits that only the removed member holds are lost.
+    ///
+    /// # Errors
+    /// The id is this node's own or unknown, or the removal cannot be stored.
+    pub async fn remove(&self, id: ServerId) -> Result<(), Error> {
+        if id == self.id() {
+            return Err(Error::NotRemovable(id));
+        }
+        match self.replica.delete(Id::<Server>::from_uuid(id.0), self.author()).await {
+            Err(EditError::Unknown(_)) => Err(Error::NotRemovable(id)),
+            deleted => Ok(deleted.map(drop)?),
+        }
+    }
+
+    /// Returns whether this node has learned that it was removed. It can then only be read.
+    pub fn is_removed(&self) -> bool {
+        self.replica.is_removed()
+    }
+
+    /// Links to the member at `HOST:PORT`, and returns its id. Only needed if this node and all other
+    /// members have changed their addresses at the same time.
+    ///
+    /// # Errors
+    /// No other member responds there.
+    pub async fn connect(&self, address: &str) -> Result<ServerId, Error> {
+        self.net.connect(address).await.map_err(|error| Error::Network(error.into()))
+    }
+
+    /// Waits until `members` members have an edit on their disks, including this one.
+    ///
+    /// # Errors
+    /// Too few members are linked, or the time is up. The edit remains valid, and still spreads.
+    pub async fn durable_on<E: Entity>(
+        &self,
+        edit: &Committed<E>,
+        members: usize,
+        bound: Duration,
+    ) -> Result<(), Error> {
+        Ok(self.replica.durable_on(edit, members, bound).await?)
+    }
+
+    /// Closes all connections and the database, and releases the directory. Later edits fail.
+    pub async fn stop(mut self) {
+        if let Some(running) = self.running.take() {
+            running.stop().await;
+        }
+    }
+
+    fn author(&self) -> Author {
+        Author::Server(self.id())
+    }
+
+    /// Returns the addresses for a ticket: this node's own, then those of reachable members.
+    pub(crate) fn addresses(&self) -> Vec<String> {
+        let mut others = self.members();
+        others.retain(|member| member.id != self.id());
+        others.sort_by_key(|member| !member.is_reachable);
+        let others = others.into_iter().map(|member| member.address);
+        std::iter::once(self.address.clone()).chain(others).take(MAX_ADDRESSES).collect()
+    }
+}
+
+impl Drop for Node {
+    fn drop(&mut self) {
+        if let (Some(running), Ok(runtime)) = (self.running.take(), Handle::try_current()) {
+            runtime.spawn(running.stop());
+        }
+    }
+}

@@ -1,0 +1,304 @@
+//! Opens a node: creates a cluster, joins one, or starts again.
+
+use std::{
+    fmt::Display,
+    io,
+    net::{SocketAddr, UdpSocket},
+    path::PathBuf,
+    sync::Arc,
+    time::Duration,
+};
+
+use tokio::task::JoinSet;
+
+use super::{
+    Node, Running,
+    directory::{Directory, failed, of_identity, once_released},
+    ticket::Ticket,
+    upkeep::{self, Announcement},
+};
+use crate::{
+    error::Error,
+    id::{Author, Id, ServerId},
+    model::Server,
+    net::{
+        self, ClusterStatus,
+        identity::Identity,
+        join::{self, ServerInfo},
+        known_peers::{self, KnownPeer},
+    },
+    replica::{self, Replica},
+    schema::{Entity, Schema},
+    store::{self, sqlite::SqliteStore},
+};
+
+/// How long a new member waits for the cluster's documents before it continues in the background.
+const SYNC_TIMEOUT: Duration = Duration::from_secs(20);
+
+/// The settings of a [`Node`] that is not open yet.
+#[derive(Clone, Debug)]
+#[must_use = "call `create`, `join` or `open`"]
+pub struct NodeBuilder {
+    directory: PathBuf,
+    schema: Schema,
+    listen: String,
+    advertise: Option<String>,
+    name: Option<String>,
+}
+
+/// A locked directory and a bound socket. Both come first, so that a failure costs no ticket.
+struct Place {
+    directory: Directory,
+    identity: Option<Identity>,
+    socket: UdpSocket,
+    address: String,
+}
+
+impl NodeBuilder {
+    pub(super) fn new(directory: PathBuf, schema: Schema) -> Self {
+        Self { directory, schema, listen: String::new(), advertise: None, name: None }
+    }
+
+    /// Declares a document type. The kind `server` and those that begin with `knot-` are reserved.
+    pub fn with<E: Entity>(mut self) -> Self {
+        const {
+            assert!(
+                !E::KIND.is_reserved(),
+                "the kind `server` and those that begin with `knot-` are reserved: choose another kind"
+            );
+        }
+        self.schema = self.schema.with::<E>();
+        self
+    }
+
+    /// Sets the UDP address to listen on: `HOST:PORT`. Port 0 means the port of the last run, or else
+    /// any free one.
+    pub fn listen(mut self, address: impl Display) -> Self {
+        self.listen = address.to_string();
+        self
+    }
+
+    /// Sets the address that other nodes dial, if it is not the one to listen on: `HOST:PORT`.
+    pub fn advertise(mut self, address: impl Display) -> Self {
+        self.advertise = Some(address.to_string());
+        self
+    }
+
+    /// Sets the name under which members list this node. A new member is otherwise named by its id.
+    pub fn name(mut self, name: impl Into<String>) -> Self {
+        self.name = Some(name.into());
+        self
+    }
+
+    /// Opens the member in the directory. If there is none, creates a new cluster first.
+    ///
+    /// # Errors
+    /// The directory or the address cannot be used.
+    pub async fn create(self) -> Result<Node, Error> {
+        let mut place = self.prepare().await?;
+        if place.identity.is_none() {
+            place.identity = Some(place.directory.create_identity()?);
+        }
+        self.start(place, Vec::new()).await
+    }
+
+    /// Opens the member in the directory. If there is none, joins the cluster of the ticket first,
+    /// and waits for its documents. After a failure or a crash, the same ticket works again.
+    ///
+    /// # Errors
+    /// The ticket is invalid, used or for another cluster than the directory, no member responds, or
+    /// the directory or the address cannot be used.
+    pub async fn join(self, ticket: impl Display) -> Result<Node, Error> {
+        let ticket: Ticket = ticket.to_string().parse()?;
+        let mut place = self.prepare().await?;
+        match &place.identity {
+            Some(identity) if ticket.token().is_issued_by(identity) => {}
+            Some(_) => return Err(Error::OtherCluster(self.directory)),
+            None => {
+                let info = ServerInfo {
+                    name: self.name.clone().unwrap_or_else(|| ticket.id().to_string()),
+                    zone: String::new(),
+                    quic: place.address.clone(),
+                    http: String::new(),
+                };
+                let addresses = ticket.resolve().await;
+                let joined =
+                    join::join_into(&self.directory, &addresses, ticket.token(), info).await;
+                place.identity = Some(joined.map_err(|error| of_join(error, &ticket))?.identity);
+            }
+        }
+        self.start(place, ticket.addresses().to_vec()).await
+    }
+
+    /// Opens the member in the directory. Never creates a cluster.
+    ///
+    /// # Errors
+    /// The directory has no member, or the directory or the address cannot be used.
+    pub async fn open(self) -> Result<Node, Error> {
+        if !self.directory.exists() {
+            return Err(Error::NoMember(self.directory));
+        }
+        let place = self.prepare().await?;
+        self.start(place, Vec::new()).await
+    }
+
+    async fn prepare(&self) -> Result<Place, Error> {
+        if let Some(kind) = self.schema.redeclared().next() {
+            return Err(store::Error::Redeclared(kind).into());
+        }
+        let listen = self.resolve().await?;
+        let directory = Directory::lock(self.directory.clone()).await?;
+        let identity = directory.identity()?;
+        let me = identity.as_ref().map(|identity| identity.server);
+        let own = directory.known_peers()?.into_iter().find(|peer| Some(peer.id) == me);
+        let socket = bind(listen, own.and_then(|own| own.address.parse().ok())).await?;
+        let address = match &self.advertise {
+            Some(address) => address.clone(),
+            None => socket.local_addr().map_err(network)?.to_string(),
+        };
+        Ok(Place { directory, identity, socket, address })
+    }
+
+    /// Returns the address to listen on, and checks the one to announce.
+    async fn resolve(&self) -> Result<SocketAddr, Error> {
+        let invalid =
+            |address: &str, reason| Error::Address { address: address.to_owned(), reason };
+        let resolved =
+            tokio::net::lookup_host(&self.listen).await.ok().and_then(|mut all| all.next());
+        let listen =
+            resolved.ok_or_else(|| invalid(&self.listen, "expected `listen(\"HOST:PORT\")`"))?;
+        let Some(advertise) = &self.advertise else {
+            let reason = "other nodes cannot dial a wildcard; also call `advertise(\"HOST:PORT\")`";
+            let is_wildcard = listen.ip().is_unspecified();
+            return if is_wildcard { Err(invalid(&self.listen, reason)) } else { Ok(listen) };
+        };
+        let (host, port) = advertise.rsplit_once(':').unwrap_or_default();
+        let is_wildcard = advertise.parse().is_ok_and(|one: SocketAddr| one.ip().is_unspecified());
+        if host.is_empty() || is_wildcard || !port.parse::<u16>().is_ok_and(|port| port > 0) {
+            return Err(invalid(advertise, "expected the HOST:PORT that other nodes can dial"));
+        }
+        Ok(listen)
+    }
+
+    /// Starts the member. `hints` are further addresses at which other members may be.
+    async fn start(self, place: Place, hints: Vec<String>) -> Result<Node, Error> {
+        let Place { directory, identity, socket, address } = place;
+        let identity = Arc::new(identity.ok_or(Error::NoMember(self.directory))?);
+        let (me, path, schema) = (identity.server, directory.database(), self.schema);
+        let open = move || replica::Service::start(me, schema, Box::new(SqliteStore::open(&path)?));
+        let (database, replica) = tokio::task::spawn_blocking(open).await.map_err(network)??;
+        let announcement =
+            Announcement { key: identity.key.public(), address: address.clone(), name: self.name };
+        let started = async {
+            let awaited = settle(&directory, &identity, &replica, &announcement).await?;
+            let start = net::Service::start_without_agents;
+            Ok((awaited, start(Arc::clone(&identity), replica.clone(), socket).map_err(network)?))
+        };
+        let (awaited, network) = match started.await {
+            Ok(started) => started,
+            Err(error) => {
+                database.stop().await;
+                return Err(error);
+            }
+        };
+        let net = network.net();
+        if replica.is_removed() {
+            net.restore_cluster_status(ClusterStatus::Removed);
+        }
+        for peer in &awaited {
+            net.introduce_at(peer.id, peer.address.clone(), &peer.keys);
+        }
+        let ids = awaited.iter().map(|peer| peer.id).chain([me]).collect();
+        let mut tasks = JoinSet::new();
+        tasks.spawn(announcement.keep(replica.clone()));
+        tasks.spawn(upkeep::remember_peers(directory.path().to_owned(), replica.clone(), ids));
+        tasks.spawn(upkeep::notice_removal(
+            directory.removal_marker(),
+            replica.clone(),
+            net.clone(),
+        ));
+        tasks.spawn(upkeep::try_addresses(net.clone(), hints));
+        let running = Some(Running { tasks, network, database, directory });
+        let node = Node { identity, replica, net, address, running };
+        let has_arrived = || upkeep::is_known(&node.replica, me) || node.is_removed();
+        if !has_arrived() {
+            upkeep::first_synchronisation(&node.replica, &node.net, SYNC_TIMEOUT).await;
+        }
+        if !has_arrived() {
+            node.stop().await;
+            let addresses: Vec<_> = awaited.into_iter().map(|peer| peer.address).collect();
+            return Err(Error::Unreachable(addresses.join(", ")));
+        }
+        Ok(node)
+    }
+}
+
+/// Brings the node's own document up to date. Returns the known peers that the database lacks.
+async fn settle(
+    directory: &Directory,
+    identity: &Identity,
+    replica: &Replica,
+    announcement: &Announcement,
+) -> Result<Vec<KnownPeer>, Error> {
+    let (me, mut peers) = (identity.server, directory.known_peers()?);
+    let own = Id::<Server>::from_uuid(me.0);
+    if directory.removal_marker().exists() || replica.tombstone(own).is_some() {
+        replica.set_removed();
+    } else if !upkeep::is_known(replica, me) && peers.iter().all(|peer| peer.id == me) {
+        if !peers.is_empty() {
+            return Err(Error::Incomplete(directory.database()));
+        }
+        describe_founder(identity, replica, announcement.clone()).await?;
+    }
+    announcement.write(replica).await?;
+    peers.retain(|peer| peer.id != me && !upkeep::is_known(replica, peer.id));
+    if peers.is_empty() && upkeep::is_known(replica, me) {
+        let path = directory.path();
+        known_peers::save(path, &known_peers::current(replica)).map_err(failed(path))?;
+    }
+    Ok(peers)
+}
+
+/// Writes the document of a cluster's first member.
+async fn describe_founder(
+    identity: &Identity,
+    replica: &Replica,
+    Announcement { key, address, name }: Announcement,
+) -> Result<(), Error> {
+    let (me @ ServerId(uuid), sealing) = (identity.server, identity.sealing.public());
+    let put = replica.put(Id::<Server>::from_uuid(uuid), Author::Server(me), move |server| {
+        server.set(Server::name, name.unwrap_or_else(|| me.to_string()));
+        server.set(Server::key, Some(key));
+        server.put(Server::sealing, &key, sealing);
+        server.set(Server::quic, address);
+        Ok(())
+    });
+    Ok(put.await.map(drop)?)
+}
+
+/// Binds the socket. For port 0, prefers the port of the `last` run, where peers look for the node.
+async fn bind(listen: SocketAddr, last: Option<SocketAddr>) -> Result<UdpSocket, Error> {
+    let in_use = |error: &net::Error| matches!(error, net::Error::Listen { source, .. } if source.kind() == io::ErrorKind::AddrInUse);
+    if let Some(last) = last.filter(|last| listen.port() == 0 && last.ip() == listen.ip())
+        && let Ok(socket) = once_released(|| net::bind(last), in_use).await
+    {
+        return Ok(socket);
+    }
+    once_released(|| net::bind(listen), in_use).await.map_err(network)
+}
+
+fn network(error: impl std::error::Error + Send + Sync + 'static) -> Error {
+    Error::Network(error.into())
+}
+
+fn of_join(error: join::Error, ticket: &Ticket) -> Error {
+    match error {
+        join::Error::NoResponse(_) | join::Error::NoAddress => {
+            Error::Unreachable(ticket.addresses().join(", "))
+        }
+        join::Error::NotAccepted { .. } => Error::TicketRejected,
+        join::Error::File { path, source } => Error::File { path, source },
+        join::Error::Identity(error) => of_identity(error),
+        error => network(error),
+    }
+}

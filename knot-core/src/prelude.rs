@@ -1,0 +1,13 @@
+//! What most programs need: `use knot_core::prelude::*;`.
+
+#[cfg(feature = "net")]
+pub use crate::node::{Member, Node, Ticket};
+pub use crate::{
+    collection::{Collection, Documents, Saved, Update, Updates},
+    entity,
+    error::Error,
+    field_enum,
+    id::Id,
+    replica::{Doc, Index},
+    schema::Serde,
+};

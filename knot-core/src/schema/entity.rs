@@ -1,0 +1,215 @@
+//! The macro that declares document types, and the checks that it runs at compile time.
+
+use super::{MergeRule, Shape};
+
+/// Declares a document type.
+///
+/// ```
+/// knot_core::entity! {
+///     /// A task.
+///     pub struct Task("task") {
+///         /// The task in one line. It was called `title` once, and is still stored under that key.
+///         summary as "title": Field<String>,
+///         /// Users who work on it.
+///         assignees: Set<String> [RemovalWins],
+///         /// Hours by day of the year.
+///         hours: Map<u16, f64>,
+///     }
+/// }
+/// let task = Task { summary: "write".to_owned(), ..Task::default() };
+/// assert!(task.hours.is_empty());
+/// ```
+///
+/// The string is the [kind](crate::id::Kind) of the documents. A version can follow it, as in
+/// `Task("task", 2)`, which you must increase with every change. Without one, a hash of the
+/// declaration serves as the version.
+///
+/// The macro creates a plain struct with a member for each field (`T`, `BTreeSet<K>` or
+/// `BTreeMap<K, T>`), and an associated constant of the same name, which the setters of
+/// [`Edit`](crate::schema::Edit) accept. A [`MergeRule`] in brackets can follow each field.
+///
+/// A declaration that cannot work does not compile: an invalid kind or key, two fields with one
+/// key, a type that cannot be stored, or a rule that does not fit its field.
+#[macro_export]
+macro_rules! entity {
+    (
+        $(#[$doc:meta])*
+        $vis:vis struct $name:ident($kind:literal $(, $version:literal)?) {
+            $(
+                $(#[$field_doc:meta])*
+                $field:ident $(as $key:literal)? : $shape:ident $(<$($part:ty),+>)? $([$rule:ident])?
+            ),+ $(,)?
+        }
+    ) => {
+        $(#[$doc])*
+        #[derive(Clone, Debug, Default, PartialEq)]
+        $vis struct $name {
+            $( $(#[$field_doc])* $vis $field: $crate::entity!(@type $shape $(<$($part),+>)?), )+
+        }
+
+        #[allow(non_upper_case_globals)]
+        impl $name {
+            $(
+                $(#[$field_doc])*
+                $vis const $field: $crate::schema::$shape<$name $($(, $part)+)?> =
+                    $crate::schema::$shape::new($crate::entity!(@key $field $($key)?));
+            )+
+        }
+
+        const _: () = {
+            use $crate::schema::checks;
+            assert!($crate::id::Kind::is_valid($kind), "{}", concat!(
+                "invalid kind `", $kind, "`: expected 1 to 16 lower-case letters, digits and dashes"
+            ));
+            let keys = [$( $crate::entity!(@key $field $($key)?) ),+];
+            $(
+                let key = $crate::entity!(@key $field $($key)?);
+                assert!(checks::is_valid_key(key), "{}", concat!(
+                    "invalid key for field `", stringify!($field),
+                    "`: a key is not empty, has no `/`, `+` or `@`, and does not begin with `#`"
+                ));
+                assert!(checks::count(&keys, key) == 1, "{}", concat!(
+                    "field `", stringify!($field), "` has the same key as another field"
+                ));
+                $(
+                    let rule = $crate::schema::MergeRule::$rule;
+                    assert!(checks::allows::<$name, _>(&$name::$field, rule), "{}", concat!(
+                        "`[", stringify!($rule), "]` does not fit field `", stringify!($field),
+                        "`: its type has no stored order, or merges by a rule of its own"
+                    ));
+                )?
+            )+
+        };
+
+        impl $crate::schema::Entity for $name {
+            const KIND: $crate::id::Kind = $crate::id::Kind::new($kind);
+            const VERSION: u32 = $crate::entity!(@version $name $($version)?);
+            const FIELDS: &'static [&'static str] =
+                &[$( stringify!($field $(as $key)?: $shape $(<$($part),+>)? $([$rule])?), )+];
+
+            #[allow(unused_mut, clippy::vec_init_then_push)]
+            fn rules() -> ::std::vec::Vec<(&'static str, $crate::schema::MergeRule)> {
+                let mut rules = ::std::vec::Vec::new();
+                $(
+                    $crate::entity!(
+                        @rules rules, $crate::entity!(@key $field $($key)?), $shape $($rule)?
+                    );
+                )+
+                rules
+            }
+
+            fn read(fields: &$crate::schema::Fields) -> Self {
+                Self { $( $field: $crate::schema::Shape::<Self>::read(&Self::$field, fields), )+ }
+            }
+        }
+
+        impl $crate::schema::Editable for $name {
+            fn write(
+                &self,
+                after: &Self,
+                edit: &mut $crate::schema::Edit<'_, Self>,
+            ) -> ::std::result::Result<(), $crate::schema::Unstorable> {
+                $( $crate::schema::Shape::write(&Self::$field, &self.$field, &after.$field, edit)?; )+
+                ::std::result::Result::Ok(())
+            }
+        }
+    };
+
+    (@type Field<$type:ty>) => { $type };
+    (@type Set<$key:ty>) => { ::std::collections::BTreeSet<$key> };
+    (@type Map<$key:ty, $type:ty>) => { ::std::collections::BTreeMap<$key, $type> };
+    (@type $($other:tt)+) => {
+        compile_error!(concat!(
+            "`", stringify!($($other)+), "` is not a field type: wrap a value as in `Field<bool>`, ",
+            "or use `Set<K>`, `Map<K, T>`, `List<T>` or `Counter`"
+        ))
+    };
+
+    (@rules $rules:ident, $key:expr, $shape:ident $rule:ident) => {
+        $rules.push(($key, $crate::schema::MergeRule::$rule))
+    };
+    (@rules $rules:ident, $key:expr, $shape:ident) => {};
+
+    (@key $field:ident) => { stringify!($field) };
+    (@key $field:ident $key:literal) => { $key };
+
+    (@version $name:ident) => {
+        $crate::schema::checks::version_of(<$name as $crate::schema::Entity>::FIELDS)
+    };
+    (@version $name:ident $version:literal) => { $version };
+
+    ($($other:tt)*) => {
+        compile_error!(
+            "expected one declaration, as in `struct Flag(\"flag\") { on: Field<bool> }`, \
+             with at least one field and without `pub` before fields"
+        );
+    };
+}
+
+/// Returns whether a field can be stored under `key`. The other characters separate a field's key
+/// from its elements, or begin the keys of the library.
+pub const fn is_valid_key(key: &str) -> bool {
+    let mut rest = key.as_bytes();
+    if matches!(rest, [] | [b'#', ..]) {
+        return false;
+    }
+    while let [first, later @ ..] = rest {
+        if matches!(first, b'/' | b'+' | b'@') {
+            return false;
+        }
+        rest = later;
+    }
+    true
+}
+
+/// Returns how often `wanted` occurs in `all`.
+pub const fn count(mut all: &[&str], wanted: &str) -> usize {
+    let mut count = 0;
+    while let [first, later @ ..] = all {
+        count += (first.len() == wanted.len() && starts_with(first, wanted)) as usize;
+        all = later;
+    }
+    count
+}
+
+/// Returns whether `text` begins with `prefix`.
+const fn starts_with(text: &str, prefix: &str) -> bool {
+    let (mut text, mut prefix) = (text.as_bytes(), prefix.as_bytes());
+    while let ([found, more @ ..], [wanted, rest @ ..]) = (text, prefix) {
+        if *found != *wanted {
+            return false;
+        }
+        (text, prefix) = (more, rest);
+    }
+    prefix.is_empty()
+}
+
+/// Returns whether a field can have a merge rule.
+pub const fn allows<E, S: Shape<E>>(_field: &S, rule: MergeRule) -> bool {
+    let mut rules = S::RULES;
+    while let [first, later @ ..] = rules {
+        if *first as u8 == rule as u8 {
+            return true;
+        }
+        rules = later;
+    }
+    false
+}
+
+/// Returns the version of a declaration that names none: its FNV-1a hash, in a range that no
+/// counted version reaches.
+pub const fn version_of(mut fields: &[&str]) -> u32 {
+    let mut hash: u32 = 0x811c_9dc5;
+    while let [field, later @ ..] = fields {
+        let mut rest = field.as_bytes();
+        while let [byte, more @ ..] = rest {
+            // Compilers differ in how they print spaces.
+            if !byte.is_ascii_whitespace() {
+                hash = (hash ^ *byte as u32).wrapping_mul(0x0100_0193);
+            }
+            rest = more;
+        }
+        fields = later;
+    }
+    (hash >> 3) | (1 << 30)
+}

@@ -1,0 +1,179 @@
+//! How each type of field is read into a plain struct, and how changes to the struct are written.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::{Edit, Entity, Field, FieldValue, Fields, Map, MapKey, MergeRule, Scalar, Set};
+
+const ALL_RULES: &[MergeRule] =
+    &[MergeRule::Register, MergeRule::RemovalWins, MergeRule::LargestWins];
+const UNORDERED_RULES: &[MergeRule] = &[MergeRule::Register, MergeRule::RemovalWins];
+
+/// A type of field in [`entity!`](crate::entity), implemented by the field's descriptor.
+pub trait Shape<E> {
+    /// The type of the struct's member.
+    type Value;
+    /// The merge rules that a declaration can choose for the field.
+    const RULES: &'static [MergeRule];
+    /// Reads the member from the values of a document.
+    fn read(&self, fields: &Fields) -> Self::Value;
+    /// Writes the differences between two values of the member.
+    ///
+    /// # Errors
+    /// The new value cannot be stored.
+    fn write(
+        &self,
+        before: &Self::Value,
+        after: &Self::Value,
+        edit: &mut Edit<'_, E>,
+    ) -> Result<(), Unstorable>;
+}
+
+/// A document type that can be edited as a plain struct. [`entity!`](crate::entity) implements it.
+pub trait Editable: Entity + Default {
+    /// Writes the differences between this value and `after`.
+    ///
+    /// # Errors
+    /// A new value cannot be stored.
+    fn write(&self, after: &Self, edit: &mut Edit<'_, Self>) -> Result<(), Unstorable>;
+}
+
+/// A value that cannot be stored. The edit has written nothing.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("cannot store `{key}`: {reason}")]
+pub struct Unstorable {
+    key: String,
+    reason: &'static str,
+}
+
+impl Unstorable {
+    /// Describes why the value of a key cannot be stored.
+    pub fn new(key: impl Into<String>, reason: &'static str) -> Self {
+        Self { key: key.into(), reason }
+    }
+}
+
+impl<E: Editable> Edit<'_, E> {
+    /// Lets `change` modify a copy of the document as it was before the edit, and writes the
+    /// differences. Returns the result of `change`.
+    ///
+    /// Values that this version cannot read stay as they are. Assigning the current value writes
+    /// nothing, and so resolves no conflict.
+    ///
+    /// # Errors
+    /// A new value cannot be stored.
+    pub fn update<R>(&mut self, change: impl FnOnce(&mut E) -> R) -> Result<R, Unstorable> {
+        let before = self.current();
+        let mut after = before.clone();
+        let result = change(&mut after);
+        Editable::write(before, &after, self)?;
+        Ok(result)
+    }
+}
+
+impl<E: Entity, T: FieldValue + PartialEq> Shape<E> for Field<E, T> {
+    type Value = T;
+    const RULES: &'static [MergeRule] = if T::IS_ORDERED { ALL_RULES } else { UNORDERED_RULES };
+
+    fn read(&self, fields: &Fields) -> T {
+        Field::read(self, fields)
+    }
+
+    fn write(&self, before: &T, after: &T, edit: &mut Edit<'_, E>) -> Result<(), Unstorable> {
+        write_value(|| self.name.to_owned(), Some(before), after, edit)
+    }
+}
+
+impl<E: Entity, K: MapKey> Shape<E> for Set<E, K> {
+    type Value = BTreeSet<K>;
+    const RULES: &'static [MergeRule] = ALL_RULES;
+
+    fn read(&self, fields: &Fields) -> BTreeSet<K> {
+        Set::read(self, fields)
+    }
+
+    fn write(
+        &self,
+        before: &BTreeSet<K>,
+        after: &BTreeSet<K>,
+        edit: &mut Edit<'_, E>,
+    ) -> Result<(), Unstorable> {
+        before.difference(after).for_each(|element| edit.remove(*self, element));
+        after.difference(before).for_each(|element| edit.insert(*self, element));
+        Ok(())
+    }
+}
+
+impl<E: Entity, K: MapKey, T: FieldValue + PartialEq> Shape<E> for Map<E, K, T> {
+    type Value = BTreeMap<K, T>;
+    const RULES: &'static [MergeRule] = if T::IS_ORDERED { ALL_RULES } else { UNORDERED_RULES };
+
+    fn read(&self, fields: &Fields) -> BTreeMap<K, T> {
+        Map::read(self, fields)
+    }
+
+    fn write(
+        &self,
+        before: &BTreeMap<K, T>,
+        after: &BTreeMap<K, T>,
+        edit: &mut Edit<'_, E>,
+    ) -> Result<(), Unstorable> {
+        for key in before.keys().filter(|key| !after.contains_key(key)) {
+            edit.set_key(self.key_of(key), Scalar::Null);
+        }
+        let write = |(key, value)| write_value(|| self.key_of(key), before.get(key), value, edit);
+        after.iter().try_for_each(write)
+    }
+}
+
+/// A field with one key for each element: a [`Set`] or a [`Map`].
+pub trait Elements<E> {
+    /// The elements of the set, or the keys of the map.
+    type Key;
+    /// Returns the key under which an element is stored.
+    fn key_of(&self, element: &Self::Key) -> String;
+}
+
+impl<E, K: MapKey> Elements<E> for Set<E, K> {
+    type Key = K;
+
+    fn key_of(&self, element: &K) -> String {
+        format!("{}/{}", self.name, element.to_key())
+    }
+}
+
+impl<E, K: MapKey, T> Elements<E> for Map<E, K, T> {
+    type Key = K;
+
+    fn key_of(&self, element: &K) -> String {
+        format!("{}/{}", self.name, element.to_key())
+    }
+}
+
+impl<E: Entity> Edit<'_, E> {
+    /// Removes an element from a set or a map, even if it has not arrived on this server. Under
+    /// [`MergeRule::RemovalWins`], the removal then beats a concurrent addition.
+    pub fn revoke<S: Elements<E>>(&mut self, field: S, element: &S::Key) {
+        self.force_key(field.key_of(element), Scalar::Null);
+    }
+}
+
+fn write_value<E: Entity, T: FieldValue + PartialEq>(
+    key: impl FnOnce() -> String,
+    before: Option<&T>,
+    after: &T,
+    edit: &mut Edit<'_, E>,
+) -> Result<(), Unstorable> {
+    if before == Some(after) {
+        return Ok(());
+    }
+    let value = after.to_scalar();
+    // NaN is not equal to itself.
+    if before.is_some_and(|before| before.to_scalar() == value) {
+        return Ok(());
+    }
+    if value != Scalar::Null && T::from_scalar(&value).is_none() {
+        return Err(Unstorable::new(key(), "its type could not read this value again"));
+    }
+    edit.set_key(key(), value);
+    Ok(())
+}

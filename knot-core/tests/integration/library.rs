@@ -1,0 +1,10 @@
+//! knot-core as a program that embeds it sees it.
+
+mod declarations;
+mod edits;
+mod faults;
+pub(crate) mod fixture;
+mod joins;
+mod keys;
+mod nodes;
+pub(crate) mod relay;
