@@ -26,16 +26,17 @@ pub(crate) async fn resolve(
 ) -> Result<Committed<Space>, Problem> {
     let (field, value) = (wanted.field.as_str(), wanted.value.as_str());
     let parameter = parameters::entry(field, value);
+    let grant = action_of_grant(field);
     let action = match field {
         "desired" => SpaceAction::Run,
         _ if parameter.is_some() => SpaceAction::Parameters,
-        _ => SpaceAction::Edit,
+        _ => grant.unwrap_or(SpaceAction::Edit),
     };
     let space = to_change(app, caller, key, action)?;
     let mut candidates = merge::candidates(&space, &wanted)?.into_iter().enumerate();
-    // The value in effect needs no check, and a secret allows none.
+    // The value in effect needs no check, and a secret allows none. A grant is checked at each use.
     if let Some((rank, chosen)) = candidates.find(|(_, one)| text(field, one) == value)
-        && (rank == 0 || (parameter.is_some() && value == SEALED))
+        && (rank == 0 || grant.is_some() || (parameter.is_some() && value == SEALED))
     {
         return merge::commit(app, caller, &space, [(wanted.field, chosen)].into()).await;
     }
@@ -48,6 +49,16 @@ pub(crate) async fn resolve(
             parameters::set(app, caller, &id, request).await
         }
         _ => edit::edit(app, caller, &id, as_edit(&space, field, value)?).await,
+    }
+}
+
+/// Returns the action that sets a key, if the key grants access.
+fn action_of_grant(key: &str) -> Option<SpaceAction> {
+    match key.split_once('/')?.0 {
+        "shares" | "port_access" => Some(SpaceAction::Share),
+        "offers" => Some(SpaceAction::Transfer),
+        "forwards" => Some(SpaceAction::Forward),
+        _ => None,
     }
 }
 

@@ -60,6 +60,23 @@ async fn a_user_grants_access_on_one_side_and_ends_it_on_the_other() {
 }
 
 #[tokio::test]
+async fn a_port_that_was_shared_differently_on_each_side_has_a_conflict() {
+    let (mut cluster, [a, b]) = start().await;
+    a.apply("name: web\nplatform: docker\nimage: busybox\nany_port: true\n").await.ok();
+    let id = a.create_space("dev", "web").await;
+    cluster.partition().await;
+    a.put("/spaces/dev/ports/80", json!({"access": "public"})).await.ok();
+    b.put("/spaces/dev/ports/80", json!({"access": "signed-in"})).await.ok();
+    cluster.heal().await;
+    let conflict = a.get("/spaces/dev").await.ok()["conflicts"][0].clone();
+    assert_eq!(conflict["field"], "port_access/80");
+    let loser = &conflict["values"][1]["value"];
+    let resolution = json!({"field": "port_access/80", "value": loser});
+    assert_eq!(a.post("/spaces/dev/resolve", resolution).await.ok()["conflicts"], json!([]));
+    assert_eq!(*loser, cluster.a.space(&id).port_access["80"].to_string());
+}
+
+#[tokio::test]
 async fn a_user_repeats_a_create_with_a_new_key_on_the_other_side() {
     let (mut cluster, [a, b]) = start().await;
     cluster.partition().await;
