@@ -36,6 +36,7 @@ use crate::{
 
 pub(crate) use database::{Database, create, is_back, open, open_mirror, open_or_salvage};
 pub use lock::Lock;
+pub use members::load_identity;
 pub use migrate::migrate;
 pub(crate) use modes::protect;
 pub(crate) use monitored::StoreState;
@@ -60,7 +61,7 @@ pub async fn run(config: &Config, request: DataRequest) -> Result<DataReply, Str
         Err(control::Error::NotRunning(_)) => {}
         Err(error) => return Err(error.to_string()),
     }
-    let identity = Identity::load(&config.data).map_err(|error| with_causes(&error))?;
+    let identity = load_identity(&config.data)?;
     let (service, replica) = open(config, &identity).map_err(|error| with_causes(&error))?;
     let reply = handle(request, &identity, &replica, &config.data).await;
     service.stop().await;

@@ -64,7 +64,7 @@ pub use setup::{InitError, JoinError, NewCluster, init, join_cluster};
 #[non_exhaustive]
 pub enum Error {
     /// The data directory contains no readable identity.
-    #[error(transparent)]
+    #[error("{}", data::members::advise(.0))]
     Identity(#[from] identity::Error),
     /// The database cannot be opened.
     #[error(transparent)]

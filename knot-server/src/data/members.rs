@@ -1,65 +1,43 @@
-//! A copy of the members' addresses and keys outside the database. Without it, a server that has lost
-//! its database would accept no peer. The cluster CA cannot help: removed servers have its key too.
+//! The identity of a server and its [known peers](known_peers), with the errors of this program.
 
-use std::{
-    path::{Path, PathBuf},
-    time::Duration,
+use std::path::Path;
+
+pub(crate) use knot_core::net::known_peers::{current, follow};
+use knot_core::{
+    id::ServerId,
+    net::{
+        identity::{self, Identity},
+        known_peers::{self, KnownPeer},
+    },
+    with_causes,
 };
 
-use knot_core::{KeyFingerprint, id::ServerId, model::Server, replica::Replica};
-use serde::{Deserialize, Serialize};
-
-use super::{OpenError, notes::Note};
-
-/// How often to repeat a write that failed.
-const RETRY_INTERVAL: Duration = Duration::from_secs(60);
-
-/// A server of the cluster.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Member {
-    pub(crate) id: ServerId,
-    /// `HOST:PORT`.
-    pub(crate) address: String,
-    pub(crate) keys: Vec<KeyFingerprint>,
-}
-
-impl Note for Vec<Member> {
-    const FILE: &str = "members.json";
-}
+use super::OpenError;
 
 /// Returns the members in the file, except this server.
-pub(crate) fn peers(dir: &Path, me: ServerId) -> Result<Vec<Member>, OpenError> {
-    let members = Vec::<Member>::read(dir)?.unwrap_or_default();
+pub(crate) fn peers(dir: &Path, me: ServerId) -> Result<Vec<KnownPeer>, OpenError> {
+    let path = dir.join(known_peers::FILE_NAME);
+    let members = known_peers::load(dir).map_err(OpenError::file(&path))?;
     Ok(members.into_iter().filter(|member| member.id != me).collect())
 }
 
-/// Writes the file, unless it already lists exactly these members.
-pub(crate) fn save(dir: &Path, members: Vec<Member>) -> Result<(), OpenError> {
-    if Vec::read(dir).is_ok_and(|saved| saved.as_ref() == Some(&members)) {
-        return Ok(());
-    }
-    members.write(dir)
+/// Reads the identity from a data directory.
+///
+/// # Errors
+/// A message for the operator.
+pub fn load_identity(dir: &Path) -> Result<Identity, String> {
+    Identity::load(dir).map_err(|error| advise(&error))
 }
 
-/// Returns the members in the database.
-pub(crate) fn current(replica: &Replica) -> Vec<Member> {
-    let servers = replica.list::<Server>().into_iter().filter(|server| server.key.is_some());
-    let members = servers.map(|server| Member {
-        id: ServerId(server.id().uuid()),
-        address: server.quic.clone(),
-        keys: server.accepted().into_iter().collect(),
-    });
-    members.collect()
-}
-
-/// Keeps the file up to date, until the future is dropped.
-pub(crate) async fn follow(dir: PathBuf, replica: Replica) {
-    let (_, mut changes) = replica.watch_all::<Server>();
-    loop {
-        let (dir, members) = (dir.clone(), current(&replica));
-        if let Ok(Err(error)) = tokio::task::spawn_blocking(move || save(&dir, members)).await {
-            tracing::warn!(%error, "cannot save the list of members");
+/// Returns the message of an error, with the command that helps.
+pub(crate) fn advise(error: &identity::Error) -> String {
+    match error {
+        identity::Error::Missing(_) => {
+            format!("{error}, with `knot-server init` or `knot-server join`")
         }
-        tokio::time::timeout(RETRY_INTERVAL, changes.next()).await.ok();
+        identity::Error::RotationInProgress(_) => {
+            format!("{error}, with `knot-server rotate-key --finish`")
+        }
+        error => with_causes(error),
     }
 }

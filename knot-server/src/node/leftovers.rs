@@ -8,7 +8,6 @@ use knot_core::{
     clock::Timestamp,
     id::Id,
     model::{ObservedState, Space, SpaceStatus},
-    net::identity::Identity,
     replica::Replica,
 };
 use tokio::time::timeout;
@@ -27,7 +26,7 @@ const ENGINE_TIMEOUT: Duration = Duration::from_secs(10);
 /// # Errors
 /// The database cannot be opened, or an instance could not be stopped. All others are stopped.
 pub(crate) async fn stop_leftovers(config: &Config) -> Result<(), String> {
-    let identity = Identity::load(&config.data).map_err(|error| error.to_string())?;
+    let identity = data::load_identity(&config.data)?;
     let (service, replica) = data::open(config, &identity).map_err(|error| error.to_string())?;
     let isolation = Isolation::none("this program starts no spaces");
     let drivers = enabled_drivers(config, &identity, &replica, isolation).into_iter();

@@ -7,7 +7,7 @@ use knot_api::ActivityEntry;
 use knot_core::{
     id::{Author, DocId, Id, ServerId},
     model::{self, DataKey, Server, Token, User},
-    net::{identity::Identity, join},
+    net::{RotationError, identity::Identity, join},
     replica::{Doc, Replica},
     secrets::{Removal, remove_server},
 };
@@ -82,9 +82,14 @@ impl Node {
             Request::RotateKey => self.rotate_key().await.map(Reply::KeyRotated),
             Request::FinishKeyRotation { force } => {
                 let finished = self.net.finish_rotation(&self.config.data, force).await;
-                finished
-                    .map(|key| Reply::KeyRotated(key.to_string()))
-                    .map_err(|error| error.to_string())
+                finished.map(|key| Reply::KeyRotated(key.to_string())).map_err(
+                    |error| match error {
+                        RotationError::NoRotation => {
+                            format!("{error}, with `knot-server rotate-key`")
+                        }
+                        error => error.to_string(),
+                    },
+                )
             }
             Request::RotateDataKey => self.rotate_data_key().await,
             Request::RotateHostKey => self.rotate_host_key().await.map(Reply::HostKeyRotated),
@@ -152,7 +157,8 @@ impl Node {
 
     /// Adds a new key to the data directory and starts using it.
     async fn rotate_key(&self) -> Result<String, String> {
-        let key = Identity::rotate_key(&self.config.data).map_err(|error| error.to_string())?;
+        let key = Identity::rotate_key(&self.config.data)
+            .map_err(|error| data::members::advise(&error))?;
         self.net.rotate_key(&self.config.data).await.map_err(|error| error.to_string())?;
         tracing::info!(%key, "server key added");
         Ok(key.to_string())
@@ -250,7 +256,7 @@ pub async fn rotate_key(config: &Config) -> Result<String, String> {
         }
         Err(control::Error::NotRunning(_)) => Identity::rotate_key(&config.data)
             .map(|key| key.to_string())
-            .map_err(|error| error.to_string()),
+            .map_err(|error| data::members::advise(&error)),
         Err(error) => Err(error.to_string()),
     }
 }
@@ -276,7 +282,7 @@ pub async fn reset_admin(config: &Config, name: &str) -> Result<AdminAccess, Str
         Err(control::Error::NotRunning(_)) => {}
         Err(error) => return Err(error.to_string()),
     }
-    let identity = Identity::load(&config.data).map_err(|error| error.to_string())?;
+    let identity = data::load_identity(&config.data)?;
     let (service, replica) = data::open(config, &identity).map_err(|error| error.to_string())?;
     let done = admin(&replica, name).await;
     service.stop().await;

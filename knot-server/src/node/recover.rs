@@ -24,7 +24,7 @@ use crate::{
 #[non_exhaustive]
 pub enum RecoverError {
     /// The identity cannot be read or written.
-    #[error(transparent)]
+    #[error("{}", data::members::advise(.0))]
     Identity(#[from] identity::Error),
     /// The database cannot be opened, for example because the server is running.
     #[error(transparent)]

@@ -3,7 +3,6 @@
 use std::{io, net::SocketAddr, path::PathBuf, sync::Arc, time::Duration};
 
 use knot_core::{
-    agent::ServerAddress,
     id::{Author, Id, ServerId},
     model::{Server, Template},
     net::{
@@ -21,10 +20,7 @@ use super::operator::new_password;
 use crate::{
     accounts::users,
     config::{self, Config},
-    data::{
-        self,
-        members::{self, Member},
-    },
+    data,
     ssh::host_key,
 };
 
@@ -198,7 +194,8 @@ async fn docker_responds(config: &Config, identity: &Identity) -> bool {
 }
 
 /// Sets up a data directory as a new server of the token's cluster, through the server at `host`.
-/// Returns once both servers hold the new server's document.
+/// Returns once both servers hold the new server's document. If the reply of `host` is lost, the same
+/// token works again in the same directory.
 pub async fn join_cluster(
     config: &Config,
     host: SocketAddr,
@@ -213,11 +210,7 @@ pub async fn join_cluster(
         quic: config.quic_advertise.clone(),
         http: config.http_url.clone(),
     };
-    let joined = join::join(host, token, server_info).await?;
-    let ServerAddress { id, address, keys, .. } = joined.first_peer.clone();
-    let first_peer = Member { id: ServerId(id), address: address.to_string(), keys };
-    members::save(&config.data, vec![first_peer]).map_err(InitError::from)?;
-    joined.identity.save(&config.data).map_err(InitError::from)?;
+    let joined = join::join_into(&config.data, &[host], token, server_info).await?;
     let identity = Arc::new(joined.identity);
     let (service, replica) = data::create(config, &identity).map_err(InitError::from)?;
     let net_service = net::Service::start(identity, replica.clone(), socket)?;

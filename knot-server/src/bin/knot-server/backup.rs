@@ -13,7 +13,7 @@ use knot_backups::{
     bucket::Location,
     cuts::{Error, Kit, Series, read},
 };
-use knot_core::{clock::Timestamp, file, net::identity::Identity};
+use knot_core::{clock::Timestamp, file};
 use knot_server::{
     config::{Config, Flags},
     control::{self, BackupReply, BackupRequest, DataReply, DataRequest, Request},
@@ -213,7 +213,7 @@ impl WithKit {
 }
 
 async fn set_up(config: &Config, setup: Setup) -> Result<(), Failure> {
-    let (identity, path) = (Identity::load(&config.data)?, &setup.kit);
+    let (identity, path) = (data::load_identity(&config.data).map_err(Failure)?, &setup.kit);
     let mut store = match setup.store {
         Some(url) => Location { url, options: BTreeMap::new() },
         None => request(config, BackupRequest::Show).await?.kit.store,

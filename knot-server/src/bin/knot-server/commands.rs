@@ -44,7 +44,8 @@ pub(crate) async fn token(config: &Config) -> Result<(), Failure> {
 }
 
 pub(crate) async fn join(config: &Config, address: &str, token: &str) -> Result<(), Failure> {
-    let token: JoinToken = token.parse()?;
+    let advise = |error| Failure(format!("{error}, with `knot-server token`"));
+    let token = token.parse::<JoinToken>().map_err(advise)?;
     let member = resolve(address).await?;
     node::join_cluster(config, member, &token).await?;
     println!("{} has joined the cluster", config.name);

@@ -3,7 +3,6 @@
 use std::{process::ExitCode, time::Duration};
 
 use knot_api::counted;
-use knot_core::net::identity::Identity;
 use knot_server::{
     config::{Config, StoreLocation},
     control::{self, Connected, Reply, Request},
@@ -111,7 +110,7 @@ pub(crate) async fn cancel_drain(config: &Config) -> Result<(), Failure> {
 }
 
 pub(crate) fn rebuild(config: &Config) -> Result<(), Failure> {
-    Identity::load(&config.data)?;
+    data::load_identity(&config.data).map_err(Failure)?;
     data::request_rebuild(config)?;
     println!("{} rebuilds its database at its next start", config.name);
     Ok(())
@@ -129,7 +128,12 @@ pub(crate) fn migrate(
             eprintln!("{:3}%", 10 * tenths);
         }
     };
-    let copied = data::migrate(config, &Identity::load(&config.data)?, [from, to], progress)?;
+    let copied = data::migrate(
+        config,
+        &data::load_identity(&config.data).map_err(Failure)?,
+        [from, to],
+        progress,
+    )?;
     println!(
         "Copied and verified {}, {} and {}",
         counted(copied.documents, "document"),
