@@ -22,6 +22,7 @@ mod recent;
 mod records;
 mod seen;
 mod service;
+mod shared_view;
 mod statistics;
 mod token;
 mod undelete;
@@ -179,7 +180,8 @@ impl<E: Entity> Doc<E> {
     /// Returns the fields that have several concurrent values. The value that readers get comes
     /// first.
     pub fn conflicts(&self) -> impl Iterator<Item = (&str, &Conflict)> {
-        self.entry.view.conflicts.iter().map(|(key, conflict)| (key.as_str(), conflict))
+        let conflicts = self.entry.view.plain().into_iter().flat_map(|view| &view.conflicts);
+        conflicts.map(|(key, conflict)| (key.as_str(), conflict))
     }
 
     /// Returns whether a field has a value that this version does not know. It reads as its default.
@@ -189,7 +191,7 @@ impl<E: Entity> Doc<E> {
 
     /// Returns whether this server holds changes that its version could not apply.
     pub fn is_behind(&self) -> bool {
-        self.entry.view.unapplied > 0
+        self.entry.view.is_behind()
     }
 }
 
@@ -305,7 +307,7 @@ impl Replica {
     /// Returns the views of all live documents.
     pub(crate) fn views(&self) -> BTreeMap<DocId, Arc<View>> {
         self.shown.read(|index| {
-            index.documents.iter().map(|(doc, entry)| (*doc, Arc::clone(&entry.view))).collect()
+            index.documents.iter().map(|(doc, entry)| (*doc, entry.view.to_arc())).collect()
         })
     }
 }
@@ -364,7 +366,10 @@ impl Replica {
     /// Writers wait until it returns, so `visit` must be quick.
     pub(crate) fn each_document(&self, mut visit: impl FnMut(DocId, &Fields)) {
         self.shown.read(|index| {
-            index.documents.iter().for_each(|(doc, entry)| visit(*doc, &entry.view.fields));
+            index
+                .documents
+                .iter()
+                .for_each(|(doc, entry)| visit(*doc, &entry.view.to_arc().fields));
         });
     }
 

@@ -175,6 +175,16 @@ pub trait Store: Send {
     /// Returns everything that a replica needs to start. Each call begins a new run.
     fn open(&mut self) -> Result<Contents, Error>;
 
+    /// Like [`Store::open`], but passes the live documents to `each` instead of returning them. A
+    /// replica calls this one.
+    ///
+    /// Implement it to read one document at a time: a start then needs much less memory.
+    fn open_each(&mut self, each: &mut dyn FnMut(StoredDocument)) -> Result<Contents, Error> {
+        let mut contents = self.open()?;
+        std::mem::take(&mut contents.documents).into_iter().for_each(each);
+        Ok(contents)
+    }
+
     /// Loads a document's changes: those of the layers that [`Compaction::base`] last named as
     /// needed, or of all layers if `all_layers` is set. Damaged rows are left out.
     fn load(&mut self, doc: DocId, all_layers: bool) -> Result<Stored, Error>;
@@ -218,6 +228,10 @@ impl<S: Store + ?Sized> Store for Box<S> {
 
     fn open(&mut self) -> Result<Contents, Error> {
         (**self).open()
+    }
+
+    fn open_each(&mut self, each: &mut dyn FnMut(StoredDocument)) -> Result<Contents, Error> {
+        (**self).open_each(each)
     }
 
     fn load(&mut self, doc: DocId, all_layers: bool) -> Result<Stored, Error> {

@@ -220,7 +220,14 @@ impl Core {
             return Err(StoreError::Redeclared(Kind::SERVER));
         }
         store.migrate(&schema)?;
-        let contents = store.open()?;
+        let (mut documents, mut outdated) = (Vec::new(), Vec::new());
+        let contents = store.open_each(&mut |stored| {
+            let doc = stored.doc;
+            match current_entry(&schema, stored) {
+                Some(entry) => documents.push((doc, entry)),
+                None => outdated.push(doc),
+            }
+        })?;
         let shown = Arc::<Shown>::default();
         let mut rng = StdRng::from_seed(seed);
         let gossip = Plumtree::new(rng.random());
@@ -264,20 +271,21 @@ impl Core {
         index.damaged_records.extend(contents.damaged_records);
         core.first_run = core.run;
         let mut rebuilt = Vec::new();
-        for stored in contents.documents {
-            if index.tombstones.contains_key(&stored.doc) {
-                continue;
-            }
-            let doc = stored.doc;
-            let (entry, new) = core.entry_of(stored)?;
-            core.put_item(Item::Document(doc), heads_digest(&entry.heads));
-            rebuilt.extend(new.then(|| entry.to_stored(doc, &core.schema)));
-            index.documents.insert(doc, entry);
+        for doc in outdated.into_iter().filter(|doc| !index.tombstones.contains_key(doc)) {
+            let entry = core.reread(doc)?;
+            rebuilt.push(entry.to_stored(doc, &core.schema));
+            documents.push((doc, entry.packed()));
             core.cache.trim();
+        }
+        documents.retain(|(doc, _)| !index.tombstones.contains_key(doc));
+        index.documents = documents.into_iter().collect();
+        for (doc, entry) in &index.documents {
+            core.put_item(Item::Document(*doc), heads_digest(&entry.heads));
         }
         for DeletedDocument { document, since } in contents.deleted_documents {
             let doc = document.doc;
-            index.add_deleted(doc, core.entry_of(document)?.0, since);
+            let entry = current_entry(&core.schema, document);
+            index.add_deleted(doc, entry.map_or_else(|| core.reread(doc), Ok)?, since);
             if !index.tombstones.contains_key(&doc)
                 && let Some(tombstone) = Tombstone::replacement(doc, since, me)
             {
@@ -302,18 +310,6 @@ impl Core {
         }
         core.show_root();
         Ok(core)
-    }
-
-    /// Returns the entry of a stored document, and whether its view had to be rebuilt.
-    fn entry_of(&mut self, stored: StoredDocument) -> Result<(Entry, bool), StoreError> {
-        let kind = stored.doc.kind;
-        let current = stored.schema == self.schema.version(kind);
-        Ok(match stored.view {
-            Some(view) if current && view.unapplied == 0 => {
-                (Entry::new(kind, &self.schema, stored.heads, view), false)
-            }
-            _ => (self.reread(stored.doc)?, true),
-        })
     }
 
     /// Returns the state shared with readers.
@@ -380,13 +376,23 @@ impl Core {
             self.handle(now, input, &mut effects);
         }
         self.answer_deferred(&mut effects);
-        self.cache.trim();
+        self.trim_cache();
         if idle {
             self.maintain();
         }
         self.scrub(now, idle, &mut effects);
         effects.wake = self.gossip.wake();
         effects
+    }
+
+    /// Brings the cache within its limit, and packs the views of the documents that leave it.
+    fn trim_cache(&mut self) {
+        for doc in self.cache.trim() {
+            if let Some(entry) = self.read(|index| index.documents.get(&doc).cloned()) {
+                let entry = entry.packed();
+                self.write(|index| drop(index.documents.insert(doc, entry)));
+            }
+        }
     }
 
     /// Lets the store do maintenance that is not urgent.
@@ -516,6 +522,14 @@ impl Core {
         rng.fill_bytes(&mut bytes);
         bytes
     }
+}
+
+/// Returns the entry of a stored document, unless its view must be rebuilt.
+fn current_entry(schema: &Schema, stored: StoredDocument) -> Option<Entry> {
+    let kind = stored.doc.kind;
+    let view =
+        stored.view.filter(|view| stored.schema == schema.version(kind) && view.unapplied == 0);
+    Some(Entry::new(kind, schema, stored.heads, view?).packed())
 }
 
 /// The target size of a message with updates, in bytes.

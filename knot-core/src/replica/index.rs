@@ -6,7 +6,7 @@ use std::{
     sync::{Arc, OnceLock},
 };
 
-use super::recent::Recent;
+use super::{recent::Recent, shared_view::SharedView};
 use crate::{
     clock::Timestamp,
     id::{ChangeHash, DocId, Kind, ServerId},
@@ -19,7 +19,7 @@ use crate::{
 #[derive(Clone, Debug)]
 pub(crate) struct Entry {
     pub(crate) heads: Arc<[ChangeHash]>,
-    pub(crate) view: Arc<View>,
+    pub(crate) view: SharedView,
     /// The typed value, cached on first read; `None` if the schema does not know the kind.
     value: Option<Arc<OnceLock<Arc<dyn Any + Send + Sync>>>>,
 }
@@ -32,23 +32,28 @@ impl Entry {
         view: impl Into<Arc<View>>,
     ) -> Self {
         let value = schema.knows(kind).then(Arc::default);
-        Self { heads: heads.into(), view: view.into(), value }
+        Self { heads: heads.into(), view: SharedView::Plain(view.into()), value }
+    }
+
+    /// Returns the same entry in its smallest form, for a document that is not being edited.
+    pub(super) fn packed(self) -> Self {
+        Self { view: self.view.packed(), ..self }
     }
 
     /// Returns the document as a value of its type.
     pub(super) fn read<E: Entity>(&self) -> Option<Arc<E>> {
-        let read = || Arc::new(E::read(&self.view.fields)) as Arc<dyn Any + Send + Sync>;
+        let read = || Arc::new(E::read(&self.view.to_arc().fields)) as Arc<dyn Any + Send + Sync>;
         let value = self.value.as_ref()?.get_or_init(read);
         // The cache holds the type of the first reader, and two types can share a kind.
         let cached = Arc::downcast(Arc::clone(value));
-        Some(cached.unwrap_or_else(|_| Arc::new(E::read(&self.view.fields))))
+        Some(cached.unwrap_or_else(|_| Arc::new(E::read(&self.view.to_arc().fields))))
     }
 
     pub(super) fn to_stored(&self, doc: DocId, schema: &Schema) -> StoredDocument {
         StoredDocument {
             doc,
             heads: self.heads.to_vec(),
-            view: Some(Arc::clone(&self.view)),
+            view: Some(self.view.to_arc()),
             schema: schema.version(doc.kind),
         }
     }

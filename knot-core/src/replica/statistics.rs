@@ -36,7 +36,7 @@ impl Replica {
             statistics.tombstones = index.tombstones.len() as u64;
             for (doc, entry) in &index.documents {
                 *statistics.documents.entry(doc.kind).or_default() += 1;
-                statistics.unapplied += u64::from(entry.view.unapplied > 0);
+                statistics.unapplied += u64::from(entry.view.is_behind());
             }
         });
         statistics

@@ -23,7 +23,7 @@ use rusqlite::{Connection, ErrorCode, TransactionBehavior, config::DbConfig};
 pub use salvage::{IncompleteDocument, Salvaged, salvage};
 use tail::Tail;
 
-use super::{Contents, Error, Store, Transaction};
+use super::{Contents, Error, Store, StoredDocument, Transaction};
 use crate::{
     doc::Stored,
     id::{ChangeHash, DocId, Kind},
@@ -227,9 +227,15 @@ impl Store for SqliteStore {
     }
 
     fn open(&mut self) -> Result<Contents, Error> {
+        let mut documents = Vec::new();
+        let contents = self.open_each(&mut |document| documents.push(document))?;
+        Ok(Contents { documents, ..contents })
+    }
+
+    fn open_each(&mut self, each: &mut dyn FnMut(StoredDocument)) -> Result<Contents, Error> {
         self.ensure_migrated()?;
         let run = self.next_run().map_err(failed("raising the run number"))?;
-        let contents = read::contents(&self.connection, &self.tail, run);
+        let contents = read::contents(&self.connection, &self.tail, run, each);
         // Frees the page cache: later reads need other pages.
         self.connection
             .execute_batch("PRAGMA shrink_memory")

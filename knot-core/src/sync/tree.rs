@@ -18,6 +18,9 @@ use crate::{
 
 /// The number of levels below the root. With 16⁵ leaves, ten million items are ten per leaf.
 const DEPTH: u8 = 5;
+/// The last level whose fingerprints are kept. Below it, most nodes have only a few items, and keeping
+/// their fingerprints would take more memory than the items do.
+const KEPT_DEPTH: u8 = 3;
 
 /// An item's position in the tree: the hash of its name, truncated to 128 bits.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
@@ -234,12 +237,13 @@ impl Tree {
         if before == Some(digest) {
             return;
         }
-        for depth in 0..=DEPTH {
+        let (before, hash) = (before.map(|before| item_hash(key, before)), item_hash(key, digest));
+        for depth in 0..=KEPT_DEPTH {
             let node = self.nodes.entry(Prefix::of(key, depth)).or_default();
             if let Some(before) = before {
-                node.subtract(item_hash(key, before));
+                node.subtract(before);
             }
-            node.add(item_hash(key, digest));
+            node.add(hash);
         }
     }
 
@@ -250,7 +254,12 @@ impl Tree {
 
     /// Returns the fingerprint of the items below a node.
     pub fn node(&self, prefix: Prefix) -> Fingerprint {
-        self.nodes.get(&prefix).copied().unwrap_or_default()
+        if prefix.depth <= KEPT_DEPTH {
+            return self.nodes.get(&prefix).copied().unwrap_or_default();
+        }
+        let ((first, last), mut node) = (prefix.range(), Fingerprint::default());
+        self.items.range(first..=last).for_each(|(key, digest)| node.add(item_hash(*key, *digest)));
+        node
     }
 
     /// Returns an item's digest, truncated as on the wire.
@@ -311,6 +320,19 @@ mod tests {
                 prop_assert_eq!(Prefix::from_bytes(prefix.to_bytes()), Some(prefix));
             }
         }
+    }
+
+    #[test]
+    fn a_node_is_the_sum_of_its_items_on_every_level() {
+        let (mut tree, mut sums) = (Tree::default(), HashMap::<Prefix, Fingerprint>::new());
+        for key in (0..2_000).map(key) {
+            tree.put(key, [1; 32]);
+            tree.put(key, [2; 32]);
+            for depth in 0..=DEPTH {
+                sums.entry(Prefix::of(key, depth)).or_default().add(item_hash(key, [2; 32]));
+            }
+        }
+        assert!(sums.iter().all(|(prefix, sum)| tree.node(*prefix) == *sum));
     }
 
     #[test]

@@ -22,6 +22,9 @@ use crate::{
 /// The maximum number of documents kept in memory between batches. A document with more than one
 /// plain change uses at least 17 KB.
 const MAX_CACHED_DOCUMENTS: usize = 256;
+/// The number of documents that stay when the cache is trimmed. Trimming sorts all of them, so it makes
+/// room for several.
+const TRIMMED_DOCUMENTS: usize = 240;
 /// The maximum size of the reply to one `Pull`, in bytes. The peer requests the rest again.
 const MAX_PULL_REPLY: usize = 2 << 20;
 
@@ -45,23 +48,30 @@ pub(super) struct DocumentCache {
     /// Documents whose stored changes are damaged, so that readers see wrong data.
     damaged: BTreeSet<DocId>,
     /// Items by key. Keys are hashes, and peers request items by key.
-    items: HashMap<ItemKey, Item>,
+    document_keys: HashMap<ItemKey, DocId>,
+    record_keys: HashMap<ItemKey, (DocId, ServerId)>,
 }
 
 impl DocumentCache {
     pub(super) fn new(layering: LayerPolicy) -> Self {
-        let (documents, damaged, items) = Default::default();
-        Self { layering, documents, uses: 0, damaged, items }
+        let (documents, damaged, document_keys, record_keys) = Default::default();
+        Self { layering, documents, uses: 0, damaged, document_keys, record_keys }
     }
 
     /// Returns the key of an item, and remembers which item it stands for.
     pub(super) fn register(&mut self, item: Item) -> ItemKey {
-        let key = match item {
-            Item::Document(doc) => ItemKey::document(doc),
-            Item::Record(subject, server) => ItemKey::record(subject, server),
-        };
-        self.items.insert(key, item);
-        key
+        match item {
+            Item::Document(doc) => {
+                let key = ItemKey::document(doc);
+                self.document_keys.insert(key, doc);
+                key
+            }
+            Item::Record(subject, server) => {
+                let key = ItemKey::record(subject, server);
+                self.record_keys.insert(key, (subject, server));
+                key
+            }
+        }
     }
 
     /// Returns a document from memory or from the store, or an empty one if nothing is stored.
@@ -161,17 +171,24 @@ impl DocumentCache {
         self.documents.remove(&doc);
     }
 
-    /// Removes the least recently used documents until the cache is within its limit.
-    pub(super) fn trim(&mut self) {
-        let excess = self.documents.len().saturating_sub(MAX_CACHED_DOCUMENTS);
-        if excess == 0 {
-            return;
+    /// If the cache exceeds its limit, removes the least recently used documents, and returns them.
+    pub(super) fn trim(&mut self) -> Vec<DocId> {
+        if self.documents.len() <= MAX_CACHED_DOCUMENTS {
+            return Vec::new();
         }
-        let mut used: Vec<_> = self.documents.values().map(|(_, used)| *used).collect();
-        used.sort_unstable();
-        if let Some(last) = used.get(excess - 1) {
-            self.documents.retain(|_, (_, used)| *used > *last);
-        }
+        let mut by_use: Vec<_> =
+            self.documents.iter().map(|(doc, (_, used))| (*used, *doc)).collect();
+        by_use.sort_unstable();
+        by_use.truncate(by_use.len() - TRIMMED_DOCUMENTS);
+        let evicted: Vec<_> = by_use.into_iter().map(|(_, doc)| doc).collect();
+        evicted.iter().for_each(|doc| self.evict(*doc));
+        evicted
+    }
+
+    /// Returns the item with a key.
+    fn item(&self, key: ItemKey) -> Option<Item> {
+        let record = || self.record_keys.get(&key).map(|(doc, server)| Item::Record(*doc, *server));
+        self.document_keys.get(&key).copied().map(Item::Document).or_else(record)
     }
 }
 
@@ -179,7 +196,7 @@ impl Core {
     /// Returns the requests for these items, with what this server already holds of each.
     pub(super) fn wants(&mut self, keys: Vec<ItemKey>) -> Vec<Want> {
         let want = |key| {
-            let have = match self.cache.items.get(&key).copied() {
+            let have = match self.cache.item(key) {
                 Some(Item::Document(doc)) => self.have(doc),
                 Some(Item::Record(..)) | None => Vec::new(),
             };
@@ -247,7 +264,7 @@ impl Core {
     /// Does not request what this server lacks in return; anti-entropy finds that. Otherwise, two
     /// servers that fail to store what they receive would send each other requests forever.
     fn updates_for(&mut self, want: &Want) -> Vec<(usize, Updates)> {
-        let doc = match self.cache.items.get(&want.key).copied() {
+        let doc = match self.cache.item(want.key) {
             Some(Item::Document(doc)) => doc,
             Some(Item::Record(subject, server)) => {
                 let record = self.read(|index| index.records.get(&(subject, server)).cloned());

@@ -56,6 +56,7 @@ impl Views {
             self.remove(doc);
             return entry(Arc::new(document.view(doc.kind, schema)));
         };
+        let view = view.into_arc();
         if view.fields.len() < MIN_KEYS {
             return refresh(view, &keys);
         }

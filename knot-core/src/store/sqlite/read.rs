@@ -16,10 +16,12 @@ use crate::{
     wire,
 };
 
+/// Returns the contents without the live documents, which it passes to `each`.
 pub(super) fn contents(
     connection: &Connection,
     tail: &Tail,
     run: u64,
+    each: &mut dyn FnMut(StoredDocument),
 ) -> Result<Contents, rusqlite::Error> {
     let mut contents = Contents {
         tombstones: bodies::<Tombstone>(connection, "tombstones")?,
@@ -43,11 +45,11 @@ pub(super) fn contents(
                     .deleted_documents
                     .push(DeletedDocument { document, since: Timestamp(since) });
             }
-            None => contents.documents.push(document),
+            None => each(document),
         }
     }
     let unread = |doc| StoredDocument { doc, heads: Vec::new(), view: None, schema: STALE };
-    contents.documents.extend(missing.into_iter().map(unread));
+    missing.into_iter().map(unread).for_each(each);
     Ok(contents)
 }
 

@@ -63,7 +63,7 @@ impl Server {
     }
 
     fn view(&self) -> Arc<View> {
-        Arc::clone(&self.entry.as_ref().unwrap().view)
+        self.entry.as_ref().unwrap().view.to_arc()
     }
 }
 
