@@ -83,6 +83,13 @@ pub enum Error {
     /// The id is not that of another member or of an invitation.
     #[error("cannot remove {0}: expected another member, or an unused invitation")]
     NotRemovable(ServerId),
+    /// An observer could not be started, or did not catch up.
+    #[error(transparent)]
+    Observer(Box<dyn StdError + Send + Sync>),
+    /// The grant of an observer could not be created or changed.
+    #[cfg(feature = "net")]
+    #[error(transparent)]
+    Grant(#[from] crate::net::GrantError),
     /// The keys or the network cannot be set up, or a member has refused this node.
     #[error(transparent)]
     Network(Box<dyn StdError + Send + Sync>),

@@ -107,6 +107,8 @@ pub mod names;
 pub mod net;
 #[cfg(feature = "net")]
 pub mod node;
+#[cfg(feature = "net")]
+pub mod observer;
 pub mod prelude;
 pub mod record;
 pub mod replica;

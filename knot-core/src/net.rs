@@ -17,6 +17,8 @@ mod link;
 mod links;
 mod locate;
 mod maintenance;
+mod observer_grants;
+pub(crate) mod observers;
 mod origin;
 mod own_keys;
 mod peer;
@@ -44,6 +46,10 @@ pub use knot_protocol::net::{
 };
 pub use links::{LinkStatistics, MAX_CLOCK_SKEW_MS, PeerLinks, PeerStatus, Traffic};
 pub use maintenance::RotationError;
+pub use observer_grants::{ObserverGrants, ObserverInvitation};
+pub use observers::{
+    GrantError, MAX_OBSERVERS, ObserverGrant, ObserverTicket, ParseObserverTicketError,
+};
 pub use origin::Origin;
 pub use routes::RoutedStream;
 pub use service::{Net, Service, bind};

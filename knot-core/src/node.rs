@@ -2,6 +2,7 @@
 
 mod builder;
 mod directory;
+mod observers;
 mod ticket;
 mod upkeep;
 
@@ -29,7 +30,7 @@ const MAX_ADDRESSES: usize = 5;
 
 /// Returns the types that every node declares.
 fn own_schema() -> Schema {
-    Schema::new().with::<Server>()
+    Schema::new().with::<Server>().with::<net::ObserverGrant>()
 }
 
 /// A running member of a cluster. Dropping it stops it in the background; [`Node::stop`] waits.

@@ -1,7 +1,5 @@
 //! What most programs need: `use knot_core::prelude::*;`.
 
-#[cfg(feature = "net")]
-pub use crate::node::{Member, Node, Ticket};
 pub use crate::{
     collection::{Collection, Documents, Saved, Update, Updates},
     entity,
@@ -10,4 +8,9 @@ pub use crate::{
     id::Id,
     replica::{Doc, Index},
     schema::Serde,
+};
+#[cfg(feature = "net")]
+pub use crate::{
+    node::{Member, Node, Ticket},
+    observer::Observer,
 };

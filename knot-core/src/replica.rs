@@ -17,6 +17,8 @@ mod indexes;
 mod inventory;
 pub(crate) mod keys;
 mod marks;
+#[cfg(feature = "net")]
+mod mirror;
 mod propose;
 mod recent;
 mod records;
@@ -48,6 +50,8 @@ pub use history::{HistoryError, difference};
 pub use import::{ImportError, Imported};
 pub use indexes::{Cursor, Index, Page, Query};
 pub use inventory::InventoryItem;
+#[cfg(feature = "net")]
+pub(crate) use mirror::Mirror;
 pub use records::UnreadableRecord;
 pub use seen::{Absence, Seen, Sight};
 pub use service::{Link, Outbox, ReplicaTask, Service};
@@ -262,9 +266,9 @@ impl fmt::Debug for Replica {
     }
 }
 
-#[cfg(feature = "sim")]
+#[cfg(feature = "net")]
 impl Replica {
-    /// Returns a read-only handle to a simulated core. Writes fail with [`CommitError::Stopped`].
+    /// Returns a read-only handle to a simulated core or to a mirror. Writes fail with [`CommitError::Stopped`].
     pub(crate) fn reader(me: ServerId, run: u64, schema: Schema, shown: Arc<Shown>) -> Self {
         let (inputs, _) = mpsc::channel(1);
         Self {
@@ -277,7 +281,10 @@ impl Replica {
             runner: Weak::new(),
         }
     }
+}
 
+#[cfg(feature = "sim")]
+impl Replica {
     /// Returns everything that is held: documents with their heads, tombstones and records.
     pub(crate) fn held(&self) -> Held {
         self.shown.read(|index| {

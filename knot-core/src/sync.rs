@@ -7,6 +7,8 @@
 
 mod anti_entropy;
 mod message;
+#[cfg(feature = "net")]
+pub(crate) mod observing;
 mod packed;
 pub mod plumtree;
 mod tree;

@@ -8,7 +8,7 @@ use quinn::Connection;
 use tokio::sync::oneshot;
 use uuid::Uuid;
 
-use super::{enrol, keys::KeyFingerprint, tls::KeyStatus};
+use super::{enrol, keys::KeyFingerprint, observers::ObserverGrant, tls::KeyStatus};
 use crate::{
     generation::Generation,
     id::{DocId, Id, ServerId},
@@ -27,6 +27,8 @@ pub(super) enum Role {
     /// Holder of the one-time secret that the agent of a space's running generation was started
     /// with. It may register the agent's own key.
     EnrollingAgent(Uuid),
+    /// Holder of the ticket for this grant. It is not a member.
+    Observer(Id<ObserverGrant>),
     /// Helper that this server has started, and that has not connected yet.
     Helper,
     /// Agent of a space's running generation.
@@ -103,6 +105,9 @@ impl KeyRegistry {
         for space in spaces {
             self.follow(replica, space.id().into());
         }
+        for grant in replica.list::<ObserverGrant>().into_iter().chain(replica.all_deleted()) {
+            self.follow(replica, grant.id().into());
+        }
         for server in replica.list::<Server>() {
             self.follow(replica, server.id().into());
         }
@@ -138,6 +143,12 @@ impl KeyRegistry {
                 self.revoke(superseded_keys(&server), KeyStatus::Superseded);
             }
             [server_roles(replica, id), self.introduced_roles(replica, id)].concat()
+        } else if subject.kind == ObserverGrant::KIND {
+            let id = Id::<ObserverGrant>::from_uuid(subject.uuid);
+            let keys = |grant: Doc<ObserverGrant>| Vec::from_iter(grant.keys.iter().copied());
+            self.revoke(replica.deleted(id).map(keys).unwrap_or_default(), KeyStatus::Removed);
+            let accepted = replica.get(id).map(keys).unwrap_or_default();
+            accepted.into_iter().map(|key| (key, Role::Observer(id))).collect()
         } else if subject.kind == Space::KIND || subject.kind == enrol::KIND {
             let id = Id::<Space>::from_uuid(subject.uuid);
             return self.set(id.into(), agent_roles(replica, id));

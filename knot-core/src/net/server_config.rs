@@ -5,6 +5,7 @@ use std::sync::Arc;
 use super::{
     join,
     key_registry::KeyRegistry,
+    observers,
     own_keys::Credentials,
     peer,
     shared::Shared,
@@ -36,6 +37,7 @@ pub(super) fn server_config(
         agent::ENROL_ALPN,
         agent::HELPER_ALPN,
         join::ALPN,
+        observers::ALPN,
         peer::PROBE_ALPN,
     ];
     tls::server_config(&credentials.key, credentials.chain, verifier, &protocols)

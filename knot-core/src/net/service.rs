@@ -34,6 +34,7 @@ use super::{
     links::PeerLinks,
     locate,
     maintenance::{self, RotationError},
+    observers::{self, ObserverGrant, Observers},
     own_keys::OwnKeys,
     peer::{self, CLOSE_REFUSED, CLOSE_STOPPING, HANDSHAKE_TIMEOUT},
     removed_servers, replaced,
@@ -63,7 +64,7 @@ const CLOSE_TIMEOUT: Duration = Duration::from_millis(500);
 /// Handle to the network; clones share it.
 #[derive(Clone)]
 pub struct Net {
-    shared: Shared,
+    pub(super) shared: Shared,
 }
 
 impl std::fmt::Debug for Net {
@@ -146,6 +147,8 @@ impl Service {
         let enrolling = Enrolling::new(replica.clone(), links.clone());
         let (swim, events) = Swim::new();
         let keyring = Keyring::new(replica.clone(), Arc::clone(&identity.sealing));
+        let (removed, stop) = (watch::Sender::new(false), CancellationToken::new());
+        let observers = Observers::new(replica.clone(), removed.subscribe(), stop.clone());
         let shared = Shared {
             run: replica.run(),
             identity,
@@ -158,14 +161,15 @@ impl Service {
             key_registry,
             links,
             agents,
+            observers,
             enrolling,
             app_streams: AppStreams::new(),
             swim,
-            removed: Arc::new(watch::Sender::new(false)),
+            removed: Arc::new(removed),
             cluster_status: Arc::default(),
             refused_by: Arc::default(),
             terms: Arc::default(),
-            stop: CancellationToken::new(),
+            stop,
             release,
         };
         let swim_task = SwimTask {
@@ -407,6 +411,9 @@ async fn serve(shared: &Shared, connection: Connection, role: Role, protocol: &[
                 shared.enrolling.serve(connection, space, secret_key).await;
             }
         }
+        Role::Observer(grant) if protocol == observers::ALPN => {
+            shared.observers.serve(connection, grant).await;
+        }
         Role::Helper if protocol == agent::HELPER_ALPN => {
             // A connection closes when it is dropped.
             if let Some(sender) =
@@ -430,7 +437,7 @@ async fn follow(
     addresses: watch::Sender<Vec<ServerAddress>>,
     accepts_agents: bool,
 ) {
-    let mut kinds = vec![Server::KIND];
+    let mut kinds = vec![Server::KIND, ObserverGrant::KIND];
     if accepts_agents {
         kinds.extend([Space::KIND, enrol::KIND]);
     }

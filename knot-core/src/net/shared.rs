@@ -18,6 +18,7 @@ use super::{
     identity::Identity,
     key_registry::KeyRegistry,
     links::PeerLinks,
+    observers::Observers,
     own_keys::OwnKeys,
     swim::Swim,
 };
@@ -62,6 +63,7 @@ pub(super) struct Shared {
     pub(super) key_registry: Arc<KeyRegistry>,
     pub(super) links: PeerLinks,
     pub(super) agents: Agents,
+    pub(super) observers: Observers,
     pub(super) enrolling: Enrolling,
     pub(super) app_streams: AppStreams<AppStream>,
     pub(super) swim: Swim,

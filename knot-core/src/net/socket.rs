@@ -35,7 +35,7 @@ impl From<UdpSocket> for Socket {
 
 impl Socket {
     /// Returns the seed that spreads dial attempts in time.
-    pub(super) fn seed(&self) -> u64 {
+    pub(crate) fn seed(&self) -> u64 {
         match self {
             Self::Udp(_) => rand::random(),
             Self::Other { seed: [a, b, c, d, e, f, g, h, ..], .. } => {
@@ -50,7 +50,7 @@ impl Socket {
     }
 
     /// Like [`Socket::endpoint`]. Once `release` is cancelled, only handles keep the socket open.
-    pub(super) fn endpoint_until(
+    pub(crate) fn endpoint_until(
         self,
         config: Option<quinn::ServerConfig>,
         release: CancellationToken,

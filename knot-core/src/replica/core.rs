@@ -22,7 +22,7 @@ use std::{
     collections::{BTreeMap, BTreeSet},
     sync::{
         Arc,
-        atomic::{AtomicBool, Ordering::Relaxed},
+        atomic::{AtomicBool, AtomicU64, Ordering::Relaxed},
     },
     time::Duration,
 };
@@ -136,6 +136,8 @@ pub(crate) struct Shown {
     pub(super) restored: AtomicBool,
     /// Set once the node knows that it was removed from its cluster.
     pub(super) removed: AtomicBool,
+    /// How often damage has made readers see an older state of a document.
+    pub(super) rewinds: AtomicU64,
     /// Number of items that anti-entropy has requested from each peer.
     pub(super) pulled: RwLock<BTreeMap<ServerId, u64>>,
     /// How often updates for each peer were dropped.
@@ -149,6 +151,19 @@ impl Shown {
 
     fn write(&self, write: impl FnOnce(&mut Index)) {
         write(&mut self.index.write());
+    }
+
+    /// Changes these subjects, and notifies indexes and watches.
+    #[cfg(feature = "net")]
+    pub(super) fn show(&self, changed: &BTreeSet<Changed>, write: impl FnOnce(&mut Index)) {
+        self.write(|index| {
+            write(index);
+            self.marks.add(&changed.iter().filter_map(|changed| match changed {
+                Changed::Document(doc) => Some(*doc),
+                Changed::Record(_) => None,
+            }));
+        });
+        self.watches.notify(changed);
     }
 
     /// Returns the fingerprint of everything held.

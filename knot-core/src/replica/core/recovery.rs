@@ -1,6 +1,10 @@
 //! Recovery from failed commits and damaged documents: rereads their state from the store.
 
-use std::{ops::Bound, sync::Arc, time::Duration};
+use std::{
+    ops::Bound,
+    sync::{Arc, atomic::Ordering::SeqCst},
+    time::Duration,
+};
 
 use super::{Batch, Core, Effects, Entry};
 use crate::{
@@ -79,6 +83,7 @@ impl Core {
                     let known =
                         shown.is_some_and(|shown| *shown.heads == heads && *shown.view == view);
                     if !known {
+                        self.shown.rewinds.fetch_add(1, SeqCst);
                         let entry = Entry::new(doc.kind, &self.schema, heads, view);
                         batch.entries.insert(doc, entry);
                     }

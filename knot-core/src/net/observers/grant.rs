@@ -1,0 +1,125 @@
+//! Grants: the documents that say which key may observe which kinds.
+
+use std::collections::BTreeSet;
+
+use super::refusal::Refusal;
+use crate::{
+    KeyFingerprint,
+    id::{Id, Kind},
+    model::{DataKey, HostKey, Provider, SessionKey, Token, User},
+    replica::{EditError, Replica},
+    schema::Entity,
+    sync::observing::{Hello, rule_name},
+};
+
+crate::entity! {
+    /// The right of a ticket's holders to observe some kinds. Deleting it revokes the ticket.
+    ///
+    /// A server accepts observers only if its schema declares this type.
+    pub struct ObserverGrant("knot-observer", 1) {
+        /// The name, for display.
+        name: Field<String>,
+        /// The keys that observers may present.
+        keys: Set<KeyFingerprint> [RemovalWins],
+        /// The kinds that they may read.
+        kinds: Set<String> [RemovalWins],
+    }
+}
+
+/// A grant could not be created or changed.
+#[derive(Debug, thiserror::Error)]
+#[non_exhaustive]
+pub enum GrantError {
+    /// The invitation names no type.
+    #[error("cannot invite an observer of nothing: name a type with `.of::<T>()`")]
+    Empty,
+    /// This server's schema lacks the kind.
+    #[error("this member does not declare the kind `{0}`: add its type with `.with::<T>()`")]
+    Undeclared(Kind),
+    /// The kind is one of knot's own, and contains credentials.
+    #[error("documents of the kind `{0}` contain credentials, so no observer may read them")]
+    Confidential(Kind),
+    /// No member has announced an address.
+    #[error("cannot invite an observer: no member has an address; announce this server first")]
+    NoAddress,
+    /// The observer's key could not be generated.
+    #[error(transparent)]
+    Key(#[from] crate::net::keys::Error),
+    /// The grant could not be written.
+    #[error(transparent)]
+    Edit(#[from] EditError),
+}
+
+/// knot's own kinds that contain password hashes, tokens or keys, with their fields.
+const CREDENTIALS: [(Kind, &[&str]); 6] = [
+    (DataKey::KIND, DataKey::FIELDS),
+    (HostKey::KIND, HostKey::FIELDS),
+    (Provider::KIND, Provider::FIELDS),
+    (SessionKey::KIND, SessionKey::FIELDS),
+    (Token::KIND, Token::FIELDS),
+    (User::KIND, User::FIELDS),
+];
+
+impl ObserverGrant {
+    /// Checks that this server may show a kind to any observer, whatever a grant says.
+    pub(in crate::net) fn check_kind(replica: &Replica, kind: Kind) -> Result<(), GrantError> {
+        let declared = replica.schema().declarations().find(|(other, ..)| *other == kind);
+        let (_, _, fields) = declared.ok_or(GrantError::Undeclared(kind))?;
+        // Another program may have a `user` of its own, but not in a cluster with knot's servers.
+        let is_knots = |own: &[&str]| {
+            own == fields || !replica.keys_after(&[SessionKey::KIND].into(), None, 1).is_empty()
+        };
+        if kind == Self::KIND
+            || CREDENTIALS.iter().any(|(other, own)| *other == kind && is_knots(own))
+        {
+            return Err(GrantError::Confidential(kind));
+        }
+        Ok(())
+    }
+}
+
+/// What an observer has asked for.
+#[derive(Clone)]
+pub(super) struct Access {
+    grant: Id<ObserverGrant>,
+    key: KeyFingerprint,
+    pub(super) kinds: BTreeSet<Kind>,
+}
+
+impl Access {
+    /// Checks an observer's request against its grant and against this server's declarations.
+    pub(super) fn new(
+        replica: &Replica,
+        grant: Id<ObserverGrant>,
+        key: KeyFingerprint,
+        hello: &Hello,
+    ) -> Result<Self, Refusal> {
+        let access = Self { grant, key, kinds: hello.kinds.keys().copied().collect() };
+        access.check(replica)?;
+        for (kind, rules) in &hello.kinds {
+            ObserverGrant::check_kind(replica, *kind)
+                .map_err(|error| Refusal::Denied(error.to_string()))?;
+            // With another rule, this server's view could show a removed element as present.
+            let own = |field: &str| rule_name(replica.schema().rule(*kind, field));
+            if let Some((field, rule)) = rules.iter().find(|(field, rule)| own(field) != *rule) {
+                return Err(Refusal::Denied(format!(
+                    "it does not merge `{field}` of `{kind}` by the rule {rule}; give it the \
+                     observer's declaration"
+                )));
+            }
+        }
+        Ok(access)
+    }
+
+    /// Checks that the grant still covers the request.
+    pub(super) fn check(&self, replica: &Replica) -> Result<(), Refusal> {
+        let grant = replica.get(self.grant).filter(|grant| grant.keys.contains(&self.key));
+        let grant = grant.ok_or(Refusal::Revoked)?;
+        match self.kinds.iter().find(|kind| !grant.kinds.contains(kind.as_str())) {
+            Some(kind) => Err(Refusal::Denied(format!(
+                "the ticket does not grant the kind `{kind}`; grant it on a member"
+            ))),
+            None => Ok(()),
+        }
+    }
+}

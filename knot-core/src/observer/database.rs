@@ -1,0 +1,160 @@
+//! An observer's SQLite database: one row for each item, and one for its ticket and the members.
+
+use std::{
+    collections::BTreeMap,
+    error::Error as StdError,
+    fs::{self, File},
+    path::{Path, PathBuf},
+    time::Duration,
+};
+
+use rusqlite::{Connection, ErrorCode, OptionalExtension as _, Row, params};
+use serde::{Deserialize, Serialize, de::DeserializeOwned};
+use sha2::{Digest as _, Sha256};
+
+use super::status::Error;
+use crate::{
+    id::Kind,
+    net::ObserverTicket,
+    sync::observing::{Item, Key, Members, Rules},
+    wire,
+};
+
+const FILE_NAME: &str = "observer.db";
+
+const SETUP: &str = "
+    PRAGMA locking_mode = EXCLUSIVE;
+    PRAGMA journal_mode = WAL;
+    PRAGMA synchronous = FULL;
+    PRAGMA fullfsync = ON;
+    PRAGMA cache_size = -512;
+    PRAGMA secure_delete = ON;
+    BEGIN EXCLUSIVE;
+    CREATE TABLE IF NOT EXISTS items (key BLOB PRIMARY KEY, body BLOB NOT NULL, sum BLOB NOT NULL);
+    CREATE TABLE IF NOT EXISTS state (row INTEGER PRIMARY KEY, body BLOB NOT NULL, sum BLOB NOT NULL);
+    COMMIT;
+";
+
+type Failure = Box<dyn StdError + Send + Sync>;
+
+/// What an observer stores in addition to its items.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct State {
+    pub(super) ticket: ObserverTicket,
+    /// Whether no member has accepted this ticket yet. Until then, the observer accepts any server
+    /// whose certificate the ticket's CA has signed.
+    pub(super) is_new_ticket: bool,
+    pub(super) members: Members,
+    /// The kinds that the observer has received completely, with the rules that merged their views.
+    pub(super) complete: BTreeMap<Kind, Rules>,
+}
+
+#[derive(Debug)]
+pub(super) struct Database {
+    path: PathBuf,
+    connection: Connection,
+}
+
+impl Database {
+    /// Returns whether a directory contains an observer's database.
+    pub(super) fn exists(directory: &Path) -> bool {
+        directory.join(FILE_NAME).exists()
+    }
+
+    /// Opens or creates the database in a directory, and locks it.
+    pub(super) fn open(directory: &Path) -> Result<Self, Error> {
+        let path = directory.join(FILE_NAME);
+        let connect = || -> Result<Connection, Failure> {
+            if !path.exists() {
+                fs::create_dir_all(directory)?;
+                let mut options = File::options();
+                // It contains the ticket. SQLite gives its log the same mode.
+                #[cfg(unix)]
+                std::os::unix::fs::OpenOptionsExt::mode(&mut options, 0o600);
+                options.append(true).create(true).open(&path)?;
+            }
+            let connection = Connection::open(&path)?;
+            connection.busy_timeout(Duration::ZERO)?;
+            connection.execute_batch(SETUP)?;
+            Ok(connection)
+        };
+        match connect() {
+            Ok(connection) => Ok(Self { path, connection }),
+            Err(source) => match source.downcast_ref().and_then(rusqlite::Error::sqlite_error_code)
+            {
+                Some(ErrorCode::DatabaseBusy | ErrorCode::DatabaseLocked) => {
+                    Err(Error::InUse(directory.to_owned()))
+                }
+                _ => Err(Error::Database { path, source }),
+            },
+        }
+    }
+
+    /// Returns the stored state, if there is one.
+    pub(super) fn state(&self) -> Result<Option<State>, Error> {
+        let row =
+            self.connection.query_row("SELECT body, sum FROM state", [], |row| Ok(decode(row)));
+        let row = row.optional().map_err(|error| self.failed(error.into()))?;
+        row.map(|state| state.ok_or_else(|| self.failed("wrong checksum".into()))).transpose()
+    }
+
+    /// Passes on each intact item. Returns whether all items are intact.
+    pub(super) fn items(&self, mut each: impl FnMut(Item)) -> Result<bool, Error> {
+        let mut read = || -> Result<bool, Failure> {
+            let mut query = self.connection.prepare("SELECT rowid, body, sum FROM items")?;
+            let (mut rows, mut damaged) = (query.query([])?, Vec::new());
+            while let Some(row) = rows.next()? {
+                match decode(row) {
+                    Some(item) => each(item),
+                    None => damaged.push(row.get::<_, i64>(0)?),
+                }
+            }
+            for row in &damaged {
+                self.connection.execute("DELETE FROM items WHERE rowid = ?1", [row])?;
+            }
+            Ok(damaged.is_empty())
+        };
+        read().map_err(|source| self.failed(source))
+    }
+
+    /// Writes and removes items, and replaces the state, in one durable commit.
+    pub(super) fn commit(
+        &mut self,
+        items: &[Item],
+        forgotten: &[Key],
+        state: Option<&State>,
+    ) -> Result<(), Error> {
+        let mut write = || -> Result<(), Failure> {
+            let tx = self.connection.transaction()?;
+            for item in items {
+                let (key, body) = (wire::encode(&item.key())?, wire::encode(item)?);
+                tx.prepare_cached("REPLACE INTO items (key, body, sum) VALUES (?1, ?2, ?3)")?
+                    .execute(params![key, body, checksum(&body)])?;
+            }
+            for key in forgotten {
+                tx.prepare_cached("DELETE FROM items WHERE key = ?1")?
+                    .execute([wire::encode(key)?])?;
+            }
+            if let Some(body) = state.map(wire::encode).transpose()? {
+                let replace = "REPLACE INTO state (row, body, sum) VALUES (1, ?1, ?2)";
+                tx.execute(replace, params![body, checksum(&body)])?;
+            }
+            Ok(tx.commit()?)
+        };
+        write().map_err(|source| self.failed(source))
+    }
+
+    fn failed(&self, source: Failure) -> Error {
+        Error::Database { path: self.path.clone(), source }
+    }
+}
+
+/// Decodes the body of a row. Returns `None` if the row is damaged.
+fn decode<T: DeserializeOwned>(row: &Row<'_>) -> Option<T> {
+    let (body, sum): (Vec<u8>, Vec<u8>) = (row.get("body").ok()?, row.get("sum").ok()?);
+    (checksum(&body) == sum).then(|| wire::decode(&body).ok())?
+}
+
+fn checksum(body: &[u8]) -> Vec<u8> {
+    Sha256::digest(body).into_iter().take(8).collect()
+}

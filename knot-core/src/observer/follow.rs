@@ -1,0 +1,266 @@
+//! Keeps an observer connected: tries the members in turn, and applies what they send.
+
+use std::{convert::Infallible, net::SocketAddr, sync::Arc, time::Duration};
+
+use quinn::{Connection, Endpoint, RecvStream};
+use rand::{RngExt as _, rngs::StdRng, seq::SliceRandom as _};
+use rustls::pki_types::CertificateDer;
+use tokio::{
+    net::lookup_host,
+    sync::{Mutex, OwnedSemaphorePermit, Semaphore, mpsc, watch},
+    task::spawn_blocking,
+    time::{Instant, sleep, sleep_until, timeout},
+};
+use tokio_util::task::AbortOnDropHandle;
+
+use super::{database::State, holdings::Holdings, status::Status};
+use crate::{
+    id::ServerId,
+    net::{
+        KeyPair,
+        liveness::{self, CONNECT_TIMEOUT},
+        observers::{ALPN, Refusal},
+        tls::{self, Accept, KeyStatus},
+    },
+    sync::observing::{Hello, MAX_MEMBER_FRAME, MAX_OBSERVER_FRAME, Update},
+    wire,
+};
+
+/// First and longest delay between two rounds of attempts. The delay doubles each time.
+const BACKOFF: (Duration, Duration) = (Duration::from_millis(100), Duration::from_secs(5));
+/// Minimum duration of a stable connection. After one, the backoff starts over.
+const STABLE: Duration = Duration::from_secs(5);
+/// How long a member may stay behind the observer before the next one is tried.
+const BEHIND_TIMEOUT: Duration = Duration::from_secs(5);
+/// The same once all members have turned out to be behind.
+const ALL_BEHIND_TIMEOUT: Duration = Duration::from_secs(60);
+/// How long a member may send nothing during the comparison.
+const COMPARISON_TIMEOUT: Duration = Duration::from_secs(60);
+/// Maximum number of updates that wait for one commit.
+const MAX_QUEUED_UPDATES: usize = 1_024;
+/// Maximum size of these updates, in bytes. A larger update waits alone.
+const MAX_QUEUED_BYTES: usize = 8 << 20;
+
+pub(super) struct Follower {
+    pub(super) holdings: Arc<Mutex<Holdings>>,
+    pub(super) endpoint: Endpoint,
+    pub(super) key: KeyPair,
+    pub(super) certificate: CertificateDer<'static>,
+    pub(super) status: watch::Sender<Status>,
+    pub(super) rng: StdRng,
+}
+
+impl Follower {
+    /// Follows the cluster until the ticket is revoked. Cancel-safe.
+    pub(super) async fn run(&mut self) {
+        let (mut wait, mut left) = (BACKOFF.0, None);
+        'rounds: loop {
+            let mut outcome = None;
+            for address in self.addresses(left.take()).await {
+                let mut current_since = None;
+                let Err(refusal) = self.visit(&address, &mut current_since).await;
+                let status = match refusal {
+                    Refusal::Revoked => return self.report(Status::Revoked),
+                    Refusal::Behind => Status::ClusterBehind,
+                    Refusal::Denied(reason) => Status::Refused(format!("{address}: {reason}")),
+                    Refusal::Unavailable(why) => Status::Disconnected(format!("{address}: {why}")),
+                };
+                if let Some(since) = current_since {
+                    self.report(status);
+                    wait = if since.elapsed() > STABLE { BACKOFF.0 } else { wait };
+                    left = Some(address);
+                    self.pause(&mut wait).await;
+                    continue 'rounds;
+                }
+                outcome = outcome.into_iter().chain([status]).max_by_key(|status| match status {
+                    Status::ClusterBehind => 2,
+                    Status::Refused(_) => 1,
+                    _ => 0,
+                });
+            }
+            outcome.into_iter().for_each(|status| self.report(status));
+            self.pause(&mut wait).await;
+        }
+    }
+
+    async fn pause(&mut self, wait: &mut Duration) {
+        sleep(wait.mul_f64(self.rng.random())).await;
+        *wait = (*wait * 2).min(BACKOFF.1);
+    }
+
+    /// Returns all known addresses in random order, which spreads the observers over the members.
+    /// The address that the observer has just `left` comes last.
+    async fn addresses(&mut self, left: Option<String>) -> Vec<String> {
+        let holdings = self.holdings.lock().await;
+        let State { ticket, members, .. } = holdings.state();
+        let mut all: Vec<_> =
+            members.addresses.values().chain(&ticket.addresses).cloned().collect();
+        all.sort_unstable();
+        all.dedup();
+        all.shuffle(&mut self.rng);
+        let is_current =
+            |address: &String| members.addresses.values().any(|known| known == address);
+        all.sort_by_key(|address| (!is_current(address), left.as_ref() == Some(address)));
+        all
+    }
+
+    pub(super) fn report(&self, status: Status) {
+        let before = self.status.borrow().clone();
+        if before == status {
+            return;
+        }
+        if std::mem::discriminant(&before) != std::mem::discriminant(&status) {
+            match status {
+                Status::ClusterBehind | Status::Refused(_) | Status::Revoked => {
+                    tracing::warn!(%status, "the observer's data may be out of date");
+                }
+                _ => tracing::info!(%status, "the observer's status has changed"),
+            }
+        }
+        self.status.send_replace(status);
+    }
+
+    /// Follows the member at an address for as long as possible.
+    async fn visit(
+        &self,
+        address: &str,
+        current_since: &mut Option<Instant>,
+    ) -> Result<Infallible, Refusal> {
+        let connection = self.connect(address).await?;
+        let Err(refusal) = tokio::select! {
+            biased;
+            ended = self.receive(&connection, current_since) => ended,
+            () = liveness::silence(&connection) => Err(no_reply()),
+        };
+        let refusal = connection.close_reason().map_or(refusal, Refusal::from);
+        connection.close(0_u32.into(), b"");
+        Err(refusal)
+    }
+
+    async fn connect(&self, address: &str) -> Result<Connection, Refusal> {
+        let accept = accepted(self.holdings.lock().await.state());
+        let config = tls::client_config(&self.key, vec![self.certificate.clone()], accept, ALPN);
+        let config = config.map_err(unavailable)?;
+        let resolved = timeout(CONNECT_TIMEOUT, lookup_host(address)).await.map_err(unavailable)?;
+        let resolved: Vec<SocketAddr> = resolved.map_err(unavailable)?.collect();
+        let mut failure = unavailable("the name has no IP address");
+        for address in resolved {
+            failure = match self.endpoint.connect_with(config.clone(), address, "knot") {
+                Ok(connecting) => match timeout(CONNECT_TIMEOUT, connecting).await {
+                    Ok(connected) => return Ok(connected?),
+                    Err(_) => no_reply(),
+                },
+                Err(error) => unavailable(error),
+            };
+        }
+        Err(failure)
+    }
+
+    async fn receive(
+        &self,
+        connection: &Connection,
+        current_since: &mut Option<Instant>,
+    ) -> Result<Infallible, Refusal> {
+        let (mut send, receive) = connection.open_bi().await?;
+        let hello = Hello { kinds: self.holdings.lock().await.declared().clone() };
+        wire::write_frame(&mut send, &hello, MAX_OBSERVER_FRAME).await.map_err(unavailable)?;
+        let (queue, mut queued) = mpsc::channel(MAX_QUEUED_UPDATES);
+        let _reader = AbortOnDropHandle::new(tokio::spawn(read_updates(receive, queue)));
+        let (mut after, mut behind_until) = (None, None);
+        loop {
+            let mut batch = Vec::new();
+            let deadline = behind_until.unwrap_or_else(|| Instant::now() + COMPARISON_TIMEOUT);
+            tokio::select! {
+                biased;
+                () = sleep_until(deadline), if current_since.is_none() => {
+                    return Err(behind_until.map_or_else(no_reply, |_| Refusal::Behind));
+                }
+                _ = queued.recv_many(&mut batch, MAX_QUEUED_UPDATES) => {}
+            }
+            let (updates, _room): (Vec<_>, Vec<_>) = batch.into_iter().unzip();
+            // The member waits for the page, so its request is the last update of a batch.
+            let wants_page =
+                matches!(updates.last().ok_or_else(Refusal::broken)?, Update::NextPage {});
+            let awaited = updates.iter().rev().find_map(|update| match update {
+                Update::Compared { awaited } => Some(*awaited),
+                _ => None,
+            });
+            self.apply(updates).await?;
+            let member = self.member(connection).await?;
+            let all_behind = *self.status.borrow() == Status::ClusterBehind;
+            if wants_page {
+                let page = self.holdings.lock().await.page(after);
+                after = page.end();
+                let written = wire::write_frame(&mut send, &page, MAX_OBSERVER_FRAME).await;
+                written.map_err(unavailable)?;
+            }
+            match awaited {
+                Some(0) => {
+                    current_since.get_or_insert_with(Instant::now);
+                    self.report(Status::Current(member));
+                }
+                Some(_) if all_behind => {
+                    behind_until.get_or_insert(Instant::now() + ALL_BEHIND_TIMEOUT);
+                }
+                Some(_) => {
+                    behind_until.get_or_insert(Instant::now() + BEHIND_TIMEOUT);
+                    self.report(Status::MemberBehind(member));
+                }
+                None if wants_page && !all_behind => self.report(Status::Connecting),
+                None => {}
+            }
+        }
+    }
+
+    /// Applies updates. Once that has begun, it finishes even if the caller is cancelled.
+    async fn apply(&self, updates: Vec<Update>) -> Result<(), Refusal> {
+        let mut holdings = Arc::clone(&self.holdings).lock_owned().await;
+        let applied = match holdings.is_stored() {
+            true => spawn_blocking(move || holdings.apply(updates)).await.map_err(unavailable)?,
+            false => holdings.apply(updates),
+        };
+        applied.map_err(unavailable)
+    }
+
+    /// Returns the member at the other end, unless its key is no longer accepted.
+    async fn member(&self, connection: &Connection) -> Result<ServerId, Refusal> {
+        let key = tls::key_of(connection).unwrap_or_default();
+        let member = self.holdings.lock().await.state().members.keys.get(&key).copied();
+        member.ok_or_else(|| unavailable("its key does not belong to a member"))
+    }
+}
+
+/// Returns the servers that the observer trusts. A removed server still has the CA's key, so the CA
+/// counts only until a member has named the members' keys.
+fn accepted(state: &State) -> Accept {
+    if state.is_new_ticket {
+        return Accept::SignedBy(state.ticket.authority);
+    }
+    let keys = state.members.keys.clone();
+    Accept::Known(Arc::new(move |key| match keys.contains_key(key) {
+        true => KeyStatus::Accepted,
+        false => KeyStatus::Unknown,
+    }))
+}
+
+/// Queues updates until the stream ends or carries an invalid frame.
+async fn read_updates(
+    mut receive: RecvStream,
+    queue: mpsc::Sender<(Update, OwnedSemaphorePermit)>,
+) -> Option<()> {
+    let room = Arc::new(Semaphore::new(MAX_QUEUED_BYTES));
+    loop {
+        let frame = wire::read_raw(&mut receive, MAX_MEMBER_FRAME).await.ok()??;
+        let size = u32::try_from(frame.len().min(MAX_QUEUED_BYTES)).ok()?;
+        let permit = Arc::clone(&room).acquire_many_owned(size).await.ok()?;
+        queue.send((wire::decode(&frame).ok()?, permit)).await.ok()?;
+    }
+}
+
+fn unavailable(reason: impl ToString) -> Refusal {
+    Refusal::Unavailable(reason.to_string())
+}
+
+fn no_reply() -> Refusal {
+    unavailable("no reply; check that the member runs, and that no firewall blocks UDP")
+}

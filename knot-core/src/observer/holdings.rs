@@ -1,0 +1,217 @@
+//! What an observer holds, and how updates change it. Everything is stored before readers see it.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    mem,
+    path::Path,
+};
+
+use super::{
+    database::{Database, State},
+    status::Error,
+};
+use crate::{
+    id::Kind,
+    net::ObserverTicket,
+    replica::{Mirror, Replica},
+    schema::Schema,
+    sync::observing::{Item, Key, Members, Page, Rules, Update, Version},
+};
+
+/// Maximum number of items in a page.
+const MAX_PAGE_LEN: usize = 1_024;
+/// The total [weight](Version::weight) that ends a page early, so that it fits into a frame.
+const MAX_PAGE_WEIGHT: usize = 2_048;
+/// Number of stored items that are shown at a time during a start.
+const LOAD_STEP: usize = 256;
+
+#[derive(Debug)]
+pub(super) struct Holdings {
+    mirror: Mirror,
+    /// `None` for an observer in memory, and after a stop.
+    database: Option<Database>,
+    state: State,
+    declared: BTreeMap<Kind, Rules>,
+    /// While the observer starts over: the items that the current member has not sent.
+    unconfirmed: Option<BTreeSet<Key>>,
+}
+
+impl Holdings {
+    /// Reads a directory, and stores the ticket in it. Without a ticket, uses the stored one.
+    pub(super) fn open(
+        directory: Option<&Path>,
+        ticket: Option<ObserverTicket>,
+        schema: Schema,
+        declared: BTreeMap<Kind, Rules>,
+    ) -> Result<Self, Error> {
+        if ticket.is_none() && !directory.is_some_and(Database::exists) {
+            return Err(Error::NoTicket);
+        }
+        let mut database = directory.map(Database::open).transpose()?;
+        let stored = database.as_ref().map(Database::state).transpose()?.flatten();
+        let mut state = with_ticket(stored.clone(), ticket)?;
+        for (kind, rules) in &declared {
+            let covers = |known: &Rules| rules.iter().all(|(at, rule)| known.get(at) == Some(rule));
+            if state.complete.remove(kind).as_ref().is_some_and(covers) {
+                state.complete.insert(*kind, rules.clone());
+            }
+        }
+        let mirror = Mirror::new(schema);
+        if let Some(database) = &mut database {
+            let mut items = Vec::new();
+            let is_intact = database.items(|item| {
+                items.extend(declared.contains_key(&item.key().kind()).then_some(item));
+                if items.len() == LOAD_STEP {
+                    mirror.show(mem::take(&mut items), &[]);
+                }
+            })?;
+            mirror.show(items, &[]);
+            if !is_intact {
+                tracing::error!(
+                    "the observer's database is damaged: fetching the lost items again"
+                );
+                state.complete.clear();
+            }
+            if stored.as_ref() != Some(&state) {
+                database.commit(&[], &[], Some(&state))?;
+            }
+        }
+        Ok(Self { mirror, database, state, declared, unconfirmed: None })
+    }
+
+    pub(super) fn replica(&self) -> &Replica {
+        self.mirror.replica()
+    }
+
+    pub(super) fn state(&self) -> &State {
+        &self.state
+    }
+
+    pub(super) fn declared(&self) -> &BTreeMap<Kind, Rules> {
+        &self.declared
+    }
+
+    /// Returns whether the observer has received all declared kinds, merged by the declared rules.
+    pub(super) fn is_complete(&self) -> bool {
+        self.declared.keys().all(|kind| self.state.complete.contains_key(kind))
+    }
+
+    /// Returns whether [`Holdings::apply`] waits for a disk.
+    pub(super) fn is_stored(&self) -> bool {
+        self.database.is_some()
+    }
+
+    pub(super) fn close(&mut self) {
+        self.database = None;
+    }
+
+    /// Lets the next comparison replace everything with what the member has.
+    pub(super) fn start_over(&mut self) {
+        self.unconfirmed = Some(BTreeSet::new());
+    }
+
+    /// Returns the page after a key.
+    pub(super) fn page(&mut self, after: Option<Key>) -> Page {
+        let (replica, kinds) = (self.mirror.replica(), self.declared.keys().copied().collect());
+        if let Some(unconfirmed) = &mut self.unconfirmed {
+            *unconfirmed = replica.keys_after(&kinds, None, usize::MAX).into_iter().collect();
+            return Page { held: Vec::new(), is_last: true };
+        }
+        let (mut held, mut weight) = (Vec::new(), 0);
+        let keys = replica.keys_after(&kinds, after, MAX_PAGE_LEN);
+        let mut is_last = keys.len() < MAX_PAGE_LEN;
+        for key in keys {
+            if weight >= MAX_PAGE_WEIGHT {
+                is_last = false;
+                break;
+            }
+            let version = match replica.version(key) {
+                Some(Version::Heads(heads)) if !self.state.complete.contains_key(&key.kind()) => {
+                    Version::Outdated(heads)
+                }
+                Some(version) => version,
+                None => continue,
+            };
+            weight += version.weight();
+            held.push((key, version));
+        }
+        Page { held, is_last }
+    }
+
+    /// Stores updates in one commit, and then shows them. After an error, none of them is shown.
+    pub(super) fn apply(&mut self, updates: Vec<Update>) -> Result<(), Error> {
+        let (mut items, mut state, mut is_compared) = (Vec::new(), None, false);
+        for update in updates {
+            match update {
+                Update::Members { members } => {
+                    let state = state.get_or_insert_with(|| self.state.clone());
+                    if self.unconfirmed.is_some() {
+                        state.members = Members::default();
+                    }
+                    state.members.merge(members);
+                    state.is_new_ticket = false;
+                }
+                Update::Item { item } if self.is_news(&item) => {
+                    if let Some(unconfirmed) = &mut self.unconfirmed {
+                        unconfirmed.remove(&item.key());
+                    }
+                    items.push(item);
+                }
+                Update::Compared { awaited: 0 } => {
+                    let state = state.get_or_insert_with(|| self.state.clone());
+                    state.complete.extend(self.declared.clone());
+                    is_compared = true;
+                }
+                Update::Item { .. } | Update::NextPage {} | Update::Compared { .. } => {}
+            }
+        }
+        let forgotten = self.unconfirmed.iter().filter(|_| is_compared);
+        let forgotten: Vec<Key> = forgotten.flatten().copied().collect();
+        let state = state.filter(|state| *state != self.state);
+        if let Some(database) = &mut self.database
+            && (!items.is_empty() || !forgotten.is_empty() || state.is_some())
+        {
+            database.commit(&items, &forgotten, state.as_ref())?;
+        }
+        self.mirror.show(items, &forgotten);
+        self.unconfirmed.take_if(|_| is_compared);
+        if let Some(state) = state {
+            self.state = state;
+        }
+        Ok(())
+    }
+
+    /// Returns whether an item should replace what the observer holds. Only the member can order two
+    /// sets of heads, so it sends no document that is older than the observer's.
+    fn is_news(&self, item: &Item) -> bool {
+        let kind = item.key().kind();
+        let is_later = || match (self.replica().version(item.key()), item) {
+            (Some(Version::Deleted), _) => false,
+            (Some(Version::Heads(held)), Item::Document { heads, .. }) => {
+                held != *heads || !self.state.complete.contains_key(&kind)
+            }
+            (Some(Version::Record(run, n)), Item::Record(record)) => {
+                (run, n) < (record.run, record.n)
+            }
+            _ => true,
+        };
+        self.declared.contains_key(&kind) && (self.unconfirmed.is_some() || is_later())
+    }
+}
+
+/// Returns the state with which an observer starts.
+fn with_ticket(stored: Option<State>, ticket: Option<ObserverTicket>) -> Result<State, Error> {
+    let Some(ticket) = ticket else { return stored.ok_or(Error::NoTicket) };
+    match stored {
+        Some(stored) if stored.ticket == ticket => Ok(stored),
+        Some(stored) if stored.ticket.authority == ticket.authority => {
+            Ok(State { ticket, is_new_ticket: true, ..stored })
+        }
+        Some(stored) if stored.members != Members::default() => Err(Error::OtherCluster),
+        // No member has ever served this directory, so it belongs to no cluster.
+        _ => {
+            let (members, complete) = Default::default();
+            Ok(State { ticket, is_new_ticket: true, members, complete })
+        }
+    }
+}

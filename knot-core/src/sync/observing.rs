@@ -1,0 +1,215 @@
+//! The messages between a member and an observer.
+//!
+//! The observer sends a [`Hello`], and then what it holds, in sorted [`Page`]s. The member answers
+//! each page with the items that differ, and afterwards sends each item that changes. So the member
+//! remembers nothing about an observer, except the items of which the observer has a later version.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
+
+use serde::{Deserialize, Serialize};
+
+use crate::{
+    KeyFingerprint,
+    id::{ChangeHash, DocId, Kind, ServerId},
+    record::{Record, Tombstone},
+    schema::{MergeRule, View},
+};
+
+/// Maximum length of a frame from an observer, in bytes.
+pub(crate) const MAX_OBSERVER_FRAME: usize = 256 << 10;
+/// Maximum length of a frame from a member, in bytes. It limits the size of a view.
+pub(crate) const MAX_MEMBER_FRAME: usize = 64 << 20;
+
+/// The names of a kind's merge rules, by field. Registers are left out.
+pub(crate) type Rules = BTreeMap<String, String>;
+
+/// Returns the name of a merge rule in [`Rules`].
+pub(crate) fn rule_name(rule: MergeRule) -> &'static str {
+    match rule {
+        MergeRule::Register => "Register",
+        MergeRule::RemovalWins => "RemovalWins",
+        MergeRule::LargestWins => "LargestWins",
+    }
+}
+
+/// The observer's first frame.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Hello {
+    /// The kinds that the observer asks for.
+    pub(crate) kinds: BTreeMap<Kind, Rules>,
+}
+
+/// The name of an item. All documents sort before all records.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub(crate) enum Key {
+    /// A document, live or deleted.
+    Document(DocId),
+    /// A server's record about a subject.
+    Record(DocId, ServerId),
+}
+
+impl Key {
+    pub(crate) fn kind(self) -> Kind {
+        let (Self::Document(doc) | Self::Record(doc, _)) = self;
+        doc.kind
+    }
+}
+
+/// The version of an item that an observer holds.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) enum Version {
+    /// A live document with these heads.
+    Heads(Vec<ChangeHash>),
+    /// The same, but its view may have been merged by other rules, so the observer needs it again.
+    Outdated(Vec<ChangeHash>),
+    /// A deleted document.
+    Deleted,
+    /// A record with this run and number.
+    Record(u64, u64),
+}
+
+impl Version {
+    /// Returns a measure of the size: 1, and 1 more for each head.
+    pub(crate) fn weight(&self) -> usize {
+        match self {
+            Self::Heads(heads) | Self::Outdated(heads) => 1 + heads.len(),
+            Self::Deleted | Self::Record(..) => 1,
+        }
+    }
+}
+
+/// All items that an observer holds in a range of keys. The range begins after the previous page,
+/// and ends with the last key of this one.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Page {
+    /// The items, in ascending order.
+    pub(crate) held: Vec<(Key, Version)>,
+    /// Whether the range includes all larger keys.
+    pub(crate) is_last: bool,
+}
+
+impl Page {
+    /// Returns the last key of the range; `None` if the range has no end.
+    pub(crate) fn end(&self) -> Option<Key> {
+        self.held.last().map(|(key, _)| *key).filter(|_| !self.is_last)
+    }
+
+    /// Returns whether the page may follow one that ended with `after`. It must name only the
+    /// granted kinds: the reply would reveal whether the member holds a document of another kind.
+    pub(crate) fn is_valid(&self, after: Option<Key>, kinds: &BTreeSet<Kind>) -> bool {
+        let keys = after.into_iter().chain(self.held.iter().map(|(key, _)| *key));
+        let fits = |(key, version): &(Key, Version)| {
+            kinds.contains(&key.kind())
+                && matches!(key, Key::Record(..)) == matches!(version, Version::Record(..))
+        };
+        (self.is_last || !self.held.is_empty())
+            && keys.is_sorted_by(|a, b| a < b)
+            && self.held.iter().all(fits)
+    }
+}
+
+/// The current state of a document or record.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) enum Item {
+    Document { doc: DocId, heads: Vec<ChangeHash>, view: Arc<View> },
+    Deleted(Tombstone),
+    Record(Record),
+}
+
+impl Item {
+    pub(crate) fn key(&self) -> Key {
+        match self {
+            Self::Document { doc, .. } | Self::Deleted(Tombstone { doc, .. }) => {
+                Key::Document(*doc)
+            }
+            Self::Record(record) => Key::Record(record.subject, record.server),
+        }
+    }
+}
+
+/// The members that an observer may connect to.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Members {
+    /// The address of each member, as `HOST:PORT`.
+    pub(crate) addresses: BTreeMap<ServerId, String>,
+    /// The accepted keys, each with its member.
+    pub(crate) keys: BTreeMap<KeyFingerprint, ServerId>,
+    /// The servers that were removed.
+    pub(crate) removed: BTreeSet<ServerId>,
+    /// The keys that members have retired.
+    pub(crate) retired: BTreeSet<KeyFingerprint>,
+}
+
+impl Members {
+    /// Adds what a member reports. A member that is behind can neither hide a new member, nor bring
+    /// back a removed member or a retired key.
+    pub(crate) fn merge(&mut self, reported: Self) {
+        let Self { addresses, keys, removed, retired } = self;
+        addresses.extend(reported.addresses);
+        keys.extend(reported.keys);
+        removed.extend(reported.removed);
+        retired.extend(reported.retired);
+        addresses.retain(|server, _| !removed.contains(server));
+        keys.retain(|key, server| !removed.contains(server) && !retired.contains(key));
+    }
+}
+
+/// A frame from a member.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) enum Update {
+    /// The first frame. It is repeated after each change of a member.
+    Members { members: Members },
+    /// An item of which the observer may lack this version.
+    Item { item: Item },
+    /// The request for the next page.
+    NextPage {},
+    /// The end of the reply to the last page. It is repeated whenever `awaited` changes.
+    Compared {
+        /// The number of items of which the observer has a version that the member lacks. The member
+        /// withholds these items until it has caught up.
+        awaited: u64,
+    },
+}
+
+#[cfg(test)]
+mod tests {
+    use uuid::Uuid;
+
+    use super::*;
+
+    #[test]
+    fn pages_must_ascend_and_name_only_granted_kinds() {
+        let key =
+            |kind, n| Key::Document(DocId { kind: Kind::new(kind), uuid: Uuid::from_u128(n) });
+        let is_valid = |keys: &[Key], version: Version, is_last| {
+            let held = keys.iter().map(|key| (*key, version.clone())).collect();
+            Page { held, is_last }.is_valid(Some(key("flag", 1)), &[Kind::new("flag")].into())
+        };
+        assert!(is_valid(&[key("flag", 2), key("flag", 3)], Version::Deleted, false));
+        assert!(is_valid(&[], Version::Deleted, true));
+        assert!(!is_valid(&[], Version::Deleted, false));
+        assert!(!is_valid(&[key("flag", 1)], Version::Deleted, true));
+        assert!(!is_valid(&[key("flag", 3), key("flag", 2)], Version::Deleted, true));
+        assert!(!is_valid(&[key("user", 2)], Version::Deleted, true));
+        assert!(!is_valid(&[key("flag", 2)], Version::Record(1, 1), true));
+    }
+
+    #[test]
+    fn a_member_that_is_behind_brings_back_no_removed_member_or_retired_key() {
+        let server = |n: u8| ServerId(Uuid::from_u128(n.into()));
+        let key = |n: u8| n.to_string().repeat(64).parse::<KeyFingerprint>().unwrap();
+        let members = |keys: &[(u8, u8)]| Members {
+            addresses: keys.iter().map(|(_, n)| (server(*n), format!("host-{n}:1"))).collect(),
+            keys: keys.iter().map(|(k, n)| (key(*k), server(*n))).collect(),
+            ..Members::default()
+        };
+        let (removed, retired) = ([server(2)].into(), [key(1)].into());
+        let current = Members { removed, retired, ..members(&[(4, 1), (3, 3)]) };
+        let mut known = current.clone();
+        known.merge(members(&[(1, 1), (2, 2)]));
+        assert_eq!(known, current);
+    }
+}

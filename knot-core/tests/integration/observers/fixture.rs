@@ -1,0 +1,166 @@
+//! A simulated cluster with observers.
+
+use std::{collections::BTreeMap, net::SocketAddr, path::Path, sync::Arc, time::Duration};
+
+use base64::{Engine as _, prelude::BASE64_URL_SAFE_NO_PAD};
+use knot_core::{
+    net::{
+        KeyPair, ObserverGrant, ObserverGrants, ObserverTicket, Socket,
+        tls::{self, Accept},
+    },
+    observer::{ObserverBuilder, Status},
+    prelude::*,
+    schema::Schema,
+    sim::quic::{Cluster, NetworkConditions, Storage},
+    wire,
+};
+use quinn::{Connection, ConnectionError, Endpoint, TokioRuntime};
+use tokio::time::{sleep, timeout};
+
+entity! {
+    pub(super) struct Flag("flag") {
+        level: Field<u64>,
+        note: Field<String>,
+        users: Set<String> [RemovalWins],
+    }
+}
+
+entity! { pub(super) struct Salary("salary") { amount: Field<u64> } }
+
+/// Virtual time, so it costs nothing.
+pub(super) const PATIENCE: Duration = Duration::from_secs(120);
+/// The number of the observers' machine in partitions.
+pub(super) const OBSERVER: usize = 3;
+
+pub(super) fn schema() -> Schema {
+    Schema::new().with::<Flag>().with::<Salary>().with::<ObserverGrant>()
+}
+
+pub(super) struct Site(pub(super) Cluster);
+
+impl Site {
+    pub(super) async fn new(members: usize) -> Self {
+        Self::with(schema(), vec![Storage::Memory; members]).await
+    }
+
+    pub(super) async fn with(schema: Schema, storages: Vec<Storage>) -> Self {
+        Self(Cluster::start(1, NetworkConditions::default(), schema, storages).await.unwrap())
+    }
+
+    pub(super) fn flags(&self, at: usize) -> Collection<Flag> {
+        self.0.replica(at).unwrap().all()
+    }
+
+    pub(super) fn grants(&self, at: usize) -> ObserverGrants {
+        self.0.net(at).unwrap().observers()
+    }
+
+    pub(super) async fn set(&self, at: usize, key: &str, level: u64) {
+        self.flags(at).upsert(key, move |flag| flag.level = level).await.unwrap();
+    }
+
+    pub(super) async fn settle(&self) {
+        self.0.settle(PATIENCE).await.unwrap();
+    }
+
+    pub(super) fn partition(&self, groups: &[&[usize]]) {
+        self.0.network().partition(OBSERVER + 1, groups);
+    }
+
+    /// Returns a ticket for flags that all members know.
+    pub(super) async fn invite(&self) -> ObserverTicket {
+        let ticket = self.0.net(0).unwrap().invite_observer().of::<Flag>().await.unwrap();
+        self.settle().await;
+        ticket
+    }
+
+    /// Puts an observer on the network, with this port.
+    pub(super) fn place(&self, builder: ObserverBuilder, port: u16) -> ObserverBuilder {
+        let socket = self.0.network().socket(OBSERVER, address(port));
+        builder.socket(Socket::Other { socket, seed: [port.to_le_bytes()[0]; 32] })
+    }
+
+    pub(super) async fn observe(&self, directory: &Path, ticket: &ObserverTicket) -> Observer {
+        let builder = self.place(Observer::at(directory).with::<Flag>(), 1);
+        builder.join(&ticket.to_string()).await.unwrap()
+    }
+
+    /// Dials the first member with a ticket's key, but without an observer.
+    pub(super) async fn dial(
+        &self,
+        ticket: &ObserverTicket,
+        protocol: &[u8],
+        port: u16,
+    ) -> Result<Connection, ConnectionError> {
+        let socket = self.0.network().socket(OBSERVER, address(port));
+        let runtime = Arc::new(TokioRuntime);
+        let endpoint = Endpoint::new_with_abstract_socket(tls::endpoint(), None, socket, runtime);
+        dial(&endpoint.unwrap(), self.0.address(0).unwrap(), ticket, protocol).await
+    }
+}
+
+pub(super) fn address(port: u16) -> SocketAddr {
+    SocketAddr::from(([10, 99, 0, 1], port))
+}
+
+pub(super) async fn dial(
+    endpoint: &Endpoint,
+    member: SocketAddr,
+    ticket: &ObserverTicket,
+    protocol: &[u8],
+) -> Result<Connection, ConnectionError> {
+    #[derive(serde::Deserialize)]
+    struct Parts {
+        authority: [u8; 32],
+        secret: [u8; 32],
+    }
+    let text = ticket.to_string();
+    let bytes = BASE64_URL_SAFE_NO_PAD.decode(text.split_once('.').unwrap().1).unwrap();
+    let Parts { authority, secret } = wire::decode(&bytes).unwrap();
+    let key = KeyPair::from_seed(&secret).unwrap();
+    let chain = vec![key.self_signed("observer").unwrap()];
+    let config = tls::client_config(&key, chain, Accept::SignedBy(authority), protocol).unwrap();
+    endpoint.connect_with(config, member, "knot").unwrap().await
+}
+
+/// Returns the level of each flag that an observer shows.
+pub(super) fn levels(observer: &Observer) -> BTreeMap<String, u64> {
+    let flags = observer.all::<Flag>().list();
+    flags.iter().map(|flag| (flag.natural_key().unwrap().to_owned(), flag.level)).collect()
+}
+
+pub(super) fn expected(levels: &[(&str, u64)]) -> BTreeMap<String, u64> {
+    levels.iter().map(|(key, level)| ((*key).to_owned(), *level)).collect()
+}
+
+pub(super) async fn shows(observer: &Observer, wanted: &[(&str, u64)]) {
+    let shown = eventually(|| levels(observer) == expected(wanted)).await;
+    assert!(shown, "{:?}, {}", levels(observer), observer.status());
+}
+
+pub(super) async fn eventually(holds: impl Fn() -> bool) -> bool {
+    let polls = async {
+        while !holds() {
+            sleep(Duration::from_millis(20)).await;
+        }
+    };
+    timeout(PATIENCE, polls).await.is_ok()
+}
+
+pub(super) async fn reaches(observer: &Observer, wanted: impl Fn(&Status) -> bool) -> Status {
+    let mut status = observer.watch_status();
+    let reached = timeout(PATIENCE, status.wait_for(wanted)).await;
+    reached.unwrap_or_else(|_| panic!("still {}", observer.status())).unwrap().clone()
+}
+
+/// Returns the updates that a watch has ready, each as key and level; a deletion has no level.
+pub(super) async fn drain(updates: &mut Updates<Flag>) -> Vec<(String, Option<u64>)> {
+    let mut all = Vec::new();
+    while let Ok(update) = timeout(Duration::from_millis(1), updates.next()).await {
+        let (Update::Changed(flag) | Update::Deleted(flag)) = &update;
+        let level = matches!(update, Update::Changed(_)).then_some(flag.level);
+        all.push((flag.natural_key().unwrap().to_owned(), level));
+    }
+    all.sort();
+    all
+}
