@@ -1,12 +1,16 @@
 //! Kills the processes of spaces, which outlive the servers that a test kills.
 
 use std::{
-    fs,
+    fs, io,
+    os::unix::fs::MetadataExt as _,
     path::{Path, PathBuf},
     time::{Duration, Instant},
 };
 
-use rustix::process::{Pid, PidfdFlags, Signal, pidfd_open, pidfd_send_signal};
+use rustix::{
+    process::{Gid, Pid, PidfdFlags, Signal, Uid, geteuid, pidfd_open, pidfd_send_signal},
+    thread::{set_thread_res_gid, set_thread_res_uid},
+};
 
 /// How long to keep killing: a process may start others before it is killed.
 const KILL_TIMEOUT: Duration = Duration::from_secs(10);
@@ -66,10 +70,35 @@ pub fn kill_all_below(directory: &Path) {
 fn is_below(pid: Pid, directory: &Path) -> bool {
     let process = PathBuf::from(format!("/proc/{}", pid.as_raw_nonzero()));
     // A zombie has no executable.
-    let Ok(program) = fs::read_link(process.join("exe")) else { return false };
-    let environment = fs::read(process.join("environ")).unwrap_or_default();
+    let Ok(program) = inspect(&process, || fs::read_link(process.join("exe"))) else {
+        return false;
+    };
+    let environment = environment_of(&process);
     let text = String::from_utf8_lossy(&environment);
     let in_environment =
         text.contains("KNOT_INSTANCE=") && text.contains(directory.to_str().unwrap());
     in_environment || program.starts_with(directory)
+}
+
+/// Returns the environment of the process with this directory in `/proc`; nothing if it is hidden.
+pub fn environment_of(process: &Path) -> Vec<u8> {
+    inspect(process, || fs::read(process.join("environ"))).unwrap_or_default()
+}
+
+/// Reads something about a process. Root in a container may inspect only its own processes, so it tries
+/// again in a thread that has the user of the process.
+fn inspect<T: Send>(process: &Path, read: impl Fn() -> io::Result<T> + Sync) -> io::Result<T> {
+    match read() {
+        Err(error) if error.kind() == io::ErrorKind::PermissionDenied && geteuid().is_root() => {
+            let owner = fs::metadata(process)?;
+            let (user, group) = (Uid::from_raw(owner.uid()), Gid::from_raw(owner.gid()));
+            let as_owner = || {
+                set_thread_res_gid(group, group, group)?;
+                set_thread_res_uid(user, user, user)?;
+                read()
+            };
+            std::thread::scope(|scope| scope.spawn(as_owner).join().unwrap())
+        }
+        result => result,
+    }
 }

@@ -137,7 +137,7 @@ fn peaks(cluster: &DevCluster) -> Vec<(String, u64)> {
     for process in fs::read_dir("/proc").unwrap().flatten() {
         let path = process.path();
         let Ok(line) = fs::read(path.join("cmdline")) else { continue };
-        let environment = fs::read(path.join("environ")).unwrap_or_default();
+        let environment = knot_test_support::leftovers::environment_of(&path);
         let [line, environment] =
             [line, environment].map(|text| String::from_utf8_lossy(&text).into_owned());
         let name =

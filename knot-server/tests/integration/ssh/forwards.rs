@@ -202,7 +202,7 @@ fn signal_space(client: &Client, id: &str, signal: Signal) {
     let directory = client.cluster.directory.path().to_str().unwrap();
     let mut signalled = 0;
     for process in std::fs::read_dir("/proc").unwrap().flatten() {
-        let environment = std::fs::read(process.path().join("environ")).unwrap_or_default();
+        let environment = knot_test_support::leftovers::environment_of(&process.path());
         let text = String::from_utf8_lossy(&environment);
         let instance = text.split('\0').find_map(|pair| pair.strip_prefix("KNOT_INSTANCE="));
         if instance.is_some_and(|instance| instance.contains(id)) && text.contains(directory) {

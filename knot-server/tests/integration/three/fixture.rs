@@ -385,7 +385,7 @@ impl TestCluster {
 pub(crate) fn instances_below(directory: &str) -> BTreeSet<(String, String, String)> {
     let mut instances = BTreeSet::new();
     for process in fs::read_dir("/proc").unwrap().flatten() {
-        let Ok(environment) = fs::read(process.path().join("environ")) else { continue };
+        let environment = knot_test_support::leftovers::environment_of(&process.path());
         let text = String::from_utf8_lossy(&environment);
         let instance = text.split('\0').find_map(|pair| pair.strip_prefix("KNOT_INSTANCE="));
         if let Some(instance) = instance.filter(|_| text.contains(directory)) {

@@ -247,7 +247,8 @@ impl Fixture {
             .unwrap()
             .filter_map(|entry| entry.unwrap().file_name().to_str()?.parse().ok())
             .filter(|id| {
-                let all = fs::read(format!("/proc/{id}/environ")).unwrap_or_default();
+                let all =
+                    knot_test_support::leftovers::environment_of(format!("/proc/{id}").as_ref());
                 all.split(|byte| *byte == 0).any(|variable| variable == mark.as_bytes())
             })
             .collect();
@@ -329,7 +330,10 @@ impl Fixture {
             found.config.unwrap().env.unwrap()
         } else {
             let agent = self.running(instance).await[0];
-            let all = fs::read_to_string(format!("/proc/{agent}/environ")).unwrap();
+            let all = String::from_utf8(knot_test_support::leftovers::environment_of(
+                format!("/proc/{agent}").as_ref(),
+            ))
+            .unwrap();
             all.split('\0').map(str::to_owned).collect()
         };
         lines
