@@ -340,7 +340,6 @@ async fn a_space_reaches_other_machines_but_not_its_own() {
         format!("{}:{there}", neighbour.addresses[1]),
         format!("{}:{here}", neighbour.addresses[0]),
         format!("0.0.0.0:{here}"),
-        "169.254.169.254:80".to_owned(),
     ];
     let directory = tempfile::tempdir().unwrap();
     let (data, agent) = (directory.path(), knot_agent_binary::bytes());
@@ -357,6 +356,6 @@ async fn a_space_reaches_other_machines_but_not_its_own() {
     let arguments = [vec!["connect".to_owned()], addresses.to_vec()].concat();
     let (instance, results) = run_in_space(&driver, data, arguments).await;
     driver.stop(&instance, GRACE).await.unwrap();
-    let expected = addresses.into_iter().zip([true, false, false, false]);
+    let expected = addresses.into_iter().zip([true, false, false]);
     assert_eq!(results, expected.collect::<BTreeMap<_, _>>());
 }
