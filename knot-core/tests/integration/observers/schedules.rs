@@ -1,18 +1,24 @@
 //! What observers show after partitions, restores and stalls.
 
-use std::{fs, path::Path, time::Duration};
+use std::{collections::BTreeMap, fs, path::Path, time::Duration};
 
 use knot_core::{
+    id::DocId,
     observer::Status,
     prelude::*,
-    sim::quic::{self, Storage},
+    schema::Entity as _,
+    sim::quic::{self, NetworkConditions, Storage},
+    wire,
 };
+use quinn::ConnectionError;
+use serde::Serialize;
 use tempfile::tempdir;
-use tokio::time::sleep;
+use tokio::time::{sleep, timeout};
+use uuid::Uuid;
 
 use super::fixture::{
-    Flag, OBSERVER, PATIENCE, Salary, Site, drain, eventually, expected, levels, reaches, schema,
-    shows,
+    Flag, OBSERVER, PATIENCE, Salary, Site, address, drain, eventually, expected, levels, reaches,
+    schema, shows,
 };
 
 #[test]
@@ -131,6 +137,61 @@ fn observer_misses_a_deletion() {
     });
 }
 
+#[test]
+fn stalled_observer_costs_bounded_memory() {
+    #[derive(Serialize)]
+    struct Hello {
+        kinds: BTreeMap<&'static str, BTreeMap<String, String>>,
+    }
+    #[derive(Serialize)]
+    struct Page {
+        held: [u8; 0],
+        is_last: bool,
+    }
+    quic::run(async {
+        let site = Site::new(1).await;
+        let ticket = site.invite().await;
+        // Without reordering, nothing is sent twice.
+        site.0.network().set_conditions(NetworkConditions { delay: 5..=5, loss: 0, duplicates: 0 });
+        let healthy = site.place(Observer::in_memory().with::<Flag>(), 1);
+        let healthy = healthy.join(&ticket.to_string()).await.unwrap();
+        // This one asks for everything, and reads nothing.
+        let stalled = site.dial(&ticket, b"knot-observer/1", 2).await.unwrap();
+        let (mut send, _unread) = stalled.open_bi().await.unwrap();
+        let hello = Hello { kinds: [("flag", BTreeMap::new())].into() };
+        wire::write_frame(&mut send, &hello, 1_000).await.unwrap();
+        wire::write_frame(&mut send, &Page { held: [], is_last: true }, 1_000).await.unwrap();
+        assert!(eventually(|| site.grants(0).connected() == 2).await);
+
+        // No virtual time passes during these writes, so both fall out of the member's queue.
+        for n in 0..40 {
+            let edit = move |flag: &mut Flag| (flag.level, flag.note) = (n, "x".repeat(50_000));
+            site.flags(0).upsert(n.to_string(), edit).await.unwrap();
+        }
+        for n in 0..20_000 {
+            let subject = DocId { kind: Flag::KIND, uuid: Uuid::from_u128(n) };
+            site.0.replica(0).unwrap().publish_presence(subject, Some(&1)).await.unwrap();
+        }
+        site.set(0, "last", 1).await;
+        reaches(&healthy, |status| !status.is_connected()).await;
+        healthy.wait_until_current(PATIENCE).await.unwrap();
+        assert_eq!(levels(&healthy).len(), 41);
+
+        let ConnectionError::ApplicationClosed(close) =
+            timeout(PATIENCE, stalled.closed()).await.unwrap()
+        else {
+            panic!("the member did not close the connection");
+        };
+        assert_eq!(close.reason, "the observer did not keep up");
+        assert_eq!(site.grants(0).connected(), 1);
+        // Of 2 MB, the member has only produced what fits into one window.
+        let datagrams = site.0.network().trace().datagrams;
+        let sent = datagrams.iter().filter(|datagram| datagram.to == address(2));
+        let sent: usize = sent.map(|datagram| datagram.bytes).sum();
+        assert!(sent < 1_000_000, "{sent}");
+    });
+}
+
 fn copy_directory(from: &Path, to: &Path) {
     fs::read_dir(to).unwrap().for_each(|file| fs::remove_file(file.unwrap().path()).unwrap());
     for file in fs::read_dir(from).unwrap().map(Result::unwrap) {
@@ -206,6 +267,30 @@ fn an_observer_learns_of_members_and_leaves_a_removed_one() {
         assert!(eventually(|| site.flags(1).get("dark").is_some_and(|flag| flag.level == 2)).await);
         site.partition(&[&[0], &[1, OBSERVER], &[2]]);
         shows(&observer, &[("dark", 2)]).await;
+    });
+}
+
+#[test]
+fn a_member_that_is_far_behind_keeps_no_track_of_an_observer() {
+    quic::run(async {
+        let site = Site::new(2).await;
+        let ticket = site.invite().await;
+        site.partition(&[&[0, OBSERVER], &[1]]);
+        for n in 0..2_100 {
+            site.set(0, &n.to_string(), 1).await;
+        }
+        let observer = site.place(Observer::in_memory().with::<Flag>(), 1);
+        let observer = observer.join(&ticket.to_string()).await.unwrap();
+
+        site.partition(&[&[0], &[1, OBSERVER]]);
+        site.set(1, "other", 1).await;
+        reaches(&observer, |status| *status == Status::ClusterBehind).await;
+        assert!(levels(&observer).len() >= 2_100);
+        site.partition(&[&[0, 1]]);
+        site.settle().await;
+        site.partition(&[&[0], &[1, OBSERVER]]);
+        observer.wait_until_current(PATIENCE).await.unwrap();
+        assert_eq!(levels(&observer).len(), 2_101);
     });
 }
 
