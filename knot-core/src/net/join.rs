@@ -289,7 +289,11 @@ async fn complete_invitation(
     let name = server_info.name.clone();
     let committed = replica
         .edit(id, author, move |server| {
-            if server.key.is_some_and(|other| other != key) {
+            // A repeated request changes nothing.
+            if server.key == Some(key) {
+                return Ok(());
+            }
+            if server.key.is_some() {
                 return Err(EditError::Refused(
                     "another server has already joined with this token".to_owned(),
                 ));
