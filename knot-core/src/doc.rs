@@ -26,6 +26,7 @@ mod operation;
 mod plain_change;
 mod read;
 mod scalar;
+mod snapshot;
 mod stored;
 pub mod validate;
 
@@ -38,6 +39,7 @@ use base::ColdLayers;
 use bytes::Bytes;
 pub use commit_message::MAX_BELOW;
 use layer::{HoldOptions, Layer};
+pub(crate) use snapshot::snapshot;
 pub use stored::{Chunk, Compaction, Stored, StoredChange};
 use validate::ValidChange;
 

@@ -4,11 +4,12 @@ use std::sync::Arc;
 
 use tokio::sync::oneshot;
 
-use super::{HistoryError, Replica, core::Input};
+use super::{Doc, HistoryError, Replica, core::Input};
 use crate::{
-    doc::{Document, LayerPolicy},
+    doc::{self, Document, LayerPolicy},
     id::{ChangeHash, DocId},
     record::{Record, Tombstone},
+    schema::Entity,
     sync::DocChanges,
 };
 
@@ -77,6 +78,17 @@ fn paired<'a, T: PartialEq, K: Ord>(
     })
 }
 
+impl<E: Entity> Doc<E> {
+    /// Returns the current [values](Doc::fields) as an automerge file, without history or conflicts.
+    /// Strings are scalars, which JavaScript calls `ImmutableString`.
+    ///
+    /// # Errors
+    /// automerge has rejected a value.
+    pub fn to_automerge(&self) -> Result<Vec<u8>, doc::EditError> {
+        doc::snapshot(self.fields())
+    }
+}
+
 impl Replica {
     /// Returns what this replica holds now.
     pub fn cut(&self) -> Cut {
@@ -96,6 +108,9 @@ impl Replica {
 
     /// Returns the changes of documents after their earlier heads, for [`Replica::merge`]. Edits
     /// wait while the store reads them, so ask for a few at a time.
+    ///
+    /// Other programs read these changes wrongly once a document has several layers. Give them
+    /// [`Doc::to_automerge`] instead.
     ///
     /// # Errors
     /// The store cannot be read, or the replica has been stopped.

@@ -144,6 +144,20 @@ async fn revoke_beats_an_addition_that_has_not_arrived() {
     assert_eq!(left.all::<Flag>().get("dark").unwrap().editors, ["ben".to_owned()].into());
 }
 
+#[tokio::test]
+async fn stock_automerge_reads_the_snapshot_of_a_document_with_two_layers() {
+    use automerge::{Automerge, ROOT, ReadDoc as _};
+
+    let values = replica(Schema::new().with::<Values>()).all::<Values>();
+    for _ in 0..2_100 {
+        values.upsert("often", |values| values.signed += 1).await.unwrap();
+    }
+    let file = values.get("often").unwrap().to_automerge().unwrap();
+    let stock = Automerge::load(&file).unwrap();
+    let found = stock.get_all(ROOT, "signed").unwrap();
+    assert_eq!(found.iter().map(|(value, _)| value.as_i64()).collect::<Vec<_>>(), [Some(2_100)]);
+}
+
 field_enum! { enum NewStage { #[default] Draft, Retired } }
 entity! { struct OldTask("task") { title: Field<String>, stage: Field<Stage>, tags: Set<Stage> } }
 entity! {
