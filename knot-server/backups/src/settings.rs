@@ -6,7 +6,7 @@ use age::{secrecy::ExposeSecret as _, x25519};
 use knot_core::{
     id::Author,
     model::BackupSettings,
-    replica::{Committed, EditError},
+    replica::{Batch, Committed, EditError},
     secrets::{Keyring, OpenError, SealError, Sealed, SecretLocation},
 };
 use uuid::Uuid;
@@ -108,11 +108,12 @@ pub async fn set_up(
     location: &Location,
     recipients: BTreeMap<String, String>,
 ) -> Result<Committed<BackupSettings>, Error> {
-    if keyring.replica().get(BackupSettings::id()).is_none() {
-        rotate_keys(keyring, author).await?;
+    let (id, mut batch) = (BackupSettings::id(), Batch::new(author));
+    if keyring.replica().get(id).is_none() {
+        add_keys(keyring, &mut batch)?;
     }
     let store = seal(keyring, "store", &serde_json::json!(location).to_string())?;
-    let edit = keyring.replica().put(BackupSettings::id(), author, move |settings| {
+    batch.put(id, move |settings| {
         settings.set(BackupSettings::store, store);
         for (recipient, label) in recipients {
             settings.put(BackupSettings::recipients, &recipient, label);
@@ -129,7 +130,7 @@ pub async fn set_up(
         }
         Ok(())
     });
-    Ok(edit.await?)
+    Ok(keyring.replica().commit(batch).await?.get(id).ok_or(EditError::Unknown(id.into()))?)
 }
 
 /// Replaces the keys that servers know, so that a removed server cannot read later backups.
@@ -137,6 +138,13 @@ pub async fn set_up(
 /// # Errors
 /// The settings cannot be written.
 pub async fn rotate_keys(keyring: &Keyring, author: Author) -> Result<(), Error> {
+    let mut batch = Batch::new(author);
+    add_keys(keyring, &mut batch)?;
+    keyring.replica().commit(batch).await?;
+    Ok(())
+}
+
+fn add_keys(keyring: &Keyring, batch: &mut Batch) -> Result<(), Error> {
     let settings = keyring.replica().get(BackupSettings::id());
     let number = settings.map_or(0, |settings| settings.volume_keys.len()) + 1;
     // The random part keeps the keys of two partitions apart.
@@ -145,12 +153,11 @@ pub async fn rotate_keys(keyring: &Keyring, author: Author) -> Result<(), Error>
     let password = seal(keyring, &format!("volume_keys/{name}"), &password)?;
     let drill_key = generate_key().to_string();
     let drill_key = seal(keyring, "drill_key", drill_key.expose_secret())?;
-    let edit = keyring.replica().put(BackupSettings::id(), author, move |settings| {
+    batch.put(BackupSettings::id(), move |settings| {
         settings.set(BackupSettings::drill_key, drill_key);
         settings.put(BackupSettings::volume_keys, &name, password);
         Ok(())
     });
-    edit.await?;
     Ok(())
 }
 

@@ -9,7 +9,7 @@ use knot_api::{CreateUser, EditUser};
 use knot_core::{
     id::Id,
     model::{Group, User},
-    replica::{CausalityToken, Committed, Doc},
+    replica::{Batch, CausalityToken, Committed, Doc},
 };
 use uuid::Uuid;
 
@@ -46,7 +46,7 @@ pub(crate) struct Created {
     pub(crate) user: Doc<User>,
     /// `false` if an earlier attempt of the same request has created the user.
     pub(crate) is_new: bool,
-    /// Covers the changes to the user's groups.
+    /// Covers the user and the changes to its groups.
     pub(crate) groups: CausalityToken,
 }
 
@@ -77,20 +77,15 @@ pub(crate) async fn create(
     let groups = groups.collect::<Result<Vec<_>, _>>();
     let groups = groups.map_err(|problem| problem.of_field("groups"))?;
     let id = key.unwrap_or_else(|| Id::from_uuid(Uuid::now_v7()));
-    // The user comes last: if the user exists, the request was carried out completely.
-    let mut token = CausalityToken::new();
+    let mut batch = Batch::new(caller.author());
     for group in groups {
-        let edit = app.replica.edit(group.id(), caller.author(), move |group| {
+        batch.edit(group.id(), move |group| {
             group.insert(Group::members, &id);
             Ok(())
         });
-        token.extend(&edit.await?.token());
     }
-    let created = users::create(&app.replica, id, &wanted.name, roles, caller.author());
-    created.await.map_err(|error| match error {
-        users::Error::Edit(error) => error.into(),
-        error => Problem::new(Code::InvalidValue, error.to_string()),
-    })?;
+    batch.put(id, users::new_user(&wanted.name, roles));
+    let token = app.replica.commit_large(batch).await?.token();
     tracing::info!(user = %id, by = %caller.user, "user created");
     let user = app.replica.get(id).ok_or_else(Problem::internal)?;
     Ok(Created { user, is_new: true, groups: token })
@@ -220,9 +215,10 @@ pub(crate) async fn delete(
         .chain([key])
         .try_for_each(|key| names::check_certain("user", key))?;
     let belongings = Belongings::of(app, user.id());
-    let token = match spaces_to {
-        Some(owner) => belongings.give_to(app, caller, &user, &find_user(app, &owner)?).await?,
-        None if belongings.is_empty() => CausalityToken::new(),
+    let mut batch = Batch::new(caller.author());
+    match &spaces_to {
+        Some(owner) => belongings.give_to(app, &user, &find_user(app, owner)?, &mut batch)?,
+        None if belongings.is_empty() => {}
         None => {
             let detail = format!(
                 "{} still owns spaces or volumes: name their new owner in `spaces_to`, or delete them \
@@ -231,8 +227,9 @@ pub(crate) async fn delete(
             );
             return Err(Problem::new(Code::UserInUse, detail));
         }
-    };
-    provider_links::delete_user(&app.replica, &user, caller.author()).await?;
-    tracing::info!(user = %user.id(), by = %caller.user, "user deleted");
+    }
+    provider_links::delete_user(&app.replica, &user, &mut batch);
+    let token = app.replica.commit_large(batch).await?.token();
+    tracing::info!(user = %user.id(), spaces_to, by = %caller.user, "user deleted");
     Ok((user.id(), token))
 }

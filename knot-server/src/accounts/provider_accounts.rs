@@ -11,7 +11,7 @@ use knot_core::{
     id::{Author, DocId, Id},
     model::{Group, Provider, ProviderTrust, User},
     names::Purpose,
-    replica::{Committed, Doc, EditError, Replica},
+    replica::{Batch, Committed, Doc, EditError, Replica},
     schema::{Edit, Entity},
     secrets::SecretLocation,
 };
@@ -231,22 +231,24 @@ async fn update_groups(
     user: Id<User>,
     external_ids: &BTreeSet<String>,
 ) -> Result<(), EditError> {
-    let author = Author::Server(app.replica.me());
+    let (mut batch, mut changed) = (Batch::new(Author::Server(app.replica.me())), Vec::new());
     for group in all::<Group>(&app.replica, provider.id()) {
         let belongs = external_ids.contains(group.external_key());
         if group.members.contains(&user) == belongs {
             continue;
         }
-        let edit = app.replica.edit(group.id(), author, move |edit| {
+        batch.edit(group.id(), move |edit| {
             match belongs {
                 true => edit.insert(Group::members, &user),
                 false => edit.remove(Group::members, &user),
             }
             Ok(())
         });
-        edit.await?;
-        let action = if belongs { "add-member" } else { "remove-member" };
-        record(app, provider, action, &[group.id().into(), user.into()]).await;
+        changed.push((if belongs { "add-member" } else { "remove-member" }, group.id()));
+    }
+    app.replica.commit_large(batch).await?;
+    for (action, group) in changed {
+        record(app, provider, action, &[group.into(), user.into()]).await;
     }
     Ok(())
 }

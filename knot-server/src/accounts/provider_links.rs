@@ -3,9 +3,9 @@
 
 use knot_api::{AddProviderUser, LinkProviderUser};
 use knot_core::{
-    id::{Author, Id},
+    id::Id,
     model::{Group, Provider, User},
-    replica::{Committed, Doc, EditError, Replica},
+    replica::{Batch, Committed, Doc, Replica},
 };
 
 use super::{
@@ -54,21 +54,22 @@ pub(crate) async fn link(
         let detail = "invalid name: enter the one that the provider has for the user";
         return Err(Problem::new(Code::InvalidValue, detail).of_field("external_name"));
     }
+    let mut batch = Batch::new(caller.author());
     if user.provider != Some(provider) || user.external_key() != external_id {
         check_new_id(app, provider, &external_id)?;
-        release(app, caller, &user).await?;
+        release(app, caller, &user, &mut batch)?;
     }
     let known = Some(user.external_name.clone()).filter(|name| *name != user.external_id);
     let external_name = external_name.or(known).unwrap_or_else(|| external_id.clone());
-    let edit = app.replica.edit(user.id(), caller.author(), move |edit| {
+    batch.edit(user.id(), move |edit| {
         edit.set(User::provider, Some(provider));
         edit.set(User::external_id, external_id);
         edit.set(User::external_name, external_name);
         Ok(())
     });
-    let committed = edit.await?;
+    let committed = app.replica.commit_large(batch).await?.get(user.id());
     tracing::info!(user = %user.id(), by = %caller.user, "account linked to a provider");
-    Ok(committed)
+    committed.ok_or_else(Problem::internal)
 }
 
 /// Takes an account from its provider, so that only admins manage it. It keeps its id at the provider.
@@ -84,14 +85,15 @@ pub(crate) async fn unlink(
     if user.provider != Some(provider.id()) {
         return Err(Problem::not_found(&format!("user of {}", provider.name), key));
     }
-    release(app, caller, &user).await?;
-    let edit = app.replica.edit(user.id(), caller.author(), |edit| {
+    let mut batch = Batch::new(caller.author());
+    release(app, caller, &user, &mut batch)?;
+    batch.edit(user.id(), |edit| {
         edit.set(User::provider, None);
         Ok(())
     });
-    let committed = edit.await?;
+    let committed = app.replica.commit_large(batch).await?.get(user.id());
     tracing::info!(user = %user.id(), by = %caller.user, "account unlinked from its provider");
-    Ok(committed)
+    committed.ok_or_else(Problem::internal)
 }
 
 /// Returns an error if the id of a provider's user is invalid, or if an account has it.
@@ -107,18 +109,14 @@ fn check_new_id(app: &App, provider: Id<Provider>, id: &str) -> Result<(), Probl
     Err(Problem::new(Code::NameTaken, detail).of_field("external_id"))
 }
 
-/// Deletes an account. If it belongs to a provider, no sign-in creates it again.
-pub(crate) async fn delete_user(
-    replica: &Replica,
-    user: &Doc<User>,
-    author: Author,
-) -> Result<(), EditError> {
-    note_former_user(replica, user, author).await?;
-    replica.delete(user.id(), author).await.map(drop)
+/// Lets a batch delete an account. If it belongs to a provider, no sign-in creates it again.
+pub(crate) fn delete_user(replica: &Replica, user: &Doc<User>, batch: &mut Batch) {
+    note_former_user(replica, user, batch);
+    batch.delete(user.id());
 }
 
-/// Removes a user from the groups of the current provider, which could no longer do that.
-async fn release(app: &App, caller: &Caller, user: &Doc<User>) -> Result<(), Problem> {
+/// Lets a batch remove a user from the groups of the current provider, which could no longer do that.
+fn release(app: &App, caller: &Caller, user: &Doc<User>, batch: &mut Batch) -> Result<(), Problem> {
     let Some(provider) = user.provider.and_then(|id| app.replica.get(id)) else { return Ok(()) };
     let (id, mut groups) =
         (user.id(), provider_accounts::all::<Group>(&app.replica, provider.id()));
@@ -128,25 +126,24 @@ async fn release(app: &App, caller: &Caller, user: &Doc<User>) -> Result<(), Pro
         own_rights::check(app, caller, Loss::Groups(&groups))?;
     }
     for group in groups {
-        let edit = app.replica.edit(group, caller.author(), move |edit| {
+        batch.edit(group, move |edit| {
             edit.remove(Group::members, &id);
             Ok(())
         });
-        edit.await?;
     }
-    Ok(note_former_user(&app.replica, user, caller.author()).await?)
+    note_former_user(&app.replica, user, batch);
+    Ok(())
 }
 
 /// Notes that a provider's user has had an account, unless the account's id already proves that.
-async fn note_former_user(replica: &Replica, user: &User, author: Author) -> Result<(), EditError> {
-    let Some(provider) = user.provider.and_then(|id| replica.get(id)) else { return Ok(()) };
+fn note_former_user(replica: &Replica, user: &User, batch: &mut Batch) {
+    let Some(provider) = user.provider.and_then(|id| replica.get(id)) else { return };
     if provider_accounts::has_had_account(replica, &provider, user.external_key()) {
-        return Ok(());
+        return;
     }
     let first = User::id_at(provider.id(), user.external_key(), 0);
-    let edit = replica.edit(provider.id(), author, move |edit| {
+    batch.edit(provider.id(), move |edit| {
         edit.insert(Provider::former_users, &first);
         Ok(())
     });
-    edit.await.map(drop)
 }

@@ -8,7 +8,8 @@ use knot_core::{
     id::{Author, Id},
     model::{Basis, Passkey, User, UserKey},
     names::Purpose,
-    replica::{Committed, Doc, EditError, Replica},
+    replica::{Batch, Committed, Doc, EditError, Replica},
+    schema::Edit,
 };
 use sha2::{Digest as _, Sha256};
 
@@ -70,15 +71,20 @@ pub async fn create(
     author: Author,
 ) -> Result<Committed<User>, Error> {
     check_name(name)?;
+    Ok(replica.put(id, author, new_user(name, roles)).await?)
+}
+
+/// Returns the first edit of a user.
+pub(super) fn new_user(
+    name: &str,
+    roles: BTreeSet<String>,
+) -> impl FnOnce(&mut Edit<'_, User>) -> Result<(), EditError> + use<> {
     let name = name.to_owned();
-    let put = replica.put(id, author, move |edit| {
+    move |edit| {
         edit.set(User::name, name);
-        for role in &roles {
-            edit.insert(User::roles, role);
-        }
+        roles.iter().for_each(|role| edit.insert(User::roles, role));
         Ok(())
-    });
-    Ok(put.await?)
+    }
 }
 
 /// Creates an admin with this name and password. If the user exists, it becomes an admin who may
@@ -91,29 +97,40 @@ pub async fn ensure_admin(
     name: &str,
     password: &str,
 ) -> Result<Id<User>, Error> {
-    let author = Author::Server(replica.me());
+    let has_password = find(replica, name).is_some_and(|user| user.password().is_some());
+    make_admin(replica, name, (!has_password).then_some(password)).await
+}
+
+/// Creates an admin, or makes a user an admin who may sign in. A password replaces all credentials in
+/// the same commit, so that the old ones never get the new rights.
+pub(crate) async fn make_admin(
+    replica: &Replica,
+    name: &str,
+    password: Option<&str>,
+) -> Result<Id<User>, Error> {
+    let password = match password {
+        Some(password) => Some(hash(password).await?),
+        None => None,
+    };
+    let mut batch = Batch::new(Author::Server(replica.me()));
     let user = match find(replica, name) {
         Some(user) if user.provider.is_some_and(|id| replica.tombstone(id).is_none()) => {
             return Err(Error::Provided(name.to_owned()));
         }
         Some(user) => user.id(),
-        None => {
-            create(replica, Id::from_uuid(uuid::Uuid::now_v7()), name, BTreeSet::new(), author)
-                .await?
-                .id
-        }
+        None => check_name(name).map(|()| batch.create(new_user(name, BTreeSet::new())))?,
     };
-    let edit = replica.edit(user, author, |edit| {
+    batch.edit(user, |edit| {
         edit.insert(User::roles, &ADMIN.to_owned());
         for mark in edit.disabled.keys().cloned().collect::<Vec<_>>() {
             edit.remove_entry(User::disabled, &mark);
         }
         Ok(())
     });
-    edit.await?;
-    if replica.get(user).is_some_and(|user| user.password().is_none()) {
-        reset(replica, user, Reset::with_password(hash(password).await?), author).await?;
+    if let Some(password) = password {
+        batch.edit(user, |edit| Reset::with_password(password).apply(edit));
     }
+    replica.commit(batch).await?;
     Ok(user)
 }
 
@@ -151,6 +168,40 @@ impl Reset {
         let hash = Sha256::digest(key);
         BASE64_URL_SAFE_NO_PAD.encode(hash.get(..12).unwrap_or_default())
     }
+
+    fn apply(self, edit: &mut Edit<'_, User>) -> Result<(), EditError> {
+        let (before, after) = (edit.basis(), Basis::with(&edit.resets, &self.mark));
+        if let Some(basis) = self.only_from {
+            check_basis(edit, basis)?;
+        }
+        edit.insert(User::resets, &self.mark);
+        if let Some(hash) = self.password {
+            edit.put(User::passwords, &after, hash);
+        }
+        let old = edit.passwords.keys().filter(|basis| **basis != after).copied();
+        for basis in old.collect::<Vec<_>>() {
+            edit.remove_entry(User::passwords, &basis);
+        }
+        let kept = edit.keys.clone().into_iter().filter(|(_, key)| key.basis == before);
+        for (fingerprint, key) in kept.filter(|_| self.keep_keys) {
+            edit.put(User::keys, &fingerprint, UserKey { basis: after, ..key });
+        }
+        let kept = edit.passkeys.clone().into_iter().filter(|(_, key)| key.basis == before);
+        for (id, passkey) in kept.filter(|_| self.keep_second_factor) {
+            edit.put(User::passkeys, &id, Passkey { basis: after, ..passkey });
+        }
+        let old = edit.totp.keys().filter(|basis| **basis != after).copied();
+        for basis in old.collect::<Vec<_>>() {
+            edit.remove_entry(User::totp, &basis);
+        }
+        if let Some(secret) = edit.totp_secret().cloned().filter(|_| self.keep_second_factor) {
+            edit.put(User::totp, &after, secret);
+            for hash in edit.valid_recovery_codes().cloned().collect::<Vec<_>>() {
+                edit.put(User::recovery_codes, &hash, after);
+            }
+        }
+        Ok(())
+    }
 }
 
 /// Resets a user's credentials.
@@ -163,40 +214,7 @@ pub async fn reset(
     reset: Reset,
     author: Author,
 ) -> Result<Committed<User>, EditError> {
-    let edit = replica.edit(user, author, move |edit| {
-        let (before, after) = (edit.basis(), Basis::with(&edit.resets, &reset.mark));
-        if let Some(basis) = reset.only_from {
-            check_basis(edit, basis)?;
-        }
-        edit.insert(User::resets, &reset.mark);
-        if let Some(hash) = reset.password {
-            edit.put(User::passwords, &after, hash);
-        }
-        let old = edit.passwords.keys().filter(|basis| **basis != after).copied();
-        for basis in old.collect::<Vec<_>>() {
-            edit.remove_entry(User::passwords, &basis);
-        }
-        let kept = edit.keys.clone().into_iter().filter(|(_, key)| key.basis == before);
-        for (fingerprint, key) in kept.filter(|_| reset.keep_keys) {
-            edit.put(User::keys, &fingerprint, UserKey { basis: after, ..key });
-        }
-        let kept = edit.passkeys.clone().into_iter().filter(|(_, key)| key.basis == before);
-        for (id, passkey) in kept.filter(|_| reset.keep_second_factor) {
-            edit.put(User::passkeys, &id, Passkey { basis: after, ..passkey });
-        }
-        let old = edit.totp.keys().filter(|basis| **basis != after).copied();
-        for basis in old.collect::<Vec<_>>() {
-            edit.remove_entry(User::totp, &basis);
-        }
-        if let Some(secret) = edit.totp_secret().cloned().filter(|_| reset.keep_second_factor) {
-            edit.put(User::totp, &after, secret);
-            for hash in edit.valid_recovery_codes().cloned().collect::<Vec<_>>() {
-                edit.put(User::recovery_codes, &hash, after);
-            }
-        }
-        Ok(())
-    });
-    edit.await
+    replica.edit(user, author, |edit| reset.apply(edit)).await
 }
 
 /// Returns an error if a user is disabled. Every way to sign in checks this.

@@ -233,11 +233,7 @@ impl Node {
 /// Creates an admin account of this name if there is none, sets a new password and returns both.
 pub(super) async fn admin(replica: &Replica, name: &str) -> Result<(Id<User>, String), String> {
     let password = new_password();
-    let user = accounts::users::ensure_admin(replica, name, &password)
-        .await
-        .map_err(|error| error.to_string())?;
-    let author = Author::Server(replica.me());
-    accounts::users::set_password(replica, user, &password, author)
+    let user = accounts::users::make_admin(replica, name, Some(&password))
         .await
         .map_err(|error| error.to_string())?;
     Ok((user, password))

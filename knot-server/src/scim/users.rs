@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use knot_core::{
     model::User,
-    replica::{Committed, Doc},
+    replica::{Batch, Committed, Doc},
     schema::Edit,
 };
 use serde_json::{Value, json};
@@ -79,7 +79,10 @@ impl Resource for User {
     }
 
     async fn delete(directory: &Directory, user: &Doc<Self>) -> Result<(), ScimError> {
-        Ok(provider_links::delete_user(&directory.app.replica, user, directory.author()).await?)
+        let (replica, mut batch) = (&directory.app.replica, Batch::new(directory.author()));
+        provider_links::delete_user(replica, user, &mut batch);
+        replica.commit(batch).await?;
+        Ok(())
     }
 }
 

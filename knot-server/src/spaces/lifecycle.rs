@@ -6,7 +6,7 @@ use knot_core::{
     id::Id,
     model::{self, DesiredState, ObservedState, Ownership, Placement, Space, SpaceStatus, Volume},
     names::Purpose,
-    replica::{Committed, Doc},
+    replica::{Batch, Committed, Doc},
 };
 use knot_spaces::resolved_template;
 use uuid::Uuid;
@@ -154,14 +154,15 @@ pub(crate) async fn delete(app: &App, caller: &Caller, key: &str) -> Result<Id<S
     let (id, owner) = (space.id(), space.owner());
     let mut volumes = app.replica.list::<Volume>();
     volumes.retain(|volume| volume.space == id && volume.owner != owner);
+    let mut batch = Batch::new(caller.author());
     for volume in volumes {
-        let edit = app.replica.edit(volume.id(), caller.author(), move |edit| {
+        batch.edit(volume.id(), move |edit| {
             edit.set(Volume::owner, owner);
             Ok(())
         });
-        edit.await?;
     }
-    app.replica.delete(id, caller.author()).await?;
+    batch.delete(id);
+    app.replica.commit_large(batch).await?;
     tracing::info!(space = %space.id(), user = %caller.user, "space deleted");
     Ok(id)
 }

@@ -6,7 +6,7 @@
 use knot_core::{
     id::Id,
     model::{Ownership, Space, User, Volume},
-    replica::{CausalityToken, Committed, Doc, EditError},
+    replica::{Batch, Committed, Doc, EditError},
     schema::Edit,
 };
 
@@ -187,40 +187,36 @@ impl Belongings {
         self.spaces.is_empty() && self.volumes.is_empty()
     }
 
-    /// Makes another user the owner of everything. If it fails halfway, it can be repeated.
-    pub(crate) async fn give_to(
+    /// Lets a batch make another user the owner of everything.
+    pub(crate) fn give_to(
         self,
         app: &App,
-        caller: &Caller,
         from: &Doc<User>,
         to: &Doc<User>,
-    ) -> Result<CausalityToken, Problem> {
+        batch: &mut Batch,
+    ) -> Result<(), Problem> {
         if from.id() == to.id() {
             let detail = format!("{} is being deleted: choose another new owner", to.name);
             return Err(Problem::new(Code::InvalidValue, detail));
         }
         let lookup = Lookup::new(app);
         self.spaces.iter().try_for_each(|space| check_names(&lookup, space, to))?;
-        let mut token = CausalityToken::new();
         let (from, to) = (from.id(), to.id());
         for space in self.spaces {
-            let edit = app.replica.edit(space.id(), caller.author(), move |edit| {
+            batch.edit(space.id(), move |edit| {
                 // Unless another user has accepted it in the meantime.
                 if edit.owner() == from {
                     begin_ownership(edit, to);
                 }
                 Ok(())
             });
-            token.extend(&edit.await?.token());
-            tracing::info!(space = %space.id(), %to, by = %caller.user, "space transferred");
         }
         for volume in self.volumes {
-            let edit = app.replica.edit(volume.id(), caller.author(), move |edit| {
+            batch.edit(volume.id(), move |edit| {
                 edit.set(Volume::owner, to);
                 Ok(())
             });
-            token.extend(&edit.await?.token());
         }
-        Ok(token)
+        Ok(())
     }
 }

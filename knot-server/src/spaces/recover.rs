@@ -5,12 +5,11 @@
 
 mod plan;
 
-use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 use knot_api::{RecoverSpace, Recoveries, Recovery};
 use knot_core::{
     id::ServerId,
     model::{DesiredState, Server, Space, Template, Volume},
-    replica::{CausalityToken, Committed, Doc},
+    replica::{Batch, CausalityToken, Committed, Doc},
 };
 use knot_spaces::drivers::Platform;
 
@@ -25,9 +24,6 @@ use crate::{
     app::{App, Reachability, cluster::server_name},
     problem::{Code, Problem},
 };
-
-/// Maximum number of edits that wait for their commit. Other requests queue behind them.
-const MAX_CONCURRENT_EDITS: usize = 32;
 
 pub(super) fn already_there(app: &App, space: &Doc<Space>, home: ServerId) -> Problem {
     let (name, home) = (Lookup::new(app).space_name(space), server_name(app, home));
@@ -87,17 +83,14 @@ pub(crate) async fn recover_all(
 ) -> Result<(Recoveries, CausalityToken), Problem> {
     let (shown, plans) = plan_all(app, caller, find_lost(app, key, request)?, request).await;
     tracing::warn!(from = key, spaces = plans.len(), by = %caller.user, "recovering spaces");
-    let edits = stream::iter(plans).map(|plan| {
-        app.replica.edit(plan.space, caller.author(), move |edit| {
+    let mut batch = Batch::new(caller.author());
+    for plan in plans {
+        batch.edit(plan.space, move |edit| {
             plan.apply(edit);
             Ok(())
-        })
-    });
-    let (mut edits, mut token) = (edits.buffered(MAX_CONCURRENT_EDITS), CausalityToken::new());
-    while let Some(committed) = edits.try_next().await? {
-        token.extend(&committed.token());
+        });
     }
-    Ok((shown, token))
+    Ok((shown, app.replica.commit_large(batch).await?.token()))
 }
 
 /// Returns what a recovery of all spaces of a lost server would do.

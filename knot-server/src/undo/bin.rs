@@ -6,7 +6,7 @@ use knot_core::{
     clock::Timestamp,
     id::{ChangeHash, Id},
     model::{Space, SpaceBackups, Template, User},
-    replica::{CausalityToken, Doc},
+    replica::{Batch, CausalityToken, Doc},
 };
 
 use super::{
@@ -238,22 +238,29 @@ impl<'a> Bin<'a> {
         old: &Doc<E>,
         plan: Option<Plan<E>>,
     ) -> Result<Done, Problem> {
-        let (replica, author) = (&self.app.replica, self.caller.author());
-        let (mut token, id, notes) = match plan {
-            Some(plan) => (plan.write(replica, author).await?, plan.id, plan.notes),
+        let (replica, mut batch) = (&self.app.replica, Batch::new(self.caller.author()));
+        let (id, notes) = match plan {
+            Some(plan) => {
+                plan.write(&mut batch);
+                (plan.id, plan.notes)
+            }
             None => {
                 let new = replica.get(self.successors.latest(old.id()));
                 let new = new.ok_or_else(|| not_found::<E>(&old.id().to_string()))?;
-                let mut token = CausalityToken::new();
-                token.add(new.id().into(), new.heads());
-                (token, new.id(), vec!["An earlier request had already done that.".to_owned()])
+                (new.id(), vec!["An earlier request had already done that.".to_owned()])
             }
         };
-        // So the activity log names this document, and not one that refers to it.
-        token.add(old.id().into(), &[ChangeHash::TOMBSTONE]);
         let mut successor = Successors::default();
         successor.add(old.id(), id);
-        token.extend(&successor.redirect(replica, author).await?);
+        successor.redirect_one(id.into(), &mut batch);
+        successor.redirect(replica, &mut batch);
+        let writes = replica.commit_large(batch).await?;
+        // These two come first, so that the activity log names them and not one that refers to them.
+        let mut token = writes.get(id).ok_or_else(Problem::internal)?.token();
+        token.add(old.id().into(), &[ChangeHash::TOMBSTONE]);
+        for (doc, heads) in writes.token().entries().filter(|(doc, _)| *doc != id.into()) {
+            token.add(doc, heads);
+        }
         tracing::info!(kind = %E::KIND, old = %old.id(), new = %id, user = %self.caller.user, "undeleted");
         Ok((Undeleted { id: id.to_string(), name: self.name(id), notes }, token))
     }

@@ -3,9 +3,9 @@
 use std::collections::BTreeMap;
 
 use knot_core::{
-    id::{Author, Id},
+    id::{DocId, Id},
     model::{Group, Space, Template, User, Variable, Volume},
-    replica::{CausalityToken, Doc, EditError, Replica, difference},
+    replica::{Batch, Doc, Replica, difference},
     schema::{Entity, Fields, Scalar},
 };
 use uuid::Uuid;
@@ -65,35 +65,25 @@ impl Successors {
         fields.iter().map(entry).collect()
     }
 
-    /// Updates the references in all live documents. After a failure, it can be repeated.
-    pub(crate) async fn redirect(
-        &self,
-        replica: &Replica,
-        author: Author,
-    ) -> Result<CausalityToken, EditError> {
+    /// Lets a batch update the references in all live documents.
+    pub(crate) fn redirect(&self, replica: &Replica, batch: &mut Batch) {
         let mut volumes = replica.list::<Volume>();
         // The id of a declared volume derives from its space, so the new space has another document.
         volumes.retain(|volume| !volume.is_declared(volume.id()));
-        let mut token = self.redirect_in(replica, volumes, author).await?;
-        token.extend(&self.redirect_in(replica, replica.list::<Space>(), author).await?);
-        token.extend(&self.redirect_in(replica, replica.list::<Group>(), author).await?);
-        Ok(token)
+        self.redirect_in(volumes, batch);
+        self.redirect_in(replica.list::<Space>(), batch);
+        self.redirect_in(replica.list::<Group>(), batch);
     }
 
-    async fn redirect_in<E: Entity>(
-        &self,
-        replica: &Replica,
-        documents: Vec<Doc<E>>,
-        author: Author,
-    ) -> Result<CausalityToken, EditError> {
-        let mut token = CausalityToken::new();
-        for doc in documents {
-            if self.follow(doc.fields()) != *doc.fields() {
-                let (id, successors) = (doc.id().into(), self.clone());
-                let writes = move |now: &_| difference(now, &successors.follow(now));
-                token.add(id, &replica.put_fields(id, author, writes).await?);
-            }
+    /// Lets a batch update the references in one document, which the batch may have created.
+    pub(crate) fn redirect_one(&self, doc: DocId, batch: &mut Batch) {
+        let successors = self.clone();
+        batch.put_fields(doc, move |now| difference(now, &successors.follow(now)));
+    }
+
+    fn redirect_in<E: Entity>(&self, documents: Vec<Doc<E>>, batch: &mut Batch) {
+        for doc in documents.iter().filter(|doc| self.follow(doc.fields()) != *doc.fields()) {
+            self.redirect_one(doc.id().into(), batch);
         }
-        Ok(token)
     }
 }

@@ -12,7 +12,7 @@ use knot_core::{
         Authority, DefaultLimits, Group, HostPolicy, Provider, Role, Space, Template, Token, User,
         Variable, Volume,
     },
-    replica::{Doc, HistoryError, Replica, difference},
+    replica::{Batch, Doc, HistoryError, Replica, difference},
     schema::{Entity, Fields},
     secrets::Keyring,
     with_causes,
@@ -83,8 +83,10 @@ impl Rewind<'_> {
         self.leave_deleted::<Provider>().await;
         self.leave_deleted::<Authority>().await;
         self.leave_deleted::<Token>().await;
+        let mut batch = Batch::new(self.author);
+        self.successors.redirect(self.replica, &mut batch);
         if !self.options.dry_run
-            && let Err(error) = self.successors.redirect(self.replica, self.author).await
+            && let Err(error) = self.replica.commit_large(batch).await
         {
             self.report.add(Outcome::Failed, &with_causes(&error));
         }
@@ -157,7 +159,9 @@ impl Rewind<'_> {
     ) -> Result<Vec<String>, UndeleteError> {
         let plan = Plan::new(self.keyring, old, fields)?;
         if !self.options.dry_run {
-            plan.write(self.replica, self.author).await?;
+            let mut batch = Batch::new(self.author);
+            plan.write(&mut batch);
+            self.replica.commit_large(batch).await?;
         }
         self.successors.add(old.id(), plan.id);
         Ok(plan.notes)

@@ -4,9 +4,9 @@
 //! through any server.
 
 use knot_core::{
-    id::{Author, DocId, Id},
+    id::{DocId, Id},
     names::MAX_NAME_LEN,
-    replica::{CausalityToken, Doc, EditError, Replica},
+    replica::{Batch, Doc, EditError, Replica},
     schema::{Entity, FieldValue as _, Fields},
     secrets::{Keyring, OpenError, SealError, Sealed, SecretLocation},
 };
@@ -40,7 +40,7 @@ pub(crate) struct Plan<E> {
     pub(super) old: Doc<E>,
     pub(crate) id: Id<E>,
     pub(super) fields: Fields,
-    /// Other documents that the new one needs. They are written first.
+    /// Other documents that the new one needs.
     pub(super) parts: Vec<(DocId, Fields)>,
     /// Sentences about the differences from the deleted document.
     pub(crate) notes: Vec<String>,
@@ -66,20 +66,13 @@ impl<E: Undeletable> Plan<E> {
         E::read(&self.fields)
     }
 
-    /// Creates the documents, unless another server's copies have arrived.
-    pub(crate) async fn write(
-        &self,
-        replica: &Replica,
-        author: Author,
-    ) -> Result<CausalityToken, EditError> {
-        let mut token = CausalityToken::new();
+    /// Lets a batch create the documents, unless another server's copies have arrived.
+    pub(crate) fn write(&self, batch: &mut Batch) {
         for (doc, fields) in
             self.parts.clone().into_iter().chain([(self.id.into(), self.fields.clone())])
         {
-            let if_new = |now: &Fields| if now.is_empty() { fields } else { Fields::new() };
-            token.add(doc, &replica.put_fields(doc, author, if_new).await?);
+            batch.put_fields(doc, |now| if now.is_empty() { fields } else { Fields::new() });
         }
-        Ok(token)
     }
 
     /// Adds a number to the document's name if another document has taken it.

@@ -14,7 +14,7 @@ use knot_core::{
     net::KeyPair,
     replica::{Replica, Service},
     secrets::{Keyring, SealingKeyPair, SessionKeys},
-    store::sqlite::SqliteStore,
+    store::{Store, sqlite::SqliteStore},
 };
 use knot_server::{
     accounts::users::{self, Reset},
@@ -68,10 +68,20 @@ pub(crate) async fn start_server() -> Server {
 
 /// Starts a server without users.
 pub(crate) async fn start_server_named(name: &str, platforms: &[&str]) -> Server {
+    start_server_on(None, name, platforms).await
+}
+
+/// Starts a server without users. Its store is SQLite unless another one is given.
+pub(crate) async fn start_server_on(
+    store: Option<Box<dyn Store>>,
+    name: &str,
+    platforms: &[&str],
+) -> Server {
     let directory = tempfile::tempdir().unwrap();
-    let store = SqliteStore::open(&directory.path().join("knot.db")).unwrap();
+    let database = directory.path().join("knot.db");
+    let store = store.unwrap_or_else(|| Box::new(SqliteStore::open(&database).unwrap()));
     let me = ServerId(Uuid::now_v7());
-    let (service, replica) = Service::start(me, model::schema(), Box::new(store)).unwrap();
+    let (service, replica) = Service::start(me, model::schema(), store).unwrap();
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap();
     let id = Id::<model::Server>::from_uuid(me.0);
