@@ -46,6 +46,7 @@ pub use keys::{Keys, NoKey};
 pub(crate) use limit::{Attempt, Limiter};
 pub use link::{Invitation, sign_in_link};
 pub(crate) use link::{invitation, read_invitation, read_link};
+pub(crate) use password::MIN_PASSWORD;
 pub use password::{PasswordError, Passwords};
 pub(crate) use session::{Client, end_session_as, mark, record_session, session_id};
 pub use session::{SESSION_LIFETIME, end_session, read_session, start_session};

@@ -5,6 +5,8 @@ pub(crate) mod headers;
 pub(crate) mod icons;
 mod local_path;
 
+use std::any::Any;
+
 use askama::Template;
 use axum::{
     http::{HeaderValue, StatusCode, header},
@@ -27,7 +29,16 @@ pub fn html(page: &impl Template) -> Response {
 /// Renders a page as a response. Browsers must not cache it, because it shows one user's data and
 /// is soon out of date.
 pub fn html_with_status(status: StatusCode, page: &impl Template) -> Response {
-    match page.render() {
+    respond(status, page.render())
+}
+
+/// Like [`html`], with a value that the page reads by `askama::get_value`.
+pub(crate) fn html_with_value(page: &impl Template, name: &str, value: &dyn Any) -> Response {
+    respond(StatusCode::OK, page.render_with_values(&(name, value)))
+}
+
+fn respond(status: StatusCode, page: askama::Result<String>) -> Response {
+    match page {
         Ok(body) => {
             let no_store = (header::CACHE_CONTROL, HeaderValue::from_static("no-store"));
             (status, [no_store], Html(body)).into_response()

@@ -41,7 +41,7 @@ fn problem(error: PasswordError) -> Problem {
         PasswordError::Busy => {
             Problem { retry_after: Some(5), ..Problem::new(Code::Busy, error.to_string()) }
         }
-        PasswordError::Length => {
+        PasswordError::Length | PasswordError::TooLong => {
             Problem::new(Code::InvalidValue, error.to_string()).of_field("password")
         }
         error => {

@@ -16,7 +16,7 @@ use tokio::sync::Semaphore;
 /// Maximum length of a password, in bytes.
 const MAX_PASSWORD: usize = 1_024;
 /// Minimum length of a password, in characters.
-const MIN_PASSWORD: usize = 8;
+pub(crate) const MIN_PASSWORD: usize = 8;
 /// The cost of new hashes: 19 MiB of memory, and two passes over it.
 const COST: Params = Params::DEFAULT;
 /// Maximum number of passes for a stored hash, which another version may have created.
@@ -33,11 +33,8 @@ pub enum PasswordError {
     /// Too many sign-ins are waiting.
     #[error("too many sign-ins at once: try again in a few seconds")]
     Busy,
-    /// The password is too short or too long.
-    #[error(
-        "invalid password: expected at least {MIN_PASSWORD} characters and at most {MAX_PASSWORD} \
-         bytes"
-    )]
+    /// The password is too short.
+    #[error("invalid password: expected at least {MIN_PASSWORD} characters")]
     Length,
     /// The stored hash is damaged, or from a version whose hashes cost more.
     #[error("cannot check the password: {0}; set a new password, or upgrade this server")]
@@ -45,6 +42,9 @@ pub enum PasswordError {
     /// The hash function failed.
     #[error("cannot hash the password: {0}")]
     Failed(String),
+    /// The password is too long.
+    #[error("invalid password: expected at most {MAX_PASSWORD} bytes")]
+    TooLong,
 }
 
 /// Hashes and verifies passwords.
@@ -69,8 +69,11 @@ impl Passwords {
     /// # Errors
     /// The password is too short or too long, too many sign-ins are waiting, or hashing failed.
     pub async fn hash(&self, password: &str) -> Result<String, PasswordError> {
-        if password.chars().count() < MIN_PASSWORD || password.len() > MAX_PASSWORD {
+        if password.chars().count() < MIN_PASSWORD {
             return Err(PasswordError::Length);
+        }
+        if password.len() > MAX_PASSWORD {
+            return Err(PasswordError::TooLong);
         }
         let password = password.to_owned();
         self.run(move |memory| create_hash(password.as_bytes(), memory)).await

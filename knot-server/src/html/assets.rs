@@ -49,6 +49,7 @@ const OWN_FILES: &[(&str, &[u8])] = embed![
     "live.js",
     "logs.js",
     "manual.css",
+    "messages.js",
     "new-space.js",
     "page.js",
     "pages.css",

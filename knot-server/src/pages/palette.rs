@@ -89,7 +89,7 @@ pub(super) async fn options(
         groups.extend(others(&app, &caller));
     }
     groups.retain_mut(|(_, options)| {
-        options.retain(|option| verb.is_none() && search.finds(&[&option.label]));
+        options.retain(|option| verb.is_none() && search.finds(&[&option.label, synonyms(option)]));
         options.sort_by_key(|option| option.label != text);
         options.truncate(MAX_OPTIONS);
         !options.is_empty()
@@ -98,7 +98,7 @@ pub(super) async fn options(
 }
 
 fn commands(caller: &Caller) -> Vec<PaletteOption> {
-    use Permission::{Activity, Backups, OwnSpaces, Templates, Users, Variables};
+    use Permission::{Account, Activity, Backups, OwnSpaces, Servers, Templates, Users, Variables};
     let opens = |path: &str| Effect::Opens(path.to_owned());
     let all = [
         (Some(OwnSpaces), "plus", "New space", opens("/spaces/new")),
@@ -106,6 +106,9 @@ fn commands(caller: &Caller) -> Vec<PaletteOption> {
         (None, "stop", "Stop a space…", Effect::Types("stop ")),
         (None, "restart", "Restart a space…", Effect::Types("restart ")),
         (None, "key", "Add SSH key", opens("/account#keys")),
+        (Some(Account), "key", "Create API token", opens("/account#add-token")),
+        (Some(Users), "link", "Invite user", opens("/users#invite")),
+        (Some(Servers), "server", "Add server", opens("/servers#add")),
         (None, "space", "Go to spaces", opens("/")),
         (None, "template", "Go to templates", opens("/templates")),
         (None, "volume", "Go to volumes", opens("/volumes")),
@@ -113,6 +116,8 @@ fn commands(caller: &Caller) -> Vec<PaletteOption> {
         (None, "server", "Go to servers", opens("/servers")),
         (Some(Users), "users", "Go to users", opens("/users")),
         (Some(Users), "users", "Go to groups", opens("/groups")),
+        (Some(Users), "users", "Go to roles", opens("/roles")),
+        (Some(Users), "users", "Go to identity providers", opens("/providers")),
         (Some(Variables), "variable", "Go to variables", opens("/variables")),
         (Some(Activity), "activity", "Go to activity", opens("/activity")),
         (Some(Backups), "backup", "Go to backups", opens("/backups")),
@@ -127,6 +132,24 @@ fn commands(caller: &Caller) -> Vec<PaletteOption> {
         .filter(|(needs, ..)| needs.is_none_or(|permission| caller.may(permission)))
         .map(|(_, icon, label, effect)| PaletteOption { icon, label: label.to_owned(), effect })
         .collect()
+}
+
+/// Returns other words by which users look for a command.
+fn synonyms(option: &PaletteOption) -> &'static str {
+    match &option.effect {
+        Effect::Opens(path) => match path.as_str() {
+            "/spaces/new" | "/templates/new" => "add create",
+            "/account#add-token" => "add new",
+            "/users#invite" => "add create new invitation",
+            "/servers#add" => "new invite join token",
+            "/account" => "password passkey second factor",
+            "/manual" => "help book docs documentation",
+            _ => "",
+        },
+        Effect::Clicks("#show-shortcuts") => "help",
+        Effect::Clicks("#sign-out button") => "log out logout",
+        Effect::Clicks(_) | Effect::Types(_) => "",
+    }
 }
 
 /// Returns the templates, users and servers whose pages the caller can open.

@@ -105,9 +105,14 @@ impl ListedSpace {
     }
 }
 
-/// Returns a server's zone, or an empty string if the server is a zone of its own, as by default.
+/// Returns a server's zone, or an empty string if its name tells nothing.
 pub(super) fn named_zone(server: &Server) -> String {
-    if server.zone == server.name { String::new() } else { server.zone.clone() }
+    if is_zone_named(&server.zone, &server.name) { server.zone.clone() } else { String::new() }
+}
+
+/// Returns whether an operator has named a server's zone.
+pub(super) fn is_zone_named(zone: &str, server: &str) -> bool {
+    zone != server && zone != "default"
 }
 
 fn rights(caller: &Caller, space: &Doc<Space>) -> SpaceRights {

@@ -4,7 +4,7 @@ use askama::Template;
 use axum::{extract::State, response::Response};
 use knot_core::model::ObservedState;
 
-use super::{Chrome, status::Status, visitor::Visitor};
+use super::{Chrome, rows::is_zone_named, status::Status, visitor::Visitor};
 use crate::{
     access::{
         Caller, Lookup,
@@ -13,7 +13,7 @@ use crate::{
     },
     api::{servers::show, spaces::views::SpaceViews},
     app::App,
-    health::{Contact, Finding, Overview, ServerOverview, Severity},
+    health::{Contact, Finding, Overview, ServerOverview, Severity, Zone},
     html::html,
     http::extract::PathParam,
     problem::Problem,
@@ -79,7 +79,22 @@ struct Cell {
     y: usize,
 }
 
+impl Zone<'_> {
+    fn is_online(&self) -> bool {
+        self.servers.iter().any(ServerOverview::is_online)
+    }
+
+    /// Returns whether all its servers are offline, unless all were drained.
+    fn has_failed(&self) -> bool {
+        !self.is_online() && self.servers.iter().any(|server| !server.drained)
+    }
+}
+
 impl ServerOverview {
+    fn has_named_zone(&self) -> bool {
+        is_zone_named(&self.zone, &self.name)
+    }
+
     /// Returns a square for each space, or for each few if there are many.
     fn cells(&self) -> Vec<Cell> {
         let mut states: Vec<_> = self.spaces.iter().map(|(state, n)| (tone(*state), *n)).collect();

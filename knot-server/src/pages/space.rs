@@ -1,5 +1,6 @@
 //! The pages of a space: a header, and one of its tabs.
 
+mod log;
 pub(super) mod overview;
 pub(super) mod settings;
 mod start;
@@ -22,7 +23,7 @@ use serde::Deserialize;
 
 use self::start::StepState;
 use super::{
-    ActivityRow, Chrome, Conflict, ParameterField, ServerChoice, SpaceRow, VolumeRow,
+    ActivityRow, Chrome, Conflict, Markdown, ParameterField, ServerChoice, SpaceRow, VolumeRow,
     activity::{self, ActivityTab},
     conflicts::conflict,
     rows::ListedSpace,
@@ -43,7 +44,8 @@ use crate::{
         terminals,
     },
     app::App,
-    html::html,
+    display::SEALED,
+    html::html_with_value,
     http::{
         causality::document_token,
         extract::{PathParam, QueryParams},
@@ -67,6 +69,20 @@ pub struct SpacePage {
     pub terminals: Vec<Terminal>,
     /// The content of the page below the header.
     pub tab: Tab,
+}
+
+/// What the pages of a space show of its template.
+#[derive(Default)]
+struct AboutTemplate {
+    /// `None` if there is none, or if the user may not see the template.
+    readme: Option<Markdown>,
+    has_parameters: bool,
+}
+
+impl AboutTemplate {
+    fn has_parameters(&self) -> bool {
+        self.has_parameters
+    }
 }
 
 impl SpacePage {
@@ -287,7 +303,14 @@ impl SpaceVisit {
             false => Vec::new(),
         };
         let conflicts = row.conflicts.iter().cloned().map(conflict).collect();
-        let page = html(&SpacePage { chrome, space: row, conflicts, terminals, tab });
+        let about = app.replica.get(space.template).map(|template| AboutTemplate {
+            readme: (!template.readme.is_empty()
+                && permissions::may_use_template(&caller, &template))
+            .then(|| Markdown(template.readme.clone())),
+            has_parameters: !template.parameters.is_empty(),
+        });
+        let page = SpacePage { chrome, space: row, conflicts, terminals, tab };
+        let page = html_with_value(&page, "template", &about.unwrap_or_default());
         caller.answer(page, &document_token(&space)).into_response()
     }
 }

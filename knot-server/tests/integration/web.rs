@@ -1,6 +1,7 @@
 //! Tests of the web interface in Chromium.
 
 mod creates;
+mod details;
 mod every_page;
 mod failover;
 mod hosts;

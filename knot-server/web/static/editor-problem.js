@@ -2,7 +2,7 @@
 
 import { StateEffect, StateField } from "./codemirror-state.mjs";
 import { Decoration, EditorView, WidgetType } from "./codemirror-view.mjs";
-import { withCode } from "./editor-schema.js";
+import { withCode } from "./messages.js";
 import { cloneTemplate } from "./toasts.js";
 
 // The start of a message, which the place of the hint makes unnecessary.

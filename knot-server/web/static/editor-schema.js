@@ -4,6 +4,7 @@ import { send } from "./api.js";
 import { autocompletion, insertCompletionText, startCompletion } from "./codemirror-autocomplete.mjs";
 import { syntaxTree } from "./codemirror-language.mjs";
 import { hoverTooltip } from "./codemirror-view.mjs";
+import { withCode } from "./messages.js";
 
 const KEY = /^( *)([^\s#:]+):(?= |$)/;
 
@@ -23,11 +24,6 @@ export function fieldAt(state, position) {
     if (description) return { name: path.join("/"), line: line.number, description };
   }
   return null;
-}
-
-// Returns the nodes for a text in which backticks enclose code.
-export function withCode(text) {
-  return text.split("`").map((part, at) => (at % 2 ? Object.assign(document.createElement("code"), { textContent: part }) : part));
 }
 
 // Returns the keys of the maps around a position, and the key whose value is there. This follows indentation and braces,

@@ -24,6 +24,7 @@ import { call } from "./api.js";
 import { whileBusy } from "./busy.js";
 import { confirmDialog, reveal } from "./dialogs.js";
 import { discardDraft } from "./drafts.js";
+import { showMessage } from "./messages.js";
 import { isChanged, refresh } from "./renew.js";
 import { callOnce } from "./repeat.js";
 import { announce, cloneTemplate } from "./toasts.js";
@@ -180,7 +181,7 @@ function showProblem(form, error) {
   problem.id = `refusal-${(showProblem.count = (showProblem.count ?? 0) + 1)}`;
   for (let details = field?.closest("details"); details; details = details.parentElement.closest("details")) details.open = true;
   (field ?? form).append(problem);
-  problem.querySelector("span").textContent = error.message;
+  showMessage(problem.querySelector("span"), error.message, Boolean(field));
   const control = field?.querySelector("input, select, textarea");
   if (!control) return problem.scrollIntoView({ block: "nearest" });
   control.ariaInvalid = "true";

@@ -1,6 +1,7 @@
 // Sends the password that a user has chosen on the page of a password link. The link works only once, so the request is
 // repeated with the same idempotency key until a server has answered it.
 
+import { showMessage } from "./messages.js";
 import { callOnce } from "./repeat.js";
 
 const form = document.querySelector("#invitation");
@@ -25,7 +26,7 @@ form.addEventListener("submit", async (event) => {
 });
 
 function showProblem(text, control) {
-  problem.querySelector("span").textContent = text;
+  showMessage(problem.querySelector("span"), text, true);
   problem.hidden = false;
   control.focus();
 }

@@ -1,6 +1,7 @@
 // A log of a space: follows its end until the user scrolls up, and hides lines that do not match the search.
 
 import { AVAILABLE } from "./api.js";
+import { showTime } from "./times.js";
 
 const MAX_LINES = 5_000;
 const MAX_LINE_LENGTH = 10_000;
@@ -8,7 +9,12 @@ const MAX_LINE_LENGTH = 10_000;
 const END_MARGIN = 40;
 const RETRY_DELAY = 3_000;
 // Colours and other commands for terminals.
-const ESCAPES = /\x1b\[[0-9;?]*[A-Za-z]|\r/g;
+const ESCAPES = /\x1b\[[0-9;?]*[A-Za-z]/g;
+// The text that a progress bar has overwritten: all before the last carriage return within a line.
+const OVERWRITTEN = /^[^]*\r(?=[^\r\n])/;
+// The time and the level with which servers and agents begin a line.
+const LOGGED = /^(\d{4}-\d\d-\d\dT[\d:.]+Z) +(TRACE|DEBUG|INFO|WARN|ERROR) /;
+const TONES = { ERROR: "e", WARN: "w" };
 
 const search = document.querySelector("#find");
 const following = document.querySelector("#follow");
@@ -16,6 +22,8 @@ const jump = document.querySelector("#new-lines");
 let log = null;
 let request = null;
 let unseen = 0;
+// The last line as it was received, if its end has not arrived.
+let unfinished = "";
 
 // Connects to the log on the page. A hidden page does not, because a browser has just six connections to a server.
 async function connect() {
@@ -30,26 +38,39 @@ async function connect() {
     const reader = response.body.pipeThrough(new TextDecoderStream()).getReader();
     for (let isFirst = true, piece; !(piece = await reader.read()).done; isFirst = false) {
       // The response begins with what the page already shows.
-      if (isFirst) log.replaceChildren();
-      append(piece.value);
+      append(piece.value, isFirst);
     }
   } catch {
     setTimeout(() => signal.aborted || connect(), RETRY_DELAY);
   }
 }
 
-function append(text) {
-  const last = log.lastElementChild;
-  const continues = last && !last.textContent.endsWith("\n") && last.textContent.length < MAX_LINE_LENGTH;
-  if (continues) last.remove();
-  const lines = ((continues ? last.textContent : "") + text).replace(ESCAPES, "").split(/(?<=\n)/);
-  for (const line of lines.slice(-MAX_LINES)) {
-    log.append(Object.assign(document.createElement("span"), { textContent: line, hidden: !matches(line) }));
-  }
+function append(text, isFirst) {
+  if (isFirst) log.replaceChildren();
+  const continues = !isFirst && unfinished !== "";
+  if (continues) log.lastElementChild.remove();
+  const received = ((continues ? unfinished : "") + text).replace(ESCAPES, "").split(/(?<=\n)/);
+  const lines = received.map((line) => line.replace(OVERWRITTEN, ""));
+  unfinished = lines.at(-1).endsWith("\n") || lines.at(-1).length >= MAX_LINE_LENGTH ? "" : lines.at(-1);
+  log.append(...lines.slice(-MAX_LINES).filter(Boolean).map(elementOf));
   for (let excess = log.childElementCount - MAX_LINES; excess > 0; excess--) log.firstElementChild.remove();
   unseen += lines.length - (continues ? 1 : 0);
   setFollowing(following.checked);
   if (following.checked) scrollToEnd();
+}
+
+function elementOf(line) {
+  const [start = "", time, level] = LOGGED.exec(line) ?? [];
+  const element = Object.assign(document.createElement("span"), { className: TONES[level] ?? "" });
+  if (time) {
+    const clock = Object.assign(document.createElement("time"), { className: "c" });
+    clock.dataset.seconds = "";
+    showTime(clock, time);
+    element.append(clock, " ");
+  }
+  element.append(line.slice(start.length).replaceAll("\r", ""));
+  element.hidden = !matches(element.textContent);
+  return element;
 }
 
 function matches(line) {

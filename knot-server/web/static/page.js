@@ -19,6 +19,18 @@ document.addEventListener("click", async ({ target }) => {
   else showProblem("The browser does not allow copying here. Select the text, and copy it yourself.");
 });
 
+// An address such as /users#invite opens that dialog.
+function openNamedDialog() {
+  const dialog = document.getElementById(location.hash.slice(1));
+  if (!dialog?.matches("dialog[popover]")) return;
+  history.replaceState(null, "", location.pathname + location.search);
+  dialog.showPopover();
+  dialog.querySelector("input, textarea")?.focus();
+}
+
+addEventListener("hashchange", openNamedDialog);
+openNamedDialog();
+
 // The themes that the button steps through, by the value of data-theme.
 const THEMES = { "": "System", light: "Light", dark: "Dark" };
 const themeButton = document.querySelector("#theme");

@@ -1,6 +1,7 @@
 // Signs in with a form or with a passkey, and shows errors in the form. Asks for a code if the user has a second factor.
 
 import { send } from "./api.js";
+import { showMessage } from "./messages.js";
 import { signInWithPasskey } from "./passkeys.js";
 
 // Makes a form work, and the button for passkeys if there is one. Calls `done` once the user is signed in.
@@ -15,7 +16,7 @@ export function handleSignIn(form, passkey, done) {
       await attempt();
       await done();
     } catch (error) {
-      problem.querySelector("span").textContent = error.message;
+      showMessage(problem.querySelector("span"), error.message);
       // The new field says enough.
       problem.hidden = error.code === "second_factor_required";
       return error;

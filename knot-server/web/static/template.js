@@ -3,8 +3,8 @@
 import { call, send } from "./api.js";
 import { whileBusy } from "./busy.js";
 import { saveMerged } from "./clash.js";
-import { withCode } from "./editor-schema.js";
 import { Editor } from "./editor.js";
+import { withCode } from "./messages.js";
 import { refresh } from "./renew.js";
 import { readDraft, removeDraft, writeDraft } from "./template-draft.js";
 import { announce, clearProblem, showProblem } from "./toasts.js";

@@ -1,6 +1,7 @@
 // The list of a space's terminals, where users open, rename and end them.
 
 import { call } from "./api.js";
+import { showMessage } from "./messages.js";
 import { showTime } from "./times.js";
 
 const pathOf = (space) => `/api/v1/spaces/${encodeURIComponent(space)}/terminals`;
@@ -46,7 +47,7 @@ async function attempt(dialog, action) {
   try {
     await action();
   } catch (error) {
-    problem.querySelector("span").textContent = error.message;
+    showMessage(problem.querySelector("span"), error.message);
     problem.hidden = false;
   }
 }

@@ -4,7 +4,7 @@ const MINUTE = 60_000;
 const HOURS_A_DAY = 24;
 
 // Shows an RFC 3339 time in a <time> element: relative for a day, then as a date. With data-exact, it is always a time of
-// day. The tooltip has the full time.
+// day, and with data-seconds one of a log. The tooltip has the full time.
 export function showTime(element, text) {
   element.dateTime = text ?? "";
   const time = new Date(text);
@@ -12,7 +12,8 @@ export function showTime(element, text) {
     element.textContent = text ?? "";
     return;
   }
-  element.textContent = element.dataset.exact === undefined ? describe(time) : clockTime(time);
+  if (element.dataset.seconds !== undefined) element.textContent = time.toTimeString().slice(0, "00:00:00".length);
+  else element.textContent = element.dataset.exact === undefined ? describe(time) : clockTime(time);
   element.title = time.toLocaleString();
 }
 

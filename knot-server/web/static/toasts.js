@@ -1,5 +1,7 @@
 // Short messages at the bottom of the page. Screen readers read them out.
 
+import { showMessage } from "./messages.js";
+
 // How long a confirmation stays, in milliseconds.
 const DURATION = 6_000;
 
@@ -21,7 +23,8 @@ export function announce(text, label, action) {
 // Reports a failed action. The message stays until the user dismisses it or tries again.
 export function showProblem(text) {
   clearProblem();
-  const toast = add("#problem-toast", text);
+  const toast = add("#problem-toast", "");
+  showMessage(toast.querySelector("span"), text);
   toast.querySelector("button").addEventListener("click", () => toast.remove());
 }
 

@@ -116,7 +116,8 @@ impl Worker {
             Ok(None) => Ok(()),
             Err(Failure(why)) => {
                 tracing::warn!(space = %self.space, %generation, why, "start failed");
-                self.context.logs.open(self.space.uuid(), generation, Kind::Provision).line(&why);
+                let log = self.context.logs.open(self.space.uuid(), generation, Kind::Provision);
+                log.line(&format!("{} ERROR {why}", Timestamp::now()));
                 // An engine that is restarting must not leave the space failed. The plan waits for it.
                 let on = platform(&status.driver);
                 let is_engine_down = !self.context.engines.responds(on);
@@ -282,7 +283,7 @@ impl Worker {
         let log = self.context.logs.open(id.uuid(), generation, Kind::Provision);
         let progress = Progress::new(move |line| {
             tracing::info!(space = %id, %generation, line);
-            log.line(line);
+            log.line(&format!("{}  INFO {line}", Timestamp::now()));
         });
         Ok((driver.platform(), self.launch(&**driver, &spec, &progress).await?))
     }

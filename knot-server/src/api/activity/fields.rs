@@ -217,8 +217,8 @@ fn differences(
         }
         let name = label(kind, field);
         if !visible.contains(field) {
-            // The entry may be part of the secret, such as its hash.
-            if !is_new {
+            // The entry may be part of the secret, such as its hash. A removal leaves nothing to show.
+            if !is_new && to.is_some() {
                 let changed = Scalar::Text(CHANGED.to_owned());
                 rows.insert(name.to_owned(), compare(name, None, Some(&changed)));
             }
@@ -324,6 +324,7 @@ mod tests {
         let visible = Visible::Only(PLAIN_USER_FIELDS);
         let expected = ["password: +changed", "recovery_codes: +changed", "roles: +admin"];
         assert_eq!(shown("user", &old, &new, visible), expected);
+        assert_eq!(shown("user", &new, &old, visible), ["roles: -admin"]);
         // A new account has them too, which tells nothing.
         assert_eq!(shown("user", &Fields::new(), &new, visible), ["roles: +admin"]);
     }

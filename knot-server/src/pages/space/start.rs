@@ -7,11 +7,13 @@ use knot_core::{
     model::{ObservedState, SpaceStatus},
 };
 
+use super::log::{self, Line};
+
 /// How far a start has come.
 #[derive(Clone, Debug)]
 pub struct StartProgress {
     pub(super) steps: Vec<Step>,
-    pub(super) log: String,
+    pub(super) log: Vec<Line>,
 }
 
 #[derive(Clone, Debug)]
@@ -52,7 +54,7 @@ impl StartProgress {
             began = end;
             Step { title, state, took: millis.map(Duration::from_millis) }
         };
-        Self { steps: ends.map(step).into(), log }
+        Self { steps: ends.map(step).into(), log: log::lines(&log) }
     }
 
     pub(super) fn was_ready(&self) -> bool {

@@ -141,7 +141,12 @@ async fn every_page_is_accessible_and_keeps_to_its_policy() {
     inspector.check("palette").await;
     cluster.kill(3);
     inspector.browser.loaded("#notices [data-status=offline]").await;
-    inspector.visit(&cluster, "/?server=knot-3 /servers/knot-3/recover").await;
+    inspector.visit(&cluster, "/?server=knot-3 /servers/knot-3/recover /servers").await;
+    inspector.browser.loaded("#last-backup").await;
+    inspector
+        .browser
+        .until("document.querySelector('.zone:last-child').innerText.includes('Has failed')")
+        .await;
     assert!(inspector.findings.is_empty(), "{}", inspector.findings.join("\n"));
 
     let inject = "document.head.append(Object.assign(document.createElement('script'), { text: 'ran = 1' }))";

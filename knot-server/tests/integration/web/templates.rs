@@ -13,21 +13,21 @@ const EDITOR: &str = "document.querySelector('#editor').shadowRoot";
 const FILE: &str = "name: lab\nplatform: local\nany_port: true\nmemory: 1g\n";
 
 /// Waits until an element of the page contains a text.
-async fn page_shows(browser: &mut Browser, selector: &str, text: &str) {
+pub(super) async fn page_shows(browser: &mut Browser, selector: &str, text: &str) {
     browser
         .until(&format!("document.querySelector({selector:?}).innerText.includes({text:?})"))
         .await;
 }
 
 /// Waits until an element of the editor contains a text.
-async fn editor_shows(browser: &mut Browser, selector: &str, text: &str) {
+pub(super) async fn editor_shows(browser: &mut Browser, selector: &str, text: &str) {
     browser
         .until(&format!("{EDITOR}.querySelector({selector:?}).innerText.includes({text:?})"))
         .await;
 }
 
 /// Replaces the text in the editor: selects all of it, and pastes.
-async fn paste(browser: &mut Browser, file: &str) {
+pub(super) async fn paste(browser: &mut Browser, file: &str) {
     browser.until(&format!("{EDITOR}.querySelector('.cm-content:not([aria-readonly])')")).await;
     let script = format!(
         "{{ const content = {EDITOR}.querySelector('.cm-content'), clipboardData = new DataTransfer();
@@ -39,11 +39,11 @@ async fn paste(browser: &mut Browser, file: &str) {
     browser.value(&script).await;
 }
 
-async fn wait_until_saved(browser: &mut Browser) {
+pub(super) async fn wait_until_saved(browser: &mut Browser) {
     browser.until("document.querySelector('#discard:disabled + #save:not([aria-busy])')").await;
 }
 
-async fn save(browser: &mut Browser) {
+pub(super) async fn save(browser: &mut Browser) {
     browser.click("#save").await;
     wait_until_saved(browser).await;
 }

@@ -76,7 +76,7 @@ async fn a_spaces_page_shows_its_ports_and_the_logs_of_earlier_starts() {
     browser.loaded("[id='log-1.2'] span + span").await;
     browser.fill("#find", "is running").await;
     browser
-        .until("document.querySelector('pre').innerText.trim() === 'the space is running'")
+        .until("document.querySelector('pre').innerText.trim().slice(9) === 'the space is running'")
         .await;
 }
 
