@@ -27,6 +27,7 @@ pub(crate) fn conflicts<E: Entity>(app: &App, doc: &Doc<E>) -> Vec<knot_api::Con
                     time: value.time.to_string(),
                 })
                 .collect(),
+            proposal: None,
         })
         .collect()
 }

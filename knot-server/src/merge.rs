@@ -3,6 +3,10 @@
 //! The edit names the heads that it is based on, and only the keys that differ from that state are
 //! written. If one of them has got another value since, the edit is refused as a *clash* until its
 //! author has chosen. Edits that this server has not received yet merge later, or become conflicts.
+//!
+//! Scripts, jobs and read-mes merge by line, and clash only if both edits change the same lines.
+
+pub(crate) mod text;
 
 use std::collections::BTreeMap;
 
@@ -10,6 +14,7 @@ use knot_api::{Choice, Chosen, Clash, Clashes, EditBasis, Resolution};
 use knot_core::{
     doc::history::{Change, History},
     id::{ChangeHash, DocId},
+    lines::merge_lines,
     replica::{CausalityToken, Committed, Doc, EditError, HistoryError, difference},
     schema::{Edit, Entity, Fields, Scalar, View},
 };
@@ -19,7 +24,7 @@ use crate::{
     app::{App, causality},
     display::author,
     problem::{Code, Problem},
-    template_file::notation::{label, text},
+    template_file::notation::{self, label},
 };
 
 /// Maximum number of heads, and of choices, in an edit.
@@ -86,6 +91,29 @@ impl Base {
         writes
     }
 
+    /// Returns the texts that both `changes` and later edits have changed, merged by line. Leaves out
+    /// those whose lines overlap, those for which the author has chosen a value, and those with a
+    /// conflict, whose other values a write would drop.
+    pub(crate) fn merged_texts<E: Entity>(
+        &self,
+        now: &Doc<E>,
+        changes: &Writes,
+    ) -> Vec<(&'static str, String)> {
+        let merged = |key: &'static str| {
+            let mine = changes.get(key).filter(|_| self.choice(key).is_none()).map(text::of)?;
+            let theirs = Some(text::of(value(now.fields(), key)));
+            let theirs = theirs.filter(|theirs| *theirs != self.text(key))?;
+            Some((key, merge_lines(self.text(key), mine, theirs).ok()?))
+        };
+        let is_settled = |key: &&str| now.conflicts().all(|(other, _)| other != *key);
+        text::KEYS.into_iter().filter(is_settled).filter_map(merged).collect()
+    }
+
+    /// Bases the edit of a key on its current value, after the two were merged.
+    pub(crate) fn advance<E: Entity>(&mut self, now: &Doc<E>, key: &str) {
+        self.view.fields.insert(key.to_owned(), value(now.fields(), key).clone());
+    }
+
     /// Returns the keys that have another value by now, each with the change that wrote the value.
     pub(crate) async fn overtaken<E: Entity>(
         &self,
@@ -119,8 +147,16 @@ impl Base {
             let revision = change.hash.to_string();
             self.choice(&key).is_none_or(|choice| choice.revision != revision).then(|| Clash {
                 label: label(&key),
-                mine: text(&key, mine),
-                theirs: text(&key, value(now.fields(), &key)),
+                mine: notation::text(&key, mine),
+                theirs: notation::text(&key, value(now.fields(), &key)),
+                lines: match text::key(&key) {
+                    Some(key) => text::parts(
+                        self.text(key),
+                        text::of(mine),
+                        text::of(value(now.fields(), key)),
+                    ),
+                    None => Vec::new(),
+                },
                 author: author(app, change.author),
                 time: change.time.to_string(),
                 revision,
@@ -135,6 +171,10 @@ impl Base {
         );
         let clashes = Some(Box::new(Clashes { clashes }));
         Err(Problem { clashes, ..Problem::new(Code::Clash, detail) })
+    }
+
+    fn text(&self, key: &str) -> &str {
+        text::of(value(&self.view.fields, key))
     }
 
     fn choice(&self, key: &str) -> Option<&Choice> {
@@ -184,7 +224,7 @@ pub(crate) fn candidates<E: Entity>(
     let current = value(doc.fields(), field);
     match doc.conflicts().find(|(key, _)| key == field) {
         Some((_, values)) => Ok(values.iter().map(|one| one.value.clone()).collect()),
-        None if text(field, current) == *wanted => Ok(vec![current.clone()]),
+        None if notation::text(field, current) == *wanted => Ok(vec![current.clone()]),
         None => Err(Problem::new(
             Code::NotFound,
             "nothing was saved: the field no longer has a conflict; check its current value",

@@ -28,7 +28,7 @@ use self::{
 };
 use crate::problem::{Code, Problem, SourceLocation};
 
-pub(crate) use convert::Password;
+pub(crate) use convert::{MAX_README_LEN, Password};
 pub(crate) use fields::size;
 pub(crate) use schema::schema;
 

@@ -4,6 +4,7 @@ pub(crate) mod check;
 pub(crate) mod edit;
 pub(crate) mod policy;
 pub(crate) mod revisions;
+pub(crate) mod texts;
 pub(crate) mod variables;
 mod write;
 
@@ -91,7 +92,7 @@ async fn parse_as(
 ) -> Result<template_file::ParsedFile, Problem> {
     let parsed = template_file::parse(text)?;
     check_author(app, caller, &parsed.template)?;
-    check_job(app, &parsed).await?;
+    parsed.check(job_violation(app, &parsed.template).await.into_iter().collect())?;
     Ok(parsed)
 }
 
@@ -192,18 +193,14 @@ pub(crate) fn deleted_groups(app: &App, template: &Template) -> Vec<String> {
     deleted.map(name).collect()
 }
 
-/// Lets the engine validate the file's job specification, if there is one.
-async fn check_job(app: &App, parsed: &template_file::ParsedFile) -> Result<(), Problem> {
-    let template = &parsed.template;
+/// Lets the engine validate a template's job specification, if there is one.
+async fn job_violation(app: &App, template: &Template) -> Option<Violation> {
     // With expressions, the job is only complete at a start.
-    if !template.job.is_empty()
-        && !template.job.contains("${{")
-        && let Ok(platform) = template.platform.parse()
-        && let Err(why) = app.cluster.check_job(platform, &template.job).await
-    {
-        parsed.check(vec![Violation { field: "job".to_owned(), message: why }])?;
+    if template.job.is_empty() || template.job.contains("${{") {
+        return None;
     }
-    Ok(())
+    let why = app.cluster.check_job(template.platform.parse().ok()?, &template.job).await.err()?;
+    Some(Violation { field: "job".to_owned(), message: why })
 }
 
 /// Returns the registry password to store. If the file does not change the password, the stored

@@ -43,6 +43,28 @@ pub struct Clash {
     pub time: String,
     /// The change that wrote the stored value.
     pub revision: String,
+    /// For a script, job or read-me: the complete text in parts, with all edits that do not clash. To
+    /// keep these edits, join the parts, and send the result as a third value.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub lines: Vec<TextPart>,
+}
+
+/// Consecutive lines of a text that two users have edited, with their line breaks.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(untagged)]
+pub enum TextPart {
+    /// Lines that need no choice.
+    Merged {
+        /// The lines, with the edits of both users.
+        merged: String,
+    },
+    /// Lines that both users have changed.
+    Clash {
+        /// The lines of the refused edit; empty for none.
+        mine: String,
+        /// The stored lines; empty for none.
+        theirs: String,
+    },
 }
 
 /// The answer to a clash.

@@ -90,6 +90,10 @@ pub struct Conflict {
     pub field: String,
     /// The concurrent values; the first one is in effect.
     pub values: Vec<ConflictValue>,
+    /// For a script, job or read-me: a valid text with the edits of all values, if these change
+    /// different lines. Only `GET /templates/{template}` has it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub proposal: Option<String>,
 }
 
 /// One of the values of a conflict.

@@ -6,7 +6,7 @@ use std::io::{self, Write};
 use serde_json::{Value, json};
 
 use super::text::{clean, clean_json};
-use knot_api::Problem;
+use knot_api::{Clash, Clashes, Problem};
 
 /// Exit code of a failed command.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -139,6 +139,12 @@ impl Failure {
     /// Whether the failure has this error code.
     pub(crate) fn has_code(&self, code: &str) -> bool {
         self.problem.get("code").and_then(Value::as_str) == Some(code)
+    }
+
+    /// Returns the fields that another user has changed too, if the server refused an edit.
+    pub(crate) fn clashes(&self) -> Vec<Clash> {
+        let clashes = serde_json::from_value(self.problem.clone());
+        clashes.map(|Clashes { clashes }| clashes).unwrap_or_default()
     }
 
     /// Whether the same request may succeed later.

@@ -1,5 +1,7 @@
 //! `knot template`: manages templates, from which spaces are created.
 
+mod edit;
+
 use std::io::Read;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -30,6 +32,10 @@ pub(crate) enum Command {
         /// Template file; - reads stdin
         file: PathBuf,
     },
+    /// Edit a template's file, and merge the result with the edits of other users
+    Edit(edit::Edit),
+    /// Resolve the conflict of a field, with a value or by merging the lines of a text
+    Resolve(edit::Resolve),
     /// Print the template file for a common stack, or list these starters
     Starter {
         /// Name of the starter [default: list them]
@@ -106,6 +112,8 @@ pub(crate) enum Command {
 pub(crate) async fn run(context: &Context, command: Command) -> Result<(), Failure> {
     match command {
         Command::Apply { file } => apply(context, &file).await,
+        Command::Edit(arguments) => edit::edit(context, arguments).await,
+        Command::Resolve(arguments) => edit::resolve(context, arguments).await,
         Command::Starter { name: Some(name) } => starter(context, &name),
         Command::Starter { name: None } => starters(context),
         Command::Ls => list(context).await,
@@ -365,6 +373,11 @@ async fn show(context: &Context, name: &str) -> Result<(), Failure> {
             pairs.extend(invalid.map(|line| ("Invalid", line)));
         }
         pairs.extend(conflicts(&template.conflicts));
+        let merging = template.conflicts.iter().filter(|conflict| conflict.proposal.is_some());
+        pairs.extend(merging.map(|conflict| {
+            let command = format!("knot template resolve {name} {}", conflict.field);
+            ("Proposal", format!("`{command}` prints the merged text; --accept saves it").into())
+        }));
         details(pairs, colour)
     })
 }

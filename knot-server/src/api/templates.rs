@@ -91,7 +91,8 @@ pub(super) async fn get(
     PathParam(key): PathParam,
 ) -> Result<WithToken<Json<Template>>, Problem> {
     let template = find_template_of(&app, &caller, &key, Purpose::Reading)?;
-    let shown = show(&app, &template, &template_names(&app).1);
+    let mut shown = show(&app, &template, &template_names(&app).1);
+    templates::texts::propose(&app, &template, &mut shown.conflicts).await;
     Ok(caller.answer(Json(shown), &document_token(&template)))
 }
 

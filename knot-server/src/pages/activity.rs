@@ -93,7 +93,7 @@ pub(super) async fn page(
     let days = by_day(&app, &visitor.caller, entries);
     let older = older.unwrap_or_default();
     let Visitor { caller, chrome } = visitor;
-    let conflicts = conflicts::first(&app, &caller);
+    let conflicts = conflicts::first(&app, &caller).await;
     let page =
         html(&ActivityPage { chrome, conflicts, days, user, object, refused, older, unreachable });
     caller.answer(page, &CausalityToken::new()).into_response()

@@ -1,9 +1,8 @@
 //! Fields with concurrent values, from which users choose one.
 
-use knot_core::{
-    replica::Doc,
-    schema::{Entity, Scalar},
-};
+use std::collections::BTreeSet;
+
+use knot_core::schema::Scalar;
 use serde_json::Value;
 
 use crate::{
@@ -15,6 +14,7 @@ use crate::{
     app::App,
     display,
     template_file::notation,
+    templates::texts,
 };
 
 /// A field with conflicting values.
@@ -24,7 +24,7 @@ pub struct Conflict {
     pub field: String,
     /// The field's name for users.
     pub label: String,
-    /// The values. The first one applies.
+    /// The values. The first one applies. The last one may be a proposal that merges the others.
     pub values: Vec<ConflictingValue>,
 }
 
@@ -33,7 +33,7 @@ pub struct Conflict {
 pub struct ConflictingValue {
     /// The value, as text; empty for none.
     pub value: String,
-    /// Name of the author.
+    /// Name of the author; empty for a proposal.
     pub author: String,
     /// Time of the edit, in RFC 3339 format, by the clock of the server that accepted it.
     pub time: String,
@@ -61,9 +61,23 @@ impl Conflict {
     /// Returns the names of the authors, as the subject of a sentence.
     pub(super) fn authors(&self) -> String {
         let mut names: Vec<_> = self.values.iter().map(|value| value.author.as_str()).collect();
+        names.retain(|name| !name.is_empty());
         names.sort_unstable();
         names.dedup();
         names.join(" and ")
+    }
+
+    /// Returns the lines of a value, each with whether another value lacks it.
+    pub(super) fn lines<'a>(&self, value: &'a ConflictingValue) -> Vec<(&'a str, bool)> {
+        let all: Vec<BTreeSet<_>> =
+            self.values.iter().map(|one| one.value.lines().collect()).collect();
+        let differs = |line| all.iter().any(|lines| !lines.contains(line));
+        value.value.lines().map(|line| (line, differs(line))).collect()
+    }
+
+    /// Returns whether a value has several lines.
+    pub(super) fn is_text(&self) -> bool {
+        self.values.iter().any(|one| one.value.trim_end().contains('\n'))
     }
 
     /// Returns the values, each with whether it differs from those before it. Secrets all look alike.
@@ -78,7 +92,8 @@ impl Conflict {
 const MAX_LISTED: usize = 5;
 
 /// Returns a field with conflicting values as pages show it.
-pub(super) fn conflict(knot_api::Conflict { field, values }: knot_api::Conflict) -> Conflict {
+pub(super) fn conflict(conflict: knot_api::Conflict) -> Conflict {
+    let knot_api::Conflict { field, values, proposal } = conflict;
     let show = |knot_api::ConflictValue { value, author, time }| {
         let value = match value {
             Value::String(text) => Scalar::Text(text),
@@ -87,38 +102,46 @@ pub(super) fn conflict(knot_api::Conflict { field, values }: knot_api::Conflict)
         };
         ConflictingValue { value: notation::text(&field, &value), author, time }
     };
+    let proposal = proposal.map(|value| ConflictingValue {
+        value,
+        author: String::new(),
+        time: String::new(),
+    });
     Conflict {
-        values: values.into_iter().map(show).collect(),
+        values: values.into_iter().map(show).chain(proposal).collect(),
         label: notation::label(&field),
         field,
     }
 }
 
 /// Returns the first conflicts of the templates and spaces that a caller may see.
-pub(super) fn first(app: &App, caller: &Caller) -> Vec<ListedConflict> {
+pub(super) async fn first(app: &App, caller: &Caller) -> Vec<ListedConflict> {
     let (templates, names) = template_names(app);
-    let templates = templates.iter().filter(|one| permissions::may_use_template(caller, one));
-    let of_templates = templates.flat_map(|template| {
-        open(app, template).map(|conflict| ListedConflict {
+    let mut listed = Vec::new();
+    for template in templates.iter().filter(|one| permissions::may_use_template(caller, one)) {
+        let mut conflicts = display::conflicts(app, template);
+        conflicts.truncate(MAX_LISTED.saturating_sub(listed.len()));
+        texts::propose(app, template, &mut conflicts).await;
+        listed.extend(open(conflicts).map(|conflict| ListedConflict {
             name: names.of(template.id().uuid()).unwrap_or_default().to_owned(),
             path: format!("/templates/{}", template.id()),
             may_resolve: permissions::may_write_templates(caller),
             conflict,
-        })
-    });
+        }));
+    }
     let lookup = Lookup::new(app);
     let spaces = lookup.spaces_of(caller);
     let of_spaces = spaces.iter().flat_map(|space| {
-        open(app, space).map(|conflict| ListedConflict {
+        open(display::conflicts(app, space)).map(|conflict| ListedConflict {
             name: lookup.space_name(space),
             path: format!("/spaces/{}", space.id()),
             may_resolve: permissions::may(caller, space, SpaceAction::Edit),
             conflict,
         })
     });
-    of_templates.chain(of_spaces).take(MAX_LISTED).collect()
+    listed.into_iter().chain(of_spaces).take(MAX_LISTED).collect()
 }
 
-fn open<E: Entity>(app: &App, doc: &Doc<E>) -> impl Iterator<Item = Conflict> {
-    display::conflicts(app, doc).into_iter().map(conflict).filter(Conflict::needs_choice)
+fn open(conflicts: Vec<knot_api::Conflict>) -> impl Iterator<Item = Conflict> {
+    conflicts.into_iter().map(conflict).filter(Conflict::needs_choice)
 }

@@ -32,6 +32,7 @@ use crate::{
         extract::{PathParam, QueryParams},
     },
     problem::Problem,
+    templates::texts,
 };
 
 /// `/templates`: the templates that the user may see.
@@ -164,7 +165,8 @@ impl FromRequestParts<App> for Tab {
         let mut spaces = Lookup::new(app).spaces_of(&visitor.caller);
         spaces.retain(|space| space.template == template.id());
         let members = spaces.into_iter().map(|space| Member::new(app, space)).collect();
-        let shown = templates::show(app, &template, &template_names(app).1);
+        let mut shown = templates::show(app, &template, &template_names(app).1);
+        texts::propose(app, &template, &mut shown.conflicts).await;
         Ok(Self { visitor, template, shown, members })
     }
 }

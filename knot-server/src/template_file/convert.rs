@@ -17,7 +17,7 @@ const SEALED: &str = "sealed";
 /// Maximum length of the name of an icon, in bytes.
 const MAX_ICON_LEN: usize = 64;
 /// Maximum length of a read-me, in bytes.
-pub(super) const MAX_README_LEN: usize = 64 << 10;
+pub(crate) const MAX_README_LEN: usize = 64 << 10;
 /// The end of the message for an invalid value of `pull`.
 pub(super) const EXPECTED_PULL_POLICY: &str = "expected always, missing or never";
 

@@ -8,9 +8,11 @@ use knot_core::{
     replica::Doc,
     schema::{FieldValue as _, Scalar},
 };
-use knot_spaces::{rules::Violation, validity};
+use knot_spaces::rules::Violation;
 
-use super::{Written, complete, outcome, parse_as, sealed, store, violations_here, write::put};
+use super::{
+    Written, complete, job_violation, outcome, parse_as, sealed, store, texts, write::put,
+};
 use crate::{
     access::{
         Caller, check_author,
@@ -53,7 +55,10 @@ pub(crate) async fn edit(
         let like = template.fields().get(key).unwrap_or(mine);
         *mine = typed(app, &template, key, text, like)?;
     }
-    base.check(app, &template, &changes).await?;
+    if base.typed().any(|(key, _)| key == Template::job.key()) {
+        check_job(app, &template, &changes).await?;
+    }
+    texts::merge(app, &template, base, &mut changes).await?;
     save(app, caller, &template, changes).await
 }
 
@@ -69,14 +74,31 @@ pub(crate) async fn resolve(
     let template = find_template_of(app, caller, key, Purpose::Writing)?;
     let candidates = merge::candidates(&template, &wanted)?;
     let Resolution { field, value } = wanted;
-    let value = match candidates.iter().find(|one| notation::text(&field, one) == value) {
+    let chosen = candidates.iter().find(|one| notation::text(&field, one) == value);
+    let is_new_job = chosen.is_none() && field == Template::job.key();
+    let value = match chosen {
         Some(chosen) => chosen.clone(),
         None => {
             let like = candidates.iter().find(|one| **one != Scalar::Null);
             typed(app, &template, &field, &value, like.unwrap_or(&Scalar::Null))?
         }
     };
-    save(app, caller, &template, [(field, value)].into()).await
+    let changes = [(field, value)].into();
+    if is_new_job {
+        check_job(app, &template, &changes).await?;
+    }
+    save(app, caller, &template, changes).await
+}
+
+/// Lets the engine validate a job that did not come from a file.
+async fn check_job(app: &App, template: &Doc<Template>, changes: &Writes) -> Result<(), Problem> {
+    let merged = merge::merged(template.fields(), changes.clone());
+    job_violation(app, &merged).await.map_or(Ok(()), |violation| Err(invalid(&violation)))
+}
+
+fn invalid(violation: &Violation) -> Problem {
+    let detail = format!("nothing was saved, as the template would become invalid: {violation}");
+    Problem::new(Code::InvalidTemplate, detail)
 }
 
 /// Returns what a file changes in the state that it was exported from.
@@ -119,6 +141,9 @@ fn typed(
         let password = Some(Password::Plain(text.to_owned()));
         return Ok(sealed(app, template.id(), password, None)?.to_scalar());
     }
+    if merge::text::key(key).is_some() && !text.trim().is_empty() {
+        return Ok(Scalar::Text(text.to_owned()));
+    }
     notation::parse(key, text, like).map_err(|why| Problem::new(Code::InvalidValue, why))
 }
 
@@ -144,14 +169,11 @@ async fn save(
     let merged: Template = merge::merged(template.fields(), changes.clone());
     changes.extend(missing_needs(&merged));
     check_author(app, caller, &merged)?;
-    let violations = |of: &Template| [validity::violations(of), violations_here(app, of)].concat();
-    let known = violations(template);
-    let added = violations(&merged).into_iter().find(|violation| !known.contains(violation));
+    let known = texts::violations(app, template);
+    let added = texts::violations(app, &merged).into_iter().find(|one| !known.contains(one));
     let taken = name_taken(app, &merged.name).filter(|_| merged.name != template.name);
     if let Some(violation) = added.or(taken) {
-        let detail =
-            format!("nothing was saved, as the template would become invalid: {violation}");
-        return Err(Problem::new(Code::InvalidTemplate, detail));
+        return Err(invalid(&violation));
     }
     let committed = merge::commit(app, caller, template, changes).await?;
     let outcome = outcome(Some(template), &committed);

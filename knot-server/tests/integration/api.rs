@@ -30,5 +30,6 @@ mod spaces;
 mod template_files;
 mod templates;
 mod terminals;
+mod texts;
 mod variables;
 mod volumes;

@@ -9,3 +9,4 @@ mod spaces;
 mod tables;
 mod templates;
 mod terminal;
+mod texts;

@@ -1,8 +1,9 @@
 // Saves an edit together with the heads that it is based on. If another user has changed the same field since, the
-// dialog of clash.html asks which value to keep.
+// dialog of clash.html asks which value to keep. Of a text, it asks only about the lines that both have changed.
 
 import { call } from "./api.js";
 import { confirmDialog } from "./dialogs.js";
+import { showMessage } from "./messages.js";
 import { showTime } from "./times.js";
 import { cloneTemplate } from "./toasts.js";
 
@@ -43,15 +44,35 @@ function fieldsetFor(clash) {
   showTime(fieldset.querySelector("time"), clash.time);
   // A copy makes it easy to combine two versions of a script.
   if (clash.mine.includes("\n")) fieldset.querySelector("textarea").value = clash.mine;
+  if (clash.lines) showLines(fieldset, clash.lines);
   return fieldset;
 }
 
+// Offers the merged text with either side of the lines that clash, and marks these.
+function showLines(fieldset, parts) {
+  const textOf = (side) => parts.map((part) => part.merged ?? part[side]).join("");
+  const elementOf = (tag, textContent) => Object.assign(document.createElement(tag), { textContent });
+  for (const side of ["mine", "theirs"]) {
+    const code = fieldset.querySelector(`[data-text=${side}]`);
+    code.className = "long text";
+    code.replaceChildren(...parts.map((part) => (part.merged ? elementOf("span", part.merged) : elementOf("mark", part[side]))));
+    for (const mark of code.querySelectorAll("mark:empty")) mark.append(elementOf("em", "No lines"));
+    fieldset.querySelector(`[value=${side}]`).dataset.merged = textOf(side);
+  }
+  fieldset.querySelector("textarea").value = textOf("mine");
+  fieldset.querySelector("[data-if-lines]").hidden = false;
+}
+
 function choiceOf(fieldset) {
-  const { value } = fieldset.querySelector(":checked");
-  return { ...fieldset.dataset, use: value === "typed" ? { value: fieldset.querySelector("textarea").value } : value };
+  const { value, dataset } = fieldset.querySelector(":checked");
+  const third = value === "typed" ? fieldset.querySelector("textarea").value : dataset.merged;
+  return { ...fieldset.dataset, use: third === undefined ? value : { value: third } };
 }
 
 function ask(problem) {
+  const answer = confirmDialog(dialog, {});
   dialog.querySelector(".error").hidden = !problem;
-  return confirmDialog(dialog, { problem });
+  showMessage(dialog.querySelector(".error span"), problem);
+  for (const code of dialog.querySelectorAll("code.text")) code.scrollTop = code.querySelector("mark").offsetTop - code.clientHeight / 3;
+  return answer;
 }

@@ -34,7 +34,8 @@ pub(in crate::api) async fn create(
 
 /// Saves what has changed in a template's file. Requires the permission `templates`.
 ///
-/// Changes since `heads` to other fields are kept. Changes to the same fields cause the error `clash`.
+/// Changes since `heads` to other fields are kept, and so are those to other lines of a script, job or
+/// read-me. Changes to the same fields or lines cause the error `clash`.
 #[utoipa::path(
     patch, path = "/templates/{template}", tag = "templates", request_body = EditTemplate,
     responses((status = 200, body = AppliedTemplate)),

@@ -57,7 +57,7 @@ fn a_row_shows_updates_conflicts_and_what_explains_the_state() {
     let failing = || Space {
         cause: Some("the image cannot be pulled".to_owned()),
         update_available: true,
-        conflicts: vec![Conflict { field: "note".to_owned(), values: Vec::new() }],
+        conflicts: vec![Conflict { field: "note".to_owned(), values: Vec::new(), proposal: None }],
         ..space(Desired::Running, Observed::Failed)
     };
     for badge in [">Update<", ">Conflict<"] {
