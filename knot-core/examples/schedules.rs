@@ -1,12 +1,12 @@
-//! Runs random schedules on all cores until one fails. Continuous integration has no time for such
-//! a long search.
+//! Runs random schedules on all cores, and prints those that fail.
 //!
-//!     cargo run --release -p knot-core --example schedules -- 1000000 [FROM]
+//!     cargo run --release -p knot-core --example schedules -- [COUNT [FROM [LONG_EVERY]]]
 //!
-//! The first argument is the number of schedules; there is no limit by default. `FROM` is the seed
-//! of the first one, so that a search can continue where an earlier one ended. The program prints
-//! its progress, and stops at the first schedule that fails, which it prints in shrunk form.
-//! `KNOT_SIM_SEED=N` runs only that seed, here and in the tests.
+//! `COUNT` is the number of schedules, by default a million. `FROM` is the first seed, so that a
+//! search can continue where an earlier one ended. One schedule in `LONG_EVERY` is a long one, by
+//! default one in 100. The program stops after ten failures. It appends their seeds to
+//! `tests/seeds.txt`, which the tests run first. `KNOT_SIM_SEED=N` runs only that seed, here and in the
+//! tests.
 
 #[path = "../tests/integration/thing.rs"]
 mod thing;
@@ -15,34 +15,32 @@ use std::{env, process::ExitCode};
 
 use knot_core::sim::{Search, SearchStats};
 
+const MAX_FAILURES: usize = 10;
+
 fn main() -> ExitCode {
     let mut numbers = env::args().skip(1).map(|text| text.parse::<u64>());
-    let (Ok(cases), Ok(from)) =
-        (numbers.next().unwrap_or(Ok(u64::MAX)), numbers.next().unwrap_or(Ok(0)))
+    let [Ok(count), Ok(from), Ok(long_every)] =
+        [1_000_000, 0, thing::LONG_EVERY].map(|default| numbers.next().unwrap_or(Ok(default)))
     else {
-        eprintln!("usage: schedules [COUNT [FROM]]; both must be integers");
+        eprintln!("usage: schedules [COUNT [FROM [LONG_EVERY]]]; all must be integers");
         return ExitCode::FAILURE;
     };
     let search = Search::new(0)
-        .seeds(from..from.saturating_add(cases))
-        .known(include_str!("../tests/seeds.txt"))
+        .seeds(from..from.saturating_add(count))
+        .long_every(long_every)
+        .keep(concat!(env!("CARGO_MANIFEST_DIR"), "/tests/seeds.txt"))
         .from_environment();
-    match search.run::<thing::Op>(print_progress) {
-        Ok(stats) => {
-            print_progress(&stats);
-            ExitCode::SUCCESS
-        }
-        Err(failed) => {
-            eprintln!("{failed}");
-            ExitCode::FAILURE
-        }
-    }
+    let (stats, failures) = search.failures::<thing::Op>(MAX_FAILURES, print_progress);
+    failures.iter().for_each(|failed| eprintln!("{failed}\n"));
+    print_progress(&stats);
+    println!("failing seeds: {:?}", failures.iter().map(|failed| failed.seed).collect::<Vec<_>>());
+    if failures.is_empty() { ExitCode::SUCCESS } else { ExitCode::FAILURE }
 }
 
 fn print_progress(stats: &SearchStats) {
     let SearchStats { schedules, slowest, took } = stats;
     let rate = *schedules as f64 / took.as_secs_f64();
     println!(
-        "{schedules} schedules, {rate:.0} per second; the slowest one converged after {slowest:?}"
+        "{schedules} schedules passed, {rate:.0} per second; the slowest one converged after {slowest:?}"
     );
 }

@@ -231,7 +231,7 @@ impl Document {
     /// Like [`Document::edit`], and also writes the forced keys.
     pub(crate) fn write(
         &mut self,
-        Puts { values: puts, forced }: Puts,
+        Puts { values: puts, forced, .. }: Puts,
         author: Author,
         time: Timestamp,
         actor: impl FnOnce() -> [u8; 16],

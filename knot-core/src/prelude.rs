@@ -7,7 +7,7 @@ pub use crate::{
     field_enum,
     id::Id,
     replica::{Doc, Index},
-    schema::Serde,
+    schema::{Items, Serde},
 };
 #[cfg(feature = "net")]
 pub use crate::{

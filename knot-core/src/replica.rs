@@ -37,7 +37,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::{
     fmt,
     ops::{Deref, RangeInclusive},
-    sync::{Arc, Weak, atomic::Ordering::Relaxed},
+    sync::{Arc, OnceLock, Weak, atomic::Ordering::Relaxed},
 };
 
 pub use self::core::DurableError;
@@ -67,9 +67,9 @@ pub use watch::{Changed, Watch};
 pub use writes::Writes;
 
 #[cfg(feature = "sim")]
-pub(crate) use self::core::{Core, EditFn, Effects, Input as CoreInput, Shown};
+pub(crate) use self::core::{Core, EditFn, Effects, Input as CoreInput, Reply, Shown, Write};
 #[cfg(not(feature = "sim"))]
-use self::core::{EditFn, Shown};
+use self::core::{EditFn, Reply, Shown};
 use self::{core::Input, index::Entry, writes::PendingWrite};
 #[doc(hidden)]
 pub use crate::compat::replica::*;
@@ -536,7 +536,7 @@ impl Replica {
 
     pub(crate) async fn ask(
         &self,
-        input: impl FnOnce(core::Reply) -> Input,
+        input: impl FnOnce(Reply) -> Input,
     ) -> Result<Vec<ChangeHash>, EditError> {
         let (reply, response) = oneshot::channel();
         let input = input(Box::new(move |outcome| drop(reply.send(outcome))));
@@ -578,9 +578,9 @@ where
     F: FnOnce(&mut Edit<'_, E>) -> Result<(), EditError> + Send + 'static,
 {
     Box::new(move |entry: Option<&Entry>| {
-        let current = entry.and_then(Entry::read::<E>);
-        let current = current.unwrap_or_default();
-        let mut puts = Edit::new(&*current, entry.map(|entry| &*entry.view));
+        let current = entry.map_or_else(|| Some(Arc::default()), Entry::cached::<E>);
+        let current = current.map_or_else(OnceLock::new, OnceLock::from);
+        let mut puts = Edit::new(&current, entry.map(|entry| &*entry.view));
         edit(&mut puts)?;
         Ok(puts.into_puts())
     })
@@ -590,8 +590,9 @@ where
 pub(crate) fn creating(edit: EditFn) -> EditFn {
     Box::new(move |entry: Option<&Entry>| {
         let mut puts = edit(entry)?;
-        let is_empty =
-            puts.forced.is_empty() && puts.values.values().all(|one| *one == Scalar::Null);
+        let is_empty = puts.forced.is_empty()
+            && puts.intents.is_empty()
+            && puts.values.values().all(|one| *one == Scalar::Null);
         if entry.is_none() && is_empty {
             puts.values.insert(EMPTY.to_owned(), Scalar::Null);
             puts.forced.insert(EMPTY.to_owned());

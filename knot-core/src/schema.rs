@@ -2,19 +2,27 @@
 //!
 //! A document is a map from keys to scalars. [`entity!`](crate::entity) declares a type: a struct
 //! to read documents into, and a typed descriptor for each field to write with. A field is a
-//! [`Field`] (one key), a [`Set`] (keys `name/<element>`, true or null) or a [`Map`] (keys
-//! `name/<key>`).
+//! [`Field`] (one key), a [`Set`] (keys `name/<element>`, true or null), a [`Map`] (keys
+//! `name/<key>`), a [`Counter`] (keys `name+/<writer>`) or a [`List`] (keys `name/<id>` and
+//! `name@/<id>`).
 //!
 //! Keys that a type does not declare stay in the document: they are fields of a later version.
 //!
 //! A [`View`] holds the merged values of a document, and the conflicts between them.
 
+pub(crate) mod counter;
 mod edit;
 mod entity;
+mod fraction;
+mod intents;
+pub(crate) mod list;
 mod ordinary;
+mod position;
+mod resolve;
 mod shape;
 mod value;
 mod view;
+mod writer;
 
 use std::{
     any::TypeId,
@@ -23,13 +31,18 @@ use std::{
     marker::PhantomData,
 };
 
+pub use counter::Counter;
 pub use edit::Edit;
 pub(crate) use edit::Puts;
+#[cfg(feature = "sim")]
+pub(crate) use intents::{Intents, Wanted};
+pub use list::{ItemId, Items, List};
 pub use ordinary::Serde;
 pub use shape::{Editable, Elements, Shape, Unstorable};
 pub(crate) use value::by_text;
 pub use value::{FieldValue, Fields, MapKey, Scalar};
 pub use view::{Conflict, ConflictingValue, View};
+pub(crate) use writer::Writer;
 
 #[doc(hidden)]
 pub use crate::compat::schema::*;
@@ -53,7 +66,9 @@ pub enum MergeRule {
     /// Null, if one of the values is null: a removal beats any concurrent write. Otherwise like a
     /// register. For shares, permissions, keys and tokens.
     RemovalWins,
-    /// The largest value, without a conflict. For counters that only increase.
+    /// The largest value, without a conflict. For version numbers, terms and high-water marks.
+    ///
+    /// It does not count: if two servers each add 5 to 0, the result is 5. Use a [`Counter`].
     LargestWins,
 }
 

@@ -103,6 +103,13 @@ impl ValidChange {
         self.deps.iter().chain(&self.below)
     }
 
+    /// Returns the values that the change writes.
+    #[cfg(feature = "sim")]
+    pub(crate) fn written(&self) -> crate::schema::Fields {
+        let put = |one: &Operation| Some((one.key.to_string(), one.value.clone()?));
+        self.operations.iter().filter_map(put).collect()
+    }
+
     /// Returns the time of the change, by the clock of the server that accepted it.
     pub fn time(&self) -> Timestamp {
         Timestamp(self.change.timestamp())

@@ -52,7 +52,7 @@ use crate::{
     doc::{LayerPolicy, Stored},
     id::{Author, ChangeHash, DocId, Kind, ServerId},
     record::Tombstone,
-    schema::Schema,
+    schema::{Schema, Writer},
     store::{DeletedDocument, Error as StoreError, Store, StoredDocument, Transaction},
     sync::{
         AntiEntropy, DocHeads, Fingerprint, Input as SyncInput, Message, Output as SyncOutput,
@@ -200,6 +200,8 @@ pub(crate) struct Core {
     unread: BTreeSet<DocId>,
     outage: Outage,
     rng: StdRng,
+    /// The writer of counters and lists, which the first such edit creates.
+    writer: Option<Writer>,
     run: u64,
     /// The number of this run at the start. `run` rises further if a peer returns a record
     /// of a later run.
@@ -262,6 +264,7 @@ impl Core {
             unread: BTreeSet::new(),
             outage: Outage::default(),
             rng,
+            writer: None,
             run: contents.run,
             first_run: 0,
             number: 0,

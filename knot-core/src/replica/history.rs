@@ -10,7 +10,9 @@ use crate::{
     doc::history::{History, UnknownHeads},
     id::{Author, ChangeHash, DocId, Id},
     replica::index::Entry,
-    schema::{Entity, Field, Fields, MergeRule, Scalar, View},
+    schema::{
+        Entity, Field, Fields, MergeRule, Scalar, View, counter::counter_of, list::is_item_key,
+    },
     store::Error as StoreError,
 };
 
@@ -90,8 +92,8 @@ impl Replica {
     /// Writes a change that restores a document to its state at the given heads.
     ///
     /// This includes fields that this version does not know. Fields that are already equal are not
-    /// written. A revert never lowers a field whose largest value wins, and only removes from fields
-    /// in which removals win.
+    /// written. A revert leaves counters as they are, never lowers a field whose largest value wins,
+    /// and only removes from sets and maps in which removals win. Lists get their earlier items.
     ///
     /// # Errors
     /// Fails if the heads are not held here, and for the same reasons as [`Replica::edit`].
@@ -124,11 +126,12 @@ impl Replica {
         })?;
         let schema = Arc::clone(&self.schema);
         let edit = Box::new(move |now: Option<&Entry>| {
-            let now = now.map(|entry| &entry.view.fields);
-            let mut puts = difference(now.unwrap_or(&Fields::new()), &then.fields);
+            let none = Fields::new();
+            let now = now.map_or(&none, |entry| &entry.view.fields);
+            let mut puts = difference(now, &then.fields);
             puts.retain(|key, value| match schema.rule(doc.kind, key) {
                 MergeRule::Register => true,
-                MergeRule::RemovalWins => *value == Scalar::Null,
+                MergeRule::RemovalWins => *value == Scalar::Null || is_item_key(&then.fields, key),
                 MergeRule::LargestWins => false,
             });
             Ok(puts.into())
@@ -138,10 +141,12 @@ impl Replica {
     }
 }
 
-/// Returns the writes that turn `now` into `then`.
+/// Returns the writes that turn `now` into `then`, except for the keys of counters: only their own
+/// writers may change those.
 pub fn difference(now: &Fields, then: &Fields) -> BTreeMap<String, Scalar> {
     let removed = now.keys().filter(|key| !then.contains_key(*key));
     let removed = removed.map(|key| (key.clone(), Scalar::Null));
     let changed = then.iter().filter(|(key, value)| now.get(*key) != Some(*value));
-    removed.chain(changed.map(|(key, value)| (key.clone(), value.clone()))).collect()
+    let writes = removed.chain(changed.map(|(key, value)| (key.clone(), value.clone())));
+    writes.filter(|(key, _)| counter_of(key).is_none()).collect()
 }

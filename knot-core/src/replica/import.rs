@@ -9,7 +9,7 @@ use crate::{
     doc::{LayerPolicy, Stored},
     id::{Author, ChangeHash, DocId},
     schema::Schema,
-    schema::{Fields, Scalar},
+    schema::{Fields, Scalar, counter::counter_of},
     store::{Contents, Error as StoreError, Store},
     sync::{DocChanges, Updates},
 };
@@ -94,6 +94,7 @@ impl Replica {
     }
 
     /// Gives a document of any kind exactly these values, as a new edit. For salvaged documents.
+    /// Of a counter, it only adds the totals of writers that the document lacks.
     ///
     /// # Errors
     /// The same as for [`Replica::put`].
@@ -105,7 +106,11 @@ impl Replica {
     ) -> Result<(), EditError> {
         let edit = Box::new(move |entry: Option<&Entry>| {
             for key in entry.iter().flat_map(|entry| entry.view.fields.keys()) {
-                fields.entry(key.clone()).or_insert(Scalar::Null);
+                if counter_of(key).is_some() {
+                    fields.remove(key);
+                } else {
+                    fields.entry(key.clone()).or_insert(Scalar::Null);
+                }
             }
             Ok(fields.into())
         });

@@ -49,6 +49,11 @@ impl Entry {
         Some(cached.unwrap_or_else(|_| Arc::new(E::read(&self.view.to_arc().fields))))
     }
 
+    /// Returns the typed value if a reader has needed it already.
+    pub(super) fn cached<E: Entity>(&self) -> Option<Arc<E>> {
+        Arc::downcast(Arc::clone(self.value.as_ref()?.get()?)).ok()
+    }
+
     pub(super) fn to_stored(&self, doc: DocId, schema: &Schema) -> StoredDocument {
         StoredDocument {
             doc,

@@ -9,7 +9,7 @@ use crate::{
     clock::Timestamp,
     doc::{MAX_EDIT, MAX_PUTS},
     id::{Author, ChangeHash, DocId, Id},
-    schema::{Entity, Field, Fields, Scalar},
+    schema::{Entity, Field, Fields, Scalar, counter::with_totals},
 };
 
 /// An error that prevented an undelete. No document was created.
@@ -47,7 +47,8 @@ impl Replica {
     /// Copies the last state of a deleted document to a new document with a new id.
     ///
     /// The old id stays deleted, and its history is not copied: the new document begins with a
-    /// change by `author`. Each call creates another copy.
+    /// change by `author`. Counters keep their counts, and lists their items. Each call creates
+    /// another copy.
     ///
     /// # Errors
     /// Fails if the document was not deleted, if its content has been purged, or if the copy cannot
@@ -72,7 +73,7 @@ impl Replica {
         author: Author,
     ) -> Result<(DocId, Vec<ChangeHash>), UndeleteError> {
         let (is_deleted, content) = self.shown.read(|index| {
-            let fields = index.deleted.get(&doc).map(|(entry, _)| entry.view.fields.clone());
+            let fields = index.deleted.get(&doc).map(|(entry, _)| with_totals(&entry.view.fields));
             (index.tombstones.contains_key(&doc), fields)
         });
         if !is_deleted {

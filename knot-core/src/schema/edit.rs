@@ -3,9 +3,14 @@
 use std::{
     collections::{BTreeMap, BTreeSet},
     ops::Deref,
+    sync::{Arc, OnceLock},
 };
 
-use super::{Entity, Field, FieldValue, Map, MapKey, Scalar, Set, View};
+use super::{
+    Entity, Field, FieldValue, Fields, Map, MapKey, Scalar, Set, View, Writer, intents::Intents,
+};
+
+static NO_FIELDS: Fields = Fields::new();
 
 /// An edit, as passed to the closure of [`Replica::edit`](crate::replica::Replica::edit). It
 /// dereferences to the current document and has setters. Nothing is written until the closure
@@ -15,35 +20,36 @@ use super::{Entity, Field, FieldValue, Map, MapKey, Scalar, Set, View};
 /// resolves the conflict. [`Edit::force`] writes it in any case.
 #[derive(Debug)]
 pub struct Edit<'a, E> {
-    current: &'a E,
+    /// The typed document. Reading it takes time for each key, so that waits until it is needed.
+    current: &'a OnceLock<Arc<E>>,
+    read: fn(&Fields) -> E,
     view: Option<&'a View>,
     puts: BTreeMap<String, Scalar>,
     forced: BTreeSet<String>,
+    pub(super) intents: Intents,
 }
 
 /// The values that an edit writes.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub(crate) struct Puts {
     pub(crate) values: BTreeMap<String, Scalar>,
     /// The keys to write even if they have their value already.
     pub(crate) forced: BTreeSet<String>,
+    /// [`Puts::resolve`] turns these into values.
+    pub(crate) intents: Intents,
 }
 
 impl From<BTreeMap<String, Scalar>> for Puts {
     fn from(values: BTreeMap<String, Scalar>) -> Self {
-        Self { values, forced: BTreeSet::new() }
+        Self { values, forced: BTreeSet::new(), intents: Intents::default() }
     }
 }
 
 impl<'a, E: Entity> Edit<'a, E> {
-    /// Starts an edit. `view` is the view that `current` was read from; `None` for a new document.
-    pub(crate) fn new(current: &'a E, view: Option<&'a View>) -> Self {
-        Self { current, view, puts: BTreeMap::new(), forced: BTreeSet::new() }
-    }
-
-    /// Returns the document before the edit.
-    pub(super) fn current(&self) -> &'a E {
-        self.current
+    /// Starts an edit. `current` is empty, or was read from `view`. A new document has no view.
+    pub(crate) fn new(current: &'a OnceLock<Arc<E>>, view: Option<&'a View>) -> Self {
+        let (puts, forced, intents) = Default::default();
+        Self { current, read: E::read, view, puts, forced, intents }
     }
 
     /// Sets a key, and writes it even if it has this value already.
@@ -58,16 +64,21 @@ impl<'a, E: Entity> Edit<'a, E> {
     }
 
     pub(crate) fn into_puts(self) -> Puts {
-        Puts { values: self.puts, forced: self.forced }
+        Puts { values: self.puts, forced: self.forced, intents: self.intents }
     }
 
     /// Returns the values that `write` would store in a document with this view, by key. Writes
-    /// nothing.
+    /// nothing. Counters and lists get the keys of a new writer, or none if they cannot be stored.
     pub fn preview(view: &View, write: impl FnOnce(&mut Edit<'_, E>)) -> BTreeMap<String, Scalar> {
-        let current = E::read(&view.fields);
+        let current = OnceLock::new();
         let mut edit = Edit::new(&current, Some(view));
         write(&mut edit);
-        edit.puts
+        let puts = edit.into_puts();
+        if puts.intents.is_empty() {
+            return puts.values;
+        }
+        let resolved = puts.clone().resolve(&view.fields, &mut Writer::new(rand::random()));
+        resolved.unwrap_or(puts).values
     }
 
     /// Returns the value of a key before the edit, if it has one.
@@ -150,11 +161,23 @@ impl<'a, E: Entity> Edit<'a, E> {
     }
 }
 
+impl<'a, E> Edit<'a, E> {
+    /// Returns the document before the edit.
+    pub(super) fn current(&self) -> &'a E {
+        self.current.get_or_init(|| Arc::new((self.read)(self.fields())))
+    }
+
+    /// Returns the values of all keys before the edit.
+    pub(super) fn fields(&self) -> &'a Fields {
+        self.view.map_or(&NO_FIELDS, |view| &view.fields)
+    }
+}
+
 /// Gives access to the document before the edit.
 impl<E> Deref for Edit<'_, E> {
     type Target = E;
 
     fn deref(&self) -> &E {
-        self.current
+        self.current()
     }
 }

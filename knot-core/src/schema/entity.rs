@@ -24,8 +24,9 @@ use super::{MergeRule, Shape};
 /// `Task("task", 2)`, which you must increase with every change. Without one, a hash of the
 /// declaration serves as the version.
 ///
-/// The macro creates a plain struct with a member for each field (`T`, `BTreeSet<K>` or
-/// `BTreeMap<K, T>`), and an associated constant of the same name, which the setters of
+/// The macro creates a plain struct with a member for each field (`T`, `BTreeSet<K>`,
+/// `BTreeMap<K, T>`, `i64` for a [`Counter`](crate::schema::Counter), or `Items<T>` for a
+/// [`List`](crate::schema::List)), and an associated constant of the same name, which the setters of
 /// [`Edit`](crate::schema::Edit) accept. A [`MergeRule`] in brackets can follow each field.
 ///
 /// A declaration that cannot work does not compile: an invalid kind or key, two fields with one
@@ -118,6 +119,8 @@ macro_rules! entity {
     (@type Field<$type:ty>) => { $type };
     (@type Set<$key:ty>) => { ::std::collections::BTreeSet<$key> };
     (@type Map<$key:ty, $type:ty>) => { ::std::collections::BTreeMap<$key, $type> };
+    (@type Counter) => { i64 };
+    (@type List<$type:ty>) => { $crate::schema::Items<$type> };
     (@type $($other:tt)+) => {
         compile_error!(concat!(
             "`", stringify!($($other)+), "` is not a field type: wrap a value as in `Field<bool>`, ",
@@ -127,6 +130,9 @@ macro_rules! entity {
 
     (@rules $rules:ident, $key:expr, $shape:ident $rule:ident) => {
         $rules.push(($key, $crate::schema::MergeRule::$rule))
+    };
+    (@rules $rules:ident, $key:expr, List) => {
+        $rules.extend([$key, concat!($key, "@")].map(|key| (key, $crate::schema::MergeRule::RemovalWins)))
     };
     (@rules $rules:ident, $key:expr, $shape:ident) => {};
 

@@ -234,11 +234,13 @@ impl<E, K: MapKey, T: FieldValue> Map<E, K, T> {
 }
 
 /// Iterates over the keys `name/…`, without that prefix.
-fn entries<'a>(fields: &'a Fields, name: &'a str) -> impl Iterator<Item = (&'a str, &'a Scalar)> {
+pub(super) fn entries<'a>(
+    fields: &'a Fields,
+    name: &str,
+) -> impl Iterator<Item = (&'a str, &'a Scalar)> + use<'a> {
     let prefix = format!("{name}/");
-    fields
-        .range(prefix..)
-        .map_while(move |(key, value)| Some((key.strip_prefix(name)?.strip_prefix('/')?, value)))
+    let from_prefix = fields.range::<String, _>(&prefix..);
+    from_prefix.map_while(move |(key, value)| Some((key.strip_prefix(prefix.as_str())?, value)))
 }
 
 #[cfg(test)]

@@ -6,10 +6,11 @@ use bytes::Bytes;
 use proptest::strategy::BoxedStrategy;
 use serde::Serialize;
 
+use super::Indexed;
 use crate::{
     id::{DocId, Id},
-    replica::{EditError, EditFn, Replica, edit_fn},
-    schema::{Edit, Entity, Schema},
+    replica::{EditError, EditFn, Replica, Write, edit_fn, keys},
+    schema::{Edit, Editable, Entity, Scalar, Schema},
     wire,
 };
 
@@ -73,6 +74,11 @@ pub trait Operation: Clone + fmt::Debug + 'static {
     /// Returns the action that the operation performs on a server.
     fn action(&self) -> Action;
 
+    /// Returns the types for which each server keeps an index, which must equal a scan at any time.
+    fn indexed() -> Vec<Indexed> {
+        Vec::new()
+    }
+
     /// Checks what must hold of a server's replica at any time. An error ends the schedule.
     ///
     /// It is called after each step of a server, so it must be quick.
@@ -103,6 +109,8 @@ pub(super) enum ActionKind {
     Edit { doc: DocId, must_exist: bool, edit: EditFn },
     Delete(DocId),
     PublishRecord(DocId, Option<Bytes>),
+    Batch(Vec<Action>),
+    Reading(Box<dyn FnOnce(&Replica) -> Action + Send>),
 }
 
 impl fmt::Debug for Action {
@@ -112,6 +120,8 @@ impl fmt::Debug for Action {
             ActionKind::Edit { doc, must_exist: false, .. } => write!(f, "put {doc}"),
             ActionKind::Delete(doc) => write!(f, "delete {doc}"),
             ActionKind::PublishRecord(subject, _) => write!(f, "publish record {subject}"),
+            ActionKind::Batch(actions) => write!(f, "batch {actions:?}"),
+            ActionKind::Reading(_) => f.write_str("read, then act"),
         }
     }
 }
@@ -135,6 +145,49 @@ impl Action {
         Self(ActionKind::Edit { doc: id.into(), must_exist: true, edit: edit_fn(edit) })
     }
 
+    /// Edits a document as a plain struct, or creates it if it does not exist.
+    pub fn update<E: Editable, R>(
+        id: Id<E>,
+        change: impl FnOnce(&mut E) -> R + Send + 'static,
+    ) -> Self {
+        Self::put(id, |edit| Ok(edit.update(change).map(drop)?))
+    }
+
+    /// Edits or creates the document with a natural key:
+    /// [`upsert`](crate::collection::Collection::upsert). What `change` returns is ignored.
+    pub fn upsert<E: Editable, R>(
+        key: impl Into<String>,
+        change: impl FnOnce(&mut E) -> R + Send + 'static,
+    ) -> Self {
+        let key = key.into();
+        Self::reading(|replica| {
+            Self::put(replica.id_for_key::<E>(&key), |edit| {
+                edit.set_key(keys::KEY.to_owned(), Scalar::Text(key));
+                Ok(edit.update(change).map(drop)?)
+            })
+        })
+    }
+
+    /// Deletes the document with a natural key: [`delete`](crate::collection::Collection::delete).
+    pub fn delete_key<E: Entity>(key: impl Into<String>) -> Self {
+        let key = key.into();
+        Self::reading(move |replica| {
+            Self::batch(replica.live_with_key::<E>(&key).into_iter().map(Self::delete))
+        })
+    }
+
+    /// Performs several edits and deletions in one commit, or none of them:
+    /// [`commit`](crate::replica::Replica::commit).
+    pub fn batch(actions: impl IntoIterator<Item = Self>) -> Self {
+        Self(ActionKind::Batch(actions.into_iter().collect()))
+    }
+
+    /// Reads the server's replica, and performs the action that `choose` returns. As on a real
+    /// server, other changes can arrive between the two.
+    pub fn reading(choose: impl FnOnce(&Replica) -> Self + Send + 'static) -> Self {
+        Self(ActionKind::Reading(Box::new(choose)))
+    }
+
     /// Deletes a document: [`delete`](crate::replica::Replica::delete).
     pub fn delete<E: Entity>(id: Id<E>) -> Self {
         Self(ActionKind::Delete(id.into()))
@@ -146,4 +199,21 @@ impl Action {
     pub fn publish_record<T: Serialize>(subject: impl Into<DocId>, value: &T) -> Self {
         Self(ActionKind::PublishRecord(subject.into(), wire::encode(value).ok().map(Bytes::from)))
     }
+}
+
+/// Returns the writes of a batch.
+pub(super) fn flatten(actions: Vec<Action>, replica: &Replica) -> Result<Vec<Write>, &'static str> {
+    let mut writes = Vec::new();
+    for action in actions {
+        writes.extend(match action.0 {
+            ActionKind::Edit { doc, must_exist, edit } => {
+                vec![Write::Edit { doc, must_exist, edit }]
+            }
+            ActionKind::Delete(doc) => vec![Write::Delete(doc)],
+            ActionKind::Batch(actions) => flatten(actions, replica)?,
+            ActionKind::Reading(choose) => flatten(vec![choose(replica)], replica)?,
+            ActionKind::PublishRecord(..) => return Err("a batch cannot publish a record"),
+        });
+    }
+    Ok(writes)
 }

@@ -1,80 +1,124 @@
 //! Invariants that every server must hold after each of its steps.
 
-use std::collections::BTreeSet;
+use std::{
+    collections::{BTreeSet, VecDeque},
+    sync::Arc,
+};
 
 use super::{Failure, disk::Disk};
 use crate::{
     clock::Timestamp,
-    doc::{Document, LayerPolicy},
-    id::{DocId, ServerId},
+    doc::{Document, LayerPolicy, Stored},
+    id::{ChangeHash, DocId, ServerId},
     replica::Core,
-    schema::Schema,
+    schema::{Schema, View},
     store::Store as _,
 };
 
-/// Checks the documents that a step has written: readers must see exactly what the disk
-/// contains.
-pub(super) fn check_step(
-    core: &Core,
-    schema: &Schema,
-    docs: &BTreeSet<DocId>,
-    disk: &mut Disk,
-) -> Result<(), Failure> {
-    if !core.is_bounded() {
-        return Err(Failure::new("a queue or cache exceeds its limit"));
-    }
-    docs.iter().try_for_each(|doc| check_document(core, schema, *doc, disk))
-}
+/// How many results of loading a document are remembered.
+const MAX_REMEMBERED: usize = 16;
 
-fn check_document(
-    core: &Core,
-    schema: &Schema,
+/// What a start would make of the rows of a document.
+#[derive(Debug)]
+struct Reading {
     doc: DocId,
-    disk: &mut Disk,
-) -> Result<(), Failure> {
-    let shown = core.document(doc);
-    if core.has_tombstone(doc) && shown.is_none() {
-        return Ok(());
-    }
-    // With and without the cold layers.
-    for all_layers in [true, false] {
-        let stored = disk.load(doc, all_layers).map_err(|error| Failure::new(error.to_string()))?;
-        let (stored, damaged) = Document::load(&stored, LayerPolicy::default());
-        if damaged {
-            continue;
-        }
-        let stored = (!stored.is_empty()).then(|| (stored.heads(), stored.view(doc.kind, schema)));
-        if shown != stored {
-            return Err(Failure::new(format!("{doc}: shows {shown:?}, but {stored:?} is stored")));
-        }
-    }
-    Ok(())
+    schema: Arc<Schema>,
+    stored: Stored,
+    damaged: bool,
+    state: Option<(Vec<ChangeHash>, View)>,
 }
 
-/// Checks that a server's final state equals that after a restart from its disk.
-pub(super) fn check_final(
-    core: &Core,
-    schema: &Schema,
-    id: ServerId,
-    disk: &mut Disk,
-) -> Result<(), Failure> {
-    let shown = core.snapshot();
-    for doc in shown.documents.keys() {
-        check_document(core, schema, *doc, disk)?;
+/// The documents that were loaded last. Servers often store the same rows, and loading them again
+/// would give the same result.
+#[derive(Debug, Default)]
+pub(super) struct Loaded(VecDeque<Reading>);
+
+impl Loaded {
+    /// Checks the documents that a step has written: readers must see exactly what the disk
+    /// contains.
+    pub(super) fn check_step(
+        &mut self,
+        core: &Core,
+        schema: &Arc<Schema>,
+        docs: &BTreeSet<DocId>,
+        disk: &Disk,
+    ) -> Result<(), Failure> {
+        if !core.is_bounded() {
+            return Err(Failure::new("a queue or cache exceeds its limit"));
+        }
+        docs.iter().try_for_each(|doc| self.check_document(core, schema, *doc, disk))
     }
-    let restarted = Core::open(
-        id,
-        schema.clone(),
-        Box::new(disk.image()),
-        [0; 32],
-        Timestamp(0),
-        LayerPolicy::default(),
-    )
-    .map_err(|error| Failure::new(error.to_string()))?
-    .snapshot();
-    if shown.documents != restarted.documents || shown.tombstones != restarted.tombstones {
-        let message = format!("shows {shown:#?}, but after a restart {restarted:#?}");
-        return Err(Failure::new(message));
+
+    fn check_document(
+        &mut self,
+        core: &Core,
+        schema: &Arc<Schema>,
+        doc: DocId,
+        disk: &Disk,
+    ) -> Result<(), Failure> {
+        let shown = core.document(doc);
+        if core.has_tombstone(doc) && shown.is_none() {
+            return Ok(());
+        }
+        // With and without the cold layers.
+        for all_layers in [true, false] {
+            let stored = disk.clone().load(doc, all_layers);
+            let stored = stored.map_err(|error| Failure::new(error.to_string()))?;
+            let has_cold_layers = stored.first > 0;
+            if let Some(Reading { damaged: false, state, .. }) = self.read(doc, schema, stored)
+                && shown != *state
+            {
+                return Err(Failure::new(format!(
+                    "{doc}: shows {shown:?}, but {state:?} is stored"
+                )));
+            }
+            if !has_cold_layers {
+                break;
+            }
+        }
+        Ok(())
     }
-    Ok(())
+
+    fn read(&mut self, doc: DocId, schema: &Arc<Schema>, stored: Stored) -> Option<&Reading> {
+        let is_same = |one: &Reading| {
+            one.doc == doc && Arc::ptr_eq(&one.schema, schema) && one.stored == stored
+        };
+        if let Some(at) = self.0.iter().position(is_same) {
+            return self.0.get(at);
+        }
+        let (loaded, damaged) = Document::load(&stored, LayerPolicy::default());
+        let state = (!loaded.is_empty()).then(|| (loaded.heads(), loaded.view(doc.kind, schema)));
+        self.0.truncate(MAX_REMEMBERED - 1);
+        self.0.push_front(Reading { doc, schema: Arc::clone(schema), stored, damaged, state });
+        self.0.front()
+    }
+
+    /// Checks that a server's final state equals that after a restart from its disk.
+    pub(super) fn check_final(
+        &mut self,
+        core: &Core,
+        schema: &Arc<Schema>,
+        id: ServerId,
+        disk: &Disk,
+    ) -> Result<(), Failure> {
+        let shown = core.snapshot();
+        for doc in shown.documents.keys() {
+            self.check_document(core, schema, *doc, disk)?;
+        }
+        let restarted = Core::open(
+            id,
+            Schema::clone(schema),
+            Box::new(disk.image()),
+            [0; 32],
+            Timestamp(0),
+            LayerPolicy::default(),
+        )
+        .map_err(|error| Failure::new(error.to_string()))?
+        .snapshot();
+        if shown.documents != restarted.documents || shown.tombstones != restarted.tombstones {
+            let message = format!("shows {shown:#?}, but after a restart {restarted:#?}");
+            return Err(Failure::new(message));
+        }
+        Ok(())
+    }
 }

@@ -5,40 +5,33 @@
 //! the document on that disk. This determines which writes were knowingly overwritten, and so what
 //! every replica must show in the end.
 
+mod edit;
+mod lists;
+mod messages;
+mod values;
+
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
-use sha2::{Digest, Sha256};
+pub(super) use edit::RequestedEdit;
 
 use super::Failure;
 use crate::{
-    doc::validate,
+    doc::validate::{self, ValidChange},
     id::{ChangeHash, DocId, ServerId},
     record::{Record, Tombstone},
-    schema::{MergeRule, Scalar, Schema, View},
+    schema::{Schema, View},
     store::Transaction,
-    sync::{DocHeads, Message},
 };
 
 /// The number of a request to a server.
 pub(super) type RequestNumber = usize;
 
-/// An edit that a client has requested.
-#[derive(Debug, Default)]
-struct RequestedEdit {
-    doc: Option<DocId>,
-    /// The fields that the edit writes. Once it is durable, only those whose value it changed.
-    puts: BTreeMap<String, Scalar>,
-    /// Whether the document already had all these values, as far as the server showed.
-    idle: bool,
-    /// The edits of the document that the server held when it made this one. Set once it is
-    /// durable.
-    seen: Option<BTreeSet<RequestNumber>>,
-    acknowledged: bool,
-    /// Whether all disks that held the edit are gone. No replica then has to contain it.
-    is_lost: bool,
-    /// The servers whose disk has ever held the edit.
-    reached: BTreeSet<usize>,
+/// A write of a batch.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Part {
+    Edit(RequestNumber),
+    Delete(DocId),
 }
 
 /// The contents of one disk.
@@ -54,7 +47,11 @@ pub(super) struct Holdings {
 pub(super) struct Oracle {
     schema: Schema,
     requests: BTreeMap<RequestNumber, RequestedEdit>,
-    by_time: BTreeMap<(DocId, i64), RequestNumber>,
+    by_time: BTreeMap<(DocId, i64), Vec<RequestNumber>>,
+    /// The hash and the edit of each change that was ever durable.
+    changes: BTreeMap<(DocId, Bytes), (ChangeHash, Option<RequestNumber>)>,
+    /// The batches of which no edit is durable yet.
+    batches: Vec<Vec<Part>>,
     holdings: Vec<Holdings>,
     deletes: BTreeSet<DocId>,
     /// Every record that was ever durable on any server.
@@ -78,6 +75,8 @@ impl Oracle {
             schema,
             requests: BTreeMap::new(),
             by_time: BTreeMap::new(),
+            changes: BTreeMap::new(),
+            batches: Vec::new(),
             holdings: vec![Holdings::default(); servers],
             deletes: BTreeSet::new(),
             durable_records: BTreeMap::new(),
@@ -88,35 +87,33 @@ impl Oracle {
         }
     }
 
-    /// Returns a time that no other edit of the document has. The change contains this time, which
-    /// identifies the edit.
-    pub(super) fn requested(&mut self, number: RequestNumber, doc: DocId, mut time: i64) -> i64 {
-        while self.by_time.contains_key(&(doc, time)) {
+    /// Returns a time for these edits that no other edit of their documents has. Each change contains
+    /// this time, which identifies its edit.
+    pub(super) fn requested(&mut self, edits: &[(RequestNumber, DocId)], mut time: i64) -> i64 {
+        while edits.iter().any(|(_, doc)| self.by_time.contains_key(&(*doc, time))) {
             time += 1;
         }
-        self.by_time.insert((doc, time), number);
+        for (number, doc) in edits {
+            self.by_time.entry((*doc, time)).or_default().push(*number);
+        }
         time
     }
 
     /// Records what an edit writes, just before the server makes it.
-    pub(super) fn edited(
-        &mut self,
-        number: RequestNumber,
-        doc: DocId,
-        puts: BTreeMap<String, Scalar>,
-        idle: bool,
-    ) {
-        self.requests.insert(
-            number,
-            RequestedEdit { doc: Some(doc), puts, idle, ..RequestedEdit::default() },
-        );
+    pub(super) fn edited(&mut self, number: RequestNumber, edit: RequestedEdit) {
+        self.requests.insert(number, edit);
+    }
+
+    /// Records that these writes must become durable together.
+    pub(super) fn batched(&mut self, parts: Vec<Part>) {
+        self.batches.push(parts);
     }
 
     pub(super) fn acknowledged(&mut self, number: RequestNumber) -> Result<(), Failure> {
         let Some(edit) = self.requests.get_mut(&number) else { return Ok(()) };
         edit.acknowledged = true;
         let is_deleted = |doc| self.holdings.iter().any(|disk| disk.tombstones.contains(&doc));
-        if edit.seen.is_none() && !edit.idle && !edit.doc.is_some_and(is_deleted) {
+        if edit.seen.is_none() && !edit.idle && !is_deleted(edit.doc) {
             return Err(Failure::new(format!("edit {number} was acknowledged but is on no disk")));
         }
         Ok(())
@@ -189,118 +186,78 @@ impl Oracle {
             let known = self.durable_records.entry((*subject, *server, *run, *n)).or_default();
             known.insert(value.clone());
         }
-        Ok(())
+        self.check_batches(at)
+    }
+
+    /// Checks that each batch whose first edit has become durable is completely on that disk.
+    fn check_batches(&mut self, at: usize) -> Result<(), Failure> {
+        let Self { batches, requests, holdings, .. } = self;
+        let is_deleted =
+            |doc: &DocId| holdings.get(at).is_some_and(|disk| disk.tombstones.contains(doc));
+        let has_begun = |part: &Part| matches!(part, Part::Edit(number) if requests.get(number).is_some_and(|one| one.seen.is_some()));
+        let is_done = |part: &Part| match part {
+            Part::Edit(number) => requests
+                .get(number)
+                .is_some_and(|edit| edit.seen.is_some() || edit.idle || is_deleted(&edit.doc)),
+            Part::Delete(doc) => is_deleted(doc),
+        };
+        let mut begun = batches.extract_if(.., |parts| parts.iter().any(has_begun));
+        match begun.find(|parts| !parts.iter().all(is_done)) {
+            Some(parts) => {
+                Err(Failure::new(format!("only a part of the batch {parts:?} was stored")))
+            }
+            None => Ok(()),
+        }
     }
 
     fn change_durable(&mut self, at: usize, doc: DocId, bytes: &Bytes) -> Result<(), Failure> {
-        let checked = validate::change(bytes).map_err(|error| {
-            Failure::new(format!("{doc}: an invalid change was stored: {error}"))
-        })?;
-        let Some(holdings) = self.holdings.get_mut(at) else { return Ok(()) };
-        holdings.hashes.entry(doc).or_default().insert(checked.hash);
-        let held = holdings.edits.entry(doc).or_default();
-        let number = self.by_time.get(&(doc, checked.time().0)).copied();
-        let requested = number
-            .filter(|number| self.requests.get(number).is_some_and(|edit| edit.doc == Some(doc)));
-        let Some(number) = requested else {
-            self.foreign.insert(doc);
-            return Ok(());
-        };
-        let first = self.requests.get(&number).is_some_and(|edit| edit.seen.is_none());
-        if first {
-            let seen = held.clone();
-            let puts = self.requests.get(&number).map(|edit| edit.puts.clone()).unwrap_or_default();
-            let puts = puts
-                .into_iter()
-                .filter(|(key, value)| match self.maximal(&seen, key).as_slice() {
-                    [] => *value != Scalar::Null,
-                    [(_, only)] => only != value,
-                    _ => true,
-                })
-                .collect();
-            if let Some(edit) = self.requests.get_mut(&number) {
-                edit.puts = puts;
-                edit.seen = Some(seen);
+        let (hash, number) = match self.changes.get(&(doc, bytes.clone())) {
+            Some(known) => *known,
+            None => {
+                let checked = validate::change(bytes).map_err(|error| {
+                    Failure::new(format!("{doc}: an invalid change was stored: {error}"))
+                })?;
+                let known = (checked.hash, self.first_durable(at, doc, &checked)?);
+                self.changes.insert((doc, bytes.clone()), known);
+                known
             }
-        }
-        if let Some(edit) = self.requests.get_mut(&number) {
-            edit.reached.insert(at);
-        }
-        let holdings = self.holdings.get_mut(at);
-        if let Some(held) = holdings.and_then(|holdings| holdings.edits.get_mut(&doc)) {
-            held.insert(number);
-        }
+        };
+        let Some(holdings) = self.holdings.get_mut(at) else { return Ok(()) };
+        holdings.hashes.entry(doc).or_default().insert(hash);
+        holdings.edits.entry(doc).or_default().extend(number);
+        match number.and_then(|number| self.requests.get_mut(&number)) {
+            Some(edit) => edit.reached.insert(at),
+            None => self.foreign.insert(doc),
+        };
         Ok(())
     }
 
-    /// Returns the writes of a key that no other held write has seen.
-    fn maximal(&self, held: &BTreeSet<RequestNumber>, key: &str) -> Vec<(RequestNumber, Scalar)> {
-        let writes: Vec<_> = held
-            .iter()
-            .filter_map(|number| Some((*number, self.requests.get(number)?)))
-            .filter(|(_, edit)| edit.puts.contains_key(key))
-            .collect();
-        let seen_by = |number: &RequestNumber, other: &RequestedEdit| {
-            other.seen.as_ref().is_some_and(|seen| seen.contains(number))
+    /// Finds the edit of a change that is on its first disk, and records what the edit has seen.
+    fn first_durable(
+        &mut self,
+        at: usize,
+        doc: DocId,
+        change: &ValidChange,
+    ) -> Result<Option<RequestNumber>, Failure> {
+        let written = change.written();
+        let candidates = self.by_time.get(&(doc, change.time().0)).into_iter().flatten();
+        let open = candidates.filter_map(|number| Some((*number, self.requests.get(number)?)));
+        // A batch can edit a document twice.
+        let open = open.filter(|(_, edit)| edit.seen.is_none());
+        let best = open.min_by_key(|(_, edit)| (!edit.explains(&written), edit.idle));
+        let Some((number, mut edit)) =
+            best.map(|(number, _)| number).and_then(|number| self.requests.remove_entry(&number))
+        else {
+            return Ok(None);
         };
-        writes
-            .iter()
-            .filter(|(number, _)| !writes.iter().any(|(_, other)| seen_by(number, other)))
-            .filter_map(|(number, edit)| Some((*number, edit.puts.get(key)?.clone())))
-            .collect()
-    }
-
-    /// Checks that everything in a message is durable on the server that sends it.
-    pub(super) fn sent(&self, at: usize, message: &Message) -> Result<(), Failure> {
-        let Some(holdings) = self.holdings.get(at) else { return Ok(()) };
-        let early =
-            |message: String| Err(Failure::new(format!("sent before it was durable: {message}")));
-        match message {
-            Message::Updates(updates) => {
-                for document in &updates.changes {
-                    let held = holdings.hashes.get(&document.doc);
-                    for bytes in &document.changes {
-                        let content = bytes.get(8..).unwrap_or_default();
-                        let hash = ChangeHash(Sha256::digest(content).into());
-                        if !held.is_some_and(|held| held.contains(&hash)) {
-                            return early(format!("change {hash:?} of {}", document.doc));
-                        }
-                    }
-                }
-                for tombstone in &updates.tombstones {
-                    if !holdings.tombstones.contains(&tombstone.doc) {
-                        return early(format!("the tombstone of {}", tombstone.doc));
-                    }
-                }
-                for record in &updates.records {
-                    let number = (record.subject, record.server, record.run, record.n);
-                    let known = self.durable_records.get(&number);
-                    if !known.is_some_and(|known| known.contains(&record.value)) {
-                        return early(format!("{record:?}"));
-                    }
-                }
-                Ok(())
-            }
-            Message::Pull { wants, .. } | Message::Graft(wants) => {
-                let held = |hash| holdings.hashes.values().any(|hashes| hashes.contains(hash));
-                match wants.iter().flat_map(|want| &want.have).find(|hash| !held(hash)) {
-                    Some(hash) => early(format!("change hash {hash:?}")),
-                    None => Ok(()),
-                }
-            }
-            Message::Ack(edits) => {
-                let held = |edit: &&DocHeads| {
-                    let hashes = holdings.hashes.get(&edit.doc);
-                    let holds = |hash| hashes.is_some_and(|hashes| hashes.contains(hash));
-                    holdings.tombstones.contains(&edit.doc) || edit.heads.iter().all(holds)
-                };
-                match edits.iter().find(|edit| !held(edit)) {
-                    Some(edit) => early(format!("ack of {edit:?}")),
-                    None => Ok(()),
-                }
-            }
-            _ => Ok(()),
-        }
+        let held = self.holdings.get(at).and_then(|disk| disk.edits.get(&doc));
+        let seen = held.cloned().unwrap_or_default();
+        edit.learn(&written)
+            .map_err(|why| Failure::new(format!("edit {number} of {doc}: {why}")))?;
+        edit.puts.retain(|key, value| edit.forced.contains(key) || self.differs(&seen, key, value));
+        edit.seen = Some(seen);
+        self.requests.insert(number, edit);
+        Ok(Some(number))
     }
 
     pub(super) fn holdings(&self, at: usize) -> Option<&Holdings> {
@@ -328,7 +285,7 @@ impl Oracle {
         }
         let holdings = &self.holdings;
         for (number, edit) in &mut self.requests {
-            let Some(doc) = edit.doc else { continue };
+            let doc = edit.doc;
             let held =
                 |disk: &Holdings| disk.edits.get(&doc).is_some_and(|held| held.contains(number));
             edit.is_lost |= edit.seen.is_some() && !holdings.iter().any(held);
@@ -369,8 +326,9 @@ impl Oracle {
     /// Checks that all disks hold the same edits, and that no acknowledged edit of a live document
     /// is lost.
     fn check_edits(&self, tombstones: &BTreeSet<DocId>) -> Result<(), Failure> {
-        for (number, edit) in &self.requests {
-            let Some(doc) = edit.doc.filter(|doc| !tombstones.contains(doc)) else { continue };
+        for (number, edit) in self.requests.iter().filter(|(_, one)| !tombstones.contains(&one.doc))
+        {
+            let doc = edit.doc;
             let holds =
                 |disk: &Holdings| disk.edits.get(&doc).is_some_and(|held| held.contains(number));
             let count = self.holdings.iter().filter(|disk| holds(disk)).count();
@@ -386,38 +344,7 @@ impl Oracle {
         }
         Ok(())
     }
-
-    fn check_view(&self, doc: DocId, view: &View) -> Result<(), String> {
-        let empty = BTreeSet::new();
-        let held = self.holdings.first().and_then(|disk| disk.edits.get(&doc)).unwrap_or(&empty);
-        let keys: BTreeSet<&String> = held
-            .iter()
-            .filter_map(|number| self.requests.get(number))
-            .flat_map(|edit| edit.puts.keys())
-            .collect();
-        if let Some(key) = view.fields.keys().find(|key| !keys.contains(key)) {
-            return Err(format!("no edit wrote {key}"));
-        }
-        for key in keys {
-            let values: BTreeSet<Scalar> =
-                self.maximal(held, key).into_iter().map(|(_, value)| value).collect();
-            let shown = view.fields.get(key).unwrap_or(&Scalar::Null);
-            let conflict: Option<BTreeSet<Scalar>> = view.conflicts.get(key).map(|conflict| {
-                conflict.iter().map(|conflicting| conflicting.value.clone()).collect()
-            });
-            let correct = match self.schema.rule(doc.kind, key) {
-                MergeRule::RemovalWins if values.contains(&Scalar::Null) => {
-                    conflict.is_none() && *shown == Scalar::Null
-                }
-                MergeRule::Register | MergeRule::RemovalWins => {
-                    values.contains(shown) && conflict == (values.len() > 1).then(|| values.clone())
-                }
-                MergeRule::LargestWins => conflict.is_none() && values.last() == Some(shown),
-            };
-            if !correct {
-                return Err(format!("{key} was last written as {values:?}"));
-            }
-        }
-        Ok(())
-    }
 }
+
+#[cfg(test)]
+mod tests;

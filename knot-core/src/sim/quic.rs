@@ -64,7 +64,11 @@ use tokio::{
 };
 use uuid::{Builder, Uuid};
 
-use super::{Action, Failure, action::ActionKind, disk::Disk};
+use super::{
+    Action, Failure,
+    action::{ActionKind, flatten},
+    disk::Disk,
+};
 #[doc(hidden)]
 pub use crate::compat::quic::*;
 use crate::{
@@ -73,7 +77,7 @@ use crate::{
     id::{Author, Id, ServerId},
     model::Server as ServerDocument,
     net::{self, Authority, KeyPair, Net, Socket, identity::Identity},
-    replica::{CoreInput as Input, EditError, Replica, ReplicaTask},
+    replica::{CoreInput as Input, EditError, Replica, ReplicaTask, Reply},
     schema::Schema,
     secrets::SealingKeyPair,
     store::{Store, sqlite::SqliteStore},
@@ -267,16 +271,30 @@ impl Cluster {
         let author = Author::Server(replica.me());
         let since = i64::try_from(self.now().as_millis()).unwrap_or(i64::MAX);
         let time = Timestamp(BEGIN.saturating_add(since));
-        let input = |reply| match action.0 {
+        let done = match action.0 {
+            ActionKind::Reading(choose) => return Box::pin(self.ask(at, choose(replica))).await,
             ActionKind::Edit { doc, must_exist, edit } => {
-                Input::Edit { doc, must_exist, author, time, edit, reply }
+                replica
+                    .ask(|reply| Input::Edit { doc, must_exist, author, time, edit, reply })
+                    .await
             }
-            ActionKind::Delete(doc) => Input::Delete { doc, author, time, reply },
+            ActionKind::Delete(doc) => {
+                replica.ask(|reply| Input::Delete { doc, author, time, reply }).await
+            }
             ActionKind::PublishRecord(subject, value) => {
-                Input::PublishRecord { subject, value, reply }
+                replica.ask(|reply| Input::PublishRecord { subject, value, reply }).await
+            }
+            ActionKind::Batch(actions) => {
+                let writes =
+                    flatten(actions, replica).map_err(|why| EditError::Refused(why.into()))?;
+                let input = |reply: Reply| {
+                    let reply = Box::new(move |done: Result<_, _>| reply(done.map(|_| Vec::new())));
+                    Input::Batch { writes, author, time, reply }
+                };
+                replica.ask(input).await
             }
         };
-        replica.ask(input).await.map(drop)
+        done.map(drop)
     }
 
     /// Starts a server that is not running, with the data that it has stored.

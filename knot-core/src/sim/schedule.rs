@@ -1,14 +1,20 @@
 //! Schedules: sequences of operations and faults that proptest generates and shrinks.
 
-use std::time::Duration;
+use std::{fmt::Debug, sync::Arc, time::Duration};
 
 use proptest::prelude::*;
 
-use super::{Delivery, Failure, Fault, Network, Operation, Simulation, Traffic};
+use super::{
+    Delivery, Failure, Fault, Network, Operation, Simulation, Traffic, workload::Workload,
+};
 use crate::doc::LayerPolicy;
 
 /// How long a step waits until enough servers hold its edit.
 const DURABLE_TIMEOUT: Duration = Duration::from_secs(5);
+/// Schedules with at most this many steps end sooner once their replicas are equal.
+const MAX_SHORT_STEPS: usize = 24;
+/// How long their replicas must stay equal. That is long enough for a comparison to start.
+const SHORT_STABLE_PERIOD: Duration = Duration::from_millis(400);
 
 /// The setup of a simulation, and everything that happens in it.
 #[derive(Clone, Debug)]
@@ -61,10 +67,28 @@ pub enum Step<O> {
     Sleep(u8),
 }
 
+impl<O> Schedule<O> {
+    /// A value of `direct` with which no updates spread along a tree.
+    pub(super) const ALL_DIRECT: usize = 30;
+}
+
+impl<O> Step<O> {
+    /// Returns the servers on each side of a partition.
+    pub(super) fn sides(bits: u8, servers: usize) -> [Vec<usize>; 2] {
+        [0, 1].map(|bit| (0..servers).filter(|at| (bits >> (at % 8)) & 1 == bit).collect())
+    }
+}
+
 /// Returns a strategy for schedules of 2 to 5 servers with these operations and all faults.
 pub fn schedule<O: Operation>() -> impl Strategy<Value = Schedule<O>> {
-    let steps = prop::collection::vec(step::<O>(), 1..60);
-    let direct = prop_oneof![3 => Just(30_usize), 2 => Just(0), 1 => 1_usize..3];
+    long(O::strategy())
+}
+
+pub(super) fn long<O: Clone + Debug + 'static>(
+    operation: BoxedStrategy<O>,
+) -> impl Strategy<Value = Schedule<O>> {
+    let steps = prop::collection::vec(step(operation), 1..60);
+    let direct = prop_oneof![3 => Just(Schedule::<O>::ALL_DIRECT), 2 => Just(0), 1 => 1_usize..3];
     (any::<u64>(), 2_usize..=5, direct, network(), layering(), steps).prop_map(
         |(seed, servers, direct, network, layering, steps)| Schedule {
             seed,
@@ -92,12 +116,12 @@ fn network() -> impl Strategy<Value = Network> {
     (delay, carriage).prop_map(|(delay, carriage)| Network { delay, delivery: carriage })
 }
 
-fn step<O: Operation>() -> impl Strategy<Value = Step<O>> {
+fn step<O: Clone + Debug + 'static>(operation: BoxedStrategy<O>) -> impl Strategy<Value = Step<O>> {
     let at = || 0_usize..5;
     let fault = prop_oneof![Just(Fault::Fails), Just(Fault::InDoubt)];
     prop_oneof![
-        40 => (at(), O::strategy()).prop_map(|(at, operation)| Step::Ask(at, operation)),
-        8 => (at(), O::strategy(), 1_usize..=5)
+        40 => (at(), operation.clone()).prop_map(|(at, operation)| Step::Ask(at, operation)),
+        8 => (at(), operation, 1_usize..=5)
             .prop_map(|(at, operation, servers)| Step::AskDurable(at, operation, servers)),
         16 => prop_oneof![4 => 0_u64..100, 2 => 100_u64..2_000, 1 => 2_000_u64..15_000]
             .prop_map(Step::Wait),
@@ -129,27 +153,40 @@ pub struct Report {
 /// # Errors
 /// Fails if something that must always hold was violated; see [`Failure`].
 pub fn run<O: Operation>(schedule: &Schedule<O>) -> Result<Report, Failure> {
+    play(schedule, &Workload::declared())
+}
+
+pub(super) fn play<O>(schedule: &Schedule<O>, workload: &Workload<O>) -> Result<Report, Failure> {
     let count = schedule.servers.max(1);
     let Schedule { seed, network, layering, .. } = schedule;
-    let mut simulation =
-        Simulation::with_layering(*seed, count, O::schema(), network.clone(), *layering)?;
-    simulation.always(O::check_always);
+    let mut simulation = Simulation::with_layering(
+        *seed,
+        count,
+        workload.schema.clone(),
+        network.clone(),
+        *layering,
+    )?;
+    simulation.set_always(Arc::clone(&workload.always));
+    workload.indexed.iter().for_each(|indexed| simulation.check_index(*indexed));
     simulation.set_direct(schedule.direct);
     let mut backups = vec![None; count];
     for step in &schedule.steps {
         match step {
             Step::Ask(at, operation) => {
-                simulation.ask(at % count, operation.action());
+                simulation.ask(at % count, (workload.action)(operation));
             }
             Step::AskDurable(at, operation, servers) => {
-                simulation.ask_durable(at % count, operation.action(), *servers, DURABLE_TIMEOUT);
+                simulation.ask_durable(
+                    at % count,
+                    (workload.action)(operation),
+                    *servers,
+                    DURABLE_TIMEOUT,
+                );
             }
             Step::Wait(millis) => simulation.run(Duration::from_millis(*millis))?,
             Step::Partition(bits) => {
-                let group = |bit: u8| -> Vec<usize> {
-                    (0..count).filter(|at| (bits >> (at % 8)) & 1 == bit).collect()
-                };
-                simulation.partition(&[&group(0), &group(1)]);
+                let [one, other] = Step::<O>::sides(*bits, count);
+                simulation.partition(&[&one, &other]);
             }
             Step::Heal => simulation.heal(),
             Step::Break(a, b) if a % count != b % count => {
@@ -176,8 +213,12 @@ pub fn run<O: Operation>(schedule: &Schedule<O>) -> Result<Report, Failure> {
             Step::Sleep(days) => simulation.advance(Duration::from_secs(u64::from(*days) * 86_400)),
         }
     }
-    let settled = simulation.settle()?;
+    let settled = match schedule.steps.len() {
+        ..=MAX_SHORT_STEPS => simulation.settle_for(SHORT_STABLE_PERIOD)?,
+        _ => simulation.settle()?,
+    };
     let replicas: Vec<_> = (0..count).filter_map(|at| simulation.replica(at)).collect();
-    O::check_converged(&replicas).map_err(Failure::new)?;
+    let in_the_end = |why| Failure::new(format!("after all faults have ended, {why}"));
+    (workload.converged)(&replicas).map_err(in_the_end)?;
     Ok(Report { settled, traffic: simulation.traffic().clone() })
 }

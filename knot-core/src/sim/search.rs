@@ -1,31 +1,38 @@
-//! Searches for a schedule that fails: runs many of them on all cores, and shrinks the first
-//! failure.
+//! Searches for schedules that fail: runs many of them on all cores, and shrinks each failure.
+
+mod shrink;
 
 use std::{
     cell::Cell,
-    env,
+    collections::BTreeMap,
+    env, fmt,
+    fs::{self, OpenOptions},
+    io::Write as _,
     num::NonZero,
     ops::Range,
+    panic::{AssertUnwindSafe, catch_unwind},
+    path::PathBuf,
     sync::atomic::{AtomicU64, Ordering},
     thread,
     time::{Duration, Instant},
 };
 
 use parking_lot::Mutex;
-use proptest::test_runner::{
-    Config, FileFailurePersistence, RngAlgorithm, TestCaseError, TestError, TestRng, TestRunner,
+use proptest::{
+    strategy::Strategy,
+    test_runner::{Config, RngAlgorithm, TestCaseError, TestError, TestRng, TestRunner},
 };
 
-use super::{Operation, Schedule, run, schedule};
+use super::{Operation, Schedule, schedule, short, workload::Workload};
 
 /// How often to report progress.
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(5);
-/// The maximum number of attempts to shrink a failing schedule.
-const MAX_SHRINK_ITERATIONS: u32 = 4_000;
+/// The maximum number of proptest's attempts to simplify a failing schedule and its operations.
+const MAX_SHRINK_ITERATIONS: u32 = 300;
 
-/// A failing schedule, reduced as far as possible.
-#[derive(Clone, Debug, thiserror::Error)]
-#[error("{reason}\nTo replay this, set KNOT_SIM_SEED={seed}\n{schedule}")]
+/// A failing schedule, reduced as far as possible. It prints as a story, also with `{:?}`.
+#[derive(Clone, thiserror::Error)]
+#[error("this schedule fails:\n{schedule}\n{reason}\nTo replay this, set KNOT_SIM_SEED={seed}")]
 pub struct Counterexample {
     /// The value of `KNOT_SIM_SEED` that replays the schedule.
     pub seed: u64,
@@ -35,10 +42,16 @@ pub struct Counterexample {
     pub schedule: String,
 }
 
+impl fmt::Debug for Counterexample {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        fmt::Display::fmt(self, f)
+    }
+}
+
 /// The progress of a [`Search`].
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct SearchStats {
-    /// The number of schedules run.
+    /// The number of schedules that passed.
     pub schedules: u64,
     /// The longest time that replicas took to become equal after all faults had ended.
     pub slowest: Duration,
@@ -55,13 +68,16 @@ pub struct Search {
     known: Vec<u64>,
     seeds: Range<u64>,
     threads: usize,
+    long_every: u64,
+    /// The file that failing seeds are appended to.
+    kept: Option<PathBuf>,
 }
 
 impl Search {
     /// Searches the seeds from 0 to `cases`, on all cores.
     pub fn new(cases: u64) -> Self {
         let threads = thread::available_parallelism().map_or(1, NonZero::get);
-        Self { known: Vec::new(), seeds: 0..cases, threads }
+        Self { known: Vec::new(), seeds: 0..cases, threads, long_every: 1, kept: None }
     }
 
     /// Runs the seeds in this file before all others. It has one seed per line, and `#` begins a
@@ -71,6 +87,15 @@ impl Search {
         let lines = file.lines().filter_map(|line| line.split('#').next());
         self.known.extend(lines.filter_map(|line| line.trim().parse::<u64>().ok()));
         self
+    }
+
+    /// Appends each failing seed to a file, and runs the seeds in it first, like [`Search::known`].
+    /// The first failure creates the file.
+    #[must_use]
+    pub fn keep(self, path: impl Into<PathBuf>) -> Self {
+        let path = path.into();
+        let search = self.known(&fs::read_to_string(&path).unwrap_or_default());
+        Self { kept: Some(path), ..search }
     }
 
     /// Sets the range of seeds to run.
@@ -84,6 +109,16 @@ impl Search {
     #[must_use]
     pub fn threads(mut self, threads: usize) -> Self {
         self.threads = threads.max(1);
+        self
+    }
+
+    /// Runs a long schedule only for the multiples of `seeds`, and a short one for all other seeds.
+    ///
+    /// A long schedule has up to 60 steps on 2 to 5 servers. A short one has 4 to 9 operations on
+    /// three servers, with one or two faults. By default, all schedules are long.
+    #[must_use]
+    pub fn long_every(mut self, seeds: u64) -> Self {
+        self.long_every = seeds;
         self
     }
 
@@ -109,33 +144,73 @@ impl Search {
         &self,
         report: impl Fn(&SearchStats) + Sync,
     ) -> Result<SearchStats, Box<Counterexample>> {
+        self.first_failure(&Workload::<O>::declared(), report)
+    }
+
+    /// Like [`Search::run`], but continues until `limit` schedules have failed, and returns them all.
+    pub fn failures<O: Operation>(
+        &self,
+        limit: usize,
+        report: impl Fn(&SearchStats) + Sync,
+    ) -> (SearchStats, Vec<Counterexample>) {
+        self.explore(&Workload::<O>::declared(), limit.max(1), report)
+    }
+
+    pub(super) fn first_failure<O: Clone + fmt::Debug + 'static>(
+        &self,
+        workload: &Workload<O>,
+        report: impl Fn(&SearchStats) + Sync,
+    ) -> Result<SearchStats, Box<Counterexample>> {
+        let (stats, mut failed) = self.explore(workload, 1, report);
+        failed.pop().map_or(Ok(stats), |failed| Err(Box::new(failed)))
+    }
+
+    fn explore<O: Clone + fmt::Debug + 'static>(
+        &self,
+        workload: &Workload<O>,
+        limit: usize,
+        report: impl Fn(&SearchStats) + Sync,
+    ) -> (SearchStats, Vec<Counterexample>) {
         let began = Instant::now();
-        let (next, last) = (AtomicU64::new(0), AtomicU64::new(self.len()));
-        let state = Mutex::new((SearchStats::default(), began, None));
+        let (next, end) = (AtomicU64::new(0), AtomicU64::new(self.len()));
+        let state = Mutex::new((SearchStats::default(), began, BTreeMap::new()));
         let work = || {
+            let operation = (workload.strategy)();
+            let (long, short) = (schedule::long(operation.clone()), short::schedule(operation));
             loop {
                 let index = next.fetch_add(1, Ordering::Relaxed);
-                if index >= last.load(Ordering::Relaxed) {
+                if index >= end.load(Ordering::Relaxed) {
                     return;
                 }
-                let outcome = check_one::<O>(self.seed(index));
+                let outcome = match self.seed(index) {
+                    seed if seed.is_multiple_of(self.long_every) => {
+                        check_one(seed, &long, workload)
+                    }
+                    seed => check_one(seed, &short, workload),
+                };
                 let mut state = state.lock();
-                let (played, last_report, failed) = &mut *state;
+                let (passed, last_report, failed) = &mut *state;
                 match outcome {
                     Ok(settled) => {
-                        played.schedules += 1;
-                        played.slowest = played.slowest.max(settled);
-                        played.took = began.elapsed();
+                        passed.schedules += 1;
+                        passed.slowest = passed.slowest.max(settled);
+                        passed.took = began.elapsed();
                         if last_report.elapsed() >= PROGRESS_INTERVAL {
                             *last_report = Instant::now();
-                            report(played);
+                            report(passed);
                         }
                     }
                     // Schedules with lower indices are still running on other threads and may fail
                     // as well.
                     Err(counterexample) => {
-                        if last.fetch_min(index, Ordering::Relaxed) > index {
-                            *failed = Some(counterexample);
+                        if !failed
+                            .values()
+                            .any(|one: &Counterexample| one.seed == counterexample.seed)
+                        {
+                            failed.insert(index, counterexample);
+                        }
+                        if let Some(last) = failed.keys().nth(limit - 1) {
+                            end.store(*last, Ordering::Relaxed);
                         }
                     }
                 }
@@ -146,8 +221,27 @@ impl Search {
                 scope.spawn(work);
             }
         });
-        let (played, _, failed) = state.into_inner();
-        failed.map_or(Ok(SearchStats { took: began.elapsed(), ..played }), Err)
+        let (passed, _, failed) = state.into_inner();
+        let failed = failed.into_values().take(limit).map(|failed| self.kept(failed)).collect();
+        (SearchStats { took: began.elapsed(), ..passed }, failed)
+    }
+
+    /// Appends the seed of a failure to the file, unless it has the seed already.
+    fn kept(&self, mut failed: Counterexample) -> Counterexample {
+        let Some(path) = &self.kept else { return failed };
+        let before = fs::read_to_string(path).unwrap_or_default();
+        if Self::new(0).known(&before).known.contains(&failed.seed) {
+            return failed;
+        }
+        let summary: String = failed.reason.chars().take_while(|c| *c != '\n').take(100).collect();
+        let start = if before.is_empty() || before.ends_with('\n') { "" } else { "\n" };
+        let file = OpenOptions::new().append(true).create(true).open(path);
+        let written =
+            file.and_then(|mut file| writeln!(file, "{start}{} # {summary}", failed.seed));
+        if let Err(error) = written {
+            failed.reason += &format!("\ncannot keep the seed in {}: {error}", path.display());
+        }
+        failed
     }
 
     fn len(&self) -> u64 {
@@ -171,37 +265,46 @@ pub fn check<O: Operation>(cases: u64) -> Result<SearchStats, Box<Counterexample
     Search::new(cases).from_environment().run::<O>(|_| ())
 }
 
-fn check_one<O: Operation>(seed: u64) -> Result<Duration, Box<Counterexample>> {
+/// Runs the schedule of one seed, and returns how long its replicas took to become equal.
+fn check_one<O: Clone + fmt::Debug>(
+    seed: u64,
+    strategy: &impl Strategy<Value = Schedule<O>>,
+    workload: &Workload<O>,
+) -> Result<Duration, Counterexample> {
     let mut bytes = [0; 32];
     bytes.iter_mut().zip(seed.to_le_bytes()).for_each(|(to, from)| *to = from);
     let config = Config {
         cases: 1,
-        failure_persistence: None::<Box<FileFailurePersistence>>.map(|one| one as _),
+        failure_persistence: None,
         max_shrink_iters: MAX_SHRINK_ITERATIONS,
         ..Config::default()
     };
     let rng = TestRng::from_seed(RngAlgorithm::ChaCha, &bytes);
     let settled = Cell::new(Duration::ZERO);
-    let played = TestRunner::new_with_rng(config, rng).run(&schedule::<O>(), |schedule| {
-        match run(&schedule) {
-            Ok(report) => settled.set(report.settled),
-            Err(failure) => return Err(TestCaseError::fail(failure.to_string())),
-        }
+    let played = TestRunner::new_with_rng(config, rng).run(strategy, |schedule| {
+        settled.set(play(&schedule, workload).map_err(TestCaseError::fail)?);
         Ok(())
     });
-    let describe = |schedule: &Schedule<O>| {
-        let Schedule { seed, servers, direct, network, layering, steps } = schedule;
-        let steps: Vec<_> = steps.iter().map(|step| format!("  {step:?}")).collect();
-        format!(
-            "{servers} servers, direct to {direct}, seed {seed}, {network:?}, {layering:?}\n{}",
-            steps.join("\n")
-        )
+    let (schedule, reason) = match played {
+        Ok(()) => return Ok(settled.get()),
+        Err(TestError::Fail(reason, schedule)) => {
+            let failure = |schedule: &Schedule<O>| play(schedule, workload).err();
+            let (schedule, reason) = shrink::shrink((schedule, reason.to_string()), failure);
+            (schedule.to_string(), reason)
+        }
+        Err(TestError::Abort(reason)) => (String::new(), reason.to_string()),
     };
-    played.map(|()| settled.get()).map_err(|error| {
-        let (reason, schedule) = match error {
-            TestError::Fail(reason, schedule) => (reason.to_string(), describe(&schedule)),
-            TestError::Abort(reason) => (reason.to_string(), String::new()),
-        };
-        Box::new(Counterexample { seed, reason, schedule })
-    })
+    Err(Counterexample { seed, reason, schedule })
+}
+
+/// Runs a schedule. A panic, such as that of an assertion in an invariant, is a failure.
+fn play<O>(schedule: &Schedule<O>, workload: &Workload<O>) -> Result<Duration, String> {
+    match catch_unwind(AssertUnwindSafe(|| schedule::play(schedule, workload))) {
+        Ok(played) => played.map(|report| report.settled).map_err(|failure| failure.to_string()),
+        Err(panic) => {
+            let text = panic.downcast_ref::<String>().map(String::as_str);
+            let text = text.or_else(|| panic.downcast_ref::<&str>().copied());
+            Err(format!("a panic: {}", text.unwrap_or("no message")))
+        }
+    }
 }

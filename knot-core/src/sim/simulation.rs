@@ -2,6 +2,7 @@
 
 mod events;
 mod faults;
+mod requests;
 mod settle;
 mod watcher;
 
@@ -17,18 +18,18 @@ use rand::{Rng as _, RngExt as _, SeedableRng as _, rngs::StdRng};
 use watcher::Watcher;
 
 use super::{
-    Action, Failure,
-    action::ActionKind,
+    Failure, Indexed,
     disk::Disk,
+    invariants::Loaded,
     network::{InFlight, Links, Network, Pair, Traffic},
-    oracle::{Holdings, Oracle, RequestNumber},
+    oracle::{Holdings, Oracle, Part, RequestNumber, RequestedEdit},
+    workload::Check,
 };
 use crate::{
-    clock::Timestamp,
     doc::LayerPolicy,
-    id::{Author, ChangeHash, DocId, ServerId},
-    replica::{Core, CoreInput as Input, EditFn, Replica},
-    schema::{Scalar, Schema},
+    id::{ChangeHash, DocId, ServerId},
+    replica::{Core, CoreInput as Input, Replica},
+    schema::Schema,
     store::memory::MemoryStore,
     sync::Message,
 };
@@ -65,9 +66,8 @@ pub struct Backup {
 type Replies = Arc<Mutex<Vec<(RequestNumber, Result<Vec<ChangeHash>, String>)>>>;
 /// Replies to requests to wait until other servers hold an edit.
 type DurableReplies = Arc<Mutex<Vec<(RequestNumber, Result<(), String>)>>>;
-/// What edits write, once the servers process them: the document, the fields, and whether the
-/// document already had these values.
-type Edits = Arc<Mutex<Vec<(RequestNumber, DocId, BTreeMap<String, Scalar>, bool)>>>;
+/// What edits write, once the servers process them.
+type Edits = Arc<Mutex<Vec<(RequestNumber, RequestedEdit)>>>;
 
 enum Event {
     Tick { at: usize, incarnation: u64 },
@@ -83,7 +83,7 @@ enum Event {
 
 struct Server {
     id: ServerId,
-    schema: Schema,
+    schema: Arc<Schema>,
     disk: Disk,
     core: Option<Core>,
     /// Watches the core while it runs.
@@ -100,6 +100,7 @@ struct Server {
     /// Published records that the server has not acknowledged yet.
     publishing: BTreeMap<RequestNumber, (DocId, Option<bytes::Bytes>)>,
     deleting: BTreeMap<RequestNumber, DocId>,
+    batches: BTreeMap<RequestNumber, Vec<Part>>,
     /// Edits to be held by a number of servers, each within a time limit.
     durable: BTreeMap<RequestNumber, (DocId, usize, Duration)>,
 }
@@ -120,13 +121,13 @@ pub struct Simulation {
     outcomes: BTreeMap<RequestNumber, Outcome>,
     last_request: RequestNumber,
     violators: Vec<(usize, usize, String)>,
-    always: Always,
+    /// Checks a server's replica after each of its steps.
+    always: Check,
+    indexed: Vec<Indexed>,
+    loaded: Loaded,
     /// The number of linked peers up to which servers send updates to each of them.
     direct: Option<usize>,
 }
-
-/// A check of a server's replica, run after each of the server's steps.
-type Always = fn(&Replica) -> Result<(), String>;
 
 impl std::fmt::Debug for Simulation {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
@@ -175,14 +176,17 @@ impl Simulation {
             outcomes: BTreeMap::new(),
             last_request: 0,
             violators: Vec::new(),
-            always: |_| Ok(()),
+            always: Arc::new(|_| Ok(())),
+            indexed: Vec::new(),
+            loaded: Loaded::default(),
             direct: None,
         };
+        let schema = Arc::new(schema);
         for at in 0..servers {
             let id = ServerId(uuid::Builder::from_random_bytes(simulation.random()).into_uuid());
             simulation.servers.push(Server {
                 id,
-                schema: schema.clone(),
+                schema: Arc::clone(&schema),
                 disk: Disk::default(),
                 core: None,
                 watcher: None,
@@ -194,6 +198,7 @@ impl Simulation {
                 wake: None,
                 publishing: BTreeMap::new(),
                 deleting: BTreeMap::new(),
+                batches: BTreeMap::new(),
                 durable: BTreeMap::new(),
             });
             simulation.start(at)?;
@@ -237,7 +242,19 @@ impl Simulation {
 
     /// Sets a check that each server's replica must pass after every step.
     pub fn always(&mut self, invariant: fn(&Replica) -> Result<(), String>) {
+        self.set_always(Arc::new(invariant));
+    }
+
+    pub(super) fn set_always(&mut self, invariant: Check) {
         self.always = invariant;
+    }
+
+    /// Lets each server keep an index of a type, and compares it with a scan after every step that
+    /// has changed anything.
+    pub fn check_index(&mut self, indexed: Indexed) {
+        self.indexed.push(indexed);
+        let watchers = self.servers.iter_mut().filter_map(|server| server.watcher.as_mut());
+        watchers.for_each(|watcher| watcher.add_index(indexed));
     }
 
     /// Returns statistics of the messages sent so far.
@@ -255,70 +272,6 @@ impl Simulation {
     pub fn are_equal(&self, a: usize, b: usize) -> bool {
         let root = |at: usize| Some(self.servers.get(at)?.core.as_ref()?.root());
         root(a).is_some() && root(a) == root(b)
-    }
-
-    /// Sends an action to a server. Call [`Simulation::run`], then [`Simulation::outcome`] for the
-    /// result.
-    ///
-    /// If the server is not running, the action is lost.
-    pub fn ask(&mut self, at: usize, action: Action) -> RequestId {
-        self.last_request += 1;
-        let number = self.last_request;
-        let request = RequestId(number);
-        let now = self.wall(at);
-        let Some(server) = self.servers.get_mut(at).filter(|server| server.core.is_some()) else {
-            return request;
-        };
-        let replies = Arc::clone(&self.replies);
-        let author = Author::Server(server.id);
-        let reply = Box::new(move |outcome: Result<_, crate::replica::EditError>| {
-            let outcome = outcome.map_err(|error| error.to_string());
-            replies.lock().push((number, outcome));
-        });
-        let input = match action.0 {
-            ActionKind::Edit { doc, must_exist, edit } => {
-                let time = Timestamp(self.oracle.requested(number, doc, now));
-                let edit = recording(number, doc, edit, &self.edits);
-                Input::Edit { doc, must_exist, author, time, edit, reply }
-            }
-            ActionKind::Delete(doc) => {
-                server.deleting.insert(number, doc);
-                Input::Delete { doc, author, time: Timestamp(now), reply }
-            }
-            ActionKind::PublishRecord(subject, value) => {
-                server.publishing.insert(number, (subject, value.clone()));
-                self.oracle.record_perhaps_published(subject, server.id, value.clone());
-                Input::PublishRecord { subject, value, reply }
-            }
-        };
-        self.outcomes.insert(number, Outcome::Waiting);
-        self.enqueue(at, input);
-        request
-    }
-
-    /// Sends an action to a server, and waits until `servers` servers hold it, like
-    /// [`durable_on`](Replica::durable_on). For a record, it waits only for this server.
-    pub fn ask_durable(
-        &mut self,
-        at: usize,
-        action: Action,
-        servers: usize,
-        bound: Duration,
-    ) -> RequestId {
-        let doc = match &action.0 {
-            ActionKind::Edit { doc, .. } | ActionKind::Delete(doc) => Some(*doc),
-            ActionKind::PublishRecord(..) => None,
-        };
-        let request = self.ask(at, action);
-        if let Some(server) = self.servers.get_mut(at).filter(|server| server.core.is_some()) {
-            server.durable.extend(doc.map(|doc| (request.0, (doc, servers, bound))));
-        }
-        request
-    }
-
-    /// Returns the outcome of a request.
-    pub fn outcome(&self, request: RequestId) -> Outcome {
-        self.outcomes.get(&request.0).cloned().unwrap_or(Outcome::Waiting)
     }
 
     /// Delivers a message to a server as if a peer had sent it.
@@ -383,23 +336,4 @@ impl Simulation {
 
 fn take<T>(list: &Mutex<Vec<T>>) -> Vec<T> {
     mem::take(&mut list.lock())
-}
-
-/// Wraps an edit so that it also records what it writes.
-fn recording(number: RequestNumber, doc: DocId, edit: EditFn, edits: &Edits) -> EditFn {
-    let edits = Arc::clone(edits);
-    Box::new(move |entry| {
-        let puts = edit(entry)?;
-        let idle = puts.forced.is_empty()
-            && puts.values.iter().all(|(key, value)| match entry {
-                Some(entry) => {
-                    let there = entry.view.fields.get(key).unwrap_or(&Scalar::Null);
-                    there == value && !entry.view.conflicts.contains_key(key)
-                }
-                None => *value == Scalar::Null,
-            });
-        let edit = (number, doc, puts.values.clone(), idle);
-        edits.lock().push(edit);
-        Ok(puts)
-    })
 }

@@ -6,30 +6,31 @@
 /// Default number of schedules. `.ci/run` runs more.
 const CASES: u64 = 1_000;
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
-use crate::thing::{Op, Thing};
+use crate::thing::{LONG_EVERY, ListOp, Op, Thing};
 use knot_core::{
+    entity,
     id::Id,
     replica::Replica,
     schema::Schema,
-    sim::{self, Action, Operation, Search},
+    sim::{self, Action, Network, Operation, Outcome, Search, Simulation, Test},
 };
 use proptest::prelude::*;
 
+fn run(search: Search) {
+    let search = search.known(include_str!("../seeds.txt")).from_environment();
+    println!("{:?}", search.run::<Op>(|_| ()).unwrap());
+}
+
 #[test]
 fn any_schedule_converges_and_keeps_acknowledged_edits() {
-    let began = Instant::now();
-    let search = Search::new(CASES).known(include_str!("../seeds.txt")).from_environment();
-    match search.run::<Op>(|_| ()) {
-        Ok(stats) => {
-            let seconds = began.elapsed().as_secs_f64();
-            let per_second = stats.schedules as f64 / seconds;
-            println!("{} schedules, {per_second:.0} per second", stats.schedules);
-            println!("the slowest one converged {:?} after its last fault", stats.slowest);
-        }
-        Err(failed) => panic!("{failed}"),
-    }
+    run(Search::new(CASES));
+}
+
+#[test]
+fn any_schedule_of_a_few_steps_converges() {
+    run(Search::new(CASES).long_every(LONG_EVERY));
 }
 
 #[test]
@@ -100,7 +101,7 @@ fn failing_schedules_are_shrunk_and_reproducible_by_seed() {
     // Two edits on one server are enough to fail.
     let steps: Vec<_> = failed.schedule.lines().skip(1).collect();
     assert!(steps.len() <= 4, "{failed}");
-    assert!(steps.iter().filter(|step| step.contains("Ask")).count() <= 3, "{failed}");
+    assert!(steps.iter().filter(|step| step.contains("Name")).count() <= 3, "{failed}");
 }
 
 #[test]
@@ -108,4 +109,105 @@ fn known_seeds_run_first_and_comments_are_ignored() {
     let search = Search::new(0).known("# what failed\n3 # lost edits\n\n 17\n");
     assert_eq!(search.run::<Op>(|_| ()).unwrap().schedules, 2);
     assert!(search.run::<Op>(|_| ()).unwrap().took > Duration::ZERO);
+}
+
+entity! { struct Shop("shop") { stock: Counter } }
+
+/// Returns a test whose invariant would need agreement.
+fn oversold() -> Test {
+    let shop = |change: fn(&mut Shop)| move || Action::upsert("corner", change);
+    Test::new()
+        .with::<Shop>()
+        .operation("deliver", shop(|shop| shop.stock += 1))
+        .operation("sell", shop(|shop| shop.stock -= i64::from(shop.stock > 0)))
+        .operations("close", ["corner", "market"], Action::delete_key::<Shop>)
+        .finally("no overselling", |db| db.list::<Shop>().iter().all(|shop| shop.stock >= 0))
+}
+
+#[test]
+fn a_failure_reads_as_a_story_and_its_seed_is_kept() {
+    let directory = tempfile::tempdir().unwrap();
+    let seeds = directory.path().join("seeds.txt");
+    let search = |cases| Search::new(cases).long_every(10).keep(&seeds);
+    let failed = oversold().search(&search(2_000)).unwrap_err();
+    println!("{failed}");
+    let story: Vec<_> = failed.schedule.lines().collect();
+    let count = |words| story.iter().filter(|line| line.ends_with(words)).count();
+    assert!(story.len() <= 7 && story[0].contains("servers start"), "{failed}");
+    assert_eq!((count(": deliver"), count(": sell")), (1, 2), "{failed}");
+    assert!(failed.reason.contains("\"no overselling\" does not hold"), "{failed}");
+    assert!(failed.reason.contains("stock: -1"), "{failed}");
+
+    let again = oversold().search(&search(0)).unwrap_err();
+    assert_eq!(again.to_string(), failed.to_string());
+    let kept = std::fs::read_to_string(&seeds).unwrap();
+    assert!(
+        kept.starts_with(&format!("{} # ", failed.seed)) && kept.lines().count() == 1,
+        "{kept}"
+    );
+}
+
+#[test]
+fn a_search_can_continue_after_failures() {
+    let search = Search::new(500).long_every(1_000).seeds(1..500);
+    let (_, failed) = search.failures::<Broken>(3, |_| ());
+    assert!(failed.len() == 3 && failed.is_sorted_by(|one, next| one.seed < next.seed));
+}
+
+#[test]
+fn a_test_without_operations_fails() {
+    assert!(Test::new().with::<Shop>().run(1).unwrap_err().reason.contains("cannot run"));
+}
+
+#[test]
+fn a_batch_is_one_action() {
+    let mut sim = Simulation::new(1, 2, Schema::new().with::<Shop>(), Network::default()).unwrap();
+    let add = |key: &str, n: i64| Action::upsert(key, move |shop: &mut Shop| shop.stock += n);
+    let missing = Action::delete(Id::<Shop>::from_natural_key(&[b"missing"]));
+    let moved = sim.ask(0, Action::batch([add("a", 5), add("a", -2), add("b", 2)]));
+    let refused = sim.ask(0, Action::batch([add("a", 100), missing]));
+    sim.settle().unwrap();
+    assert!(
+        sim.outcome(moved) == Outcome::Done && matches!(sim.outcome(refused), Outcome::Failed(_))
+    );
+    let shops = sim.replica(1).unwrap().all::<Shop>();
+    assert_eq!(["a", "b"].map(|key| shops.get(key).unwrap().stock), [3, 2]);
+}
+
+/// Servers that all merge by these declarations become equal, but show other values than `Thing`.
+mod wrong {
+    knot_core::entity! { pub(super) struct NoRules("thing") { name: Field<String> } }
+    knot_core::entity! { pub(super) struct Largest("thing") { name: Field<String> [LargestWins] } }
+}
+
+#[test]
+fn the_oracle_rejects_equal_replicas_that_merge_by_another_rule() {
+    let (a, b) = (|| "a".to_owned(), || "b".to_owned());
+    let [no_rules, largest] =
+        [Schema::new().with::<wrong::NoRules>(), Schema::new().with::<wrong::Largest>()];
+    let steps = |op| Op::Steps(0, op);
+    let cases = [
+        ("name", &largest, [Op::Name(0, a()), Op::Name(0, b())]),
+        ("labels/a", &no_rules, [Op::Unlabel(0, a()), Op::Label(0, a(), b())]),
+        ("count", &no_rules, [Op::Count(0, 3), Op::Count(0, 2)]),
+        ("steps", &no_rules, [steps(ListOp::Remove(0)), steps(ListOp::Move(0, 2))]),
+    ];
+    for (key, schema, edits) in cases {
+        let run = |schema: &Schema| {
+            let mut sim = Simulation::new(1, 2, Op::schema(), Network::default())?;
+            sim.ask(0, Op::Batch(vec![Op::Label(0, a(), a()), steps(ListOp::Sort)]).action());
+            sim.settle()?;
+            sim.partition(&[]);
+            for (at, edit) in edits.iter().enumerate() {
+                sim.upgrade(at, schema.clone())?;
+                sim.ask(at, edit.action());
+            }
+            sim.run(Duration::from_millis(100))?;
+            sim.settle()
+        };
+        run(&Op::schema()).unwrap();
+        let failure = run(schema).unwrap_err().to_string();
+        let objection = failure.split(", but the view").next().unwrap();
+        assert!(objection.contains(key) && objection != failure, "{failure}");
+    }
 }

@@ -4,8 +4,10 @@
 
 mod apart;
 mod changes;
+mod counters;
 mod deletion;
 mod fixture;
 mod layers;
+mod lists;
 mod text;
 mod traffic;

@@ -3,11 +3,14 @@
 use knot_core::{
     entity,
     id::Id,
-    schema::Schema,
-    sim::{Action, Operation},
+    schema::{Items, Schema},
+    sim::{Action, Indexed, Operation},
 };
 use proptest::prelude::*;
 use uuid::Uuid;
+
+/// In a search with short schedules, one in this many is a long one.
+pub(crate) const LONG_EVERY: u64 = 100;
 
 entity! {
     /// A document with a field of every kind.
@@ -22,8 +25,12 @@ entity! {
         labels: Map<String, String> [RemovalWins],
         /// A map of registers.
         notes: Map<String, String>,
-        /// A counter. Of two concurrent values, the larger wins.
+        /// Of two concurrent values, the larger wins.
         count: Field<u64> [LargestWins],
+        /// A counter.
+        uses: Counter,
+        /// An ordered list.
+        steps: List<u8>,
     }
 }
 
@@ -40,13 +47,91 @@ pub(crate) enum Op {
     Unnote(u8, String),
     Raise(u8, u64),
     Count(u8, u64),
+    Revoke(u8, String),
+    Add(u8, i8),
+    Reset(u8),
+    Steps(u8, ListOp),
+    Batch(Vec<Op>),
     Touch(u8),
     Delete(u8),
     Observe(u8, u8),
 }
 
+/// A change of a list. Indexes count modulo its length.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum ListOp {
+    /// Inserts this many items at an index.
+    Insert(usize, u8),
+    Set(usize, u8),
+    Move(usize, usize),
+    Remove(usize),
+    Sort,
+}
+
+impl ListOp {
+    fn strategy() -> impl Strategy<Value = Self> {
+        (0..9_u8, 0..4_usize, 0..4_u8).prop_map(|(kind, at, n)| match kind {
+            0..3 => Self::Insert(at, 1 + n % 3),
+            3 => Self::Set(at, n),
+            4..7 => Self::Move(at, n.into()),
+            7 => Self::Remove(at),
+            _ => Self::Sort,
+        })
+    }
+
+    fn apply(self, steps: &mut Items<u8>) {
+        match (self, steps.len()) {
+            (_, 0) => steps.extend([2, 0, 1]),
+            (Self::Insert(at, count), len) => {
+                (0..count).for_each(|n| steps.insert(at % (len + 1), n))
+            }
+            (Self::Set(at, value), len) => {
+                steps.get_mut(at % len).into_iter().for_each(|old| *old = value)
+            }
+            (Self::Move(from, to), len) => assert!(steps.move_item(from % len, to % len)),
+            (Self::Remove(at), len) => assert!(steps.remove(at % len).is_some()),
+            (Self::Sort, _) => steps.sort_by_key(|value| *value),
+        }
+    }
+}
+
 fn id(doc: u8) -> Id<Thing> {
     Id::from_uuid(Uuid::from_u128(u128::from(doc)))
+}
+
+impl Op {
+    /// Draws all arguments at once, which is several times as fast as a strategy for each variant.
+    fn single() -> impl Strategy<Value = Self> {
+        (0..54_u8, 0..20_u8, 0..2_u8, 0..4_u8, ListOp::strategy()).prop_map(
+            |(kind, doc, key, n, list)| {
+                let doc = match doc {
+                    0..15 => 0,
+                    15..19 => 1 + doc % 2,
+                    _ => 3 + 4 * key + n,
+                };
+                let letter = |n: u8| char::from(b'a' + n).to_string();
+                match kind {
+                    0..4 => Self::Name(doc, letter(key)),
+                    4..6 => Self::Both(doc, letter(key), n < 2),
+                    6..8 => Self::Insert(doc, letter(key)),
+                    8..10 => Self::Remove(doc, letter(key)),
+                    10 => Self::Revoke(doc, letter(key)),
+                    11..15 => Self::Label(doc, letter(key), letter(n)),
+                    15..17 => Self::Unlabel(doc, letter(key)),
+                    17..20 => Self::Note(doc, letter(key), letter(n % 2)),
+                    20..22 => Self::Unnote(doc, letter(key)),
+                    22..25 => Self::Raise(doc, 1 + u64::from(n)),
+                    25 => Self::Count(doc, n.into()),
+                    26..34 => Self::Add(doc, n.cast_signed() * 2 - 1),
+                    34 => Self::Reset(doc),
+                    35..50 => Self::Steps(doc, list),
+                    50 => Self::Touch(doc),
+                    51 => Self::Delete(doc),
+                    _ => Self::Observe(doc, 4 * key + n),
+                }
+            },
+        )
+    }
 }
 
 impl Operation for Op {
@@ -54,25 +139,13 @@ impl Operation for Op {
         Schema::new().with::<Thing>()
     }
 
+    fn indexed() -> Vec<Indexed> {
+        vec![Indexed::of::<Thing>()]
+    }
+
     fn strategy() -> BoxedStrategy<Self> {
-        let doc = || prop_oneof![6 => Just(0_u8), 3 => 1_u8..3, 1 => 3_u8..12];
-        let word = || "[ab]";
-        prop_oneof![
-            4 => (doc(), word()).prop_map(|(doc, name)| Self::Name(doc, name)),
-            2 => (doc(), word(), any::<bool>()).prop_map(|(doc, a, b)| Self::Both(doc, a, b)),
-            3 => (doc(), word()).prop_map(|(doc, key)| Self::Insert(doc, key)),
-            3 => (doc(), word()).prop_map(|(doc, key)| Self::Remove(doc, key)),
-            3 => (doc(), word(), "[a-d]").prop_map(|(doc, key, v)| Self::Label(doc, key, v)),
-            3 => (doc(), word()).prop_map(|(doc, key)| Self::Unlabel(doc, key)),
-            3 => (doc(), word(), word()).prop_map(|(doc, key, v)| Self::Note(doc, key, v)),
-            2 => (doc(), word()).prop_map(|(doc, key)| Self::Unnote(doc, key)),
-            3 => (doc(), 1_u64..4).prop_map(|(doc, by)| Self::Raise(doc, by)),
-            1 => (doc(), 0_u64..4).prop_map(|(doc, to)| Self::Count(doc, to)),
-            1 => doc().prop_map(Self::Touch),
-            1 => doc().prop_map(Self::Delete),
-            2 => (doc(), any::<u8>()).prop_map(|(doc, value)| Self::Observe(doc, value)),
-        ]
-        .boxed()
+        let batch = prop::collection::vec(Self::single(), 2..4).prop_map(Self::Batch);
+        prop_oneof![1 => batch, 15 => Self::single()].boxed()
     }
 
     fn action(&self) -> Action {
@@ -118,6 +191,16 @@ impl Operation for Op {
                 thing.set(Thing::count, to);
                 Ok(())
             }),
+            Self::Revoke(doc, key) => Action::put(id(doc), move |thing| {
+                thing.revoke(Thing::keys, &key);
+                Ok(())
+            }),
+            Self::Add(doc, n) => Action::update(id(doc), move |thing| thing.uses += i64::from(n)),
+            Self::Reset(doc) => Action::update(id(doc), |thing| thing.uses = 0),
+            Self::Steps(doc, op) => {
+                Action::update(id(doc), move |thing| op.apply(&mut thing.steps))
+            }
+            Self::Batch(operations) => Action::batch(operations.iter().map(Self::action)),
             Self::Touch(doc) => Action::put(id(doc), |thing| {
                 let name = thing.name.clone();
                 thing.set(Thing::name, name);

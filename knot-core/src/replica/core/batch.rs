@@ -19,7 +19,7 @@ use crate::{
     id::{Author, ChangeHash, DocId, ServerId},
     record::{Record, Tombstone},
     replica::{EditError, index::Entry},
-    schema::{Puts, Schema},
+    schema::{Fields, Puts, Schema, Writer},
     store::Transaction,
     sync::{DocChanges, ItemKey, Message, Updates, Want, plumtree::UpdateId},
 };
@@ -145,6 +145,7 @@ impl Core {
             return Err(EditError::Unknown(doc));
         }
         let puts = catch_unwind(AssertUnwindSafe(|| edit(entry.as_ref()))).map_err(panicked)??;
+        let puts = self.resolve(doc, entry.as_ref(), puts)?;
         let touched = Touched::Keys(puts.values.keys().map(|key| key.as_str().into()).collect());
         let shown = entry.as_ref().map(|entry| &*entry.heads);
         let Self { cache, store, rng, schema, views, .. } = self;
@@ -159,6 +160,26 @@ impl Core {
         batch.own_changes.push((doc, held.bytes.clone()));
         batch.changes.push((doc, held));
         Ok(heads)
+    }
+
+    /// Turns the changes to counters and lists into values, with the writer of this run.
+    fn resolve(
+        &mut self,
+        doc: DocId,
+        entry: Option<&Entry>,
+        puts: Puts,
+    ) -> Result<Puts, EditError> {
+        if puts.intents.is_empty() {
+            return Ok(puts);
+        }
+        let Self { cache, store, rng, writer, .. } = self;
+        let loaded = cache.get(&mut **store, doc, entry.map(|entry| &*entry.heads));
+        loaded.map_err(|error| EditError::Commit(error.into()))?;
+        if cache.is_damaged(doc) {
+            *writer = None;
+        }
+        let writer = writer.get_or_insert_with(|| Writer::new(Self::random(rng)));
+        Ok(puts.resolve(entry.map_or(&Fields::new(), |entry| &entry.view.fields), writer)?)
     }
 
     pub(super) fn delete(

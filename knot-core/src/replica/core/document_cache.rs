@@ -161,6 +161,11 @@ impl DocumentCache {
         self.documents.insert(doc, (document, self.uses));
     }
 
+    /// Returns whether a document was found damaged since [`Self::take_damaged`].
+    pub(super) fn is_damaged(&self, doc: DocId) -> bool {
+        self.damaged.contains(&doc)
+    }
+
     /// Returns the documents found damaged since the last call.
     pub(super) fn take_damaged(&mut self) -> BTreeSet<DocId> {
         std::mem::take(&mut self.damaged)

@@ -21,8 +21,9 @@ const BUSY_SCRUB_INTERVAL: Duration = Duration::from_secs(10);
 
 impl Core {
     /// Rereads the documents of a batch whose commit failed or is in doubt. Their state in memory
-    /// is discarded, including their actor ids.
+    /// is discarded, including their actor ids, and so is the writer.
     pub(super) fn recover(&mut self, now: Duration, batch: &Batch, effects: &mut Effects) {
+        self.writer = None;
         let mut found = Batch::default();
         for doc in batch.entries.keys().chain(batch.tombstones.keys()) {
             self.cache.evict(*doc);
@@ -71,6 +72,8 @@ impl Core {
     /// which triggers anti-entropy.
     pub(super) fn show_damaged(&mut self, batch: &mut Batch) {
         for doc in self.cache.take_damaged() {
+            // A peer may hold a change of this writer that is lost here.
+            self.writer = None;
             if batch.tombstones.contains_key(&doc) {
                 continue;
             }

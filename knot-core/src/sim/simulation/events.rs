@@ -10,7 +10,11 @@ use crate::{
     id::{ChangeHash, ServerId},
     membership::Root,
     replica::{CoreInput as Input, Effects},
-    sim::{Failure, invariants, network::Pair, oracle::RequestNumber},
+    sim::{
+        Failure,
+        network::Pair,
+        oracle::{Part, RequestNumber},
+    },
     sync::{DocHeads, Message},
 };
 
@@ -121,8 +125,8 @@ impl Simulation {
             let incarnation = server.incarnation;
             self.plan(wake.saturating_sub(now), Event::Wake { at, incarnation });
         }
-        for (number, doc, puts, idle) in take(&self.edits) {
-            self.oracle.edited(number, doc, puts, idle);
+        for (number, edit) in take(&self.edits) {
+            self.oracle.edited(number, edit);
         }
         let mut touched = BTreeSet::new();
         for transaction in &durable {
@@ -139,7 +143,7 @@ impl Simulation {
         if let Some(server) = self.servers.get(at)
             && let Some(core) = &server.core
         {
-            invariants::check_step(core, &server.schema, &touched, &mut server.disk.clone())?;
+            self.loaded.check_step(core, &server.schema, &touched, &server.disk)?;
         }
         if let Some(watcher) = self.servers.get_mut(at).and_then(|server| server.watcher.as_mut()) {
             watcher.step()?;
@@ -167,9 +171,16 @@ impl Simulation {
         let (publishing, deleting) =
             (server.publishing.remove(&number), server.deleting.remove(&number));
         let durable = server.durable.remove(&number);
+        let parts = server.batches.remove(&number).unwrap_or_default();
         let outcome = match outcome {
             Ok(heads) => {
                 self.oracle.acknowledged(number)?;
+                for part in parts {
+                    match part {
+                        Part::Edit(number) => self.oracle.acknowledged(number)?,
+                        Part::Delete(doc) => self.oracle.deleted(doc),
+                    }
+                }
                 if let Some(doc) = deleting {
                     self.oracle.deleted(doc);
                 }
@@ -297,5 +308,5 @@ impl Simulation {
 }
 
 fn invariant_failure(at: usize, message: &str) -> Failure {
-    Failure::new(format!("server {at} violates an invariant of the operations: {message}"))
+    Failure::new(format!("on server {at}, {message}"))
 }

@@ -1,5 +1,7 @@
 //! Faults of links, servers, disks and clocks.
 
+use std::sync::Arc;
+
 use super::{Backup, Event, PROBE_INTERVAL, Simulation, TICK_INTERVAL, Watcher};
 use crate::{
     clock::Timestamp,
@@ -47,6 +49,7 @@ impl Simulation {
         server.wake = None;
         server.publishing.clear();
         server.deleting.clear();
+        server.batches.clear();
         server.durable.clear();
         server.disk.mend();
         self.links.reset_server(at);
@@ -65,14 +68,15 @@ impl Simulation {
         let Some(server) = self.servers.get_mut(at).filter(|server| server.core.is_none()) else {
             return Ok(());
         };
-        let (schema, disk) = (server.schema.clone(), Box::new(server.disk.clone()));
+        let (schema, disk) = (Schema::clone(&server.schema), Box::new(server.disk.clone()));
         let mut core = Core::open(server.id, schema.clone(), disk, seed, wall, layering)
             .map_err(|error| Failure::new(format!("cannot start server {at}: {error}")))?;
         if let Some(direct) = self.direct {
             core.set_direct(direct);
         }
         let replica = Replica::reader(server.id, core.run(), schema, core.shown());
-        server.watcher = Some(Watcher::new(replica));
+        let watcher = server.watcher.insert(Watcher::new(replica));
+        self.indexed.iter().for_each(|indexed| watcher.add_index(*indexed));
         server.core = Some(core);
         server.incarnation += 1;
         server.began = now;
@@ -94,7 +98,7 @@ impl Simulation {
     pub fn upgrade(&mut self, at: usize, schema: Schema) -> Result<(), Failure> {
         self.crash(at);
         if let Some(server) = self.servers.get_mut(at) {
-            server.schema = schema;
+            server.schema = Arc::new(schema);
         }
         self.start(at)
     }

@@ -5,7 +5,7 @@ use std::time::Duration;
 use super::Simulation;
 use crate::{
     replica::{Core, CoreInput as Input},
-    sim::{Failure, fresh_replica, invariants},
+    sim::{Failure, fresh_replica},
 };
 
 /// How long replicas may take to become equal after all faults have ended.
@@ -20,6 +20,11 @@ impl Simulation {
     /// # Errors
     /// Fails if the replicas do not become equal, or if their final state is wrong.
     pub fn settle(&mut self) -> Result<Duration, Failure> {
+        self.settle_for(STABLE_PERIOD)
+    }
+
+    /// Like [`Simulation::settle`], with another time for which the replicas must stay equal.
+    pub(in crate::sim) fn settle_for(&mut self, stable: Duration) -> Result<Duration, Failure> {
         let began = self.now;
         self.links.set_lossless(true);
         self.heal();
@@ -30,7 +35,7 @@ impl Simulation {
             self.start(at)?;
         }
         let mut equal_since = None;
-        while equal_since.is_none_or(|since| self.now < since + STABLE_PERIOD) {
+        while equal_since.is_none_or(|since| self.now < since + stable) {
             self.run(Duration::from_millis(100))?;
             if self.is_converged() {
                 equal_since.get_or_insert(self.now);
@@ -64,8 +69,9 @@ impl Simulation {
         idle && linked && roots.all(|root| Some(root) == first)
     }
 
-    fn check_final(&self) -> Result<(), Failure> {
-        let mut snapshots = self.cores().map(|(at, core)| (at, core.snapshot()));
+    fn check_final(&mut self) -> Result<(), Failure> {
+        let snapshots: Vec<_> = self.cores().map(|(at, core)| (at, core.snapshot())).collect();
+        let mut snapshots = snapshots.into_iter();
         let Some((_, first)) = snapshots.next() else { return Ok(()) };
         for (at, snapshot) in snapshots {
             if snapshot != first {
@@ -75,7 +81,7 @@ impl Simulation {
         }
         for server in &self.servers {
             let Some(core) = &server.core else { continue };
-            invariants::check_final(core, &server.schema, server.id, &mut server.disk.clone())?;
+            self.loaded.check_final(core, &server.schema, server.id, &server.disk)?;
         }
         if let Some(server) = self.servers.first()
             && let Some(core) = &server.core

@@ -1,13 +1,14 @@
 //! A watcher for each server. It rereads only what its watch reports as changed, and must still
 //! know everything.
 
-use std::{collections::BTreeMap, sync::Arc};
+use std::{collections::BTreeMap, mem, sync::Arc};
 
 use crate::{
     id::{ChangeHash, DocId, ServerId},
     record::Record,
     replica::{Changed, Replica, Watch},
-    sim::Failure,
+    sim::{Failure, Indexed, indexes::IndexCheck},
+    sync::Fingerprint,
 };
 
 /// The maximum number of documents for which the watcher compares all of them after each step. With
@@ -17,20 +18,34 @@ const MAX_COMPARED_DOCUMENTS: usize = 64;
 const SLEEP_EVERY: u64 = 3;
 
 /// The state that a watcher has read: everything at the start, then only reported changes.
-#[derive(Debug)]
 pub(super) struct Watcher {
     replica: Replica,
     watch: Watch,
     documents: BTreeMap<DocId, Arc<[ChangeHash]>>,
     records: BTreeMap<(DocId, ServerId), Record>,
     steps: u64,
+    indexes: Vec<IndexCheck>,
+    /// The replica's root when the watch was last compared with it, and when the indexes were.
+    compared: [Option<Fingerprint>; 2],
 }
 
 impl Watcher {
     pub(super) fn new(replica: Replica) -> Self {
         let watch = replica.watch(&[]);
         let (documents, _, records) = replica.held();
-        Self { replica, watch, documents, records, steps: 0 }
+        Self {
+            replica,
+            watch,
+            documents,
+            records,
+            steps: 0,
+            indexes: Vec::new(),
+            compared: [None; 2],
+        }
+    }
+
+    pub(super) fn add_index(&mut self, Indexed(create): Indexed) {
+        self.indexes.push(create(&self.replica));
     }
 
     pub(super) fn replica(&self) -> &Replica {
@@ -41,7 +56,11 @@ impl Watcher {
     /// replica.
     pub(super) fn step(&mut self) -> Result<(), Failure> {
         self.steps += 1;
-        if self.steps.is_multiple_of(SLEEP_EVERY) {
+        let (root, [watched, indexed]) = (Some(self.replica.root()), &mut self.compared);
+        if mem::replace(indexed, root) != root {
+            self.indexes.iter().try_for_each(|check| check()).map_err(Failure::new)?;
+        }
+        if self.steps.is_multiple_of(SLEEP_EVERY) || mem::replace(watched, root) == root {
             return Ok(());
         }
         self.catch_up();

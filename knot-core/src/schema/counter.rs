@@ -1,0 +1,134 @@
+//! Counters: each writer keeps its own total under `name+/<writer>`, and readers add them up.
+
+use std::marker::PhantomData;
+
+use super::{
+    Edit, Entity, Fields, MergeRule, Scalar, Shape, Unstorable, Writer, value::entries,
+    writer::ID_LEN,
+};
+
+/// A field that counts. Concurrent additions all count: 5 on one server and 5 on another make 10.
+///
+/// The member of the struct is an `i64`. An edit stores the difference that it has made, so
+/// assigning 0 subtracts the count that this server has seen, and keeps concurrent additions.
+///
+/// ```
+/// use knot_core::{id::ServerId, prelude::*, replica::Service, schema::Schema};
+/// use knot_core::store::memory::MemoryStore;
+///
+/// entity! { struct Flag("flag") { uses: Counter } }
+///
+/// # #[tokio::main]
+/// # async fn main() -> Result<(), Box<dyn std::error::Error>> {
+/// # let (me, schema) = (ServerId(uuid::Uuid::now_v7()), Schema::new().with::<Flag>());
+/// # let (service, replica) = Service::start(me, schema, Box::new(MemoryStore::new()))?;
+/// let flags = replica.all::<Flag>();
+/// flags.upsert("dark", |flag| flag.uses += 5).await?;
+/// flags.upsert("dark", |flag| flag.uses -= 2).await?;
+/// assert_eq!(flags.get("dark").map(|flag| flag.uses), Some(3));
+/// # service.stop().await;
+/// # Ok(())
+/// # }
+/// ```
+///
+/// # Limits
+///
+/// - A counter cannot enforce a quota: two servers can each take the last unit.
+/// - A counter gains a key for each run of a program that changes it, and each addition is a change
+///   in the history. Publish frequent measurements as records instead.
+/// - An addition whose commit fails counts once or not at all. If you repeat it, it may count twice.
+/// - [`revert`](crate::replica::Replica::revert) leaves counters as they are. Earlier releases do not
+///   know that, so do not revert such a document with one of them.
+pub struct Counter<E> {
+    name: &'static str,
+    entity: PhantomData<fn() -> E>,
+}
+
+impl<E> Counter<E> {
+    /// Describes the counter `name`.
+    pub const fn new(name: &'static str) -> Self {
+        Self { name, entity: PhantomData }
+    }
+
+    /// Returns the count. If concurrent additions exceed the range of `i64`, it stays at the limit.
+    pub fn read(&self, fields: &Fields) -> i64 {
+        count(fields, self.name)
+    }
+}
+
+impl<E: Entity> Shape<E> for Counter<E> {
+    type Value = i64;
+    const RULES: &'static [MergeRule] = &[];
+
+    fn read(&self, fields: &Fields) -> i64 {
+        count(fields, self.name)
+    }
+
+    fn write(&self, before: &i64, after: &i64, edit: &mut Edit<'_, E>) -> Result<(), Unstorable> {
+        edit.add_to(self.name, i128::from(*after) - i128::from(*before));
+        Ok(())
+    }
+}
+
+impl<E: Entity> Edit<'_, E> {
+    /// Adds to a counter. The amount can be negative.
+    pub fn add(&mut self, counter: Counter<E>, amount: i64) {
+        self.add_to(counter.name, amount.into());
+    }
+
+    fn add_to(&mut self, name: &'static str, amount: i128) {
+        if amount != 0 {
+            *self.intents.additions.entry(name).or_default() += amount;
+        }
+    }
+}
+
+/// Returns the name of the counter that a key belongs to. It needs no declaration.
+pub(crate) fn counter_of(key: &str) -> Option<&str> {
+    key.split_once('/')?.0.strip_suffix('+')
+}
+
+/// Returns the value of the counter `name`.
+pub(crate) fn count(fields: &Fields, name: &str) -> i64 {
+    let sum = sum(fields, name);
+    i64::try_from(sum).unwrap_or(if sum < 0 { i64::MIN } else { i64::MAX })
+}
+
+fn sum(fields: &Fields, name: &str) -> i128 {
+    entries(fields, &format!("{name}+")).map(|(_, total)| amount(total)).sum()
+}
+
+fn amount(total: &Scalar) -> i128 {
+    match total {
+        Scalar::Int(total) => (*total).into(),
+        _ => 0,
+    }
+}
+
+/// Returns the key of a writer, and its total after an addition.
+pub(super) fn add(
+    fields: &Fields,
+    name: &str,
+    added: i128,
+    writer: &Writer,
+) -> Result<(String, Scalar), Unstorable> {
+    let key = format!("{name}+/{}", writer.id());
+    let total = i64::try_from(fields.get(&key).map_or(0, amount) + added);
+    let total = total.map_err(|_| Unstorable::new(name, "the count exceeds the range of `i64`"))?;
+    Ok((key, Scalar::Int(total)))
+}
+
+/// Returns the fields for a copy of a document. Each counter has a single key, which no writer owns.
+pub(crate) fn with_totals(fields: &Fields) -> Fields {
+    let mut copy = Fields::new();
+    for (key, value) in fields {
+        match counter_of(key) {
+            Some(name) => {
+                let key = format!("{name}+/{:0ID_LEN$}", 0);
+                copy.entry(key).or_insert_with(|| Scalar::Int(count(fields, name)));
+            }
+            None => drop(copy.insert(key.clone(), value.clone())),
+        }
+    }
+    copy
+}

@@ -1,0 +1,31 @@
+//! What an edit does to counters and lists. The keys for this depend on the run that commits the
+//! edit, so `resolve.rs` derives them later.
+
+use std::collections::BTreeMap;
+
+use super::Scalar;
+
+/// The changes to counters and lists, by the key of each field.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Intents {
+    /// The amount to add to each counter.
+    pub(crate) additions: BTreeMap<&'static str, i128>,
+    /// All items of each changed list, in their new order.
+    pub(crate) lists: BTreeMap<&'static str, Vec<Wanted>>,
+}
+
+/// An item of a list after an edit.
+#[derive(Clone, Debug)]
+pub(crate) struct Wanted {
+    /// `None` for a new item.
+    pub(crate) id: Option<String>,
+    /// `None` if the item keeps its value.
+    pub(crate) value: Option<Scalar>,
+    pub(crate) moved: bool,
+}
+
+impl Intents {
+    pub(crate) fn is_empty(&self) -> bool {
+        self.lists.is_empty() && self.additions.values().all(|amount| *amount == 0)
+    }
+}

@@ -1,0 +1,200 @@
+//! Ordered lists: each item has its value under `name/<id>`, and its position under `name@/<id>`.
+//!
+//! An item exists while it has a position. A removal wins on both keys.
+
+mod arrange;
+mod items;
+
+use std::{collections::BTreeMap, marker::PhantomData};
+
+pub(super) use arrange::arrange;
+use items::Slot;
+pub use items::{ItemId, Items};
+
+use super::{
+    Edit, Entity, FieldValue, Fields, MergeRule, Scalar, Shape, Unstorable, intents::Wanted,
+    value::entries,
+};
+
+/// A field that holds an ordered list, in which items can be edited and moved.
+///
+/// The member of the struct is an [`Items<T>`]. Concurrent edits merge item by item:
+///
+/// | One server | Another server | Result |
+/// |---|---|---|
+/// | Inserts items | Inserts items at the same place | Both runs, one after the other |
+/// | Moves an item | Changes its value | The new value at the new place |
+/// | Removes an item | Moves or changes it | The item is removed |
+/// | Changes a value | Changes it too | One value, and a conflict of the key `name/<id>` |
+/// | Moves an item | Moves it too | One place, and a conflict of the key `name@/<id>` |
+///
+/// ```
+/// use knot_core::{id::ServerId, prelude::*, replica::Service, schema::Schema};
+/// use knot_core::store::memory::MemoryStore;
+///
+/// entity! { struct Recipe("recipe") { steps: List<String> } }
+///
+/// # #[tokio::main]
+/// # async fn main() -> Result<(), Box<dyn std::error::Error>> {
+/// # let (me, schema) = (ServerId(uuid::Uuid::now_v7()), Schema::new().with::<Recipe>());
+/// # let (service, replica) = Service::start(me, schema, Box::new(MemoryStore::new()))?;
+/// let recipes = replica.all::<Recipe>();
+/// recipes.upsert("bread", |bread| bread.steps.extend(["bake", "mix"].map(String::from))).await?;
+/// recipes.edit("bread", |bread| bread.steps.move_item(1, 0)).await?;
+/// recipes.edit("bread", |bread| bread.steps[1] = "bake well".into()).await?;
+/// assert_eq!(recipes.get("bread").ok_or("no recipe")?.steps, ["mix", "bake well"]);
+/// # service.stop().await;
+/// # Ok(())
+/// # }
+/// ```
+///
+/// # Limits
+///
+/// - Lists are for hundreds of items. One edit can insert or remove at most 1,000, and removed items
+///   leave their keys in the history. Store more items as documents, and sort them with an index.
+/// - Positions are never renumbered. After about 5,000 insertions that each halve the same gap, the
+///   next one there fails. Insertions at either end, or next to one item, never reach that limit.
+/// - In a `List<Option<T>>`, `None` beats a concurrent value, as a removal does.
+pub struct List<E, T> {
+    name: &'static str,
+    types: PhantomData<fn() -> (E, T)>,
+}
+
+impl<E, T> List<E, T> {
+    /// Describes the list `name`.
+    pub const fn new(name: &'static str) -> Self {
+        Self { name, types: PhantomData }
+    }
+}
+
+impl<E, T: FieldValue> List<E, T> {
+    /// Returns the items in their order. An unreadable value gets the default.
+    pub fn read(&self, fields: &Fields) -> Items<T> {
+        let item = |(id, _): (&str, &str)| {
+            (Slot { id: Some(id.into()), moved: false }, self.value(fields, id))
+        };
+        Items::of(positions(fields, self.name).into_iter().map(item))
+    }
+
+    fn value(&self, fields: &Fields, id: &str) -> T {
+        fields.get(&value_key(self.name, id)).and_then(T::from_scalar).unwrap_or_default()
+    }
+
+    /// Returns the items that an earlier part of an edit has left.
+    fn planned(&self, fields: &Fields, wanted: Vec<Wanted>) -> Items<T> {
+        Items::of(wanted.into_iter().map(|Wanted { id, value, moved }| {
+            let value = match (value, &id) {
+                (None, Some(id)) => self.value(fields, id),
+                (value, _) => value.as_ref().and_then(T::from_scalar).unwrap_or_default(),
+            };
+            (Slot { id: id.as_deref().map(ItemId::from), moved }, value)
+        }))
+    }
+
+    /// Compares two states of the list. Returns `None` if there is nothing to write.
+    fn wanted(
+        &self,
+        before: &Items<T>,
+        after: &Items<T>,
+    ) -> Result<Option<Vec<Wanted>>, Unstorable> {
+        let mut known: BTreeMap<_, _> =
+            before.slots().filter_map(|(slot, value)| Some((slot.id.as_ref()?, value))).collect();
+        let want = |(slot, value): (&Slot, &T)| {
+            // An item from another document, or from an earlier state, is new here.
+            let old = slot.id.as_ref().and_then(|id| known.remove_entry(id));
+            let value = Some(value.to_scalar())
+                .filter(|value| old.is_none_or(|(_, old)| old.to_scalar() != *value));
+            match &value {
+                Some(new) if *new != Scalar::Null && T::from_scalar(new).is_none() => {
+                    Err(Unstorable::new(self.name, "its type could not read this value again"))
+                }
+                _ => Ok(Wanted { id: old.map(|(id, _)| id.to_string()), value, moved: slot.moved }),
+            }
+        };
+        let wanted: Vec<_> = after.slots().map(want).collect::<Result<_, _>>()?;
+        let is_same = before.slots().map(|(slot, _)| slot).eq(after.slots().map(|(slot, _)| slot))
+            && wanted.iter().all(|item| item.value.is_none());
+        Ok((!is_same).then_some(wanted))
+    }
+}
+
+impl<E: Entity, T: FieldValue> Shape<E> for List<E, T> {
+    type Value = Items<T>;
+    const RULES: &'static [MergeRule] = &[];
+
+    fn read(&self, fields: &Fields) -> Items<T> {
+        List::read(self, fields)
+    }
+
+    fn write(
+        &self,
+        before: &Items<T>,
+        after: &Items<T>,
+        edit: &mut Edit<'_, E>,
+    ) -> Result<(), Unstorable> {
+        let Some(wanted) = self.wanted(before, after)? else { return Ok(()) };
+        if edit.intents.lists.contains_key(self.name) {
+            let reason = "this edit has changed the list already; make all changes in one `update`";
+            return Err(Unstorable::new(self.name, reason));
+        }
+        edit.intents.lists.insert(self.name, wanted);
+        Ok(())
+    }
+}
+
+impl<E: Entity> Edit<'_, E> {
+    /// Lets `change` modify a list as this edit has left it so far. Returns the result of `change`.
+    ///
+    /// # Errors
+    /// A new value cannot be stored.
+    pub fn list<T: FieldValue, R>(
+        &mut self,
+        list: List<E, T>,
+        change: impl FnOnce(&mut Items<T>) -> R,
+    ) -> Result<R, Unstorable> {
+        let fields = self.fields();
+        let mut items = match self.intents.lists.get(list.name) {
+            Some(wanted) => list.planned(fields, wanted.clone()),
+            None => list.read(fields),
+        };
+        let result = change(&mut items);
+        match list.wanted(&list.read(fields), &items)? {
+            Some(wanted) => self.intents.lists.insert(list.name, wanted),
+            None => self.intents.lists.remove(list.name),
+        };
+        Ok(result)
+    }
+}
+
+/// Returns the id and position of each item of the list `name`, in their order.
+pub(crate) fn positions<'a>(fields: &'a Fields, name: &str) -> Vec<(&'a str, &'a str)> {
+    let text = |(id, position): (&'a str, &'a Scalar)| match position {
+        Scalar::Text(position) => Some((id, position.as_str())),
+        _ => None,
+    };
+    let mut items: Vec<_> = entries(fields, &format!("{name}@")).filter_map(text).collect();
+    items.sort_unstable_by_key(|&(id, position)| (position, id));
+    items
+}
+
+/// Returns the name of the list whose position a key holds.
+#[cfg(feature = "sim")]
+pub(crate) fn list_of(key: &str) -> Option<&str> {
+    key.split_once('/')?.0.strip_suffix('@')
+}
+
+/// Returns whether a key holds the value or the position of an item that these fields have. It needs
+/// no declaration.
+pub(crate) fn is_item_key(fields: &Fields, key: &str) -> bool {
+    key.split_once('/').is_some_and(|(name, id)| {
+        fields.contains_key(&position_key(name.strip_suffix('@').unwrap_or(name), id))
+    })
+}
+
+pub(crate) fn value_key(name: &str, id: &str) -> String {
+    format!("{name}/{id}")
+}
+
+pub(crate) fn position_key(name: &str, id: &str) -> String {
+    format!("{name}@/{id}")
+}

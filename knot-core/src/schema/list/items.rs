@@ -1,0 +1,230 @@
+//! The items of a list, as the member of a struct.
+
+use std::{
+    fmt, mem,
+    ops::{Deref, Index, IndexMut},
+    slice::{self, SliceIndex},
+    vec,
+};
+
+use serde::{Serialize, Serializer};
+
+/// The id of an item of a list. Unlike its index, it is the same on all servers, and never changes.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub struct ItemId(String);
+
+impl From<&str> for ItemId {
+    fn from(id: &str) -> Self {
+        Self(id.to_owned())
+    }
+}
+
+impl fmt::Display for ItemId {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.0)
+    }
+}
+
+/// The identity of an item.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub(super) struct Slot {
+    /// `None` until the item is stored.
+    pub(super) id: Option<ItemId>,
+    pub(super) moved: bool,
+}
+
+/// The items of a [`List`](crate::schema::List). It dereferences to a slice of their values.
+///
+/// Unlike a `Vec`, it knows which item is which. So an edit writes only what you have inserted,
+/// changed, moved or removed. If you assign a new list, all earlier items count as removed.
+#[derive(Clone)]
+pub struct Items<T> {
+    values: Vec<T>,
+    slots: Vec<Slot>,
+}
+
+impl<T> Items<T> {
+    pub(super) fn of(items: impl Iterator<Item = (Slot, T)>) -> Self {
+        let (slots, values) = items.unzip();
+        Self { values, slots }
+    }
+
+    pub(super) fn slots(&self) -> impl Iterator<Item = (&Slot, &T)> {
+        self.slots.iter().zip(&self.values)
+    }
+
+    fn take(&mut self) -> impl Iterator<Item = (Slot, T)> + use<T> {
+        mem::take(&mut self.slots).into_iter().zip(mem::take(&mut self.values))
+    }
+
+    /// Appends an item.
+    pub fn push(&mut self, value: T) {
+        self.insert(self.len(), value);
+    }
+
+    /// Inserts an item at an index, or at the end if the list is shorter.
+    pub fn insert(&mut self, index: usize, value: T) {
+        self.put(index, Slot::default(), value);
+    }
+
+    fn put(&mut self, index: usize, slot: Slot, value: T) {
+        let index = index.min(self.len());
+        self.slots.insert(index, slot);
+        self.values.insert(index, value);
+    }
+
+    /// Removes an item, and returns its value. Returns `None` if the list is shorter.
+    pub fn remove(&mut self, index: usize) -> Option<T> {
+        self.extract(index).map(|(_, value)| value)
+    }
+
+    fn extract(&mut self, index: usize) -> Option<(Slot, T)> {
+        (index < self.len()).then(|| (self.slots.remove(index), self.values.remove(index)))
+    }
+
+    /// Removes the last item, and returns its value.
+    pub fn pop(&mut self) -> Option<T> {
+        self.remove(self.len().checked_sub(1)?)
+    }
+
+    /// Moves an item so that it has the index `to`, or to the end if the list is shorter. Returns
+    /// whether there was an item at `from`.
+    pub fn move_item(&mut self, from: usize, to: usize) -> bool {
+        let Some((slot, value)) = self.extract(from) else { return false };
+        self.put(to, Slot { moved: true, ..slot }, value);
+        true
+    }
+
+    /// Removes the items for which `keep` returns `false`.
+    pub fn retain(&mut self, mut keep: impl FnMut(&T) -> bool) {
+        *self = Self::of(self.take().filter(|(_, value)| keep(value)));
+    }
+
+    /// Removes all items.
+    pub fn clear(&mut self) {
+        *self = Self::default();
+    }
+
+    /// Sorts the list by moving as few items as possible.
+    pub fn sort_by_key<K: Ord>(&mut self, mut key: impl FnMut(&T) -> K) {
+        let mut items: Vec<_> = self.take().collect();
+        items.sort_by_cached_key(|(_, value)| key(value));
+        *self = Self::of(items.into_iter());
+    }
+
+    /// Returns the value of an item, to change it.
+    pub fn get_mut(&mut self, index: usize) -> Option<&mut T> {
+        self.values.get_mut(index)
+    }
+
+    /// Iterates over the values, to change them.
+    pub fn iter_mut(&mut self) -> slice::IterMut<'_, T> {
+        self.values.iter_mut()
+    }
+
+    /// Returns the id of the item at an index. A new item gets its id when the edit is stored.
+    pub fn id(&self, index: usize) -> Option<&ItemId> {
+        self.slots.get(index)?.id.as_ref()
+    }
+
+    /// Returns the index that an item has now. Use it to edit an item that you have read earlier.
+    pub fn index_of(&self, id: &ItemId) -> Option<usize> {
+        self.slots.iter().position(|slot| slot.id.as_ref() == Some(id))
+    }
+}
+
+impl<T> Default for Items<T> {
+    fn default() -> Self {
+        Self { values: Vec::new(), slots: Vec::new() }
+    }
+}
+
+impl<T> Deref for Items<T> {
+    type Target = [T];
+
+    fn deref(&self) -> &[T] {
+        &self.values
+    }
+}
+
+impl<T, I: SliceIndex<[T]>> Index<I> for Items<T> {
+    type Output = I::Output;
+
+    fn index(&self, index: I) -> &I::Output {
+        self.values.index(index)
+    }
+}
+
+impl<T> IndexMut<usize> for Items<T> {
+    fn index_mut(&mut self, index: usize) -> &mut T {
+        self.values.index_mut(index)
+    }
+}
+
+impl<T> Extend<T> for Items<T> {
+    fn extend<I: IntoIterator<Item = T>>(&mut self, values: I) {
+        values.into_iter().for_each(|value| self.push(value));
+    }
+}
+
+impl<T> FromIterator<T> for Items<T> {
+    fn from_iter<I: IntoIterator<Item = T>>(values: I) -> Self {
+        Self::of(values.into_iter().map(|value| (Slot::default(), value)))
+    }
+}
+
+impl<T> From<Vec<T>> for Items<T> {
+    fn from(values: Vec<T>) -> Self {
+        values.into_iter().collect()
+    }
+}
+
+impl<T> IntoIterator for Items<T> {
+    type Item = T;
+    type IntoIter = vec::IntoIter<T>;
+
+    fn into_iter(self) -> Self::IntoIter {
+        self.values.into_iter()
+    }
+}
+
+impl<'a, T> IntoIterator for &'a Items<T> {
+    type Item = &'a T;
+    type IntoIter = slice::Iter<'a, T>;
+
+    fn into_iter(self) -> Self::IntoIter {
+        self.values.iter()
+    }
+}
+
+/// Compares the values only.
+impl<T: PartialEq> PartialEq for Items<T> {
+    fn eq(&self, other: &Self) -> bool {
+        self.values == other.values
+    }
+}
+
+impl<T: PartialEq<U>, U, const N: usize> PartialEq<[U; N]> for Items<T> {
+    fn eq(&self, other: &[U; N]) -> bool {
+        self.values == other
+    }
+}
+
+impl<T: PartialEq<U>, U> PartialEq<Vec<U>> for Items<T> {
+    fn eq(&self, other: &Vec<U>) -> bool {
+        self.values == *other
+    }
+}
+
+impl<T: fmt::Debug> fmt::Debug for Items<T> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.values.fmt(f)
+    }
+}
+
+/// Serialises the values as a sequence.
+impl<T: Serialize> Serialize for Items<T> {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        self.values.serialize(serializer)
+    }
+}

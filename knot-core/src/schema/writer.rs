@@ -1,0 +1,32 @@
+//! The writer: the random id under which one run of a server writes counters and lists.
+
+use super::fraction::{DIGITS, Fraction};
+
+/// Length of a writer's id. It has 65 random bits.
+pub(super) const ID_LEN: usize = 11;
+
+/// A writer must know everything that it has ever written. So a server takes a new one at each
+/// start, after a failed commit, and after it has found damage.
+#[derive(Debug)]
+pub(crate) struct Writer {
+    id: String,
+    last_item: Option<Fraction>,
+}
+
+impl Writer {
+    pub(crate) fn new(random: [u8; 16]) -> Self {
+        let digit = |byte: u8| DIGITS.get(usize::from(byte) % DIGITS.len()).copied();
+        let id = random.into_iter().take(ID_LEN).filter_map(digit).map(char::from).collect();
+        Self { id, last_item: None }
+    }
+
+    pub(super) fn id(&self) -> &str {
+        &self.id
+    }
+
+    /// Returns a new id for an item of a list. It sorts after this writer's earlier ones.
+    pub(super) fn next_item(&mut self) -> String {
+        let number = Fraction::between(self.last_item.as_ref(), None);
+        format!("{}{}", self.id, self.last_item.insert(number))
+    }
+}

@@ -1,0 +1,190 @@
+//! Convergence tests that are declared with closures.
+
+use std::{fmt, sync::Arc};
+
+use proptest::{
+    sample::select,
+    strategy::{Strategy as _, Union},
+};
+
+use super::{
+    Action, Counterexample, Indexed, Search, SearchStats,
+    workload::{Check, Workload},
+};
+use crate::{
+    replica::Replica,
+    schema::{Entity, Schema},
+};
+
+/// One in this many schedules of [`Test::run`] is a long one.
+const LONG_EVERY: u64 = 10;
+
+/// A convergence test of your own types, operations and invariants.
+///
+/// It runs random schedules of the operations under partitions, crashes, failed commits and restores.
+/// Without any invariant of yours, it checks that all replicas become equal, that no acknowledged edit
+/// is lost, and that fields, counters and lists show what was written.
+///
+/// ```
+/// use knot_core::{prelude::*, sim::{Action, Test}};
+///
+/// entity! { struct Flag("flag") { on: Field<bool>, uses: Counter } }
+///
+/// let dark = |change: fn(&mut Flag)| move || Action::upsert("dark", change);
+/// Test::new()
+///     .with::<Flag>()
+///     .operation("toggle the flag", dark(|flag| flag.on = !flag.on))
+///     .operation("use the flag", dark(|flag| flag.uses += 1))
+///     .always("uses are never negative", |db| db.list::<Flag>().iter().all(|f| f.uses >= 0))
+///     .run(10)
+///     .unwrap();
+/// ```
+#[derive(Clone, Default)]
+pub struct Test {
+    schema: Schema,
+    types: Vec<Type>,
+    /// The variants of each operation.
+    operations: Vec<Vec<Named>>,
+    always: Vec<Invariant>,
+    finally: Vec<Invariant>,
+}
+
+/// A document type of the test.
+#[derive(Clone, Copy)]
+struct Type {
+    indexed: Indexed,
+    /// Returns a line for each document.
+    describe: fn(&Replica) -> String,
+}
+
+/// An operation with its argument.
+#[derive(Clone)]
+struct Named(Arc<str>, Arc<dyn Fn() -> Action + Send + Sync>);
+
+#[derive(Clone)]
+struct Invariant(String, Arc<dyn Fn(&Replica) -> bool + Send + Sync>);
+
+impl fmt::Debug for Named {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.0)
+    }
+}
+
+impl fmt::Debug for Test {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Test").field("operations", &self.operations).finish_non_exhaustive()
+    }
+}
+
+impl Test {
+    /// Creates a test without types or operations.
+    pub fn new() -> Self {
+        Self::default()
+    }
+
+    /// Declares a document type.
+    #[must_use]
+    pub fn with<E: Entity>(mut self) -> Self {
+        let describe = |replica: &Replica| -> String {
+            replica.list::<E>().iter().map(|doc| format!("\n     {doc:?}")).collect()
+        };
+        self.schema = self.schema.with::<E>();
+        self.types.push(Type { indexed: Indexed::of::<E>(), describe });
+        self
+    }
+
+    /// Adds an operation. `name` stands for it in the story of a failure.
+    #[must_use]
+    pub fn operation(
+        mut self,
+        name: &str,
+        action: impl Fn() -> Action + Send + Sync + 'static,
+    ) -> Self {
+        self.operations.push(vec![Named(name.into(), Arc::new(action))]);
+        self
+    }
+
+    /// Adds an operation that takes one of these arguments. Few arguments cause the most conflicts.
+    #[must_use]
+    pub fn operations<A: Clone + fmt::Debug + Send + Sync + 'static>(
+        mut self,
+        name: &str,
+        arguments: impl IntoIterator<Item = A>,
+        action: impl Fn(A) -> Action + Send + Sync + 'static,
+    ) -> Self {
+        let action = Arc::new(action);
+        let variant = |argument: A| {
+            let (name, action) = (format!("{name} {argument:?}"), Arc::clone(&action));
+            Named(name.into(), Arc::new(move || action(argument.clone())))
+        };
+        self.operations.push(arguments.into_iter().map(variant).collect());
+        self
+    }
+
+    /// Adds an invariant that must hold on each server at any time.
+    #[must_use]
+    pub fn always(
+        mut self,
+        name: &str,
+        holds: impl Fn(&Replica) -> bool + Send + Sync + 'static,
+    ) -> Self {
+        self.always.push(Invariant(name.to_owned(), Arc::new(holds)));
+        self
+    }
+
+    /// Adds an invariant that must hold once all faults have ended and the replicas are equal.
+    #[must_use]
+    pub fn finally(
+        mut self,
+        name: &str,
+        holds: impl Fn(&Replica) -> bool + Send + Sync + 'static,
+    ) -> Self {
+        self.finally.push(Invariant(name.to_owned(), Arc::new(holds)));
+        self
+    }
+
+    /// Runs this many schedules on all cores, or those that the environment selects; see
+    /// [`Search::from_environment`].
+    ///
+    /// # Errors
+    /// Returns the first schedule that failed, after shrinking it.
+    pub fn run(&self, schedules: u64) -> Result<SearchStats, Box<Counterexample>> {
+        self.search(&Search::new(schedules).long_every(LONG_EVERY).from_environment())
+    }
+
+    /// Runs the schedules of a search, which can also [keep](Search::keep) failing seeds.
+    ///
+    /// # Errors
+    /// Returns the first schedule that failed, after shrinking it.
+    pub fn search(&self, search: &Search) -> Result<SearchStats, Box<Counterexample>> {
+        let operations = self.operations.clone();
+        if self.types.is_empty() || operations.is_empty() || operations.iter().any(Vec::is_empty) {
+            let reason = "the test cannot run: it needs a type, an operation, and an argument for \
+                          each of `operations`";
+            let (reason, schedule) = (reason.to_owned(), String::new());
+            return Err(Box::new(Counterexample { seed: 0, reason, schedule }));
+        }
+        let finally = self.check(&self.finally);
+        let workload = Workload::<Named> {
+            schema: self.schema.clone(),
+            strategy: Box::new(move || Union::new(operations.iter().cloned().map(select)).boxed()),
+            action: |Named(_, action)| action(),
+            indexed: self.types.iter().map(|one| one.indexed).collect(),
+            always: self.check(&self.always),
+            converged: Box::new(move |replicas| replicas.iter().try_for_each(&*finally)),
+        };
+        search.first_failure(&workload, |_| ())
+    }
+
+    /// Returns a check of all these invariants, whose error shows the documents.
+    fn check(&self, invariants: &[Invariant]) -> Check {
+        let (invariants, types) = (invariants.to_vec(), self.types.clone());
+        Arc::new(move |replica| {
+            let Some(Invariant(name, _)) = invariants.iter().find(|one| !(one.1)(replica)) else {
+                return Ok(());
+            };
+            let documents: String = types.iter().map(|one| (one.describe)(replica)).collect();
+            Err(format!("\"{name}\" does not hold for:{documents}"))
+        })
+    }
+}

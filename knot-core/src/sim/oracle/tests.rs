@@ -1,0 +1,196 @@
+//! Breaks each merge rule once, in the same way on all replicas. The oracle must notice.
+
+use uuid::Uuid;
+
+use super::*;
+use crate::{
+    clock::Timestamp,
+    doc::{Document, StoredChange},
+    id::{Author, Kind},
+    schema::{Edit, Entity as _, Fields, Puts, Scalar, Writer},
+};
+
+crate::entity! {
+    struct Thing("thing") {
+        name: Field<String>,
+        shares: Map<String, String> [RemovalWins],
+        largest: Field<u64> [LargestWins],
+        uses: Counter,
+        steps: List<String>,
+    }
+}
+
+const DOC: DocId = DocId { kind: Kind::new("thing"), uuid: Uuid::nil() };
+
+/// A fault in how a server turns an edit into keys. It also gets the server's index.
+type BreakWrite = fn(&mut Fields, usize);
+/// A fault in how servers merge.
+type BreakRead = fn(&mut View);
+
+/// Two servers, and the oracle that watches them.
+struct Pair {
+    oracle: Oracle,
+    documents: [Document; 2],
+    writers: [Writer; 2],
+    changes: Vec<(usize, StoredChange)>,
+}
+
+impl Pair {
+    fn new() -> Self {
+        Self {
+            oracle: Oracle::new(Schema::new().with::<Thing>(), 2),
+            documents: Default::default(),
+            writers: [[1; 16], [2; 16]].map(Writer::new),
+            changes: Vec::new(),
+        }
+    }
+
+    fn view(&self, at: usize) -> View {
+        self.documents[at].view(DOC.kind, &self.oracle.schema)
+    }
+
+    fn edit(
+        &mut self,
+        at: usize,
+        change: fn(&mut Thing),
+        fault: BreakWrite,
+    ) -> Result<(), Failure> {
+        let (view, number) = (self.view(at), self.changes.len());
+        let cell = std::sync::OnceLock::new();
+        let mut edit = Edit::<Thing>::new(&cell, Some(&view));
+        edit.update(change).unwrap();
+        let puts: Puts = edit.into_puts();
+        let time = Timestamp(self.oracle.requested(&[(number, DOC)], 0));
+        self.oracle.edited(number, RequestedEdit::new(DOC, puts.clone(), Some(&view)));
+        let mut puts = puts.resolve(&view.fields, &mut self.writers[at]).unwrap();
+        fault(&mut puts.values, at);
+        let (author, actor) = (Author::Server(ServerId(Uuid::nil())), u8::try_from(at).unwrap());
+        let held = self.documents[at].write(puts, author, time, || [actor; 16]).unwrap().unwrap();
+        self.changes.push((at, StoredChange::from(&held)));
+        self.store(at, StoredChange::from(&held))
+    }
+
+    fn store(&mut self, at: usize, change: StoredChange) -> Result<(), Failure> {
+        let changes = vec![(DOC, change)];
+        self.oracle.durable(at, &Transaction { changes, ..Transaction::default() })
+    }
+
+    fn synchronise(&mut self) -> Result<(), Failure> {
+        for (from, change) in self.changes.clone() {
+            self.documents[1 - from].receive(vec![validate::change(&change.bytes).unwrap()]);
+            self.store(1 - from, change)?;
+        }
+        Ok(())
+    }
+}
+
+/// Makes two concurrent edits of one document, and asks the oracle about the equal replicas.
+fn judge(edits: [fn(&mut Thing); 2], write: BreakWrite, read: BreakRead) -> Result<(), Failure> {
+    let mut pair = Pair::new();
+    let first = |thing: &mut Thing| {
+        thing.shares.insert("anna".into(), "read".into());
+        thing.steps.extend(["a", "b", "c"].map(String::from));
+    };
+    pair.edit(0, first, |_, _| ())?;
+    pair.synchronise()?;
+    pair.edit(0, edits[0], write)?;
+    pair.edit(1, edits[1], write)?;
+    pair.synchronise()?;
+    let mut view = pair.view(0);
+    assert_eq!(view, pair.view(1));
+    read(&mut view);
+    let shown = [(DOC, (pair.documents[0].heads(), view))].into();
+    pair.oracle.check_final(&shown, &BTreeSet::new(), &BTreeMap::new())
+}
+
+/// Checks that the oracle accepts the edits as knot merges them, and objects to the fault.
+#[track_caller]
+fn notices(edits: [fn(&mut Thing); 2], write: BreakWrite, read: BreakRead, objection: &str) {
+    assert_eq!(judge(edits, |_, _| (), |_| ()), Ok(()));
+    let failure = judge(edits, write, read).unwrap_err().to_string();
+    assert!(failure.contains(objection), "{failure}");
+}
+
+fn text(text: &str) -> Scalar {
+    Scalar::Text(text.to_owned())
+}
+
+/// The id of the first item of the list, `a`.
+const FIRST: &str = "11111111111V";
+
+/// Replaces the positions that an edit writes, in the order of the ids.
+fn place(puts: &mut Fields, positions: [&str; 2]) {
+    let written = puts.iter_mut().filter(|(key, _)| key.starts_with("steps@/"));
+    written.zip(positions).for_each(|((_, value), position)| *value = text(position));
+}
+
+#[test]
+fn a_register_that_hides_its_conflict() {
+    let edits: [fn(&mut Thing); 2] = [|t| t.name = "one".into(), |t| t.name = "two".into()];
+    notices(edits, |_, _| (), |view| view.conflicts.clear(), "name was last written");
+}
+
+#[test]
+fn a_removal_that_loses() {
+    let edits: [fn(&mut Thing); 2] =
+        [|t| t.shares.clear(), |t| t.shares.extend([("anna".into(), "write".into())])];
+    let revive = |view: &mut View| view.fields.extend([("shares/anna".into(), text("write"))]);
+    notices(edits, |_, _| (), revive, "shares/anna was last written");
+}
+
+#[test]
+fn a_smaller_value_that_wins() {
+    let edits: [fn(&mut Thing); 2] = [|t| t.largest = 9, |t| t.largest = 3];
+    let lower = |view: &mut View| view.fields.extend([("largest".into(), Scalar::Int(3))]);
+    notices(edits, |_, _| (), lower, "largest was last written");
+}
+
+#[test]
+fn a_counter_with_one_key_for_two_writers() {
+    let share = |puts: &mut Fields, _| *puts = [("uses+/all".into(), Scalar::Int(5))].into();
+    notices([|t| t.uses += 5; 2], share, |_| (), "is 5, and its additions sum to 10");
+}
+
+#[test]
+fn an_insertion_at_the_wrong_place() {
+    let edits: [fn(&mut Thing); 2] = [|t| t.steps.insert(1, "x".into()), |t| t.uses += 1];
+    notices(edits, |puts, _| place(puts, ["z"; 2]), |_| (), "must keep the order");
+}
+
+#[test]
+fn runs_that_interleave() {
+    let append = |thing: &mut Thing| thing.steps.extend(["x", "y"].map(String::from));
+    let alternate = |puts: &mut Fields, at: usize| place(puts, [["w", "y"], ["x", "z"]][at]);
+    notices([append; 2], alternate, |_| (), "interleaves");
+}
+
+#[test]
+fn an_edit_that_renumbers() {
+    let edits: [fn(&mut Thing); 2] = [|t| t.steps.push("x".into()), |t| t.steps[0] = "y".into()];
+    let renumber = |puts: &mut Fields, _| puts.extend([(format!("steps@/{FIRST}"), text("1"))]);
+    notices(edits, renumber, |_| (), "did not move");
+}
+
+#[test]
+fn a_move_that_is_lost() {
+    let edits: [fn(&mut Thing); 2] = [|t| assert!(t.steps.move_item(0, 2)), |t| t.uses += 1];
+    let stay = |view: &mut View| view.fields.extend([(format!("steps@/{FIRST}"), text("1"))]);
+    notices(edits, |_, _| (), stay, "was last written");
+}
+
+#[test]
+fn a_move_that_beats_a_removal() {
+    let edits: [fn(&mut Thing); 2] =
+        [|t| drop(t.steps.remove(0)), |t| assert!(t.steps.move_item(0, 2))];
+    let revive = |view: &mut View| view.fields.extend([(format!("steps@/{FIRST}"), text("z"))]);
+    notices(edits, |_, _| (), revive, "must have the items");
+}
+
+#[test]
+fn a_batch_that_is_stored_in_part() {
+    let mut pair = Pair::new();
+    let other = DocId { kind: Thing::KIND, uuid: Uuid::max() };
+    pair.oracle.batched(vec![Part::Edit(0), Part::Delete(other)]);
+    let failure = pair.edit(0, |thing| thing.uses += 1, |_, _| ()).unwrap_err();
+    assert!(failure.to_string().contains("only a part"), "{failure}");
+}

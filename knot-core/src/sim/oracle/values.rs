@@ -1,0 +1,103 @@
+//! What a document must show, given the edits that it holds: values, conflicts, sums and orders.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::{Oracle, RequestNumber, RequestedEdit, lists};
+use crate::{
+    id::DocId,
+    schema::{MergeRule, Scalar, View, counter},
+};
+
+/// Edits of one document.
+type Edits<'a> = [(RequestNumber, &'a RequestedEdit)];
+
+impl Oracle {
+    fn edits(&self, held: &BTreeSet<RequestNumber>) -> Vec<(RequestNumber, &RequestedEdit)> {
+        held.iter().filter_map(|number| Some((*number, self.requests.get(number)?))).collect()
+    }
+
+    /// Returns whether writing a value has an effect on a server that holds these edits.
+    pub(super) fn differs(
+        &self,
+        held: &BTreeSet<RequestNumber>,
+        key: &str,
+        value: &Scalar,
+    ) -> bool {
+        match maximal(&self.edits(held), key).as_slice() {
+            [] => *value != Scalar::Null,
+            [only] => *only != value,
+            _ => true,
+        }
+    }
+
+    pub(super) fn check_view(&self, doc: DocId, view: &View) -> Result<(), String> {
+        let held = self.holdings.first().and_then(|disk| disk.edits.get(&doc));
+        let edits = held.map(|held| self.edits(held)).unwrap_or_default();
+        let bypassed = |name: &str| edits.iter().any(|(_, edit)| edit.bypassed.contains(name));
+        let mut sums = BTreeMap::<&str, i128>::new();
+        let mut changed = BTreeMap::<&str, Vec<_>>::new();
+        for (number, edit) in &edits {
+            for (name, amount) in &edit.intents.additions {
+                *sums.entry(name).or_default() += amount;
+            }
+            for (name, list) in &edit.lists {
+                changed.entry(name).or_default().push((*number, *edit, list));
+            }
+        }
+        for (name, sum) in sums.into_iter().filter(|(name, _)| !bypassed(name)) {
+            let count = counter::count(&view.fields, name);
+            if i128::from(count) != sum.clamp(i64::MIN.into(), i64::MAX.into()) {
+                return Err(format!("counter `{name}` is {count}, and its additions sum to {sum}"));
+            }
+        }
+        for (name, changed) in changed.into_iter().filter(|(name, _)| !bypassed(name)) {
+            let concurrent = |one: usize, other: usize| {
+                changed.get(one).zip(changed.get(other)).is_some_and(|(one, other)| {
+                    !has_seen(one.1, other.0) && !has_seen(other.1, one.0)
+                })
+            };
+            let list_edits: Vec<_> = changed.iter().map(|(_, _, list)| *list).collect();
+            lists::check(name, &view.fields, &list_edits, concurrent)?;
+        }
+        self.check_keys(doc, &edits, view)
+    }
+
+    fn check_keys(&self, doc: DocId, edits: &Edits<'_>, view: &View) -> Result<(), String> {
+        let keys: BTreeSet<_> = edits.iter().flat_map(|(_, edit)| edit.puts.keys()).collect();
+        if let Some(key) = view.fields.keys().find(|key| !keys.contains(key)) {
+            return Err(format!("no edit wrote {key}"));
+        }
+        for key in keys {
+            let values: BTreeSet<_> = maximal(edits, key).into_iter().collect();
+            let shown = view.fields.get(key).unwrap_or(&Scalar::Null);
+            let conflict: Option<BTreeSet<_>> =
+                view.conflicts.get(key).map(|all| all.iter().map(|one| &one.value).collect());
+            let correct = match self.schema.rule(doc.kind, key) {
+                MergeRule::RemovalWins if values.contains(&Scalar::Null) => {
+                    conflict.is_none() && *shown == Scalar::Null
+                }
+                MergeRule::Register | MergeRule::RemovalWins => {
+                    values.contains(shown) && conflict == (values.len() > 1).then(|| values.clone())
+                }
+                MergeRule::LargestWins => conflict.is_none() && values.last() == Some(&shown),
+            };
+            if !correct {
+                return Err(format!("{key} was last written as {values:?}"));
+            }
+        }
+        Ok(())
+    }
+}
+
+/// Returns the values of the writes of a key that no other write has seen.
+fn maximal<'a>(edits: &Edits<'a>, key: &str) -> Vec<&'a Scalar> {
+    let write =
+        |&(number, edit): &(_, &'a RequestedEdit)| Some((number, edit, edit.puts.get(key)?));
+    let writes: Vec<_> = edits.iter().filter_map(write).collect();
+    let is_seen = |number| writes.iter().any(|(_, other, _)| has_seen(other, number));
+    writes.iter().filter(|(number, ..)| !is_seen(*number)).map(|(.., value)| *value).collect()
+}
+
+fn has_seen(edit: &RequestedEdit, other: RequestNumber) -> bool {
+    edit.seen.as_ref().is_some_and(|seen| seen.contains(&other))
+}

@@ -1,0 +1,131 @@
+//! Requests of simulated clients: how they reach a server, and what the oracle learns of them.
+
+use std::{sync::Arc, time::Duration};
+
+use super::{Edits, Outcome, RequestId, Simulation};
+use crate::{
+    clock::Timestamp,
+    id::{Author, ChangeHash, DocId},
+    replica::{CoreInput as Input, EditError, EditFn, Replica, Write},
+    sim::{
+        Action,
+        action::{ActionKind, flatten},
+        oracle::{Part, RequestNumber, RequestedEdit},
+    },
+};
+
+impl Simulation {
+    /// Sends an action to a server. Call [`Simulation::run`], then [`Simulation::outcome`] for the
+    /// result.
+    ///
+    /// If the server is not running, the action is lost.
+    pub fn ask(&mut self, at: usize, action: Action) -> RequestId {
+        self.request(at, action, None)
+    }
+
+    /// Sends an action to a server, and waits until `servers` servers hold it, like
+    /// [`durable_on`](Replica::durable_on). For a record or a batch, it waits only for this server.
+    pub fn ask_durable(
+        &mut self,
+        at: usize,
+        action: Action,
+        servers: usize,
+        bound: Duration,
+    ) -> RequestId {
+        self.request(at, action, Some((servers, bound)))
+    }
+
+    /// Returns the outcome of a request.
+    pub fn outcome(&self, request: RequestId) -> Outcome {
+        self.outcomes.get(&request.0).cloned().unwrap_or(Outcome::Waiting)
+    }
+
+    fn request(&mut self, at: usize, action: Action, wait: Option<(usize, Duration)>) -> RequestId {
+        self.last_request += 1;
+        let number = self.last_request;
+        if let Some(replica) = self.replica(at) {
+            let outcome = match self.input(at, number, &replica, action, wait) {
+                Ok(input) => {
+                    self.enqueue(at, input);
+                    Outcome::Waiting
+                }
+                Err(reason) => Outcome::Failed(reason.to_owned()),
+            };
+            self.outcomes.insert(number, outcome);
+        }
+        RequestId(number)
+    }
+
+    fn input(
+        &mut self,
+        at: usize,
+        number: RequestNumber,
+        replica: &Replica,
+        action: Action,
+        wait: Option<(usize, Duration)>,
+    ) -> Result<Input, &'static str> {
+        let (now, author) = (self.wall(at), Author::Server(replica.me()));
+        let replies = Arc::clone(&self.replies);
+        let reply = Box::new(move |outcome: Result<Vec<ChangeHash>, EditError>| {
+            replies.lock().push((number, outcome.map_err(|error| error.to_string())));
+        });
+        let server = self.servers.get_mut(at).ok_or("there is no such server")?;
+        let durable = |doc| wait.map(|(servers, bound)| (number, (doc, servers, bound)));
+        Ok(match action.0 {
+            ActionKind::Reading(choose) => {
+                return self.input(at, number, replica, choose(replica), wait);
+            }
+            ActionKind::Edit { doc, must_exist, edit } => {
+                server.durable.extend(durable(doc));
+                let time = Timestamp(self.oracle.requested(&[(number, doc)], now));
+                let edit = recording(number, doc, edit, &self.edits);
+                Input::Edit { doc, must_exist, author, time, edit, reply }
+            }
+            ActionKind::Delete(doc) => {
+                server.durable.extend(durable(doc));
+                server.deleting.insert(number, doc);
+                Input::Delete { doc, author, time: Timestamp(now), reply }
+            }
+            ActionKind::PublishRecord(subject, value) => {
+                server.publishing.insert(number, (subject, value.clone()));
+                self.oracle.record_perhaps_published(subject, server.id, value.clone());
+                Input::PublishRecord { subject, value, reply }
+            }
+            ActionKind::Batch(actions) => {
+                let (mut writes, mut parts, mut edits) = (Vec::new(), Vec::new(), Vec::new());
+                for write in flatten(actions, replica)? {
+                    writes.push(match write {
+                        Write::Edit { doc, must_exist, edit } => {
+                            self.last_request += 1;
+                            parts.push(Part::Edit(self.last_request));
+                            edits.push((self.last_request, doc));
+                            let edit = recording(self.last_request, doc, edit, &self.edits);
+                            Write::Edit { doc, must_exist, edit }
+                        }
+                        Write::Delete(doc) => {
+                            parts.push(Part::Delete(doc));
+                            write
+                        }
+                    });
+                }
+                let time = Timestamp(self.oracle.requested(&edits, now));
+                self.oracle.batched(parts.clone());
+                server.batches.insert(number, parts);
+                let reply =
+                    Box::new(move |outcome: Result<_, _>| reply(outcome.map(|_| Vec::new())));
+                Input::Batch { writes, author, time, reply }
+            }
+        })
+    }
+}
+
+/// Wraps an edit so that it also records what it writes.
+fn recording(number: RequestNumber, doc: DocId, edit: EditFn, edits: &Edits) -> EditFn {
+    let edits = Arc::clone(edits);
+    Box::new(move |entry| {
+        let puts = edit(entry)?;
+        let view = entry.map(|entry| &*entry.view);
+        edits.lock().push((number, RequestedEdit::new(doc, puts.clone(), view)));
+        Ok(puts)
+    })
+}

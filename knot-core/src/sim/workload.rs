@@ -1,0 +1,36 @@
+//! The operations of a search and their invariants, however they were declared.
+
+use std::sync::Arc;
+
+use proptest::strategy::BoxedStrategy;
+
+use super::{Action, Indexed, Operation};
+use crate::{replica::Replica, schema::Schema};
+
+/// A check of one server's replica.
+pub(super) type Check = Arc<dyn Fn(&Replica) -> Result<(), String> + Send + Sync>;
+/// A check of all replicas.
+type CheckAll = Box<dyn Fn(&[Replica]) -> Result<(), String> + Sync>;
+
+/// The parts of an [`Operation`], as values.
+pub(super) struct Workload<O> {
+    pub(super) schema: Schema,
+    pub(super) strategy: Box<dyn Fn() -> BoxedStrategy<O> + Sync>,
+    pub(super) action: fn(&O) -> Action,
+    pub(super) indexed: Vec<Indexed>,
+    pub(super) always: Check,
+    pub(super) converged: CheckAll,
+}
+
+impl<O: Operation> Workload<O> {
+    pub(super) fn declared() -> Self {
+        Self {
+            schema: O::schema(),
+            strategy: Box::new(O::strategy),
+            action: O::action,
+            indexed: O::indexed(),
+            always: Arc::new(O::check_always),
+            converged: Box::new(O::check_converged),
+        }
+    }
+}
