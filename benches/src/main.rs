@@ -22,6 +22,7 @@ mod files;
 mod frozen;
 mod gossip;
 mod history;
+mod keys;
 mod lists;
 mod local;
 mod loss;
@@ -43,11 +44,12 @@ use std::{env, error::Error};
 /// The result of any step of a benchmark.
 type BenchResult<T> = Result<T, Box<dyn Error + Send + Sync>>;
 
-const PARTS: [&str; 19] = [
+const PARTS: [&str; 20] = [
     "local",
     "stores",
     "cluster",
     "history",
+    "keys",
     "catch-up",
     "many",
     "spaces",
@@ -105,6 +107,7 @@ async fn main() -> BenchResult<()> {
             "stores" => stores::measure().await?,
             "cluster" => cluster::measure().await?,
             "history" => history::measure().await?,
+            "keys" => keys::measure().await?,
             "catch-up" => catch_up::measure().await?,
             "many" => many::measure().await?,
             "spaces" => spaces::measure().await?,
