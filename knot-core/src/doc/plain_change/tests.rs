@@ -6,7 +6,7 @@
 use std::num::NonZeroU64;
 
 use automerge::{
-    ActorId, Change, ExpandedChange, ScalarValue,
+    ActorId, Automerge, Change, ExpandedChange, ROOT, ReadDoc as _, ScalarValue,
     legacy::{Key, ObjectId, Op, OpId, OpType, SortedVec},
 };
 use bytes::Bytes;
@@ -17,6 +17,7 @@ use crate::{
     doc::{
         Document, LayerPolicy, LayersNotLoaded, Stored, StoredChange,
         layer::Layer,
+        scalar::from_automerge,
         validate::{self, ValidChange},
     },
     id::{Author, ChangeHash, Kind, ServerId},
@@ -335,8 +336,10 @@ proptest! {
     #[test]
     fn concurrent_plain_changes_are_read_and_written_as_by_automerge(
         turns in prop::collection::vec((0..3_usize, turn()), 1..30),
+        max_changes in prop_oneof![Just(2_000), 3..8_usize],
     ) {
         let mut servers = [(); 3].map(|()| [Document::default(), with_automerge(0)]);
+        servers.iter_mut().flatten().for_each(|one| one.layering.max_changes = max_changes);
         let mut is_odd = false;
         for (at, turn) in turns {
             let actor = u8::try_from(at).unwrap() + 1;
@@ -362,6 +365,22 @@ proptest! {
             prop_assert_eq!(snapshot(plain), snapshot(reference));
             prop_assert!(is_odd || plain.layers.values().all(Layer::is_plain));
         }
+        let layers = servers.iter().flat_map(|[plain, _]| plain.layers.values());
+        layers.filter(|layer| layer.is_plain()).for_each(compare_with_automerge);
+    }
+}
+
+/// Checks that automerge loads the changes of a layer, and finds the same heads and values.
+fn compare_with_automerge(layer: &Layer) {
+    let bytes: Vec<u8> = layer.nodes().iter().flat_map(|node| node.bytes()).collect();
+    let stock = Automerge::load(&bytes).unwrap();
+    assert!(stock.get_heads().iter().map(|head| ChangeHash(head.0)).eq(layer.heads().clone()));
+    assert_eq!(stock.keys(ROOT).collect::<Vec<_>>(), layer.keys());
+    for key in layer.keys() {
+        let theirs = stock.get_all(ROOT, &key).unwrap();
+        let theirs: Vec<_> = theirs.iter().filter_map(|(value, _)| from_automerge(value)).collect();
+        let ours: Vec<_> = layer.values(&key).into_iter().map(|(value, _)| value).collect();
+        assert_eq!(ours, theirs, "{key}");
     }
 }
 
