@@ -10,6 +10,7 @@
 //!
 //! The first command writes the initial inputs to `fuzz/corpus`, then exits.
 
+pub mod observers;
 pub mod seeds;
 
 use std::{
@@ -32,6 +33,8 @@ use knot_core::{
     membership::{self, Membership},
     sync::{AntiEntropy, Input, ItemKey, Message, Output, plumtree::Plumtree},
 };
+// For the source file that `observers` includes.
+use knot_core::{KeyFingerprint, id, record, schema};
 use serde::{Serialize, de::DeserializeOwned};
 use sha2::{Digest as _, Sha256};
 use uuid::Uuid;

@@ -50,6 +50,7 @@ pub fn write(corpus: &Path) -> io::Result<()> {
         ("join_token", join_tokens()),
         ("membership", datagrams()),
         ("message", messages()),
+        ("observer", with_frames(crate::observers::seeds())),
         ("scim_filter", text::scim_filters()),
         ("sftp", sftp_packets()),
         ("stored", stored()),
