@@ -6,7 +6,7 @@ use knot_core::{
     doc::Stored,
     id::{ChangeHash, DocId},
     schema::Schema,
-    store::{Contents, Error, Store, Transaction},
+    store::{Contents, Error, Store, StoredDocument, Transaction},
     with_causes,
 };
 use tokio::sync::watch;
@@ -72,7 +72,13 @@ impl Store for Monitored {
     }
 
     fn open(&mut self) -> Result<Contents, Error> {
-        let contents = self.store.open()?;
+        let mut documents = Vec::new();
+        let contents = self.open_each(&mut |document| documents.push(document))?;
+        Ok(Contents { documents, ..contents })
+    }
+
+    fn open_each(&mut self, each: &mut dyn FnMut(StoredDocument)) -> Result<Contents, Error> {
+        let contents = self.store.open_each(each)?;
         let runs = Runs::update(&self.dir, |runs| runs.last = contents.run.max(runs.last + 1));
         let runs = runs.map_err(|error| Error::Failed {
             what: "raising the run number",
