@@ -24,7 +24,7 @@ use uuid::Uuid;
 
 use crate::{
     BenchResult,
-    etcd::Etcd,
+    etcd::{Etcd, Interface},
     figures::{Times, print_ratio},
     usage,
 };
@@ -32,7 +32,9 @@ use crate::{
 const EDITS: usize = 1_000;
 const DOCUMENTS: usize = 64;
 const WRITERS: usize = 64;
-const BURST: usize = 20_000;
+/// Number of edits by each writer in one burst.
+const EDITS_EACH: usize = 64;
+const BURSTS: usize = 5;
 /// How long the servers are idle.
 const IDLE_TIME: Duration = Duration::from_secs(10);
 /// Timeout for every wait. Nothing slower is worth measuring.
@@ -99,8 +101,7 @@ pub(crate) async fn measure() -> BenchResult<()> {
             put.median(),
         );
     }
-    drop(etcd);
-    burst(&[&one, &two, &three]).await?;
+    compare_bursts(&[&one, &two, &three], etcd).await?;
     idle(&[&one, &two, &three]).await?;
     for node in [one, two, three] {
         node.services.0.stop().await;
@@ -109,8 +110,38 @@ pub(crate) async fn measure() -> BenchResult<()> {
     Ok(())
 }
 
-/// Many writers on one server, until all three servers have every edit.
-async fn burst(nodes: &[&Node; 3]) -> BenchResult<()> {
+/// Compares many writers on one server with as many on etcd's leader, in turns.
+async fn compare_bursts(nodes: &[&Node; 3], etcd: Option<Etcd>) -> BenchResult<()> {
+    let (mut acknowledged, mut everywhere) = (Duration::ZERO, Duration::ZERO);
+    let mut puts = [(Interface::Json, Duration::ZERO), (Interface::Grpc, Duration::ZERO)];
+    for _ in 0..BURSTS {
+        let (here, there) = burst(nodes).await?;
+        acknowledged += here;
+        everywhere += there;
+        if let Some(etcd) = &etcd {
+            for (interface, time) in &mut puts {
+                *time += etcd.burst(*interface, WRITERS, EDITS_EACH).await?;
+            }
+        }
+    }
+    let count = BURSTS * WRITERS * EDITS_EACH;
+    let rate = |time: Duration| count as f64 / time.as_secs_f64();
+    println!(
+        "{:58} {:.0} per second acknowledged, {:.0} until all three have them",
+        format!("  {count} edits, {WRITERS} writers on one of three servers"),
+        rate(acknowledged),
+        rate(everywhere)
+    );
+    for (interface, time) in puts.into_iter().filter(|_| etcd.is_some()) {
+        let label = format!("  as many on etcd's leader, through {interface:?}");
+        println!("{label:58} {:.0} per second", rate(time));
+        print_ratio("    edits on all three / puts", time, everywhere);
+    }
+    Ok(())
+}
+
+/// Runs many writers on one server. Returns the times until that server and all three have every edit.
+async fn burst(nodes: &[&Node; 3]) -> BenchResult<(Duration, Duration)> {
     let began = Instant::now();
     let mut writers = tokio::task::JoinSet::new();
     for writer in 0..WRITERS {
@@ -118,7 +149,7 @@ async fn burst(nodes: &[&Node; 3]) -> BenchResult<()> {
         let author = Author::Server(nodes[0].identity.server);
         writers.spawn(async move {
             let id = Id::<Template>::from_uuid(Uuid::from_u128(u128::try_from(writer)?));
-            for n in 0..BURST / WRITERS {
+            for n in 0..EDITS_EACH {
                 let edit = move |template: &mut Edit<'_, Template>| {
                     template.set(Template::description, format!("burst {n}"));
                     Ok(())
@@ -139,15 +170,7 @@ async fn burst(nodes: &[&Node; 3]) -> BenchResult<()> {
         }
     })
     .await?;
-    let rate =
-        |time: Duration| f64::from(u32::try_from(BURST).unwrap_or(u32::MAX)) / time.as_secs_f64();
-    println!(
-        "{:58} {:.0} per second acknowledged, {:.0} until all three have them",
-        format!("  {BURST} edits, {WRITERS} writers on one of three servers"),
-        rate(acknowledged),
-        rate(began.elapsed())
-    );
-    Ok(())
+    Ok((acknowledged, began.elapsed()))
 }
 
 /// Measures three servers without work.

@@ -3,13 +3,18 @@
 use std::{
     net::TcpListener,
     process::{Child, Command, Stdio},
+    sync::LazyLock,
     time::Duration,
 };
 
+use base64::{Engine as _, prelude::BASE64_STANDARD};
+use reqwest::{Client, Response};
+use serde_json::{Value, json};
 use tempfile::TempDir;
 use tokio::{
     io::{AsyncReadExt as _, AsyncWriteExt as _},
     net::TcpStream,
+    task::JoinSet,
     time::{Instant, sleep},
 };
 
@@ -19,10 +24,24 @@ use crate::BenchResult;
 const START_TIMEOUT: Duration = Duration::from_secs(20);
 
 pub(crate) struct Etcd {
-    servers: Vec<Child>,
+    _servers: Servers,
     _directory: TempDir,
+    gateway: Gateway,
+}
+
+/// A persistent connection to the JSON gateway of a server.
+struct Gateway {
     stream: TcpStream,
     address: String,
+}
+
+/// How writers reach etcd.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Interface {
+    /// The JSON gateway, with a connection for each writer.
+    Json,
+    /// gRPC, with one connection for all writers, as etcd's own clients do.
+    Grpc,
 }
 
 impl Etcd {
@@ -39,7 +58,7 @@ impl Etcd {
             .zip(peers)
             .map(|(n, port): (usize, _)| format!("s{n}=http://127.0.0.1:{port}"))
             .collect();
-        let mut servers = Vec::new();
+        let mut servers = Servers(Vec::new());
         for (n, (client, peer)) in clients.iter().zip(peers).enumerate() {
             let (client, peer) =
                 (format!("http://127.0.0.1:{client}"), format!("http://127.0.0.1:{peer}"));
@@ -52,32 +71,112 @@ impl Etcd {
                 .stdout(Stdio::null())
                 .stderr(Stdio::null())
                 .spawn()?;
-            servers.push(server);
+            servers.0.push(server);
         }
-        let address = format!("127.0.0.1:{}", clients.first().ok_or("no port")?);
-        let mut stream = None;
         let deadline = Instant::now() + START_TIMEOUT;
-        while stream.is_none() && Instant::now() < deadline {
-            sleep(Duration::from_millis(100)).await;
-            stream = TcpStream::connect(&address).await.ok();
-        }
-        let stream = stream.ok_or("etcd does not listen")?;
-        stream.set_nodelay(true)?;
-        let mut etcd = Self { servers, _directory: directory, stream, address };
-        while let Err(error) = etcd.put(0, "is there a leader?").await {
-            if Instant::now() > deadline {
-                return Err(error);
+        while Instant::now() < deadline {
+            for address in clients.iter().map(|port| format!("127.0.0.1:{port}")) {
+                if is_leader(&address).await.unwrap_or(false) {
+                    let mut gateway = Gateway::connect(&address).await?;
+                    gateway.put(0, "ready").await?;
+                    return Ok(Some(Self { _servers: servers, _directory: directory, gateway }));
+                }
             }
             sleep(Duration::from_millis(100)).await;
-            etcd.stream = TcpStream::connect(&etcd.address).await?;
-            etcd.stream.set_nodelay(true)?;
         }
-        Ok(Some(etcd))
+        Err("etcd has not elected a leader".into())
     }
 
-    /// Puts a value through the JSON gateway, on a persistent connection.
+    /// Returns the address of the leader.
+    pub(crate) fn address(&self) -> &str {
+        &self.gateway.address
+    }
+
+    /// Puts a value through the leader's JSON gateway, on a persistent connection.
     pub(crate) async fn put(&mut self, key: usize, value: &str) -> BenchResult<()> {
-        use base64::{Engine as _, prelude::BASE64_STANDARD};
+        self.gateway.put(key, value).await
+    }
+
+    /// Lets concurrent writers put values through the leader, each to its own key. Returns how long
+    /// that took.
+    pub(crate) async fn burst(
+        &self,
+        interface: Interface,
+        writers: usize,
+        puts_each: usize,
+    ) -> BenchResult<Duration> {
+        let client = Client::builder().no_proxy().http2_prior_knowledge().build()?;
+        grpc_put(&client, self.address(), 0, "connected").await?;
+        let mut gateways = Vec::new();
+        for _ in 0..writers {
+            gateways.push(Gateway::connect(self.address()).await?);
+        }
+        let (began, mut tasks) = (Instant::now(), JoinSet::<BenchResult<()>>::new());
+        for (key, mut gateway) in gateways.into_iter().enumerate() {
+            let client = client.clone();
+            tasks.spawn(async move {
+                for value in (0..puts_each).map(|n| format!("burst {n}")) {
+                    match interface {
+                        Interface::Json => gateway.put(key, &value).await?,
+                        Interface::Grpc => grpc_put(&client, &gateway.address, key, &value).await?,
+                    }
+                }
+                Ok(())
+            });
+        }
+        tasks.join_all().await.into_iter().collect::<BenchResult<()>>()?;
+        Ok(began.elapsed())
+    }
+}
+
+async fn is_leader(address: &str) -> BenchResult<bool> {
+    let request = post(address, "maintenance/status", &json!({}))?.timeout(START_TIMEOUT);
+    let status: Value = request.send().await?.json().await?;
+    Ok(status.get("leader").is_some_and(|id| status.pointer("/header/member_id") == Some(id)))
+}
+
+/// Watches a key through the JSON gateway, on a connection of its own. The response streams the events.
+pub(crate) async fn watch(address: &str, key: usize) -> BenchResult<Response> {
+    let request = json!({ "create_request": { "key": BASE64_STANDARD.encode(key.to_string()) } });
+    let mut response = post(address, "watch", &request)?.send().await?.error_for_status()?;
+    response.chunk().await?.ok_or("etcd did not confirm the watch")?;
+    Ok(response)
+}
+
+fn post(address: &str, path: &str, body: &Value) -> BenchResult<reqwest::RequestBuilder> {
+    // One client for all requests, because creating one reads the system's certificates.
+    static CLIENT: LazyLock<reqwest::Result<Client>> =
+        LazyLock::new(|| Client::builder().no_proxy().build());
+    let client = CLIENT.as_ref().map_err(ToString::to_string)?;
+    Ok(client.post(format!("http://{address}/v3/{path}")).json(body))
+}
+
+/// Sends a `PutRequest`: a protobuf message with the key as field 1 and the value as field 2.
+async fn grpc_put(client: &Client, address: &str, key: usize, value: &str) -> BenchResult<()> {
+    let mut message = Vec::new();
+    for (tag, text) in [(0x0a, key.to_string().as_str()), (0x12, value)] {
+        // A length below 128 takes one byte.
+        message.extend([tag, i8::try_from(text.len())?.cast_unsigned()]);
+        message.extend(text.as_bytes());
+    }
+    let frame = [&[0], &u32::try_from(message.len())?.to_be_bytes()[..], &message].concat();
+    let request = client.post(format!("http://{address}/etcdserverpb.KV/Put")).body(frame);
+    let request = request.header("content-type", "application/grpc").header("te", "trailers");
+    // A failed call has no message.
+    match request.send().await?.error_for_status()?.bytes().await?.is_empty() {
+        true => Err("etcd refused a put".into()),
+        false => Ok(()),
+    }
+}
+
+impl Gateway {
+    async fn connect(address: &str) -> BenchResult<Self> {
+        let stream = TcpStream::connect(address).await?;
+        stream.set_nodelay(true)?;
+        Ok(Self { stream, address: address.to_owned() })
+    }
+
+    async fn put(&mut self, key: usize, value: &str) -> BenchResult<()> {
         let (key, value) = (BASE64_STANDARD.encode(key.to_string()), BASE64_STANDARD.encode(value));
         let body = format!("{{\"key\":\"{key}\",\"value\":\"{value}\"}}");
         let request = format!(
@@ -110,9 +209,12 @@ impl Etcd {
     }
 }
 
-impl Drop for Etcd {
+/// The processes, which end on drop.
+struct Servers(Vec<Child>);
+
+impl Drop for Servers {
     fn drop(&mut self) {
-        for server in &mut self.servers {
+        for server in &mut self.0 {
             server.kill().ok();
             server.wait().ok();
         }

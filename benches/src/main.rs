@@ -4,6 +4,7 @@
 //! `cargo run --release -p knot-benches` runs all parts, or only those that you name, and prints
 //! medians and ratios. With `gossip 200`, it simulates that number of servers. With `move 50`, the
 //! space has that number of megabytes.
+//! `observers 50` connects that number of observers.
 //! `starts` runs only the beginning of `spaces`: the time until a command has run in a new space.
 //! `volumes [MEGABYTES FILES]` measures backups of a space; it needs 13 GB of disk by default.
 //! `restores [FILES]` restores a space with small files from a distant store; it needs `.ci/tools`.
@@ -22,12 +23,14 @@ mod files;
 mod frozen;
 mod gossip;
 mod history;
+mod indexes;
 mod keys;
 mod lists;
 mod local;
 mod loss;
 mod many;
 mod moves;
+mod observers;
 mod outages;
 mod partitions;
 mod restores;
@@ -44,7 +47,7 @@ use std::{env, error::Error};
 /// The result of any step of a benchmark.
 type BenchResult<T> = Result<T, Box<dyn Error + Send + Sync>>;
 
-const PARTS: [&str; 20] = [
+const PARTS: &[&str] = &[
     "local",
     "stores",
     "cluster",
@@ -52,6 +55,8 @@ const PARTS: [&str; 20] = [
     "keys",
     "catch-up",
     "many",
+    "indexes",
+    "observers",
     "spaces",
     "move",
     "lists",
@@ -78,6 +83,16 @@ async fn main() -> BenchResult<()> {
     match named.as_slice() {
         [part, path] if part == "start" => return many::start(path.as_ref()).await,
         [part, servers] if part == "gossip" => return gossip::measure(servers.parse()?, 199),
+        [part, count, ticket, etcd @ ..] if part == "observe" => {
+            return observers::observe(count.parse()?, ticket, etcd.first().map(String::as_str))
+                .await;
+        }
+        [part, count]
+            if part == "observers"
+                && let Ok(count) = count.parse() =>
+        {
+            return observers::measure(count).await;
+        }
         [part] if part == "starts" => return spaces::starts().map(drop),
         [part] if part == "restores" => return restores::measure(restores::FILES),
         [part, files] if part == "restores" => return restores::measure(files.parse()?),
@@ -98,7 +113,7 @@ async fn main() -> BenchResult<()> {
             format!("unknown part `{unknown}`: expected one of {}", PARTS.join(", ")).into()
         );
     }
-    for part in PARTS {
+    for &part in PARTS {
         if !named.is_empty() && !named.iter().any(|name| name == part) {
             continue;
         }
@@ -110,6 +125,8 @@ async fn main() -> BenchResult<()> {
             "keys" => keys::measure().await?,
             "catch-up" => catch_up::measure().await?,
             "many" => many::measure().await?,
+            "indexes" => indexes::measure().await?,
+            "observers" => observers::measure(observers::COUNT).await?,
             "spaces" => spaces::measure().await?,
             "move" => moves::measure(moves::MEGABYTES).await?,
             "lists" => lists::measure().await?,
