@@ -1,12 +1,14 @@
 //! The documents of one type, read by key or id and edited as plain structs.
 
 mod documents;
+mod edits;
 mod outcome;
 mod updates;
 
 use std::{ops::Deref, sync::Arc};
 
 pub use documents::{At, Documents};
+pub use edits::Edits;
 pub use outcome::{Outcome, Saved};
 use parking_lot::Mutex;
 pub use updates::{Update, Updates};
@@ -14,8 +16,8 @@ pub use updates::{Update, Updates};
 use crate::{
     error::Error,
     id::{Author, Id},
-    replica::{Committed, EditError, Replica, keys},
-    schema::{Edit, Editable, Elements, Entity, Scalar},
+    replica::{Batch, Committed, EditError, Replica, keys},
+    schema::{Edit, Editable, Elements, Entity, Field, Scalar},
 };
 
 /// How often `upsert` starts over because the document was deleted at the same moment.
@@ -146,11 +148,23 @@ impl<E: Editable> Collection<E> {
     pub async fn delete(&self, at: impl Into<At<E>>) -> Result<Committed<E>, Error> {
         let at = at.into();
         let id = self.find(&at)?;
-        // Superseded documents first, so that none of them shows again.
-        for old in self.replica().live_in_family(id).into_iter().filter(|old| *old < id) {
-            self.replica().delete(old, self.author).await?;
-        }
-        Ok(self.replica().delete(id, self.author).await?)
+        let mut batch = Batch::new(self.author);
+        edits::delete_with_superseded(self.replica(), id, &mut batch);
+        self.replica().commit_large(batch).await?.get(id).ok_or_else(|| at.not_found())
+    }
+
+    /// Returns the concurrent values of a text, merged by line; see [`Replica::propose`]. To accept
+    /// the result, write it with [`Collection::resolve`].
+    ///
+    /// # Errors
+    /// There is no such document, or its history cannot be read.
+    pub async fn propose(
+        &self,
+        at: impl Into<At<E>>,
+        field: Field<E, String>,
+    ) -> Result<Option<String>, Error> {
+        let id = self.find(&at.into())?;
+        Ok(self.replica().propose(id, field).await?)
     }
 
     fn find(&self, at: &At<E>) -> Result<Id<E>, Error> {

@@ -5,7 +5,7 @@ use std::{error::Error as StdError, fmt, io, path::PathBuf};
 use crate::{
     causes::with_causes,
     id::{Kind, ServerId},
-    replica::{Behind, DurableError, EditError},
+    replica::{Behind, DurableError, EditError, HistoryError},
     store,
 };
 
@@ -28,6 +28,9 @@ pub enum Error {
     /// The edit failed.
     #[error(transparent)]
     Edit(#[from] EditError),
+    /// The history of a document cannot be read.
+    #[error(transparent)]
+    History(#[from] HistoryError),
     /// Too few members have confirmed an edit. The edit remains valid.
     #[error(transparent)]
     Durable(#[from] DurableError),

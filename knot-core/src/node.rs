@@ -14,7 +14,7 @@ pub use ticket::Ticket;
 use tokio::{runtime::Handle, task::JoinSet};
 
 use crate::{
-    collection::Collection,
+    collection::{Collection, Edits},
     error::Error,
     id::{Author, Id, ServerId},
     model::Server,
@@ -103,6 +103,15 @@ impl Node {
     /// otherwise edits fail, and reads find nothing.
     pub fn all<E: Entity>(&self) -> Collection<E> {
         self.replica.all()
+    }
+
+    /// Writes up to 32 documents in one commit, or none of them. Other nodes may see a part for a
+    /// while; see [`Replica::batch`].
+    ///
+    /// # Errors
+    /// There are too many documents, one of the writes fails, or the batch cannot be stored.
+    pub async fn batch(&self, fill: impl FnOnce(&mut Edits<'_>)) -> Result<Writes, Error> {
+        self.replica.batch(fill).await
     }
 
     /// Returns the id of this member.

@@ -1,7 +1,7 @@
 //! What most programs need: `use knot_core::prelude::*;`.
 
 pub use crate::{
-    collection::{Collection, Documents, Saved, Update, Updates},
+    collection::{Collection, Documents, Edits, Saved, Update, Updates},
     entity,
     error::Error,
     field_enum,

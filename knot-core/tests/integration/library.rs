@@ -1,5 +1,6 @@
 //! knot-core as a program that embeds it sees it.
 
+mod batches;
 mod declarations;
 mod edits;
 mod faults;

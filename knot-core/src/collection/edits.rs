@@ -1,0 +1,133 @@
+//! Batches of edits on plain structs.
+
+use std::fmt;
+
+use super::{At, Documents, Outcome};
+use crate::{
+    error::Error,
+    id::{Author, DocId, Id},
+    replica::{Batch, EditError, Replica, Writes, keys},
+    schema::{Edit, Editable, Entity, Scalar},
+};
+
+/// The writes of one call of [`Replica::batch`]. Its methods are those of a
+/// [`Collection`](super::Collection), for documents of any declared type.
+///
+/// The closures run when the batch is committed, in order. If one returns an error, nothing is
+/// written, and the batch fails with the error's message.
+#[derive(Debug)]
+pub struct Edits<'a> {
+    replica: &'a Replica,
+    batch: Batch,
+    /// Existing documents that the writes name, with the error if one of them is missing.
+    named: Vec<(DocId, Error)>,
+}
+
+impl Replica {
+    /// Writes up to 32 documents in one commit, or none of them.
+    ///
+    /// This is not a transaction of the cluster: **other nodes may see a part of the batch for a
+    /// while,** or permanently if this node's disk is lost. See [`Batch`].
+    ///
+    /// ```
+    /// use knot_core::{prelude::*, replica::Replica};
+    ///
+    /// entity! { struct Flag("flag") { on: Field<bool> } }
+    ///
+    /// async fn replace(replica: &Replica) -> Result<(), Error> {
+    ///     let writes = replica.batch(|batch| {
+    ///         batch.upsert("new-search", |flag: &mut Flag| flag.on = true);
+    ///         batch.delete::<Flag>("old-search");
+    ///     });
+    ///     println!("{}", writes.await?.token().to_text());
+    ///     Ok(())
+    /// }
+    /// ```
+    ///
+    /// # Errors
+    /// There are too many documents, one of the writes fails, or the batch cannot be stored.
+    pub async fn batch(&self, fill: impl FnOnce(&mut Edits<'_>)) -> Result<Writes, Error> {
+        let batch = Batch::new(Author::Server(self.me()));
+        let mut edits = Edits { replica: self, batch, named: Vec::new() };
+        fill(&mut edits);
+        let Edits { batch, named, .. } = edits;
+        self.commit(batch).await.map_err(|error| match error {
+            EditError::Unknown(doc) | EditError::Deleted(doc) => {
+                let named = named.into_iter().find(|(other, _)| *other == doc);
+                named.map_or_else(|| error.into(), |(_, not_found)| not_found)
+            }
+            error => error.into(),
+        })
+    }
+}
+
+impl Edits<'_> {
+    /// Creates a document, and returns its new id. Other writes of the batch can refer to it.
+    pub fn insert<E: Editable, O: Outcome<Error: fmt::Display>>(
+        &mut self,
+        change: impl FnOnce(&mut E) -> O + Send + 'static,
+    ) -> Id<E> {
+        self.batch.create(|edit| apply(edit, change))
+    }
+
+    /// Edits the document with a natural key, and creates it first if there is none. Returns its id.
+    ///
+    /// The batch fails if it has deleted the key before, or if a deletion overtakes it.
+    pub fn upsert<E: Editable, O: Outcome<Error: fmt::Display>>(
+        &mut self,
+        key: impl Into<String>,
+        change: impl FnOnce(&mut E) -> O + Send + 'static,
+    ) -> Id<E> {
+        let key = key.into();
+        let id = self.replica.id_for_key::<E>(&key);
+        self.batch.put(id, |edit| {
+            edit.set_key(keys::KEY.to_owned(), Scalar::Text(key));
+            apply(edit, change)
+        });
+        id
+    }
+
+    /// Edits a document that exists, or that the batch has created.
+    pub fn edit<E: Editable, O: Outcome<Error: fmt::Display>>(
+        &mut self,
+        at: impl Into<At<E>>,
+        change: impl FnOnce(&mut E) -> O + Send + 'static,
+    ) {
+        let id = self.find(&at.into());
+        self.batch.edit(id, |edit| apply(edit, change));
+    }
+
+    /// Deletes a document permanently.
+    pub fn delete<E: Entity>(&mut self, at: impl Into<At<E>>) {
+        let id = self.find(&at.into());
+        delete_with_superseded(self.replica, id, &mut self.batch);
+    }
+
+    fn find<E: Entity>(&mut self, at: &At<E>) -> Id<E> {
+        let id = match (Documents::new(self.replica.clone()).shown(at), at) {
+            (Some(doc), _) => doc.id(),
+            (None, At::Key(key)) => self.replica.id_for_key(key),
+            (None, At::Id(id)) => *id,
+        };
+        self.named.push((id.into(), at.not_found()));
+        id
+    }
+}
+
+/// Lets a batch delete a document, and the earlier ones of its key, which would otherwise show again.
+pub(super) fn delete_with_superseded<E: Entity>(replica: &Replica, id: Id<E>, batch: &mut Batch) {
+    let superseded = replica.live_in_family(id).into_iter().filter(|old| *old < id);
+    superseded.chain([id]).for_each(|id| batch.delete(id));
+}
+
+fn apply<E: Editable, O: Outcome<Error: fmt::Display>>(
+    edit: &mut Edit<'_, E>,
+    change: impl FnOnce(&mut E) -> O,
+) -> Result<(), EditError> {
+    let mut refusal = None;
+    let stored = edit.update(|doc| refusal = change(doc).into_result().err());
+    match refusal {
+        Some(error) => Err(EditError::Refused(error.to_string())),
+        None => Ok(stored?),
+    }
+}
