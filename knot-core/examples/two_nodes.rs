@@ -1,5 +1,6 @@
 //! Two servers of one cluster in one process, connected over QUIC. The second joins the first, and
-//! an edit on one of them becomes durable on both.
+//! an edit on one of them becomes durable on both. `knot_core::Node` does all of this for you, and
+//! also survives restarts.
 //!
 //! `cargo run -p knot-core --example two_nodes`
 
@@ -13,13 +14,14 @@ use std::{
 use knot_core::{
     entity,
     id::{Author, Id},
-    model::{self, Server},
+    model::Server,
     net::{
         self, Net,
         identity::Identity,
         join::{self, ServerInfo},
     },
     replica::{self, Replica},
+    schema::Schema,
     store::memory::MemoryStore,
 };
 
@@ -44,7 +46,7 @@ impl Node {
     fn start(identity: Arc<Identity>, socket: UdpSocket) -> Result<Self, Box<dyn Error>> {
         // Membership is data: the documents of the cluster are stored next to those of the
         // application.
-        let schema = model::schema().with::<Post>();
+        let schema = Schema::new().with::<Server>().with::<Post>();
         let store = Box::new(MemoryStore::new());
         let (service, replica) = replica::Service::start(identity.server, schema, store)?;
         let net_service = net::Service::start(identity, replica.clone(), socket)?;

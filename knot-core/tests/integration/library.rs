@@ -8,4 +8,5 @@ pub(crate) mod fixture;
 mod joins;
 mod keys;
 mod nodes;
+mod programs;
 pub(crate) mod relay;
