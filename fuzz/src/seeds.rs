@@ -47,6 +47,7 @@ pub fn write(corpus: &Path) -> io::Result<()> {
         ("causality_token", causality_tokens()),
         ("change", histories()),
         ("gelf", text::gelf_messages()),
+        ("input", text::inputs()),
         ("join_token", join_tokens()),
         ("membership", datagrams()),
         ("message", messages()),

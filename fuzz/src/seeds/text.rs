@@ -24,6 +24,29 @@ pub(super) fn gelf_messages() -> Vec<Vec<u8>> {
     seeds
 }
 
+pub(super) fn inputs() -> Vec<Vec<u8>> {
+    let key = format!("AAAAC3NzaC1lZDI1NTE5AAAAI{}", "A".repeat(43));
+    let mut seeds = bytes(&[
+        "1.5 GiB",
+        "1h, 30 min",
+        "P1DT2H",
+        "01:30:00",
+        "Fri-Mon, wed",
+        "9am – 17:30",
+        "udp://[fd00::1]:7300",
+        "https://knot.example:8443/",
+        "/a//${{ .b }}/",
+        &format!("\u{feff}# a\r\ncert-authority ssh-ed25519 {key} me\r\n"),
+        &format!(
+            "---- BEGIN SSH2 PUBLIC KEY ----\nComment: a\\\nb\n{key}\n---- END SSH2 PUBLIC KEY ----"
+        ),
+        "-----BEGIN CERTIFICATE-----\nMAA=\n-----END CERTIFICATE-----\n",
+        "-----BEGIN EC PRIVATE KEY-----\\nMAA=\\n-----END EC PRIVATE KEY-----",
+    ]);
+    seeds.extend([b"\xff\xfe4\0g\0\r\0\n\0".to_vec(), b"\x30\x06\x30\0\x30\0\x03\0".to_vec()]);
+    seeds
+}
+
 pub(super) fn scim_filters() -> Vec<Vec<u8>> {
     bytes(&[
         r#"userName eq "anna" and active eq true"#,
@@ -49,6 +72,8 @@ pub(super) fn template_files() -> Vec<Vec<u8>> {
         "parameters: {p: {}}\ncommand: [sh, -c, \"eval 'a ${{ .param.p | quote }}'\"]",
         "health: {check: 'tcp:80', interval: 30s}\nschedule: {fri: 22:00-06:00, start: true}",
         "'idle_stop': 1h # deprecated\nlinks: 3\nparameters: {n: {type: number, least: 1}}",
+        "x-a: &a [A=b, {name: B, value: c}]\nenvironment: *a\nzones: a, b\nports:\n---",
+        "command: cd /a && b \"$C\"\nvolumes: [a:/a/]\nschedule: {Sat-mon: 9am-5pm}\nmemory: 1.5Gi",
         "backup: {interval: 6h, keep: {last: 3}}\nfeatures: {ssh: false}\nreadme: >+\n  a\n\n",
     ]
     .map(|fields| format!("name: a\nplatform: docker\nimage: b\n{fields}\n").into_bytes())

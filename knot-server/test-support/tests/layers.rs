@@ -22,7 +22,8 @@ type Graph = BTreeMap<String, BTreeMap<String, PathBuf>>;
 type Parts = Vec<String>;
 
 /// The crates that the code map in `architecture.md` lists completely, with their directories.
-const MAPPED: [(&str, &str); 7] = [
+const MAPPED: [(&str, &str); 8] = [
+    ("knot-input", "knot-core/input"),
     ("knot-protocol", "knot-core/protocol"),
     ("knot-core", "knot-core"),
     ("knot-stores", "knot-core/stores"),
