@@ -3,9 +3,11 @@
 
 mod check;
 mod file;
+mod flaws;
 pub mod https;
 mod proxies;
 mod store;
+pub(crate) mod values;
 
 use std::{
     io,
@@ -14,6 +16,7 @@ use std::{
     time::Duration,
 };
 
+use knot_input::address;
 use knot_spaces::drivers::config::{DriverConfig, DriverFlags, InvalidSetting};
 
 use crate::auth::Network;
@@ -25,7 +28,9 @@ pub const FILE: &str = "knot.toml";
 /// The default data directory.
 pub const DEFAULT_DATA_DIR: &str = "/var/lib/knot";
 /// The default port for metrics.
-pub(crate) const METRICS_PORT: u16 = 7390;
+pub(crate) const METRICS_PORT: u16 = values::METRICS.port();
+/// The default UDP port for peers and agents.
+pub const QUIC_PORT: u16 = values::QUIC.port();
 /// HAProxy's default checks need 6 seconds.
 const DEFAULT_DRAIN_NOTICE: Duration = Duration::from_secs(15);
 
@@ -82,13 +87,14 @@ pub struct Flags {
     pub store: Option<String>,
     /// Address to serve HTTP on [default: 127.0.0.1:3000]
     #[arg(long, env = "KNOT_HTTP_LISTEN", value_name = "ADDR")]
+    #[arg(value_parser = values::http_address)]
     pub http: Option<SocketAddr>,
     /// Public URL of this server [default: http:// or https:// and the address of --http]
     #[arg(long, env = "KNOT_HTTP_URL", value_name = "URL")]
     pub http_url: Option<String>,
     /// Allow plain HTTP on addresses other than loopback, for a server behind a load balancer that
     /// terminates TLS
-    #[arg(long, env = "KNOT_HTTP_ALLOW_PLAIN")]
+    #[arg(long, env = "KNOT_HTTP_ALLOW_PLAIN", value_parser = knot_input::keyword::boolean)]
     pub http_allow_plain: bool,
     /// Addresses or networks of the proxies whose X-Forwarded-For header names the client
     /// [default: none]
@@ -102,12 +108,14 @@ pub struct Flags {
     pub http_key: Option<PathBuf>,
     /// UDP address for peers and agents [default: 0.0.0.0:7300]
     #[arg(long, env = "KNOT_QUIC_LISTEN", value_name = "ADDR")]
+    #[arg(value_parser = values::quic_address)]
     pub quic: Option<SocketAddr>,
     /// Address where peers and agents reach this server [default: that of --quic, or the host name]
     #[arg(long, env = "KNOT_QUIC_ADVERTISE", value_name = "HOST:PORT")]
     pub quic_advertise: Option<String>,
     /// Address of the SSH gateway [default: 0.0.0.0:2222]
     #[arg(long, env = "KNOT_SSH_LISTEN", value_name = "ADDR")]
+    #[arg(value_parser = values::ssh_address)]
     pub ssh: Option<SocketAddr>,
     /// Address where users reach the SSH gateway [default: that of --ssh, or the host name]
     #[arg(long, env = "KNOT_SSH_ADVERTISE", value_name = "HOST:PORT")]
@@ -118,15 +126,18 @@ pub struct Flags {
     pub ports_domain: Option<String>,
     /// Separate address that serves ports of spaces by path [default: none]
     #[arg(long, env = "KNOT_PORTS_LISTEN", value_name = "ADDR")]
+    #[arg(value_parser = values::ports_address)]
     pub ports_listen: Option<SocketAddr>,
     /// Public URL of --ports-listen [default: http:// or https:// and the address]
     #[arg(long, env = "KNOT_PORTS_URL", value_name = "URL")]
     pub ports_url: Option<String>,
     /// Time that a stopping server gives load balancers to notice [default: 15]
     #[arg(long, env = "KNOT_HTTP_DRAIN_SECONDS", value_name = "SECONDS")]
+    #[arg(value_parser = values::parse_seconds)]
     pub http_drain_seconds: Option<u64>,
     /// Address to serve Prometheus metrics on [default: 127.0.0.1:7390]
     #[arg(long, env = "KNOT_METRICS_LISTEN", value_name = "ADDR")]
+    #[arg(value_parser = values::metrics_address)]
     pub metrics: Option<SocketAddr>,
     /// The flags of drivers.
     #[command(flatten)]
@@ -191,12 +202,9 @@ impl Config {
         let data = absolute(flags.data.as_deref().unwrap_or(Path::new(DEFAULT_DATA_DIR)));
         let file = file::read(flags.config.as_deref(), &data)?;
         let name = flags.name.clone().or(file.name).unwrap_or_else(host_name);
-        let http_listen =
-            flags.http.or(file.http.listen).unwrap_or(SocketAddr::from(([127, 0, 0, 1], 3000)));
-        let quic_listen =
-            flags.quic.or(file.quic.listen).unwrap_or(SocketAddr::from(([0, 0, 0, 0], 7300)));
-        let ssh_listen =
-            flags.ssh.or(file.ssh.listen).unwrap_or(SocketAddr::from(([0, 0, 0, 0], 2222)));
+        let http_listen = flags.http.or(file.http.listen).unwrap_or(values::HTTP);
+        let quic_listen = flags.quic.or(file.quic.listen).unwrap_or(values::QUIC);
+        let ssh_listen = flags.ssh.or(file.ssh.listen).unwrap_or(values::SSH);
         let defaults = knot_spaces::Options::default();
         let seconds = |value: Option<u64>, default| value.map_or(default, Duration::from_secs);
         let https = https::load(flags, file.http.certificate, file.http.key)?;
@@ -205,6 +213,7 @@ impl Config {
             .http_url
             .clone()
             .or(file.http.url)
+            .map(|url| address::normal_url(&url, https.is_some().then_some(scheme)))
             .unwrap_or_else(|| format!("{scheme}://{http_listen}"));
         let drivers = file.drivers.load(flags.drivers.clone(), &http_url)?;
         let ports_listen = flags.ports_listen.or(file.ports.listen);
@@ -214,24 +223,21 @@ impl Config {
         let store = store
             .transpose()
             .map_err(|error| Error::Value { key: "store", why: error.to_string() })?;
-        let config = Self {
+        let mut config = Self {
             store: store.unwrap_or_default(),
             drain_notice: seconds(
                 flags.http_drain_seconds.or(file.http.drain_seconds),
                 DEFAULT_DRAIN_NOTICE,
             ),
-            metrics_listen: flags
-                .metrics
-                .or(file.metrics.listen)
-                .unwrap_or(SocketAddr::from(([127, 0, 0, 1], METRICS_PORT))),
+            metrics_listen: flags.metrics.or(file.metrics.listen).unwrap_or(values::METRICS),
             ports_domain: flags
                 .ports_domain
                 .clone()
                 .or(file.ports.domain)
-                .map(|domain| domain.trim_matches('.').to_ascii_lowercase()),
+                .map(|domain| address::normal_domain(&domain)),
             ports_url: ports_listen
                 .map(|listen| ports_url.unwrap_or_else(|| format!("{scheme}://{listen}")))
-                .map(|url| url.trim_end_matches('/').to_owned()),
+                .map(|url| address::normal_url(&url, https.is_some().then_some(scheme))),
             ports_listen,
             http_url,
             http_allow_plain: flags.http_allow_plain || file.http.allow_plain.unwrap_or(false),
@@ -273,6 +279,7 @@ impl Config {
                 stop_on_exit: file.spaces.stop_on_exit.unwrap_or(defaults.stop_on_exit),
             },
         };
+        config.complete_addresses()?;
         config.check()?;
         Ok(config)
     }
@@ -358,8 +365,8 @@ mod tests {
                 "[http]\nurl = 'http://x'\ncertificate = '/nonexistent'\nkey = '/nonexistent'",
                 "http.url",
             ),
-            ("[quic]\nadvertise = 'host'", "quic.advertise"),
-            ("[ssh]\nadvertise = 'host'", "ssh.advertise"),
+            ("[quic]\nadvertise = 'host:port'", "quic.advertise"),
+            ("[ssh]\nadvertise = ''", "ssh.advertise"),
             ("[ports]\ndomain = 'a b'", "ports.domain"),
             ("[http]\nurl = 'https://knot.a.org'\n[ports]\ndomain = 'a.org'", "ports.domain"),
             ("[ports]\nlisten = '0.0.0.0:3001'", "ports.listen"),

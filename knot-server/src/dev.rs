@@ -42,7 +42,7 @@ pub struct Options {
     pub data: PathBuf,
     /// HTTP address of the first server; the others use the ports after it [default:
     /// 127.0.0.1:3000]
-    #[arg(long, value_name = "ADDR")]
+    #[arg(long, value_name = "ADDR", value_parser = config::values::http_address)]
     pub http: Option<SocketAddr>,
     /// Open a shell in a space at once, and stop everything when it ends
     #[arg(long)]

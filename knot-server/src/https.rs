@@ -13,15 +13,12 @@ use parking_lot::RwLock;
 use rustls::{
     ServerConfig,
     crypto::{CryptoProvider, ring},
-    pki_types::{
-        CertificateDer, PrivateKeyDer,
-        pem::{self, PemObject as _},
-    },
     server::{ClientHello, ResolvesServerCert},
     sign::CertifiedKey,
 };
 use tokio_rustls::TlsAcceptor;
 
+pub use crate::config::https::Error;
 use crate::config::https::Files;
 
 /// How often to check whether the files have changed.
@@ -30,33 +27,6 @@ const POLL_INTERVAL: Duration = Duration::from_secs(5);
 /// Makes browsers use only HTTPS for this host name in the next year. Names below it are not
 /// included, since ports of spaces may use plain HTTP there.
 const HTTPS_ONLY: HeaderValue = HeaderValue::from_static("max-age=31536000");
-
-/// The certificate cannot be used.
-#[derive(Debug, thiserror::Error)]
-pub enum Error {
-    /// A file cannot be read, or is not valid PEM.
-    #[error("cannot read {path} as PEM: {source}")]
-    Unreadable {
-        /// Path of the file.
-        path: PathBuf,
-        /// The cause.
-        source: pem::Error,
-    },
-    /// The file contains no certificate.
-    #[error("{0} contains no certificate")]
-    Empty(PathBuf),
-    /// The private key does not belong to the certificate, or its type is not supported.
-    #[error("the key in {path} does not match the certificate: {source}")]
-    Key {
-        /// The key's file.
-        path: PathBuf,
-        /// The cause.
-        source: rustls::Error,
-    },
-    /// TLS could not be set up.
-    #[error("cannot set up TLS: {0}")]
-    Tls(#[from] rustls::Error),
-}
 
 /// The certificate in use, with its private key.
 #[derive(Debug)]
@@ -70,7 +40,7 @@ impl Certificate {
     /// Reads a certificate and its private key.
     pub(crate) fn load(files: Files) -> Result<Arc<Self>, Error> {
         let provider = Arc::new(ring::default_provider());
-        let current = RwLock::new(Arc::new(read(&files, &provider)?));
+        let current = RwLock::new(Arc::new(files.read()?));
         Ok(Arc::new(Self { files, provider, current }))
     }
 
@@ -98,7 +68,7 @@ impl Certificate {
                 continue;
             }
             previous = stamps;
-            match read(&self.files, &self.provider) {
+            match self.files.read() {
                 Ok(certificate) => {
                     let mut current = self.current.write();
                     *current = Arc::new(certificate);
@@ -125,23 +95,6 @@ impl ResolvesServerCert for Certificate {
     fn resolve(&self, _: ClientHello<'_>) -> Option<Arc<CertifiedKey>> {
         Some(Arc::clone(&self.current.read()))
     }
-}
-
-fn read(files: &Files, provider: &CryptoProvider) -> Result<CertifiedKey, Error> {
-    let Files { certificate, key } = files;
-    let unreadable = |path: &PathBuf| {
-        let path = path.clone();
-        |source| Error::Unreadable { path, source }
-    };
-    let chain = CertificateDer::pem_file_iter(certificate)
-        .and_then(Iterator::collect::<Result<Vec<_>, _>>)
-        .map_err(unreadable(certificate))?;
-    if chain.is_empty() {
-        return Err(Error::Empty(certificate.clone()));
-    }
-    let private = PrivateKeyDer::from_pem_file(key).map_err(unreadable(key))?;
-    CertifiedKey::from_der(chain, private, provider)
-        .map_err(|source| Error::Key { path: key.clone(), source })
 }
 
 /// Adds `Strict-Transport-Security` to all responses, if they are sent over TLS. A space cannot

@@ -9,6 +9,7 @@ mod drain;
 mod drill;
 mod exporter;
 mod http;
+mod kit;
 mod leftovers;
 mod mirror;
 mod monitor;
@@ -54,6 +55,7 @@ use crate::{
 
 pub use drain::Stop;
 pub use drill::drill;
+pub use kit::check_passwords;
 pub(crate) use leftovers::stop_leftovers;
 pub use operator::{reset_admin, rotate_key};
 pub use recover::{RecoverError, Recovered, recover_alone};

@@ -6,35 +6,35 @@
 
 mod comments;
 mod convert;
+mod extensions;
 mod fields;
 mod form;
+mod lists;
 mod locations;
 pub(crate) mod notation;
+mod schedule;
 mod schema;
+mod structure;
 mod syntax;
+mod words;
 
 use knot_core::model::Template;
+use knot_input::{lookalike, text};
 use knot_spaces::{rules::Violation, validity};
-use serde::{
-    Deserialize as _,
-    de::{IntoDeserializer as _, value},
-};
 use serde_saphyr::{Error, Location, Options};
 
-use self::{
-    fields::{Bytes, Cpus},
-    form::Form,
-    locations::Node,
-};
+use self::{extensions::File, locations::Node};
 use crate::problem::{Code, Problem, SourceLocation};
 
 pub(crate) use convert::{MAX_README_LEN, Password};
-pub(crate) use fields::size;
 pub(crate) use schema::schema;
+pub(crate) use words::parameter_value;
 
 /// Maximum number of values and brackets that the aliases of a file may stand for. Nested aliases
 /// multiply, so a short file could otherwise keep a CPU busy for seconds.
 const MAX_ALIASED_EVENTS: usize = 20_000;
+/// Maximum length of all values of a file, with those that its aliases stand for, in bytes.
+const MAX_EXPANDED_SIZE: usize = 4 * text::MAX_SIZE;
 
 /// A parsed template file.
 pub(crate) struct ParsedFile {
@@ -52,13 +52,18 @@ pub(crate) struct ParsedFile {
 /// # Errors
 /// The first error in the file, with its location.
 pub(crate) fn parse(text: &str) -> Result<ParsedFile, Problem> {
-    let text = &crate::compat::template_fields::rename(text);
-    let form: Form = serde_saphyr::from_str_with_options(text, options()).map_err(|error| {
+    let text = text::normalise(text);
+    let text = structure::only_template(&text).map_err(|(position, why)| match position {
+        Some(position) => problem_at(&text, position, &why),
+        None => Problem::new(Code::InvalidTemplate, why),
+    })?;
+    let text = &crate::compat::template_fields::rename(&text);
+    let File(form) = serde_saphyr::from_str_with_options(text, options()).map_err(|error| {
         if let Some((position, why)) = syntax::error(text) {
             return problem_at(text, position, &why);
         }
         let error = error.without_snippet();
-        problem(text, error.location(), &plain(error))
+        missing_field(error).unwrap_or_else(|| problem(text, error.location(), &plain(error)))
     })?;
     let listed = form.groups.clone();
     let groups = listed.clone().unwrap_or_default();
@@ -124,16 +129,6 @@ pub(crate) fn json(template: &Template, groups: Option<Vec<String>>) -> serde_js
     serde_json::to_value(convert::form(template, groups)).unwrap_or_default()
 }
 
-/// Parses a size in bytes as template files write it, such as `512m`.
-pub(crate) fn parse_size(text: &str) -> Result<u64, value::Error> {
-    Bytes::deserialize(text.into_deserializer()).map(|Bytes(size)| size)
-}
-
-/// Parses a number of CPUs as template files write it, such as `0.5`, into thousandths.
-pub(crate) fn parse_cpus(text: &str) -> Result<u64, value::Error> {
-    Cpus::deserialize(text.into_deserializer()).map(|Cpus(thousandths)| thousandths)
-}
-
 /// Converts thousandths of a CPU to CPUs.
 #[expect(clippy::cast_precision_loss, reason = "the number of CPUs is small")]
 pub(crate) fn cpus(thousandths: u64) -> f64 {
@@ -143,6 +138,8 @@ pub(crate) fn cpus(thousandths: u64) -> f64 {
 fn options() -> Options {
     serde_saphyr::options! {
         with_snippet: false,
+        leading_zero_numbers_as_strings: true,
+        budget: serde_saphyr::budget! { max_total_scalar_bytes: MAX_EXPANDED_SIZE },
         alias_limits: serde_saphyr::alias_limits! { max_total_replayed_events: MAX_ALIASED_EVENTS },
     }
 }
@@ -162,7 +159,27 @@ fn problem(text: &str, location: Option<Location>, why: &str) -> Problem {
     }
 }
 
+/// Returns the problem for a file that lacks a required field, which has no location.
+fn missing_field(error: &Error) -> Option<Problem> {
+    let example = match plain(error).as_str() {
+        "missing field `name`" => "name: my-template",
+        "missing field `platform`" => "platform: docker",
+        _ => return None,
+    };
+    let why = format!("{}: add a line such as `{example}`", plain(error));
+    Some(Problem::new(Code::InvalidTemplate, why))
+}
+
 fn problem_at(text: &str, (line, column): syntax::Position, why: &str) -> Problem {
+    let ((line, column), why) = match syntax::lookalike_near(text, line) {
+        Some((position, found)) => (position, format!("this line has {found}")),
+        None => {
+            let found = syntax::line(text, line).and_then(lookalike::in_line);
+            let found = found.filter(|found| !why.contains(found));
+            let more = found.map(|found| format!("; this line has {found}")).unwrap_or_default();
+            ((line, column), format!("{why}{more}"))
+        }
+    };
     let field = field_at(text, line);
     let within = field.as_ref().map(|field| format!(", in `{field}`")).unwrap_or_default();
     let detail = format!("line {line}, column {column}{within}: {why}");
@@ -175,14 +192,17 @@ fn problem_at(text: &str, (line, column): syntax::Position, why: &str) -> Proble
 fn plain(error: &Error) -> String {
     let message = match error {
         Error::AliasError { error, .. } => return plain(error),
-        Error::AliasReplayLimitExceeded { .. } => {
-            return "the aliases (`*name`) stand for too many values: use fewer".to_owned();
+        // Without aliases, `structure` has already refused a file that is this large.
+        Error::AliasReplayLimitExceeded { .. } | Error::Budget { .. } => {
+            return "too many aliases (`*name`), or they stand for too many values: use fewer"
+                .to_owned();
         }
         error => error.render_with_formatter(&serde_saphyr::UserMessageFormatter),
     };
     let message = message.rsplit_once(" at line ").map_or(&*message, |(message, _)| message);
     match message {
         "expected mapping start" => "expected lines of `name: value`".to_owned(),
+        "expected sequence start" => "expected a list, such as [a, b]".to_owned(),
         "expected string scalar" => "expected a string or a number".to_owned(),
         "null is not allowed here" => "missing value: write \"\" for an empty one".to_owned(),
         other => other.to_owned(),

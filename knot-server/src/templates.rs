@@ -19,7 +19,11 @@ use knot_core::{
     schema::Edit,
     secrets::{Sealed, SecretLocation},
 };
-use knot_spaces::{drivers::Platform, host_policy, render, rules::Violation};
+use knot_spaces::{
+    drivers::Platform,
+    host_policy, render,
+    rules::{self, Violation},
+};
 use uuid::Uuid;
 
 use self::write::put;
@@ -144,6 +148,7 @@ fn violations_here(app: &App, template: &Template) -> Vec<Violation> {
     let policy = host_policy::current(&app.replica);
     violations.extend(host_policy::violations_when_saved(&policy, template));
     violations.extend(render::violation_when_saved(template));
+    violations.extend(rules::misread(template));
     let limit = template.platform.parse::<Platform>().ok().zip(template.memory);
     let refusal = limit.and_then(|(platform, bytes)| platform.refuses_memory(bytes));
     violations.extend(refusal.map(|message| Violation { field: "memory".to_owned(), message }));
@@ -170,7 +175,7 @@ fn group_ids(app: &App, names: &[String]) -> (BTreeSet<Id<Group>>, Vec<Violation
     let groups = app.replica.list::<Group>();
     let (mut ids, mut violations) = (BTreeSet::new(), Vec::new());
     for name in names {
-        match groups.iter().find(|group| group.name == *name) {
+        match groups.iter().find(|group| group.name.eq_ignore_ascii_case(name)) {
             Some(group) => drop(ids.insert(group.id())),
             None => violations.push(Violation {
                 field: format!("groups/{name}"),

@@ -39,7 +39,7 @@ pub(crate) fn default_authorities() -> Vec<u8> {
         let content = BASE64_STANDARD.encode(one);
         format!("-----BEGIN CERTIFICATE-----\n{content}\n-----END CERTIFICATE-----\n")
     };
-    all.map(pem).collect::<String>().into_bytes()
+    all.map(pem).chain(knot_input::pem::overlooked_authorities()).collect::<String>().into_bytes()
 }
 
 /// Adds the remedy to the message of a failed handshake. The clients pass on only the text of rustls.

@@ -1,11 +1,12 @@
 //! The URL of a database. It may list several hosts, which general URL parsers reject.
 
 use std::{
-    fmt, fs,
+    fmt,
     path::{Path, PathBuf},
     str::FromStr,
 };
 
+use knot_input::{Invalid, keyword, pem, text};
 use percent_encoding::percent_decode_str;
 
 use crate::{
@@ -96,14 +97,29 @@ impl StoreUrl {
         if !tls.unwrap_or(ca_file.is_some() || cert_file.is_some()) {
             return Ok(None);
         }
-        let pem =
-            |path: &Option<PathBuf>| read(path.as_deref()).map(|pem| pem.map(String::into_bytes));
-        let client = pem(cert_file)?.zip(pem(key_file)?);
+        let read = |path: &Option<PathBuf>, read: fn(&Path) -> Result<String, Invalid>| {
+            let pem = path.as_deref().map(|path| read(path).map(String::into_bytes));
+            pem.transpose().map_err(|error| Failure::Refused(error.to_string()))
+        };
+        let client =
+            read(cert_file, pem::read_certificates)?.zip(read(key_file, pem::read_private_key)?);
         Ok(Some(Tls {
-            authorities: pem(ca_file)?.unwrap_or_else(tls::default_authorities),
+            authorities: read(ca_file, pem::read_certificates)?
+                .unwrap_or_else(tls::default_authorities),
             verify: *verify,
             client: client.map(|(chain, key)| ClientCertificate { chain, key }),
         }))
+    }
+
+    /// Reads the files that the options name, without contacting the database.
+    ///
+    /// # Errors
+    /// A file is unusable. The message names it.
+    pub fn check_files(&self) -> Result<(), String> {
+        match self.password().and(self.sentinel_password()).and(self.tls()) {
+            Err(Failure::Refused(why)) => Err(why),
+            _ => Ok(()),
+        }
     }
 
     /// Returns the name that all keys in Redis start with.
@@ -128,7 +144,7 @@ impl FromStr for StoreUrl {
     type Err = ParseUrlError;
 
     fn from_str(url: &str) -> Result<Self, Self::Err> {
-        let (scheme, rest) = url.split_once("://").ok_or(SCHEME)?;
+        let (scheme, rest) = url.trim().split_once("://").ok_or(SCHEME)?;
         let (credentials, public) = rest.rsplit_once('@').unwrap_or(("", rest));
         if credentials.contains(['/', '?']) {
             return Err(ParseUrlError("%2F, %3F and %40 for /, ? and @ in passwords and options"));
@@ -136,7 +152,7 @@ impl FromStr for StoreUrl {
         let (user, password) = split(credentials, ':');
         let (location, query) = split(public, '?');
         let (hosts, name) = split(location, '/');
-        let product = Product::parse(scheme, decode(name)?)?;
+        let product = Product::parse(&keyword::normal(scheme), decode(name)?)?;
         let options = Options::parse(query, &product)?;
         match (password.is_empty(), &options.password_file, &product) {
             (false, Some(_), _) => {
@@ -228,12 +244,13 @@ impl Options {
             let value = decode(value)?.ok_or(OPTION)?;
             match (name, product) {
                 ("tls", _) => {
-                    let tls = value.parse().map_err(|_| ParseUrlError("tls=true or tls=false"))?;
+                    let tls = keyword::boolean(&value)
+                        .map_err(|_| ParseUrlError("tls=true or tls=false"))?;
                     options.tls = Some(tls);
                 }
                 ("ca_file", _) => options.ca_file = Some(value.into()),
                 ("verify", _) => {
-                    options.verify = match value.as_str() {
+                    options.verify = match keyword::normal(&value).as_str() {
                         "name" => Verify::Name,
                         "ca" => Verify::Authority,
                         _ => return Err(ParseUrlError("verify=name or verify=ca")),
@@ -290,7 +307,7 @@ fn decode(part: &str) -> Result<Option<String>, ParseUrlError> {
 /// Reads the file that an option names, without the last line ending.
 fn read(path: Option<&Path>) -> Result<Option<String>, Failure> {
     let Some(path) = path else { return Ok(None) };
-    match fs::read_to_string(path) {
+    match text::read_file(path) {
         Ok(content) => Ok(Some(content.trim_end_matches(['\r', '\n']).to_owned())),
         Err(error) => Err(Failure::Refused(format!("cannot read {}: {error}", path.display()))),
     }

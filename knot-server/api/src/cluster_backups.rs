@@ -33,20 +33,26 @@ pub struct ClusterBackups {
 #[serde(default, deny_unknown_fields)]
 pub struct BackupSchedule {
     /// Seconds between two backups of the changes.
+    #[serde(default, deserialize_with = "crate::spelling::seconds")]
     pub log_interval: Option<u64>,
     /// Seconds between two backups of everything.
+    #[serde(default, deserialize_with = "crate::spelling::seconds")]
     pub base_interval: Option<u64>,
     /// Seconds between two drills. With 0, there are none, and no server can open new backups.
+    #[serde(default, deserialize_with = "crate::spelling::seconds")]
     pub drill_interval: Option<u64>,
     /// The number of days for which all backups are kept.
+    #[serde(default, deserialize_with = "crate::spelling::days")]
     pub keep_days: Option<u64>,
     /// The number of weeks for which one backup each is kept.
     pub keep_weeks: Option<u64>,
     /// The number of months for which one backup each is kept.
     pub keep_months: Option<u64>,
     /// The longest acceptable time to restore (RTO), in seconds.
+    #[serde(default, deserialize_with = "crate::spelling::seconds")]
     pub rto_goal: Option<u64>,
     /// The most work that a disaster may cost (RPO), in seconds.
+    #[serde(default, deserialize_with = "crate::spelling::seconds")]
     pub rpo_goal: Option<u64>,
 }
 

@@ -11,6 +11,7 @@ pub struct KeyRestriction {
     pub scopes: Option<Vec<String>>,
     /// The number of days until it expires, at most 3650.
     #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[serde(deserialize_with = "crate::spelling::days")]
     pub days: Option<u32>,
     /// When it expires. If `days` is set too, the earlier time counts.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -47,7 +48,7 @@ pub struct SshKeys {
 /// An SSH key to add.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct AddKey {
-    /// A line in the format of a public key file.
+    /// The content of a public key file: lines as in `authorized_keys`, or the format of RFC 4716.
     pub key: String,
     /// The scopes and the expiry.
     #[serde(flatten)]
@@ -57,7 +58,7 @@ pub struct AddKey {
 /// An SSH certificate authority to add.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct AddAuthority {
-    /// A line in the format of a public key file.
+    /// The content of a public key file: lines as in `authorized_keys`, or the format of RFC 4716.
     pub key: String,
 }
 

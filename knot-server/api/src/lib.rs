@@ -50,6 +50,7 @@ mod relocation;
 mod size;
 mod space_backups;
 mod spaces;
+mod spelling;
 mod starters;
 mod templates;
 pub mod terminals;

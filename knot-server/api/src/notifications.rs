@@ -65,13 +65,16 @@ pub enum WebhookFormat {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct SetChannel {
     /// The address.
+    #[serde(deserialize_with = "crate::spelling::keyword")]
     pub target: ChannelTarget,
     /// The seconds that a problem or its end must last before the channel learns of it; 60 by default.
     #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[serde(deserialize_with = "crate::spelling::seconds")]
     pub delay: Option<u32>,
     /// For a webhook: the format of its messages. By default, that of the service which the URL's host
     /// belongs to, or else `knot`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[serde(deserialize_with = "crate::spelling::keyword")]
     pub format: Option<WebhookFormat>,
 }
 

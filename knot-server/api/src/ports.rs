@@ -71,6 +71,7 @@ impl Access {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct SharePort {
     /// Who may open it.
+    #[serde(deserialize_with = "crate::spelling::keyword")]
     pub access: Access,
 }
 

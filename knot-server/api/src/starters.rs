@@ -36,7 +36,7 @@ impl Starter {
 
     /// Returns the starter with this name.
     pub fn named(name: &str) -> Option<Self> {
-        Self::ALL.iter().find(|starter| starter.name == name).copied()
+        Self::ALL.iter().find(|starter| starter.name.eq_ignore_ascii_case(name)).copied()
     }
 
     /// Returns the value of a top-level field that takes one line, such as `image`.

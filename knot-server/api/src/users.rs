@@ -244,6 +244,7 @@ pub struct CreateToken {
     pub scopes: Vec<String>,
     /// After how many days it expires, at most 3650. If left out, never.
     #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[serde(deserialize_with = "crate::spelling::days")]
     pub days: Option<u32>,
 }
 

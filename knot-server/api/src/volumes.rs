@@ -72,6 +72,7 @@ pub struct CreateVolume {
     pub platform: String,
     /// The size limit in bytes, if the engine supports one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[serde(deserialize_with = "crate::spelling::size")]
     pub size: Option<u64>,
 }
 
@@ -83,6 +84,7 @@ pub struct EditVolume {
     pub keep: Option<bool>,
     /// The size limit in bytes.
     #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[serde(deserialize_with = "crate::spelling::size")]
     pub size: Option<u64>,
 }
 

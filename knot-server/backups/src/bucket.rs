@@ -110,8 +110,15 @@ impl Bucket {
     /// # Errors
     /// The URL or an option is invalid, or the directory does not exist.
     pub fn open(location: &Location, cluster: Uuid) -> Result<Self, Error> {
-        let (store, versions) = connect::connect(location, cluster)?;
+        let (store, versions) = connect::connect(location, Some(cluster))?;
         Ok(Self { versions: versions.map(Arc::new), ..Self::new(store) })
+    }
+
+    /// Returns the clusters that have a directory in a store.
+    pub(crate) async fn clusters(location: &Location) -> Result<Vec<Uuid>, Error> {
+        let (store, _) = connect::connect(location, None)?;
+        let directories = store.list_with_delimiter(None).await?.common_prefixes;
+        Ok(directories.iter().filter_map(|path| path.filename()?.parse().ok()).collect())
     }
 
     /// Uses all of a store.

@@ -3,15 +3,14 @@
 use std::path::PathBuf;
 
 use clap::Subcommand;
-use reqwest::Method;
 use serde_json::json;
 
-use super::client::{ApiResponse, Body};
+use super::client::ApiResponse;
 use super::context::Context;
 use super::failure::Failure;
-use super::keys::{key_table, read_public_key};
+use super::keys::{add_all, key_table};
 use super::text::clean;
-use knot_api::{AddAuthority, SshKey, SshKeys};
+use knot_api::{AddAuthority, SshKeys};
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {
@@ -35,15 +34,7 @@ pub(crate) enum Command {
 pub(crate) async fn run(context: &Context, command: Command) -> Result<(), Failure> {
     match command {
         Command::Add { file } => {
-            let request = AddAuthority { key: read_public_key(&file)? };
-            let response: ApiResponse<SshKey> = context
-                .client()?
-                .send(Method::POST, &["authorities"], Body::Json(&request))
-                .await?;
-            context.output.show(&response.raw, |_| {
-                let key = &response.value;
-                format!("Added authority {} {}\n", clean(&key.label), clean(&key.fingerprint))
-            })
+            add_all(context, &file, &["authorities"], "authority", |key| AddAuthority { key }).await
         }
         Command::Ls => list(context).await,
         Command::Delete { key } => {

@@ -109,6 +109,9 @@ impl Client {
         if !endpoints.order().iter().any(Address::is_https) {
             // So that plain HTTP works on machines without CA certificates.
             builder = builder.tls_certs_only([]);
+        } else if let Some(pem) = knot_input::pem::overlooked_authorities() {
+            let authorities = reqwest::Certificate::from_pem_bundle(pem.as_bytes());
+            builder = builder.tls_certs_merge(authorities.unwrap_or_default());
         }
         let http = builder.build().map_err(|error| {
             Failure::local(format!(

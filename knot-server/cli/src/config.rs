@@ -1,17 +1,15 @@
 //! The config file, which stores the server's address and API tokens between commands.
 
 use std::collections::BTreeMap;
-use std::fs::{self, DirBuilder, File, OpenOptions};
-use std::io::{self, Read, Write};
+use std::fs::{self, DirBuilder, OpenOptions};
+use std::io::{self, Write};
 use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 
+use knot_input::{lookalike, text};
 use serde::{Deserialize, Serialize};
 
 use super::failure::Failure;
-
-/// Maximum length of a file in the config directory, in bytes. `knot` never writes longer ones.
-const MAX_FILE_LEN: u64 = 1024 * 1024;
 
 /// The directory of the program's files: `$XDG_CONFIG_HOME/knot`, or `~/.config/knot`.
 #[derive(Clone, Debug)]
@@ -43,13 +41,10 @@ impl ConfigDir {
 
     /// Reads a file; `None` if it does not exist.
     pub(crate) fn read(&self, name: &str) -> io::Result<Option<String>> {
-        let file = match File::open(self.file(name)) {
-            Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
-            other => other?,
-        };
-        let mut text = String::new();
-        file.take(MAX_FILE_LEN).read_to_string(&mut text)?;
-        Ok(Some(text))
+        match text::read_file(&self.file(name)) {
+            Err(error) if error.is_not_found() => Ok(None),
+            other => Ok(Some(other?)),
+        }
     }
 
     /// Replaces a file atomically, readable by its owner only. Concurrent readers see the old or
@@ -109,9 +104,10 @@ impl Config {
             );
         }
         toml::from_str(&text).map_err(|error| {
-            let (path, why) = (path.display(), error.message());
+            let (number, line) = text::line_at(&text, error.span().unwrap_or_default().start);
+            let (path, why) = (path.display(), lookalike::explain(error.message(), line));
             Failure::local(format!(
-                "invalid config file {path}: {why}; correct it, or delete it and sign in again"
+                "invalid config file {path}: line {number}: {why}; correct it, or delete it and sign in again"
             ))
         })
     }

@@ -65,9 +65,12 @@ impl Context {
             output: OutputFormat::detect(options.json),
             given_url: options.url,
             no_failover: options.no_failover
-                || NO_FAILOVER_VARIABLES.into_iter().any(|name| variable(name).is_some()),
+                || NO_FAILOVER_VARIABLES
+                    .into_iter()
+                    .filter_map(variable)
+                    .any(|value| knot_input::keyword::boolean(&value) != Ok(false)),
             copies: options.copies.map_or_else(copies_from_environment, |n| Ok(Some(n)))?,
-            given_token: options.token,
+            given_token: options.token.map(|token| trim(&token)),
         })
     }
 
@@ -85,7 +88,9 @@ impl Context {
             .or_else(|| variable("KNOT_URL"))
             .or_else(|| self.config.url.clone());
         match url {
-            Some(urls) => urls.split(',').map(Address::parse).collect(),
+            Some(urls) => {
+                urls.trim_end_matches([',', ' ']).split(',').map(Address::parse).collect()
+            }
             None => Err(no_server()),
         }
     }
@@ -135,7 +140,12 @@ fn no_server() -> Failure {
     )
 }
 
-/// Returns an environment variable; `None` if it is not set or empty.
+/// Returns an environment variable without surrounding white space; `None` if it is not set or empty.
 pub(crate) fn variable(name: &str) -> Option<String> {
-    std::env::var(name).ok().filter(|value| !value.is_empty())
+    std::env::var(name).ok().map(|value| trim(&value)).filter(|value| !value.is_empty())
+}
+
+/// Removes what `$(cat FILE)` leaves around a value: a byte order mark, or a carriage return.
+fn trim(value: &str) -> String {
+    knot_input::text::normalise(value).trim().to_owned()
 }

@@ -1,28 +1,24 @@
 //! `knot key`: manages the SSH keys that you sign in with.
 
-use std::{
-    io::Read,
-    path::{Path, PathBuf},
-};
+use std::path::{Path, PathBuf};
 
 use clap::Subcommand;
 use reqwest::Method;
+use serde::Serialize;
 use serde_json::json;
 
 use super::client::{ApiResponse, Body};
 use super::context::Context;
 use super::credentials::{Owner, expiry_or_never};
 use super::failure::Failure;
+use super::input;
 use super::roles::PERMISSIONS;
 use super::text::{clean, table};
 use knot_api::{AddKey, KeyRestriction, SshKey, SshKeys};
 
-/// Maximum length of a key file, in bytes.
-const MAX_FILE_LEN: u64 = 64 * 1024;
-
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {
-    /// Add a public key, or replace its label, scopes and expiry
+    /// Add the public keys in a file, or replace their label, scopes and expiry
     #[command(after_help = PERMISSIONS)]
     Add {
         /// File of the key, such as ~/.ssh/id_ed25519.pub; - reads stdin
@@ -31,7 +27,7 @@ pub(crate) enum Command {
         #[arg(long = "scope", value_name = "PERMISSION")]
         scopes: Option<Vec<String>>,
         /// Number of days until the key expires, at most 3650 [default: never]
-        #[arg(long, value_name = "N")]
+        #[arg(long, value_name = "N", value_parser = input::parse_days)]
         days: Option<u32>,
         /// Expiry of the key, such as 2027-03-31T18:00Z
         #[arg(long, value_name = "TIME", conflicts_with = "days")]
@@ -55,14 +51,8 @@ pub(crate) async fn run(context: &Context, command: Command) -> Result<(), Failu
     match command {
         Command::Add { file, scopes, days, expires } => {
             let restriction = KeyRestriction { scopes, days, expires };
-            let request = AddKey { key: read_public_key(&file)?, restriction };
-            let client = context.client()?;
-            let response: ApiResponse<SshKey> =
-                client.send(Method::POST, &["me", "keys"], Body::Json(&request)).await?;
-            context.output.show(&response.raw, |_| {
-                let key = &response.value;
-                format!("Added key {} {}\n", clean(&key.label), clean(&key.fingerprint))
-            })
+            let request = |key| AddKey { key, restriction: restriction.clone() };
+            add_all(context, &file, &["me", "keys"], "key", request).await
         }
         Command::Ls => list(context).await,
         Command::Remove { key, owner } => {
@@ -98,24 +88,28 @@ pub(crate) fn key_table(keys: Vec<SshKey>, now: Option<i64>, colour: bool) -> St
     table(["LABEL", "KIND", "FINGERPRINT", "SCOPES", "EXPIRES"], rows.collect(), colour)
 }
 
-/// Reads a public key file, or stdin if the path is `-`. Refuses private keys.
-pub(crate) fn read_public_key(file: &Path) -> Result<String, Failure> {
-    let mut text = String::new();
-    let result = if file.as_os_str() == "-" {
-        std::io::stdin().lock().take(MAX_FILE_LEN).read_to_string(&mut text)
-    } else {
-        std::fs::File::open(file).and_then(|file| file.take(MAX_FILE_LEN).read_to_string(&mut text))
-    };
-    result.map_err(|error| {
-        let reason = super::client::cause(&error);
-        Failure::local(format!("cannot read {}: {reason}", file.display()))
-    })?;
-    // Check here, so that a private key never leaves this machine.
-    if text.contains("PRIVATE KEY") {
-        return Err(Failure::local(format!(
-            "{} is a private key and must not leave this machine: add the public key, in the file that ends in .pub",
-            file.display()
-        )));
+/// Adds each key in a file, or in stdin if the path is `-`. `what` they are appears in the output.
+///
+/// It sends only what it has recognised as a public key, so a private key never leaves this machine.
+pub(crate) async fn add_all<R: Serialize>(
+    context: &Context,
+    file: &Path,
+    path: &[&str],
+    what: &str,
+    request: impl Fn(String) -> R,
+) -> Result<(), Failure> {
+    let lines = knot_input::ssh_keys::parse(&input::read(file)?)
+        .map_err(|error| Failure::local(format!("cannot use {}: {error}", input::name(file))))?;
+    let (client, mut added, mut text) = (context.client()?, Vec::new(), String::new());
+    for line in lines {
+        let sent = client.send(Method::POST, path, Body::Json(&request(line))).await;
+        let response: ApiResponse<SshKey> = sent.inspect_err(|_| eprint!("{text}"))?;
+        let SshKey { label, fingerprint, .. } = &response.value;
+        text += &format!("Added {what} {} {}\n", clean(label), clean(fingerprint));
+        added.push(response.raw);
     }
-    Ok(text)
+    match added.as_slice() {
+        [one] => context.output.show(one, |_| text),
+        all => context.output.show(&json!({ "keys": all }), |_| text),
+    }
 }

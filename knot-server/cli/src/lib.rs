@@ -46,6 +46,7 @@ mod exit_status;
 mod failure;
 mod groups;
 mod host_policy;
+mod input;
 mod keys;
 mod limits;
 mod listings;

@@ -121,7 +121,7 @@ async fn with_password(
         None => ask_user(address)?,
     };
     let password = if login.password_stdin {
-        read_secret("password")?
+        super::input::read_line("password")?
     } else {
         prompt::secret(&format!("Password of {} at {address}: ", clean(&user))).await?
     };
@@ -175,19 +175,6 @@ fn ask_user(address: &Address) -> Result<String, Failure> {
     match line.trim() {
         "" => Err(Failure::usage("no user name given")),
         user => Ok(user.to_owned()),
-    }
-}
-
-/// Reads a secret from the first line of stdin. `what` it is appears in errors.
-pub(crate) fn read_secret(what: &str) -> Result<String, Failure> {
-    let mut line = String::new();
-    let read = io::stdin().lock().take(MAX_INPUT_LEN).read_line(&mut line);
-    read.map_err(|error| Failure::local(format!("cannot read stdin: {error}")))?;
-    let secret = line.strip_suffix('\n').unwrap_or(&line);
-    let secret = secret.strip_suffix('\r').unwrap_or(secret);
-    match secret {
-        "" => Err(Failure::usage(format!("no {what} on stdin"))),
-        secret => Ok(secret.to_owned()),
     }
 }
 

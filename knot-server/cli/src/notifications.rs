@@ -7,6 +7,7 @@ use serde_json::json;
 use super::client::{ApiResponse, Body, EMPTY};
 use super::context::Context;
 use super::failure::Failure;
+use super::input;
 use super::progress::Progress;
 use super::text::{clean, table};
 use knot_api::{Channel, ChannelTarget, Channels, Deliveries, SetChannel, WebhookFormat};
@@ -23,7 +24,7 @@ pub(crate) enum Command {
         #[command(flatten)]
         target: Target,
         /// Time that a problem or its end must last before the channel learns of it [default: 60]
-        #[arg(long, value_name = "SECONDS")]
+        #[arg(long, value_name = "SECONDS", value_parser = input::parse_seconds)]
         delay: Option<u32>,
     },
     /// Send a test message to a channel
@@ -42,6 +43,7 @@ pub(crate) enum Command {
 #[derive(Debug, Args)]
 pub(crate) struct Target {
     /// Kind of the channel
+    #[arg(ignore_case = true)]
     kind: Kind,
     #[command(flatten)]
     url: Address,
@@ -52,7 +54,7 @@ pub(crate) struct Target {
     #[arg(long, value_name = "ADDRESS", required_if_eq("kind", "email"))]
     to: Vec<String>,
     /// For webhook: format of the messages [default: chosen by the URL's host]
-    #[arg(long)]
+    #[arg(long, ignore_case = true)]
     format: Option<Format>,
 }
 
@@ -101,8 +103,7 @@ impl Address {
         if self.address != "-" {
             return Ok(self.address);
         }
-        let line = std::io::stdin().lines().next().and_then(Result::ok);
-        line.ok_or_else(|| Failure::usage("expected a URL on stdin"))
+        input::read_line("URL")
     }
 }
 

@@ -26,7 +26,7 @@ pub(crate) enum Command {
         /// Number of the port, or its name in the template
         port: String,
         /// Who may open the port
-        #[arg(long, value_enum)]
+        #[arg(long, value_enum, ignore_case = true)]
         with: With,
     },
     /// Let only the space's users open a port

@@ -7,7 +7,7 @@ use serde_json::json;
 use super::client::{ApiResponse, Body, EMPTY};
 use super::context::Context;
 use super::failure::Failure;
-use super::login::read_secret;
+use super::input::read_line;
 use super::text::{clean, table};
 use knot_api::{
     AddProvider, AddProviderUser, AddScimToken, AddedScimToken, ChangeProvider, EditProvider,
@@ -112,9 +112,11 @@ pub(crate) struct Settings {
     audiences: Vec<String>,
     /// Whether a first sign-in creates an account [default: false]
     #[arg(long, value_name = "BOOL", num_args = 0..=1, default_missing_value = "true")]
+    #[arg(value_parser = knot_input::keyword::boolean)]
     new_users: Option<bool>,
     /// Whether the provider's sign-ins count as ones with a second factor [default: false]
     #[arg(long, value_name = "BOOL", num_args = 0..=1, default_missing_value = "true")]
+    #[arg(value_parser = knot_input::keyword::boolean)]
     second_factor: Option<bool>,
     /// Role that users get with their account (repeatable) [default: user]
     #[arg(long = "role", value_name = "ROLE")]
@@ -123,7 +125,7 @@ pub(crate) struct Settings {
 
 impl Settings {
     fn read(self) -> Result<EditProvider, Failure> {
-        let secret = self.client_secret_stdin.then(|| read_secret("secret")).transpose()?;
+        let secret = self.client_secret_stdin.then(|| read_line("secret")).transpose()?;
         Ok(EditProvider {
             client_secret: secret,
             id_claim: self.id_claim,

@@ -10,6 +10,7 @@ use std::{
 };
 
 use clap::Args;
+use knot_input::text::{self, TextError};
 use serde_json::json;
 
 use super::client::ApiResponse;
@@ -144,30 +145,42 @@ fn proxy_command(knot: &Path, gateways: &[Gateway]) -> String {
 
 fn write(ssh_dir: &Path, config: &str, known_hosts: &str) -> io::Result<()> {
     fs::DirBuilder::new().recursive(true).mode(0o700).create(ssh_dir)?;
-    replace(&ssh_dir.join("knot_known_hosts"), known_hosts)?;
+    replace(&ssh_dir.join("knot_known_hosts"), known_hosts.as_bytes())?;
     let file = ssh_dir.join("knot_config");
-    let before = read(&file)?;
-    replace(&file, &replace_block(&before, config))?;
+    let before = text::decode(&read(&file)?).map_err(|error| in_file(&file, error))?;
+    replace(&file, replace_block(&before, config).as_bytes())?;
     let main = ssh_dir.join("config");
-    let before = read(&main)?;
-    if !before.lines().any(|line| line.trim() == INCLUDE) {
-        // At the top: after a Host line, it would apply to that host only.
-        let text = match before.as_str() {
-            "" => format!("{INCLUDE}\n"),
-            before => format!("{INCLUDE}\n\n{before}"),
-        };
-        replace(&main, &text)?;
+    match with_include(&read(&main)?).map_err(|error| in_file(&main, error))? {
+        Some(text) => replace(&main, &text),
+        None => Ok(()),
     }
-    Ok(())
 }
 
 const INCLUDE: &str = "Include knot_config";
 
-fn read(path: &Path) -> io::Result<String> {
-    match fs::read_to_string(path) {
-        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(String::new()),
-        read => read,
+/// Returns the user's configuration with [`INCLUDE`]; `None` if it needs no change. Its bytes stay as
+/// they are, unless it has a byte order mark, which OpenSSH cannot read.
+fn with_include(before: &[u8]) -> Result<Option<Vec<u8>>, TextError> {
+    let has_mark = matches!(before, [0xef, 0xbb, 0xbf, ..] | [0xff, 0xfe, ..] | [0xfe, 0xff, ..]);
+    let text = if has_mark { text::decode(before)?.into_bytes() } else { before.to_vec() };
+    let is_include = |line: &[u8]| line.trim_ascii().eq_ignore_ascii_case(INCLUDE.as_bytes());
+    if text.split(|byte| *byte == b'\n').any(is_include) {
+        return Ok(has_mark.then_some(text));
     }
+    // At the top: after a Host line, it would apply to that host only.
+    let gap = if text.is_empty() { "\n" } else { "\n\n" };
+    Ok(Some([INCLUDE.as_bytes(), gap.as_bytes(), &text].concat()))
+}
+
+fn read(path: &Path) -> io::Result<Vec<u8>> {
+    match fs::File::open(path).map_err(TextError::from).and_then(text::read_bytes) {
+        Err(error) if error.is_not_found() => Ok(Vec::new()),
+        read => read.map_err(|error| in_file(path, error)),
+    }
+}
+
+fn in_file(path: &Path, error: TextError) -> io::Error {
+    io::Error::other(format!("cannot read {}: {error}", path.display()))
 }
 
 /// Replaces the text between the markers. If there are none, appends the text with markers.
@@ -184,12 +197,12 @@ fn replace_block(before: &str, text: &str) -> String {
 }
 
 /// Replaces a file atomically. If it is a symbolic link, replaces its target.
-fn replace(path: &Path, text: &str) -> io::Result<()> {
+fn replace(path: &Path, bytes: &[u8]) -> io::Result<()> {
     let path = fs::canonicalize(path).unwrap_or_else(|_| path.to_owned());
     let draft = path.with_extension("knot-new");
     let mut options = fs::OpenOptions::new();
     let mut file = options.write(true).create(true).truncate(true).mode(0o600).open(&draft)?;
-    io::Write::write_all(&mut file, text.as_bytes())?;
+    io::Write::write_all(&mut file, bytes)?;
     file.sync_all()?;
     fs::rename(&draft, path)
 }
@@ -220,6 +233,17 @@ mod tests {
         assert!(!once[1].contains("StrictHostKeyChecking no"));
         write(&ssh_dir, "changed\n", "k\n").unwrap();
         assert!(all()[1].contains("\nchanged\n") && !all()[1].contains("HostName"));
+    }
+
+    #[test]
+    fn the_bytes_of_the_users_configuration_stay() {
+        let latin = b"# B\xfcro\r\nHost x\r\n";
+        let written = with_include(latin).unwrap().unwrap();
+        assert_eq!(written, [b"Include knot_config\n\n".as_slice(), latin].concat());
+        assert_eq!(with_include(&written).unwrap(), None);
+        assert_eq!(with_include(b"include knot_config\r\n").unwrap(), None);
+        let marked = with_include("\u{feff}Host x\n".as_bytes()).unwrap().unwrap();
+        assert_eq!(marked, b"Include knot_config\n\nHost x\n");
     }
 
     #[test]

@@ -2,7 +2,6 @@
 
 mod edit;
 
-use std::io::Read;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -13,17 +12,15 @@ use serde_json::json;
 use super::client::{ApiResponse, Body};
 use super::context::Context;
 use super::failure::Failure;
+use super::input::{self, parse_duration};
 use super::output::print;
 use super::text::{Cell, Colour, bytes, clean, conflicts, details, table};
-use super::time::{age, parse_duration};
+use super::time::age;
 use super::update;
 use knot_api::{
     AppliedTemplate, ApplyOutcome, FieldDifference, RetireTemplate, RevertTemplate, Starter,
     Template, TemplateDifference, TemplateRevisions, Templates, short,
 };
-
-/// Maximum length of a template file, in bytes.
-const MAX_FILE_LEN: u64 = 1024 * 1024;
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {
@@ -226,7 +223,7 @@ async fn retire(context: &Context, name: &str, retired: bool) -> Result<(), Fail
 
 async fn apply(context: &Context, file: &Path) -> Result<(), Failure> {
     let client = context.client()?;
-    let text = read(file)?;
+    let text = input::read(file)?;
     let response: ApiResponse<AppliedTemplate> =
         client.send(Method::PUT, &["templates"], Body::<()>::Yaml(text)).await?;
     print_outcome(context, &response)
@@ -248,31 +245,6 @@ fn print_outcome(
             ApplyOutcome::Unchanged => format!("{name} is unchanged, revision {revision}\n"),
         }
     })
-}
-
-fn read(file: &Path) -> Result<String, Failure> {
-    let shown =
-        if file == Path::new("-") { "stdin".to_owned() } else { file.display().to_string() };
-    let failed = |error: std::io::Error| match error.kind() {
-        std::io::ErrorKind::InvalidData => {
-            Failure::local(format!("cannot read {shown}: it is not valid UTF-8"))
-        }
-        _ => Failure::local(format!("cannot read {shown}: {}", super::client::cause(&error))),
-    };
-    let mut text = String::new();
-    let read = if file == Path::new("-") {
-        std::io::stdin().lock().take(MAX_FILE_LEN + 1).read_to_string(&mut text)
-    } else {
-        std::fs::File::open(file)
-            .and_then(|file| file.take(MAX_FILE_LEN + 1).read_to_string(&mut text))
-    };
-    read.map_err(failed)?;
-    if text.len() as u64 > MAX_FILE_LEN {
-        return Err(Failure::local(format!(
-            "cannot read {shown}: a template file can have at most 1 MiB"
-        )));
-    }
-    Ok(text)
 }
 
 async fn list(context: &Context) -> Result<(), Failure> {

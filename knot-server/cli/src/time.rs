@@ -4,40 +4,6 @@
 
 use std::time::Duration;
 
-/// Parses a duration such as `90`, `90s`, `5m` or `1h30m`, from 1 second to 1 year.
-pub(crate) fn parse_duration(text: &str) -> Result<Duration, String> {
-    let invalid = || "expected a duration such as 30s, 5m or 1h30m".to_owned();
-    let mut seconds = 0u64;
-    let mut number = String::new();
-    for character in text.chars() {
-        if character.is_ascii_digit() {
-            number.push(character);
-            continue;
-        }
-        let unit = match character {
-            's' => 1,
-            'm' => 60,
-            'h' => 3600,
-            _ => return Err(invalid()),
-        };
-        let count: u64 = number.parse().map_err(|_| invalid())?;
-        seconds = count
-            .checked_mul(unit)
-            .and_then(|more| seconds.checked_add(more))
-            .ok_or_else(invalid)?;
-        number.clear();
-    }
-    if !number.is_empty() {
-        let count: u64 = number.parse().map_err(|_| invalid())?;
-        seconds = seconds.checked_add(count).ok_or_else(invalid)?;
-    }
-    match seconds {
-        _ if text.is_empty() => Err(invalid()),
-        1..=31_536_000 => Ok(Duration::from_secs(seconds)),
-        _ => Err("expected a duration from 1 second to 1 year".to_owned()),
-    }
-}
-
 /// Formats a duration, such as `12s`, `1m05s`, `2h07m` or `3d04h`.
 pub(crate) fn format_duration(duration: Duration) -> String {
     let seconds = duration.as_secs();
@@ -110,13 +76,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn durations_are_parsed_and_formatted() {
-        assert_eq!(parse_duration("5m"), Ok(Duration::from_secs(300)));
-        assert_eq!(parse_duration("1h30m"), Ok(Duration::from_secs(5400)));
-        assert_eq!(parse_duration("90"), Ok(Duration::from_secs(90)));
-        for text in ["", "m", "5x", "0", "-1s", "99999999999h", "5 m"] {
-            assert!(parse_duration(text).is_err(), "{text}");
-        }
+    fn durations_are_formatted() {
         assert_eq!(format_duration(Duration::from_millis(900)), "0s");
         assert_eq!(format_duration(Duration::from_secs(65)), "1m05s");
         assert_eq!(format_duration(Duration::from_secs(7620)), "2h07m");

@@ -1,6 +1,6 @@
 //! `knot token`: manages API tokens, with which programs act as their owner.
 
-use clap::{Subcommand, value_parser};
+use clap::Subcommand;
 use reqwest::Method;
 use serde_json::json;
 
@@ -24,7 +24,7 @@ pub(crate) enum Command {
         #[arg(long = "scope", value_name = "PERMISSION", required = true)]
         scopes: Vec<String>,
         /// Number of days until the token expires, at most 3650 [default: never]
-        #[arg(long, value_name = "N", value_parser = value_parser!(u32).range(1..))]
+        #[arg(long, value_name = "N", value_parser = super::input::parse_days)]
         days: Option<u32>,
     },
     /// List your API tokens

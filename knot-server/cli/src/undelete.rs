@@ -21,7 +21,7 @@ const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 #[derive(Debug, Args)]
 pub(crate) struct Undelete {
     /// Kind of the deleted object [default: list all that you can undelete]
-    #[arg(value_parser = ["space", "template", "user"], requires = "name")]
+    #[arg(value_parser = ["space", "template", "user"], requires = "name", ignore_case = true)]
     kind: Option<String>,
     /// Name or id that it had
     name: Option<String>,
@@ -30,6 +30,7 @@ pub(crate) struct Undelete {
 /// Runs the command.
 pub(crate) async fn run(context: &Context, options: Undelete) -> Result<(), Failure> {
     let Some((kind, name)) = options.kind.zip(options.name) else { return list(context).await };
+    let kind = kind.to_ascii_lowercase();
     let response = undelete(context, &kind, &name).await?;
     context.output.show(&response.raw, |_| {
         let Undeleted { name, notes, .. } = response.value;

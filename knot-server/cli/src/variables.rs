@@ -1,7 +1,5 @@
 //! `knot variable`: manages variables, which hold values for all templates.
 
-use std::io::Read;
-
 use clap::Subcommand;
 use reqwest::Method;
 use serde_json::json;
@@ -96,18 +94,12 @@ async fn list(context: &Context) -> Result<(), Failure> {
 
 /// Reads the value from stdin, without the line break that a shell appends.
 fn read() -> Result<String, Failure> {
-    let mut text = String::new();
-    let input = std::io::stdin().lock().take(MAX_VARIABLE_LEN as u64 + 1).read_to_string(&mut text);
-    input.map_err(|error| {
-        Failure::local(format!("cannot read the value: {}", super::client::cause(&error)))
-    })?;
+    let text = super::input::read("-".as_ref())?;
+    let text = knot_input::text::value(&text);
     if text.len() > MAX_VARIABLE_LEN {
         return Err(Failure::local(format!(
             "the value is too long: a variable can have at most {MAX_VARIABLE_LEN} bytes"
         )));
     }
-    if text.ends_with('\n') {
-        text.pop();
-    }
-    Ok(text)
+    Ok(text.to_owned())
 }

@@ -32,8 +32,8 @@ pub(crate) enum Command {
         /// Platform of the engine, such as docker
         #[arg(long, value_name = "PLATFORM")]
         platform: String,
-        /// Size in bytes, if the engine limits sizes
-        #[arg(long, value_name = "BYTES")]
+        /// Size such as 20g, if the engine limits sizes
+        #[arg(long, value_name = "SIZE", value_parser = knot_input::size::parse)]
         size: Option<u64>,
     },
     /// Keep a volume even if its space is deleted
@@ -48,7 +48,8 @@ pub(crate) enum Command {
     Resize {
         /// Name, SPACE:NAME or id of the volume
         name: String,
-        /// New size in bytes
+        /// New size, such as 20g
+        #[arg(value_parser = knot_input::size::parse)]
         size: u64,
     },
     /// Attach a volume to a space, from the space's next start on

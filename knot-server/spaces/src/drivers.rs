@@ -23,6 +23,7 @@ mod nftables;
 mod nomad;
 mod platform;
 mod run;
+pub mod setting;
 mod shared;
 mod volumes;
 

@@ -8,6 +8,7 @@
 //! In scripts, `command` and the health check, a value stays text: see the module `shell`.
 
 mod command;
+mod command_line;
 mod expression;
 mod invocation;
 mod names;
@@ -24,6 +25,7 @@ use knot_core::{
 
 pub use self::{
     command::split_command,
+    command_line::parse_command,
     names::{Named, Names},
 };
 use self::{

@@ -8,6 +8,7 @@
 
 mod backups;
 mod container;
+mod misread;
 mod values;
 
 use std::{
@@ -21,6 +22,7 @@ use knot_core::{
     names::check_name,
 };
 
+pub use self::misread::{check_size, misread};
 use self::values::{
     bind_source, capability, device, external_name, image, job, path, script, variable, volume_kind,
 };

@@ -278,7 +278,12 @@ pub(crate) fn find_user(app: &App, key: &str) -> Result<Doc<User>, Problem> {
     let id = match Uuid::parse_str(key) {
         Ok(id) => id,
         Err(_) => {
-            let found = users::names(&app.replica).find(&(), key, Purpose::Writing);
+            let find = |name: &str| users::names(&app.replica).find(&(), name, Purpose::Writing);
+            let found =
+                find(key).or_else(|error| match users::stored_spelling(&app.replica, key) {
+                    Some(stored) => find(&stored),
+                    None => Err(error),
+                });
             found.map_err(|error| lookup_problem("user", &error))?
         }
     };

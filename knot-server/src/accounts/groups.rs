@@ -65,7 +65,7 @@ pub(crate) fn provider_name(app: &App, provider: Option<Id<Provider>>) -> Option
 /// Returns the group with this name, without checking permissions.
 pub(crate) fn find(app: &App, name: &str) -> Result<Doc<Group>, Problem> {
     let mut groups = app.replica.list::<Group>();
-    groups.retain(|group| group.name == name);
+    groups.retain(|group| group.name.eq_ignore_ascii_case(name));
     groups.sort_by_key(Doc::id);
     groups.into_iter().next().ok_or_else(|| Problem::not_found("group", name))
 }

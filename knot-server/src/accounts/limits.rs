@@ -5,6 +5,8 @@ use knot_core::{
     model::{Amount, Amounts, DefaultLimits, Group, Resource, User},
     replica::Doc,
 };
+use knot_input::{keyword, size};
+use knot_spaces::rules::check_size;
 
 use super::{groups, users};
 use crate::{
@@ -14,7 +16,6 @@ use crate::{
     },
     app::App,
     problem::{Code, Problem},
-    template_file,
 };
 
 /// Changed limits: `None` removes a limit.
@@ -81,9 +82,7 @@ pub(crate) fn show(limits: &Amounts) -> Limits {
     let text = |resource: Resource| {
         let limit = *limits.get(&resource)?;
         Some(match (resource, limit) {
-            (Resource::Memory | Resource::Disk, Amount::Number(bytes)) => {
-                template_file::size(bytes)
-            }
+            (Resource::Memory | Resource::Disk, Amount::Number(bytes)) => size::format(bytes),
             _ => amount(resource.as_str(), limit.number()),
         })
     };
@@ -113,15 +112,18 @@ fn parse(wanted: &Limits) -> Result<Changes, Problem> {
 }
 
 fn parse_limit(resource: Resource, text: &str) -> Result<Option<Amount>, Problem> {
-    let number = match (resource, text) {
+    let number = match (resource, keyword::normal(text).as_str()) {
         (_, "") => return Ok(None),
         (_, "unlimited") => return Ok(Some(Amount::Unlimited)),
         (Resource::Spaces | Resource::Running, _) => text
             .parse::<u64>()
             .map_err(|_| format!("invalid number of spaces `{text}`: expected a number such as 5")),
-        (Resource::Cpus, _) => template_file::parse_cpus(text).map_err(|error| error.to_string()),
+        (Resource::Cpus, _) => size::parse_cpus(text).map_err(|error| error.to_string()),
         (Resource::Memory | Resource::Disk, _) => {
-            template_file::parse_size(text).map_err(|error| error.to_string())
+            match size::parse(text).map_err(|error| error.to_string()) {
+                Ok(bytes @ 1..) => check_size(bytes).map(|()| bytes),
+                other => other,
+            }
         }
     };
     let number = number.map_err(|why| {
@@ -165,9 +167,12 @@ mod tests {
 
     #[test]
     fn an_invalid_limit_names_its_field() {
-        for (resource, text) in
-            [(Resource::Spaces, "-1"), (Resource::Cpus, "two"), (Resource::Disk, "lots")]
-        {
+        for (resource, text) in [
+            (Resource::Spaces, "-1"),
+            (Resource::Cpus, "two"),
+            (Resource::Disk, "lots"),
+            (Resource::Memory, "64"),
+        ] {
             let problem = parse_limit(resource, text).unwrap_err();
             assert_eq!(problem.field.as_deref(), Some(resource.as_str()));
             assert!(problem.detail.ends_with(", or `unlimited`"), "{}", problem.detail);

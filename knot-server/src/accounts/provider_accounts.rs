@@ -10,7 +10,6 @@ use knot_api::ActivityEntry;
 use knot_core::{
     id::{Author, DocId, Id},
     model::{Group, Provider, ProviderTrust, User},
-    names::Purpose,
     replica::{Batch, Committed, Doc, EditError, Replica},
     schema::{Edit, Entity},
     secrets::SecretLocation,
@@ -309,8 +308,7 @@ pub(crate) fn secret_location(provider: Id<Provider>) -> SecretLocation<'static>
 /// address. Hold the lock on names.
 pub(crate) fn free_name(replica: &Replica, wanted: &str) -> String {
     let name = user_name(wanted);
-    let names = names::users::names(replica);
-    free(&name, |name| names.find(&(), name, Purpose::Reading).is_err())
+    free(&name, |name| users::name_holder(replica, name, None).is_none())
 }
 
 /// Returns a name that no other group has, similar to the one at the provider. Hold the lock on names.

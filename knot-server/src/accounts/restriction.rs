@@ -28,7 +28,7 @@ pub(crate) fn of_new_key(
     wanted: KeyRestriction,
     what: &str,
 ) -> Result<Restriction, Problem> {
-    let scopes = match wanted.scopes.map(BTreeSet::from_iter) {
+    let scopes = match wanted.scopes.as_deref().map(normal_scopes) {
         Some(scopes) => {
             check_scopes(app, caller, user, &scopes, what)?;
             (!scopes.contains(ALL_SCOPES)).then_some(scopes)
@@ -50,13 +50,18 @@ pub(crate) fn of_new_key(
     })
 }
 
+/// Returns scopes as they are stored, in lower case.
+pub(crate) fn normal_scopes(scopes: &[String]) -> BTreeSet<String> {
+    scopes.iter().map(|scope| knot_input::keyword::normal(scope)).collect()
+}
+
 /// Returns the scopes of a key as the API shows them.
 pub(crate) fn scopes(restriction: &Restriction) -> Vec<String> {
     restriction.scopes.clone().map_or_else(|| vec![ALL_SCOPES.to_owned()], Vec::from_iter)
 }
 
 fn parse_time(text: &str) -> Result<Timestamp, Problem> {
-    let time = text.parse::<jiff::Timestamp>().map_err(|_| {
+    let time = text.trim().parse::<jiff::Timestamp>().map_err(|_| {
         let detail = "invalid expiry: expected a time such as 2027-03-31T18:00Z";
         Problem::new(Code::InvalidValue, detail).of_field("expires")
     })?;

@@ -8,6 +8,7 @@ use knot_core::{
     model::Role,
     replica::{Committed, Doc, Replica},
 };
+use knot_input::keyword;
 
 use super::own_rights::{self, Loss};
 use crate::{
@@ -45,7 +46,10 @@ pub(crate) fn find_to_give(
     caller: &Caller,
     names: &[String],
 ) -> Result<BTreeSet<String>, Problem> {
-    let found = names.iter().map(|name| find(app, name)).collect::<Result<BTreeSet<_>, _>>();
+    let found = names
+        .iter()
+        .map(|name| find(app, &keyword::normal(name)))
+        .collect::<Result<BTreeSet<_>, _>>();
     let roles = found.map_err(|problem| problem.of_field("roles"))?;
     permissions::check_all(caller, granted_by(&app.replica, &roles), "give these roles")?;
     Ok(roles)
@@ -160,7 +164,7 @@ fn check_custom(name: &str) -> Result<(), Problem> {
 
 fn parse(names: &[String]) -> Result<Permissions, Problem> {
     let parse = |name: &String| {
-        Permission::from_name(name).ok_or_else(|| {
+        Permission::from_name(&keyword::normal(name)).ok_or_else(|| {
             let all: Vec<_> = Permission::ALL.iter().map(|one| one.as_str()).collect();
             let name: String = name.chars().take(80).collect();
             let detail = format!("unknown permission `{name}`: expected one of {}", all.join(", "));

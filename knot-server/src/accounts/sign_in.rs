@@ -40,7 +40,9 @@ pub(crate) async fn with_password(
 ) -> Result<Proven, Problem> {
     let holders = users::holders(&app.replica, name);
     app.restored.check(holders.first().map(Doc::id))?;
-    let name = holders.first().map_or(name, |user| &user.name);
+    // All spellings of a name share one limit, whether a user has it or not.
+    let unknown = knot_input::keyword::normal(name);
+    let name = holders.first().map_or(&unknown, |user| &user.name);
     let attempt =
         client.attempt(app, name, |user| holders.iter().any(|holder| holder.id() == user));
     let address = client.address;

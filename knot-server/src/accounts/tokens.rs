@@ -1,6 +1,6 @@
 //! API tokens: creates, lists and deletes them.
 
-use std::{cmp::Reverse, collections::BTreeSet, time::Duration};
+use std::{cmp::Reverse, time::Duration};
 
 use knot_api::CreateToken;
 use knot_core::{
@@ -11,7 +11,7 @@ use knot_core::{
 };
 
 use super::{
-    restriction::{check_scopes, expiry},
+    restriction::{check_scopes, expiry, normal_scopes},
     sessions::Proven,
 };
 use crate::{
@@ -56,7 +56,7 @@ pub(crate) async fn create(
 ) -> Result<(String, Committed<Token>), Problem> {
     let user = own_account(app, caller)?;
     check_name(&name).map_err(|problem| problem.of_field("name"))?;
-    let scopes: BTreeSet<_> = scopes.into_iter().collect();
+    let scopes = normal_scopes(&scopes);
     check_scopes(app, caller, &user, &scopes, "create a token with these scopes")?;
     let inherited = caller.credential.inherited_expiry(caller.claims, &app.replica, &user);
     let expires = days.map(expiry).transpose()?.into_iter().chain(inherited).min();

@@ -7,7 +7,6 @@ use knot_api::EditMe;
 use knot_core::{
     id::{Author, Id},
     model::{Basis, Passkey, User, UserKey},
-    names::Purpose,
     replica::{Batch, Committed, Doc, EditError, Replica},
     schema::Edit,
 };
@@ -314,9 +313,10 @@ pub(crate) fn scim_marks(user: &User) -> impl Iterator<Item = &String> {
 /// Returns the users that a name may mean at a sign-in. Two partitions may each have created one;
 /// both then sign in with the same name and their own passwords.
 pub(crate) fn holders(replica: &Replica, name: &str) -> Vec<Doc<User>> {
-    let mut holders = replica.list::<User>();
-    holders.retain(|user| user.name == name);
-    holders.sort_by_key(Doc::id);
+    let (mut holders, name) = (names::users::in_any_case(replica, name), name.trim());
+    if holders.iter().any(|user| user.name == name) {
+        holders.retain(|user| user.name == name);
+    }
     holders.truncate(MAX_HOLDERS);
     match holders.is_empty() {
         true => find(replica, name).into_iter().collect(),
@@ -346,6 +346,21 @@ pub(crate) fn find_to_change(app: &App, caller: &Caller, key: &str) -> Result<Do
     Ok(user)
 }
 
+/// Returns a user other than `except` who has a name, in any letter case. Users may keep the name
+/// that they have.
+pub(super) fn name_holder(
+    replica: &Replica,
+    name: &str,
+    except: Option<Id<User>>,
+) -> Option<Doc<User>> {
+    let others = match find(replica, name) {
+        Some(user) if Some(user.id()) != except => return Some(user),
+        Some(user) if user.name == name => return None,
+        _ => names::users::in_any_case(replica, name),
+    };
+    others.into_iter().find(|user| Some(user.id()) != except)
+}
+
 /// Returns an error if a name is invalid, or if a user other than `except` has it.
 pub(crate) fn check_new_name(
     app: &App,
@@ -354,9 +369,8 @@ pub(crate) fn check_new_name(
 ) -> Result<(), Problem> {
     check_name(name)
         .map_err(|error| Problem::new(Code::InvalidName, error.to_string()).of_field("name"))?;
-    let found = names::users::names(&app.replica).find(&(), name, Purpose::Reading);
-    if found.is_ok_and(|found| Some(found) != except.map(Id::uuid)) {
-        let detail = format!("another user has the name {name}: choose another one");
+    if let Some(other) = name_holder(&app.replica, name, except) {
+        let detail = format!("another user has the name {}: choose another one", other.name);
         return Err(Problem::new(Code::NameTaken, detail).of_field("name"));
     }
     Ok(())

@@ -106,6 +106,9 @@ pub(crate) async fn read_about(
 
 async fn select(app: &App, caller: &Caller, query: Query) -> Result<Activity, Problem> {
     let Query { user, object, action, server, refused, before, after, limit, fields } = query;
+    let user =
+        user.map(|name| crate::names::users::stored_spelling(&app.replica, &name).unwrap_or(name));
+    let action = action.as_deref().map(knot_input::keyword::normal);
     let filter = Filter::new(
         user.as_deref(),
         object.as_deref(),

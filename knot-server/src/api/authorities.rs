@@ -2,7 +2,10 @@
 
 use axum::{Json, extract::State, http::StatusCode, response::Response};
 use knot_api::{AddAuthority, SshKey, SshKeys};
-use knot_core::model::{Authority, Restriction};
+use knot_core::{
+    model::{Authority, Restriction},
+    replica::CausalityToken,
+};
 
 use super::keys;
 use crate::{
@@ -42,7 +45,8 @@ pub(super) async fn list(
 /// Adds an SSH certificate authority. Requires all permissions.
 ///
 /// Its certificates sign in every user whose name they contain as a principal. If the authority
-/// already exists, its label changes.
+/// already exists, its label changes. If the text has several keys, the request adds all, and returns
+/// the last one.
 #[utoipa::path(
     post, path = "/authorities", tag = "keys", request_body = AddAuthority,
     responses((status = 201, body = SshKey))
@@ -53,12 +57,14 @@ pub(super) async fn add(
     Body(AddAuthority { key }): Body<AddAuthority>,
 ) -> Result<WithToken<(StatusCode, Json<SshKey>)>, Problem> {
     check_authorities(&caller)?;
-    let mut key = keys::parse(&key)?;
-    // Lines of `authorized_keys` mark authorities. Here, every key is one.
-    key.authority = false;
-    let shown = keys::show(&key, &Restriction::default());
-    let committed = add_authority(&app, &caller, key.line(), &shown.fingerprint).await?;
-    Ok(caller.answer((StatusCode::CREATED, Json(shown)), &committed.token()))
+    let (mut last, mut token) = (None, CausalityToken::new());
+    for mut key in keys::parse(&key)? {
+        // Lines of `authorized_keys` mark authorities. Here, every key is one.
+        key.authority = false;
+        token.extend(&add_authority(&app, &caller, key.line(), &key.fingerprint()).await?.token());
+        last = Some(keys::show(&key, &Restriction::default()));
+    }
+    Ok(caller.answer((StatusCode::CREATED, Json(last.ok_or_else(Problem::internal)?)), &token))
 }
 
 /// Removes an SSH certificate authority, and closes the connections that were made with its

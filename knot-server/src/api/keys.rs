@@ -43,7 +43,8 @@ pub(super) fn of_user(user: &User) -> Vec<SshKey> {
 
 /// Adds an SSH key to sign in with.
 ///
-/// If the key already exists, the request replaces its label, scopes and expiry.
+/// If the key already exists, the request replaces its label, scopes and expiry. If the text has
+/// several keys, the request adds all, and returns the last one.
 #[utoipa::path(
     post, path = "/me/keys", tag = "keys", request_body = AddKey,
     responses((status = 201, body = SshKey))
@@ -53,14 +54,20 @@ pub(super) async fn add(
     caller: Caller,
     Body(wanted): Body<AddKey>,
 ) -> Result<WithToken<(StatusCode, Json<SshKey>)>, Problem> {
-    let key = parse(&wanted.key)?;
-    if key.authority {
+    let all = parse(&wanted.key)?;
+    if all.iter().any(|key| key.authority) {
         let detail = "only admins can add a certificate authority: see `knot authority add`";
         return Err(Problem::new(Code::InvalidValue, detail).of_field("key"));
     }
-    let (restriction, committed) =
-        keys::add(&app, &caller, key.line(), key.fingerprint(), wanted.restriction).await?;
-    Ok(caller.answer((StatusCode::CREATED, Json(show(&key, &restriction))), &committed.token()))
+    let mut last = None;
+    for key in all {
+        let wanted = wanted.restriction.clone();
+        let (restriction, committed) =
+            keys::add(&app, &caller, key.line(), key.fingerprint(), wanted).await?;
+        last = Some((show(&key, &restriction), committed));
+    }
+    let (shown, committed) = last.ok_or_else(Problem::internal)?;
+    Ok(caller.answer((StatusCode::CREATED, Json(shown)), &committed.token()))
 }
 
 /// Removes an SSH key, and closes the connections that were made with it.
@@ -111,9 +118,9 @@ pub(super) async fn ssh(
     Ok(caller.answer(Json(Gateways { host_key, gateways }), &token))
 }
 
-/// Parses the key in the body of a request.
-pub(super) fn parse(line: &str) -> Result<AuthorizedKey, Problem> {
-    AuthorizedKey::parse(line)
+/// Parses the keys in the body of a request. There is at least one.
+pub(super) fn parse(text: &str) -> Result<Vec<AuthorizedKey>, Problem> {
+    AuthorizedKey::parse_all(&knot_input::text::normalise(text))
         .map_err(|error| Problem::new(Code::InvalidValue, error.to_string()).of_field("key"))
 }
 

@@ -2,8 +2,13 @@
 
 use std::net::SocketAddr;
 
+use knot_input::{address, lookalike};
+
 use super::{Config, Error};
 use crate::ports;
+
+/// The usual port of syslog over TCP.
+const SYSLOG_PORT: u16 = 514;
 
 impl Config {
     /// Validates the configuration.
@@ -36,14 +41,26 @@ impl Config {
                 ),
             );
         }
-        self.check_ports()?;
-        let addresses =
-            [("quic.advertise", &self.quic_advertise), ("ssh.advertise", &self.ssh_advertise)];
-        let syslog = self.syslog.iter().map(|address| ("activity.syslog", address));
-        for (key, address) in addresses.into_iter().chain(syslog) {
-            let port = address.rsplit_once(':').and_then(|(_, port)| port.parse::<u16>().ok());
-            if port.is_none() {
-                return value(key, format!("`{address}` is not HOST:PORT"));
+        self.check_ports()
+    }
+
+    /// Gives the addresses that others dial their canonical form, and their port if they lack one.
+    pub(super) fn complete_addresses(&mut self) -> Result<(), Error> {
+        let addresses = [
+            ("quic.advertise", &mut self.quic_advertise, self.quic_listen.port()),
+            ("ssh.advertise", &mut self.ssh_advertise, self.ssh_listen.port()),
+        ];
+        let syslog =
+            self.syslog.iter_mut().map(|address| ("activity.syslog", address, SYSLOG_PORT));
+        for (key, address, port) in addresses.into_iter().chain(syslog) {
+            match address::host_port(address, port) {
+                Ok(parsed) => *address = parsed.to_string(),
+                // Earlier releases started with any host, so this is only one of the `flaws`.
+                Err(_)
+                    if address
+                        .rsplit_once(':')
+                        .is_some_and(|(_, port)| port.parse::<u16>().is_ok()) => {}
+                Err(error) => return Err(Error::Value { key, why: error.to_string() }),
             }
         }
         Ok(())
@@ -104,7 +121,7 @@ impl Config {
 }
 
 pub(super) fn value(key: &'static str, why: String) -> Result<(), Error> {
-    Err(Error::Value { key, why })
+    Err(Error::Value { key, why: lookalike::explain(&why, &why) })
 }
 
 /// Names appear in URLs, prompts and file names, so only some characters are allowed.

@@ -6,9 +6,10 @@ use std::{
     path::{Path, PathBuf},
 };
 
+use knot_input::{lookalike, text};
 use knot_spaces::{
     Options,
-    drivers::{Platform, config::DriverConfig},
+    drivers::{Platform, config::DriverConfig, setting},
 };
 use serde::{Deserialize, Serialize};
 use toml::{
@@ -16,7 +17,7 @@ use toml::{
     de::{DeTable, Deserializer},
 };
 
-use super::{Config, Error, FILE};
+use super::{Config, Error, FILE, values};
 use crate::auth::Network;
 
 /// Content of the configuration file. All keys are optional.
@@ -40,18 +41,23 @@ pub(super) struct File {
 #[derive(Clone, Debug, Default, Deserialize, Serialize)]
 #[serde(deny_unknown_fields, default)]
 pub(super) struct Http {
+    #[serde(deserialize_with = "values::http")]
     pub(super) listen: Option<SocketAddr>,
     pub(super) url: Option<String>,
+    #[serde(deserialize_with = "setting::boolean")]
     pub(super) allow_plain: Option<bool>,
+    #[serde(deserialize_with = "setting::list")]
     pub(super) trusted_proxies: Option<Vec<String>>,
     pub(super) certificate: Option<PathBuf>,
     pub(super) key: Option<PathBuf>,
+    #[serde(deserialize_with = "values::seconds")]
     pub(super) drain_seconds: Option<u64>,
 }
 
 #[derive(Clone, Debug, Default, Deserialize, Serialize)]
 #[serde(deny_unknown_fields, default)]
 pub(super) struct Quic {
+    #[serde(deserialize_with = "values::quic")]
     pub(super) listen: Option<SocketAddr>,
     pub(super) advertise: Option<String>,
 }
@@ -59,7 +65,9 @@ pub(super) struct Quic {
 #[derive(Clone, Debug, Default, Deserialize, Serialize)]
 #[serde(deny_unknown_fields, default)]
 pub(super) struct Ssh {
+    #[serde(deserialize_with = "setting::boolean")]
     pub(super) enabled: Option<bool>,
+    #[serde(deserialize_with = "values::ssh")]
     pub(super) listen: Option<SocketAddr>,
     pub(super) advertise: Option<String>,
 }
@@ -68,6 +76,7 @@ pub(super) struct Ssh {
 #[serde(deny_unknown_fields, default)]
 pub(super) struct Ports {
     pub(super) domain: Option<String>,
+    #[serde(deserialize_with = "values::ports")]
     pub(super) listen: Option<SocketAddr>,
     pub(super) url: Option<String>,
 }
@@ -81,32 +90,40 @@ pub(super) struct Activity {
 #[derive(Clone, Debug, Default, Deserialize, Serialize)]
 #[serde(deny_unknown_fields, default)]
 pub(super) struct Spaces {
+    #[serde(deserialize_with = "values::seconds")]
     pub(super) start_deadline_seconds: Option<u64>,
+    #[serde(deserialize_with = "values::seconds")]
     pub(super) stop_grace_seconds: Option<u64>,
+    #[serde(deserialize_with = "values::hours")]
     pub(super) volume_retention_hours: Option<u64>,
+    #[serde(deserialize_with = "setting::boolean")]
     pub(super) stop_on_exit: Option<bool>,
+    #[serde(deserialize_with = "values::gib")]
     pub(super) memory_gib: Option<u64>,
 }
 
 #[derive(Clone, Debug, Default, Deserialize, Serialize)]
 #[serde(deny_unknown_fields, default)]
 pub(super) struct Metrics {
+    #[serde(deserialize_with = "values::metrics")]
     pub(super) listen: Option<SocketAddr>,
 }
 
 /// Reads the file that the user named, or the one in the data directory, which may be missing.
 pub(super) fn read(named: Option<&Path>, data: &Path) -> Result<File, Error> {
     let path = named.map_or_else(|| data.join(FILE), Path::to_owned);
-    let text = match std::fs::read_to_string(&path) {
+    let text = match text::read_file(&path) {
         Ok(text) => text,
-        Err(error) if error.kind() == io::ErrorKind::NotFound && named.is_none() => {
+        Err(error) if error.is_not_found() && named.is_none() => {
             return Ok(File::default());
         }
-        Err(source) => return Err(Error::Unreadable { path, source }),
+        Err(error) => return Err(Error::Unreadable { path, source: error.into() }),
     };
     parse(&text).map_err(|mut error| {
+        let (number, line) = text::line_at(&text, error.span().unwrap_or_default().start);
         error.set_input(Some(&text));
-        Error::Wrong { path, why: error.to_string() }
+        let found = lookalike::in_line(line).map(|found| format!("line {number} has {found}\n"));
+        Error::Wrong { path, why: found.unwrap_or_default() + &error.to_string() }
     })
 }
 

@@ -1,10 +1,70 @@
-//! Configuration of the HTTPS certificate.
+//! The HTTPS certificate: its settings, and reading its files.
 
-use std::path::PathBuf;
+use std::{
+    fmt, io,
+    path::{Path, PathBuf},
+};
 
-use super::{Error, Flags, absolute};
+use rustls::{
+    crypto::ring,
+    pki_types::{
+        CertificateDer, PrivateKeyDer,
+        pem::{self, PemObject as _},
+    },
+    sign::CertifiedKey,
+};
 
-/// Paths of a certificate and its private key, both in PEM.
+use super::{Flags, absolute};
+
+/// The certificate cannot be used.
+#[derive(Debug)]
+pub enum Error {
+    /// A file cannot be read, or does not contain what it should.
+    Unreadable {
+        /// Path of the file.
+        path: PathBuf,
+        /// The cause.
+        source: pem::Error,
+    },
+    /// The file contains no certificate.
+    Empty(PathBuf),
+    /// The private key does not belong to the certificate, or its type is not supported.
+    Key {
+        /// The key's file.
+        path: PathBuf,
+        /// The cause.
+        source: rustls::Error,
+    },
+    /// TLS could not be set up.
+    Tls(rustls::Error),
+}
+
+impl fmt::Display for Error {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            // The shared reader names the file and the remedy itself.
+            Self::Unreadable { source: pem::Error::Io(error), .. } => error.fmt(f),
+            Self::Unreadable { path, source } => {
+                write!(f, "cannot read {} as PEM: {source}", path.display())
+            }
+            Self::Empty(path) => write!(f, "{} contains no certificate", path.display()),
+            Self::Key { path, source } => {
+                write!(f, "the key in {} does not match the certificate: {source}", path.display())
+            }
+            Self::Tls(error) => write!(f, "cannot set up TLS: {error}"),
+        }
+    }
+}
+
+impl std::error::Error for Error {}
+
+impl From<rustls::Error> for Error {
+    fn from(error: rustls::Error) -> Self {
+        Self::Tls(error)
+    }
+}
+
+/// Paths of a certificate and its private key.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Files {
     /// The server's certificate, followed by the intermediate ones.
@@ -13,15 +73,48 @@ pub struct Files {
     pub key: PathBuf,
 }
 
+impl Files {
+    /// Reads both files. The certificate that belongs to the key comes first, wherever the file has it.
+    pub(crate) fn read(&self) -> Result<CertifiedKey, Error> {
+        let chain = read(&self.certificate, knot_input::pem::read_certificates, |pem| {
+            CertificateDer::pem_slice_iter(pem).collect::<Result<Vec<_>, _>>()
+        })?;
+        let key =
+            read(&self.key, knot_input::pem::read_private_key, PrivateKeyDer::from_pem_slice)?;
+        let provider = ring::default_provider();
+        let with_first = |first: usize| {
+            let mut chain = chain.clone();
+            if let Some(moved) = chain.get_mut(..=first) {
+                moved.rotate_right(1);
+            }
+            CertifiedKey::from_der(chain, key.clone_key(), &provider)
+        };
+        with_first(0).or_else(|source| {
+            let other = (1..chain.len()).find_map(|first| with_first(first).ok());
+            other.ok_or_else(|| Error::Key { path: self.key.clone(), source })
+        })
+    }
+}
+
+fn read<T>(
+    path: &Path,
+    read: fn(&Path) -> Result<String, knot_input::Invalid>,
+    decode: impl FnOnce(&[u8]) -> Result<T, pem::Error>,
+) -> Result<T, Error> {
+    let text = read(path).map_err(|error| pem::Error::Io(io::Error::other(error)));
+    let decoded = text.and_then(|text| decode(text.as_bytes()));
+    decoded.map_err(|source| Error::Unreadable { path: path.to_owned(), source })
+}
+
 /// Merges flags and file. Fails if only one of the two paths is set.
 pub(super) fn load(
     flags: &Flags,
     certificate: Option<PathBuf>,
     key: Option<PathBuf>,
-) -> Result<Option<Files>, Error> {
+) -> Result<Option<Files>, super::Error> {
     let certificate = flags.http_certificate.clone().or(certificate);
     let key = flags.http_key.clone().or(key);
-    let missing = |key, why: &str| Err(Error::Value { key, why: why.to_owned() });
+    let missing = |key, why: &str| Err(super::Error::Value { key, why: why.to_owned() });
     match (certificate, key) {
         (None, None) => Ok(None),
         (Some(certificate), Some(key)) => {

@@ -34,7 +34,7 @@ impl FromStr for StoreLocation {
 
     fn from_str(text: &str) -> Result<Self, Self::Err> {
         Ok(match text {
-            "sqlite" => Self::Sqlite,
+            _ if text.trim().eq_ignore_ascii_case("sqlite") => Self::Sqlite,
             _ => Self::Remote { url: Box::new(text.parse()?), text: text.to_owned() },
         })
     }

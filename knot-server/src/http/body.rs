@@ -13,6 +13,7 @@ use axum::{
     http::StatusCode,
     response::IntoResponse,
 };
+use knot_input::text;
 use serde::de::DeserializeOwned;
 
 use super::extract::Admitted;
@@ -37,7 +38,7 @@ impl<T: DeserializeOwned, const MAX: usize> FromRequest<App> for Body<T, MAX> {
     async fn from_request(mut request: Request, app: &App) -> Result<Self, Problem> {
         DefaultBodyLimit::max(MAX).apply(&mut request);
         let caller = request.extensions().get::<Admitted>().copied();
-        let read = arrive(app, caller, Json::from_request(request, app)).await?;
+        let read = arrive(app, caller, json(request, app)).await?;
         let Json(value) = read.map_err(|rejection| match rejection {
             JsonRejection::MissingJsonContentType(_) => Problem::new(
                 Code::UnsupportedType,
@@ -47,6 +48,18 @@ impl<T: DeserializeOwned, const MAX: usize> FromRequest<App> for Body<T, MAX> {
         })?;
         Ok(Self(value))
     }
+}
+
+/// Reads a JSON body in any encoding that the reader of text knows.
+async fn json<T: DeserializeOwned>(request: Request, app: &App) -> Result<Json<T>, JsonRejection> {
+    let (parts, body) = request.into_parts();
+    let bytes = Bytes::from_request(Request::from_parts(parts.clone(), body), app).await?;
+    // Only plain UTF-8 begins like this. The parser of JSON reports what cannot be decoded.
+    let bytes = match bytes.as_ref() {
+        [b'{', 1..=0xff, ..] => bytes,
+        other => text::decode(other).map_or_else(|_| bytes.clone(), Bytes::from),
+    };
+    Json::from_request(Request::from_parts(parts, bytes.into()), app).await
 }
 
 /// A template file.
@@ -70,11 +83,8 @@ impl FromRequest<App> for Yaml {
             let status = rejection.into_response().status();
             refused(status, "it could not be read completely", MAX_BODY_SIZE)
         })?;
-        String::from_utf8(bytes.into()).map(Self).map_err(|_| {
-            Problem::new(
-                Code::MalformedRequest,
-                "the template file is not valid UTF-8: save it as UTF-8",
-            )
+        text::decode(&bytes).map(Self).map_err(|error| {
+            Problem::new(Code::MalformedRequest, format!("cannot read the template file: {error}"))
         })
     }
 }

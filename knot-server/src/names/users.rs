@@ -1,6 +1,10 @@
 //! Finds users by name.
+//!
+//! Names that differ only in letter case are one name. Earlier releases and partitions can still have
+//! created both `anna` and `ANNA`; each of them then answers to its exact spelling.
 
 use knot_core::{
+    clock::Timestamp,
     id::Id,
     model::User,
     names::{Names, Purpose},
@@ -10,8 +14,31 @@ use knot_core::{
 /// Returns the user with this name. If two partitions each created one, this is the older; the
 /// other one's name gets a suffix from its id, see [`knot_core::names`].
 pub fn find(replica: &Replica, name: &str) -> Option<Doc<User>> {
-    let id = names(replica).find(&(), name, Purpose::Reading).ok()?;
+    let names = names(replica);
+    let exactly = |name: &str| names.find(&(), name, Purpose::Reading).ok();
+    let id = exactly(name).or_else(|| exactly(&stored_spelling(replica, name)?))?;
     replica.get(Id::from_uuid(id))
+}
+
+/// Returns the users whose name is this one in any letter case, oldest first.
+pub(crate) fn in_any_case(replica: &Replica, name: &str) -> Vec<Doc<User>> {
+    let mut users = replica.list::<User>();
+    users.retain(|user| user.name.eq_ignore_ascii_case(name.trim()));
+    users.sort_by_key(Doc::id);
+    users
+}
+
+/// Returns how a user spells a name that nobody has exactly; `None` unless there is one spelling.
+pub(crate) fn stored_spelling(replica: &Replica, name: &str) -> Option<String> {
+    let users = in_any_case(replica, name);
+    let spelling =
+        users.first().filter(|first| users.iter().all(|user| user.name == first.name))?;
+    // A repeated request to delete `anna` must not delete `ANNA`.
+    let since = Timestamp::now().0 - super::NAME_RETENTION_MILLIS;
+    let was_meant = |user: &Doc<User>| {
+        user.name == name && replica.deletion_learned(user.id()).is_some_and(|at| at.0 >= since)
+    };
+    (!replica.all_deleted::<User>().iter().any(was_meant)).then(|| spelling.name.clone())
 }
 
 /// Returns the names of all users.

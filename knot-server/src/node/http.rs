@@ -47,6 +47,9 @@ impl Listeners {
                 "http.trusted_proxies is empty: all clients behind a proxy share its address and its limits"
             );
         }
+        for flaw in config.flaws() {
+            tracing::warn!("{flaw}; `knot-server config check` refuses this setting");
+        }
         let certificate = config.https.clone().map(Certificate::load).transpose()?;
         let closed = CancellationToken::new();
         let mut listeners = Self {

@@ -82,7 +82,7 @@ impl Options {
 /// # Errors
 /// Says what is expected.
 pub fn parse_time(text: &str) -> Result<Timestamp, &'static str> {
-    let time = text.parse::<jiff::Timestamp>().map(|time| Timestamp(time.as_millisecond()));
+    let time = text.trim().parse::<jiff::Timestamp>().map(|time| Timestamp(time.as_millisecond()));
     time.map_err(
         |_| "expected a time with its offset, such as 2026-03-01T14:05Z or 2026-03-01T14:05+01:00",
     )

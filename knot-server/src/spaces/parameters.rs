@@ -21,6 +21,7 @@ use crate::{
     display::is_sealed,
     merge::Base,
     problem::{Code, Problem},
+    template_file::parameter_value,
 };
 
 /// Sets parameters of a space, and merges the edit with those since its basis.
@@ -147,6 +148,7 @@ fn validate_value(
         };
         invalid(name, why)
     })?;
+    let value = parameter_value(parameter.kind, &parameter.choices, value);
     resolved_template::accepts(parameter, &value)
         .map_err(|why| format!("invalid value of parameter {name}: {why}"))
         .map_err(|why| invalid(name, why))?;

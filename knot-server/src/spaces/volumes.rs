@@ -34,8 +34,9 @@ pub(crate) fn is_declared(volume: &Doc<Volume>) -> bool {
 pub(crate) async fn create(
     app: &App,
     caller: &Caller,
-    wanted: CreateVolume,
+    mut wanted: CreateVolume,
 ) -> Result<Committed<Volume>, Problem> {
+    wanted.platform = knot_input::keyword::normal(&wanted.platform);
     permissions::check(caller, Action::CreateSpace)?;
     names::check(&wanted.name).map_err(|problem| problem.of_field("name"))?;
     let _guard = app.names.lock().await;
@@ -65,8 +66,8 @@ pub(crate) async fn create(
             ),
         ));
     }
-    if wanted.size.is_some() {
-        check_size_support(&wanted.platform)?;
+    if let Some(size) = wanted.size {
+        check_size(&wanted.platform, size)?;
     }
     let owner = caller.user;
     let committed = app
@@ -91,8 +92,8 @@ pub(crate) async fn edit(
     wanted: EditVolume,
 ) -> Result<Committed<Volume>, Problem> {
     let volume = find(app, caller, key)?;
-    if wanted.size.is_some() {
-        check_size_support(&volume.platform)?;
+    if let Some(size) = wanted.size {
+        check_size(&volume.platform, size)?;
     }
     change(app, caller, &volume, move |edit| {
         if let Some(keep) = wanted.keep {
@@ -218,6 +219,13 @@ pub(crate) fn may_change(app: &App, caller: &Caller, volume: &Volume) -> bool {
         Some(space) => permissions::may(caller, &space, SpaceAction::Volumes),
         None => caller.may(Permission::ChangeSpaces) || volume_owner(app, volume) == caller.user,
     }
+}
+
+/// Returns an error if a volume cannot have this size, in bytes.
+fn check_size(platform: &str, size: u64) -> Result<(), Problem> {
+    check_size_support(platform)?;
+    let checked = knot_spaces::rules::check_size(size);
+    checked.map_err(|why| Problem::new(Code::InvalidValue, why).of_field("size"))
 }
 
 /// Returns an error if the platform's engine does not support size limits.

@@ -21,8 +21,6 @@ pub(super) const ALGORITHMS: &[Algorithm] = &[
 ];
 /// Minimum size of an RSA key, in bits.
 const MIN_RSA_BITS: u32 = 2_048;
-/// Maximum length of a line, in bytes.
-const MAX_LINE_LEN: usize = 16 << 10;
 /// Maximum length of a label, in characters.
 const MAX_LABEL_LEN: usize = 200;
 /// How far the clocks of servers and authorities may differ. The SSH library also checks the dates,
@@ -32,27 +30,15 @@ const CLOCK_TOLERANCE: Duration = Duration::from_secs(5 * 60);
 /// The line does not contain a key that a user can sign in with.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum KeyError {
-    /// The text is a private key.
-    #[error(
-        "this is a private key, which must not leave your machine: use the file next to it that ends in \
-         .pub. If anybody else may have seen the private key, replace it"
-    )]
-    Private,
-    /// The text has several lines.
-    #[error("expected one key on one line, found {0} lines")]
-    Lines(usize),
+    /// The text has no public key in a known layout.
+    #[error(transparent)]
+    Layout(#[from] knot_input::Invalid),
     /// The line cannot be parsed.
     #[error(
         "invalid public key: expected the content of a file such as ~/.ssh/id_ed25519.pub \
          (`ssh-ed25519 AAAA… label`)"
     )]
     Unreadable,
-    /// The line is a certificate.
-    #[error(
-        "this is a certificate: add the public key of the authority that signed it, with `cert-authority ` in \
-         front"
-    )]
-    Certificate,
     /// The key's type is not supported.
     #[error("unsupported key type {0}: create a key with `ssh-keygen -t ed25519`")]
     Kind(String),
@@ -61,9 +47,6 @@ pub(crate) enum KeyError {
         "this RSA key has {0} bits, but needs at least {MIN_RSA_BITS}: create a key with `ssh-keygen -t ed25519`"
     )]
     Short(u32),
-    /// The line has an unsupported option.
-    #[error("unsupported option `{0}`: expected `cert-authority`")]
-    Option(String),
 }
 
 /// A user's public key, or an authority that signs certificates for the user.
@@ -75,40 +58,23 @@ pub(crate) struct AuthorizedKey {
 }
 
 impl AuthorizedKey {
-    /// Parses a line in the format of `authorized_keys`.
+    /// Parses the keys in a file or a form, in any usual layout.
+    ///
+    /// # Errors
+    /// The text has no key, or one that is not supported.
+    pub(crate) fn parse_all(text: &str) -> Result<Vec<Self>, KeyError> {
+        knot_input::ssh_keys::parse(text)?.iter().map(|line| Self::parse(line)).collect()
+    }
+
+    /// Parses one key as it is stored: see [`AuthorizedKey::line`].
     ///
     /// # Errors
     /// The line does not contain a supported key.
-    pub(crate) fn parse(text: &str) -> Result<Self, KeyError> {
-        if text.contains("PRIVATE KEY") || text.starts_with("PuTTY-User-Key-File") {
-            return Err(KeyError::Private);
-        }
-        let mut lines =
-            text.lines().map(str::trim).filter(|line| !line.is_empty() && !line.starts_with('#'));
-        let line = match (lines.next(), lines.count()) {
-            (None, _) => return Err(KeyError::Unreadable),
-            (Some(line), 0) if line.len() <= MAX_LINE_LEN => line,
-            (Some(_), 0) => return Err(KeyError::Unreadable),
-            (Some(_), more) => return Err(KeyError::Lines(more + 1)),
-        };
-        if line.split_ascii_whitespace().any(|word| word.contains("-cert-v0")) {
-            return Err(KeyError::Certificate);
-        }
-        for kind in ["ssh-dss", "ssh-dsa"] {
-            if line.split_ascii_whitespace().any(|word| word == kind) {
-                return Err(KeyError::Kind(kind.to_owned()));
-            }
-        }
-        let (options, key) = options(line);
-        let mut authority = false;
-        for option in options {
-            match option {
-                "cert-authority" => authority = true,
-                option => {
-                    let name = option.split('=').next().unwrap_or(option);
-                    return Err(KeyError::Option(name.to_owned()));
-                }
-            }
+    pub(crate) fn parse(line: &str) -> Result<Self, KeyError> {
+        let key = line.strip_prefix("cert-authority ");
+        let (authority, key) = (key.is_some(), key.unwrap_or(line));
+        if let Some(kind @ ("ssh-dss" | "ssh-dsa")) = key.split(' ').next() {
+            return Err(KeyError::Kind(kind.to_owned()));
         }
         let mut key: PublicKey = key.parse().map_err(|_| KeyError::Unreadable)?;
         check(&key)?;
@@ -142,34 +108,6 @@ impl AuthorizedKey {
     pub(crate) fn line(&self) -> String {
         let key = self.key.to_openssh().unwrap_or_default();
         if self.authority { format!("cert-authority {key}") } else { key }
-    }
-}
-
-/// Splits a line into its options and the key.
-fn options(line: &str) -> (Vec<&str>, &str) {
-    if ["ssh-", "ecdsa-", "sk-"].iter().any(|kind| line.starts_with(kind)) {
-        return (Vec::new(), line);
-    }
-    let mut quoted = false;
-    let mut next = |c: char, ends: char| {
-        quoted ^= c == '"';
-        !quoted && c == ends
-    };
-    let Some((options, key)) = line.find(|c| next(c, ' ')).map(|at| line.split_at(at)) else {
-        return (Vec::new(), line);
-    };
-    quoted = false;
-    let mut next = |c: char| {
-        quoted ^= c == '"';
-        !quoted && c == ','
-    };
-    let options = options.split(&mut next).collect();
-    // These words are not options, and there is no key after them. So the error must be about the
-    // entire line.
-    if key.split_ascii_whitespace().count() < 2 {
-        (Vec::new(), line)
-    } else {
-        (options, key.trim())
     }
 }
 
@@ -264,7 +202,7 @@ mod tests {
 
     #[test]
     fn a_line_is_parsed_and_formatted() {
-        let key = AuthorizedKey::parse(&format!("# mine\n{ED25519}\n\n")).unwrap();
+        let key = AuthorizedKey::parse_all(&format!("# mine\n{ED25519}\n\n")).unwrap().remove(0);
         assert_eq!((key.kind().as_str(), key.label().as_str()), ("ssh-ed25519", "me@laptop"));
         assert_eq!(key.line(), ED25519);
         assert!(key.fingerprint().starts_with("SHA256:") && key.fingerprint().len() == 50);
@@ -277,31 +215,18 @@ mod tests {
 
     #[test]
     fn invalid_keys_are_rejected_with_the_reason() {
-        let private =
-            "-----BEGIN OPENSSH PRIVATE KEY-----\nb3Bl\n-----END OPENSSH PRIVATE KEY-----\n";
-        assert_eq!(AuthorizedKey::parse(private), Err(KeyError::Private));
-        assert_eq!(AuthorizedKey::parse(""), Err(KeyError::Unreadable));
-        assert_eq!(AuthorizedKey::parse("hello"), Err(KeyError::Unreadable));
-        assert_eq!(AuthorizedKey::parse("ssh-ed25519 AAAA x"), Err(KeyError::Unreadable));
-        assert_eq!(AuthorizedKey::parse(&format!("{ED25519}\n{ED25519}")), Err(KeyError::Lines(2)));
-        assert_eq!(
-            AuthorizedKey::parse("ssh-dss AAAA x"),
-            Err(KeyError::Kind("ssh-dss".to_owned()))
-        );
-        let certificate = "ssh-ed25519-cert-v01@openssh.com AAAA x";
-        assert_eq!(AuthorizedKey::parse(certificate), Err(KeyError::Certificate));
-        let forced = format!("command=\"true\" {ED25519}");
-        assert_eq!(AuthorizedKey::parse(&forced), Err(KeyError::Option("command".to_owned())));
-        let untouched = format!("no-touch-required {ED25519}");
-        assert_eq!(
-            AuthorizedKey::parse(&untouched),
-            Err(KeyError::Option("no-touch-required".to_owned()))
-        );
-        let principals = format!("cert-authority,principals=\"a\" {ED25519}");
-        assert_eq!(
-            AuthorizedKey::parse(&principals),
-            Err(KeyError::Option("principals".to_owned()))
-        );
+        for (text, reason) in [
+            ("-----BEGIN OPENSSH PRIVATE KEY-----\nb3Bl\n", "private key"),
+            ("", "invalid public key"),
+            ("ssh-ed25519 AAAA x", "invalid public key"),
+            ("ssh-dss AAAA x", "unsupported key type ssh-dss"),
+            ("ssh-ed25519-cert-v01@openssh.com AAAA x", "certificate"),
+            (&format!("no-touch-required {ED25519}"), "`no-touch-required`"),
+            (&format!("cert-authority,principals=\"a\" {ED25519}"), "`principals`"),
+        ] {
+            let message = AuthorizedKey::parse_all(text).unwrap_err().to_string();
+            assert!(message.contains(reason), "{text}: {message}");
+        }
     }
 
     #[test]

@@ -3,6 +3,7 @@
 use std::{error::Error, io::Write as _, time::Duration};
 
 use flate2::{Compression, write::GzEncoder};
+use knot_input::pem;
 use opentelemetry_http::{Bytes, HttpClient, HttpError, Request, Response};
 use parking_lot::Mutex;
 use reqwest::{
@@ -72,11 +73,6 @@ impl HttpClient for Collector {
 }
 
 fn client(url: &str, variables: &Variables) -> Result<Client, Box<dyn Error>> {
-    let read = |setting| {
-        let read =
-            |path| std::fs::read(path).map_err(|error| format!("cannot read {path}: {error}"));
-        variables.exporter(setting).map(read).transpose()
-    };
     let timeout = variables.exporter("TIMEOUT").and_then(|millis| millis.parse().ok());
     let timeout = timeout.filter(|millis| *millis > 0).unwrap_or(DEFAULT_TIMEOUT);
     let mut client = Client::builder().timeout(Duration::from_millis(timeout));
@@ -84,12 +80,15 @@ fn client(url: &str, variables: &Variables) -> Result<Client, Box<dyn Error>> {
         // A machine without any CA certificates can still use plain HTTP.
         return Ok(client.tls_certs_only([]).build()?);
     }
-    if let Some(authorities) = read("CERTIFICATE")? {
-        client = client.tls_certs_only(Certificate::from_pem_bundle(&authorities)?);
+    if let Some(authorities) = variables.exporter("CERTIFICATE") {
+        let authorities = pem::read_certificates(authorities.as_ref())?;
+        client = client.tls_certs_only(Certificate::from_pem_bundle(authorities.as_bytes())?);
     }
-    if let Some(chain) = read("CLIENT_CERTIFICATE")? {
-        let key = read("CLIENT_KEY")?.unwrap_or_default();
-        client = client.identity(Identity::from_pem(&[chain, key].join(&b'\n'))?);
+    if let Some(chain) = variables.exporter("CLIENT_CERTIFICATE") {
+        let key =
+            pem::read_private_key(variables.exporter("CLIENT_KEY").unwrap_or(chain).as_ref())?;
+        let both = pem::read_certificates(chain.as_ref())? + &key;
+        client = client.identity(Identity::from_pem(both.as_bytes())?);
     }
     Ok(client.build()?)
 }

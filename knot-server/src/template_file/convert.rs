@@ -1,15 +1,17 @@
 //! Converts between the structure of a template file and the template's document.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use knot_core::{
-    model::{self, ParameterKind, PullPolicy, Template, TimeRange},
+    model::{self, ParameterKind, Template, TimeRange},
     secrets::Sealed,
 };
+use knot_input::{keyword, path};
 
 use super::{
     fields::{Bytes, Command, Cpus, Duration, FullVolume, Volume},
     form::{Backup, Features, Form, Health, Parameter, Registry, Schedule},
+    words,
 };
 
 /// The placeholder that files contain for a stored password.
@@ -18,8 +20,6 @@ const SEALED: &str = "sealed";
 const MAX_ICON_LEN: usize = 64;
 /// Maximum length of a read-me, in bytes.
 pub(crate) const MAX_README_LEN: usize = 64 << 10;
-/// The end of the message for an invalid value of `pull`.
-pub(super) const EXPECTED_PULL_POLICY: &str = "expected always, missing or never";
 
 /// The registry password in a file.
 #[derive(Clone, PartialEq, Eq)]
@@ -36,27 +36,31 @@ pub(super) struct InvalidValue(pub(super) String, pub(super) String);
 /// Converts a file into a template. If the file contains a password, the template gets an empty
 /// one, and the password is returned separately.
 pub(super) fn template(form: Form) -> Result<(Template, Option<Password>), InvalidValue> {
+    let pull = form.pull.as_deref().map(words::pull_policy).transpose();
+    let capabilities = form.capabilities.iter().map(|name| keyword::capability(name));
+    let mounts =
+        form.mounts.iter().map(|(at, source)| (path::normal(at), path::mount_source(source)));
     let mut template = Template {
         name: form.name,
         description: form.description.unwrap_or_default(),
-        icon: limited(form.icon, "icon", MAX_ICON_LEN)?,
+        icon: limited(form.icon.as_deref().map(keyword::normal), "icon", MAX_ICON_LEN)?,
         readme: limited(form.readme, "readme", MAX_README_LEN)?,
-        platform: form.platform,
+        platform: keyword::normal(&form.platform),
         image: form.image.unwrap_or_default(),
-        pull: form.pull.as_deref().map(pull_policy).transpose()?,
+        pull: pull.map_err(|why| InvalidValue("pull".to_owned(), why))?,
         entrypoint: form.entrypoint,
         command: form.command.unwrap_or_default().0,
         environment: form.environment,
         any_port: form.any_port,
-        mounts: form.mounts,
+        mounts: map(mounts, "mounts")?,
         network: form.network.unwrap_or_default(),
         allow_sudo: form.allow_sudo,
         memory: form.memory.map(|memory| memory.0),
         shm_size: form.shm_size.map(|size| size.0),
         millicpus: form.cpus.map(|cpus| cpus.0),
         max_processes: form.max_processes,
-        capabilities: set(form.capabilities, "capabilities")?,
-        devices: set(form.devices, "devices")?,
+        capabilities: set(capabilities, "capabilities")?,
+        devices: set(form.devices.iter().map(|device| path::normal(device)), "devices")?,
         job: form.job.unwrap_or_default(),
         startup_script: form.startup_script.unwrap_or_default(),
         startup_timeout: form.startup_timeout.map(|time| time.0),
@@ -72,9 +76,7 @@ pub(super) fn template(form: Form) -> Result<(Template, Option<Password>), Inval
         ..Template::default()
     };
     for (name, text) in form.ports {
-        let port = text.parse().map_err(|error: model::ParsePartError| {
-            InvalidValue(format!("ports/{name}"), format!("invalid port `{text}`: {error}"))
-        })?;
+        let port = words::port(&text).map_err(|why| InvalidValue(format!("ports/{name}"), why))?;
         template.ports.insert(name, port);
     }
     for (name, Volume(volume)) in form.volumes {
@@ -82,12 +84,12 @@ pub(super) fn template(form: Form) -> Result<(Template, Option<Password>), Inval
             template.volume_sizes.insert(name.clone(), size);
         }
         if let Some(kind) = volume.kind {
-            template.volume_kinds.insert(name.clone(), kind);
+            template.volume_kinds.insert(name.clone(), keyword::normal_prefix(&kind));
         }
         if volume.keep {
             template.volume_keeps.insert(name.clone());
         }
-        template.volumes.insert(name, volume.path);
+        template.volumes.insert(name, path::normal(&volume.path));
     }
     for (name, parameter) in form.parameters {
         template.parameters.extend(declaration(&name, parameter)?);
@@ -98,7 +100,7 @@ pub(super) fn template(form: Form) -> Result<(Template, Option<Password>), Inval
         template.disabled_features = disabled.map(|(name, _)| name.to_owned()).collect();
     }
     if let Some(health) = form.health {
-        template.health = health.check.unwrap_or_default();
+        template.health = health.check.map(check).unwrap_or_default();
         template.health_interval = health.interval.map(|time| time.0);
         template.health_timeout = health.timeout.map(|time| time.0);
         template.health_failures = health.failures;
@@ -107,7 +109,8 @@ pub(super) fn template(form: Form) -> Result<(Template, Option<Password>), Inval
     if let Some(backup) = form.backup {
         template.backup_disabled = backup.enabled == Some(false);
         template.backup_interval = backup.interval.map(|time| time.0);
-        template.backup_keep = backup.keep;
+        let keep = backup.keep.into_iter().map(|(rule, count)| (keyword::normal(&rule), count));
+        template.backup_keep = map(keep, "backup_keep")?;
         template.backup_before = backup.before.unwrap_or_default();
         template.backup_after = backup.after.unwrap_or_default();
     }
@@ -215,10 +218,23 @@ pub(super) fn form(template: &Template, groups: Option<Vec<String>>) -> Form {
     }
 }
 
-fn pull_policy(word: &str) -> Result<PullPolicy, InvalidValue> {
-    PullPolicy::from_name(word).ok_or_else(|| {
-        InvalidValue("pull".to_owned(), format!("invalid policy `{word}`: {EXPECTED_PULL_POLICY}"))
-    })
+/// Returns a health check with its keyword in lower case. The rest stays as it is, so that applying
+/// a file again changes nothing.
+fn check(text: String) -> String {
+    match text.split_once(':') {
+        Some((kind, rest)) => format!("{}:{rest}", kind.to_ascii_lowercase()),
+        None => text,
+    }
+}
+
+/// Collects entries whose keys may have become equal in their normal form.
+fn map<T>(
+    entries: impl Iterator<Item = (String, T)>,
+    field: &str,
+) -> Result<BTreeMap<String, T>, InvalidValue> {
+    let entries: Vec<_> = entries.collect();
+    set(entries.iter().map(|(key, _)| key.clone()), field)?;
+    Ok(entries.into_iter().collect())
 }
 
 fn limited(text: Option<String>, field: &str, max: usize) -> Result<String, InvalidValue> {
@@ -230,7 +246,10 @@ fn limited(text: Option<String>, field: &str, max: usize) -> Result<String, Inva
     Ok(text)
 }
 
-fn set(list: Vec<String>, field: &str) -> Result<BTreeSet<String>, InvalidValue> {
+fn set(
+    list: impl IntoIterator<Item = String>,
+    field: &str,
+) -> Result<BTreeSet<String>, InvalidValue> {
     let mut set = BTreeSet::new();
     for item in list {
         if set.contains(&item) {
@@ -248,12 +267,7 @@ fn declaration(name: &str, form: Parameter) -> Result<Vec<(String, String)>, Inv
     let invalid = |part: &str, why: String| InvalidValue(format!("parameters/{name}/{part}"), why);
     let kind = match &form.kind {
         None => ParameterKind::Text,
-        Some(word) => ParameterKind::from_name(word).ok_or_else(|| {
-            invalid(
-                "type",
-                format!("invalid type `{word}`: expected text, number, bool, choice or secret"),
-            )
-        })?,
+        Some(word) => words::parameter_kind(word).map_err(|why| invalid("type", why))?,
     };
     if [form.min, form.max].into_iter().flatten().any(|number| !number.is_finite()) {
         return Err(invalid("min", "`min` and `max` must be finite numbers".to_owned()));
@@ -261,7 +275,7 @@ fn declaration(name: &str, form: Parameter) -> Result<Vec<(String, String)>, Inv
     let parameter = model::Parameter {
         kind,
         description: form.description.unwrap_or_default(),
-        default: form.default,
+        default: form.default.map(|value| words::parameter_value(kind, &form.choices, value)),
         choices: form.choices,
         pattern: form.pattern.unwrap_or_default(),
         min: form.min,

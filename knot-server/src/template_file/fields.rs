@@ -2,7 +2,8 @@
 
 use std::fmt;
 
-use knot_spaces::render::split_command;
+use knot_input::{Invalid, duration, size};
+use knot_spaces::render::parse_command;
 use serde::{Deserialize, Deserializer, Serialize, Serializer, de};
 use utoipa::ToSchema;
 
@@ -24,13 +25,13 @@ pub(super) enum TextForm {
 #[serde(untagged)]
 #[expect(dead_code, reason = "only the published schema uses it")]
 pub(super) enum CommandForm {
-    /// A string that is split as a shell does.
+    /// A command line. If it has the syntax of a shell, `sh` runs it.
     Text(String),
     /// The program and its arguments.
     List(Vec<String>),
 }
 
-/// A program and its arguments: a list, or a string that is split as a shell does.
+/// A program and its arguments: a list, or a command line.
 #[derive(Clone, Debug, Default, PartialEq, Serialize)]
 pub(crate) struct Command(pub(super) Vec<String>);
 
@@ -45,8 +46,7 @@ impl<'de> Deserialize<'de> for Command {
             }
 
             fn visit_str<E: de::Error>(self, text: &str) -> Result<Command, E> {
-                let words = split_command(text);
-                words.map(Command).ok_or_else(|| E::custom("missing closing quote in the command"))
+                parse_command(text).map(Command).map_err(E::custom)
             }
 
             fn visit_seq<A: de::SeqAccess<'de>>(self, mut list: A) -> Result<Command, A::Error> {
@@ -61,48 +61,28 @@ impl<'de> Deserialize<'de> for Command {
     }
 }
 
-/// A size in bytes: a number, or a number and `k`, `m`, `g` or `t` (powers of 1,024).
+/// Reads a value with one of the shared grammars.
+pub(super) fn parsed<'de, D: Deserializer<'de>, T>(
+    deserializer: D,
+    parse: impl FnOnce(&str) -> Result<T, Invalid>,
+) -> Result<T, D::Error> {
+    parse(&String::deserialize(deserializer)?).map_err(de::Error::custom)
+}
+
+/// A size in bytes.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
 pub(crate) struct Bytes(pub(super) u64);
 
 impl<'de> Deserialize<'de> for Bytes {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        let text = String::deserialize(deserializer)?;
-        read_size(&text).map(Self).ok_or_else(|| {
-            de::Error::custom(format!(
-                "invalid size `{text}`: expected a number of bytes, or a size such as 512m or 2g"
-            ))
-        })
+        parsed(deserializer, size::parse).map(Self)
     }
 }
 
 impl Serialize for Bytes {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        serializer.serialize_str(&size(self.0))
+        serializer.serialize_str(&size::format(self.0))
     }
-}
-
-fn read_size(text: &str) -> Option<u64> {
-    let digits = text.bytes().take_while(u8::is_ascii_digit).count();
-    let (number, unit) = text.split_at_checked(digits)?;
-    let unit: u64 = match unit.trim().to_ascii_lowercase().as_str() {
-        "" => 1,
-        "k" | "kib" => 1 << 10,
-        "m" | "mib" => 1 << 20,
-        "g" | "gib" => 1 << 30,
-        "t" | "tib" => 1 << 40,
-        _ => return None,
-    };
-    let bytes = number.parse::<u64>().ok()?.checked_mul(unit)?;
-    i64::try_from(bytes).is_ok().then_some(bytes)
-}
-
-/// Formats a size in the largest unit that divides it.
-pub(crate) fn size(bytes: u64) -> String {
-    [("t", 1_u64 << 40), ("g", 1 << 30), ("m", 1 << 20), ("k", 1 << 10)]
-        .into_iter()
-        .find(|(_, unit)| bytes > 0 && bytes.is_multiple_of(*unit))
-        .map_or_else(|| bytes.to_string(), |(name, unit)| format!("{}{name}", bytes / unit))
 }
 
 /// Thousandths of a CPU. Files contain the number of CPUs.
@@ -111,20 +91,7 @@ pub(crate) struct Cpus(pub(super) u64);
 
 impl<'de> Deserialize<'de> for Cpus {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        let text = String::deserialize(deserializer)?;
-        let invalid = || {
-            de::Error::custom(format!(
-                "invalid number of CPUs `{text}`: expected a number such as 2 or 0.5"
-            ))
-        };
-        let number: f64 = text.trim().parse().map_err(|_| invalid())?;
-        let thousandths = (number * 1_000.0).round();
-        // The template's rules check the actual limits.
-        if !(0.0..=1e12).contains(&thousandths) {
-            return Err(invalid());
-        }
-        #[expect(clippy::cast_possible_truncation, clippy::cast_sign_loss, reason = "in range")]
-        Ok(Self(thousandths as u64))
+        parsed(deserializer, size::parse_cpus).map(Self)
     }
 }
 
@@ -137,44 +104,19 @@ impl Serialize for Cpus {
     }
 }
 
-/// A duration in seconds, written as a number and `s`, `m`, `h` or `d`.
+/// A duration in seconds.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
 pub(crate) struct Duration(pub(super) u64);
 
-/// Units of time, with their length in seconds.
-const UNITS: [(&str, u64); 4] = [("d", 24 * 60 * 60), ("h", 60 * 60), ("m", 60), ("s", 1)];
-
 impl<'de> Deserialize<'de> for Duration {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        let text = String::deserialize(deserializer)?;
-        let read = || {
-            let digits = text.bytes().take_while(u8::is_ascii_digit).count();
-            let (number, unit) = text.split_at_checked(digits)?;
-            let (_, seconds) = UNITS.iter().find(|(name, _)| *name == unit.trim())?;
-            let seconds = number.parse::<u64>().ok()?.checked_mul(*seconds)?;
-            i64::try_from(seconds).is_ok().then_some(Self(seconds))
-        };
-        read().ok_or_else(|| {
-            de::Error::custom(format!(
-                "invalid duration `{text}`: expected a value such as 30s, 15m, 8h or 2d"
-            ))
-        })
-    }
-}
-
-impl fmt::Display for Duration {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let divides = |(_, unit): &&(&str, u64)| self.0 > 0 && self.0.is_multiple_of(*unit);
-        match UNITS.iter().find(divides) {
-            Some((name, unit)) => write!(f, "{}{name}", self.0 / unit),
-            None => write!(f, "{}s", self.0),
-        }
+        parsed(deserializer, duration::parse_seconds).map(Self)
     }
 }
 
 impl Serialize for Duration {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        serializer.collect_str(self)
+        serializer.serialize_str(&duration::format(self.0))
     }
 }
 
@@ -189,7 +131,7 @@ pub(crate) struct FullVolume {
     /// The absolute path in the space. On `local`, it is relative to the space's home directory.
     /// Supports expressions.
     pub(super) path: String,
-    /// The size limit, if the engine supports one: bytes, or a number and k, m, g or t.
+    /// The size limit, if the engine supports one: 512m, 20g, 1.5 TiB.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(value_type = Option<TextForm>)]
     pub(super) size: Option<Bytes>,

@@ -5,7 +5,10 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
-use super::fields::{Bytes, Command, CommandForm, Cpus, Duration, TextForm, Volume, VolumeForm};
+use super::{
+    fields::{Bytes, Command, CommandForm, Cpus, Duration, TextForm, Volume, VolumeForm},
+    lists,
+};
 
 type StringMap = BTreeMap<String, String>;
 
@@ -43,19 +46,21 @@ pub(crate) struct Form {
     /// Only for `docker` and `podman`.
     #[serde(default, skip_serializing_if = "is_false")]
     pub(super) entrypoint: bool,
-    /// A program that the agent starts once, in addition to users' sessions: a list, or a string that is split as a
-    /// shell does. Supports expressions.
+    /// A program that the agent starts once, in addition to users' sessions: a list, or a command line. `sh`
+    /// runs one that has `&&`, `$NAME` or other syntax of a shell. Supports expressions.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(value_type = Option<CommandForm>)]
     pub(super) command: Option<Command>,
     /// Environment variables of sessions and of the command, by name. Values support expressions.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     #[schema(value_type = BTreeMap<String, TextForm>)]
+    #[serde(deserialize_with = "lists::environment")]
     pub(super) environment: StringMap,
     /// Ports that programs in the space listen on, by name: `8080/http`. `22/tcp/2222` also publishes the port as
     /// port 2222 of the engine's host. The protocol is tcp, http, https or udp.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     #[schema(value_type = BTreeMap<String, TextForm>)]
+    #[serde(deserialize_with = "lists::ports")]
     pub(super) ports: StringMap,
     /// Whether users can open all other ports over HTTP too.
     #[serde(default, skip_serializing_if = "is_false")]
@@ -63,11 +68,13 @@ pub(crate) struct Form {
     /// Bind mounts: directories on the engine's host, by their path in the space. `/srv/data:ro` is read-only. The
     /// host policy must allow them. Not for `local` and `manual`. Supports expressions.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    #[serde(deserialize_with = "lists::mounts")]
     pub(super) mounts: StringMap,
     /// Volumes by name: a path in the space, or a path and options. A volume outlives stops. Paths support
     /// expressions.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     #[schema(value_type = BTreeMap<String, VolumeForm>)]
+    #[serde(deserialize_with = "lists::volumes")]
     pub(super) volumes: BTreeMap<String, Volume>,
     /// The engine's network to attach to; the host policy must allow it. By default, Docker and Podman give each user
     /// a network, which only the user's spaces can reach. Supports expressions.
@@ -77,11 +84,11 @@ pub(crate) struct Form {
     /// Not for `local` and `manual`.
     #[serde(default, skip_serializing_if = "is_false")]
     pub(super) allow_sudo: bool,
-    /// The memory limit: bytes, or a number and k, m, g or t (powers of 1,024). At least 6m.
+    /// The memory limit: 512m, 4g, 1.5 GiB. All units are powers of 1,024. At least 6m.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(value_type = Option<TextForm>)]
     pub(super) memory: Option<Bytes>,
-    /// The size of /dev/shm: bytes, or a number and k, m, g or t. By default half of the memory, and at least 64m.
+    /// The size of /dev/shm, such as 1g. By default half of the memory, and at least 64m.
     /// Not for `local` and `manual`.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(value_type = Option<TextForm>)]
@@ -97,12 +104,15 @@ pub(crate) struct Form {
     /// Linux capabilities to add to the engine's defaults, such as `NET_ADMIN`, which the host policy must allow, or
     /// to drop, with a leading `-`.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[serde(deserialize_with = "lists::list")]
     pub(super) capabilities: Vec<String>,
     /// Devices of the engine's host: `/dev/kvm`, or `/dev/a:/dev/b:rw`. The host policy must allow them.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[serde(deserialize_with = "lists::list")]
     pub(super) devices: Vec<String>,
     /// Values that users set for each space, by name. `${{ .param.NAME }}` inserts one.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    #[serde(deserialize_with = "lists::sections")]
     pub(super) parameters: BTreeMap<String, Parameter>,
     /// For `nomad`: the job in HCL; the host policy must allow it. By default, it is generated from the other fields.
     /// Supports expressions.
@@ -120,9 +130,11 @@ pub(crate) struct Form {
     pub(super) shutdown_script: Option<String>,
     /// Groups whose members can see and use the template. By default, all users can.
     #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[serde(deserialize_with = "lists::optional_list")]
     pub(super) groups: Option<Vec<String>>,
     /// Zones for the spaces; a leading `!` excludes a zone. By default, any zone.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[serde(deserialize_with = "lists::list")]
     pub(super) zones: Vec<String>,
     /// Access that can be turned off. All is on by default.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -193,6 +205,7 @@ pub(crate) struct Parameter {
     /// The values that a `choice` allows.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schema(value_type = Vec<TextForm>)]
+    #[serde(deserialize_with = "lists::list")]
     pub(super) choices: Vec<String>,
     /// A regular expression that the complete value must match.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -251,8 +264,8 @@ pub(crate) struct Health {
 }
 
 /// The hours in which spaces run: start and end for each day, such as `08:00-18:30`, or `22:00-06:00` across
-/// midnight. Spaces are stopped when the hours end.
-#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, ToSchema)]
+/// midnight. A key can name several days: `mon-fri`, `sat,sun`. Spaces are stopped when the hours end.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct Schedule {
     /// Hours that begin on Monday.
@@ -295,6 +308,7 @@ pub(crate) struct Backup {
     /// How many backups to keep: the `last` ones (3 by default), and one each for a number of `days` (7), `weeks` (4)
     /// and `months` (3). At most 100 each.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    #[serde(deserialize_with = "lists::section")]
     pub(super) keep: BTreeMap<String, u64>,
     /// A shell command that runs in a running space before each backup, such as `pg_dump`.
     #[serde(skip_serializing_if = "Option::is_none")]

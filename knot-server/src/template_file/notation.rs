@@ -4,21 +4,13 @@
 use std::fmt::Display;
 
 use knot_core::{
-    model::{ParameterKind, Port, PullPolicy, TimeRange},
+    model::TimeRange,
     schema::{FieldValue, Scalar},
 };
-use serde::{
-    Deserialize as _,
-    de::value::{Error, StrDeserializer},
-};
+use knot_input::{days, duration, keyword, size};
+use knot_spaces::render::{parse_command, split_command};
 
-use super::{
-    convert::{EXPECTED_PULL_POLICY, MAX_README_LEN},
-    cpus,
-    fields::Duration,
-    locations::steps,
-    parse_cpus, parse_size, size,
-};
+use super::{convert::MAX_README_LEN, cpus, locations::steps, words};
 use crate::display::{SEALED, is_sealed};
 
 /// How the values of a key are written.
@@ -26,6 +18,7 @@ enum Notation {
     Size,
     Cpus,
     Duration,
+    Command,
     Words,
     Port,
     Hours,
@@ -41,7 +34,7 @@ impl Notation {
             ("millicpus", _) => Self::Cpus,
             ("health_interval" | "health_timeout" | "backup_interval", _)
             | ("idle_timeout" | "max_uptime" | "startup_timeout", _) => Self::Duration,
-            ("command", _) => Self::Words,
+            ("command", _) => Self::Command,
             ("parameters", part) if part.ends_with("/choices") => Self::Words,
             ("parameters", part) if part.ends_with("/type") => Self::ParameterKind,
             ("pull", _) => Self::PullPolicy,
@@ -72,14 +65,16 @@ pub(crate) fn text(key: &str, value: &Scalar) -> String {
     match (value, Notation::of(key)) {
         (Scalar::Null, _) => String::new(),
         (Scalar::Bool(value), _) => value.to_string(),
-        (Scalar::Int(bytes), Notation::Size) => size(bytes.unsigned_abs()),
+        (Scalar::Int(bytes), Notation::Size) => size::format(bytes.unsigned_abs()),
         (Scalar::Int(thousandths), Notation::Cpus) => cpus(thousandths.unsigned_abs()).to_string(),
-        (Scalar::Int(seconds), Notation::Duration) => Duration(seconds.unsigned_abs()).to_string(),
+        (Scalar::Int(seconds), Notation::Duration) => duration::format(seconds.unsigned_abs()),
         (Scalar::Int(number), _) => number.to_string(),
         (Scalar::Text(text), _) if is_sealed(text) => SEALED.to_owned(),
-        (Scalar::Text(text), Notation::Words) => Vec::<String>::from_scalar(value)
-            .and_then(|words| shlex::try_join(words.iter().map(String::as_str)).ok())
-            .unwrap_or_else(|| text.clone()),
+        (Scalar::Text(text), Notation::Command | Notation::Words) => {
+            Vec::<String>::from_scalar(value)
+                .and_then(|words| shlex::try_join(words.iter().map(String::as_str)).ok())
+                .unwrap_or_else(|| text.clone())
+        }
         (Scalar::Text(text), _) => text.clone(),
     }
 }
@@ -96,27 +91,23 @@ pub(crate) fn parse(key: &str, text: &str, like: &Scalar) -> Result<Scalar, Stri
     let parsed = match (Notation::of(key), like) {
         _ if word.is_empty() => Ok(Scalar::Null),
         _ if text.len() > MAX_README_LEN => Err(format!("expected at most {MAX_README_LEN} bytes")),
-        (Notation::Size, _) => stored(parse_size(word)),
-        (Notation::Cpus, _) => stored(parse_cpus(word)),
-        (Notation::Duration, _) => {
-            stored(Duration::deserialize(StrDeserializer::<Error>::new(word)).map(|time| time.0))
+        (Notation::Size, _) => stored(size::parse(word)),
+        (Notation::Cpus, _) => stored(size::parse_cpus(word)),
+        (Notation::Duration, _) => stored(duration::parse_seconds(word)),
+        (Notation::Command, _) => stored(parse_command(word)),
+        (Notation::Words, _) => stored(split_command(word).ok_or("missing closing quote")),
+        (Notation::Port, _) => stored(words::port(word)),
+        (Notation::Hours, _) => {
+            stored(days::parse_hours(word).map(|(from, to)| TimeRange { from, to }))
         }
-        (Notation::Words, _) => {
-            stored(knot_spaces::render::split_command(word).ok_or("missing closing quote"))
-        }
-        (Notation::Port, _) => stored(word.parse::<Port>()),
-        (Notation::Hours, _) => stored(word.parse::<TimeRange>()),
         (Notation::ParameterKind, _) => {
-            let kind = ParameterKind::from_name(word).map(|kind| kind.to_string());
-            stored(kind.ok_or("expected text, number, bool, choice or secret"))
+            stored(words::parameter_kind(word).map(|kind| kind.to_string()))
         }
-        (Notation::PullPolicy, _) => {
-            stored(PullPolicy::from_name(word).ok_or(EXPECTED_PULL_POLICY))
-        }
+        (Notation::PullPolicy, _) => stored(words::pull_policy(word)),
         // Sets store no `false`, and other fields read null as false.
-        (Notation::Plain, Scalar::Bool(_)) => stored(
-            word.parse().map(|on: bool| on.then_some(true)).or(Err("expected true or false")),
-        ),
+        (Notation::Plain, Scalar::Bool(_)) => {
+            stored(keyword::boolean(word).map(|on| on.then_some(true)))
+        }
         (Notation::Plain, Scalar::Int(_)) => {
             stored(word.parse::<u64>().or(Err("expected a number")))
         }

@@ -33,6 +33,12 @@ pub(crate) fn schema() -> Value {
     if let Some(Value::Object(icon)) = schema.pointer_mut("/properties/icon") {
         icon.insert("examples".to_owned(), icon_names().collect());
     }
+    let days = json!({ "^[A-Za-z]{2}": { "type": ["string", "boolean", "null"] } });
+    for (pointer, patterns) in [("", json!({ "^x-": {} })), ("/$defs/Schedule", days)] {
+        if let Some(Value::Object(section)) = schema.pointer_mut(pointer) {
+            section.insert("patternProperties".to_owned(), patterns);
+        }
+    }
     make_references_local(&mut schema);
     crate::compat::template_fields::describe(&mut schema);
     schema

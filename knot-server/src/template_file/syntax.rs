@@ -3,6 +3,7 @@
 //! An indented line continues the value above it. So a parser that checks types as it reads blames that
 //! value, which may be several lines earlier.
 
+use knot_input::lookalike;
 use serde_saphyr::granit_parser::{ErrorKind, Event, Marker, Parser, ScalarStyle, StructureStyle};
 
 /// A line and a column, both starting at 1.
@@ -21,6 +22,14 @@ pub(super) fn error(text: &str) -> Option<(Position, String)> {
             let mut below = text.lines().zip(1..).skip(error.marker().line());
             let (_, line) = below.find(|(line, _)| line.contains('\t'))?;
             return Some(((line, 1), "invalid YAML: indent with spaces, not tabs".to_owned()));
+        }
+        ErrorKind::TabNotAllowed
+        | ErrorKind::TabInBlockIndentation
+        | ErrorKind::TabInIndentation
+        | ErrorKind::TabAtBlockScalarStart => "indent with spaces, not tabs".to_owned(),
+        ErrorKind::UnknownAnchor => {
+            "`*` refers to an anchor that does not exist; if it begins a value, put that in quotes"
+                .to_owned()
         }
         ErrorKind::SimpleKeyExpected | ErrorKind::InvalidSimpleKey => {
             "expected `name: value`".to_owned()
@@ -62,6 +71,26 @@ pub(super) fn continuation(text: &str, start: Position) -> Option<Position> {
     position(span.start.line() + below, line.len() - line.trim_start().len())
 }
 
-fn position(line: usize, offset: usize) -> Option<Position> {
+/// Returns the line with this number.
+pub(super) fn line(text: &str, number: u64) -> Option<&str> {
+    text.lines().nth(usize::try_from(number).ok()?.checked_sub(1)?)
+}
+
+/// Finds a lookalike of a space where YAML needs a real one, in the line of an error or next to it.
+/// YAML takes it for a letter, so the error itself would mislead.
+pub(super) fn lookalike_near(text: &str, number: u64) -> Option<(Position, String)> {
+    [number, number + 1, number.saturating_sub(1)].into_iter().find_map(|number| {
+        let line = line(text, number)?;
+        let (column, space) =
+            line.char_indices().find(|(_, c)| c.is_whitespace() && !c.is_ascii())?;
+        let before = line.get(..column)?.trim_start();
+        let follows_key = before.ends_with(':') && !before.contains(' ');
+        let is_syntax = follows_key || matches!(before, "" | "-");
+        let found = lookalike::find(&space.to_string()).filter(|_| is_syntax)?;
+        Some(((number, u64::try_from(column).ok()? + 1), found))
+    })
+}
+
+pub(super) fn position(line: usize, offset: usize) -> Option<Position> {
     Some((line.try_into().ok()?, (offset + 1).try_into().ok()?))
 }

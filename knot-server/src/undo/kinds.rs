@@ -75,7 +75,9 @@ impl Undeletable for User {
             }
             plan.id = provider_accounts::new_id(replica, provider, user.external_key());
         }
-        plan.choose_name(&user.name, |name| others.iter().any(|other| other.name == name));
+        plan.choose_name(&user.name, |name| {
+            others.iter().any(|other| other.name.eq_ignore_ascii_case(name))
+        });
         plan.fields.retain(|key, _| match key.split_once('/') {
             // The authenticator has stored the old id.
             Some(("passkeys", _)) => false,

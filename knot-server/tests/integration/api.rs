@@ -27,6 +27,7 @@ mod sessions;
 mod sharing;
 pub(crate) mod space_backups;
 mod spaces;
+mod spellings;
 mod template_files;
 mod templates;
 mod terminals;

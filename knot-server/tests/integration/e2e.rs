@@ -11,6 +11,7 @@
 
 mod bad_input;
 pub(crate) mod browser;
+mod config_check;
 mod description;
 mod dev;
 mod files;

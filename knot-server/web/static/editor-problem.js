@@ -66,8 +66,6 @@ class Hint extends WidgetType {
 
 // Returns the text that an error message rejects, and what the user has probably meant.
 function correction(message) {
-  const amount = /^invalid (?:duration|size) `((\d+) *(sec\w*|min\w*|hours?|hrs?|days?|[kmgt][bi]))`/i.exec(message);
-  if (amount) return { wrong: amount[1], right: amount[2] + amount[3][0].toLowerCase() };
   const [, wrong, known] = /^unknown field `(.+?)`, expected (?:one of )?(.*)/.exec(message) ?? [];
   const [best] = known?.match(/\w+/g).sort((a, b) => similarity(wrong, b) - similarity(wrong, a)) ?? [];
   return best && similarity(wrong, best) >= MIN_SIMILARITY ? { wrong, right: best } : {};

@@ -39,22 +39,24 @@ impl fmt::Debug for Location {
     }
 }
 
-/// Returns the clients for the objects of a cluster, and on S3 for their versions.
+/// Returns the clients for the objects of a cluster or else of all clusters, and on S3 for their versions.
 pub(super) fn connect(
     location: &Location,
-    cluster: Uuid,
+    cluster: Option<Uuid>,
 ) -> Result<(Arc<dyn ObjectStore>, Option<Versions>), Error> {
+    let below =
+        |prefix: Path| cluster.iter().fold(prefix, |prefix, id| prefix.join(id.to_string()));
     if location.url.starts_with('/') {
         let directory = LocalFileSystem::new_with_prefix(&location.url);
         let directory =
             directory.map_err(|_| Error::NoDirectory(location.url.clone()))?.with_fsync(true);
-        return Ok((Arc::new(PrefixStore::new(directory, cluster.to_string())), None));
+        return Ok((Arc::new(PrefixStore::new(directory, below(Path::default()))), None));
     }
     // reqwest uses the provider that the process has installed.
     rustls::crypto::ring::default_provider().install_default().ok();
     let invalid = || Error::Url(location.url.clone());
     let url = Url::parse(&location.url).map_err(|_| invalid())?;
-    let prefix = Path::from_url_path(url.path()).map_err(|_| invalid())?.join(cluster.to_string());
+    let prefix = below(Path::from_url_path(url.path()).map_err(|_| invalid())?);
     let (max_retries, retry_timeout) = QUICK_RETRIES;
     let retry = RetryConfig { max_retries, retry_timeout, ..RetryConfig::default() };
     macro_rules! build {

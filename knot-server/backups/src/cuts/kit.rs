@@ -4,10 +4,11 @@ use std::{collections::BTreeMap, fmt, str::FromStr};
 
 use age::{secrecy::ExposeSecret as _, x25519};
 use knot_core::{net::identity::Identity, secrets::Keyring};
+use knot_input::{lookalike, text};
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
-use super::{Error, Signer, Source};
+use super::{Error, Series, Signer, Source};
 use crate::{
     bucket::{Bucket, Location},
     settings,
@@ -94,6 +95,25 @@ impl Kit {
         })
     }
 
+    /// Returns which field does not match the store, after the kit has failed to open a backup.
+    /// Returns `None` if the store gives no sign of a typo.
+    pub async fn mismatch(&self) -> Option<&'static str> {
+        let source = self.source().ok()?;
+        source.bucket.reach().await.ok()?;
+        let all = Series::list(&source).await.ok()?;
+        if !all.is_empty() {
+            let is_foreign = all.iter().all(|series| series.manifest.is_none());
+            return (is_foreign && all.iter().any(Series::lists_manifest))
+                .then_some("`signer` in the kit does not match the backups: check it for typos");
+        }
+        let clusters = Bucket::clusters(&self.store).await.ok()?;
+        if clusters.is_empty() {
+            return Some("the store is empty: check `url` in the kit for typos");
+        }
+        (!clusters.contains(&self.cluster))
+            .then_some("`cluster` in the kit matches no directory of the store: check it for typos")
+    }
+
     /// Returns the page, which is also a TOML file.
     pub fn printed(&self) -> String {
         format!("{INSTRUCTIONS}\n{}", toml::to_string(self).unwrap_or_default())
@@ -110,9 +130,30 @@ impl FromStr for Kit {
     type Err = Error;
 
     fn from_str(text: &str) -> Result<Self, Error> {
-        // The complete error would quote a line, which may be secret.
-        toml::from_str(text).map_err(|error| Error::Kit(error.message().to_owned()))
+        let text = text::normalise(text);
+        let mut kit: Self =
+            toml::from_str(&text).map_err(|error| Error::Kit(describe(&text, &error)))?;
+        // A key that was typed from paper may have spaces, or lower-case letters.
+        kit.signer.retain(|c| !c.is_whitespace());
+        kit.key.retain(|c| !c.is_whitespace());
+        kit.key.make_ascii_uppercase();
+        Ok(kit)
     }
+}
+
+/// Returns the line and the cause of an error. It does not quote the line, which may be secret.
+fn describe(kit: &str, error: &toml::de::Error) -> String {
+    let message = error.message();
+    let Some(span) = error.span().filter(|_| !message.starts_with("missing field")) else {
+        return message.to_owned();
+    };
+    let (number, line) = text::line_at(kit, span.start);
+    if let Some(found) = lookalike::in_line(line) {
+        return format!("line {number} has {found}");
+    }
+    let is_wrapped = !line.contains(" = ") || line.matches('"').count() % 2 == 1;
+    let advice = if is_wrapped { "; if a long line was wrapped here, join its parts" } else { "" };
+    format!("line {number}: {message}{advice}")
 }
 
 impl fmt::Debug for Kit {

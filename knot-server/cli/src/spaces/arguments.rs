@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use clap::{Args, Subcommand};
 
+use super::super::input::parse_duration;
 use super::super::terminal;
-use super::super::time::parse_duration;
 
 /// Default time to wait for a command that copies the files of a space.
 const TRANSFER_TIMEOUT: &str = "2h";
@@ -279,7 +279,7 @@ pub(crate) struct Wait {
         require_equals = true,
         default_value = "true",
         default_missing_value = "true",
-        hide_possible_values = true,
+        value_parser = knot_input::keyword::boolean,
         action = clap::ArgAction::Set,
         overrides_with = "no_wait"
     )]

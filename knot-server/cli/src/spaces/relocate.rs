@@ -268,7 +268,7 @@ async fn agrees(
     }
     eprint!("Continue? [y/N] ");
     match tokio::task::spawn_blocking(|| io::stdin().lines().next()).await {
-        Ok(Some(Ok(answer))) if matches!(answer.trim(), "y" | "Y" | "yes") => Ok(true),
+        Ok(Some(Ok(answer))) if knot_input::keyword::boolean(&answer) == Ok(true) => Ok(true),
         _ => Err(Failure::local("cancelled")),
     }
 }

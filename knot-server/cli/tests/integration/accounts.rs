@@ -150,8 +150,11 @@ async fn set_role(Json(body): Json<Value>) -> Json<Value> {
     Json(role())
 }
 
+const AUTHORITY: &str =
+    "ssh-ed25519 AAAAC3NzaC1lZDI1NTE5AAAAIAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAA ca";
+
 async fn add_authority(Json(body): Json<Value>) -> Json<Value> {
-    assert_eq!(body, json!({ "key": "ssh-ed25519 AAAA ca\n" }));
+    assert_eq!(body, json!({ "key": AUTHORITY }));
     Json(json!({ "fingerprint": "SHA256:a/b", "kind": "ssh-ed25519", "label": "ca" }))
 }
 
@@ -260,7 +263,8 @@ fn roles_are_defined_and_given_to_groups() {
 fn only_public_keys_of_authorities_are_sent() {
     let server = TestServer::start(Script::default());
     let add = || knot(&server, &["authority", "add", "-"]);
-    let (status, output, _) = run_with_input(add(), "ssh-ed25519 AAAA ca\n");
+    let key = format!("# Ours.\n{AUTHORITY}\n");
+    let (status, output, _) = run_with_input(add(), &key);
     assert_eq!((status, output.as_str()), (0, "Added authority ca SHA256:a/b\n"));
     let (status, _, errors) = run_with_input(add(), "-----BEGIN OPENSSH PRIVATE KEY-----\n");
     assert!(status == 1 && errors.contains("private key"), "{status} {errors}");

@@ -2,12 +2,13 @@
 
 use std::{path::Path, sync::Arc, time::Duration};
 
-use serde::{Deserialize, Serialize};
+use knot_input::keyword;
+use serde::{Deserialize, Deserializer, Serialize};
 
 pub use super::error::InvalidSetting;
 use super::{
     DesiredChanges, Docker, Driver, Isolation, IsolationError, IsolationSettings, Local, Manual,
-    Owner, Platform, RequiredIsolation, UserRange, launcher, nomad,
+    Owner, Platform, RequiredIsolation, UserRange, launcher, nomad, setting,
 };
 
 /// How long Docker and Podman keep a user's network after the last container. Creating it takes a
@@ -68,8 +69,14 @@ struct EngineSection {
 }
 
 /// Whether spaces may run on a platform; `true` by default.
-#[derive(Clone, Copy, Debug, Deserialize, Serialize)]
+#[derive(Clone, Copy, Debug, Serialize)]
 struct Enabled(bool);
+
+impl<'de> Deserialize<'de> for Enabled {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        setting::boolean(deserializer).map(|on| on.map(Self).unwrap_or_default())
+    }
+}
 
 impl Default for Enabled {
     fn default() -> Self {
@@ -84,10 +91,23 @@ impl DriverConfig {
     /// A setting is invalid.
     pub fn load(mut self, flags: DriverFlags, http_url: &str) -> Result<Self, InvalidSetting> {
         self.local.isolation = flags.local_isolation.or(self.local.isolation);
-        self.docker.host = flags.docker_host.or(self.docker.host);
-        self.podman.host = flags.podman_host.or(self.podman.host);
+        self.docker.host = flags.docker_host.or(self.docker.host).map(engine_address);
+        self.podman.host = flags.podman_host.or(self.podman.host).map(engine_address);
         self.nomad.load(flags.nomad_address, flags.nomad_token, http_url)?;
         Ok(self)
+    }
+
+    /// Returns the settings with which a server starts, but cannot use the engine.
+    pub fn flaws(&self) -> Vec<InvalidSetting> {
+        let hosts = [("docker.host", &self.docker), ("podman.host", &self.podman)];
+        let flaw = |(key, section): (&'static str, &EngineSection)| {
+            let host = section.host.as_ref().filter(|_| section.enabled.0)?;
+            let is_known =
+                ["unix://", "tcp://", "http://"].iter().any(|scheme| host.starts_with(scheme));
+            let why = format!("`{host}` must be unix:///PATH or tcp://HOST:PORT");
+            (!is_known).then_some(InvalidSetting { key, why })
+        };
+        hosts.into_iter().filter_map(flaw).collect()
     }
 
     /// Finds out how far this machine isolates the local spaces of a data directory.
@@ -150,5 +170,14 @@ impl DriverConfig {
             Err(error) => tracing::error!(%error, "cannot use Nomad"),
         }
         drivers
+    }
+}
+
+/// Returns the address of an engine as a URL, also if it is only the path of a socket.
+fn engine_address(text: String) -> String {
+    match text.trim() {
+        path if path.starts_with('/') => format!("unix://{path}"),
+        url if url.contains("://") => keyword::normal_prefix(url),
+        _ => text,
     }
 }

@@ -224,6 +224,10 @@ impl Worker {
         generation: Generation,
         key: &KeyPair,
     ) -> Result<(Platform, Instance), Failure> {
+        for warning in crate::rules::misread(template) {
+            let log = self.context.logs.open(self.space.uuid(), generation, Kind::Provision);
+            log.line(&format!("warning: correct the template: {warning}"));
+        }
         let template = &resolve(self.context.net.keyring(), space, template, generation)?;
         let policy = host_policy::current(&self.context.replica);
         if let Some(denied) = host_policy::violations(&policy, template).into_iter().next() {

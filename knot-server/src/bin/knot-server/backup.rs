@@ -2,7 +2,6 @@
 
 use std::{
     collections::BTreeMap,
-    fs,
     path::{Path, PathBuf},
     time::{Duration, Instant},
 };
@@ -14,11 +13,13 @@ use knot_backups::{
     cuts::{Error, Kit, Series, read},
 };
 use knot_core::{clock::Timestamp, file};
+use knot_input::{Invalid, duration, keyword, text};
 use knot_server::{
     config::{Config, Flags},
     control::{self, BackupReply, BackupRequest, DataReply, DataRequest, Request},
     data,
     health::span,
+    node,
     recovery::{open_backups, parse_time},
 };
 use tokio::time::sleep;
@@ -66,7 +67,7 @@ pub(crate) enum Command {
     Verify(WithKit),
     /// Delete the backups that the schedule no longer keeps
     Prune,
-    /// Check that a recovery kit opens the newest backup
+    /// Check that a recovery kit opens the newest backup, and has the passwords of all volumes
     CheckKey {
         /// Recovery kit
         #[arg(long, value_name = "FILE")]
@@ -126,10 +127,10 @@ pub(crate) struct Schedule {
     #[arg(long, value_name = "DURATION", value_parser = parse_seconds)]
     drill_interval: Option<u64>,
     /// Days for which all backups are kept
-    #[arg(long, value_name = "N")]
+    #[arg(long, value_name = "N", value_parser = |text: &str| duration::parse_count(text, duration::DAY))]
     keep_days: Option<u64>,
     /// Weeks for which one backup each is kept
-    #[arg(long, value_name = "N")]
+    #[arg(long, value_name = "N", value_parser = |text: &str| duration::parse_count(text, duration::WEEK))]
     keep_weeks: Option<u64>,
     /// Months for which one backup each is kept
     #[arg(long, value_name = "N")]
@@ -144,16 +145,16 @@ pub(crate) struct Schedule {
 
 fn parse_option(text: &str) -> Result<(String, String), String> {
     let (key, value) = text.split_once('=').ok_or("expected KEY=VALUE")?;
-    let value = value.strip_prefix('@').map_or_else(|| Ok(value.to_owned()), fs::read_to_string);
-    Ok((key.to_owned(), value.map_err(|error| error.to_string())?.trim_end().to_owned()))
+    let value = match value.strip_prefix('@') {
+        Some(path) => text::read_file(path.as_ref())
+            .map_err(|error| format!("cannot read {path}: {error}"))?,
+        None => value.to_owned(),
+    };
+    Ok((keyword::normal(key), value.trim_end().to_owned()))
 }
 
-fn parse_seconds(text: &str) -> Result<u64, &'static str> {
-    let span = if text == "off" { Ok(jiff::Span::new()) } else { text.parse() };
-    let duration =
-        span.and_then(|span| span.to_duration(jiff::SpanRelativeTo::days_are_24_hours()));
-    let seconds = duration.ok().and_then(|duration| duration.as_secs().try_into().ok());
-    seconds.ok_or("expected a duration such as 30s, 15m or 1d")
+fn parse_seconds(text: &str) -> Result<u64, Invalid> {
+    if keyword::normal(text) == "off" { Ok(0) } else { duration::parse_seconds(text) }
 }
 
 pub(crate) async fn run(config: &Config, command: Command) -> Result<(), Failure> {
@@ -161,8 +162,14 @@ pub(crate) async fn run(config: &Config, command: Command) -> Result<(), Failure
         Command::Setup(setup) => set_up(config, setup).await?,
         Command::Now => now(config).await?,
         Command::List { with, until } => list(config, &with, until).await?,
-        Command::Verify(with) => verify(&with.open(config).await?).await?,
-        Command::CheckKey { kit } => check_key(&read_kit(&kit)?).await?,
+        Command::Verify(with) => {
+            let kit = with.open(config).await?;
+            naming_typos(&kit, verify(&kit).await).await?;
+        }
+        Command::CheckKey { kit } => {
+            let kit = read_kit(&kit)?;
+            naming_typos(&kit, check_key(&kit).await).await?;
+        }
         Command::Schedule(new) => schedule(config, &new).await?,
         Command::Prune => {
             let pruned =
@@ -172,7 +179,11 @@ pub(crate) async fn run(config: &Config, command: Command) -> Result<(), Failure
         }
         Command::AddKey { recipient, label } => {
             let store = request(config, BackupRequest::Show).await?.kit.store;
-            request(config, BackupRequest::SetUp(store, [(recipient, label)].into())).await?;
+            request(
+                config,
+                BackupRequest::SetUp(store, [(keyword::normal(&recipient), label)].into()),
+            )
+            .await?;
             println!("The key opens all new backups. To use it, put it into a kit as `key`");
         }
         Command::RemoveKey { key } => {
@@ -200,7 +211,16 @@ pub(crate) async fn request(
 pub(crate) fn read_kit(path: &Path) -> Result<Kit, Failure> {
     let failed =
         |error| Failure(format!("cannot read the recovery kit {}: {error}", path.display()));
-    Ok(fs::read_to_string(path).map_err(failed)?.parse()?)
+    Ok(text::read_file(path).map_err(failed)?.parse()?)
+}
+
+/// Adds to a failure which field of the kit does not match the store, if one does not.
+pub(crate) async fn naming_typos<T>(kit: &Kit, result: Result<T, Failure>) -> Result<T, Failure> {
+    let Err(Failure(message)) = result else { return result };
+    Err(Failure(match kit.mismatch().await {
+        Some(mismatch) => format!("{mismatch}\n{message}"),
+        None => message,
+    }))
 }
 
 impl WithKit {
@@ -212,10 +232,15 @@ impl WithKit {
     }
 }
 
+/// Returns the address of a store with its scheme in lower case. A directory stays as it is.
+fn store_url(text: &str) -> String {
+    if text.contains("://") { keyword::normal_prefix(text) } else { text.to_owned() }
+}
+
 async fn set_up(config: &Config, setup: Setup) -> Result<(), Failure> {
     let (identity, path) = (data::load_identity(&config.data).map_err(Failure)?, &setup.kit);
     let mut store = match setup.store {
-        Some(url) => Location { url, options: BTreeMap::new() },
+        Some(url) => Location { url: store_url(&url), options: BTreeMap::new() },
         None => request(config, BackupRequest::Show).await?.kit.store,
     };
     store.options.extend(setup.options);
@@ -343,6 +368,7 @@ async fn check_key(kit: &Kit) -> Result<(), Failure> {
             "the kit does not open the newest backup: {error}; see `knot-server backup list`"
         )));
     }
+    progress::show("Checking the passwords", |_| node::check_passwords(kit, &source)).await?;
     println!("The kit opens the newest backup, of {}", newest.id.time);
     Ok(())
 }

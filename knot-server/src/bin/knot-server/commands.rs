@@ -9,7 +9,7 @@ use knot_api::counted;
 use knot_core::with_causes;
 use knot_core::{id::DocId, model::HostKey, net::join::JoinToken};
 use knot_server::{
-    config::{Config, DEFAULT_DATA_DIR},
+    config::{Config, DEFAULT_DATA_DIR, QUIC_PORT},
     control::{self, Change, Changes, DataReply, DataRequest, Reply, Request, Reverted},
     data, dev, node,
 };
@@ -26,6 +26,7 @@ impl<E: std::error::Error> From<E> for Failure {
 }
 
 pub(crate) async fn init(config: &Config) -> Result<(), Failure> {
+    config.check_usable()?;
     let cluster = node::init(config).await?;
     println!("Created a cluster with {} as its first server", config.name);
     println!("Account `admin`, password `{}`", cluster.password);
@@ -46,6 +47,7 @@ pub(crate) async fn token(config: &Config) -> Result<(), Failure> {
 pub(crate) async fn join(config: &Config, address: &str, token: &str) -> Result<(), Failure> {
     let advise = |error| Failure(format!("{error}, with `knot-server token`"));
     let token = token.parse::<JoinToken>().map_err(advise)?;
+    config.check_usable()?;
     let member = resolve(address).await?;
     node::join_cluster(config, member, &token).await?;
     println!("{} has joined the cluster", config.name);
@@ -55,7 +57,8 @@ pub(crate) async fn join(config: &Config, address: &str, token: &str) -> Result<
 
 async fn resolve(address: &str) -> Result<SocketAddr, Failure> {
     let invalid = || Failure(format!("invalid address `{address}`: expected HOST:PORT (UDP)"));
-    let mut addresses = tokio::net::lookup_host(address).await.map_err(|_| invalid())?;
+    let complete = knot_input::address::host_port(address, QUIC_PORT)?.to_string();
+    let mut addresses = tokio::net::lookup_host(complete).await.map_err(|_| invalid())?;
     addresses.next().ok_or_else(invalid)
 }
 

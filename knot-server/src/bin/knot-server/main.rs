@@ -12,9 +12,10 @@ mod progress;
 mod restore;
 mod serve;
 
-use std::{io, path::PathBuf, process::ExitCode};
+use std::{io, path::PathBuf, process::ExitCode, time::Duration};
 
 use clap::{CommandFactory as _, FromArgMatches as _, Parser, Subcommand};
+use knot_input::duration;
 use knot_server::{
     config::{Config, Flags},
     control::{self, Reply, Request},
@@ -44,7 +45,8 @@ struct Arguments {
         env = "KNOT_LOG_FORMAT",
         global = true,
         value_name = "FORMAT",
-        default_value = "text"
+        default_value = "text",
+        ignore_case = true
     )]
     log_format: LogFormat,
 }
@@ -141,8 +143,8 @@ enum Command {
     /// Take the server out of service without failing a request, then stop it
     Drain {
         /// How long to wait for SSH connections to end, such as 30m or 8h
-        #[arg(long, value_name = "DURATION", default_value = "0s")]
-        wait: jiff::SignedDuration,
+        #[arg(long, value_name = "DURATION", default_value = "0s", value_parser = duration::parse)]
+        wait: Duration,
         /// Put a draining server back into service
         #[arg(long, conflicts_with = "wait")]
         cancel: bool,
@@ -325,9 +327,7 @@ async fn run(command: Command) -> Result<ExitCode, Failure> {
         Command::Drain { cancel: true, flags, .. } => {
             operations::cancel_drain(&Config::load(&flags)?).await
         }
-        Command::Drain { wait, flags, .. } => {
-            operations::drain(&Config::load(&flags)?, wait.unsigned_abs()).await
-        }
+        Command::Drain { wait, flags, .. } => operations::drain(&Config::load(&flags)?, wait).await,
         Command::Backup { command, local } => backup::run(&local.config()?, command).await,
         Command::Restore(arguments) => return restore::restore(&arguments).await,
         Command::Drill(arguments) => return restore::drill(&arguments).await,
@@ -350,6 +350,7 @@ async fn run(command: Command) -> Result<ExitCode, Failure> {
         }
         Command::Config(ConfigCommand::Check(flags)) => {
             let config = Config::load(&flags)?;
+            config.check_usable()?;
             print!("# data = {:?}\n{}", config.data, config.to_toml());
             Ok(())
         }

@@ -3,8 +3,9 @@
 use std::{process::ExitCode, time::Duration};
 
 use knot_api::counted;
+use knot_input::address::host_port;
 use knot_server::{
-    config::{Config, StoreLocation},
+    config::{Config, QUIC_PORT, StoreLocation},
     control::{self, Connected, Reply, Request},
     data,
     health::{Contact, Fault, Finding, Overview, ServerOverview, Severity},
@@ -71,6 +72,8 @@ async fn overview(config: &Config) -> Result<Overview, Failure> {
 
 pub(crate) async fn connect(config: &Config, addresses: Vec<String>) -> Result<ExitCode, Failure> {
     let mut code = ExitCode::SUCCESS;
+    let complete = |text: &String| host_port(text, QUIC_PORT).map(|address| address.to_string());
+    let addresses = addresses.iter().map(complete).collect::<Result<_, _>>()?;
     for Connected { address, member, .. } in control::connect(&config.data, addresses).await? {
         match member {
             Ok(name) => println!("Connected to {name} at {address}"),

@@ -20,7 +20,7 @@ use knot_server::{
 };
 
 use crate::{
-    backup::{Local, WithKit, read_kit, request},
+    backup::{Local, WithKit, naming_typos, read_kit, request},
     commands::Failure,
     progress, serve,
 };
@@ -71,7 +71,8 @@ pub(crate) async fn restore(
             "{error}\nNothing was changed. To restore the rest, add --allow-incomplete"
         )),
         error => error.into(),
-    })?;
+    });
+    let restored = naming_typos(kit, restored).await?;
     print_result(&restored);
     let config = Config::load(flags)?;
     if !merges {
@@ -96,7 +97,7 @@ pub(crate) async fn restore(
 fn agrees(dry_run: &Rewound) -> bool {
     eprint!("{dry_run}\nContinue? [y/N] ");
     let answer = io::stdin().lines().next().and_then(Result::ok);
-    answer.is_some_and(|answer| matches!(answer.trim(), "y" | "Y" | "yes"))
+    answer.is_some_and(|answer| knot_input::keyword::boolean(&answer) == Ok(true))
 }
 
 fn print_result(Restored { report, merged, rewound, changed_accounts }: &Restored) {
@@ -150,7 +151,10 @@ pub(crate) async fn drill(Drill { with, json, local }: &Drill) -> Result<ExitCod
             println!("Time to restore (RTO):    {}", span(proof.rto));
             println!("Work lost at worst (RPO): {}", span(proof.rpo));
         }
-        Err(why) => println!("The drill has failed: {why}"),
+        Err(why) => {
+            println!("The drill has failed: {why}");
+            kit.mismatch().await.inspect(|mismatch| println!("The cause may be that {mismatch}"));
+        }
     }
     let status = if drill.outcome.is_ok() { ExitCode::SUCCESS } else { ExitCode::FAILURE };
     if is_member {

@@ -58,6 +58,7 @@ pub(crate) async fn attach(
             ),
         ));
     }
+    let path = knot_input::path::normal(&path);
     knot_spaces::rules::check_path("a volume", &path)
         .map_err(|why| Problem::new(Code::InvalidValue, why).of_field("path"))?;
     if let Some(other) = mounted_at(app, &space, &path).await {

@@ -70,7 +70,7 @@ async fn invalid_keys_are_rejected_with_the_reason() {
         ("ssh-dss AAAA x", "ssh-dss"),
         ("ssh-ed25519-cert-v01@openssh.com AAAA x", "certificate"),
         (&format!("command=\"id\" {KEY}"), "`command`"),
-        (&format!("{KEY}\n{KEY}"), "found 2 lines"),
+        (&format!("{KEY}\nmore words"), "line 2"),
     ] {
         let rejected = anna.post("/me/keys", json!({"key": key})).await.problem("invalid_value");
         let detail = rejected["detail"].as_str().unwrap();

@@ -3,6 +3,7 @@
 mod compromise;
 mod deletions;
 mod drills;
+mod kits;
 mod old_disks;
 mod output;
 mod plan;

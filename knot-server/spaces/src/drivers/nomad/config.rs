@@ -2,11 +2,12 @@
 
 use std::{fmt, path::PathBuf, sync::Arc, time::Duration};
 
+use knot_input::address::normal_url;
 use reqwest::Url;
 use serde::{Deserialize, Serialize};
 
 use super::{Archive, Nomad, Settings, Tls};
-use crate::drivers::{DesiredChanges, Error, Owner, Platform, error::InvalidSetting};
+use crate::drivers::{DesiredChanges, Error, Owner, Platform, error::InvalidSetting, setting};
 
 /// How long Nomad may take to release the claim on a volume.
 const CLAIM_RELEASE_TIMEOUT: Duration = Duration::from_secs(60);
@@ -23,8 +24,10 @@ pub(in crate::drivers) struct Section {
     key_file: Option<PathBuf>,
     server_name: Option<String>,
     region: Option<String>,
+    #[serde(deserialize_with = "setting::list")]
     datacenters: Option<Vec<String>>,
     namespace: Option<String>,
+    #[serde(deserialize_with = "setting::boolean")]
     namespace_per_user: Option<bool>,
     agent_url: Option<String>,
     /// The result of [`Section::load`]; `None` without an address.
@@ -50,7 +53,7 @@ impl Section {
         self.address = address.or(self.address.take());
         let Some(address) = &self.address else { return Ok(()) };
         // `Url::join` replaces everything after the last slash.
-        let address = match Url::parse(&format!("{}/", address.trim_end_matches('/'))) {
+        let address = match Url::parse(&format!("{}/", normal_url(address, None))) {
             Ok(url) if matches!(url.scheme(), "http" | "https") => url,
             _ => {
                 let why = format!("`{address}` must be an http:// or https:// URL");
@@ -59,13 +62,13 @@ impl Section {
         };
         let token = match (token, &self.token_file) {
             (None, Some(path)) => {
-                let text = std::fs::read_to_string(path).map_err(|error| InvalidSetting {
+                let text = knot_input::text::read_file(path).map_err(|error| InvalidSetting {
                     key: "nomad.token_file",
                     why: format!("{}: {error}", path.display()),
                 })?;
                 Some(text.trim().to_owned())
             }
-            (token, _) => token,
+            (token, _) => token.map(|token| token.trim().to_owned()),
         };
         let tls = self.tls(&address)?;
         let settings = Settings {
@@ -75,7 +78,7 @@ impl Section {
             datacenters: self.datacenters.get_or_insert_with(|| vec!["*".to_owned()]).clone(),
             namespace: self.namespace.get_or_insert_with(|| "default".to_owned()).clone(),
             namespace_per_user: *self.namespace_per_user.get_or_insert(false),
-            agent_url: self.agent_url.clone().unwrap_or_else(|| http_url.to_owned()),
+            agent_url: normal_url(self.agent_url.as_deref().unwrap_or(http_url), None),
             release: CLAIM_RELEASE_TIMEOUT,
         };
         self.settings = Some((settings, tls));

@@ -1,8 +1,9 @@
 //! Creates the HTTP client for a Nomad, which may have its own certificate authority and demand a
 //! certificate.
 
-use std::{io, path::Path, sync::Arc};
+use std::{path::Path, sync::Arc};
 
+use knot_input::{Invalid, pem};
 use reqwest::{
     Certificate, Client, Identity, Url,
     dns::{Addrs, Name, Resolve, Resolving},
@@ -39,9 +40,9 @@ impl Tls {
         }
         let authorities = authorities.map(|path| certificates("nomad.ca_file", path));
         let identity = identity.map(|(certificate, key)| {
-            certificates("nomad.cert_file", certificate)?;
-            let pem = [read("nomad.cert_file", certificate)?, read("nomad.key_file", key)?];
-            Identity::from_pem(&pem.join(&b'\n')).map_err(|_| InvalidSetting {
+            let chain = pem::read_certificates(certificate).map_err(invalid("nomad.cert_file"))?;
+            let private = pem::read_private_key(key).map_err(invalid("nomad.key_file"))?;
+            Identity::from_pem((chain + &private).as_bytes()).map_err(|_| InvalidSetting {
                 key: "nomad.key_file",
                 why: format!("{} must contain an unencrypted private key as PEM", key.display()),
             })
@@ -96,14 +97,13 @@ fn is_host_name(name: &str) -> bool {
     url.is_ok_and(|url| url.domain().is_some_and(|domain| domain.eq_ignore_ascii_case(name)))
 }
 
-fn read(key: &'static str, path: &Path) -> Result<Vec<u8>, InvalidSetting> {
-    let failed =
-        |error: io::Error| InvalidSetting { key, why: format!("{}: {error}", path.display()) };
-    std::fs::read(path).map_err(failed)
+fn invalid(key: &'static str) -> impl Fn(Invalid) -> InvalidSetting {
+    move |error| InvalidSetting { key, why: error.to_string() }
 }
 
 fn certificates(key: &'static str, path: &Path) -> Result<Vec<Certificate>, InvalidSetting> {
-    let all = Certificate::from_pem_bundle(&read(key, path)?).ok().filter(|all| !all.is_empty());
+    let pem = pem::read_certificates(path).map_err(invalid(key))?;
+    let all = Certificate::from_pem_bundle(pem.as_bytes()).ok().filter(|all| !all.is_empty());
     let why = format!("{} must contain certificates as PEM", path.display());
     all.ok_or(InvalidSetting { key, why })
 }

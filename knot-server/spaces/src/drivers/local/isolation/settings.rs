@@ -2,6 +2,7 @@
 
 use std::{fmt, str::FromStr};
 
+use knot_input::keyword;
 use serde::{Deserialize, Serialize};
 
 use super::Level;
@@ -18,7 +19,7 @@ pub struct IsolationSettings {
 
 /// The value of `local.isolation`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "lowercase")]
+#[serde(rename_all = "lowercase", try_from = "String")]
 pub enum RequiredIsolation {
     /// Do not start with less than [`Level::Full`].
     Full,
@@ -50,8 +51,16 @@ impl FromStr for RequiredIsolation {
     type Err = ParseIsolationError;
 
     fn from_str(text: &str) -> Result<Self, ParseIsolationError> {
-        let found = Self::ALL.into_iter().find(|value| value.to_string() == text);
+        let found = Self::ALL.into_iter().find(|value| value.to_string() == keyword::normal(text));
         found.ok_or_else(|| ParseIsolationError(text.to_owned()))
+    }
+}
+
+impl TryFrom<String> for RequiredIsolation {
+    type Error = ParseIsolationError;
+
+    fn try_from(text: String) -> Result<Self, ParseIsolationError> {
+        text.parse()
     }
 }
 
