@@ -139,7 +139,10 @@ fn options() -> Options {
     serde_saphyr::options! {
         with_snippet: false,
         leading_zero_numbers_as_strings: true,
-        budget: serde_saphyr::budget! { max_total_scalar_bytes: MAX_EXPANDED_SIZE },
+        budget: serde_saphyr::budget! {
+            max_total_scalar_bytes: MAX_EXPANDED_SIZE,
+            max_buffered_comment_events: syntax::MAX_COMMENTS,
+        },
         alias_limits: serde_saphyr::alias_limits! { max_total_replayed_events: MAX_ALIASED_EVENTS },
     }
 }
@@ -209,9 +212,14 @@ fn plain(error: &Error) -> String {
     }
 }
 
-/// Returns the top-level field that a line belongs to.
+/// Returns the top-level field that a line belongs to; none in a second document.
 fn field_at(text: &str, line: u64) -> Option<String> {
     let lines = usize::try_from(line).ok()?;
+    let mut content =
+        text.lines().take(lines).skip_while(|line| !line.starts_with(char::is_alphabetic));
+    if content.any(|line| line.starts_with("---")) {
+        return None;
+    }
     text.lines()
         .take(lines)
         .filter(|line| line.starts_with(|first: char| first.is_ascii_alphabetic()))

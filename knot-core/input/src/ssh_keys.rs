@@ -63,7 +63,7 @@ pub fn parse(text: &str) -> Result<Vec<String>, Invalid> {
             keys.push(key);
         }
     }
-    if keys.is_empty() { Err(Invalid(EXPECTED.to_owned())) } else { Ok(keys) }
+    if keys.is_empty() { Err(Invalid(format!("{EXPECTED}, but it is empty"))) } else { Ok(keys) }
 }
 
 /// Reads a block of RFC 4716, after its first line.

@@ -122,8 +122,8 @@ pub(super) fn read(named: Option<&Path>, data: &Path) -> Result<File, Error> {
     parse(&text).map_err(|mut error| {
         let (number, line) = text::line_at(&text, error.span().unwrap_or_default().start);
         error.set_input(Some(&text));
-        let found = lookalike::in_line(line).map(|found| format!("line {number} has {found}\n"));
-        Error::Wrong { path, why: found.unwrap_or_default() + &error.to_string() }
+        let found = lookalike::in_line(line).map(|found| format!("line {number} has {found}"));
+        Error::Wrong { path, why: error.to_string() + &found.unwrap_or_default() }
     })
 }
 

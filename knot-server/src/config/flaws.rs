@@ -11,7 +11,10 @@ use knot_input::{
     pem,
 };
 
-use super::{Config, Error, StoreLocation, https::Files};
+use super::{
+    Config, Error, StoreLocation,
+    https::{self, Files},
+};
 
 impl Config {
     /// Returns an error unless all settings will work, as far as this machine can tell. It reads the
@@ -21,8 +24,7 @@ impl Config {
     /// The first setting that will not work.
     pub fn check_usable(&self) -> Result<(), Error> {
         if let Some(files) = &self.https {
-            check_certificate(files)
-                .map_err(|why| Error::Value { key: "http.certificate", why })?;
+            check_certificate(files)?;
         }
         if let StoreLocation::Remote { url, .. } = &self.store {
             url.check_files().map_err(|why| Error::Value { key: "store", why })?;
@@ -71,13 +73,22 @@ impl Config {
     }
 }
 
-fn check_certificate(files: &Files) -> Result<(), String> {
-    let certified = files.read().map_err(|error| error.to_string())?;
+fn check_certificate(files: &Files) -> Result<(), Error> {
+    let certified = files.read().map_err(|error| {
+        let key = match &error {
+            https::Error::Unreadable { path, .. } if *path == files.certificate => {
+                "http.certificate"
+            }
+            _ => "http.key",
+        };
+        Error::Value { key, why: error.to_string() }
+    })?;
     let expiry = certified.cert.first().and_then(|own| pem::expiry(own));
     match expiry.filter(|expiry| *expiry < Timestamp::now().to_string()) {
-        Some(expiry) => {
-            Err(format!("{} expired at {expiry}: renew it", files.certificate.display()))
-        }
+        Some(expiry) => Err(Error::Value {
+            key: "http.certificate",
+            why: format!("{} expired at {expiry}: renew it", files.certificate.display()),
+        }),
         None => Ok(()),
     }
 }

@@ -8,7 +8,9 @@ use std::{
     mem::take,
 };
 
-use serde_saphyr::granit_parser::{Event, Parser, ScalarStyle};
+use serde_saphyr::granit_parser::{Event, ScalarStyle};
+
+use super::syntax::events;
 
 /// Comments by their place. Those above an entry are complete lines.
 pub(super) type Comments = BTreeMap<String, String>;
@@ -105,7 +107,7 @@ fn as_lines(comment: &str, indent: usize) -> String {
 
 /// Returns the contents of a file without its comments; `None` for an error.
 fn values(text: &str) -> impl Iterator<Item = Option<Event<'_>>> {
-    let events = Parser::new_from_str(text).map(|event| event.ok().map(|(event, _)| event));
+    let events = events(text).map(|event| event.ok().map(|(event, _)| event));
     events.filter(|event| !matches!(event, Some(Event::Comment(..))))
 }
 
@@ -113,7 +115,7 @@ fn values(text: &str) -> impl Iterator<Item = Option<Event<'_>>> {
 fn outline(text: &str) -> BTreeMap<usize, Line> {
     let (mut lines, mut open) = (BTreeMap::<usize, Line>::new(), Vec::new());
     let mut ends_blank = false;
-    for (event, span) in Parser::new_from_str(text).map_while(Result::ok) {
+    for (event, span) in events(text).map_while(Result::ok) {
         let line = lines.entry(span.start.line());
         let new = || Line { follows_blank_value: take(&mut ends_blank), ..Line::default() };
         match event {

@@ -2,9 +2,9 @@
 //! has exactly one template.
 
 use knot_input::text::MAX_SIZE;
-use serde_saphyr::granit_parser::{Event, Parser, Span, Tag};
+use serde_saphyr::granit_parser::{Event, Span, Tag};
 
-use super::syntax::{Position, position};
+use super::syntax::{Position, events, position};
 
 /// Maximum depth of maps and lists. A template needs four levels, and merge keys some more.
 const MAX_DEPTH: usize = 32;
@@ -29,7 +29,7 @@ pub(super) fn only_template(text: &str) -> Result<String, Refusal> {
     let (mut depth, mut nodes) = (0_usize, 0);
     // Where each document begins, and which of them has the template.
     let (mut starts, mut filled) = (Vec::new(), None);
-    for event in Parser::new_from_str(text) {
+    for event in events(text) {
         let Ok((event, span)) = event else { return Ok(text.to_owned()) };
         let refuse = |why: String| Err((position(span.start.line(), span.start.col()), why));
         if let Some(tag) = event.tag() {

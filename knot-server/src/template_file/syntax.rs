@@ -4,14 +4,27 @@
 //! value, which may be several lines earlier.
 
 use knot_input::lookalike;
-use serde_saphyr::granit_parser::{ErrorKind, Event, Marker, Parser, ScalarStyle, StructureStyle};
+use serde_saphyr::granit_parser::{
+    ErrorKind, Event, Marker, Options, Parser, ScalarStyle, ScanError, Span, StructureStyle,
+};
 
 /// A line and a column, both starting at 1.
 pub(super) type Position = (u64, u64);
 
+/// Maximum number of comments in a row. The parser's default is too low for a long section whose
+/// lines are commented out.
+pub(super) const MAX_COMMENTS: usize = 10_000;
+
+/// Returns the events of a file, up to its first syntax error.
+pub(super) fn events(text: &str) -> impl Iterator<Item = Result<(Event<'_>, Span), ScanError>> {
+    let mut options = Options::default();
+    options.max_buffered_comment_events = MAX_COMMENTS;
+    Parser::new_from_str_with_options(text, options)
+}
+
 /// Returns the first syntax error of a file.
 pub(super) fn error(text: &str) -> Option<(Position, String)> {
-    let error = Parser::new_from_str(text).find_map(Result::err)?;
+    let error = events(text).find_map(Result::err)?;
     if let Some(bracket) = unclosed(text, error.marker()) {
         let why = "invalid YAML: this bracket is not closed".to_owned();
         return Some((position(bracket.line(), bracket.col())?, why));
@@ -27,6 +40,10 @@ pub(super) fn error(text: &str) -> Option<(Position, String)> {
         | ErrorKind::TabInBlockIndentation
         | ErrorKind::TabInIndentation
         | ErrorKind::TabAtBlockScalarStart => "indent with spaces, not tabs".to_owned(),
+        ErrorKind::UnexpectedCharacter { character: '`' } => {
+            "unexpected backtick: remove the fences of Markdown, or put the value in quotes"
+                .to_owned()
+        }
         ErrorKind::UnknownAnchor => {
             "`*` refers to an anchor that does not exist; if it begins a value, put that in quotes"
                 .to_owned()
@@ -46,7 +63,7 @@ pub(super) fn error(text: &str) -> Option<(Position, String)> {
 /// Returns a bracket that is still open at an error in a later line, and that nothing closes.
 fn unclosed(text: &str, error: &Marker) -> Option<Marker> {
     let mut open = Vec::new();
-    for (event, span) in Parser::new_from_str(text).map_while(Result::ok) {
+    for (event, span) in events(text).map_while(Result::ok) {
         match event {
             Event::SequenceStart(style, ..) | Event::MappingStart(style, ..) => {
                 open.push((style == StructureStyle::Flow).then_some(span.start));
@@ -62,7 +79,7 @@ fn unclosed(text: &str, error: &Marker) -> Option<Marker> {
 
 /// Returns where the unquoted value at `start` continues, if it takes several lines.
 pub(super) fn continuation(text: &str, start: Position) -> Option<Position> {
-    let (_, span) = Parser::new_from_str(text).map_while(Result::ok).find(|(event, span)| {
+    let (_, span) = events(text).map_while(Result::ok).find(|(event, span)| {
         matches!(event, Event::Scalar(_, ScalarStyle::Plain, ..))
             && position(span.start.line(), span.start.col()) == Some(start)
     })?;

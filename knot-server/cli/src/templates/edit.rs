@@ -16,11 +16,12 @@ use knot_api::{
 use reqwest::Method;
 use serde_json::json;
 
-use super::{print_outcome, read};
+use super::print_outcome;
 use crate::{
     client::{ApiResponse, Body, Client, cause},
     context::{Context, variable},
     failure::Failure,
+    input::read,
     text::clean,
 };
 
@@ -38,7 +39,7 @@ pub(crate) struct Edit {
     #[arg(long, value_name = "REVISION", requires = "file", value_delimiter = ',')]
     base: Vec<String>,
     /// Version to keep of the lines and fields that another user has changed too [default: fail]
-    #[arg(long, value_name = "SIDE")]
+    #[arg(long, value_name = "SIDE", ignore_case = true)]
     keep: Option<Side>,
 }
 
