@@ -61,6 +61,11 @@ pub const MAX_PUTS: usize = 2_000;
 const MAX_LOADED_LAYERS: usize = 2;
 /// Minimum number of changes in the highest layer before the next one opens early.
 const MIN_LAYER_CHANGES: usize = 128;
+/// The same for a document that had to be loaded for an edit. The next load is then short.
+const MIN_RELOADED_CHANGES: usize = 12;
+/// The memory of a loaded document without its changes, and that of a small change, in bytes.
+const DOCUMENT_MEMORY: usize = 10_000;
+const CHANGE_MEMORY: usize = 1_000;
 
 /// The sizes that make a server open a new layer, or combine changes into a chunk. Servers may have
 /// different policies.
@@ -153,12 +158,26 @@ pub struct Document {
     damaged: bool,
     /// Set if a layer was added, so that layers below it may have become cold.
     grown: bool,
+    /// Set from [`Document::reloaded`] until the next edit.
+    is_reloaded: bool,
 }
 
 impl Document {
     /// Creates an empty document.
     pub fn new(layering: LayerPolicy) -> Self {
         Self { layering, ..Self::default() }
+    }
+
+    /// Marks a document that was not in memory when it was needed, as it may not be the next time.
+    pub(crate) fn reloaded(self) -> Self {
+        Self { is_reloaded: true, ..self }
+    }
+
+    /// Estimates the memory that the document uses, in bytes.
+    pub(crate) fn memory(&self) -> usize {
+        let nodes = self.layers.values().flat_map(Layer::nodes);
+        let changes = nodes.map(|node| CHANGE_MEMORY + 3 * node.change.raw_bytes().len());
+        DOCUMENT_MEMORY + changes.sum::<usize>()
     }
 
     /// Returns the hashes of the held changes that no other held change depends on, sorted.
@@ -247,6 +266,7 @@ impl Document {
             return Ok(None);
         }
         let number = self.layer_to_write();
+        self.is_reloaded = false;
         let below = self.heads_below(number);
         let message = commit_message::write(author, number, &below);
         self.grown |= !self.layers.contains_key(&number);
@@ -282,7 +302,9 @@ impl Document {
         let deep = self.layers.len() > MAX_LOADED_LAYERS
             && layer.len() >= MIN_LAYER_CHANGES.min(self.layering.max_changes);
         let wide = layer.heads().len() > validate::MAX_DEPS;
-        if layer.len() >= self.layering.max_changes || deep || wide || !layer.is_fully_applied() {
+        let full = layer.len() >= self.layering.max_changes
+            || (self.is_reloaded && layer.len() >= MIN_RELOADED_CHANGES);
+        if full || deep || wide || !layer.is_fully_applied() {
             number.saturating_add(1)
         } else {
             *number

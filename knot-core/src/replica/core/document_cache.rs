@@ -7,7 +7,7 @@ use std::{
 
 use bytes::Bytes;
 
-use super::{Core, into_messages, wire_size};
+use super::{Core, into_messages, loaded::Loaded, wire_size};
 use crate::{
     doc::{
         Document, LayerPolicy, LayersNotLoaded, Stored, StoredChange, validate,
@@ -19,12 +19,6 @@ use crate::{
     sync::{DocChanges, ItemKey, Message, Updates, Want},
 };
 
-/// The maximum number of documents kept in memory between batches. A document with more than one
-/// plain change uses at least 17 KB.
-const MAX_CACHED_DOCUMENTS: usize = 256;
-/// The number of documents that stay when the cache is trimmed. Trimming sorts all of them, so it makes
-/// room for several.
-const TRIMMED_DOCUMENTS: usize = 240;
 /// The maximum size of the reply to one `Pull`, in bytes. The peer requests the rest again.
 const MAX_PULL_REPLY: usize = 2 << 20;
 
@@ -43,8 +37,7 @@ impl Item {
 
 pub(super) struct DocumentCache {
     layering: LayerPolicy,
-    documents: HashMap<DocId, (Document, u64)>,
-    uses: u64,
+    documents: Loaded,
     /// Documents whose stored changes are damaged, so that readers see wrong data.
     damaged: BTreeSet<DocId>,
     /// Items by key. Keys are hashes, and peers request items by key.
@@ -55,7 +48,7 @@ pub(super) struct DocumentCache {
 impl DocumentCache {
     pub(super) fn new(layering: LayerPolicy) -> Self {
         let (documents, damaged, document_keys, record_keys) = Default::default();
-        Self { layering, documents, uses: 0, damaged, document_keys, record_keys }
+        Self { layering, documents, damaged, document_keys, record_keys }
     }
 
     /// Returns the key of an item, and remembers which item it stands for.
@@ -82,18 +75,15 @@ impl DocumentCache {
         doc: DocId,
         shown: Option<&[ChangeHash]>,
     ) -> Result<&mut Document, StoreError> {
-        if !self.documents.contains_key(&doc) {
+        if self.documents.peek(doc).is_none() {
             // A document that readers cannot see is not stored either.
             let document = match shown {
-                Some(_) => self.read(store, doc, shown, false)?,
+                Some(_) => self.read(store, doc, shown, false)?.reloaded(),
                 None => Document::new(self.layering),
             };
-            self.documents.insert(doc, (document, 0));
+            self.documents.insert(doc, document);
         }
-        self.uses += 1;
-        let (document, used) = self.documents.entry(doc).or_default();
-        *used = self.uses;
-        Ok(document)
+        Ok(self.documents.get(doc))
     }
 
     /// Returns a document. Loads all its layers if these changes need a cold one.
@@ -106,14 +96,14 @@ impl DocumentCache {
     ) -> Result<&mut Document, StoreError> {
         if !self.get(store, doc, shown)?.can_receive(changes) {
             let document = self.read(store, doc, shown, true)?;
-            self.documents.insert(doc, (document, self.uses));
+            self.documents.insert(doc, document);
         }
         self.get(store, doc, shown)
     }
 
     /// Returns whether a document can receive these changes without loading more layers.
     pub(super) fn can_receive(&self, doc: DocId, changes: &[ValidChange]) -> bool {
-        self.documents.get(&doc).is_none_or(|(document, _)| document.can_receive(changes))
+        self.documents.peek(doc).is_none_or(|document| document.can_receive(changes))
     }
 
     /// Reads a document from the store, even if it is in memory.
@@ -152,13 +142,12 @@ impl DocumentCache {
 
     /// Returns a document if it is in memory.
     pub(super) fn peek(&self, doc: DocId) -> Option<&Document> {
-        self.documents.get(&doc).map(|(document, _)| document)
+        self.documents.peek(doc)
     }
 
     /// Puts a document into the cache.
     pub(super) fn insert(&mut self, doc: DocId, document: Document) {
-        self.uses += 1;
-        self.documents.insert(doc, (document, self.uses));
+        self.documents.insert(doc, document);
     }
 
     /// Returns whether a document was found damaged since [`Self::take_damaged`].
@@ -173,21 +162,12 @@ impl DocumentCache {
 
     /// Removes a document from the cache.
     pub(super) fn evict(&mut self, doc: DocId) {
-        self.documents.remove(&doc);
+        self.documents.remove(doc);
     }
 
-    /// If the cache exceeds its limit, removes the least recently used documents, and returns them.
+    /// Removes the documents that are beyond the cache's limits, and returns them.
     pub(super) fn trim(&mut self) -> Vec<DocId> {
-        if self.documents.len() <= MAX_CACHED_DOCUMENTS {
-            return Vec::new();
-        }
-        let mut by_use: Vec<_> =
-            self.documents.iter().map(|(doc, (_, used))| (*used, *doc)).collect();
-        by_use.sort_unstable();
-        by_use.truncate(by_use.len() - TRIMMED_DOCUMENTS);
-        let evicted: Vec<_> = by_use.into_iter().map(|(_, doc)| doc).collect();
-        evicted.iter().for_each(|doc| self.evict(*doc));
-        evicted
+        self.documents.trim()
     }
 
     /// Returns the item with a key.
@@ -305,7 +285,7 @@ impl Core {
         let shown = self.heads_shown(doc);
         let Self { cache, store, .. } = self;
         if have.is_empty()
-            && !cache.documents.contains_key(&doc)
+            && cache.peek(doc).is_none()
             && let Some(changes) = single_changes(store.load(doc, true)?)
         {
             return Ok(changes);
