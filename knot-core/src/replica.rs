@@ -17,6 +17,7 @@ mod indexes;
 mod inventory;
 pub(crate) mod keys;
 mod marks;
+mod memo;
 #[cfg(feature = "net")]
 mod mirror;
 mod propose;
@@ -24,6 +25,7 @@ mod recent;
 mod records;
 mod seen;
 mod service;
+mod shared;
 mod shared_view;
 mod statistics;
 mod token;
@@ -50,6 +52,7 @@ pub use history::{HistoryError, difference};
 pub use import::{ImportError, Imported};
 pub use indexes::{Cursor, Index, Page, Query};
 pub use inventory::InventoryItem;
+pub use memo::{Memo, StoredMemo};
 #[cfg(feature = "net")]
 pub(crate) use mirror::Mirror;
 pub use records::UnreadableRecord;
@@ -80,7 +83,7 @@ use crate::{
     record::Tombstone,
     schema::{Conflict, Edit, Entity, Field, FieldValue, Fields, Scalar, Schema, Unstorable},
     store::Error as StoreError,
-    sync::Fingerprint,
+    sync::{Fingerprint, Updates},
 };
 #[cfg(feature = "sim")]
 use crate::{record::Record, schema::View};
@@ -190,7 +193,8 @@ impl<E: Entity> Doc<E> {
 
     /// Returns whether a field has a value that this version does not know. It reads as its default.
     pub fn is_unknown<T: FieldValue>(&self, field: Field<E, T>) -> bool {
-        self.entry.view.fields.get(field.key()).is_some_and(|value| T::from_scalar(value).is_none())
+        let view = self.entry.view.to_arc();
+        view.fields.get(field.key()).is_some_and(|value| T::from_scalar(value).is_none())
     }
 
     /// Returns whether this server holds changes that its version could not apply.
@@ -255,6 +259,7 @@ pub struct Replica {
     /// When the replica was opened; its internal clock counts from here.
     began: Instant,
     shown: Arc<Shown>,
+    values: Arc<shared::Values>,
     inputs: mpsc::Sender<service::Command>,
     /// Set if callers may commit on their own thread.
     runner: Weak<parking_lot::Mutex<service::Runner>>,
@@ -277,6 +282,7 @@ impl Replica {
             schema: schema.into(),
             began: Instant::now(),
             shown,
+            values: Arc::default(),
             inputs,
             runner: Weak::new(),
         }
@@ -525,6 +531,12 @@ impl Replica {
         Ok(Committed { id, heads: vec![ChangeHash::TOMBSTONE] })
     }
 
+    /// Waits until all writes that were queued before this call have been committed, or have failed.
+    /// That includes those whose futures were dropped.
+    pub async fn flush(&self) {
+        self.ask(|reply| Input::Import { updates: Updates::default(), reply }).await.ok();
+    }
+
     /// Subscribes to changes of documents, records and presence of these kinds, or of all kinds if
     /// `kinds` is empty.
     ///
@@ -532,6 +544,12 @@ impl Replica {
     /// documents.
     pub fn watch(&self, kinds: &[Kind]) -> Watch {
         self.shown.watch(kinds)
+    }
+
+    /// Like [`Replica::watch`], for the changes that `wanted` selects. It runs during each commit, so it
+    /// must be quick, and must not use the replica.
+    pub fn watch_where(&self, wanted: impl Fn(Changed) -> bool + Send + Sync + 'static) -> Watch {
+        self.shown.watches.watch_where(wanted)
     }
 
     pub(crate) async fn ask(

@@ -156,6 +156,9 @@ pub enum Error {
     },
 }
 
+/// The number and the bytes of a stored [`Memo`](crate::replica::Memo).
+pub type MemoRow = (u64, Vec<u8>);
+
 /// A durable store. Calls block, and come one at a time.
 pub trait Store: Send {
     /// Converts data of an earlier release. A replica calls this before [`Store::open`].
@@ -199,6 +202,16 @@ pub trait Store: Send {
 
     /// Makes a transaction durable: it survives a crash and a power failure once this returns.
     fn commit(&mut self, transaction: &Transaction) -> Result<(), Error>;
+
+    /// Returns the stored memos by their numbers, or `None` if this store keeps none. Called after
+    /// [`Store::open`].
+    fn memos(&mut self) -> Result<Option<Vec<MemoRow>>, Error> {
+        Ok(None)
+    }
+
+    /// Makes new memos a part of the next [`Store::commit`], in place of those of an earlier call.
+    /// From now on, the store may delete the memos whose numbers are below `keep_from`.
+    fn stage_memos(&mut self, _new: Vec<MemoRow>, _keep_from: u64) {}
 
     /// Does maintenance that is not urgent. Called when the replica is idle; may be killed at any
     /// moment.
@@ -244,6 +257,14 @@ impl<S: Store + ?Sized> Store for Box<S> {
 
     fn commit(&mut self, transaction: &Transaction) -> Result<(), Error> {
         (**self).commit(transaction)
+    }
+
+    fn memos(&mut self) -> Result<Option<Vec<MemoRow>>, Error> {
+        (**self).memos()
+    }
+
+    fn stage_memos(&mut self, new: Vec<MemoRow>, keep_from: u64) {
+        (**self).stage_memos(new, keep_from);
     }
 
     fn maintain(&mut self) -> Result<(), Error> {

@@ -399,12 +399,11 @@ impl Agents {
     /// Sends the agent a new [`Welcome`] whenever its content changes, until the connection ends.
     async fn send_updates(&self, space: Uuid, mut sent: Welcome, mut control: SendStream) {
         let (mut servers, mut draining) = (self.servers.clone(), self.draining.subscribe());
-        let mut changes = self.replica.watch(&[Space::KIND, Template::KIND]);
         // Changes to other spaces do not affect this agent, and records never do.
-        let is_relevant = |changed: &Changed| match changed {
-            Changed::Document(doc) => doc.kind != Space::KIND || doc.uuid == space,
+        let mut changes = self.replica.watch_where(move |changed| match changed {
+            Changed::Document(doc) => doc.kind == Template::KIND || doc == subject(space),
             Changed::Record(_) => false,
-        };
+        });
         loop {
             servers.borrow_and_update();
             draining.borrow_and_update();
@@ -415,18 +414,13 @@ impl Agents {
                 return;
             }
             sent = welcome;
-            loop {
-                tokio::select! {
-                    changed = servers.changed() => match changed {
-                        Ok(()) => break,
-                        Err(_) => return,
-                    },
-                    changed = draining.changed() => match changed {
-                        Ok(()) => break,
-                        Err(_) => return,
-                    },
-                    changed = changes.next() => if is_relevant(&changed) { break },
-                }
+            let changed = tokio::select! {
+                changed = servers.changed() => changed,
+                changed = draining.changed() => changed,
+                _ = changes.next() => Ok(()),
+            };
+            if changed.is_err() {
+                return;
             }
         }
     }

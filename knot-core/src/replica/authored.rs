@@ -107,7 +107,8 @@ impl Replica {
         self.shown.read(|index| {
             let entry = index.documents.get(&doc);
             let entry = entry.or_else(|| index.deleted.get(&doc).map(|(entry, _)| entry));
-            match entry?.view.fields.get("name")? {
+            let view = entry?.view.to_arc();
+            match view.fields.get("name")? {
                 Scalar::Text(name) if !name.is_empty() => Some(name.clone()),
                 _ => None,
             }

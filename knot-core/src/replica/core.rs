@@ -8,6 +8,7 @@ mod acks;
 mod batch;
 mod document_cache;
 mod gossip;
+mod loaded;
 mod outage;
 mod pending;
 mod presence;
@@ -34,7 +35,7 @@ use batch::Batch;
 pub(crate) use batch::{EditFn, Reply, Write, WritesReply};
 use document_cache::{DocumentCache, Item};
 use outage::Outage;
-use parking_lot::RwLock;
+use parking_lot::{Mutex, RwLock};
 use pending::Pending;
 use rand::{Rng as _, RngExt as _, SeedableRng as _, rngs::StdRng};
 use searches::Searches;
@@ -45,6 +46,7 @@ use super::{
     CommitError,
     index::{Entry, Index},
     marks::AllMarks,
+    memo::{self, Memo},
     watch::{Changed, Watch, Watches},
 };
 use crate::{
@@ -76,6 +78,8 @@ pub(crate) enum Input {
     Delete { doc: DocId, author: Author, time: Timestamp, reply: Reply },
     /// Edits and deletes several documents: all of them, or none.
     Batch { writes: Vec<Write>, author: Author, time: Timestamp, reply: WritesReply },
+    /// Carries out a write, and stores a memo with it.
+    WithMemo(Box<Input>, Memo),
     /// Publishes this server's record about a subject.
     PublishRecord { subject: DocId, value: Option<bytes::Bytes>, reply: Reply },
     /// Publishes this server's presence about a subject, without storing it.
@@ -124,9 +128,9 @@ pub(crate) struct Effects {
 #[derive(Debug, Default)]
 pub(crate) struct Shown {
     index: RwLock<Index>,
-    watches: Watches,
     /// The documents that each index has yet to read again.
     pub(super) marks: AllMarks,
+    pub(super) watches: Watches,
     root: RwLock<Fingerprint>,
     /// See [`Replica::set_rebuilding`](super::Replica::set_rebuilding).
     pub(super) rebuilding: AtomicBool,
@@ -142,6 +146,8 @@ pub(crate) struct Shown {
     pub(super) pulled: RwLock<BTreeMap<ServerId, u64>>,
     /// How often updates for each peer were dropped.
     pub(super) missed: RwLock<BTreeMap<ServerId, u64>>,
+    /// See [`Replica::take_memos`](super::Replica::take_memos).
+    pub(super) memos: Mutex<Vec<Memo>>,
 }
 
 impl Shown {
@@ -194,6 +200,7 @@ pub(crate) struct Core {
     pending: Pending,
     acks: Acks,
     searches: Searches,
+    memos: memo::Rows,
     /// Tombstones that a failed commit may have written. The next commit includes them again.
     in_doubt: BTreeMap<DocId, Tombstone>,
     /// Documents that may have more changes in the store than readers see.
@@ -246,6 +253,8 @@ impl Core {
             }
         })?;
         let shown = Arc::<Shown>::default();
+        let (memos, left) = memo::Rows::open(&mut *store);
+        *shown.memos.lock() = left;
         let mut rng = StdRng::from_seed(seed);
         let gossip = Plumtree::new(rng.random());
         let mut core = Self {
@@ -260,6 +269,7 @@ impl Core {
             pending: Pending::default(),
             acks: Acks::default(),
             searches: Searches::default(),
+            memos,
             in_doubt: BTreeMap::new(),
             unread: BTreeSet::new(),
             outage: Outage::default(),
@@ -357,6 +367,10 @@ impl Core {
         let idle = only_time && !was_busy;
         let mut others = Vec::new();
         for input in inputs {
+            let (input, memo) = match input {
+                Input::WithMemo(input, memo) => (*input, Some((memo, batch.own_counts()))),
+                input => (input, None),
+            };
             match input {
                 Input::Edit { doc, must_exist, author, time, edit, reply } => {
                     let outcome = self.edit(&mut batch, doc, must_exist, author, time, edit);
@@ -384,6 +398,9 @@ impl Core {
                 }
                 other => others.push(other),
             }
+            if let Some((memo, before)) = memo {
+                batch.add_memo(memo, before);
+            }
         }
         self.show_damaged(&mut batch);
         self.sweep(now, &mut batch);
@@ -408,13 +425,18 @@ impl Core {
         for doc in self.cache.trim() {
             if let Some(entry) = self.read(|index| index.documents.get(&doc).cloned()) {
                 let entry = entry.packed();
-                self.write(|index| drop(index.documents.insert(doc, entry)));
+                self.write(|index| {
+                    index.documents.insert(doc, entry);
+                    // Otherwise, indexes would keep the unpacked view.
+                    self.shown.marks.add(&std::iter::once(doc));
+                });
             }
         }
     }
 
     /// Lets the store do maintenance that is not urgent.
     pub(crate) fn maintain(&mut self) {
+        self.memos.stage(&mut *self.store, &[]);
         if let Err(error) = self.store.maintain() {
             self.outage.note(&error);
         }
@@ -488,6 +510,7 @@ impl Core {
             Input::Edit { .. }
             | Input::Delete { .. }
             | Input::Batch { .. }
+            | Input::WithMemo(..)
             | Input::PublishRecord { .. }
             | Input::Import { .. } => {}
         }

@@ -22,6 +22,7 @@ use tokio::{
 use super::{
     CommitError, INPUT_QUEUE_CAPACITY, Replica,
     core::{Core, Effects, Input},
+    memo,
 };
 use crate::{
     clock::Timestamp,
@@ -175,7 +176,16 @@ impl ReplicaTask {
         let task = Self { runner: Arc::new(runner.into()), ticks: None };
         Ok((
             task,
-            Replica { me, run, schema: schema.into(), began, shown, inputs, runner: Weak::new() },
+            Replica {
+                me,
+                run,
+                schema: schema.into(),
+                began,
+                shown,
+                values: Arc::default(),
+                inputs,
+                runner: Weak::new(),
+            },
         ))
     }
 
@@ -267,8 +277,9 @@ pub struct Link {
 }
 
 impl Replica {
-    /// Processes an input on this thread if that is allowed and nothing waits. Otherwise returns it.
+    /// Processes a write on this thread if that is allowed and nothing waits. Otherwise returns it.
     pub(super) fn process_if_idle(&self, input: Input) -> Option<Input> {
+        let input = memo::attach(input);
         let may_block = Handle::try_current()
             .is_ok_and(|runtime| runtime.runtime_flavor() == RuntimeFlavor::MultiThread);
         let runner = self.runner.upgrade().filter(|_| may_block);

@@ -33,7 +33,7 @@ impl<E: Entity> Doc<E> {
 
     /// Returns the value of [`Doc::PREDECESSOR`].
     pub fn predecessor(&self) -> Option<Id<E>> {
-        Self::PREDECESSOR.read(self.fields())
+        Self::PREDECESSOR.read(&self.entry.view.to_arc().fields)
     }
 
     /// Returns an id for the undeleted copy of a document, the same on every server. Unlike

@@ -2,6 +2,7 @@
 
 use std::{
     collections::{BTreeSet, HashSet, VecDeque},
+    fmt,
     sync::{Arc, Weak},
 };
 
@@ -20,9 +21,10 @@ pub enum Changed {
 }
 
 impl Changed {
-    fn kind(self) -> Kind {
+    /// Returns the document that has changed, or that the record is about.
+    pub fn subject(self) -> DocId {
         match self {
-            Self::Document(doc) | Self::Record(doc) => doc.kind,
+            Self::Document(doc) | Self::Record(doc) => doc,
         }
     }
 }
@@ -41,12 +43,16 @@ pub struct Watch {
     shared: Arc<Shared>,
 }
 
-#[derive(Debug)]
 struct Shared {
-    kinds: Vec<Kind>,
-    records: bool,
+    wanted: Box<dyn Fn(Changed) -> bool + Send + Sync>,
     queue: Mutex<Queue>,
     notify: Notify,
+}
+
+impl fmt::Debug for Shared {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Shared").field("queue", &self.queue).finish_non_exhaustive()
+    }
 }
 
 /// Changes that the watcher has not read yet, each subject once.
@@ -88,19 +94,18 @@ impl Shared {
     }
 
     fn add(&self, changed: impl Iterator<Item = Changed>) {
+        let mut wanted = changed.filter(|changed| (self.wanted)(*changed)).peekable();
+        if wanted.peek().is_none() {
+            return;
+        }
         let mut queue = self.queue.lock();
-        for changed in changed.filter(|changed| self.matches(*changed)) {
+        for changed in wanted {
             if queue.all.insert(changed) {
                 queue.order.push_back(changed);
             }
         }
         drop(queue);
         self.notify.notify_one();
-    }
-
-    fn matches(&self, changed: Changed) -> bool {
-        let kind = self.kinds.is_empty() || self.kinds.contains(&changed.kind());
-        kind && (self.records || matches!(changed, Changed::Document(_)))
     }
 }
 
@@ -111,17 +116,24 @@ pub(super) struct Watches(Mutex<Vec<Weak<Shared>>>);
 impl Watches {
     /// Returns a watch of these kinds, or of all kinds if `kinds` is empty.
     pub(super) fn watch(&self, kinds: &[Kind]) -> Watch {
-        self.register(kinds.to_vec(), true)
+        let kinds = kinds.to_vec();
+        self.watch_where(move |changed| kinds.is_empty() || kinds.contains(&changed.subject().kind))
     }
 
     /// Returns a watch of the documents of one kind, without records and presence.
     pub(super) fn watch_documents(&self, kind: Kind) -> Watch {
-        self.register(vec![kind], false)
+        self.watch_where(
+            move |changed| matches!(changed, Changed::Document(doc) if doc.kind == kind),
+        )
     }
 
-    fn register(&self, kinds: Vec<Kind>, records: bool) -> Watch {
+    /// Returns a watch of the changes that `wanted` selects.
+    pub(super) fn watch_where(
+        &self,
+        wanted: impl Fn(Changed) -> bool + Send + Sync + 'static,
+    ) -> Watch {
         let (queue, notify) = Default::default();
-        let shared = Arc::new(Shared { kinds, records, queue, notify });
+        let shared = Arc::new(Shared { wanted: Box::new(wanted), queue, notify });
         let mut watches = self.0.lock();
         watches.retain(|watch| watch.strong_count() > 0);
         watches.push(Arc::downgrade(&shared));

@@ -6,6 +6,7 @@
 //! see `tail.rs`.
 
 mod checksum;
+mod memos;
 mod migrate;
 mod pages;
 mod read;
@@ -19,11 +20,12 @@ use std::{
     time::Duration,
 };
 
+use memos::Memos;
 use rusqlite::{Connection, ErrorCode, TransactionBehavior, config::DbConfig};
 pub use salvage::{IncompleteDocument, Salvaged, salvage};
 use tail::Tail;
 
-use super::{Contents, Error, Store, StoredDocument, Transaction};
+use super::{Contents, Error, MemoRow, Store, StoredDocument, Transaction};
 use crate::{
     doc::Stored,
     id::{ChangeHash, DocId, Kind},
@@ -118,6 +120,7 @@ pub struct SqliteStore {
     /// The length of the log when it was last padded.
     padded: u64,
     tail: Tail,
+    memos: Memos,
     commits: u64,
     /// Whether the last write failed.
     failing: bool,
@@ -134,9 +137,17 @@ impl SqliteStore {
     pub fn open(path: &Path) -> Result<Self, Error> {
         let (connection, log) = (connect(path)?, wal::path_of(path));
         wal::check(&log)?;
-        let tail = Tail::default();
-        let mut store =
-            Self { connection, outdated: None, log, padded: 0, tail, commits: 0, failing: false };
+        let (tail, memos) = Default::default();
+        let mut store = Self {
+            connection,
+            outdated: None,
+            log,
+            padded: 0,
+            tail,
+            memos,
+            commits: 0,
+            failing: false,
+        };
         match format_of(&store.connection)? {
             FORMAT => {}
             0 => store.create_tables().map_err(failed("creating the tables"))?,
@@ -197,8 +208,9 @@ impl SqliteStore {
             self.tail.append(&tx, transaction)?;
         }
         write::other_parts(&tx, transaction)?;
+        let memos = self.memos.write(&tx)?;
         tx.commit()?;
-        self.failing = false;
+        (self.failing, self.memos) = (false, memos);
         self.tail.committed(transaction, merge_tail);
         Ok(())
     }
@@ -278,10 +290,18 @@ impl Store for SqliteStore {
         Ok(())
     }
 
+    fn memos(&mut self) -> Result<Option<Vec<MemoRow>>, Error> {
+        self.memos.read(&self.connection).map(Some).map_err(failed("reading memos"))
+    }
+
+    fn stage_memos(&mut self, new: Vec<MemoRow>, keep_from: u64) {
+        self.memos.stage(new, keep_from);
+    }
+
     fn maintain(&mut self) -> Result<(), Error> {
         self.ensure_migrated()?;
         self.resolve_in_doubt()?;
-        if self.tail.is_due() {
+        if self.tail.is_due() || self.memos.is_due() {
             self.write(&Transaction::default(), true)
                 .map_err(|source| self.write_failed("merging the newest changes", source))?;
         }

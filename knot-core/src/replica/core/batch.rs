@@ -18,7 +18,7 @@ use crate::{
     doc::{Compaction, Held, StoredChange, Touched, validate},
     id::{Author, ChangeHash, DocId, ServerId},
     record::{Record, Tombstone},
-    replica::{EditError, index::Entry},
+    replica::{CausalityToken, EditError, Memo, index::Entry},
     schema::{Fields, Puts, Schema, Writer},
     store::Transaction,
     sync::{DocChanges, ItemKey, Message, Updates, Want, plumtree::UpdateId},
@@ -48,12 +48,33 @@ pub(super) struct Batch {
     pub(super) missing: BTreeSet<(ServerId, DocId)>,
     /// For each pushed update, the peer that sent it first, and its number of hops.
     pub(super) received_from: HashMap<UpdateId, (ServerId, u8)>,
+    /// Memos, each with the writes that it is about.
+    pub(super) memos: Vec<(Memo, CausalityToken)>,
     replies: Vec<(Reply, Result<Vec<ChangeHash>, EditError>)>,
 }
 
 impl Batch {
     pub(super) fn reply(&mut self, reply: Reply, outcome: Result<Vec<ChangeHash>, EditError>) {
         self.replies.push((reply, outcome));
+    }
+
+    /// Returns the numbers of changes and of tombstones that originated on this server.
+    pub(super) fn own_counts(&self) -> (usize, usize) {
+        (self.own_changes.len(), self.own_tombstones.len())
+    }
+
+    /// Adds a memo about the writes since [`Batch::own_counts`] returned `before`, if there are any.
+    pub(super) fn add_memo(&mut self, memo: Memo, before: (usize, usize)) {
+        let mut writes = CausalityToken::new();
+        for (doc, _) in self.own_changes.iter().skip(before.0) {
+            self.entries.get(doc).iter().for_each(|entry| writes.add(*doc, &entry.heads));
+        }
+        for tombstone in self.own_tombstones.iter().skip(before.1) {
+            writes.add(tombstone.doc, &[ChangeHash::TOMBSTONE]);
+        }
+        if !writes.is_empty() {
+            self.memos.push((memo, writes));
+        }
     }
 
     /// Adds a record, unless the batch already has a newer one.

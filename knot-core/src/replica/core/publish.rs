@@ -9,9 +9,11 @@ impl Core {
     /// Commits a batch and publishes it, or discards it if the commit fails.
     pub(super) fn commit(&mut self, now: Duration, batch: Batch, effects: &mut Effects) {
         let transaction = batch.transaction(&self.schema, self.wall);
+        self.memos.stage(&mut *self.store, &batch.memos);
         let result = if transaction.is_empty() { Ok(()) } else { self.store.commit(&transaction) };
         match result {
             Ok(()) => {
+                self.memos.committed(&batch.memos);
                 self.publish(now, &batch, effects);
                 batch.reply_all(Ok(()));
             }
