@@ -4,8 +4,9 @@
 //! queries alone, and the entries of a lost server remain. The log is neither a document, which
 //! would keep it forever, nor a record, which would keep it in memory.
 //!
-//! `Log::record` returns once the entry is on disk, and no response leaves before that. If a server
-//! is killed between a change and its entry, only the document's history shows the change.
+//! No response leaves before its entry is on disk. For a request that changes something, the commit
+//! of the change contains a memo, from which the entry can be rebuilt. The log itself is then written
+//! later, for many requests at once; see `request.rs`.
 
 mod chain;
 mod copy;
@@ -13,10 +14,12 @@ mod entry;
 mod export;
 pub(crate) mod notes;
 mod repeats;
+pub(crate) mod request;
 mod retention;
 mod store;
+mod writer;
 
-use std::{collections::BTreeSet, mem, path::Path, sync::Arc};
+use std::{collections::BTreeSet, path::Path, sync::Arc};
 
 use knot_api::{ActivityEntry, ActivityObject, ActivityOutcome};
 use knot_core::{clock::Timestamp, id::ServerId};
@@ -30,13 +33,10 @@ pub use store::Error;
 use store::Store;
 pub(crate) use store::{Page, Position};
 
-use self::{entry::Body, notes::object, repeats::Repeats};
+use self::{notes::object, repeats::Repeats, writer::Writer};
 
 /// Name of the database in the data directory.
 pub const DATABASE: &str = "activity.db";
-
-/// Maximum number of entries that wait in memory while the database fails.
-const MAX_UNWRITTEN: usize = 10_000;
 
 /// The activity log of a server; clones share it.
 #[derive(Clone)]
@@ -46,10 +46,7 @@ struct Inner {
     /// This server, as its entries name it.
     server: ActivityObject,
     store: Mutex<Store>,
-    /// Entries that the next commit writes. Each has a request that waits for it.
-    pending: Mutex<Vec<Body>>,
-    /// Entries whose commit has failed, for the next attempt. Lock it after `store`.
-    unwritten: Mutex<Vec<Body>>,
+    writer: Writer,
     repeats: Mutex<Repeats>,
     /// The chains whose faults have been reported.
     reported: Mutex<BTreeSet<i64>>,
@@ -79,8 +76,7 @@ impl Log {
         Ok(Self(Arc::new(Inner {
             server,
             store: store.into(),
-            pending: Mutex::default(),
-            unwritten: Mutex::default(),
+            writer: Writer::default(),
             repeats: Mutex::default(),
             reported: Mutex::default(),
         })))
@@ -98,6 +94,7 @@ impl Log {
             tokio::join!(
                 self.copy_from(&*peers),
                 self.write_repeats(),
+                self.write_deferred(),
                 retention::run(&self),
                 export
             );
@@ -105,6 +102,7 @@ impl Log {
         stop.run_until_cancelled(work).await;
         let rest = self.0.repeats.lock().take_all();
         self.write(rest).await;
+        self.flush().await;
     }
 
     /// Adds an entry, with the current time. Refused requests that repeat are only counted at first.
@@ -112,7 +110,7 @@ impl Log {
     /// If the database fails, the entry goes to the server's log, since the request is done already. It
     /// also waits in memory until the database works again.
     pub(crate) async fn record(&self, entry: ActivityEntry) {
-        let entry = ActivityEntry { server: self.0.server.clone(), count: 1, ..entry };
+        let entry = self.as_own(entry);
         let entry = match entry.outcome {
             ActivityOutcome::Refused => self.0.repeats.lock().admit(entry, Instant::now()),
             _ => Some(entry),
@@ -120,6 +118,11 @@ impl Log {
         if let Some(entry) = entry {
             self.write(vec![entry]).await;
         }
+    }
+
+    /// Returns an entry as that of one request to this server.
+    fn as_own(&self, entry: ActivityEntry) -> ActivityEntry {
+        ActivityEntry { server: self.0.server.clone(), count: 1, ..entry }
     }
 
     async fn write_repeats(&self) {
@@ -132,30 +135,6 @@ impl Log {
         }
     }
 
-    /// Writes entries, and returns once they are on disk. Concurrent calls share a commit.
-    async fn write(&self, entries: Vec<ActivityEntry>) {
-        let now = Timestamp::now();
-        self.0.pending.lock().extend(entries.iter().map(|entry| Body::new(now, entry)));
-        let inner = Arc::clone(&self.0);
-        let commit = move || {
-            let mut store = inner.store.lock();
-            // Whoever held the lock before may have written these entries already.
-            let mut bodies = mem::take(&mut *inner.unwritten.lock());
-            let logged = bodies.len();
-            bodies.append(&mut inner.pending.lock());
-            if let Err(error) = store.append(&bodies) {
-                for Body { text, .. } in bodies.iter().skip(logged) {
-                    tracing::error!(%error, entry = text, "cannot write to the activity log");
-                }
-                bodies.truncate(MAX_UNWRITTEN);
-                *inner.unwritten.lock() = bodies;
-            }
-        };
-        if tokio::task::spawn_blocking(commit).await.is_err() {
-            tracing::error!("writing to the activity log was interrupted");
-        }
-    }
-
     /// Returns the newest entries that a filter selects, newest first, from `before` on.
     pub(crate) async fn newest(
         &self,
@@ -163,6 +142,7 @@ impl Log {
         before: Option<Position>,
         limit: usize,
     ) -> Result<Page, Error> {
+        self.flush().await;
         self.with_store(move |store| store.newest(&filter, before, limit)).await
     }
 
@@ -173,6 +153,7 @@ impl Log {
         cursor: String,
         limit: usize,
     ) -> Result<Page, Error> {
+        self.flush().await;
         self.with_store(move |store| store.after(&filter, &cursor, limit)).await
     }
 

@@ -197,12 +197,14 @@ impl Node {
     ) -> Result<Self, Error> {
         let (freshness, log) =
             (DataFreshness::new(&config.data), config.data.join(activity::DATABASE));
+        let activity = activity::Log::open(&log, identity.server, &config.name)?;
+        activity.recover(&replica)?;
         Ok(Self {
             config: Arc::new(config.clone()),
             store: database.state.clone(),
             keys: auth::Keys::new(SessionKeys::new(net.keyring().clone())),
             restored: RestoreGate::new(freshness.clone()),
-            activity: activity::Log::open(&log, identity.server, &config.name)?,
+            activity,
             drain: Drain::new(&config.data),
             identity,
             replica,

@@ -85,6 +85,7 @@ impl Log {
     }
 
     async fn heads(&self, known: u64) -> Result<LogReply, Error> {
+        self.flush().await;
         let read = self.with_store(move |store| {
             let chains = store.chains.iter().filter(|_| store.version != known);
             let heads = chains.map(|(chain, held)| (*chain, held.server, held.head)).collect();

@@ -73,8 +73,6 @@ impl Filter {
         refused: bool,
     ) -> Self {
         let of = |kind: &str, value: Option<&str>| value.map(|value| term(kind, value));
-        // A query reads every entry with the first term, and no request can be recorded meanwhile. So
-        // the rarest terms come first.
         let terms = [
             of("object", object),
             of("user", user),

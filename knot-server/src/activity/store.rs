@@ -10,7 +10,7 @@ use std::{
 use base64::{Engine as _, prelude::BASE64_URL_SAFE_NO_PAD};
 use knot_api::ActivityEntry;
 use knot_core::{clock::Timestamp, id::ServerId, wire};
-use rusqlite::{Connection, OptionalExtension as _, Row, params, params_from_iter};
+use rusqlite::{Connection, OptionalExtension as _, Row, params};
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
@@ -97,6 +97,11 @@ impl Position {
     pub(crate) fn to_text(self) -> String {
         let Self { time, chain, number } = self;
         format!("{time}.{chain}.{number}")
+    }
+
+    /// Returns the greatest position before this one. Entries are numbered from 1.
+    fn just_before(self) -> Self {
+        Self { number: self.number.saturating_sub(1), ..self }
     }
 
     /// Parses the output of [`Self::to_text`].
@@ -197,17 +202,19 @@ impl Store {
             tx.prepare_cached("INSERT OR IGNORE INTO chains VALUES (?1, ?2, ?3, ?4, 0)")?
                 .execute(params![chain, server.0.into_bytes(), head.number, head.hash])?;
             let mut entry = tx.prepare_cached("INSERT INTO entries VALUES (?1, ?2, ?3, ?4, ?5)")?;
-            let mut term =
-                tx.prepare_cached("INSERT OR IGNORE INTO terms VALUES (?1, ?2, ?3, ?4)")?;
+            let mut terms = Vec::new();
             for body in bodies {
                 let next = head.next(body.time, &body.text);
                 let (number, time) = (next.number, body.time.0);
                 entry.execute(params![chain, number, time, body.text, head.hash])?;
-                for one in body.terms() {
-                    term.execute([one, time, chain, number])?;
-                }
+                terms.extend(body.terms().into_iter().map(|term| [term, time, chain, number]));
                 head = next;
             }
+            // In the order of the table, each of its pages is read and written once.
+            terms.sort_unstable();
+            let mut insert =
+                tx.prepare_cached("INSERT OR IGNORE INTO terms VALUES (?1, ?2, ?3, ?4)")?;
+            terms.into_iter().try_for_each(|term| insert.execute(term).map(drop))?;
         }
         tx.commit()?;
         self.chains.insert(chain, Chain { server, head });
@@ -247,33 +254,60 @@ impl Store {
         before: Option<Position>,
         limit: usize,
     ) -> Result<Page, Error> {
-        let (first, others) = filter.terms.split_first().unwrap_or((&ALL, &[]));
-        let also = " AND EXISTS (SELECT 1 FROM terms o WHERE o.term = ? AND o.time = t.time
-                     AND o.chain = t.chain AND o.number = t.number)";
-        let select = format!(
-            "SELECT e.time, e.body, e.chain, e.number FROM terms t
-             JOIN entries e ON e.chain = t.chain AND e.number = t.number
-             WHERE t.term = ? AND (t.time, t.chain, t.number) < (?, ?, ?){}
-             ORDER BY t.time DESC, t.chain DESC, t.number DESC LIMIT ?",
-            also.repeat(others.len())
-        );
+        let terms = if filter.terms.is_empty() { &[ALL] } else { filter.terms.as_slice() };
+        let mut read = self
+            .connection
+            .prepare_cached("SELECT time, body FROM entries WHERE chain = ?1 AND number = ?2")?;
         let end = Position { time: i64::MAX, chain: i64::MAX, number: i64::MAX };
-        let Position { time, chain, number } = before.unwrap_or(end);
-        let count = i64::try_from(limit).unwrap_or(i64::MAX).saturating_add(1);
-        let values = [*first, time, chain, number];
-        let values = values.into_iter().chain(others.iter().copied()).chain([count]);
-        let mut select = self.connection.prepare_cached(&select)?;
-        let found = select.query_map(params_from_iter(values), |row| {
-            let body = body(row)?;
-            Ok((Position { time: body.time.0, chain: row.get(2)?, number: row.get(3)? }, body))
-        })?;
-        let mut found = found.collect::<Result<Vec<_>, _>>()?;
+        let (mut from, mut found) = (before.map_or(end, Position::just_before), Vec::new());
+        while found.len() <= limit
+            && let Some(at) = self.newest_with(terms, from)?
+        {
+            found.extend(
+                read.query_row([at.chain, at.number], body).optional()?.map(|body| (at, body)),
+            );
+            from = at.just_before();
+        }
         let more = found.len() > limit;
         found.truncate(limit);
         let older = found.last().filter(|_| more).map(|(position, _)| *position);
         let entries = found.iter().map(|(at, body)| body.entry(at.chain, at.number)).collect();
         let heads = self.chains.iter().map(|(chain, held)| (*chain, held.head.number));
         Ok(Page { entries, older, latest: cursor(&heads.collect()) })
+    }
+
+    /// Returns the newest entry that has all terms, at `from` or before. Each term in turn skips the
+    /// entries that lack it, so the cost depends on the rarest one.
+    fn newest_with(&self, terms: &[i64], mut from: Position) -> Result<Option<Position>, Error> {
+        let mut select = self.connection.prepare_cached(
+            "SELECT time, chain, number FROM terms
+             WHERE term = ?1 AND (time, chain, number) <= (?2, ?3, ?4)
+             ORDER BY time DESC, chain DESC, number DESC LIMIT 1",
+        )?;
+        let mut agreeing = 0;
+        for term in terms.iter().cycle() {
+            let found = select.query_row([*term, from.time, from.chain, from.number], |row| {
+                Ok(Position { time: row.get(0)?, chain: row.get(1)?, number: row.get(2)? })
+            });
+            let Some(found) = found.optional()? else { break };
+            agreeing = if found == from { agreeing + 1 } else { 1 };
+            from = found;
+            if agreeing == terms.len() {
+                return Ok(Some(found));
+            }
+        }
+        Ok(None)
+    }
+
+    /// Returns the entries of all servers that have exactly this time.
+    pub(super) fn at(&self, time: Timestamp) -> Result<Vec<ActivityEntry>, Error> {
+        let mut select = self.connection.prepare_cached(
+            "SELECT e.time, e.body, e.chain, e.number FROM terms t
+             JOIN entries e ON e.chain = t.chain AND e.number = t.number
+             WHERE t.term = ?1 AND t.time = ?2",
+        )?;
+        let entry = |row: &Row<'_>| Ok(body(row)?.entry(row.get(2)?, row.get(3)?));
+        Ok(select.query_map([ALL, time.0], entry)?.collect::<Result<_, _>>()?)
     }
 
     /// Reads up to `limit` entries that arrived after a cursor: a position in each chain. Entries of a

@@ -6,7 +6,7 @@ use knot_core::{
     doc::Stored,
     id::{ChangeHash, DocId},
     schema::Schema,
-    store::{Contents, Error, Store, StoredDocument, Transaction},
+    store::{Contents, Error, MemoRow, Store, StoredDocument, Transaction},
     with_causes,
 };
 use tokio::sync::watch;
@@ -108,6 +108,14 @@ impl Store for Monitored {
         METRICS.store_commits.add([if committed.is_ok() { "ok" } else { "failed" }], 1);
         METRICS.store_commit_duration_seconds.observe([], began.elapsed());
         committed
+    }
+
+    fn memos(&mut self) -> Result<Option<Vec<MemoRow>>, Error> {
+        self.observe(|store| store.memos())
+    }
+
+    fn stage_memos(&mut self, new: Vec<MemoRow>, keep_from: u64) {
+        self.store.stage_memos(new, keep_from);
     }
 
     fn maintain(&mut self) -> Result<(), Error> {

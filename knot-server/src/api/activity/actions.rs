@@ -1,5 +1,7 @@
 //! The names of actions in the activity log, for each route that changes something or enters a space.
 
+use std::{collections::BTreeMap, sync::LazyLock};
+
 /// Routes, each with the name of its action. Programs use these names, so do not change them.
 const ACTIONS: &[(&str, &str)] = &[
     ("POST /authorities", "add-authority"),
@@ -135,20 +137,30 @@ const PROVIDER_ACTIONS: &[(&str, &str)] = &[
     ("DELETE /scim/v2/Groups/{group}", "delete-group"),
 ];
 
-/// Returns the name of the action behind a route: the route itself if it has none, as for pages and
-/// lists.
-pub(super) fn name(method: &str, route: &str) -> String {
+/// The names of all actions, by method and route.
+static NAMES: LazyLock<BTreeMap<(&str, &str), &str>> = LazyLock::new(|| {
+    let all = ACTIONS.iter().chain(PROVIDER_ACTIONS);
+    all.filter_map(|(route, name)| Some((route.split_once(' ')?, *name))).collect()
+});
+
+/// Returns the name of the action behind a route. Most pages and lists have none.
+pub(super) fn find<'a>(method: &'a str, route: &'a str) -> Option<&'a str> {
     match (method, route) {
-        ("GET", "/sign-in/link" | "/sign-in/callback") | ("POST", "/failover") => {
-            return "sign-in".to_owned();
-        }
-        ("GET", "/spaces/{space}/backups/{backup}") => return "open-backup".to_owned(),
-        ("GET", "/ports/enter") => return "open-port".to_owned(),
-        _ => {}
+        ("GET", "/sign-in/link" | "/sign-in/callback") | ("POST", "/failover") => Some("sign-in"),
+        ("GET", "/spaces/{space}/backups/{backup}") => Some("open-backup"),
+        ("GET", "/ports/enter") => Some("open-port"),
+        _ => NAMES.get(&(method, without_version(route))).copied(),
     }
-    let route = format!("{method} {}", route.strip_prefix("/api/v1").unwrap_or(route));
-    let named = ACTIONS.iter().chain(PROVIDER_ACTIONS).find(|(of, _)| *of == route);
-    named.map_or(route, |(_, name)| (*name).to_owned())
+}
+
+/// Like [`find`], but returns the route itself if it has no name.
+pub(super) fn name(method: &str, route: &str) -> String {
+    find(method, route)
+        .map_or_else(|| format!("{method} {}", without_version(route)), str::to_owned)
+}
+
+fn without_version(route: &str) -> &str {
+    route.strip_prefix("/api/v1").unwrap_or(route)
 }
 
 #[cfg(test)]

@@ -4,36 +4,29 @@ use std::{net::IpAddr, sync::Arc};
 
 use axum::{
     extract::{FromRequestParts as _, MatchedPath, RawPathParams, Request, State},
-    http::{StatusCode, request::Parts},
+    http::{Method, StatusCode},
     middleware::Next,
     response::Response,
 };
-use knot_api::{ActivityEntry, ActivityObject, ActivityOutcome};
-use knot_core::{
-    id::{ChangeHash, DocId},
-    model::User,
-    net::Origin,
-    replica::Replica,
-    schema::Entity as _,
-};
+use knot_api::ActivityOutcome;
+use knot_core::{net::Origin, replica::Memo};
 use parking_lot::Mutex;
 use tokio::runtime::Handle;
 
 use super::actions;
 use crate::{
-    activity::notes::{self, Notes, add_owner, with_notes},
+    activity::{
+        notes::{Notes, with_notes},
+        request::{self, is_sign_in},
+    },
     app::App,
     http::extract::ClientAddress,
     metrics::METRICS,
     problem::Code,
 };
 
-/// Actions of users who have no credential yet.
-const SIGN_INS: &[&str] = &["sign-in", "choose-password"];
 /// Actions that change nothing, although their method allows it.
 const READS: &[&str] = &["check-template"];
-/// Maximum number of objects in an entry, without the owner of a space.
-const MAX_OBJECTS: usize = 8;
 /// Maximum length of a name from the path, in characters.
 const MAX_NAME_LEN: usize = 100;
 
@@ -46,148 +39,122 @@ pub(crate) async fn record(
     next: Next,
 ) -> Response {
     let (mut parts, body) = request.into_parts();
-    let mut recording = Recording::start(app, &mut parts, address).await;
-    let notes = Arc::clone(&recording.notes);
-    let response = with_notes(notes, next.run(Request::from_parts(parts, body))).await;
-    recording.ended = true;
-    let code = response.extensions().get::<Code>().copied();
-    if let Some(outcome) = recording.outcome(response.status(), code) {
-        if recording.signs_in() {
-            METRICS
-                .sign_ins
-                .add([if outcome == ActivityOutcome::Refused { "refused" } else { "ok" }], 1);
-        }
-        recording.app.activity.record(recording.entry(outcome)).await;
+    let parameters = RawPathParams::from_request_parts(&mut parts, &app).await.ok();
+    let (method, route) = (parts.method.clone(), parts.extensions.get::<MatchedPath>().cloned());
+    let target = Target { method, route, parameters, address };
+    let (signs_in, writes) = (target.action().is_some_and(is_sign_in), target.writes());
+    let notes = Arc::<Mutex<Notes>>::default();
+    let mut write = writes.then(|| Write::begin(&app, target.request(), &notes));
+    let handled = with_notes(Arc::clone(&notes), next.run(Request::from_parts(parts, body)));
+    let response = match write.as_ref().and_then(|write| write.memo.as_ref()) {
+        Some(memo) => memo.scope(handled).await,
+        None => handled.await,
+    };
+    let memo = write.as_mut().and_then(|write| write.memo.take());
+    let Some(outcome) = outcome(&response, &notes.lock(), writes, signs_in) else {
+        return response;
+    };
+    if signs_in {
+        let result = if outcome == ActivityOutcome::Refused { "refused" } else { "ok" };
+        METRICS.sign_ins.add([result], 1);
+    }
+    let notes = notes.lock().clone();
+    let request =
+        write.as_ref().map_or_else(|| target.request(), |write| Arc::clone(&write.request));
+    let entry = request.entry(&app.replica, notes.clone(), outcome);
+    match memo {
+        Some(memo) => app.activity.record_with(entry, &notes, memo).await,
+        None => app.activity.record(entry).await,
     }
     response
 }
 
-/// A request that is being handled.
-struct Recording {
-    app: App,
-    action: String,
-    /// Whether the request may change something.
-    writes: bool,
-    /// The names and values in the path.
-    parameters: Vec<(String, String)>,
-    address: String,
-    request: String,
-    notes: Arc<Mutex<Notes>>,
-    /// Whether there is a response.
-    ended: bool,
+/// What a request asks for, and from where. Most requests get no entry, so nothing is copied yet.
+struct Target {
+    method: Method,
+    route: Option<MatchedPath>,
+    parameters: Option<RawPathParams>,
+    address: Option<IpAddr>,
 }
 
-impl Recording {
-    async fn start(app: App, parts: &mut Parts, address: Option<IpAddr>) -> Self {
-        let parameters = RawPathParams::from_request_parts(parts, &app).await;
-        let parameters = parameters.iter().flatten().map(|(name, value)| {
+impl Target {
+    fn route(&self) -> &str {
+        self.route.as_ref().map_or("", MatchedPath::as_str)
+    }
+
+    fn action(&self) -> Option<&str> {
+        actions::find(self.method.as_str(), self.route())
+    }
+
+    /// Returns whether the request may change something.
+    fn writes(&self) -> bool {
+        !self.method.is_safe() && self.action().is_none_or(|action| !READS.contains(&action))
+    }
+
+    fn request(&self) -> Arc<request::Request> {
+        let parameters = self.parameters.iter().flatten().map(|(name, value)| {
             (name.to_owned(), value.chars().take(MAX_NAME_LEN).collect::<String>())
         });
-        let route = parts.extensions.get::<MatchedPath>().map_or("", MatchedPath::as_str);
-        let action = actions::name(parts.method.as_str(), route);
-        Self {
-            app,
-            writes: !parts.method.is_safe() && !READS.contains(&&*action),
-            action,
+        Arc::new(request::Request {
+            action: actions::name(self.method.as_str(), self.route()),
+            writes: self.writes(),
             parameters: parameters.collect(),
-            address: address.map(|one| one.to_canonical().to_string()).unwrap_or_default(),
-            request: Origin::current().request,
-            notes: Arc::default(),
-            ended: false,
-        }
+            address: self.address.map(|one| one.to_canonical().to_string()).unwrap_or_default(),
+            id: Origin::current().request,
+        })
     }
+}
 
-    fn signs_in(&self) -> bool {
-        SIGN_INS.contains(&&*self.action)
+/// Returns what to record about a response, if anything.
+fn outcome(
+    response: &Response,
+    notes: &Notes,
+    writes: bool,
+    signs_in: bool,
+) -> Option<ActivityOutcome> {
+    // Without a user, a request changes nothing: nobody can fill the log anonymously.
+    let changes = writes && notes.user.is_some();
+    match response.status() {
+        StatusCode::FORBIDDEN => Some(ActivityOutcome::Refused),
+        // The password was right, and the client asks for the code now.
+        _ if response.extensions().get() == Some(&Code::SecondFactorRequired) => None,
+        StatusCode::UNAUTHORIZED | StatusCode::TOO_MANY_REQUESTS if signs_in => {
+            Some(ActivityOutcome::Refused)
+        }
+        StatusCode::INTERNAL_SERVER_ERROR if changes => Some(ActivityOutcome::Unclear),
+        status if status.is_client_error() || status.is_server_error() => None,
+        _ => (changes || signs_in || notes.entered.is_some()).then_some(ActivityOutcome::Done),
     }
+}
 
-    /// Returns what to record about a response, if anything.
-    fn outcome(&self, status: StatusCode, code: Option<Code>) -> Option<ActivityOutcome> {
-        let (by_user, enters) = {
-            let notes = self.notes.lock();
-            (notes.user.is_some(), notes.entered.is_some())
-        };
-        // Without a user, a request changes nothing: nobody can fill the log anonymously.
-        let changes = self.writes && by_user;
-        match status {
-            StatusCode::FORBIDDEN => Some(ActivityOutcome::Refused),
-            // The password was right, and the client asks for the code now.
-            _ if code == Some(Code::SecondFactorRequired) => None,
-            StatusCode::UNAUTHORIZED | StatusCode::TOO_MANY_REQUESTS if self.signs_in() => {
-                Some(ActivityOutcome::Refused)
-            }
-            StatusCode::INTERNAL_SERVER_ERROR if changes => Some(ActivityOutcome::Unclear),
-            _ if status.is_client_error() || status.is_server_error() => None,
-            _ => (changes || self.signs_in() || enters).then_some(ActivityOutcome::Done),
-        }
-    }
+/// A request that may change something.
+struct Write {
+    app: App,
+    request: Arc<request::Request>,
+    notes: Arc<Mutex<Notes>>,
+    /// `None` once there is a response.
+    memo: Option<Memo>,
+}
 
-    fn entry(&self, outcome: ActivityOutcome) -> ActivityEntry {
-        let Notes { mut user, credential, shown, entered } = self.notes.lock().clone();
-        let writes = self.writes && !self.signs_in();
-        let object = |(doc, heads)| object(&self.app.replica, doc, heads, writes);
-        let mut objects: Vec<_> = shown.entries().map(object).chain(entered).collect();
-        if user.is_none() && self.signs_in() {
-            user = objects.iter().find(|object| object.kind == User::KIND.as_str()).cloned();
-        }
-        for (kind, value) in &self.parameters {
-            let is_same = |object: &ActivityObject| {
-                object.kind == *kind || object.id == *value || object.name == *value
-            };
-            if !objects.iter().any(is_same) {
-                objects.push(named(&self.app.replica, kind, value));
-            }
-        }
-        // The response can show more documents than an entry has objects.
-        let is_named = |object: &ActivityObject| {
-            self.parameters.iter().any(|(_, value)| object.id == *value || object.name == *value)
-        };
-        objects.sort_by_key(|object| !is_named(object));
-        objects.truncate(MAX_OBJECTS);
-        let mut entry = ActivityEntry {
-            action: self.action.clone(),
-            outcome,
-            user,
-            credential: credential.to_owned(),
-            objects,
-            address: self.address.clone(),
-            request: self.request.clone(),
-            ..ActivityEntry::default()
-        };
-        add_owner(&self.app.replica, &mut entry);
-        entry
+impl Write {
+    fn begin(app: &App, request: Arc<request::Request>, notes: &Arc<Mutex<Notes>>) -> Self {
+        let memo = Some(Arc::clone(&request).memo(Arc::clone(notes)));
+        Self { app: app.clone(), request, notes: Arc::clone(notes), memo }
     }
 }
 
 /// A client can close its connection before the response, which ends the handler. Its changes remain.
-impl Drop for Recording {
+impl Drop for Write {
     fn drop(&mut self) {
-        if self.ended || !self.writes || self.notes.lock().user.is_none() {
-            return;
+        let Some(memo) = self.memo.take() else { return };
+        let notes = self.notes.lock().clone();
+        if notes.user.is_some()
+            && let Ok(runtime) = Handle::try_current()
+        {
+            let entry =
+                self.request.entry(&self.app.replica, notes.clone(), ActivityOutcome::Unclear);
+            let log = self.app.activity.clone();
+            runtime.spawn(async move { log.record_with(entry, &notes, memo).await });
         }
-        let (log, entry) = (self.app.activity.clone(), self.entry(ActivityOutcome::Unclear));
-        if let Ok(runtime) = Handle::try_current() {
-            runtime.spawn(async move { log.record(entry).await });
-        }
-    }
-}
-
-fn object(replica: &Replica, doc: DocId, heads: &[ChangeHash], changed: bool) -> ActivityObject {
-    let change = heads.first().filter(|head| changed && **head != ChangeHash::TOMBSTONE);
-    ActivityObject {
-        kind: doc.kind.to_string(),
-        id: doc.uuid.to_string(),
-        name: replica.name_of(doc).unwrap_or_default(),
-        change: change.map(ChangeHash::to_string),
-        fields: Vec::new(),
-    }
-}
-
-/// Returns the object that a part of the path refers to, which can be its name or id.
-fn named(replica: &Replica, kind: &str, value: &str) -> ActivityObject {
-    let doc = format!("{kind}/{value}").parse::<DocId>().ok();
-    match doc.and_then(|doc| Some((doc.uuid.to_string(), replica.name_of(doc)?))) {
-        Some((id, name)) => notes::object(kind, id, &name),
-        None => notes::object(kind, String::new(), value),
     }
 }
