@@ -1,11 +1,11 @@
 //! The paths of a space whose files survive a stop.
 
 use knot_core::{
-    model::{Space, Volume},
+    model::Space,
     replica::{Doc, Replica},
 };
 
-use crate::{drivers::Platform, render, resolved_template::public_values};
+use crate::{drivers::Platform, indexes::volumes_of, render, resolved_template::public_values};
 
 /// Returns the sorted paths whose files survive a stop, by the current template and attached volumes.
 /// `~` is the home directory. Returns `None` if knot does not manage the space's files.
@@ -25,8 +25,8 @@ pub fn persistent_paths(replica: &Replica, space: &Doc<Space>) -> Option<Vec<Str
     let filled =
         |path: &String| render::text("volumes", path, &names).unwrap_or_else(|_| path.clone());
     let mut paths: Vec<_> = declared.map(filled).collect();
-    for volume in replica.list::<Volume>() {
-        if volume.space == space.id() && !volume.is_declared(volume.id()) {
+    for volume in volumes_of(replica, space.id()) {
+        if !volume.is_declared(volume.id()) {
             paths.push(volume.path.clone());
         }
     }

@@ -34,6 +34,7 @@ use super::{
     freshness::DataFreshness,
     helpers::Helpers,
     home_queries::HomeQueryServer,
+    indexes::Among,
     logs::Logs,
     survey,
     usage::Usages,
@@ -125,13 +126,11 @@ async fn supervise_helpers(context: Arc<Context>) {
 }
 
 async fn manage(context: Arc<Context>) {
-    let mut changes = context.replica.watch(&[
-        Space::KIND,
-        SpaceBackups::KIND,
-        Template::KIND,
-        User::KIND,
-        Server::KIND,
-    ]);
+    let mut changes = context.replica.watch_where(|changed| match changed.subject().kind {
+        Space::KIND | SpaceBackups::KIND | Server::KIND => true,
+        Template::KIND | User::KIND => matches!(changed, Changed::Document(_)),
+        _ => false,
+    });
     let mut links = context.net.links().watch();
     let mut snapshots = context.engines.watch();
     let mut freshness = context.freshness.watch();
@@ -147,19 +146,14 @@ async fn manage(context: Arc<Context>) {
     loop {
         tokio::select! {
             () = context.stop.cancelled() => break,
-            Changed::Document(subject) | Changed::Record(subject) = changes.next() => {
+            changed = changes.next() => {
+                let subject = changed.subject();
                 match subject.kind {
                     Space::KIND | SpaceBackups::KIND => wake(&context, &mut workers, &mut tasks, subject.uuid),
                     // The template has the schedule and the maximum uptime, the owner has the time
                     // zone.
-                    Template::KIND => {
-                        let template = Id::from_uuid(subject.uuid);
-                        wake_where(&context, &workers, |space| space.template == template);
-                    }
-                    User::KIND => {
-                        let owner = Id::from_uuid(subject.uuid);
-                        wake_where(&context, &workers, |space| space.owner() == owner);
-                    }
+                    Template::KIND => wake_all(&context, &workers, Among::Template(Id::from_uuid(subject.uuid))),
+                    User::KIND => wake_all(&context, &workers, Among::Owner(Id::from_uuid(subject.uuid))),
                     _ => wake_shared(&context, &workers),
                 }
             }
@@ -205,18 +199,12 @@ fn differing(
     spaces
 }
 
-/// Wakes the workers of all spaces that match.
-fn wake_where(
-    context: &Context,
-    workers: &HashMap<Uuid, Arc<Notify>>,
-    is_match: impl Fn(&Space) -> bool,
-) {
-    for (space, worker) in workers {
-        let space = context.replica.get(Id::<Space>::from_uuid(*space));
-        if space.is_some_and(|space| is_match(&space)) {
-            worker.notify_one();
-        }
-    }
+/// Wakes the workers of a group of spaces.
+fn wake_all(context: &Context, workers: &HashMap<Uuid, Arc<Notify>>, among: Among) {
+    let spaces = among.list(&context.replica).into_iter();
+    spaces
+        .filter_map(|space| workers.get(&space.id().uuid()))
+        .for_each(|worker| worker.notify_one());
 }
 
 /// Wakes the workers of all spaces on a shared engine. Who acts on these depends on which servers

@@ -28,6 +28,7 @@ use super::{
     drivers::{Driver, FoundVolume, InstanceSpec, Mount, Platform, VolumeSpec},
     engines,
     failure::Failure,
+    indexes::volumes_of,
 };
 use knot_core::with_causes;
 
@@ -62,8 +63,8 @@ pub(super) async fn mount(
         let volume = spec_of(context, space.id(), template, &Tree::Volume(name.clone()), engine);
         spec.mounts.push(Mount { volume, path: path.clone() });
     }
-    let mut others = context.replica.list::<Volume>();
-    others.retain(|volume| volume.space == space.id() && !volume.is_declared(volume.id()));
+    let mut others = volumes_of(&context.replica, space.id());
+    others.retain(|volume| !volume.is_declared(volume.id()));
     for volume in &others {
         let (path, volume) = (volume.path.clone(), attached(context, volume, template)?);
         spec.mounts.push(Mount { volume, path });
@@ -132,8 +133,8 @@ async fn record_volume(
 
 /// Archives the volumes that a space left on this server's engines before its last volume reset.
 pub(super) async fn archive(context: &Context, space: &Doc<Space>) -> Result<(), EditError> {
-    for volume in context.replica.list::<Volume>() {
-        if volume.space != space.id() || !volume.is_declared(volume.id()) {
+    for volume in volumes_of(&context.replica, space.id()) {
+        if !volume.is_declared(volume.id()) {
             continue;
         }
         archive_unless(context, volume.id(), engine_id(volume.id(), &volume, Some(space))).await?;
@@ -188,7 +189,7 @@ struct EngineVolumes {
     /// The engine ids that this server's records named before the engines were queried.
     known: BTreeSet<String>,
     /// The volumes on each engine that can list them.
-    listed: BTreeMap<Platform, Vec<FoundVolume>>,
+    listed: BTreeMap<Platform, BTreeMap<Uuid, FoundVolume>>,
 }
 
 impl EngineVolumes {
@@ -199,7 +200,9 @@ impl EngineVolumes {
         let mut listed = BTreeMap::new();
         for (platform, driver) in context.engines.drivers() {
             match driver.list_volumes().await {
-                Ok(Some(found)) => drop(listed.insert(*platform, found)),
+                Ok(Some(found)) => {
+                    listed.insert(*platform, found.into_iter().map(|one| (one.id, one)).collect());
+                }
                 Ok(None) => {}
                 Err(error) => tracing::debug!(%platform, %error, "listing volumes failed"),
             }
@@ -209,7 +212,7 @@ impl EngineVolumes {
 
     /// Returns whether an engine lists a volume, or `None` if the engine cannot list volumes.
     fn lists(&self, on: Platform, volume: Uuid) -> Option<bool> {
-        Some(self.listed.get(&on)?.iter().any(|other| other.id == volume))
+        Some(self.listed.get(&on)?.contains_key(&volume))
     }
 }
 
@@ -434,7 +437,7 @@ fn report_orphans(context: &Context, engine_volumes: &EngineVolumes) {
         let own = |volume: &&FoundVolume| {
             volume.created_by == context.me.0 || (is_first && !servers.contains(&volume.created_by))
         };
-        let own = volumes.iter().filter(own);
+        let own = volumes.values().filter(own);
         orphans.extend(
             own.map(|volume| (volume.id.to_string(), (platform.to_string(), &volume.name))),
         );

@@ -21,7 +21,6 @@ use knot_core::{
         SpaceHealth, SpaceStatus,
     },
     replica::{Doc, EditError},
-    schema::Entity as _,
 };
 use tokio::{sync::Notify, time::timeout};
 
@@ -94,11 +93,25 @@ impl Worker {
     /// Runs until this server has nothing left to do for the space, or stops.
     pub(super) async fn run(mut self) {
         let stop = self.context.stop.clone();
-        while let Some(true) = stop.run_until_cancelled(self.step()).await {}
+        let work = async {
+            loop {
+                // A step needs far more memory than a worker that waits, and most workers wait.
+                match Box::pin(self.step()).await {
+                    Next::Continue => {}
+                    Next::Wait => self.wake.notified().await,
+                    Next::WaitAtMost(limit) => drop(timeout(limit, self.wake.notified()).await),
+                    Next::End => return,
+                }
+                if stop.is_cancelled() {
+                    return;
+                }
+            }
+        };
+        stop.run_until_cancelled(work).await;
     }
 
-    /// Takes one step, and waits until the next one is due. Returns `false` if there is none.
-    async fn step(&mut self) -> bool {
+    /// Takes one step. Returns when the next one is due.
+    async fn step(&mut self) -> Next {
         let mut seen = self.observe().await;
         let next_check = self.follow_agent(&mut seen).await;
         self.remember_instance(&seen);
@@ -106,17 +119,11 @@ impl Worker {
         let Decision { action, waiting_since, stale } = decide(&seen);
         self.context.engines.set_stale(self.space.uuid(), stale);
         self.memory.waiting_since = waiting_since;
-        let limit = match self.perform(action, seen).await {
-            Next::Continue => return true,
-            Next::Wait => None,
-            Next::WaitAtMost(limit) => Some(limit),
-            Next::End => return false,
-        };
-        match limit.into_iter().chain(next_check).min() {
-            Some(limit) => drop(timeout(limit, self.wake.notified()).await),
-            None => self.wake.notified().await,
+        match (self.perform(action, seen).await, next_check) {
+            (Next::Wait, Some(check)) => Next::WaitAtMost(check),
+            (Next::WaitAtMost(limit), Some(check)) => Next::WaitAtMost(limit.min(check)),
+            (next, _) => next,
         }
-        true
     }
 
     /// Carries out an action. If the result cannot be recorded, the worker tries again after a
@@ -284,7 +291,12 @@ impl Worker {
     }
 
     async fn wait_for_dependencies(&self, limit: Duration, status: SpaceStatus) {
-        let mut changes = self.context.replica.watch(&[Space::KIND]);
+        let awaited = self.context.replica.get(self.space).map(|space| space.depends_on.clone());
+        let awaited = awaited.unwrap_or_default();
+        let mut changes = self
+            .context
+            .replica
+            .watch_where(move |changed| awaited.contains(&Id::from_uuid(changed.subject().uuid)));
         let names = self.context.replica.get(self.space).map(|space| self.waits_for(&space));
         let Some(names) = names.filter(|names| !names.is_empty()) else { return };
         let message = format!("waiting for {}", names.join(", "));

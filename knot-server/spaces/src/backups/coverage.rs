@@ -1,14 +1,11 @@
 //! Decides which spaces are backed up.
 
-use std::{cell::OnceCell, collections::BTreeSet};
-
 use knot_core::{
-    id::Id,
-    model::{BackupSettings, Space, Template, Volume},
+    model::{BackupSettings, Space, Template},
     replica::{Doc, Replica},
 };
 
-use crate::drivers::Platform;
+use crate::{drivers::Platform, indexes::volumes_of};
 
 /// A space gets no backups.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
@@ -29,14 +26,13 @@ pub enum NotCovered {
 pub struct Coverage<'a> {
     pub(super) replica: &'a Replica,
     pub(super) is_on: bool,
-    with_volumes: OnceCell<BTreeSet<Id<Space>>>,
 }
 
 impl<'a> Coverage<'a> {
     /// Reads the cluster's settings.
     pub fn read(replica: &'a Replica) -> Self {
         let is_on = replica.get(BackupSettings::id()).is_some_and(|all| !all.store.is_empty());
-        Self { replica, is_on, with_volumes: OnceCell::new() }
+        Self { replica, is_on }
     }
 
     /// Returns the template of a space that is backed up. No merge makes its backup settings invalid.
@@ -50,14 +46,10 @@ impl<'a> Coverage<'a> {
         let replica = self.replica;
         let template = replica.get(space.template).or_else(|| replica.deleted(space.template));
         let template = template.filter(|one| !one.backup_disabled).ok_or(NotCovered::Disabled)?;
-        let with_volumes = || replica.list::<Volume>().iter().map(|volume| volume.space).collect();
         let has_files = match template.platform.parse() {
             Ok(Platform::Local) => true,
             Ok(Platform::Manual) | Err(_) => false,
-            Ok(_) => {
-                !template.volumes.is_empty()
-                    || self.with_volumes.get_or_init(with_volumes).contains(&space.id())
-            }
+            Ok(_) => !template.volumes.is_empty() || !volumes_of(replica, space.id()).is_empty(),
         };
         if has_files { Ok(template) } else { Err(NotCovered::NoFiles) }
     }

@@ -46,7 +46,7 @@ use crate::drivers::error::EngineErrorExt as _;
 use std::{
     fs, io,
     path::{Path, PathBuf},
-    sync::Arc,
+    sync::{Arc, OnceLock},
     time::Duration,
 };
 
@@ -86,6 +86,7 @@ struct Inner {
     owner: Owner,
     data: PathBuf,
     agent: &'static [u8],
+    agent_name: OnceLock<String>,
     isolation: Isolation,
     reaper: Reaper,
     locks: Locks,
@@ -101,7 +102,16 @@ impl Local {
     #[must_use]
     pub fn new(owner: Owner, data: PathBuf, agent: &'static [u8], isolation: Isolation) -> Self {
         let (reaper, locks, volumes) = (Reaper::default(), Locks::default(), Mutex::default());
-        let inner = Inner { owner, data, agent, isolation, reaper, locks, volumes };
+        let inner = Inner {
+            owner,
+            data,
+            agent,
+            agent_name: OnceLock::new(),
+            isolation,
+            reaper,
+            locks,
+            volumes,
+        };
         Self { inner: Arc::new(inner) }
     }
 
@@ -213,6 +223,9 @@ impl Inner {
         for id in files::ids_in(&spaces).map_err(failed("list spaces"))? {
             let directory = self.space(id);
             match directory.record() {
+                Ok(Some(record)) if record.process.is_some() => {
+                    found.push((directory.clone(), record))
+                }
                 Ok(Some(record)) => {
                     // A start or stop in progress has the lock, and writes the record itself.
                     let guard = self.locks.try_lock(id);
@@ -224,7 +237,7 @@ impl Inner {
                     let record = record.map_err(failed("list spaces"))?;
                     found.extend(record.map(|record| (directory.clone(), record)));
                 }
-                Ok(None) => {}
+                Ok(None) => continue,
                 Err(failure) => {
                     error!(space = %id, %failure, "unreadable state, space left alone")
                 }

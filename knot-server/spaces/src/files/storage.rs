@@ -142,10 +142,8 @@ impl<'a> Storage<'a> {
     }
 
     fn volumes(&self) -> Vec<(Tree, Doc<Volume>)> {
-        let mut volumes = self.context.replica.list::<Volume>();
-        volumes.retain(|volume| {
-            volume.space == self.space.id() && volume.platform == self.template.platform
-        });
+        let mut volumes = crate::indexes::volumes_of(&self.context.replica, self.space.id());
+        volumes.retain(|volume| volume.platform == self.template.platform);
         volumes.into_iter().map(|volume| (volume.tree(volume.id()), volume)).collect()
     }
 

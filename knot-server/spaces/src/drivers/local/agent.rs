@@ -112,15 +112,20 @@ impl AgentCommand {
     }
 }
 
-/// Writes the agent to `directory` if it is not there yet, and returns its path.
-pub(super) fn install(directory: &Path, agent: &[u8]) -> io::Result<PathBuf> {
-    // Concurrent starts would write the same temporary file.
-    static INSTALLING: Mutex<()> = Mutex::new(());
+/// Returns the name of the agent's file, which contains a hash of it.
+pub(super) fn file_name(agent: &[u8]) -> String {
     let mut name = "knot-agent-".to_owned();
     for byte in Sha256::digest(agent).iter().take(8) {
         // Writing to a string cannot fail.
         let _ = write!(name, "{byte:02x}");
     }
+    name
+}
+
+/// Writes the agent to `directory` under its [`file_name`] if it is not there yet, and returns its path.
+pub(super) fn install(directory: &Path, name: &str, agent: &[u8]) -> io::Result<PathBuf> {
+    // Concurrent starts would write the same temporary file.
+    static INSTALLING: Mutex<()> = Mutex::new(());
     let path = directory.join(name);
     let _installing = INSTALLING.lock();
     let is_installed = fs::metadata(&path).is_ok_and(|found| found.len() == agent.len() as u64);
@@ -200,7 +205,7 @@ mod tests {
         let together = std::sync::Barrier::new(8);
         let start = || {
             together.wait();
-            let path = install(directory.path(), &agent).unwrap();
+            let path = install(directory.path(), "agent", &agent).unwrap();
             assert!(fs::read(path).unwrap() == agent);
         };
         std::thread::scope(|scope| (0..8).for_each(|_| drop(scope.spawn(start))));

@@ -10,6 +10,7 @@ use std::{
     fs, io,
     os::fd::OwnedFd,
     path::Path,
+    sync::OnceLock,
     time::Duration,
 };
 
@@ -223,7 +224,12 @@ pub(super) fn kernel() -> io::Result<String> {
 }
 
 fn boot() -> io::Result<String> {
-    Ok(fs::read_to_string("/proc/sys/kernel/random/boot_id")?.trim().to_owned())
+    static BOOT: OnceLock<String> = OnceLock::new();
+    if let Some(boot) = BOOT.get() {
+        return Ok(boot.clone());
+    }
+    let boot = fs::read_to_string("/proc/sys/kernel/random/boot_id")?;
+    Ok(BOOT.get_or_init(|| boot.trim().to_owned()).clone())
 }
 
 /// Returns all visible processes. A process that cannot be read must not be taken for ended, so
