@@ -1,9 +1,7 @@
 //! Passwords, stored as argon2id hashes in PHC string format.
 //!
 //! Hashing is slow and needs 19 MiB, by design. So hashes run on blocking threads, with a limit on
-//! concurrent hashes and on waiting sign-ins, and reuse their [`memory`].
-
-mod memory;
+//! concurrent hashes and on waiting sign-ins.
 
 use std::{fmt::Display, hint::black_box, sync::Arc};
 
@@ -17,6 +15,8 @@ use tokio::sync::Semaphore;
 const MAX_PASSWORD: usize = 1_024;
 /// Minimum length of a password, in characters.
 pub(crate) const MIN_PASSWORD: usize = 8;
+/// The size, in bytes, from which neither mimalloc nor glibc keeps freed memory.
+const UNCACHED_ALLOCATION: usize = 33 << 20;
 /// The cost of new hashes: 19 MiB of memory, and two passes over it.
 const COST: Params = Params::DEFAULT;
 /// Maximum number of passes for a stored hash, which another version may have created.
@@ -110,10 +110,18 @@ impl Passwords {
         // If the caller is cancelled, the thread continues. So the thread itself holds the permit.
         let work = move || {
             let _running = running;
-            memory::POOL.lend(work)
+            work(&mut memory())
         };
         tokio::task::spawn_blocking(work).await.map_err(failed)?
     }
+}
+
+/// Returns the memory for one hash. It reserves so much that allocators give it back to the system as
+/// soon as it is freed. Otherwise, each thread that has ever hashed would keep 19 MiB.
+fn memory() -> Vec<Block> {
+    let mut memory = Vec::with_capacity(UNCACHED_ALLOCATION.div_ceil(Block::SIZE));
+    memory.resize(COST.block_count(), Block::new());
+    memory
 }
 
 fn create_hash(password: &[u8], memory: &mut [Block]) -> Result<String, PasswordError> {

@@ -30,6 +30,9 @@ use self::commands::{
     rotate_data_key, rotate_host_key, token, unexpected,
 };
 
+#[global_allocator]
+static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
+
 /// The exit code if the reader of stdout has gone, as if SIGPIPE had ended the program.
 const OUTPUT_CLOSED: u8 = 141;
 
