@@ -7,7 +7,7 @@ pub(crate) mod lookup;
 pub(crate) mod permissions;
 mod revocation;
 
-pub(crate) use caller::{Caller, Rights, rights, settled};
+pub(crate) use caller::{Caller, Rights, groups_of, rights, settled};
 pub(crate) use features::{Feature, TurnedOff, check_feature, starts_on_connect, template};
 pub(crate) use isolation::{check_author, check_isolation, isolation, may_enter};
 pub(crate) use lookup::Lookup;

@@ -5,7 +5,7 @@ pub(crate) mod causality;
 pub(crate) mod cluster;
 pub(crate) mod copies;
 mod drain;
-pub(crate) mod index;
+pub(crate) mod locks;
 mod restored;
 pub(crate) mod seal;
 mod validation_cache;
@@ -26,7 +26,11 @@ use knot_core::{
 use tokio::sync::{Mutex, watch};
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
 
-use self::{cluster::server_id, index::Index, validation_cache::ValidationCache};
+use self::{
+    cluster::server_id,
+    locks::{Keyed, NameLocks},
+    validation_cache::ValidationCache,
+};
 use crate::{
     activity::Log,
     auth::{Keys, Limiter, Network, Passwords, openid::OpenId},
@@ -96,16 +100,14 @@ pub struct Inner {
     pub(crate) validations: ValidationCache,
     /// Held while a handler checks that a name is free and assigns it, so that two requests to this
     /// server cannot both get the name.
-    pub(crate) names: Mutex<()>,
+    pub(crate) names: NameLocks,
     /// Held while a handler checks a user's limits and writes what uses them. Lock it after `names`.
-    pub(crate) quotas: Mutex<()>,
+    pub(crate) quotas: Keyed<Id<User>>,
     /// Held while a handler records a sign-in, since it replaces the record of the earlier ones.
     /// Contains the one-time values whose use could not be recorded.
     pub(crate) sign_ins: Mutex<Vec<(Id<User>, UsedOnce)>>,
     /// The users who are reading backups. An element counts while a handler has a clone of it.
     pub(crate) open_backups: parking_lot::Mutex<Vec<Arc<Id<User>>>>,
-    /// The names of spaces.
-    pub(crate) index: parking_lot::Mutex<Index>,
     /// Where ports of spaces are served, if this server exposes any.
     ports: OnceLock<PortSettings>,
     /// The terminals, commands and connections that run through this server.
@@ -139,14 +141,13 @@ impl App {
     /// changes for as long as a clone exists.
     pub fn new(parts: Parts) -> Self {
         Self(Arc::new(Inner {
-            index: Index::new(&parts.replica).into(),
             validations: ValidationCache::start(parts.replica.clone()),
             parts,
             passwords: Passwords::default(),
             limiter: Limiter::default(),
             openid: OpenId::default(),
-            names: Mutex::new(()),
-            quotas: Mutex::new(()),
+            names: NameLocks::default(),
+            quotas: Keyed::default(),
             sign_ins: Mutex::default(),
             open_backups: parking_lot::Mutex::default(),
             ports: OnceLock::new(),

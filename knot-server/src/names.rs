@@ -1,16 +1,21 @@
 //! Names of documents: validation, lookup, and ids that derive from names. See
 //! [`knot_core::names`].
 
+pub(crate) mod deletions;
+pub(crate) mod spaces;
 pub(crate) mod users;
+
+use std::collections::BTreeSet;
 
 use knot_core::{
     clock::Timestamp,
     id::Id,
-    names::{LookupError, Named, Names, Status, check_name},
+    names::{LookupError, Named, Names, Purpose, Status, check_name},
     replica::{Doc, Replica},
     schema::Entity,
 };
 
+use self::deletions::Deletions;
 use crate::{
     lag,
     problem::{Code, Problem},
@@ -19,6 +24,9 @@ use crate::{
 /// How long the name of a deleted document is remembered, in milliseconds: longer than any client
 /// retries a request.
 pub(crate) const NAME_RETENTION_MILLIS: i64 = 10 * 60 * 1_000;
+
+/// Minimum number of digits in the suffix of a display name.
+const MIN_SUFFIX_LEN: usize = 4;
 
 /// Maximum number of incarnations that [`natural_id`] searches.
 const MAX_INCARNATIONS: u32 = 10_000;
@@ -48,6 +56,56 @@ pub(crate) fn of<E: Entity, S: Ord + Clone>(
     deleted.retain(|doc| !undeleted.contains(&doc.id()));
     let deleted = deleted.iter().map(|doc| named(doc, Status::RecentlyDeleted));
     Names::new(live.iter().map(|doc| named(doc, Status::Live)).chain(deleted))
+}
+
+/// Returns the names of those few documents that a lookup of `name` depends on. The display names are
+/// right for the documents that it can find.
+///
+/// `live` returns the live documents with a stored name. `scope` returns the scope in which a
+/// document's name should be unique, or `None` to leave the document out.
+pub(crate) fn around<E: Entity, S: Ord + Clone>(
+    replica: &Replica,
+    name: &str,
+    purpose: Purpose,
+    live: impl Fn(&str) -> Vec<Doc<E>>,
+    scope: impl Fn(&Doc<E>) -> Option<S>,
+) -> Names<S> {
+    let named = |docs: Vec<Doc<E>>, name: &str, status| -> Vec<_> {
+        let named = |doc: &Doc<E>| {
+            Some(Named { id: doc.id().uuid(), scope: scope(doc)?, name: name.to_owned(), status })
+        };
+        docs.iter().filter_map(named).collect()
+    };
+    let stored = || [name].into_iter().chain(stem(name));
+    let mut all: Vec<_> = stored().flat_map(|name| named(live(name), name, Status::Live)).collect();
+    // A younger document with the same name gets the shortest suffix with which no other is stored.
+    let mut seen = BTreeSet::new();
+    let younger = all.iter().filter(|one| !seen.insert((&one.scope, &one.name)));
+    let mut suffixed: BTreeSet<_> = younger.flat_map(with_suffixes).collect();
+    suffixed.remove(name);
+    all.extend(suffixed.iter().flat_map(|name| named(live(name), name, Status::Live)));
+    if purpose == Purpose::Writing {
+        Deletions::read(replica, |deletions| {
+            let deleted =
+                |name| named(deletions.named(replica, name), name, Status::RecentlyDeleted);
+            all.extend(stored().flat_map(deleted));
+        });
+    }
+    Names::new(all)
+}
+
+/// Returns a name without its end, if that may be a suffix from an id.
+pub(crate) fn stem(name: &str) -> Option<&str> {
+    let (stem, suffix) = name.rsplit_once('-')?;
+    (suffix.len() >= MIN_SUFFIX_LEN && suffix.bytes().all(|byte| byte.is_ascii_hexdigit()))
+        .then_some(stem)
+}
+
+/// Returns all display names that a document can get if an older one has its name.
+fn with_suffixes<S>(Named { id, name, .. }: &Named<S>) -> Vec<String> {
+    let digits = id.simple().to_string();
+    let ends = (0..=digits.len() - MIN_SUFFIX_LEN).filter_map(|start| digits.get(start..));
+    ends.map(|end| format!("{name}-{end}")).collect()
 }
 
 /// Returns the id of the live document whose id derives from a name, or the id for a new one.

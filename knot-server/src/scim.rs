@@ -102,6 +102,11 @@ impl Directory {
         provider_accounts::all(&self.app.replica, self.provider.id())
     }
 
+    /// Returns the provider's accounts or groups that have a text as their key or name, in any case.
+    fn known_as<E: Provided>(&self, text: &str) -> Vec<Doc<E>> {
+        provider_accounts::known_as(&self.app.replica, self.provider.id(), text)
+    }
+
     /// Returns the provider's account or group with this id.
     fn find<E: Provided>(&self, id: &str) -> Result<Doc<E>, ScimError> {
         let found = id.parse().ok().and_then(|id: Id<E>| self.app.replica.get(self.current(id)));

@@ -13,7 +13,7 @@ use std::collections::BTreeSet;
 use knot_api::ApplyOutcome;
 use knot_core::{
     id::Id,
-    model::{Group, Space, Template, Variable},
+    model::{Group, Template, Variable},
     names::{LookupError, Purpose},
     replica::{Committed, Doc},
     schema::Edit,
@@ -21,7 +21,9 @@ use knot_core::{
 };
 use knot_spaces::{
     drivers::Platform,
-    host_policy, render,
+    host_policy,
+    indexes::Among,
+    render,
     rules::{self, Violation},
 };
 use uuid::Uuid;
@@ -71,12 +73,11 @@ pub(crate) async fn delete(app: &App, caller: &Caller, key: &str) -> Result<Id<T
     let _guard = app.names.lock().await;
     let template = find_template_of(app, caller, key, Purpose::Writing)?;
     check_certain("template", key)?;
-    let mut spaces = app.replica.list::<Space>();
-    spaces.retain(|space| space.template == template.id());
-    if !spaces.is_empty() {
-        let some: Vec<_> =
-            spaces.iter().take(MAX_NAMED_SPACES).map(|space| space.name.as_str()).collect();
-        let rest = spaces.len().saturating_sub(MAX_NAMED_SPACES);
+    let spaces = Among::Template(template.id()).by_name(&app.replica);
+    let first = spaces.take(MAX_NAMED_SPACES);
+    if !first.is_empty() {
+        let some: Vec<_> = first.iter().map(|space| space.name.as_str()).collect();
+        let rest = spaces.count().saturating_sub(MAX_NAMED_SPACES);
         let rest = if rest > 0 { format!(" and {rest} more") } else { String::new() };
         return Err(Problem::new(
             Code::TemplateInUse,

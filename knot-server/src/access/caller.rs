@@ -238,6 +238,12 @@ pub(crate) fn rights(replica: &Replica, user: &Doc<User>) -> (Permissions, BTree
     (rights.with_second_factor, rights.groups)
 }
 
+/// Returns the groups that a user is a member of.
+pub(crate) fn groups_of(replica: &Replica, user: Id<User>) -> Vec<Doc<Group>> {
+    let by_member = replica.shared_index(|group: &Doc<Group>| group.members.clone());
+    by_member.key(user).take(usize::MAX).docs
+}
+
 /// The permissions from the roles of a user and of the user's groups.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Rights {
@@ -254,11 +260,9 @@ impl Rights {
         let groups = BTreeSet::new();
         let mut rights = Self { always: account, with_second_factor: account, groups };
         rights.add(replica, &user.roles);
-        for group in replica.list::<Group>() {
-            if group.members.contains(&user.id()) {
-                rights.groups.insert(group.id());
-                rights.add(replica, &group.roles);
-            }
+        for group in groups_of(replica, user.id()) {
+            rights.groups.insert(group.id());
+            rights.add(replica, &group.roles);
         }
         rights
     }

@@ -5,9 +5,12 @@ use knot_core::{
     id::{Id, ServerId},
     model::{self, Server, Template, User, Volume},
     names::{LookupError, Names, Purpose},
-    replica::Doc,
+    replica::{Doc, Query},
 };
-use parking_lot::MutexGuard;
+use knot_spaces::{
+    indexes::{Among, with_alt_name},
+    tally::Tally,
+};
 use uuid::Uuid;
 
 use super::{
@@ -18,37 +21,53 @@ use super::{
 };
 use crate::{
     activity::notes::note_entry,
-    app::{App, index::Index},
+    app::App,
     auth::roles::Permission,
-    names::{self, lookup_problem, users},
+    names::{self, lookup_problem, spaces, users},
     problem::{Code, Problem},
 };
 
-/// Looks up spaces and their display names in an index, which [`Lookup::new`] updates.
+/// Looks up spaces and their display names.
 pub(crate) struct Lookup<'a> {
     app: &'a App,
 }
 
 impl<'a> Lookup<'a> {
     pub(crate) fn new(app: &'a App) -> Self {
-        let lookup = Self { app };
-        lookup.index().catch_up(&app.replica);
-        lookup
+        Self { app }
     }
 
-    fn index(&self) -> MutexGuard<'_, Index> {
-        self.app.index.lock()
-    }
-
-    /// Returns the spaces that a caller may see.
-    pub(crate) fn spaces_of(&self, caller: &Caller) -> Vec<Doc<model::Space>> {
-        if caller.may(Permission::SeeSpaces) {
-            return self.all_spaces();
+    /// Returns the spaces of a group that a caller may see, by their stored names. They are read when
+    /// they are needed.
+    pub(crate) fn visible(
+        &self,
+        caller: &Caller,
+        among: Among,
+    ) -> Box<dyn Iterator<Item = Doc<model::Space>> + Send> {
+        let replica = &self.app.replica;
+        let is_own = among == Among::Owner(caller.user) || among == Among::Running(caller.user);
+        if caller.may(Permission::SeeSpaces) || (is_own && caller.may(Permission::OwnSpaces)) {
+            return Box::new(among.by_name(replica).iter().map(|(_, space)| space));
         }
-        let ids = self.index().of(caller.user);
-        let mut spaces: Vec<_> =
-            ids.into_iter().filter_map(|id| self.space(Id::from_uuid(id))).collect();
-        spaces.retain(|space| permissions::may_see(caller, space));
+        let mut spaces = self.of_user(caller.user);
+        spaces.retain(|space| among.contains(space) && permissions::may_see(caller, space));
+        spaces.sort_by(|a, b| (&a.name, a.id()).cmp(&(&b.name, b.id())));
+        Box::new(spaces.into_iter())
+    }
+
+    /// Returns the number of spaces in a group that a caller may see.
+    pub(crate) fn count_visible(&self, caller: &Caller, among: Among) -> usize {
+        match caller.may(Permission::SeeSpaces) {
+            true => among.by_name(&self.app.replica).count(),
+            false => self.visible(caller, among).count(),
+        }
+    }
+
+    /// Returns the spaces that a user owns or that are shared with the user.
+    pub(crate) fn of_user(&self, user: Id<User>) -> Vec<Doc<model::Space>> {
+        let mut spaces = Among::SharedWith(user).list(&self.app.replica);
+        spaces.retain(|space| space.owner() != user);
+        spaces.extend(self.owned_by(user));
         spaces
     }
 
@@ -59,7 +78,7 @@ impl<'a> Lookup<'a> {
         name: &str,
         except: Option<Id<model::Space>>,
     ) -> bool {
-        self.index().is_taken(owner, name, except.map(Id::uuid))
+        spaces::is_taken(&self.app.replica, owner, name, except)
     }
 
     /// Returns the space that a name or id refers to. The caller's own spaces come first, then
@@ -73,21 +92,16 @@ impl<'a> Lookup<'a> {
         let id = match Uuid::parse_str(key) {
             Ok(id) => id,
             Err(_) => {
-                let own = self.index().find(caller.user, key, purpose);
-                let found = match own {
+                let replica = &self.app.replica;
+                let found = match spaces::find(replica, caller.user, key, purpose) {
                     Err(LookupError::NotFound(_)) => {
-                        let may_see = |id| {
-                            let id = Id::from_uuid(id);
-                            let replica = &self.app.replica;
-                            let space = replica.get(id).or_else(|| replica.deleted(id));
-                            space.is_some_and(|space| permissions::may_see(caller, &space))
-                        };
-                        self.index().find_among(key, purpose, may_see)
+                        let may_see = |space: &model::Space| permissions::may_see(caller, space);
+                        spaces::find_among(replica, key, purpose, may_see)
                     }
                     found => found,
                 };
                 let found = match (found, purpose) {
-                    (Ok(id), Purpose::Writing) => self.index().rule_out_nameless(key, id),
+                    (Ok(id), Purpose::Writing) => spaces::rule_out_nameless(replica, key, id),
                     (found, _) => found,
                 };
                 found.map_err(|error| match error {
@@ -104,13 +118,13 @@ impl<'a> Lookup<'a> {
     /// Returns the problem for a space that does not exist or that the caller may not see. It tells
     /// users whose acceptance of the space lost against another one.
     pub(crate) fn not_found(&self, caller: &Caller, key: &str) -> Problem {
-        let ids = match Uuid::parse_str(key) {
-            Ok(id) => [id].into(),
-            Err(_) => self.index().stored_as(key),
-        };
-        let mut spaces = ids.into_iter().filter_map(|id| self.space(Id::from_uuid(id)));
+        let offered = Among::OfferedTo(caller.user).list(&self.app.replica);
+        let mut spaces = offered.iter().filter(|space| match key.parse() {
+            Ok(id) => space.id() == id,
+            Err(_) => space.name == key,
+        });
         let lost = Some(OfferState::Lost);
-        if !spaces.any(|space| permissions::offer_state(&space, caller.user) == lost) {
+        if !spaces.any(|space| permissions::offer_state(space, caller.user) == lost) {
             return Problem::not_found("space", key);
         }
         let detail = format!(
@@ -139,7 +153,7 @@ impl<'a> Lookup<'a> {
         };
         let found = match owner {
             Some(owner) if Uuid::parse_str(key).is_err() => {
-                let found = self.index().find(owner, key, Purpose::Using);
+                let found = spaces::find(&self.app.replica, owner, key, Purpose::Using);
                 let found = found.map_err(|error| lookup_problem("space", &error));
                 found.and_then(|id| accessible(&id).ok_or_else(missing))
             }
@@ -151,18 +165,14 @@ impl<'a> Lookup<'a> {
                 _ => Ok(space),
             });
         };
-        let all = match owner {
-            Some(owner) => self.index().of(owner),
-            None => self.index().of(caller.user),
-        };
-        let named =
-            all.iter().filter_map(accessible).filter(|space| space.alt_names.contains_key(key));
-        let mut named: Vec<_> =
-            named.filter(|space| owner.is_none_or(|owner| space.owner() == owner)).collect();
+        let mut named = with_alt_name(&self.app.replica, owner.unwrap_or(caller.user), key);
         // The caller's own spaces take precedence, as in lookups by name.
-        if named.iter().any(|space| space.owner() == caller.user) {
-            named.retain(|space| space.owner() == caller.user);
+        if named.is_empty() && owner.is_none() {
+            named = Among::SharedWith(caller.user).list(&self.app.replica);
         }
+        named.retain(|space| {
+            space.alt_names.contains_key(key) && permissions::may_see(caller, space)
+        });
         match (named.pop(), named.is_empty()) {
             (Some(space), true) => Ok(space),
             (Some(_), false) => Err(Problem::new(
@@ -178,9 +188,7 @@ impl<'a> Lookup<'a> {
 
     /// Returns the spaces of this owner, without checking permissions.
     pub(crate) fn owned_by(&self, owner: Id<User>) -> Vec<Doc<model::Space>> {
-        let ids = self.index().of(owner);
-        let spaces = ids.into_iter().filter_map(|id| self.space(Id::from_uuid(id)));
-        spaces.filter(|space| space.owner() == owner).collect()
+        Among::Owner(owner).list(&self.app.replica)
     }
 
     /// Returns the space of this owner that a name refers to, without checking permissions.
@@ -190,7 +198,7 @@ impl<'a> Lookup<'a> {
         name: &str,
         purpose: Purpose,
     ) -> Option<Doc<model::Space>> {
-        let id = self.index().find(owner, name, purpose).ok()?;
+        let id = spaces::find(&self.app.replica, owner, name, purpose).ok()?;
         self.space(Id::from_uuid(id))
     }
 
@@ -201,10 +209,12 @@ impl<'a> Lookup<'a> {
         owner: Id<User>,
         name: &str,
     ) -> Option<(Doc<model::Space>, u16)> {
-        let mut found = self.owned_by(owner).into_iter().filter_map(|space| {
-            let port = u16::try_from(*space.alt_names.get(name)?).ok().filter(|port| *port > 0)?;
-            Some((space, port))
-        });
+        let mut found =
+            with_alt_name(&self.app.replica, owner, name).into_iter().filter_map(|space| {
+                let port =
+                    u16::try_from(*space.alt_names.get(name)?).ok().filter(|port| *port > 0)?;
+                Some((space, port))
+            });
         let first = found.next()?;
         found.next().is_none().then_some(first)
     }
@@ -250,26 +260,23 @@ impl<'a> Lookup<'a> {
     /// Returns the memory that the spaces of a home reserve, in bytes. Stopped spaces count, because
     /// they start on the same server.
     pub(crate) fn reserved(&self, home: ServerId) -> u64 {
-        let reserved = self.index().templates_on(home).into_iter().map(|(template, count)| {
-            knot_spaces::placement::reservation(self.app.replica.get(template).as_deref())
-                .saturating_mul(count)
+        let replica = &self.app.replica;
+        let placed = Tally::read(replica, |tally| Vec::from_iter(tally.templates_on(home)));
+        let reserved = placed.into_iter().map(|(template, count)| {
+            knot_spaces::placement::reservation(replica.get(template).as_deref())
+                .saturating_mul(count as u64)
         });
         reserved.fold(0, u64::saturating_add)
     }
 
     /// Returns the display name of a space.
     pub(crate) fn space_name(&self, space: &Doc<model::Space>) -> String {
-        self.index().name(space.id().uuid()).unwrap_or_else(|| space.name.clone())
+        spaces::display_name(&self.app.replica, space)
     }
 
     /// Returns a live space by its id.
     pub(crate) fn space(&self, id: Id<model::Space>) -> Option<Doc<model::Space>> {
         self.app.replica.get(id)
-    }
-
-    /// Returns all spaces, without checking permissions.
-    pub(crate) fn all_spaces(&self) -> Vec<Doc<model::Space>> {
-        self.app.replica.list()
     }
 }
 
@@ -278,7 +285,7 @@ pub(crate) fn find_user(app: &App, key: &str) -> Result<Doc<User>, Problem> {
     let id = match Uuid::parse_str(key) {
         Ok(id) => id,
         Err(_) => {
-            let find = |name: &str| users::names(&app.replica).find(&(), name, Purpose::Writing);
+            let find = |name: &str| users::find_id(&app.replica, name, Purpose::Writing);
             let found =
                 find(key).or_else(|error| match users::stored_spelling(&app.replica, key) {
                     Some(stored) => find(&stored),
@@ -338,12 +345,34 @@ pub(crate) fn template_names(app: &App) -> (Vec<Doc<Template>>, Names<()>) {
     (templates, names)
 }
 
+/// Returns the display name of a template.
+pub(crate) fn template_name(app: &App, template: &Doc<Template>) -> String {
+    if templates_named(app, &template.name)
+        .first()
+        .is_none_or(|oldest| oldest.id() == template.id())
+    {
+        return template.name.clone();
+    }
+    template_names(app).1.of(template.id().uuid()).unwrap_or(&template.name).to_owned()
+}
+
+fn templates_named(app: &App, name: &str) -> Query<Template, String> {
+    app.replica
+        .shared_index(|template: &Doc<Template>| [template.name.clone()])
+        .key(name.to_owned())
+}
+
 /// Returns the template that a name or id refers to.
 fn find_template(app: &App, key: &str, purpose: Purpose) -> Result<Doc<Template>, Problem> {
     let id = match Uuid::parse_str(key) {
         Ok(id) => id,
         Err(_) => {
-            let found = template_names(app).1.find(&(), key, purpose);
+            let live = |name: &str| templates_named(app, name).take(usize::MAX).docs;
+            let found = names::around(&app.replica, key, purpose, live, |_| Some(())).find(
+                &(),
+                key,
+                purpose,
+            );
             found.map_err(|error| lookup_problem("template", &error))?
         }
     };

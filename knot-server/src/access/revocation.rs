@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use knot_core::{
-    id::{Id, Kind},
+    id::{DocId, Id, Kind},
     model::{Authority, Group, Role, Server, SessionKey, Space, Template, Token, User},
     replica::Changed,
     schema::Entity as _,
@@ -15,14 +15,13 @@ use crate::app::App;
 /// How often to recheck the credential of an open connection: some expire without any change of
 /// data.
 const RECHECK_INTERVAL: Duration = Duration::from_secs(15);
-/// The documents on which access to a space depends.
+/// The documents on which access to a space depends, besides that space.
 const KINDS: &[Kind] = &[
     Authority::KIND,
     Group::KIND,
     Role::KIND,
     Server::KIND,
     SessionKey::KIND,
-    Space::KIND,
     Template::KIND,
     Token::KIND,
     User::KIND,
@@ -32,17 +31,17 @@ impl Caller {
     /// Waits until the credential is no longer valid, or the user may no longer enter a space.
     pub(crate) async fn access_revoked(&self, app: &App, space: Id<Space>) {
         let may = |now: &Self, space: &Space| may_enter(app, now, space);
-        self.until_revoked(app, || self.still(app, space, may)).await;
+        self.until_revoked(app, Some(space), || self.still(app, space, may)).await;
     }
 
     /// Waits until the credential is no longer valid, or the user may no longer see a space.
     pub(crate) async fn sight_revoked(&self, app: &App, space: Id<Space>) {
-        self.until_revoked(app, || self.still(app, space, permissions::may_see)).await;
+        self.until_revoked(app, Some(space), || self.still(app, space, permissions::may_see)).await;
     }
 
     /// Waits until the credential is no longer valid.
     pub(crate) async fn credential_revoked(&self, app: &App) {
-        self.until_revoked(app, || self.now(app).is_some()).await;
+        self.until_revoked(app, None, || self.now(app).is_some()).await;
     }
 
     fn still(&self, app: &App, space: Id<Space>, may: impl Fn(&Self, &Space) -> bool) -> bool {
@@ -52,21 +51,20 @@ impl Caller {
         now.zip(space).is_some_and(|(now, space)| may(&now, &space))
     }
 
-    async fn until_revoked(&self, app: &App, holds: impl Fn() -> bool) {
-        let mut changes = app.replica.watch(KINDS);
+    async fn until_revoked(&self, app: &App, space: Option<Id<Space>>, holds: impl Fn() -> bool) {
+        // Records, such as the state of each space, change far more often and grant nothing.
+        let mut changes = app.replica.watch_where(move |changed| match changed {
+            Changed::Document(doc) => {
+                KINDS.contains(&doc.kind) || space.map(DocId::from) == Some(doc)
+            }
+            Changed::Record(_) => false,
+        });
         let mut ticks = tokio::time::interval(RECHECK_INTERVAL);
         while holds() {
             tokio::select! {
                 _ = ticks.tick() => {}
-                () = document_changed(&mut changes) => {}
+                _ = changes.next() => while changes.try_next().is_some() {},
             }
         }
     }
-}
-
-/// Waits until a document changes. Records, such as the state of each space, change far more often
-/// and grant nothing.
-async fn document_changed(changes: &mut knot_core::replica::Watch) {
-    while let Changed::Record(_) = changes.next().await {}
-    while changes.try_next().is_some() {}
 }

@@ -4,7 +4,7 @@ use knot_api::{CreateGroup, GroupSource};
 use knot_core::{
     id::Id,
     model::{Group, Provider, Template},
-    replica::{Committed, Doc},
+    replica::{Committed, Doc, Query},
     schema::Edit,
 };
 
@@ -64,10 +64,14 @@ pub(crate) fn provider_name(app: &App, provider: Option<Id<Provider>>) -> Option
 
 /// Returns the group with this name, without checking permissions.
 pub(crate) fn find(app: &App, name: &str) -> Result<Doc<Group>, Problem> {
-    let mut groups = app.replica.list::<Group>();
-    groups.retain(|group| group.name.eq_ignore_ascii_case(name));
-    groups.sort_by_key(Doc::id);
-    groups.into_iter().next().ok_or_else(|| Problem::not_found("group", name))
+    named(app, name).first().ok_or_else(|| Problem::not_found("group", name))
+}
+
+/// Returns the groups with a name in any letter case, oldest first. There are several only after a partition.
+pub(crate) fn named(app: &App, name: &str) -> Query<Group, String> {
+    app.replica
+        .shared_index(|group: &Doc<Group>| [group.name.to_ascii_lowercase()])
+        .key(name.to_ascii_lowercase())
 }
 
 /// Creates a group.

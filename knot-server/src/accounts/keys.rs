@@ -82,7 +82,9 @@ pub(crate) async fn remove(
 
 /// Returns the users who have a key. There are several only after concurrent edits in two partitions.
 pub(crate) fn holders(app: &App, fingerprint: &str) -> Vec<Doc<User>> {
-    let mut users = app.replica.list::<User>();
+    let by_key =
+        app.replica.shared_index(|user: &Doc<User>| Vec::from_iter(user.keys.keys().cloned()));
+    let mut users = by_key.key(fingerprint.to_owned()).take(usize::MAX).docs;
     users.retain(|user| user.key(fingerprint).is_some());
     users
 }

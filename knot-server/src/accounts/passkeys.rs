@@ -117,8 +117,9 @@ fn finish_adding(
 }
 
 fn owner(replica: &Replica, passkey: &str) -> Option<Id<User>> {
-    let users = replica.list::<User>();
-    users.iter().find(|user| user.passkeys.contains_key(passkey)).map(Doc::id)
+    let by_passkey =
+        replica.shared_index(|user: &Doc<User>| Vec::from_iter(user.passkeys.keys().cloned()));
+    by_passkey.key(passkey.to_owned()).first().map(|user| user.id())
 }
 
 /// Begins a sign-in. Returns what the browser gives to the authenticator, as JSON.

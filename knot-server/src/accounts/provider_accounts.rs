@@ -10,7 +10,7 @@ use knot_api::ActivityEntry;
 use knot_core::{
     id::{Author, DocId, Id},
     model::{Group, Provider, ProviderTrust, User},
-    replica::{Batch, Committed, Doc, EditError, Replica},
+    replica::{Batch, Committed, Doc, EditError, Query, Replica},
     schema::{Edit, Entity},
     secrets::SecretLocation,
 };
@@ -35,6 +35,9 @@ pub(crate) trait Provided: Entity {
     /// Returns what identifies it at its provider; see [`external_key`].
     fn external_key(&self) -> &str;
 
+    /// Returns its name at its provider.
+    fn name_at_provider(&self) -> &str;
+
     /// Returns the id of the document that was created with this key after `incarnation` others.
     fn derive_id(provider: Id<Provider>, key: &str, incarnation: u32) -> Id<Self>;
 }
@@ -46,6 +49,10 @@ impl Provided for User {
 
     fn external_key(&self) -> &str {
         external_key(&self.external_id, &self.external_name)
+    }
+
+    fn name_at_provider(&self) -> &str {
+        &self.external_name
     }
 
     fn derive_id(provider: Id<Provider>, key: &str, incarnation: u32) -> Id<Self> {
@@ -62,6 +69,10 @@ impl Provided for Group {
         external_key(&self.external_id, &self.external_name)
     }
 
+    fn name_at_provider(&self) -> &str {
+        &self.external_name
+    }
+
     fn derive_id(provider: Id<Provider>, key: &str, incarnation: u32) -> Id<Self> {
         Self::id_at(provider, key, incarnation)
     }
@@ -74,10 +85,30 @@ pub(crate) fn external_key<'a>(id: &'a str, name: &'a str) -> &'a str {
 
 /// Returns the accounts or the groups of a provider, sorted by id.
 pub(crate) fn all<E: Provided>(replica: &Replica, provider: Id<Provider>) -> Vec<Doc<E>> {
-    let mut all = replica.list::<E>();
-    all.retain(|one| one.provider_id() == Some(provider));
-    all.sort_by_key(Doc::id);
-    all
+    by_id(replica, provider).take(usize::MAX).docs
+}
+
+/// Like [`all`], but reads them when they are needed.
+pub(crate) fn by_id<E: Provided>(
+    replica: &Replica,
+    provider: Id<Provider>,
+) -> Query<E, Id<Provider>> {
+    replica.shared_index(|one: &Doc<E>| one.provider_id()).key(provider)
+}
+
+/// Returns the accounts or the groups of a provider that have a text, in any case, as their key or their
+/// name at the provider. They are sorted by id.
+pub(crate) fn known_as<E: Provided>(
+    replica: &Replica,
+    provider: Id<Provider>,
+    text: &str,
+) -> Vec<Doc<E>> {
+    let index = replica.shared_index(|one: &Doc<E>| {
+        let texts = [one.external_key(), one.name_at_provider()];
+        let keys = |provider| texts.map(|text| (provider, text.to_lowercase()));
+        Vec::from_iter(one.provider_id().into_iter().flat_map(keys))
+    });
+    index.key((provider, text.to_lowercase())).take(usize::MAX).docs
 }
 
 /// Returns the account or group that a provider identifies by this key.
@@ -86,7 +117,7 @@ pub(crate) fn find<E: Provided>(
     provider: Id<Provider>,
     key: &str,
 ) -> Option<Doc<E>> {
-    all::<E>(replica, provider).into_iter().find(|one| one.external_key() == key)
+    known_as::<E>(replica, provider, key).into_iter().find(|one| one.external_key() == key)
 }
 
 /// Returns the id for a new account or group. It skips earlier ones with this key: those that were

@@ -97,10 +97,11 @@ pub(crate) async fn for_sign_in(
 /// Returns the valid API tokens of a user, newest first.
 pub(crate) fn valid(app: &App, user: &Doc<User>) -> Vec<Doc<Token>> {
     let (now, basis) = (Timestamp::now(), user.basis());
-    let mut tokens = app.replica.list::<Token>();
+    let by_user = app.replica.shared_index(|token: &Doc<Token>| [token.user]);
+    let mut tokens = by_user.key(user.id()).take(usize::MAX).docs;
     tokens.retain(|token| {
         let expired = token.expires.is_some_and(|at| at <= now);
-        token.user == user.id() && token.basis == basis && !expired
+        token.basis == basis && !expired
     });
     tokens.sort_by_key(|token| Reverse(token.created));
     tokens

@@ -6,6 +6,7 @@
 
 mod causes;
 pub(crate) mod feed;
+pub(crate) mod item;
 
 use std::{
     collections::{BTreeMap, BTreeSet, VecDeque},
@@ -109,7 +110,14 @@ impl Follower {
         let (reachability, validated) = (app.cluster.changes(), app.validations.validated());
         let read = feed.read(&app, |board| {
             let visible = |subject| Some((subject, board.get(subject, &caller)?.hash));
-            (board.version(), board.subjects().filter_map(visible).collect::<BTreeMap<_, _>>())
+            (
+                board.version(),
+                board
+                    .candidates(&app, &caller)
+                    .into_iter()
+                    .filter_map(visible)
+                    .collect::<BTreeMap<_, _>>(),
+            )
         });
         let (version, sent) = read.await;
         Self {
@@ -166,7 +174,10 @@ impl Follower {
         let now = rights(&self.caller);
         let read = self.feed.read(&self.app, |board| {
             let changed = board.changed_since(*version).filter(|_| *before == now);
-            let all = || board.subjects().chain(self.sent.keys().copied()).collect();
+            let all = || {
+                let candidates = board.candidates(&self.app, &self.caller).into_iter();
+                candidates.chain(self.sent.keys().copied()).collect()
+            };
             (board.version(), changed.unwrap_or_else(all))
         });
         let (version, changed) = read.await;
@@ -184,7 +195,7 @@ impl Follower {
             while let Some(subject) = queue.pop_front() {
                 let event = match board.get(subject, caller) {
                     Some(item) => (sent.insert(subject, item.hash) != Some(item.hash))
-                        .then(|| Event::default().event(name(subject)).data(&item.text)),
+                        .then(|| Event::default().event(name(subject)).data(item.text())),
                     None => sent.remove(&subject).and_then(|_| deleted(subject)),
                 };
                 if event.is_some() {

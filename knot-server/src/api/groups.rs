@@ -40,12 +40,16 @@ pub(super) async fn list(
 
 /// Returns the groups that a caller may see, sorted by name.
 pub(crate) fn all(app: &App, caller: &Caller) -> Vec<Group> {
-    let users = app.replica.list::<User>();
+    visible(app, caller).iter().map(|group| show(app, group)).collect()
+}
+
+/// Like [`all`], but returns the documents.
+pub(crate) fn visible(app: &App, caller: &Caller) -> Vec<Doc<model::Group>> {
     let mut groups = app.replica.list::<model::Group>();
     groups.retain(|group| caller.may(Permission::Users) || caller.groups.contains(&group.id()));
     groups.sort_by(|a, b| (&a.name, a.id()).cmp(&(&b.name, b.id())));
     groups.dedup_by(|a, b| a.name == b.name);
-    groups.iter().map(|group| show(app, group, &users)).collect()
+    groups
 }
 
 /// Creates a group. Requires the permission `users`, and all permissions of the group's roles.
@@ -59,7 +63,7 @@ pub(super) async fn create(
     Body(wanted): Body<CreateGroup>,
 ) -> Result<WithToken<(StatusCode, Json<Group>)>, Problem> {
     let group = groups::create(&app, &caller, wanted).await?;
-    let shown = show(&app, &group, &app.replica.list::<User>());
+    let shown = show(&app, &group);
     Ok(caller.answer((StatusCode::CREATED, Json(shown)), &document_token(&group)))
 }
 
@@ -152,11 +156,11 @@ pub(super) async fn revoke(
 /// Returns the response to a change of a group, with the group's new state.
 fn respond(app: &App, caller: &Caller, committed: &Committed<model::Group>) -> GroupResult {
     let group = app.replica.get(committed.id).ok_or_else(Problem::internal)?;
-    Ok(caller.answer(Json(show(app, &group, &app.replica.list::<User>())), &committed.token()))
+    Ok(caller.answer(Json(show(app, &group)), &committed.token()))
 }
 
-fn show(app: &App, group: &Doc<model::Group>, users: &[Doc<User>]) -> Group {
-    let members = users.iter().filter(|user| group.members.contains(&user.id()));
+fn show(app: &App, group: &Doc<model::Group>) -> Group {
+    let members = group.members.iter().filter_map(|user| app.replica.get(*user));
     let members: BTreeSet<_> = members.map(|user| user.name.clone()).collect();
     Group {
         name: group.name.clone(),

@@ -3,6 +3,7 @@
 use axum::{Json, extract::State, http::StatusCode, response::Response};
 use knot_api::{AcceptedSpace, ForUser, Offer, Offers};
 use knot_core::model::Space;
+use knot_spaces::indexes::Among;
 
 use super::spaces::{self, views::SpaceViews};
 use crate::{
@@ -42,7 +43,7 @@ pub(super) async fn list(
 
 /// Returns the offers to a caller, sorted by name.
 pub(crate) fn all(app: &App, lookup: &Lookup<'_>, caller: &Caller) -> Vec<Offer> {
-    let mut spaces = lookup.all_spaces();
+    let mut spaces = Among::OfferedTo(caller.user).list(&app.replica);
     spaces.retain(|space| caller.may(Permission::OwnSpaces) && space.is_offered_to(caller.user));
     let offers = spaces.iter().map(|space| Offer {
         space: space.id().to_string(),

@@ -11,6 +11,7 @@ pub(super) mod parameters;
 pub(super) mod recover;
 pub(super) mod rehome;
 pub(super) mod resolve;
+mod select;
 mod show;
 pub(crate) mod views;
 
@@ -59,8 +60,7 @@ pub(super) async fn list(
 ) -> Result<WithToken<Response>, Problem> {
     let lookup = Lookup::new(&app);
     let views = SpaceViews::new(&app, &lookup);
-    let visible = lookup.spaces_of(&caller);
-    let page = query.select::<Spaces, _>(visible, |space, name| views.field(space, name))?;
+    let page = select::select(&app, &caller, &views, &query)?;
     let spaces = page.rows.iter().map(|space| views.show(space)).collect();
     let token = recent(&app.replica, |id| {
         lookup.space(id).is_some_and(|space| permissions::may_see(&caller, &space))

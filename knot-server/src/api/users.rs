@@ -16,6 +16,7 @@ use knot_core::{
     model::{self, Basis, Group, Role},
     replica::{Committed, Doc},
 };
+use serde_json::json;
 
 use self::reset::password_link;
 use crate::{
@@ -38,6 +39,7 @@ use crate::{
         idempotency::idempotency_key,
         list::ListQuery,
     },
+    names::users::by_name,
     problem::Problem,
 };
 
@@ -52,18 +54,27 @@ pub(super) async fn list(
     query: ListQuery,
 ) -> Result<WithToken<Response>, Problem> {
     permissions::check(&caller, Action::Users)?;
-    let users = all(&app);
+    let start = query.start::<Users>();
+    let sorted = by_name(&app.replica);
+    let sorted = match (query.condition("name"), start.from) {
+        (Some(name), _) => sorted.key(name.to_owned()),
+        (None, Some(from)) if start.field == "name" && start.descending => sorted.range(..=from),
+        (None, Some(from)) if start.field == "name" => sorted.range(from..),
+        (None, _) => sorted.all(),
+    };
+    let sorted = if start.descending { sorted.rev() } else { sorted };
+    let mut rows = sorted.iter().map(|(_, user)| to_api(&app, &user));
+    let unordered = if start.field == "name" { Vec::new() } else { rows.by_ref().collect() };
+    let field = |user: &User, name: &str| match name {
+        "id" => user.id.as_str().into(),
+        "name" => user.name.as_str().into(),
+        _ => json!(user).get(name).cloned().unwrap_or_default(),
+    };
+    let page = query.select_from::<Users, _>(rows, unordered, field)?;
     let mut token = recent::<model::User>(&app.replica, |_| true);
     token.extend(&recent::<Group>(&app.replica, |_| true));
     token.extend(&recent::<Role>(&app.replica, |_| true));
-    query.answer(&caller, &Users { users }, &token)
-}
-
-/// Returns all users, sorted by name.
-pub(super) fn all(app: &App) -> Vec<User> {
-    let mut users = app.replica.list::<model::User>();
-    users.sort_by(|a, b| (&a.name, a.id()).cmp(&(&b.name, b.id())));
-    users.iter().map(|user| to_api(app, user)).collect()
+    query.answer_page(&caller, &Users { users: page.rows }, page.next, &token)
 }
 
 /// Creates a user, who then chooses a password on the page of the returned link.

@@ -5,10 +5,11 @@ use futures_util::future::BoxFuture;
 use knot_core::{
     clock::Timestamp,
     id::{Author, Id, ServerId},
-    model::{EngineNode, Server, Space, Volume},
+    model::{EngineNode, Server, Space},
     replica::{CausalityToken, Doc, Replica},
 };
 use knot_spaces::drivers::{self, Platform};
+use knot_spaces::indexes::{Among, volumes_on};
 use tokio::sync::watch;
 
 use super::App;
@@ -117,8 +118,8 @@ impl App {
 /// is lost, it can still hand over its spaces.
 pub(crate) fn left_on_drained(replica: &Replica, server: &Doc<Server>) -> Option<String> {
     let id = ServerId(server.id().uuid());
-    let spaces = replica.list::<Space>().into_iter().filter(|one| one.placement.server == id);
-    let volumes = replica.list::<Volume>().into_iter().filter(|one| one.server == server.id());
+    let spaces = Among::Home(id).list(replica).into_iter();
+    let volumes = volumes_on(replica, server.id()).into_iter();
     let spaces = spaces.map(|space| format!("space {}", space.name));
     let left: Vec<_> =
         spaces.chain(volumes.map(|volume| format!("volume {}", volume.name))).collect();

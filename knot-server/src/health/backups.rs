@@ -9,8 +9,9 @@ use knot_core::{
     clock::Timestamp,
     id::Id,
     model::{BackupSettings, ObservedState, Server, Space, SpaceStatus},
-    replica::{Doc, Replica},
+    replica::Replica,
 };
+use knot_spaces::tally::Tally;
 use serde::{Deserialize, Serialize};
 
 use super::{
@@ -85,13 +86,15 @@ impl BackupHealth {
         let health = Self::of_cluster_data(replica, now)?;
         let troubles = knot_spaces::backups::troubles(replica, now).into_iter();
         let spaces = troubles.map(|one| (one.name, one.why)).collect();
-        let failure = |space: &Doc<Space>| {
+        let failure = |space: Id<Space>| {
+            let space = replica.get(space)?;
             space.pending_fill()?;
             let status: SpaceStatus = replica.record(space.id(), space.placement.server)?;
             let cause = status.cause.filter(|_| status.state == ObservedState::Failed)?;
             Some((space.name.clone(), cause))
         };
-        let unrestored = replica.list::<Space>().iter().filter_map(failure).collect();
+        let unrestored =
+            Tally::read(replica, |tally| tally.unusual().filter_map(failure).collect());
         Some(Self { spaces, unrestored, ..health })
     }
 

@@ -11,7 +11,11 @@ use knot_core::{
     replica::{Doc, Replica},
     version::Protocols,
 };
-use knot_spaces::{drivers::Platform, placement::reservation};
+use knot_spaces::{
+    drivers::Platform,
+    placement::reservation,
+    tally::{Class, Tally},
+};
 use serde::{Deserialize, Serialize};
 
 use super::{AddressState, BackupHealth, Disk, Fault, Service, Vitals, was_drained};
@@ -89,7 +93,7 @@ pub struct Zone<'a> {
 }
 
 impl Overview {
-    /// Reads all servers and spaces. `contact` is called for each server except this one.
+    /// Reads all servers. `contact` is called for each server except this one.
     pub(crate) fn collect(replica: &Replica, contact: impl Fn(ServerId) -> Contact) -> Self {
         let members = replica.list::<Server>().into_iter().filter(|server| server.key.is_some());
         let own = AddressState::of(replica, replica.me());
@@ -121,11 +125,20 @@ impl Overview {
                 (id, overview)
             })
             .collect();
-        for space in replica.list::<Space>() {
-            if let Some(home) = servers.get_mut(&space.placement.server) {
-                home.add(replica, &space);
+        Tally::read(replica, |tally| {
+            for (class, count) in tally.classes() {
+                servers.entry(class.home).and_modify(|home| home.add(replica, class, count));
             }
-        }
+            for (id, server) in &mut servers {
+                let owners = tally.owners_on(*id).filter_map(|owner| replica.get(owner));
+                server.owners = owners.map(|owner| owner.name.clone()).collect();
+            }
+            for space in tally.unusual().filter_map(|space| replica.get(space)) {
+                servers
+                    .entry(space.placement.server)
+                    .and_modify(|home| home.add_agent(replica, &space));
+            }
+        });
         for service in Service::all(replica) {
             for (id, server) in &mut servers {
                 // An outage for the whole cluster appears once, with the observing server.
@@ -162,11 +175,10 @@ impl Overview {
 }
 
 impl ServerOverview {
-    fn add(&mut self, replica: &Replica, space: &Doc<Space>) {
+    /// Notes what is wrong with the agent of a space.
+    fn add_agent(&mut self, replica: &Replica, space: &Doc<Space>) {
         let status = replica.record::<SpaceStatus>(space.id(), space.placement.server);
         let status = status.unwrap_or_default();
-        *self.spaces.entry(status.state).or_default() += 1;
-        self.owners.extend(replica.get(space.owner()).map(|owner| owner.name.clone()));
         let agents = replica.presence::<AgentPresence>(space.id());
         if agents.iter().any(|(_, agent)| agent.protocol < Protocols::AGENT.newest) {
             self.old_agents.insert(space.name.clone());
@@ -178,16 +190,23 @@ impl ServerOverview {
             let names = if status.is_usable() { lost_agents } else { awaited_agents };
             names.insert(space.name.clone());
         }
-        let Some(template) = replica.get(space.template).filter(|_| should_run) else { return };
+    }
+
+    /// Counts the spaces of a class.
+    fn add(&mut self, replica: &Replica, class: &Class, count: usize) {
+        *self.spaces.entry(class.state).or_default() += count;
+        let should_run = class.desired == DesiredState::Running;
+        let Some(template) = replica.get(class.template).filter(|_| should_run) else { return };
         if !self.status.platforms.contains(&template.platform) {
-            *self.without_engine.entry(template.platform.clone()).or_default() += 1;
+            *self.without_engine.entry(template.platform.clone()).or_default() += count;
         }
         if template
             .platform
             .parse()
             .is_ok_and(|on: Platform| !on.is_shared() && on != Platform::Manual)
         {
-            self.reserved = self.reserved.saturating_add(reservation(Some(&template)));
+            let memory = reservation(Some(&template)).saturating_mul(count as u64);
+            self.reserved = self.reserved.saturating_add(memory);
         }
     }
 

@@ -27,13 +27,15 @@ use knot_core::{
 };
 use serde::Deserialize;
 use sha2::{Digest as _, Sha256};
-use tokio::sync::Mutex;
-use uuid::Uuid;
+use uuid::{Uuid, fmt::Hyphenated};
 
 use super::{body::MAX_BODY_SIZE, causality::Shown};
 use crate::{
     access::Caller,
-    app::{App, causality},
+    app::{
+        App, causality,
+        locks::{Keyed, while_holding},
+    },
     problem::{Code, Problem},
 };
 
@@ -46,7 +48,7 @@ pub(crate) struct Conditions {
     app: App,
     /// Held from the comparison of versions until the edit is done. So of two edits of one version,
     /// this server accepts only the first.
-    edits: Arc<Mutex<()>>,
+    edits: Arc<Keyed<Option<DocId>>>,
 }
 
 impl Conditions {
@@ -103,11 +105,13 @@ impl Conditions {
         Caller::from_request_parts(&mut parts, &self.app).await?;
         let body = read(body).await.map_err(Problem::into_response)?;
         causality::require(&self.app, &version).await.map_err(Problem::into_response)?;
-        let _guard = self.edits.lock().await;
+        let doc = version.entries().next().map(|(doc, _)| doc);
+        let guard = self.edits.lock(doc).await;
         if !is_current(&self.app.replica, &version) {
             return Err(edited());
         }
-        Ok(next.run(Request::from_parts(parts, Body::from(body))).await)
+        let edit = next.run(Request::from_parts(parts, Body::from(body)));
+        Ok(while_holding(&self.app.replica, guard, edit).await)
     }
 }
 
@@ -182,7 +186,10 @@ fn version(shown: &CausalityToken, body: &[u8]) -> Option<CausalityToken> {
     struct Resource {
         id: Uuid,
     }
-    let Resource { id } = serde_json::from_slice(body).ok()?;
+    // Most resources begin with their id, and the rest need not be parsed.
+    let first = body.strip_prefix(b"{\"id\":\"").and_then(|rest| rest.get(..Hyphenated::LENGTH));
+    let parsed = || serde_json::from_slice(body).ok().map(|Resource { id }| id);
+    let id = first.and_then(|id| Uuid::try_parse_ascii(id).ok()).or_else(parsed)?;
     let (doc, heads) = shown.entries().find(|(doc, _)| doc.uuid == id)?;
     let mut version = CausalityToken::new();
     version.add(doc, heads);

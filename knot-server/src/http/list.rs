@@ -109,6 +109,15 @@ pub(crate) struct Page<R> {
     pub(crate) next: Option<String>,
 }
 
+/// Where a page begins.
+pub(crate) struct Start<'a> {
+    /// The field that the items are sorted by first.
+    pub(crate) field: &'a str,
+    pub(crate) descending: bool,
+    /// The value of this field in the last item of the previous page, if it is a text.
+    pub(crate) from: Option<String>,
+}
+
 /// The position of an item in a list.
 #[derive(Debug, PartialEq, Serialize, Deserialize)]
 struct Cursor {
@@ -167,11 +176,39 @@ impl ListQuery {
         response
     }
 
+    /// Returns the value that the filter demands of a field.
+    pub(crate) fn condition(&self, field: &str) -> Option<&str> {
+        let mut conditions = self.params.filter.as_deref()?.split(',');
+        conditions.find_map(|condition| condition.strip_prefix(field)?.strip_prefix(':'))
+    }
+
+    /// Returns where the page begins. [`Self::select_from`] reports invalid parameters.
+    pub(crate) fn start<L: List>(&self) -> Start<'_> {
+        let sort = self.params.sort.as_deref().or(L::ORDER.first().copied()).unwrap_or_default();
+        let cursor = self.params.after.as_deref().and_then(parse_cursor);
+        Start {
+            field: sort.strip_prefix('-').unwrap_or(sort),
+            descending: sort.starts_with('-'),
+            from: cursor.and_then(|cursor| Some(cursor.keys.first()?.as_str()?.to_owned())),
+        }
+    }
+
     /// Returns the rows that the request asks for, in order. `field` returns the value that a row's
     /// item has for a field. So callers need to build only the items that the response contains.
     pub(crate) fn select<L: List, R>(
         &self,
         rows: Vec<R>,
+        field: impl Fn(&R, &str) -> Value,
+    ) -> Result<Page<R>, Problem> {
+        self.select_from::<L, R>(std::iter::empty(), rows, field)
+    }
+
+    /// Like [`Self::select`], for two kinds of rows. Those in `ordered` are sorted as [`Self::start`]
+    /// says, and are read only until the page is full. Those in `others` can have any order.
+    pub(crate) fn select_from<L: List, R>(
+        &self,
+        ordered: impl Iterator<Item = R>,
+        others: Vec<R>,
         field: impl Fn(&R, &str) -> Value,
     ) -> Result<Page<R>, Problem> {
         let ListParams { limit, after, filter, sort, fields } = &self.params;
@@ -196,20 +233,33 @@ impl ListQuery {
         let keys = |row: &R| order.iter().map(|name| key(field(row, name))).collect::<Vec<_>>();
         let meets =
             |row: &R| conditions.iter().all(|(name, wanted)| is_match(&field(row, name), wanted));
-        // One row after the other, so that `field` can keep what it has built for a row.
-        let rows = rows.into_iter().filter(meets).map(|row| (keys(&row), row));
-        let mut rows: Vec<_> = rows.collect();
-        if let Some(after) = after {
-            let cursor = parse_cursor(after)
-                .filter(|cursor| cursor.sort == *sort && cursor.keys.len() == order.len());
-            let Cursor { keys: last, .. } = cursor.ok_or_else(|| {
+        let cursor = |after| {
+            let fits = |cursor: &Cursor| cursor.sort == *sort && cursor.keys.len() == order.len();
+            parse_cursor(after).filter(fits).ok_or_else(|| {
                 invalid("after", "use the URL in the header `link` of the previous page unchanged")
-            })?;
-            rows.retain(|(keys, _)| compare(keys, &last, descending).is_gt());
+            })
+        };
+        let last = after.as_deref().map(cursor).transpose()?;
+        // One row after the other, so that `field` can keep what it has built for a row.
+        let with_keys = |row: R| {
+            let keys = meets(&row).then(|| keys(&row))?;
+            let follows = |last: &Cursor| compare(&keys, &last.keys, descending).is_gt();
+            last.as_ref().is_none_or(follows).then_some((keys, row))
+        };
+        let limit = limit.unwrap_or(usize::MAX);
+        let mut rows: Vec<(Vec<Value>, R)> = Vec::new();
+        for row in ordered.filter_map(&with_keys) {
+            // Further fields may put a row before those with the same value in the first one.
+            if rows.len() > limit
+                && rows.last().is_some_and(|(keys, _)| keys.first() != row.0.first())
+            {
+                break;
+            }
+            rows.push(row);
         }
+        rows.extend(others.into_iter().filter_map(&with_keys));
         let by_keys =
             |(a, _): &(Vec<Value>, R), (b, _): &(Vec<Value>, R)| compare(a, b, descending);
-        let limit = limit.unwrap_or(usize::MAX);
         let has_more = rows.len() > limit;
         if has_more {
             // Cheaper than sorting items that the page does not contain.

@@ -7,25 +7,23 @@ use knot_core::{
     clock::Timestamp,
     id::Id,
     model::User,
-    names::{Names, Purpose},
-    replica::{Doc, Replica},
+    names::{LookupError, Purpose},
+    replica::{Doc, Index, Replica},
 };
+use uuid::Uuid;
 
 /// Returns the user with this name. If two partitions each created one, this is the older; the
 /// other one's name gets a suffix from its id, see [`knot_core::names`].
 pub fn find(replica: &Replica, name: &str) -> Option<Doc<User>> {
-    let names = names(replica);
-    let exactly = |name: &str| names.find(&(), name, Purpose::Reading).ok();
+    let exactly = |name: &str| find_id(replica, name, Purpose::Reading).ok();
     let id = exactly(name).or_else(|| exactly(&stored_spelling(replica, name)?))?;
     replica.get(Id::from_uuid(id))
 }
 
 /// Returns the users whose name is this one in any letter case, oldest first.
 pub(crate) fn in_any_case(replica: &Replica, name: &str) -> Vec<Doc<User>> {
-    let mut users = replica.list::<User>();
-    users.retain(|user| user.name.eq_ignore_ascii_case(name.trim()));
-    users.sort_by_key(Doc::id);
-    users
+    let index = replica.shared_index(|user: &Doc<User>| [user.name.to_ascii_lowercase()]);
+    index.key(name.trim().to_ascii_lowercase()).take(usize::MAX).docs
 }
 
 /// Returns how a user spells a name that nobody has exactly; `None` unless there is one spelling.
@@ -41,7 +39,22 @@ pub(crate) fn stored_spelling(replica: &Replica, name: &str) -> Option<String> {
     (!replica.all_deleted::<User>().iter().any(was_meant)).then(|| spelling.name.clone())
 }
 
-/// Returns the names of all users.
-pub(crate) fn names(replica: &Replica) -> Names<()> {
-    crate::names::of(replica, &replica.list::<User>(), |user| ((), &user.name))
+/// Returns the id of the user that a name refers to.
+pub(crate) fn find_id(
+    replica: &Replica,
+    name: &str,
+    purpose: Purpose,
+) -> Result<Uuid, LookupError> {
+    let live = |name: &str| stored_as(replica, name);
+    super::around(replica, name, purpose, live, |_| Some(())).find(&(), name, purpose)
+}
+
+/// Returns the users with a stored name, oldest first.
+pub(crate) fn stored_as(replica: &Replica, name: &str) -> Vec<Doc<User>> {
+    by_name(replica).key(name.to_owned()).take(usize::MAX).docs
+}
+
+/// Returns all users by their stored names.
+pub(crate) fn by_name(replica: &Replica) -> Index<User, String> {
+    replica.shared_index(|user: &Doc<User>| [user.name.clone()])
 }

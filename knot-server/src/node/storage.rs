@@ -1,7 +1,7 @@
 //! A server whose disk is full or whose database fails: it refuses changes before it tries them, so
 //! that clients can safely use another server. Sign-ins and removals get the disk's reserve.
 
-use std::time::Duration;
+use std::{sync::Arc, time::Duration};
 
 use axum::{
     Router,
@@ -64,10 +64,15 @@ impl Need {
 
 /// Adds the refusal of changes to a router.
 pub(super) fn refuse_writes_if_failing(router: Router, node: &Node, app: &App) -> Router {
-    router.layer(middleware::from_fn_with_state((node.clone(), app.clone()), admit))
+    // Each layer around this one clones its state for each request.
+    router.layer(middleware::from_fn_with_state((Arc::new(node.clone()), app.clone()), admit))
 }
 
-async fn admit(State((node, app)): State<(Node, App)>, request: Request, next: Next) -> Response {
+async fn admit(
+    State((node, app)): State<(Arc<Node>, App)>,
+    request: Request,
+    next: Next,
+) -> Response {
     let need = Need::of(request.method(), request.uri().path());
     let fault = if need == Need::Nothing { None } else { node.storage_fault() };
     let Some(fault) = fault else { return next.run(request).await };

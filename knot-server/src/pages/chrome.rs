@@ -1,10 +1,11 @@
 //! The frame around every page: the sidebar, and what it offers the signed-in user.
 
-use knot_core::{id::ServerId, model::DesiredState};
+use knot_core::id::ServerId;
+use knot_spaces::indexes::Among;
 
 use super::effective_state;
 use crate::{
-    access::{Caller, Lookup, permissions::may_see},
+    access::{Caller, Lookup},
     accounts::{passkeys, providers},
     api::spaces::views::SpaceViews,
     app::{App, Reachability, cluster},
@@ -124,11 +125,9 @@ fn viewer(app: &App, caller: &Caller) -> Viewer {
 fn running(app: &App, caller: &Caller) -> Vec<RunningSpace> {
     let lookup = Lookup::new(app);
     let views = SpaceViews::new(app, &lookup);
-    let mut spaces = lookup.owned_by(caller.user);
-    spaces.retain(|space| may_see(caller, space) && space.desired == DesiredState::Running);
-    let mut running: Vec<_> = spaces
-        .iter()
-        .map(|space| views.show(space))
+    lookup
+        .visible(caller, Among::Running(caller.user))
+        .map(|space| views.show(&space))
         .filter(|space| {
             (space.enterable || effective_state(space) == knot_api::Observed::Running)
                 && has_terminal(space)
@@ -139,10 +138,8 @@ fn running(app: &App, caller: &Caller) -> Vec<RunningSpace> {
             template,
             template_icon,
         })
-        .collect();
-    running.sort_by(|a, b| (&a.name, &a.id).cmp(&(&b.name, &b.id)));
-    running.truncate(MAX_RUNNING);
-    running
+        .take(MAX_RUNNING)
+        .collect()
 }
 
 /// Returns whether the template of a space allows terminals.

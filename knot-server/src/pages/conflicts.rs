@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use knot_core::schema::Scalar;
+use knot_spaces::indexes::Among;
 use serde_json::Value;
 
 use crate::{
@@ -130,7 +131,7 @@ pub(super) async fn first(app: &App, caller: &Caller) -> Vec<ListedConflict> {
         }));
     }
     let lookup = Lookup::new(app);
-    let spaces = lookup.spaces_of(caller);
+    let spaces = Vec::from_iter(lookup.visible(caller, Among::Conflicted));
     let of_spaces = spaces.iter().flat_map(|space| {
         open(display::conflicts(app, space)).map(|conflict| ListedConflict {
             name: lookup.space_name(space),

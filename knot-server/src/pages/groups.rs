@@ -4,7 +4,7 @@ use axum::{
     extract::State,
     response::{IntoResponse as _, Response},
 };
-use knot_core::model::{Group, Template};
+use knot_core::model::Template;
 
 use super::{
     Chrome, Listing, ListingQuery,
@@ -17,6 +17,7 @@ use crate::{
         lookup::template_names,
         permissions::{self, Action},
     },
+    accounts::groups::named,
     api::groups as api_groups,
     app::App,
     html::html,
@@ -83,9 +84,7 @@ fn group_row(app: &App, group: knot_api::Group) -> GroupRow {
 
 /// Returns the templates that are restricted to a group, as id and name, by name.
 fn restricted_to(app: &App, group: &str) -> Vec<(String, String)> {
-    let groups = app.replica.list::<Group>();
-    let ids: Vec<_> =
-        groups.iter().filter(|found| found.name == group).map(|found| found.id()).collect();
+    let ids: Vec<_> = named(app, group).iter().map(|(_, found)| found.id()).collect();
     let (templates, names) = template_names(app);
     let mut restricted: Vec<_> = templates
         .iter()

@@ -8,6 +8,7 @@ use axum::{
     response::{IntoResponse as _, Response},
 };
 use knot_core::{model, names::Purpose, replica::Doc};
+use knot_spaces::tally::Tally;
 use serde::Deserialize;
 
 use super::{
@@ -33,6 +34,10 @@ use crate::{
 
 /// Maximum number of templates in the first group.
 const MOST_USED: usize = 3;
+/// The numbers below this one are tried first for a free name.
+const FIRST_NUMBERS: u64 = 32;
+/// Maximum number of further ones that are tried.
+const MAX_HIGH_NUMBERS: usize = 10_000;
 
 /// `/spaces/new`.
 #[derive(Template)]
@@ -149,9 +154,15 @@ pub(super) fn choices(app: &App, caller: &Caller) -> Vec<(Doc<model::Template>, 
             && permissions::may_use_template(caller, template)
     });
     let lookup = Lookup::new(app);
-    let (own, starts) = (lookup.owned_by(caller.user), median_starts(app));
+    let starts = median_starts(app);
+    let own: BTreeMap<_, _> =
+        Tally::read(&app.replica, |tally| tally.owned_by(caller.user).collect());
+    let total: u64 = own.values().map(|owned| owned.spaces).sum();
     let choice = |template: &Doc<model::Template>| {
-        let numbered = (2..own.len() + 2).map(|n| format!("{}-{n}", template.name));
+        // After the first few numbers, those above the number of the user's spaces are probably free.
+        let numbers =
+            (2..FIRST_NUMBERS).chain((FIRST_NUMBERS.max(total + 1)..).take(MAX_HIGH_NUMBERS));
+        let numbered = numbers.map(|n| format!("{}-{n}", template.name));
         let mut candidates = std::iter::once(template.name.clone()).chain(numbered);
         let free_name = candidates.find(|name| !lookup.is_taken(caller.user, name, None));
         let parameters = template.declared();
@@ -162,7 +173,7 @@ pub(super) fn choices(app: &App, caller: &Caller) -> Vec<(Doc<model::Template>, 
             description: template.description.clone(),
             platform: template.platform.clone(),
             ready_in: starts.get(&template.id()).copied().map(span),
-            owned: own.iter().filter(|space| space.template == template.id()).count(),
+            owned: own.get(&template.id()).map_or(0, |owned| owned.spaces as usize),
             free_name: free_name.unwrap_or_default(),
             needs_input: parameters.values().any(|one| one.required && one.default.is_none()),
         }

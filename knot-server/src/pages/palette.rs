@@ -1,6 +1,6 @@
 //! The options of the command palette.
 
-use std::cmp::Reverse;
+use std::{cmp::Reverse, collections::BinaryHeap, iter};
 
 use askama::Template;
 use axum::{Extension, extract::State, response::Response};
@@ -74,13 +74,17 @@ pub(super) async fn options(
     let text = if verb.is_some() { rest } else { &q }.trim();
     let search = Search::new(text);
 
-    let all = ListedSpace::all(&app, &feed, &caller).await;
-    let mut found: Vec<_> = all.iter().filter(|space| search.finds(&space.texts())).collect();
-    found.sort_by_cached_key(|space| {
+    let mut found = feed.spaces(&app, &caller).await;
+    found.retain(|space| search.finds(&space.texts()));
+    let found: Vec<_> = found.into_iter().map(|space| ListedSpace::new(&caller, space)).collect();
+    let ranked = found.iter().enumerate().map(|(index, space)| {
         let name = &space.view.name;
-        Reverse((name == text, name.contains(text), space.scope != Scope::All, space.used()))
+        (name == text, name.contains(text), space.scope != Scope::All, space.used(), Reverse(index))
     });
-    let rows = found.iter().take(MAX_CANDIDATES).map(|space| space.row(&app, &caller));
+    // Only the best few are put in order.
+    let mut ranked: BinaryHeap<_> = ranked.collect();
+    let best = iter::from_fn(|| ranked.pop()).filter_map(|(.., Reverse(index))| found.get(index));
+    let rows = best.take(MAX_CANDIDATES).map(|space| space.row(&app, &caller));
     let rows = rows.filter(|row| verb.is_none_or(|verb| row.offers().contains(&verb)));
     let spaces = rows.take(MAX_OPTIONS).collect();
 

@@ -1,11 +1,13 @@
 //! The page of roles, for admins.
 
+use std::collections::BTreeMap;
+
 use askama::Template;
 use axum::{
     extract::State,
     response::{IntoResponse as _, Response},
 };
-use knot_core::model::User;
+use knot_core::{model::User, replica::Doc};
 
 use super::{
     Chrome,
@@ -14,8 +16,10 @@ use super::{
 };
 use crate::{
     access::permissions::{self, Action},
-    api::{roles as api_roles, users::to_api},
+    accounts::roles,
+    api::roles as api_roles,
     app::App,
+    auth::roles::role_names,
     html::html,
 };
 
@@ -24,12 +28,17 @@ pub(super) async fn roles(State(app): State<App>, visitor: Visitor) -> Response 
         return visitor.show_problem(problem);
     }
     let Visitor { caller, chrome } = visitor;
-    let users = app.replica.list::<User>();
-    let users: Vec<_> = users.iter().map(|user| to_api(&app, user)).collect();
+    let by_role = app.replica.shared_index(|user: &Doc<User>| user.roles.clone());
+    let mut members = BTreeMap::<_, usize>::new();
+    for role in roles::all(&app) {
+        for name in role_names(&app.replica, &[role.clone()].into()) {
+            *members.entry(name).or_default() += by_role.key(role.clone()).count();
+        }
+    }
     let rows = api_roles::all(&app).into_iter().map(|role| {
         let has_all = caller.permissions.includes(granted(&role.permissions));
         RoleRow {
-            members: users.iter().filter(|user| user.roles.contains(&role.name)).count(),
+            members: members.get(&role.name).copied().unwrap_or_default(),
             may_change: !role.built_in && has_all,
             name: role.name,
             description: role.description,

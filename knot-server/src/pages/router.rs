@@ -1,7 +1,7 @@
 //! The routes of the pages and their static files.
 
 use axum::{
-    Router,
+    Extension, Router,
     extract::{Request, State},
     middleware::{self, Next},
     response::Response,
@@ -25,7 +25,7 @@ use crate::{
 /// Returns the routes of the pages and their static files.
 pub(crate) fn router(app: &App) -> Router<App> {
     Router::new()
-        .route("/", get(spaces::page))
+        .route("/", get(spaces::page).layer(Extension(spaces::Selections::default())))
         .route("/search", get(palette::options))
         .route("/sign-in", get(sign_in))
         .route("/sign-in/code", get(sign_in_code))

@@ -1,12 +1,10 @@
 //! Collects what pages show of a space, in addition to the API's view.
 
-use std::sync::Arc;
+use std::{ops::Deref, sync::Arc};
 
 use knot_core::{
     agent::Report,
-    clock::Timestamp,
-    model::{PortAccess, Server, Space, SpaceStatus, Template},
-    net::AgentPresence,
+    model::{PortAccess, Server, Space, Template},
     replica::Doc,
 };
 use serde::{Deserialize, Serialize};
@@ -17,57 +15,38 @@ use crate::{
         Caller,
         permissions::{self, SpaceAction},
     },
-    api::events::feed::Feed,
+    api::events::item::{SpaceItem, report},
     app::{App, cluster::server_id},
 };
 
-/// The precision of a space's last use, in milliseconds. Spaces that are in use keep their order.
-const USE_PRECISION: i64 = 10_000;
-
-/// A space with what lists filter and sort by. It is cheap enough to create for all spaces.
+/// A space as one user sees it in a list.
+#[derive(Clone)]
 pub(super) struct ListedSpace {
-    doc: Doc<Space>,
-    pub(super) view: Arc<knot_api::Space>,
+    item: Arc<SpaceItem>,
     /// The narrowest scope that contains it.
     pub(super) scope: Scope,
-    /// Its last use, if that differs from the start of its state.
-    used: Option<String>,
+}
+
+impl Deref for ListedSpace {
+    type Target = SpaceItem;
+
+    fn deref(&self) -> &SpaceItem {
+        &self.item
+    }
 }
 
 impl ListedSpace {
-    /// Returns all spaces that the caller may see.
-    pub(super) async fn all(app: &App, feed: &Feed, caller: &Caller) -> Vec<Self> {
-        let spaces = feed.spaces(app, caller).await.into_iter();
-        spaces.map(|(doc, view)| Self::new(app, caller, doc, view)).collect()
-    }
-
-    pub(super) fn new(
-        app: &App,
-        caller: &Caller,
-        doc: Doc<Space>,
-        view: Arc<knot_api::Space>,
-    ) -> Self {
+    pub(super) fn new(caller: &Caller, item: Arc<SpaceItem>) -> Self {
         let scope = match caller.user {
-            user if doc.owner() == user => Scope::Mine,
-            user if doc.is_shared_with(user) => Scope::Shared,
+            user if item.doc.owner() == user => Scope::Mine,
+            user if item.doc.is_shared_with(user) => Scope::Shared,
             _ => Scope::All,
         };
-        let used = last_use(app, &doc, &view).map(|time| time.to_string());
-        Self { doc, view, scope, used }
-    }
-
-    /// Returns when the space was last used, in RFC 3339 format.
-    pub(super) fn used(&self) -> &str {
-        self.used.as_ref().or(self.view.since.as_ref()).unwrap_or(&self.view.created)
-    }
-
-    /// Returns the texts that a search looks at.
-    pub(super) fn texts(&self) -> [&str; 3] {
-        [&self.view.name, &self.view.owner, &self.view.template]
+        Self { item, scope }
     }
 
     pub(super) fn row(&self, app: &App, caller: &Caller) -> SpaceRow {
-        let Self { doc, view, .. } = self;
+        let SpaceItem { doc, view, .. } = &*self.item;
         let may = rights(caller, doc);
         let template = app.replica.get(doc.template);
         let template = template.as_deref();
@@ -125,25 +104,6 @@ fn rights(caller: &Caller, space: &Doc<Space>) -> SpaceRights {
         relocate: may(SpaceAction::Relocate),
         delete: may(SpaceAction::Delete),
     }
-}
-
-fn last_use(app: &App, space: &Doc<Space>, view: &knot_api::Space) -> Option<Timestamp> {
-    if let Some(report) = view.route.as_ref().and_then(|_| report(app, space)) {
-        let idle = i64::try_from(report.idle).ok()?.saturating_mul(1000);
-        let time = Timestamp::now().0.saturating_sub(idle);
-        return Some(Timestamp(time - time % USE_PRECISION).max(space.created));
-    }
-    // The view then has the start of the outage instead.
-    (!view.home_reachable).then(|| {
-        let status: Option<SpaceStatus> = app.replica.record(space.id(), space.placement.server);
-        status.map_or(space.created, |status| status.since)
-    })
-}
-
-/// Returns what the space's newest agent has last reported to any server.
-pub(super) fn report(app: &App, space: &Doc<Space>) -> Option<Report> {
-    let agents = app.replica.presence::<AgentPresence>(space.id()).into_iter();
-    agents.max_by_key(|(_, agent)| (agent.generation, agent.report.is_some()))?.1.report
 }
 
 /// The group of spaces that a list shows.

@@ -13,6 +13,11 @@ impl Search {
 
     /// Returns whether each word occurs in one of the texts.
     pub(crate) fn finds(&self, texts: &[&str]) -> bool {
-        self.0.iter().all(|word| texts.iter().any(|text| text.to_lowercase().contains(word)))
+        // Most texts are names, which need no copy.
+        let contains = |text: &str, word: &str| match text.contains(char::is_uppercase) {
+            true => text.to_lowercase().contains(word),
+            false => text.contains(word),
+        };
+        self.0.iter().all(|word| texts.iter().any(|text| contains(text, word)))
     }
 }

@@ -2,7 +2,8 @@
 
 use askama::Template;
 use axum::{extract::State, response::Response};
-use knot_core::model::ObservedState;
+use knot_core::{id::ServerId, model::ObservedState};
+use knot_spaces::indexes::Among;
 
 use super::{Chrome, rows::is_zone_named, status::Status, visitor::Visitor};
 use crate::{
@@ -176,15 +177,14 @@ fn details(app: &App, visitor: &Visitor, key: &str) -> Result<ServerPage, Proble
     let server = members.find(|member| member.id == document.id());
     let lookup = Lookup::new(app);
     let views = SpaceViews::new(app, &lookup);
-    let mut spaces = lookup.spaces_of(&visitor.caller);
-    spaces.retain(|space| space.placement.server.0 == document.id().uuid());
-    spaces.sort_by(|a, b| (&a.name, a.id()).cmp(&(&b.name, b.id())));
+    let home = Among::Home(ServerId(document.id().uuid()));
+    let spaces = lookup.visible(&visitor.caller, home);
     Ok(ServerPage {
         chrome: visitor.chrome.clone(),
         server: server.ok_or_else(|| Problem::not_found("server", key))?,
         member: show(app, &document, &server_names(app)),
-        spaces: spaces.iter().take(MAX_SPACES).map(|space| views.show(space)).collect(),
-        visible_spaces: spaces.len(),
+        spaces: spaces.take(MAX_SPACES).map(|space| views.show(&space)).collect(),
+        visible_spaces: lookup.count_visible(&visitor.caller, home),
         may_manage: may_manage(&visitor.caller),
     })
 }

@@ -34,6 +34,7 @@ use crate::{
         Lookup,
         permissions::{self, SpaceAction},
     },
+    api::events::item::SpaceItem,
     api::{
         activity::Query,
         spaces::{
@@ -277,7 +278,9 @@ impl FromRequestParts<App> for SpaceVisit {
         match path.and_then(|PathParam(path)| lookup.find(caller, &path.space, Purpose::Reading)) {
             Ok(space) => {
                 let view = Arc::new(SpaceViews::new(app, &lookup).show(&space));
-                let row = ListedSpace::new(app, caller, space.clone(), view).row(app, caller);
+                let row =
+                    ListedSpace::new(caller, Arc::new(SpaceItem::new(app, space.clone(), view)))
+                        .row(app, caller);
                 Ok(Self { visitor, space, row })
             }
             Err(problem) => Err(visitor.show_problem(problem)),

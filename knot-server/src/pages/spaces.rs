@@ -14,12 +14,7 @@ use axum::{
 };
 use knot_api::{Offer, counted};
 
-use super::{
-    Chrome, SpaceRow, TemplateChoice,
-    new_space::choices,
-    rows::{ListedSpace, Scope},
-    visitor::Visitor,
-};
+use super::{Chrome, SpaceRow, TemplateChoice, new_space::choices, rows::Scope, visitor::Visitor};
 use crate::{
     access::{Lookup, permissions},
     api::{events::feed::Feed, offers},
@@ -31,6 +26,7 @@ use crate::{
 
 pub(crate) use query::PAGE_LEN;
 pub use query::{Column, SpaceQuery};
+pub(super) use select::Selections;
 
 /// With at most this number of spaces, the page also offers templates.
 const FEW_SPACES: usize = 6;
@@ -130,6 +126,7 @@ const SHOWN: &str = "knot-shown";
 pub(super) async fn page(
     State(app): State<App>,
     Extension(feed): Extension<Feed>,
+    Extension(selections): Extension<Selections>,
     visitor: Visitor,
     headers: HeaderMap,
     query: Result<QueryParams<SpaceQuery>, Problem>,
@@ -139,9 +136,8 @@ pub(super) async fn page(
         Err(problem) => return visitor.show_problem(problem),
     };
     let Visitor { caller, chrome } = visitor;
-    let all = ListedSpace::all(&app, &feed, &caller).await;
     let shown = headers.get(SHOWN).and_then(|value| value.to_str().ok()).unwrap_or_default();
-    let (rows, counts) = select::select(&all, &mut query, shown);
+    let (rows, counts) = selections.select(&app, &feed, &caller, &mut query, shown).await;
     let lookup = Lookup::new(&app);
     let token = recent(&app.replica, |id| {
         lookup.space(id).is_some_and(|space| permissions::may_see(&caller, &space))

@@ -4,8 +4,10 @@ use std::{collections::HashMap, time::Duration};
 
 use knot_core::{
     id::Id,
-    model::{Space, SpaceStatus, Template},
+    model::{SpaceStatus, Template},
+    replica::Doc,
 };
+use knot_spaces::indexes::Among;
 
 use crate::app::App;
 
@@ -14,16 +16,14 @@ const MAX_SAMPLES: usize = 25;
 
 /// Returns the median time of the latest starts, for each template that has had one.
 pub(super) fn median_starts(app: &App) -> HashMap<Id<Template>, Duration> {
-    let mut spaces = app.replica.list::<Space>();
-    spaces.sort_by_key(|space| space.created);
-    let mut samples: HashMap<_, Vec<Option<SpaceStatus>>> = HashMap::new();
-    for space in spaces.iter().rev() {
-        let records = samples.entry(space.template).or_default();
-        if records.len() < MAX_SAMPLES {
-            records.push(app.replica.record(space.id(), space.placement.server));
-        }
-    }
-    samples.into_iter().filter_map(|(id, records)| Some((id, median(&records)?))).collect()
+    let of = |template: Doc<Template>| {
+        let newest =
+            Among::Template(template.id()).by_creation(&app.replica).rev().take(MAX_SAMPLES);
+        let records =
+            newest.iter().map(|space| app.replica.record(space.id(), space.placement.server));
+        Some((template.id(), median(&Vec::from_iter(records))?))
+    };
+    app.replica.list().into_iter().filter_map(of).collect()
 }
 
 fn median(records: &[Option<SpaceStatus>]) -> Option<Duration> {

@@ -4,8 +4,6 @@ pub(super) mod about;
 pub(super) mod history;
 pub(super) mod spaces;
 
-use std::collections::BTreeMap;
-
 use askama::Template;
 use axum::{
     extract::{FromRequestParts, State},
@@ -16,11 +14,10 @@ use knot_api::Starter;
 use knot_core::{model, names::Purpose, replica::Doc};
 use serde::Deserialize;
 
-use self::{history::MAX_TITLE_VALUE, spaces::Member};
+use self::{history::MAX_TITLE_VALUE, spaces::Members};
 use super::{Chrome, Conflict, conflicts::conflict, starts::median_starts, visitor::Visitor};
 use crate::{
     access::{
-        Lookup,
         lookup::{find_template_of, template_names},
         permissions::{self, Action},
     },
@@ -147,7 +144,7 @@ pub(super) struct Tab {
     template: Doc<model::Template>,
     shown: knot_api::Template,
     /// The template's spaces that the visitor may see.
-    members: Vec<Member>,
+    members: Members,
 }
 
 impl FromRequestParts<App> for Tab {
@@ -162,9 +159,8 @@ impl FromRequestParts<App> for Tab {
             Ok(template) => template,
             Err(problem) => return Err(visitor.show_problem(problem)),
         };
-        let mut spaces = Lookup::new(app).spaces_of(&visitor.caller);
-        spaces.retain(|space| space.template == template.id());
-        let members = spaces.into_iter().map(|space| Member::new(app, space)).collect();
+        let members =
+            Members::of_all(app, &visitor.caller).remove(&template.id()).unwrap_or_default();
         let mut shown = templates::show(app, &template, &template_names(app).1);
         texts::propose(app, &template, &mut shown.conflicts).await;
         Ok(Self { visitor, template, shown, members })
@@ -179,10 +175,7 @@ impl Tab {
 }
 
 pub(super) async fn list(State(app): State<App>, visitor: Visitor) -> Response {
-    let mut members = BTreeMap::<_, Vec<_>>::new();
-    for space in Lookup::new(&app).spaces_of(&visitor.caller) {
-        members.entry(space.template).or_default().push(Member::new(&app, space));
-    }
+    let mut members = Members::of_all(&app, &visitor.caller);
     let (mut templates, names) = template_names(&app);
     templates.retain(|template| permissions::may_use_template(&visitor.caller, template));
     templates.sort_by_key(|template| names.of(template.id().uuid()));
@@ -228,11 +221,11 @@ pub(super) async fn file(State(app): State<App>, tab: Tab) -> Response {
     }
 }
 
-fn saved(shown: knot_api::Template, members: &[Member]) -> SavedTemplate {
+fn saved(shown: knot_api::Template, members: &Members) -> SavedTemplate {
     SavedTemplate {
-        spaces: members.len(),
-        running: members.iter().filter(|member| member.config.is_some()).count(),
-        outdated: members.iter().filter(|member| member.is_outdated(&shown)).count(),
+        spaces: members.spaces,
+        running: members.running.values().sum(),
+        outdated: members.outdated(&shown),
         id: shown.id,
         name: shown.name,
         description: shown.description,

@@ -25,6 +25,7 @@ use crate::{
         permissions::{self, Action},
         rights,
     },
+    accounts::groups::provider_name,
     accounts::users::DEFAULT_ROLE,
     api::{
         groups as api_groups, limits, roles as api_roles,
@@ -37,6 +38,7 @@ use crate::{
         causality::recent,
         extract::{PathParam, QueryParams},
     },
+    names::users::by_name,
 };
 
 /// The numbers in the tabs of these pages.
@@ -269,7 +271,7 @@ fn protection(app: &App, user: &User) -> SignInProtection {
 
 pub(super) fn counts(app: &App) -> UserCounts {
     UserCounts {
-        users: app.replica.list::<User>().len(),
+        users: by_name(&app.replica).count(),
         groups: app.replica.list::<Group>().len(),
         roles: api_roles::all(app).len(),
     }
@@ -294,11 +296,9 @@ pub(super) fn granted(names: &[String]) -> Permissions {
 
 /// Returns the groups whose members admins manage.
 fn group_names(app: &App, caller: &Caller) -> Vec<String> {
-    api_groups::all(app, caller)
-        .into_iter()
-        .filter(|group| group.provider.is_none())
-        .map(|group| group.name)
-        .collect()
+    let mut groups = api_groups::visible(app, caller);
+    groups.retain(|group| provider_name(app, group.provider).is_none());
+    groups.iter().map(|group| group.name.clone()).collect()
 }
 
 /// Returns the token for everything that decides what users may do.

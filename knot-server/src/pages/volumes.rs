@@ -14,6 +14,7 @@ use knot_core::{
     replica::Doc,
 };
 use knot_spaces::drivers::Platform;
+use knot_spaces::indexes::{Among, volumes_of};
 
 use super::{
     Chrome, ListingQuery,
@@ -27,12 +28,12 @@ use crate::{
         lookup::{server_names, volume_owner},
         permissions::{self, SpaceAction},
     },
-    api::volumes::show::{all, orphans},
+    api::volumes::show::{all, orphans, show_all},
     app::{App, Reachability},
     auth::roles::Permission,
     html::html,
     http::{causality::recent, extract::QueryParams},
-    spaces::volumes::{is_declared, may_change},
+    spaces::volumes::{is_declared, may_change, may_see},
 };
 
 /// `/volumes`: the volumes that the user may see, and a form for a new one.
@@ -193,9 +194,9 @@ pub(super) fn of_space(
     caller: &Caller,
     space: Id<Space>,
 ) -> Vec<VolumeRow> {
-    let space_id = space.to_string();
-    let (mut volumes, _) = all(app, lookup, &app.replica.list::<Server>(), caller);
-    volumes.retain(|volume| volume.space_id == space_id);
+    let mut volumes = volumes_of(&app.replica, space);
+    volumes.retain(|volume| may_see(app, caller, volume));
+    let volumes = show_all(app, lookup, &app.replica.list::<Server>(), &volumes);
     rows(app, lookup, caller, volumes)
 }
 
@@ -205,7 +206,7 @@ fn rows(
     caller: &Caller,
     volumes: Vec<knot_api::Volume>,
 ) -> Vec<VolumeRow> {
-    let mut attachable = Attachable { spaces: None };
+    let mut attachable = Attachable::default();
     volumes.into_iter().map(|volume| row(app, lookup, caller, &mut attachable, volume)).collect()
 }
 
@@ -261,8 +262,9 @@ fn allowed_actions(
 type Location = (Id<model::User>, ServerId, String);
 
 /// The spaces to which the caller may attach volumes, by location. Looked up at the first use.
+#[derive(Default)]
 struct Attachable {
-    spaces: Option<BTreeMap<Location, Vec<(String, String)>>>,
+    spaces: BTreeMap<Location, Vec<(String, String)>>,
 }
 
 impl Attachable {
@@ -273,25 +275,20 @@ impl Attachable {
         caller: &Caller,
         volume: &model::Volume,
     ) -> Vec<(String, String)> {
-        let spaces = self.spaces.get_or_insert_with(|| {
-            let mut by_location: BTreeMap<_, Vec<_>> = BTreeMap::new();
-            for space in lookup.spaces_of(caller) {
-                let Some(template) = app.replica.get(space.template) else { continue };
-                if permissions::may(caller, &space, SpaceAction::Volumes) {
-                    let entry = (space.id().to_string(), lookup.space_name(&space));
-                    let location =
-                        (space.owner(), space.placement.server, template.platform.clone());
-                    by_location.entry(location).or_default().push(entry);
-                }
-            }
-            for spaces in by_location.values_mut() {
-                spaces.sort_by(|a, b| (&a.1, &a.0).cmp(&(&b.1, &b.0)));
-            }
-            by_location
-        });
-        let location =
-            (volume_owner(app, volume), ServerId(volume.server.uuid()), volume.platform.clone());
-        spaces.get(&location).cloned().unwrap_or_default()
+        let (owner, server) = (volume_owner(app, volume), ServerId(volume.server.uuid()));
+        let fits = |space: &Doc<Space>| {
+            space.placement.server == server
+                && app
+                    .replica
+                    .get(space.template)
+                    .is_some_and(|one| one.platform == volume.platform)
+                && permissions::may(caller, space, SpaceAction::Volumes)
+        };
+        let find = || {
+            let spaces = lookup.visible(caller, Among::Owner(owner)).filter(fits);
+            spaces.map(|space| (space.id().to_string(), lookup.space_name(&space))).collect()
+        };
+        self.spaces.entry((owner, server, volume.platform.clone())).or_insert_with(find).clone()
     }
 }
 

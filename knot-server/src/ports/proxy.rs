@@ -191,12 +191,14 @@ async fn access_lost(app: &App, mut caller: Option<Caller>, space_port: SpacePor
         model::Group::KIND,
         model::Role::KIND,
         model::SessionKey::KIND,
-        model::Space::KIND,
         model::Template::KIND,
         model::Token::KIND,
         model::User::KIND,
     ];
-    let mut changes = app.replica.watch(&kinds);
+    let own = space_port.space.into();
+    let mut changes = app.replica.watch_where(move |changed| {
+        matches!(changed, Changed::Document(doc) if doc == own || kinds.contains(&doc.kind))
+    });
     let mut ticks = interval(RECHECK_INTERVAL);
     ticks.tick().await;
     loop {

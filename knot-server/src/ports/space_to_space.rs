@@ -8,7 +8,6 @@ use knot_core::{
     model,
     net::AgentStream,
     replica::Changed,
-    schema::Entity as _,
     wire::{self, MAX_AGENT_FRAME},
 };
 use tokio::{
@@ -135,7 +134,9 @@ async fn forward_removed(
     port: u16,
     to: model::Forward,
 ) {
-    let mut changes = app.replica.watch(&[model::Space::KIND]);
+    let mut changes = app.replica.watch_where(move |changed| {
+        matches!(changed, Changed::Document(doc) if [from.uuid(), to.space.uuid()].contains(&doc.uuid))
+    });
     loop {
         let (space, other) = (app.replica.get(from), app.replica.get(to.space));
         let still_forwarded = space.zip(other).is_some_and(|(space, other)| {
@@ -144,11 +145,7 @@ async fn forward_removed(
         if !still_forwarded {
             return;
         }
-        let concerns = |changed: &Changed| match changed {
-            Changed::Document(doc) => [from.uuid(), to.space.uuid()].contains(&doc.uuid),
-            _ => true,
-        };
-        while !concerns(&changes.next().await) {}
+        changes.next().await;
     }
 }
 

@@ -51,6 +51,12 @@ impl Filter {
         self.0.iter().all(is_known)
     }
 
+    /// Returns the text that an attribute must have, if the filter demands one.
+    pub(super) fn text_of(&self, attribute: &str) -> Option<&str> {
+        let is_it = |one: &&Comparison| one.path.attribute.eq_ignore_ascii_case(attribute);
+        self.0.iter().filter(is_it).find_map(|one| one.value.as_str())
+    }
+
     /// Returns an element that fulfils the filter.
     pub(super) fn example(&self) -> Map<String, Value> {
         let pairs = self.0.iter().filter(|one| one.path.part.is_none());

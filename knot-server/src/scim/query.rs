@@ -59,8 +59,8 @@ impl<S: Send + Sync> FromRequestParts<S> for Query {
 }
 
 impl Query {
-    /// Returns a list of those resources that the request asks for. `known` are their attributes.
-    pub(super) fn answer(&self, resources: Vec<Value>, known: &[&str]) -> ScimResult {
+    /// Returns the filter of the request. `known` are the attributes that it may use.
+    pub(super) fn filter(&self, known: &[&str]) -> Result<Option<Filter>, ScimError> {
         let unsupported = || {
             let detail = format!(
                 "unsupported filter: compare {} with `eq`, and join comparisons with `and`",
@@ -75,13 +75,28 @@ impl Query {
         if filter.as_ref().is_some_and(|filter| !filter.uses_only(known)) {
             return Err(unsupported());
         }
-        let mut found = resources;
+        Ok(filter)
+    }
+
+    /// Returns a list of those resources that the request asks for. `known` are their attributes.
+    pub(super) fn answer(&self, resources: Vec<Value>, known: &[&str]) -> ScimResult {
+        let (filter, mut found) = (self.filter(known)?, resources);
         found.retain(|resource| filter.as_ref().is_none_or(|filter| filter.matches(resource)));
-        let total = found.len();
+        self.answer_page(found.len(), |skipped, count| {
+            found.into_iter().skip(skipped).take(count).collect()
+        })
+    }
+
+    /// Returns the requested page of `total` resources. `page` skips some, and returns at most a number.
+    pub(super) fn answer_page(
+        &self,
+        total: usize,
+        page: impl FnOnce(usize, usize) -> Vec<Value>,
+    ) -> ScimResult {
         let first = usize::try_from(self.start_index.unwrap_or(1).max(1)).unwrap_or(usize::MAX);
         let count =
             self.count.map_or(DEFAULT_COUNT, |count| usize::try_from(count).unwrap_or_default());
-        let page = found.into_iter().skip(first - 1).take(count.min(MAX_COUNT));
+        let page = page(first - 1, count.min(MAX_COUNT)).into_iter();
         let page: Vec<_> = page.map(|resource| self.select(resource)).collect();
         let list = json!({
             "schemas": ["urn:ietf:params:scim:api:messages:2.0:ListResponse"],

@@ -12,7 +12,11 @@ use serde_json::{Value, json};
 use super::{
     Attributes, Directory, Input, Scim, ScimError, ScimResult, filter, patch, query::Query,
 };
-use crate::{accounts::provider_accounts::Provided, app::App, http::causality::tombstone_token};
+use crate::{
+    accounts::provider_accounts::{self, Provided},
+    app::App,
+    http::causality::tombstone_token,
+};
 
 /// A type of document that providers manage.
 pub(super) trait Resource: Provided {
@@ -54,7 +58,16 @@ pub(super) fn routes<R: Resource>() -> Router<App> {
 }
 
 async fn list<R: Resource>(directory: Directory, query: Query) -> ScimResult {
-    query.answer(show_all::<R>(&directory), R::FILTERED)
+    let Some(filter) = query.filter(R::FILTERED)? else {
+        let all = provider_accounts::by_id::<R>(&directory.app.replica, directory.provider.id());
+        return query.answer_page(all.count(), |skipped, count| {
+            all.skip(skipped).take(count).iter().map(|one| show(&directory, one)).collect()
+        });
+    };
+    // Before a provider creates a resource, it looks for one with the same name or id.
+    let known = ["externalId", R::REQUIRED].into_iter().find_map(|name| filter.text_of(name));
+    let found = known.map_or_else(|| directory.all::<R>(), |text| directory.known_as(text));
+    query.answer(found.iter().map(|one| show(&directory, one)).collect(), R::FILTERED)
 }
 
 async fn search<R: Resource>(directory: Directory, Input(query): Input<Query>) -> ScimResult {

@@ -121,7 +121,8 @@ impl Wanted {
         directory: &Directory,
         existing: Option<&Doc<User>>,
     ) -> Result<(), ScimError> {
-        let (users, name) = (directory.all::<User>(), self.name.to_lowercase());
+        let name = self.name.to_lowercase();
+        let users = [self.key(), &name].map(|text| directory.known_as::<User>(text)).concat();
         let is_taken =
             |has: &dyn Fn(&Doc<User>) -> bool| !existing.is_some_and(has) && users.iter().any(has);
         if is_taken(&|user| user.external_key() == self.key())

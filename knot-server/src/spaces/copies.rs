@@ -9,7 +9,7 @@ use knot_core::{
     model::{Placement, Server, ServerStatus, Space, SpaceStatus, Template, Volume, VolumeStatus},
     replica::{Committed, Doc},
 };
-use knot_spaces::{drivers::Platform, engines::share_engine};
+use knot_spaces::{drivers::Platform, engines::share_engine, indexes::volumes_of};
 
 use super::{change, place, start::template_deleted, to_change};
 use crate::{
@@ -70,8 +70,8 @@ fn lost_copies(app: &App, space: &Doc<Space>) -> Vec<LostCopy> {
             kept.engine_id.iter().chain(&kept.archived).any(|name| *name == engine)
                 && !volume.discard.contains(&engine)
         };
-        let mut volumes = app.replica.list::<Volume>();
-        volumes.retain(|volume| volume.space == space.id() && is_kept(volume));
+        let mut volumes = volumes_of(&app.replica, space.id());
+        volumes.retain(is_kept);
         let home = (status.driver == Platform::Local.as_str()).then(|| "home directory".to_owned());
         let volumes = volumes.iter().map(|volume| format!("volume {}", volume.name));
         Some(LostCopy { server, placement, files: home.into_iter().chain(volumes).collect() })

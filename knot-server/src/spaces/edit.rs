@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use knot_api::EditSpace;
 use knot_core::{
     id::Id,
-    model::Space,
+    model::{Space, User},
     names::Purpose,
     replica::{Committed, Doc},
     schema::Edit,
@@ -18,7 +18,10 @@ use crate::{
         lookup::{find_user, find_user_id},
         permissions::SpaceAction,
     },
-    app::App,
+    app::{
+        App,
+        locks::{Claim, while_holding},
+    },
     merge::Base,
     names,
     problem::{Code, Problem},
@@ -41,12 +44,16 @@ pub(crate) async fn edit(
     for (field, value) in base.iter().flat_map(Base::typed) {
         set_field(&mut wanted, field, value)?;
     }
-    let _guard = app.names.lock().await;
+    let claims = app.names.claim(|| {
+        let owner = app.replica.get(space.id()).map_or(space.owner(), |now| now.owner());
+        claims(space.id(), owner, &wanted, base.is_some())
+    });
+    let claims = claims.await;
     let space = to_change(app, caller, &space.id().to_string(), SpaceAction::Edit)?;
     check(app, &space, &wanted)?;
     let depends_on = wanted.depends_on.as_ref();
     let depends_on = depends_on.map(|keys| dependencies(app, caller, &space, keys)).transpose()?;
-    change_since(app, caller, &space, base, move |edit| {
+    let write = change_since(app, caller, &space, base, move |edit| {
         if let Some(name) = wanted.name {
             edit.set(Space::name, name);
         }
@@ -71,8 +78,22 @@ pub(crate) async fn edit(
                 edit.insert(Space::depends_on, id);
             }
         }
-    })
-    .await
+    });
+    while_holding(&app.replica, claims, write).await
+}
+
+/// Returns what the checks of an edit depend on. A plain edit of texts depends on nothing.
+fn claims(
+    space: Id<Space>,
+    owner: Id<User>,
+    wanted: &EditSpace,
+    has_base: bool,
+) -> BTreeSet<Claim> {
+    let names = new_names(wanted).map(|name| Claim::SpaceName(owner, name.clone()));
+    let mut claims: BTreeSet<_> = names.collect();
+    claims.extend(wanted.depends_on.as_ref().map(|_| Claim::Dependencies));
+    claims.extend((has_base || !claims.is_empty()).then_some(Claim::Space(space)));
+    claims
 }
 
 /// Adds a value that a user has typed for a key of the space's document to an edit.
@@ -91,11 +112,15 @@ pub(super) fn set_field(edit: &mut EditSpace, key: &str, value: &str) -> Result<
     Ok(())
 }
 
+/// Returns the name and the alternative names that an edit sets.
+fn new_names(wanted: &EditSpace) -> impl Iterator<Item = &String> {
+    let alternatives = wanted.alt_names.iter().flatten();
+    wanted.name.iter().chain(alternatives.filter(|(_, port)| port.is_some()).map(|(name, _)| name))
+}
+
 fn check(app: &App, space: &Doc<Space>, wanted: &EditSpace) -> Result<(), Problem> {
     let lookup = Lookup::new(app);
-    let alternatives = wanted.alt_names.iter().flatten();
-    let added = alternatives.filter(|(_, port)| port.is_some()).map(|(name, _)| name);
-    for name in wanted.name.iter().chain(added) {
+    for name in new_names(wanted) {
         let field = match wanted.name.as_ref() == Some(name) {
             true => "name",
             false => "alt_names",

@@ -8,7 +8,7 @@ use knot_core::{
     names::Purpose,
     replica::{Batch, Committed, Doc},
 };
-use knot_spaces::resolved_template;
+use knot_spaces::{indexes::volumes_of, resolved_template};
 use uuid::Uuid;
 
 use super::{
@@ -23,7 +23,10 @@ use crate::{
         lookup::find_template_of,
         permissions::{self, Action, SpaceAction},
     },
-    app::{App, Reachability},
+    app::{
+        App, Reachability,
+        locks::{Claim, while_holding},
+    },
     names,
     problem::{Code, Problem},
 };
@@ -55,7 +58,9 @@ pub(crate) async fn create(
         // An earlier attempt may have chosen another home, by the loads of that time.
         app.cluster.fetch_space(id).await;
     }
-    let _guard = app.names.lock().await;
+    let name = Claim::SpaceName(caller.user, wanted.name.clone());
+    let claims =
+        app.names.claim(|| key.map(Claim::Space).into_iter().chain([name]).collect()).await;
     if let Some(id) = key
         && let Some(space) = created_before(app, caller, id)?
     {
@@ -89,35 +94,33 @@ pub(crate) async fn create(
     let placement = copy.unwrap_or(placement);
     check_isolation(app, caller, template.id(), server)?;
     let change = Change::Create { template: &template, start: wanted.start };
-    let _quota = quota::admit(app, caller.author(), caller.user, change).await?;
+    let quota = quota::admit(app, caller.author(), caller.user, change).await?;
     let (owner, template_id, heads) = (caller.user, template.id(), template_heads(&template));
-    let committed = app
-        .replica
-        .put::<Space, _>(id, caller.author(), move |edit| {
-            edit.set(Space::name, wanted.name);
-            edit.set(Space::ownership, Ownership { term: 1, user: owner });
-            edit.set(Space::template, template_id);
-            edit.set(Space::placement, placement);
-            edit.set(Space::created, Timestamp::now());
-            for (name, value) in values {
-                edit.put(Space::parameters, &name, value);
-            }
-            if let Some(placement) = copy {
-                Space::begin_copy(edit, placement);
-            }
-            if let Some(snapshot) = files {
-                Space::replace_volumes(edit, placement, model::Source::Snapshot(snapshot));
-            }
-            if wanted.start {
-                edit.set(Space::desired, DesiredState::Running);
-                edit.set(Space::template_heads, heads);
-                edit.set(Space::variables_seen, variables);
-            } else {
-                edit.set(Space::desired, DesiredState::Stopped);
-            }
-            Ok(())
-        })
-        .await?;
+    let write = app.replica.put::<Space, _>(id, caller.author(), move |edit| {
+        edit.set(Space::name, wanted.name);
+        edit.set(Space::ownership, Ownership { term: 1, user: owner });
+        edit.set(Space::template, template_id);
+        edit.set(Space::placement, placement);
+        edit.set(Space::created, Timestamp::now());
+        for (name, value) in values {
+            edit.put(Space::parameters, &name, value);
+        }
+        if let Some(placement) = copy {
+            Space::begin_copy(edit, placement);
+        }
+        if let Some(snapshot) = files {
+            Space::replace_volumes(edit, placement, model::Source::Snapshot(snapshot));
+        }
+        if wanted.start {
+            edit.set(Space::desired, DesiredState::Running);
+            edit.set(Space::template_heads, heads);
+            edit.set(Space::variables_seen, variables);
+        } else {
+            edit.set(Space::desired, DesiredState::Stopped);
+        }
+        Ok(())
+    });
+    let committed = while_holding(&app.replica, (claims, quota), write).await?;
     tracing::info!(space = %committed.id, %server, user = %caller.user, "space created");
     Ok(Created::Now(committed))
 }
@@ -152,8 +155,8 @@ pub(crate) async fn delete(app: &App, caller: &Caller, key: &str) -> Result<Id<S
     names::check_certain("space", key)?;
     // Volumes that outlast the space belong to its last owner.
     let (id, owner) = (space.id(), space.owner());
-    let mut volumes = app.replica.list::<Volume>();
-    volumes.retain(|volume| volume.space == id && volume.owner != owner);
+    let mut volumes = volumes_of(&app.replica, id);
+    volumes.retain(|volume| volume.owner != owner);
     let mut batch = Batch::new(caller.author());
     for volume in volumes {
         batch.edit(volume.id(), move |edit| {

@@ -6,11 +6,11 @@
 use knot_api::{Recoveries, Recovery};
 use knot_core::{
     id::Id,
-    model::{DesiredState, EngineNode, NodeTrouble, Space, SpaceStatus, Volume},
+    model::{DesiredState, EngineNode, NodeTrouble, Space, SpaceStatus},
     net::AgentRoute,
     replica::{CausalityToken, Doc},
 };
-use knot_spaces::drivers;
+use knot_spaces::{drivers, indexes::volumes_of};
 
 use super::change;
 use crate::{
@@ -103,15 +103,14 @@ fn engine_failed(error: drivers::Error) -> Problem {
 }
 
 fn describe_all(app: &App, spaces: &[Doc<Space>]) -> Recoveries {
-    let volumes = app.replica.list::<Volume>();
-    let mut spaces: Vec<_> = spaces.iter().map(|space| describe(app, space, &volumes)).collect();
+    let mut spaces: Vec<_> = spaces.iter().map(|space| describe(app, space)).collect();
     spaces.sort_by(|a, b| (&a.owner, &a.space).cmp(&(&b.owner, &b.space)));
     Recoveries { spaces }
 }
 
-fn describe(app: &App, space: &Doc<Space>, volumes: &[Doc<Volume>]) -> Recovery {
+fn describe(app: &App, space: &Doc<Space>) -> Recovery {
     let home = server_name(app, space.placement.server);
-    let outcome = match host_volume(app, space, volumes) {
+    let outcome = match host_volume(app, space) {
         _ if space.desired == DesiredState::Stopped => Ok("stays stopped".to_owned()),
         Some(volume) => Err(format!(
             "its volume {volume} is on that node; continue from a backup with `knot backup restore`"
@@ -132,11 +131,11 @@ fn describe(app: &App, space: &Doc<Space>, volumes: &[Doc<Volume>]) -> Recovery 
 }
 
 /// Returns the name of a volume of a space that is a directory on its node.
-fn host_volume(app: &App, space: &Doc<Space>, volumes: &[Doc<Volume>]) -> Option<String> {
+fn host_volume(app: &App, space: &Doc<Space>) -> Option<String> {
+    let volumes = volumes_of(&app.replica, space.id());
     let template = app.replica.get(space.template)?;
     let declared = template.volumes.keys().map(|name| (name, template.volume_kinds.get(name)));
-    let attached =
-        volumes.iter().filter(|one| one.space == space.id() && !one.is_declared(one.id()));
+    let attached = volumes.iter().filter(|one| !one.is_declared(one.id()));
     let mut all = declared.chain(attached.map(|one| (&one.name, Some(&one.volume_kind))));
     let (name, _) = all.find(|(_, kind)| !kind.is_some_and(|kind| kind.starts_with("csi:")))?;
     Some(name.clone())

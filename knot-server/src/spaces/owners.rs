@@ -9,6 +9,7 @@ use knot_core::{
     replica::{Batch, Committed, Doc, EditError},
     schema::Edit,
 };
+use knot_spaces::indexes::{Among, volumes_naming};
 
 use super::{
     quota::{self, Change},
@@ -126,7 +127,7 @@ fn find(
 ) -> Result<Doc<Space>, Problem> {
     let lookup = Lookup::new(app);
     let id = key.parse::<Id<Space>>().ok();
-    let mut found = lookup.all_spaces();
+    let mut found = Among::OfferedTo(caller.user).list(&app.replica);
     found.retain(|space| {
         offer_state(space, caller.user).is_some_and(|state| states.contains(&state))
             && id.map_or_else(|| lookup.space_name(space) == key, |id| space.id() == id)
@@ -173,12 +174,11 @@ pub(crate) struct Belongings {
 
 impl Belongings {
     pub(crate) fn of(app: &App, user: Id<User>) -> Self {
-        let mut spaces = app.replica.list::<Space>();
-        spaces.retain(|space| space.owner() == user);
-        let mut volumes = app.replica.list::<Volume>();
+        let spaces = Among::Owner(user).list(&app.replica);
+        let mut volumes = volumes_naming(&app.replica, user);
         volumes.retain(|volume| {
             let stays = volume.keep || !is_declared(volume);
-            stays && volume.owner == user && app.replica.get(volume.space).is_none()
+            stays && app.replica.get(volume.space).is_none()
         });
         Self { spaces, volumes }
     }

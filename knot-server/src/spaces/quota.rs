@@ -7,17 +7,15 @@ use knot_api::{ResourceUsage, amount};
 use knot_core::{
     id::{Author, Id},
     model::{
-        Amount, Amounts, DefaultLimits, DesiredState, Group, Resource, Space, SpaceStatus,
-        Template, User,
+        Amount, Amounts, DefaultLimits, DesiredState, Resource, Space, SpaceStatus, Template, User,
     },
     replica::{Doc, Replica},
 };
-use knot_spaces::drivers::Platform;
-use tokio::sync::MutexGuard;
+use knot_spaces::{drivers::Platform, tally::Tally};
 
 use crate::{
-    access::lookup::Lookup,
-    app::App,
+    access::{groups_of, lookup::Lookup},
+    app::{App, locks::Held},
     problem::{Code, Problem},
 };
 
@@ -40,7 +38,9 @@ pub(crate) enum Change<'a> {
 pub(crate) struct Quota {
     /// The limits. Resources without one are left out.
     limits: Amounts,
-    /// Names of the user's spaces, and what each one uses.
+    /// What all of the user's spaces use.
+    used: Amounts,
+    /// Names of the user's spaces, and what each one uses. Only read to explain a refusal.
     spaces: Vec<(String, Amounts)>,
 }
 
@@ -48,16 +48,16 @@ pub(crate) struct Quota {
 ///
 /// Keep the guard until the change is written. Otherwise, several requests to this server could use
 /// the rest of a limit at the same time.
-pub(crate) async fn admit<'a>(
-    app: &'a App,
+pub(crate) async fn admit(
+    app: &App,
     author: Author,
     user: Id<User>,
     change: Change<'_>,
-) -> Result<Option<MutexGuard<'a, ()>>, Problem> {
+) -> Result<Option<Held<Id<User>>>, Problem> {
     if limits_of(&app.replica, user).is_empty() {
         return Ok(None);
     }
-    let guard = app.quotas.lock().await;
+    let guard = app.quotas.lock(user).await;
     let quota = Quota::of(app, user);
     let wanted = change.adds(&app.replica);
     match quota.exceeded_by(&wanted) {
@@ -65,6 +65,10 @@ pub(crate) async fn admit<'a>(
         Some(resource) => {
             // Others may start a space that was shared with them, but not learn of further ones.
             let is_own = author == Author::User(user.uuid());
+            let lookup = Lookup::new(app);
+            let uses =
+                |space: &Doc<Space>| (lookup.space_name(space), used_by(&app.replica, space));
+            let quota = Quota { spaces: lookup.owned_by(user).iter().map(uses).collect(), ..quota };
             Err(Problem::new(Code::QuotaExceeded, quota.explain(resource, &wanted, is_own)))
         }
     }
@@ -100,10 +104,13 @@ impl Change<'_> {
 impl Quota {
     /// Returns the quota of a user, as far as this server knows.
     pub(crate) fn of(app: &App, user: Id<User>) -> Self {
-        let lookup = Lookup::new(app);
-        let spaces = lookup.owned_by(user).into_iter();
-        let spaces = spaces.map(|space| (lookup.space_name(&space), used_by(&app.replica, &space)));
-        Self { limits: limits_of(&app.replica, user), spaces: spaces.collect() }
+        let replica = &app.replica;
+        let owned = Tally::read(replica, |tally| Vec::from_iter(tally.owned_by(user)));
+        let used = sum(owned.into_iter().map(|(template, owned)| {
+            let disk = u64::try_from(owned.disk).unwrap_or(u64::MAX);
+            used_by_all(replica, template, owned.spaces, owned.running, disk)
+        }));
+        Self { limits: limits_of(replica, user), used, spaces: Vec::new() }
     }
 
     /// Returns the usage and the limit of each resource.
@@ -118,8 +125,7 @@ impl Quota {
 
     /// Returns how much of a resource all spaces use together.
     fn used(&self, resource: Resource) -> Amount {
-        let amounts = self.spaces.iter().filter_map(|(_, amounts)| amounts.get(&resource));
-        amounts.fold(Amount::Number(0), |sum, amount| sum.plus(*amount))
+        self.used.get(&resource).copied().unwrap_or(Amount::Number(0))
     }
 
     /// Returns a resource whose limit does not allow `wanted` in addition to what is in use.
@@ -194,8 +200,7 @@ fn text(resource: Resource, used: Amount) -> String {
 /// Returns the limits that apply to a user.
 fn limits_of(replica: &Replica, user: Id<User>) -> Amounts {
     let own = replica.get(user).map(|user| user.limits.clone()).unwrap_or_default();
-    let mut groups = replica.list::<Group>();
-    groups.retain(|group| group.members.contains(&user));
+    let groups = groups_of(replica, user);
     let groups: Vec<_> = groups.iter().map(|group| &group.limits).collect();
     let default = replica.get(DefaultLimits::id());
     let default = default.map(|default| default.limits.clone()).unwrap_or_default();
@@ -217,20 +222,41 @@ fn effective(own: &Amounts, groups: &[&Amounts], default: &Amounts) -> Amounts {
 fn used_by(replica: &Replica, space: &Doc<Space>) -> Amounts {
     let status: Option<SpaceStatus> = replica.record(space.id(), space.placement.server);
     let disk = status.map_or(0, |status| status.disk);
+    used_by_all(replica, space.template, 1, u64::from(space.desired == DesiredState::Running), disk)
+}
+
+/// Returns what several spaces of one template use, some of which should run.
+fn used_by_all(
+    replica: &Replica,
+    template: Id<Template>,
+    spaces: u64,
+    running: u64,
+    disk: u64,
+) -> Amounts {
     let mut used = Amounts::from([
-        (Resource::Spaces, Amount::Number(1)),
+        (Resource::Spaces, Amount::Number(spaces)),
         (Resource::Disk, Amount::Number(disk)),
     ]);
-    if space.desired == DesiredState::Running {
-        match replica.get(space.template).or_else(|| replica.deleted(space.template)) {
-            Some(template) => used.extend(while_running(&template)),
-            // The limits of a template that was deleted long ago are no longer known.
-            None => {
-                used.insert(Resource::Running, Amount::Number(1));
-            }
-        }
+    if running > 0 {
+        used.insert(Resource::Running, Amount::Number(running));
+        let for_all = |(resource, each): (Resource, Amount)| {
+            let all = each.number().map(|each| each.saturating_mul(running));
+            (resource, all.map_or(Amount::Unlimited, Amount::Number))
+        };
+        // The limits of a template that was deleted long ago are no longer known.
+        let template = replica.get(template).or_else(|| replica.deleted(template));
+        used.extend(template.iter().flat_map(|template| while_running(template)).map(for_all));
     }
     used
+}
+
+fn sum(all: impl Iterator<Item = Amounts>) -> Amounts {
+    let mut sums = Amounts::new();
+    for (resource, amount) in all.flatten() {
+        let sum = sums.entry(resource).or_insert(Amount::Number(0));
+        *sum = sum.plus(amount);
+    }
+    sums
 }
 
 /// Returns what a space of this template uses only while it runs.
@@ -262,7 +288,9 @@ mod tests {
 
     fn quota(limits: &[(Resource, u64)], spaces: &[(&str, &[(Resource, u64)])]) -> Quota {
         let spaces = spaces.iter().map(|(name, used)| ((*name).to_owned(), amounts(used)));
-        Quota { limits: amounts(limits), spaces: spaces.collect() }
+        let spaces: Vec<_> = spaces.collect();
+        let used = sum(spaces.iter().map(|(_, used)| used.clone()));
+        Quota { limits: amounts(limits), used, spaces }
     }
 
     #[test]

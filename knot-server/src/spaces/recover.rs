@@ -8,10 +8,11 @@ mod plan;
 use knot_api::{RecoverSpace, Recoveries, Recovery};
 use knot_core::{
     id::ServerId,
-    model::{DesiredState, Server, Space, Template, Volume},
+    model::{DesiredState, Server, Space, Template},
     replica::{Batch, CausalityToken, Committed, Doc},
 };
 use knot_spaces::drivers::Platform;
+use knot_spaces::indexes::{Among, volumes_of};
 
 use self::plan::{Plan, Planner, Scope};
 use super::{change, to_change};
@@ -30,17 +31,11 @@ pub(super) fn already_there(app: &App, space: &Doc<Space>, home: ServerId) -> Pr
     Problem::new(Code::InvalidValue, format!("{name} is already on {home}: choose another server"))
 }
 
-/// Returns descriptions of the data that a space has on its home's engine. `volumes` must include
-/// all of its own.
-pub(super) fn stored_data(
-    space: &Doc<Space>,
-    template: &Template,
-    volumes: &[Doc<Volume>],
-) -> Vec<String> {
+/// Returns descriptions of the data that a space has on its home's engine.
+pub(super) fn stored_data(app: &App, space: &Doc<Space>, template: &Template) -> Vec<String> {
+    let volumes = volumes_of(&app.replica, space.id());
     let others = volumes.iter().filter(|volume| {
-        let declared =
-            volume.is_declared(volume.id()) && template.volumes.contains_key(&volume.name);
-        volume.space == space.id() && !declared
+        !(volume.is_declared(volume.id()) && template.volumes.contains_key(&volume.name))
     });
     let names = template.volumes.keys().chain(others.map(|volume| &volume.name));
     let home =
@@ -123,10 +118,8 @@ async fn plan_all(
     lost: ServerId,
     request: &RecoverSpace,
 ) -> (Recoveries, Vec<Plan>) {
-    let mut spaces = Lookup::new(app).spaces_of(caller);
-    spaces.retain(|space| {
-        space.placement.server == lost && permissions::may(caller, space, SpaceAction::Relocate)
-    });
+    let mut spaces = Vec::from_iter(Lookup::new(app).visible(caller, Among::Home(lost)));
+    spaces.retain(|space| permissions::may(caller, space, SpaceAction::Relocate));
     spaces.sort_by_cached_key(|space| (space.desired != DesiredState::Running, space.name.clone()));
     let mut planner = Planner::new(app, caller, request, Scope::Server);
     let (mut shown, mut plans) = (Recoveries::default(), Vec::new());

@@ -40,7 +40,7 @@ pub(crate) async fn move_to(
         );
         return Err(Problem::new(Code::VolumesNotMovable, detail));
     }
-    let has_files = !stored_data(&space, &template, &app.replica.list()).is_empty();
+    let has_files = !stored_data(app, &space, &template).is_empty();
     let volumes = match (space.moving_to(), volumes) {
         (None, _) if to == home => return Err(already_there(app, &space, to)),
         // This cancels the move. If the home has just handed the space over, it moves back.

@@ -17,7 +17,7 @@ use crate::{
     access::{
         Caller, check_isolation, lookup::Lookup, permissions::SpaceAction, starts_on_connect,
     },
-    app::App,
+    app::{App, locks::while_holding},
     problem::{Code, Problem},
 };
 
@@ -62,7 +62,7 @@ async fn set_running(
         app.replica.get(space.template).ok_or_else(|| template_deleted(&space.name))?;
     check_dependencies(app, space)?;
     let change = Change::Start { space: space.id(), template: &template };
-    let _quota = quota::admit(app, author, space.owner(), change).await?;
+    let quota = quota::admit(app, author, space.owner(), change).await?;
     let heads = template_heads(&template);
     let variables = resolved_template::variables_token(&app.replica, &template);
     let request = order::request(space.id(), DesiredState::Running);
@@ -79,7 +79,7 @@ async fn set_running(
         }
         Ok(())
     });
-    Ok(edited.await?)
+    Ok(while_holding(&app.replica, quota, edited).await?)
 }
 
 /// Returns an error if a dependency of a space is stopped. A dependency that is starting is enough:

@@ -11,7 +11,11 @@ use knot_core::{
     replica::{Committed, Doc},
     schema::Edit,
 };
-use knot_spaces::{drivers::Platform, engine_id};
+use knot_spaces::{
+    drivers::Platform,
+    engine_id,
+    indexes::{created_volumes, volumes_naming, volumes_of},
+};
 use uuid::Uuid;
 
 use crate::{
@@ -20,7 +24,11 @@ use crate::{
         lookup::{find_server, volume_owner},
         permissions::{self, Action, SpaceAction},
     },
-    app::{App, cluster::server_name},
+    app::{
+        App,
+        cluster::server_name,
+        locks::{Claim, while_holding},
+    },
     auth::roles::Permission,
     names,
     problem::{Code, Problem},
@@ -39,13 +47,9 @@ pub(crate) async fn create(
     wanted.platform = knot_input::keyword::normal(&wanted.platform);
     permissions::check(caller, Action::CreateSpace)?;
     names::check(&wanted.name).map_err(|problem| problem.of_field("name"))?;
-    let _guard = app.names.lock().await;
-    let taken = |volume: &Doc<Volume>| {
-        volume_owner(app, volume) == caller.user
-            && volume.name == wanted.name
-            && !is_declared(volume)
-    };
-    if app.replica.list::<Volume>().iter().any(taken) {
+    let claims =
+        app.names.claim(|| [Claim::VolumeName(caller.user, wanted.name.clone())].into()).await;
+    if !named(app, caller, &wanted.name).is_empty() {
         return Err(Problem::new(
             Code::NameTaken,
             format!("you already have a volume named {}: choose another name", wanted.name),
@@ -70,18 +74,22 @@ pub(crate) async fn create(
         check_size(&wanted.platform, size)?;
     }
     let owner = caller.user;
-    let committed = app
-        .replica
-        .create::<Volume, _>(caller.author(), move |edit| {
-            edit.set(Volume::name, wanted.name);
-            edit.set(Volume::owner, owner);
-            edit.set(Volume::platform, wanted.platform);
-            edit.set(Volume::server, server);
-            edit.set(Volume::size, wanted.size);
-            Ok(())
-        })
-        .await?;
-    Ok(committed)
+    let write = app.replica.create::<Volume, _>(caller.author(), move |edit| {
+        edit.set(Volume::name, wanted.name);
+        edit.set(Volume::owner, owner);
+        edit.set(Volume::platform, wanted.platform);
+        edit.set(Volume::server, server);
+        edit.set(Volume::size, wanted.size);
+        Ok(())
+    });
+    Ok(while_holding(&app.replica, claims, write).await?)
+}
+
+/// Returns the caller's volumes with a name, except those that templates declare.
+fn named(app: &App, caller: &Caller, name: &str) -> Vec<Doc<Volume>> {
+    let mut volumes = created_volumes(&app.replica, name);
+    volumes.retain(|volume| volume_owner(app, volume) == caller.user);
+    volumes
 }
 
 /// Changes the size limit of a volume, or whether it outlasts its space.
@@ -166,10 +174,7 @@ fn find(app: &App, caller: &Caller, key: &str) -> Result<Doc<Volume>, Problem> {
         let space = lookup.find_for(caller, space, SpaceAction::Volumes)?;
         app.replica.get(Volume::id_of(space.id(), name)).ok_or_else(not_found)?
     } else {
-        let mut named = app.replica.list::<Volume>();
-        named.retain(|volume| {
-            volume.name == key && volume_owner(app, volume) == caller.user && !is_declared(volume)
-        });
+        let mut named = named(app, caller, key);
         if named.len() > 1 {
             let ids: Vec<_> = named.iter().map(|volume| volume.id().to_string()).collect();
             let detail = format!(
@@ -204,6 +209,21 @@ fn find(app: &App, caller: &Caller, key: &str) -> Result<Doc<Volume>, Problem> {
 pub(crate) fn expected_engine_id(app: &App, volume: &Doc<Volume>) -> String {
     let space = app.replica.get(volume.space).or_else(|| app.replica.deleted(volume.space));
     engine_id(volume.id(), volume, space.as_deref()).to_string()
+}
+
+/// Returns the volumes that a caller may see, by id.
+pub(crate) fn visible(app: &App, caller: &Caller) -> Vec<Doc<Volume>> {
+    let mut volumes = if caller.may(Permission::SeeSpaces) || caller.may(Permission::ChangeSpaces) {
+        app.replica.list()
+    } else {
+        let spaces = Lookup::new(app).of_user(caller.user);
+        let of_spaces = spaces.iter().flat_map(|space| volumes_of(&app.replica, space.id()));
+        of_spaces.chain(volumes_naming(&app.replica, caller.user)).collect()
+    };
+    volumes.sort_by_key(Doc::id);
+    volumes.dedup_by_key(|volume| volume.id());
+    volumes.retain(|volume| may_see(app, caller, volume));
+    volumes
 }
 
 /// Returns whether a caller may see a volume.

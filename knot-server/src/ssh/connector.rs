@@ -5,10 +5,10 @@ use std::{sync::Arc, time::Duration};
 use knot_core::{
     agent::{Open, Refusal},
     generation::Generation,
-    id::Id,
+    id::{DocId, Id},
     model::{DesiredState, ObservedState, Space, SpaceStatus},
     net::{AgentRoute, liveness::MAX_PAUSE},
-    schema::Entity as _,
+    replica::Watch,
 };
 use parking_lot::Mutex;
 use tokio::time::{Instant, sleep, timeout};
@@ -144,10 +144,16 @@ impl SpaceConnector {
         timeout(limit, self.ready(open, &|_| {})).await.map_err(|_| timed_out())?
     }
 
+    /// Returns a watch of the space's document, records and agents.
+    fn watch(&self) -> Watch {
+        let space = DocId::from(self.space);
+        self.app.replica.watch_where(move |changed| changed.subject() == space)
+    }
+
     /// Waits until the space is running, and then until this generation has ended. Returns what
     /// happened to it. Calls `on_ending` once, as soon as it is about to end.
     pub(super) async fn run_ended(&self, on_ending: impl Fn(String)) -> String {
-        let mut changes = self.app.replica.watch(&[Space::KIND]);
+        let mut changes = self.watch();
         let (mut current, mut notified) = (None, false);
         loop {
             let space = self.app.replica.get(self.space);
@@ -181,7 +187,7 @@ impl SpaceConnector {
         entry: Entry,
         progress: ProgressFn<'_>,
     ) -> Result<(), String> {
-        let mut changes = self.app.replica.watch(&[Space::KIND]);
+        let mut changes = self.watch();
         let (name, started) = (&self.name, Instant::now());
         let mut before_request: Option<SpaceStatus> = None;
         let (mut reported, mut script_seen, mut has_waited) = ("", None, false);

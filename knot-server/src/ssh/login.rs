@@ -1,9 +1,11 @@
 //! Finds the user that an SSH key or certificate signs in, and the space that a login name refers
 //! to.
 
+use std::collections::BTreeSet;
+
 use knot_core::{
     id::Id,
-    model::{Authority, Space, User},
+    model::{Authority, Space},
     replica::Doc,
 };
 
@@ -13,6 +15,7 @@ use crate::{
     accounts::keys,
     app::App,
     auth::{self, Credential},
+    names::users::stored_as,
     problem::Problem,
 };
 
@@ -51,8 +54,8 @@ pub(super) fn by_authority(
         AuthorizedKey::parse(&authority.line).is_ok_and(|key| key.fingerprint() == fingerprint)
     };
     let authority = authorities.iter().find(is_signer).ok_or("its authority is unknown")?.id();
-    let mut users = app.replica.list::<User>();
-    users.retain(|user| principals.contains(&user.name));
+    let names: BTreeSet<_> = principals.iter().collect();
+    let mut users: Vec<_> = names.iter().flat_map(|name| stored_as(&app.replica, name)).collect();
     if users.len() > 1 {
         let selected = login.split_once('+').map_or(login, |(user, _)| user);
         users.retain(|user| user.name == selected);

@@ -62,6 +62,9 @@ impl HttpSpan {
 
     /// Returns the [`TRACEPARENT`] for the children of the span; an empty string if traces are off.
     pub(crate) fn as_parent(&self) -> String {
+        if self.0.is_disabled() {
+            return String::new();
+        }
         let mut headers = HashMap::new();
         TraceContextPropagator::new().inject_context(&self.0.context(), &mut headers);
         headers.remove(TRACEPARENT).unwrap_or_default()

@@ -7,6 +7,7 @@ use knot_core::{
     names::Purpose,
     replica::Doc,
 };
+use knot_spaces::tally::Tally;
 
 use super::{
     complete,
@@ -69,10 +70,12 @@ async fn effects(
     let changes = changes(app, &template, &base, parsed)?;
     checked.after_restart = after_restart(&template, &changes);
     let hash = merged::<Template>(template.fields(), changes).config_hash();
-    let spaces =
-        app.replica.list::<Space>().into_iter().filter(|space| space.template == template.id());
-    let running = spaces.filter_map(|space| running_config(app, &space));
-    checked.outdated = running.filter(|config| *config != hash).count();
+    checked.outdated = Tally::read(&app.replica, |tally| {
+        let own = tally.classes().filter(|(class, _)| class.template == template.id());
+        let outdated =
+            own.filter(|(class, _)| class.config.as_ref().is_some_and(|one| *one != hash));
+        outdated.map(|(_, count)| count).sum()
+    });
     Ok(checked)
 }
 

@@ -10,6 +10,7 @@ use knot_core::{
     },
     replica::{Doc, Replica},
 };
+use knot_spaces::indexes::{volumes_naming, volumes_of};
 use knot_spaces::{drivers::Platform, engine_id, last_backup};
 
 use super::{fields::set, undelete::Plan};
@@ -89,13 +90,12 @@ fn volumes(replica: &Replica, space: &Doc<Space>) -> Vec<Doc<Volume>> {
         status.is_some_and(|status| !status.lost && status.engine_id == Some(engine))
             && replica.get(volume.server).is_some()
     };
-    let mut volumes = replica.list::<Volume>();
-    volumes.retain(|volume| {
-        let is_kept = volume.space.uuid().is_nil() && volume.owner == space.owner();
-        (is_kept || volume.space == space.id())
-            && volume.id() == Volume::id_of(space.id(), &volume.name)
-            && exists(volume)
-    });
+    let mut volumes = volumes_naming(replica, space.owner());
+    volumes.retain(|volume| volume.space.uuid().is_nil());
+    volumes.extend(volumes_of(replica, space.id()));
+    volumes.sort_by_key(Doc::id);
+    volumes
+        .retain(|volume| volume.id() == Volume::id_of(space.id(), &volume.name) && exists(volume));
     volumes
 }
 

@@ -41,11 +41,7 @@ impl Undeletable for Space {
         needs(replica, space.template)?;
         plan.fields.retain(|key, _| SPACE_FIELDS.contains(&field_of(key)));
         set(&mut plan.fields, Self::desired, DesiredState::Stopped);
-        let mut others = replica.list::<Self>();
-        others.retain(|other| other.owner() == space.owner());
-        let is_taken = |name: &str| {
-            others.iter().any(|other| other.name == name || other.alt_names.contains_key(name))
-        };
+        let is_taken = |name: &str| names::spaces::is_taken(replica, space.owner(), name, None);
         plan.choose_name(&space.name, is_taken);
         for name in space.alt_names.keys().filter(|name| is_taken(name)) {
             plan.fields.remove(&format!("alt_names/{name}"));

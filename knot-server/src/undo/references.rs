@@ -11,6 +11,7 @@ use knot_core::{
 use uuid::Uuid;
 
 use super::fields::field_of;
+use crate::names::deletions::successors;
 
 /// The fields whose keys or values contain ids, between slashes.
 const REFERENCES: &[&str] = &[
@@ -33,11 +34,12 @@ pub(crate) struct Successors(BTreeMap<Uuid, Uuid>);
 impl Successors {
     /// Finds all undeleted documents, including those that were deleted again.
     pub(crate) fn read(replica: &Replica) -> Self {
-        fn of<E: Entity>(replica: &Replica) -> Vec<(Uuid, Uuid)> {
-            let all = replica.list::<E>().into_iter().chain(replica.all_deleted());
-            all.filter_map(|doc| Some((doc.predecessor()?.uuid(), doc.id().uuid()))).collect()
-        }
-        let kinds = [of::<Space>, of::<Template>, of::<User>, of::<Variable>];
+        let kinds = [
+            successors::<Space>,
+            successors::<Template>,
+            successors::<User>,
+            successors::<Variable>,
+        ];
         Self(kinds.iter().flat_map(|of| of(replica)).collect())
     }
 
@@ -82,7 +84,13 @@ impl Successors {
     }
 
     fn redirect_in<E: Entity>(&self, documents: Vec<Doc<E>>, batch: &mut Batch) {
-        for doc in documents.iter().filter(|doc| self.follow(doc.fields()) != *doc.fields()) {
+        let old: Vec<_> = self.0.keys().map(Uuid::to_string).collect();
+        let names_old = |text: &str| old.iter().any(|old| text.contains(old));
+        let may_refer = |(key, value): (&String, &Scalar)| {
+            names_old(key) || matches!(value, Scalar::Text(text) if names_old(text))
+        };
+        let candidates = documents.iter().filter(|doc| doc.fields().iter().any(may_refer));
+        for doc in candidates.filter(|doc| self.follow(doc.fields()) != *doc.fields()) {
             self.redirect_one(doc.id().into(), batch);
         }
     }

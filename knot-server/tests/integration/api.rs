@@ -5,6 +5,7 @@
 
 mod batches;
 pub(crate) mod command;
+mod concurrency;
 mod copies;
 mod description;
 mod diagnostics;

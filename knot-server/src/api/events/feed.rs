@@ -5,6 +5,7 @@
 //! that show something of the changed documents are rebuilt; [`Causes`] finds these spaces.
 
 use std::{
+    borrow::Cow,
     cell::OnceCell,
     collections::{BTreeMap, BTreeSet, VecDeque},
     hash::{DefaultHasher, Hash as _, Hasher as _},
@@ -12,16 +13,17 @@ use std::{
 };
 
 use knot_core::{
-    id::{ChangeHash, Id, ServerId},
-    model::{Group, Server, Space, Template, User},
+    id::{Id, ServerId},
+    model::{Group, Server, ServerStatus, Space, Template, User},
     replica::{Changed, Doc, Watch},
     schema::Entity as _,
 };
+use knot_spaces::indexes::Among;
 use serde::Serialize;
 use tokio::sync::{Mutex, watch};
 use uuid::Uuid;
 
-use super::causes::Causes;
+use super::{causes::Causes, item::SpaceItem};
 use crate::{
     access::{
         Caller, Lookup,
@@ -30,6 +32,8 @@ use crate::{
     },
     api::{servers, spaces::views::SpaceViews, templates},
     app::{App, cluster},
+    auth::roles::Permission,
+    names::stem,
 };
 
 /// Maximum number of changes that a board remembers. A stream that has missed more compares all
@@ -57,20 +61,38 @@ impl Feed {
         read(board)
     }
 
-    /// Returns the spaces that the caller may see, each with its view.
-    pub(crate) async fn spaces(
+    /// Returns the spaces that the caller may see.
+    pub(crate) async fn spaces(&self, app: &App, caller: &Caller) -> Vec<Arc<SpaceItem>> {
+        self.read(app, |board| board.spaces(app, caller)).await
+    }
+
+    /// Returns the board's version, and what has changed for the caller since an earlier one.
+    pub(crate) async fn spaces_since(
         &self,
         app: &App,
         caller: &Caller,
-    ) -> Vec<(Doc<Space>, Arc<knot_api::Space>)> {
-        let visible = |item: &Item| match &item.source {
-            Source::Space(space, view) if may_see(caller, space) => {
-                Some((space.clone(), Arc::clone(view)))
-            }
-            _ => None,
+        version: Option<u64>,
+    ) -> (u64, SpaceChanges) {
+        let read = |board: &Board| {
+            let Some(changed) = version.and_then(|version| board.changed_since(version)) else {
+                return (board.version, SpaceChanges::All(board.spaces(app, caller)));
+            };
+            let space = |subject| {
+                let Subject::Space(id) = subject else { return None };
+                Some((Id::from_uuid(id), board.get(subject, caller).and_then(Item::space).cloned()))
+            };
+            (board.version, SpaceChanges::Some(changed.into_iter().filter_map(space).collect()))
         };
-        self.read(app, |board| board.items.values().filter_map(visible).collect()).await
+        self.read(app, read).await
     }
+}
+
+/// The changes of the spaces that a caller may see.
+pub(crate) enum SpaceChanges {
+    /// These replace all spaces.
+    All(Vec<Arc<SpaceItem>>),
+    /// These spaces have changed. `None` means that one is gone, or the caller may not see it.
+    Some(Vec<(Id<Space>, Option<Arc<SpaceItem>>)>),
 }
 
 /// All items, as events show them.
@@ -81,6 +103,10 @@ pub(super) struct Board {
     items: BTreeMap<Subject, Item>,
     /// The names of users, to notice when one changes. Most edits of a user do not.
     users: BTreeMap<Id<User>, String>,
+    /// What servers have published about themselves, to notice when that changes.
+    homes: BTreeMap<ServerId, Option<ServerStatus>>,
+    /// The deleted spaces among the items.
+    deleting: BTreeSet<Uuid>,
     /// The last changes, newest last.
     changes: VecDeque<Subject>,
     /// The number of all changes so far.
@@ -90,44 +116,63 @@ pub(super) struct Board {
 /// An item, as events show it.
 pub(super) struct Item {
     source: Source,
-    /// The display name.
-    name: String,
-    /// The item as JSON.
-    pub(super) text: String,
     /// A hash of the text.
     pub(super) hash: u64,
 }
 
-/// The document that an item shows, as it was read for the text. It decides who may see the text.
+/// What an item shows, with the document that decides who may see it.
 enum Source {
-    Space(Doc<Space>, Arc<knot_api::Space>),
-    Template(Doc<Template>),
-    Server,
+    Space(Arc<SpaceItem>),
+    /// With the display name and the text.
+    Template(Doc<Template>, String, String),
+    /// With the text.
+    Server(String),
 }
 
 impl Item {
-    fn new(source: Source, name: &str, view: &impl Serialize) -> Option<Self> {
-        let text = serde_json::to_string(view).ok()?;
-        let mut hasher = DefaultHasher::new();
-        text.hash(&mut hasher);
-        Some(Self { source, name: name.to_owned(), text, hash: hasher.finish() })
+    fn new(source: Source) -> Self {
+        let (mut item, mut hasher) = (Self { source, hash: 0 }, DefaultHasher::new());
+        item.text().hash(&mut hasher);
+        item.hash = hasher.finish();
+        item
+    }
+
+    /// Returns the item as JSON. That of spaces is not kept, because there are many.
+    pub(super) fn text(&self) -> Cow<'_, str> {
+        match &self.source {
+            Source::Space(space) => json(&*space.view).into(),
+            Source::Template(.., text) | Source::Server(text) => text.into(),
+        }
+    }
+
+    fn space(&self) -> Option<&Arc<SpaceItem>> {
+        if let Source::Space(space) = &self.source { Some(space) } else { None }
     }
 
     fn is_visible_to(&self, caller: &Caller) -> bool {
         match &self.source {
-            Source::Space(space, _) => may_see(caller, space),
-            Source::Template(template) => permissions::may_use_template(caller, template),
-            Source::Server => true,
+            Source::Space(space) => may_see(caller, &space.doc),
+            Source::Template(template, ..) => permissions::may_use_template(caller, template),
+            Source::Server(_) => true,
         }
     }
 
-    fn heads(&self) -> &[ChangeHash] {
-        match &self.source {
-            Source::Space(space, _) => space.heads(),
-            Source::Template(template) => template.heads(),
-            Source::Server => &[],
-        }
+    /// Returns whether readers need not learn of the other item. Even if the text is the same, an edit
+    /// can change who may see it.
+    fn is_like(&self, other: &Self) -> bool {
+        self.hash == other.hash
+            && match (&self.source, &other.source) {
+                (Source::Space(a), Source::Space(b)) => {
+                    (a.doc.heads(), a.used()) == (b.doc.heads(), b.used())
+                }
+                (Source::Template(a, ..), Source::Template(b, ..)) => a.heads() == b.heads(),
+                _ => true,
+            }
     }
+}
+
+fn json(view: &impl Serialize) -> String {
+    serde_json::to_string(view).unwrap_or_default()
 }
 
 impl Board {
@@ -139,6 +184,8 @@ impl Board {
             validated: app.validations.validated(),
             items: BTreeMap::new(),
             users: BTreeMap::new(),
+            homes: BTreeMap::new(),
+            deleting: BTreeSet::new(),
             changes: VecDeque::new(),
             version: 0,
         };
@@ -152,9 +199,32 @@ impl Board {
         self.items.get(&subject).filter(|item| item.is_visible_to(caller))
     }
 
-    /// Returns all subjects.
-    pub(super) fn subjects(&self) -> impl Iterator<Item = Subject> {
-        self.items.keys().copied()
+    /// Returns subjects that include all that the caller may see.
+    pub(super) fn candidates(&self, app: &App, caller: &Caller) -> Vec<Subject> {
+        if caller.may(Permission::SeeSpaces) {
+            return self.items.keys().copied().collect();
+        }
+        let live = Lookup::new(app).of_user(caller.user).into_iter().map(|space| space.id().uuid());
+        let spaces: BTreeSet<_> = live.chain(self.deleting.iter().copied()).collect();
+        spaces
+            .into_iter()
+            .map(Subject::Space)
+            .chain(self.others().map(|(subject, _)| *subject))
+            .collect()
+    }
+
+    /// Returns the items that are not spaces.
+    fn others(&self) -> impl Iterator<Item = (&Subject, &Item)> {
+        self.items.range(Subject::Template(Uuid::nil())..)
+    }
+
+    fn spaces(&self, app: &App, caller: &Caller) -> Vec<Arc<SpaceItem>> {
+        let candidates = self.candidates(app, caller).into_iter();
+        candidates.filter_map(|subject| self.get(subject, caller)?.space().cloned()).collect()
+    }
+
+    fn space(&self, id: Uuid) -> Option<&Arc<SpaceItem>> {
+        self.items.get(&Subject::Space(id))?.space()
     }
 
     /// Returns a number that rises with each change.
@@ -197,6 +267,7 @@ impl Board {
     }
 
     fn everything(&mut self, app: &App) -> BTreeSet<Subject> {
+        self.homes.clear();
         let users = app.replica.list::<User>();
         self.users = users.iter().map(|user| (user.id(), user.name.clone())).collect();
         let spaces = app.replica.list::<Space>().into_iter().chain(app.replica.all_deleted());
@@ -205,7 +276,7 @@ impl Board {
         let spaces = spaces.map(|space| Subject::Space(space.id().uuid()));
         let templates = templates.map(|template| Subject::Template(template.id().uuid()));
         let servers = servers.map(|server| Subject::Server(server.id().uuid()));
-        self.subjects().chain(spaces).chain(templates).chain(servers).collect()
+        self.items.keys().copied().chain(spaces).chain(templates).chain(servers).collect()
     }
 
     /// Returns the items that show something of what has changed.
@@ -217,8 +288,8 @@ impl Board {
     ) -> BTreeSet<Subject> {
         let mut stale = BTreeSet::new();
         let mut causes = Causes::default();
-        // Users whose spaces may have other display names than before.
-        let mut owners = BTreeSet::new();
+        // The owners and stored names of spaces that may have other display names than before.
+        let mut names = BTreeSet::new();
         let mut all_templates = false;
         for change in changed {
             let (Changed::Document(doc) | Changed::Record(doc)) = *change;
@@ -231,12 +302,16 @@ impl Board {
                     if !renamed.is_empty() {
                         causes.spaces.insert(Id::from_uuid(doc.uuid));
                     }
-                    owners.extend(renamed);
+                    names.extend(renamed);
                 }
                 kind if kind == Server::KIND => {
                     stale.insert(Subject::Server(doc.uuid));
                     // Spaces also show problems that their home reports about itself.
-                    causes.homes.insert(ServerId(doc.uuid));
+                    let (home, status) =
+                        (ServerId(doc.uuid), app.replica.record(doc, ServerId(doc.uuid)));
+                    if self.homes.insert(home, status.clone()) != Some(status) {
+                        causes.homes.insert(home);
+                    }
                 }
                 kind if kind == User::KIND && is_document => {
                     let id = Id::from_uuid(doc.uuid);
@@ -257,48 +332,43 @@ impl Board {
         }
         if all_templates {
             let names = template_names(app).1;
-            for (subject, item) in &self.items {
-                let Subject::Template(id) = *subject else { continue };
+            for (subject, item) in self.others() {
+                let Source::Template(template, name, _) = &item.source else { continue };
                 stale.insert(*subject);
-                if names.of(id) != Some(item.name.as_str()) {
-                    causes.templates.insert(Id::from_uuid(id));
+                if names.of(template.id().uuid()) != Some(name.as_str()) {
+                    causes.templates.insert(template.id());
                 }
             }
         }
-        for (space, item) in self.spaces().filter(|(space, _)| owners.contains(&space.owner())) {
-            if lookup.space_name(space) != item.name {
-                stale.insert(Subject::Space(space.id().uuid()));
-                causes.spaces.insert(space.id());
+        for (owner, name) in &names {
+            let stored = [name.as_str()].into_iter().chain(stem(name));
+            for space in stored
+                .flat_map(|name| Among::Owner(*owner).named(&app.replica, name).take(usize::MAX))
+            {
+                let shown = self.space(space.id().uuid());
+                if shown.is_some_and(|shown| shown.view.name != lookup.space_name(&space)) {
+                    stale.insert(Subject::Space(space.id().uuid()));
+                    causes.spaces.insert(space.id());
+                }
             }
         }
-        if !causes.is_empty() {
-            let affected = self.spaces().filter(|(space, _)| causes.concern(space));
-            stale.extend(affected.map(|(space, _)| Subject::Space(space.id().uuid())));
+        let deleted = self.deleting.iter().filter_map(|id| Some(self.space(*id)?.doc.clone()));
+        for group in causes.groups() {
+            let affected = deleted.clone().filter(|space| group.contains(space));
+            let affected = affected.chain(group.list(&app.replica));
+            stale.extend(affected.map(|space| Subject::Space(space.id().uuid())));
         }
         stale
     }
 
-    fn spaces(&self) -> impl Iterator<Item = (&Doc<Space>, &Item)> {
-        self.items.values().filter_map(|item| match &item.source {
-            Source::Space(space, _) => Some((space, item)),
-            Source::Template(_) | Source::Server => None,
-        })
-    }
-
-    /// Returns the owners of a space before and after a change that affects display names. Usually,
+    /// Returns the owner and the stored name of a space before and after a change of them. Usually,
     /// there is none.
-    fn renamed(&self, app: &App, id: Uuid) -> Vec<Id<User>> {
-        let before = match self.items.get(&Subject::Space(id)).map(|item| &item.source) {
-            Some(Source::Space(space, _)) => Some(space.clone()),
-            _ => None,
-        };
-        let spaces = [before, app.replica.get(Id::from_uuid(id))];
+    fn renamed(&self, app: &App, id: Uuid) -> Vec<(Id<User>, String)> {
+        let spaces =
+            [self.space(id).map(|item| item.doc.clone()), app.replica.get(Id::from_uuid(id))];
         let [before, now] =
             spaces.map(|space| space.map(|space| (space.owner(), space.name.clone())));
-        if before == now {
-            return Vec::new();
-        }
-        [before, now].into_iter().flatten().map(|(owner, _)| owner).collect()
+        if before == now { Vec::new() } else { before.into_iter().chain(now).collect() }
     }
 
     fn rebuild(&mut self, app: &App, lookup: &Lookup<'_>, stale: BTreeSet<Subject>) {
@@ -306,21 +376,28 @@ impl Board {
         let (templates, servers) = (OnceCell::new(), OnceCell::new());
         for subject in stale {
             let item = match subject {
-                Subject::Space(id) => space_item(app, &views, Id::from_uuid(id)),
+                Subject::Space(id) => {
+                    let item = space_item(app, &views, Id::from_uuid(id));
+                    self.deleting.remove(&id);
+                    if item.is_some() && app.replica.tombstone::<Space>(Id::from_uuid(id)).is_some()
+                    {
+                        self.deleting.insert(id);
+                    }
+                    item
+                }
                 Subject::Template(id) => {
-                    app.replica.get::<Template>(Id::from_uuid(id)).and_then(|template| {
+                    app.replica.get::<Template>(Id::from_uuid(id)).map(|template| {
                         let names = templates.get_or_init(|| template_names(app).1);
                         let view = templates::show(app, &template, names);
-                        Item::new(Source::Template(template), &view.name, &view)
+                        Item::new(Source::Template(template, view.name.clone(), json(&view)))
                     })
                 }
                 Subject::Server(id) => {
                     let (all, names) =
                         servers.get_or_init(|| (cluster::members(app), server_names(app)));
                     let server = all.iter().find(|server| server.id().uuid() == id);
-                    server.and_then(|server| {
-                        let view = servers::show(app, server, names);
-                        Item::new(Source::Server, &view.name, &view)
+                    server.map(|server| {
+                        Item::new(Source::Server(json(&servers::show(app, server, names))))
                     })
                 }
             };
@@ -329,14 +406,15 @@ impl Board {
     }
 
     fn put(&mut self, subject: Subject, item: Option<Item>) {
-        // Even if the text is the same, an edit can change who may see it.
-        let state = |item: &Item| (item.hash, item.heads().to_vec());
-        let now = item.as_ref().map(state);
-        let before = match item {
+        let is_same = match (self.items.get(&subject), &item) {
+            (Some(before), Some(now)) => before.is_like(now),
+            (before, now) => before.is_none() && now.is_none(),
+        };
+        match item {
             Some(item) => self.items.insert(subject, item),
             None => self.items.remove(&subject),
         };
-        if before.as_ref().map(state) == now {
+        if is_same {
             return;
         }
         self.version += 1;
@@ -360,6 +438,5 @@ fn space_item(app: &App, views: &SpaceViews<'_>, id: Id<Space>) -> Option<Item> 
             (space, view)
         }
     };
-    let view = Arc::new(view);
-    Item::new(Source::Space(space, Arc::clone(&view)), &view.name, &*view)
+    Some(Item::new(Source::Space(Arc::new(SpaceItem::new(app, space, Arc::new(view))))))
 }

@@ -2,19 +2,19 @@
 //! and conflicts.
 
 use std::{
-    cell::{OnceCell, RefCell},
-    collections::BTreeMap,
+    cell::RefCell,
+    collections::{BTreeMap, BTreeSet},
     sync::Arc,
 };
 
 use knot_core::{
     id::{Id, ServerId},
-    model::{self, ServerStatus, SpaceStatus, StandInStatus},
-    names::Names,
+    model::{self, EngineNode, ServerStatus, SpaceStatus, StandInStatus},
     net::AgentRoute,
     replica::Doc,
 };
 use knot_spaces::drivers::Platform;
+use serde::Deserialize;
 use serde_json::Value;
 use uuid::Uuid;
 
@@ -22,7 +22,7 @@ use super::show::{SpaceContext, show};
 use crate::{
     access::{
         Caller, Lookup,
-        lookup::{template_names, user_name},
+        lookup::{template_name, user_name},
         may_see,
     },
     app::{
@@ -33,11 +33,19 @@ use crate::{
     spaces::{copies, lifecycle::awaits_removal},
 };
 
+/// The fields of [`ServerStatus`] that views show. Decoding the others would only take time.
+#[derive(Default, Deserialize)]
+#[serde(default)]
+struct Troubles {
+    restored: bool,
+    stale_spaces: BTreeSet<Uuid>,
+    nodes: Vec<EngineNode>,
+}
+
 /// Builds the views of spaces for one response, and caches what several of them show.
 pub(crate) struct SpaceViews<'a> {
     app: &'a App,
     lookup: &'a Lookup<'a>,
-    templates: OnceCell<Names<()>>,
     servers: RefCell<BTreeMap<ServerId, Option<Arc<ServerStatus>>>>,
     /// The last space for which [`SpaceViews::field`] needed the complete view, with this view.
     last: RefCell<Option<(Id<model::Space>, Value)>>,
@@ -45,8 +53,8 @@ pub(crate) struct SpaceViews<'a> {
 
 impl<'a> SpaceViews<'a> {
     pub(crate) fn new(app: &'a App, lookup: &'a Lookup<'a>) -> Self {
-        let (templates, servers, last) = Default::default();
-        Self { app, lookup, templates, servers, last }
+        let (servers, last) = Default::default();
+        Self { app, lookup, servers, last }
     }
 
     /// Returns a space in the API's form.
@@ -54,6 +62,7 @@ impl<'a> SpaceViews<'a> {
         let space: &model::Space = doc;
         let owner = self.app.replica.get(space.owner());
         let template = self.app.replica.get(space.template);
+        let template_name = template.as_ref().map(|template| template_name(self.app, template));
         let home = self.app.replica.get(server_id(space.placement.server));
         let status: Option<SpaceStatus> = self.app.replica.record(doc.id(), space.placement.server);
         let server = self.server(space.placement.server);
@@ -66,9 +75,7 @@ impl<'a> SpaceViews<'a> {
             heads: doc.heads(),
             name: &self.lookup.space_name(doc),
             owner: owner.as_ref().map(|owner| owner.name.as_str()),
-            template: template.as_ref().map(|template| {
-                (&**template, self.templates().of(template.id().uuid()).unwrap_or_default())
-            }),
+            template: template.as_deref().zip(template_name.as_deref()),
             shares: space.shared_with().map(|user| user_name(self.app, user)).collect(),
             offered_to: space
                 .offers
@@ -156,14 +163,19 @@ impl<'a> SpaceViews<'a> {
         Some(knot_api::Route { direct, via })
     }
 
-    /// Returns the record that a server publishes about itself.
+    /// Returns what a server publishes about itself, as far as it concerns spaces.
     fn server(&self, server: ServerId) -> Option<Arc<ServerStatus>> {
-        let read = || self.app.replica.record(server_id(server), server).map(Arc::new);
+        let read = || {
+            let Troubles { restored, stale_spaces, nodes } =
+                self.app.replica.record(server_id(server), server)?;
+            Some(Arc::new(ServerStatus {
+                restored,
+                stale_spaces,
+                nodes,
+                ..ServerStatus::default()
+            }))
+        };
         self.servers.borrow_mut().entry(server).or_insert_with(read).clone()
-    }
-
-    fn templates(&self) -> &Names<()> {
-        self.templates.get_or_init(|| template_names(self.app).1)
     }
 }
 

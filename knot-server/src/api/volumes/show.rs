@@ -16,7 +16,7 @@ use crate::{
         lookup::{user_name, volume_owner},
     },
     app::{App, Reachability, cluster::server_name},
-    spaces::volumes::{expected_engine_id, may_see, records},
+    spaces::volumes::{expected_engine_id, records, visible},
 };
 
 /// Returns the volumes that a caller may see, including archived ones, sorted by space and name;
@@ -27,16 +27,25 @@ pub(crate) fn all(
     servers: &[Doc<Server>],
     caller: &Caller,
 ) -> (Vec<Volume>, BTreeSet<Id<model::Volume>>) {
-    let mut visible = app.replica.list::<model::Volume>();
-    visible.retain(|volume| may_see(app, caller, volume));
-    let rows = visible.iter().flat_map(|volume| {
+    let visible = visible(app, caller);
+    (show_all(app, lookup, servers, &visible), visible.iter().map(Doc::id).collect())
+}
+
+/// Returns volumes in the API's form, including archived ones, sorted by space and name.
+pub(crate) fn show_all(
+    app: &App,
+    lookup: &Lookup<'_>,
+    servers: &[Doc<Server>],
+    volumes: &[Doc<model::Volume>],
+) -> Vec<Volume> {
+    let rows = volumes.iter().flat_map(|volume| {
         let shown = show(app, lookup, volume);
         let archived = archived(app, servers, volume, &shown);
         std::iter::once(shown).chain(archived)
     });
     let mut volumes: Vec<Volume> = rows.collect();
     volumes.sort_by(|a, b| (&a.space, &a.name, &a.id).cmp(&(&b.space, &b.name, &b.id)));
-    (volumes, visible.iter().map(Doc::id).collect())
+    volumes
 }
 
 /// Returns the server whose engine stores a volume, or should.

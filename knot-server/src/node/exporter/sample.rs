@@ -1,10 +1,7 @@
 //! Sets the metrics that describe a current state, right before a scrape.
 
-use knot_core::{
-    id::ServerId,
-    model::{Space, SpaceStatus},
-    replica::Statistics,
-};
+use knot_core::{id::ServerId, replica::Statistics};
+use knot_spaces::tally::Tally;
 
 use super::Unconfirmed;
 use crate::{
@@ -86,10 +83,11 @@ fn peers(node: &Node, overview: &Overview, statistics: &Statistics, unconfirmed:
 fn spaces(node: &Node, this: &ServerOverview) {
     let (replica, me) = (&node.replica, node.replica.me());
     METRICS.spaces.clear();
-    for space in replica.list::<Space>().iter().filter(|space| space.placement.server == me) {
-        let status: SpaceStatus = replica.record(space.id(), me).unwrap_or_default();
-        METRICS.spaces.add([status.state.as_str(), &status.driver], 1.0);
-    }
+    Tally::read(replica, |tally| {
+        for (class, count) in tally.classes().filter(|(class, _)| class.home == me) {
+            METRICS.spaces.add([class.state.as_str(), &class.driver], count as f64);
+        }
+    });
     METRICS.engine_up.clear();
     this.status.platforms.iter().for_each(|platform| METRICS.engine_up.set([platform], 1));
     this.without_engine.keys().for_each(|platform| METRICS.engine_up.set([platform], 0));

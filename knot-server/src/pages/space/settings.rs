@@ -9,6 +9,7 @@ use knot_core::{
     model::{self, Template, User},
     replica::Doc,
 };
+use knot_spaces::indexes::Among;
 
 use super::SpaceVisit;
 use crate::{
@@ -88,11 +89,14 @@ fn dependencies(
     caller: &Caller,
     space: &Doc<model::Space>,
 ) -> Vec<Dependency> {
-    let mut others = lookup.spaces_of(caller);
-    others.retain(|other| {
-        let offered = other.owner() == space.owner() && other.id() != space.id();
-        offered || space.depends_on.contains(&other.id())
-    });
+    let chosen = space.depends_on.iter().filter_map(|id| lookup.space(*id));
+    let mut others: Vec<_> = chosen.filter(|other| permissions::may_see(caller, other)).collect();
+    let is_further = |other: &Doc<model::Space>| {
+        other.id() != space.id() && !space.depends_on.contains(&other.id())
+    };
+    others.extend(
+        lookup.visible(caller, Among::Owner(space.owner())).filter(is_further).take(MAX_OFFERED),
+    );
     let mut others: Vec<_> = others
         .iter()
         .map(|other| Dependency {
@@ -102,6 +106,5 @@ fn dependencies(
         })
         .collect();
     others.sort_by(|a, b| (!a.chosen, &a.name, &a.id).cmp(&(!b.chosen, &b.name, &b.id)));
-    others.truncate(space.depends_on.len() + MAX_OFFERED);
     others
 }

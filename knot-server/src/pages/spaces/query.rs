@@ -10,7 +10,7 @@ use crate::pages::rows::Scope;
 pub(crate) const PAGE_LEN: usize = 50;
 
 /// The query of the list of spaces. An empty string does not filter.
-#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct SpaceQuery {
     /// Whose spaces to show.

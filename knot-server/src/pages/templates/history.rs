@@ -1,7 +1,5 @@
 //! The page with the revisions of a template.
 
-use std::collections::BTreeMap;
-
 use askama::Template;
 use axum::{extract::State, response::Response};
 use serde::Deserialize;
@@ -58,10 +56,7 @@ pub(super) async fn rows(
     limit: usize,
 ) -> Result<(Vec<RevisionRow>, Option<String>), Problem> {
     let (revisions, next) = described(app, &tab.template, after, limit).await?;
-    let mut running = BTreeMap::<_, usize>::new();
-    for config in tab.members.iter().filter_map(|member| member.config.as_deref()) {
-        *running.entry(config).or_default() += 1;
-    }
+    let mut running = tab.members.running.clone();
     let row = |Described { revision, fields, config_hash }| RevisionRow {
         id: revision.id,
         parents: revision.parents,

@@ -1,21 +1,27 @@
 //! The spaces of a template, and the order in which an update restarts them.
 
-use std::time::Duration;
+use std::{collections::BTreeMap, time::Duration};
 
 use askama::Template;
 use axum::{extract::State, response::Response};
 use knot_api::Observed;
-use knot_core::{model::Space, replica::Doc};
+use knot_core::{
+    id::Id,
+    model::{self, Space},
+    replica::Doc,
+};
+use knot_spaces::{indexes::Among, tally::Tally};
 
 use super::{SavedTemplate, Tab};
 use crate::{
     access::{
-        Lookup,
+        Caller, Lookup,
         permissions::{self, SpaceAction},
     },
-    api::spaces::views::SpaceViews,
+    api::{events::item::report, spaces::views::SpaceViews},
     app::App,
-    pages::{Chrome, rows::report, status::Status},
+    auth::roles::Permission,
+    pages::{Chrome, status::Status},
     templates::check::running_config,
 };
 
@@ -24,54 +30,83 @@ const MAX_ROWS: usize = 50;
 /// How long after its last use a space counts as in use.
 const IN_USE_FOR: Duration = Duration::from_secs(5 * 60);
 
-/// A space of a template.
-pub(super) struct Member {
-    space: Doc<Space>,
-    /// The config hash with which the space was started, if it is running.
-    pub(super) config: Option<String>,
+/// The numbers of a template's spaces.
+#[derive(Default)]
+pub(super) struct Members {
+    pub(super) spaces: usize,
+    /// The running ones, by the config hash with which they were started.
+    pub(super) running: BTreeMap<String, usize>,
 }
 
-impl Member {
-    pub(super) fn new(app: &App, space: Doc<Space>) -> Self {
-        Self { config: running_config(app, &space), space }
+impl Members {
+    /// Counts the spaces that a caller may see, for each template.
+    pub(super) fn of_all(app: &App, caller: &Caller) -> BTreeMap<Id<model::Template>, Self> {
+        let mut all = BTreeMap::<_, Self>::new();
+        let mut add = |template, config: Option<String>, count: usize| {
+            let members = all.entry(template).or_default();
+            members.spaces += count;
+            if let Some(config) = config {
+                *members.running.entry(config).or_default() += count;
+            }
+        };
+        if caller.may(Permission::SeeSpaces) {
+            Tally::read(&app.replica, |tally| {
+                tally
+                    .classes()
+                    .for_each(|(class, count)| add(class.template, class.config.clone(), count));
+            });
+        } else {
+            let spaces = Lookup::new(app).visible(caller, Among::All);
+            spaces.for_each(|space| add(space.template, running_config(app, &space), 1));
+        }
+        all
     }
 
-    pub(super) fn is_outdated(&self, template: &knot_api::Template) -> bool {
-        let current = &template.config_hash;
-        self.config.as_ref().is_some_and(|config| !current.is_empty() && config != current)
+    pub(super) fn outdated(&self, template: &knot_api::Template) -> usize {
+        let outdated = self.running.iter().filter(|(config, _)| is_outdated(config, template));
+        outdated.map(|(_, count)| count).sum()
     }
+}
 
-    fn is_in_use(&self, app: &App) -> bool {
-        report(app, &self.space).is_some_and(|report| report.idle < IN_USE_FOR.as_secs())
-    }
+fn is_outdated(config: &str, template: &knot_api::Template) -> bool {
+    !template.config_hash.is_empty() && config != template.config_hash
+}
+
+fn is_in_use(app: &App, space: &Doc<Space>) -> bool {
+    report(app, space).is_some_and(|report| report.idle < IN_USE_FOR.as_secs())
 }
 
 pub(in crate::pages) async fn page(State(app): State<App>, tab: Tab) -> Response {
-    let mut members: Vec<_> = tab.members.iter().collect();
-    members.sort_by_key(|one| &one.space.name);
-    let spaces = rows(&app, members);
+    let spaces = rows(&app, visible(&app, &tab));
     tab.render(|chrome, saved| TemplateSpacesPage { chrome, saved, spaces })
 }
 
 /// Returns the first outdated spaces that the visitor may restart. Spaces in use come last.
 pub(super) fn to_update(app: &App, tab: &Tab) -> Vec<TemplateSpace> {
-    let mut members: Vec<_> =
-        tab.members.iter().filter(|one| one.is_outdated(&tab.shown)).collect();
-    members.retain(|one| permissions::may(&tab.visitor.caller, &one.space, SpaceAction::Run));
-    members.sort_by_cached_key(|one| (one.is_in_use(app), &one.space.name));
-    rows(app, members)
+    let outdated = visible(app, tab).filter(|space| {
+        running_config(app, space).is_some_and(|config| is_outdated(&config, &tab.shown))
+    });
+    let mut spaces: Vec<_> = outdated.take(tab.members.outdated(&tab.shown)).collect();
+    spaces.retain(|space| permissions::may(&tab.visitor.caller, space, SpaceAction::Run));
+    spaces.sort_by_cached_key(|space| is_in_use(app, space));
+    rows(app, spaces.into_iter())
 }
 
-fn rows(app: &App, members: Vec<&Member>) -> Vec<TemplateSpace> {
+/// Returns the template's spaces that the visitor may see, by name.
+fn visible(app: &App, tab: &Tab) -> impl Iterator<Item = Doc<Space>> + use<> {
+    Lookup::new(app).visible(&tab.visitor.caller, Among::Template(tab.template.id()))
+}
+
+fn rows(app: &App, spaces: impl Iterator<Item = Doc<Space>>) -> Vec<TemplateSpace> {
     let lookup = Lookup::new(app);
     let views = SpaceViews::new(app, &lookup);
-    let row = |member: &Member| {
+    let row = |space: Doc<Space>| {
         let knot_api::Space { id, name, owner, home, observed, update_available, .. } =
-            views.show(&member.space);
-        let in_use = member.is_in_use(app);
+            views.show(&space);
+        let in_use = is_in_use(app, &space);
         TemplateSpace { id, name, owner, home, observed, update_available, in_use }
     };
-    members.into_iter().take(MAX_ROWS).map(row).collect()
+    spaces.take(MAX_ROWS).map(row).collect()
 }
 
 /// `/templates/{id}/spaces`: the spaces of a template.

@@ -9,11 +9,12 @@ use knot_core::{
     id::{Id, ServerId},
     model::{
         DesiredState, Placement, ServerStatus, Snapshot, Source, Space, SpaceStatus, Stage,
-        Template, Volume,
+        Template,
     },
     replica::Doc,
     schema::Edit,
 };
+use knot_spaces::tally::Tally;
 use knot_spaces::{
     engines::share_engine,
     last_backup,
@@ -84,7 +85,6 @@ pub(crate) struct Planner<'a> {
     scope: Scope,
     /// The reachable servers.
     servers: Vec<Candidate>,
-    volumes: HashMap<Id<Space>, Vec<Doc<Volume>>>,
 }
 
 impl<'a> Planner<'a> {
@@ -94,28 +94,30 @@ impl<'a> Planner<'a> {
         request: &'a RecoverSpace,
         scope: Scope,
     ) -> Self {
-        let spaces = app.replica.list::<Space>();
+        let mut reserved = HashMap::<_, u64>::new();
+        Tally::read(&app.replica, |tally| {
+            for (class, count) in tally.classes() {
+                let all = memory(app, class.template, class.desired).saturating_mul(count as u64);
+                let sum = reserved.entry(class.home).or_default();
+                *sum = sum.saturating_add(all);
+            }
+        });
         let members = cluster::members(app).into_iter().map(|server| ServerId(server.id().uuid()));
         let reachable =
             members.filter(|server| app.reachability(*server) == Reachability::Reachable);
         let candidate = |server: ServerId| {
             let status = app.replica.record::<ServerStatus>(server.document(), server);
-            let own = spaces.iter().filter(|space| space.placement.server == server);
-            let reserved = own.map(|space| memory(app, space)).fold(0, u64::saturating_add);
+            let reserved = reserved.get(&server).copied().unwrap_or_default();
             Candidate { server, capacity: status.unwrap_or_default().memory, reserved }
         };
         let servers = reachable.map(candidate).collect();
-        let mut volumes: HashMap<_, Vec<_>> = HashMap::new();
-        for volume in app.replica.list::<Volume>() {
-            volumes.entry(volume.space).or_default().push(volume);
-        }
-        Self { app, caller, request, scope, servers, volumes }
+        Self { app, caller, request, scope, servers }
     }
 
     pub(crate) fn plan(&mut self, space: &Doc<Space>) -> Result<Plan, Problem> {
         let template =
             self.app.replica.get(space.template).ok_or_else(|| template_deleted(&space.name))?;
-        let memory = memory(self.app, space);
+        let memory = memory(self.app, space.template, space.desired);
         let to = self.home(space, &template, memory)?;
         let files = self.files(space, &template, to)?;
         if let Some(home) = self.servers.iter_mut().find(|one| one.server == to) {
@@ -177,8 +179,7 @@ impl<'a> Planner<'a> {
         if let Some(id) = &self.request.snapshot {
             return self.named_backup(space, id);
         }
-        let volumes = self.volumes.get(&space.id()).map_or(&[][..], Vec::as_slice);
-        let data = stored_data(space, template, volumes).join(", ");
+        let data = stored_data(self.app, space, template).join(", ");
         if space.pending_fill().is_none()
             && (data.is_empty() || self.shares_engine(space, template, to))
         {
@@ -226,9 +227,9 @@ impl<'a> Planner<'a> {
 }
 
 /// Returns the memory that a space needs now, in bytes. After a loss, none is kept for stopped spaces.
-fn memory(app: &App, space: &Space) -> u64 {
-    match space.desired {
-        DesiredState::Running => reservation(app.replica.get(space.template).as_deref()),
+fn memory(app: &App, template: Id<Template>, desired: DesiredState) -> u64 {
+    match desired {
+        DesiredState::Running => reservation(app.replica.get(template).as_deref()),
         DesiredState::Stopped => 0,
     }
 }

@@ -6,7 +6,7 @@ use knot_core::{
     model::{Space, Volume},
     replica::{Committed, Doc},
 };
-use knot_spaces::current;
+use knot_spaces::{current, indexes::volumes_of};
 
 use super::{change, find, in_use, is_declared};
 use crate::{
@@ -90,8 +90,8 @@ async fn mounted_at(app: &App, space: &Doc<Space>, path: &str) -> Option<String>
             return Some("a bind mount of the template".to_owned());
         }
     }
-    let volumes = app.replica.list::<Volume>();
-    let other = volumes.iter().find(|volume| volume.space == space.id() && volume.path == path)?;
+    let volumes = volumes_of(&app.replica, space.id());
+    let other = volumes.iter().find(|volume| volume.path == path)?;
     Some(format!("the volume {}", other.name))
 }
 

@@ -4,7 +4,7 @@ use knot_core::model::{ObservedState, SpaceStatus};
 use reqwest::{Method, StatusCode, header};
 use serde_json::{Value, json};
 
-use crate::api::fixture::{Client, HttpResponse, fetch, start_server};
+use crate::api::fixture::{Client, Cluster, HttpResponse, fetch, start_server};
 
 /// All lists, each with the field that contains its items.
 const LISTS: [(&str, &str); 9] = [
@@ -186,4 +186,57 @@ async fn a_server_without_the_version_of_an_etag_reports_that_it_is_behind() {
     root.create_template("rust").await;
     root.create_space("web", "rust").await;
     send(&root, Method::PATCH, "/spaces/web", ("if-match", &read)).await.problem("behind");
+}
+
+/// The indexes know only stored names, and a filter chooses the index.
+#[tokio::test]
+async fn pages_from_indexes_equal_the_sorted_list_despite_shared_names() {
+    let mut cluster = Cluster::start().await;
+    let root = cluster.a.root().await;
+    root.create_template("rust").await;
+    root.create_template("go").await;
+    let anna = cluster.a.create_user("anna").await;
+    cluster.partition().await;
+    for (owner, template) in [(&root, "rust"), (&anna, "go")] {
+        for name in ["web", "web-0", "web-g", "db"] {
+            owner.create_space(name, template).await;
+        }
+        owner.through(&cluster.b).create_space("web", "rust").await;
+    }
+    cluster.heal().await;
+    root.post("/spaces/web-0/shares", json!({"user": "anna"})).await.ok();
+    for client in [&root, &anna] {
+        let all = client.get("/spaces").await.ok()["spaces"].as_array().unwrap().clone();
+        let text = |space: &Value, field: &str| space[field].as_str().unwrap().to_owned();
+        let suffixed = all.iter().map(|space| text(space, "name")).max_by_key(String::len).unwrap();
+        assert_eq!(suffixed.len(), "web-0000".len());
+        let filters = [
+            ("desired", "stopped"),
+            ("owner", "anna"),
+            ("template", "rust"),
+            ("name", "web"),
+            ("name", &suffixed),
+        ];
+        for (field, value) in filters {
+            for sort in ["name", "-name", "created", "-created", "owner"] {
+                let mut expected: Vec<_> =
+                    all.iter().filter(|space| space[field] == value).collect();
+                let first = sort.trim_start_matches('-');
+                expected.sort_by(|a, b| {
+                    let order = text(a, first).cmp(&text(b, first));
+                    let rest = |space| (text(space, "name"), text(space, "id"));
+                    if first == sort { order } else { order.reverse() }.then(rest(a).cmp(&rest(b)))
+                });
+                let mut query = Some(format!("?limit=2&sort={sort}&filter={field}:{value}"));
+                let mut found = Vec::new();
+                while let Some(next) = query {
+                    let response = client.get(&format!("/spaces{next}")).await;
+                    query = next_page(&response);
+                    found.extend(column(&response.ok(), "id"));
+                }
+                let expected: Vec<_> = expected.iter().map(|space| text(space, "id")).collect();
+                assert_eq!(found, expected, "{field}:{value} by {sort}");
+            }
+        }
+    }
 }

@@ -270,3 +270,35 @@ async fn the_static_files_of_a_page_exist() {
         assert_eq!(open(&server, file, None).await.status, StatusCode::OK, "{file}");
     }
 }
+
+/// The server keeps the result for a long list, and applies changes to it.
+#[tokio::test]
+async fn a_long_list_that_follows_changes_equals_a_new_one() {
+    let server = start_server().await;
+    let root = server.root().await;
+    root.create_template("rust").await;
+    root.create_template("go").await;
+    for n in 0..60 {
+        root.create_space(&format!("space-{n}"), if n == 0 { "go" } else { "rust" }).await;
+    }
+    // Searches for blanks find everything, but each one is another query.
+    let list = async |blanks: usize| {
+        let url = server.url(&format!("/?sort=name&q={}", "+".repeat(blanks)));
+        let page = fetch(http().get(url).bearer_auth(root.token.as_ref().unwrap())).await.text;
+        let (_, main) = page.split_once("<main").unwrap();
+        let texts = main.split('<').filter_map(|tag| Some(tag.split_once('>')?.1.trim()));
+        texts.filter(|text| !text.is_empty()).map(str::to_owned).collect::<Vec<_>>()
+    };
+    let before = list(1).await;
+    root.patch("/spaces/space-9", json!({"name": "first"})).await.ok();
+    root.delete("/spaces/space-0").await;
+    root.post("/spaces/space-1/start", json!({})).await.ok();
+    for name in ["new", "newer"] {
+        root.create_space(name, "rust").await;
+    }
+    let followed = list(1).await;
+    assert_eq!(followed, list(2).await);
+    let has = |texts: &[String], name: &str| texts.iter().any(|text| text == name);
+    assert!(has(&before, "space-0") && !has(&before, "first"), "{before:?}");
+    assert!(!has(&followed, "space-0") && has(&followed, "first"), "{followed:?}");
+}

@@ -1,0 +1,118 @@
+//! The recent deletions of one type of document. A request by name may still mean such a document.
+
+use std::{collections::BTreeMap, time::Duration};
+
+use knot_core::{
+    clock::Timestamp,
+    id::Id,
+    names::LookupError,
+    replica::{Changed, Doc, Index, Replica, Watch},
+    schema::Entity,
+};
+use parking_lot::Mutex;
+use uuid::Uuid;
+
+use super::NAME_RETENTION_MILLIS;
+
+/// Maximum number of deleted documents that an error names.
+const MAX_NAMED: usize = 8;
+/// A deletion is visible just before watches learn of it. This is far longer than that takes.
+const WATCH_DELAY: Duration = Duration::from_secs(1);
+
+/// The deleted documents of a type whose names are remembered.
+pub(crate) struct Deletions<E> {
+    watch: Watch,
+    by_name: BTreeMap<(String, Uuid), Doc<E>>,
+    /// The names, by when this server learned of the deletion.
+    by_time: BTreeMap<(Timestamp, Uuid), String>,
+    /// Documents whose content this server never had. They may have had any name.
+    nameless: BTreeMap<Uuid, Timestamp>,
+    /// Documents that were undeleted and deleted again, by the ids that they had before.
+    successors: BTreeMap<Id<E>, Id<E>>,
+}
+
+impl<E: Entity> Deletions<E> {
+    /// Brings the deletions up to date, and reads them. They include each document that was missing
+    /// from an earlier query of live ones.
+    pub(crate) fn read<T>(replica: &Replica, read: impl FnOnce(&Self) -> T) -> T {
+        let shared = replica.shared(|| Mutex::new(None::<Self>));
+        let mut deletions = shared.lock();
+        let deletions = deletions.get_or_insert_with(|| Self::new(replica));
+        let since = Timestamp(Timestamp::now().0.saturating_sub(NAME_RETENTION_MILLIS));
+        for (doc, _) in replica.recent::<E>(WATCH_DELAY, |_| false).entries() {
+            deletions.refresh(replica, doc.uuid);
+        }
+        while let Some(changed) = deletions.watch.try_next() {
+            deletions.refresh(replica, changed.subject().uuid);
+        }
+        while let Some(oldest) = deletions.by_time.first_entry().filter(|one| one.key().0 < since) {
+            let ((_, id), name) = oldest.remove_entry();
+            deletions.by_name.remove(&(name, id));
+        }
+        deletions.nameless.retain(|_, learned| *learned >= since);
+        read(deletions)
+    }
+
+    /// Returns the documents with a stored name, except those that were undeleted: to users, the copy
+    /// is the same document.
+    pub(crate) fn named(&self, replica: &Replica, name: &str) -> Vec<Doc<E>> {
+        let [first, last] = [Uuid::nil(), Uuid::max()].map(|id| (name.to_owned(), id));
+        let is_undeleted = |id: Id<E>| {
+            self.successors.contains_key(&id) || undeleted::<E>(replica).key(id).count() > 0
+        };
+        let named = self.by_name.range(first..=last).map(|(_, doc)| doc);
+        named.filter(|doc| !is_undeleted(doc.id())).cloned().collect()
+    }
+
+    /// Returns `id`, or an error if documents with unknown names were deleted: `name` may have referred
+    /// to one of them. The user must then identify the document by its id.
+    pub(crate) fn rule_out_nameless(&self, name: &str, id: Uuid) -> Result<Uuid, LookupError> {
+        if self.nameless.is_empty() {
+            return Ok(id);
+        }
+        let ids = self.nameless.keys().copied().take(MAX_NAMED).chain([id]).collect();
+        Err(LookupError::Ambiguous { name: name.to_owned(), ids })
+    }
+
+    fn new(replica: &Replica) -> Self {
+        let is_wanted = |changed| matches!(changed, Changed::Document(doc) if doc.kind == E::KIND);
+        let mut deletions = Self {
+            watch: replica.watch_where(is_wanted),
+            by_name: BTreeMap::new(),
+            by_time: BTreeMap::new(),
+            nameless: BTreeMap::new(),
+            successors: BTreeMap::new(),
+        };
+        for tombstone in replica.tombstones(E::KIND) {
+            deletions.refresh(replica, tombstone.doc.uuid);
+        }
+        deletions
+    }
+
+    fn refresh(&mut self, replica: &Replica, uuid: Uuid) {
+        let id = Id::<E>::from_uuid(uuid);
+        // By this server's clock: that of the server which deleted it may be hours off.
+        let Some(learned) = replica.deletion_learned(id) else { return };
+        let Some(doc) = replica.deleted(id) else {
+            self.nameless.insert(uuid, learned);
+            return;
+        };
+        let name = replica.name_of(id.into()).unwrap_or_default();
+        self.successors.extend(doc.predecessor().map(|old| (old, id)));
+        self.by_time.insert((learned, uuid), name.clone());
+        self.by_name.insert((name, uuid), doc);
+    }
+}
+
+/// Returns the old and the new id of each undeleted document, even if it was deleted again.
+pub(crate) fn successors<E: Entity>(replica: &Replica) -> Vec<(Uuid, Uuid)> {
+    let mut all: Vec<_> =
+        undeleted::<E>(replica).all().iter().map(|(old, new)| (old, new.id())).collect();
+    all.extend(Deletions::<E>::read(replica, |deletions| deletions.successors.clone()));
+    all.into_iter().map(|(old, new)| (old.uuid(), new.uuid())).collect()
+}
+
+/// Returns the live documents that were undeleted, by the ids that they had before.
+fn undeleted<E: Entity>(replica: &Replica) -> Index<E, Id<E>> {
+    replica.shared_index(Doc::<E>::predecessor)
+}
