@@ -6,12 +6,14 @@
 //! space has that number of megabytes.
 //! `observers 50` connects that number of observers.
 //! `starts` runs only the beginning of `spaces`: the time until a command has run in a new space.
+//! `api`, `growth`, `routes` and `running` take less than a minute each if `quick` follows.
 //! `volumes [MEGABYTES FILES]` measures backups of a space; it needs 13 GB of disk by default.
 //! `restores [FILES]` restores a space with small files from a distant store; it needs `.ci/tools`.
 //!
 //! Compare the ratios, not the absolute figures, which mostly describe the machine: the disk's
 //! `fsync` takes most of the time of each write.
 
+mod api;
 mod backups;
 mod catch_up;
 mod chromium;
@@ -34,6 +36,7 @@ mod observers;
 mod outages;
 mod partitions;
 mod restores;
+mod running;
 mod sign_ins;
 mod spaces;
 mod ssh;
@@ -59,6 +62,10 @@ const PARTS: &[&str] = &[
     "observers",
     "spaces",
     "move",
+    "api",
+    "growth",
+    "routes",
+    "running",
     "lists",
     "sign-ins",
     "ssh",
@@ -83,6 +90,15 @@ async fn main() -> BenchResult<()> {
     match named.as_slice() {
         [part, path] if part == "start" => return many::start(path.as_ref()).await,
         [part, servers] if part == "gossip" => return gossip::measure(servers.parse()?, 199),
+        [part, quick] if quick == "quick" => {
+            return match part.as_str() {
+                "api" => api::measure(api::Sizes::QUICK).await,
+                "growth" => api::growth(api::Sizes::QUICK).await,
+                "routes" => api::routes::measure(api::Sizes::QUICK).await,
+                "running" => running::measure(running::QUICK).await,
+                _ => Err("only api, growth, routes and running have a quick variant".into()),
+            };
+        }
         [part, count, ticket, etcd @ ..] if part == "observe" => {
             return observers::observe(count.parse()?, ticket, etcd.first().map(String::as_str))
                 .await;
@@ -129,6 +145,10 @@ async fn main() -> BenchResult<()> {
             "observers" => observers::measure(observers::COUNT).await?,
             "spaces" => spaces::measure().await?,
             "move" => moves::measure(moves::MEGABYTES).await?,
+            "api" => api::measure(api::Sizes::FULL).await?,
+            "growth" => api::growth(api::Sizes::FULL).await?,
+            "routes" => api::routes::measure(api::Sizes::FULL).await?,
+            "running" => running::measure(running::FULL).await?,
             "lists" => lists::measure().await?,
             "sign-ins" => sign_ins::measure().await?,
             "ssh" => ssh::measure()?,

@@ -145,7 +145,7 @@ fn bytes_written(io: &str) -> BenchResult<u64> {
     Ok(line.ok_or("no write_bytes")?.parse()?)
 }
 
-/// Three servers of `knot-server dev`, and a client for them.
+/// Servers of `knot-server dev`, and a client for them.
 pub(crate) struct Cluster {
     directory: TempDir,
     dev: Child,
@@ -159,9 +159,13 @@ pub(crate) struct Cluster {
 
 impl Cluster {
     pub(crate) fn start() -> BenchResult<Self> {
+        Self::with_servers(3)
+    }
+
+    pub(crate) fn with_servers(count: usize) -> BenchResult<Self> {
         let directory = tempfile::tempdir()?;
         let mut dev = Command::new(program("knot-server")?)
-            .args(["dev", "--json", "--servers", "3", "--data"])
+            .args(["dev", "--json", "--servers", &count.to_string(), "--data"])
             .arg(directory.path())
             .stdin(Stdio::null())
             .stdout(Stdio::piped())
@@ -240,6 +244,11 @@ impl Cluster {
     pub(crate) fn field(&self, n: usize, field: &str) -> BenchResult<&str> {
         let server = self.servers.get(n % self.servers.len().max(1));
         Ok(server.and_then(|server| server.get(field)?.as_str()).ok_or("no such field")?)
+    }
+
+    /// Returns the process id of a server.
+    pub(crate) fn pid(&self, n: usize) -> BenchResult<String> {
+        Ok(self.servers.get(n).and_then(|server| server.get("pid")).ok_or("no pid")?.to_string())
     }
 
     /// Sends a signal to a server, and returns its process id.

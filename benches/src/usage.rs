@@ -14,6 +14,11 @@ pub(crate) fn resident_of(pid: &str) -> BenchResult<u64> {
     memory(pid, "VmRSS:")
 }
 
+/// Returns the part of a process's resident memory that belongs to no file, in bytes.
+pub(crate) fn anonymous_of(pid: &str) -> BenchResult<u64> {
+    memory(pid, "RssAnon:")
+}
+
 /// Returns the most resident memory that a process has had since the last call, in bytes.
 pub(crate) fn take_peak(pid: &str) -> BenchResult<u64> {
     let peak = memory(pid, "VmHWM:")?;
