@@ -6,7 +6,9 @@ use crate::{
 };
 
 /// The maximum number of schedules to try.
-const MAX_ATTEMPTS: usize = 2_000;
+const MAX_ATTEMPTS: usize = 4_000;
+/// How many seeds each simpler schedule gets. Without a step, all later messages have other delays.
+const SEEDS: u64 = 4;
 /// A wait that is easy to read and lets servers synchronise, in milliseconds.
 const SECOND: u64 = 1_000;
 
@@ -17,12 +19,16 @@ pub(super) fn shrink<O: Clone>(
 ) -> (Schedule<O>, String) {
     let mut attempts = 0..MAX_ATTEMPTS;
     loop {
-        let candidates = simpler(&failing.0).into_iter().zip(&mut attempts);
-        let mut failures = candidates.filter_map(|(one, _)| failure(&one).map(|why| (one, why)));
-        match failures.next() {
-            Some(simpler) => failing = simpler,
-            None => return failing,
-        }
+        let simpler = simpler(&failing.0);
+        let (simpler, seed) = (&simpler, failing.0.seed);
+        let reseeded = move |n| {
+            let seed = seed.wrapping_add(n);
+            simpler.iter().map(move |one| Schedule { seed, ..one.clone() })
+        };
+        let mut candidates = (0..SEEDS).flat_map(reseeded).zip(&mut attempts);
+        let found = candidates.find_map(|(one, _)| failure(&one).map(|why| (one, why)));
+        let Some(found) = found else { return failing };
+        failing = found;
     }
 }
 
