@@ -42,6 +42,8 @@ pub(crate) async fn measure((few, idle): (usize, Duration)) -> BenchResult<()> {
 async fn costs(spaces: usize, idle: Duration) -> BenchResult<[f64; 4]> {
     let (mut cluster, http) = (Cluster::with_servers(1)?, Client::new());
     cluster.apply("plain", "platform: local\n")?;
+    cluster.leave_dev()?;
+    wait_until_reachable(&cluster, 0).await?;
     let began = Instant::now();
     for n in 0..spaces {
         let space = json!({"name": format!("space-{n}"), "template": "plain", "start": true});

@@ -284,6 +284,13 @@ impl Cluster {
         Ok(())
     }
 
+    /// Runs the only server without `dev`, which would stop its spaces when it is killed.
+    pub(crate) fn leave_dev(&mut self) -> BenchResult<()> {
+        self.kill(0)?;
+        self.dev.wait()?;
+        self.restart(0)
+    }
+
     /// Requests a path of a server's API.
     pub(crate) async fn get(&self, n: usize, path: &str) -> BenchResult<Value> {
         let url = format!("{}/api/v1{path}", self.address(n)?);
@@ -397,7 +404,9 @@ impl Cluster {
 impl Drop for Cluster {
     fn drop(&mut self) {
         for child in self.started.iter_mut().chain([&mut self.dev]) {
-            Command::new("kill").args(["-INT", &child.id().to_string()]).status().ok();
+            if matches!(child.try_wait(), Ok(None)) {
+                Command::new("kill").args(["-INT", &child.id().to_string()]).status().ok();
+            }
             child.wait().ok();
         }
     }
