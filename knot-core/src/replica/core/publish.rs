@@ -80,6 +80,9 @@ impl Core {
         if !self.gossip.is_direct() {
             return self.push_own_updates(now, batch, effects);
         }
+        if peers.is_empty() {
+            return;
+        }
         for updates in batch.own_updates() {
             effects.sends.push((peers.clone(), Message::Updates(updates)));
             for peer in &peers {

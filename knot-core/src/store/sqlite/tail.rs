@@ -4,7 +4,7 @@
 //! A document is in the tail if any of its changes are. Its row may then be older than its changes,
 //! so after a crash the view must be computed again.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use rusqlite::{Connection, params};
@@ -30,8 +30,8 @@ pub(super) struct Tail {
     changes: BTreeMap<DocId, Vec<StoredChange>>,
     /// States still to be written, of documents with changes in the tail and of some others.
     documents: BTreeMap<DocId, StoredDocument>,
-    /// The documents that were written last, newest last.
-    recent: VecDeque<DocId>,
+    /// The documents that were written last, newest last, with repetitions.
+    touched: Vec<DocId>,
     count: usize,
     bytes: usize,
     /// Set after a failed commit: the disk may or may not have its changes.
@@ -45,7 +45,7 @@ impl Tail {
             "SELECT kind, uuid, number, layer, bytes, sum FROM tail ORDER BY row",
         )?;
         let mut rows = query.query([])?;
-        let mut tail = Self { recent: read::recent(connection)?.into(), ..Self::default() };
+        let mut tail = Self { touched: read::recent(connection)?, ..Self::default() };
         while let Some(row) = rows.next()? {
             let Some(doc) = doc_id(row.get(0)?, row.get(1)?) else { continue };
             let bytes = Bytes::from(row.get::<_, Vec<u8>>(4)?);
@@ -67,17 +67,19 @@ impl Tail {
     }
 
     fn touch(&mut self, docs: impl IntoIterator<Item = DocId>) {
-        for doc in docs {
-            self.recent.retain(|other| *other != doc);
-            self.recent.push_back(doc);
+        self.touched.extend(docs);
+        if self.touched.len() > 2 * MAX_TAIL_ITEMS {
+            self.touched = self.recent();
         }
-        let excess = self.recent.len().saturating_sub(MAX_RECENT_DOCUMENTS.into());
-        self.recent.drain(..excess);
     }
 
-    /// Returns the documents that were written last, newest last.
+    /// Returns the documents that were written last, each once, newest last.
     pub(super) fn recent(&self) -> Vec<DocId> {
-        self.recent.iter().copied().collect()
+        let mut seen = BTreeSet::new();
+        let newest = self.touched.iter().rev().copied().filter(|doc| seen.insert(*doc));
+        let mut recent: Vec<_> = newest.take(MAX_RECENT_DOCUMENTS.into()).collect();
+        recent.reverse();
+        recent
     }
 
     pub(super) fn mark_in_doubt(&mut self) {
@@ -162,7 +164,7 @@ impl Tail {
             write::change(tx, doc, change)?;
         }
         tx.prepare_cached("DELETE FROM tail")?.execute([])?;
-        let recent = self.recent.iter().copied().chain(transaction.touched());
+        let recent = self.recent().into_iter().chain(transaction.touched());
         write::recent(tx, &recent.collect::<Vec<_>>())
     }
 
@@ -170,7 +172,7 @@ impl Tail {
     pub(super) fn committed(&mut self, transaction: &Transaction, merged: bool) {
         self.touch(transaction.touched());
         if merged {
-            *self = Self { recent: std::mem::take(&mut self.recent), ..Self::default() };
+            *self = Self { touched: std::mem::take(&mut self.touched), ..Self::default() };
             return;
         }
         for (doc, change) in &transaction.changes {
