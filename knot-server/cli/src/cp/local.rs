@@ -129,7 +129,12 @@ impl<'a> Place<'a> {
 }
 
 pub(super) fn kind(stat: &Stat) -> FileKind {
-    FileKind::of(stat.st_mode)
+    FileKind::of(mode(stat))
+}
+
+#[allow(clippy::useless_conversion, reason = "the field has 16 bits on macOS")]
+pub(super) fn mode(stat: &Stat) -> u32 {
+    stat.st_mode.into()
 }
 
 /// Returns the length and the times of a local file, as SFTP states them.
@@ -138,7 +143,7 @@ pub(super) fn attributes(stat: &Stat) -> Attributes {
     Attributes {
         size: Some(stat.st_size.unsigned_abs()),
         owner: None,
-        mode: Some(stat.st_mode),
+        mode: Some(mode(stat)),
         times: Some((seconds(stat.st_atime), seconds(stat.st_mtime))),
     }
 }

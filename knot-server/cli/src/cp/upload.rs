@@ -246,5 +246,5 @@ impl Upload<'_> {
 
 /// Returns the attributes that a copy keeps: permissions and times, but not the owner.
 fn kept(stat: &Stat) -> Attributes {
-    Attributes { times: local::attributes(stat).times, ..with_mode(stat.st_mode & 0o777) }
+    Attributes { times: local::attributes(stat).times, ..with_mode(local::mode(stat) & 0o777) }
 }
