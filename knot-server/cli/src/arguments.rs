@@ -9,9 +9,9 @@ use super::context::GlobalOptions;
 use super::failure::Failure;
 use super::host_policy;
 use super::{
-    activity, authorities, backups, compat, copies, cp, groups, keys, limits, login, notifications,
-    offers, port_forward, ports, providers, roles, sessions, spaces, ssh_config, ssh_dial,
-    templates, tokens, undelete, users, variables, volumes,
+    activity, authorities, backups, compat, copies, cp, describe, groups, keys, limits, login,
+    notifications, offers, port_forward, ports, providers, roles, sessions, spaces, ssh_config,
+    ssh_dial, templates, tokens, undelete, users, variables, volumes,
 };
 
 const AFTER_HELP: &str = "\
@@ -138,6 +138,8 @@ pub(crate) enum Command {
     /// List the servers of the cluster, and set how many of them a write waits for
     #[command(subcommand, visible_alias = "servers")]
     Server(Server),
+    #[command(flatten)]
+    Describe(describe::Command),
     /// Print the version
     Version,
 }

@@ -9,6 +9,7 @@
 use std::io::Write;
 use std::process::ExitCode;
 
+use clap::CommandFactory as _;
 use serde_json::json;
 
 use self::arguments::{Arguments, Command, Parsed, Server, Space};
@@ -36,6 +37,8 @@ mod copies;
 mod cp;
 mod create;
 mod credentials;
+#[doc(hidden)]
+pub mod describe;
 mod diagnostics;
 mod download;
 mod endpoints;
@@ -154,6 +157,10 @@ async fn run(arguments: Arguments) -> Result<u8, Failure> {
         Command::Server(Server::WritePolicy { number }) => {
             write_policy::run(&context, number).await
         }
+        Command::Describe(command) => command
+            .run(Arguments::command())
+            .map_err(Failure::local)
+            .and_then(|text| output::print(&text)),
         Command::Version => {
             let version = env!("CARGO_PKG_VERSION");
             context.output.show(&json!({ "version": version }), |_| format!("knot {version}\n"))

@@ -205,6 +205,8 @@ enum Command {
     /// Inspect the configuration
     #[command(subcommand)]
     Config(ConfigCommand),
+    #[command(flatten)]
+    Describe(knot_cli::describe::Command),
 }
 
 #[derive(Subcommand)]
