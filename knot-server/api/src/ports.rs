@@ -28,6 +28,14 @@ pub struct Ports {
     pub any_url: Option<String>,
 }
 
+impl Ports {
+    /// Returns whether a browser could open some of the ports, but the server gives them no URL.
+    pub fn lack_urls(&self) -> bool {
+        (self.any_port && self.any_url.is_none())
+            || self.ports.iter().any(|port| port.protocol.starts_with("http") && port.url.is_none())
+    }
+}
+
 /// A port of a space.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct Port {

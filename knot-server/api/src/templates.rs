@@ -85,6 +85,18 @@ pub struct Template {
 }
 
 impl Template {
+    /// Names the users of a template that is neither for all users nor for a group.
+    pub const AUTHORS_ONLY: &str = "template authors";
+
+    /// Returns who may use the template, such as `all users` or `backend, data`.
+    pub fn audience(&self) -> String {
+        match self.groups.as_slice() {
+            _ if self.everybody => "all users".to_owned(),
+            [] => Self::AUTHORS_ONLY.to_owned(),
+            groups => groups.join(", "),
+        }
+    }
+
     /// Returns the latest revision in short form. After a merge, there can be several, joined by
     /// `+`.
     pub fn revision(&self) -> String {

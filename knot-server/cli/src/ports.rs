@@ -87,14 +87,18 @@ pub(crate) async fn run(context: &Context, command: Command) -> Result<(), Failu
 async fn list(context: &Context, space: &str) -> Result<(), Failure> {
     let response: ApiResponse<Ports> = context.client()?.get(&["spaces", space, "ports"]).await?;
     context.output.show(&response.raw, |colour| {
+        let lack_urls = response.value.lack_urls();
         let Ports { ports, any_port, any_url } = response.value;
         let at = any_url.map(|url| format!(" at {url}")).unwrap_or_default();
-        let more = match (any_port, ports.is_empty()) {
+        let mut more = match (any_port, ports.is_empty()) {
             (true, true) => format!("You can open any port{at}; the template names none\n"),
             (true, false) => format!("You can also open any other port{at}\n"),
             (false, true) => "The space's template exposes no ports\n".to_owned(),
             (false, false) => String::new(),
         };
+        if lack_urls {
+            more += "Ports get a URL once an admin sets `ports.domain`; until then, use `knot port-forward`\n";
+        }
         if ports.is_empty() {
             return more;
         }

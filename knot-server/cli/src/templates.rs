@@ -255,7 +255,7 @@ async fn list(context: &Context) -> Result<(), Failure> {
                 .to_owned();
         }
         let rows = response.value.templates.into_iter().map(|template| {
-            let revision = template.revision();
+            let (revision, audience) = (template.revision(), template.audience());
             let note = match (&template.invalid, template.retired) {
                 (Some(_), _) => {
                     Cell::coloured("invalid after conflicting edits", Some(Colour::Bad))
@@ -268,12 +268,13 @@ async fn list(context: &Context) -> Result<(), Failure> {
                 template.platform.into(),
                 template.image.into(),
                 revision.into(),
+                audience.into(),
                 note,
                 template.description.into(),
             ]
         });
         table(
-            ["NAME", "PLATFORM", "IMAGE", "REVISION", "NOTE", "DESCRIPTION"],
+            ["NAME", "PLATFORM", "IMAGE", "REVISION", "FOR", "NOTE", "DESCRIPTION"],
             rows.collect(),
             colour,
         )
@@ -286,7 +287,7 @@ async fn show(context: &Context, name: &str) -> Result<(), Failure> {
         let template = response.value;
         let command =
             shlex::try_join(template.command.iter().map(String::as_str)).unwrap_or_default();
-        let revision = template.revision();
+        let (revision, audience) = (template.revision(), template.audience());
         let mut pairs: Vec<(&str, Cell)> = vec![
             ("Name", template.name.into()),
             ("Description", template.description.into()),
@@ -316,6 +317,7 @@ async fn show(context: &Context, name: &str) -> Result<(), Failure> {
         let retired = if template.retired { "yes; allows no new spaces" } else { "" };
         pairs.extend([
             ("Retired", retired.into()),
+            ("For", audience.into()),
             ("Groups", template.groups.join(", ").into()),
             ("Zones", template.zones.join(", ").into()),
         ]);

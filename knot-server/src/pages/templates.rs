@@ -185,7 +185,10 @@ pub(super) async fn list(State(app): State<App>, visitor: Visitor) -> Response {
         let newest = revisions::newest(&app, &template).await;
         rows.push(TemplateRow {
             image: if shown.image.is_empty() { &shown.platform } else { &shown.image }.clone(),
-            groups: shown.groups.clone(),
+            groups: match shown.everybody || !shown.groups.is_empty() {
+                true => shown.groups.clone(),
+                false => vec![knot_api::Template::AUTHORS_ONLY.to_owned()],
+            },
             ready_in: starts.get(&template.id()).copied().map(about::duration),
             last_change: newest.map(|revision| (revision.author, revision.time)),
             saved: saved(shown, &members.remove(&template.id()).unwrap_or_default()),

@@ -55,7 +55,7 @@ fn facts(app: &App, Tab { template, shown, .. }: &Tab) -> Vec<(&'static str, Str
         ("Ports", list(template.ports.keys().cloned())),
         ("Volumes", list(template.volumes.values().cloned())),
         ("Stops", list(stops.into_iter().flatten())),
-        ("For", if shown.everybody { "all users".to_owned() } else { shown.groups.join(", ") }),
+        ("For", shown.audience()),
         ("Zones", shown.zones.join(", ")),
     ];
     facts.into_iter().filter(|(_, value)| !value.is_empty()).collect()
