@@ -3,6 +3,7 @@
 
 pub(crate) mod attempts;
 pub(crate) mod authenticator;
+pub(crate) mod command_sign_in;
 pub(crate) mod groups;
 pub(crate) mod keys;
 pub(crate) mod limits;

@@ -119,6 +119,8 @@ fn described() -> (Router<App>, utoipa::openapi::OpenApi) {
     let api = OpenApiRouter::new()
         .routes(routes!(sign_in::sign_in))
         .routes(routes!(sign_in::code::enter))
+        .routes(routes!(sign_in::command::approve))
+        .routes(routes!(sign_in::command::redeem))
         .routes(routes!(sign_in::passkey::begin))
         .routes(routes!(sign_in::passkey::finish))
         .routes(routes!(sign_in::sign_out))

@@ -9,6 +9,7 @@ mod activity;
 mod browser;
 mod chrome;
 mod cluster_backups;
+mod command_sign_in;
 mod conflicts;
 mod deleted;
 mod error;

@@ -10,6 +10,7 @@ use utoipa::ToSchema;
 pub use self::activity::*;
 pub use self::behind::*;
 pub use self::cluster_backups::*;
+pub use self::command_sign_in::*;
 pub use self::counted::counted;
 pub use self::edits::*;
 pub use self::host_policy::*;
@@ -33,6 +34,7 @@ pub use self::write_policy::*;
 mod activity;
 mod behind;
 mod cluster_backups;
+mod command_sign_in;
 #[doc(hidden)]
 pub mod compat;
 mod counted;

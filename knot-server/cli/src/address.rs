@@ -62,6 +62,13 @@ impl Address {
         Ok(url)
     }
 
+    /// Returns the URL of a page. `path` begins with a slash.
+    pub(crate) fn page(&self, path: &str) -> Url {
+        let mut url = self.0.clone();
+        url.set_path(&format!("{}{path}", self.0.path().trim_end_matches('/')));
+        url
+    }
+
     /// Returns the URL of the same resource on another server; `None` if `url` is not one of this
     /// server.
     pub(crate) fn rebase(&self, url: &Url, to: &Self) -> Option<Url> {

@@ -396,7 +396,11 @@ impl Client {
             self.causality.borrow_mut().refused();
         }
         let hint = format!("sign in with `knot login {}`", self.address());
-        Failure::refused(&problem, raw, (problem.status == 401).then_some(&hint))
+        Failure::refused(
+            &problem,
+            raw,
+            (problem.status == 401 && problem.code != "invalid_link").then_some(&hint),
+        )
     }
 
     async fn body(&self, mut response: Response) -> Result<Vec<u8>, Failure> {
@@ -430,6 +434,19 @@ fn connection_failure_of(address: &str, error: &reqwest::Error) -> Failure {
         return Failure::unreachable(format!(
             "{address} has a certificate from an unknown CA; if you trust this CA, set SSL_CERT_FILE to a file with its \
              certificate"
+        ));
+    }
+    if why.contains("CaUsedAsEndEntity") {
+        return Failure::unreachable(format!(
+            "cannot trust {address}: this is a CA certificate, not that of a server; its admin must \
+             replace it, for example by one from `openssl req -x509 -addext basicConstraints=CA:FALSE`"
+        ));
+    }
+    if let Some(rest) = address.strip_prefix("http://")
+        && why.contains("invalid HTTP version")
+    {
+        return Failure::unreachable(format!(
+            "cannot use {address}: this port expects https://, or is not a web server; try https://{rest}"
         ));
     }
     if why.contains("InvalidContentType") || why.contains("corrupt message") {

@@ -1,5 +1,7 @@
 //! `knot login` and `knot logout`. The config file holds one API token per server address.
 
+mod browser;
+
 use std::io::{self, BufRead, IsTerminal, Read};
 
 use clap::Args;
@@ -33,6 +35,9 @@ pub(crate) struct Login {
     /// Code of your authenticator app, or a recovery code; by default, knot asks if you need one
     #[arg(long, value_name = "CODE")]
     code: Option<String>,
+    /// Sign in through a browser, for example with a passkey or an identity provider
+    #[arg(long, conflicts_with_all = ["user", "password_stdin", "code"])]
+    browser: bool,
 }
 
 /// Signs in and stores the API token. With `--token`, checks that token instead of requesting one.
@@ -48,11 +53,11 @@ pub(crate) async fn sign_in(context: &Context, login: Login) -> Result<(), Failu
                 "--token cannot be combined with --user, --password-stdin or --code",
             ));
         }
-        Some(token) => {
-            let client = context.client_of(vec![address.clone()], Some(token.clone()))?;
-            let user: ApiResponse<User> = client.get(&["me"]).await?;
-            (user.value, token.clone())
+        Some(_) if login.browser => {
+            return Err(Failure::usage("--token cannot be combined with --browser"));
         }
+        Some(token) => with_token(context, &address, token.clone()).await?,
+        None if login.browser => with_browser(context, &address).await?,
         None => with_password(context, &address, login).await?,
     };
     let mut config = context.config.clone();
@@ -108,6 +113,22 @@ pub(crate) fn sign_out(context: &Context) -> Result<(), Failure> {
     })
 }
 
+async fn with_token(
+    context: &Context,
+    address: &Address,
+    token: String,
+) -> Result<(User, String), Failure> {
+    let client = context.client_of(vec![address.clone()], Some(token.clone()))?;
+    let user: ApiResponse<User> = client.get(&["me"]).await?;
+    Ok((user.value, token))
+}
+
+async fn with_browser(context: &Context, address: &Address) -> Result<(User, String), Failure> {
+    let client = context.client_of(vec![address.clone()], None)?;
+    let token = browser::request_token(&client, address, &token_name()).await?;
+    with_token(context, address, token).await
+}
+
 async fn with_password(
     context: &Context,
     address: &Address,
@@ -118,7 +139,10 @@ async fn with_password(
         None if login.password_stdin => {
             return Err(Failure::usage("--password-stdin needs --user NAME"));
         }
-        None => ask_user(address)?,
+        None => match ask_user(address)? {
+            Some(user) => user,
+            None => return with_browser(context, address).await,
+        },
     };
     let password = if login.password_stdin {
         super::input::read_line("password")?
@@ -164,17 +188,20 @@ async fn post(client: &Client, request: &SignIn) -> Result<ApiResponse<SignedIn>
     client.send(Method::POST, &["sign-in"], Body::Json(request)).await
 }
 
-fn ask_user(address: &Address) -> Result<String, Failure> {
+/// Asks for the name of the user; `None` if the user prefers the browser.
+fn ask_user(address: &Address) -> Result<Option<String>, Failure> {
     if !io::stdin().is_terminal() {
         return Err(Failure::usage(prompt::NO_TERMINAL));
     }
+    eprintln!("To sign in through a browser, leave the name empty.");
     eprint!("User at {address}: ");
     let mut line = String::new();
     let read = io::stdin().lock().take(MAX_INPUT_LEN).read_line(&mut line);
     read.map_err(|error| Failure::local(format!("cannot read from the terminal: {error}")))?;
     match line.trim() {
-        "" => Err(Failure::usage("no user name given")),
-        user => Ok(user.to_owned()),
+        _ if line.is_empty() => Err(Failure::usage("no user name given")),
+        "" => Ok(None),
+        user => Ok(Some(user.to_owned())),
     }
 }
 

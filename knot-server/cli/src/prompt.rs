@@ -10,7 +10,7 @@ use super::tty::RawMode;
 
 /// Message if there is no terminal for a prompt.
 pub(crate) const NO_TERMINAL: &str = "cannot prompt without a terminal: run the command in one; \
-    `knot login` also accepts --user NAME --password-stdin, or --token TOKEN";
+    `knot login` also accepts --browser, --user NAME --password-stdin, or --token TOKEN";
 
 /// Maximum length of a secret, in bytes.
 const MAX_SECRET_LEN: usize = 4096;

@@ -1,6 +1,6 @@
 //! API tokens: creates, lists and deletes them.
 
-use std::{cmp::Reverse, time::Duration};
+use std::cmp::Reverse;
 
 use knot_api::CreateToken;
 use knot_core::{
@@ -25,8 +25,8 @@ use crate::{
 const MAX_TOKEN_NAME_LEN: usize = 100;
 /// Maximum number of valid API tokens per user.
 const MAX_TOKENS: usize = 100;
-/// How long the API token of a sign-in is valid.
-const SIGN_IN_TOKEN_LIFETIME: Duration = Duration::from_secs(90 * 24 * 60 * 60);
+/// For how many days the API token of a sign-in is valid.
+pub(super) const SIGN_IN_TOKEN_DAYS: u32 = 90;
 
 /// Returns an error if the name of an API token is invalid.
 pub(crate) fn check_name(name: &str) -> Result<(), Problem> {
@@ -81,7 +81,7 @@ pub(crate) async fn for_sign_in(
     proven: &Proven,
     name: String,
 ) -> Result<(String, Option<Committed<Token>>), Problem> {
-    let expires = Some(Timestamp::now().plus(SIGN_IN_TOKEN_LIFETIME));
+    let expires = Some(expiry(SIGN_IN_TOKEN_DAYS)?);
     let second_factor = proven.factors == Factors::Two;
     let new = NewToken { name, scopes: ["all".to_owned()].into(), expires, second_factor };
     let author = Author::User(proven.user.id().uuid());

@@ -1,6 +1,7 @@
 //! Signing in and out, and the caller's own account.
 
 pub(super) mod code;
+pub(super) mod command;
 pub(super) mod passkey;
 
 use axum::{

@@ -9,7 +9,7 @@ use axum::{
 };
 
 use super::{
-    account, activity, cluster_backups, deleted,
+    account, activity, cluster_backups, command_sign_in, deleted,
     error::not_found,
     failover, groups, invitation, manual, new_space, palette, providers, recovery, roles,
     second_factor, servers,
@@ -29,6 +29,7 @@ pub(crate) fn router(app: &App) -> Router<App> {
         .route("/search", get(palette::options))
         .route("/sign-in", get(sign_in))
         .route("/sign-in/code", get(sign_in_code))
+        .route("/sign-in/command", get(command_sign_in::page))
         .route("/sign-in/with/{provider}", get(openid::begin))
         .route(CALLBACK, get(openid::callback))
         .route(failover::PATH, get(failover::probe).post(failover::arrive))

@@ -5,6 +5,7 @@
 //! partition between them.
 
 mod authenticator;
+mod command;
 mod connections;
 mod grants;
 mod groups;

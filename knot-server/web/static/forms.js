@@ -8,7 +8,7 @@
 //   data-once                the request is repeated after a lost response, and takes effect once (repeat.js)
 //   data-reveal              field of the response to show, as it is not shown again
 //   data-done                message after success
-//   data-then                address to go to after success; `{id}` stands for the id in the response
+//   data-then                address to go to after success; `{id}` stands for that field of the response
 //   data-undo                path that undoes the request if it receives the same body
 //   data-draft               name under which the browser keeps unsaved input (drafts.js)
 //   data-action              name of a function in `actions` that sends the form instead
@@ -106,7 +106,7 @@ async function callApi(form, body) {
     form.closest("[popover]")?.hidePopover();
     await reveal([response[secret]].flat().join("\n"));
   }
-  return then?.replace("{id}", response?.id);
+  return then?.replace(/\{(\w+)\}/, (_, name) => encodeURIComponent(response?.[name]));
 }
 
 // Returns the request body for a form.

@@ -182,7 +182,7 @@ fn creating_a_token_prints_only_its_secret_to_stdout() {
     let create = ["token", "create", "ci", "--scope", "own-spaces", "--days", "3"];
     let (status, output, errors) = run(knot(&server, &create));
     assert_eq!((status, output.as_str()), (0, "knot_secret\n"), "{errors}");
-    assert!(errors.contains("own-spaces") && errors.contains("expires in 3d00h"), "{errors}");
+    assert!(errors.contains("own-spaces") && errors.contains("expires in 3 days"), "{errors}");
     let output = succeed(&server, &[&create[..], &["--json"]].concat());
     assert_eq!(serde_json::from_str::<Value>(&output).unwrap()["secret"], "knot_secret");
     assert_eq!(run(knot(&server, &["token", "create", "ci"])).0, 2, "a token needs a scope");
@@ -192,7 +192,7 @@ fn creating_a_token_prints_only_its_secret_to_stdout() {
 fn all_credentials_are_listed_and_can_be_ended() {
     let server = TestServer::start(Script::default());
     let output = succeed(&server, &["sessions"]);
-    for expected in ["password", "10.0.0.7", "in 10h00m", "laptop", "SSH keys: none"] {
+    for expected in ["password", "10.0.0.7", "in 10 hours", "laptop", "SSH keys: none"] {
         assert!(output.contains(expected), "no {expected} in {output}");
     }
     let cases: [(&[&str], &str); 7] = [
@@ -219,7 +219,7 @@ fn new_users_and_resets_get_a_password_link() {
     let create = ["user", "create", "bert", "--role", "auditor", "--group", "science"];
     for arguments in [&create[..], &["user", "reset", "bert"]] {
         let output = succeed(&server, arguments);
-        assert!(output.contains("expires in 3d00h"), "{output}");
+        assert!(output.contains("expires in 3 days"), "{output}");
         assert_eq!(output.lines().last(), Some("https://alpha.example/invitation?code=abc"));
     }
 }

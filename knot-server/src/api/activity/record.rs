@@ -26,7 +26,7 @@ use crate::{
 };
 
 /// Actions that change nothing, although their method allows it.
-const READS: &[&str] = &["check-template"];
+const READS: &[&str] = &["check-template", "redeem-code"];
 /// Maximum length of a name from the path, in characters.
 const MAX_NAME_LEN: usize = 100;
 

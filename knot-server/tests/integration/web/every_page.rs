@@ -131,6 +131,8 @@ async fn every_page_is_accessible_and_keeps_to_its_policy() {
         /users /users/anna /groups /groups/team /roles /providers
         /account /account/second-factor /manual /manual/pages /nowhere";
     inspector.visit(&cluster, pages).await;
+    let consent = format!("/sign-in/command?name=knot&challenge={}", "0".repeat(64));
+    inspector.visit(&cluster, &consent).await;
     let (kit, data) = (cluster.directory.path().join("kit"), cluster.data(1));
     let setup = ["backup", "setup", path(store.path()), "--kit", path(&kit), "--data", path(&data)];
     assert!(knot_server(&setup).status.success());

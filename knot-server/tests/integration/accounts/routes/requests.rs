@@ -23,7 +23,10 @@ use uuid::Uuid;
 
 use super::Route;
 use crate::{
-    accounts::second_factor::Phone,
+    accounts::{
+        command::{VERIFIER, approval},
+        second_factor::Phone,
+    },
     api::{
         fixture::{Client, Cluster, PASSWORD, Server},
         space_backups::Stored,
@@ -229,6 +232,11 @@ impl Requests {
             "PUT /providers/{provider}/users/{user}" => json!({"external_id": name}),
             "POST /providers/{provider}/users" => json!({"external_id": name, "name": name}),
             "POST /me/passkeys" | "POST /sign-in/passkey" => json!({"label": name, "answer": {}}),
+            "POST /me/command-codes" => approval(),
+            "POST /sign-in/command" => {
+                let approved = self.anna.post("/me/command-codes", approval()).await.ok();
+                json!({"code": approved["code"], "verifier": VERIFIER})
+            }
             "POST /sign-in/code" => json!({"code": "000000"}),
             "POST /me/password" => json!({"current": PASSWORD, "new": "another horse"}),
             "PUT /me/second-factor" => Phone::new().request(),
