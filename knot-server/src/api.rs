@@ -10,6 +10,7 @@ pub(crate) mod agent;
 mod authorities;
 mod bridge;
 mod cluster_backups;
+pub(crate) mod download;
 pub(crate) mod events;
 mod exec;
 mod files;

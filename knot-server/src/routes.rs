@@ -3,7 +3,7 @@
 use axum::{Extension, Router, extract::DefaultBodyLimit, middleware, routing::get};
 
 use crate::{
-    api::{activity, agent, endpoints, events, health},
+    api::{activity, agent, download, endpoints, events, health},
     app::App,
     compat,
     http::{body, causality, compression, copies, trace},
@@ -21,6 +21,7 @@ pub fn router(app: App) -> Router {
         .merge(pages::router(&app))
         .route("/ports/enter", get(crate::ports::enter::enter))
         .route("/agent/{file}", get(agent::archive))
+        .route("/download/{file}", get(download::command))
         .layer(Extension(events::feed::Feed::default()))
         .layer(middleware::from_fn_with_state(app.clone(), causality::track))
         .layer(middleware::from_fn_with_state(

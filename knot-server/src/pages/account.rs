@@ -17,7 +17,7 @@ use crate::{
         users::{credentials, to_api},
     },
     app::App,
-    html::html,
+    html::html_with_value,
     http::causality::{document_token, recent},
 };
 
@@ -54,7 +54,7 @@ pub(super) async fn page(State(app): State<App>, visitor: Visitor) -> Response {
     };
     let Visitor { caller, chrome } = visitor;
     let scopes = caller.permissions.iter().map(|permission| permission.as_str().to_owned());
-    let page = html(&AccountPage {
+    let page = AccountPage {
         chrome,
         user: to_api(&app, &user),
         usage: limits::of(&app, &user).usage,
@@ -62,7 +62,8 @@ pub(super) async fn page(State(app): State<App>, visitor: Visitor) -> Response {
         has_password: user.password().is_some(),
         passkeys: passkeys::are_possible(&app),
         scopes: scopes.collect(),
-    });
+    };
+    let page = html_with_value(&page, "address", &app.address());
     let mut token = document_token(&user);
     token.extend(&recent::<Token>(&app.replica, |_| true));
     caller.answer(page, &token).into_response()
