@@ -58,6 +58,9 @@ pub struct User {
     /// The identity provider that the account belongs to; null if admins manage it.
     #[serde(default)]
     pub provider: Option<String>,
+    /// Whether the user has neither a password nor a provider, and so needs a link to sign in.
+    #[serde(default)]
+    pub invited: bool,
 }
 
 /// The users of the cluster.

@@ -1,11 +1,9 @@
 //! Shared by the commands for sessions, API tokens and SSH keys: the option `--user`, and how to
 //! print expiry times.
 
-use std::time::Duration;
-
 use clap::Args;
 
-use super::time::{format_duration, parse_rfc3339};
+use super::time::{in_words, parse_rfc3339};
 
 /// The user whose credentials a command shows or ends.
 #[derive(Debug, Default, Args)]
@@ -32,12 +30,12 @@ impl Owner {
     }
 }
 
-/// Returns when something expires, such as `in 2d23h`. `at` is its expiry time (RFC 3339), and `now`
+/// Returns when something expires, such as `in 3 days`. `at` is its expiry time (RFC 3339), and `now`
 /// the server's time in seconds since 1970. If either is unknown, returns `at`.
 pub(crate) fn expiry(at: &str, now: Option<i64>) -> String {
     let (Some(expires), Some(now)) = (parse_rfc3339(at), now) else { return at.to_owned() };
     match u64::try_from(expires.saturating_sub(now)) {
-        Ok(left @ 1..) => format!("in {}", format_duration(Duration::from_secs(left))),
+        Ok(left @ 1..) => format!("in {}", in_words(left)),
         _ => "expired".to_owned(),
     }
 }
@@ -61,7 +59,10 @@ mod tests {
     #[test]
     fn expiry_is_relative_to_the_servers_clock() {
         let (at, seconds) = ("2026-11-22T14:39:05Z", 1_795_358_345);
-        assert_eq!(expiry(at, Some(seconds - 3600)), "in 1h00m");
+        assert_eq!(expiry(at, Some(seconds - 3600)), "in 60 minutes");
+        for (left, words) in [(1, "1 second"), (36_000, "10 hours"), (259_199, "3 days")] {
+            assert_eq!(expiry(at, Some(seconds - left)), format!("in {words}"));
+        }
         assert_eq!(expiry(at, Some(seconds)), "expired");
         assert_eq!(expiry(at, Some(seconds + 1)), "expired");
         assert_eq!(expiry(at, None), at);

@@ -15,6 +15,17 @@ pub(crate) fn format_duration(duration: Duration) -> String {
     }
 }
 
+/// Formats a number of seconds in the nearest whole unit, such as `90 minutes` or `3 days`.
+pub(crate) fn in_words(seconds: u64) -> String {
+    let (unit, noun) = match seconds {
+        0..120 => (1, "second"),
+        120..7200 => (60, "minute"),
+        7200..171_000 => (3600, "hour"),
+        _ => (86_400, "day"),
+    };
+    knot_api::counted(seconds.saturating_add(unit / 2) / unit, noun)
+}
+
 /// Returns the approximate time from `then` (RFC 3339) to `now` (seconds since 1970), such as `5s`,
 /// `12m`, `3h` or `4d`. If either is unknown, returns `then`.
 pub(crate) fn age(then: &str, now: Option<i64>) -> String {

@@ -258,6 +258,7 @@ async fn show(context: &Context, client: &Client, name: &str) -> Result<(), Fail
 
 fn state(user: &User) -> Cell {
     match user.disabled.as_deref() {
+        None if user.invited => Cell::coloured("invited", Some(Colour::Busy)),
         None => Cell::coloured("active", Some(Colour::Good)),
         Some("") => Cell::coloured("disabled", Some(Colour::Bad)),
         Some(reason) => Cell::coloured(format!("disabled: {reason}"), Some(Colour::Bad)),

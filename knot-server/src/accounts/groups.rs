@@ -50,6 +50,19 @@ pub(crate) fn find_to_change_members(
     }
 }
 
+/// Like [`find_to_change_members`], for a new user. If the group is missing, says how to create it.
+pub(super) fn find_to_join(app: &App, caller: &Caller, name: &str) -> Result<Doc<Group>, Problem> {
+    find_to_change_members(app, caller, name).map_err(|problem| match problem.code {
+        Code::NotFound => {
+            let name: String = name.chars().take(80).collect();
+            let detail =
+                format!("there is no group `{name}`: create it with `knot group create {name}`");
+            Problem { detail, ..problem }
+        }
+        _ => problem,
+    })
+}
+
 fn managed_by(provider: &str, group: &str) -> Problem {
     let detail = format!(
         "the identity provider {provider} manages the members of {group}: change them there"

@@ -73,7 +73,7 @@ pub(crate) async fn create(
     users::check_new_name(app, &wanted.name, None)?;
     let roles = wanted.roles.unwrap_or_else(|| vec![users::DEFAULT_ROLE.to_owned()]);
     let roles = roles::find_to_give(app, caller, &roles)?;
-    let groups = wanted.groups.iter().map(|name| groups::find_to_change_members(app, caller, name));
+    let groups = wanted.groups.iter().map(|name| groups::find_to_join(app, caller, name));
     let groups = groups.collect::<Result<Vec<_>, _>>();
     let groups = groups.map_err(|problem| problem.of_field("groups"))?;
     let id = key.unwrap_or_else(|| Id::from_uuid(Uuid::now_v7()));

@@ -158,7 +158,10 @@ pub(crate) async fn accept_link(
             tracing::info!(?address, "password link rejected");
             // Nobody can guess a code, but this limits attempts like those with passwords.
             attempts::count_failure(app, &Attempt { name: code, address, browser: None })?;
-            return Err(invalid_link("it has expired, was used, or was replaced by a newer one"));
+            return Err(invalid_link(
+                "it has expired, was used, was replaced by a newer one, or is older than the removal \
+                 of a server",
+            ));
         }
     };
     users::check_enabled(&user)?;

@@ -394,3 +394,8 @@ pub(crate) async fn edit_own(app: &App, caller: &Caller, wanted: EditMe) -> Resu
     }
     Ok(())
 }
+
+/// Returns whether a user has neither a password nor an identity provider, and so needs a link.
+pub(crate) fn is_invited(replica: &Replica, user: &User) -> bool {
+    user.password().is_none() && user.provider.and_then(|id| replica.get(id)).is_none()
+}

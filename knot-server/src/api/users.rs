@@ -169,5 +169,6 @@ pub(crate) fn to_api(app: &App, user: &Doc<model::User>) -> User {
         disabled: user.disabled.values().next().cloned(),
         time_zone,
         provider: groups::provider_name(app, user.provider),
+        invited: crate::accounts::users::is_invited(&app.replica, user),
     }
 }

@@ -44,8 +44,8 @@ pub(super) async fn page(
         Err(Rejection::Invalid | Rejection::UnknownKey) => {
             let title = "Invalid password link".to_owned();
             let detail =
-                "It has expired, was used, or was replaced by a newer one. Sign in with your \
-                          password, or ask an admin for a new link."
+                "It has expired, was used, was replaced by a newer one, or is older than the removal \
+                 of a server. Sign in with your password, or ask an admin for a new link."
                     .to_owned();
             let status = StatusCode::UNAUTHORIZED;
             return ErrorPage { chrome, status, title, detail }.into_response();

@@ -126,6 +126,7 @@ pub(crate) fn account() -> AccountPage {
         permissions: texts(),
         disabled: None,
         time_zone: text(),
+        invited: false,
         provider: Some(text()),
     };
     let scopes = vec!["own-spaces".to_owned(), text()];
