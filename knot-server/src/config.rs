@@ -4,14 +4,17 @@
 mod check;
 mod file;
 mod flaws;
+mod host;
 pub mod https;
+pub(crate) mod join_line;
+mod new;
 mod proxies;
 mod store;
 pub(crate) mod values;
 
 use std::{
     io,
-    net::{IpAddr, SocketAddr},
+    net::{IpAddr, Ipv4Addr, SocketAddr},
     path::{Path, PathBuf},
     time::Duration,
 };
@@ -21,12 +24,16 @@ use knot_spaces::drivers::config::{DriverConfig, DriverFlags, InvalidSetting};
 
 use crate::auth::Network;
 
+pub use host::{Host, ParseHostError};
+pub use new::NewConfig;
 pub use store::StoreLocation;
 
 /// Name of the configuration file in a data directory.
 pub const FILE: &str = "knot.toml";
 /// The default data directory.
 pub const DEFAULT_DATA_DIR: &str = "/var/lib/knot";
+/// The address of a server that was given a host and a certificate.
+const HTTPS_LISTEN: SocketAddr = SocketAddr::new(IpAddr::V4(Ipv4Addr::UNSPECIFIED), 443);
 /// The default port for metrics.
 pub(crate) const METRICS_PORT: u16 = values::METRICS.port();
 /// The default UDP port for peers and agents.
@@ -117,7 +124,8 @@ pub struct Flags {
     #[arg(long, env = "KNOT_SSH_LISTEN", value_name = "ADDR")]
     #[arg(value_parser = values::ssh_address)]
     pub ssh: Option<SocketAddr>,
-    /// Address where users reach the SSH gateway [default: that of --ssh, or the host name]
+    /// Address where users reach the SSH gateway [default: that of --ssh, or the host of
+    /// --http-url or --quic-advertise]
     #[arg(long, env = "KNOT_SSH_ADVERTISE", value_name = "HOST:PORT")]
     pub ssh_advertise: Option<String>,
     /// Domain under which each port of a space has its own host name, served on --http
@@ -209,12 +217,12 @@ impl Config {
         let seconds = |value: Option<u64>, default| value.map_or(default, Duration::from_secs);
         let https = https::load(flags, file.http.certificate, file.http.key)?;
         let scheme = if https.is_some() { "https" } else { "http" };
-        let http_url = flags
-            .http_url
-            .clone()
-            .or(file.http.url)
-            .map(|url| address::normal_url(&url, https.is_some().then_some(scheme)))
-            .unwrap_or_else(|| format!("{scheme}://{http_listen}"));
+        let http_url = flags.http_url.clone().or(file.http.url);
+        let http_url =
+            http_url.map(|url| address::normal_url(&url, https.is_some().then_some(scheme)));
+        let quic_advertise = flags.quic_advertise.clone().or(file.quic.advertise);
+        let public_host = Host::for_users(http_url.as_deref(), quic_advertise.as_deref());
+        let http_url = http_url.unwrap_or_else(|| format!("{scheme}://{http_listen}"));
         let drivers = file.drivers.load(flags.drivers.clone(), &http_url)?;
         let ports_listen = flags.ports_listen.or(file.ports.listen);
         let ports_url = flags.ports_url.clone().or(file.ports.url);
@@ -243,11 +251,7 @@ impl Config {
             http_allow_plain: flags.http_allow_plain || file.http.allow_plain.unwrap_or(false),
             trusted_proxies: proxies::load(flags, file.http.trusted_proxies)?,
             https,
-            quic_advertise: flags
-                .quic_advertise
-                .clone()
-                .or(file.quic.advertise)
-                .unwrap_or_else(|| dialable_address(quic_listen)),
+            quic_advertise: quic_advertise.unwrap_or_else(|| dialable_address(quic_listen, None)),
             data,
             name,
             zone: flags.zone.clone().or(file.zone).unwrap_or_else(|| "default".to_owned()),
@@ -259,7 +263,7 @@ impl Config {
                 .ssh_advertise
                 .clone()
                 .or(file.ssh.advertise)
-                .unwrap_or_else(|| dialable_address(ssh_listen)),
+                .unwrap_or_else(|| dialable_address(ssh_listen, public_host)),
             drivers,
             syslog: file.activity.syslog,
             spaces: knot_spaces::Options {
@@ -283,19 +287,24 @@ impl Config {
         config.check()?;
         Ok(config)
     }
+
+    /// Returns whether ports of spaces have a URL on this server.
+    pub(crate) fn serves_ports(&self) -> bool {
+        self.ports_domain.is_some() || self.ports_url.is_some()
+    }
 }
 
 pub(crate) fn host_name() -> String {
     rustix::system::uname().nodename().to_string_lossy().into_owned()
 }
 
-/// Returns an address that other machines can dial: the host name if the server listens on a
-/// wildcard address.
-fn dialable_address(listen: SocketAddr) -> String {
-    match listen.ip() {
-        IpAddr::V4(ip) if ip.is_unspecified() => format!("{}:{}", host_name(), listen.port()),
-        IpAddr::V6(ip) if ip.is_unspecified() => format!("{}:{}", host_name(), listen.port()),
-        _ => listen.to_string(),
+/// Returns an address that other machines can dial: if the server listens on a wildcard address,
+/// `host` or else the machine's host name.
+fn dialable_address(listen: SocketAddr, host: Option<Host>) -> String {
+    match host {
+        _ if !listen.ip().is_unspecified() => listen.to_string(),
+        Some(host) => format!("{host}:{}", listen.port()),
+        None => format!("{}:{}", host_name(), listen.port()),
     }
 }
 
@@ -321,6 +330,24 @@ mod tests {
         assert_eq!((config.name.as_str(), config.zone.as_str()), ("from-flag", "east"));
         assert_eq!(config.quic_advertise, "127.0.0.1:7301");
         assert_eq!(config.http_url, "http://127.0.0.1:3000");
+    }
+
+    #[test]
+    fn the_ssh_gateway_has_the_host_that_users_know() {
+        let machine = format!("{}:2222", host_name());
+        for (file, expected) in [
+            ("http.url = 'https://a.example'\nquic.advertise = '10.0.0.1:7300'", "a.example:2222"),
+            (
+                "http.url = 'http://localhost:3000'\nquic.advertise = '[fd00::1]:1'",
+                "[fd00::1]:2222",
+            ),
+            ("quic.advertise = '127.0.0.1:7300'\nssh.listen = '0.0.0.0:22'", "127.0.0.1:22"),
+            ("http.url = 'https://a.example'\nssh.listen = '10.0.0.1:22'", "10.0.0.1:22"),
+            ("http.url = 'https://a.example'\nssh.advertise = 'b.example:1'", "b.example:1"),
+            ("", &machine),
+        ] {
+            assert_eq!(load(file, Flags::default()).unwrap().ssh_advertise, expected, "{file}");
+        }
     }
 
     #[test]

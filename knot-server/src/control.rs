@@ -8,6 +8,7 @@ mod backups;
 mod connect;
 mod data;
 pub(crate) mod inventory;
+mod set_up;
 
 use std::{
     fmt, io,
@@ -27,7 +28,11 @@ pub use self::backups::{BackupReply, BackupRequest};
 pub(crate) use self::connect::ConnectRequest;
 pub use self::connect::Connected;
 pub use self::data::{Change, Changes, DataReply, DataRequest, Import, Reverted};
-use crate::health::Overview;
+pub(crate) use self::set_up::SetUpQuestion;
+use crate::{
+    config::Host,
+    health::{Overview, Step},
+};
 
 /// Name of the socket in the data directory.
 pub(crate) const SOCKET_NAME: &str = "control.sock";
@@ -242,7 +247,7 @@ pub struct Status {
 #[non_exhaustive]
 pub enum Error {
     /// No server is running on the data directory.
-    #[error("no server is running on {0}: start it with `knot-server run --data {0}`")]
+    #[error("no server is running on {}: start it with `{}`", .0.display(), crate::systemd::start_command(.0))]
     NotRunning(PathBuf),
     /// The server did not respond.
     #[error("the server on {dir} did not respond: {source}")]
@@ -274,6 +279,30 @@ pub async fn request(dir: &Path, request: &Request) -> Result<Reply, Error> {
 /// The server is not running, or does not respond.
 pub async fn connect(dir: &Path, addresses: Vec<String>) -> Result<Vec<Connected>, Error> {
     call(dir, &ConnectRequest { connect: addresses }, EXCHANGE_TIMEOUT).await
+}
+
+/// Returns the steps of the set-up that are left, as the server of a data directory sees them.
+///
+/// # Errors
+/// The server is not running, or does not respond.
+pub async fn checklist(dir: &Path) -> Result<Vec<Step>, Error> {
+    call(dir, &SetUpQuestion::Checklist, EXCHANGE_TIMEOUT).await
+}
+
+/// Returns the names of the users who have not chosen a password yet.
+///
+/// # Errors
+/// The server is not running, or does not respond.
+pub async fn invited_users(dir: &Path) -> Result<Vec<String>, Error> {
+    call(dir, &SetUpQuestion::InvitedUsers, EXCHANGE_TIMEOUT).await
+}
+
+/// Returns a line for the shell of a new machine, which joins with this token and starts the server.
+///
+/// # Errors
+/// The server is not running, or does not respond.
+pub async fn join_line(dir: &Path, token: String, host: Option<Host>) -> Result<String, Error> {
+    call(dir, &SetUpQuestion::JoinLine { token, host }, EXCHANGE_TIMEOUT).await
 }
 
 async fn call<T: DeserializeOwned>(

@@ -34,7 +34,7 @@ use crate::{
     undo::{RewindOptions, rewind},
 };
 
-pub(crate) use database::{Database, create, is_back, open, open_mirror, open_or_salvage};
+pub(crate) use database::{Database, claim, create, is_back, open, open_mirror, open_or_salvage};
 pub use lock::Lock;
 pub use members::load_identity;
 pub use migrate::migrate;

@@ -5,6 +5,7 @@
 
 mod addresses;
 mod backups;
+mod checklist;
 mod cpu;
 mod engines;
 mod finding;
@@ -20,6 +21,8 @@ use knot_core::clock::Timestamp;
 
 pub(crate) use addresses::AddressState;
 pub use backups::BackupHealth;
+pub(crate) use checklist::SetUp;
+pub use checklist::Step;
 pub(crate) use cpu::CpuHistory;
 pub use finding::{Finding, Severity};
 pub(crate) use outages::Service;

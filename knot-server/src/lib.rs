@@ -40,6 +40,7 @@ pub mod routes;
 mod scim;
 mod spaces;
 mod ssh;
+pub mod systemd;
 pub mod telemetry;
 mod template_file;
 mod templates;

@@ -19,6 +19,7 @@ mod peer_queries;
 mod rebuild;
 mod recover;
 mod replaced;
+mod samples;
 mod services;
 mod setup;
 mod storage;
@@ -37,7 +38,7 @@ use knot_core::{
 use knot_spaces::{
     desired_changes::HeldDesiredChanges,
     drivers::{Driver, Isolation, IsolationError, Owner},
-    freshness::DataFreshness,
+    freshness::{DataFreshness, Freshness},
 };
 use tokio::{sync::watch, task::block_in_place};
 use tokio_util::{sync::CancellationToken, task::AbortOnDropHandle};
@@ -51,6 +52,7 @@ use crate::{
     data::{self, Database, OpenError, StoreState, rebuild::Cause, removal_marker},
     health::Health,
     https,
+    systemd::Notice,
 };
 
 pub use drain::Stop;
@@ -59,7 +61,9 @@ pub use kit::check_passwords;
 pub(crate) use leftovers::stop_leftovers;
 pub use operator::{reset_admin, rotate_key};
 pub use recover::{RecoverError, Recovered, recover_alone};
-pub use setup::{InitError, JoinError, NewCluster, init, join_cluster};
+pub use setup::{
+    FirstServer, InitError, JoinError, NewCluster, init, init_as_told, join_as_told, join_cluster,
+};
 
 /// The server could not be started, or cannot continue.
 #[derive(Debug, thiserror::Error)]
@@ -118,6 +122,7 @@ impl Error {
         matches!(
             self,
             Self::Taken(_)
+                | Self::Identity(identity::Error::Missing(_))
                 | Self::Data(
                     DamagedAgain(_)
                         | NoSource
@@ -218,6 +223,7 @@ impl Node {
     async fn work(&self, listeners: http::Listeners, stop: &Stop) -> Result<End, Error> {
         if self.is_replaced() {
             drop(listeners);
+            Notice::Waiting.send();
             stop.requested.run_until_cancelled(self.retire()).await;
             return Ok(End::Stopped);
         }
@@ -235,6 +241,10 @@ impl Node {
 
     /// Serves users and runs spaces, from the end of any rebuild until the server has drained.
     async fn serve(&self, listeners: http::Listeners, stop: &Stop) -> Result<(), Error> {
+        let is_incomplete = self.replica.is_mirror() || self.replica.is_rebuilding();
+        if is_incomplete || self.freshness.now() == Freshness::Restored {
+            Notice::Waiting.send();
+        }
         let complete = async {
             if self.replica.is_mirror() {
                 listeners.refuse_until_served();
@@ -249,8 +259,10 @@ impl Node {
         let services = Services::start(self, listeners, stop).await?;
         let Config { name, http_listen, quic_listen, .. } = &*self.config;
         tracing::info!(name, http = %http_listen, quic = %quic_listen, "server up");
+        Notice::Serving.send();
         let by_operator = self.drain.wait(stop, self.config.drain_notice).await;
         tracing::info!(name, "server stopping");
+        Notice::Stopping.send();
         services.stop().await;
         self.hand_over(by_operator).await;
         Ok(())

@@ -60,7 +60,7 @@ pub struct JoinToken {
 
 impl JoinToken {
     /// Returns the id of the `Server` document that the token's holder may fill in.
-    pub(crate) fn server(&self) -> Id<Server> {
+    pub fn server(&self) -> Id<Server> {
         Id::from_uuid(self.server)
     }
 

@@ -178,6 +178,9 @@ pub struct Servers {
 pub struct Invite {
     /// The new server's name.
     pub name: String,
+    /// The host name or IP address of the new machine, for the `command` of the response.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub host: Option<String>,
 }
 
 /// The response to an invitation.
@@ -185,6 +188,10 @@ pub struct Invite {
 pub struct Invitation {
     /// The join token, which the new server uses once. It is not shown again.
     pub token: String,
+    /// A line for the shell of the new machine. It joins with the token and with settings like those
+    /// of this server, and starts the new one.
+    #[serde(default)]
+    pub command: String,
 }
 
 /// The SSH gateway of one server.

@@ -47,9 +47,9 @@ pub(super) async fn invite(
     caller: Caller,
     Body(wanted): Body<Invite>,
 ) -> Result<WithToken<(StatusCode, Json<Invitation>)>, Problem> {
-    let token = servers::invite(&app, &caller, wanted.name).await?;
+    let invitation = servers::invite(&app, &caller, wanted).await?;
     let shown = recent::<model::Server>(&app.replica, |_| true);
-    Ok(caller.answer((StatusCode::CREATED, Json(Invitation { token })), &shown))
+    Ok(caller.answer((StatusCode::CREATED, Json(invitation)), &shown))
 }
 
 /// Options of a removal.

@@ -45,6 +45,11 @@ pub trait ClusterControl: Send + Sync {
     fn join_token(&self, name: String, by: Author)
     -> BoxFuture<'_, Result<String, JoinTokenError>>;
 
+    /// Returns a line for the shell of a new machine, which joins with a token and starts the server.
+    fn join_line(&self, token: &str, name: &str, _host: Option<&str>) -> String {
+        format!("sudo knot-server join HOST:PORT {token} --name {name}")
+    }
+
     /// Waits until all members that this server is connected to hold these changes, for a limited time.
     fn spread<'a>(&'a self, changes: &'a CausalityToken) -> BoxFuture<'a, ()>;
 

@@ -1,5 +1,6 @@
 //! The rules for inviting and removing servers.
 
+use knot_api::{Invitation, Invite};
 use knot_core::{
     id::{Id, ServerId},
     model::Server,
@@ -13,14 +14,22 @@ use crate::{
         permissions::{self, Action},
     },
     app::{App, left_on_drained},
+    config::Host,
     names,
     problem::{Code, Problem},
 };
 
-/// Invites a server under this name, and returns its join token.
-pub(crate) async fn invite(app: &App, caller: &Caller, name: String) -> Result<String, Problem> {
+/// Invites a server under this name, and returns how it joins.
+pub(crate) async fn invite(
+    app: &App,
+    caller: &Caller,
+    Invite { name, host }: Invite,
+) -> Result<Invitation, Problem> {
     permissions::check(caller, Action::InviteServer)?;
     names::check(&name)?;
+    if let Some(Err(error)) = host.as_deref().map(str::parse::<Host>) {
+        return Err(Problem::new(Code::InvalidValue, error.to_string()).of_field("host"));
+    }
     let _guard = app.names.lock().await;
     if server_names(app).is_taken(&(), &name) {
         return Err(Problem::new(
@@ -28,10 +37,11 @@ pub(crate) async fn invite(app: &App, caller: &Caller, name: String) -> Result<S
             format!("a server or an invitation named {name} already exists: choose another name"),
         ));
     }
-    app.cluster.join_token(name, caller.author()).await.map_err(|error| {
+    let token = app.cluster.join_token(name.clone(), caller.author()).await.map_err(|error| {
         tracing::error!(%error, "creating a join token failed");
         Problem::internal()
-    })
+    })?;
+    Ok(Invitation { command: app.cluster.join_line(&token, &name, host.as_deref()), token })
 }
 
 /// Removes a server or an invitation. With `abandon`, a drained server may still have spaces and volumes.

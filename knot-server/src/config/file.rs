@@ -109,6 +109,15 @@ pub(super) struct Metrics {
     pub(super) listen: Option<SocketAddr>,
 }
 
+/// Returns the text of a file that [`read`] has accepted; `None` if it is missing.
+pub(super) fn text(path: &Path) -> Result<Option<String>, Error> {
+    match text::read_file(path) {
+        Ok(text) => Ok(Some(text)),
+        Err(error) if error.is_not_found() => Ok(None),
+        Err(error) => Err(Error::Unreadable { path: path.to_owned(), source: error.into() }),
+    }
+}
+
 /// Reads the file that the user named, or the one in the data directory, which may be missing.
 pub(super) fn read(named: Option<&Path>, data: &Path) -> Result<File, Error> {
     let path = named.map_or_else(|| data.join(FILE), Path::to_owned);

@@ -55,6 +55,15 @@ pub(crate) fn create(
     Ok((database, replica))
 }
 
+/// Reserves a database server for a server that is about to join, so that a wrong `store` does not cost
+/// its token.
+pub(crate) fn claim(config: &Config, me: ServerId) -> Result<(), OpenError> {
+    match &config.store {
+        StoreLocation::Sqlite => Ok(()),
+        StoreLocation::Remote { url, .. } => remote(url, &config.data, me).map(drop),
+    }
+}
+
 /// Opens the database of a stopped server, and makes the data directory private.
 pub(crate) fn open(config: &Config, identity: &Identity) -> Result<(Database, Replica), OpenError> {
     protect(&config.data)?;

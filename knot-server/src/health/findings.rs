@@ -1,6 +1,6 @@
 //! Explains what is wrong in a cluster, whom it affects, and what helps. These are pure functions.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use knot_api::{counted, size};
 use knot_core::model::NetworkStatus;
@@ -18,6 +18,7 @@ impl Overview {
     pub fn findings(&self) -> Vec<Finding> {
         let mut findings: Vec<_> = self.servers.iter().flat_map(ServerOverview::findings).collect();
         findings.extend(self.of_nodes());
+        findings.extend(self.of_names());
         findings.extend(self.zones().into_iter().filter_map(|zone| {
             let short = size(zone.spare.filter(|spare| *spare < 0)?.unsigned_abs());
             Some(warning(
@@ -40,6 +41,19 @@ impl Overview {
         findings.extend(self.backups.iter().flat_map(|backups| backups.findings()));
         findings.sort_by_key(|finding| finding.severity);
         findings
+    }
+
+    fn of_names(&self) -> impl Iterator<Item = Finding> {
+        let mut counts = BTreeMap::<&str, usize>::new();
+        self.servers.iter().for_each(|server| *counts.entry(&server.name).or_default() += 1);
+        counts.into_iter().filter(|(_, count)| *count > 1).map(|(name, count)| {
+            warning(
+                format!("name/{name}"),
+                format!("{count} servers have the name {name}."),
+                "Commands cannot choose one of them by this name.",
+                "Give each its own `name` in knot.toml, and restart it.",
+            )
+        })
     }
 }
 
@@ -259,12 +273,20 @@ mod tests {
 
     fn server(zone: &str, reserved: u64, memory: u64) -> ServerOverview {
         ServerOverview {
+            name: zone.to_owned(),
             zone: zone.to_owned(),
             reserved: reserved << 30,
             status: ServerStatus { memory: memory << 30, ..ServerStatus::default() },
             vitals: Some(Vitals::default()),
             ..ServerOverview::default()
         }
+    }
+
+    #[test]
+    fn servers_with_the_same_name_are_reported() {
+        let servers = vec![server("east", 0, 64), server("east", 0, 64), server("west", 0, 64)];
+        let [finding] = Overview { servers, backups: None }.findings().try_into().unwrap();
+        assert_eq!(finding.what, "2 servers have the name east.");
     }
 
     #[test]

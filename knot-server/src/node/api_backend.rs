@@ -45,6 +45,7 @@ use crate::{
         AgentConnector, AgentReader, AgentWriter, ClusterControl, JoinTokenError, ReachError,
         Reachability, agent_stream::AGENT_MISSING,
     },
+    config::join_line::Newcomer,
     problem::{Code, Problem},
 };
 
@@ -253,6 +254,11 @@ impl ClusterControl for Cluster {
 
     fn changes(&self) -> watch::Receiver<u64> {
         self.changes.clone()
+    }
+
+    fn join_line(&self, token: &str, name: &str, host: Option<&str>) -> String {
+        let host = host.and_then(|host| host.parse().ok());
+        self.node.join_line(token, Newcomer { name: Some(name), host: host.as_ref() })
     }
 
     fn join_token(

@@ -13,8 +13,10 @@ use tokio::{
 use tokio_util::sync::CancellationToken;
 
 use super::Node;
+use crate::config::join_line::Newcomer;
 use crate::control::{
-    ConnectRequest, EXCHANGE_TIMEOUT, Reply, Request, SOCKET_NAME, inventory::Question, read_line,
+    ConnectRequest, EXCHANGE_TIMEOUT, Reply, Request, SOCKET_NAME, SetUpQuestion,
+    inventory::Question, read_line,
 };
 
 /// Maximum length of a request, in bytes.
@@ -82,6 +84,15 @@ async fn answer(
     }
     if let Ok(question) = serde_json::from_str::<Question>(&line) {
         return send(stream, &question.answer(&node.replica).await?).await;
+    }
+    match serde_json::from_str(&line) {
+        Ok(SetUpQuestion::Checklist) => return send(stream, &node.checklist()).await,
+        Ok(SetUpQuestion::InvitedUsers) => return send(stream, &node.invited_users()).await,
+        Ok(SetUpQuestion::JoinLine { token, host }) => {
+            let new = Newcomer { name: None, host: host.as_ref() };
+            return send(stream, &node.join_line(&token, new)).await;
+        }
+        Err(_) => {}
     }
     let request: Request = serde_json::from_str(&line)?;
     let reply_timeout = request.reply_timeout();

@@ -19,15 +19,17 @@ use crate::{
     activity::notes::object,
     app::left_on_drained,
     auth::{self, NewToken},
-    config::Config,
+    config::{Config, DEFAULT_DATA_DIR, join_line::Newcomer},
     control::{self, AdminAccess, Reply, Request, Status},
     data,
+    health::{SetUp, Step},
     names::users,
     ssh::{self, host_key},
+    systemd,
 };
 
-/// How long a sign-in link is valid that the control socket returned.
-const SIGN_IN_LINK_TTL: Duration = Duration::from_secs(12 * 60 * 60);
+/// How long a sign-in link for an operator is valid.
+pub(super) const SIGN_IN_LINK_TTL: Duration = Duration::from_secs(12 * 60 * 60);
 
 /// Name of the API token that `dev` prints.
 const DEV_TOKEN: &str = "knot-server dev";
@@ -124,6 +126,25 @@ impl Node {
         let token = token.map_err(|error| error.to_string())?;
         self.net.accept_invitation(&token);
         Ok(token.to_string())
+    }
+
+    /// Returns the line that adds a server. The new machine is expected to be installed like this one.
+    pub(super) fn join_line(&self, token: &str, new: Newcomer<'_>) -> String {
+        self.config.join_line(token, new, &systemd::start_command(DEFAULT_DATA_DIR.as_ref()))
+    }
+
+    pub(super) fn checklist(&self) -> Vec<Step> {
+        SetUp::of(&self.replica, self.config.serves_ports()).steps()
+    }
+
+    pub(super) fn invited_users(&self) -> Vec<String> {
+        let mut users = self.replica.list::<User>();
+        users.retain(|user| {
+            user.disabled.is_empty() && accounts::users::is_invited(&self.replica, user)
+        });
+        let mut names: Vec<_> = users.iter().map(|user| user.name.clone()).collect();
+        names.sort();
+        names
     }
 
     async fn remove(&self, name: &str, compromised: bool, abandon: bool) -> Result<Reply, String> {

@@ -154,7 +154,7 @@ fn app(node: &Node, spaces: &knot_spaces::Service, engines: Engines, backups: Re
 
 /// Returns the addresses of ports, if this server serves any.
 fn port_settings(config: &Config) -> Option<app::PortSettings> {
-    (config.ports_domain.is_some() || config.ports_url.is_some()).then(|| app::PortSettings {
+    config.serves_ports().then(|| app::PortSettings {
         domain: config.ports_domain.clone(),
         url: config.ports_url.clone(),
         main: config.http_url.clone(),

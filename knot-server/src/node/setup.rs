@@ -1,10 +1,16 @@
 //! Sets up a data directory: for the first server of a new cluster, or for a server that joins one.
 
-use std::{io, net::SocketAddr, path::PathBuf, sync::Arc, time::Duration};
+use std::{
+    io,
+    net::SocketAddr,
+    path::{Path, PathBuf},
+    sync::Arc,
+    time::Duration,
+};
 
 use knot_core::{
     id::{Author, Id, ServerId},
-    model::{Server, Template},
+    model::Server,
     net::{
         self,
         identity::{self, Identity},
@@ -13,14 +19,19 @@ use knot_core::{
     replica::{EditError, Replica},
     secrets::{Keyring, SessionKeys},
 };
-use knot_spaces::drivers::{Driver as _, Owner, Platform};
+use knot_spaces::drivers::{Driver as _, Owner};
 use tokio::time::{sleep, timeout};
 
-use super::operator::new_password;
+use super::{
+    operator::{SIGN_IN_LINK_TTL, new_password},
+    samples,
+};
 use crate::{
     accounts::users,
-    config::{self, Config},
+    auth,
+    config::{self, Config, NewConfig},
     data,
+    health::{SetUp, Step},
     ssh::host_key,
 };
 
@@ -31,7 +42,7 @@ const PROBE_TIMEOUT: Duration = Duration::from_secs(3);
 /// How long to wait until the QUIC endpoint has released its address, and how often to check.
 const ADDRESS_RELEASE: (Duration, Duration) = (Duration::from_secs(10), Duration::from_millis(20));
 
-/// The cluster could not be created. Files that were written to the directory stay there.
+/// The cluster could not be created.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum InitError {
@@ -100,48 +111,110 @@ pub struct NewCluster {
     pub password: String,
 }
 
+/// What the operator of a newly created cluster needs to know.
+#[derive(Debug)]
+#[non_exhaustive]
+pub struct FirstServer {
+    /// Password of the account `admin`.
+    pub password: String,
+    /// Path of a page that signs `admin` in.
+    pub link: Option<String>,
+    /// The steps of the set-up that are left.
+    pub steps: Vec<Step>,
+}
+
+/// The configuration of a new server, and how much of it goes into the data directory.
+#[derive(Clone, Copy)]
+enum Settings<'a> {
+    /// All values, unless the directory has a file.
+    All(&'a Config),
+    /// What the operator has given.
+    Told(&'a NewConfig),
+}
+
+impl<'a> Settings<'a> {
+    fn config(self) -> &'a Config {
+        match self {
+            Self::All(config) => config,
+            Self::Told(new) => new.config(),
+        }
+    }
+
+    /// Writes the file. Call it only once nothing can refuse the settings: the operator may repeat a
+    /// failed command with others.
+    fn save(self) -> Result<(), InitError> {
+        let saved = match self {
+            Self::All(config) => config.write_if_missing().map(drop),
+            Self::Told(new) => new.save(),
+        };
+        saved.map_err(|source| InitError::Config(self.config().data.join(config::FILE), source))
+    }
+}
+
 /// Sets up a data directory as the first server of a new cluster, with an account `admin` and
 /// sample templates for the platforms that respond.
 pub async fn init(config: &Config) -> Result<NewCluster, InitError> {
+    init_with(Settings::All(config)).await.map(|first| NewCluster { password: first.password })
+}
+
+/// Like [`init`], but stores only the settings that the operator has given.
+pub async fn init_as_told(config: &NewConfig) -> Result<FirstServer, InitError> {
+    init_with(Settings::Told(config)).await
+}
+
+async fn init_with(settings: Settings<'_>) -> Result<FirstServer, InitError> {
+    let config = settings.config();
     prepare(config).await?;
     let identity = Identity::generate()?;
-    let (service, replica) = data::create(config, &identity)?;
-    let password = new_password();
-    create_cluster(config, &identity, &replica, &password).await?;
-    service.stop().await;
-    // Last, because a directory with an identity counts as complete.
-    identity.save(&config.data)?;
-    Ok(NewCluster { password })
+    let created = async {
+        let (service, replica) = data::create(config, &identity)?;
+        let first = create_cluster(config, &identity, &replica).await;
+        service.stop().await;
+        let first = first?;
+        settings.save()?;
+        // Last, because a directory with an identity counts as complete.
+        identity.save(&config.data)?;
+        Ok(first)
+    };
+    created.await.inspect_err(|_: &InitError| discard_database(&config.data))
+}
+
+/// Removes the database of a cluster that was not completed, so that `init` can be repeated. It may be
+/// that of another `init`, which holds the lock or has saved its identity.
+fn discard_database(dir: &Path) {
+    if let Ok(_lock) = data::Lock::take(dir)
+        && !Identity::exists(dir)
+    {
+        for suffix in ["-wal", "-shm", ""] {
+            knot_core::file::remove(&dir.join(format!("{}{suffix}", data::DATABASE))).ok();
+        }
+    }
 }
 
 async fn create_cluster(
     config: &Config,
     identity: &Identity,
     replica: &Replica,
-    password: &str,
-) -> Result<(), InitError> {
+) -> Result<FirstServer, InitError> {
     let author = Author::Server(identity.server);
     put_own_document(config, identity, replica).await?;
     let keyring = Keyring::new(replica.clone(), Arc::clone(&identity.sealing));
     keyring.add_key(author).await?;
     host_key::create(&keyring, author).await?;
-    SessionKeys::new(keyring).add(author).await?;
-    let shell = "A shell on the server's own machine";
-    create_sample_template(replica, author, "shell", shell, Platform::Local, "").await?;
-    if docker_responds(config, identity).await {
-        let debian = "Debian in a container";
-        create_sample_template(
-            replica,
-            author,
-            "debian",
-            debian,
-            Platform::Docker,
-            "debian:bookworm-slim",
-        )
-        .await?;
+    let keys = auth::Keys::new(SessionKeys::new(keyring));
+    keys.sessions().add(author).await?;
+    samples::create_shell(replica, author).await?;
+    let has_docker = docker_responds(config, identity).await;
+    if has_docker {
+        samples::create_debian(replica, author).await?;
     }
-    users::ensure_admin(replica, "admin", password).await?;
-    Ok(())
+    let password = new_password();
+    let admin = replica.get(users::ensure_admin(replica, "admin", &password).await?);
+    let link = admin.and_then(|admin| auth::sign_in_link(&keys, &admin, SIGN_IN_LINK_TTL).ok());
+    let mut set_up = SetUp::of(replica, config.serves_ports());
+    // The server has not published its platforms yet.
+    set_up.has_engine = has_docker || !config.drivers.named_platforms().is_empty();
+    Ok(FirstServer { password, link, steps: set_up.steps() })
 }
 
 /// Writes the document of a server that no other one has admitted.
@@ -166,27 +239,6 @@ pub(super) async fn put_own_document(
     put.await.map(drop)
 }
 
-/// Creates a sample template.
-async fn create_sample_template(
-    replica: &Replica,
-    author: Author,
-    name: &'static str,
-    description: &'static str,
-    platform: Platform,
-    image: &'static str,
-) -> Result<(), EditError> {
-    let create = replica.create::<Template, _>(author, move |template| {
-        template.set(Template::name, name.to_owned());
-        template.set(Template::description, description.to_owned());
-        template.set(Template::platform, platform.to_string());
-        template.set(Template::image, image.to_owned());
-        template.set(Template::icon, if image.is_empty() { "terminal" } else { name }.to_owned());
-        template.set(Template::any_port, true);
-        Ok(())
-    });
-    create.await.map(drop)
-}
-
 async fn docker_responds(config: &Config, identity: &Identity) -> bool {
     let owner = Owner { cluster: identity.cluster, home: identity.server.0 };
     let Some(docker) = config.drivers.docker(owner) else { return false };
@@ -201,7 +253,26 @@ pub async fn join_cluster(
     host: SocketAddr,
     token: &JoinToken,
 ) -> Result<(), JoinError> {
+    join_with(Settings::All(config), host, token).await
+}
+
+/// Like [`join_cluster`], but stores only the settings that the operator has given.
+pub async fn join_as_told(
+    config: &NewConfig,
+    host: SocketAddr,
+    token: &JoinToken,
+) -> Result<(), JoinError> {
+    join_with(Settings::Told(config), host, token).await
+}
+
+async fn join_with(
+    settings: Settings<'_>,
+    host: SocketAddr,
+    token: &JoinToken,
+) -> Result<(), JoinError> {
+    let config = settings.config();
     prepare(config).await?;
+    data::claim(config, ServerId(token.server().uuid())).map_err(InitError::from)?;
     // Before the request to join, because an address in use must not cost the token.
     let socket = net::bind(config.quic_listen)?;
     let server_info = ServerInfo {
@@ -211,6 +282,7 @@ pub async fn join_cluster(
         http: config.http_url.clone(),
     };
     let joined = join::join_into(&config.data, &[host], token, server_info).await?;
+    settings.save()?;
     let identity = Arc::new(joined.identity);
     let (service, replica) = data::create(config, &identity).map_err(InitError::from)?;
     let net_service = net::Service::start(identity, replica.clone(), socket)?;
@@ -242,8 +314,7 @@ async fn wait_until_free(address: SocketAddr) {
     }
 }
 
-/// Creates the directory and writes the configuration to it. Refuses a directory that contains an
-/// identity or a database.
+/// Creates the directory. Refuses one that contains an identity or a database.
 async fn prepare(config: &Config) -> Result<(), InitError> {
     check_advertised(config).await?;
     let dir = config.data.clone();
@@ -255,9 +326,6 @@ async fn prepare(config: &Config) -> Result<(), InitError> {
     if dir.join(data::DATABASE).exists() {
         return Err(InitError::HasDatabase(dir));
     }
-    config
-        .write_if_missing()
-        .map_err(|source| InitError::Config(dir.join(config::FILE), source))?;
     Ok(())
 }
 

@@ -19,7 +19,8 @@ use crate::{
     access::{Lookup, permissions},
     api::{events::feed::Feed, offers},
     app::App,
-    html::html,
+    health::SetUp,
+    html::html_with_value,
     http::{causality::recent, extract::QueryParams},
     problem::Problem,
 };
@@ -142,13 +143,18 @@ pub(super) async fn page(
     let token = recent(&app.replica, |id| {
         lookup.space(id).is_some_and(|space| permissions::may_see(&caller, &space))
     });
-    let page = html(&SpacesPage {
+    let page = SpacesPage {
         chrome,
         query,
         spaces: rows.iter().map(|space| space.row(&app, &caller)).collect(),
         counts,
         templates: choices(&app, &caller).into_iter().map(|(_, choice)| choice).collect(),
         offers: offers::all(&app, &lookup, &caller),
-    });
+    };
+    let steps = match permissions::check(&caller, permissions::Action::InviteServer) {
+        Ok(()) => SetUp::of(&app.replica, app.ports().is_some()).steps(),
+        Err(_) => Vec::new(),
+    };
+    let page = html_with_value(&page, "steps", &steps);
     caller.answer(page, &token).into_response()
 }

@@ -22,6 +22,7 @@ mod life;
 mod nodes;
 mod ports;
 mod relayed;
+mod set_up;
 mod stopped;
 mod terminal;
 mod values;

@@ -1,17 +1,14 @@
 //! The commands of `knot-server`, and what they print.
 
-use std::{
-    net::SocketAddr,
-    path::{Path, PathBuf},
-};
+use std::path::{Path, PathBuf};
 
 use knot_api::counted;
 use knot_core::with_causes;
-use knot_core::{id::DocId, model::HostKey, net::join::JoinToken};
+use knot_core::{id::DocId, model::HostKey};
 use knot_server::{
-    config::{Config, DEFAULT_DATA_DIR, QUIC_PORT},
+    config::{Config, DEFAULT_DATA_DIR},
     control::{self, Change, Changes, DataReply, DataRequest, Reply, Request, Reverted},
-    data, dev, node,
+    data, dev, node, systemd,
 };
 
 const NOT_REVERTED: &str = "Removed access stays removed, and a space keeps its home and owner";
@@ -23,43 +20,6 @@ impl<E: std::error::Error> From<E> for Failure {
     fn from(error: E) -> Self {
         Self(with_causes(&error))
     }
-}
-
-pub(crate) async fn init(config: &Config) -> Result<(), Failure> {
-    config.check_usable()?;
-    let cluster = node::init(config).await?;
-    println!("Created a cluster with {} as its first server", config.name);
-    println!("Account `admin`, password `{}`", cluster.password);
-    println!("Start the server with `knot-server run --data {}`", config.data.display());
-    Ok(())
-}
-
-pub(crate) async fn token(config: &Config) -> Result<(), Failure> {
-    match control::request(&config.data, &Request::JoinToken).await? {
-        Reply::JoinToken(token) => {
-            println!("{token}");
-            Ok(())
-        }
-        _ => Err(unexpected()),
-    }
-}
-
-pub(crate) async fn join(config: &Config, address: &str, token: &str) -> Result<(), Failure> {
-    let advise = |error| Failure(format!("{error}, with `knot-server token`"));
-    let token = token.parse::<JoinToken>().map_err(advise)?;
-    config.check_usable()?;
-    let member = resolve(address).await?;
-    node::join_cluster(config, member, &token).await?;
-    println!("{} has joined the cluster", config.name);
-    println!("Start the server with `knot-server run --data {}`", config.data.display());
-    Ok(())
-}
-
-async fn resolve(address: &str) -> Result<SocketAddr, Failure> {
-    let invalid = || Failure(format!("invalid address `{address}`: expected HOST:PORT (UDP)"));
-    let complete = knot_input::address::host_port(address, QUIC_PORT)?.to_string();
-    let mut addresses = tokio::net::lookup_host(complete).await.map_err(|_| invalid())?;
-    addresses.next().ok_or_else(invalid)
 }
 
 pub(crate) async fn remove(
@@ -86,6 +46,10 @@ pub(crate) async fn remove(
                         counted(session_keys_deleted, "session key")
                     );
                 }
+                list(
+                    "Earlier password links no longer work; send these users a new one with `knot user reset NAME`:",
+                    &control::invited_users(&directory).await.unwrap_or_default(),
+                );
                 list("It could read these secrets; have their owners change them:", &exposed);
                 let host_key = DocId::from(HostKey::id()).to_string();
                 if exposed.iter().any(|value| value.starts_with(&host_key)) {
@@ -254,7 +218,7 @@ pub(crate) async fn recover(config: &Config, force: bool) -> Result<(), Failure>
         );
     }
     list("These servers are still members; remove those that will not return:", &recovered.others);
-    println!("Start the server with `knot-server run --data {}`", config.data.display());
+    println!("Start the server with `{}`", systemd::start_command(&config.data));
     Ok(())
 }
 

@@ -8,16 +8,18 @@ mod backup;
 mod commands;
 mod compat;
 mod operations;
+mod owner;
 mod progress;
 mod restore;
 mod serve;
+mod set_up;
 
 use std::{io, path::PathBuf, process::ExitCode, time::Duration};
 
 use clap::{CommandFactory as _, FromArgMatches as _, Parser, Subcommand};
 use knot_input::duration;
 use knot_server::{
-    config::{Config, Flags},
+    config::{Config, DEFAULT_DATA_DIR, Flags, Host},
     control::{self, Reply, Request},
     dev, node,
     telemetry::{LogFormat, Telemetry},
@@ -26,8 +28,8 @@ use knot_spaces::drivers::launcher;
 use tokio::runtime::Runtime;
 
 use self::commands::{
-    Failure, changes, finish_rotation, import, init, join, recover, remove, revert,
-    rotate_data_key, rotate_host_key, token, unexpected,
+    Failure, changes, finish_rotation, import, recover, remove, revert, rotate_data_key,
+    rotate_host_key, unexpected,
 };
 
 #[global_allocator]
@@ -59,9 +61,15 @@ enum Command {
     /// Run a complete cluster on this machine, to try or develop knot
     Dev(dev::Options),
     /// Create a cluster with this machine as its first server
-    Init(Flags),
-    /// Create a join token, which admits one more server
-    Token(Flags),
+    Init(set_up::NewServer),
+    /// Create a join token, which admits one more server, and show the line to paste there
+    Token {
+        /// Host name or IP address of the new machine; print only the line for it
+        #[arg(long, value_name = "HOST")]
+        host: Option<Host>,
+        #[command(flatten)]
+        flags: Flags,
+    },
     /// Add this machine to a cluster, with a token from `knot-server token`
     Join {
         /// Address of any member: HOST:PORT (UDP)
@@ -69,7 +77,7 @@ enum Command {
         /// Join token
         token: String,
         #[command(flatten)]
-        flags: Flags,
+        server: set_up::NewServer,
     },
     /// Link to members whose addresses have changed; the cluster then learns all new addresses
     Connect {
@@ -141,7 +149,7 @@ enum Command {
         #[command(flatten)]
         flags: Flags,
     },
-    /// Explain what is wrong and what helps; exit with 1 if there is a problem
+    /// Explain what is wrong and what is left to set up; exit with 1 if there is a problem
     Doctor(Flags),
     /// Take the server out of service without failing a request, then stop it
     Drain {
@@ -242,10 +250,10 @@ fn main() -> ExitCode {
     let matches = compat::with_old_names(Arguments::command(), is_set).get_matches();
     let arguments = Arguments::from_arg_matches(&matches).unwrap_or_else(|error| error.exit());
     // These print their own summary. The servers of `dev` log to files in their data directories.
-    let level = if matches!(arguments.command, Command::Dev(_) | Command::Drill(_)) {
-        "error"
-    } else {
-        "info"
+    let level = match arguments.command {
+        Command::Dev(_) | Command::Drill(_) => "error",
+        Command::Init(_) | Command::Join { .. } => "warn",
+        _ => "info",
     };
     // The command reports an invalid configuration.
     let server = match &arguments.command {
@@ -278,17 +286,24 @@ fn is_called(name: &str) -> bool {
 }
 
 fn fail(message: &str) -> ExitCode {
-    eprintln!("knot-server: {message}");
+    let is_denied = message.contains(DEFAULT_DATA_DIR) && message.contains("Permission denied");
+    let hint = match is_denied && !rustix::process::geteuid().is_root() {
+        true => "; run the command with sudo, or name a directory of your own with --data DIR",
+        false => "",
+    };
+    eprintln!("knot-server: {message}{hint}");
     ExitCode::FAILURE
 }
 
 async fn run(command: Command) -> Result<ExitCode, Failure> {
     match command {
         Command::Dev(options) => Ok(dev::run(options, serve::stop_on_signal()?.requested).await?),
-        Command::Init(flags) => init(&Config::load(&flags)?).await,
-        Command::Token(flags) => token(&Config::load(&flags)?).await,
-        Command::Join { address, token, flags } => {
-            join(&Config::load(&flags)?, &address, &token).await
+        Command::Init(server) => set_up::init(&server).await,
+        Command::Token { host, flags } => set_up::token(&Config::load(&flags)?, host).await,
+        Command::Join { address, token, server } => set_up::join(&server, &address, &token).await,
+        Command::Describe(command) => {
+            print!("{}", command.run(Arguments::command())?);
+            Ok(())
         }
         Command::Connect { addresses, flags } => {
             return operations::connect(&Config::load(&flags)?, addresses).await;

@@ -3,19 +3,22 @@
 use std::{process::ExitCode, time::Duration};
 
 use knot_api::counted;
+use knot_core::net::identity::Identity;
 use knot_input::address::host_port;
 use knot_server::{
     config::{Config, QUIC_PORT, StoreLocation},
     control::{self, Connected, Reply, Request},
     data,
-    health::{Contact, Fault, Finding, Overview, ServerOverview, Severity},
+    health::{Contact, Fault, Finding, Overview, ServerOverview, Severity, Step},
 };
-use tokio::time::{sleep, timeout};
+use tokio::time::{Instant, sleep, timeout};
 
 use crate::commands::{Failure, unexpected};
 
 /// How long a drained server may take to close its links and its database.
 const END_TIMEOUT: Duration = Duration::from_secs(30);
+/// How long a server may take to open its control socket.
+const START_TIMEOUT: Duration = Duration::from_secs(5);
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 pub(crate) async fn status(config: &Config, json: bool) -> Result<(), Failure> {
@@ -55,8 +58,35 @@ pub(crate) async fn doctor(config: &Config) -> Result<ExitCode, Failure> {
         println!("Checked {}: nothing is wrong", counted(overview.servers.len(), "server"));
     }
     print!("{}", findings.iter().map(explain).collect::<Vec<_>>().join("\n"));
+    // An older server does not know the question.
+    print_steps(&control::checklist(&config.data).await.unwrap_or_default());
     let has_problem = findings.iter().any(|finding| finding.severity == Severity::Problem);
     Ok(if has_problem { ExitCode::FAILURE } else { ExitCode::SUCCESS })
+}
+
+/// Prints the steps of the set-up that are left.
+pub(crate) fn print_steps(steps: &[Step]) {
+    if !steps.is_empty() {
+        println!("\nLeft to do:");
+    }
+    for Step { title, advice, .. } in steps {
+        println!("- {title}\n  {advice}");
+    }
+}
+
+/// Sends a request. If no server is running, waits a moment for one that was just started.
+pub(crate) async fn ask_once_started(config: &Config, request: &Request) -> Result<Reply, Failure> {
+    let deadline = Instant::now() + START_TIMEOUT;
+    loop {
+        match control::request(&config.data, request).await {
+            Err(control::Error::NotRunning(_))
+                if Instant::now() < deadline && Identity::exists(&config.data) =>
+            {
+                sleep(POLL_INTERVAL).await;
+            }
+            reply => return Ok(reply?),
+        }
+    }
 }
 
 fn explain(Finding { severity, what, effect, remedy, .. }: &Finding) -> String {
@@ -64,7 +94,7 @@ fn explain(Finding { severity, what, effect, remedy, .. }: &Finding) -> String {
 }
 
 async fn overview(config: &Config) -> Result<Overview, Failure> {
-    match control::request(&config.data, &Request::Overview).await? {
+    match ask_once_started(config, &Request::Overview).await? {
         Reply::Overview(overview) => Ok(overview),
         _ => Err(unexpected()),
     }

@@ -88,7 +88,7 @@ pub(crate) async fn restore(
     } else if *run {
         return serve::run(&config, false);
     } else if !merges {
-        println!("Start it with `knot-server run --data {}`", config.data.display());
+        println!("Start it with `{}`", knot_server::systemd::start_command(&config.data));
     }
     Ok(ExitCode::SUCCESS)
 }

@@ -68,8 +68,7 @@ fn the_server_reports_bad_input() {
     std::fs::write(&file, "nmae = 'x'\n").unwrap();
     let used_address = TcpListener::bind("127.0.0.1:0").unwrap();
     let used_address = used_address.local_addr().unwrap().to_string();
-    let cases: [(&[&str], &str); 9] = [
-        (&["run", "--data", path(&data)], "no server in"),
+    let cases: [(&[&str], &str); 8] = [
         (&["token", "--data", path(&data)], "no server is running on"),
         (&["config", "check", "--config", "/nonexistent"], "/nonexistent"),
         (&["init", "--data", path(&data), "--http", "0.0.0.0:3000"], "http.allow_plain"),
@@ -85,6 +84,8 @@ fn the_server_reports_bad_input() {
     for (arguments, expected) in cases {
         assert_error(&knot_server(arguments), 1, expected);
     }
+    // A supervisor must not restart it.
+    assert_error(&knot_server(&["run", "--data", path(&data)]), 78, "no server in");
     let checked = knot_server(&["config", "check", "--config", path(&file)]);
     assert!(
         !checked.status.success() && describe(&checked).contains("nmae"),
