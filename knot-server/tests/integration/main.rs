@@ -18,6 +18,7 @@ mod causality;
 mod compat;
 mod data;
 mod e2e;
+mod install;
 mod machine;
 mod nomad;
 mod pages;

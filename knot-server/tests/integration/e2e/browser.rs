@@ -30,12 +30,18 @@ pub(crate) struct Browser {
 impl Browser {
     /// Starts Chromium. If it is not installed, returns `None`, or panics in CI.
     pub(crate) async fn start() -> Option<Self> {
+        Self::start_with(&[]).await
+    }
+
+    /// Like [`Browser::start`], with further arguments.
+    pub(crate) async fn start_with(arguments: &[&str]) -> Option<Self> {
         let profile = tempfile::tempdir().unwrap();
         let start = |program| {
             Command::new(program)
                 .args(["--headless", "--no-sandbox", "--disable-gpu", "--disable-quic"])
                 .args(["--no-first-run", "--disable-background-networking", "--disable-sync"])
                 .args(["--disable-component-update", "--window-size=1280,800"])
+                .args(arguments)
                 .args(["--remote-debugging-port=0", "about:blank"])
                 .arg(format!("--user-data-dir={}", profile.path().display()))
                 // A killed Chromium leaves its temporary files behind.

@@ -1,0 +1,173 @@
+//! Follows `docs/src/install.md` word by word, on three servers and a laptop in network namespaces.
+
+mod machine;
+
+use std::{collections::BTreeMap, fs};
+
+use knot_test_support::{
+    engine::have,
+    namespaces::Switch,
+    wait::{bounded, eventually},
+};
+
+use self::machine::Machine;
+use crate::e2e::{browser::Browser, fixture::describe};
+
+const PAGE: &str = include_str!("../../../docs/src/install.md");
+const NETWORK: &str = include_str!("../../../docs/src/network.md");
+
+/// A command of a page: its machine, its text, and a part of its output.
+type Step = (&'static str, &'static str, &'static str);
+
+/// Returns the commands in a section of a page.
+fn steps(page: &'static str, heading: &str) -> Vec<Step> {
+    let section = page.split("\n## ").find(|section| section.starts_with(heading)).unwrap();
+    let mut steps: Vec<Step> = Vec::new();
+    for block in section.split("```console\n").skip(1) {
+        for line in block.lines().take_while(|line| *line != "```") {
+            match line.split_once("$ ") {
+                Some((machine, command)) => steps.push((machine, command, "")),
+                None => steps.last_mut().unwrap().2 = line.trim_matches('…'),
+            }
+        }
+    }
+    steps
+}
+
+struct Reader {
+    machines: BTreeMap<&'static str, Machine>,
+    /// All that the commands have printed to stdout.
+    printed: String,
+}
+
+impl Reader {
+    fn run(&mut self, (machine, command, shown): Step) {
+        // The page has a placeholder for the token. The rest must be what the server has printed.
+        let command = match command.split_once("TOKEN") {
+            Some((start, end)) => {
+                let mut lines = self.printed.lines();
+                let line = lines.find(|line| line.starts_with(start) && line.ends_with(end));
+                line.unwrap_or_else(|| panic!("`token` did not print: {command}")).to_owned()
+            }
+            None => command.to_owned(),
+        };
+        let output = self.machines[machine].run(&command);
+        println!("{machine}$ {command}\n{}", describe(&output));
+        let text = String::from_utf8(output.stdout).unwrap();
+        assert!(output.status.success() && text.contains(shown), "expected: {shown}");
+        self.printed += &text;
+    }
+
+    fn follow(&mut self, page: &'static str, heading: &str) {
+        steps(page, heading).into_iter().for_each(|step| self.run(step));
+    }
+}
+
+/// Clicks the link or button with a label that the page names.
+async fn choose(browser: &mut Browser, label: &str) {
+    assert!(PAGE.contains(&format!("*{label}*")), "{label}");
+    let controls = "[...document.querySelectorAll('a, button')]";
+    let control = format!("{controls}.find((one) => one.innerText.trim().startsWith({label:?}))");
+    browser.until(&format!("document.readyState === 'complete' && {control}")).await;
+    browser.value(&format!("{control}.click()")).await;
+}
+
+async fn text(browser: &mut Browser, selector: &str) -> String {
+    let text = format!("document.querySelector({selector:?})?.textContent");
+    browser.until(&text).await;
+    browser.value(&text).await.as_str().unwrap().to_owned()
+}
+
+#[test]
+fn the_first_machine_needs_five_commands_and_each_further_one_two() {
+    let all = [steps(PAGE, "First server"), steps(PAGE, "More servers")].concat();
+    let count = |name| all.iter().filter(|(machine, ..)| *machine == name).count();
+    assert_eq!(["knot1", "knot2", "knot3"].map(count), [5, 2, 2]);
+}
+
+#[tokio::test]
+async fn three_empty_machines_become_a_cluster_with_a_user_in_a_space() {
+    if !machine::PROGRAMS.iter().all(|program| have(program, machine::is_installed(program))) {
+        return;
+    }
+    let Some(switch) = Switch::enter() else { return };
+    let names = "--host-resolver-rules=MAP knot1.example.org 10.0.0.1";
+    let browser = Browser::start_with(&[names, "--ignore-certificate-errors"]).await;
+    let Some(mut browser) = browser else { return };
+    let servers = ["knot1", "knot2", "knot3"].into_iter().enumerate();
+    let machines =
+        servers.map(|(n, name)| (name, switch.prefix(n))).chain([("laptop", Vec::new())]);
+    let machines = machines.map(|(name, prefix)| (name, Machine::start(name, prefix)));
+    let mut reader = Reader { machines: machines.collect(), printed: String::new() };
+
+    reader.follow(NETWORK, "Getting a certificate");
+    let laptop = reader.machines["laptop"].home();
+    for machine in reader.machines.values() {
+        let copy = format!("mkdir -p /etc/knot && cp {}/*.pem /etc/knot", laptop.display());
+        assert!(machine.run(&copy).status.success());
+    }
+    reader.follow(PAGE, "First server");
+    let link = reader.printed.lines().find(|line| line.contains("/sign-in/link?")).unwrap();
+    browser.open(link).await;
+    let list = text(&mut browser, "#checklist[open]").await;
+    let left: Vec<_> = reader.printed.lines().filter_map(|line| line.strip_prefix("- ")).collect();
+    assert_eq!(left, ["Add a second and a third server", "Set up backups"]);
+    assert!(left.iter().all(|step| list.contains(step)), "{list}");
+    browser.screenshot("install.checklist.png").await;
+    reader.follow(PAGE, "More servers");
+
+    choose(&mut browser, "Users").await;
+    choose(&mut browser, "Invite user").await;
+    browser.fill("#invite [name=name]", "anna").await;
+    choose(&mut browser, "Create link").await;
+    let invitation = text(&mut browser, "#reveal[open] code").await;
+    browser.clear_cookies().await;
+    browser.open(&invitation).await;
+    browser.loaded("#password").await;
+    for field in ["#password", "#repeated"] {
+        browser.fill(field, "correct horse").await;
+    }
+    choose(&mut browser, "Set password and sign in").await;
+    browser.loaded("#starters").await;
+    assert!(browser.value("document.querySelector('#checklist')").await.is_null());
+    choose(&mut browser, "Start debian").await;
+    browser.loaded("[data-state=connected]").await;
+
+    let [install, login, exec] = steps(PAGE, "First user").try_into().unwrap();
+    browser.open("https://knot1.example.org/account").await;
+    assert_eq!(text(&mut browser, "#install-command").await, install.1);
+    assert_eq!(text(&mut browser, "#login-command").await, login.1);
+    reader.run(install);
+    let command = reader.machines["laptop"].spawn(login.1);
+    let opened = eventually("the browser to open", || fs::read_to_string(laptop.join("url")).ok());
+    browser.clear_cookies().await;
+    browser.sign_in_as(opened.trim(), "anna", "correct horse").await;
+    choose(&mut browser, "Sign in command").await;
+    browser.until("document.body.innerText.includes('is signed in')").await;
+    let output = bounded(command.id(), || command.wait_with_output().unwrap());
+    assert!(describe(&output).contains(login.2), "{}", describe(&output));
+    reader.run(exec);
+    reader.run(("laptop", "knot space exec debian -- cat /proc/mounts", " /root "));
+    reader.run(("laptop", "knot ssh-config", "knot3.example.org"));
+
+    reader.printed.clear();
+    reader.follow(PAGE, "What is left to do");
+    assert_eq!(reader.printed.matches("\n- ").count(), 1, "only backups are left");
+}
+
+#[test]
+fn init_gives_the_data_to_the_user_of_the_unit() {
+    let Some(switch) = Switch::enter() else { return };
+    let machine = Machine::start("knot1", switch.prefix(0));
+    let output = machine.run(
+        "apt-get install ./knot_*.deb && mkdir -p /etc/systemd/system/knot.service.d
+         printf '[Service]\\nUser=nobody\\n' >/etc/systemd/system/knot.service.d/user.conf
+         install -d -o nobody /var/lib/knot
+         knot-server init && test -z \"$(find /var/lib/knot ! -user nobody)\"",
+    );
+    let text = describe(&output);
+    assert!(
+        output.status.success() && text.contains("`sudo systemctl enable --now knot`"),
+        "{text}"
+    );
+}
