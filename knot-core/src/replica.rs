@@ -577,6 +577,10 @@ impl Replica {
         if edits && self.is_removed() {
             return Err(EditError::Removed);
         }
+        let input = match memo::for_write() {
+            Some(memo) => Input::WithMemo(Box::new(input), memo),
+            None => input,
+        };
         match self.process_if_idle(input) {
             Some(input) => self.send(input).await,
             None => Ok(()),

@@ -13,7 +13,7 @@ use bytes::Bytes;
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 
-use super::{CausalityToken, Replica, core::Input};
+use super::{CausalityToken, Replica};
 use crate::{clock::Timestamp, store::Store, wire};
 
 /// Maximum number of rows from the oldest memo in use to the newest. Older ones are deleted.
@@ -98,13 +98,13 @@ impl Replica {
     }
 }
 
-/// Adds the memo of the current task to a write.
-pub(super) fn attach(input: Input) -> Input {
-    let Ok(memo) = CURRENT.try_with(Memo::clone) else { return input };
+/// Returns the memo to store with a write of the current task.
+pub(super) fn for_write() -> Option<Memo> {
+    let memo = CURRENT.try_with(Memo::clone).ok()?;
     let header = memo.0.header.get_or_init(|| {
         Some(Header { id: rand::random(), time: Timestamp::now(), text: (memo.0.describe)()? })
     });
-    if header.is_some() { Input::WithMemo(Box::new(input), memo) } else { input }
+    header.is_some().then(|| memo.clone())
 }
 
 /// The rows of memos in a store.

@@ -22,7 +22,6 @@ use tokio::{
 use super::{
     CommitError, INPUT_QUEUE_CAPACITY, Replica,
     core::{Core, Effects, Input},
-    memo,
 };
 use crate::{
     clock::Timestamp,
@@ -279,7 +278,6 @@ pub struct Link {
 impl Replica {
     /// Processes a write on this thread if that is allowed and nothing waits. Otherwise returns it.
     pub(super) fn process_if_idle(&self, input: Input) -> Option<Input> {
-        let input = memo::attach(input);
         let may_block = Handle::try_current()
             .is_ok_and(|runtime| runtime.runtime_flavor() == RuntimeFlavor::MultiThread);
         let runner = self.runner.upgrade().filter(|_| may_block);
