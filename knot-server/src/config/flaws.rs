@@ -34,11 +34,14 @@ impl Config {
 
     /// Returns the settings with which a server starts, but that users or peers cannot use.
     pub(crate) fn flaws(&self) -> Vec<Error> {
-        let urls = [("http.url", Some(&self.http_url)), ("ports.url", self.ports_url.as_ref())];
+        // Port 0 asks for any free port. The address that follows from it is no mistake of the user.
+        let fixed = |address, listen: SocketAddr| (listen.port() != 0).then_some(address);
+        let http_url = fixed(&self.http_url, self.http_listen);
+        let urls = [("http.url", http_url), ("ports.url", self.ports_url.as_ref())];
         let urls = urls.into_iter().filter_map(|(key, url)| Some((key, address::origin(url?))));
         let dialled = [
-            ("quic.advertise", Some(&self.quic_advertise)),
-            ("ssh.advertise", Some(&self.ssh_advertise).filter(|_| self.ssh)),
+            ("quic.advertise", fixed(&self.quic_advertise, self.quic_listen)),
+            ("ssh.advertise", fixed(&self.ssh_advertise, self.ssh_listen).filter(|_| self.ssh)),
             ("activity.syslog", self.syslog.as_ref()),
         ];
         let dialled =
