@@ -110,15 +110,18 @@ async fn the_editor_marks_errors_completes_and_explains() {
     let drafts = browser.value("JSON.stringify(localStorage)").await.to_string();
     assert!(drafts.contains("name: b") && !drafts.contains("hunter2"), "{drafts}");
 
+    paste(browser, &format!("{FILE}readmee: Hello\n")).await;
+    editor_shows(browser, ".hint button", "Change to readme").await;
+    browser.value(&format!("{EDITOR}.querySelector('.hint button').click()")).await;
+    editor_shows(browser, ".cm-content", "readme: Hello").await;
+
     paste(browser, &format!("{FILE}readme: Be **kind**\nhealth:\n  ")).await;
     browser.write("interv").await;
     editor_shows(browser, ".cm-completionInfo", "The time between two checks").await;
     let press = "dispatchEvent(new MouseEvent('mousedown', {bubbles: true}))";
     browser.value(&format!("{EDITOR}.querySelector('[role=option]').{press}")).await;
     browser.write("2 minutes").await;
-    editor_shows(browser, ".hint button", "Change to 2m").await;
-    browser.value(&format!("{EDITOR}.querySelector('.hint button').click()")).await;
-    editor_shows(browser, ".cm-content", "interval: 2m").await;
+    editor_shows(browser, ".cm-content", "interval: 2 minutes").await;
 
     let hover = format!(
         "{{ const key = {EDITOR}.querySelector('.cm-line:nth-child(4) span'), at = key.getBoundingClientRect();

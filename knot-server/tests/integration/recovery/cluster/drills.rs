@@ -161,7 +161,7 @@ fn the_page_runs_a_drill_and_changes_the_schedule() {
         browser.value("keep_days.value = ''").await;
         browser.fill("#keep_days", "0").await;
         browser.press_enter().await;
-        browser.until("document.body.innerText.includes('expected 1 to 366')").await;
+        browser.until("document.body.innerText.includes('1 to 366')").await;
         browser.value("keep_days.value = ''").await;
         browser.fill("#keep_days", "9").await;
         browser.press_enter().await;
