@@ -39,7 +39,7 @@ fn invalid_urls_say_what_is_expected_without_the_password() {
         ("redis://secret@a", ":PASSWORD@"),
         ("redis://:secret@a?password_file=/etc/password", "not both"),
         ("redis://a/secret", "NUMBER"),
-        ("redis://a?tls=yes", "tls=true"),
+        ("redis://a?tls=maybe", "tls=true"),
         ("redis://a?verify=none", "verify=ca"),
         ("redis://a?tls=true&verify=ca", "ca_file"),
         ("redis://a?cert_file=/etc/client.pem", "key_file"),
