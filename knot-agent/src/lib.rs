@@ -49,7 +49,6 @@ pub mod log_receiver;
 pub mod modes;
 pub mod monitor;
 pub mod output;
-mod output_pipe;
 pub mod ownership;
 pub mod probe;
 pub mod process;

@@ -16,7 +16,6 @@ use tokio::{
 use crate::{
     children::{Child, Children, Group},
     modes,
-    output_pipe::OutputPipe,
     program::{self, CommandContext, Program},
     pty::{Pty, PtyPair},
     session_leader,
@@ -165,7 +164,7 @@ fn on_pipes(program: &Program, children: &Children) -> Result<Process, Error> {
     Ok(Process {
         child,
         input: Box::new(input),
-        output: Box::new(OutputPipe::new(output)),
+        output: Box::new(output),
         stderr: Some(Box::new(stderr)),
         control,
     })
