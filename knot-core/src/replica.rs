@@ -19,7 +19,7 @@ pub(crate) mod keys;
 mod marks;
 mod memo;
 #[cfg(feature = "net")]
-mod mirror;
+mod observed;
 mod propose;
 mod recent;
 mod records;
@@ -54,7 +54,7 @@ pub use indexes::{Cursor, Index, Page, Query};
 pub use inventory::InventoryItem;
 pub use memo::{Memo, StoredMemo};
 #[cfg(feature = "net")]
-pub(crate) use mirror::Mirror;
+pub(crate) use observed::Observed;
 pub use records::UnreadableRecord;
 pub use seen::{Absence, Seen, Sight};
 pub use service::{Link, Outbox, ReplicaTask, Service};
@@ -273,7 +273,8 @@ impl fmt::Debug for Replica {
 
 #[cfg(feature = "net")]
 impl Replica {
-    /// Returns a read-only handle to a simulated core or to a mirror. Writes fail with [`CommitError::Stopped`].
+    /// Returns a read-only handle to a simulated core or to an observer's items. Writes fail with
+    /// [`CommitError::Stopped`].
     pub(crate) fn reader(me: ServerId, run: u64, schema: Schema, shown: Arc<Shown>) -> Self {
         let (inputs, _) = mpsc::channel(1);
         Self {

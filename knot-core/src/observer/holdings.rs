@@ -13,7 +13,7 @@ use super::{
 use crate::{
     id::Kind,
     net::ObserverTicket,
-    replica::{Mirror, Replica},
+    replica::{Observed, Replica},
     schema::Schema,
     sync::observing::{Item, Key, Members, Page, Rules, Update, Version},
 };
@@ -27,7 +27,7 @@ const LOAD_STEP: usize = 256;
 
 #[derive(Debug)]
 pub(super) struct Holdings {
-    mirror: Mirror,
+    observed: Observed,
     /// `None` for an observer in memory, and after a stop.
     database: Option<Database>,
     state: State,
@@ -56,16 +56,16 @@ impl Holdings {
                 state.complete.insert(*kind, rules.clone());
             }
         }
-        let mirror = Mirror::new(schema);
+        let observed = Observed::new(schema);
         if let Some(database) = &mut database {
             let mut items = Vec::new();
             let is_intact = database.items(|item| {
                 items.extend(declared.contains_key(&item.key().kind()).then_some(item));
                 if items.len() == LOAD_STEP {
-                    mirror.show(mem::take(&mut items), &[]);
+                    observed.show(mem::take(&mut items), &[]);
                 }
             })?;
-            mirror.show(items, &[]);
+            observed.show(items, &[]);
             if !is_intact {
                 tracing::error!(
                     "the observer's database is damaged: fetching the lost items again"
@@ -76,11 +76,11 @@ impl Holdings {
                 database.commit(&[], &[], Some(&state))?;
             }
         }
-        Ok(Self { mirror, database, state, declared, unconfirmed: None })
+        Ok(Self { observed, database, state, declared, unconfirmed: None })
     }
 
     pub(super) fn replica(&self) -> &Replica {
-        self.mirror.replica()
+        self.observed.replica()
     }
 
     pub(super) fn state(&self) -> &State {
@@ -112,7 +112,7 @@ impl Holdings {
 
     /// Returns the page after a key.
     pub(super) fn page(&mut self, after: Option<Key>) -> Page {
-        let (replica, kinds) = (self.mirror.replica(), self.declared.keys().copied().collect());
+        let (replica, kinds) = (self.observed.replica(), self.declared.keys().copied().collect());
         if let Some(unconfirmed) = &mut self.unconfirmed {
             *unconfirmed = replica.keys_after(&kinds, None, usize::MAX).into_iter().collect();
             return Page { held: Vec::new(), is_last: true };
@@ -173,7 +173,7 @@ impl Holdings {
         {
             database.commit(&items, &forgotten, state.as_ref())?;
         }
-        self.mirror.show(items, &forgotten);
+        self.observed.show(items, &forgotten);
         self.unconfirmed.take_if(|_| is_compared);
         if let Some(state) = state {
             self.state = state;

@@ -1,5 +1,5 @@
 //! A replica as a sorted set of items. Members read these items for observers, and an observer
-//! shows them in a [`Mirror`], which holds views but no changes.
+//! shows them as [`Observed`], which holds views but no changes.
 
 use std::{
     cmp::Ordering,
@@ -136,9 +136,9 @@ fn keys_of<K: Ord + Copy, V>(
 
 /// A read-only replica that shows the items that it is given.
 #[derive(Debug)]
-pub(crate) struct Mirror(Replica);
+pub(crate) struct Observed(Replica);
 
-impl Mirror {
+impl Observed {
     pub(crate) fn new(schema: Schema) -> Self {
         Self(Replica::reader(FIRST_SERVER, 0, schema, Arc::default()))
     }
