@@ -9,6 +9,7 @@ mod catch_up;
 mod changes;
 mod core;
 mod durable;
+mod error;
 mod export;
 mod history;
 mod import;
@@ -29,6 +30,7 @@ mod shared;
 mod shared_view;
 mod statistics;
 mod token;
+mod typed;
 mod undelete;
 mod wait;
 mod watch;
@@ -38,7 +40,7 @@ mod writes;
 use std::collections::{BTreeMap, BTreeSet};
 use std::{
     fmt,
-    ops::{Deref, RangeInclusive},
+    ops::RangeInclusive,
     sync::{Arc, OnceLock, Weak, atomic::Ordering::Relaxed},
 };
 
@@ -47,6 +49,7 @@ pub use authored::{ChangeKind, ServerChange, ServerChanges};
 pub use batch::Batch;
 pub use catch_up::Missing;
 pub use changes::{Changes, Event};
+pub use error::{CommitError, EditError};
 pub use export::{Advance, Cut, Delta};
 pub use history::{HistoryError, difference};
 pub use import::{ImportError, Imported};
@@ -64,6 +67,7 @@ use tokio::{
     sync::{mpsc, oneshot},
     time::Instant,
 };
+pub use typed::Doc;
 pub use undelete::UndeleteError;
 pub use wait::Behind;
 pub use watch::{Changed, Watch};
@@ -78,11 +82,9 @@ use self::{core::Input, index::Entry, writes::PendingWrite};
 pub use crate::compat::replica::*;
 use crate::{
     clock::Timestamp,
-    doc,
     id::{Author, ChangeHash, DocId, Id, Kind, ServerId},
     record::Tombstone,
-    schema::{Conflict, Edit, Entity, Field, FieldValue, Fields, Scalar, Schema, Unstorable},
-    store::Error as StoreError,
+    schema::{Edit, Entity, Fields, Scalar, Schema},
     sync::{Fingerprint, Updates},
 };
 #[cfg(feature = "sim")]
@@ -93,144 +95,6 @@ const INPUT_QUEUE_CAPACITY: usize = 1_024;
 
 /// The key whose removal creates a document without values. No declaration can name it.
 const EMPTY: &str = "#empty";
-
-/// An error that prevented a commit. Nothing in it is acknowledged, shown to readers or sent.
-#[derive(Clone, Debug, thiserror::Error)]
-#[non_exhaustive]
-pub enum CommitError {
-    /// The store failed.
-    #[error("commit failed")]
-    Store(#[source] Arc<StoreError>),
-    /// The replica has been stopped.
-    #[error("commit failed: this server is stopping")]
-    Stopped,
-    /// The replica is a [mirror](Replica::make_mirror).
-    #[error("commit failed: the database is unavailable")]
-    Mirror,
-}
-
-impl From<StoreError> for CommitError {
-    fn from(error: StoreError) -> Self {
-        Self::Store(Arc::new(error))
-    }
-}
-
-/// An error that prevented an edit. The document is unchanged, unless a commit failed: the store
-/// may still have written it.
-#[derive(Debug, thiserror::Error)]
-#[non_exhaustive]
-pub enum EditError {
-    /// The document does not exist on this server.
-    #[error("document `{0}` does not exist on this server")]
-    Unknown(DocId),
-    /// The document was deleted. Deletion is permanent.
-    #[error("document `{0}` was deleted")]
-    Deleted(DocId),
-    /// The edit closure returned this error message.
-    #[error("{0}")]
-    Refused(String),
-    /// The edit closure panicked, with this message.
-    #[error("the edit panicked, and wrote nothing: {0}")]
-    Panicked(String),
-    /// The schema does not declare the type, so it could not be read again.
-    #[error("no type of kind `{0}` is declared: add `.with::<T>()` where you open the database")]
-    Undeclared(Kind),
-    /// A value cannot be stored.
-    #[error(transparent)]
-    Unstorable(#[from] Unstorable),
-    /// [`Replica::merge`] has left out an invalid change, for this reason. It has committed the rest.
-    #[error("invalid change of {0}")]
-    Invalid(String),
-    /// The node was removed from its cluster, so no edit would reach the members.
-    #[error("this node was removed from its cluster: join again, with an empty directory")]
-    Removed,
-    /// The edit exceeds a limit, or automerge failed to apply it.
-    #[error(transparent)]
-    Edit(#[from] doc::EditError),
-    /// A [`Batch`] has this many documents, which are too many.
-    #[error("batch too large: it has {0} documents, and the limit is {MAX_DOCUMENTS}; split it")]
-    TooManyDocuments(usize),
-    /// The edit could not be committed.
-    #[error(transparent)]
-    Commit(#[from] CommitError),
-}
-
-/// A document as it was read, with its id and heads at that time.
-pub struct Doc<E> {
-    id: Id<E>,
-    value: Arc<E>,
-    entry: Entry,
-}
-
-impl<E: Entity> Doc<E> {
-    fn new(id: Id<E>, entry: Entry) -> Option<Self> {
-        // A document has no heads if its first change is damaged.
-        let value = entry.read().filter(|_| !entry.heads.is_empty())?;
-        Some(Self { id, value, entry })
-    }
-
-    /// Returns the document's id.
-    pub fn id(&self) -> Id<E> {
-        self.id
-    }
-
-    /// Returns the heads of the held changes.
-    pub fn heads(&self) -> &[ChangeHash] {
-        &self.entry.heads
-    }
-
-    /// Returns the values of all keys, including those that the type does not declare.
-    pub fn fields(&self) -> &Fields {
-        &self.entry.view.fields
-    }
-
-    /// Returns the fields that have several concurrent values. The value that readers get comes
-    /// first.
-    pub fn conflicts(&self) -> impl Iterator<Item = (&str, &Conflict)> {
-        let conflicts = self.entry.view.plain().into_iter().flat_map(|view| &view.conflicts);
-        conflicts.map(|(key, conflict)| (key.as_str(), conflict))
-    }
-
-    /// Returns whether a field has a value that this version does not know. It reads as its default.
-    pub fn is_unknown<T: FieldValue>(&self, field: Field<E, T>) -> bool {
-        let view = self.entry.view.to_arc();
-        view.fields.get(field.key()).is_some_and(|value| T::from_scalar(value).is_none())
-    }
-
-    /// Returns whether this server holds changes that its version could not apply.
-    pub fn is_behind(&self) -> bool {
-        self.entry.view.is_behind()
-    }
-}
-
-impl<E: fmt::Debug> fmt::Debug for Doc<E> {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let (mut doc, view) = (f.debug_struct("Doc"), &self.entry.view);
-        match view.fields.get(keys::KEY) {
-            Some(Scalar::Text(key)) => doc.field("key", key),
-            _ => doc.field("id", &self.id),
-        };
-        doc.field("value", &self.value);
-        if !view.conflicts.is_empty() {
-            doc.field("conflicts", &view.conflicts);
-        }
-        doc.finish()
-    }
-}
-
-impl<E> Clone for Doc<E> {
-    fn clone(&self) -> Self {
-        Self { id: self.id, value: Arc::clone(&self.value), entry: self.entry.clone() }
-    }
-}
-
-impl<E> Deref for Doc<E> {
-    type Target = E;
-
-    fn deref(&self) -> &E {
-        &self.value
-    }
-}
 
 /// The result of an edit or a deletion that is durable on this server.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -61,7 +61,7 @@ impl<E: Entity> Doc<E> {
     pub fn natural_key(&self) -> Option<&str> {
         match self.fields().get(KEY) {
             // An undeleted copy has the field, but another id.
-            Some(Scalar::Text(key)) if is_derived(self.id.uuid()) => Some(key),
+            Some(Scalar::Text(key)) if is_derived(self.id().uuid()) => Some(key),
             _ => None,
         }
     }

@@ -1,0 +1,86 @@
+//! A document as readers see it.
+
+use std::{fmt, ops::Deref, sync::Arc};
+
+use super::{index::Entry, keys};
+use crate::{
+    id::{ChangeHash, Id},
+    schema::{Conflict, Entity, Field, FieldValue, Fields, Scalar},
+};
+
+/// A document as it was read, with its id and heads at that time.
+pub struct Doc<E> {
+    id: Id<E>,
+    value: Arc<E>,
+    pub(super) entry: Entry,
+}
+
+impl<E: Entity> Doc<E> {
+    pub(super) fn new(id: Id<E>, entry: Entry) -> Option<Self> {
+        // A document has no heads if its first change is damaged.
+        let value = entry.read().filter(|_| !entry.heads.is_empty())?;
+        Some(Self { id, value, entry })
+    }
+
+    /// Returns the document's id.
+    pub fn id(&self) -> Id<E> {
+        self.id
+    }
+
+    /// Returns the heads of the held changes.
+    pub fn heads(&self) -> &[ChangeHash] {
+        &self.entry.heads
+    }
+
+    /// Returns the values of all keys, including those that the type does not declare.
+    pub fn fields(&self) -> &Fields {
+        &self.entry.view.fields
+    }
+
+    /// Returns the fields that have several concurrent values. The value that readers get comes
+    /// first.
+    pub fn conflicts(&self) -> impl Iterator<Item = (&str, &Conflict)> {
+        let conflicts = self.entry.view.plain().into_iter().flat_map(|view| &view.conflicts);
+        conflicts.map(|(key, conflict)| (key.as_str(), conflict))
+    }
+
+    /// Returns whether a field has a value that this version does not know. It reads as its default.
+    pub fn is_unknown<T: FieldValue>(&self, field: Field<E, T>) -> bool {
+        let view = self.entry.view.to_arc();
+        view.fields.get(field.key()).is_some_and(|value| T::from_scalar(value).is_none())
+    }
+
+    /// Returns whether this server holds changes that its version could not apply.
+    pub fn is_behind(&self) -> bool {
+        self.entry.view.is_behind()
+    }
+}
+
+impl<E: fmt::Debug> fmt::Debug for Doc<E> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let (mut doc, view) = (f.debug_struct("Doc"), &self.entry.view);
+        match view.fields.get(keys::KEY) {
+            Some(Scalar::Text(key)) => doc.field("key", key),
+            _ => doc.field("id", &self.id),
+        };
+        doc.field("value", &self.value);
+        if !view.conflicts.is_empty() {
+            doc.field("conflicts", &view.conflicts);
+        }
+        doc.finish()
+    }
+}
+
+impl<E> Clone for Doc<E> {
+    fn clone(&self) -> Self {
+        Self { id: self.id, value: Arc::clone(&self.value), entry: self.entry.clone() }
+    }
+}
+
+impl<E> Deref for Doc<E> {
+    type Target = E;
+
+    fn deref(&self) -> &E {
+        &self.value
+    }
+}
