@@ -8,14 +8,13 @@ use std::ops::RangeInclusive;
 
 use uuid::Uuid;
 
+pub(crate) use super::typed::KEY;
 use super::{Doc, Replica, index::Index};
 use crate::{
     id::{DocId, Id},
     schema::{Entity, Scalar},
 };
 
-/// The field that holds the natural key. No declaration can name it.
-pub(crate) const KEY: &str = "#key";
 /// The bits of an id that hold the number of earlier deletions.
 const NUMBER: u128 = u32::MAX as u128;
 

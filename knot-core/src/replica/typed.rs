@@ -2,11 +2,14 @@
 
 use std::{fmt, ops::Deref, sync::Arc};
 
-use super::{index::Entry, keys};
+use super::index::Entry;
 use crate::{
     id::{ChangeHash, Id},
     schema::{Conflict, Entity, Field, FieldValue, Fields, Scalar},
 };
+
+/// The field that holds the natural key. No declaration can name it.
+pub(crate) const KEY: &str = "#key";
 
 /// A document as it was read, with its id and heads at that time.
 pub struct Doc<E> {
@@ -59,7 +62,7 @@ impl<E: Entity> Doc<E> {
 impl<E: fmt::Debug> fmt::Debug for Doc<E> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let (mut doc, view) = (f.debug_struct("Doc"), &self.entry.view);
-        match view.fields.get(keys::KEY) {
+        match view.fields.get(KEY) {
             Some(Scalar::Text(key)) => doc.field("key", key),
             _ => doc.field("id", &self.id),
         };
