@@ -22,7 +22,7 @@ use crate::{
 const DESCRIPTION: &str = include_str!("../../../docs/src/openapi.json");
 /// How often each request is sent.
 const ROUNDS: usize = 9;
-/// The number of spaces of the user who is no admin.
+/// The number of spaces of the ordinary user.
 const OWN_SPACES: usize = 50;
 /// The growth from which a request is listed.
 const NOTABLE: f64 = 2.0;

@@ -1,4 +1,4 @@
-//! What the closure of an edit returns, and what the caller gets back.
+//! The return value of an edit's closure, and the result for the caller.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -7,7 +7,7 @@ use std::{
 
 use crate::{error::Error, replica::Committed};
 
-/// What the closure of an edit can return: nothing, a plain value, or a `Result` with your own types.
+/// A return value of an edit's closure: nothing, a plain value, or a `Result` with your own types.
 /// After an `Err`, nothing is written.
 #[diagnostic::on_unimplemented(
     message = "the closure of an edit cannot return `{Self}`",
@@ -58,7 +58,7 @@ plain!([A, B](A, B), [A, B, C](A, B, C));
 /// An edit that is on this node's disk. It dereferences to its [`Committed`], which has the id.
 #[derive(Clone, Debug)]
 pub struct Saved<E, T = ()> {
-    /// What the closure has returned.
+    /// The closure's return value.
     pub value: T,
     committed: Committed<E>,
 }

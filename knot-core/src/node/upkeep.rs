@@ -1,4 +1,4 @@
-//! What a node does in the background: announces its address, remembers its peers, and notices its
+//! A node's background tasks: it announces its address, remembers its peers, and notices its
 //! removal.
 
 use std::{path::PathBuf, time::Duration};
@@ -19,7 +19,7 @@ const RETRY_INTERVAL: Duration = Duration::from_secs(10);
 /// How often to look for a linked peer before the first synchronisation.
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
 
-/// What a node says about itself in its own document.
+/// A node's description of itself, for its own document.
 #[derive(Clone, Debug)]
 pub(super) struct Announcement {
     pub(super) key: KeyFingerprint,

@@ -37,7 +37,7 @@ const SETUP: &str = "
 
 type Failure = Box<dyn StdError + Send + Sync>;
 
-/// What an observer stores in addition to its items.
+/// An observer's stored state, apart from its items.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct State {
     pub(super) ticket: ObserverTicket,

@@ -46,7 +46,7 @@ struct Header {
     text: Bytes,
 }
 
-/// What a store holds of a [`Memo`].
+/// The stored form of a [`Memo`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct StoredMemo {

@@ -1,4 +1,4 @@
-//! What an edit does to counters and lists. The keys for this depend on the run that commits the
+//! An edit's changes to counters and lists. The keys for this depend on the run that commits the
 //! edit, so `resolve.rs` derives them later.
 
 use std::collections::BTreeMap;

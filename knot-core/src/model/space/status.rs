@@ -113,7 +113,7 @@ impl SpaceStatus {
 /// Something users should know about a space whose state is as expected.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Notice {
-    /// What the notice is about; programs decide by this field.
+    /// The subject of the notice; programs decide by this field.
     pub kind: NoticeKind,
     /// The notice itself, for users.
     pub message: String,

@@ -78,7 +78,7 @@ impl ObserverGrant {
     }
 }
 
-/// What an observer has asked for.
+/// An observer's request.
 #[derive(Clone)]
 pub(super) struct Access {
     grant: Id<ObserverGrant>,

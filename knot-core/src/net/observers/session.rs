@@ -50,7 +50,7 @@ pub(super) struct Session<'a> {
     receive: RecvStream,
     /// Frames that are not written yet.
     buffer: Vec<u8>,
-    /// The items of which the observer has a version that this member lacks.
+    /// The observer's versions of items, where this member does not hold them yet.
     awaited: BTreeMap<Key, Version>,
     /// [`Replica::rewinds`] at the start.
     rewinds: u64,

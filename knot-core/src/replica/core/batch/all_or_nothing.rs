@@ -39,7 +39,7 @@ struct Checkpoint {
     documents: BTreeMap<DocId, Before>,
 }
 
-/// What earlier inputs of the same commit have done to a document.
+/// A document's changes from earlier inputs of the same commit.
 struct Before {
     entry: Option<Entry>,
     tombstone: Option<Tombstone>,
