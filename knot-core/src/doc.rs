@@ -26,6 +26,7 @@ mod operation;
 mod plain_change;
 mod read;
 mod scalar;
+mod shorten;
 mod snapshot;
 mod stored;
 pub mod validate;
@@ -74,7 +75,7 @@ pub struct LayerPolicy {
     /// Maximum number of changes in a layer. Then the next one opens.
     pub max_changes: usize,
     /// Maximum number of stored changes outside a layer's chunk. Then the chunk is rewritten. For
-    /// layers with many thousands of operations, the limit is a multiple of this.
+    /// layers with many thousands of operations, and in a busy replica, the limit is a multiple of this.
     pub max_unchunked: usize,
 }
 
@@ -160,6 +161,8 @@ pub struct Document {
     grown: bool,
     /// Set from [`Document::reloaded`] until the next edit.
     is_reloaded: bool,
+    /// The history is kept until the next row has this number.
+    shorten_from: u32,
 }
 
 impl Document {
@@ -197,7 +200,7 @@ impl Document {
     pub fn holds(&self, hash: &ChangeHash) -> Result<bool, LayersNotLoaded> {
         match self.has(hash) {
             true => Ok(true),
-            false if self.base.first == 0 => Ok(false),
+            false if self.base.first == 0 && !self.is_shortened() => Ok(false),
             false => Err(LayersNotLoaded),
         }
     }
@@ -304,7 +307,7 @@ impl Document {
         let wide = layer.heads().len() > validate::MAX_DEPS;
         let full = layer.len() >= self.layering.max_changes
             || (self.is_reloaded && layer.len() >= MIN_RELOADED_CHANGES);
-        if full || deep || wide || !layer.is_fully_applied() {
+        if (full || deep || wide || !layer.is_fully_applied()) && !layer.is_shortened() {
             number.saturating_add(1)
         } else {
             *number

@@ -21,6 +21,7 @@ mod marks;
 mod memo;
 #[cfg(feature = "net")]
 mod observed;
+mod pacing;
 mod propose;
 mod recent;
 mod records;

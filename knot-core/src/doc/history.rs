@@ -1,5 +1,6 @@
 //! The history of a document: who changed what and when, and the document's state at any point.
 
+mod replay;
 pub(crate) mod rewrite;
 mod text;
 
@@ -7,6 +8,7 @@ use std::collections::{BTreeSet, HashSet};
 
 use automerge::legacy::{Key, OpType};
 
+pub use self::replay::Replay;
 use super::{Document, Stored, layer::Node, scalar::from_scalar};
 use crate::{
     clock::Timestamp,
@@ -158,20 +160,12 @@ impl History {
         kind: Kind,
         schema: &Schema,
     ) -> Result<View, UnknownHeads> {
-        let mut known = HashSet::new();
-        let mut next = heads.to_vec();
-        while let Some(hash) = next.pop() {
-            if known.insert(hash) {
-                let node = self.document.node(&hash).ok_or(UnknownHeads(hash))?;
-                next.extend(&node.parents);
-            }
-        }
-        let mut past = Document::default();
-        let nodes = self.document.layers.values().flat_map(|layer| layer.nodes());
-        let changes = nodes.filter(|node| known.contains(&node.hash));
-        let checked = changes.filter_map(|node| super::ValidChange::trusted(node.change.clone()));
-        past.receive(checked.collect());
-        Ok(past.view(kind, schema))
+        self.replay().at(heads, kind, schema)
+    }
+
+    /// Returns a reader for many states. It is fastest if each one follows the one before.
+    pub fn replay(&self) -> Replay<'_> {
+        Replay::new(&self.document)
     }
 }
 

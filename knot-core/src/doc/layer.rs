@@ -6,6 +6,7 @@
 mod chunk;
 mod full;
 mod registers;
+mod shorten;
 
 use std::{
     collections::{BTreeSet, HashMap},
@@ -39,8 +40,8 @@ pub(super) struct Node {
     /// Set if another held change has the same actor and sequence number, and a lower hash.
     lost_fork: bool,
     /// Set if no correct server would write this change. automerge could read it differently
-    /// depending on how changes are batched. Either it overwrites an operation that is not held or
-    /// wrote another key, or it is in the wrong layer.
+    /// depending on how changes are batched. It overwrites an operation that is not held or wrote
+    /// another key, does not continue its actor's changes, or is in the wrong layer.
     invalid: bool,
     /// The number of the stored row; `None` once the change is in the layer's chunk.
     row: Option<u32>,
@@ -100,6 +101,10 @@ pub(super) struct Layer {
     operations: HashMap<OperationId, Vec<HeldOperation>>,
     /// Number of stored rows outside the layer's chunk.
     unchunked: usize,
+    /// Number of held changes that are no longer in `nodes`; see `shorten.rs`.
+    forgotten: usize,
+    /// Number of changes that could not be forgotten at the last attempt.
+    kept: usize,
 }
 
 impl Layer {
@@ -113,7 +118,7 @@ impl Layer {
     }
 
     pub(super) fn len(&self) -> usize {
-        self.nodes.len()
+        self.nodes.len() + self.forgotten
     }
 
     pub(super) fn heads(&self) -> &BTreeSet<ChangeHash> {
@@ -182,7 +187,8 @@ impl Layer {
         self.heads.insert(hash);
         self.places.insert(hash, place);
         let plain = self.stays_plain(&change, &operations, &here);
-        let valid = self.hold_operations(place, &change, &operations, &here);
+        let valid = self.hold_operations(place, &change, &operations, &here)
+            && (plain || self.continues_its_actor(&change, &here));
         let invalid = options.invalid || !valid || here.len() != deps.len();
         let applied = plain && !invalid;
         match &mut self.state {
@@ -219,6 +225,18 @@ impl Layer {
             && previous.is_none_or(|previous| self.descends(deps, previous))
             && change.start_op().get() == self.counter_after(deps)
             && operations.iter().flat_map(|operation| &operation.overwrites).all(is_put)
+    }
+
+    /// Returns whether a change is its actor's first, or descends from the previous one and has
+    /// higher counters. Then no two applied operations have the same id.
+    fn continues_its_actor(&self, change: &Change, deps: &[usize]) -> bool {
+        let previous = (change.actor_id().clone(), change.seq().saturating_sub(1));
+        let is_continued = |place: &usize| {
+            let node = self.nodes.get(*place);
+            node.is_some_and(|node| node.change.max_op() < change.start_op().get())
+                && self.descends(deps, *place)
+        };
+        change.seq() == 1 || self.by_actor.get(&previous).into_iter().flatten().any(is_continued)
     }
 
     /// Returns the sequence number that follows an actor's previous change.
@@ -310,6 +328,10 @@ impl Layer {
         time: Timestamp,
         actor: impl FnOnce() -> [u8; 16],
     ) -> Result<Change, EditError> {
+        // automerge rejects it too.
+        if puts.iter().any(|(key, _)| key.is_empty()) && self.is_shortened() {
+            return Err(EditError::Failed);
+        }
         let actor = self.actor.get_or_insert_with(|| ActorId::from(actor())).clone();
         let State::Plain(registers) = &self.state else {
             return self.write_with_automerge(puts, message, time, actor);

@@ -191,7 +191,7 @@ impl Document {
                 next.extend(self.node(&hash).into_iter().flat_map(|node| &node.parents));
             }
         }
-        if !self.base.heads.iter().all(|head| known.contains(head)) {
+        if self.is_shortened() || !self.base.heads.iter().all(|head| known.contains(head)) {
             return Err(LayersNotLoaded);
         }
         let nodes = self.layers.values().flat_map(|layer| layer.nodes());

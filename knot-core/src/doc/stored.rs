@@ -13,6 +13,9 @@ use super::{
 };
 use crate::{id::ChangeHash, wire};
 
+/// How many times [`LayerPolicy::max_unchunked`] may wait for a chunk while a replica is busy.
+const BACKLOG_FACTOR: usize = 8;
+
 /// A stored change.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct StoredChange {
@@ -169,7 +172,24 @@ impl Document {
     /// Unloads layers that have become cold, and combines changes into chunks where there are
     /// enough of them.
     pub fn compact(&mut self) -> Compaction {
+        self.compact_beyond(self.layering.max_unchunked)
+    }
+
+    /// Like [`Document::compact`], but lets more changes wait for their chunk.
+    pub(crate) fn compact_in_haste(&mut self) -> Compaction {
+        self.compact_beyond(self.layering.max_unchunked.saturating_mul(BACKLOG_FACTOR))
+    }
+
+    /// Returns whether [`Document::compact`] would rewrite the chunk of a loaded layer.
+    pub(crate) fn is_chunk_due(&self) -> bool {
+        self.layers.values().any(|layer| layer.is_chunk_due(self.layering.max_unchunked))
+    }
+
+    fn compact_beyond(&mut self, max_unchunked: usize) -> Compaction {
         let mut compaction = Compaction::default();
+        if self.is_shortened() {
+            return compaction;
+        }
         let first = if self.grown { self.lowest_needed() } else { self.base.first };
         self.grown = false;
         if first > self.base.first {
@@ -191,7 +211,7 @@ impl Document {
         // rows.
         let damaged = std::mem::take(&mut self.damaged);
         for (number, layer) in &mut self.layers {
-            if damaged || layer.is_chunk_due(self.layering.max_unchunked) {
+            if damaged || layer.is_chunk_due(max_unchunked) {
                 compaction.chunk(*number, layer);
             }
         }

@@ -383,6 +383,51 @@ fn a_change_that_overwrites_another_key_is_held_but_not_applied() {
     assert!(view(&together).fields.contains_key("name"));
 }
 
+#[test]
+fn a_change_that_repeats_an_operation_id_is_held_but_not_applied() {
+    let mut author = Document::default();
+    let first = put(&mut author, 7, "name", text("kept")).unwrap().bytes;
+    let second = put(&mut author, 7, "other", text("odd")).unwrap().bytes;
+    let decoded = automerge::Change::from_bytes(second.to_vec()).unwrap().decode();
+    let odd = automerge::ExpandedChange { start_op: std::num::NonZeroU64::MIN, ..decoded };
+    let odd = Bytes::copy_from_slice(automerge::Change::from(odd).raw_bytes());
+    let changes = [first, odd].map(|bytes| validate::change(&bytes).unwrap());
+    for batch in [1, 2] {
+        let mut document = Document::default();
+        for changes in changes.chunks(batch) {
+            document.receive(changes.to_vec());
+        }
+        assert_eq!(document.unapplied(), 1);
+        assert_eq!(view(&document).fields.keys().collect::<Vec<_>>(), ["name"]);
+    }
+}
+
+proptest::proptest! {
+    #[test]
+    fn a_replay_gives_each_state_whatever_it_has_read_before(
+        edits in proptest::collection::vec((0..2_u8, 0..3_usize, proptest::bool::ANY), 1..12),
+        order in proptest::collection::vec(0..12_usize, 1..12),
+    ) {
+        let (mut servers, mut states) = ([(); 2].map(|()| Document::default()), Vec::new());
+        for (n, (at, key, pulls)) in (0..).zip(edits) {
+            let other = servers[usize::from(1 - at)].clone();
+            let own = &mut servers[usize::from(at)];
+            if pulls {
+                pull(own, &other);
+            }
+            put(own, at, ["name", "count", "shares/a"][key], Scalar::Int(n));
+            states.push((own.heads(), view(own)));
+        }
+        let [mut all, other] = servers;
+        pull(&mut all, &other);
+        let history = history::History::read(&stored(changes(&all)));
+        let mut replay = history.replay();
+        for (heads, expected) in order.into_iter().map(|n| &states[n % states.len()]) {
+            assert_eq!(&replay.at(heads, KIND, &schema()).unwrap(), expected);
+        }
+    }
+}
+
 /// Returns a change with a gap before its sequence number, which automerge does not apply.
 fn unappliable() -> Bytes {
     let mut other = Document::default();

@@ -6,8 +6,10 @@
 
 mod acks;
 mod batch;
+mod chunks;
 mod document_cache;
 mod gossip;
+mod input;
 mod loaded;
 mod outage;
 mod pending;
@@ -15,16 +17,14 @@ mod presence;
 mod publish;
 mod recovery;
 mod searches;
+mod shown;
 #[cfg(feature = "sim")]
 mod snapshot;
 mod views;
 
 use std::{
     collections::{BTreeMap, BTreeSet},
-    sync::{
-        Arc,
-        atomic::{AtomicBool, AtomicU64, Ordering::Relaxed},
-    },
+    sync::{Arc, atomic::Ordering::Relaxed},
     time::Duration,
 };
 
@@ -34,158 +34,34 @@ pub(crate) use acks::DurableReply;
 use batch::Batch;
 pub(crate) use batch::{EditFn, Reply, Write, WritesReply};
 use document_cache::{DocumentCache, Item};
+pub(crate) use input::{Effects, Input};
 use outage::Outage;
-use parking_lot::{Mutex, RwLock};
 use pending::Pending;
 use rand::{Rng as _, RngExt as _, SeedableRng as _, rngs::StdRng};
 use searches::Searches;
 pub(crate) use searches::{Progress, Sought};
+pub(crate) use shown::Shown;
 use views::Views;
 
 use super::{
     CommitError,
     index::{Entry, Index},
-    marks::AllMarks,
-    memo::{self, Memo},
-    watch::{Changed, Watch, Watches},
+    memo,
+    watch::Changed,
 };
 use crate::{
     clock::Timestamp,
-    doc::{LayerPolicy, Stored},
-    id::{Author, ChangeHash, DocId, Kind, ServerId},
+    doc::LayerPolicy,
+    id::{DocId, Kind, ServerId},
     record::Tombstone,
     schema::{Schema, Writer},
     store::{DeletedDocument, Error as StoreError, Store, StoredDocument, Transaction},
     sync::{
-        AntiEntropy, DocHeads, Fingerprint, Input as SyncInput, Message, Output as SyncOutput,
-        Updates, heads_digest, plumtree::Plumtree, record_digest, tombstone_digest,
+        AntiEntropy, Input as SyncInput, Message, Output as SyncOutput, Updates, heads_digest,
+        plumtree::Plumtree, record_digest, tombstone_digest,
     },
     wire,
 };
-
-/// An input to the core.
-pub(crate) enum Input {
-    /// Edits a document.
-    Edit {
-        doc: DocId,
-        must_exist: bool,
-        author: Author,
-        time: Timestamp,
-        edit: EditFn,
-        reply: Reply,
-    },
-    /// Deletes a document.
-    Delete { doc: DocId, author: Author, time: Timestamp, reply: Reply },
-    /// Edits and deletes several documents: all of them, or none.
-    Batch { writes: Vec<Write>, author: Author, time: Timestamp, reply: WritesReply },
-    /// Carries out a write, and stores a memo with it.
-    WithMemo(Box<Input>, Memo),
-    /// Publishes this server's record about a subject.
-    PublishRecord { subject: DocId, value: Option<bytes::Bytes>, reply: Reply },
-    /// Publishes this server's presence about a subject, without storing it.
-    PublishPresence { subject: DocId, value: Option<bytes::Bytes> },
-    /// Merges data from another database of the cluster.
-    Import { updates: Updates, reply: Reply },
-    /// Reads everything that is stored of a document.
-    Load { doc: DocId, reply: Box<dyn FnOnce(Result<Stored, StoreError>) + Send> },
-    /// Checks whether all of these changes are held, or the document was deleted.
-    Holds { doc: DocId, heads: Vec<ChangeHash>, reply: Box<dyn FnOnce(bool) + Send> },
-    /// Checks which of these edits are held, and asks peers for the others.
-    Search { sought: Vec<Sought>, reply: Box<dyn FnOnce(Vec<Progress>) + Send> },
-    /// Waits until `servers` servers hold an edit, including this one.
-    DurableOn { edit: DocHeads, servers: usize, bound: Duration, reply: DurableReply },
-    /// Checks whether a linked peer held exactly the same as this server when it last sent its
-    /// root.
-    Equals { peer: ServerId, reply: Box<dyn FnOnce(bool) + Send> },
-    /// Sends this server's root to a linked peer.
-    SendRoot(ServerId),
-    /// A peer was linked.
-    PeerUp(ServerId),
-    /// The link to a peer ended.
-    PeerDown(ServerId),
-    /// A message arrived from a peer.
-    Message(ServerId, Message),
-    /// The round-trip time to a peer was measured.
-    RoundTrip(ServerId, Duration),
-    /// A message to a peer was dropped.
-    Missed(ServerId),
-    /// Time has passed. Carries the current wall-clock time.
-    Tick(Timestamp),
-}
-
-/// Actions for the caller after a step.
-#[derive(Debug, Default)]
-pub(crate) struct Effects {
-    /// Messages to send, each with its receivers.
-    pub(crate) sends: Vec<(Vec<ServerId>, Message)>,
-    /// Peers that violated the protocol, with the reason. Their links must be closed.
-    pub(crate) violators: Vec<(ServerId, String)>,
-    /// When the core next needs the time, if that is before the next tick.
-    pub(crate) wake: Option<Duration>,
-}
-
-/// The state that the core shares with readers.
-#[derive(Debug, Default)]
-pub(crate) struct Shown {
-    index: RwLock<Index>,
-    /// The documents that each index has yet to read again.
-    pub(super) marks: AllMarks,
-    pub(super) watches: Watches,
-    root: RwLock<Fingerprint>,
-    /// See [`Replica::set_rebuilding`](super::Replica::set_rebuilding).
-    pub(super) rebuilding: AtomicBool,
-    /// See [`Replica::make_mirror`](super::Replica::make_mirror).
-    pub(super) mirror: AtomicBool,
-    /// See [`Replica::set_restored`](super::Replica::set_restored).
-    pub(super) restored: AtomicBool,
-    /// Set once the node knows that it was removed from its cluster.
-    pub(super) removed: AtomicBool,
-    /// How often damage has made readers see an older state of a document.
-    pub(super) rewinds: AtomicU64,
-    /// Number of items that anti-entropy has requested from each peer.
-    pub(super) pulled: RwLock<BTreeMap<ServerId, u64>>,
-    /// How often updates for each peer were dropped.
-    pub(super) missed: RwLock<BTreeMap<ServerId, u64>>,
-    /// See [`Replica::take_memos`](super::Replica::take_memos).
-    pub(super) memos: Mutex<Vec<Memo>>,
-}
-
-impl Shown {
-    pub(super) fn read<T>(&self, read: impl FnOnce(&Index) -> T) -> T {
-        read(&self.index.read())
-    }
-
-    fn write(&self, write: impl FnOnce(&mut Index)) {
-        write(&mut self.index.write());
-    }
-
-    /// Changes these subjects, and notifies indexes and watches.
-    #[cfg(feature = "net")]
-    pub(super) fn show(&self, changed: &BTreeSet<Changed>, write: impl FnOnce(&mut Index)) {
-        self.write(|index| {
-            write(index);
-            self.marks.add(&changed.iter().filter_map(|changed| match changed {
-                Changed::Document(doc) => Some(*doc),
-                Changed::Record(_) => None,
-            }));
-        });
-        self.watches.notify(changed);
-    }
-
-    /// Returns the fingerprint of everything held.
-    pub(crate) fn root(&self) -> Fingerprint {
-        *self.root.read()
-    }
-
-    pub(super) fn watch(&self, kinds: &[Kind]) -> Watch {
-        self.watches.watch(kinds)
-    }
-
-    /// Returns a watch of the documents of one kind, without records and presence.
-    pub(super) fn watch_documents(&self, kind: Kind) -> Watch {
-        self.watches.watch_documents(kind)
-    }
-}
 
 /// The state of a replica; see the [module](self).
 pub(crate) struct Core {
@@ -205,6 +81,8 @@ pub(crate) struct Core {
     in_doubt: BTreeMap<DocId, Tombstone>,
     /// Documents that may have more changes in the store than readers see.
     unread: BTreeSet<DocId>,
+    /// Documents whose chunks are rewritten when the replica is idle.
+    unchunked: BTreeSet<DocId>,
     outage: Outage,
     rng: StdRng,
     /// The writer of counters and lists, which the first such edit creates.
@@ -272,6 +150,7 @@ impl Core {
             memos,
             in_doubt: BTreeMap::new(),
             unread: BTreeSet::new(),
+            unchunked: BTreeSet::new(),
             outage: Outage::default(),
             rng,
             writer: None,
@@ -402,6 +281,9 @@ impl Core {
                 batch.add_memo(memo, before);
             }
         }
+        if idle {
+            self.rewrite_chunks(&mut batch);
+        }
         self.show_damaged(&mut batch);
         self.sweep(now, &mut batch);
         let missing = std::mem::take(&mut batch.missing);
@@ -423,6 +305,7 @@ impl Core {
     /// Brings the cache within its limit, and packs the views of the documents that leave it.
     fn trim_cache(&mut self) {
         for doc in self.cache.trim() {
+            self.unchunked.remove(&doc);
             if let Some(entry) = self.read(|index| index.documents.get(&doc).cloned()) {
                 let entry = entry.packed();
                 self.write(|index| {
@@ -435,7 +318,7 @@ impl Core {
     }
 
     /// Lets the store do maintenance that is not urgent.
-    pub(crate) fn maintain(&mut self) {
+    fn maintain(&mut self) {
         self.memos.stage(&mut *self.store, &[]);
         if let Err(error) = self.store.maintain() {
             self.outage.note(&error);

@@ -71,6 +71,9 @@ const MAX_DELETED_DOCUMENTS: usize = 65_536;
 /// Deletions of documents never held here whose time is remembered.
 const MAX_LEARNED_DELETIONS: usize = 1_024;
 
+/// Deletions whose order is remembered.
+const MAX_LAST_DELETED: usize = 256;
+
 /// Records by subject and publishing server.
 pub(super) type Records = BTreeMap<(DocId, ServerId), Record>;
 
@@ -85,6 +88,9 @@ pub(super) struct Index {
     learned_deletions: HashMap<DocId, Timestamp>,
     /// The keys of `learned_deletions`, oldest first.
     learned_order: VecDeque<DocId>,
+    /// The number of deletions since the start, and the last ones, newest last.
+    pub(super) deletions: u64,
+    pub(super) last_deleted: VecDeque<DocId>,
     pub(super) records: Records,
     pub(super) presence: Records,
     /// The records that were damaged when the store was opened.
@@ -105,6 +111,11 @@ impl Index {
     /// Deletes a document. Its last state stays readable for a while.
     pub(super) fn delete(&mut self, tombstone: Tombstone, now: Timestamp) {
         self.tombstones.insert(tombstone.doc, tombstone);
+        self.deletions += 1;
+        if self.last_deleted.len() == MAX_LAST_DELETED {
+            self.last_deleted.pop_front();
+        }
+        self.last_deleted.push_back(tombstone.doc);
         if let Some(entry) = self.documents.remove(&tombstone.doc) {
             self.add_deleted(tombstone.doc, entry, now);
         } else {

@@ -33,6 +33,22 @@ impl Recent {
 }
 
 impl Replica {
+    /// Returns the documents of a type that were deleted since `mark`, and advances it. With `None`, or
+    /// after very many deletions, returns all deleted ones.
+    ///
+    /// Unlike a watch, this includes every deletion that an earlier read has shown.
+    pub fn deleted_since<E: Entity>(&self, mark: &mut Option<u64>) -> Vec<Id<E>> {
+        self.shown.read(|index| {
+            let missed = mark.replace(index.deletions).map(|mark| index.deletions.abs_diff(mark));
+            let missed = missed.and_then(|missed| usize::try_from(missed).ok());
+            let id = |doc: &DocId| (doc.kind == E::KIND).then(|| Id::from_uuid(doc.uuid));
+            match missed.and_then(|missed| index.last_deleted.len().checked_sub(missed)) {
+                Some(known) => index.last_deleted.range(known..).filter_map(id).collect(),
+                None => index.tombstones.keys().filter_map(id).collect(),
+            }
+        })
+    }
+
     /// Returns a causality token for documents of a type that changed within the last `within`.
     ///
     /// It covers the documents that `wanted` accepts and all deletions, at most the newest

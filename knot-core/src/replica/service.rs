@@ -22,6 +22,7 @@ use tokio::{
 use super::{
     CommitError, INPUT_QUEUE_CAPACITY, Replica,
     core::{Core, Effects, Input},
+    pacing::Pacer,
 };
 use crate::{
     clock::Timestamp,
@@ -34,7 +35,7 @@ use crate::{
 };
 
 /// The maximum number of inputs in one commit. Larger batches only make the longest waits longer.
-const MAX_BATCH_LEN: usize = 32;
+const MAX_BATCH_LEN: usize = 128;
 /// How often the core receives the current time.
 const TICK_INTERVAL: Duration = Duration::from_millis(100);
 /// How often to measure the round-trip times of the links.
@@ -127,6 +128,7 @@ pub(super) struct Runner {
     core: Core,
     queue: mpsc::Receiver<Command>,
     links: BTreeMap<ServerId, (u64, Box<dyn Outbox>)>,
+    pacer: Pacer,
     /// When the replica was opened; its internal clock counts from here.
     began: Instant,
     /// When the core next needs the time, if that is before the next tick.
@@ -165,8 +167,8 @@ impl ReplicaTask {
             core,
             queue,
             links: BTreeMap::new(),
+            pacer: Pacer::default(),
             began,
-
             wake: None,
             measured: Duration::ZERO,
             missed: BTreeSet::new(),
@@ -191,8 +193,9 @@ impl ReplicaTask {
     /// Runs the replica until it is stopped or its last handle is dropped.
     pub async fn run(mut self) {
         while self.run_once().await {}
-        // Saves the next start from repeating this work.
-        self.runner.lock().core.maintain();
+        let mut runner = self.runner.lock();
+        let now = runner.began.elapsed();
+        runner.core.tidy_up(now);
     }
 
     /// Waits for an input, and processes it together with all that are queued, in one commit.
@@ -247,8 +250,12 @@ impl Runner {
             }
             next = if inputs.len() < MAX_BATCH_LEN { self.queue.try_recv().ok() } else { None };
         }
-        let effects = self.core.step(now, inputs);
-        self.wake = effects.wake;
+        let mut effects = self.core.step(now, inputs);
+        effects.sends = self.pacer.pace(now, effects.sends);
+        if self.stopped.is_some() {
+            self.pacer.flush(&mut effects.sends);
+        }
+        self.wake = effects.wake.into_iter().chain(self.pacer.wake()).min();
         self.missed = deliver(&mut self.links, effects);
     }
 }
@@ -287,7 +294,7 @@ impl Replica {
         let wake = runner.wake;
         // Other tasks move to another thread, so a stalled disk does not stop them.
         block_in_place(|| runner.process(Command::Input(input)));
-        if runner.wake != wake {
+        if runner.wake.is_some_and(|new| wake.is_none_or(|known| new < known)) {
             self.inputs.try_send(Command::Input(Input::Tick(Timestamp::now()))).ok();
         }
         None

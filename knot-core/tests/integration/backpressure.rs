@@ -108,15 +108,16 @@ async fn a_peer_that_stops_reading_does_not_delay_others() {
         });
         let written = timeout(TIMEOUT, edit).await.unwrap().unwrap();
         // Wait for the reader from time to time: it may get less CPU time than the writer.
-        if n % 16 == 0 {
+        if n % 8 == 0 {
             reader.wait_for(&written.token(), TIMEOUT).await.unwrap();
         }
     }
     wait_until_complete(&reader).await;
     assert_eq!(dropped.load(Ordering::Relaxed), 0, "the reader must miss no frame");
     let missed = dropped_for_stalled.load(Ordering::Relaxed);
+    // The edits between two waits may share a frame.
     assert!(
-        missed >= usize::try_from(EDITS).unwrap() - OUTBOX_CAPACITY,
+        missed >= usize::try_from(EDITS / 8).unwrap() - OUTBOX_CAPACITY,
         "only {missed} frames were dropped"
     );
     assert!(to_stalled.len() <= OUTBOX_CAPACITY);

@@ -56,6 +56,18 @@ impl Registers {
         self.values.get(key).map_or(&[], Vec::as_slice)
     }
 
+    /// Returns the indexes of the changes that have a current value, or are an actor's last one.
+    pub(super) fn places(&self) -> impl Iterator<Item = usize> {
+        let writers = self.values.values().flatten().map(|live| live.place);
+        writers.chain(self.last_changes.values().copied())
+    }
+
+    /// Returns the same indexes, to change them.
+    pub(super) fn places_mut(&mut self) -> impl Iterator<Item = &mut usize> {
+        let writers = self.values.values_mut().flatten().map(|live| &mut live.place);
+        writers.chain(self.last_changes.values_mut())
+    }
+
     /// Returns the index of an actor's last change.
     pub(super) fn last_change(&self, actor: &ActorId) -> Option<usize> {
         self.last_changes.get(actor).copied()

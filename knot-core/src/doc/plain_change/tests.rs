@@ -195,7 +195,7 @@ fn edit(document: &mut Document, puts: &[(&str, Option<i64>)], actor: u8) -> Opt
     Some(document.edit(puts, AUTHOR, Timestamp(9), || [actor; 16]).unwrap()?.bytes)
 }
 
-/// Applies a step to a document and returns the changes or chunks that result.
+/// Applies a step to a document and returns the changes that result, or those in its new chunks.
 fn run_step(document: &mut Document, step: &Step) -> Vec<Bytes> {
     match step {
         Step::Edit(puts) => edit(document, puts, 5).into_iter().collect(),
@@ -216,7 +216,12 @@ fn run_step(document: &mut Document, step: &Step) -> Vec<Bytes> {
         Step::Compact => {
             document.layering.max_unchunked = 1;
             let chunks = document.compact().chunks;
-            chunks.into_iter().map(|chunk| chunk.bytes).collect()
+            // The order in a chunk depends on how automerge got the changes.
+            let saved = chunks.iter().map(|chunk| Automerge::load(&chunk.bytes).unwrap());
+            let changes = saved.flat_map(|saved| saved.get_changes(&[]));
+            let mut changes = Vec::from_iter(changes.map(|one| one.raw_bytes().to_vec().into()));
+            changes.sort();
+            changes
         }
     }
 }

@@ -15,7 +15,7 @@ use bytes::Bytes;
 use super::{CommitError, Core, Effects, into_messages, wire_size};
 use crate::{
     clock::Timestamp,
-    doc::{Compaction, Held, StoredChange, Touched, validate},
+    doc::{Compaction, Document, Held, StoredChange, Touched, validate},
     id::{Author, ChangeHash, DocId, ServerId},
     record::{Record, Tombstone},
     replica::{CausalityToken, EditError, Memo, index::Entry},
@@ -37,7 +37,7 @@ pub(super) struct Batch {
     pub(super) changes: Vec<(DocId, Held)>,
     pub(super) entries: BTreeMap<DocId, Entry>,
     pub(super) tombstones: BTreeMap<DocId, Tombstone>,
-    compactions: BTreeMap<DocId, Compaction>,
+    pub(super) compactions: BTreeMap<DocId, Compaction>,
     pub(super) purges: Vec<DocId>,
     /// Records, each with the peer that sent it, or `None` if this server published it.
     pub(super) records: BTreeMap<(DocId, ServerId), (Record, Option<ServerId>)>,
@@ -124,7 +124,7 @@ impl Batch {
     }
 
     /// Adds a compaction, to be applied after the changes of this batch.
-    fn compact(&mut self, doc: DocId, compaction: Compaction) {
+    pub(super) fn compact(&mut self, doc: DocId, compaction: Compaction) {
         if compaction.is_empty() {
             return;
         }
@@ -166,10 +166,14 @@ impl Core {
             return Err(EditError::Unknown(doc));
         }
         let puts = catch_unwind(AssertUnwindSafe(|| edit(entry.as_ref()))).map_err(panicked)??;
+        let is_needed = Document::needs_history_to_write;
+        let restored =
+            self.cache.restore_history_if(is_needed, &mut *self.store, doc, &batch.changes);
+        restored.map_err(|error| EditError::Commit(error.into()))?;
         let puts = self.resolve(doc, entry.as_ref(), puts)?;
         let touched = Touched::Keys(puts.values.keys().map(|key| key.as_str().into()).collect());
         let shown = entry.as_ref().map(|entry| &*entry.heads);
-        let Self { cache, store, rng, schema, views, .. } = self;
+        let Self { cache, store, rng, schema, views, unchunked, .. } = self;
         let document =
             cache.get(&mut **store, doc, shown).map_err(|error| EditError::Commit(error.into()))?;
         let held = document.write(puts, author, time, || Self::random(rng))?;
@@ -177,7 +181,8 @@ impl Core {
         batch.entries.remove(&doc);
         batch.entries.insert(doc, views.next(doc, entry, document, touched, schema));
         let heads = document.heads();
-        batch.compact(doc, document.compact());
+        batch.compact(doc, document.compact_in_haste());
+        unchunked.extend(document.is_chunk_due().then_some(doc));
         batch.own_changes.push((doc, held.bytes.clone()));
         batch.changes.push((doc, held));
         Ok(heads)
@@ -276,7 +281,11 @@ impl Core {
         changes.extend(self.pending.take(doc));
         let entry = self.entry(batch, doc);
         let shown = entry.as_ref().map(|entry| &*entry.heads);
-        let Self { cache, store, schema, pending, views, .. } = self;
+        let Self { cache, store, schema, pending, views, unchunked, .. } = self;
+        let is_needed = |document: &Document| document.needs_history_for(&changes);
+        if let Err(error) = cache.restore_history_if(is_needed, &mut **store, doc, &batch.changes) {
+            return self.outage.note(&error);
+        }
         // Cold layers are read from the store, which does not contain this batch yet.
         let unstored = batch.entries.contains_key(&doc);
         if unstored && !cache.can_receive(doc, &changes) {
@@ -308,7 +317,8 @@ impl Core {
         }
         batch.entries.remove(&doc);
         batch.entries.insert(doc, views.next(doc, before, document, touched, schema));
-        batch.compact(doc, document.compact());
+        batch.compact(doc, document.compact_in_haste());
+        unchunked.extend(document.is_chunk_due().then_some(doc));
         batch.changes.extend(receipt.held.into_iter().map(|held| (doc, held)));
     }
 

@@ -10,7 +10,7 @@ use bytes::Bytes;
 use super::{Core, into_messages, loaded::Loaded, wire_size};
 use crate::{
     doc::{
-        Document, LayerPolicy, LayersNotLoaded, Stored, StoredChange, validate,
+        Document, Held, LayerPolicy, LayersNotLoaded, Stored, StoredChange, validate,
         validate::ValidChange,
     },
     id::{ChangeHash, DocId, ServerId},
@@ -86,6 +86,36 @@ impl DocumentCache {
         Ok(self.documents.get(doc))
     }
 
+    /// Like [`Self::get`], with the history of the loaded layers. The store must have all changes.
+    pub(super) fn get_whole(
+        &mut self,
+        store: &mut dyn Store,
+        doc: DocId,
+        shown: Option<&[ChangeHash]>,
+    ) -> Result<&mut Document, StoreError> {
+        self.restore_history_if(Document::is_shortened, store, doc, &[])?;
+        self.get(store, doc, shown)
+    }
+
+    /// Loads a shortened document again if it needs its history. `unstored` are the changes of the
+    /// current batch.
+    pub(super) fn restore_history_if(
+        &mut self,
+        is_needed: impl FnOnce(&Document) -> bool,
+        store: &mut dyn Store,
+        doc: DocId,
+        unstored: &[(DocId, Held)],
+    ) -> Result<(), StoreError> {
+        let short = self.documents.peek(doc).filter(|document| is_needed(document));
+        let Some(heads) = short.map(Document::heads) else { return Ok(()) };
+        let mut stored = store.load(doc, false)?;
+        let own = unstored.iter().filter(|(other, _)| *other == doc);
+        stored.changes.extend(own.map(|(_, held)| StoredChange::from(held)));
+        let document = self.load(doc, &stored, Some(&heads));
+        self.documents.insert(doc, document.keeping_history());
+        Ok(())
+    }
+
     /// Returns a document. Loads all its layers if these changes need a cold one.
     pub(super) fn get_for(
         &mut self,
@@ -114,13 +144,17 @@ impl DocumentCache {
         shown: Option<&[ChangeHash]>,
         all_layers: bool,
     ) -> Result<Document, StoreError> {
-        let (document, damaged) = Document::load(&store.load(doc, all_layers)?, self.layering);
+        Ok(self.load(doc, &store.load(doc, all_layers)?, shown))
+    }
+
+    fn load(&mut self, doc: DocId, stored: &Stored, shown: Option<&[ChangeHash]>) -> Document {
+        let (document, damaged) = Document::load(stored, self.layering);
         let lost = shown.is_some_and(|shown| *shown != *document.heads());
         if damaged || lost {
             tracing::error!(%doc, "stored changes are damaged: requesting them from peers");
             self.damaged.insert(doc);
         }
-        Ok(document)
+        document
     }
 
     /// Checks a document for damage. If recent layers are damaged, readers will see what remains.
@@ -143,6 +177,11 @@ impl DocumentCache {
     /// Returns a document if it is in memory.
     pub(super) fn peek(&self, doc: DocId) -> Option<&Document> {
         self.documents.peek(doc)
+    }
+
+    /// Lets a document forget its history. The store must have all of its changes.
+    pub(super) fn shorten(&mut self, doc: DocId) {
+        self.documents.shorten(doc);
     }
 
     /// Puts a document into the cache.
@@ -194,7 +233,7 @@ impl Core {
     pub(super) fn have(&mut self, doc: DocId) -> Vec<ChangeHash> {
         let Some(shown) = self.heads_shown(doc) else { return Vec::new() };
         self.cache
-            .get(&mut *self.store, doc, Some(&shown))
+            .get_whole(&mut *self.store, doc, Some(&shown))
             .map(|document| document.sample())
             .unwrap_or_default()
     }
@@ -218,7 +257,7 @@ impl Core {
             heads.iter().try_fold(true, |all, head| Ok(all && document.holds(head)?))
         };
         let Self { cache, store, .. } = self;
-        let Ok(document) = cache.get(&mut **store, doc, Some(&shown)) else { return false };
+        let Ok(document) = cache.get_whole(&mut **store, doc, Some(&shown)) else { return false };
         all(document).unwrap_or_else(|LayersNotLoaded| {
             let complete = cache.read(&mut **store, doc, Some(&shown), true);
             complete.is_ok_and(|document| all(&document) == Ok(true))
@@ -290,7 +329,7 @@ impl Core {
         {
             return Ok(changes);
         }
-        let document = cache.get(&mut **store, doc, shown.as_deref())?;
+        let document = cache.get_whole(&mut **store, doc, shown.as_deref())?;
         document.changes_since(have).or_else(|LayersNotLoaded| {
             let complete = cache.read(&mut **store, doc, shown.as_deref(), true)?;
             Ok(complete.changes_since(have).unwrap_or_default())

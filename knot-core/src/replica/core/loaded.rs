@@ -41,6 +41,10 @@ impl Loaded {
         self.documents.get(&doc).map(|slot| &slot.document)
     }
 
+    pub(super) fn shorten(&mut self, doc: DocId) {
+        self.documents.get_mut(&doc).into_iter().for_each(|slot| slot.document.shorten());
+    }
+
     /// Returns a document; an empty one if it was not inserted.
     pub(super) fn get(&mut self, doc: DocId) -> &mut Document {
         let slot = self.documents.entry(doc).or_default();

@@ -15,6 +15,9 @@ impl Core {
             Ok(()) => {
                 self.memos.committed(&batch.memos);
                 self.publish(now, &batch, effects);
+                for doc in batch.entries.keys().chain(batch.compactions.keys()) {
+                    self.cache.shorten(*doc);
+                }
                 batch.reply_all(Ok(()));
             }
             Err(error) => {

@@ -25,7 +25,9 @@ impl Core {
     pub(super) fn recover(&mut self, now: Duration, batch: &Batch, effects: &mut Effects) {
         self.writer = None;
         let mut found = Batch::default();
-        for doc in batch.entries.keys().chain(batch.tombstones.keys()) {
+        for doc in
+            batch.entries.keys().chain(batch.tombstones.keys()).chain(batch.compactions.keys())
+        {
             self.cache.evict(*doc);
         }
         for tombstone in batch.tombstones.values() {

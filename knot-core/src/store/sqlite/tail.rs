@@ -19,9 +19,11 @@ use crate::{
     store::{MAX_RECENT_DOCUMENTS, StoredDocument, Transaction},
 };
 
-/// Maximum number of changes or documents in the tail. At this size, the next commit merges it.
-/// This limits how many views a start must compute, and keeps the merge to a few milliseconds.
-const MAX_TAIL_ITEMS: usize = 512;
+/// Maximum number of documents in the tail. At this size, the next commit merges it. This limits
+/// how many views a start must compute.
+const MAX_TAIL_DOCUMENTS: usize = 1_024;
+/// The same for changes. This keeps the merge short.
+const MAX_TAIL_CHANGES: usize = 4_096;
 /// Maximum size of the changes in the tail, in bytes. The next commit then merges it.
 const MAX_TAIL_BYTES: usize = 8 << 20;
 
@@ -68,7 +70,7 @@ impl Tail {
 
     fn touch(&mut self, docs: impl IntoIterator<Item = DocId>) {
         self.touched.extend(docs);
-        if self.touched.len() > 2 * MAX_TAIL_ITEMS {
+        if self.touched.len() > 2 * MAX_TAIL_DOCUMENTS {
             self.touched = self.recent();
         }
     }
@@ -97,10 +99,11 @@ impl Tail {
 
     /// Returns whether the tail must be merged with this transaction.
     pub(super) fn must_merge(&self, transaction: &Transaction) -> bool {
-        self.count >= MAX_TAIL_ITEMS
+        self.count >= MAX_TAIL_CHANGES
             || self.bytes >= MAX_TAIL_BYTES
-            || self.documents.len() >= MAX_TAIL_ITEMS
-            || transaction.changes.len() >= MAX_TAIL_ITEMS
+            || self.documents.len() >= MAX_TAIL_DOCUMENTS
+            || transaction.documents.len() >= MAX_TAIL_DOCUMENTS
+            || transaction.changes.len() >= MAX_TAIL_CHANGES
             || !transaction.compactions.is_empty()
             || !transaction.tombstones.is_empty()
             || !transaction.purges.is_empty()
@@ -122,12 +125,12 @@ impl Tail {
 
     /// Appends new changes to the table.
     pub(super) fn append(&self, tx: &Connection, transaction: &Transaction) -> Result<(), Failure> {
+        let mut insert = tx.prepare_cached(
+            "INSERT INTO tail (kind, uuid, number, layer, bytes, sum)
+             VALUES (?1, ?2, ?3, ?4, ?5, ?6)",
+        )?;
         for (doc, change) in &transaction.changes {
-            tx.prepare_cached(
-                "INSERT INTO tail (kind, uuid, number, layer, bytes, sum)
-                 VALUES (?1, ?2, ?3, ?4, ?5, ?6)",
-            )?
-            .execute(params![
+            insert.execute(params![
                 doc.kind.as_str(),
                 doc.uuid.as_bytes(),
                 change.number,
@@ -145,7 +148,8 @@ impl Tail {
         tx: &Connection,
         transaction: &Transaction,
     ) -> Result<(), Failure> {
-        let newer = |doc: &DocId| transaction.documents.iter().any(|document| document.doc == *doc);
+        let written: BTreeSet<_> = transaction.documents.iter().map(|one| one.doc).collect();
+        let newer = |doc: &DocId| written.contains(doc);
         let older = self.documents.values().filter(|document| !newer(&document.doc));
         for document in older.chain(&transaction.documents) {
             write::document(tx, document)?;
@@ -156,12 +160,11 @@ impl Tail {
             }
         }
         for (doc, changes) in &self.changes {
-            for change in changes {
-                write::change(tx, doc, change)?;
-            }
+            write::changes(tx, doc, changes)?;
         }
-        for (doc, change) in &transaction.changes {
-            write::change(tx, doc, change)?;
+        for run in transaction.changes.chunk_by(|(a, _), (b, _)| a == b) {
+            let Some((doc, _)) = run.first() else { continue };
+            write::changes(tx, doc, run.iter().map(|(_, change)| change))?;
         }
         tx.prepare_cached("DELETE FROM tail")?.execute([])?;
         let recent = self.recent().into_iter().chain(transaction.touched());

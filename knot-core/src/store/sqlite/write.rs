@@ -62,20 +62,20 @@ pub(super) fn mark_stale(tx: &Connection, doc: &DocId) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Writes a change. The document must have a row.
-pub(super) fn change(tx: &Connection, doc: &DocId, change: &StoredChange) -> Result<(), Failure> {
-    tx.prepare_cached(
-        "REPLACE INTO changes (document, number, layer, bytes, sum)
-         SELECT key, ?3, ?4, ?5, ?6 FROM documents WHERE kind = ?1 AND uuid = ?2",
-    )?
-    .execute(params![
-        doc.kind.as_str(),
-        doc.uuid.as_bytes(),
-        change.number,
-        change.layer,
-        change.bytes.as_ref(),
-        checksum::of_change(*doc, change)
-    ])?;
+/// Writes changes of a document, which must have a row.
+pub(super) fn changes<'a>(
+    tx: &Connection,
+    doc: &DocId,
+    changes: impl IntoIterator<Item = &'a StoredChange>,
+) -> Result<(), Failure> {
+    let Some(key) = key(tx, doc)? else { return Ok(()) };
+    let mut replace = tx.prepare_cached(
+        "REPLACE INTO changes (document, number, layer, bytes, sum) VALUES (?1, ?2, ?3, ?4, ?5)",
+    )?;
+    for change in changes {
+        let sum = checksum::of_change(*doc, change);
+        replace.execute(params![key, change.number, change.layer, change.bytes.as_ref(), sum])?;
+    }
     Ok(())
 }
 

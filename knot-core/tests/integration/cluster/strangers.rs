@@ -48,7 +48,7 @@ async fn unknown_keys_receive_no_data() {
     }
 }
 
-/// The first frame of a peer, as specified in docs/src/protocol.md.
+/// The first frame of a peer, as specified in knot-core/protocol/WIRE.md.
 #[derive(serde::Serialize, serde::Deserialize)]
 struct Hello {
     server: ServerId,

@@ -1,0 +1,58 @@
+//! Reads earlier states of a document.
+
+use std::collections::HashSet;
+
+use super::UnknownHeads;
+use crate::{
+    doc::{Document, ValidChange},
+    id::{ChangeHash, Kind},
+    schema::{Schema, View},
+};
+
+/// Reads earlier states of a document. For a state that follows the last one, it applies only the changes
+/// in between.
+#[derive(Debug)]
+pub struct Replay<'a> {
+    all: &'a Document,
+    /// The state that was read last.
+    past: Document,
+}
+
+impl<'a> Replay<'a> {
+    pub(super) fn new(all: &'a Document) -> Self {
+        Self { all, past: Document::default() }
+    }
+
+    /// Returns the view of the document at the given heads.
+    ///
+    /// # Errors
+    /// Some of the heads are not held.
+    pub fn at(
+        &mut self,
+        heads: &[ChangeHash],
+        kind: Kind,
+        schema: &Schema,
+    ) -> Result<View, UnknownHeads> {
+        let mut reached = self.reach(heads)?;
+        if !self.past.heads().iter().all(|head| reached.contains(head)) {
+            self.past = Document::default();
+            reached = self.reach(heads)?;
+        }
+        let nodes = self.all.layers.values().flat_map(|layer| layer.nodes());
+        let changes = nodes.filter(|node| reached.contains(&node.hash));
+        let checked = changes.filter_map(|node| ValidChange::trusted(node.change.clone()));
+        self.past.receive(checked.collect());
+        Ok(self.past.view(kind, schema))
+    }
+
+    /// Returns the heads with their ancestors, but goes no further than the changes of the last state.
+    fn reach(&self, heads: &[ChangeHash]) -> Result<HashSet<ChangeHash>, UnknownHeads> {
+        let (mut reached, mut next) = (HashSet::new(), heads.to_vec());
+        while let Some(hash) = next.pop() {
+            if reached.insert(hash) && self.past.node(&hash).is_none() {
+                next.extend(&self.all.node(&hash).ok_or(UnknownHeads(hash))?.parents);
+            }
+        }
+        Ok(reached)
+    }
+}

@@ -1,0 +1,31 @@
+//! Rewrites chunks while the replica is idle. That only saves disk space, and would take a quarter
+//! of the time of a burst of edits.
+
+use std::time::Duration;
+
+use super::{Batch, Core, Effects};
+
+/// Maximum number of documents in one step, during which edits must wait.
+const MAX_DOCUMENTS: usize = 2;
+
+impl Core {
+    /// Does some of the work of an idle replica before a stop. That saves the next start from it.
+    pub(crate) fn tidy_up(&mut self, now: Duration) {
+        let mut batch = Batch::default();
+        self.rewrite_chunks(&mut batch);
+        self.commit(now, batch, &mut Effects::default());
+        self.maintain();
+    }
+
+    /// Adds chunks to a batch that has no changes.
+    pub(super) fn rewrite_chunks(&mut self, batch: &mut Batch) {
+        for _ in 0..MAX_DOCUMENTS {
+            let Some(doc) = self.unchunked.pop_first() else { return };
+            let Some(entry) = self.entry(batch, doc) else { continue };
+            match self.cache.get_whole(&mut *self.store, doc, Some(&entry.heads)) {
+                Ok(document) => batch.compact(doc, document.stop_keeping_history().compact()),
+                Err(error) => self.outage.note(&error),
+            }
+        }
+    }
+}

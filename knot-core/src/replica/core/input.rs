@@ -1,0 +1,74 @@
+//! The inputs of the core, and the effects of a step.
+
+use std::time::Duration;
+
+use super::{DurableReply, EditFn, Progress, Reply, Sought, Write, WritesReply};
+use crate::{
+    clock::Timestamp,
+    doc::Stored,
+    id::{Author, ChangeHash, DocId, ServerId},
+    replica::Memo,
+    store::Error as StoreError,
+    sync::{DocHeads, Message, Updates},
+};
+
+/// An input to the core.
+pub(crate) enum Input {
+    /// Edits a document.
+    Edit {
+        doc: DocId,
+        must_exist: bool,
+        author: Author,
+        time: Timestamp,
+        edit: EditFn,
+        reply: Reply,
+    },
+    /// Deletes a document.
+    Delete { doc: DocId, author: Author, time: Timestamp, reply: Reply },
+    /// Edits and deletes several documents: all of them, or none.
+    Batch { writes: Vec<Write>, author: Author, time: Timestamp, reply: WritesReply },
+    /// Carries out a write, and stores a memo with it.
+    WithMemo(Box<Input>, Memo),
+    /// Publishes this server's record about a subject.
+    PublishRecord { subject: DocId, value: Option<bytes::Bytes>, reply: Reply },
+    /// Publishes this server's presence about a subject, without storing it.
+    PublishPresence { subject: DocId, value: Option<bytes::Bytes> },
+    /// Merges data from another database of the cluster.
+    Import { updates: Updates, reply: Reply },
+    /// Reads everything that is stored of a document.
+    Load { doc: DocId, reply: Box<dyn FnOnce(Result<Stored, StoreError>) + Send> },
+    /// Checks whether all of these changes are held, or the document was deleted.
+    Holds { doc: DocId, heads: Vec<ChangeHash>, reply: Box<dyn FnOnce(bool) + Send> },
+    /// Checks which of these edits are held, and asks peers for the others.
+    Search { sought: Vec<Sought>, reply: Box<dyn FnOnce(Vec<Progress>) + Send> },
+    /// Waits until `servers` servers hold an edit, including this one.
+    DurableOn { edit: DocHeads, servers: usize, bound: Duration, reply: DurableReply },
+    /// Checks whether a linked peer held exactly the same as this server when it last sent its
+    /// root.
+    Equals { peer: ServerId, reply: Box<dyn FnOnce(bool) + Send> },
+    /// Sends this server's root to a linked peer.
+    SendRoot(ServerId),
+    /// A peer was linked.
+    PeerUp(ServerId),
+    /// The link to a peer ended.
+    PeerDown(ServerId),
+    /// A message arrived from a peer.
+    Message(ServerId, Message),
+    /// The round-trip time to a peer was measured.
+    RoundTrip(ServerId, Duration),
+    /// A message to a peer was dropped.
+    Missed(ServerId),
+    /// Time has passed. Carries the current wall-clock time.
+    Tick(Timestamp),
+}
+
+/// Actions for the caller after a step.
+#[derive(Debug, Default)]
+pub(crate) struct Effects {
+    /// Messages to send, each with its receivers.
+    pub(crate) sends: Vec<(Vec<ServerId>, Message)>,
+    /// Peers that violated the protocol, with the reason. Their links must be closed.
+    pub(crate) violators: Vec<(ServerId, String)>,
+    /// When the core next needs the time, if that is before the next tick.
+    pub(crate) wake: Option<Duration>,
+}
