@@ -3,7 +3,7 @@
 //! The lookups of the C library load modules from the image, which a statically linked program must
 //! not do.
 
-use std::{fs, path::Path};
+use std::fs;
 
 use rustix::process::getuid;
 
@@ -31,12 +31,13 @@ impl Account {
         Self::find(&read_passwd(), getuid().as_raw())
     }
 
-    /// Returns whether the image lists the account of this process.
-    pub(crate) fn is_listed() -> bool {
-        read_passwd().lines().any(|line| Self::parse(line, getuid().as_raw()).is_some())
+    /// Returns whether the image lists the account with this id.
+    pub(crate) fn is_listed(id: u32) -> bool {
+        read_passwd().lines().any(|line| Self::parse(line, id).is_some())
     }
 
-    fn find(passwd: &str, id: u32) -> Self {
+    /// Returns the account with this id in the text of `/etc/passwd`, or a default one.
+    pub(crate) fn find(passwd: &str, id: u32) -> Self {
         passwd.lines().find_map(|line| Self::parse(line, id)).unwrap_or_else(|| {
             let name = if id == 0 { "root".to_owned() } else { id.to_string() };
             Self { name, home: "/".to_owned(), shell: None }
@@ -57,10 +58,14 @@ impl Account {
 }
 
 /// Returns the text of `/etc/passwd`, or an empty one if the file is unusable.
-fn read_passwd() -> String {
-    let passwd = Path::new("/etc/passwd");
-    let short = fs::metadata(passwd).is_ok_and(|file| file.len() <= MAX_PASSWD_LEN);
-    let bytes = if short { fs::read(passwd).unwrap_or_default() } else { Vec::new() };
+pub(crate) fn read_passwd() -> String {
+    read_table("/etc/passwd")
+}
+
+/// Returns the text of a file like `/etc/passwd`, or an empty one if the file is unusable.
+pub(crate) fn read_table(path: &str) -> String {
+    let short = fs::metadata(path).is_ok_and(|file| file.len() <= MAX_PASSWD_LEN);
+    let bytes = if short { fs::read(path).unwrap_or_default() } else { Vec::new() };
     String::from_utf8_lossy(&bytes).into_owned()
 }
 

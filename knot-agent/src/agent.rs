@@ -28,6 +28,7 @@ use uuid::Uuid;
 
 use crate::{
     activity::Activity,
+    builder,
     children::Children,
     enrol,
     forwards::{Forwards, ServerLinks},
@@ -44,6 +45,7 @@ use crate::{
     sessions::Sessions,
     startup::{Notice, Progress},
     stop,
+    workspace::Workspace,
 };
 
 /// How long sessions and the log may take to receive the last output when the agent stops.
@@ -85,6 +87,13 @@ pub async fn run(mut settings: Settings) -> Result<(), Error> {
     let _hangup = signal(SignalKind::hangup()).map_err(Error::Runtime)?;
     let _quit = signal(SignalKind::quit()).map_err(Error::Runtime)?;
     let endpoint = link::endpoint().map_err(Error::Socket)?;
+    if launch.builder {
+        tokio::select! {
+            () = builder::run(&endpoint, &secret, &launch, environment) => {}
+            _ = terminate.recv() => {}
+        }
+        return Ok(());
+    }
     if launch.helper {
         tokio::select! {
         () = helper::run(&endpoint, &secret, &launch.servers, &trees) => {}
@@ -93,15 +102,28 @@ pub async fn run(mut settings: Settings) -> Result<(), Error> {
         return Ok(());
     }
     // Daemons must stay descendants of an agent that is not process 1, or a stop would miss them.
-    set_child_subreaper(Some(getpid())).map_err(|error| Error::Runtime(error.into()))?;
+    if let Err(error) = set_child_subreaper(Some(getpid())) {
+        // Emulators may lack this call.
+        tracing::warn!(%error, "cannot adopt daemons: unless this is process 1, they outlive a stop");
+    }
     let children = Children::default();
-    let home = monitor::home(&environment);
     let log_receiver = LogReceiver::bind().await;
     log_receiver.export_addresses(&mut environment);
     crate::compat::add_old_variables(&mut environment);
-    let _profile = profile::install(&mut environment);
-    let context = CommandContext::new(launch.name.clone(), environment);
-    let activity = Activity::new(Instant::now());
+    let profile = profile::install(&mut environment);
+    let (activity, server_links) = (Activity::new(Instant::now()), ServerLinks::default());
+    let workspace = launch.workspace.take().map(|settings| {
+        let (name, environment) = (&launch.name, environment.clone());
+        Workspace::new(*settings, name, environment, &children, &activity, &server_links)
+    });
+    let context = match &workspace {
+        Some(workspace) => workspace.context().clone(),
+        None => CommandContext::new(launch.name.clone(), environment),
+    };
+    if let Some(Err(error)) = profile.as_ref().map(|file| context.give(file.path())) {
+        tracing::warn!(%error, "login shells may lose PATH");
+    }
+    let home = monitor::scanned(context.home());
     let progress = Progress::default();
     let startup = progress.script.subscribe();
     let script_output = Tail::default();
@@ -112,6 +134,9 @@ pub async fn run(mut settings: Settings) -> Result<(), Error> {
     };
     let sessions = Sessions::new(context.clone(), children.clone(), activity.clone(), trees);
     sessions.greet_with(notice);
+    if let Some(workspace) = &workspace {
+        sessions.receive_at(workspace.reception());
+    }
     let shell = Shell { context, children: children.clone() };
     let (events, incoming) = mpsc::channel(EVENT_QUEUE_CAPACITY);
     let (report_updates, reports) = watch::channel(Report::default());
@@ -124,7 +149,6 @@ pub async fn run(mut settings: Settings) -> Result<(), Error> {
         protocol: Protocols::AGENT,
     };
     tracing::info!(generation = %launch.generation, "agent started");
-    let server_links = ServerLinks::default();
     let forwards = Forwards {
         config: config.clone(),
         server_links: server_links.clone(),
@@ -147,12 +171,20 @@ pub async fn run(mut settings: Settings) -> Result<(), Error> {
     let commands = Commands {
         health: launch.health_command.clone(),
         main_failure: progress.command_failure.subscribe(),
+        workspace: workspace.as_ref().map_or_else(|| watch::channel(None).1, Workspace::reports),
+        checkout: workspace.as_ref().and_then(Workspace::checkout),
     };
     let monitor = Monitor { activity, config, startup, report_updates, shell: shell.clone(), home };
 
     let lifetime = async {
         // The file of a script that still runs must outlive the stop.
-        let mut start = pin!(start_up(&shell, &launch, main, &script_output, &progress));
+        let mut start = pin!(async {
+            let template = start_up(&shell, &launch, main, &script_output, &progress);
+            match &workspace {
+                Some(workspace) => workspace.run(template).await,
+                None => template.await,
+            }
+        });
         tokio::select! {
             never = &mut start => match never {},
             _ = terminate.recv() => {}
@@ -174,6 +206,7 @@ pub async fn run(mut settings: Settings) -> Result<(), Error> {
         never = monitor.run_with(commands) => match never {},
         never = log_receiver.run(tokio::io::stderr()) => match never {},
         never = forwards.run() => match never {},
+        never = Workspace::serve(workspace.as_ref()) => match never {},
     };
     endpoint.close(quinn::VarInt::from_u32(0), b"the space is stopping");
     let _ = timeout(CLOSE_TIMEOUT, endpoint.wait_idle()).await;

@@ -8,21 +8,33 @@ use knot_protocol::{
 use quinn::{Connection, Endpoint};
 use tokio::time::sleep;
 
-use crate::{files::Trees, link, links::FIRST_BACKOFF};
+use crate::{files::Trees, link, links::FIRST_BACKOFF, server_links::Connected};
 
 /// How often a helper dials its server.
 const MAX_ATTEMPTS: usize = 10;
 
 /// Connects to the first server, and serves it until the connection ends.
 pub async fn run(endpoint: &Endpoint, key: &KeyPair, servers: &[ServerAddress], trees: &Trees) {
-    let Some(server) = servers.first() else { return };
+    if let Some(connection) = connect(endpoint, key, servers).await {
+        serve(&connection.0, trees).await;
+    }
+}
+
+/// Connects to the first server, with a few attempts.
+pub(crate) async fn connect(
+    endpoint: &Endpoint,
+    key: &KeyPair,
+    servers: &[ServerAddress],
+) -> Option<Connected> {
+    let server = servers.first()?;
     for _ in 0..MAX_ATTEMPTS {
         match link::connect(endpoint, key, server, HELPER_ALPN).await {
-            Ok(connection) => return serve(&connection.0, trees).await,
+            Ok(connection) => return Some(connection),
             Err(error) => tracing::warn!(address = %server.address, %error, "link failed"),
         }
         sleep(FIRST_BACKOFF).await;
     }
+    None
 }
 
 /// Serves one request after the other, so that no two of them write to the same tree.

@@ -41,14 +41,16 @@ impl Script {
             return Ok(Self { spec: program(&[DEFAULT, "-c", text]), _file: None });
         };
         let file = TemporaryFile::create(text)?;
+        context.give(file.path())?;
         let path = file.0.to_string_lossy();
         words.push(&path);
         Ok(Self { spec: program(&words), _file: Some(file) })
     }
 }
 
-fn program(words: &[&str]) -> CommandSpec {
-    let words = words.iter().map(|word| (*word).to_owned()).collect();
+/// Returns the command that runs a program with its arguments.
+pub(crate) fn program(words: &[impl AsRef<str>]) -> CommandSpec {
+    let words = words.iter().map(|word| word.as_ref().to_owned()).collect();
     CommandSpec { command: Command::Program(words), ..CommandSpec::default() }
 }
 

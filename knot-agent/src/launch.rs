@@ -3,13 +3,15 @@
 
 use std::{
     collections::BTreeMap,
+    env,
     ffi::{OsStr, OsString},
+    fs,
 };
 
 use knot_protocol::{
     agent::{
         ADDRESSES_VARIABLE, COMMAND_VARIABLE, Command, CommandSpec, LAUNCH_VARIABLE, Launch,
-        TREES_VARIABLE,
+        TREES_VARIABLE, workspace::SETTINGS_PATH,
     },
     net::{KeyPair, keys},
 };
@@ -96,6 +98,20 @@ impl Settings {
             ..CommandSpec::default()
         })
     }
+}
+
+/// Returns the variables of this process. If the launch settings are empty, those of [`SETTINGS_PATH`]
+/// follow, and the file is removed.
+pub fn variables() -> Vec<(OsString, OsString)> {
+    let mut variables: Vec<_> = env::vars_os().collect();
+    if env::var_os(LAUNCH_VARIABLE).is_some_and(|launch| launch.is_empty()) {
+        let json = fs::read(SETTINGS_PATH).unwrap_or_default();
+        // Without the file, the empty settings are reported as invalid.
+        let _ = fs::remove_file(SETTINGS_PATH);
+        let stored: BTreeMap<String, String> = serde_json::from_slice(&json).unwrap_or_default();
+        variables.extend(stored.into_iter().map(|(name, value)| (name.into(), value.into())));
+    }
+    variables
 }
 
 fn parse<T: DeserializeOwned>(variable: &'static str, text: &OsString) -> Result<T, Error> {

@@ -21,10 +21,13 @@
 //! - [`files`] reads and writes volumes, for backups and moves. A [`helper`] does nothing else.
 //! - [`ownership`] gives new volumes to the image's user, before the space starts.
 //! - [`forwards`] connects ports of this space to other spaces.
+//! - `credentials` asks the servers for tokens and signatures, for `ssh` and for [`git_credential`].
 //! - [`log_receiver`] accepts log lines from programs in the space.
 //! - [`script`] runs the template's scripts and its main command, with the [`interpreter`] that
 //!   they name, and [`output`] logs what they write. [`startup`] tells users who enter how the start
 //!   went.
+//! - `workspace` clones the space's repository and runs its lifecycle commands, as the `user` that it
+//!   names. A `builder` is a helper that does the steps before the space exists.
 //! - [`stop`] ends the [`processes`] of the space.
 
 #![forbid(unsafe_code)]
@@ -33,13 +36,16 @@ pub mod account;
 pub mod activity;
 pub mod addresses;
 pub mod agent;
+mod builder;
 pub mod checks;
 pub mod children;
 mod compat;
+mod credentials;
 pub mod dns;
 pub mod enrol;
 pub mod files;
 pub mod forwards;
+pub mod git_credential;
 pub mod helper;
 pub mod interpreter;
 pub mod launch;
@@ -56,6 +62,7 @@ pub mod processes;
 pub mod profile;
 pub mod program;
 pub mod pty;
+mod reception;
 pub mod script;
 mod server_links;
 pub mod session_leader;
@@ -63,3 +70,5 @@ pub mod sessions;
 pub mod startup;
 pub mod stop;
 pub mod usage;
+mod user;
+mod workspace;

@@ -7,7 +7,9 @@ use std::{
     time::Duration,
 };
 
-use knot_agent::{addresses, agent, launch::Settings, ownership, session_leader};
+use knot_agent::{
+    addresses, agent, git_credential, launch, launch::Settings, ownership, session_leader, sessions,
+};
 use tracing_subscriber::{
     filter::{LevelFilter, Targets},
     layer::SubscriberExt as _,
@@ -37,6 +39,8 @@ fn main() -> ExitCode {
             return ExitCode::SUCCESS;
         }
         Some(first) if first == session_leader::ARGUMENT => return session_leader::run(arguments),
+        Some(first) if first == sessions::SFTP_ARGUMENT => return sessions::serve_sftp(),
+        Some(first) if first == git_credential::ARGUMENT => return git_credential::run(arguments),
         Some(first) if first == addresses::STORE => return addresses::store(arguments),
         Some(first) if first == ownership::SHOW_USER => return ownership::show_user(arguments),
         Some(first) if first == ownership::GIVE_VOLUMES => {
@@ -51,7 +55,7 @@ fn main() -> ExitCode {
             return ExitCode::from(EXIT_USAGE);
         }
     }
-    let settings = match Settings::from_environment(env::vars_os()) {
+    let settings = match Settings::from_environment(launch::variables()) {
         Ok(settings) => settings,
         Err(error) => {
             writeln!(io::stderr(), "knot-agent: {error}").ok();

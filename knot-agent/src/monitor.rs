@@ -7,7 +7,9 @@ use std::{
     time::{Duration, Instant},
 };
 
-use knot_protocol::agent::{HealthCheck, MonitorConfig, Probe, REPORT_PERIOD, Report, Startup};
+use knot_protocol::agent::{
+    HealthCheck, MonitorConfig, Probe, REPORT_PERIOD, Report, Startup, workspace::WorkspaceReport,
+};
 use tokio::{sync::watch, task::JoinSet, time::sleep_until};
 
 use crate::{
@@ -44,16 +46,25 @@ pub struct Monitor {
     pub home: PathBuf,
 }
 
-/// The template's health command, and the state of its main command.
+/// The template's health command, and the state of its main command and of the workspace.
 #[derive(Debug)]
 pub(crate) struct Commands {
     /// The command to run for a health check with expressions.
     pub(crate) health: Option<String>,
     /// Why the main command could not start, or how it failed.
     pub(crate) main_failure: watch::Receiver<Option<String>>,
+    /// The state of the workspace, if the space has one.
+    pub(crate) workspace: watch::Receiver<Option<Box<WorkspaceReport>>>,
+    /// The checkout, whose disk usage is reported too.
+    pub(crate) checkout: Option<PathBuf>,
 }
 
 impl Commands {
+    fn none() -> Self {
+        let (main_failure, workspace) = (watch::channel(None).1, watch::channel(None).1);
+        Self { health: None, main_failure, workspace, checkout: None }
+    }
+
     /// Returns the check to run. One that got its expressions after this start waits for the next.
     fn health_check(&self, config: &MonitorConfig) -> Option<HealthCheck> {
         let check = config.health.clone()?;
@@ -66,7 +77,11 @@ impl Commands {
 
 /// Returns the home directory, whose disk usage is reported.
 pub fn home(environment: &Environment) -> PathBuf {
-    let home = program::home(environment, &Account::current());
+    scanned(program::home(environment, &Account::current()))
+}
+
+/// Returns the directory to scan in place of a home directory.
+pub(crate) fn scanned(home: PathBuf) -> PathBuf {
     // A scan of the root directory would count the image and `/proc`.
     if home.parent().is_none() { PathBuf::from("/root") } else { home }
 }
@@ -74,7 +89,7 @@ pub fn home(environment: &Environment) -> PathBuf {
 impl Monitor {
     /// Watches a space without a main command, and reports for as long as the future is polled.
     pub async fn run(self) -> Infallible {
-        self.run_with(Commands { health: None, main_failure: watch::channel(None).1 }).await
+        self.run_with(Commands::none()).await
     }
 
     /// Watches and reports for as long as the future is polled.
@@ -109,10 +124,14 @@ impl Monitor {
             if state.disk_scan_due.is_some_and(|due| due <= now) {
                 state.disk_scan_due = None;
                 let home = self.home.clone();
-                disk_scans.spawn_blocking(move || usage::disk_usage(&home));
+                let checkout = commands.checkout.clone().filter(|path| !path.starts_with(&home));
+                disk_scans.spawn_blocking(move || {
+                    checkout.iter().chain([&home]).map(|path| usage::disk_usage(path)).sum()
+                });
             }
             let has_failed = *commands.main_failure.borrow() != state.report.command_failure;
-            if has_failed || state.is_report_due(&self, &config, now) {
+            let has_progressed = *commands.workspace.borrow() != state.report.workspace;
+            if has_failed || has_progressed || state.is_report_due(&self, &config, now) {
                 self.publish(&mut state, &commands);
             }
             let due = state.deadline(&self, &config, now);
@@ -121,6 +140,7 @@ impl Monitor {
                 Ok(()) = self.config.changed() => {}
                 Ok(()) = self.startup.changed() => {}
                 Ok(()) = commands.main_failure.changed() => {}
+                Ok(()) = commands.workspace.changed() => {}
                 Some(Ok((check, result))) = checks.join_next() => {
                     state.checks.record(&check, result, Instant::now());
                 }
@@ -157,6 +177,7 @@ impl Monitor {
         let now = Instant::now();
         state.report.startup = self.startup.borrow_and_update().clone();
         state.report.command_failure.clone_from(&commands.main_failure.borrow());
+        state.report.workspace.clone_from(&commands.workspace.borrow());
         state.report.health = state.checks.health().cloned();
         state.report.idle = self.activity.idle(now).as_secs();
         state.reported_at = now;
@@ -243,7 +264,7 @@ mod tests {
                 commands.health_check(&MonitorConfig { health, ..MonitorConfig::default() });
             check.map(|check| check.probe.to_string())
         };
-        let mut commands = Commands { health: None, main_failure: watch::channel(None).1 };
+        let mut commands = Commands::none();
         assert_eq!(probe(&commands, "exec:ls ${{ .var.a }}"), None);
         commands.health = Some("ls a".to_owned());
         assert_eq!(probe(&commands, "exec:ls ${{ .var.a }}").unwrap(), "exec:ls a");

@@ -37,7 +37,7 @@ impl Tail {
         self.0.lock().clone()
     }
 
-    fn push(&self, new: &[u8]) {
+    pub(crate) fn push(&self, new: &[u8]) {
         let mut tail = self.0.lock();
         tail.extend_from_slice(new);
         let excess = tail.len().saturating_sub(MAX_TAIL);

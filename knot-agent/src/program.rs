@@ -4,15 +4,19 @@ use std::{
     collections::BTreeMap,
     env,
     ffi::{OsStr, OsString},
-    fs,
-    os::unix::fs::PermissionsExt as _,
+    fs, io,
+    os::unix::fs::{PermissionsExt as _, lchown},
     path::{Path, PathBuf},
+    sync::{Arc, OnceLock},
 };
 
 use knot_protocol::agent::{Command, CommandSpec, profile::PATH_VARIABLE};
 use rustix::fs::{Access, access};
 
-use crate::account::Account;
+use crate::{
+    account::Account,
+    user::{IDS_VARIABLE, User},
+};
 
 /// Environment variables.
 pub type Environment = BTreeMap<OsString, OsString>;
@@ -95,12 +99,61 @@ pub struct Program {
 pub struct CommandContext {
     space: String,
     environment: Environment,
+    /// The user that commands run as, if that is not the agent's.
+    user: Option<User>,
+    /// The directory in which commands begin, if that is not the home directory.
+    folder: Option<PathBuf>,
+    /// The variables of the user's login shell, once they are known. Clones share them.
+    probed: Arc<OnceLock<Environment>>,
+    /// Variables to set or remove after those.
+    overrides: BTreeMap<String, Option<String>>,
 }
 
 impl CommandContext {
     /// Creates the context for the space called `space`, with the agent's environment.
     pub fn new(space: String, environment: Environment) -> Self {
-        Self { space, environment }
+        let (user, folder, probed, overrides) = Default::default();
+        Self { space, environment, user, folder, probed, overrides }
+    }
+
+    /// Runs commands as another user. The agent must be root.
+    pub(crate) fn with_user(self, user: Option<User>) -> Self {
+        Self { user, ..self }
+    }
+
+    /// Begins commands in another directory than the home directory, as long as it exists.
+    pub(crate) fn with_folder(self, folder: Option<PathBuf>) -> Self {
+        Self { folder, ..self }
+    }
+
+    /// Sets or removes variables of all commands.
+    pub(crate) fn with_overrides(self, overrides: BTreeMap<String, Option<String>>) -> Self {
+        Self { overrides, ..self }
+    }
+
+    /// Gives the variables of the user's login shell to all other commands. Only the first call counts.
+    pub(crate) fn set_probed(&self, environment: Environment) {
+        let _ = self.probed.set(environment);
+    }
+
+    /// Returns the ids of the user and the group that commands run as, unless they are the agent's.
+    pub(crate) fn owner(&self) -> Option<(u32, u32)> {
+        self.user.as_ref().map(|user| (user.uid, user.gid))
+    }
+
+    /// Gives a file that the agent has created to the user that commands run as.
+    pub(crate) fn give(&self, path: &Path) -> io::Result<()> {
+        self.owner().map_or(Ok(()), |(uid, gid)| lchown(path, Some(uid), Some(gid)))
+    }
+
+    /// Returns the account that commands run as.
+    pub(crate) fn account(&self) -> Account {
+        self.user.as_ref().map_or_else(Account::current, User::account)
+    }
+
+    /// Returns the home directory of commands.
+    pub(crate) fn home(&self) -> PathBuf {
+        home(&self.environment, &self.account())
     }
 
     /// Resolves a command against the file system of the space.
@@ -118,9 +171,13 @@ impl CommandContext {
         if variables.chain(words).chain(&spec.directory).any(|text| text.contains('\0')) {
             return Err(Error::Nul);
         }
-        let account = Account::current();
+        let account = self.account();
         let environment = self.environment(spec, &account);
-        let directory = directory(spec.directory.as_deref(), &environment)?;
+        // Programs like `rsync` and `scp` expect what `sshd` does.
+        let is_ssh = spec.terminal.is_none() && spec.environment.contains_key("SSH_CONNECTION");
+        let folder = self.folder.as_deref().filter(|folder| !is_ssh && folder.is_dir());
+        let wanted = spec.directory.as_deref().or(folder.and_then(Path::to_str));
+        let directory = directory(wanted, &environment)?;
         if access(&directory, Access::EXEC_OK).is_err() {
             return Err(Error::ClosedDirectory(directory.display().to_string()));
         }
@@ -151,6 +208,16 @@ impl CommandContext {
         // The session must not inherit the type of the agent's own terminal.
         environment.remove(OsStr::new("TERM"));
         environment.insert("HOME".into(), home(&self.environment, account).into());
+        // A login shell sets these variables by itself.
+        if let Some(probed) = self.probed.get().filter(|_| spec.command != Command::Login) {
+            environment.extend(probed.clone());
+        }
+        for (name, value) in &self.overrides {
+            match value {
+                Some(value) => environment.insert(name.into(), value.into()),
+                None => environment.remove(OsStr::new(name)),
+            };
+        }
         environment.extend(spec.environment.iter().map(|(k, v)| (k.into(), v.into())));
         let mut default = |name: &str, value: &str| {
             let current = environment.entry(name.into()).or_default();
@@ -172,6 +239,8 @@ impl CommandContext {
         environment.insert(SPACE_VARIABLE.into(), self.space.as_str().into());
         let path = environment.get(OsStr::new("PATH")).cloned().unwrap_or_default();
         environment.insert(PATH_VARIABLE.into(), path);
+        environment.remove(OsStr::new(IDS_VARIABLE));
+        environment.extend(self.user.as_ref().map(|user| (IDS_VARIABLE.into(), user.ids().into())));
         environment
     }
 }
@@ -191,7 +260,7 @@ pub fn home(environment: &Environment, account: &Account) -> PathBuf {
 }
 
 /// Returns the shell for logins, or `None` if the image has none.
-fn login_shell(account: &Account) -> Option<String> {
+pub(crate) fn login_shell(account: &Account) -> Option<String> {
     let own = account.shell.iter().map(String::as_str).filter(|shell| {
         let name = Path::new(shell).file_name().and_then(|name| name.to_str());
         name.is_some_and(|name| !NOLOGIN_SHELLS.contains(&name))

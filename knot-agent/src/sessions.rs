@@ -30,12 +30,14 @@ use tokio_util::{
     task::{TaskTracker, task_tracker::TaskTrackerToken},
 };
 
+pub use self::sftp::{SFTP_ARGUMENT, serve_sftp};
 use self::{
     connect::connect, datagrams::exchange, listen::Listeners, ports::Ports, sockets::Sockets,
     terminals::Terminals,
 };
 use crate::{
-    activity::Activity, children::Children, files::Trees, program::CommandContext, startup::Notice,
+    activity::Activity, children::Children, files::Trees, program::CommandContext,
+    reception::Reception, startup::Notice,
 };
 
 /// Maximum number of simultaneous sessions.
@@ -58,6 +60,7 @@ struct Shared {
     sockets: Sockets,
     terminals: Terminals,
     notice: OnceLock<Notice>,
+    reception: OnceLock<Reception>,
     slots: Semaphore,
     tasks: TaskTracker,
     /// Cancelled when the processes of the space get SIGTERM.
@@ -110,6 +113,7 @@ impl Sessions {
             sockets: Sockets::default(),
             terminals: Terminals::default(),
             notice: OnceLock::new(),
+            reception: OnceLock::new(),
             stopping: CancellationToken::new(),
             closing_terminals: CancellationToken::new(),
             slots: Semaphore::new(MAX_SESSIONS),
@@ -143,6 +147,11 @@ impl Sessions {
         let _ = self.0.notice.set(notice);
     }
 
+    /// Tells a workspace about users who enter, and them about its state. Only the first call counts.
+    pub(crate) fn receive_at(&self, reception: Reception) {
+        let _ = self.0.reception.set(reception);
+    }
+
     /// Refuses new terminals. The viewers of those that end from now on learn that the space stops.
     pub fn announce_stop(&self) {
         self.0.stopping.cancel();
@@ -167,8 +176,12 @@ impl Sessions {
 
 impl Shared {
     /// Returns what a user who enters the space now must know about its start.
-    fn notice(&self) -> Option<String> {
-        self.notice.get()?.text()
+    fn notice(&self, has_terminal: bool) -> Option<String> {
+        let script = || self.notice.get()?.text();
+        match self.reception.get() {
+            Some(reception) => reception.notice(has_terminal, script),
+            None => script(),
+        }
     }
 
     async fn serve(
@@ -205,6 +218,13 @@ impl Shared {
         ) {
             self.activity.touch();
         }
+        let is_visit = match &open {
+            Open::Exec(spec) => {
+                spec.terminal.is_some() || spec.environment.contains_key("SSH_CONNECTION")
+            }
+            other => matches!(other, Open::Attach(_)),
+        };
+        let _visit = self.reception.get().filter(|_| is_visit).map(Reception::visit);
         match open {
             Open::Exec(spec) => self.run(&spec, send, receive).await,
             Open::Connect(target) => match connect(&target).await {

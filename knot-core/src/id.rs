@@ -340,7 +340,8 @@ impl FromStr for ChangeHash {
 
 impl fmt::Display for ChangeHash {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        self.0.iter().try_for_each(|byte| write!(f, "{byte:02x}"))
+        let mut halves = self.0.as_chunks().0.iter().copied().map(u128::from_be_bytes);
+        halves.try_for_each(|half| write!(f, "{half:032x}"))
     }
 }
 

@@ -350,8 +350,8 @@ impl Membership {
     }
 }
 
-/// Returns the configuration, which suits clusters of 1 to 200 servers. The book's decision on
-/// membership has measurements.
+/// Returns the configuration, which suits clusters of 1 to 200 servers. The book's benchmarks
+/// have measurements.
 fn config() -> Config {
     let one = NonZeroUsize::MIN;
     Config {

@@ -9,6 +9,7 @@ mod host_policy;
 mod limits;
 mod notifications;
 mod provider;
+mod secret;
 mod snapshot;
 mod space;
 mod template;
@@ -22,22 +23,23 @@ pub use cluster::{
     RestoreNumber, Server, ServerStatus, SessionKey,
 };
 pub use group::{Group, Role};
-pub use host_policy::{HostAccess, HostPolicy, ParseHostAccessError};
+pub use host_policy::{EngineAccess, HostAccess, HostPolicy, ParseHostAccessError};
 pub use limits::{Amount, Amounts, DefaultLimits, Resource};
 pub use notifications::Notifications;
 pub use provider::{Provider, ProviderTrust};
+pub use secret::{Secret, SecretKind};
 pub use snapshot::{
     BackupFailure, BackupProgress, BackupReason, Snapshot, SnapshotRef, SpaceBackups,
 };
 pub use space::{
-    DesiredState, FilesStatus, Fill, Forward, Incoming, Move, MovedVolumes, Notice, NoticeKind,
-    ObservedState, Ownership, Placement, PortAccess, PortGrant, Reattach, RestoredCopy,
-    ScheduleCursor, Source, Space, SpaceHealth, SpaceStatus, Stage, StandInStatus, Tree, Volume,
-    VolumeStatus,
+    Consent, DesiredState, FilesStatus, Fill, Forward, Incoming, Move, MovedVolumes, Notice,
+    NoticeKind, ObservedState, Omission, Ownership, Placement, PortAccess, PortGrant, Reattach,
+    Repository, RestoredCopy, ScheduleCursor, Source, Space, SpaceHealth, SpaceStatus, Stage,
+    StandInStatus, Tree, Volume, VolumeStatus, WorkspaceStatus,
 };
 pub use template::{
-    Parameter, ParameterKind, ParsePartError, Port, Protocol, PullPolicy, Template, TimeRange,
-    is_path,
+    Parameter, ParameterKind, ParsePartError, Port, Protocol, PullPolicy, Service, Template,
+    TimeRange, is_path,
 };
 pub use user::{
     Authority, Basis, Passkey, Restriction, SignIn, SignIns, Token, UsedOnce, User, UserKey,
@@ -62,6 +64,7 @@ pub fn schema() -> Schema {
         .with::<Notifications>()
         .with::<Provider>()
         .with::<Role>()
+        .with::<Secret>()
         .with::<Server>()
         .with::<SessionKey>()
         .with::<Space>()

@@ -13,6 +13,7 @@
 
 mod removal;
 mod sessions;
+mod ssh_key;
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -23,6 +24,7 @@ use std::{
 use parking_lot::Mutex;
 pub use removal::{Removal, remove_server};
 pub use sessions::{SessionKeys, SigningKey};
+pub use ssh_key::SshKey;
 use uuid::Uuid;
 use zeroize::Zeroizing;
 

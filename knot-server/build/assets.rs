@@ -15,6 +15,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::process;
 
+use flate2::{Compression, write::GzEncoder};
 use npm_utils::{download, extract, integrity, registry::Registry};
 
 use crate::{brands, icons};
@@ -119,7 +120,7 @@ const ICONS: &str = "icons.svg";
 /// Path of the licence in a package. Some packages add `.md`.
 const LICENCE: &str = "LICENSE";
 
-/// Writes the pinned files to `OUT_DIR/third-party`, and a list of them for `include!` to
+/// Writes the pinned files to `OUT_DIR/third-party`, and a list of their compressed copies for `include!` to
 /// `OUT_DIR/third_party.rs`. The error is a message for the user who runs the build, and ends with
 /// what to do.
 pub(crate) fn fetch() -> Result<(), String> {
@@ -160,6 +161,11 @@ pub(crate) fn fetch() -> Result<(), String> {
     fs::write(&list, licences).map_err(|error| cannot("write", &list, &error))?;
     names.push("third-party-licences.txt");
 
+    for name in &names {
+        let file = files.join(name);
+        compress(&file).map_err(|error| cannot("compress", &file, &error))?;
+    }
+
     let module = out.join("third_party.rs");
     fs::write(&module, generate_list(&names)).map_err(|error| cannot("write", &module, &error))
 }
@@ -172,6 +178,13 @@ fn pins() -> impl Iterator<Item = &'static Pin> {
 fn rewrite(path: &Path, change: fn(&str) -> Result<String, String>) -> Result<(), String> {
     let content = fs::read_to_string(path).map_err(|error| cannot("read", path, &error))?;
     fs::write(path, change(&content)?).map_err(|error| cannot("write", path, &error))
+}
+
+/// Writes a copy of a file with gzip, under its name and `.gz`.
+fn compress(path: &Path) -> io::Result<()> {
+    let mut compressed = GzEncoder::new(Vec::new(), Compression::default());
+    io::copy(&mut fs::File::open(path)?, &mut compressed)?;
+    fs::write(format!("{}.gz", path.display()), compressed.finish()?)
 }
 
 /// Source of the tarballs.
@@ -295,7 +308,7 @@ fn generate_list(names: &[&str]) -> String {
     for name in names {
         let _ = writeln!(
             code,
-            "    ({name:?}, include_bytes!(concat!(env!(\"OUT_DIR\"), \"/third-party/\", {name:?}))),"
+            "    ({name:?}, include_bytes!(concat!(env!(\"OUT_DIR\"), \"/third-party/\", {name:?}, \".gz\"))),"
         );
     }
     code + "];\n"

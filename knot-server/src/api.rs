@@ -24,6 +24,7 @@ pub(crate) mod offers;
 pub(crate) mod ports;
 pub(crate) mod providers;
 pub(crate) mod roles;
+pub(crate) mod secrets;
 pub(crate) mod servers;
 pub(crate) mod sign_in;
 pub(crate) mod spaces;
@@ -139,6 +140,11 @@ fn described() -> (Router<App>, utoipa::openapi::OpenApi) {
         .routes(routes!(account::second_factor::set_up))
         .routes(routes!(account::second_factor::remove))
         .routes(routes!(account::second_factor::renew_codes))
+        .routes(routes!(secrets::list, secrets::add))
+        .routes(routes!(secrets::edit, secrets::delete))
+        .routes(routes!(secrets::list_of_template, secrets::add_to_template))
+        .routes(routes!(secrets::edit_of_template, secrets::delete_of_template))
+        .routes(routes!(secrets::get_consent, secrets::give_consent, secrets::withdraw_consent))
         .routes(routes!(activity::list))
         .routes(routes!(notifications::list))
         .routes(routes!(notifications::set, notifications::delete))
@@ -201,6 +207,7 @@ fn described() -> (Router<App>, utoipa::openapi::OpenApi) {
         .routes(routes!(spaces::start))
         .routes(routes!(spaces::stop))
         .routes(routes!(spaces::restart))
+        .routes(routes!(spaces::rebuild))
         .routes(routes!(spaces::backups::list, spaces::backups::request))
         .routes(routes!(spaces::backups::restore))
         .routes(routes!(spaces::backups::files::list))

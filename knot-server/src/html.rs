@@ -37,6 +37,11 @@ pub(crate) fn html_with_value(page: &impl Template, name: &str, value: &dyn Any)
     respond(StatusCode::OK, page.render_with_values(&(name, value)))
 }
 
+/// Like [`html_with_value`], with several values.
+pub(crate) fn html_with_values(page: &impl Template, values: &[(&str, &dyn Any)]) -> Response {
+    respond(StatusCode::OK, page.render_with_values(&values))
+}
+
 fn respond(status: StatusCode, page: askama::Result<String>) -> Response {
     match page {
         Ok(body) => {

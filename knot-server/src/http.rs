@@ -8,6 +8,7 @@ pub(crate) mod etag;
 pub(crate) mod extract;
 pub(crate) mod idempotency;
 pub(crate) mod list;
+pub(crate) mod next;
 pub(crate) mod prefer;
 pub(crate) mod serve;
 pub(crate) mod session;

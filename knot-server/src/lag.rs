@@ -143,6 +143,7 @@ fn kinds_of(what: &str) -> &'static [Kind] {
         "API token" => &[model::Token::KIND],
         "volume" => &[model::Volume::KIND],
         "variable" => &[model::Variable::KIND],
+        "secret" => &[model::Secret::KIND],
         "group" => &[model::Group::KIND],
         "role" => &[model::Role::KIND],
         "server" => &[Server::KIND],

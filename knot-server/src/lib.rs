@@ -38,6 +38,7 @@ pub mod problem;
 pub mod recovery;
 pub mod routes;
 mod scim;
+mod secrets;
 mod spaces;
 mod ssh;
 pub mod systemd;

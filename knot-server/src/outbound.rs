@@ -3,7 +3,7 @@
 
 use std::error::Error;
 
-use reqwest::{Certificate, ClientBuilder, Url, redirect};
+use reqwest::{ClientBuilder, Url, redirect};
 
 /// Web application firewalls block requests without this header.
 const USER_AGENT: &str = concat!("knot-server/", env!("CARGO_PKG_VERSION"));
@@ -15,11 +15,7 @@ pub(crate) fn client(url: &Url) -> ClientBuilder {
     let client =
         reqwest::Client::builder().user_agent(USER_AGENT).redirect(redirect::Policy::none());
     // A machine without any CA certificates can still use plain HTTP.
-    if url.scheme() != "https" {
-        return client.tls_certs_only([]);
-    }
-    let overlooked = knot_input::pem::overlooked_authorities().unwrap_or_default();
-    client.tls_certs_merge(Certificate::from_pem_bundle(overlooked.as_bytes()).unwrap_or_default())
+    if url.scheme() == "https" { client } else { client.tls_certs_only([]) }
 }
 
 /// Returns an error's message with its causes, and the remedy if a certificate authority is missing.

@@ -1,6 +1,14 @@
 //! The one router: everything that a server serves over HTTP.
 
-use axum::{Extension, Router, extract::DefaultBodyLimit, middleware, routing::get};
+use std::sync::Arc;
+
+use axum::{
+    Router,
+    extract::{DefaultBodyLimit, Request, State},
+    middleware::{self, Next},
+    response::Response,
+    routing::get,
+};
 
 use crate::{
     api::{activity, agent, download, endpoints, events, health},
@@ -13,6 +21,8 @@ use crate::{
 
 /// Returns the routes of everything that a server serves over HTTP.
 pub fn router(app: App) -> Router {
+    let (compressor, feed) = (compression::Compressor::new(), events::feed::Feed::default());
+    let shared = Shared { app: app.clone(), compressor, feed };
     let current = Router::new()
         .route("/health", get(health::health))
         .route("/sign-in/link", get(sign_in::link))
@@ -22,17 +32,28 @@ pub fn router(app: App) -> Router {
         .route("/ports/enter", get(crate::ports::enter::enter))
         .route("/agent/{file}", get(agent::archive))
         .route("/download/{file}", get(download::command))
-        .layer(Extension(events::feed::Feed::default()))
-        .layer(middleware::from_fn_with_state(app.clone(), causality::track))
-        .layer(middleware::from_fn_with_state(
-            compression::Compressor::new(),
-            compression::compress,
-        ))
-        .layer(DefaultBodyLimit::max(body::MAX_BODY_SIZE))
-        .layer(middleware::from_fn_with_state(app.clone(), copies::wait))
-        .layer(middleware::from_fn_with_state(app.clone(), activity::record))
-        .layer(middleware::from_fn_with_state(app.clone(), trace::trace))
+        .layer(middleware::from_fn_with_state(Arc::new(shared), handle))
         .with_state(app.clone())
         .merge(health::probes(app.health.clone()));
     compat::requests::with_old_names(current)
+}
+
+/// The state of the steps that all requests pass.
+struct Shared {
+    app: App,
+    compressor: compression::Compressor,
+    feed: events::feed::Feed,
+}
+
+/// Passes a request through the steps around its handler. They are listed from the innermost one.
+async fn handle(State(shared): State<Arc<Shared>>, mut request: Request, next: Next) -> Response {
+    let Shared { app, compressor, feed } = &*shared;
+    request.extensions_mut().insert(feed.clone());
+    DefaultBodyLimit::max(body::MAX_BODY_SIZE).apply(&mut request);
+    let next = |request| next.run(request);
+    let next = |request| causality::track(app, request, next);
+    let next = |request| compression::compress(compressor, request, next);
+    let next = |request| copies::wait(app, request, next);
+    let next = |request| activity::record(app, request, next);
+    trace::trace(app, request, next).await
 }

@@ -12,6 +12,7 @@ pub(crate) mod place;
 pub(crate) mod quota;
 pub(crate) mod recover;
 pub(crate) mod rehome;
+pub(crate) mod repository;
 pub(crate) mod resolve;
 pub(crate) mod start;
 pub(crate) mod volumes;

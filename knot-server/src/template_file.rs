@@ -14,6 +14,7 @@ mod locations;
 pub(crate) mod notation;
 mod schedule;
 mod schema;
+mod services;
 mod structure;
 mod syntax;
 mod words;

@@ -15,7 +15,7 @@ use knot_core::{
     id::Id,
     model::{Group, Template, Variable},
     names::{LookupError, Purpose},
-    replica::{Committed, Doc},
+    replica::{Batch, Committed, Doc},
     schema::Edit,
     secrets::{Sealed, SecretLocation},
 };
@@ -25,6 +25,7 @@ use knot_spaces::{
     indexes::Among,
     render,
     rules::{self, Violation},
+    secrets::Holder,
 };
 use uuid::Uuid;
 
@@ -38,6 +39,7 @@ use crate::{
     app::{App, seal::seal_if_changed},
     names::{check_certain, lookup_problem},
     problem::{Code, Problem},
+    secrets,
     template_file::{self, Password},
 };
 
@@ -84,7 +86,10 @@ pub(crate) async fn delete(app: &App, caller: &Caller, key: &str) -> Result<Id<T
             format!("the template is in use: delete its spaces first: {}{rest}", some.join(", ")),
         ));
     }
-    app.replica.delete(template.id(), caller.author()).await?;
+    let mut batch = Batch::new(caller.author());
+    secrets::delete_all(&app.replica, Holder::Template(template.id()), &mut batch);
+    batch.delete(template.id());
+    app.replica.commit_large(batch).await?;
     tracing::info!(template = %template.id(), user = %caller.user, "template deleted");
     Ok(template.id())
 }

@@ -110,7 +110,8 @@ impl Shared {
         }
         #[allow(clippy::needless_late_init, reason = "it must be dropped after the listener")]
         let held;
-        let (listener, bound) = match bind(&at, |path| self.sockets.claim(path, id, user)).await {
+        let claim = |path: &str| self.sockets.claim(path, id, user)?.given_to(self.context.owner());
+        let (listener, bound) = match bind(&at, claim).await {
             Ok(bound) => bound,
             Err(refused) => return refuse(send, refused).await,
         };

@@ -58,7 +58,7 @@ impl Shared {
         mut send: SendStream,
         mut receive: RecvStream,
     ) -> Result<(), Disconnected> {
-        let notice = self.notice().filter(|_| !spec.unattended);
+        let notice = self.notice(spec.terminal.is_some()).filter(|_| !spec.unattended);
         if let (Some(notice), None) = (&notice, spec.terminal) {
             let frame = FromAgent::Stderr(notice.clone().into());
             write_frame(&mut send, &frame, MAX_AGENT_FRAME).await?;

@@ -12,15 +12,20 @@ mod paths;
 mod server;
 mod status;
 
-use std::path::{Path, PathBuf};
+use std::{
+    env,
+    path::{Path, PathBuf},
+    process::ExitCode,
+};
 
-use knot_protocol::agent::{Command, CommandSpec, Refusal};
+use knot_protocol::agent::{CommandSpec, Refusal};
 use quinn::{RecvStream, SendStream};
-use tokio::io::AsyncReadExt as _;
+use rustix::process::getuid;
+use tokio::io::{AsyncReadExt as _, stdin, stdout};
 use tokio_util::task::AbortOnDropHandle;
 
 use super::{Disconnected, Refused, Shared, connect::Connection, refuse};
-use crate::{account::Account, process, program::is_executable};
+use crate::{account::Account, interpreter, process, program::is_executable};
 
 /// Where distributions install OpenSSH's SFTP server.
 const SERVER_PATHS: [&str; 5] = [
@@ -38,6 +43,20 @@ const BUILT_IN: &str = "built-in";
 /// Size of the buffer between the built-in server and the stream, in each direction.
 const BUFFER_SIZE: usize = 256 << 10;
 
+/// The first argument with which the agent runs only its SFTP server.
+pub const SFTP_ARGUMENT: &str = "sftp-server";
+/// The agent's own program.
+const SELF: &str = "/proc/self/exe";
+
+/// Serves the files of this process's user on stdin and stdout, beginning in the working directory.
+pub fn serve_sftp() -> ExitCode {
+    let runtime = tokio::runtime::Builder::new_current_thread().build();
+    let (Ok(runtime), Ok(home)) = (runtime, env::current_dir()) else { return ExitCode::FAILURE };
+    runtime.block_on(server::serve(tokio::io::join(stdin(), stdout()), home));
+    runtime.shutdown_background();
+    ExitCode::SUCCESS
+}
+
 impl Shared {
     /// Serves files until either side ends the stream.
     pub(super) async fn sftp(
@@ -45,10 +64,8 @@ impl Shared {
         send: SendStream,
         receive: RecvStream,
     ) -> Result<(), Disconnected> {
-        let program = match self.context.resolve(&CommandSpec {
-            command: Command::Program(vec!["/proc/self/exe".to_owned()]),
-            ..CommandSpec::default()
-        }) {
+        let context = self.context.clone().with_folder(None);
+        let program = match context.resolve(&interpreter::program(&[SELF])) {
             Ok(program) => program,
             Err(error) => {
                 let why = error.to_string();
@@ -62,10 +79,18 @@ impl Shared {
             let mut known = SERVER_PATHS.into_iter().map(Path::new);
             let found = known.find(|path| is_executable(path));
             // OpenSSH's server refuses to run for a user who has no name.
-            found.filter(|_| Account::is_listed()).map(Path::to_owned)
+            let user = context.owner().map_or_else(|| getuid().as_raw(), |(uid, _)| uid);
+            found.filter(|_| Account::is_listed(user)).map(Path::to_owned)
         });
         match server.filter(|_| !use_built_in) {
-            Some(program) => self.image_sftp(&program, send, receive).await,
+            Some(server) => {
+                let spec = interpreter::program(&[server.to_string_lossy()]);
+                self.sftp_process(&spec, send, receive).await
+            }
+            None if context.owner().is_some() => {
+                let spec = interpreter::program(&[SELF, SFTP_ARGUMENT]);
+                self.sftp_process(&spec, send, receive).await
+            }
             None => {
                 let (ours, theirs) = tokio::io::duplex(BUFFER_SIZE);
                 let server = tokio::spawn(server::serve(theirs, program.directory));
@@ -77,15 +102,14 @@ impl Shared {
         }
     }
 
-    async fn image_sftp(
+    async fn sftp_process(
         &self,
-        program: &Path,
+        spec: &CommandSpec,
         send: SendStream,
         receive: RecvStream,
     ) -> Result<(), Disconnected> {
-        let command = Command::Program(vec![program.to_string_lossy().into_owned()]);
-        let spec = CommandSpec { command, ..CommandSpec::default() };
-        let process = match process::start(&spec, &self.context, &self.children) {
+        let context = self.context.clone().with_folder(None);
+        let process = match process::start(spec, &context, &self.children) {
             Ok(process) => process,
             Err(error) => {
                 let why = error.to_string();

@@ -7,7 +7,9 @@
 use std::{
     collections::HashMap,
     fs, io,
-    os::unix::fs::{DirBuilderExt as _, FileTypeExt as _, MetadataExt as _, PermissionsExt as _},
+    os::unix::fs::{
+        DirBuilderExt as _, FileTypeExt as _, MetadataExt as _, PermissionsExt as _, lchown,
+    },
     path::{Path, PathBuf},
     sync::{Arc, Weak},
 };
@@ -71,6 +73,15 @@ impl Sockets {
 impl Claim {
     pub(super) fn path(&self) -> &Path {
         &self.socket.path
+    }
+
+    /// Gives the socket, and the directory that was created for it, to another user than the agent's.
+    pub(super) fn given_to(self, owner: Option<(u32, u32)>) -> io::Result<Self> {
+        if let Some((uid, gid)) = owner {
+            let mut paths = self.socket.directory.iter().chain([&self.socket.path]);
+            paths.try_for_each(|path| lchown(path, Some(uid), Some(gid)))?;
+        }
+        Ok(self)
     }
 
     /// Accepts the next connection that arrives while this is the socket's newest listener.

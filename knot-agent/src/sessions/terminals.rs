@@ -147,9 +147,13 @@ impl Shared {
         let name = names.find(|name| !taken(name)).unwrap_or(base);
         let size = screen::bounded(attach.size);
         let spec = knot_protocol::agent::CommandSpec { terminal: Some(size), ..spec };
-        let process =
-            process::start_after(self.notice().as_deref(), &spec, &self.context, &self.children)
-                .map_err(|error| Refused { refusal: Refusal::Failed, why: error.to_string() })?;
+        let process = process::start_after(
+            self.notice(true).as_deref(),
+            &spec,
+            &self.context,
+            &self.children,
+        )
+        .map_err(|error| Refused { refusal: Refusal::Failed, why: error.to_string() })?;
         let (terminal, task) = Terminal::new(attach.terminal, name, command, size, process);
         let terminal = Arc::new(terminal);
         tracing::debug!(terminal = %attach.terminal, "terminal created");

@@ -15,6 +15,7 @@ pub mod lookalike;
 mod number;
 pub mod path;
 pub mod pem;
+pub mod repository;
 pub mod size;
 pub mod ssh_keys;
 pub mod text;

@@ -10,11 +10,13 @@
 //! 3. Each stream that the server opens after that is one agent session. It begins with an
 //!    [`Open`], which states the purpose and so determines the frames that follow.
 //! 4. Each further stream that the agent opens is one connection out of the space. It begins with
-//!    an [`Outgoing`].
+//!    an [`Outgoing`]. A request for [`credentials`] begins in the same way.
 //!
 //! All frames are those of [`crate::wire`], with at most [`crate::wire::MAX_AGENT_FRAME`] bytes.
 
+pub mod builder;
 mod command;
+pub mod credentials;
 pub mod escape_sequences;
 pub mod files;
 mod health;
@@ -22,6 +24,7 @@ pub mod profile;
 mod report;
 mod session;
 mod terminals;
+pub mod workspace;
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -151,6 +154,12 @@ pub struct Launch {
     /// Seconds between SIGTERM and SIGKILL at a stop; [`STOP_GRACE`] if not set.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub stop_grace: Option<u64>,
+    /// Whether the helper is a [`builder`].
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub builder: bool,
+    /// The checkout and the owner's settings, if the space has either.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub workspace: Option<Box<workspace::Workspace>>,
 }
 
 impl Launch {

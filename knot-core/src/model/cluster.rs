@@ -151,10 +151,12 @@ pub struct ServerStatus {
     pub version: String,
     /// The platforms whose engine responds to this server.
     pub platforms: Vec<String>,
-    /// Identities of these engines by platform, if they have one. Servers with the same identity
-    /// share the engine.
+    /// Identities of these engines by platform, if they have one. See [`Self::shares_engine`].
     #[serde(default)]
     pub engines: BTreeMap<String, String>,
+    /// The host names of their machines by platform, if they have one.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub engine_hosts: BTreeMap<String, String>,
     /// Volumes on the server's engines that have this cluster's labels but no document, as platform
     /// and name on the engine. At most 64.
     #[serde(default)]
@@ -195,6 +197,18 @@ pub struct ServerStatus {
     /// The nodes of shared engines that have spaces and are in trouble. At most 64.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub nodes: Vec<EngineNode>,
+}
+
+impl ServerStatus {
+    /// Returns whether two servers use the same engine for a platform.
+    ///
+    /// Machines that were cloned from one disk have engines with the same identity, so the host names
+    /// must not differ either. Servers of earlier releases report none.
+    pub fn shares_engine(&self, other: &Self, platform: &str) -> bool {
+        let identities = self.engines.get(platform).zip(other.engines.get(platform));
+        let hosts = self.engine_hosts.get(platform).zip(other.engine_hosts.get(platform));
+        identities.is_some_and(|(a, b)| a == b) && hosts.is_none_or(|(a, b)| a == b)
+    }
 }
 
 /// A machine of a shared engine that cannot run spaces as usual.
@@ -336,5 +350,26 @@ mod tests {
     fn server_ids_name_their_documents() {
         let id = Id::<Server>::from_uuid(Uuid::from_u128(1));
         assert_eq!(ServerId(id.uuid()).document(), DocId::from(id));
+    }
+
+    #[test]
+    fn engines_of_cloned_machines_are_not_shared() {
+        let status = |identity: Option<&str>, host: Option<&str>| {
+            let map = |value: Option<&str>| value.map(|one| ("docker".to_owned(), one.to_owned()));
+            let (engines, engine_hosts) =
+                (map(identity).into_iter().collect(), map(host).into_iter().collect());
+            ServerStatus { engines, engine_hosts, ..ServerStatus::default() }
+        };
+        let own = status(Some("id"), Some("one"));
+        for (identity, host, is_shared) in [
+            (Some("id"), Some("one"), true),
+            (Some("id"), None, true),
+            (Some("id"), Some("clone"), false),
+            (Some("other"), Some("one"), false),
+            (None, Some("one"), false),
+        ] {
+            assert_eq!(own.shares_engine(&status(identity, host), "docker"), is_shared);
+        }
+        assert!(!own.shares_engine(&own, "podman"));
     }
 }

@@ -8,9 +8,11 @@ use crate::{id::Id, schema::MapKey};
 crate::entity! {
     /// The access that templates may have to the hosts of containers. There is only one policy, with
     /// the id [`HostPolicy::id`]. Without it, templates may ask for nothing.
-    pub struct HostPolicy("host-policy", 1) {
+    pub struct HostPolicy("host-policy", 2) {
         /// The access that templates may request.
         allowed: Set<HostAccess> [RemovalWins],
+        /// The uses of engines that templates and repositories may request.
+        granted: Set<EngineAccess> [RemovalWins],
     }
 }
 
@@ -38,11 +40,24 @@ pub enum HostAccess {
     Job,
 }
 
-/// A string that is not a valid [`HostAccess`].
+/// Something that a template or a repository can ask of an engine. [`HostAccess::Any`] covers it too.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[non_exhaustive]
+pub enum EngineAccess {
+    /// `registry:HOST`: to fetch the images and Features that repositories name from a host, given in
+    /// lower case and perhaps with a port.
+    Registry(String),
+    /// `build`: to build the Dockerfiles of repositories.
+    Build,
+    /// `runtime:NAME`: to run spaces with another runtime of the engine.
+    Runtime(String),
+}
+
+/// A string that is not a valid [`HostAccess`] or [`EngineAccess`].
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error(
     "invalid host access `{0}`: expected mount:/srv/data, mount:/srv/data:ro, mount:/srv/homes/*, \
-     device:/dev/kvm, capability:SYS_PTRACE, network:host, sudo, job or any"
+     device:/dev/kvm, capability:SYS_PTRACE, network:host, registry:HOST, runtime:NAME, build, sudo, job or any"
 )]
 pub struct ParseHostAccessError(String);
 
@@ -62,6 +77,11 @@ impl HostPolicy {
             || (wanted.is_valid()
                 && !can_be_replaced
                 && self.allowed.iter().any(|allowed| allowed.covers(wanted)))
+    }
+
+    /// Returns whether templates and repositories may ask for `wanted`.
+    pub fn grants(&self, wanted: &EngineAccess) -> bool {
+        self.allowed.contains(&HostAccess::Any) || self.granted.contains(wanted)
     }
 
     /// Returns a directory above `directory` that the policy lets spaces write to.
@@ -167,6 +187,43 @@ impl FromStr for HostAccess {
     }
 }
 
+impl fmt::Display for EngineAccess {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Registry(host) => write!(f, "registry:{host}"),
+            Self::Build => f.write_str("build"),
+            Self::Runtime(name) => write!(f, "runtime:{name}"),
+        }
+    }
+}
+
+impl FromStr for EngineAccess {
+    type Err = ParseHostAccessError;
+
+    fn from_str(text: &str) -> Result<Self, ParseHostAccessError> {
+        let is_name = |name: &str| {
+            let is_allowed = |c: char| c.is_ascii_alphanumeric() || ".-_:[]".contains(c);
+            (1..=255).contains(&name.len()) && name.chars().all(is_allowed)
+        };
+        match text.split_once(':').unwrap_or((text, "")) {
+            ("registry", host) if is_name(host) => Ok(Self::Registry(host.to_ascii_lowercase())),
+            ("build", "") => Ok(Self::Build),
+            ("runtime", name) if is_name(name) => Ok(Self::Runtime(name.to_owned())),
+            _ => Err(ParseHostAccessError(text.chars().take(80).collect())),
+        }
+    }
+}
+
+impl MapKey for EngineAccess {
+    fn to_key(&self) -> String {
+        self.to_string()
+    }
+
+    fn from_key(key: &str) -> Option<Self> {
+        key.parse().ok()
+    }
+}
+
 impl MapKey for HostAccess {
     fn to_key(&self) -> String {
         self.to_string()
@@ -182,7 +239,10 @@ mod tests {
     use super::*;
 
     fn policy(allowed: &[&str]) -> HostPolicy {
-        HostPolicy { allowed: allowed.iter().map(|text| text.parse().unwrap()).collect() }
+        HostPolicy {
+            allowed: allowed.iter().map(|text| text.parse().unwrap()).collect(),
+            ..HostPolicy::default()
+        }
     }
 
     #[test]

@@ -1,9 +1,11 @@
 //! The document of a space: the state that users ask for, and where it runs.
 
+mod consent;
 mod copies;
 mod files;
 mod status;
 mod volume;
+mod workspace;
 
 use std::{fmt, str::FromStr};
 
@@ -11,10 +13,12 @@ use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
 pub use self::{
+    consent::Consent,
     copies::RestoredCopy,
     files::{FilesStatus, Fill, Incoming, Source, Stage, Tree},
     status::{Notice, NoticeKind, ScheduleCursor, SpaceHealth, SpaceStatus, StandInStatus},
     volume::{Reattach, Volume, VolumeStatus},
+    workspace::{Omission, Repository, WorkspaceStatus},
 };
 use super::{Server, Template, User, string_enum};
 use crate::{
@@ -246,7 +250,7 @@ by_text!([] Move);
 
 crate::entity! {
     /// A development environment of one user.
-    pub struct Space("space", 8) {
+    pub struct Space("space", 9) {
         /// The name, unique among the owner's spaces unless two partitions created the same one.
         name: Field<String>,
         /// A description for users.
@@ -309,6 +313,12 @@ crate::entity! {
         copies: Map<Id<Server>, Placement> [LargestWins],
         /// The last request to continue with the files of another copy.
         restored_copy: Field<RestoredCopy> [LargestWins],
+        /// The repository that the space is a checkout of.
+        repository: Field<Option<Repository>>,
+        /// The newest generation whose image must not be used again. A request also sets `restart`.
+        rebuild: Field<Generation> [LargestWins],
+        /// The owner's consent that the space may use the owner's secrets. See [`Space::valid_consent`].
+        consent: Field<Option<Consent>> [RemovalWins],
     }
 }
 

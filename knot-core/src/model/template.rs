@@ -2,6 +2,7 @@
 
 mod parameters;
 mod parts;
+mod services;
 
 use std::collections::BTreeSet;
 
@@ -10,6 +11,7 @@ use sha2::{Digest, Sha256};
 pub use self::{
     parameters::{Parameter, ParameterKind},
     parts::{ParsePartError, Port, Protocol, PullPolicy, TimeRange},
+    services::Service,
 };
 use super::Group;
 use crate::{agent::Probe, id::Id, sealing::Sealed};
@@ -17,7 +19,7 @@ use crate::{agent::Probe, id::Id, sealing::Sealed};
 crate::entity! {
     /// The configuration from which spaces are created. Each setting is a field of its own, so that
     /// concurrent edits merge.
-    pub struct Template("template", 9) {
+    pub struct Template("template", 10) {
         /// The name.
         name: Field<String>,
         /// A description for users.
@@ -140,6 +142,18 @@ crate::entity! {
         /// Whether the main command is the image's `ENTRYPOINT`, with `command` or else the image's
         /// `CMD` as its arguments.
         entrypoint: Field<bool>,
+        /// The repositories that spaces may be created from: prefixes of their addresses, or `*`.
+        repositories: Set<String> [RemovalWins],
+        /// Whether a space with a repository runs as its `devcontainer.json` describes.
+        devcontainer: Field<bool>,
+        /// Pinned SSH keys of git hosts, as lines of a file `known_hosts`.
+        known_hosts: Field<String>,
+        /// Containers beside each space, as entries `<name>/<part>`. See [`Service`].
+        services: Map<String, String>,
+        /// The engine's runtime for the space, such as `sysbox-runc`; empty for the default.
+        runtime: Field<String>,
+        /// Whether the space has all rights of root on its host.
+        privileged: Field<bool>,
     }
 }
 
@@ -156,12 +170,28 @@ impl Template {
     ///
     /// An older home ignores fields that it does not know. If that is not safe for a new field, add
     /// its name here, and to the `needs` of each template that sets the field.
-    pub const FEATURES: &[&str] = &["entrypoint", "pull"];
+    pub const FEATURES: &[&str] = &[
+        "devcontainer",
+        "entrypoint",
+        "privileged",
+        "pull",
+        "repositories",
+        "runtime",
+        "services",
+    ];
 
     /// Returns the elements of [`Template::FEATURES`] that belong into `needs`, given the other
     /// fields.
     pub fn needed_features(&self) -> BTreeSet<String> {
-        let all = [("entrypoint", self.entrypoint), ("pull", self.pull == Some(PullPolicy::Never))];
+        let all = [
+            ("devcontainer", self.devcontainer),
+            ("entrypoint", self.entrypoint),
+            ("privileged", self.privileged),
+            ("pull", self.pull == Some(PullPolicy::Never)),
+            ("repositories", !self.repositories.is_empty()),
+            ("runtime", !self.runtime.is_empty()),
+            ("services", !self.services.is_empty()),
+        ];
         all.into_iter().filter(|(_, needed)| *needed).map(|(name, _)| name.to_owned()).collect()
     }
 
@@ -193,6 +223,8 @@ impl Template {
             ("job", &self.job),
             ("startup_script", &self.startup_script),
             ("shutdown_script", &self.shutdown_script),
+            ("known_hosts", &self.known_hosts),
+            ("runtime", &self.runtime),
         ];
         for (name, text) in texts.into_iter().filter(|(_, text)| !text.is_empty()) {
             hash.put(name, text);
@@ -206,6 +238,7 @@ impl Template {
             hash.put("health", &command);
         }
         hash.map("environment", &self.environment);
+        hash.map("services", &self.services);
         hash.map("mounts", &self.mounts);
         hash.map("volumes", &self.volumes);
         hash.map("volume_sizes", &self.volume_sizes);
@@ -222,12 +255,14 @@ impl Template {
                 hash.put("=", &default);
             }
         }
-        if self.allow_sudo {
-            hash.put("allow_sudo", "true");
-        }
-        if self.entrypoint {
-            hash.put("entrypoint", "true");
-        }
+        let switches = [
+            ("allow_sudo", self.allow_sudo),
+            ("entrypoint", self.entrypoint),
+            ("repositories", !self.repositories.is_empty()),
+            ("devcontainer", self.devcontainer),
+            ("privileged", self.privileged),
+        ];
+        switches.iter().filter(|(_, is_on)| *is_on).for_each(|(name, _)| hash.put(name, "true"));
         if let Some(pull) = self.pull {
             hash.put("pull", pull.as_str());
         }

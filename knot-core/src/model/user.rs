@@ -28,7 +28,7 @@ use crate::{
 
 crate::entity! {
     /// A user account.
-    pub struct User("user", 9) {
+    pub struct User("user", 10) {
         /// The name for signing in.
         name: Field<String>,
         /// The identity provider that the account belongs to; `None` if admins manage it.
@@ -73,10 +73,28 @@ crate::entity! {
         time_zone: Field<String>,
         /// The user's own limits. They replace those of the user's groups.
         limits: Map<Resource, Amount>,
+        /// The author's name in commits; empty for the default of [`User::author_name`].
+        git_name: Field<String>,
+        /// The author's address in commits; empty for the default of [`User::author_email`].
+        git_email: Field<String>,
+        /// The address of the repository with the user's dotfiles; empty for none.
+        dotfiles: Field<String>,
     }
 }
 
 impl User {
+    /// Returns the name in the user's commits: by default the full name, or else that for signing in.
+    pub fn author_name(&self) -> String {
+        let names = [&self.git_name, &self.display_name];
+        names.into_iter().find(|name| !name.trim().is_empty()).unwrap_or(&self.name).clone()
+    }
+
+    /// Returns the address in the user's commits. A user without any gets one that reaches nobody.
+    pub fn author_email(&self) -> String {
+        let known = [&self.git_email, &self.email].into_iter().find(|one| !one.trim().is_empty());
+        known.cloned().unwrap_or_else(|| format!("{}@knot.invalid", self.name))
+    }
+
     /// Returns the basis that valid credentials of the user have.
     pub fn basis(&self) -> Basis {
         Basis::of(&self.resets)

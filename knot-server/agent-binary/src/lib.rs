@@ -1,4 +1,8 @@
 //! The agents that this server installs in spaces, embedded in the server's executable.
+//!
+//! Packages embed them compressed with zstd. Each is then unpacked when it is first needed.
+
+use std::sync::LazyLock;
 
 /// A static, because a constant would be copied to each place that uses it.
 static AGENT: &[u8] = include_bytes!(env!("KNOT_AGENT_BINARY"));
@@ -7,12 +11,20 @@ static OTHERS: &[&[u8]] = include!(concat!(env!("OUT_DIR"), "/others.rs"));
 /// Returns the agent's executable. It is linked statically, so it runs in any image of this
 /// architecture.
 pub fn bytes() -> &'static [u8] {
-    AGENT
+    static UNPACKED: LazyLock<&[u8]> = LazyLock::new(|| unpack(AGENT));
+    *UNPACKED
 }
 
 /// Returns the agents for other architectures than the server's. Only packages have any.
 pub fn others() -> &'static [&'static [u8]] {
-    OTHERS
+    static UNPACKED: LazyLock<Vec<&[u8]>> =
+        LazyLock::new(|| OTHERS.iter().copied().map(unpack).collect());
+    &UNPACKED
+}
+
+/// Returns the content of a compressed file, and any other file as it is.
+fn unpack(file: &'static [u8]) -> &'static [u8] {
+    zstd::decode_all(file).map_or(file, |content| Box::leak(content.into_boxed_slice()))
 }
 
 /// The CPU architecture of an agent.
@@ -47,6 +59,13 @@ mod tests {
 
     /// Type of the program header that names a dynamic linker (ELF, `PT_INTERP`).
     const INTERPRETER: u32 = 3;
+
+    #[test]
+    fn compressed_and_plain_files_give_the_same_agent() {
+        let plain = b"\x7fELF and more";
+        assert_eq!(unpack(zstd::encode_all(&plain[..], 1).unwrap().leak()), plain);
+        assert_eq!(unpack(plain), plain);
+    }
 
     #[test]
     fn the_agent_is_a_static_executable() {

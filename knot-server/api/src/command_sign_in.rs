@@ -1,6 +1,7 @@
 //! Signing the `knot` command in through a browser.
 
 use serde::{Deserialize, Serialize};
+use sha2::{Digest as _, Sha256};
 use utoipa::ToSchema;
 
 /// A user's consent to sign a program in.
@@ -10,6 +11,13 @@ pub struct ApproveCommand {
     pub name: String,
     /// The SHA-256 hash of the program's verifier, as 64 lower-case hexadecimal digits.
     pub challenge: String,
+}
+
+impl ApproveCommand {
+    /// Returns the challenge for a verifier.
+    pub fn challenge_for(verifier: &str) -> String {
+        Sha256::digest(verifier).iter().map(|byte| format!("{byte:02x}")).collect()
+    }
 }
 
 /// A code that only the program with the verifier can exchange for its API token.

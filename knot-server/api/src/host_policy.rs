@@ -14,8 +14,11 @@ pub struct HostPolicy {
     /// - `device:/dev/kvm`: to use this device
     /// - `capability:SYS_PTRACE`: to add this Linux capability
     /// - `network:host`: to attach to this network of the engine
+    /// - `registry:HOST`: to fetch the images and Features that repositories name from this host
+    /// - `build`: to build the Dockerfiles of repositories
+    /// - `runtime:sysbox-runc`: to run spaces with this runtime of the engine
     /// - `sudo`: to let programs gain privileges
     /// - `job`: to define a Nomad job, which can ask for everything
-    /// - `any`: everything
+    /// - `any`: everything, also `privileged`
     pub allowed: Vec<String>,
 }

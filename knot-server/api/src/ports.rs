@@ -17,8 +17,8 @@ pub const MAX_DATAGRAM: usize = 65_507;
 /// The ports of a space.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct Ports {
-    /// The ports that the template declares, and those that more than the space's users may open,
-    /// sorted by number.
+    /// The ports that the template or the repository names, and those that more than the space's
+    /// users may open, sorted by number.
     pub ports: Vec<Port>,
     /// Whether users can open all other ports over HTTP too.
     pub any_port: bool,

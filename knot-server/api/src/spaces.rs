@@ -6,7 +6,7 @@ use std::fmt;
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
-use super::{Conflict, EditBasis, OtherCopy, ports};
+use super::{Conflict, EditBasis, NewRepository, OtherCopy, Setup, SpaceRepository, ports};
 
 /// The desired state of a space: what its users asked for.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
@@ -178,6 +178,12 @@ pub struct Space {
     /// Present only if the request has `paths=true`, and not on platform `manual`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub persistent_paths: Option<Vec<String>>,
+    /// The repository that it is a checkout of. Left out if it has none.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub repository: Option<SpaceRepository>,
+    /// The set-up of its newest start. Left out if it has no repository, services or dotfiles.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub setup: Option<Setup>,
     /// When it was created.
     pub created: String,
 }
@@ -273,9 +279,12 @@ impl Health {
 /// A space to create.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct CreateSpace {
-    /// The space's name.
+    /// The space's name. Required without a repository; by default that of the repository.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
     pub name: String,
-    /// The name or identifier of its template.
+    /// The name or identifier of its template. Required without a repository; by default the one that
+    /// names the repository most closely.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
     pub template: String,
     /// Whether to start it immediately.
     #[serde(default)]
@@ -286,6 +295,9 @@ pub struct CreateSpace {
     /// Values for the template's parameters.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub parameters: BTreeMap<String, String>,
+    /// The repository to clone.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub repository: Option<NewRepository>,
 }
 
 /// The header that makes it safe to retry the creation of a space, through any server.

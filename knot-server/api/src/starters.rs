@@ -25,6 +25,7 @@ impl Starter {
     /// All starters.
     pub const ALL: &[Self] = starters![
         "code-server" = "Editor in the browser",
+        "repository" = "Any repository",
         "node" = "Node.js",
         "python" = "Python",
         "go" = "Go",

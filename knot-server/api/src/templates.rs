@@ -51,6 +51,21 @@ pub struct Template {
     pub memory: Option<u64>,
     /// The CPU limit of a space; null for no limit.
     pub cpus: Option<f64>,
+    /// The repositories that spaces may be created from: prefixes of their addresses, or `*`.
+    #[serde(default)]
+    pub repositories: Vec<String>,
+    /// Whether a space runs as its repository's `devcontainer.json` describes.
+    #[serde(default)]
+    pub devcontainer: bool,
+    /// The images of the containers that run next to each space, by the name of the service.
+    #[serde(default)]
+    pub services: BTreeMap<String, String>,
+    /// The engine's runtime for the spaces; null for the default.
+    #[serde(default)]
+    pub runtime: Option<String>,
+    /// Whether the spaces have all rights of root on their hosts.
+    #[serde(default)]
+    pub privileged: bool,
     /// The values that users set for each space.
     #[serde(default)]
     pub parameters: Vec<TemplateParameter>,

@@ -61,6 +61,15 @@ pub struct User {
     /// Whether the user has neither a password nor a provider, and so needs a link to sign in.
     #[serde(default)]
     pub invited: bool,
+    /// The author's name in the user's commits.
+    #[serde(default)]
+    pub git_name: String,
+    /// The author's address in the user's commits.
+    #[serde(default)]
+    pub git_email: String,
+    /// The address of the repository with the user's dotfiles; null for none.
+    #[serde(default)]
+    pub dotfiles: Option<String>,
 }
 
 /// The users of the cluster.
@@ -148,6 +157,15 @@ pub struct EditMe {
     /// The IANA time zone in which the schedules of the user's spaces apply; empty for UTC.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub time_zone: Option<String>,
+    /// The author's name in commits; empty for the account's full name, or else its name.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub git_name: Option<String>,
+    /// The author's address in commits; empty for that of the account.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub git_email: Option<String>,
+    /// The address of a repository with dotfiles; empty for none.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub dotfiles: Option<String>,
 }
 
 /// Everything with which a user can sign in, except the password.

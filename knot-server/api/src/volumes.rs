@@ -34,6 +34,9 @@ pub struct Volume {
     /// Whether to keep it when its space is deleted.
     #[serde(default)]
     pub keep: bool,
+    /// Whether it holds only what can be fetched again. It is then neither backed up nor moved.
+    #[serde(default)]
+    pub cache: bool,
     /// What is wrong with it, if anything.
     #[serde(default)]
     pub cause: Option<String>,

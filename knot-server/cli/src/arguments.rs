@@ -10,8 +10,8 @@ use super::failure::Failure;
 use super::host_policy;
 use super::{
     activity, authorities, backups, compat, copies, cp, describe, groups, keys, limits, login,
-    notifications, offers, port_forward, ports, providers, roles, sessions, spaces, ssh_config,
-    ssh_dial, templates, tokens, undelete, users, variables, volumes,
+    notifications, offers, port_forward, ports, providers, roles, secrets, sessions, spaces,
+    ssh_config, ssh_dial, templates, tokens, undelete, users, variables, volumes,
 };
 
 const AFTER_HELP: &str = "\
@@ -75,6 +75,11 @@ pub(crate) enum Command {
         /// IANA name, such as Europe/Athens
         zone: String,
     },
+    /// Show or set your name and address for commits, and your dotfiles
+    Git(secrets::Git),
+    /// Manage the git tokens, SSH keys, variables and registry logins that spaces get
+    #[command(subcommand, visible_alias = "secrets")]
+    Secret(secrets::Command),
     /// Manage templates, from which spaces are created
     #[command(subcommand, visible_alias = "templates")]
     Template(templates::Command),
@@ -150,6 +155,8 @@ pub(crate) enum Space {
     Manage(spaces::Command),
     #[command(flatten)]
     Offer(offers::Command),
+    #[command(flatten)]
+    Consent(secrets::SpaceCommand),
     #[command(flatten)]
     Old(compat::Command),
 }
@@ -300,7 +307,7 @@ mod tests {
         assert_eq!(
             failure.to_string(),
             "the following required arguments were not provided: --template <NAME>; usage: knot space create \
-             --template <NAME> --json <NAME>"
+             --json --template <NAME> <NAME>"
         );
     }
 }

@@ -220,16 +220,26 @@ impl Client {
         body: Body<'_, B>,
     ) -> Result<(), Failure> {
         let request = with_body(self.request(method, path)?, body).timeout(RESPONSE_TIMEOUT);
+        self.send_without_result(request).await
+    }
+
+    // This and the next function are not generic, so that the program contains them only once.
+    async fn send_without_result(&self, request: RequestBuilder) -> Result<(), Failure> {
         self.send_for_latest(request, async |_| Ok(())).await
+    }
+
+    /// Returns the server's time and the body of its response.
+    async fn read_body(&self, request: RequestBuilder) -> Result<(Option<i64>, Vec<u8>), Failure> {
+        let finish =
+            async |response: Response| Ok((date(response.headers()), self.body(response).await?));
+        self.send_for_latest(request.timeout(RESPONSE_TIMEOUT), finish).await
     }
 
     async fn read<T: DeserializeOwned>(
         &self,
         request: RequestBuilder,
     ) -> Result<ApiResponse<T>, Failure> {
-        let finish =
-            async |response: Response| Ok((date(response.headers()), self.body(response).await?));
-        let (now, body) = self.send_for_latest(request.timeout(RESPONSE_TIMEOUT), finish).await?;
+        let (now, body) = self.read_body(request).await?;
         let raw: Value = match body.as_slice() {
             [] => Value::Null,
             body => serde_json::from_slice(body)

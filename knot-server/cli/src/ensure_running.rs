@@ -15,7 +15,7 @@ use crate::progress::Progress;
 use crate::wait::{Expectation, Goal, outcome};
 use knot_api::{Desired, Observed, Space};
 
-/// Time limit for a start. The home has its own, shorter deadline.
+/// Time limit for a start, without the set-up of a repository. The home has its own, shorter deadline.
 const START_TIMEOUT: Duration = Duration::from_secs(15 * 60);
 
 /// How long to wait for a startup script before entering the space anyway.
@@ -58,7 +58,7 @@ pub(crate) async fn ensure_running(
     };
     let needs_script = started.is_some() && entry == Entry::Program;
     let progress = Progress::new(&space.name, context.shows_progress());
-    let expectation = Expectation::new(Goal::Running, Some(&space));
+    let expectation = Expectation::new(Goal::Running, Some(&space)).patient();
     let now = started.as_ref().unwrap_or(&space);
     let is_enterable = async || {
         let response = client.get::<Space>(&["spaces", &space.id]).await;

@@ -14,16 +14,18 @@ pub(crate) enum Command {
     /// List what templates may ask for
     #[command(visible_alias = "list")]
     Ls,
-    /// Allow templates an element of the list below; spaces get it from their next start
+    /// Allow templates elements of the list below; spaces get them from their next start
     #[command(after_help = ELEMENTS)]
     Allow {
-        /// Element to allow, such as device:/dev/kvm
-        element: String,
+        /// Elements to allow, such as device:/dev/kvm
+        #[arg(required = true, value_name = "ELEMENT")]
+        elements: Vec<String>,
     },
-    /// Remove an element from the policy; running spaces keep it until they stop
+    /// Remove elements from the policy; running spaces keep them until they stop
     Deny {
-        /// Element to remove, as `ls` prints it
-        element: String,
+        /// Elements to remove, as `ls` prints them
+        #[arg(required = true, value_name = "ELEMENT")]
+        elements: Vec<String>,
     },
 }
 
@@ -35,31 +37,51 @@ Elements:
   device:/dev/kvm         Use this device
   capability:SYS_PTRACE   Add this Linux capability
   network:host            Attach to this network of the engine
+  registry:HOST           Fetch the images and Features that repositories name from this host
+  build                   Build the Dockerfiles of repositories; this trusts their authors
+  runtime:sysbox-runc     Run spaces with this runtime of the engine
   sudo                    Let programs gain privileges
   job                     Define a Nomad job, which can ask for everything
-  any                     Everything: a space can then take over the machine";
+  any                     Everything, also `privileged`: a space can then take over the machine";
 
 /// Runs a subcommand.
 pub(crate) async fn run(context: &Context, command: Command) -> Result<(), Failure> {
-    let client = context.client()?;
     match command {
         Command::Ls => list(context).await,
-        Command::Allow { element } => {
-            let path = ["host-policy", element.as_str()];
-            let response: ApiResponse<HostPolicy> = client.send(Method::PUT, &path, EMPTY).await?;
-            context.output.show(&response.raw, |_| {
-                format!("Allowed {}; spaces get it from their next start\n", clean(&element))
-            })
+        Command::Allow { elements } => {
+            let line =
+                |element| format!("Allowed {element}; spaces get it from their next start\n");
+            change(context, Method::PUT, &elements, line).await
         }
-        Command::Deny { element } => {
-            let path = ["host-policy", element.as_str()];
-            let response: ApiResponse<HostPolicy> =
-                client.send(Method::DELETE, &path, EMPTY).await?;
-            context.output.show(&response.raw, |_| {
-                format!("Denied {}; running spaces keep it until they stop\n", clean(&element))
-            })
+        Command::Deny { elements } => {
+            let line =
+                |element| format!("Denied {element}; running spaces keep it until they stop\n");
+            change(context, Method::DELETE, &elements, line).await
         }
     }
+}
+
+/// Changes one element after the other, until the server refuses one. Shows those that were changed.
+async fn change(
+    context: &Context,
+    method: Method,
+    elements: &[String],
+    line: impl Fn(String) -> String,
+) -> Result<(), Failure> {
+    let (client, mut lines) = (context.client()?, String::new());
+    let (mut policy, mut result) = (None, Ok(()));
+    for element in elements {
+        let response = client.send(method.clone(), &["host-policy", element], EMPTY).await;
+        result = response.map(|response: ApiResponse<HostPolicy>| policy = Some(response.raw));
+        if result.is_err() {
+            break;
+        }
+        lines += &line(clean(element));
+    }
+    if let Some(policy) = policy {
+        context.output.show(&policy, |_| lines)?;
+    }
+    result
 }
 
 async fn list(context: &Context) -> Result<(), Failure> {

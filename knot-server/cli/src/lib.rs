@@ -65,6 +65,7 @@ mod progress;
 mod prompt;
 mod providers;
 mod roles;
+mod secrets;
 mod sessions;
 mod silent;
 mod socket;
@@ -129,9 +130,12 @@ async fn run(arguments: Arguments) -> Result<u8, Failure> {
         Command::Session(sessions) => sessions::run(&context, sessions).await,
         Command::Token(command) => tokens::run(&context, command).await,
         Command::TimeZone { zone } => listings::time_zone(&context, zone).await,
+        Command::Git(git) => secrets::git(&context, git).await,
+        Command::Secret(command) => secrets::run(&context, command).await,
         Command::Template(command) => templates::run(&context, command).await,
         Command::Space(Space::Manage(command)) => return spaces::run(&context, command).await,
         Command::Space(Space::Offer(command)) => offers::run(&context, command).await,
+        Command::Space(Space::Consent(command)) => secrets::consent(&context, command).await,
         Command::Space(Space::Old(command)) => compat::run(&context, command).await,
         Command::Variable(command) => variables::run(&context, command).await,
         Command::User(command) => users::run(&context, command).await,

@@ -24,7 +24,7 @@ pub(crate) async fn whoami(context: &Context) -> Result<(), Failure> {
 
 /// `knot time-zone`: sets the time zone for schedules.
 pub(crate) async fn time_zone(context: &Context, zone: String) -> Result<(), Failure> {
-    let body = EditMe { time_zone: Some(zone) };
+    let body = EditMe { time_zone: Some(zone), ..EditMe::default() };
     let client = context.client()?;
     let response: ApiResponse<User> =
         client.send(Method::PATCH, &["me"], Body::Json(&body)).await?;

@@ -42,6 +42,11 @@ impl Progress {
         Self { style, subject: clean(subject), started: Instant::now(), state: RefCell::default() }
     }
 
+    /// Changes the subject, once a server has chosen its name.
+    pub(crate) fn rename(&mut self, subject: &str) {
+        self.subject = clean(subject);
+    }
+
     /// Prints the current state, if it has changed.
     pub(crate) fn report(&self, state: &str) {
         let state = clean(state);

@@ -4,6 +4,7 @@ mod arguments;
 mod change;
 mod other_copy;
 mod relocate;
+mod repository;
 
 use reqwest::Method;
 use serde::Serialize;
@@ -11,7 +12,7 @@ use serde_json::json;
 
 use self::arguments::Change;
 pub(crate) use self::arguments::{Command, Wait};
-use super::client::{ApiResponse, Body, Client, EMPTY};
+use super::client::{ApiResponse, Body, Client};
 use super::context::Context;
 use super::create;
 use super::exec;
@@ -31,10 +32,27 @@ use knot_api::{CreateSpace, Observed, SetParameters, Space, Spaces};
 /// others.
 pub(crate) async fn run(context: &Context, command: Command) -> Result<u8, Failure> {
     let result = match command {
-        Command::Create { name, template, start, server, key, parameters, wait } => {
-            let parameters = parameters.into_iter().collect();
-            create(context, CreateSpace { name, template, start, server, parameters }, key, &wait)
-                .await
+        Command::Create {
+            name,
+            mut template,
+            repository,
+            start,
+            no_start,
+            server,
+            key,
+            parameters,
+            wait,
+        } => {
+            let repository = repository::request(repository, &mut template)?;
+            let request = CreateSpace {
+                name: name.unwrap_or_default(),
+                template: template.unwrap_or_default(),
+                start: start || (repository.is_some() && !no_start),
+                server,
+                parameters: parameters.into_iter().collect(),
+                repository,
+            };
+            create(context, request, key, &wait).await
         }
         Command::Parameters { name, set, unset } => parameters(context, &name, set, unset).await,
         Command::Edit(edit) => change::edit(context, edit).await,
@@ -48,10 +66,14 @@ pub(crate) async fn run(context: &Context, command: Command) -> Result<u8, Failu
         Command::DismissCopy { name } => other_copy::dismiss(context, &name).await,
         Command::Ls => list(context).await,
         Command::Show { name } => show(context, &name).await,
-        Command::Start(change) => change_state(context, "start", Goal::Running, &change).await,
-        Command::Stop(change) => change_state(context, "stop", Goal::Stopped, &change).await,
+        Command::Start(change) => change_state(context, "start", &[], Goal::Running, &change).await,
+        Command::Stop(change) => change_state(context, "stop", &[], Goal::Stopped, &change).await,
         Command::Restart(change) => {
-            change_state(context, "restart", Goal::Restarted, &change).await
+            change_state(context, "restart", &[], Goal::Restarted, &change).await
+        }
+        Command::Rebuild { change, config } => {
+            let query = Vec::from_iter(config.as_deref().map(|path| ("config", path)));
+            change_state(context, "rebuild", &query, Goal::Restarted, &change).await
         }
         Command::Delete(change) => delete(context, &change).await,
         Command::Forward { name, port, to, remove: _ } => {
@@ -99,11 +121,15 @@ async fn create(
     wait: &Wait,
 ) -> Result<(), Failure> {
     let client = context.client()?;
-    let progress = Progress::new(&request.name, context.shows_progress());
-    let space = create::space(&client, &["spaces"], &request, key.as_deref()).await?;
+    let mut progress = Progress::new(&request.name, context.shows_progress());
+    let space = create::space(&client, &["spaces"], &request, key.as_deref()).await;
+    let space =
+        if request.repository.is_some() { repository::check_created(space)? } else { space? };
+    let name = if request.name.is_empty() { &space.value.name } else { &request.name };
+    progress.rename(name);
     if !request.start {
         drop(progress);
-        let name = clean(&request.name);
+        let name = clean(name);
         return context.output.show(&space.raw, |_| {
             format!("Created {name}; start it with `knot space start {name}`\n")
         });
@@ -115,6 +141,7 @@ async fn create(
 async fn change_state(
     context: &Context,
     action: &str,
+    query: &[(&str, &str)],
     goal: Goal,
     change: &Change,
 ) -> Result<(), Failure> {
@@ -122,7 +149,7 @@ async fn change_state(
     let progress = Progress::new(&change.name, context.shows_progress());
     let name = change.name.as_str();
     if change.wait.limit().is_none() {
-        let space = post(&client, &["spaces", name, action], EMPTY).await?;
+        let space = client.query(Method::POST, &["spaces", name, action], query).await?;
         return wait_and_print(
             context,
             &client,
@@ -137,7 +164,7 @@ async fn change_state(
     // outcome.
     let before: ApiResponse<Space> = client.get(&["spaces", name]).await?;
     let space: ApiResponse<Space> =
-        post(&client, &["spaces", &before.value.id, action], EMPTY).await?;
+        client.query(Method::POST, &["spaces", &before.value.id, action], query).await?;
     let expectation = Expectation::new(goal, Some(&before.value));
     wait_and_print(context, &client, expectation, space, &change.wait, progress).await
 }
@@ -162,6 +189,7 @@ pub(crate) async fn wait_and_print(
             )
         });
     };
+    let expectation = if wait.is_patient() { expectation.patient() } else { expectation };
     let end = outcome(client, &expectation, &accepted.value, limit, &progress).await?;
     let elapsed = format_duration(progress.elapsed());
     drop(progress);
@@ -174,10 +202,12 @@ pub(crate) async fn wait_and_print(
         // For example a command that could not start.
         let remark = space.cause.as_ref().filter(|_| space.observed == Observed::Running);
         let remark = remark.map(|remark| format!("; {remark}")).unwrap_or_default();
-        clean(&format!(
+        let outcome = clean(&format!(
             "{} is {} on {}{generation} (after {elapsed}){remark}",
             space.name, space.observed, space.home
-        )) + "\n"
+        ));
+        let more = (space.observed == Observed::Running).then(|| repository::remarks(space));
+        format!("{outcome}\n{}", more.unwrap_or_default())
     })
 }
 
@@ -246,12 +276,19 @@ async fn list(context: &Context) -> Result<(), Failure> {
         if response.value.spaces.is_empty() {
             return "There are no spaces; create one with `knot space create NAME --template TEMPLATE --start`\n".to_owned();
         }
+        let repositories: Vec<_> = response.value.spaces.iter().map(repository::summary).collect();
         let rows = response.value.spaces.into_iter().map(|space| {
             let since = space.since.as_deref().map(|since| age(since, response.now)).unwrap_or_default();
             let (state, notes) = (state(&space), notes(&space));
             [space.name.into(), state, since.into(), space.template.into(), space.owner.into(), space.home.into(), notes.into()]
         });
-        table(["NAME", "STATE", "SINCE", "TEMPLATE", "OWNER", "HOME", "NOTES"], rows.collect(), colour)
+        if repositories.iter().all(String::is_empty) {
+            return table(["NAME", "STATE", "SINCE", "TEMPLATE", "OWNER", "HOME", "NOTES"], rows.collect(), colour);
+        }
+        let rows = rows.zip(repositories).map(|([name, state, since, template, owner, home, notes], repository)| {
+            [name, state, since, template, owner, home, repository.into(), notes]
+        });
+        table(["NAME", "STATE", "SINCE", "TEMPLATE", "OWNER", "HOME", "REPOSITORY", "NOTES"], rows.collect(), colour)
     })
 }
 
@@ -324,6 +361,7 @@ async fn show(context: &Context, name: &str) -> Result<(), Failure> {
                 .iter()
                 .map(|(name, value)| ("Parameter", format!("{name}={value}").into())),
         );
+        pairs.extend(repository::lines(&space));
         pairs.extend(ports::lines(ports).into_iter().map(|line| ("Port", line.into())));
         pairs.extend(other_copy::lines(&space));
         pairs.extend(conflicts(&space.conflicts));
@@ -366,7 +404,8 @@ fn cause_colour(space: &Space) -> Option<Colour> {
     (space.observed == Observed::Failed).then_some(Colour::Bad)
 }
 
-/// Returns the notes for a list of spaces: cause, health, move, update, other copies and conflicts.
+/// Returns the notes for a list of spaces: cause, health, move, update, rebuild, other copies and
+/// conflicts.
 fn notes(space: &Space) -> String {
     let mut notes: Vec<String> = space.cause.iter().cloned().collect();
     if let Some(health) = space.health.as_ref().filter(|health| !health.healthy) {
@@ -377,6 +416,9 @@ fn notes(space: &Space) -> String {
     }
     if space.update_available {
         notes.push("update available".to_owned());
+    }
+    if space.repository.as_ref().is_some_and(|repository| repository.rebuild_available) {
+        notes.push("rebuild available".to_owned());
     }
     notes.extend(space.other_copies.iter().map(|copy| format!("other copy on {}", copy.server)));
     if !space.conflicts.is_empty() {

@@ -307,7 +307,14 @@ async fn show(context: &Context, name: &str) -> Result<(), Failure> {
                 .into_iter()
                 .map(|(name, path)| ("Volume", format!("{name} at {path}").into())),
         );
+        let services = template.services.iter();
+        pairs.extend(services.map(|(name, image)| ("Service", format!("{name}: {image}").into())));
+        let yes = |is_on: bool| Cell::from(if is_on { "yes" } else { "" });
         pairs.extend([
+            ("Repositories", template.repositories.join(", ").into()),
+            ("Dev containers", yes(template.devcontainer)),
+            ("Runtime", template.runtime.unwrap_or_default().into()),
+            ("Privileged", yes(template.privileged)),
             ("Network", template.network.unwrap_or_default().into()),
             ("Memory", template.memory.map(bytes).unwrap_or_default().into()),
             ("CPUs", template.cpus.map(|cpus| cpus.to_string()).unwrap_or_default().into()),

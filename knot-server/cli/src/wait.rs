@@ -1,7 +1,7 @@
 //! Waits for the outcome of a request to a space. Follows the server's events, and reconnects until
 //! a deadline.
 
-use std::time::Duration;
+use std::{cell::Cell, pin::pin, time::Duration};
 
 use serde_json::Value;
 use tokio::time::{Instant, sleep, timeout_at};
@@ -11,10 +11,13 @@ use super::events::Decoder;
 use super::failure::{Exit, Failure};
 use super::progress::Progress;
 use super::time::format_duration;
-use knot_api::{Desired, Observed, Space, SpaceDeleted};
+use knot_api::{Desired, Observed, Setup, Space, SpaceDeleted};
 
 /// Time without events after which the space is read again.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(30);
+
+/// The longest patient wait. The home has shorter deadlines for the build and the creation commands.
+const MAX_SETUP: Duration = Duration::from_secs(4 * 60 * 60);
 
 /// First and longest delay before reconnecting.
 const BACKOFF: (Duration, Duration) = (Duration::from_millis(250), Duration::from_secs(5));
@@ -54,6 +57,8 @@ impl Goal {
 pub(crate) struct Expectation {
     goal: Goal,
     before: Option<Before>,
+    /// Whether the time limit begins again while the space is being set up.
+    is_patient: bool,
 }
 
 #[derive(Clone, Debug)]
@@ -81,7 +86,12 @@ impl Expectation {
             failure: (space.observed == Observed::Failed)
                 .then(|| (space.generation.clone(), space.since.clone())),
         });
-        Self { goal, before }
+        Self { goal, before, is_patient: false }
+    }
+
+    /// Lets the wait exceed its time limit while a repository is cloned, built or set up.
+    pub(crate) fn patient(self) -> Self {
+        Self { is_patient: true, ..self }
     }
 
     fn evaluate(&self, space: &Space) -> WaitStatus {
@@ -121,6 +131,10 @@ impl Expectation {
     /// Returns the progress message for the current state.
     fn message(&self, space: &Space) -> String {
         let state = space.observed.to_string();
+        let step = space.setup.as_ref().and_then(Setup::current_step);
+        if let Some(step) = step.filter(|_| is_being_set_up(space)) {
+            return format!("{state}, {}", step.name);
+        }
         match (space.observed, &space.cause) {
             (Observed::Unreachable, _) => {
                 format!("its home {} cannot be reached; waiting", space.home)
@@ -133,6 +147,11 @@ impl Expectation {
             (_, None) => state,
         }
     }
+}
+
+fn is_being_set_up(space: &Space) -> bool {
+    matches!(space.observed, Observed::Provisioning | Observed::Starting)
+        && (space.repository.is_some() || space.setup.is_some())
 }
 
 /// Evaluates a space that must get a new home.
@@ -166,11 +185,23 @@ pub(crate) async fn outcome(
     limit: Duration,
     progress: &Progress,
 ) -> Result<Option<ApiResponse<Space>>, Failure> {
-    let waiting = Waiting { client, expectation, id: &first.id, name: &first.name, progress };
-    let deadline = Instant::now() + limit;
+    let (id, name, set_up_at) = (first.id.as_str(), first.name.as_str(), Cell::new(None));
+    let waiting = Waiting { client, expectation, id, name, progress, set_up_at };
+    let began = Instant::now();
+    let follow = async {
+        let (mut follow, mut deadline) = (pin!(waiting.follow()), began + limit);
+        loop {
+            let result = timeout_at(deadline, &mut follow).await;
+            let later = waiting.set_up_at.get().map(|at| (at + limit).min(began + MAX_SETUP));
+            match later.filter(|later| expectation.is_patient && *later > deadline) {
+                Some(later) if result.is_err() => deadline = later,
+                _ => return result,
+            }
+        }
+    };
     progress.report(&expectation.message(first));
     let result = tokio::select! {
-        result = timeout_at(deadline, waiting.follow()) => result,
+        result = follow => result,
         () = progress.run() => return Err(Failure::local("the progress display ended unexpectedly")),
     };
     result.unwrap_or_else(|_| {
@@ -189,6 +220,8 @@ struct Waiting<'a> {
     id: &'a str,
     name: &'a str,
     progress: &'a Progress,
+    /// When the space was last seen being set up. It is read at least once in each [`IDLE_TIMEOUT`].
+    set_up_at: Cell<Option<Instant>>,
 }
 
 /// Outcome of a wait: the space in the expected state, or `None` if it was deleted.
@@ -289,6 +322,9 @@ impl Waiting<'_> {
             WaitStatus::Reached if self.expectation.goal == Goal::Gone => Ok(Some(None)),
             WaitStatus::Reached => Ok(Some(Some(space))),
             WaitStatus::Waiting => {
+                if is_being_set_up(&space.value) {
+                    self.set_up_at.set(Some(Instant::now()));
+                }
                 self.progress.report(&self.expectation.message(&space.value));
                 Ok(None)
             }
@@ -352,6 +388,8 @@ mod tests {
             empty_volumes: false,
             other_copies: Vec::new(),
             persistent_paths: None,
+            repository: None,
+            setup: None,
             created: text("2026-11-22T14:39:05Z"),
         }
     }

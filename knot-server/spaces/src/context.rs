@@ -8,8 +8,8 @@ use tokio::sync::{Mutex, Semaphore};
 use tokio_util::sync::CancellationToken;
 
 use super::{
-    Options, engines::Engines, freshness::DataFreshness, helpers::Helpers, logs::Logs,
-    usage::Usages,
+    Options, builds::Builds, engines::Engines, freshness::DataFreshness, helpers::Helpers,
+    logs::Logs, usage::Usages,
 };
 
 /// The handles and settings of a server for its spaces.
@@ -26,6 +26,7 @@ pub(super) struct Context {
     pub(super) freshness: DataFreshness,
     /// Limits how many spaces are provisioned at the same time.
     pub(super) starts: Semaphore,
+    pub(super) builds: Builds,
     /// Limits how many spaces that the home restarts by itself are starting at the same time.
     pub(super) revivals: Arc<Semaphore>,
     /// Limits how many spaces get the files of a backup at the same time.

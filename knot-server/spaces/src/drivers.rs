@@ -14,6 +14,7 @@ pub mod config;
 mod docker;
 mod error;
 mod fence;
+mod images;
 mod instance;
 mod local;
 mod locks;
@@ -23,6 +24,7 @@ mod nftables;
 mod nomad;
 mod platform;
 mod run;
+mod services;
 pub mod setting;
 mod shared;
 mod volumes;
@@ -36,6 +38,7 @@ use uuid::Uuid;
 pub use self::{
     docker::Docker,
     error::{Error, LeftoversError, StartError, StopError, VolumeError},
+    images::{BuildSpec, ImageDetails, Images, OwnImage},
     instance::{Ended, Instance, InstanceId, Labels, Owner, State, Stopped},
     local::{
         Isolation, IsolationError, IsolationSettings, Level, Local, ParseIsolationError,
@@ -48,6 +51,7 @@ pub use self::{
         BindMount, HomeDirectory, INSTANCE_VARIABLE, InstanceSpec, InvalidSpec, MilliCpus, Mount,
         RegistryAuth, VolumeSpec,
     },
+    services::{Check, FailedService, Readiness, Service, ServiceSpec, Services},
     shared::{DesiredChanges, Inventory, Job},
     volumes::FoundVolume,
 };
@@ -63,6 +67,16 @@ pub trait Driver: Send + Sync {
     /// Returns how far this server isolates the spaces of platform `local`.
     fn isolation(&self) -> LocalIsolation {
         LocalIsolation::default()
+    }
+
+    /// Returns the operations on images, if the engine can build and save them.
+    fn images(&self) -> Option<&dyn Images> {
+        None
+    }
+
+    /// Returns the operations on services, if the engine can run them.
+    fn services(&self) -> Option<&dyn Services> {
+        None
     }
 
     /// Returns the engine's name and version, within half a minute.
@@ -254,14 +268,22 @@ pub trait Driver: Send + Sync {
         Box::pin(async { Ok(()) })
     }
 
-    /// Returns the engine's identity. Servers whose engines return the same identity share the
-    /// engine and everything on it.
+    /// Returns the engine's identity. Servers whose engines return the same identity and host
+    /// name share the engine and everything on it.
     ///
     /// Returns `None` if only this server uses the engine, or if it has no identity.
     ///
     /// # Errors
     /// The engine does not respond.
     fn identity(&self) -> BoxFuture<'_, Result<Option<String>, Error>> {
+        Box::pin(async { Ok(None) })
+    }
+
+    /// Returns the host name of the engine's machine, if cloning that machine copies the identity.
+    ///
+    /// # Errors
+    /// The engine does not respond.
+    fn host_name(&self) -> BoxFuture<'_, Result<Option<String>, Error>> {
         Box::pin(async { Ok(None) })
     }
 
@@ -360,7 +382,7 @@ impl Progress {
         Self::new(|_| ())
     }
 
-    fn line(&self, text: impl AsRef<str>) {
+    pub(crate) fn line(&self, text: impl AsRef<str>) {
         (self.0)(text.as_ref());
     }
 }

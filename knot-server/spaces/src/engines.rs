@@ -11,8 +11,8 @@ use std::{
 
 use futures_util::future::join_all;
 use knot_core::{
-    id::{Id, ServerId},
-    model::{EngineNode, Server, ServerStatus},
+    id::ServerId,
+    model::{EngineNode, ServerStatus},
     replica::Replica,
 };
 use parking_lot::Mutex;
@@ -42,15 +42,10 @@ const REMOVAL_INTERVAL: Duration = Duration::from_secs(60);
 /// Maximum number of stale spaces to report.
 const MAX_STALE_SPACES: usize = 1_000;
 
-/// Returns whether two servers use the same engine for a platform: both report its identity, and
-/// the identities are equal.
+/// Returns whether two servers use the same engine for a platform, according to their records.
 pub fn share_engine(replica: &Replica, platform: &str, a: ServerId, b: ServerId) -> bool {
-    let engine = |server: ServerId| {
-        let status: ServerStatus = replica.record(Id::<Server>::from_uuid(server.0), server)?;
-        status.engines.get(platform).cloned()
-    };
-    let engine_of_a = engine(a);
-    engine_of_a.is_some() && engine_of_a == engine(b)
+    let status = |server: ServerId| replica.record::<ServerStatus>(server.document(), server);
+    status(a).zip(status(b)).is_some_and(|(a, b)| a.shares_engine(&b, platform))
 }
 
 /// What the engines hold under this server's labels.
@@ -68,6 +63,8 @@ pub(super) struct EngineSnapshot {
     pub(super) nodes: BTreeMap<Platform, Vec<EngineNode>>,
     /// Identities of the engines that report one.
     pub(super) identities: BTreeMap<Platform, String>,
+    /// Host names of the engines that report one.
+    pub(super) hosts: BTreeMap<Platform, String>,
     /// Orphaned volumes: the platform, and the engine's name for the volume.
     pub(super) orphan_volumes: BTreeSet<(String, String)>,
     /// Spaces that wait because an engine has run a generation that the database does not know.
@@ -320,13 +317,13 @@ impl Engines {
         if self.snapshot.borrow().responding.contains(&platform) {
             return Ok(());
         }
-        let identity = driver.identity().await?;
+        let (identity, host) = (driver.identity().await?, driver.host_name().await?);
+        let change = |all: &mut BTreeMap<Platform, String>, new: Option<String>| match &new {
+            Some(value) => all.insert(platform, value.clone()) != new,
+            None => all.remove(&platform).is_some(),
+        };
         self.snapshot.send_if_modified(|snapshot| {
-            let before = match &identity {
-                Some(identity) => snapshot.identities.insert(platform, identity.clone()),
-                None => snapshot.identities.remove(&platform),
-            };
-            before != identity
+            change(&mut snapshot.identities, identity) | change(&mut snapshot.hosts, host)
         });
         Ok(())
     }

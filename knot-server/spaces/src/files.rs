@@ -3,15 +3,16 @@
 mod storage;
 mod stream;
 
-use std::collections::BTreeMap;
+use std::{collections::BTreeMap, sync::Arc};
 
 use knot_core::{
     agent::files::{Request, Stamp},
     id::Id,
-    model::{ObservedState, Placement, Space, SpaceStatus, Tree},
+    model::{ObservedState, Placement, Repository, Space, SpaceStatus, Tree},
     net::Agents,
 };
 use quinn::{RecvStream, SendStream};
+use tokio_util::sync::{CancellationToken, DropGuard};
 use uuid::Uuid;
 
 use self::storage::Location;
@@ -21,6 +22,7 @@ pub(crate) use self::{
 };
 use crate::{
     context::Context,
+    drivers::Driver,
     failure::Failure,
     helpers::{Helper, Reservation},
     volumes,
@@ -34,6 +36,8 @@ pub(crate) struct Files {
     /// The trees that the space's own agent serves. The helper serves all others.
     mounted: Vec<Uuid>,
     helper: Option<Helper>,
+    /// The engine, if services may be running on it.
+    services: Option<Arc<dyn Driver>>,
 }
 
 /// Opens the current files of a space on its home. The space may be running, stopped or deleted.
@@ -52,7 +56,9 @@ pub(crate) async fn open(context: &Context, id: Id<Space>) -> Result<Files, Fail
         state if is_idle && state != ObservedState::Provisioning => Vec::new(),
         state => return Err(Failure(format!("the files are not available: the space is {state}"))),
     };
-    Files::new(&storage, reservation, trees, mounted).await
+    let has_services = status.workspace.is_some_and(|workspace| !workspace.services.is_empty());
+    let services = (has_services && !is_idle).then(|| Arc::clone(&storage.driver));
+    Ok(Files { services, ..Files::new(&storage, reservation, trees, mounted).await? })
 }
 
 /// Returns the volumes and home directories of a space that this server has archived.
@@ -100,7 +106,7 @@ impl Files {
             false => Some(storage.start_helper(reservation, &others).await?),
         };
         let (space, agents) = (storage.space.id(), storage.context.net.agents().clone());
-        Ok(Self { space, agents, trees, mounted, helper })
+        Ok(Self { space, agents, trees, mounted, helper, services: None })
     }
 
     /// Returns the trees, sorted.
@@ -112,6 +118,21 @@ impl Files {
     pub(crate) async fn read(&self, tree: &Tree, known: &[Stamp]) -> Result<Reader, Failure> {
         let (mut send, receive) = self.request(tree, |tree| Request::Read { tree }).await?;
         Reader::start(&mut send, buffered(receive), known).await
+    }
+
+    /// Pauses the services that write to a tree, until the result is dropped.
+    pub(crate) async fn freeze(&self, tree: &Tree) -> Result<DropGuard, Failure> {
+        let thaw = CancellationToken::new();
+        let guard = thaw.clone().drop_guard();
+        let services = self.services.as_ref().and_then(|driver| driver.services());
+        // A service may have the checkout too, but the space itself is never paused.
+        let is_checkout = *tree == Tree::Volume(Repository::VOLUME.to_owned());
+        if let (Some(services), Some(location), false) =
+            (services, self.trees.get(tree), is_checkout)
+        {
+            services.freeze_services(self.space.uuid(), location.id(), thaw).await?;
+        }
+        Ok(guard)
     }
 
     /// Replaces the content of a tree.

@@ -1,4 +1,5 @@
-//! Helpers: instances whose agent only serves the files of volumes that no running space has.
+//! Helpers: instances whose agent only serves the files of volumes that no running space has. Builders
+//! are helpers too.
 //!
 //! To a driver, a helper is a space with a random id. No document or record names it, so a server
 //! removes every helper that it finds and is not using.
@@ -75,6 +76,8 @@ impl Drop for Reservation {
 
 /// A connected helper. Dropping it removes the instance in the background.
 pub(crate) struct Helper {
+    /// The id that the helper has in place of a space's.
+    pub(crate) id: Uuid,
     pub(crate) connection: Connection,
     stop: DropGuard,
     removed: CancellationToken,
@@ -116,15 +119,15 @@ impl Helpers {
             key: key.to_base64(),
             servers,
             helper: true,
-            ..Launch::default()
+            ..spec.launch.clone()
         };
         let spec = InstanceSpec { launch, config_hash: CONFIG_HASH.to_owned(), ..spec };
-        let Active { stop, removed, .. } = reservation.state.clone();
+        let (id, Active { stop, removed, .. }) = (reservation.id, reservation.state.clone());
         let (stop, (sender, started)) = (stop.drop_guard(), oneshot::channel());
         self.tasks.spawn(run(reservation, driver, spec, net.expect_helper(key.public()), sender));
         let interrupted =
             |_| Failure("the helper was stopped, because the space needs its files".to_owned());
-        Ok(Helper { connection: started.await.map_err(interrupted)??, stop, removed })
+        Ok(Helper { id, connection: started.await.map_err(interrupted)??, stop, removed })
     }
 
     /// Removes the helpers that use the files of a space, and waits until they are gone.

@@ -1,7 +1,7 @@
 //! Checks what a template asks of the machine that runs its containers, such as bind mounts.
 
 use knot_core::{
-    model::{HostAccess, HostPolicy, Template},
+    model::{EngineAccess, HostAccess, HostPolicy, Template},
     replica::Replica,
 };
 
@@ -21,7 +21,12 @@ pub fn violations(policy: &HostPolicy, template: &Template) -> Vec<Violation> {
     let denied = requests(template).into_iter().filter_map(|(field, wanted)| {
         denial(policy, &wanted).map(|message| Violation { field, message })
     });
-    denied.collect()
+    let runtime = EngineAccess::Runtime(template.runtime.clone());
+    let runtime = (!template.runtime.is_empty() && !policy.grants(&runtime)).then(|| Violation {
+        field: "runtime".to_owned(),
+        message: not_allowed(&runtime.to_string()),
+    });
+    denied.chain(runtime).collect()
 }
 
 /// Like [`violations`], for a template that is saved: leaves out values with expressions, which are
@@ -37,7 +42,7 @@ pub fn violations_when_saved(policy: &HostPolicy, template: &Template) -> Vec<Vi
 
 /// Returns whether a template asks anything of the host.
 pub(super) fn is_needed(template: &Template) -> bool {
-    !requests(template).is_empty()
+    !requests(template).is_empty() || !template.runtime.is_empty()
 }
 
 /// Returns everything that a template asks of the host, each with the field that asks for it.
@@ -60,6 +65,7 @@ fn requests(template: &Template) -> Vec<(String, HostAccess)> {
         (!template.network.is_empty(), "network", HostAccess::Network(template.network.clone())),
         (template.allow_sudo, "allow_sudo", HostAccess::Sudo),
         (!template.job.is_empty(), "job", HostAccess::Job),
+        (template.privileged, "privileged", HostAccess::Any),
     ];
     let others = others.into_iter().filter(|(is_set, ..)| *is_set);
     let others = others.map(|(_, field, wanted)| (field.to_owned(), wanted));
@@ -79,13 +85,24 @@ fn denial(policy: &HostPolicy, wanted: &HostAccess) -> Option<String> {
              {directory} by a link to any other directory of the host; mount {parent} instead"
         ));
     }
+    if *wanted == HostAccess::Any {
+        return Some(
+            "the host policy does not allow `privileged`, with which a space can take over its \
+             machine: ask an admin to run `knot host-policy allow any`"
+                .to_owned(),
+        );
+    }
+    Some(not_allowed(&wanted.to_string()))
+}
+
+/// Returns the message for an element that the policy lacks.
+pub(crate) fn not_allowed(element: &str) -> String {
     // Users may have chosen a part of it, and admins paste the command into their shell.
-    let element = wanted.to_string();
-    let element = shlex::try_quote(&element).unwrap_or_default();
-    Some(format!(
-        "the host policy does not allow {wanted}: ask an admin to run `knot host-policy allow \
-         {element}`"
-    ))
+    let quoted = shlex::try_quote(element).unwrap_or_default();
+    format!(
+        "the host policy does not allow {element}: ask an admin to run `knot host-policy allow \
+         {quoted}`"
+    )
 }
 
 #[cfg(test)]
@@ -94,7 +111,10 @@ mod tests {
     use crate::render::{Named, Names, render};
 
     fn policy(allowed: &[&str]) -> HostPolicy {
-        HostPolicy { allowed: allowed.iter().map(|text| text.parse().unwrap()).collect() }
+        HostPolicy {
+            allowed: allowed.iter().filter_map(|text| text.parse().ok()).collect(),
+            granted: allowed.iter().filter_map(|text| text.parse().ok()).collect(),
+        }
     }
 
     fn template() -> Template {
@@ -139,6 +159,17 @@ mod tests {
         let all = policy(&elements.map(|(_, element)| element));
         assert_eq!(violations(&all, &greedy), []);
         assert_eq!(violations(&HostPolicy::default(), &template()), []);
+    }
+
+    #[test]
+    fn a_runtime_needs_its_own_element_and_privileges_need_any() {
+        let template = Template { runtime: "kata".to_owned(), privileged: true, ..template() };
+        let denied = |allowed: &[&str]| {
+            Vec::from_iter(violations(&policy(allowed), &template).into_iter().map(|one| one.field))
+        };
+        assert_eq!(denied(&["sudo", "runtime:other"]), ["privileged", "runtime"]);
+        assert_eq!(denied(&["runtime:kata"]), ["privileged"]);
+        assert!(denied(&["any"]).is_empty());
     }
 
     /// A user who sets parameters can enter anything that passes the rules for templates.

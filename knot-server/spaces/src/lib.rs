@@ -5,12 +5,14 @@
 //! state; only the home acts on it.
 
 pub mod backups;
+mod builds;
 mod context;
 pub mod current;
 pub mod desired_changes;
 pub mod drivers;
 pub mod engines;
 mod failure;
+mod features;
 mod files;
 pub mod freshness;
 mod helpers;
@@ -29,6 +31,7 @@ pub mod resolved_template;
 pub mod restart;
 pub mod rules;
 pub mod schedule;
+pub mod secrets;
 mod service;
 pub mod stand_in;
 mod survey;
@@ -38,6 +41,7 @@ pub mod usage;
 pub mod validity;
 mod volumes;
 mod worker;
+mod workspace;
 
 use std::time::Duration;
 

@@ -1,7 +1,7 @@
 //! The paths of a space whose files survive a stop.
 
 use knot_core::{
-    model::Space,
+    model::{Space, SpaceStatus},
     replica::{Doc, Replica},
 };
 
@@ -30,6 +30,11 @@ pub fn persistent_paths(replica: &Replica, space: &Doc<Space>) -> Option<Vec<Str
             paths.push(volume.path.clone());
         }
     }
+    let status: Option<SpaceStatus> = replica.record(space.id(), space.placement.server);
+    let workspace = status.and_then(|status| status.workspace).unwrap_or_default();
+    let is_own = |(name, _): &(&String, &String)| !workspace.service_volumes.contains(name);
+    paths.extend(workspace.volumes.iter().filter(is_own).map(|(_, path)| path.clone()));
     paths.sort();
+    paths.dedup();
     Some(paths)
 }

@@ -117,6 +117,9 @@ pub fn render(template: &Template, names: &Names) -> Result<Template, Violation>
     for (name, path) in &mut filled.volumes {
         *path = renderer.text(&format!("volumes/{name}"), path)?;
     }
+    for (key, value) in filled.services.iter_mut().filter(|(key, _)| has_expressions(key)) {
+        *value = renderer.text(&format!("services/{key}"), value)?;
+    }
     filled.mounts.clear();
     for (path, source) in &template.mounts {
         let field = format!("mounts/{path}");
@@ -166,10 +169,16 @@ pub fn text(field: &str, text: &str, names: &Names) -> Result<String, Violation>
 fn as_text(filled: &Template) -> Template {
     let mut copy = filled.clone();
     let scripts = [&mut copy.startup_script, &mut copy.shutdown_script];
-    for text in scripts.into_iter().chain(&mut copy.command).chain(copy.environment.values_mut()) {
+    let values = copy.environment.values_mut().chain(copy.services.values_mut());
+    for text in scripts.into_iter().chain(&mut copy.command).chain(values) {
         *text = text.replace("${{", "$__");
     }
     copy
+}
+
+/// Returns whether an entry of `services`, such as `db/image`, supports expressions.
+fn has_expressions(key: &str) -> bool {
+    matches!(key.split('/').nth(1), Some("image" | "environment" | "volumes"))
 }
 
 fn violation(field: &str, message: String) -> Violation {
@@ -274,6 +283,9 @@ fn each(template: &Template, mut with: impl FnMut(&str, &str)) {
         let field = format!("mounts/{path}");
         with(&field, path);
         with(&field, source);
+    }
+    for (key, value) in template.services.iter().filter(|(key, _)| has_expressions(key)) {
+        with(&format!("services/{key}"), value);
     }
 }
 

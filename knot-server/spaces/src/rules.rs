@@ -9,6 +9,8 @@
 mod backups;
 mod container;
 mod misread;
+mod repositories;
+mod services;
 mod values;
 
 use std::{
@@ -59,6 +61,9 @@ pub(crate) fn violations(template: &Template) -> Vec<Violation> {
     validator.names();
     validator.image();
     validator.container();
+    validator.engine();
+    validator.repositories();
+    validator.services();
     validator.limits();
     validator.entries();
     validator.mount_points();
@@ -147,6 +152,12 @@ impl Validator<'_> {
         self.template.platform.parse().ok().is_none_or(Platform::runs_containers)
     }
 
+    /// Returns whether the platform is Docker or Podman. An invalid platform counts as one of them.
+    fn is_docker_or_podman(&self) -> bool {
+        let platform = self.template.platform.parse().ok();
+        matches!(platform, None | Some(Platform::Docker | Platform::Podman))
+    }
+
     fn image(&mut self) {
         let template = self.template;
         let platform = &template.platform;
@@ -229,6 +240,7 @@ impl Validator<'_> {
             ("devices", template.devices.len()),
             ("groups", template.groups.len()),
             ("zones", template.zones.len()),
+            ("repositories", template.repositories.len()),
             ("parameters", template.declared().len()),
         ] {
             if count > MAX_ENTRIES {

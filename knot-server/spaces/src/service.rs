@@ -2,7 +2,7 @@
 //! space changes.
 
 use std::{
-    collections::{BTreeSet, HashMap},
+    collections::{BTreeMap, BTreeSet, HashMap},
     path::Path,
     sync::Arc,
     time::Duration,
@@ -27,6 +27,7 @@ use uuid::Uuid;
 
 use super::{
     Options, backups,
+    builds::Builds,
     context::Context,
     drivers::{Kept, Platform},
     engines::{EngineSnapshot, Engines},
@@ -40,6 +41,7 @@ use super::{
     usage::Usages,
     volumes,
     worker::{Worker, has_files},
+    workspace,
 };
 
 /// Maximum number of spaces that are provisioned at the same time.
@@ -80,6 +82,7 @@ impl Service {
             usages: Usages::load(data.join("usage")),
             freshness,
             starts: Semaphore::new(MAX_CONCURRENT_STARTS),
+            builds: Builds::default(),
             revivals: Arc::new(Semaphore::new(MAX_CONCURRENT_REVIVALS)),
             restores: Semaphore::new(MAX_CONCURRENT_TRANSFERS),
             moves: Semaphore::new(MAX_CONCURRENT_TRANSFERS),
@@ -91,6 +94,7 @@ impl Service {
         tasks.spawn(manage(Arc::clone(&context)));
         tasks.spawn(survey::run(Arc::clone(&context)));
         tasks.spawn(volumes::reconcile(Arc::clone(&context)));
+        tasks.spawn(workspace::sweep(Arc::clone(&context)));
         tasks.spawn(backups::schedule(Arc::clone(&context)));
         tasks.spawn(backups::maintain(Arc::clone(&context)));
         let (freshness, usages) = (context.freshness.clone(), context.usages.clone());
@@ -272,11 +276,14 @@ async fn publish_status(context: Arc<Context>) {
         let local = context.engines.driver(Platform::Local);
         let status = {
             let snapshot = snapshots.borrow_and_update();
-            let engines = snapshot.identities.iter();
+            let by_name = |all: &BTreeMap<Platform, String>| {
+                all.iter().map(|(on, value)| (on.to_string(), value.clone())).collect()
+            };
             ServerStatus {
                 version: env!("CARGO_PKG_VERSION").to_owned(),
                 platforms: snapshot.responding.iter().map(ToString::to_string).collect(),
-                engines: engines.map(|(on, id)| (on.to_string(), id.clone())).collect(),
+                engines: by_name(&snapshot.identities),
+                engine_hosts: by_name(&snapshot.hosts),
                 orphan_volumes: snapshot.orphan_volumes.clone(),
                 engine_faults: snapshot.faults.messages(),
                 nodes: snapshot.nodes.values().flatten().cloned().collect(),

@@ -14,8 +14,8 @@ use knot_backups::volumes::catalogue;
 use knot_core::{
     id::{Author, Id},
     model::{
-        DesiredState, Notice, NoticeKind, ObservedState, Server, Snapshot, Source, Space,
-        SpaceStatus, Volume,
+        DesiredState, Notice, NoticeKind, ObservedState, Repository, Server, Snapshot, Source,
+        Space, SpaceStatus, Volume,
     },
     replica::{Doc, Replica},
     schema::Edit,
@@ -170,7 +170,8 @@ impl Engine<'_> {
             Volume::engine_id_of(Volume::id_of(space.id(), name), space.volumes_reset_at)
         };
         let template = self.context.replica.get(space.template);
-        template.is_some_and(|template| template.volumes.keys().map(id).any(has))
+        let checkout = space.repository.as_ref().map(|_| Repository::VOLUME.to_owned());
+        template.is_some_and(|template| template.volumes.keys().chain(&checkout).map(id).any(has))
     }
 
     /// Takes over an instance that was started after the backup. No server knows its agent's key, so

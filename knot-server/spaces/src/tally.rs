@@ -17,7 +17,7 @@ use knot_core::{
 use parking_lot::Mutex;
 use uuid::Uuid;
 
-use crate::indexes::Among;
+use crate::{drivers::Platform, indexes::Among};
 
 /// What spaces that are counted together have in common.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -35,6 +35,12 @@ pub struct Class {
     pub driver: String,
     /// The config hash with which they were started, if they run and should run.
     pub config: Option<String>,
+}
+
+impl Class {
+    fn certain_state(&self) -> Option<ObservedState> {
+        (!self.driver.parse().is_ok_and(Platform::is_shared)).then_some(self.state)
+    }
 }
 
 /// The spaces of one owner and one template.
@@ -58,6 +64,8 @@ pub struct Tally {
     placed: BTreeMap<(ServerId, Id<Template>), usize>,
     tenants: BTreeMap<(ServerId, Id<User>), usize>,
     owned: BTreeMap<(Id<User>, Id<Template>), Owned>,
+    /// Spaces by their state; `None` for those on a shared engine, where a stand-in may know a later one.
+    by_state: BTreeMap<Option<ObservedState>, BTreeSet<Id<Space>>>,
     unusual: BTreeSet<Id<Space>>,
     /// Contains each name that several spaces of an owner have. It may contain others too.
     duplicates: BTreeSet<(Id<User>, String)>,
@@ -109,6 +117,11 @@ impl Tally {
         with_first(&self.owned, owner)
     }
 
+    /// Returns spaces that include all in a state, according to their homes or stand-ins.
+    pub fn maybe_in(&self, state: ObservedState) -> impl Iterator<Item = Id<Space>> {
+        [Some(state), None].into_iter().filter_map(|key| self.by_state.get(&key)).flatten().copied()
+    }
+
     /// Returns the spaces whose agent is missing or old, or whose files could not be restored.
     pub fn unusual(&self) -> impl Iterator<Item = Id<Space>> {
         self.unusual.iter().copied()
@@ -127,6 +140,7 @@ impl Tally {
             placed: BTreeMap::new(),
             tenants: BTreeMap::new(),
             owned: BTreeMap::new(),
+            by_state: BTreeMap::new(),
             unusual: BTreeSet::new(),
             duplicates: BTreeSet::new(),
         };
@@ -150,6 +164,7 @@ impl Tally {
         let known = self.classes.get_key_value(&class).map(|(known, _)| Arc::clone(known));
         let class = known.unwrap_or_else(|| Arc::new(class));
         *self.classes.entry(Arc::clone(&class)).or_default() += 1;
+        self.by_state.entry(class.certain_state()).or_default().insert(space.id());
         *self.placed.entry((home, template)).or_default() += 1;
         *self.tenants.entry((home, owner)).or_default() += 1;
         let owned = self.owned.entry((owner, template)).or_default();
@@ -164,6 +179,7 @@ impl Tally {
             return;
         };
         self.unusual.remove(&space);
+        self.by_state.entry(class.certain_state()).or_default().remove(&space);
         decrement(&mut self.classes, &class);
         decrement(&mut self.placed, &(class.home, class.template));
         decrement(&mut self.tenants, &(class.home, owner));

@@ -22,7 +22,9 @@ use knot_core::{
 };
 use uuid::Uuid;
 
-pub(super) use self::trees::{attach_copy, declare, forget, incoming, is_recorded, spec_of};
+pub(super) use self::trees::{
+    attach_copy, declare, forget, incoming, is_recorded, mark_as_cache, spec_of,
+};
 use super::{
     context::Context,
     drivers::{Driver, FoundVolume, InstanceSpec, Mount, Platform, VolumeSpec},

@@ -10,11 +10,13 @@ mod revive;
 mod rival;
 mod shared;
 mod start;
+mod workspace;
 
 use std::{sync::Arc, time::Duration};
 
 use knot_core::{
     clock::Timestamp,
+    generation::Generation,
     id::{Author, ChangeHash, Id},
     model::{
         DesiredState, Notice, NoticeKind, ObservedState, Placement, ScheduleCursor, Space,
@@ -22,7 +24,10 @@ use knot_core::{
     },
     replica::{Doc, EditError},
 };
-use tokio::{sync::Notify, time::timeout};
+use tokio::{
+    sync::Notify,
+    time::{Instant, timeout},
+};
 
 pub(super) use self::decide::has_files;
 use self::{
@@ -56,6 +61,10 @@ pub(super) struct Worker {
     /// Held while the space starts, if the home has restarted it by itself.
     turn: Option<Turn>,
     agent: AgentWatch,
+    /// The number of reports about the workspace that this generation has recorded.
+    workspace_reports: (Generation, u32),
+    /// When to look for failed services next, and the wait after that.
+    service_check: Option<(Instant, Duration)>,
 }
 
 /// When a worker takes its next step.
@@ -87,6 +96,8 @@ impl Worker {
             heard: None,
             turn: None,
             agent: AgentWatch::default(),
+            workspace_reports: (Generation::default(), 0),
+            service_check: None,
         }
     }
 
@@ -113,7 +124,8 @@ impl Worker {
     /// Takes one step. Returns when the next one is due.
     async fn step(&mut self) -> Next {
         let mut seen = self.observe().await;
-        let next_check = self.follow_agent(&mut seen).await;
+        let checks = [self.follow_agent(&mut seen).await, self.follow_services(&mut seen).await];
+        let next_check = checks.into_iter().flatten().min();
         self.remember_instance(&seen);
         self.turn.take_if(|_| seen.status.state != ObservedState::Starting);
         let Decision { action, waiting_since, stale } = decide(&seen);
@@ -137,6 +149,7 @@ impl Worker {
             Action::ClearNotice => "clearing a notice failed",
             Action::RecordSharedJob(_) => "recording a shared job failed",
             Action::RecordDisk(_) => "recording the disk usage failed",
+            Action::RecordWorkspace(_) | Action::SaveImage => "recording the workspace failed",
             Action::WaitForPeer | Action::PublishStandIn(_) | Action::StopForHome(_) => {
                 "recording an action as stand-in failed"
             }
@@ -175,6 +188,8 @@ impl Worker {
             Action::RecordCommandFailure(why) => {
                 self.write(SpaceStatus { command_failure: Some(why), ..status }).await?;
             }
+            Action::RecordWorkspace(report) => self.record_workspace(*report, status).await?,
+            Action::SaveImage => return Ok(self.save_image(&status).await),
             Action::Revive(interruption) => {
                 self.revive(interruption, status, &instances.unwrap_or_default()).await?;
             }
@@ -369,6 +384,7 @@ impl Worker {
             ready: reached(ObservedState::Running, before.ready),
             engine_index: index,
             files: before.files.clone(),
+            workspace: workspace::settled(&status),
             ..status
         };
         if status == before {

@@ -18,7 +18,6 @@ use knot_core::{
     replica::Committed,
     secrets::{OpenError, Sealed, SecretLocation},
 };
-use sha2::{Digest as _, Sha256};
 
 use super::tokens::{self, SIGN_IN_TOKEN_DAYS};
 use crate::{
@@ -71,8 +70,7 @@ pub(crate) fn redeem(app: &App, code: &str, verifier: &str) -> Result<String, Pr
         Problem::new(Code::InvalidLink, detail)
     };
     let sealed: Sealed = code.parse().map_err(|_| invalid())?;
-    let challenge: String =
-        Sha256::digest(verifier).iter().map(|byte| format!("{byte:02x}")).collect();
+    let challenge = ApproveCommand::challenge_for(verifier);
     let content =
         app.keys.keyring().open(location(&challenge), &sealed).map_err(|error| match error {
             OpenError::NoKey(_) => {

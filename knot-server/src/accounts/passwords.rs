@@ -84,7 +84,7 @@ pub(crate) async fn change(
         keep_second_factor: true,
         only_from,
     };
-    let committed = users::reset(&app.replica, user.id(), reset, caller.author()).await?;
+    let committed = users::reset_by_user(&app.replica, &user, reset, caller.author()).await?;
     tracing::info!(user = %user.id(), address = ?client.address, "password changed");
     let Credential::Session { factors, .. } = caller.credential else {
         return Ok((committed, None));
@@ -180,7 +180,7 @@ pub(crate) async fn accept_link(
             only_from: Some(basis),
         };
         let author = Author::User(user.id().uuid());
-        let done = users::reset(&app.replica, user.id(), reset, author).await;
+        let done = users::reset_by_user(&app.replica, &user, reset, author).await;
         done.map_err(|error| match error {
             // The same request may just have succeeded on another connection.
             EditError::Refused(_) => behind(),

@@ -7,6 +7,7 @@ use knot_core::{
     model::{Group, Provider, User},
     replica::{Batch, Committed, Doc, Replica},
 };
+use knot_spaces::secrets::Holder;
 
 use super::{
     own_rights::{self, Loss},
@@ -18,6 +19,7 @@ use crate::{
     access::{Caller, lookup::find_user},
     app::App,
     problem::{Code, Problem},
+    secrets,
 };
 
 /// Creates the account of a provider's user.
@@ -112,6 +114,7 @@ fn check_new_id(app: &App, provider: Id<Provider>, id: &str) -> Result<(), Probl
 /// Lets a batch delete an account. If it belongs to a provider, no sign-in creates it again.
 pub(crate) fn delete_user(replica: &Replica, user: &Doc<User>, batch: &mut Batch) {
     note_former_user(replica, user, batch);
+    secrets::delete_all(replica, Holder::User(user.id()), batch);
     batch.delete(user.id());
 }
 

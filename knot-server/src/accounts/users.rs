@@ -10,6 +10,7 @@ use knot_core::{
     replica::{Batch, Committed, Doc, EditError, Replica},
     schema::Edit,
 };
+use knot_input::repository::Url;
 use sha2::{Digest as _, Sha256};
 
 use crate::{
@@ -23,6 +24,7 @@ use crate::{
     auth::{PasswordError, Passwords, mark},
     names,
     problem::{Code, Problem},
+    secrets,
 };
 
 pub use crate::names::users::find;
@@ -36,6 +38,8 @@ pub(crate) const DEFAULT_ROLE: &str = "user";
 pub(crate) const SCIM_MARK: &str = "scim-";
 /// Maximum number of users with the same name that a sign-in considers.
 const MAX_HOLDERS: usize = 4;
+/// Maximum length of the author's name or address in commits, in bytes.
+const MAX_AUTHOR_LEN: usize = 200;
 
 /// The user could not be created or changed. Nothing was changed.
 #[derive(Debug, thiserror::Error)]
@@ -216,6 +220,19 @@ pub async fn reset(
     replica.edit(user, author, |edit| reset.apply(edit)).await
 }
 
+/// Like [`reset`], for users who choose their own password. Their secrets stay valid.
+pub(super) async fn reset_by_user(
+    replica: &Replica,
+    user: &Doc<User>,
+    reset: Reset,
+    author: Author,
+) -> Result<Committed<User>, EditError> {
+    let (id, mark, mut batch) = (user.id(), reset.mark.clone(), Batch::new(author));
+    batch.edit(id, |edit| reset.apply(edit));
+    secrets::keep_after(replica, user, &mark, &mut batch);
+    replica.commit_large(batch).await?.get(id).ok_or(EditError::Unknown(id.into()))
+}
+
 /// Returns an error if a user is disabled. Every way to sign in checks this.
 pub(super) fn check_enabled(user: &User) -> Result<(), Problem> {
     match user.disabled.is_empty() {
@@ -379,6 +396,8 @@ pub(crate) fn check_new_name(
 /// Changes the settings of the caller's own account.
 pub(crate) async fn edit_own(app: &App, caller: &Caller, wanted: EditMe) -> Result<(), Problem> {
     permissions::check(caller, Action::Account)?;
+    let invalid = |field, detail: String| Problem::new(Code::InvalidValue, detail).of_field(field);
+    let mut values = Vec::new();
     if let Some(zone) = wanted.time_zone {
         if !zone.is_empty() && jiff::tz::TimeZone::get(&zone).is_err() {
             return Err(Problem::new(
@@ -386,8 +405,39 @@ pub(crate) async fn edit_own(app: &App, caller: &Caller, wanted: EditMe) -> Resu
                 format!("invalid time zone `{zone}`: expected a name such as Europe/Athens or UTC"),
             ));
         }
+        values.push((User::time_zone, zone));
+    }
+    // git drops these characters, and refuses a name that has no others.
+    let is_plain = |text: &str| {
+        text.len() <= MAX_AUTHOR_LEN
+            && text.contains(char::is_alphanumeric)
+            && !text.contains(|c: char| c.is_control() || "<>".contains(c))
+    };
+    if let Some(name) = wanted.git_name.as_deref().map(str::trim) {
+        if !name.is_empty() && !is_plain(name) {
+            let detail = "invalid name: expected one short line with a letter, and without < or >";
+            return Err(invalid("git_name", detail.to_owned()));
+        }
+        values.push((User::git_name, name.to_owned()));
+    }
+    if let Some(email) = wanted.git_email.as_deref().map(str::trim) {
+        let email =
+            email.strip_prefix('<').and_then(|rest| rest.strip_suffix('>')).unwrap_or(email);
+        let is_address = is_plain(email) && email.contains('@') && !email.contains(' ');
+        if !email.is_empty() && !is_address {
+            let detail = "invalid email address: expected NAME@DOMAIN";
+            return Err(invalid("git_email", detail.to_owned()));
+        }
+        values.push((User::git_email, email.to_owned()));
+    }
+    if let Some(text) = wanted.dotfiles.as_deref().map(str::trim) {
+        let url = (!text.is_empty()).then(|| Url::parse(text)).transpose();
+        let url = url.map_err(|why| invalid("dotfiles", why.to_string()))?;
+        values.push((User::dotfiles, url.map(|url| url.to_string()).unwrap_or_default()));
+    }
+    if !values.is_empty() {
         let edit = app.replica.edit(caller.user, caller.author(), move |edit| {
-            edit.set(User::time_zone, zone);
+            values.into_iter().for_each(|(field, value)| edit.set(field, value));
             Ok(())
         });
         edit.await?;

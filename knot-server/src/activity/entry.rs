@@ -52,7 +52,8 @@ pub(super) const REFUSED: i64 = 1;
 
 /// Returns the term for a value: 64 bits of its hash, since an index of numbers is small.
 fn term(kind: &str, value: &str) -> i64 {
-    let hash: [u8; 32] = Sha256::digest(format!("{kind}\0{value}")).into();
+    let hash: [u8; 32] =
+        Sha256::new().chain_update(kind).chain_update([0]).chain_update(value).finalize().into();
     hash.first_chunk().map_or(ALL, |bytes| i64::from_be_bytes(*bytes))
 }
 

@@ -10,7 +10,7 @@ use std::{
 use base64::{Engine as _, prelude::BASE64_URL_SAFE_NO_PAD};
 use knot_api::ActivityEntry;
 use knot_core::{clock::Timestamp, id::ServerId, wire};
-use rusqlite::{Connection, OptionalExtension as _, Row, params};
+use rusqlite::{Connection, OptionalExtension as _, Row, params, params_from_iter};
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
@@ -53,6 +53,9 @@ const TABLES: &str = "
 const MAX_BATCH_SIZE: usize = 1 << 20;
 /// Maximum number of entries sent at once.
 const MAX_BATCH_LEN: i64 = 1_000;
+
+/// The number of terms that are inserted at a time. A statement costs as much as a row.
+const TERMS_PER_STATEMENT: usize = 32;
 
 /// The activity log failed.
 #[derive(Debug, thiserror::Error)]
@@ -150,7 +153,8 @@ impl Store {
             "PRAGMA locking_mode = EXCLUSIVE;
              PRAGMA journal_mode = WAL;
              PRAGMA synchronous = FULL;
-             PRAGMA cache_size = -4096;",
+             PRAGMA cache_size = -4096;
+             PRAGMA temp_store = MEMORY;",
         )?;
         match connection.pragma_query_value(None, "user_version", |row| row.get(0))? {
             FORMAT => {}
@@ -212,9 +216,9 @@ impl Store {
             }
             // In the order of the table, each of its pages is read and written once.
             terms.sort_unstable();
-            let mut insert =
-                tx.prepare_cached("INSERT OR IGNORE INTO terms VALUES (?1, ?2, ?3, ?4)")?;
-            terms.into_iter().try_for_each(|term| insert.execute(term).map(drop))?;
+            let (groups, rest) = terms.as_chunks::<TERMS_PER_STATEMENT>();
+            insert_terms(&tx, groups)?;
+            insert_terms(&tx, rest.as_chunks::<1>().0)?;
         }
         tx.commit()?;
         self.chains.insert(chain, Chain { server, head });
@@ -367,6 +371,16 @@ impl Store {
         self.connection.prepare_cached(update)?.execute([chain, number])?;
         Ok(())
     }
+}
+
+/// Inserts rows into the table of terms, with one statement for each group.
+fn insert_terms<const N: usize>(tx: &Connection, groups: &[[[i64; 4]; N]]) -> Result<(), Error> {
+    let rows = ["(?, ?, ?, ?)"; N].join(", ");
+    let mut insert = tx.prepare_cached(&format!("INSERT OR IGNORE INTO terms VALUES {rows}"))?;
+    for group in groups {
+        insert.execute(params_from_iter(group.as_flattened()))?;
+    }
+    Ok(())
 }
 
 /// Reads an entry from the first two columns: its time and text.

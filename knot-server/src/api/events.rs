@@ -45,6 +45,8 @@ const KEEP_ALIVE: Duration = Duration::from_secs(15);
 
 /// Minimum time between two checks for differences; changes in between are sent together.
 const MIN_INTERVAL: Duration = Duration::from_millis(50);
+/// A new stream waits for at most this fraction of its age, since a command may be waiting for a start.
+const AGE_DIVISOR: u32 = 32;
 
 /// Streams changes as server-sent events, for everything that the caller may see.
 ///
@@ -88,6 +90,7 @@ struct Follower {
     /// The version of the feed, and the caller's rights, at the last check for changes.
     checked: (u64, Rights),
     checked_at: Instant,
+    began: Instant,
 }
 
 impl Follower {
@@ -130,6 +133,7 @@ impl Follower {
             queue: VecDeque::new(),
             checked: (version, rights(&caller)),
             checked_at: Instant::now(),
+            began: Instant::now(),
             caller,
         }
     }
@@ -155,9 +159,10 @@ impl Follower {
                 changed = self.reachability.changed() => changed.ok()?,
                 changed = self.validated.changed() => changed.ok()?,
             }
+            let interval = MIN_INTERVAL.min(self.began.elapsed() / AGE_DIVISOR);
             tokio::select! {
                 () = drain.cancelled() => return None,
-                () = tokio::time::sleep_until(self.checked_at + MIN_INTERVAL) => {}
+                () = tokio::time::sleep_until(self.checked_at + interval) => {}
             }
             // The feed knows what has changed.
             while self.watch.try_next().is_some() {}

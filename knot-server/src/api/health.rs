@@ -94,11 +94,13 @@ pub(crate) async fn health(State(app): State<App>) -> Json<Summary> {
         let permissions = Rights::of(&app.replica, user).permissions(second_factor);
         user.disabled.is_empty() && permissions.contains(Permission::Users)
     };
+    let oldest_first = app.replica.shared_index(|_: &Doc<User>| [()]);
     Json(Summary {
         status: app.health.readiness().summary(),
         version: env!("CARGO_PKG_VERSION"),
         servers_reachable: reachable.count(),
         servers: servers.len(),
-        has_admin: app.replica.list().iter().any(is_admin),
+        // The oldest users usually include one.
+        has_admin: oldest_first.all().iter().any(|(_, user)| is_admin(&user)),
     })
 }

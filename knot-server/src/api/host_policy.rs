@@ -2,10 +2,7 @@
 
 use axum::{Json, extract::State};
 use knot_api::HostPolicy;
-use knot_core::{
-    model::{self, HostAccess},
-    replica::CausalityToken,
-};
+use knot_core::{model, replica::CausalityToken};
 
 use crate::{
     access::{
@@ -75,8 +72,6 @@ pub(super) async fn deny(
 fn answer(app: &App, caller: &Caller) -> WithToken<Json<HostPolicy>> {
     let policy = app.replica.get(model::HostPolicy::id());
     let token = policy.as_ref().map_or_else(CausalityToken::new, document_token);
-    let allowed = policy.iter().flat_map(|policy| &policy.allowed);
-    let mut allowed: Vec<_> = allowed.map(HostAccess::to_string).collect();
-    allowed.sort();
+    let allowed = policy.as_deref().map(policy::elements).unwrap_or_default();
     caller.answer(Json(HostPolicy { allowed }), &token)
 }

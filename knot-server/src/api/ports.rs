@@ -85,9 +85,14 @@ pub(crate) async fn of_space(app: &App, space: &Doc<model::Space>) -> Ports {
     let is_declared = |number: u16| {
         declared.values().any(|port| port.number == number && port.protocol != Protocol::Udp)
     };
+    let status: Option<model::SpaceStatus> = app.replica.record(space.id(), space.placement.server);
+    let named = status.and_then(|status| status.workspace).unwrap_or_default().ports;
+    for (number, label) in named.iter().filter(|(number, _)| !is_declared(**number)) {
+        ports.push(port(*number, Some(label).filter(|label| !label.is_empty()), Protocol::Http));
+    }
     ports.extend(
         others
-            .filter(|number| !is_declared(*number))
+            .filter(|number| !is_declared(*number) && !named.contains_key(number))
             .map(|number| port(number, None, Protocol::Http)),
     );
     ports.sort_by(|a, b| (a.number, &a.name).cmp(&(b.number, &b.name)));

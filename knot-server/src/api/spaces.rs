@@ -12,6 +12,7 @@ pub(super) mod recover;
 pub(super) mod rehome;
 pub(super) mod resolve;
 mod select;
+mod setup;
 mod show;
 pub(crate) mod views;
 
@@ -167,6 +168,32 @@ pub(super) async fn restart(
     PathParam(key): PathParam,
 ) -> SpaceResult {
     let committed = start::restart(&app, &caller, &key).await?;
+    respond(&app, &caller, StatusCode::OK, &committed)
+}
+
+/// Options of a rebuild.
+#[derive(Debug, Deserialize, IntoParams)]
+#[into_params(parameter_in = Query)]
+pub(super) struct RebuildQuery {
+    /// The path of the `devcontainer.json` to use from now on; empty for the default one. Requires the
+    /// right to set the space's parameters.
+    config: Option<String>,
+}
+
+/// Sets a space up again from the `devcontainer.json` in its checkout, and starts it.
+///
+/// The checkout and all other volumes stay as they are.
+#[utoipa::path(
+    post, path = "/spaces/{space}/rebuild", tag = "spaces", responses((status = 200, body = Space)),
+    params(RebuildQuery, ("space" = String, Path, description = "The space's name or id."))
+)]
+pub(super) async fn rebuild(
+    State(app): State<App>,
+    caller: Caller,
+    PathParam(key): PathParam,
+    QueryParams(RebuildQuery { config }): QueryParams<RebuildQuery>,
+) -> SpaceResult {
+    let committed = start::rebuild(&app, &caller, &key, config.as_deref()).await?;
     respond(&app, &caller, StatusCode::OK, &committed)
 }
 

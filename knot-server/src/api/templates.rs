@@ -208,6 +208,15 @@ pub(crate) fn show(app: &App, doc: &Doc<model::Template>, names: &Names<()>) -> 
         network: non_empty(&doc.network),
         memory: doc.memory,
         cpus: doc.millicpus.map(template_file::cpus),
+        repositories: doc.repositories.iter().cloned().collect(),
+        devcontainer: doc.devcontainer,
+        services: doc
+            .declared_services()
+            .into_iter()
+            .map(|(name, one)| (name, one.image))
+            .collect(),
+        runtime: non_empty(&doc.runtime),
+        privileged: doc.privileged,
         parameters: doc.declared().into_iter().map(parameter).collect(),
         everybody: doc.everybody == Some(true),
         groups: group_names(app, doc).unwrap_or_default(),

@@ -170,5 +170,8 @@ pub(crate) fn to_api(app: &App, user: &Doc<model::User>) -> User {
         time_zone,
         provider: groups::provider_name(app, user.provider),
         invited: crate::accounts::users::is_invited(&app.replica, user),
+        git_name: user.author_name(),
+        git_email: user.author_email(),
+        dotfiles: Some(user.dotfiles.clone()).filter(|url| !url.is_empty()),
     }
 }

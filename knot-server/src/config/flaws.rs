@@ -35,7 +35,9 @@ impl Config {
     /// Returns the settings with which a server starts, but that users or peers cannot use.
     pub(crate) fn flaws(&self) -> Vec<Error> {
         // Port 0 asks for any free port. The address that follows from it is no mistake of the user.
-        let fixed = |address, listen: SocketAddr| (listen.port() != 0).then_some(address);
+        let fixed = |address, listen: SocketAddr| {
+            Some(address).filter(|address: &&String| listen.port() != 0 || !address.ends_with(":0"))
+        };
         let http_url = fixed(&self.http_url, self.http_listen);
         let urls = [("http.url", http_url), ("ports.url", self.ports_url.as_ref())];
         let urls = urls.into_iter().filter_map(|(key, url)| Some((key, address::origin(url?))));

@@ -6,7 +6,11 @@
 //! map in the page. Browsers may still cache every file permanently, because a change to any file
 //! changes all addresses.
 
-use std::{fmt::Write as _, sync::LazyLock};
+use std::{
+    fmt::Write as _,
+    io::Read as _,
+    sync::{LazyLock, OnceLock},
+};
 
 use axum::{
     Router,
@@ -16,6 +20,7 @@ use axum::{
     routing::get,
 };
 use bytes::Bytes;
+use flate2::read::GzDecoder;
 use sha2::{Digest, Sha256};
 
 include!(concat!(env!("OUT_DIR"), "/third_party.rs"));
@@ -42,6 +47,7 @@ const OWN_FILES: &[(&str, &[u8])] = embed![
     "editor.js",
     "failover.js",
     "find.js",
+    "followed-link.js",
     "forms.js",
     "invitation.js",
     "keys.js",
@@ -149,7 +155,19 @@ pub(crate) fn asset_set() -> &'static str {
 
 /// Returns a static file of this release.
 pub(crate) fn asset(name: &str) -> Option<Bytes> {
-    files().find(|(known, _)| *known == name).map(|(_, content)| Bytes::from_static(content))
+    /// The third-party files are embedded with gzip, which makes the program 1.5 MB smaller.
+    static UNPACKED: [OnceLock<Option<Bytes>>; THIRD_PARTY.len()] =
+        [const { OnceLock::new() }; THIRD_PARTY.len()];
+    if let Some((_, content)) = OWN_FILES.iter().find(|(known, _)| *known == name) {
+        return Some(Bytes::from_static(content));
+    }
+    let ((_, packed), unpacked) =
+        THIRD_PARTY.iter().zip(&UNPACKED).find(|((known, _), _)| *known == name)?;
+    let unpack = || {
+        let mut content = Vec::new();
+        GzDecoder::new(*packed).read_to_end(&mut content).ok().map(|_| content.into())
+    };
+    unpacked.get_or_init(unpack).clone()
 }
 
 /// Serves a static file of another release, at its own address.
@@ -169,6 +187,7 @@ fn respond(name: &str, content: Bytes, caching: Caching) -> Response {
     (headers, content).into_response()
 }
 
+/// Returns the name of each file, and its content as it is embedded.
 pub(crate) fn files() -> impl Iterator<Item = (&'static str, &'static [u8])> {
     OWN_FILES.iter().chain(THIRD_PARTY).copied()
 }

@@ -13,6 +13,7 @@ use axum::{
     http::StatusCode,
     response::IntoResponse,
 };
+use futures_util::StreamExt as _;
 use knot_input::text;
 use serde::de::DeserializeOwned;
 
@@ -28,6 +29,22 @@ pub(crate) const MAX_BODY_SIZE: usize = 1 << 20;
 pub(crate) const MAX_ANONYMOUS_SIZE: usize = 16 << 10;
 /// How long a client may take to send a body.
 const READ_TIMEOUT: Duration = Duration::from_secs(30);
+/// The same for a request that is refused anyway.
+const DISCARD_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// Reads the body of a refused request, if it arrives soon. Closing a connection with unread data resets
+/// it, and the client would lose the response.
+pub(crate) async fn discard(request: Request) {
+    let (mut chunks, mut size) = (request.into_body().into_data_stream(), 0);
+    let read = async {
+        while size <= MAX_BODY_SIZE
+            && let Some(Ok(chunk)) = chunks.next().await
+        {
+            size += chunk.len();
+        }
+    };
+    tokio::time::timeout(DISCARD_TIMEOUT, read).await.ok();
+}
 
 /// A JSON body of at most `MAX` bytes.
 pub(crate) struct Body<T, const MAX: usize = MAX_BODY_SIZE>(pub(crate) T);

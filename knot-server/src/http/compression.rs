@@ -5,9 +5,8 @@ use std::{collections::HashMap, io::Write as _, ops::RangeInclusive, sync::Arc};
 
 use axum::{
     body::{Body, Bytes, HttpBody as _, to_bytes},
-    extract::{Request, State},
+    extract::Request,
     http::{HeaderMap, HeaderValue, Method, header},
-    middleware::Next,
     response::{IntoResponse as _, Response},
 };
 use flate2::{Compression, write::GzEncoder};
@@ -16,6 +15,7 @@ use tokio::sync::Semaphore;
 
 use crate::{
     html::{asset, static_url},
+    http::next::Next,
     problem::Problem,
 };
 
@@ -33,8 +33,8 @@ pub(crate) struct Compressor {
 }
 
 impl Compressor {
-    pub(crate) fn new() -> Arc<Self> {
-        Arc::new(Self { permits: Arc::new(Semaphore::new(MAX_PARALLEL)), files: Mutex::default() })
+    pub(crate) fn new() -> Self {
+        Self { permits: Arc::new(Semaphore::new(MAX_PARALLEL)), files: Mutex::default() }
     }
 
     async fn pack(&self, path: &str, body: Body) -> Option<Bytes> {
@@ -57,9 +57,9 @@ impl Compressor {
 
 /// Compresses the response if the client accepts that.
 pub(crate) async fn compress(
-    State(compressor): State<Arc<Compressor>>,
+    compressor: &Compressor,
     request: Request,
-    next: Next,
+    next: impl Next,
 ) -> Response {
     let is_wanted = request.method() == Method::GET && wants_gzip(request.headers());
     let uri = request.uri().clone();

@@ -2,9 +2,8 @@
 //! write policy asks for that. Every request passes here, so no handler has to do it.
 
 use axum::{
-    extract::{Request, State},
+    extract::Request,
     http::{HeaderMap, HeaderValue},
-    middleware::Next,
     response::Response,
 };
 use knot_api::{COPIES_HEADER, COPIES_WANTED_HEADER, MAX_COPIES, PREFER_COPIES};
@@ -14,6 +13,7 @@ use super::prefer::{PREFERENCE_APPLIED, preference};
 use crate::{
     activity::notes::note,
     app::{App, copies},
+    http::next::Next,
 };
 
 /// The pages below this path sign users in, and may create their accounts, with the method GET.
@@ -21,16 +21,16 @@ const SIGN_IN_PAGES: &str = "/sign-in/";
 
 /// Runs a request. If it succeeds, waits for the copies of its writes, and adds their number to the
 /// response.
-pub(crate) async fn wait(State(app): State<App>, request: Request, next: Next) -> Response {
+pub(crate) async fn wait(app: &App, request: Request, next: impl Next) -> Response {
     if request.method().is_safe() && !request.uri().path().starts_with(SIGN_IN_PAGES) {
         return next.run(request).await;
     }
     let preferred = preferred(request.headers());
-    let wanted = preferred.unwrap_or_else(|| copies::by_default(&app));
+    let wanted = preferred.unwrap_or_else(|| copies::by_default(app));
     if wanted == 1 && preferred.is_none() {
         return next.run(request).await;
     }
-    let (mut response, mut writes) = Writes::of(next.run(request)).await;
+    let (mut response, mut writes) = Writes::of(std::pin::pin!(next.run(request))).await;
     if response.status().is_client_error() || response.status().is_server_error() {
         return response;
     }
@@ -42,7 +42,7 @@ pub(crate) async fn wait(State(app): State<App>, request: Request, next: Next) -
     if writes.is_empty() {
         return response;
     }
-    let copies = copies::wait(&app, &writes, wanted).await;
+    let copies = copies::wait(app, &writes, wanted).await;
     response.headers_mut().insert(COPIES_HEADER, copies.into());
     if preferred == Some(copies)
         && let Ok(applied) = HeaderValue::try_from(format!("{PREFER_COPIES}={copies}"))

@@ -21,7 +21,7 @@ use axum::{
 use base64::{Engine as _, prelude::BASE64_URL_SAFE_NO_PAD};
 use knot_core::{
     id::{ChangeHash, DocId, Id},
-    model::{Server, Space, Template, User, Variable, Volume},
+    model::{Secret, Server, Space, Template, User, Variable, Volume},
     replica::{CausalityToken, Replica},
     schema::Entity,
 };
@@ -228,6 +228,7 @@ fn current_heads(replica: &Replica, doc: DocId) -> Option<Vec<ChangeHash>> {
         replica.get::<E>(Id::from_uuid(id)).map(|doc| doc.heads().to_vec())
     }
     match doc.kind {
+        kind if kind == Secret::KIND => of::<Secret>(replica, doc.uuid),
         kind if kind == Server::KIND => of::<Server>(replica, doc.uuid),
         kind if kind == Space::KIND => of::<Space>(replica, doc.uuid),
         kind if kind == Template::KIND => of::<Template>(replica, doc.uuid),

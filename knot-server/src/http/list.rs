@@ -65,6 +65,7 @@ lists! {
     "/api/v1/deleted": DeletedList { deleted: Deleted } by ["deleted", "id"];
     "/api/v1/groups": Groups { groups: Group } by ["name"];
     "/api/v1/me/offers": Offers { offers: Offer } by ["name", "space"];
+    "/api/v1/me/secrets", "/api/v1/templates/{template}/secrets": Secrets { secrets: Secret } by ["name", "id"];
     "/api/v1/providers": Providers { providers: Provider } by ["name"];
     "/api/v1/roles": Roles { roles: Role } by ["name"];
     "/api/v1/servers": Servers { servers: Server } by ["name", "id"];

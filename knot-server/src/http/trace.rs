@@ -3,9 +3,8 @@
 use std::{net::SocketAddr, time::Duration};
 
 use axum::{
-    extract::{ConnectInfo, MatchedPath, Request, State},
+    extract::{ConnectInfo, MatchedPath, Request},
     http::HeaderName,
-    middleware::Next,
     response::Response,
 };
 use knot_core::net::Origin;
@@ -15,6 +14,7 @@ use uuid::Uuid;
 
 use crate::{
     app::App,
+    http::next::Next,
     metrics::METRICS,
     problem::Code,
     telemetry::{HttpSpan, TRACEPARENT},
@@ -27,19 +27,20 @@ const MAX_ID_LEN: usize = 64;
 
 /// Runs a request in a span, and logs its status and duration. Logs the route instead of the path,
 /// since paths can contain names.
-pub(crate) async fn trace(State(app): State<App>, request: Request, next: Next) -> Response {
-    let id = from_proxy(&app, &request, "x-request-id").filter(|id| is_valid(id));
+pub(crate) async fn trace(app: &App, request: Request, next: impl Next) -> Response {
+    let id = from_proxy(app, &request, "x-request-id").filter(|id| is_valid(id));
     let id = id.map_or_else(|| Uuid::now_v7().simple().to_string(), str::to_owned);
     let route = request.extensions().get::<MatchedPath>().cloned();
     let route = route.as_ref().map(MatchedPath::as_str);
     let traced =
-        HttpSpan::begin(&request, &id, route, app.https, from_proxy(&app, &request, TRACEPARENT));
+        HttpSpan::begin(&request, &id, route, app.https, from_proxy(app, &request, TRACEPARENT));
     let route = route.unwrap_or("-");
     let span =
         tracing::info_span!("request", id, method = %request.method(), route, status = Empty);
     let (origin, began) =
         (Origin { request: id.clone(), trace: traced.as_parent() }, Instant::now());
-    let handled = origin.scope(next.run(request)).instrument(span.clone());
+    let handled = std::pin::pin!(next.run(request));
+    let handled = origin.scope(handled).instrument(span.clone());
     let mut response = handled.instrument(traced.0.clone()).await;
     traced.end(response.status());
     span.record("status", response.status().as_u16());

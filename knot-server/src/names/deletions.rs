@@ -1,12 +1,12 @@
 //! The recent deletions of one type of document. A request by name may still mean such a document.
 
-use std::{collections::BTreeMap, time::Duration};
+use std::collections::BTreeMap;
 
 use knot_core::{
     clock::Timestamp,
     id::Id,
     names::LookupError,
-    replica::{Changed, Doc, Index, Replica, Watch},
+    replica::{Doc, Index, Replica},
     schema::Entity,
 };
 use parking_lot::Mutex;
@@ -16,12 +16,11 @@ use super::NAME_RETENTION_MILLIS;
 
 /// Maximum number of deleted documents that an error names.
 const MAX_NAMED: usize = 8;
-/// A deletion is visible just before watches learn of it. This is far longer than that takes.
-const WATCH_DELAY: Duration = Duration::from_secs(1);
 
 /// The deleted documents of a type whose names are remembered.
 pub(crate) struct Deletions<E> {
-    watch: Watch,
+    /// See [`Replica::deleted_since`].
+    mark: Option<u64>,
     by_name: BTreeMap<(String, Uuid), Doc<E>>,
     /// The names, by when this server learned of the deletion.
     by_time: BTreeMap<(Timestamp, Uuid), String>,
@@ -35,15 +34,11 @@ impl<E: Entity> Deletions<E> {
     /// Brings the deletions up to date, and reads them. They include each document that was missing
     /// from an earlier query of live ones.
     pub(crate) fn read<T>(replica: &Replica, read: impl FnOnce(&Self) -> T) -> T {
-        let shared = replica.shared(|| Mutex::new(None::<Self>));
-        let mut deletions = shared.lock();
-        let deletions = deletions.get_or_insert_with(|| Self::new(replica));
+        let shared = replica.shared(|| Mutex::new(Self::new()));
+        let deletions = &mut *shared.lock();
         let since = Timestamp(Timestamp::now().0.saturating_sub(NAME_RETENTION_MILLIS));
-        for (doc, _) in replica.recent::<E>(WATCH_DELAY, |_| false).entries() {
-            deletions.refresh(replica, doc.uuid);
-        }
-        while let Some(changed) = deletions.watch.try_next() {
-            deletions.refresh(replica, changed.subject().uuid);
+        for id in replica.deleted_since(&mut deletions.mark) {
+            deletions.refresh(replica, id);
         }
         while let Some(oldest) = deletions.by_time.first_entry().filter(|one| one.key().0 < since) {
             let ((_, id), name) = oldest.remove_entry();
@@ -74,23 +69,13 @@ impl<E: Entity> Deletions<E> {
         Err(LookupError::Ambiguous { name: name.to_owned(), ids })
     }
 
-    fn new(replica: &Replica) -> Self {
-        let is_wanted = |changed| matches!(changed, Changed::Document(doc) if doc.kind == E::KIND);
-        let mut deletions = Self {
-            watch: replica.watch_where(is_wanted),
-            by_name: BTreeMap::new(),
-            by_time: BTreeMap::new(),
-            nameless: BTreeMap::new(),
-            successors: BTreeMap::new(),
-        };
-        for tombstone in replica.tombstones(E::KIND) {
-            deletions.refresh(replica, tombstone.doc.uuid);
-        }
-        deletions
+    fn new() -> Self {
+        let (by_name, by_time, nameless, successors) = Default::default();
+        Self { mark: None, by_name, by_time, nameless, successors }
     }
 
-    fn refresh(&mut self, replica: &Replica, uuid: Uuid) {
-        let id = Id::<E>::from_uuid(uuid);
+    fn refresh(&mut self, replica: &Replica, id: Id<E>) {
+        let uuid = id.uuid();
         // By this server's clock: that of the server which deleted it may be hours off.
         let Some(learned) = replica.deletion_learned(id) else { return };
         let Some(doc) = replica.deleted(id) else {

@@ -8,20 +8,13 @@ use std::{
     time::Duration,
 };
 
-use axum::{
-    Router,
-    extract::{Request, State},
-    http::Method,
-    middleware::{self, Next},
-    response::{IntoResponse as _, Response},
-};
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use knot_core::{
     generation::Generation,
     id::{Author, Id, ServerId},
     model::{EngineNode, ObservedState, Space, SpaceStatus},
-    net::{AgentRoute, Net, OpenError, OpenStreamError, RoutedStream},
+    net::{AgentRoute, OpenError, OpenStreamError, RoutedStream},
     replica::CausalityToken,
 };
 use knot_spaces::{
@@ -46,7 +39,6 @@ use crate::{
         Reachability, agent_stream::AGENT_MISSING,
     },
     config::join_line::Newcomer,
-    problem::{Code, Problem},
 };
 
 /// Opens streams to agents and sends queries to homes.
@@ -273,21 +265,3 @@ impl ClusterControl for Cluster {
 /// Error for writes to a removed server.
 pub(super) const REMOVED: &str =
     "this server has been removed from its cluster: use another server";
-
-/// Refuses writes once this server has been removed from the cluster, because no other server would
-/// learn of them.
-pub(super) fn refuse_writes_if_removed(router: Router, net: &Net) -> Router {
-    router.layer(middleware::from_fn_with_state(net.removed(), reject_if_removed))
-}
-
-async fn reject_if_removed(
-    State(removed): State<watch::Receiver<bool>>,
-    request: Request,
-    next: Next,
-) -> Response {
-    let reads = matches!(*request.method(), Method::GET | Method::HEAD | Method::OPTIONS);
-    if *removed.borrow() && !reads {
-        return Problem::new(Code::ServerRemoved, REMOVED).into_response();
-    }
-    next.run(request).await
-}

@@ -62,6 +62,7 @@ impl Services {
 
         tasks.spawn(addresses::watch(node.clone()));
         tasks.spawn(crate::spaces::order::follow(replica.clone()));
+        tasks.spawn(knot_spaces::secrets::remove_ended_consents(replica.clone()));
         tasks.spawn(storage::keep_reserve(node.clone()));
         tasks.spawn(alarms::run(node.clone()));
         tasks.spawn(outside::check_providers(app.clone()));
@@ -81,8 +82,7 @@ impl Services {
         let gateway = ssh::Gateway::start(app.clone(), config.ssh.then_some(options));
 
         stop.requested.run_until_cancelled(app.restored.wait_for_peer(replica)).await;
-        let router = storage::refuse_writes_if_failing(routes::router(app.clone()), node, &app);
-        let router = api_backend::refuse_writes_if_removed(router, net);
+        let router = storage::refuse_writes_if_futile(routes::router(app.clone()), node, &app);
         let listeners = listeners.serve(ports::router(&app, router), ports::apart(&app));
         Ok(Self { app, listeners, gateway, spaces, activity: (log, stop_log), _tasks: tasks })
     }

@@ -22,7 +22,8 @@ use crate::{
         reserve::{Purpose, Reserve},
     },
     health::{Disk, Fault},
-    problem::NotWritable,
+    http::body,
+    problem::{Code, NotWritable, Problem},
 };
 
 /// How often to check the reserve. A failed commit shows for up to a second.
@@ -62,8 +63,9 @@ impl Need {
     }
 }
 
-/// Adds the refusal of changes to a router.
-pub(super) fn refuse_writes_if_failing(router: Router, node: &Node, app: &App) -> Router {
+/// Lets a router refuse changes that cannot be stored. It also refuses them once this server has been
+/// removed from the cluster, because no other server would learn of them.
+pub(super) fn refuse_writes_if_futile(router: Router, node: &Node, app: &App) -> Router {
     // Each layer around this one clones its state for each request.
     router.layer(middleware::from_fn_with_state((Arc::new(node.clone()), app.clone()), admit))
 }
@@ -73,6 +75,9 @@ async fn admit(
     request: Request,
     next: Next,
 ) -> Response {
+    if !request.method().is_safe() && *node.net.removed().borrow() {
+        return Problem::new(Code::ServerRemoved, super::api_backend::REMOVED).into_response();
+    }
     let need = Need::of(request.method(), request.uri().path());
     let fault = if need == Need::Nothing { None } else { node.storage_fault() };
     let Some(fault) = fault else { return next.run(request).await };
@@ -93,6 +98,7 @@ async fn admit(
     if is_admitted {
         return next.run(request).await;
     }
+    body::discard(request).await;
     let remedy = match (fault, need) {
         (Fault::DiskFull, Need::Change) => "delete spaces or volumes to make room",
         _ => "ask an operator to run `knot-server doctor`",

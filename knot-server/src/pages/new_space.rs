@@ -14,6 +14,7 @@ use serde::Deserialize;
 use super::{
     Chrome, Gauge, ParameterField, Search, ServerChoice,
     forms::{parameters, servers},
+    repository::{ChosenRepository, RepositoryForm, RepositoryQuery},
     starts::median_starts,
     visitor::Visitor,
 };
@@ -26,10 +27,13 @@ use crate::{
     app::App,
     auth::roles::Permission,
     health::span,
-    html::html,
+    html::html_with_value,
     http::{causality::recent, extract::QueryParams},
     problem::Problem,
-    spaces::quota::Quota,
+    spaces::{
+        quota::Quota,
+        repository::{self, Source},
+    },
 };
 
 /// Maximum number of templates in the first group.
@@ -58,7 +62,7 @@ pub struct NewSpacePage {
 impl NewSpacePage {
     /// Returns the class, the heading and the templates of each group.
     fn groups(&self) -> Vec<(&str, &str, &[TemplateChoice])> {
-        let count = self.templates.iter().take(MOST_USED).filter(|one| one.owned > 0).count();
+        let count = self.templates.iter().take(MOST_USED).take_while(|one| one.owned > 0).count();
         let (used, others) = self.templates.split_at_checked(count).unwrap_or_default();
         let heading = if used.is_empty() { "Templates" } else { "Other templates" };
         let mut groups = vec![("most", "You use these most", used), ("all", heading, others)];
@@ -106,6 +110,8 @@ pub struct ChosenTemplate {
 pub(super) struct NewSpaceQuery {
     template: Option<String>,
     q: String,
+    #[serde(flatten)]
+    repository: RepositoryQuery,
 }
 
 pub(super) async fn page(
@@ -115,19 +121,41 @@ pub(super) async fn page(
 ) -> Response {
     let token = recent::<model::Template>(&app.replica, |_| true);
     match query.and_then(|QueryParams(query)| build(&app, &visitor, query)) {
-        Ok(page) => visitor.caller.answer(html(&page), &token).into_response(),
+        Ok((page, form)) => visitor
+            .caller
+            .answer(html_with_value(&page, "repository", &form), &token)
+            .into_response(),
         Err(problem) => visitor.show_problem(problem),
     }
 }
 
-fn build(app: &App, visitor: &Visitor, query: NewSpaceQuery) -> Result<NewSpacePage, Problem> {
+fn build(
+    app: &App,
+    visitor: &Visitor,
+    query: NewSpaceQuery,
+) -> Result<(NewSpacePage, RepositoryForm), Problem> {
     let caller = &visitor.caller;
     permissions::check(caller, Action::CreateSpace)?;
     let named = query.template.map(|key| find_template_of(app, caller, &key, Purpose::Reading));
     let named = named.transpose()?.map(|template| template.id());
-    let (all, search) = (choices(app, caller), Search::new(&query.q));
+    let (mut all, search) = (choices(app, caller), Search::new(&query.q));
+    let is_offered = !query.repository.repo.is_empty()
+        || all.iter().any(|(template, _)| !template.repositories.is_empty());
+    let source = query.repository.source().and_then(|source| {
+        source.map(|source| restrict(app, caller, &mut all, source)).transpose()
+    });
+    let refusal = source.as_ref().err().map(|problem| problem.detail.clone());
+    all.retain(|_| refusal.is_none());
     let matches = |choice: &TemplateChoice| search.finds(&[&choice.name, &choice.description]);
     let chosen = all.iter().min_by_key(|(doc, choice)| (!matches(choice), Some(doc.id()) != named));
+    let form = RepositoryForm {
+        is_offered,
+        query: query.repository,
+        refusal,
+        chosen: chosen
+            .zip(source.ok().flatten())
+            .map(|((doc, _), source)| ChosenRepository::new(app, caller, doc.id(), source)),
+    };
     let chosen = chosen.map(|(doc, choice)| ChosenTemplate {
         template: choice.clone(),
         parameters: parameters(app, Some(doc), &BTreeMap::new()),
@@ -135,13 +163,31 @@ fn build(app: &App, visitor: &Visitor, query: NewSpaceQuery) -> Result<NewSpaceP
     });
     let mut usage = Quota::of(app, caller.user).usage().into_iter();
     let spaces = usage.find(|usage| usage.resource == "spaces").unwrap_or_default();
-    Ok(NewSpacePage {
+    let page = NewSpacePage {
         chrome: visitor.chrome.clone(),
         templates: all.into_iter().map(|(_, choice)| choice).filter(matches).collect(),
         search: query.q,
         chosen,
         quota: Gauge { used: spaces.used.unwrap_or_default(), limit: spaces.limit },
-    })
+    };
+    Ok((page, form))
+}
+
+/// Keeps the templates that allow a repository, the best first, and names their spaces after it.
+fn restrict(
+    app: &App,
+    caller: &Caller,
+    all: &mut Vec<(Doc<model::Template>, TemplateChoice)>,
+    source: Source,
+) -> Result<Source, Problem> {
+    let name = repository::free_name(&Lookup::new(app), caller.user, &source.url);
+    let allowed =
+        repository::templates(app, caller, &source.url).into_iter().filter_map(|template| {
+            let (_, choice) = all.iter().find(|(other, _)| other.id() == template.id())?;
+            Some((template, TemplateChoice { free_name: name.clone(), ..choice.clone() }))
+        });
+    *all = allowed.collect();
+    if all.is_empty() { Err(repository::no_template(&source.url)) } else { Ok(source) }
 }
 
 /// Returns the templates that the caller can create spaces from, those that the caller uses most

@@ -11,8 +11,8 @@ use axum::{
 use super::{
     account, activity, cluster_backups, command_sign_in, deleted,
     error::not_found,
-    failover, groups, invitation, manual, new_space, palette, providers, recovery, roles,
-    second_factor, servers,
+    failover, groups, host_policy, invitation, manual, new_space, palette, providers, recovery,
+    roles, second_factor, secrets, servers,
     sign_in::{openid, sign_in, sign_in_code},
     space, spaces, templates, terminal, users, variables, volumes, write_policy,
 };
@@ -37,6 +37,7 @@ pub(crate) fn router(app: &App) -> Router<App> {
         .route("/invitation", get(invitation::page))
         .route("/account", get(account::page))
         .route("/account/second-factor", get(second_factor::page))
+        .route("/account/secrets", get(secrets::page))
         .route("/spaces/new", get(new_space::page))
         .route("/spaces/{space}", get(space::overview::page))
         .route("/spaces/{space}/logs", get(space::logs))
@@ -51,6 +52,7 @@ pub(crate) fn router(app: &App) -> Router<App> {
         .route("/templates/{template}", get(templates::about::page))
         .route("/templates/{template}/file", get(templates::file))
         .route("/templates/{template}/spaces", get(templates::spaces::page))
+        .route("/templates/{template}/secrets", get(templates::deploy_keys::page))
         .route("/templates/{template}/history", get(templates::history::page))
         .route("/manual", get(manual::contents))
         .route("/manual/{*name}", get(manual::page))
@@ -61,6 +63,7 @@ pub(crate) fn router(app: &App) -> Router<App> {
         .route("/servers", get(servers::list))
         .route("/servers/{server}", get(servers::one))
         .route("/write-policy", get(write_policy::page))
+        .route("/host-policy", get(host_policy::page))
         .route("/variables", get(variables::variables))
         .route("/activity", get(activity::page))
         .route("/users", get(users::users))

@@ -74,7 +74,9 @@ impl ListedSpace {
         let login = if self.scope == Scope::Mine { &self.view.name } else { &self.view.id };
         // Only containers have their volumes at the declared paths.
         let has_one_volume = template.volumes.len() == 1 && !template.image.is_empty();
-        let directory = template.volumes.values().next().filter(|_| has_one_volume);
+        let volume = template.volumes.values().next().filter(|_| has_one_volume);
+        let directory =
+            self.view.repository.as_ref().and_then(|one| one.folder.as_ref()).or(volume);
         (!template.disabled_features.contains("ssh")).then_some(SshTarget {
             login: login.clone(),
             host: host.to_owned(),

@@ -3,6 +3,7 @@
 mod log;
 pub(super) mod overview;
 pub(super) mod settings;
+mod setup;
 mod start;
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
@@ -21,7 +22,7 @@ use knot_api::{
 use knot_core::{model::Space, names::Purpose, replica::Doc};
 use serde::Deserialize;
 
-use self::start::StepState;
+use self::{setup::SetupView, start::StepState};
 use super::{
     ActivityRow, Chrome, Conflict, Markdown, ParameterField, ServerChoice, SpaceRow, VolumeRow,
     activity::{self, ActivityTab},
@@ -46,7 +47,7 @@ use crate::{
     },
     app::App,
     display::SEALED,
-    html::html_with_value,
+    html::html_with_values,
     http::{
         causality::document_token,
         extract::{PathParam, QueryParams},
@@ -261,6 +262,8 @@ pub(super) struct SpaceVisit {
     visitor: Visitor,
     space: Doc<Space>,
     row: SpaceRow,
+    /// Empty, except on the overview.
+    setup: SetupView,
 }
 
 #[derive(Deserialize)]
@@ -281,7 +284,7 @@ impl FromRequestParts<App> for SpaceVisit {
                 let row =
                     ListedSpace::new(caller, Arc::new(SpaceItem::new(app, space.clone(), view)))
                         .row(app, caller);
-                Ok(Self { visitor, space, row })
+                Ok(Self { visitor, space, row, setup: SetupView::default() })
             }
             Err(problem) => Err(visitor.show_problem(problem)),
         }
@@ -298,7 +301,7 @@ impl SpaceVisit {
             Ok(tab) => tab,
             Err(problem) => return self.visitor.show_problem(problem),
         };
-        let Self { visitor: Visitor { caller, chrome }, space, row } = self;
+        let Self { visitor: Visitor { caller, chrome }, space, row, setup } = self;
         // For other users, a look at the terminals would be an entry into the space, which is logged.
         let is_user = space.owner() == caller.user || space.is_shared_with(caller.user);
         let terminals = match is_user && row.has_terminal() {
@@ -313,7 +316,8 @@ impl SpaceVisit {
             has_parameters: !template.parameters.is_empty(),
         });
         let page = SpacePage { chrome, space: row, conflicts, terminals, tab };
-        let page = html_with_value(&page, "template", &about.unwrap_or_default());
+        let page =
+            html_with_values(&page, &[("template", &about.unwrap_or_default()), ("setup", &setup)]);
         caller.answer(page, &document_token(&space)).into_response()
     }
 }

@@ -83,6 +83,16 @@ impl SpaceRow {
         }
     }
 
+    /// Returns whether the notice or the failure at the top of the space's page has this text.
+    pub(super) fn shows_cause(&self, text: &str) -> bool {
+        self.cause.as_ref().is_some_and(|cause| cause.contains(text))
+    }
+
+    /// Returns whether the configuration in the checkout has changed since the space was built.
+    pub(super) fn needs_rebuild(&self) -> bool {
+        self.repository.as_ref().is_some_and(|repository| repository.rebuild_available)
+    }
+
     /// Returns what the user can do now, as the names in `data-needs`.
     pub(crate) fn offers(&self) -> Vec<&'static str> {
         let stop = self.may.run && self.desired == Desired::Running;
@@ -90,6 +100,7 @@ impl SpaceRow {
             ("start", self.offers_start()),
             ("stop", stop),
             ("restart", stop),
+            ("rebuild", self.may.run && self.repository.is_some()),
             ("update", stop && self.update_available),
             ("share", self.may.share),
             ("move", self.may.relocate),

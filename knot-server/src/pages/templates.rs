@@ -1,6 +1,7 @@
 //! The pages of templates: the list, the starters, and the tabs of one template.
 
 pub(super) mod about;
+pub(super) mod deploy_keys;
 pub(super) mod history;
 pub(super) mod spaces;
 
@@ -23,7 +24,7 @@ use crate::{
     },
     api::templates::{self, revisions},
     app::App,
-    html::html,
+    html::{html, html_with_value},
     http::{
         causality::{document_token, recent},
         extract::{PathParam, QueryParams},
@@ -194,7 +195,9 @@ pub(super) async fn list(State(app): State<App>, visitor: Visitor) -> Response {
             saved: saved(shown, &members.remove(&template.id()).unwrap_or_default()),
         });
     }
-    let page = html(&TemplatesPage { chrome: visitor.chrome, templates: rows });
+    let may_set_policy = permissions::check(&visitor.caller, Action::HostPolicy).is_ok();
+    let page = TemplatesPage { chrome: visitor.chrome, templates: rows };
+    let page = html_with_value(&page, "may_set_policy", &may_set_policy);
     visitor.caller.answer(page, &recent::<model::Template>(&app.replica, |_| true)).into_response()
 }
 

@@ -1,15 +1,18 @@
 //! Forwards connections from one space to another. The first space's agent opens a stream, and this
 //! server connects it to the agent of the other space, if the owner may use both.
+//!
+//! An agent's requests for credentials arrive in the same way, and go to [`knot_spaces::secrets`].
 
-use std::{iter::successors, time::Duration};
+use std::{iter::successors, sync::Arc, time::Duration};
 
 use knot_core::{
-    agent::{Answer, Open, Outgoing, Refusal, Target},
+    agent::{Answer, Open, Outgoing, Refusal, Target, credentials},
     model,
     net::AgentStream,
     replica::Changed,
     wire::{self, MAX_AGENT_FRAME},
 };
+use knot_spaces::secrets::{self, RequestRate};
 use tokio::{
     io::{AsyncWriteExt as _, copy},
     sync::mpsc,
@@ -29,24 +32,29 @@ const MAX_FORWARDS: usize = 8;
 
 /// Serves the streams that agents open, until this server drains.
 pub(crate) async fn serve(app: App, mut calls: mpsc::Receiver<AgentStream>) {
+    let rate = Arc::new(RequestRate::default());
     while let Some(Some(call)) = app.drain.run_until_cancelled(calls.recv()).await {
-        let task_app = app.clone();
+        let (task_app, rate) = (app.clone(), Arc::clone(&rate));
         // The number of tasks is bounded, because each agent may open only a limited number of
         // streams.
         tokio::spawn(app.sessions.track_future(async move {
             let app = task_app;
             tokio::select! {
-                () = connect(&app, call) => {}
+                () = connect(&app, &rate, call) => {}
                 () = app.drain.cancelled() => {}
             }
         }));
     }
 }
 
-async fn connect(app: &App, mut call: AgentStream) {
+async fn connect(app: &App, rate: &RequestRate, mut call: AgentStream) {
     let request =
         timeout(REQUEST_TIMEOUT, wire::read_frame(&mut call.receive, MAX_AGENT_FRAME)).await;
     let Ok(Ok(Some(Outgoing { port }))) = request else { return };
+    if port == credentials::ANNOUNCEMENT.port {
+        let (obstacle, streams) = (obstacle(app, &call), (call.send, call.receive));
+        return secrets::serve(app.keys.keyring(), rate, call.space, obstacle, streams).await;
+    }
     let (reader, writer, to) = match open(app, &call, port).await {
         Ok(opened) => opened,
         Err((refusal, why)) => {
@@ -67,6 +75,18 @@ async fn connect(app: &App, mut call: AgentStream) {
         () = exchange(call, reader, writer) => {}
         () = forward_removed(app, space, port, to) => {}
     }
+}
+
+/// Returns why this server gives an agent no credential, whatever its space may use.
+fn obstacle(app: &App, call: &AgentStream) -> Option<String> {
+    let space = app.replica.get(call.space);
+    if space.is_some_and(|space| call.generation.term < space.placement.term) {
+        return Some(
+            "no credential: this space now runs on another server; continue there".to_owned(),
+        );
+    }
+    // A restored database lacks the latest revocations.
+    app.restored.check(None).err().map(|problem| problem.detail)
 }
 
 type Connection = (AgentReader, AgentWriter, model::Forward);

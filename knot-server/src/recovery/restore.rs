@@ -13,7 +13,7 @@ use knot_core::{
     clock::Timestamp,
     file,
     id::{Author, DocId, Id, ServerId},
-    model::{Server, Space, Token, User},
+    model::{Secret, Server, Space, Token, User},
     net::{
         identity::{self, Identity},
         removed_servers::responding_servers,
@@ -330,8 +330,10 @@ async fn adopt_spaces(replica: &Replica) -> Result<(), Error> {
 async fn changed_accounts(replica: &Replica, since: Timestamp) -> BTreeSet<String> {
     let users = replica.list::<User>().into_iter().map(|one| (DocId::from(one.id()), one.id()));
     let tokens = replica.list::<Token>().into_iter().map(|one| (one.id().into(), one.user));
+    let secrets =
+        replica.list::<Secret>().into_iter().filter_map(|one| Some((one.id().into(), one.owner?)));
     let mut names = BTreeSet::new();
-    for (doc, user) in users.chain(tokens) {
+    for (doc, user) in users.chain(tokens).chain(secrets) {
         let Ok(history) = replica.history(doc).await else { continue };
         if history
             .heads()

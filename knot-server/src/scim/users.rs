@@ -81,7 +81,7 @@ impl Resource for User {
     async fn delete(directory: &Directory, user: &Doc<Self>) -> Result<(), ScimError> {
         let (replica, mut batch) = (&directory.app.replica, Batch::new(directory.author()));
         provider_links::delete_user(replica, user, &mut batch);
-        replica.commit(batch).await?;
+        replica.commit_large(batch).await?;
         Ok(())
     }
 }

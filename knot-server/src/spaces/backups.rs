@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeMap, sync::Arc};
 
-use knot_api::CreateSpace;
+use knot_api::{CreateSpace, NewRepository};
 use knot_backups::volumes::{self, Reader, catalogue};
 use knot_core::{
     id::Id,
@@ -68,7 +68,7 @@ pub(crate) async fn restore(
     change(app, caller, &space, |edit| Space::restore(edit, edit.placement.server, snapshot)).await
 }
 
-/// Restores a backup into a new space with the same template and parameters.
+/// Restores a backup into a new space with the same template, parameters and repository.
 pub(crate) async fn restore_as(
     app: &App,
     caller: &Caller,
@@ -80,7 +80,11 @@ pub(crate) async fn restore_as(
     let space = Lookup::new(app).find_to_enter(caller, key)?;
     let snapshot = find(app, &space, backup)?.reference;
     let (template, parameters) = (space.template.to_string(), parameters(app, caller, &space));
-    let new = CreateSpace { name, template, start: true, server: None, parameters };
+    let repository =
+        space.repository.clone().map(|model::Repository { url, reference, config }| {
+            NewRepository { url, reference, config, ..NewRepository::default() }
+        });
+    let new = CreateSpace { name, template, start: true, server: None, parameters, repository };
     lifecycle::create(app, caller, idempotency_key, new, Some(snapshot)).await
 }
 

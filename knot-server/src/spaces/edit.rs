@@ -214,6 +214,11 @@ pub(crate) async fn share(
     let id = user.id();
     let insert = move |edit: &mut Edit<'_, Space>| {
         let ownership = edit.ownership;
+        if !edit.is_shared_with(id) {
+            edit.set(Space::consent, None);
+            // The owner may be consenting on another server, without knowing of this share.
+            edit.force();
+        }
         edit.put(Space::shares, &id, ownership);
     };
     let committed = change(app, caller, &space, insert).await?;
@@ -231,6 +236,10 @@ pub(crate) async fn unshare(
     let space = to_change(app, caller, key, SpaceAction::Share)?;
     let id = find_user_id(app, user)?;
     let remove = move |edit: &mut Edit<'_, Space>| {
+        // A consent that a share has ended must not return: the guest may have left a program behind.
+        if edit.consent.is_some() && edit.valid_consent().is_none() {
+            edit.set(Space::consent, None);
+        }
         edit.remove_entry(Space::shares, &id);
         // The share may exist only on servers that are unreachable.
         edit.force();

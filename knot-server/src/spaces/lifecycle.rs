@@ -1,19 +1,24 @@
 //! Creates and deletes spaces.
 
-use knot_api::CreateSpace;
+use knot_api::{CreateSpace, NewRepository};
 use knot_core::{
     clock::Timestamp,
     id::Id,
-    model::{self, DesiredState, ObservedState, Ownership, Placement, Space, SpaceStatus, Volume},
+    model::{
+        self, DesiredState, ObservedState, Ownership, Placement, Space, SpaceStatus, Template,
+        Volume,
+    },
     names::Purpose,
     replica::{Batch, Committed, Doc},
 };
+use knot_input::repository::Url;
 use knot_spaces::{indexes::volumes_of, resolved_template};
 use uuid::Uuid;
 
 use super::{
     copies, parameters, place,
     quota::{self, Change},
+    repository::{self, Source},
     start::template_heads,
     to_change,
 };
@@ -25,11 +30,15 @@ use crate::{
     },
     app::{
         App, Reachability,
-        locks::{Claim, while_holding},
+        locks::{Claim, Claims, while_holding},
     },
     names,
     problem::{Code, Problem},
+    secrets,
 };
+
+/// How often a request chooses a name again, because a concurrent one has taken it.
+const MAX_NAME_ATTEMPTS: usize = 32;
 
 /// A space that a request has created.
 pub(crate) enum Created {
@@ -47,26 +56,31 @@ pub(crate) async fn create(
     app: &App,
     caller: &Caller,
     key: Option<&[u8]>,
-    wanted: CreateSpace,
+    mut wanted: CreateSpace,
     files: Option<model::SnapshotRef>,
 ) -> Result<Created, Problem> {
     permissions::check(caller, Action::CreateSpace)?;
-    names::check(&wanted.name).map_err(|problem| problem.of_field("name"))?;
+    let asked = wanted.repository.take();
+    let source = asked.as_ref().map(source_of).transpose()?;
+    // The repository that gives the space its name, if the user has not.
+    let namesake = source.as_ref().map(|source| &source.url).filter(|_| wanted.name.is_empty());
+    if namesake.is_none() {
+        names::check(&wanted.name).map_err(|problem| problem.of_field("name"))?;
+    }
     let user = caller.user.uuid();
     let key = key.map(|key| Id::from_natural_key(&[b"space", user.as_bytes(), key]));
     if let Some(id) = key.filter(|id| app.replica.get(*id).is_none()) {
         // An earlier attempt may have chosen another home, by the loads of that time.
         app.cluster.fetch_space(id).await;
     }
-    let name = Claim::SpaceName(caller.user, wanted.name.clone());
-    let claims =
-        app.names.claim(|| key.map(Claim::Space).into_iter().chain([name]).collect()).await;
+    let claims = claim_name(app, caller, key, namesake, &mut wanted.name).await;
     if let Some(id) = key
         && let Some(space) = created_before(app, caller, id)?
     {
         return Ok(Created::Before(space));
     }
-    let template = find_template_of(app, caller, &wanted.template, Purpose::Using)?;
+    let named = asked.as_ref().and_then(|asked| asked.template.as_deref());
+    let template = template_for(app, caller, named.unwrap_or(&wanted.template), source.as_ref())?;
     parameters::check_template(app, &template).await?;
     let id = key.unwrap_or_else(|| Id::from_uuid(Uuid::now_v7()));
     let values = parameters::validate(app, id, &template, wanted.parameters)?;
@@ -96,9 +110,24 @@ pub(crate) async fn create(
     let change = Change::Create { template: &template, start: wanted.start };
     let quota = quota::admit(app, caller.author(), caller.user, change).await?;
     let (owner, template_id, heads) = (caller.user, template.id(), template_heads(&template));
-    let write = app.replica.put::<Space, _>(id, caller.author(), move |edit| {
+    let mut batch = Batch::new(caller.author());
+    if let Some((NewRepository { token: Some(token), token_user, .. }, source)) =
+        asked.as_ref().zip(source.as_ref())
+    {
+        let user = token_user.as_deref().unwrap_or_default();
+        secrets::add_token(app, caller, &source.url, user, token, &mut batch)?;
+    }
+    let repository = source.as_ref().map(Source::stored);
+    batch.put::<Space, _>(id, move |edit| {
+        let ownership = Ownership { term: 1, user: owner };
         edit.set(Space::name, wanted.name);
-        edit.set(Space::ownership, Ownership { term: 1, user: owner });
+        edit.set(Space::ownership, ownership);
+        // The files of a snapshot may come from another user, so the owner must agree first.
+        if files.is_none() {
+            let reference = repository.as_ref().and_then(|one| one.reference.as_deref());
+            secrets::consent::give_at_creation(edit, ownership, reference);
+        }
+        edit.set_sparse(Space::repository, repository);
         edit.set(Space::template, template_id);
         edit.set(Space::placement, placement);
         edit.set(Space::created, Timestamp::now());
@@ -120,9 +149,65 @@ pub(crate) async fn create(
         }
         Ok(())
     });
-    let committed = while_holding(&app.replica, (claims, quota), write).await?;
+    let writes = while_holding(&app.replica, (claims, quota), app.replica.commit(batch)).await?;
+    let committed = writes.get(id).ok_or_else(Problem::internal)?;
     tracing::info!(space = %committed.id, %server, user = %caller.user, "space created");
     Ok(Created::Now(committed))
+}
+
+fn source_of(asked: &NewRepository) -> Result<Source, Problem> {
+    let [reference, config] =
+        [&asked.reference, &asked.config].map(|part| part.as_deref().unwrap_or_default());
+    Source::parse(&asked.url, reference, config)
+}
+
+/// Claims the idempotency key and the name of a new space. With a `namesake`, first sets `name` to a free
+/// one that follows from this repository.
+async fn claim_name(
+    app: &App,
+    caller: &Caller,
+    key: Option<Id<Space>>,
+    namesake: Option<&Url>,
+    name: &mut String,
+) -> Claims {
+    let mut attempts = 1..MAX_NAME_ATTEMPTS;
+    loop {
+        if let Some(url) = namesake {
+            *name = repository::free_name(&Lookup::new(app), caller.user, url);
+        }
+        let claim = Claim::SpaceName(caller.user, name.clone());
+        let claims =
+            app.names.claim(|| key.map(Claim::Space).into_iter().chain([claim]).collect()).await;
+        let was_overtaken =
+            namesake.is_some() && Lookup::new(app).is_taken(caller.user, name, None);
+        if !was_overtaken || attempts.next().is_none() {
+            return claims;
+        }
+    }
+}
+
+/// Returns the template with this name or id. Without one, chooses a template for the repository.
+fn template_for(
+    app: &App,
+    caller: &Caller,
+    key: &str,
+    source: Option<&Source>,
+) -> Result<Doc<Template>, Problem> {
+    match (key, source) {
+        ("", None) => Err(Problem::new(
+            Code::MalformedRequest,
+            "invalid body: missing field `template`; name a template or a repository",
+        )),
+        ("", Some(Source { url, .. })) => {
+            let best = repository::templates(app, caller, url).into_iter().next();
+            best.ok_or_else(|| repository::no_template(url))
+        }
+        _ => {
+            let template = find_template_of(app, caller, key, Purpose::Using)?;
+            source.map_or(Ok(()), |source| repository::check_allowed(&template, &source.url))?;
+            Ok(template)
+        }
+    }
 }
 
 /// Returns the space if an earlier request with the same idempotency key has created it.

@@ -12,7 +12,7 @@ use knot_core::{
 };
 use knot_spaces::{drivers, indexes::volumes_of};
 
-use super::change;
+use super::{change, repository::implied_volumes};
 use crate::{
     access::{
         Caller,
@@ -134,7 +134,9 @@ fn describe(app: &App, space: &Doc<Space>) -> Recovery {
 fn host_volume(app: &App, space: &Doc<Space>) -> Option<String> {
     let volumes = volumes_of(&app.replica, space.id());
     let template = app.replica.get(space.template)?;
-    let declared = template.volumes.keys().map(|name| (name, template.volume_kinds.get(name)));
+    let implied = implied_volumes(app, space, &template);
+    let names = template.volumes.keys().chain(implied.keys());
+    let declared = names.map(|name| (name, template.volume_kinds.get(name)));
     let attached = volumes.iter().filter(|one| !one.is_declared(one.id()));
     let mut all = declared.chain(attached.map(|one| (&one.name, Some(&one.volume_kind))));
     let (name, _) = all.find(|(_, kind)| !kind.is_some_and(|kind| kind.starts_with("csi:")))?;

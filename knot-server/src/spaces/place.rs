@@ -1,5 +1,7 @@
 //! Chooses the home of a space.
 
+use std::collections::BTreeSet;
+
 use knot_core::{
     id::{Id, ServerId},
     model::{self, Placement, Server, ServerStatus, Template},
@@ -32,7 +34,7 @@ impl NewSpace<'_> {
             self.app.replica.me(),
             available,
         );
-        Ok(Placement { term: 1, server: home.ok_or_else(|| no_engine(self.template))? })
+        Ok(Placement { term: 1, server: home.ok_or_else(|| no_engine(self.app, self.template))? })
     }
 
     /// Chooses a reachable server for a request with an idempotency key. The choice does not depend on
@@ -41,7 +43,7 @@ impl NewSpace<'_> {
         let available = self.available(self.candidates(lookup));
         let home =
             placement::choose_by_key(self.id.uuid(), reservation(Some(self.template)), available);
-        Ok(Placement { term: 1, server: home.ok_or_else(|| no_engine(self.template))? })
+        Ok(Placement { term: 1, server: home.ok_or_else(|| no_engine(self.app, self.template))? })
     }
 
     fn candidates(&self, lookup: &Lookup<'_>) -> Vec<Candidate> {
@@ -115,7 +117,36 @@ pub(crate) fn candidates(app: &App, template: &Template) -> Vec<ServerId> {
     candidates.collect()
 }
 
-fn no_engine(template: &Template) -> Problem {
+/// Returns a template with all features that a new home of its space needs. The template may have stopped
+/// allowing repositories since the space was created.
+pub(super) fn needs_of(space: &model::Space, template: &Template) -> Template {
+    let mut needed = template.clone();
+    needed.needs.extend(space.repository.is_some().then(|| "repositories".to_owned()));
+    needed
+}
+
+/// Returns the problem for a template whose engine only servers have that are too old for it.
+pub(super) fn too_old(app: &App, template: &Template) -> Option<Problem> {
+    let reachable = |template: &Template| {
+        let mut servers = candidates(app, template).into_iter();
+        servers.any(|server| app.reachability(server) == Reachability::Reachable)
+    };
+    let plain = Template { needs: BTreeSet::new(), ..template.clone() };
+    (!reachable(template) && reachable(&plain)).then(|| {
+        let needs = Vec::from_iter(template.needs.iter().map(String::as_str)).join(", ");
+        let detail = format!(
+            "the reachable servers with platform {} are too old for this space, which needs {needs}: \
+             ask an admin to upgrade one",
+            template.platform
+        );
+        Problem::new(Code::NoEngine, detail)
+    })
+}
+
+fn no_engine(app: &App, template: &Template) -> Problem {
+    if let Some(problem) = too_old(app, template) {
+        return problem;
+    }
     let zones: Vec<_> = template.zones.iter().map(String::as_str).collect();
     let zones = match zones.is_empty() {
         true => String::new(),

@@ -15,7 +15,7 @@ use knot_spaces::drivers::Platform;
 use knot_spaces::indexes::{Among, volumes_of};
 
 use self::plan::{Plan, Planner, Scope};
-use super::{change, to_change};
+use super::{change, repository::implied_volumes, to_change};
 use crate::{
     access::{
         Caller, Lookup,
@@ -31,13 +31,16 @@ pub(super) fn already_there(app: &App, space: &Doc<Space>, home: ServerId) -> Pr
     Problem::new(Code::InvalidValue, format!("{name} is already on {home}: choose another server"))
 }
 
-/// Returns descriptions of the data that a space has on its home's engine.
+/// Returns descriptions of the data that a space has on its home's engine. Caches do not count.
 pub(super) fn stored_data(app: &App, space: &Doc<Space>, template: &Template) -> Vec<String> {
     let volumes = volumes_of(&app.replica, space.id());
+    let mut declared = template.volumes.clone();
+    declared.extend(implied_volumes(app, space, template));
+    declared.retain(|name, _| !volumes.iter().any(|volume| volume.cache && volume.name == *name));
     let others = volumes.iter().filter(|volume| {
-        !(volume.is_declared(volume.id()) && template.volumes.contains_key(&volume.name))
+        !(volume.cache || (volume.is_declared(volume.id()) && declared.contains_key(&volume.name)))
     });
-    let names = template.volumes.keys().chain(others.map(|volume| &volume.name));
+    let names = declared.keys().chain(others.map(|volume| &volume.name));
     let home =
         (template.platform == Platform::Local.as_str()).then(|| "its home directory".to_owned());
     names.map(|name| format!("volume {name}")).chain(home).collect()

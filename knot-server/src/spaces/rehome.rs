@@ -31,7 +31,10 @@ pub(crate) async fn move_to(
 ) -> Result<Committed<Space>, Problem> {
     let space = to_change(app, caller, key, SpaceAction::Relocate)?;
     let template = app.replica.get(space.template).ok_or_else(|| template_deleted(&space.name))?;
-    let (home, to) = (space.placement.server, place::check_home(app, &server, &template)?);
+    let (home, to) = (
+        space.placement.server,
+        place::check_home(app, &server, &place::needs_of(&space, &template))?,
+    );
     check_isolation(app, caller, space.template, to)?;
     if space.pending_fill().is_some() && space.files_from_copy().is_some() {
         let detail = format!(

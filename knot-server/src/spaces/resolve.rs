@@ -3,7 +3,7 @@
 
 use knot_api::{EditSpace, Resolution, SetParameters};
 use knot_core::{
-    model::Space,
+    model::{Repository, Space},
     replica::{Committed, Doc},
 };
 
@@ -29,6 +29,7 @@ pub(crate) async fn resolve(
     let grant = action_of_grant(field);
     let action = match field {
         "desired" => SpaceAction::Run,
+        "repository" => SpaceAction::Parameters,
         _ if parameter.is_some() => SpaceAction::Parameters,
         _ => grant.unwrap_or(SpaceAction::Edit),
     };
@@ -44,6 +45,11 @@ pub(crate) async fn resolve(
     match (field, value, parameter) {
         ("desired", "running", _) => start::run(app, caller, &space, None).await,
         ("desired", "stopped", _) => start::stop(app, caller, &id).await,
+        // Only the configuration of a repository can change.
+        ("repository", ..) => {
+            let config = value.parse::<Repository>().unwrap_or_default().config.unwrap_or_default();
+            start::rebuild(app, caller, &id, Some(&config)).await
+        }
         (.., Some(entry)) => {
             let request = SetParameters { parameters: [entry].into(), ..SetParameters::default() };
             parameters::set(app, caller, &id, request).await

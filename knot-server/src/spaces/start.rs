@@ -3,7 +3,7 @@
 
 use knot_core::{
     id::{Author, ChangeHash, Id},
-    model::{DesiredState, ObservedState, Space, SpaceStatus, Template},
+    model::{DesiredState, ObservedState, Repository, Space, SpaceStatus, Template},
     replica::{Committed, Doc},
 };
 use knot_spaces::resolved_template;
@@ -11,7 +11,7 @@ use knot_spaces::resolved_template;
 use super::{
     change, order,
     quota::{self, Change},
-    to_change,
+    repository, to_change,
 };
 use crate::{
     access::{
@@ -40,13 +40,16 @@ fn failed_status(app: &App, space: &Doc<Space>) -> Option<SpaceStatus> {
     status.filter(|status| status.state == ObservedState::Failed)
 }
 
-/// When a request writes the desired state.
-#[derive(Clone, Copy, PartialEq, Eq)]
+/// When a request writes the desired state, and what else it writes.
+#[derive(PartialEq, Eq)]
 enum Write {
     IfChanged,
     /// Even if the space has this state here. The user may have asked for the opposite on a server
     /// that is unreachable, and that request would win after the partition.
     Always,
+    /// Like `IfChanged`, and the ended generation's image must not be used again. Holds the repository
+    /// if the user has chosen its configuration.
+    Rebuild(Option<Repository>),
 }
 
 /// Requests that a space runs, and first ends the generation in `ended`. Does not check
@@ -73,9 +76,15 @@ async fn set_running(
         }
         edit.set(Space::template_heads, heads);
         edit.set(Space::variables_seen, variables);
+        let ended = ended.map(|ended| ended.generation);
         if let Some(ended) = ended {
-            let newest = ended.generation.max(edit.restart);
-            edit.set(Space::restart, newest);
+            edit.set(Space::restart, ended.max(edit.restart));
+        }
+        if let Write::Rebuild(repository) = write {
+            edit.set_sparse(Space::rebuild, ended.unwrap_or_default().max(edit.rebuild));
+            if repository.is_some() {
+                edit.set(Space::repository, repository);
+            }
         }
         Ok(())
     });
@@ -160,6 +169,32 @@ pub(crate) async fn restart(
     let space = to_change(app, caller, key, SpaceAction::Run)?;
     let status = app.replica.record(space.id(), space.placement.server);
     run(app, caller, &space, status).await
+}
+
+/// Sets a space up again from its checkout, and starts it. `config` chooses another `devcontainer.json`;
+/// an empty one returns to the default.
+///
+/// The request names the generation that it ends, so two servers with the same request cause one rebuild.
+pub(crate) async fn rebuild(
+    app: &App,
+    caller: &Caller,
+    key: &str,
+    config: Option<&str>,
+) -> Result<Committed<Space>, Problem> {
+    let action = if config.is_some() { SpaceAction::Parameters } else { SpaceAction::Run };
+    let space = to_change(app, caller, key, action)?;
+    let Some(current) = space.repository.clone() else {
+        let name = Lookup::new(app).space_name(&space);
+        let detail = format!(
+            "{name} has no repository to rebuild it from: restart it with `knot space restart {name}`"
+        );
+        return Err(Problem::new(Code::NotSupported, detail));
+    };
+    let config = config.map(repository::parse_config).transpose()?;
+    let write = Write::Rebuild(config.map(|config| Repository { config, ..current }));
+    check_isolation(app, caller, space.template, space.placement.server)?;
+    let status = app.replica.record(space.id(), space.placement.server);
+    set_running(app, caller.author(), &space, status, write).await
 }
 
 /// Stops a space. Writes the request even if the space is stopped here: see [`Write::Always`].

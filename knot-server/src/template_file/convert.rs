@@ -6,7 +6,7 @@ use knot_core::{
     model::{self, ParameterKind, Template, TimeRange},
     secrets::Sealed,
 };
-use knot_input::{keyword, path};
+use knot_input::{keyword, path, repository::Prefix};
 
 use super::{
     fields::{Bytes, Command, Cpus, Duration, FullVolume, Volume},
@@ -61,6 +61,11 @@ pub(super) fn template(form: Form) -> Result<(Template, Option<Password>), Inval
         max_processes: form.max_processes,
         capabilities: set(capabilities, "capabilities")?,
         devices: set(form.devices.iter().map(|device| path::normal(device)), "devices")?,
+        runtime: form.runtime.unwrap_or_default(),
+        privileged: form.privileged,
+        repositories: prefixes(&form.repositories)?,
+        devcontainer: form.devcontainer,
+        known_hosts: form.known_hosts.unwrap_or_default(),
         job: form.job.unwrap_or_default(),
         startup_script: form.startup_script.unwrap_or_default(),
         startup_timeout: form.startup_timeout.map(|time| time.0),
@@ -90,6 +95,12 @@ pub(super) fn template(form: Form) -> Result<(Template, Option<Password>), Inval
             template.volume_keeps.insert(name.clone());
         }
         template.volumes.insert(name, path::normal(&volume.path));
+    }
+    for (name, service) in form.services {
+        let entries = service.entries(&name);
+        template
+            .services
+            .extend(entries.map_err(|why| InvalidValue(format!("services/{name}"), why))?);
     }
     for (name, parameter) in form.parameters {
         template.parameters.extend(declaration(&name, parameter)?);
@@ -184,6 +195,16 @@ pub(super) fn form(template: &Template, groups: Option<Vec<String>>) -> Form {
         max_processes: template.max_processes,
         capabilities: list(&template.capabilities),
         devices: list(&template.devices),
+        runtime: non_empty(&template.runtime),
+        privileged: template.privileged,
+        services: template
+            .declared_services()
+            .into_iter()
+            .map(|(name, one)| (name, one.into()))
+            .collect(),
+        repositories: list(&template.repositories),
+        devcontainer: template.devcontainer,
+        known_hosts: non_empty(&template.known_hosts),
         parameters: template.declared().into_iter().map(parameter).collect(),
         job: non_empty(&template.job),
         startup_script: non_empty(&template.startup_script),
@@ -225,6 +246,15 @@ fn check(text: String) -> String {
         Some((kind, rest)) => format!("{}:{rest}", kind.to_ascii_lowercase()),
         None => text,
     }
+}
+
+/// Returns the entries of `repositories` in their canonical form.
+fn prefixes(entries: &[String]) -> Result<BTreeSet<String>, InvalidValue> {
+    let canonical = |entry: &String| match Prefix::parse(entry) {
+        Ok(prefix) => Ok(prefix.to_string()),
+        Err(error) => Err(InvalidValue(format!("repositories/{entry}"), error.to_string())),
+    };
+    entries.iter().map(canonical).collect()
 }
 
 /// Collects entries whose keys may have become equal in their normal form.

@@ -8,6 +8,7 @@ use utoipa::ToSchema;
 use super::{
     fields::{Bytes, Command, CommandForm, Cpus, Duration, TextForm, Volume, VolumeForm},
     lists,
+    services::Service,
 };
 
 type StringMap = BTreeMap<String, String>;
@@ -110,6 +111,30 @@ pub(crate) struct Form {
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[serde(deserialize_with = "lists::list")]
     pub(super) devices: Vec<String>,
+    /// The engine's runtime for the space, such as `sysbox-runc`; the host policy must allow it. Only for `docker` and
+    /// `podman`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) runtime: Option<String>,
+    /// Whether the space has all rights of root on its host; the host policy must allow `any`. Only for `docker` and
+    /// `podman`.
+    #[serde(default, skip_serializing_if = "is_false")]
+    pub(super) privileged: bool,
+    /// Containers that run next to each space, by name; at most 8. Only for `docker` and `podman`.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    #[serde(deserialize_with = "lists::section")]
+    pub(super) services: BTreeMap<String, Service>,
+    /// The repositories that spaces may be created from: hosts, addresses such as `https://git.example/team`, or "*"
+    /// for all. Plain HTTP needs an entry with `http://`. The image must contain git.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[serde(deserialize_with = "lists::list")]
+    pub(super) repositories: Vec<String>,
+    /// Whether a space runs as its repository's devcontainer.json describes. Needs `repositories` and `allow_sudo`.
+    /// Platforms other than `docker` and `podman` ignore the file.
+    #[serde(default, skip_serializing_if = "is_false")]
+    pub(super) devcontainer: bool,
+    /// Pinned SSH keys of git hosts, as `ssh-keyscan` prints them. Without them, a space accepts a host's first key.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) known_hosts: Option<String>,
     /// Values that users set for each space, by name. `${{ .param.NAME }}` inserts one.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     #[serde(deserialize_with = "lists::sections")]

@@ -88,14 +88,18 @@ pub(super) fn environment<'de, D: Deserializer<'de>>(
 
 /// Reads `volumes`: also a list of `NAME:PATH`.
 pub(super) fn volumes<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Map<Volume>, D::Error> {
-    map_or_list(deserializer, |item| match item.pair() {
-        Some((name, path)) if !name.contains(['/', '.', '~']) && !path.contains(':') => {
-            Ok((name, Volume(FullVolume { path, ..FullVolume::default() })))
-        }
-        _ => {
-            Err("expected NAME:PATH, such as data:/data; directories of the host go into `mounts`"
-                .to_owned())
-        }
+    map_or_list(deserializer, |item| {
+        let (name, path) = item.volume().ok_or(
+            "expected NAME:PATH, such as data:/data; directories of the host go into `mounts`",
+        )?;
+        Ok((name, Volume(FullVolume { path, ..FullVolume::default() })))
+    })
+}
+
+/// Reads the `volumes` of a service, which have only paths.
+pub(super) fn paths<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Map<String>, D::Error> {
+    map_or_list(deserializer, |item| {
+        item.volume().ok_or_else(|| "expected NAME:PATH, such as data:/data".to_owned())
     })
 }
 
@@ -124,6 +128,11 @@ enum Item {
 }
 
 impl Item {
+    /// Returns the name and the path of a volume.
+    fn volume(self) -> Option<(String, String)> {
+        self.pair().filter(|(name, path)| !name.contains(['/', '.', '~']) && !path.contains(':'))
+    }
+
     /// Splits a string at its first colon.
     fn pair(self) -> Option<(String, String)> {
         let Self::Text(text) = self else { return None };

@@ -62,7 +62,7 @@ pub(super) fn steps(key: &str) -> Vec<&str> {
     };
     let mut steps = if path.is_empty() { vec![field] } else { path.to_vec() };
     match (field, rest) {
-        ("parameters", Some(rest)) => steps.extend(rest.split('/')),
+        ("parameters" | "services", Some(rest)) => steps.extend(rest.split('/')),
         (_, Some(rest)) => steps.push(rest),
         (_, None) => {}
     }

@@ -16,6 +16,8 @@ use crate::display::{SEALED, is_sealed};
 /// How the values of a key are written.
 enum Notation {
     Size,
+    /// A size that is stored as a string.
+    SizeAsText,
     Cpus,
     Duration,
     Command,
@@ -37,6 +39,12 @@ impl Notation {
             ("command", _) => Self::Command,
             ("parameters", part) if part.ends_with("/choices") => Self::Words,
             ("parameters", part) if part.ends_with("/type") => Self::ParameterKind,
+            ("services", part) => match part.split_once('/').unwrap_or_default().1 {
+                "entrypoint" | "command" => Self::Command,
+                "depends_on" => Self::Words,
+                "memory" => Self::SizeAsText,
+                _ => Self::Plain,
+            },
             ("pull", _) => Self::PullPolicy,
             ("ports", _) => Self::Port,
             ("schedule", _) => Self::Hours,
@@ -75,6 +83,9 @@ pub(crate) fn text(key: &str, value: &Scalar) -> String {
                 .and_then(|words| shlex::try_join(words.iter().map(String::as_str)).ok())
                 .unwrap_or_else(|| text.clone())
         }
+        (Scalar::Text(text), Notation::SizeAsText) => {
+            text.parse().map_or_else(|_| text.clone(), size::format)
+        }
         (Scalar::Text(text), _) => text.clone(),
     }
 }
@@ -92,6 +103,7 @@ pub(crate) fn parse(key: &str, text: &str, like: &Scalar) -> Result<Scalar, Stri
         _ if word.is_empty() => Ok(Scalar::Null),
         _ if text.len() > MAX_README_LEN => Err(format!("expected at most {MAX_README_LEN} bytes")),
         (Notation::Size, _) => stored(size::parse(word)),
+        (Notation::SizeAsText, _) => stored(size::parse(word).map(|bytes| bytes.to_string())),
         (Notation::Cpus, _) => stored(size::parse_cpus(word)),
         (Notation::Duration, _) => stored(duration::parse_seconds(word)),
         (Notation::Command, _) => stored(parse_command(word)),

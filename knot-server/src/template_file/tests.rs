@@ -43,6 +43,23 @@ pull: never
 entrypoint: true
 shm_size: 1g
 startup_timeout: 20m
+runtime: sysbox-runc
+privileged: true
+repositories: ['*', 'HTTPS://Git.Example:443/team/']
+devcontainer: true
+known_hosts: |
+  git.example ssh-ed25519 AAAA
+services:
+  cache: {image: 'valkey:9', depends_on: db, user: 999}
+  db:
+    # As in production.
+    image: postgres:${{ .param.count }}
+    entrypoint: [tini, --]
+    command: postgres -c 'a=b c'
+    environment: ['PASSWORD=${{ .param.key }}']
+    volumes: [data:/var/lib/data/]
+    health: pg_isready
+    memory: 1g
 parameters:
   flavour: {type: choice, choices: [small, large], default: small, description: how big}
   count: {type: number, min: 1, max: 4, default: 2}
@@ -97,6 +114,72 @@ fn a_file_describes_the_complete_template() {
 fn export(template: &Template) -> String {
     let groups = template.everybody.is_none().then(|| vec!["dev".to_owned()]);
     write(template, groups).unwrap()
+}
+
+#[test]
+fn services_keep_their_comments_and_get_values_at_a_start() {
+    use knot_spaces::render::{Named, Names, render};
+
+    let template = read(MORE);
+    assert!(template.repositories.iter().eq(["*", "https://git.example/team"]));
+    assert!(export(&template).contains("  db:\n    # As in production.\n    image:"));
+    let shown = |part: &str| {
+        let stored = knot_core::schema::Scalar::Text(template.services[part].clone());
+        let key = format!("services/{part}");
+        let text = notation::text(&key, &stored);
+        assert_eq!(notation::parse(&key, &text, &stored), Ok(stored));
+        text
+    };
+    assert_eq!([shown("db/memory"), shown("db/entrypoint")], ["1g", "tini --"]);
+    let start_with = |count: Named| {
+        let mut names = Names::default();
+        names.insert("space.name", Named::text("web"));
+        names.insert("param.flavour", Named::text("small"));
+        names.insert("param.key", Named::secret("a ${{ b"));
+        names.insert("param.count", count);
+        render(&template, &names)
+    };
+    let db = start_with(Named::text("18")).unwrap().declared_services().remove("db").unwrap();
+    assert_eq!([&db.image, &db.environment["PASSWORD"]], ["postgres:18", "a ${{ b"]);
+    assert_eq!((db.command.len(), db.volumes["data"].as_str()), (3, "/var/lib/data"));
+    let refused = start_with(Named::secret("s3 cret")).unwrap_err();
+    assert!(refused.field == "services/db/image" && !refused.message.contains("s3"), "{refused}");
+}
+
+#[test]
+fn invalid_repositories_and_services_are_refused_in_their_line() {
+    let nine: Vec<_> = (0..9).map(|n| format!("s{n}: {{image: x}}")).collect();
+    let allowed = "\nallow_sudo: true\nrepositories: a.example\ndevcontainer: true";
+    for (fields, cause) in [
+        ("repositories: ['https://a:s3cret@a.example']", "a password or a token"),
+        ("devcontainer: true\nallow_sudo: true", "needs `repositories`"),
+        ("devcontainer: true\nrepositories: a.example", "add `allow_sudo: true`"),
+        (&format!("volumes: {{user-home: /a}}{allowed}"), "reserved"),
+        (&format!("services: {{repo: {{image: x, volumes: [a:/a]}}}}{allowed}"), "reserved"),
+        ("known_hosts: ssh-ed25519 AAAA", "expected HOST TYPE KEY"),
+        ("runtime: a b", "invalid runtime"),
+        ("services: {a/b: {image: x}}", "invalid service name"),
+        ("services: {a: {image: x, ports: [1]}}", "unknown field"),
+        ("services: {a: {image: '${{ .param.b }}'}}", ".param.b"),
+        ("services: {a: {image: x, health: '${{ .space.name }}'}}", "no expressions"),
+        ("services: {a: {image: x, environment: {KNOT_A: b}}}", "reserved"),
+        ("services: {a: {image: x, volumes: {b: /../c}}}", "invalid path"),
+        ("services: {a: {image: x, volumes: [b:/b]}}\nvolumes: [a-b:/c]", "the name a-b"),
+        ("services: {a: {image: x, depends_on: b}}", "unknown service `b`"),
+        ("services: {a: {image: x, depends_on: b}, b: {image: x, depends_on: a}}", "cycle"),
+        ("services: {a: {image: x, memory: 3g}, b: {image: x}}\nmemory: 4g", "a quarter"),
+        (&format!("services: {{{}}}", nine.join(", ")), "more than 8"),
+    ] {
+        let file = format!("name: a\nplatform: docker\nimage: x\n{fields}\n");
+        let detail = parse(&file).err().unwrap().detail;
+        assert!(detail.starts_with("line 4,") && detail.contains(cause), "{fields}: {detail}");
+        assert!(!detail.contains("s3cret"), "{detail}");
+    }
+    for field in ["runtime: kata", "privileged: true", "services: {a: {image: x}}"] {
+        let problem = parse(&format!("name: a\nplatform: nomad\nimage: x\n{field}\n")).err();
+        assert!(problem.unwrap().detail.contains("use docker or podman"), "{field}");
+    }
+    assert!(read("name: a\nplatform: local\nrepositories: '*'\ndevcontainer: true\n").devcontainer);
 }
 
 #[test]

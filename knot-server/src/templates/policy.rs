@@ -1,7 +1,8 @@
 //! Changes the host policy: what templates may ask of the machines that run containers.
 
-use knot_core::model::{self, HostAccess};
+use knot_core::model::{self, EngineAccess, HostAccess};
 use knot_input::{keyword, path};
+use knot_spaces::host_policy;
 
 use crate::{
     access::{
@@ -12,6 +13,26 @@ use crate::{
     problem::{Code, Problem},
 };
 
+/// An element of one of the policy's two sets, which users see as one list.
+enum Element {
+    Host(HostAccess),
+    Engine(EngineAccess),
+}
+
+impl Element {
+    fn parse(text: &str) -> Result<Self, model::ParseHostAccessError> {
+        text.parse().map(Self::Host).or_else(|_| text.parse().map(Self::Engine))
+    }
+}
+
+/// Returns all elements of a policy, sorted.
+pub(crate) fn elements(policy: &model::HostPolicy) -> Vec<String> {
+    let granted = policy.granted.iter().map(ToString::to_string);
+    let mut all: Vec<_> = policy.allowed.iter().map(ToString::to_string).chain(granted).collect();
+    all.sort();
+    all
+}
+
 /// Allows templates to ask for something, or no longer allows it.
 pub(crate) async fn change(
     app: &App,
@@ -20,24 +41,27 @@ pub(crate) async fn change(
     allow: bool,
 ) -> Result<(), Problem> {
     permissions::check(caller, Action::HostPolicy)?;
-    let access: HostAccess =
-        normal(element).parse().map_err(|error: model::ParseHostAccessError| {
-            Problem::new(Code::InvalidValue, error.to_string()).of_field("access")
-        })?;
-    let id = model::HostPolicy::id();
-    let is_allowed = |access: &HostAccess| {
-        app.replica.get(id).is_some_and(|policy| policy.allowed.contains(access))
+    let access = Element::parse(&normal(element))
+        .map_err(|error| Problem::new(Code::InvalidValue, error.to_string()).of_field("access"))?;
+    let (id, current) = (model::HostPolicy::id(), host_policy::current(&app.replica));
+    let is_allowed = |access: &Element| match access {
+        Element::Host(access) => current.allowed.contains(access),
+        Element::Engine(access) => current.granted.contains(access),
     };
     // An older server may have stored the element in another spelling.
-    let access =
-        element.parse().ok().filter(|stored| !allow && is_allowed(stored)).unwrap_or(access);
+    let access = Element::parse(element)
+        .ok()
+        .filter(|stored| !allow && is_allowed(stored))
+        .unwrap_or(access);
     if !allow && !is_allowed(&access) {
         return Err(Problem::not_found("element of the host policy", element));
     }
     let edit = app.replica.put::<model::HostPolicy, _>(id, caller.author(), move |policy| {
-        match allow {
-            true => policy.insert(model::HostPolicy::allowed, &access),
-            false => policy.remove(model::HostPolicy::allowed, &access),
+        match (&access, allow) {
+            (Element::Host(access), true) => policy.insert(model::HostPolicy::allowed, access),
+            (Element::Host(access), false) => policy.remove(model::HostPolicy::allowed, access),
+            (Element::Engine(access), true) => policy.insert(model::HostPolicy::granted, access),
+            (Element::Engine(access), false) => policy.remove(model::HostPolicy::granted, access),
         }
         Ok(())
     });
@@ -53,6 +77,10 @@ fn normal(element: &str) -> String {
         Some(("mount", source)) => format!("mount:{}", path::mount_source(source)),
         Some(("device", device)) => format!("device:{}", path::normal(device)),
         Some(("capability", name)) => format!("capability:{}", keyword::capability(name)),
+        Some(("registry", address)) => {
+            let host = address.split_once("://").map_or(address, |(_, host)| host);
+            format!("registry:{}", host.trim_end_matches('/'))
+        }
         _ => element,
     }
 }

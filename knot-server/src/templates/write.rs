@@ -19,6 +19,7 @@ pub(super) fn put(edit: &mut Edit<'_, model::Template>, wanted: model::Template)
     edit.replace(T::volume_sizes, &current.volume_sizes, &wanted.volume_sizes);
     edit.replace(T::volume_kinds, &current.volume_kinds, &wanted.volume_kinds);
     edit.replace(T::parameters, &current.parameters, &wanted.parameters);
+    edit.replace(T::services, &current.services, &wanted.services);
     edit.replace(T::schedule, &current.schedule, &wanted.schedule);
     edit.replace(T::backup_keep, &current.backup_keep, &wanted.backup_keep);
     edit.replace(T::comments, &current.comments, &wanted.comments);
@@ -26,6 +27,7 @@ pub(super) fn put(edit: &mut Edit<'_, model::Template>, wanted: model::Template)
     replace(edit, T::capabilities, &current.capabilities, &wanted.capabilities);
     replace(edit, T::devices, &current.devices, &wanted.devices);
     replace(edit, T::groups, &current.groups, &wanted.groups);
+    replace(edit, T::repositories, &current.repositories, &wanted.repositories);
     replace(edit, T::zones, &current.zones, &wanted.zones);
     replace(edit, T::disabled_features, &current.disabled_features, &wanted.disabled_features);
     // A feature that this version does not know stays, as does the field that needs it.
@@ -47,6 +49,10 @@ pub(super) fn put(edit: &mut Edit<'_, model::Template>, wanted: model::Template)
     edit.set_sparse(T::command, wanted.command);
     edit.set_sparse(T::network, wanted.network);
     edit.set_sparse(T::allow_sudo, wanted.allow_sudo);
+    edit.set_sparse(T::runtime, wanted.runtime);
+    edit.set_sparse(T::privileged, wanted.privileged);
+    edit.set_sparse(T::devcontainer, wanted.devcontainer);
+    edit.set_sparse(T::known_hosts, wanted.known_hosts);
     edit.set_sparse(T::memory, wanted.memory);
     edit.set_sparse(T::shm_size, wanted.shm_size);
     edit.set_sparse(T::millicpus, wanted.millicpus);

@@ -40,14 +40,17 @@ fn rule(kind: Kind, key: &str, extent: Extent) -> Rule {
     let field = field_of(key);
     let is_by_scim = key.split_once('/').is_some_and(|(_, mark)| mark.starts_with(SCIM_MARK));
     match (kind.as_str(), field) {
-        ("user", "passwords" | "keys" | "passkeys" | "recovery_codes" | "provider") => match extent
-        {
+        ("user", "passwords" | "keys" | "passkeys" | "recovery_codes" | "provider")
+        | ("secret", "value") => match extent {
             Extent::Document => Rule::OnlyRemove,
             Extent::Cluster => Rule::Keep,
         },
         // A provider does not send an activation again.
         ("user", "disabled") if is_by_scim && extent == Extent::Cluster => Rule::Keep,
-        ("user", "totp" | "ended_sessions" | "external_id" | "external_name")
+        // The user name belongs to the current value.
+        ("secret", "login") if extent == Extent::Cluster => Rule::Keep,
+        ("secret", "basis")
+        | ("user", "totp" | "ended_sessions" | "external_id" | "external_name")
         | ("space", "desired_after" | "template_heads" | "variables_seen") => Rule::Keep,
         ("user", "disabled" | "resets" | "sign_outs")
         | ("role", "second_factor")
@@ -106,6 +109,12 @@ mod tests {
             ("user", "passwords/0=old", "resets/x=1 passwords/1=new", "passwords/1"),
             ("user", "disabled/x=left", "disabled/y=stolen totp/0=app", "disabled/x=left"),
             ("user", "provider=a external_id=1", "provider=b external_id=2", "provider"),
+            ("space", "rebuild=1 consent=all", "rebuild=2", ""),
+            ("space", "", "consent=all", "consent"),
+            ("secret", "value=old basis=0", "value=new basis=1", "value"),
+            ("secret", "repositories/a=1", "repositories/b=1", "repositories/b"),
+            ("template", "repositories/a=1", "repositories/b=1", "repositories/b"),
+            ("host-policy", "granted/build=1", "granted/registry:a=1", "granted/registry:a"),
             ("provider", "", "former_users/x=1", ""),
             ("role", "", "second_factor/x=1", ""),
             ("server", "", "retired/key=1 compromised=1", ""),

@@ -2,7 +2,7 @@
 
 use knot_core::{
     id::Id,
-    model::{DesiredState, Space, Template, User, Variable},
+    model::{DesiredState, Secret, Space, Template, User, Variable},
     replica::Replica,
     schema::{Entity, Scalar},
 };
@@ -20,6 +20,7 @@ use crate::{
 /// The fields that an undeleted space keeps. The others are requests to the home of the deleted one.
 const SPACE_FIELDS: &[&str] = &[
     "alt_names",
+    "consent",
     "created",
     "depends_on",
     "description",
@@ -30,6 +31,7 @@ const SPACE_FIELDS: &[&str] = &[
     "parameters",
     "placement",
     "port_access",
+    "repository",
     "shares",
     "template",
 ];
@@ -58,6 +60,10 @@ impl Undeletable for Template {
         plan.choose_name(&plan.document().name, |name| {
             others.iter().any(|other| other.name == name)
         });
+        let old = Some(plan.old.id());
+        if replica.all_deleted::<Secret>().iter().any(|secret| secret.template == old) {
+            plan.notes.push("Its deploy keys were deleted: add them again.".to_owned());
+        }
         Ok(())
     }
 }
@@ -84,7 +90,7 @@ impl Undeletable for User {
         // The purpose of the deletion may have been to end the user's access.
         plan.fields.insert("disabled/undeleted".to_owned(), Scalar::Text("undeleted".to_owned()));
         plan.notes.push(format!(
-            "The account is disabled until you run `knot user enable {}`. It has no passkeys and no API tokens.",
+            "The account is disabled until you run `knot user enable {}`. It has no passkeys, API tokens or secrets.",
             plan.document().name
         ));
         Ok(())

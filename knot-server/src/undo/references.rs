@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use knot_core::{
     id::{DocId, Id},
-    model::{Group, Space, Template, User, Variable, Volume},
+    model::{Group, Secret, Space, Template, User, Variable, Volume},
     replica::{Batch, Doc, Replica, difference},
     schema::{Entity, Fields, Scalar},
 };
@@ -15,6 +15,7 @@ use crate::names::deletions::successors;
 
 /// The fields whose keys or values contain ids, between slashes.
 const REFERENCES: &[&str] = &[
+    "consent",
     "depends_on",
     "forwards",
     "members",
@@ -25,6 +26,7 @@ const REFERENCES: &[&str] = &[
     "shares",
     "space",
     "template",
+    "templates",
 ];
 
 /// The new id of each undeleted document, by its old one.
@@ -75,6 +77,7 @@ impl Successors {
         self.redirect_in(volumes, batch);
         self.redirect_in(replica.list::<Space>(), batch);
         self.redirect_in(replica.list::<Group>(), batch);
+        self.redirect_in(replica.list::<Secret>(), batch);
     }
 
     /// Lets a batch update the references in one document, which the batch may have created.

@@ -9,8 +9,8 @@ use knot_core::{
     clock::Timestamp,
     id::{Author, ChangeHash, DocId, Id},
     model::{
-        Authority, DefaultLimits, Group, HostPolicy, Provider, Role, Space, Template, Token, User,
-        Variable, Volume,
+        Authority, DefaultLimits, Group, HostPolicy, Provider, Role, Secret, Space, Template,
+        Token, User, Variable, Volume,
     },
     replica::{Batch, Doc, HistoryError, Replica, difference},
     schema::{Entity, Fields},
@@ -83,6 +83,7 @@ impl Rewind<'_> {
         self.leave_deleted::<Provider>().await;
         self.leave_deleted::<Authority>().await;
         self.leave_deleted::<Token>().await;
+        self.leave_deleted::<Secret>().await;
         let mut batch = Batch::new(self.author);
         self.successors.redirect(self.replica, &mut batch);
         if !self.options.dry_run
@@ -97,6 +98,7 @@ impl Rewind<'_> {
         self.revert::<Variable>(|_| true).await;
         self.revert::<Space>(|_| true).await;
         self.revert::<User>(|_| true).await;
+        self.revert::<Secret>(|_| true).await;
         // A provider does not send a group's members again.
         self.revert::<Group>(|group| group.provider.is_none()).await;
         self.revert::<Role>(|role| {
@@ -128,6 +130,7 @@ impl Rewind<'_> {
         self.settle_newer::<Template>(&needed).await;
         self.settle_newer::<Variable>(&needed).await;
         self.settle_newer::<Token>(&needed).await;
+        self.settle_newer::<Secret>(&needed).await;
         self.settle_newer::<User>(&needed).await;
         self.settle_newer::<Group>(&needed).await;
         self.settle_newer::<Role>(&needed).await;
@@ -307,6 +310,7 @@ fn is_internal(key: &str) -> bool {
         "backup_request"
             | "desired_after"
             | "ended_sessions"
+            | "rebuild"
             | "restart"
             | "template_heads"
             | "variables_seen"

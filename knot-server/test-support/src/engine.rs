@@ -1,6 +1,11 @@
-//! Detects a Docker engine, and creates an image for tests.
+//! Detects a Docker engine, creates an image and a network for tests, and removes what they leave.
 
-use std::process::{Command, Stdio};
+use std::{
+    net::IpAddr,
+    process::{Command, Stdio},
+};
+
+use crate::debian::try_docker;
 
 /// Returns `works`. If it is false, prints that the test is skipped, or panics in CI.
 pub fn have(what: &str, works: bool) -> bool {
@@ -40,6 +45,61 @@ pub fn remove_kept(cluster: uuid::Uuid) {
          docker volume rm $(docker volume ls --quiet {filter} --filter label=knot.agent)"
     );
     Command::new("sh").args(["-c", &script]).output().ok();
+}
+
+/// Returns the ids of the containers, volumes, networks or images with a label, such as `name=value`. The
+/// engine is at `host`, or else this machine's Docker.
+pub fn labelled(host: Option<&str>, kind: &str, label: &str) -> Vec<String> {
+    let filter = format!("--filter=label={label}");
+    let mut list = vec![kind, "ls", "--quiet", &filter];
+    list.extend(["container", "image"].contains(&kind).then_some("--all"));
+    try_docker(host, &list).unwrap_or_default().lines().map(str::to_owned).collect()
+}
+
+/// Removes the containers, volumes, networks and images that have one of these labels.
+pub fn remove_labelled(host: Option<&str>, labels: &[String]) {
+    let kinds: [(&str, &[&str]); 4] = [
+        ("container", &["--force", "--volumes"]),
+        ("volume", &[]),
+        ("network", &[]),
+        ("image", &["--force"]),
+    ];
+    for (kind, options) in kinds {
+        // An image stays until those that are based on it are gone.
+        let mut before = usize::MAX;
+        loop {
+            let ids: Vec<_> = labels.iter().flat_map(|label| labelled(host, kind, label)).collect();
+            if ids.is_empty() || ids.len() >= before {
+                break;
+            }
+            before = ids.len();
+            let ids: Vec<_> = ids.iter().map(String::as_str).collect();
+            try_docker(host, &[&[kind, "rm"], options, &ids].concat()).ok();
+        }
+    }
+}
+
+/// A Docker network without containers, which is removed on drop. It gives this machine an address that
+/// containers on all other networks reach, and other machines do not.
+pub struct Bridge {
+    name: String,
+    pub address: IpAddr,
+}
+
+impl Bridge {
+    pub fn create() -> Self {
+        let name = format!("knot-test-{}", uuid::Uuid::new_v4().simple());
+        try_docker(None, &["network", "create", &name]).unwrap();
+        let format = "--format={{(index .IPAM.Config 0).Gateway}}";
+        let address = try_docker(None, &["network", "inspect", format, &name]).unwrap();
+        Self { name, address: address.parse().unwrap() }
+    }
+}
+
+impl Drop for Bridge {
+    fn drop(&mut self) {
+        try_docker(None, &["network", "rm", &self.name]).ok();
+    }
 }
 
 /// An empty image, which is removed on drop.

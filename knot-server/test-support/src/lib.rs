@@ -11,8 +11,12 @@
 )]
 
 pub mod balancer;
+mod commands;
+pub mod daemon;
 pub mod debian;
 pub mod engine;
+pub mod forge;
+pub mod images;
 pub mod leftovers;
 pub mod logs;
 pub mod namespaces;

@@ -51,7 +51,7 @@ impl Switch {
 
     /// Returns the beginning of a command line that runs a program on a machine.
     pub fn prefix(&self, n: usize) -> Vec<String> {
-        vec!["nsenter".to_owned(), format!("--net={}", self.machines[n].path())]
+        self.machines[n].prefix()
     }
 
     /// Connects a machine, or drops all its packets without notice.
@@ -151,16 +151,22 @@ impl Drop for Switch {
     }
 }
 
-/// A process that keeps a namespace alive until its input closes.
-struct Namespace(Child);
+/// A network that has only loopback. A process keeps it alive until its input closes.
+pub struct Namespace(Child);
 
 impl Namespace {
-    fn create() -> Self {
+    /// Creates the network. Needs root.
+    pub fn create() -> Self {
         let mut holder = Command::new("unshare");
         holder.args(["--net", "sh", "-c", "ip link set lo up && echo && read _"]);
         let mut holder = holder.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().unwrap();
         holder.stdout.take().unwrap().read_exact(&mut [0]).unwrap();
         Self(holder)
+    }
+
+    /// Returns the beginning of a command line that runs a program on this network.
+    pub fn prefix(&self) -> Vec<String> {
+        vec!["nsenter".to_owned(), format!("--net={}", self.path())]
     }
 
     fn path(&self) -> String {

@@ -37,12 +37,10 @@ pub fn address() -> SocketAddr {
 pub fn start() -> bool {
     static STARTED: OnceLock<bool> = OnceLock::new();
     *STARTED.get_or_init(|| {
-        remove_stale_directories();
         if !crate::engine::have_programs(&["docker-registry", "/bin/busybox"]) {
             return false;
         }
         let directory = directory();
-        fs::create_dir_all(&directory).unwrap();
         fs::write(directory.join("htpasswd"), HTPASSWD).unwrap();
         let configuration = directory.join("config.yml");
         let text = format!(
@@ -70,8 +68,16 @@ pub fn start() -> bool {
     })
 }
 
-fn directory() -> PathBuf {
-    std::env::temp_dir().join(format!("knot-registry-{}", getpid().as_raw_nonzero()))
+/// Returns the directory whose `images` all registries of this program serve.
+pub(crate) fn directory() -> &'static Path {
+    static DIRECTORY: OnceLock<PathBuf> = OnceLock::new();
+    DIRECTORY.get_or_init(|| {
+        remove_stale_directories();
+        let name = format!("knot-registry-{}", getpid().as_raw_nonzero());
+        let directory = std::env::temp_dir().join(name);
+        fs::create_dir_all(&directory).unwrap();
+        directory
+    })
 }
 
 /// Removes the directories of test processes that have ended.

@@ -22,13 +22,14 @@ type Graph = BTreeMap<String, BTreeMap<String, PathBuf>>;
 type Parts = Vec<String>;
 
 /// The crates that the code map in `architecture.md` lists completely, with their directories.
-const MAPPED: [(&str, &str); 8] = [
+const MAPPED: [(&str, &str); 9] = [
     ("knot-input", "knot-core/input"),
     ("knot-protocol", "knot-core/protocol"),
     ("knot-core", "knot-core"),
     ("knot-stores", "knot-core/stores"),
     ("knot-agent", "knot-agent"),
     ("knot-backups", "knot-server/backups"),
+    ("knot-devcontainer", "knot-server/devcontainer"),
     ("knot-spaces", "knot-server/spaces"),
     ("knot-server", "knot-server"),
 ];

@@ -6,7 +6,7 @@
 mod cases;
 mod comparison;
 mod day;
-mod fixture;
+pub(crate) mod fixture;
 mod interruptions;
 mod life;
 mod reference;

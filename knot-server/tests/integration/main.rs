@@ -23,6 +23,7 @@ mod machine;
 mod nomad;
 mod pages;
 mod recovery;
+mod repositories;
 mod ssh;
 mod terminals;
 mod three;

@@ -5,6 +5,7 @@ mod details;
 mod every_page;
 mod failover;
 mod hosts;
+mod repositories;
 mod spaces;
 mod tables;
 mod templates;

@@ -13,9 +13,8 @@ const ASK_OTHERS_AFTER = 750;
 const LAST_CHANCE = 1_500;
 const TICKET_INTERVAL = 10_000;
 const REQUEST_TIMEOUT = 4_000;
-// Keys that are pressed while the next page loads reach neither page. So the move waits for a pause.
-const TYPING_PAUSE = 1_500;
-const MAX_TYPING_WAIT = 60_000;
+// Typing has ended after this time without a key.
+const TYPING_PAUSE = 1_000;
 // If the page is still here after this time, the user has cancelled the move.
 const LEAVE_TIMEOUT = 30_000;
 // Maximum size of the entries from each of the two storages, in bytes.
@@ -24,6 +23,9 @@ const MAX_CARRIED = 2_000_000;
 const PROBLEM_KEY = "knot.arrival-problem";
 const REFUSED = "Your last change was not saved, because that server cannot write. You are connected to another one now: try again.";
 const IN_DOUBT = "The server failed before it confirmed your last change. You are connected to another one now: check the result.";
+const CUT_OFF = "You were typing while this page moved to another server. Your last keys may be missing: check your input.";
+// Tells the next page that the user was typing.
+const TYPING_KEY = "knot.arrival-typing";
 
 // The other servers and the ticket for them, or null. The ticket is never stored, and never part of an address.
 let plan = null;
@@ -72,15 +74,15 @@ async function leaveUnless(answer) {
   if (!target) return false;
   const lastChance = LAST_CHANCE + 2 * (performance.now() - began);
   // The network may have just returned, and lost the first probe.
-  const isBack = () => within(lastChance, Promise.any([answer, responds("/readyz")].map(orReject)).catch(() => false));
-  return leaveInPause(target, ticket, isBack, () => writes.unconfirmed > 0 && IN_DOUBT);
+  const isBack = await within(lastChance, Promise.any([answer, responds("/readyz")].map(orReject)).catch(() => false));
+  return isBack ? false : leave(target, ticket, writes.unconfirmed > 0 && IN_DOUBT);
 }
 
 // Leaves a server that has refused a change, for one that can store it.
 async function leaveForWrites() {
   const { targets, ticket } = plan;
   const target = await firstReady(targets, "?writes");
-  return target ? leaveInPause(target, ticket, () => false, () => REFUSED) : false;
+  return target ? leave(target, ticket, REFUSED) : false;
 }
 
 function firstReady(targets, query) {
@@ -88,22 +90,10 @@ function firstReady(targets, query) {
   return Promise.any(probes).catch(() => null);
 }
 
-// Leaves as soon as the user is not typing, unless `isBack()` says otherwise.
-async function leaveInPause(target, ticket, isBack, problem) {
-  const deadline = performance.now() + MAX_TYPING_WAIT;
-  for (;;) {
-    if (await isBack()) return false;
-    const rest = Math.min(deadline, lastKey + TYPING_PAUSE) - performance.now();
-    if (rest <= 0) break;
-    await delay(Math.min(rest, TYPING_PAUSE / 3));
-  }
-  leave(target, ticket, problem());
-  await delay(LEAVE_TIMEOUT);
-  return false;
-}
-
-function leave(target, ticket, problem) {
+// Resolves only if the page is still here later.
+async function leave(target, ticket, problem) {
   const detail = problem ? { [PROBLEM_KEY]: problem } : {};
+  if (performance.now() - lastKey < TYPING_PAUSE) detail[TYPING_KEY] = CUT_OFF;
   dispatchEvent(new CustomEvent("knot:leaving", { detail }));
   const storage = JSON.stringify({ local: carried(localStorage), session: carried({ ...sessionStorage, ...detail }) });
   const fields = { ticket, next: location.pathname + location.search + location.hash, storage };
@@ -114,6 +104,25 @@ function leave(target, ticket, problem) {
   document.body.append(form);
   form.submit();
   form.replaceChildren();
+  await delay(LEAVE_TIMEOUT);
+  return false;
+}
+
+// Keys that are pressed while a page loads reach neither page. The rest of that input must not arrive either, or a command
+// would run with a gap in it.
+async function ignoreKeysUntilPause() {
+  const ignoring = new AbortController();
+  const ignore = (event) => {
+    lastKey = performance.now();
+    event.preventDefault();
+    event.stopImmediatePropagation();
+  };
+  for (const type of ["keydown", "beforeinput"]) addEventListener(type, ignore, { capture: true, signal: ignoring.signal });
+  document.documentElement.dataset.keys = "ignored";
+  lastKey = performance.now();
+  while (performance.now() < lastKey + TYPING_PAUSE) await delay(lastKey + TYPING_PAUSE - performance.now());
+  ignoring.abort();
+  delete document.documentElement.dataset.keys;
 }
 
 // Returns the entries to take along. If they do not fit, the largest ones stay behind.
@@ -131,7 +140,8 @@ const within = (time, answer) => Promise.race([answer, delay(time).then(() => nu
 const orReject = async (answer) => (await answer) || Promise.reject();
 const create = (tag, properties) => Object.assign(document.createElement(tag), properties);
 
-for (const type of ["keydown", "input"]) addEventListener(type, () => (lastKey = performance.now()), { capture: true });
+addEventListener("keydown", () => (lastKey = performance.now()), { capture: true });
+addEventListener("pointerdown", () => (lastKey = -Infinity), { capture: true });
 setInterval(async () => {
   if (document.hidden || document.documentElement.dataset.failover === "off") return;
   if (!(await prepareMove())) moveOn();
@@ -141,7 +151,8 @@ addEventListener("knot:not-writable", async () => {
   await attempt;
   attemptOnce(leaveForWrites);
 });
-const problem = sessionStorage.getItem(PROBLEM_KEY);
+if (sessionStorage.getItem(TYPING_KEY)) ignoreKeysUntilPause();
+const problem = [PROBLEM_KEY, TYPING_KEY].map((key) => sessionStorage.getItem(key)).filter(Boolean).join(" ");
 if (problem) showProblem(problem);
 else announce(sessionStorage.getItem("arrival.notice"));
-for (const key of [PROBLEM_KEY, "arrival.notice"]) sessionStorage.removeItem(key);
+for (const key of [PROBLEM_KEY, TYPING_KEY, "arrival.notice"]) sessionStorage.removeItem(key);

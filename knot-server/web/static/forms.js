@@ -27,7 +27,7 @@ import { discardDraft } from "./drafts.js";
 import { showMessage } from "./messages.js";
 import { isChanged, refresh } from "./renew.js";
 import { callOnce } from "./repeat.js";
-import { announce, cloneTemplate } from "./toasts.js";
+import { announce, cloneTemplate, showProblem as showToast } from "./toasts.js";
 
 // Functions (form, body) that send a form, by name. They return the address to go to.
 export const actions = new Map();
@@ -176,6 +176,8 @@ function fieldValues(form) {
 
 // Shows an error at the field that it names, or at the end of the form.
 function showProblem(form, error) {
+  // A refresh may have replaced the form while its dialog was open.
+  if (!form.isConnected) return showToast(error.message);
   const field = error.field && form.querySelector(`[data-field="${CSS.escape(error.field)}"]`);
   const problem = cloneTemplate("#refusal");
   problem.id = `refusal-${(showProblem.count = (showProblem.count ?? 0) + 1)}`;

@@ -1,6 +1,7 @@
 // Sends the password that a user has chosen on the page of a password link. The link works only once, so the request is
 // repeated with the same idempotency key until a server has answered it.
 
+import { takeLink } from "./followed-link.js";
 import { showMessage } from "./messages.js";
 import { callOnce } from "./repeat.js";
 
@@ -17,7 +18,7 @@ form.addEventListener("submit", async (event) => {
   problem.hidden = true;
   try {
     await callOnce(form, "POST", "/api/v1/invitations/accept", { code: form.dataset.code, password: form.password.value });
-    location.assign("/");
+    location.assign(takeLink() ?? "/");
   } catch (error) {
     showProblem(error.message, form.password);
   } finally {

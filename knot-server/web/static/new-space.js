@@ -2,9 +2,24 @@
 
 import { Problem, call } from "./api.js";
 import { actions } from "./forms.js";
+import { refresh } from "./renew.js";
 import { callOnce } from "./repeat.js";
 
-actions.set("create", async (form, { description, note, ...body }) => {
+// Whether the fields for the repository have changed since the form was rendered.
+let isStale = false;
+document.querySelector("#source")?.addEventListener("input", () => (isStale = true));
+document.addEventListener("renewed", () => (isStale = false));
+
+actions.set("create", async (form, { description, note, token, token_user, ...body }) => {
+  if (isStale) {
+    refresh().catch(() => {});
+    throw new Problem({ detail: "The repository has changed. Check the form, then create the space." });
+  }
+  // A server that is too old for repositories refuses a request without `template`.
+  if (body.repository) {
+    Object.assign(body.repository, { template: body.template, token, token_user });
+    delete body.template;
+  }
   // If the second request fails and the form is sent again, the space must not be created twice.
   form.dataset.created ||= (await callOnce(form, "POST", form.dataset.path, body)).id;
   const path = encodeURIComponent(form.dataset.created);

@@ -1,10 +1,10 @@
-// Starts, stops, restarts and deletes spaces, and reports the outcome.
+// Starts, stops, restarts, rebuilds and deletes spaces, and reports the outcome.
 
 import { call } from "./api.js";
 import { announce, clearProblem, showProblem } from "./toasts.js";
 
 const MAX_PARALLEL = 4;
-const IN_PROGRESS = { start: "Starting", stop: "Stopping", restart: "Restarting", delete: "Deleting" };
+const IN_PROGRESS = { start: "Starting", stop: "Stopping", restart: "Restarting", rebuild: "Rebuilding", delete: "Deleting" };
 
 export function describe(spaces) {
   return spaces.length === 1 ? spaces[0].name : `${spaces.length} spaces`;

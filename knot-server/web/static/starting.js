@@ -15,9 +15,11 @@ export async function ensureRunning(space, onState) {
   // Behind a load balancer, the responses may come from a server that has not learned of the start yet.
   let startSeen = false;
   let scriptSeen = null;
-  for (const deadline = Date.now() + START_TIMEOUT; Date.now() < deadline; await delay(POLL_INTERVAL)) {
+  for (let deadline = Date.now() + START_TIMEOUT; Date.now() < deadline; await delay(POLL_INTERVAL)) {
     const current = await call("GET", path).catch(ignoreTemporary);
     if (!current) continue;
+    // The home has deadlines for a build and for creation commands too.
+    if (current.setup?.steps.some(({ running }) => running) && current.home_reachable) deadline = Date.now() + START_TIMEOUT;
     if (current.observed === "running" || isRepairable(current)) return;
     if (current.observed === "starting" && current.enterable) {
       scriptSeen ??= Date.now();

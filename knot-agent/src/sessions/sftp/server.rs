@@ -6,7 +6,7 @@ use std::{io, path::PathBuf};
 
 use knot_protocol::sftp::{Code, MAX_PACKET, Request, VERSION, read_packet};
 use tokio::{
-    io::{AsyncWriteExt as _, DuplexStream},
+    io::{AsyncRead, AsyncWrite, AsyncWriteExt as _},
     task::spawn_blocking,
 };
 use tokio_util::sync::CancellationToken;
@@ -14,7 +14,7 @@ use tokio_util::sync::CancellationToken;
 use super::{files::Files, status::Failed};
 
 /// Serves files until the stream ends or carries an invalid packet. Relative paths begin in `home`.
-pub(super) async fn serve(stream: DuplexStream, home: PathBuf) {
+pub(super) async fn serve(stream: impl AsyncRead + AsyncWrite + Unpin, home: PathBuf) {
     if let Err(error) = answer_all(stream, home).await
         && error.kind() != io::ErrorKind::UnexpectedEof
     {
@@ -22,7 +22,10 @@ pub(super) async fn serve(stream: DuplexStream, home: PathBuf) {
     }
 }
 
-async fn answer_all(mut stream: DuplexStream, home: PathBuf) -> io::Result<()> {
+async fn answer_all(
+    mut stream: impl AsyncRead + AsyncWrite + Unpin,
+    home: PathBuf,
+) -> io::Result<()> {
     let ended = CancellationToken::new();
     let _end = ended.clone().drop_guard();
     let mut files = spawn_blocking(move || Files::new(&home, ended)).await??;
@@ -34,6 +37,7 @@ async fn answer_all(mut stream: DuplexStream, home: PathBuf) -> io::Result<()> {
         let response;
         (response, files) = answered.await?;
         stream.write_all(&response).await?;
+        stream.flush().await?;
     }
 }
 

@@ -5,6 +5,7 @@
 mod addresses;
 mod keys;
 mod quantities;
+mod repositories;
 mod texts;
 
 use proptest::prelude::*;

@@ -2,6 +2,8 @@
 
 use serde::{Deserialize, Serialize};
 
+use super::workspace::WorkspaceReport;
+
 /// Maximum length of an excerpt, in characters.
 const MAX_EXCERPT_LEN: usize = 400;
 
@@ -20,6 +22,9 @@ pub struct Report {
     /// Why the main command could not start, or how it failed.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub command_failure: Option<String>,
+    /// The state of the workspace, if the space has one.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub workspace: Option<Box<WorkspaceReport>>,
 }
 
 /// Progress of the startup script.
@@ -64,6 +69,9 @@ impl Report {
         }
         if let Some(why) = &mut self.command_failure {
             *why = excerpt(why.as_bytes());
+        }
+        if let Some(workspace) = &mut self.workspace {
+            workspace.bound();
         }
         if let Some(health) = &mut self.health {
             health.message = excerpt(health.message.as_bytes());

@@ -3,7 +3,7 @@
 use knot_protocol::net::KeyFingerprint;
 use serde::{Deserialize, Serialize};
 
-use super::{FilesStatus, ObservedState};
+use super::{FilesStatus, ObservedState, WorkspaceStatus};
 use crate::{clock::Timestamp, generation::Generation};
 
 /// The state of a space that its home publishes, as the record about the `Space` document.
@@ -86,6 +86,9 @@ pub struct SpaceStatus {
     /// time. Stays set if the start has failed for this reason.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub agent_missing: bool,
+    /// The set-up of the newest generation, if the space has a repository, services or dotfiles.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub workspace: Option<Box<WorkspaceStatus>>,
 }
 
 impl SpaceStatus {

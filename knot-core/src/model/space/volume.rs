@@ -47,7 +47,7 @@ crate::entity! {
     ///
     /// A volume that a template declares gets its id from the space and the name, see
     /// [`Volume::id_of`]. Other volumes have random ids.
-    pub struct Volume("volume", 5) {
+    pub struct Volume("volume", 6) {
         /// The name.
         name: Field<String>,
         /// The space that the volume belongs to; nil for none.
@@ -73,6 +73,8 @@ crate::entity! {
         volume_kind: Field<String>,
         /// Whether the volume outlives its space.
         keep: Field<bool>,
+        /// Whether the volume holds only what can be fetched again. It is neither backed up nor moved.
+        cache: Field<bool>,
     }
 }
 

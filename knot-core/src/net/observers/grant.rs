@@ -6,7 +6,7 @@ use super::refusal::Refusal;
 use crate::{
     KeyFingerprint,
     id::{Id, Kind},
-    model::{DataKey, HostKey, Provider, SessionKey, Token, User},
+    model::{DataKey, HostKey, Provider, Secret, SessionKey, Token, User},
     replica::{EditError, Replica},
     schema::Entity,
     sync::observing::{Hello, rule_name},
@@ -51,10 +51,11 @@ pub enum GrantError {
 }
 
 /// knot's own kinds that contain password hashes, tokens or keys, with their fields.
-const CREDENTIALS: [(Kind, &[&str]); 6] = [
+const CREDENTIALS: [(Kind, &[&str]); 7] = [
     (DataKey::KIND, DataKey::FIELDS),
     (HostKey::KIND, HostKey::FIELDS),
     (Provider::KIND, Provider::FIELDS),
+    (Secret::KIND, Secret::FIELDS),
     (SessionKey::KIND, SessionKey::FIELDS),
     (Token::KIND, Token::FIELDS),
     (User::KIND, User::FIELDS),

@@ -9,10 +9,9 @@ use std::process::{Command, Stdio};
 use std::time::Duration;
 
 use futures_util::{StreamExt as _, stream::FuturesUnordered};
-use knot_api::{CommandToken, RedeemCommandCode};
+use knot_api::{ApproveCommand, CommandToken, RedeemCommandCode};
 use reqwest::{Method, Url};
 use serde_json::Value;
-use sha2::{Digest as _, Sha256};
 use tokio::io::{AsyncBufReadExt as _, AsyncReadExt as _, AsyncWriteExt as _, BufReader};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::mpsc;
@@ -43,7 +42,7 @@ pub(super) async fn request_token(
     check_server(client, address).await?;
     let verifier = hex(&rand::random::<[u8; 32]>());
     let mut link = address.page("/sign-in/command");
-    let challenge = hex(&Sha256::digest(&verifier));
+    let challenge = ApproveCommand::challenge_for(&verifier);
     link.query_pairs_mut().append_pair("name", name).append_pair("challenge", &challenge);
     let failed = |error| Failure::local(format!("cannot listen on loopback: {error}"));
     let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await.map_err(failed)?;

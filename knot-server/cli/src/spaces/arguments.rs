@@ -2,26 +2,37 @@
 
 use std::time::Duration;
 
-use clap::{Args, Subcommand};
+use clap::{Arg, Args, Subcommand};
 
 use super::super::input::parse_duration;
 use super::super::terminal;
 
-/// Default time to wait for a command that copies the files of a space.
-const TRANSFER_TIMEOUT: &str = "2h";
+/// Default time to wait.
+const DEFAULT_TIMEOUT: Duration = Duration::from_secs(5 * 60);
+
+/// Sets the default of `--timeout` for a command that copies the files of a space.
+fn transfer_timeout(timeout: Arg) -> Arg {
+    timeout.default_value("2h").help("Time to wait, such as 30s, 5m or 1h30m")
+}
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {
     /// Create a space
     Create {
-        /// Name of the new space
-        name: String,
-        /// Name or id of its template
-        #[arg(long, short, value_name = "NAME")]
-        template: String,
-        /// Start the space, too
+        /// Name of the new space [default: that of the repository]
+        #[arg(required_unless_present = "repo")]
+        name: Option<String>,
+        /// Name or id of its template [default: one that allows the repository]
+        #[arg(long, short, value_name = "NAME", required_unless_present = "repo")]
+        template: Option<String>,
+        #[command(flatten)]
+        repository: Repository,
+        /// Start the space, too; the default with --repo
         #[arg(long)]
         start: bool,
+        /// Do not start the space
+        #[arg(long, conflicts_with = "start")]
+        no_start: bool,
         /// Home server [default: chosen automatically]
         #[arg(long, value_name = "SERVER")]
         server: Option<String>,
@@ -59,6 +70,14 @@ pub(crate) enum Command {
     Stop(Change),
     /// Restart a space, with the newest revision of its template
     Restart(Change),
+    /// Set a space up again from its devcontainer.json, and start it; its files stay
+    Rebuild {
+        #[command(flatten)]
+        change: Change,
+        /// Use this devcontainer.json from now on; '' returns to the default one
+        #[arg(long, value_name = "PATH")]
+        config: Option<String>,
+    },
     /// Delete a space and, after the retention time, its volumes that are not kept
     #[command(visible_alias = "rm")]
     Delete(Change),
@@ -73,7 +92,7 @@ pub(crate) enum Command {
     /// Recover spaces from their backups after their home was lost; the old copy may still be running
     Recover(Recover),
     /// Continue a space that was created twice with the files of its other copy
-    #[command(mut_arg("timeout", |timeout| timeout.default_value(TRANSFER_TIMEOUT)))]
+    #[command(mut_arg("timeout", transfer_timeout))]
     RestoreCopy {
         /// Name or id of the space
         name: String,
@@ -105,7 +124,7 @@ pub(crate) enum Command {
     Exec {
         /// Name or id of the space
         name: String,
-        /// Working directory [default: the home directory]
+        /// Working directory [default: the checkout, or else the home directory]
         #[arg(long, short, value_name = "DIR")]
         workdir: Option<String>,
         /// Set an environment variable (repeatable)
@@ -163,6 +182,26 @@ pub(crate) enum Command {
     },
 }
 
+/// The repository of a new space.
+#[derive(Debug, Args)]
+pub(crate) struct Repository {
+    /// Clone this git repository: an HTTPS or SSH address
+    #[arg(long, value_name = "URL")]
+    pub(crate) repo: Option<String>,
+    /// Branch, tag or commit to check out [default: the repository's default branch]
+    #[arg(long = "ref", value_name = "REF", requires = "repo")]
+    pub(crate) reference: Option<String>,
+    /// Path of the devcontainer.json, if the repository has several
+    #[arg(long, value_name = "PATH", requires = "repo")]
+    pub(crate) config: Option<String>,
+    /// Read the git host's access token from stdin, and store it as your secret for this repository
+    #[arg(long, requires = "repo")]
+    pub(crate) token_stdin: bool,
+    /// User name that belongs to the token, if the git host needs one
+    #[arg(long, value_name = "NAME", requires = "token_stdin")]
+    pub(crate) token_user: Option<String>,
+}
+
 #[derive(Debug, Args)]
 pub(crate) struct EditSpace {
     /// Name or id of the space
@@ -199,7 +238,7 @@ pub(crate) struct Share {
 }
 
 #[derive(Debug, Args)]
-#[command(mut_arg("timeout", |timeout| timeout.default_value(TRANSFER_TIMEOUT)))]
+#[command(mut_arg("timeout", transfer_timeout))]
 pub(crate) struct Move {
     /// Name or id of the space
     pub(crate) name: String,
@@ -216,7 +255,7 @@ pub(crate) struct Move {
 }
 
 #[derive(Debug, Args)]
-#[command(mut_arg("timeout", |timeout| timeout.default_value(TRANSFER_TIMEOUT)))]
+#[command(mut_arg("timeout", transfer_timeout))]
 pub(crate) struct Recover {
     /// Name or id of the space
     #[arg(required_unless_present_any = ["from", "node"])]
@@ -286,15 +325,20 @@ pub(crate) struct Wait {
     wait: bool,
     #[arg(long, hide = true, overrides_with = "wait")]
     no_wait: bool,
-    /// Time to wait, such as 30s, 5m or 1h30m
-    #[arg(long, value_name = "TIME", default_value = "5m", value_parser = parse_duration)]
-    timeout: Duration,
+    /// Time to wait, such as 30s, 5m or 1h30m [default: 5m, and longer while a repository is set up]
+    #[arg(long, value_name = "TIME", value_parser = parse_duration)]
+    timeout: Option<Duration>,
 }
 
 impl Wait {
     /// Returns the time to wait; `None` to return at once.
     pub(crate) fn limit(&self) -> Option<Duration> {
-        (self.wait && !self.no_wait).then_some(self.timeout)
+        (self.wait && !self.no_wait).then_some(self.timeout.unwrap_or(DEFAULT_TIMEOUT))
+    }
+
+    /// Returns whether the limit is only the default, which a long set-up may exceed.
+    pub(crate) fn is_patient(&self) -> bool {
+        self.timeout.is_none()
     }
 }
 

@@ -289,6 +289,27 @@ fn a_start_returns_once_the_space_is_running() {
 }
 
 #[test]
+fn a_start_prints_the_current_step() {
+    let mut building = space("running", "provisioning", "1.3");
+    building["setup"] = json!({"steps": [{"name": "clone"}, {"name": "build", "running": true}]});
+    let (stopped, running) =
+        (space("stopped", "stopped", "1.2"), space("running", "running", "1.3"));
+    let server = TestServer::start(Script::states(&[stopped, building, running]));
+    let (status, _, errors) = run(knot(&server, &["space", "start", "dev"]));
+    assert!(status == 0 && errors.contains("dev: provisioning, build ("), "{errors}");
+}
+
+#[test]
+fn a_server_that_ignores_the_repository_is_noticed() {
+    let server = TestServer::start(Script::default());
+    let create = |url| run(knot(&server, &["space", "create", "--repo", url]));
+    let (status, _, errors) = create("https://anna:s3cret@git.example/app");
+    assert!(status == 2 && !errors.contains("s3cret") && server.requests().is_empty(), "{errors}");
+    let (status, _, errors) = create("https://git.example/app");
+    assert!(status == 1 && errors.contains("too old for repositories"), "{errors}");
+}
+
+#[test]
 fn a_restart_waits_for_a_new_generation() {
     let server = TestServer::start(Script::states(&[
         space("running", "running", "1.9"),

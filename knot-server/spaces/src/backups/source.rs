@@ -10,6 +10,7 @@ use knot_core::{
     model::{BackupProgress, Tree},
 };
 use parking_lot::Mutex;
+use tokio_util::sync::DropGuard;
 
 use super::listing::{Listing, Listings};
 use crate::{
@@ -37,10 +38,15 @@ impl Source for Counted<'_> {
                 listing.add(item);
             }
         };
-        let next =
-            |mut reader: Reader| async { Ok(reader.next().await?.map(|item| (item, reader))) };
-        let items =
-            async move { Ok(stream::try_unfold(self.files.read(&tree, &known).await?, next)) };
+        let next = |(mut reader, frozen): (Reader, Option<DropGuard>)| async {
+            let item = reader.next().await?;
+            let frozen = frozen.filter(|_| item != Some(Item::End));
+            Ok(item.map(|item| (item, (reader, frozen))))
+        };
+        let items = async move {
+            let frozen = Some(self.files.freeze(&tree).await?);
+            Ok(stream::try_unfold((self.files.read(&tree, &known).await?, frozen), next))
+        };
         let count = |item: &Item| match item {
             Item::Entry(entry) | Item::Unchanged(entry) if entry.kind != Kind::Directory => {
                 self.progress.lock().files += 1;

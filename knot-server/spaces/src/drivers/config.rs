@@ -137,7 +137,7 @@ impl DriverConfig {
     pub fn docker(&self, owner: Owner) -> Option<Docker> {
         let EngineSection { enabled, host } = self.docker.clone();
         let docker = enabled.0.then(|| Docker::new(owner, host, knot_agent_binary::bytes()))?;
-        Some(docker.with_other_agents(knot_agent_binary::others()))
+        Some(docker.with_other_agents(knot_agent_binary::others))
     }
 
     /// Creates the drivers of all enabled platforms.
@@ -158,7 +158,7 @@ impl DriverConfig {
         }
         if self.podman.enabled.0 {
             let podman = Docker::podman(owner, self.podman.host.clone(), agent)
-                .with_other_agents(knot_agent_binary::others());
+                .with_other_agents(knot_agent_binary::others);
             drivers.push(Arc::new(podman.keeping_unused(KEEP_UNUSED)));
         }
         if self.manual.enabled.0 {

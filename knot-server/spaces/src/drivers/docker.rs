@@ -8,6 +8,7 @@
 mod agent;
 mod architecture;
 mod archive;
+mod build;
 mod container;
 mod failure;
 mod find;
@@ -15,12 +16,15 @@ mod firewall;
 mod flavour;
 mod identity;
 mod image;
+mod images;
 mod lenient;
 mod network;
 mod ownership;
 mod protocol;
 mod pull;
 mod scratch;
+mod services;
+mod settings;
 mod start;
 mod stop;
 mod survey;
@@ -45,9 +49,9 @@ use self::{
     unused::Unused,
 };
 use super::{
-    Driver, Engine, Error, FoundVolume, Instance, InstanceSpec, Kept, Labels, LeftoversError,
-    MAX_LOG, Owner, Platform, Progress, StartError, StopError, Stopped, VolumeError, VolumeSpec,
-    locks::Locks,
+    Driver, Engine, Error, FoundVolume, Images, Instance, InstanceSpec, Kept, Labels,
+    LeftoversError, MAX_LOG, Owner, Platform, Progress, Services, StartError, StopError, Stopped,
+    VolumeError, VolumeSpec, locks::Locks,
 };
 
 /// How long an engine may take to answer a query.
@@ -65,7 +69,7 @@ pub struct Docker {
     owner: Owner,
     host: Option<String>,
     agent: &'static [u8],
-    other_agents: &'static [&'static [u8]],
+    other_agents: fn() -> &'static [&'static [u8]],
     /// Created at first use. The engine may have been upgraded, so each probe and each failed listing
     /// replace it.
     client: Mutex<Option<Client>>,
@@ -73,6 +77,7 @@ pub struct Docker {
     shared_agent: SharedAgent,
     scratches: scratch::InUse,
     remembered: Remembered,
+    frozen: services::Frozen,
     machine: OnceCell<Machine>,
     unused: Mutex<Unused>,
     /// How long to keep networks and agents that no container uses.
@@ -110,12 +115,13 @@ impl Docker {
             owner,
             host,
             agent,
-            other_agents: &[],
+            other_agents: || &[],
             client: Mutex::new(None),
             locks: Locks::default(),
             shared_agent: SharedAgent::default(),
             scratches: scratch::InUse::default(),
             remembered: Remembered::default(),
+            frozen: services::Frozen::default(),
             machine: OnceCell::new(),
             unused: Mutex::default(),
             keep: Duration::ZERO,
@@ -129,9 +135,9 @@ impl Docker {
         Self { keep, ..self }
     }
 
-    /// Adds agents for engines of other architectures.
+    /// Adds agents for engines of other architectures. The function is only called for such an engine.
     #[must_use]
-    pub fn with_other_agents(self, other_agents: &'static [&'static [u8]]) -> Self {
+    pub fn with_other_agents(self, other_agents: fn() -> &'static [&'static [u8]]) -> Self {
         Self { other_agents, ..self }
     }
 
@@ -177,13 +183,13 @@ impl Docker {
         self.machine.get_or_try_init(ask).await.copied().unwrap_or_default()
     }
 
-    async fn read_log(&self, instance: &Instance, bytes: usize) -> EngineResult<Vec<u8>> {
+    async fn read_log(&self, container: &str, bytes: usize) -> EngineResult<Vec<u8>> {
         let bytes = bytes.min(MAX_LOG);
         let client = self.client().await?;
         // The last `bytes` bytes are always within the last `bytes` lines.
         let options = LogsOptionsBuilder::new().stdout(true).stderr(true);
         let options = options.tail(&bytes.to_string()).build();
-        let mut output = Box::pin(client.api.logs(&instance.id.0, Some(options)));
+        let mut output = Box::pin(client.api.logs(container, Some(options)));
         let mut last = VecDeque::new();
         while let Some(chunk) =
             with_timeout(RESPONSE_TIMEOUT, async { output.next().await.transpose() })
@@ -200,6 +206,14 @@ impl Docker {
 impl Driver for Docker {
     fn platform(&self) -> Platform {
         self.flavour.platform()
+    }
+
+    fn images(&self) -> Option<&dyn Images> {
+        Some(self)
+    }
+
+    fn services(&self) -> Option<&dyn Services> {
+        Some(self)
     }
 
     fn probe(&self) -> BoxFuture<'_, Result<Engine, Error>> {
@@ -279,10 +293,11 @@ impl Driver for Docker {
     }
 
     fn identity(&self) -> BoxFuture<'_, Result<Option<String>, Error>> {
-        Box::pin(async {
-            let identity = async { identity::of(&self.client().await?).await };
-            identity.await.map_err(|failure| self.flavour.engine("return its identity", failure))
-        })
+        Box::pin(self.ask("return its identity", identity::of))
+    }
+
+    fn host_name(&self) -> BoxFuture<'_, Result<Option<String>, Error>> {
+        Box::pin(self.ask("return its host name", identity::host_name))
     }
 
     fn remove_leftovers(&self, space: Uuid) -> BoxFuture<'_, Result<(), LeftoversError>> {
@@ -324,7 +339,7 @@ impl Driver for Docker {
         bytes: usize,
     ) -> BoxFuture<'a, Result<Vec<u8>, Error>> {
         Box::pin(async move {
-            let read = self.read_log(instance, bytes).await;
+            let read = self.read_log(&instance.id.0, bytes).await;
             read.map_err(|failure| self.flavour.engine("read a container's output", failure))
         })
     }

@@ -3,6 +3,7 @@
 use std::{
     collections::{BTreeMap, BTreeSet},
     fmt,
+    net::IpAddr,
 };
 
 use knot_core::{
@@ -78,6 +79,15 @@ pub struct InstanceSpec {
     pub user: Option<Uuid>,
     /// The home directory of a space, if this is a helper that serves it. Only used by `local`.
     pub home: Option<HomeDirectory>,
+    /// Further host names. Only used by `docker` and `podman`, like all of the following.
+    pub hosts: BTreeMap<String, IpAddr>,
+    /// The engine's runtime, if it is not the default one.
+    pub runtime: Option<String>,
+    /// Whether the instance has all rights of root on its host.
+    pub privileged: bool,
+    /// If the instance will be saved as an image, the [description](super::ImageDetails::description) of
+    /// that image. The engine then learns none of the instance's variables.
+    pub description: Option<String>,
 }
 
 /// A home directory that a platform keeps in addition to volumes.
@@ -252,8 +262,14 @@ impl InstanceSpec {
         Ok(all)
     }
 
+    /// Returns whether the agent runs as root, whatever user the image has.
+    pub(crate) fn runs_as_root(&self) -> bool {
+        let workspace = self.launch.workspace.as_ref();
+        self.launch.helper || workspace.is_some_and(|workspace| workspace.container.is_some())
+    }
+
     /// Returns the maximum number of processes and threads.
-    pub(super) fn process_limit(&self) -> u64 {
+    pub(crate) fn process_limit(&self) -> u64 {
         self.max_processes.unwrap_or(DEFAULT_MAX_PROCESSES)
     }
 

@@ -143,7 +143,7 @@ impl<'a> Storage<'a> {
 
     fn volumes(&self) -> Vec<(Tree, Doc<Volume>)> {
         let mut volumes = crate::indexes::volumes_of(&self.context.replica, self.space.id());
-        volumes.retain(|volume| volume.platform == self.template.platform);
+        volumes.retain(|volume| volume.platform == self.template.platform && !volume.cache);
         volumes.into_iter().map(|volume| (volume.tree(volume.id()), volume)).collect()
     }
 

@@ -1,6 +1,6 @@
 //! Rules for the fields that say how an image becomes a container.
 
-use knot_core::model::PullPolicy;
+use knot_core::model::{EngineAccess, PullPolicy};
 
 use super::Validator;
 use crate::drivers::Platform;
@@ -9,6 +9,30 @@ use crate::drivers::Platform;
 const MIN_SHM_SIZE: u64 = 1 << 20;
 
 impl Validator<'_> {
+    /// Checks the fields that only Docker and Podman support.
+    pub(super) fn engine(&mut self) {
+        let template = self.template;
+        let fields = [
+            ("runtime", !template.runtime.is_empty()),
+            ("privileged", template.privileged),
+            ("services", !template.declared_services().is_empty()),
+        ];
+        for (field, is_set) in fields {
+            if is_set && !self.is_docker_or_podman() {
+                let why = format!(
+                    "platform {} does not support `{field}`: remove it, or use docker or podman",
+                    template.platform
+                );
+                self.report(field, why);
+            }
+        }
+        let runtime = &template.runtime;
+        if !runtime.is_empty() && format!("runtime:{runtime}").parse::<EngineAccess>().is_err() {
+            let why = format!("invalid runtime `{runtime}`: expected a name such as sysbox-runc");
+            self.report("runtime", why);
+        }
+    }
+
     /// Checks `pull`, `shm_size` and `entrypoint`.
     pub(super) fn container(&mut self) {
         let template = self.template;

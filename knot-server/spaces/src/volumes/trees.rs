@@ -74,6 +74,22 @@ pub(crate) async fn declare(
     record_volume(context, id, spec).await
 }
 
+/// Excludes a declared volume from backups and moves.
+pub(crate) async fn mark_as_cache(
+    context: &Context,
+    space: Id<Space>,
+    name: &str,
+) -> Result<(), EditError> {
+    let edit =
+        context.replica.edit(Volume::id_of(space, name), Author::Server(context.me), |edit| {
+            if !edit.cache {
+                edit.set(Volume::cache, true);
+            }
+            Ok(())
+        });
+    edit.await.map(drop)
+}
+
 /// Replaces a volume that a user has attached by its copy on this server.
 pub(crate) async fn attach_copy(
     context: &Context,

@@ -6,7 +6,7 @@
 use std::{ops::Deref, time::Duration};
 
 use knot_core::{
-    agent::Report,
+    agent::{Report, workspace::WorkspaceReport},
     clock::Timestamp,
     generation::Generation,
     id::ServerId,
@@ -128,6 +128,10 @@ pub(super) enum Action {
     RecordDisk(u64),
     /// Record why the main command could not start, or how it failed.
     RecordCommandFailure(String),
+    /// Record this report about the workspace.
+    RecordWorkspace(Box<WorkspaceReport>),
+    /// Save the instance as an image, because its creation commands have succeeded.
+    SaveImage,
     /// Remove the instance that something outside the space has ended, and start the space again.
     Revive(Interruption),
     /// Give the space the next term on this server.
@@ -189,6 +193,9 @@ pub(super) fn decide(
     let seen_running = seen.memory.seen_running == Some(seen.status.generation);
     if let Some(interruption) = Interruption::behind(&step, &inputs, seen_running) {
         return Decision { action: Action::Revive(interruption), waiting_since: None, stale };
+    }
+    if let Some(action) = seen.workspace_action(&step) {
+        return record(action);
     }
     let waits = matches!(step, Step::WaitFor(_))
         || (inputs.engine_unresponsive && matches!(step, Step::IdleFor(_)));
@@ -310,7 +317,9 @@ impl<S: Deref<Target = Space>, T: Deref<Target = Template>> Observation<S, T> {
     /// Records the size of the space's files if it has changed much. Other servers check it before
     /// they let the owner start a space.
     fn disk_action(&self) -> Option<Action> {
-        let (recorded, measured) = (self.status.disk, self.report.as_ref()?.usage.disk?);
+        let image = self.status.workspace.as_ref().map_or(0, |workspace| workspace.image_size);
+        let measured = self.report.as_ref()?.usage.disk?.saturating_add(image);
+        let recorded = self.status.disk;
         let threshold = MIN_DISK_CHANGE.max(recorded / DISK_CHANGE_DIVISOR);
         let is_due = self.freshness.may_act()
             && self.own_space().is_some()
@@ -326,6 +335,26 @@ impl<S: Deref<Target = Space>, T: Deref<Target = Template>> Observation<S, T> {
             && matches!(self.status.state, ObservedState::Starting | ObservedState::Running)
             && self.status.command_failure.is_none();
         is_due.then(|| Action::RecordCommandFailure(why.clone()))
+    }
+
+    /// Returns what the agent's report about the workspace requires before the plan's next step.
+    ///
+    /// A hostile agent can change its report all the time, so recording it never delays a stop.
+    fn workspace_action(&self, step: &Step) -> Option<Action> {
+        let (recorded, reported) =
+            (self.status.workspace.as_ref()?, self.report.as_ref()?.workspace.as_ref()?);
+        let has_agent = self.status.is_usable() || self.status.state == ObservedState::Starting;
+        self.own_space()
+            .filter(|_| has_agent && self.freshness.may_act() && self.instances.is_some())?;
+        let is_running = *step == Step::SetState(ObservedState::Running);
+        let is_idle = matches!(step, Step::Idle | Step::IdleFor(_));
+        if (is_running || is_idle) && recorded.reported != **reported {
+            return Some(Action::RecordWorkspace(reported.clone()));
+        }
+        // Saving can take minutes, in which the worker could not record that the space runs.
+        let is_starting = is_running || (is_idle && self.status.state == ObservedState::Starting);
+        let can_wait = !is_starting && !matches!(step, Step::Fail(_));
+        (recorded.unsaved && reported.created && can_wait).then_some(Action::SaveImage)
     }
 
     /// Returns what to do if the plan has no step.

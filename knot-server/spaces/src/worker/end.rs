@@ -18,7 +18,7 @@ use crate::{
     failure::Failure,
     logs::Kind,
     plan::{self, Cause},
-    restart, volumes,
+    restart, volumes, workspace,
 };
 
 /// Maximum length of the last line of output that a cause quotes, in bytes.
@@ -166,6 +166,9 @@ impl Worker {
         {
             // Leftover directories cost only disk space, and the error names them.
             tracing::warn!(space = %self.space, %error, "removing a deleted space's data failed");
+        }
+        if let (Ok(driver), Some(_)) = (self.driver(&status.driver), &status.workspace) {
+            workspace::remove_images(&**driver, self.space).await;
         }
         self.context.logs.remove(self.space.uuid());
         self.context.usages.remove(self.space.uuid());

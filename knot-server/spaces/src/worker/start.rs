@@ -2,8 +2,9 @@
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
+use futures_util::FutureExt as _;
 use knot_core::{
-    agent::{Launch, ServerAddress},
+    agent::{Launch, STARTUP_LIMIT, ServerAddress},
     clock::Timestamp,
     generation::Generation,
     id::ChangeHash,
@@ -19,7 +20,7 @@ use crate::{
     current::{Current, Invalid, current},
     desired_changes,
     drivers::{
-        BindMount, Driver, Instance, InstanceSpec, MilliCpus, Platform, Progress, StartError,
+        BindMount, Driver, Error, Instance, InstanceSpec, MilliCpus, Platform, Progress, StartError,
     },
     failure::Failure,
     host_policy,
@@ -27,7 +28,8 @@ use crate::{
     plan::copying_move,
     port_variables,
     resolved_template::{ResolvedTemplate, resolve},
-    transfer, volumes,
+    transfer,
+    workspace::{self, Layout, Origin, Setup},
 };
 
 /// How long to wait for the template edits and variables that the user had seen when requesting the
@@ -71,7 +73,9 @@ impl Worker {
             () = self.cancelled(space) => return Ok(()),
         };
         let before = self.status();
+        let crash = workspace::crash_of(&before);
         let status = SpaceStatus {
+            workspace: workspace::carried(&before, generation),
             state: ObservedState::Provisioning,
             generation,
             started: Timestamp::now(),
@@ -95,12 +99,15 @@ impl Worker {
         self.write(status.clone()).await?;
         self.context.helpers.interrupt(self.space).await;
         let started = match template {
-            Ok(template) => self.provision_in_time(space, &template, generation, &key).await,
+            Ok(template) => {
+                self.provision_until_cancelled(space, &template, generation, &key, crash).await
+            }
             Err(failure) => Err(failure),
         };
         if let (false, Some(on)) = (matches!(started, Ok(Some(_))), platform(&status.driver)) {
             self.context.engines.refresh_after_start(on, self.space.uuid()).await;
         }
+        let status = SpaceStatus { workspace: self.status().workspace, ..status };
         match started {
             Ok(Some((platform, instance))) => {
                 self.context.engines.set_instance(platform, &instance, true);
@@ -110,7 +117,9 @@ impl Worker {
                      blocks UDP from its machine to the servers";
                 let notice = is_manual.then(|| Notice::new(NoticeKind::Waiting, message));
                 let notice = notice.or(self.status().notice);
-                self.write(SpaceStatus { state: ObservedState::Starting, notice, ..status }).await
+                let startup_timeout = startup_timeout(&status);
+                let state = ObservedState::Starting;
+                self.write(SpaceStatus { state, notice, startup_timeout, ..status }).await
             }
             // The start was cancelled. The refresh above has found what it left behind.
             Ok(None) => Ok(()),
@@ -180,60 +189,118 @@ impl Worker {
         Ok(ResolvedTemplate::new(template.id(), revision))
     }
 
-    /// Provisions the space within the start deadline; returns `None` if the start is cancelled.
-    async fn provision_in_time(
+    /// Provisions the space; returns `None` if the start is cancelled.
+    async fn provision_until_cancelled(
         &self,
         space: &Doc<Space>,
         template: &ResolvedTemplate,
         generation: Generation,
         key: &KeyPair,
+        crash: Option<String>,
     ) -> Result<Option<(Platform, Instance)>, Failure> {
-        let limit = self.context.options.start_deadline;
-        // A start that is dropped may already have sent its request to the engine.
-        let mark_unknown = || {
-            if let Some(platform) = platform(&template.platform) {
-                self.context.engines.mark_unknown(platform, self.space.uuid());
-            }
-        };
         let started = async {
-            // Restoring files and waiting for a permit do not count towards the deadline.
             transfer::restore(&self.context, space).await?;
-            let _permit = self.context.starts.acquire().await?;
-            let provision = self.provision(space, template, generation, key);
-            timeout(limit, provision).await.unwrap_or_else(|_| {
-                mark_unknown();
-                Err(Failure(format!(
-                    "the container did not start within {} s: check the engine, and try again",
-                    limit.as_secs()
-                )))
-            })
+            let (template, spec) = &self.resolve(space, template, generation, key).await?;
+            let driver = self.driver(&template.platform)?;
+            let setup = Setup::new(&self.context, space, template, driver, spec.clone());
+            let started = self.provision(&setup, &**driver, crash).await;
+            let workspace = setup.status();
+            if workspace != self.status().workspace {
+                self.write(SpaceStatus { workspace, ..self.status() }).await?;
+            }
+            Ok((driver.platform(), started?))
+        };
+        // A build can take an hour. Users who have mended what it waits for need not wait too.
+        let is_superseded = || {
+            let now = self.context.replica.get(self.space);
+            now.is_some_and(|now| now.repository.is_some() && now.restart >= generation)
         };
         tokio::select! {
-            started = started => started.map(Some),
-            () = self.cancelled(space) => {
-                mark_unknown();
+            started = started.boxed() => started.map(Some),
+            () = self.wait_while(|| self.should_run(space) && !is_superseded()) => {
+                self.mark_unknown(platform(&template.platform));
                 Ok(None)
             }
         }
     }
 
+    /// Starts the instance and its services, from the template's image if the repository's does not start.
     async fn provision(
+        &self,
+        setup: &Setup<'_>,
+        driver: &dyn Driver,
+        crash: Option<String>,
+    ) -> Result<Instance, Failure> {
+        let origin = setup.choose(crash).await;
+        let (layout, instance) = match (self.start_in_time(setup, driver, &origin).await?, origin) {
+            (Err(error), Origin::Repository { .. }) if may_be_caused_by_repository(&error) => {
+                let origin = setup.retreat(&knot_core::with_causes(&error));
+                self.start_in_time(setup, driver, &origin).await??
+            }
+            (started, _) => started?,
+        };
+        setup.remove_builder();
+        if let Err(failure) = setup.start_services(&instance, &layout.services).await {
+            // The plan removes no instance of a generation that has failed to start.
+            driver.stop(&instance, layout.spec.launch.stop_limit()).await.ok();
+            return Err(failure);
+        }
+        Ok(instance)
+    }
+
+    /// Starts the instance within the start deadline. Waiting for a permit does not count towards it.
+    async fn start_in_time(
+        &self,
+        setup: &Setup<'_>,
+        driver: &dyn Driver,
+        origin: &Origin,
+    ) -> Result<Result<(Layout, Instance), StartError>, Failure> {
+        let (_permit, limit) =
+            (self.context.starts.acquire().await?, self.context.options.start_deadline);
+        let started = async {
+            let layout = setup.lay_out(origin).await?;
+            let (id, generation) = (self.space, layout.spec.launch.generation);
+            let log = self.context.logs.open(id.uuid(), generation, Kind::Provision);
+            let progress = Progress::new(move |line| {
+                tracing::info!(space = %id, %generation, line);
+                log.line(&format!("{}  INFO {line}", Timestamp::now()));
+            });
+            let instance = self.launch(driver, &layout.spec, &progress).await;
+            Ok(instance.map(|instance| (layout, instance)))
+        };
+        timeout(limit, started).await.unwrap_or_else(|_| {
+            self.mark_unknown(Some(driver.platform()));
+            Err(Failure(format!(
+                "the container did not start within {} s: check the engine, and try again",
+                limit.as_secs()
+            )))
+        })
+    }
+
+    /// A start that is dropped may already have sent its request to the engine.
+    fn mark_unknown(&self, platform: Option<Platform>) {
+        if let Some(platform) = platform {
+            self.context.engines.mark_unknown(platform, self.space.uuid());
+        }
+    }
+
+    /// Fills in a template, and returns it with the instance that it describes, without volumes.
+    async fn resolve(
         &self,
         space: &Doc<Space>,
         template: &ResolvedTemplate,
         generation: Generation,
         key: &KeyPair,
-    ) -> Result<(Platform, Instance), Failure> {
+    ) -> Result<(ResolvedTemplate, InstanceSpec), Failure> {
         for warning in crate::rules::misread(template) {
             let log = self.context.logs.open(self.space.uuid(), generation, Kind::Provision);
             log.line(&format!("warning: correct the template: {warning}"));
         }
-        let template = &resolve(self.context.net.keyring(), space, template, generation)?;
+        let template = resolve(self.context.net.keyring(), space, template, generation)?;
         let policy = host_policy::current(&self.context.replica);
-        if let Some(denied) = host_policy::violations(&policy, template).into_iter().next() {
+        if let Some(denied) = host_policy::violations(&policy, &template).into_iter().next() {
             return Err(denied.into());
         }
-        let driver = self.driver(&template.platform)?;
         let launch = Launch {
             space: self.space.uuid(),
             name: space.name.clone(),
@@ -247,15 +314,17 @@ impl Worker {
             health_command: template.health_command.clone(),
             startup_timeout: template.startup_timeout,
             stop_grace: Some(self.context.options.stop_grace.as_secs()),
+            builder: false,
+            workspace: None,
         };
-        let mut spec = InstanceSpec {
+        let spec = InstanceSpec {
             launch,
             config_hash: template.config_hash(),
             image: template.image.clone(),
             pull: template.pull,
             entrypoint: template.entrypoint,
             command: template.command.clone(),
-            environment: self.environment(space, template),
+            environment: self.environment(space, &template),
             network: Some(template.network.clone()).filter(|network| !network.is_empty()),
             allow_sudo: template.allow_sudo,
             memory: template.memory,
@@ -281,15 +350,12 @@ impl Worker {
             desired_change: desired_changes::newest(&self.context.replica, self.space).await,
             user: Some(space.owner().uuid()),
             home: None,
+            hosts: BTreeMap::new(),
+            runtime: Some(template.runtime.clone()).filter(|runtime| !runtime.is_empty()),
+            privileged: template.privileged,
+            description: None,
         };
-        volumes::mount(&self.context, space, template, &**driver, &mut spec).await?;
-        let id = self.space;
-        let log = self.context.logs.open(id.uuid(), generation, Kind::Provision);
-        let progress = Progress::new(move |line| {
-            tracing::info!(space = %id, %generation, line);
-            log.line(&format!("{}  INFO {line}", Timestamp::now()));
-        });
-        Ok((driver.platform(), self.launch(&**driver, &spec, &progress).await?))
+        Ok((template, spec))
     }
 
     /// Returns the template's environment, with the addresses of the space's ports.
@@ -375,6 +441,29 @@ impl Worker {
             woken.await;
         }
     }
+}
+
+/// Returns the time limit from the agent's first link until the space runs, in seconds.
+fn startup_timeout(status: &SpaceStatus) -> Option<u64> {
+    let script = status.startup_timeout.unwrap_or(STARTUP_LIMIT.as_secs());
+    match status.workspace {
+        Some(_) => Some(script.saturating_add(workspace::AGENT_DEADLINE.as_secs())),
+        None => status.startup_timeout,
+    }
+}
+
+/// Returns whether the template's image could start where the repository's has failed with this error.
+fn may_be_caused_by_repository(error: &StartError) -> bool {
+    matches!(
+        error,
+        StartError::Engine(Error::Unknown { .. })
+            | StartError::Invalid(_)
+            | StartError::Image { .. }
+            | StartError::Limits { .. }
+            | StartError::Mount { .. }
+            | StartError::Network { .. }
+            | StartError::Agent { .. }
+    )
 }
 
 fn bind_mount(path: &str, source: &str) -> BindMount {

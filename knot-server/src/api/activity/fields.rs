@@ -8,8 +8,8 @@ use std::{
 
 use knot_api::{ActivityEntry, ActivityObject, FieldDifference};
 use knot_core::{
-    doc::history::History,
-    id::{Author, ChangeHash, DocId},
+    doc::history::{Change, History},
+    id::{Author, DocId},
     model,
     schema::{Fields, Scalar},
 };
@@ -37,7 +37,12 @@ const PLAIN_USER_FIELDS: &[&str] = &[
     "external_id",
     "external_name",
     "external_details",
+    "git_name",
+    "git_email",
+    "dotfiles",
 ];
+/// The fields of secrets that are not secret themselves.
+const PLAIN_SECRET_FIELDS: &[&str] = &["name", "secret_kind", "repositories", "templates"];
 /// The fields of identity providers that contain no secrets.
 const PLAIN_PROVIDER_FIELDS: &[&str] = &[
     "name",
@@ -50,63 +55,72 @@ const PLAIN_PROVIDER_FIELDS: &[&str] = &[
     "roles",
 ];
 
+/// An object of an entry that names a change.
+struct Written {
+    /// The beginning of the change's hash.
+    change: String,
+    user: ActivityObject,
+    /// The time of the entry.
+    time: String,
+}
+
 /// Adds the changed fields to all entries. Leaves out what this server cannot read.
 pub(super) async fn add(app: &App, caller: &Caller, entries: &mut [ActivityEntry]) {
-    for entry in entries {
-        let user = entry.user.clone().unwrap_or_default();
-        for object in &mut entry.objects {
-            let visible = Visible::to(caller, &object.kind);
-            let fields = read(app, object, visible, user.clone(), entry.time.clone()).await;
-            object.fields = fields.unwrap_or_default();
+    let mut by_document: BTreeMap<DocId, Vec<_>> = BTreeMap::new();
+    for ActivityEntry { user, time, objects, .. } in entries {
+        for ActivityObject { kind, id, change, fields, .. } in objects {
+            if let (Some(change), Ok(doc)) = (change.clone(), format!("{kind}/{id}").parse()) {
+                let (user, time) = (user.clone().unwrap_or_default(), time.clone());
+                by_document.entry(doc).or_default().push((Written { change, user, time }, fields));
+            }
+        }
+    }
+    for (doc, mut objects) in by_document {
+        objects.sort_by(|(a, _), (b, _)| a.time.cmp(&b.time));
+        let (written, targets): (Vec<_>, Vec<_>) = objects.into_iter().unzip();
+        let found = read(app, doc, Visible::to(caller, doc.kind.as_str()), written).await;
+        for (target, fields) in targets.into_iter().zip(found.unwrap_or_default()) {
+            *target = fields;
         }
     }
 }
 
+/// Returns the fields that each change of a document wrote. That takes one pass over its history if the
+/// oldest change comes first.
 async fn read(
     app: &App,
-    object: &ActivityObject,
+    doc: DocId,
     visible: Visible,
-    user: ActivityObject,
-    time: String,
-) -> Option<Vec<FieldDifference>> {
-    let digits = object.change.clone()?;
-    let doc: DocId = format!("{}/{}", object.kind, object.id).parse().ok()?;
+    written: Vec<Written>,
+) -> Option<Vec<Vec<FieldDifference>>> {
     let history = app.replica.history(doc).await.ok()?;
     let replica = app.replica.clone();
     let work = move || {
-        let (old, new) = states(&history, doc, &digits, &user, &time)?;
+        let (mut replay, schema) = (history.replay(), model::schema());
         let names = |doc: DocId| replica.name_of(doc).unwrap_or_else(|| doc.uuid.to_string());
-        Some(differences(doc.kind.as_str(), &old, &new, visible, &names))
+        let mut fields = |written: &Written| {
+            let change = own_change(&history, written)?;
+            let old = replay.at(&change.parents, doc.kind, &schema).ok()?.fields;
+            let new = replay.at(&[change.hash], doc.kind, &schema).ok()?.fields;
+            Some(differences(doc.kind.as_str(), &old, &new, visible, &names))
+        };
+        written.iter().map(|written| fields(written).unwrap_or_default()).collect()
     };
     // This takes some milliseconds per thousand changes.
-    tokio::task::spawn_blocking(work).await.ok()?
+    tokio::task::spawn_blocking(work).await.ok()
 }
 
-/// Returns the document before and after a change, if the change belongs to the request of a user at
-/// that time. A response also shows documents that others have changed.
-fn states(
-    history: &History,
-    doc: DocId,
-    change: &str,
-    user: &ActivityObject,
-    time: &str,
-) -> Option<(Fields, Fields)> {
-    let hash = *history.find_by_prefix(change).first()?;
-    let change = history.change(&hash)?;
+/// Returns the change, if it belongs to the request. A response also shows documents that others have
+/// changed.
+fn own_change(history: &History, Written { change, user, time }: &Written) -> Option<Change> {
+    let change = history.change(history.find_by_prefix(change).first()?)?;
     let is_author = match change.author? {
         Author::User(id) => id.to_string() == user.id,
         // Servers write the changes of identity providers.
         Author::Server(_) => user.kind == "provider",
     };
     // Times in this format sort like text.
-    if !is_author || change.time.plus(MAX_DELAY).to_string().as_str() < time {
-        return None;
-    }
-    let state = |heads: &[ChangeHash]| match heads {
-        [] => Some(Fields::new()),
-        heads => Some(history.at(heads, doc.kind, &model::schema()).ok()?.fields),
-    };
-    Some((state(&change.parents)?, state(&[hash])?))
+    (is_author && change.time.plus(MAX_DELAY).to_string() >= *time).then_some(change)
 }
 
 /// The fields of a document whose values a caller may see.
@@ -123,6 +137,7 @@ impl Visible {
             "space" | "volume" => (Permission::SeeSpaces, Self::All),
             "template" => (Permission::Templates, Self::All),
             "user" => (Permission::Users, Self::Only(PLAIN_USER_FIELDS)),
+            "secret" => (Permission::Users, Self::Only(PLAIN_SECRET_FIELDS)),
             "provider" => (Permission::Users, Self::Only(PLAIN_PROVIDER_FIELDS)),
             "group" | "role" | "token" | "default-limits" => (Permission::Users, Self::All),
             "write-policy" => (Permission::Servers, Self::All),
@@ -153,12 +168,14 @@ fn is_known(kind: &str, field: &str) -> bool {
             "fill",
             "filled",
             "move_ended",
+            "rebuild",
             "restart",
             "restored_copy",
             "template_heads",
             "variables_seen",
             "volumes_reset_at",
         ],
+        "secret" => &["basis"],
         "token" => &["basis", "created", "hash", "user"],
         "user" => &["ended_sessions", "resets", "sign_outs"],
         "volume" => &["discard", "engine", "reattach"],
@@ -172,7 +189,8 @@ fn is_telling(kind: &str, field: &str) -> bool {
     let telling: &[&str] = match kind {
         "group" => &["description"],
         "role" => &["permissions", "second_factor"],
-        "space" => &["placement", "template"],
+        "secret" => &["repositories", "secret_kind", "templates"],
+        "space" => &["placement", "repository", "template"],
         "template" => &["image", "platform"],
         "token" => &["expires", "scopes"],
         "user" => &["roles"],
@@ -185,6 +203,9 @@ fn is_telling(kind: &str, field: &str) -> bool {
 /// Returns the name of a field in the API.
 fn label<'a>(kind: &str, field: &'a str) -> &'a str {
     match (kind, field) {
+        ("secret", "login") => "user",
+        ("secret", "repositories" | "templates") => "scope",
+        ("secret", "secret_kind") => "kind",
         ("space", "moving") => "moving_to",
         ("space", "offers") => "offered_to",
         ("space", "ownership") => "owner",

@@ -3,9 +3,8 @@
 use std::{net::IpAddr, sync::Arc};
 
 use axum::{
-    extract::{FromRequestParts as _, MatchedPath, RawPathParams, Request, State},
+    extract::{FromRequestParts as _, MatchedPath, RawPathParams, Request},
     http::{Method, StatusCode},
-    middleware::Next,
     response::Response,
 };
 use knot_api::ActivityOutcome;
@@ -21,6 +20,7 @@ use crate::{
     },
     app::App,
     http::extract::ClientAddress,
+    http::next::Next,
     metrics::METRICS,
     problem::Code,
 };
@@ -32,20 +32,17 @@ const MAX_NAME_LEN: usize = 100;
 
 /// Runs a request. Records it before the response leaves, if it changed something, signed a user in,
 /// entered another user's space or was refused.
-pub(crate) async fn record(
-    State(app): State<App>,
-    ClientAddress(address): ClientAddress,
-    request: Request,
-    next: Next,
-) -> Response {
+pub(crate) async fn record(app: &App, request: Request, next: impl Next) -> Response {
     let (mut parts, body) = request.into_parts();
-    let parameters = RawPathParams::from_request_parts(&mut parts, &app).await.ok();
+    let Ok(ClientAddress(address)) = ClientAddress::from_request_parts(&mut parts, app).await;
+    let parameters = RawPathParams::from_request_parts(&mut parts, app).await.ok();
     let (method, route) = (parts.method.clone(), parts.extensions.get::<MatchedPath>().cloned());
     let target = Target { method, route, parameters, address };
     let (signs_in, writes) = (target.action().is_some_and(is_sign_in), target.writes());
     let notes = Arc::<Mutex<Notes>>::default();
-    let mut write = writes.then(|| Write::begin(&app, target.request(), &notes));
-    let handled = with_notes(Arc::clone(&notes), next.run(Request::from_parts(parts, body)));
+    let mut write = writes.then(|| Write::begin(app, target.request(), &notes));
+    let handled = std::pin::pin!(next.run(Request::from_parts(parts, body)));
+    let handled = with_notes(Arc::clone(&notes), handled);
     let response = match write.as_ref().and_then(|write| write.memo.as_ref()) {
         Some(memo) => memo.scope(handled).await,
         None => handled.await,

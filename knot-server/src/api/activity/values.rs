@@ -6,13 +6,13 @@ use knot_core::{
     clock::Timestamp,
     id::{DocId, Id},
     model::{
-        Amount, Forward, Group, Move, MovedVolumes, Ownership, Placement, PortGrant, Role, Server,
-        Space, Template, User, UserKey,
+        Amount, Consent, Forward, Group, Move, MovedVolumes, Ownership, Placement, PortGrant, Role,
+        Server, Space, Template, User, UserKey,
     },
     schema::{Entity, FieldValue as _, Scalar},
 };
 
-use crate::health::minute;
+use crate::{health::minute, template_file::notation};
 
 /// Returns the name of a document, or its id if the name is unknown.
 pub(super) type Names<'a> = &'a dyn Fn(DocId) -> String;
@@ -29,15 +29,18 @@ pub(super) fn value(
         Scalar::Int(number) => number_value(kind, field, *number),
         Scalar::Text(text) => match (kind, field) {
             ("space", "ownership") => owner(text, names),
+            ("space", "consent") => consent(text),
             ("space", "placement") => home(text, names),
             ("space", "moving") => new_home(text, names),
             ("space", "port_access") => visitors(text),
+            ("space", "repository") => Some(text.trim_end().to_owned()),
             ("space", "forwards") => forward(text, names),
             ("space", "template") => name::<Template>(text, names),
             ("volume", "space") => name::<Space>(text, names),
             ("volume", "owner") => name::<User>(text, names),
             ("volume", "server") => name::<Server>(text, names),
             ("template", "command") => list(value),
+            ("template", "services") => Some(notation::text(&format!("services/{entry}"), value)),
             (_, "limits") => limit(entry, text),
             _ => None,
         },
@@ -58,6 +61,9 @@ pub(super) fn element(
     let shown = match (kind, field, value) {
         ("space", "shares" | "offers", _) | ("group", "members", _) => name::<User>(entry, names),
         ("space", "depends_on", _) => name::<Space>(entry, names),
+        ("secret", "templates", _) => {
+            name::<Template>(entry, names).map(|name| format!("template:{name}"))
+        }
         ("template", "groups", _) => name::<Group>(entry, names),
         // Built-in roles have no id.
         ("user" | "group", "roles", _) => name::<Role>(entry, names),
@@ -108,6 +114,12 @@ fn new_home(requested: &str, names: Names<'_>) -> Option<String> {
 
 fn server(placement: Placement, names: Names<'_>) -> String {
     name_of(Id::<Server>::from_uuid(placement.server.0).into(), names)
+}
+
+fn consent(consent: &str) -> Option<String> {
+    Some(
+        if consent.parse::<Consent>().ok()?.clone_only { "clone-only" } else { "given" }.to_owned(),
+    )
 }
 
 fn visitors(grant: &str) -> Option<String> {

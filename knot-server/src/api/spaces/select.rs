@@ -6,7 +6,7 @@ use std::{cmp::Ordering, iter};
 use knot_api::Spaces;
 use knot_core::{
     id::{Id, ServerId},
-    model::{Server, Space},
+    model::{ObservedState, Server, Space},
     names::Purpose,
     replica::Doc,
 };
@@ -24,6 +24,9 @@ use crate::{
     names::{self, users},
     problem::Problem,
 };
+
+/// Spaces are few if they are at most this fraction of their group.
+const FEW_DIVISOR: usize = 16;
 
 type Rows = Box<dyn Iterator<Item = Doc<Space>>>;
 
@@ -49,6 +52,9 @@ pub(super) fn select(
         let space = id.parse().ok().and_then(|id: Id<Space>| replica.get(id));
         others.extend(space.filter(|space| among.contains(space)));
         Box::new(iter::empty())
+    } else if let Some(few) = few_in_state(app, query, among) {
+        others.extend(few);
+        Box::new(iter::empty())
     } else if start.field == "created" {
         rows(among, among.by_creation(replica), &start)
     } else if start.field == "name" {
@@ -70,6 +76,18 @@ pub(super) fn select(
     let ordered = ordered.take_while(|space| may_see(caller, space));
     let ordered = ordered.filter(|space| !out_of_place.contains(&space.id()));
     query.select_from::<Spaces, _>(ordered, others, |space, name| views.field(space, name))
+}
+
+/// Returns the spaces of a group that may be in the state that the filter names. Returns `None` if the state
+/// is common: reading the group in order then fills a page sooner.
+fn few_in_state(app: &App, query: &ListQuery, among: Among) -> Option<Vec<Doc<Space>>> {
+    let state = serde_json::from_value(query.condition("observed")?.into()).ok();
+    // No record has the state `unreachable`.
+    let state = state.filter(|state| *state != ObservedState::Unknown)?;
+    let max = among.by_name(&app.replica).count() / FEW_DIVISOR;
+    let ids = Tally::read(&app.replica, |all| Vec::from_iter(all.maybe_in(state).take(max + 1)));
+    let spaces = ids.iter().filter_map(|id| app.replica.get(*id));
+    (ids.len() <= max).then(|| spaces.filter(|space| among.contains(space)).collect())
 }
 
 /// Returns the spaces of an index in the order of the request, from its cursor on.

@@ -8,10 +8,26 @@ use knot_core::{
 };
 use knot_spaces::drivers::Platform;
 
+use super::setup;
 use crate::{
     app::{Reachability, agent_stream::AGENT_MISSING},
     display::{SEALED, is_sealed},
 };
+
+/// Returns the state of a space, as the API shows it.
+pub(super) fn observed_state(
+    stand_in: Option<&StandInStatus>,
+    reachability: Reachability,
+    status: Option<&SpaceStatus>,
+) -> Observed {
+    match (stand_in, reachability) {
+        (Some(stand_in), _) => observed(stand_in.state),
+        (None, Reachability::Unreachable { .. }) => Observed::Unreachable,
+        (None, Reachability::Reachable) => {
+            status.map_or(Observed::Created, |one| observed(one.state))
+        }
+    }
+}
 
 /// Everything that the view of a space depends on.
 #[derive(Debug)]
@@ -72,19 +88,17 @@ pub(super) fn show(context: SpaceContext<'_>) -> Space {
     } = context;
     let ServerId(home_id) = space.placement.server;
     let home = home.map_or_else(|| home_id.to_string(), str::to_owned);
-    let (observed, since, cause) = match (stand_in, reachability, status) {
-        (Some(stand_in), ..) => (observed(stand_in.state), Some(stand_in.since), stand_in.message),
+    let observed = observed_state(stand_in.as_ref(), reachability, status);
+    let (since, cause) = match (stand_in, reachability, status) {
+        (Some(stand_in), ..) => (Some(stand_in.since), stand_in.message),
         (None, Reachability::Unreachable { since }, _) => (
-            Observed::Unreachable,
             since,
             Some(format!(
                 "its home {home} is unreachable from this server; requests are saved, and take \
                  effect once the home learns of them"
             )),
         ),
-        (None, Reachability::Reachable, None) => {
-            (Observed::Created, Some(space.created), context.progress)
-        }
+        (None, Reachability::Reachable, None) => (Some(space.created), context.progress),
         (None, Reachability::Reachable, Some(status)) => {
             let message = status
                 .cause
@@ -92,7 +106,7 @@ pub(super) fn show(context: SpaceContext<'_>) -> Space {
                 .or(context.progress)
                 .or_else(|| status.notice.as_ref().map(|notice| notice.message.clone()));
             let message = with_remarks(message, status, context.route.is_some());
-            (observed(status.state), Some(status.since), message)
+            (Some(status.since), message)
         }
     };
     let reachable = reachability == Reachability::Reachable;
@@ -167,12 +181,14 @@ pub(super) fn show(context: SpaceContext<'_>) -> Space {
         },
         other_copies: context.other_copies,
         persistent_paths: None,
+        repository: setup::repository(space, status),
+        setup: status.and_then(setup::setup),
         created: space.created.to_string(),
     }
 }
 
-/// Adds to the message about a space why it was restarted, and what became of its agent and its
-/// command.
+/// Adds to the message about a space why it was restarted, the first problem of its set-up, and what
+/// became of its agent and its command.
 fn with_remarks(message: Option<String>, status: &SpaceStatus, has_route: bool) -> Option<String> {
     use model::ObservedState::{Provisioning, Running, Starting, Stopping};
     let restart = status.restart_reason.as_ref().and_then(|why| match status.state {
@@ -184,7 +200,12 @@ fn with_remarks(message: Option<String>, status: &SpaceStatus, has_route: bool) 
     let command = command.map(|why| format!("the command {why}"));
     let is_missing = status.agent_missing && status.is_usable() && !has_route;
     let agent = is_missing.then(|| AGENT_MISSING.to_owned());
-    let parts: Vec<_> = [message, agent, command, restart].into_iter().flatten().collect();
+    let workspace =
+        status.workspace.as_ref().filter(|_| matches!(status.state, Starting | Running));
+    let problem = workspace.and_then(|workspace| workspace.all_problems().next().cloned());
+    let problem =
+        problem.filter(|problem| !message.as_ref().is_some_and(|it| it.contains(problem)));
+    let parts: Vec<_> = [message, problem, agent, command, restart].into_iter().flatten().collect();
     (!parts.is_empty()).then(|| parts.join("; "))
 }
 

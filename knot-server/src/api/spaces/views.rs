@@ -18,7 +18,7 @@ use serde::Deserialize;
 use serde_json::Value;
 use uuid::Uuid;
 
-use super::show::{SpaceContext, show};
+use super::show::{SpaceContext, observed_state, show};
 use crate::{
     access::{
         Caller, Lookup,
@@ -127,6 +127,13 @@ impl<'a> SpaceViews<'a> {
             "home_id" => home.to_string().into(),
             "desired" => doc.desired.to_string().into(),
             "created" => doc.created.to_string().into(),
+            "observed" => {
+                let status: Option<SpaceStatus> = self.app.replica.record(doc.id(), home);
+                let seen = status.as_ref().and_then(|status| stand_in(self.app, doc.id(), status));
+                let state =
+                    observed_state(seen.as_ref(), self.app.reachability(home), status.as_ref());
+                serde_json::to_value(state).unwrap_or_default()
+            }
             _ => {
                 let mut last = self.last.borrow_mut();
                 let known = last.take().filter(|(id, _)| *id == doc.id());

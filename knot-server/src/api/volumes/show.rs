@@ -16,7 +16,10 @@ use crate::{
         lookup::{user_name, volume_owner},
     },
     app::{App, Reachability, cluster::server_name},
-    spaces::volumes::{expected_engine_id, records, visible},
+    spaces::{
+        repository::implied_volumes,
+        volumes::{expected_engine_id, records, visible},
+    },
 };
 
 /// Returns the volumes that a caller may see, including archived ones, sorted by space and name;
@@ -85,7 +88,10 @@ pub(super) fn show(app: &App, lookup: &Lookup<'_>, volume: &Doc<model::Volume>) 
         _ => ("wanted", String::new()),
     };
     let template = owner_space.and_then(|space| app.replica.get(space.template));
-    let path = template.and_then(|template| template.volumes.get(&volume.name).cloned());
+    let path = owner_space.zip(template).and_then(|(space, template)| {
+        let implied = implied_volumes(app, space, &template).remove(&volume.name);
+        implied.or_else(|| template.volumes.get(&volume.name).cloned())
+    });
     Volume {
         id: volume.id().to_string(),
         name: volume.name.clone(),
@@ -99,6 +105,7 @@ pub(super) fn show(app: &App, lookup: &Lookup<'_>, volume: &Doc<model::Volume>) 
         server: server_name(app, server),
         size: volume.size,
         keep: volume.keep,
+        cache: volume.cache,
         cause: cause.or_else(|| {
             unreachable.then(|| "its server is unreachable from this server".to_owned())
         }),

@@ -4,6 +4,7 @@
 #[macro_use(print, println, eprint, eprintln)]
 extern crate knot_cli;
 
+mod authorities;
 mod backup;
 mod commands;
 mod compat;
@@ -243,6 +244,11 @@ fn main() -> ExitCode {
     }
     if is_called("knot") {
         return knot_cli::main();
+    }
+    if let Err(error) = authorities::restart_if_overlooked() {
+        return fail(&format!(
+            "cannot use the file in SSL_CERT_FILE: {error}; save it as UTF-8 without a BOM"
+        ));
     }
     // reqwest and bollard use the provider that the process has installed.
     rustls::crypto::ring::default_provider().install_default().ok();

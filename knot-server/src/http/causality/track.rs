@@ -4,9 +4,8 @@
 use std::sync::{Arc, atomic::Ordering::Relaxed};
 
 use axum::{
-    extract::{Request, State},
+    extract::Request,
     http::{HeaderMap, HeaderValue, header},
-    middleware::Next,
     response::Response,
 };
 use knot_api::{
@@ -23,6 +22,7 @@ use crate::{
     activity::notes::is_identified,
     app::{App, causality},
     auth::cookies::{cookie, session_cookie_name},
+    http::next::Next,
     http::prefer::{PREFERENCE_APPLIED, preference},
     lag::{Lag, Mark, Tolerance},
     metrics::METRICS,
@@ -65,7 +65,7 @@ impl Client {
 }
 
 /// Runs a request once this server holds what its client has seen, or cannot get it.
-pub(crate) async fn track(State(app): State<App>, request: Request, next: Next) -> Response {
+pub(crate) async fn track(app: &App, request: Request, next: impl Next) -> Response {
     if UNTRACKED.iter().any(|path| request.uri().path().starts_with(path)) {
         return next.run(request).await;
     }
@@ -80,11 +80,11 @@ pub(crate) async fn track(State(app): State<App>, request: Request, next: Next) 
         Ok(seen) => (seen, Tolerance::Available),
         Err(ParseTokenError) => (Seen::default(), Tolerance::Invalid),
     };
-    let missing = causality::fetch(&app, &mut seen).await;
+    let missing = causality::fetch(app, &mut seen).await;
     let replica = app.replica.clone();
     let lag = Arc::new(Lag { replica, missing, tolerance, has_banner: false.into() });
 
-    let mut response = lag.scope(next.run(request)).await;
+    let mut response = lag.scope(std::pin::pin!(next.run(request))).await;
 
     let is_refused = response.extensions().get::<Code>() == Some(&Code::Behind);
     let mark = if is_refused { lag.mark(|_| true) } else { lag.own_mark() };

@@ -61,10 +61,14 @@ pub(super) fn lines(log: &str) -> Vec<Line> {
 }
 
 /// Returns what a terminal shows of a line: the text after the last carriage return, without colours.
+/// The name of a step stays in front.
 fn visible(line: &str) -> String {
-    let mut pieces =
-        line.trim_end_matches('\r').rsplit('\r').next().unwrap_or_default().split("\u{1b}[");
-    let first = pieces.next().unwrap_or_default().to_owned();
+    let line = line.trim_end_matches('\r');
+    let (overwritten, last) = line.rsplit_once('\r').unwrap_or(("", line));
+    let step = overwritten.split_inclusive("] ").next().filter(|_| line.starts_with('['));
+    let mut pieces = last.split("\u{1b}[");
+    let step = step.filter(|step| step.ends_with("] ") && !last.starts_with('['));
+    let first = [step, pieces.next()].into_iter().flatten().collect::<String>();
     let after_command = |piece| str::split_once(piece, |c: char| c.is_ascii_alphabetic());
     first + &pieces.filter_map(after_command).map(|(_, text)| text).collect::<String>()
 }
@@ -100,5 +104,6 @@ mod tests {
     #[test]
     fn a_progress_bar_shows_its_last_state() {
         assert_eq!(shown("10%\r\u{1b}[1;32m100%\u{1b}[0m\r\r\ncr\rover"), ["||100%", "||over"]);
+        assert_eq!(shown("[clone] 10%\r100%"), ["||[clone] 100%"]);
     }
 }

@@ -7,7 +7,10 @@ use knot_api::{Desired, Observed};
 use knot_core::{clock::Timestamp, id::Id, model::Space};
 use knot_spaces::drivers::Platform;
 
-use super::{SpaceVisit, promptly};
+use super::{
+    SpaceVisit, promptly,
+    setup::{LoggedStep, SetupView},
+};
 use crate::{
     access::{Lookup, may_see, permissions::SpaceAction},
     api::{
@@ -16,7 +19,10 @@ use crate::{
         spaces::diagnostics::{self, LogKind, LogQuery},
     },
     app::App,
-    pages::{OverviewTab, StartProgress, Tab, activity, volumes},
+    pages::{
+        OverviewTab, StartProgress, Tab, activity, repository::snippet, secrets::consent_banner,
+        volumes,
+    },
 };
 
 /// The number of minutes in the chart of the CPU.
@@ -31,8 +37,8 @@ pub(in crate::pages) async fn page(State(app): State<App>, mut visit: SpaceVisit
         knot_spaces::persistent_paths(&app.replica, &visit.space);
     let (caller, space) = (&visit.visitor.caller, &visit.space);
     let recent = Query { limit: Some(RECENT_ENTRIES), ..Query::default() };
-    let (start, cpu, ports, activity) = tokio::join!(
-        start(&app, &visit),
+    let (logs, cpu, ports, activity) = tokio::join!(
+        logs(&app, &visit),
         cpu(&app, &visit),
         ports::of_space(&app, space),
         activity::of_space(&app, caller, space, recent)
@@ -50,7 +56,7 @@ pub(in crate::pages) async fn page(State(app): State<App>, mut visit: SpaceVisit
     let mut volumes = volumes::of_space(&app, &lookup, caller, space.id());
     volumes.retain(|volume| !volume.is_archived());
     let tab = OverviewTab {
-        start,
+        start: start(&app, &visit, &logs),
         by_hand: is_manual && visit.may(SpaceAction::AgentCommand),
         ports,
         has_key: app.replica.get(caller.user).is_some_and(|user| !user.keys.is_empty()),
@@ -60,25 +66,64 @@ pub(in crate::pages) async fn page(State(app): State<App>, mut visit: SpaceVisit
         volumes: volumes.into_iter().map(|volume| volume.name).collect(),
         depends_on: space.depends_on.iter().filter_map(name).collect(),
     };
+    visit.setup = setup(&app, &visit, &logs);
     visit.show(&app, Ok(Tab::Overview(tab))).await
 }
 
-/// Returns the start that is requested, is in progress or has failed.
-async fn start(app: &App, SpaceVisit { space, row, .. }: &SpaceVisit) -> Option<StartProgress> {
+/// The provisioning log and the container's output.
+#[derive(Default)]
+struct Logs {
+    provision: String,
+    output: String,
+}
+
+/// Reads the logs, if the page shows a start or the steps of a set-up.
+async fn logs(app: &App, SpaceVisit { space, row, .. }: &SpaceVisit) -> Logs {
+    let has_steps = row.setup.as_ref().is_some_and(|setup| !setup.steps.is_empty());
+    if !(has_begun(row.observed) || (has_steps && row.home_reachable)) {
+        return Logs::default();
+    }
     let read = async |kind| {
         let query = LogQuery { kind, generation: None, follow: false };
         promptly(diagnostics::log_text(app, space, &query)).await.unwrap_or_default().1
     };
+    let (provision, output) = tokio::join!(read(LogKind::Provision), read(LogKind::Container));
+    Logs { provision, output }
+}
+
+/// Returns whether the home has begun a start that has not succeeded.
+fn has_begun(observed: Observed) -> bool {
+    matches!(observed, Observed::Provisioning | Observed::Starting | Observed::Failed)
+}
+
+fn setup(app: &App, visit: &SpaceVisit, logs: &Logs) -> SetupView {
+    let steps = visit.row.setup.as_ref().map(|setup| setup.steps.as_slice()).unwrap_or_default();
+    let repository = visit.space.repository.as_ref();
+    let snippet = repository.map(|one| snippet(app, &one.url, None, one.config.as_deref()));
+    SetupView {
+        consent: consent_banner(app, &visit.visitor.caller, &visit.space),
+        snippet: snippet.unwrap_or_default(),
+        may_configure: visit.may(SpaceAction::Parameters)
+            && app.replica.get(visit.space.template).is_some_and(|template| template.devcontainer),
+        steps: LoggedStep::all(steps, &logs.provision, &logs.output),
+    }
+}
+
+/// Returns the start that is requested, is in progress or has failed.
+fn start(
+    app: &App,
+    SpaceVisit { space, row, .. }: &SpaceVisit,
+    logs: &Logs,
+) -> Option<StartProgress> {
     let (status, log) = match row.observed {
         Observed::Created | Observed::Stopped if row.desired == Desired::Running => {
             Default::default()
         }
-        Observed::Provisioning | Observed::Starting | Observed::Failed => {
-            let (provision, output) =
-                tokio::join!(read(LogKind::Provision), read(LogKind::Container));
+        observed if has_begun(observed) => {
+            let Logs { provision, output } = logs;
             let earlier = output.lines().count().saturating_sub(OUTPUT_LINES);
             let output: String = output.split_inclusive('\n').skip(earlier).collect();
-            (app.replica.record(space.id(), space.placement.server), provision + &output)
+            (app.replica.record(space.id(), space.placement.server), format!("{provision}{output}"))
         }
         _ => return None,
     };

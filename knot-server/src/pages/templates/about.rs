@@ -47,6 +47,7 @@ fn facts(app: &App, Tab { template, shown, .. }: &Tab) -> Vec<(&'static str, Str
         (!template.schedule.is_empty()).then(|| "on a schedule".to_owned()),
     ];
     let limits = [shown.cpus.map(|cpus| format!("{cpus} CPU")), shown.memory.map(size)];
+    let yes = |is_on: bool| if is_on { "yes" } else { "" }.to_owned();
     let facts = [
         ("Platform", shown.platform.clone()),
         ("Image", shown.image.clone()),
@@ -54,6 +55,11 @@ fn facts(app: &App, Tab { template, shown, .. }: &Tab) -> Vec<(&'static str, Str
         ("Limits", list(limits.into_iter().flatten())),
         ("Ports", list(template.ports.keys().cloned())),
         ("Volumes", list(template.volumes.values().cloned())),
+        ("Services", list(shown.services.iter().map(|(name, image)| format!("{name} ({image})")))),
+        ("Repositories", shown.repositories.join(", ")),
+        ("Dev containers", yes(shown.devcontainer)),
+        ("Runtime", template.runtime.clone()),
+        ("Privileged", yes(shown.privileged)),
         ("Stops", list(stops.into_iter().flatten())),
         ("For", shown.audience()),
         ("Zones", shown.zones.join(", ")),

@@ -118,7 +118,7 @@ impl<'a> Planner<'a> {
         let template =
             self.app.replica.get(space.template).ok_or_else(|| template_deleted(&space.name))?;
         let memory = memory(self.app, space.template, space.desired);
-        let to = self.home(space, &template, memory)?;
+        let to = self.home(space, &place::needs_of(space, &template), memory)?;
         let files = self.files(space, &template, to)?;
         if let Some(home) = self.servers.iter_mut().find(|one| one.server == to) {
             home.reserved = home.reserved.saturating_add(memory);
@@ -166,7 +166,7 @@ impl<'a> Planner<'a> {
                 "no server for platform {} has {} of free memory: stop this space or others, or add a server",
                 template.platform, size(memory)
             );
-            Problem::new(Code::NoEngine, detail)
+            place::too_old(app, template).unwrap_or_else(|| Problem::new(Code::NoEngine, detail))
         })
     }
 

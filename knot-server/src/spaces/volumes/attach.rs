@@ -1,9 +1,11 @@
 //! Attaches volumes to spaces, and detaches them.
 
+use std::collections::BTreeMap;
+
 use knot_api::AttachVolume;
 use knot_core::{
     id::{Id, ServerId},
-    model::{Space, Volume},
+    model::{Space, Template, Volume},
     replica::{Committed, Doc},
 };
 use knot_spaces::{current, indexes::volumes_of};
@@ -13,6 +15,7 @@ use crate::{
     access::{Caller, Lookup, lookup::volume_owner, permissions::SpaceAction},
     app::{App, cluster::server_name},
     problem::{Code, Problem},
+    spaces::repository::implied_volumes,
 };
 
 /// Attaches a volume to a space of the same owner.
@@ -75,7 +78,8 @@ pub(crate) async fn attach(
     .await
 }
 
-/// Returns what is already mounted at a path of a space, by its template or an attached volume.
+/// Returns what is already mounted at a path of a space, by its template, its repository or an
+/// attached volume.
 /// Paths with expressions are ignored, since they are only known at a start.
 async fn mounted_at(app: &App, space: &Doc<Space>, path: &str) -> Option<String> {
     if let Some(template) = app.replica.get(space.template) {
@@ -85,6 +89,12 @@ async fn mounted_at(app: &App, space: &Doc<Space>, path: &str) -> Option<String>
         };
         if let Some((name, _)) = template.volumes.iter().find(|(_, at)| *at == path) {
             return Some(format!("the template's volume {name}"));
+        }
+        // The volumes of services are mounted in other containers.
+        let without_services = Template { services: BTreeMap::new(), ..template.clone() };
+        let implied = implied_volumes(app, space, &without_services);
+        if let Some((name, _)) = implied.iter().find(|(_, at)| *at == path) {
+            return Some(format!("the volume {name}"));
         }
         if template.mounts.contains_key(path) {
             return Some("a bind mount of the template".to_owned());
@@ -104,7 +114,7 @@ pub(crate) async fn detach(
     let volume = find(app, caller, key)?;
     if is_declared(&volume) {
         return Err(in_use(format!(
-            "{} belongs to its space's template: it is deleted with the space",
+            "{} belongs to its space's template or repository: it is deleted with the space",
             volume.name
         )));
     }

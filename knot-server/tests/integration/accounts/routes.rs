@@ -13,9 +13,10 @@ use crate::api::fixture::{Client, within};
 /// The methods, in the order of the table.
 const METHODS: [Method; 5] =
     [Method::GET, Method::POST, Method::PUT, Method::PATCH, Method::DELETE];
-/// Routes that fail for admins too. This server has neither Nomad nor an SSH gateway, and the others
-/// need a browser: the modules `passkeys` and `openid` test them.
-const UNAVAILABLE: [&str; 8] = [
+/// Routes that fail for admins too. This server has neither Nomad nor an SSH gateway, only an owner
+/// can consent, and the others need a browser: the modules `passkeys` and `openid` test them.
+const UNAVAILABLE: [&str; 9] = [
+    "PUT /spaces/{space}/consent",
     "GET /nodes/{node}/recover",
     "POST /nodes/{node}/recover",
     "GET /ssh",

@@ -81,8 +81,10 @@ async fn the_knot_command_works_with_the_real_api() {
     let limits = run(&["limits"], "").await;
     assert!(limits.contains("Spaces") && limits.contains("16 GiB"), "{limits}");
     assert!(run(&["limits", "default", "--disk", "8g"], "").await.contains("8g"));
-    run(&["host-policy", "allow", "mount:/srv/data"], "").await;
-    assert!(run(&["host-policy", "ls"], "").await.contains("mount:/srv/data"));
+    run(&["host-policy", "allow", "sudo", "build", "mount:/srv/data"], "").await;
+    let denied = knot(&server, home.path(), &["host-policy", "deny", "sudo", "bild"], "").await;
+    assert!(denied.code != Some(0) && denied.output.starts_with("Denied sudo;"));
+    assert_eq!(run(&["host-policy", "ls"], "").await, "ALLOWED\nbuild\nmount:/srv/data\n");
 
     let rejected =
         knot(&server, home.path(), &["template", "apply", "-"], "name: rust\ncolour: red\n").await;

@@ -104,6 +104,7 @@ pub(crate) async fn start_server_on(
                 platforms,
                 local_isolation: LocalIsolation::Full,
                 knows_copies: true,
+                features: Template::FEATURES.iter().map(ToString::to_string).collect(),
                 ..ServerStatus::default()
             },
         )

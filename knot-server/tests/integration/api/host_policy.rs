@@ -39,3 +39,26 @@ async fn only_users_with_the_permission_can_change_the_host_policy() {
     assert_eq!(root.delete("/host-policy/network:lab").await.json(), json!({"allowed": []}));
     root.delete("/host-policy/network:lab").await.problem("not_found");
 }
+
+#[tokio::test]
+async fn uses_of_engines_are_elements_of_the_same_list() {
+    let server = start_server().await;
+    let root = server.root().await;
+    let file = "name: a\nplatform: docker\nimage: busybox\nruntime: kata\n";
+    let problem = root.apply(file).await.problem("invalid_template");
+    assert!(problem["detail"].as_str().unwrap().contains("allow runtime:kata`"), "{problem}");
+    for element in ["Runtime:kata", "BUILD", "registry:https:%2F%2FImages.Example:5000%2F", "sudo"]
+    {
+        root.put(&format!("/host-policy/{element}"), json!(null)).await.ok();
+    }
+    root.put("/host-policy/registry:images.example%2Fteam", json!(null))
+        .await
+        .problem("invalid_value");
+    assert_eq!(root.apply(file).await.ok()["template"]["runtime"], "kata");
+    let problem =
+        root.apply(&format!("{file}privileged: true\n")).await.problem("invalid_template");
+    assert!(problem["detail"].as_str().unwrap().contains("allow any`"), "{problem}");
+    let left = root.delete("/host-policy/build").await.ok();
+    assert_eq!(left["allowed"], json!(["registry:images.example:5000", "runtime:kata", "sudo"]));
+    root.delete("/host-policy/build").await.problem("not_found");
+}

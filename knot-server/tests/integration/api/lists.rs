@@ -95,6 +95,31 @@ async fn each_text_that_a_space_shows_can_be_filtered_by() {
 }
 
 #[tokio::test]
+async fn a_filter_by_state_follows_rare_and_frequent_states() {
+    let server = start_server().await;
+    let root = server.root().await;
+    root.create_template("rust").await;
+    let mut ids = Vec::new();
+    for n in 0..32 {
+        ids.push(root.create_space(&format!("s{n:02}"), "rust").await);
+    }
+    let found = async |state: &str| {
+        column(&root.get(&format!("/spaces?limit=3&filter=observed:{state}")).await.ok(), "name")
+    };
+    let publish = async |n: usize, state| {
+        server.publish_status(&ids[n], SpaceStatus { state, ..SpaceStatus::default() }).await;
+    };
+    for n in [30, 1] {
+        publish(n, ObservedState::Failed).await;
+    }
+    assert_eq!(found("failed").await, ["s01", "s30"]);
+    assert_eq!(found("created").await, ["s00", "s02", "s03"]);
+    publish(1, ObservedState::Stopped).await;
+    assert_eq!(found("failed").await, ["s30"]);
+    assert_eq!(found("stopped").await, ["s01"]);
+}
+
+#[tokio::test]
 async fn all_lists_have_the_same_parameters() {
     let server = start_server().await;
     let root = server.root().await;

@@ -80,6 +80,7 @@ async fn broken_yaml_is_reported_in_its_own_line() {
 async fn starters_are_valid_and_never_replace_a_template() {
     let server = start_server().await;
     let root = server.root().await;
+    root.put("/host-policy/sudo", json!(null)).await.ok();
     for Starter { name, file, .. } in Starter::ALL {
         let check = async || root.post("/template-checks", json!({"file": file})).await.ok();
         let create = async || {

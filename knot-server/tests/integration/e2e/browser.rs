@@ -12,6 +12,7 @@ use tempfile::TempDir;
 use tokio::{net::TcpStream, time::timeout};
 use tokio_tungstenite::{MaybeTlsStream, WebSocketStream, connect_async, tungstenite::Message};
 
+use self::netlink::without_netlink;
 use crate::e2e::fixture::{DevCluster, describe, knot_server, path};
 use knot_test_support::engine::have;
 use knot_test_support::wait::{TIMEOUT, bounded};
@@ -51,7 +52,7 @@ impl Browser {
                 .stderr(Stdio::piped())
                 .spawn()
         };
-        let process = PROGRAMS.iter().find_map(|program| start(program).ok());
+        let process = without_netlink(|| PROGRAMS.iter().find_map(|program| start(program).ok()));
         have("Chromium", process.is_some());
         let mut process = process?;
         let mut lines = BufReader::new(process.stderr.take().unwrap()).lines();
@@ -303,5 +304,6 @@ async fn a_space_can_be_created_edited_and_shared_in_the_browser() {
 
 mod actions;
 pub(crate) mod display;
+mod netlink;
 mod ports;
 mod space;

@@ -1,24 +1,11 @@
 //! A developer's day on a real Debian image, from a clone to a restart of the engine and all servers.
 
-use std::{
-    fs::{self, File},
-    path::Path,
-    process::{Command, Stdio},
-};
+use std::{fs, process::Command};
 
-use knot_test_support::{
-    debian::{self, try_docker},
-    engine::have,
-    namespaces::Switch,
-    wait::eventually,
-};
-use tempfile::TempDir;
+use knot_test_support::{daemon::Daemon, debian, engine::have, namespaces::Switch};
 
-use super::fixture::{Kind, Site, stdout, until_exists};
-use crate::{
-    e2e::fixture::BackgroundProcess,
-    ssh::client::{Piped, runs},
-};
+use super::fixture::{Kind, Site, ssh_agent, stdout, until_exists};
+use crate::ssh::client::{Piped, runs};
 
 const TEMPLATE: &str = r#"
 volumes: {home: /home/ada, database: /srv/postgres/data}
@@ -52,77 +39,13 @@ chown -R ada . && mkdir -p /run/sshd && echo "$KEY" > /etc/ssh/keys
 exec /usr/sbin/sshd -D -e -o AuthorizedKeysFile=/etc/ssh/keys -o ListenAddress=10.0.0.254
 "#;
 
-/// A Docker daemon of the test's own. It must run in a network namespace of its own, because it
-/// replaces the firewall rules of any other daemon.
-struct Daemon {
-    process: Option<BackgroundProcess>,
-    directory: TempDir,
-}
-
-impl Daemon {
-    fn start() -> Self {
-        let mut daemon = Self { process: None, directory: tempfile::tempdir().unwrap() };
-        fs::write(daemon.directory.path().join("daemon.json"), "{}").unwrap();
-        daemon.run();
-        daemon
-    }
-
-    fn host(&self) -> String {
-        format!("unix://{}/socket", self.directory.path().display())
-    }
-
-    fn run(&mut self) {
-        let at = self.directory.path().display();
-        let namespace =
-            self.directory.path().file_name().unwrap().to_str().unwrap().replace('.', "knot");
-        let log = File::options().create(true).append(true).open(format!("{at}/log")).unwrap();
-        let daemon = Command::new("dockerd")
-            .args([format!("--config-file={at}/daemon.json"), format!("--pidfile={at}/pid")])
-            .args([format!("--data-root={at}/data"), format!("--exec-root={at}/run")])
-            .args([
-                format!("--host={}", self.host()),
-                format!("--containerd-namespace={namespace}"),
-            ])
-            .stdin(Stdio::null())
-            .stdout(Stdio::null())
-            .stderr(log)
-            .spawn();
-        self.process = Some(BackgroundProcess(daemon.unwrap()));
-        eventually("the Docker daemon", || try_docker(Some(&self.host()), &["info"]).ok());
-    }
-
-    /// Stops the daemon with SIGTERM, as a machine that shuts down does.
-    fn stop(&mut self) {
-        self.process = None;
-    }
-}
-
-impl Drop for Daemon {
-    fn drop(&mut self) {
-        self.stop();
-        // The daemon leaves the mount of its default network behind.
-        let mount = self.directory.path().join("run/netns/default");
-        Command::new("umount").arg(mount).stderr(Stdio::null()).status().ok();
-    }
-}
-
-/// Starts `ssh-agent` with the client's key.
-fn ssh_agent(directory: &Path) -> BackgroundProcess {
-    let socket = directory.join("agent");
-    let agent = Command::new("ssh-agent").arg("-Da").arg(&socket).stdout(Stdio::null()).spawn();
-    let agent = BackgroundProcess(agent.unwrap());
-    eventually("ssh-agent", || socket.exists().then_some(()));
-    stdout(Command::new("ssh-add").arg(directory.join("key")).env("SSH_AUTH_SOCK", &socket));
-    agent
-}
-
 #[test]
 fn a_day_of_work_survives_a_lost_connection_and_all_restarts() {
     if !have("dockerd", runs("dockerd", "--version")) || !have("curl", runs("curl", "--version")) {
         return;
     }
     let Some(_network) = Switch::enter() else { return };
-    let mut daemon = Daemon::start();
+    let mut daemon = Daemon::start(Vec::new());
     let Some(mut site) = Site::start_on(Kind::DOCKER, Some(daemon.host()), 3) else { return };
     let key = format!(
         "--env=KEY={}",

@@ -17,7 +17,7 @@ use knot_test_support::{
 use serde_json::{Value, json};
 
 use crate::{
-    e2e::fixture::describe,
+    e2e::fixture::{BackgroundProcess, describe},
     ssh::client::have_ssh,
     three::{fixture::TestCluster, nomad::allow_host_network},
 };
@@ -228,7 +228,7 @@ impl Drop for Site {
 }
 
 /// Writes the key and the configuration of an OpenSSH client, with these blocks for hosts.
-pub(super) fn write_client(directory: &Path, hosts: &str) -> PathBuf {
+pub(crate) fn write_client(directory: &Path, hosts: &str) -> PathBuf {
     let key = directory.join("key");
     stdout(Command::new("ssh-keygen").args(["-q", "-t", "ed25519", "-N", "", "-f"]).arg(&key));
     let all = format!(
@@ -241,22 +241,32 @@ pub(super) fn write_client(directory: &Path, hosts: &str) -> PathBuf {
 }
 
 /// Returns an `ssh` command for the client in a directory.
-pub(super) fn ssh(directory: &Path, options: &[&str], target: &str) -> Command {
+pub(crate) fn ssh(directory: &Path, options: &[&str], target: &str) -> Command {
     let mut ssh = Command::new("ssh");
     ssh.arg("-F").arg(directory.join("ssh_config")).args(options).arg(target);
     ssh.env_remove("SSH_AUTH_SOCK").stdin(Stdio::null());
     ssh
 }
 
+/// Starts `ssh-agent` with the client's key, on the socket `agent` in the client's directory.
+pub(crate) fn ssh_agent(directory: &Path) -> BackgroundProcess {
+    let socket = directory.join("agent");
+    let agent = Command::new("ssh-agent").arg("-Da").arg(&socket).stdout(Stdio::null()).spawn();
+    let agent = BackgroundProcess(agent.unwrap());
+    eventually("ssh-agent", || socket.exists().then_some(()));
+    stdout(Command::new("ssh-add").arg(directory.join("key")).env("SSH_AUTH_SOCK", &socket));
+    agent
+}
+
 /// Runs a command for a limited time.
-pub(super) fn output(command: &mut Command) -> Output {
+pub(crate) fn output(command: &mut Command) -> Output {
     let child = command.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
     bounded(child.id(), || child.wait_with_output()).unwrap()
 }
 
 /// Runs a command that must succeed, and returns its stdout.
 #[track_caller]
-pub(super) fn stdout(command: &mut Command) -> String {
+pub(crate) fn stdout(command: &mut Command) -> String {
     let output = output(command);
     assert!(output.status.success(), "{:?}: {}", command.get_args(), describe(&output));
     String::from_utf8(output.stdout).unwrap()

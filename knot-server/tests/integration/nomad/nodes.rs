@@ -81,13 +81,18 @@ impl Scene {
         site.shell("pet", "test -e /tmp/first-container");
     }
 
-    /// The restart reaches Nomad before it has noticed the silence.
+    /// The restart begins before Nomad has noticed the silence. Later, Nomad collects its garbage.
     fn a_restart_waits_for_a_silent_node(&self) {
         let Self { site, nomad, .. } = self;
         nomad.command("silence 0");
         site.cluster.restart_space(0, "dev").ok();
         wait_for_cause(&site.cluster, 0, "dev", "stopping", "does not respond");
-        assert_eq!(nomad.allocations(&self.dev).len(), 1);
+        let is_silent = || nomad.get(&nomad.node_path(0))["Status"] != "ready";
+        patiently("Nomad to notice", || is_silent().then_some(()));
+        nomad.send("PUT", "system/gc", &json!({}));
+        let wishes =
+            nomad.allocations(&self.dev).into_iter().map(|one| one["DesiredStatus"].clone());
+        assert_eq!(wishes.collect::<Vec<_>>(), ["run"], "Nomad would forget a stopped allocation");
         assert_eq!(nomad.containers(&self.dev).len(), 1);
     }
 

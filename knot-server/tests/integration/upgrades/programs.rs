@@ -13,6 +13,7 @@ use knot_test_support::{
     balancer::{Balancer, Product},
     engine::have_docker,
     namespaces::Switch,
+    ports::port,
     wait::eventually,
 };
 use serde_json::json;
@@ -231,6 +232,44 @@ fn each_release_runs_a_space_with_its_own_command() {
         knot.run(&format!("space delete {space}"));
         assert!(!knot.run("space ls").contains(&space));
     }
+}
+
+#[test]
+#[ignore = "needs .ci/build-release"]
+fn an_old_home_refuses_a_space_of_a_repository() {
+    let cluster = TestCluster::start_custom(2, |n, server| {
+        if n == 0 {
+            server.program = vec![program("ff38aad", "knot-server")];
+        }
+    });
+    cluster.apply(1, "name: repo\nplatform: local\n");
+    cluster
+        .post(1, "/spaces", json!({"name": "earlier", "template": "repo", "server": "alpha"}))
+        .ok();
+    // No space is started, so nothing needs to listen there.
+    let url = format!("http://127.0.0.1:{}/team/app", port());
+    cluster.apply(1, &format!("name: repo\nplatform: local\nrepositories: ['{url}']\n"));
+    let create = |home: Option<&str>| {
+        let space =
+            json!({"name": "app", "template": "repo", "server": home, "repository": {"url": url}});
+        cluster.post(1, "/spaces", space)
+    };
+    assert!(create(Some("alpha")).problem("no_engine").contains("too old"));
+    assert_eq!(create(None).ok()["home"], "beta");
+    cluster.wait_for_space(0, "app");
+    for n in 0..2 {
+        let refused = cluster.post(n, "/spaces/app/move", json!({"server": "alpha"}));
+        assert!(refused.problem("no_engine").contains("too old"));
+    }
+
+    // This space had its home before its template allowed repositories.
+    cluster.start_space(1, "earlier").ok();
+    let cause = cluster.wait_for(1, "earlier", "observed", "failed")["cause"].to_string();
+    assert!(
+        cause.contains("needs `repositories`") && cause.contains("upgrade that server"),
+        "{cause}"
+    );
+    assert!(cluster.all_instances().is_empty());
 }
 
 #[test]

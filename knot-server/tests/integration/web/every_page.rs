@@ -27,6 +27,7 @@ fn cluster() -> DevCluster {
     for template in [
         "name: service\nicon: rust\ndescription: Rust with a build cache\nreadme: Run `cargo test`.\n\
          ports: {web: 8080/http, dns: 53/udp}\nvolumes: {work: /work}\nparameters: {branch: {default: main}}",
+        "name: git\nrepositories: [git.example]",
         "name: slow\nicon: go\nstartup_script: echo cloning; exec tail -f /dev/null",
         "name: broken\nicon: python\nstartup_script: echo no such package; exit 3",
     ] {
@@ -40,6 +41,8 @@ fn cluster() -> DevCluster {
         "space create old --template shell --server knot-1",
         "space delete old",
         "user create anna",
+        "secret add work --kind ssh-key --scope git.example/team --scope template:service",
+        "secret add deploy --kind ssh-key --scope * --template service",
         "space share web anna",
         "group create team",
         "variable set proxy proxy.example",
@@ -124,12 +127,12 @@ async fn every_page_is_accessible_and_keeps_to_its_policy() {
 
     let pages = "
         /spaces/starting /spaces/failed /spaces/new?template=service /spaces/web /spaces/web/logs
-        /spaces/web/activity /spaces/web/sharing /spaces/web/settings
+        /spaces/new?repo=git.example/team/app&ref=fix /spaces/web/activity /spaces/web/sharing /spaces/web/settings
         /templates /templates/new /templates/new?starter=rust /templates/service /templates/service/file
-        /templates/service/spaces /templates/service/history
-        /deleted /volumes /variables /servers /servers/knot-2 /write-policy /activity
+        /templates/service/spaces /templates/service/history /templates/service/secrets
+        /deleted /volumes /variables /servers /servers/knot-2 /write-policy /host-policy /activity
         /users /users/anna /groups /groups/team /roles /providers
-        /account /account/second-factor /manual /manual/pages /nowhere";
+        /account /account/secrets /account/second-factor /manual /manual/pages /nowhere";
     inspector.visit(&cluster, pages).await;
     let consent = format!("/sign-in/command?name=knot&challenge={}", "0".repeat(64));
     inspector.visit(&cluster, &consent).await;

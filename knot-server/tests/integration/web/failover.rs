@@ -11,6 +11,7 @@ use crate::{
 };
 
 const PREPARED: &str = "document.documentElement.dataset.failover === 'ready'";
+const TAKES_KEYS: &str = "document.documentElement.dataset.keys !== 'ignored'";
 const MOVE_ON: &str = "import(new URL('failover.js', document.querySelector('script').src)) \
     .then(({ moveOn }) => moveOn())";
 
@@ -41,6 +42,7 @@ fn a_terminal_moves_on_with_its_shells_layout_and_keystrokes() {
         browser.call("Network.setBlockedURLs", json!({"urls": []})).await;
         browser.until("location.hostname !== 'alpha.localhost'").await;
         browser.has_layout(2, 2, 3).await;
+        browser.until(TAKES_KEYS).await;
         browser.run_in_pane("echo sum:$n").await;
         browser.pane_shows("sum:42").await;
     });
@@ -98,6 +100,32 @@ fn pages_leave_a_frozen_server_but_wait_if_no_other_one_answers() {
         signal(1, Signal::STOP);
         browser.run_in_pane("echo sum:$((n + 1))").await;
         browser.until("location.hostname === 'gamma.localhost'").await;
+        browser.pane_shows("sum:42").await;
+    });
+}
+
+#[test]
+fn a_page_leaves_while_the_user_types_and_runs_no_command_with_a_gap() {
+    let hosts = Hosts::start(2);
+    let Some(mut browser) = hosts.browser() else { return };
+    let page = format!("{}/spaces/{}/terminal", hosts.url(0), hosts.space());
+    let typist = "typist = setInterval(() => dispatchEvent(new KeyboardEvent('keydown')), 50)";
+    hosts.cluster.block_on(async {
+        browser.call("Page.enable", json!({})).await;
+        browser.call("Page.addScriptToEvaluateOnNewDocument", json!({"source": typist})).await;
+        browser.open(&page).await;
+        browser.until(&format!("{CONNECTED} && {PREPARED}")).await;
+        browser.run_in_pane("n=41; echo bef''ore").await;
+        browser.pane_shows("before").await;
+        hosts.cluster.servers[0].signal(Signal::STOP);
+        browser.until(&format!("location.hostname === 'beta.localhost' && {CONNECTED}")).await;
+        browser.until("document.querySelector('#said').innerText.includes('may be missing')").await;
+        browser.screenshot("typing.png").await;
+        browser.run_in_pane("n=0").await;
+
+        browser.value("clearInterval(typist)").await;
+        browser.until(TAKES_KEYS).await;
+        browser.run_in_pane("echo sum:$((n + 1))").await;
         browser.pane_shows("sum:42").await;
     });
 }

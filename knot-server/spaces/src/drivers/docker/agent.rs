@@ -80,8 +80,10 @@ impl Docker {
     /// Chooses where the agent of a new container is stored.
     pub(super) fn agent_source(&self, spec: &InstanceSpec, ownership: &Ownership) -> Source {
         // With some capabilities and devices, a program can write through a read-only mount.
-        let is_privileged =
-            spec.capabilities.iter().any(|name| !name.starts_with('-')) || !spec.devices.is_empty();
+        let is_privileged = spec.capabilities.iter().any(|name| !name.starts_with('-'))
+            || !spec.devices.is_empty()
+            || spec.privileged
+            || spec.runtime.is_some();
         if self.flavour == Flavour::Podman || is_privileged || ownership.has_spare_home() {
             return Source::Own;
         }

@@ -50,7 +50,8 @@ impl<'a> Mismatch<'a> {
 impl Docker {
     /// Returns the agent for the engine's machine, whatever the image is for; or else the first agent.
     pub(super) fn agent_for(&self, client: &Client) -> &'static [u8] {
-        let mut agents = [self.agent].into_iter().chain(self.other_agents.iter().copied());
+        let others = std::iter::once_with(self.other_agents).flatten().copied();
+        let mut agents = [self.agent].into_iter().chain(others);
         agents.find(|agent| Mismatch::of(agent, client).is_none()).unwrap_or(self.agent)
     }
 
@@ -73,7 +74,7 @@ impl Docker {
             progress.line(format!("the engine on {engine} emulates {agent} for the agent"));
             return Ok(instance);
         }
-        let output = self.read_log(&instance, OUTPUT_BYTES).await.unwrap_or_default();
+        let output = self.read_log(&instance.id.0, OUTPUT_BYTES).await.unwrap_or_default();
         if !is_refusal(&String::from_utf8_lossy(&output)) {
             return Ok(instance);
         }

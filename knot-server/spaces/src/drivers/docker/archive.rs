@@ -124,7 +124,7 @@ pub(super) async fn text(client: &Client, container: &str, path: &str) -> Engine
 
 /// Returns the archive of a path; `None` if the path does not exist or the archive exceeds `max`
 /// bytes.
-async fn download(
+pub(super) async fn download(
     client: &Client,
     container: &str,
     path: &str,
@@ -171,10 +171,20 @@ pub(super) async fn unpack(
         header.set_size(content.len() as u64);
         archive.append_data(&mut header, path, content)?;
     }
+    upload(client, container, path, archive.into_inner()?).await
+}
+
+/// Unpacks a tar archive below `path`.
+pub(super) async fn upload(
+    client: &Client,
+    container: &str,
+    path: &str,
+    archive: Vec<u8>,
+) -> EngineResult<()> {
     // By default, Podman gives everything to the container's user.
     let options = UploadToContainerOptionsBuilder::new().path(path).copy_uidgid("false");
     let options = options.no_overwrite_dir_non_dir("true").build();
-    let body = bollard::body_full(archive.into_inner()?.into());
+    let body = bollard::body_full(archive.into());
     let request = client.api.upload_to_container(container, Some(options), body);
     with_timeout(OPERATION_TIMEOUT, request).await
 }

@@ -18,7 +18,8 @@ use super::{
     flavour::{Client, Flavour},
     image::{self, Image},
     network::Network,
-    ownership::{Ownership, SPARE_HOME},
+    ownership::Ownership,
+    settings::Settings,
     volume,
 };
 use crate::drivers::{InstanceId, InstanceSpec, Labels, MilliCpus, StartError, instance::USER};
@@ -35,8 +36,8 @@ pub(super) struct Blueprint<'a> {
     pub(super) machine_memory: Option<u64>,
 }
 
-/// The variable with the directory in which the agent runs the main command.
-const DIRECTORY_VARIABLE: &str = "KNOT_AGENT_DIRECTORY";
+/// Label with the description of a container that will be saved, and so of its image.
+pub(super) const DESCRIPTION: &str = "knot.description";
 
 /// The outcome of creating a container.
 pub(super) enum Created {
@@ -76,42 +77,36 @@ pub(super) async fn create(
 }
 
 fn name(spec: &InstanceSpec, labels: &Labels) -> String {
-    let space = labels.space.simple().to_string();
-    let short = space.get(24..).unwrap_or(&space);
-    let generation = labels.generation;
-    format!("knot-{}-{short}-{}-{}", spec.slug(40), generation.term, generation.n)
+    format!("knot-{}{}", spec.slug(40), end_of_name(labels))
+}
+
+/// Returns whether knot can have given this name to the container of an instance.
+pub(super) fn is_name_of(labels: &Labels, name: &str) -> bool {
+    name.trim_start_matches('/').starts_with("knot-") && name.ends_with(&end_of_name(labels))
+}
+
+fn end_of_name(Labels { space, generation, .. }: &Labels) -> String {
+    let space = space.simple().to_string();
+    format!("-{}-{}-{}", space.get(24..).unwrap_or(&space), generation.term, generation.n)
 }
 
 fn body(flavour: Flavour, blueprint: &Blueprint<'_>) -> Result<ContainerCreateBody, StartError> {
     let Blueprint { spec, labels, image, network, ownership, .. } = *blueprint;
-    let mut adapted = spec.clone();
-    adapted.launch.host = network.host;
-    if spec.entrypoint {
-        adapted.command = image.command_with(&spec.command);
-        adapted.environment.insert(DIRECTORY_VARIABLE.to_owned(), image.directory.clone());
-    }
-    // Engines would set it to `/`.
-    if ownership.has_spare_home() {
-        adapted.environment.insert("HOME".to_owned(), SPARE_HOME.to_owned());
-    }
-    let environment = adapted
-        .full_environment(labels.owner)
-        .map_err(|error| flavour.unknown("write the agent's settings", error.to_string()))?;
+    let environment =
+        Settings::new(flavour, spec, labels, image, network.host, ownership)?.variables();
     let mut all_labels = labels.to_map();
     all_labels.insert(USER.to_owned(), spec.user.unwrap_or_default().to_string());
+    all_labels.extend(spec.description.clone().map(|text| (DESCRIPTION.to_owned(), text)));
     Ok(ContainerCreateBody {
         image: Some(image::full_name(&spec.image)),
         hostname: Some(spec.slug(63)),
         entrypoint: Some(vec![AGENT_PATH.to_owned()]),
         cmd: Some(Vec::new()),
-        // A helper must read and set every owner. No program of the image may run with that right.
-        user: spec.launch.helper.then(|| "0:0".to_owned()),
+        // Such an agent must read and set every owner.
+        user: spec.runs_as_root().then(|| "0:0".to_owned()),
         // Nothing reads the result of the image's check, and its runs would count as use.
-        healthcheck: Some(HealthConfig {
-            test: Some(vec!["NONE".to_owned()]),
-            ..HealthConfig::default()
-        }),
-        env: Some(environment.into_iter().map(|(name, value)| format!("{name}={value}")).collect()),
+        healthcheck: Some(no_health_check()),
+        env: Some(environment),
         labels: Some(all_labels),
         exposed_ports: Some(spec.published.iter().map(port_key).collect()),
         stop_signal: Some("SIGTERM".to_owned()),
@@ -161,14 +156,25 @@ fn host_config(blueprint: &Blueprint<'_>) -> HostConfig {
             name: Some(RestartPolicyNameEnum::NO),
             maximum_retry_count: None,
         }),
-        log_config: Some(HostConfigLogConfig {
-            typ: Some("json-file".to_owned()),
-            config: Some(HashMap::from([
-                ("max-size".to_owned(), "2m".to_owned()),
-                ("max-file".to_owned(), "2".to_owned()),
-            ])),
-        }),
+        log_config: Some(bounded_log()),
+        extra_hosts: Some(spec.hosts.iter().map(|(name, ip)| format!("{name}:{ip}")).collect()),
+        runtime: spec.runtime.clone(),
+        privileged: Some(spec.privileged),
         ..HostConfig::default()
+    }
+}
+
+pub(super) fn no_health_check() -> HealthConfig {
+    HealthConfig { test: Some(vec!["NONE".to_owned()]), ..HealthConfig::default() }
+}
+
+pub(super) fn bounded_log() -> HostConfigLogConfig {
+    HostConfigLogConfig {
+        typ: Some("json-file".to_owned()),
+        config: Some(HashMap::from([
+            ("max-size".to_owned(), "2m".to_owned()),
+            ("max-file".to_owned(), "2".to_owned()),
+        ])),
     }
 }
 

@@ -10,6 +10,7 @@ use bollard::{
 use tracing::warn;
 
 use super::{
+    container,
     failure::{EngineResult, engine_message},
     flavour::Client,
     lenient::{inspect, list},
@@ -25,6 +26,10 @@ pub(super) async fn find(client: &Client, filters: [String; 2]) -> EngineResult<
             warn!(container = id, "invalid labels, container left alone");
             continue;
         };
+        // Containers inherit the labels of their image, and a repository can choose those.
+        if !summary.names.iter().flatten().any(|name| container::is_name_of(&labels, name)) {
+            continue;
+        }
         let state = match state_in_list(&summary) {
             Some(state) => state,
             None => match inspect(client, &id).await {

@@ -17,13 +17,18 @@ const VOLUME: &str = "knot-engine";
 const LABEL: &str = "knot.engine";
 
 /// Returns the engine's identity, if it has one.
-pub(super) async fn of(client: &Client) -> EngineResult<Option<String>> {
+pub(super) async fn of(client: Client) -> EngineResult<Option<String>> {
     let identity = match client.about.is_podman {
         // Podman makes up another id for each request.
-        true => stored(client).await?,
+        true => stored(&client).await?,
         false => with_timeout(RESPONSE_TIMEOUT, client.api.info()).await?.id,
     };
     Ok(identity.filter(|identity| !identity.is_empty()))
+}
+
+pub(super) async fn host_name(client: Client) -> EngineResult<Option<String>> {
+    let name = with_timeout(RESPONSE_TIMEOUT, client.api.info()).await?.name;
+    Ok(name.filter(|name| !name.is_empty()))
 }
 
 /// Returns the identity that the first server has stored on the engine.

@@ -19,7 +19,7 @@ use super::{
 use crate::drivers::{Error, InstanceSpec, Progress, StartError};
 
 /// How long an engine may report no progress while it fetches an image.
-const STALL_TIMEOUT: Duration = Duration::from_secs(120);
+pub(super) const STALL_TIMEOUT: Duration = Duration::from_secs(120);
 /// How long a registry may send nothing if the engine has an earlier version of the image.
 const REGISTRY_TIMEOUT: Duration = Duration::from_secs(4);
 
@@ -39,7 +39,7 @@ pub(super) struct Image {
 }
 
 impl Image {
-    fn new(details: ImageInspect) -> Self {
+    pub(super) fn new(details: ImageInspect) -> Self {
         let config = details.config.unwrap_or_default();
         let mut variables = config.env.iter().flatten();
         let directory = config.working_dir.filter(|directory| !directory.is_empty());
@@ -119,10 +119,7 @@ pub(super) async fn ensure(
 
 /// Adds where credentials come from, if the registry has asked for them.
 fn explain_refusal(cause: String, spec: &InstanceSpec) -> String {
-    const REFUSALS: [&str; 4] =
-        ["unauthorized", "authentication required", "no basic auth", "denied"];
-    let lower_case = cause.to_ascii_lowercase();
-    if !REFUSALS.iter().any(|words| lower_case.contains(words)) {
+    if !is_refusal(&cause) {
         return cause;
     }
     match spec.registry {
@@ -133,6 +130,14 @@ fn explain_refusal(cause: String, spec: &InstanceSpec) -> String {
             format!("{cause}; set `registry` in the template: knot does not use `docker login`")
         }
     }
+}
+
+/// Returns whether a registry has asked for credentials.
+pub(super) fn is_refusal(cause: &str) -> bool {
+    const REFUSALS: [&str; 4] =
+        ["unauthorized", "authentication required", "no basic auth", "denied"];
+    let lower_case = cause.to_ascii_lowercase();
+    REFUSALS.iter().any(|words| lower_case.contains(words))
 }
 
 /// Returns an image's name with its tag. If the name has none, engines would fetch all tags, but
@@ -159,7 +164,7 @@ fn can_move(name: &str, origins: &[String]) -> bool {
 }
 
 /// Fetches an image. Gives up once the registry has sent nothing for the time `patience`.
-async fn fetch(
+pub(super) async fn fetch(
     client: &Client,
     spec: &InstanceSpec,
     patience: Duration,

@@ -144,7 +144,7 @@ impl Docker {
         spec: &InstanceSpec,
         image: &Image,
     ) -> EngineResult<Ownership> {
-        if spec.launch.helper || UserSpec::new(&image.user).is_root() {
+        if spec.runs_as_root() || UserSpec::new(&image.user).is_root() {
             return Ok(Ownership::default());
         }
         let names = spec.mounts.iter().map(|mount| volume::name(self.owner, mount.volume.id));

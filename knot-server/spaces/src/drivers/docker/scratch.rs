@@ -21,6 +21,8 @@ use crate::drivers::{Owner, instance::CLUSTER};
 
 /// Label of a scratch container, with the id of the server that created it.
 pub(super) const SCRATCH: &str = "knot.scratch";
+/// The beginning of its name.
+pub(super) const PREFIX: &str = "knot-scratch-";
 
 /// The names of the scratch containers that a driver is using. Its others are left over from a dropped
 /// start or a killed server.
@@ -48,7 +50,7 @@ impl Scratch {
         image: &str,
         volumes: &[String],
     ) -> EngineResult<Self> {
-        let name = format!("knot-scratch-{}", Uuid::new_v4().simple());
+        let name = format!("{PREFIX}{}", Uuid::new_v4().simple());
         in_use.0.lock().insert(name.clone());
         let scratch = Self { name, in_use: in_use.clone() };
         let mount = |volume: &String| Mount {

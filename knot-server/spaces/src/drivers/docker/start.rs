@@ -17,6 +17,7 @@ use super::{
     lenient::inspect,
     network,
     ownership::Ownership,
+    settings::Settings,
     stop::remove,
     volume,
 };
@@ -37,6 +38,7 @@ struct Unstarted {
     image: String,
     agent: Source,
     ownership: Ownership,
+    settings: Settings,
 }
 
 impl Docker {
@@ -139,7 +141,11 @@ impl Docker {
             machine_memory: machine.memory,
         };
         match container::create(client, &blueprint).await? {
-            Created::New(id) => Ok(Unstarted { id, image: image.id, agent, ownership }),
+            Created::New(id) => {
+                let settings =
+                    Settings::new(self.flavour, spec, labels, &image, network.host, &ownership)?;
+                Ok(Unstarted { id, image: image.id, agent, ownership, settings })
+            }
             Created::NameTaken(name) => {
                 let id = self.find_by_name(client, labels, name).await?;
                 self.adopt(client, spec, id, progress).await
@@ -161,7 +167,10 @@ impl Docker {
         let image = details.image.as_deref().unwrap_or_default();
         let image = image::inspect(client, image).await.map_err(failed)?;
         let ownership = self.ownership_or_none(client, spec, &image, progress).await?;
-        Ok(Unstarted { id, image: image.id, agent: Source::of(&details), ownership })
+        let host = network::ensure(client, self.owner, spec).await?.host;
+        let labels = spec.labels(self.owner);
+        let settings = Settings::new(self.flavour, spec, &labels, &image, host, &ownership)?;
+        Ok(Unstarted { id, image: image.id, agent: Source::of(&details), ownership, settings })
     }
 
     async fn ownership_or_none(
@@ -239,12 +248,15 @@ impl Docker {
         &self,
         client: &Client,
         spec: &InstanceSpec,
-        Unstarted { id: InstanceId(id), image, agent, ownership }: &Unstarted,
+        Unstarted { id: InstanceId(id), image, agent, ownership, settings }: &Unstarted,
         progress: &Progress,
     ) -> Result<Instance, StartError> {
         let complete = async {
             self.install_agent(client, id, image, agent).await.map_err(|failure| {
                 self.flavour.engine("copy the agent into the container", failure)
+            })?;
+            settings.upload(client, id).await.map_err(|failure| {
+                self.flavour.engine("copy the agent's settings into the container", failure)
             })?;
             self.tolerate(ownership.apply(client, id).await, progress)
         };

@@ -36,6 +36,7 @@ impl Docker {
         };
         let found = find::instance(id, details);
         instance.expect(found.as_ref().map(|found| &found.labels))?;
+        self.stop_services(&client, instance, grace).await.map_err(failed)?;
         let stopped = match found.map(|found| found.state) {
             Some(State::Running) => {
                 stop(&client, id, grace.min(MAX_GRACE)).await.map_err(failed)?
@@ -45,7 +46,7 @@ impl Docker {
         };
         let output = match bytes {
             0 => Vec::new(),
-            _ => self.read_log(instance, bytes).await.unwrap_or_default(),
+            _ => self.read_log(id, bytes).await.unwrap_or_default(),
         };
         remove(&client, id).await.map_err(failed)?;
         drop(guard);
@@ -55,7 +56,7 @@ impl Docker {
 }
 
 /// Stops a running container. The engine kills it after the grace period.
-async fn stop(client: &Client, id: &str, grace: Duration) -> EngineResult<Stopped> {
+pub(super) async fn stop(client: &Client, id: &str, grace: Duration) -> EngineResult<Stopped> {
     let seconds = i32::try_from(grace.as_secs()).unwrap_or(i32::MAX);
     let options = StopContainerOptionsBuilder::new().t(seconds).build();
     let timeout = grace + OPERATION_TIMEOUT;

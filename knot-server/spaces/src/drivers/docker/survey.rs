@@ -81,7 +81,7 @@ impl<'a> Survey<'a> {
     /// Returns the image's user; `None` if the image does not know the name.
     pub(super) async fn user(&mut self) -> EngineResult<Option<User>> {
         let (known, image) = (&self.driver.remembered.users, self.image);
-        if let Some(user) = known.get(image, "") {
+        if let Some(user) = known.get(image, &image.user) {
             return Ok(user);
         }
         let (spec, container) = (UserSpec::new(&image.user), self.container().await?);
@@ -90,7 +90,7 @@ impl<'a> Survey<'a> {
             true => archive::text(self.client, &container, "/etc/group").await?,
             false => String::new(),
         };
-        Ok(known.insert(image, "", spec.resolve(&passwd, &groups)))
+        Ok(known.insert(image, &image.user, spec.resolve(&passwd, &groups)))
     }
 
     pub(super) async fn kind(&mut self, place: Place<'_>) -> EngineResult<Kind> {

@@ -1,5 +1,5 @@
 //! Removes what containers share, once none of them uses it: the networks of users and the volumes with
-//! the agent. It also removes scratch containers that were left behind.
+//! the agent. It also removes scratch containers and services that were left behind.
 
 use std::{
     collections::{HashMap, HashSet},
@@ -18,7 +18,7 @@ use super::{
     failure::{EngineResult, is_status, with_timeout},
     flavour::Client,
     lenient,
-    scratch::SCRATCH,
+    scratch::{self, SCRATCH},
     stop,
 };
 use crate::drivers::instance::{CLUSTER, USER};
@@ -70,12 +70,14 @@ impl Docker {
         let networks =
             with_timeout(RESPONSE_TIMEOUT, client.api.list_networks(Some(options))).await?;
         let containers = lenient::list(client, std::slice::from_ref(&cluster)).await?;
+        self.clean_up_services(client, &containers).await;
         let (mut users, mut mounted) = (HashSet::new(), HashSet::new());
         for container in containers {
             let mut labels = container.labels.unwrap_or_default();
             let name = container.names.iter().flatten().next();
             if labels.get(SCRATCH) == Some(&self.owner.home.to_string())
                 && let Some(name) = name.map(|name| name.trim_start_matches('/'))
+                && name.starts_with(scratch::PREFIX)
                 && !self.scratches.contains(name)
             {
                 if let Err(failure) = stop::remove(client, name).await {

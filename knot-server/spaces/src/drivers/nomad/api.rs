@@ -149,11 +149,11 @@ impl Api {
         self.send(Method::POST, &path, &[("namespace", namespace)], &json!({ "Job": job })).await
     }
 
-    /// Returns whether the client that an allocation is placed on may still have it.
-    pub(super) async fn is_on_client(&self, allocation: &Allocation) -> bool {
+    /// Succeeds if the client that an allocation is placed on responds, and still has it.
+    pub(super) async fn ask_client(&self, allocation: &Allocation) -> EngineResult<()> {
         let path = format!("v1/client/allocation/{}/stats", allocation.id);
         let query = [("namespace", allocation.namespace.as_str())];
-        !matches!(self.get::<Value>(&path, &query).await, Err(Failure::NotFound))
+        self.get::<Value>(&path, &query).await.map(drop)
     }
 
     /// Removes a job permanently. This has no compare-and-set, so use it only for stopped jobs.
@@ -310,6 +310,9 @@ pub(super) fn classify(status: u16, message: String) -> Failure {
         Failure::Conflict
     } else if status == 403 || lower_case.ends_with("rpc error: permission denied") {
         Failure::Forbidden(message)
+    } else if lower_case.contains("no path to node") {
+        // The status is 404, but what was requested may well exist on that node.
+        Failure::Rejected(format!("its node does not respond: {message}"))
     } else if status == 404 || (status == 500 && is_missing) {
         Failure::NotFound
     } else if matches!(status, 429 | 502..=504) || lower_case.contains("no cluster leader") {
@@ -389,6 +392,7 @@ mod tests {
         assert!(matches!(means(403, "Permission denied"), Failure::Forbidden(_)));
         assert!(matches!(means(403, "ACL token not found"), Failure::Forbidden(_)));
         assert!(matches!(means(500, "Unknown node 06d6f135"), Failure::NotFound));
+        assert!(matches!(means(404, "No path to node"), Failure::Rejected(_)));
         let silent = "volume cannot be removed from unknown node without force=true";
         assert!(matches!(means(500, silent), Failure::Rejected(_)));
     }

@@ -126,7 +126,7 @@ impl Nomad {
                 Ok(None) => true,
                 Ok(Some(node)) if node.is_silent() => false,
                 Ok(Some(_)) | Err(Failure::Forbidden(_)) => {
-                    !self.api.is_on_client(allocation).await
+                    matches!(self.api.ask_client(allocation).await, Err(Failure::NotFound))
                 }
                 Err(failure) => return Err(failure),
             };

@@ -120,7 +120,7 @@ impl Nomad {
             StopError::Engine(error) => StartError::from(error),
             error => Platform::Nomad.unknown(action, error).into(),
         };
-        self.check_nodes(found).await.map_err(failed)?;
+        self.begin_stop(found).await.map_err(failed)?;
         if !found.is_stopped_by_knot() {
             match self.register_stopped(found).await {
                 Ok(()) => {}
@@ -239,7 +239,7 @@ impl Nomad {
                 return;
             }
         };
-        if let Err(error) = self.check_nodes(&found).await {
+        if let Err(error) = self.begin_stop(&found).await {
             tracing::warn!(space = %labels.space, %error, "failed start left behind");
         } else if let Err(failure) = self.register_stopped(&found).await {
             tracing::warn!(space = %labels.space, ?failure, "failed start left behind");

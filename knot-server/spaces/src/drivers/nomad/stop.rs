@@ -35,17 +35,36 @@ impl Nomad {
         self.api.register(&found.namespace, &job, found.index).await.map(drop)
     }
 
-    /// Checks that the job does not wait for a silent node. Nomad would never regard an allocation that
-    /// was stopped in that state as lost, and could forget it while it still runs.
-    pub(super) async fn check_nodes(&self, found: &NomadJob) -> Result<(), StopError> {
+    /// Tells the job's agent to end, or fails if its node is silent. This must succeed before the job
+    /// is stopped: Nomad forgets a stopped job after some hours, even if it still runs on such a node.
+    pub(super) async fn begin_stop(&self, found: &NomadJob) -> Result<(), StopError> {
         for allocation in found.live() {
             // Nomad may replace an allocation that is lost already. Only a stop ends the replacement.
             let must_stop = allocation.client_status == "lost" && !found.stopped;
             if !must_stop && self.is_on_silent_node(allocation).await {
                 return Err(may_still_run(allocation));
             }
+            // Nomad notices a silence only after about 20 s.
+            let task = &found.meta.task;
+            let runs = !allocation.is_in_doubt() && allocation.state(task) == State::Running;
+            if runs && !found.stopped && !self.terminate(allocation, task).await {
+                return Err(may_still_run(allocation));
+            }
         }
         Ok(())
+    }
+
+    /// Sends SIGTERM to a task. Returns false if its node does not respond.
+    async fn terminate(&self, allocation: &Allocation, task: &str) -> bool {
+        match self.api.signal(&allocation.namespace, &allocation.id, task, "SIGTERM").await {
+            Err(Failure::NoResponse(_)) => false,
+            // The task may just have ended, or have a driver without signals.
+            Err(Failure::Rejected(_)) => !matches!(
+                self.api.ask_client(allocation).await,
+                Err(Failure::NoResponse(_) | Failure::Rejected(_))
+            ),
+            Ok(()) | Err(Failure::NotFound | Failure::Conflict | Failure::Forbidden(_)) => true,
+        }
     }
 
     pub(super) async fn bring_down(
@@ -65,7 +84,7 @@ impl Nomad {
                 return Ok(Stopped::Gone);
             }
             self.may_change(&found).await.map_err(|by| StopError::ManagedElsewhere { by })?;
-            self.check_nodes(&found).await?;
+            self.begin_stop(&found).await?;
             if !found.is_stopped_by_knot() {
                 match self.register_stopped(&found).await {
                     Ok(()) => {}

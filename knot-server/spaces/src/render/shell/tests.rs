@@ -4,7 +4,7 @@ use std::process::Command;
 
 use knot_core::model::Template;
 use knot_test_support::engine::have;
-use proptest::{prelude::*, test_runner::RngSeed};
+use proptest::prelude::*;
 
 use crate::render::{Named, Names, render};
 
@@ -161,15 +161,10 @@ fn values() -> impl Strategy<Value = String> {
 }
 
 proptest! {
-    // `PROPTEST_RNG_SEED` chooses other values.
     #![proptest_config(ProptestConfig {
         cases: 12,
         max_shrink_iters: 100,
         failure_persistence: None,
-        rng_seed: match ProptestConfig::default().rng_seed {
-            RngSeed::Random => RngSeed::Fixed(1),
-            chosen => chosen,
-        },
         ..ProptestConfig::default()
     })]
 

@@ -1,6 +1,6 @@
 use knot_core::{
     agent::Startup,
-    model::{Move, ObservedState},
+    model::{Move, ObservedState, WorkspaceStatus},
 };
 use uuid::Uuid;
 
@@ -191,6 +191,25 @@ fn the_home_records_only_larger_changes_of_the_disk_usage() {
         seen.report.as_mut().unwrap().usage.disk = measured;
         check(&seen, expected);
     }
+}
+
+#[test]
+fn the_image_is_saved_once_the_space_runs_or_before_it_stops() {
+    let reported = WorkspaceReport { created: true, ..WorkspaceReport::default() };
+    let report = |startup| {
+        Some(Report { startup, workspace: Some(reported.clone().into()), ..Report::default() })
+    };
+    let mut seen = Seen { report: report(Startup::Running), ..running() };
+    let recorded =
+        WorkspaceStatus { unsaved: true, reported: reported.clone(), ..Default::default() };
+    (seen.status.state, seen.status.workspace) = (ObservedState::Starting, Some(recorded.into()));
+    assert!(matches!(decide(&seen).action, Action::Plan(Step::Idle | Step::IdleFor(_))));
+    seen.space = space(ME, DesiredState::Stopped);
+    check(&seen, Action::SaveImage);
+    (seen.space, seen.report) = (running().space, report(Startup::Done));
+    check(&seen, Action::Plan(Step::SetState(ObservedState::Running)));
+    seen.status.state = ObservedState::Running;
+    check(&seen, Action::SaveImage);
 }
 
 #[test]

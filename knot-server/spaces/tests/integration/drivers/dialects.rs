@@ -38,6 +38,8 @@ async fn servers_on_one_engine_see_the_same_identity(fixture: &Fixture) {
     assert!(identity.is_some());
     assert_eq!(second.unwrap(), identity);
     assert_eq!(fixture.restarted().identity().await.unwrap(), identity);
+    let host = std::fs::read_to_string("/proc/sys/kernel/hostname").unwrap();
+    assert_eq!(other.host_name().await.unwrap().as_deref(), Some(host.trim()));
     assert!(fixture.driver.list_volumes().await.unwrap().unwrap().is_empty(), "it is an orphan");
 }
 
@@ -51,7 +53,7 @@ fn foreign_driver(fixture: &Fixture) -> Docker {
 }
 
 async fn an_engine_gets_the_agent_of_its_architecture(fixture: &Fixture) {
-    let driver = foreign_driver(fixture).with_other_agents(vec![agent_bytes()].leak());
+    let driver = foreign_driver(fixture).with_other_agents(|| vec![agent_bytes()].leak());
     let started = driver.start(&fixture.spec(1), &Progress::ignored()).await.unwrap();
     assert!(!fixture.running(&started).await.is_empty());
     driver.stop(&started, super::GRACE).await.unwrap();
@@ -145,6 +147,16 @@ impl Scripted {
     }
 }
 
+/// Returns what an engine shows of the container of a new space.
+fn name_and_labels(fixture: &Fixture) -> (String, Value) {
+    let space = Uuid::new_v4();
+    let labels = json!({
+        "knot.cluster": fixture.owner.cluster, "knot.home": fixture.owner.home,
+        "knot.space": space, "knot.generation": "1.1", "knot.config-hash": "first",
+    });
+    (format!("/knot-lab-{}-1-1", &space.simple().to_string()[24..]), labels)
+}
+
 #[test]
 fn no_state_of_one_container_fails_the_list() {
     check(Platform::Manual, async |fixture| {
@@ -163,11 +175,8 @@ fn no_state_of_one_container_fails_the_list() {
         ];
         let mut listed = Vec::new();
         for (status, is_running, _) in &cases {
-            let labels = json!({
-                "knot.cluster": fixture.owner.cluster, "knot.home": fixture.owner.home,
-                "knot.space": Uuid::new_v4(), "knot.generation": "1.1", "knot.config-hash": "first",
-            });
-            listed.push(json!({"Id": status, "State": status, "Labels": labels}));
+            let (name, labels) = name_and_labels(fixture);
+            listed.push(json!({"Id": status, "Names": [name], "State": status, "Labels": labels}));
             let path = format!("/v1.41/containers/{status}/json");
             let state = json!({
                 "Status": status, "Running": is_running, "ExitCode": 137, "Health": {"Status": "reset"},
@@ -188,17 +197,15 @@ fn no_state_of_one_container_fails_the_list() {
 fn an_engine_error_fails_a_stop_only_if_the_container_remains() {
     check(Platform::Manual, async |fixture| {
         let engine = Scripted::start();
-        let labels = json!({
-            "knot.cluster": fixture.owner.cluster, "knot.home": fixture.owner.home,
-            "knot.space": Uuid::new_v4(), "knot.generation": "1.1", "knot.config-hash": "first",
-        });
+        let (name, labels) = name_and_labels(fixture);
         for (later, succeeds) in [
             (&[Some("exited"), None][..], true),
             (&[Some("running")], false),
             (&[Some("exited")], false),
         ] {
             engine.install("1.24", "1.41", "linux");
-            let listed = json!([{"Id": "one", "State": "running", "Labels": labels}]);
+            let listed =
+                json!([{"Id": "one", "Names": [name], "State": "running", "Labels": labels}]);
             engine.answer("/v1.41/containers/json", 200, listed);
             for request in ["/v1.41/containers/one/stop", "/v1.41/containers/one"] {
                 engine.answer(request, 500, json!({"message": "netavark: no static ips provided"}));

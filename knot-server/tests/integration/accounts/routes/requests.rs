@@ -132,6 +132,14 @@ impl Requests {
                 self.root.apply(file).await.ok();
                 return self.anna.create_space(&name, "kept").await;
             }
+            "space" if route.path.ends_with("/rebuild") => {
+                self.root
+                    .apply("name: git\nplatform: docker\nimage: x\nrepositories: '*'\n")
+                    .await
+                    .ok();
+                let space = json!({"name": name, "repository": {"url": "https://git.example/app"}});
+                return field(self.anna.post("/spaces", space).await.ok(), "id");
+            }
             "space" => return self.space().await,
             "volume" => return self.volume(route).await,
             "server" => {
@@ -172,6 +180,10 @@ impl Requests {
                 let file = format!("name: {name}\nplatform: docker\nimage: x\ngroups: [lab]\n");
                 self.root.apply(&file).await.ok();
             }
+            "secret" if earlier.contains_key("template") => {
+                let secrets = format!("/templates/{}/secrets", earlier["template"]);
+                self.root.post(&secrets, json!({"name": name, "kind": "ssh-key"})).await.ok();
+            }
             "variable" => {
                 self.root.put(&format!("/variables/{name}"), json!({"value": "x"})).await.ok();
             }
@@ -181,6 +193,9 @@ impl Requests {
             }
             // Without credentials, there is nothing of the caller's own.
             _ if owner.token.is_none() => {}
+            "secret" => {
+                owner.post("/me/secrets", json!({"name": name, "kind": "ssh-key"})).await.ok();
+            }
             "key" | "fingerprint" => {
                 let added = owner.post("/me/keys", json!({"key": new_key()})).await.ok();
                 return field(added, "fingerprint");
@@ -220,6 +235,9 @@ impl Requests {
             "POST /authorities" | "POST /me/keys" => json!({"key": new_key()}),
             "POST /groups" | "POST /providers" | "POST /servers/tokens" | "POST /users" => {
                 json!({"name": name})
+            }
+            "POST /me/secrets" | "POST /templates/{template}/secrets" => {
+                json!({"name": name, "kind": "ssh-key"})
             }
             "POST /banner" => json!({"message": name}),
             "PUT /channels/{channel}" => channel(),

@@ -3,12 +3,19 @@
 use std::net::IpAddr;
 
 use futures_util::future::join_all;
+use knot_test_support::engine::have;
 use tokio::io::AsyncReadExt as _;
 
 use super::*;
 
 /// More connections than a listener admits from one client.
 const CONNECTIONS: usize = 4_300;
+
+/// Returns whether this process may open both ends of that many connections, in two tests at once.
+fn have_open_files() -> bool {
+    let limit = rustix::process::getrlimit(rustix::process::Resource::Nofile).maximum;
+    have("a hard limit of 16,384 open files", limit.is_none_or(|limit| limit >= 16_384))
+}
 
 /// Opens connections to the server that send these bytes and nothing else.
 async fn open_connections(fixture: &Fixture, bytes: &[u8]) -> Vec<TcpStream> {
@@ -58,6 +65,9 @@ async fn requests_to_ports_that_lead_back_to_knot_end() {
 
 #[tokio::test]
 async fn idle_http2_connections_keep_no_other_client_out() {
+    if !have_open_files() {
+        return;
+    }
     let fixture = Fixture::start().await;
     fixture.set_access("public").await;
     // The preface, and empty settings.
@@ -68,6 +78,9 @@ async fn idle_http2_connections_keep_no_other_client_out() {
 
 #[tokio::test]
 async fn slow_requests_keep_no_other_client_out() {
+    if !have_open_files() {
+        return;
+    }
     let fixture = Fixture::start().await;
     fixture.set_access("public").await;
     let _connections = open_connections(&fixture, b"GET / HTTP/1.1\r\nHost: knot\r\n").await;

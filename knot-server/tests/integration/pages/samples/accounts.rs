@@ -128,6 +128,9 @@ pub(crate) fn account() -> AccountPage {
         time_zone: text(),
         invited: false,
         provider: Some(text()),
+        git_name: text(),
+        git_email: text(),
+        dotfiles: None,
     };
     let scopes = vec!["own-spaces".to_owned(), text()];
     AccountPage {

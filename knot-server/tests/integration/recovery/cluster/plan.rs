@@ -11,6 +11,7 @@ use knot_test_support::{
 
 use crate::{
     availability::runbook::commands,
+    recovery::rewind::moment,
     three::{fixture::TestCluster, nomad::SharedNomad},
 };
 
@@ -39,7 +40,7 @@ impl Disaster {
         let servers = cluster.servers.len();
         let web = cluster.saved_space(servers - 1);
         cluster.write(0, LAST_EDIT);
-        let before = Timestamp::now();
+        let before = moment();
         cluster.wait_for_cut(0);
         let backups = cluster.get(servers - 1, "/spaces/web/backups").ok();
         let backup = backups["backups"][0]["id"].as_str().unwrap().to_owned();
@@ -201,7 +202,7 @@ fn attack(start: fn(&Path) -> Option<S3>) {
     cluster.begin_backups_at(&s3.endpoint);
     let mut disaster = Disaster::prepare_in(cluster, Some(s3));
     // `--until` takes whole backups, so it loses edits that none had by then.
-    disaster.before = Timestamp::now();
+    disaster.before = moment();
     disaster.cluster.wait_for_cut(0);
     disaster.cluster.write(0, "intruders");
     disaster.run(0, "knot user create mallory --role admin", "");

@@ -8,7 +8,9 @@ use reqwest::Method;
 use rustix::process::Signal;
 use serde_json::json;
 
-use crate::{e2e::fixture::BackgroundProcess, three::fixture::TestCluster};
+use crate::{
+    e2e::fixture::BackgroundProcess, recovery::rewind::moment, three::fixture::TestCluster,
+};
 
 #[test]
 fn all_killed() {
@@ -85,10 +87,10 @@ fn a_restore_into_a_living_cluster_merges_and_rolls_nothing_back() {
 #[test]
 fn going_back_refuses_a_mistyped_time_and_asks_only_on_a_terminal() {
     let cluster = TestCluster::start_custom(1, |_, _| ());
-    let before_backups = Timestamp::now().to_string();
+    let before_backups = moment().to_string();
     cluster.write(0, "old");
     cluster.begin_backups();
-    let (server, kit, time) = (&cluster.servers[0], cluster.kit(), Timestamp::now().to_string());
+    let (server, kit, time) = (&cluster.servers[0], cluster.kit(), moment().to_string());
     let restore =
         |time, more: &[&'static str]| [&["restore", &kit, "--as-of", time], more].concat();
     for (time, more, why) in [

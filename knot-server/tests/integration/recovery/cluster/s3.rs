@@ -11,6 +11,8 @@ use std::{
 
 use axum::http::{Method, request::Parts};
 use futures_util::{StreamExt as _, stream};
+use hyper::{Response, server::conn::http1, service::service_fn};
+use hyper_util::rt::TokioIo;
 use knot_backups::{
     bucket::{Bucket, Error, Location},
     cuts::{Source, claim::without_voided},
@@ -120,7 +122,7 @@ fn a_minute_of_throttling_delays_each_part_of_a_recovery() {
 }
 
 /// Returns the endpoint of a server whose certificate no CA of this machine has signed.
-async fn with_private_certificate() -> String {
+async fn with_private_certificate() -> (String, String) {
     let key = rcgen::generate_simple_self_signed(vec!["127.0.0.1".to_owned()]).unwrap();
     let secret = key.signing_key.serialize_der().try_into().unwrap();
     let config = rustls::ServerConfig::builder().with_no_client_auth();
@@ -130,10 +132,32 @@ async fn with_private_certificate() -> String {
     let endpoint = format!("https://{}", listener.local_addr().unwrap());
     tokio::spawn(async move {
         while let Ok((stream, _)) = listener.accept().await {
-            acceptor.accept(stream).await.ok();
+            let Ok(stream) = acceptor.accept(stream).await else { continue };
+            let refuse = service_fn(async |_| {
+                Response::builder().status(403).body("<Code>NotToday</Code>".to_owned())
+            });
+            tokio::spawn(http1::Builder::new().serve_connection(TokioIo::new(stream), refuse));
         }
     });
-    endpoint
+    (endpoint, key.cert.pem())
+}
+
+#[test]
+fn a_private_authority_is_trusted_however_its_file_was_saved() {
+    rustls::crypto::ring::default_provider().install_default().ok();
+    let runtime = tokio::runtime::Runtime::new().unwrap();
+    let (endpoint, pem) = runtime.block_on(with_private_certificate());
+    let directory = tempfile::tempdir().unwrap();
+    let [file, kit] = ["ca.pem", "kit"].map(|name| directory.path().join(name));
+    let units = format!("\u{feff}{pem}").replace('\n', "\r\n");
+    std::fs::write(&file, Vec::from_iter(units.encode_utf16().flat_map(u16::to_le_bytes))).unwrap();
+    let cluster =
+        TestCluster::start_custom(1, |_, server| server.set("SSL_CERT_FILE", file.display()));
+    let options = arguments(&endpoint);
+    let mut setup = vec!["backup", "setup", "s3://backups", "--kit", kit.to_str().unwrap()];
+    setup.extend(options.iter().map(String::as_str));
+    let error = cluster.servers[0].try_command(&setup).unwrap_err();
+    assert!(error.contains("NotToday"), "{error}");
 }
 
 #[tokio::test]
@@ -143,7 +167,7 @@ async fn errors_name_their_cause_and_remedy() {
     let Some(s3) = S3::minio(directory.path()) else { return };
     s3.create_bucket("backups");
     let (private, closed) =
-        (with_private_certificate().await, format!("http://127.0.0.1:{}", port()));
+        (with_private_certificate().await.0, format!("http://127.0.0.1:{}", port()));
     let plain = s3.endpoint.replace("http:", "https:");
     for (url, option, cause, remedy) in [
         ("s3://missing", ("region", "us-east-1"), "NoSuchBucket", "create the bucket"),

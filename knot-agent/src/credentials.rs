@@ -1,0 +1,141 @@
+//! Lends the owner's credentials to git and `ssh`. The agent stores none: it asks a server each time.
+//!
+//! One socket serves git's [credential program](crate::git_credential), and another one is an SSH agent.
+
+mod asking;
+mod configuration;
+mod directory;
+mod ssh_agent;
+
+use std::{
+    convert::Infallible,
+    future::pending,
+    io,
+    path::Path,
+    sync::{Arc, atomic::Ordering::Relaxed},
+    time::Duration,
+};
+
+use knot_protocol::{
+    agent::{
+        credentials::{MAX_REQUEST, Wanted},
+        workspace::GitSettings,
+    },
+    wire,
+};
+use tokio::{
+    io::{AsyncReadExt as _, AsyncWriteExt as _},
+    net::{UnixListener, UnixStream},
+    task::JoinSet,
+    time::{sleep, timeout},
+};
+
+pub(crate) use self::asking::Servers;
+use self::{asking::Asker, directory::Directory};
+use crate::program::Environment;
+
+/// Maximum number of connections that are served at once. Further ones wait to be accepted.
+const MAX_CONNECTIONS: usize = 128;
+/// How long the credential program may take to send its address.
+const READ_TIMEOUT: Duration = Duration::from_secs(10);
+/// How long to wait before accepting again, after a failure.
+const RETRY_DELAY: Duration = Duration::from_secs(1);
+
+/// git's configuration and the sockets for credentials. Dropping it removes their files.
+#[derive(Debug)]
+pub(crate) struct Credentials {
+    asker: Arc<Asker>,
+    sockets: Option<Sockets>,
+    _directory: Directory,
+}
+
+#[derive(Debug)]
+struct Sockets {
+    git: UnixListener,
+    ssh: UnixListener,
+}
+
+impl Credentials {
+    /// Creates git's system configuration and, if the space has credentials, the sockets. Adds the
+    /// variables that name them to `environment`.
+    ///
+    /// `owner` is the user and group that may use the sockets; `None` for the agent's own.
+    pub(crate) fn install(
+        git: &GitSettings,
+        checkout: Option<&Path>,
+        servers: Servers,
+        owner: Option<(u32, u32)>,
+        environment: &mut Environment,
+    ) -> io::Result<Self> {
+        let directory = Directory::create()?;
+        let (mut sockets, mut git_socket) = (None, None);
+        let mut added = Environment::new();
+        if git.has_credentials {
+            let (git, git_path) = directory.listen("git", owner)?;
+            let (ssh, ssh_path) = directory.listen("ssh", owner)?;
+            (sockets, git_socket) = (Some(Sockets { git, ssh }), Some(git_path));
+            // The machine or the template may have an SSH agent of its own.
+            if environment.get(std::ffi::OsStr::new("SSH_AUTH_SOCK")).is_none_or(|at| at.is_empty())
+            {
+                added.insert("SSH_AUTH_SOCK".into(), ssh_path.into());
+            }
+        }
+        let socket = git_socket.as_deref();
+        let settings = configuration::Settings { git, checkout, socket, owner, environment };
+        added.extend(settings.write(&directory)?);
+        directory.open()?;
+        environment.extend(added);
+        Ok(Self { asker: Arc::new(Asker::new(servers)), sockets, _directory: directory })
+    }
+
+    /// Serves the sockets for as long as the future is polled.
+    pub(crate) async fn serve(&self) -> Infallible {
+        let Some(Sockets { git, ssh }) = &self.sockets else { return pending().await };
+        let mut connections = JoinSet::new();
+        loop {
+            let has_room = connections.len() < MAX_CONNECTIONS;
+            let (accepted, is_git) = tokio::select! {
+                accepted = git.accept(), if has_room => (accepted, true),
+                accepted = ssh.accept(), if has_room => (accepted, false),
+                Some(_) = connections.join_next() => continue,
+            };
+            let Ok((stream, _)) = accepted else {
+                sleep(RETRY_DELAY).await;
+                continue;
+            };
+            let asker = Arc::clone(&self.asker);
+            connections.spawn(async move {
+                let served = match is_git {
+                    true => serve_git(stream, &asker).await,
+                    false => ssh_agent::serve(stream, &asker).await,
+                };
+                if let Err(error) = served {
+                    tracing::debug!(%error, "a request for a credential has failed");
+                }
+            });
+        }
+    }
+
+    /// Marks all requests as those of the clone, for as long as the result lives.
+    pub(crate) fn cloning(&self) -> impl Drop + '_ {
+        self.asker.is_cloning.store(true, Relaxed);
+        Cloning(&self.asker)
+    }
+}
+
+struct Cloning<'a>(&'a Asker);
+
+impl Drop for Cloning<'_> {
+    fn drop(&mut self) {
+        self.0.is_cloning.store(false, Relaxed);
+    }
+}
+
+/// Reads an address from the credential program, and writes a server's reply.
+async fn serve_git(mut stream: UnixStream, asker: &Asker) -> io::Result<()> {
+    let mut url = String::new();
+    timeout(READ_TIMEOUT, (&mut stream).take(MAX_REQUEST as u64 / 2).read_to_string(&mut url))
+        .await??;
+    let reply = asker.ask(Wanted::Token { url }).await;
+    stream.write_all(&wire::encode(&reply).map_err(io::Error::other)?).await
+}

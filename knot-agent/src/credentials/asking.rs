@@ -1,0 +1,129 @@
+//! Asks one server after the other for a credential, until one has it.
+
+use std::{
+    sync::{
+        OnceLock,
+        atomic::{AtomicBool, Ordering::Relaxed},
+    },
+    time::Duration,
+};
+
+use knot_protocol::{
+    agent::credentials::{ANNOUNCEMENT, MAX_REQUEST, Reply, Request, Wanted},
+    wire::{self, MAX_AGENT_FRAME},
+};
+use quinn::Connection;
+use tokio::time::{Instant, sleep, timeout};
+
+use crate::server_links::ServerLinks;
+
+/// How long a request waits for any server to reply.
+const LINK_TIMEOUT: Duration = Duration::from_secs(30);
+/// How long after the first denial the clone repeats denied requests. A secret that is as new as the
+/// space may not have reached the first server yet.
+const CLONE_PATIENCE: Duration = Duration::from_secs(2);
+/// How long one server may take to reply.
+const REPLY_TIMEOUT: Duration = Duration::from_secs(5);
+/// How long to wait before asking all servers again.
+const RETRY_DELAY: Duration = Duration::from_millis(200);
+/// How often to check for the first link.
+const POLL_INTERVAL: Duration = Duration::from_millis(10);
+
+/// The servers that an agent can ask.
+#[derive(Debug)]
+pub(crate) enum Servers {
+    /// Those that the agent of a space is linked to.
+    Links(ServerLinks),
+    /// The one that has started a builder.
+    Builder(Connection),
+}
+
+/// Sends requests to servers.
+#[derive(Debug)]
+pub(super) struct Asker {
+    servers: Servers,
+    pub(super) is_cloning: AtomicBool,
+    first_denial: OnceLock<Instant>,
+}
+
+/// Why a server has given no credential. Users get the largest.
+#[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
+enum Failure {
+    Silent,
+    Outdated,
+    Denied(String),
+}
+
+impl Asker {
+    pub(super) fn new(servers: Servers) -> Self {
+        Self { servers, is_cloning: AtomicBool::new(false), first_denial: OnceLock::new() }
+    }
+
+    /// Returns a credential, or why there is none.
+    pub(super) async fn ask(&self, wanted: Wanted) -> Reply {
+        let request = Request { wanted, for_clone: self.is_cloning.load(Relaxed) };
+        let patience = if request.for_clone { CLONE_PATIENCE } else { Duration::ZERO };
+        let began = Instant::now();
+        let why = loop {
+            let failure = match self.ask_each(&request).await {
+                Ok(reply) => return reply,
+                Err(failure) => failure,
+            };
+            let is_over = match failure {
+                None | Some(Failure::Silent) => began.elapsed() >= LINK_TIMEOUT,
+                Some(_) => self.first_denial.get_or_init(Instant::now).elapsed() >= patience,
+            };
+            match failure {
+                None if !is_over => sleep(POLL_INTERVAL).await,
+                _ if !is_over => sleep(RETRY_DELAY).await,
+                Some(Failure::Denied(why)) => break why,
+                Some(Failure::Outdated) => {
+                    break "no credential: this space's servers are too old; ask an admin to upgrade them"
+                        .to_owned();
+                }
+                _ => {
+                    break "no credential: this space reaches no server; try again later"
+                        .to_owned();
+                }
+            }
+        };
+        Reply::Denied { why }
+    }
+
+    /// Asks each server once. The error is `None` if there is no server.
+    async fn ask_each(&self, request: &Request) -> Result<Reply, Option<Failure>> {
+        let links = match &self.servers {
+            Servers::Builder(connection) => {
+                return ask_one(connection, request).await.map_err(Some);
+            }
+            Servers::Links(links) => links.all(),
+        };
+        let mut failure = None;
+        for link in links {
+            match link.lost.run_until_cancelled(ask_one(&link.connection, request)).await {
+                Some(Ok(reply)) => return Ok(reply),
+                Some(Err(next)) => failure = failure.max(Some(next)),
+                None => {}
+            }
+        }
+        Err(failure)
+    }
+}
+
+async fn ask_one(connection: &Connection, request: &Request) -> Result<Reply, Failure> {
+    let exchange = async {
+        // One write, because an older server stops reading after the first frame.
+        let mut frames = wire::encode_frame(&ANNOUNCEMENT, MAX_REQUEST)?;
+        frames.extend(wire::encode_frame(request, MAX_REQUEST)?);
+        let (mut send, mut receive) = connection.open_bi().await.map_err(std::io::Error::from)?;
+        send.write_all(&frames).await.map_err(std::io::Error::from)?;
+        wire::read_frame::<_, Reply>(&mut receive, MAX_AGENT_FRAME).await
+    };
+    match timeout(REPLY_TIMEOUT, exchange).await {
+        Ok(Ok(Some(Reply::Denied { why }))) => Err(Failure::Denied(why)),
+        Ok(Ok(Some(reply))) => Ok(reply),
+        Ok(Err(wire::Error::Unknown(_))) => Err(Failure::Outdated),
+        Ok(Err(error @ wire::Error::TooLong { .. })) => Err(Failure::Denied(error.to_string())),
+        _ => Err(Failure::Silent),
+    }
+}

@@ -1,0 +1,185 @@
+//! Writes git's system configuration, and the configuration of the `ssh` that git runs. Both contain
+//! only defaults: the user's own settings win.
+
+use std::{
+    env,
+    ffi::OsStr,
+    fs, io,
+    os::unix::fs::{DirBuilderExt as _, MetadataExt as _},
+    path::{Path, PathBuf},
+};
+
+use knot_protocol::agent::workspace::GitSettings;
+use rustix::process::getuid;
+
+use super::directory::{Directory, own_process};
+use crate::{
+    account::Account,
+    git_credential,
+    program::{self, Environment},
+};
+
+/// Environment variable with the path of git's system configuration, since git 2.32.
+const SYSTEM_VARIABLE: &str = "GIT_CONFIG_SYSTEM";
+/// Environment variable with settings that override all files, for all versions of git.
+const PARAMETERS_VARIABLE: &str = "GIT_CONFIG_PARAMETERS";
+/// The system configuration of `ssh`.
+const SYSTEM_SSH_CONFIG: &str = "/etc/ssh/ssh_config";
+/// Maximum size of a git program that is searched for [`SYSTEM_VARIABLE`], in bytes.
+const MAX_PROGRAM_SIZE: u64 = 32 << 20;
+
+/// What the configuration depends on.
+pub(super) struct Settings<'a> {
+    pub(super) git: &'a GitSettings,
+    pub(super) checkout: Option<&'a Path>,
+    /// The socket for the credential program, if the space has credentials.
+    pub(super) socket: Option<&'a Path>,
+    pub(super) owner: Option<(u32, u32)>,
+    pub(super) environment: &'a Environment,
+}
+
+impl Settings<'_> {
+    /// Writes the files, and returns the variables that make git read them.
+    pub(super) fn write(&self, directory: &Directory) -> io::Result<Environment> {
+        let of_image = self.variable(SYSTEM_VARIABLE).unwrap_or(OsStr::new("/etc/gitconfig"));
+        let include = setting("include", "path", &of_image.to_string_lossy());
+        let identity = [("name", &self.git.name), ("email", &self.git.email)];
+        let identity = identity.iter().filter(|(_, value)| !value.is_empty());
+        let identity: String = identity.map(|(key, value)| setting("user", key, value)).collect();
+        let mut variables = Environment::new();
+        // Later settings override earlier ones.
+        let system = match self.socket {
+            None => identity + &include,
+            Some(socket) => {
+                let (ssh, own) = (self.ssh(directory)?, identity + &self.credentials(socket));
+                if self.has_old_git() {
+                    let file = directory.write("gitconfig-old", &format!("{ssh}{own}"))?;
+                    let parameter =
+                        for_shell(Path::new(&format!("include.path={}", file.display())));
+                    let others = self.variable(PARAMETERS_VARIABLE).unwrap_or_default();
+                    let all = format!("{parameter} {}", others.to_string_lossy());
+                    variables.insert(PARAMETERS_VARIABLE.into(), all.trim_end().into());
+                }
+                ssh + &include + &own
+            }
+        };
+        variables.insert(SYSTEM_VARIABLE.into(), directory.write("gitconfig", &system)?.into());
+        Ok(variables)
+    }
+
+    fn variable(&self, name: &str) -> Option<&OsStr> {
+        self.environment
+            .get(OsStr::new(name))
+            .map(|value| &**value)
+            .filter(|value| !value.is_empty())
+    }
+
+    /// Returns the settings that make the agent git's credential program.
+    fn credentials(&self, socket: &Path) -> String {
+        // Only the agent's own user can use the second path, but it works even if the file is gone.
+        let running = own_process().join("exe");
+        let file = env::current_exe().unwrap_or_else(|_| running.clone());
+        let helper = format!(
+            "!f() {{ p={}; [ -x \"$p\" ] || p={}; \"$p\" {} {} \"$@\"; }}; f",
+            for_shell(&file),
+            for_shell(&running),
+            git_credential::ARGUMENT,
+            for_shell(socket),
+        );
+        // The empty value drops the image's programs, which might store the token.
+        let mut text = setting("credential", "helper", "")
+            + &setting("credential", "helper", &helper)
+            + &setting("credential", "useHttpPath", "true");
+        text.extend(
+            self.checkout.map(|path| setting("safe", "directory", &path.to_string_lossy())),
+        );
+        text
+    }
+
+    /// Writes the configuration of `ssh`, and returns the setting that makes git use it.
+    fn ssh(&self, directory: &Directory) -> io::Result<String> {
+        // The setting would override this variable.
+        if self.variable("GIT_SSH").is_some() {
+            return Ok(String::new());
+        }
+        let pinned = directory.write("known_hosts", &format!("{}\n", self.git.known_hosts))?;
+        // The first value of each option applies.
+        let mut text = "Include ~/.ssh/config\n".to_owned();
+        // `ssh` refuses to include a file of another user, as root's files are in some sandboxes.
+        if fs::metadata(SYSTEM_SSH_CONFIG)
+            .is_ok_and(|file| file.uid() == 0 && file.mode() & 0o022 == 0)
+        {
+            text += &format!("Include {SYSTEM_SSH_CONFIG}\n");
+        }
+        text += &format!(
+            "StrictHostKeyChecking accept-new\nGlobalKnownHostsFile {} /etc/ssh/ssh_known_hosts\n",
+            quoted(&pinned.to_string_lossy())
+        );
+        if let Some(own) = self.own_ssh_directory() {
+            let file = own.join("known_hosts").to_string_lossy().replace('%', "%%");
+            text += &format!("UserKnownHostsFile {}\n", quoted(&file));
+        }
+        let file = directory.write("ssh_config", &text)?;
+        Ok(setting("core", "sshCommand", &format!("ssh -F {}", for_shell(&file))))
+    }
+
+    /// Creates the directory `.ssh` of a space whose home directory is not that of its account. `ssh`
+    /// ignores `HOME`, and would store host keys outside the space.
+    fn own_ssh_directory(&self) -> Option<PathBuf> {
+        if self.owner.is_some_and(|(user, _)| user != getuid().as_raw()) {
+            return None;
+        }
+        let account = Account::current();
+        let home = program::home(self.environment, &account);
+        let directory = (home != Path::new(&account.home)).then(|| home.join(".ssh"))?;
+        let _ = fs::DirBuilder::new().mode(0o700).create(&directory);
+        directory.is_dir().then_some(directory)
+    }
+
+    /// Returns whether the space's git ignores [`SYSTEM_VARIABLE`]. Running git to ask could hang.
+    fn has_old_git(&self) -> bool {
+        let path = self.variable("PATH").unwrap_or(OsStr::new("/usr/local/bin:/usr/bin:/bin"));
+        let mut files = env::split_paths(path).map(|directory| directory.join("git"));
+        let git = files.find(|file| program::is_executable(file));
+        let git =
+            git.filter(|file| fs::metadata(file).is_ok_and(|file| file.len() <= MAX_PROGRAM_SIZE));
+        git.and_then(|file| fs::read(file).ok()).is_some_and(|program| {
+            let names = |name: &str| {
+                program.split(|byte| *byte == 0).any(|text| text.ends_with(name.as_bytes()))
+            };
+            program.starts_with(b"\x7fELF") && !names(SYSTEM_VARIABLE) && names(PARAMETERS_VARIABLE)
+        })
+    }
+}
+
+/// Returns one setting in the syntax of git's configuration.
+fn setting(section: &str, key: &str, value: &str) -> String {
+    format!("[{section}]\n\t{key} = {}\n", quoted(value))
+}
+
+/// Quotes a value for the configuration of git or `ssh`, without its control characters.
+fn quoted(value: &str) -> String {
+    format!(
+        "\"{}\"",
+        value.replace(char::is_control, "").replace('\\', "\\\\").replace('"', "\\\"")
+    )
+}
+
+/// Quotes a path as one word of a shell.
+fn for_shell(path: &Path) -> String {
+    format!("'{}'", path.to_string_lossy().replace('\'', "'\\''"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_name_cannot_add_a_setting() {
+        assert_eq!(
+            setting("user", "name", "a\\\"\n[core]pager=x #"),
+            "[user]\n\tname = \"a\\\\\\\"[core]pager=x #\"\n"
+        );
+        assert_eq!(for_shell(Path::new("/it's $(x)")), "'/it'\\''s $(x)'");
+    }
+}

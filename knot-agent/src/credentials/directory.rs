@@ -1,0 +1,92 @@
+//! The temporary directory with the sockets and with the configuration of git and `ssh`.
+
+use std::{
+    env,
+    fs::{self, File, Permissions},
+    io,
+    os::{
+        fd::AsRawFd as _,
+        unix::fs::{DirBuilderExt as _, PermissionsExt as _, chown},
+    },
+    path::{Path, PathBuf},
+};
+
+use rustix::process::getuid;
+use tokio::net::UnixListener;
+use uuid::Uuid;
+
+use crate::processes;
+
+/// Maximum length of the path of a socket, in bytes.
+const MAX_SOCKET_PATH: usize = 107;
+
+/// A directory of the agent, which is removed on drop.
+#[derive(Debug)]
+pub(super) struct Directory {
+    path: PathBuf,
+    handle: File,
+}
+
+impl Directory {
+    /// Creates a directory that other users cannot enter yet.
+    pub(super) fn create() -> io::Result<Self> {
+        let mut parents = [env::temp_dir(), "/tmp".into(), "/dev/shm".into()];
+        // In a container, this is not part of a saved image, and outlasts `rm -rf /tmp/*`.
+        if processes::is_init() {
+            parents.rotate_right(1);
+        }
+        let name = format!("knot-{}", Uuid::new_v4().simple());
+        let mut created = Err(io::ErrorKind::NotFound.into());
+        for parent in parents {
+            created = created.or_else(|_: io::Error| {
+                let path = std::path::absolute(parent.join(&name))?;
+                fs::DirBuilder::new().mode(0o700).create(&path)?;
+                Ok(Self { handle: File::open(&path)?, path })
+            });
+        }
+        created
+    }
+
+    /// Creates a socket that only `owner` can connect to, and returns its path too.
+    pub(super) fn listen(
+        &self,
+        name: &str,
+        owner: Option<(u32, u32)>,
+    ) -> io::Result<(UnixListener, PathBuf)> {
+        let mut path = self.path.join(name);
+        if path.as_os_str().len() > MAX_SOCKET_PATH {
+            path = own_process().join(format!("fd/{}/{name}", self.handle.as_raw_fd()));
+        }
+        let listener = UnixListener::bind(&path)?;
+        fs::set_permissions(&path, Permissions::from_mode(0o600))?;
+        if let Some((user, group)) = owner.filter(|(user, _)| *user != getuid().as_raw()) {
+            chown(&path, Some(user), Some(group))?;
+        }
+        Ok((listener, path))
+    }
+
+    /// Writes a file that all users can read, and returns its path.
+    pub(super) fn write(&self, name: &str, content: &str) -> io::Result<PathBuf> {
+        let path = self.path.join(name);
+        fs::write(&path, content)?;
+        fs::set_permissions(&path, Permissions::from_mode(0o644))?;
+        Ok(path)
+    }
+
+    /// Lets all users reach the files: git fails for a user who cannot read its configuration.
+    pub(super) fn open(&self) -> io::Result<()> {
+        fs::set_permissions(&self.path, Permissions::from_mode(0o711))
+    }
+}
+
+impl Drop for Directory {
+    fn drop(&mut self) {
+        let _ = fs::remove_dir_all(&self.path);
+    }
+}
+
+/// Returns the agent's directory in `/proc`, by a path that other processes can use too.
+pub(super) fn own_process() -> PathBuf {
+    let id = fs::read_link("/proc/self").unwrap_or_else(|_| std::process::id().to_string().into());
+    Path::new("/proc").join(id)
+}

@@ -1,0 +1,101 @@
+//! Users who enter a workspace: what they must know about it, and whether it is ready for them.
+
+use std::sync::Arc;
+
+use knot_protocol::agent::workspace::{Step, WorkspaceReport};
+use parking_lot::Mutex;
+use tokio::sync::{Notify, watch};
+use tokio_util::sync::CancellationToken;
+
+/// Maximum number of problems to show. A new terminal must buffer them without a reader.
+const MAX_SHOWN: usize = 4;
+/// The steps that need never end.
+const ENDLESS: [&str; 2] = ["postStartCommand", "postAttachCommand"];
+
+/// Shared by a workspace and the agent's sessions.
+#[derive(Clone, Debug)]
+pub(crate) struct Reception(Arc<Shared>);
+
+#[derive(Debug)]
+struct Shared {
+    space: String,
+    /// The problems of the home.
+    notices: Vec<String>,
+    report: watch::Receiver<Option<Box<WorkspaceReport>>>,
+    ready: CancellationToken,
+    visitors: Mutex<usize>,
+    first_visitor: Notify,
+}
+
+/// An open terminal or SSH session.
+pub(crate) struct Visit<'a>(&'a Shared);
+
+impl Reception {
+    pub(crate) fn new(
+        space: &str,
+        notices: &[String],
+        report: watch::Receiver<Option<Box<WorkspaceReport>>>,
+    ) -> Self {
+        let (ready, visitors, first_visitor) = Default::default();
+        let (space, notices) = (space.to_owned(), notices.to_vec());
+        Self(Arc::new(Shared { space, notices, report, ready, visitors, first_visitor }))
+    }
+
+    /// Returns the lines for a user who enters now. `script` returns those about the startup script.
+    ///
+    /// Problems last until the next start, so they must not spoil the output of every command.
+    pub(crate) fn notice(
+        &self,
+        has_terminal: bool,
+        script: impl FnOnce() -> Option<String>,
+    ) -> Option<String> {
+        let Shared { space, notices, report, ready, .. } = &*self.0;
+        let report = report.borrow().clone().unwrap_or_default();
+        let problems = notices.iter().chain(&report.problems);
+        let problems = problems.take(if has_terminal { MAX_SHOWN } else { 0 });
+        let mut text: String = problems.flat_map(|problem| ["knot: ", problem, "\n"]).collect();
+        let is_awaited = |step: &&Step| {
+            step.millis.is_none() && !ENDLESS.iter().any(|name| step.name.starts_with(name))
+        };
+        let running = report.steps.iter().rfind(is_awaited);
+        if let Some(step) = running.filter(|_| has_terminal || !ready.is_cancelled()) {
+            let name = &step.name;
+            text +=
+                &format!("knot: {name} still runs; follow it with `knot space logs -f {space}`\n");
+        }
+        if ready.is_cancelled() {
+            text.extend(script());
+        }
+        (!text.is_empty()).then_some(text)
+    }
+
+    /// Counts a visitor until the result is dropped.
+    pub(crate) fn visit(&self) -> Visit<'_> {
+        let mut visitors = self.0.visitors.lock();
+        if *visitors == 0 {
+            self.0.first_visitor.notify_one();
+        }
+        *visitors += 1;
+        Visit(&self.0)
+    }
+
+    /// Waits until a user has entered while no other one was there, since the last call.
+    pub(crate) async fn next_visit(&self) {
+        self.0.first_visitor.notified().await;
+    }
+
+    pub(crate) fn set_ready(&self) {
+        self.0.ready.cancel();
+    }
+
+    /// Waits until the commands that users must wait for have ended.
+    pub(crate) async fn ready(&self) {
+        self.0.ready.cancelled().await;
+    }
+}
+
+impl Drop for Visit<'_> {
+    fn drop(&mut self) {
+        *self.0.visitors.lock() -= 1;
+    }
+}

@@ -1,0 +1,226 @@
+//! Prepares the workspace of a space: its checkout, the lifecycle commands of its repository, and its
+//! owner's dotfiles.
+//!
+//! A step that fails becomes a problem in the report. It never fails the start, because users need a
+//! terminal to mend the cause.
+
+pub(crate) mod checkout;
+mod dotfiles;
+mod environment;
+mod journal;
+mod lifecycle;
+pub(crate) mod runner;
+mod services;
+mod volumes;
+
+use std::{
+    convert::Infallible,
+    future::pending,
+    path::{Path, PathBuf},
+    time::Duration,
+};
+
+use knot_protocol::agent::workspace::{self, DevContainer, WorkspaceReport};
+use tokio::{sync::watch, task::spawn_blocking, time::sleep};
+
+use self::journal::Journal;
+use crate::{
+    activity::Activity,
+    children::Children,
+    credentials::{Credentials, Servers},
+    forwards::ServerLinks,
+    interpreter::TemporaryFile,
+    program::{CommandContext, Environment},
+    reception::Reception,
+    script::Shell,
+    user::User,
+};
+
+/// How often to look at the checkout's branch, and at the files that its set-up came from.
+const WATCH_INTERVAL: Duration = Duration::from_secs(3);
+
+/// The workspace of the running space.
+pub(crate) struct Workspace {
+    settings: workspace::Workspace,
+    /// Runs commands as the user of terminals.
+    shell: Shell,
+    /// Runs entrypoints and the image's command.
+    container_shell: Shell,
+    checkout: Option<PathBuf>,
+    credentials: Option<Credentials>,
+    activity: Activity,
+    journal: Journal,
+    reception: Reception,
+    _customizations: Option<TemporaryFile>,
+}
+
+impl Workspace {
+    /// Chooses the user, the directory and the environment of all commands in the space.
+    pub(crate) fn new(
+        settings: workspace::Workspace,
+        space: &str,
+        mut environment: Environment,
+        children: &Children,
+        activity: &Activity,
+        links: &ServerLinks,
+    ) -> Self {
+        let journal = Journal::default();
+        let container = settings.container.clone().unwrap_or_default();
+        let (container_user, user) = users(&container, &journal);
+        if settings.container.is_some() {
+            environment::forget_home_of_root(&mut environment);
+        }
+        let context_of = |user, environment: &Environment| {
+            CommandContext::new(space.to_owned(), environment.clone()).with_user(user)
+        };
+        let (plain, container_context) =
+            (context_of(user, &environment), context_of(container_user, &environment));
+        if settings.container.is_some() {
+            environment.insert("HOME".into(), plain.home().into());
+        }
+        let checkout = settings.checkout.as_ref().map(|checkout| plain.home().join(&checkout.path));
+        let folder = Some(PathBuf::from(&container.folder)).filter(|folder| folder.is_absolute());
+        let folder = folder.or_else(|| checkout.clone());
+        let customizations =
+            environment::export(&container, folder.as_deref(), &plain, &mut environment);
+        let servers = Servers::Links(links.clone());
+        let (git, owner) = (&settings.git, plain.owner());
+        let credentials =
+            Credentials::install(git, checkout.as_deref(), servers, owner, &mut environment)
+                .map_err(|error| journal.problem(format!("git gets no credentials: {error}")));
+        journal.update(|report| {
+            report.folder = folder.clone().unwrap_or_else(|| plain.home()).display().to_string();
+            report.user = plain.account().name;
+        });
+        let context = context_of(user, &environment)
+            .with_folder(folder)
+            .with_overrides(container.remote_environment);
+        let shell_of = |context| Shell { context, children: children.clone() };
+        Self {
+            shell: shell_of(context),
+            container_shell: shell_of(container_context),
+            checkout,
+            credentials: credentials.ok(),
+            activity: activity.clone(),
+            reception: Reception::new(space, &settings.notices, journal.subscribe()),
+            journal,
+            settings,
+            _customizations: customizations,
+        }
+    }
+
+    pub(crate) fn context(&self) -> &CommandContext {
+        &self.shell.context
+    }
+
+    pub(crate) fn checkout(&self) -> Option<PathBuf> {
+        self.checkout.clone()
+    }
+
+    pub(crate) fn reception(&self) -> Reception {
+        self.reception.clone()
+    }
+
+    pub(crate) fn reports(&self) -> watch::Receiver<Option<Box<WorkspaceReport>>> {
+        self.journal.subscribe()
+    }
+
+    /// Answers the requests of git and `ssh` for credentials. A shutdown script needs them too.
+    pub(crate) async fn serve(workspace: Option<&Self>) -> Infallible {
+        match workspace.and_then(|workspace| workspace.credentials.as_ref()) {
+            Some(credentials) => credentials.serve().await,
+            None => pending().await,
+        }
+    }
+
+    /// Runs all steps. `template` begins once the space counts as running.
+    pub(crate) async fn run(&self, template: impl Future<Output = Infallible>) -> Infallible {
+        if let Some(container) = &self.settings.container {
+            self.prepare_volumes(container).await;
+        }
+        self.clone_repository().await;
+        self.look().await;
+        let template = async {
+            self.reception.ready().await;
+            template.await
+        };
+        tokio::select! {
+            never = self.run_lifecycle() => never,
+            never = template => never,
+            never = self.watch() => never,
+        }
+    }
+
+    async fn prepare_volumes(&self, container: &DevContainer) {
+        let (container, context) = (container.clone(), self.context().clone());
+        let checkout = self.checkout.clone().unwrap_or_default();
+        let prepared = spawn_blocking(move || volumes::prepare(&container, &checkout, &context));
+        for problem in prepared.await.unwrap_or_default() {
+            self.journal.problem(problem);
+        }
+    }
+
+    async fn clone_repository(&self) {
+        let (Some(wanted), Some(path)) = (&self.settings.checkout, &self.checkout) else { return };
+        if !wanted.may_clone || checkout::is_complete(path) {
+            return;
+        }
+        let _for_clone = self.credentials.as_ref().map(Credentials::cloning);
+        let runner = self.journal.begin("clone", &self.shell);
+        let cloned = self.as_use(checkout::clone(&runner, wanted, path)).await;
+        self.journal.end("clone", cloned.is_ok());
+        if let Ok(Some(problem)) | Err(problem) = cloned {
+            self.journal.problem(problem);
+        }
+    }
+
+    /// Does work that keeps the space from stopping as idle.
+    async fn as_use<T>(&self, work: impl Future<Output = T>) -> T {
+        tokio::select! {
+            result = work => result,
+            never = self.activity.touch_while(|| true) => match never {},
+        }
+    }
+
+    async fn watch(&self) -> Infallible {
+        while self.checkout.is_some() {
+            sleep(WATCH_INTERVAL).await;
+            self.look().await;
+        }
+        pending().await
+    }
+
+    /// Reports the state of the checkout.
+    async fn look(&self) {
+        let Some(path) = self.checkout.clone() else { return };
+        let watched = self.settings.container.as_ref().map(|container| container.watched.clone());
+        let has_changed = move |path: &Path| {
+            watched.iter().flatten().any(|(file, digest)| {
+                let content = checkout::read(path, file).ok().flatten();
+                content.map(|content| workspace::digest(&content)) != *digest
+            })
+        };
+        let seen = spawn_blocking(move || (checkout::head(&path), has_changed(&path))).await;
+        if let Ok((head, changed)) = seen {
+            self.journal.update(|report| (report.head, report.changed) = (head, changed));
+        }
+    }
+}
+
+/// Returns the container's user and that of terminals. `None` is root.
+fn users(container: &DevContainer, journal: &Journal) -> (Option<User>, Option<User>) {
+    let find = |name: &str, otherwise: Option<User>| match User::find(name) {
+        Some(user) => Some(user).filter(|user| *user != User { uid: 0, gid: 0 }),
+        None => {
+            journal.problem(format!(
+                "the image has no user `{name}`: add the user, or name another one, and rebuild"
+            ));
+            otherwise
+        }
+    };
+    let container_user = find(&container.container_user, None);
+    match container.remote_user == container.container_user {
+        true => (container_user, container_user),
+        false => (container_user, find(&container.remote_user, container_user)),
+    }
+}

@@ -1,0 +1,146 @@
+//! Runs entrypoints, lifecycle commands and the installation of dotfiles, in their order.
+
+use std::{convert::Infallible, future::pending, path::Path, time::Duration};
+
+use knot_protocol::agent::workspace::{DevContainer, ServicePorts, Stage};
+use tokio::time::timeout;
+
+use super::{Workspace, checkout, dotfiles, environment, runner::Task, services};
+use crate::script::Error;
+
+/// How long the creation commands may take, each.
+const CREATION_LIMIT: Duration = Duration::from_secs(3_600);
+/// How long the commands wait for an entrypoint. It keeps running after that.
+const ENTRYPOINT_PATIENCE: Duration = Duration::from_secs(60);
+/// The limit of commands that need never end.
+const UNLIMITED: Duration = Duration::MAX;
+
+impl Workspace {
+    pub(super) async fn run_lifecycle(&self) -> Infallible {
+        let Some(container) = &self.settings.container else {
+            services::listening(&self.wait_for_services().await).await;
+            self.install_dotfiles(false).await;
+            self.reception.set_ready();
+            return pending().await;
+        };
+        self.run_entrypoints(container).await;
+        let hooks = async {
+            self.run_hooks(container).await;
+            self.reception.set_ready();
+        };
+        tokio::join!(self.run_command(container), hooks);
+        pending().await
+    }
+
+    /// Runs the container's command. Usually it never ends, so its step only starts it.
+    async fn run_command(&self, container: &DevContainer) {
+        if container.command.is_empty() {
+            return;
+        }
+        let programs = std::slice::from_ref(&container.command);
+        let directory = Some(Path::new(&container.directory)).filter(|path| path.is_dir());
+        let runner = self.journal.begin("command", &self.container_shell);
+        self.journal.end("command", true);
+        if let Err(error) = runner.run(Task { directory, ..Task::new(programs, UNLIMITED) }).await {
+            self.fail_as_container("command", &error);
+        }
+    }
+
+    async fn run_entrypoints(&self, container: &DevContainer) {
+        for (number, entrypoint) in container.entrypoints.iter().enumerate() {
+            let programs = [["/bin/sh", "-c", entrypoint].map(str::to_owned).to_vec()];
+            let name = format!("entrypoint {}", number + 1);
+            let runner = self.journal.begin(&name, &self.container_shell);
+            match timeout(ENTRYPOINT_PATIENCE, runner.run(Task::new(&programs, UNLIMITED))).await {
+                Ok(Err(error)) => self.fail_as_container(&name, &error),
+                Ok(Ok(())) | Err(_) => self.journal.end(&name, true),
+            }
+        }
+    }
+
+    fn fail_as_container(&self, step: &str, error: &Error) {
+        self.journal.end(step, false);
+        self.journal.problem(format!("the container's {step} failed: {error}"));
+    }
+
+    /// Returns `None` once a command has failed: all later ones are skipped.
+    async fn run_hooks(&self, container: &DevContainer) -> Option<()> {
+        self.reach(container, Stage::Initialize);
+        let probe = async {
+            if let Some(flags) = &container.probe
+                && let Some(probed) = environment::probe(&self.shell, flags).await
+            {
+                self.shell.context.set_probed(probed);
+            }
+        };
+        let mut unconfirmed = Some(tokio::join!(probe, self.wait_for_services()).1);
+        // Only the first command waits for the ports.
+        let mut ports_before =
+            |stage| unconfirmed.take_if(|_| container.hooks.iter().any(|hook| hook.stage == stage));
+        for stage in [Stage::OnCreate, Stage::UpdateContent, Stage::PostCreate] {
+            if container.is_new {
+                services::listening(&ports_before(stage).unwrap_or_default()).await;
+                self.as_use(self.run_stage(container, stage, CREATION_LIMIT)).await?;
+            }
+            self.reach(container, stage);
+        }
+        self.install_dotfiles(container.is_new).await;
+        self.journal.update(|report| report.created = container.is_new);
+        services::listening(&ports_before(Stage::PostStart).unwrap_or_default()).await;
+        self.run_stage(container, Stage::PostStart, UNLIMITED).await?;
+        self.reception.set_ready();
+        loop {
+            self.reception.next_visit().await;
+            self.run_stage(container, Stage::PostAttach, UNLIMITED).await;
+        }
+    }
+
+    fn reach(&self, container: &DevContainer, stage: Stage) {
+        if stage >= container.wait_for {
+            self.reception.set_ready();
+        }
+    }
+
+    async fn run_stage(
+        &self,
+        container: &DevContainer,
+        stage: Stage,
+        limit: Duration,
+    ) -> Option<()> {
+        for hook in container.hooks.iter().filter(|hook| hook.stage == stage) {
+            let runner = self.journal.begin(&hook.name, &self.shell);
+            let ran = runner.run(Task::new(&hook.programs, limit)).await;
+            self.journal.end(&hook.name, ran.is_ok());
+            if let Err(error) = ran {
+                let remedy = match stage {
+                    Stage::PostStart | Stage::PostAttach => "",
+                    _ => "; later commands were skipped, and a restart runs all of them again",
+                };
+                self.journal.problem(format!("{} failed: {error}{remedy}", hook.name));
+                return None;
+            }
+        }
+        Some(())
+    }
+
+    async fn wait_for_services(&self) -> ServicePorts {
+        match self.settings.has_services {
+            true => self.as_use(services::started()).await,
+            false => ServicePorts::new(),
+        }
+    }
+
+    /// Installs the dotfiles in a new container, or in a home directory that lacks them.
+    async fn install_dotfiles(&self, is_new: bool) {
+        let Some(url) = &self.settings.dotfiles else { return };
+        if !is_new && checkout::is_complete(&self.context().home().join(dotfiles::DIRECTORY)) {
+            return;
+        }
+        let runner = self.journal.begin("dotfiles", &self.shell);
+        let installed = self.as_use(dotfiles::install(&runner, url)).await;
+        self.journal.end("dotfiles", installed.is_ok());
+        if let Err(why) = installed {
+            self.journal.problem(format!("your dotfiles were not installed: {why}"));
+        }
+    }
+}

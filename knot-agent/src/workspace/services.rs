@@ -1,0 +1,58 @@
+//! Waits for the services of a space, which its home starts after the space itself.
+
+use std::{fs, net::Ipv4Addr, time::Duration};
+
+use knot_protocol::agent::workspace::{SERVICES_PATH, ServicePorts};
+use tokio::{
+    net::TcpStream,
+    time::{sleep, timeout},
+};
+
+/// How long the home may take. It has shorter limits of its own, and reports what has failed.
+const HOME_LIMIT: Duration = Duration::from_secs(3_600);
+/// How long services may take to listen.
+const PORTS_LIMIT: Duration = Duration::from_secs(30);
+/// How often to check.
+const POLL_INTERVAL: Duration = Duration::from_millis(25);
+
+/// Waits until the home has started the services, and returns their ports.
+pub(super) async fn started() -> ServicePorts {
+    let started = async {
+        loop {
+            let json = fs::read(SERVICES_PATH).unwrap_or_default();
+            if let Ok(ports) = serde_json::from_slice::<ServicePorts>(&json) {
+                // An agent that is not root may not remove it, and its container is never saved.
+                let _ = fs::remove_file(SERVICES_PATH);
+                return ports;
+            }
+            sleep(POLL_INTERVAL).await;
+        }
+    };
+    timeout(HOME_LIMIT, started).await.unwrap_or_default()
+}
+
+/// Waits until each service listens on one of its ports. Many databases have no health check, or pass it
+/// while they still initialise their files.
+pub(super) async fn listening(services: &ServicePorts) {
+    let listening = async {
+        for ports in services.values().filter(|ports| !ports.is_empty()) {
+            while !accepts(ports).await {
+                sleep(POLL_INTERVAL).await;
+            }
+        }
+    };
+    if timeout(PORTS_LIMIT, listening).await.is_err() {
+        tracing::warn!(
+            "a service listens on no port that its image declares: continuing without it"
+        );
+    }
+}
+
+async fn accepts(ports: &[u16]) -> bool {
+    for port in ports {
+        if TcpStream::connect((Ipv4Addr::LOCALHOST, *port)).await.is_ok() {
+            return true;
+        }
+    }
+    false
+}

@@ -1,0 +1,119 @@
+//! Gives the volumes of a development container to its user, and provides the files that the repository
+//! wants mounted.
+
+use std::{
+    collections::BTreeSet,
+    fs, io,
+    os::unix::fs::{MetadataExt as _, lchown, symlink},
+    path::{Path, PathBuf},
+};
+
+use knot_protocol::agent::workspace::DevContainer;
+
+use super::checkout;
+use crate::program::CommandContext;
+
+/// Prepares all volumes and binds. Returns the problems.
+pub(super) fn prepare(
+    container: &DevContainer,
+    checkout: &Path,
+    context: &CommandContext,
+) -> Vec<String> {
+    let mut problems = Vec::new();
+    let (home, user) = (context.home(), context.owner().unwrap_or_default());
+    let owner = |path: &Path| fs::metadata(path).map(|file| (file.uid(), file.gid())).ok();
+    let previous = owner(checkout).filter(|(uid, _)| *uid != 0 && user.0 != 0);
+    let mounts = mount_points(&fs::read_to_string("/proc/self/mountinfo").unwrap_or_default());
+    // The checkout comes last, because its owner tells an interrupted start who the previous user was.
+    let others = container.owned.iter().map(Path::new).filter(|path| *path != checkout);
+    for path in others.chain([checkout]) {
+        let Some(before) = owner(path) else { continue };
+        let is_empty = fs::read_dir(path).is_ok_and(|mut entries| entries.next().is_none());
+        let is_users = path == checkout || path == home || Some(before) == previous;
+        let mut given = Ok(());
+        if before.0 != user.0 && (is_users || (is_empty && before.0 == 0)) {
+            given = give_tree(path, before, user, &mounts);
+        }
+        // The engine creates the directories above a mount point as root.
+        let above = path.ancestors().skip(1).filter(|above| {
+            let is_inside = |top: &Path| top.parent().is_some() && above.starts_with(top);
+            (is_inside(&home) || is_inside(checkout)) && !mounts.contains(*above)
+        });
+        let mut above = above.filter(|above| owner(above).is_some_and(|(uid, _)| uid == 0));
+        if let Err(error) = given.and_then(|()| above.try_for_each(|path| context.give(path))) {
+            problems.push(format!("cannot give {} to the user: {error}", path.display()));
+        }
+    }
+    for (target, source) in &container.binds {
+        if let Err(error) = bind(checkout, source, Path::new(target), context) {
+            problems.push(format!("cannot provide {source} at {target}: {error}"));
+        }
+    }
+    problems
+}
+
+/// Gives what belongs to one user to another, without following a link or entering a mount.
+fn give_tree(
+    top: &Path,
+    from: (u32, u32),
+    to: (u32, u32),
+    mounts: &BTreeSet<PathBuf>,
+) -> io::Result<()> {
+    let top = top.canonicalize()?;
+    let mut directories = vec![top.clone()];
+    while let Some(directory) = directories.pop() {
+        for entry in fs::read_dir(directory)? {
+            let (path, file) = entry.and_then(|entry| Ok((entry.path(), entry.metadata()?)))?;
+            if mounts.contains(&path) {
+                continue;
+            }
+            if file.uid() == from.0 {
+                lchown(&path, Some(to.0), (file.gid() == from.1).then_some(to.1))?;
+            }
+            if file.is_dir() {
+                directories.push(path);
+            }
+        }
+    }
+    lchown(top, Some(to.0), Some(to.1))
+}
+
+/// Returns the mount points in the text of `/proc/self/mountinfo`.
+fn mount_points(table: &str) -> BTreeSet<PathBuf> {
+    let escapes = [(r"\040", " "), (r"\011", "\t"), (r"\012", "\n"), (r"\134", r"\")];
+    let unescape = |path: &str| {
+        escapes.iter().fold(path.to_owned(), |path, (code, plain)| path.replace(code, plain))
+    };
+    table.lines().filter_map(|line| line.split(' ').nth(4)).map(unescape).map(Into::into).collect()
+}
+
+/// Copies a file of the checkout, or links a directory. Only the engine could mount them.
+fn bind(checkout: &Path, source: &str, target: &Path, context: &CommandContext) -> io::Result<()> {
+    let source = checkout::inside(checkout, source)?;
+    if target.canonicalize().is_ok_and(|target| target == source) {
+        return Ok(());
+    }
+    if let Some(parent) = target.parent() {
+        fs::create_dir_all(parent)?;
+    }
+    if source.is_dir() {
+        // Fails below if the directory has files.
+        let _ = fs::remove_dir(target);
+        symlink(source, target)?;
+    } else {
+        fs::copy(source, target)?;
+    }
+    context.give(target)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn mount_points_are_unescaped() {
+        let table =
+            "36 35 98:0 / /home/a\\040b rw - ext4 /dev/a rw\n37 35 0:5 / /proc rw - proc proc rw";
+        assert_eq!(mount_points(table), ["/home/a b", "/proc"].map(PathBuf::from).into());
+    }
+}

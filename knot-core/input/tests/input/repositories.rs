@@ -1,0 +1,151 @@
+//! Addresses of repositories, their prefixes, refs and paths.
+
+use knot_input::repository::{Prefix, Url, config_path, is_foreign, reference};
+
+use crate::assert_refused;
+
+fn url(text: &str) -> Url {
+    Url::parse(text).unwrap()
+}
+
+#[test]
+fn pasted_addresses_get_one_form() {
+    for (text, canonical, name) in [
+        (" HTTPS://Git.Example:443/team/App.git/\n", "https://git.example/team/App.git", "App"),
+        ("$ git clone 'https://git.example//app'", "https://git.example/app", "app"),
+        ("git.example./team/app", "https://git.example/team/app", "app"),
+        ("https://anna@git.example/a%20b/c%20d", "https://git.example/a%20b/c%20d", "c-d"),
+        ("http://127.0.0.1:8080/app", "http://127.0.0.1:8080/app", "app"),
+        ("ssh://git@[::1]:22/~anna/app", "ssh://git@[::1]/~anna/app", "app"),
+        ("git clone git@Git.Example:team/app.git", "git@git.example:team/app.git", "app"),
+        ("git@[::1]:/srv/app/.git", "git@[::1]:/srv/app/.git", "app"),
+        ("https://git.example/anna/.ssh", "https://git.example/anna/.ssh", "ssh"),
+        ("https://git.example/~", "https://git.example/~", "repository"),
+    ] {
+        assert_eq!((url(text).to_string().as_str(), url(text).name().as_str()), (canonical, name));
+        assert_eq!(url(canonical), url(text));
+    }
+    let app = url("https://git.example/team/app");
+    assert!(app.same_repository(&url("git@git.example:team/app.git")));
+    assert!(!app.same_repository(&url("https://git.example:8443/team/app")));
+    assert_eq!(app.parent().to_string(), "https://git.example/team");
+}
+
+#[test]
+fn hostile_addresses_are_refused() {
+    for text in [
+        "",
+        "ext::sh -c id",
+        "ext::https://git.example/a",
+        "fd::3/a",
+        "-uid",
+        "--upload-pack=id",
+        "-x@git.example:a",
+        "ssh://-oProxyCommand=id/a",
+        "git@-git.example:a",
+        "git@git.example:-a",
+        "git@git.example:a%2Fb",
+        "file:///etc",
+        "git://git.example/a",
+        "/srv/app",
+        "../app",
+        "https://git.example",
+        "https://git.example/$(id)",
+        "https://git.example/%24%28id%29",
+        "https://git.example/a\nb",
+        "https://git.example/a%0Ab",
+        "https://git.example/a/../b",
+        "https://git.example/a/%2e%2E/b",
+        "https://git.example/a/..%2fb",
+        "https://git.example/a/%252e%252e/b",
+        "https://git.example/a/..;/b",
+        "https://git.example/a\\..\\b",
+        "https://git.example\\@other.example/a",
+        "https://g\u{456}t.example/a",
+        "git clone -c a=b https://git.example/a",
+    ] {
+        assert_refused(Url::parse(text), "invalid repository address");
+    }
+}
+
+#[test]
+fn a_password_is_refused_and_not_repeated() {
+    for text in [
+        "https://anna:s3cret@git.example/a",
+        "https://anna:s3cret/x@git.example/a",
+        "https://ghp_s3cret@git.example/a",
+        "https://s3cret0123456789abcdef@git.example/a",
+        "https://git.example/a?token=s3cret",
+        "ssh://anna:s3cret@git.example/a",
+        "anna:s3cret@git.example:a",
+    ] {
+        for error in [Url::parse(text).unwrap_err(), Prefix::parse(text).unwrap_err()] {
+            assert!(!error.to_string().contains("s3cret"), "{error}");
+        }
+    }
+    assert_refused(Url::parse("https://a:b@git.example/a"), "add the token as a secret");
+}
+
+#[test]
+fn prefixes_cover_whole_segments() {
+    for (prefix, address, is_covered) in [
+        ("*", "git@git.example:a", true),
+        ("*", "http://git.example/a", false),
+        ("Git.Example", "ssh://git.example:2222/a", true),
+        ("git.example", "http://git.example/a", false),
+        ("git.example", "https://git.example.other.example/a", false),
+        ("git.example:443/team", "https://git.example/team/a", true),
+        ("https://git.example/team/*", "https://git.example/%74eam/a", true),
+        ("https://git.example/team/", "git@git.example:team/a.git", true),
+        ("https://git.example/team", "https://git.example/team-b/a", false),
+        ("https://git.example/team", "https://git.example:8443/team/a", false),
+        ("https://git.example/team", "http://git.example/team/a", false),
+        ("https://git.example/team/a.git", "https://git.example/team/a", true),
+        ("https://git.example/team/a", "https://git.example/team", false),
+        ("http://127.0.0.1:81", "http://127.0.0.1:81/a", true),
+        ("http://127.0.0.1:81", "http://127.0.0.1:82/a", false),
+        ("git@git.example:", "ssh://git@git.example/a", true),
+        ("git@git.example:", "root@git.example:a", false),
+    ] {
+        let parsed = Prefix::parse(prefix).unwrap();
+        assert_eq!(parsed.covers(&url(address)), is_covered, "{prefix} {address}");
+        assert_eq!(Prefix::parse(&parsed.to_string()), Ok(parsed));
+    }
+    assert_refused(Prefix::parse("*.example"), "the character `*`");
+}
+
+#[test]
+fn refs_are_those_of_git_without_options_or_shell_syntax() {
+    for (text, canonical, foreign) in [
+        (" fix(ui)/größe ", "fix(ui)/größe", false),
+        ("refs/tags/v1.0", "refs/tags/v1.0", false),
+        ("cafe", "cafe", false),
+        ("0123abc", "0123abc", true),
+        ("pull/7/head", "refs/pull/7/head", true),
+        ("refs/changes/1/2", "refs/changes/1/2", true),
+    ] {
+        assert_eq!((reference(text).unwrap().as_str(), is_foreign(text)), (canonical, foreign));
+    }
+    for text in ["", "-u", "+a", "a:b", "a b", "a..b", "$(id)", "a/", "a.lock", "a\u{202e}b"] {
+        assert_refused(reference(text), "invalid ref");
+    }
+}
+
+#[test]
+fn a_configuration_path_stays_in_the_checkout() {
+    for text in ["./.devcontainer//a b/devcontainer.json", " .devcontainer/a b/ "] {
+        assert_eq!(config_path(text).unwrap(), ".devcontainer/a b/devcontainer.json");
+    }
+    for text in ["", "/etc/a.json", "../a.json", "a/../../b.json", "a\\b.json", "a\nb.json"] {
+        assert_refused(config_path(text), "invalid configuration path");
+    }
+}
+
+#[test]
+fn the_address_of_a_page_is_refused_with_the_part_to_remove() {
+    assert_refused(Url::parse("https://git.example/team/app/-/tree/main"), "remove `/-/`");
+    assert_refused(Url::parse("https://github.com/team/app/tree/main/src"), "remove `/tree`");
+    assert_refused(Url::parse("bitbucket.org/team/app/pull-requests/7"), "remove `/pull-requests`");
+    assert!(Url::parse("https://git.example/team/app/tree").is_ok());
+    assert!(Url::parse("https://github.com/team/app.git/info/lfs").is_ok());
+}

@@ -1,0 +1,115 @@
+//! The credentials that git and `ssh` in a space ask a server for.
+//!
+//! The agent opens a stream, and sends [`ANNOUNCEMENT`] and one [`Request`]. The server sends one
+//! [`Reply`], from its own replica. A server that knows no such requests sends an
+//! [`Answer::Refused`](super::Answer::Refused), which is not a valid reply.
+
+use std::fmt;
+
+use bytes::Bytes;
+use serde::{Deserialize, Serialize};
+
+use super::Outgoing;
+
+/// The first frame of a stream with a [`Request`]. No program can connect to port 0.
+pub const ANNOUNCEMENT: Outgoing = Outgoing { port: 0 };
+
+/// Maximum length of the frame of a [`Request`], in bytes.
+pub const MAX_REQUEST: usize = 16 << 10;
+
+/// A request for a credential.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Request {
+    /// The credential.
+    pub wanted: Wanted,
+    /// Whether the agent is cloning the space's repository.
+    #[serde(default)]
+    pub for_clone: bool,
+}
+
+/// A credential that a program needs.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub enum Wanted {
+    /// A [`Reply::Token`].
+    Token {
+        /// The HTTP address of the repository.
+        url: String,
+    },
+    /// A [`Reply::Keys`].
+    Keys {},
+    /// A [`Reply::Signature`].
+    Signature {
+        /// The [`PublicKey::blob`] of the key.
+        key: Bytes,
+        /// A request for user authentication (RFC 4252, section 7). Servers sign nothing else.
+        data: Bytes,
+    },
+}
+
+/// The reply to a [`Request`].
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub enum Reply {
+    /// The token for the repository.
+    Token {
+        /// The token.
+        token: Token,
+    },
+    /// The SSH keys that the space may use.
+    Keys {
+        /// At least one key, the best first.
+        keys: Vec<PublicKey>,
+    },
+    /// The signature.
+    Signature {
+        /// The signature in the encoding of SSH.
+        signature: Bytes,
+    },
+    /// The space gets no such credential from this server.
+    Denied {
+        /// The cause and the remedy, for users.
+        why: String,
+    },
+}
+
+/// A token for git. `Debug` does not show it.
+#[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Token {
+    /// The name of the secret.
+    pub name: String,
+    /// The user name; empty if the git host accepts any.
+    pub user: String,
+    /// The token itself.
+    pub password: String,
+}
+
+impl fmt::Debug for Token {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Token").field("name", &self.name).finish_non_exhaustive()
+    }
+}
+
+/// The public half of an SSH key.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct PublicKey {
+    /// The name of the secret.
+    pub name: String,
+    /// The key in the encoding of SSH (RFC 4253, section 6.6).
+    pub blob: Bytes,
+}
+
+/// Appends a string in the encoding of SSH: its length in four bytes, and its content.
+pub fn put_string(to: &mut Vec<u8>, string: &[u8]) {
+    to.extend(u32::try_from(string.len()).unwrap_or(u32::MAX).to_be_bytes());
+    to.extend(string);
+}
+
+/// Removes a string in the encoding of SSH from the beginning of `from`, and returns its content.
+pub fn take_string<'a>(from: &mut &'a [u8]) -> Option<&'a [u8]> {
+    let (length, rest) = from.split_first_chunk()?;
+    let length = usize::try_from(u32::from_be_bytes(*length)).ok()?;
+    let (string, rest) = rest.split_at_checked(length)?;
+    *from = rest;
+    Some(string)
+}

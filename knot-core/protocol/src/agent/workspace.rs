@@ -1,0 +1,277 @@
+//! The workspace of a space: its checkout, its owner's settings for git, and the set-up that the
+//! repository describes.
+
+use std::collections::BTreeMap;
+
+use serde::{Deserialize, Serialize};
+
+/// File with the agent's variables, as a JSON object. It replaces the environment in a container that
+/// will be saved as an image. The agent removes it.
+pub const SETTINGS_PATH: &str = "/.knot-settings";
+/// File with [`ServicePorts`], which the home writes once the services have started. The agent removes it.
+pub const SERVICES_PATH: &str = "/.knot-services";
+/// Maximum number of steps in a report.
+pub const MAX_STEPS: usize = 48;
+/// Maximum number of problems in a report.
+pub const MAX_PROBLEMS: usize = 8;
+
+/// The TCP ports that the image of each service declares, by the name of the service.
+pub type ServicePorts = BTreeMap<String, Vec<u16>>;
+
+/// What the agent prepares before the startup script.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Workspace {
+    /// The repository of the space, if it has one.
+    pub checkout: Option<Checkout>,
+    /// The owner's settings for git.
+    pub git: GitSettings,
+    /// The address of the owner's dotfiles.
+    pub dotfiles: Option<String>,
+    /// The set-up of a development container. The agent then runs as root.
+    pub container: Option<DevContainer>,
+    /// Whether to wait for [`SERVICES_PATH`] before the first command.
+    pub has_services: bool,
+    /// Problems that the home has met, for users who open a terminal.
+    pub notices: Vec<String>,
+}
+
+/// A repository, and the directory to clone it into.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Checkout {
+    /// The address that git gets.
+    pub url: String,
+    /// A branch, a tag, a full ref or a commit; the default branch if not set.
+    pub reference: Option<String>,
+    /// The directory. A relative path is below the home directory.
+    pub path: String,
+    /// Whether to clone if the directory is empty.
+    pub may_clone: bool,
+}
+
+/// The settings for git that a space gets from its owner and its template. None is secret.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct GitSettings {
+    /// The author's name; empty for none.
+    pub name: String,
+    /// The author's mail address; empty for none.
+    pub email: String,
+    /// Pinned SSH host keys, as lines of a file `known_hosts`.
+    pub known_hosts: String,
+    /// Whether git and `ssh` ask the servers for credentials. Otherwise, the space gets only the author.
+    pub has_credentials: bool,
+}
+
+/// The part of a `devcontainer.json` that the agent carries out. All variables are filled in.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct DevContainer {
+    /// The user of terminals and commands: a name or a number, and optionally a colon and a group.
+    pub remote_user: String,
+    /// The user of entrypoints and of the image's command.
+    pub container_user: String,
+    /// The directory of terminals and commands; the checkout if it is empty.
+    pub folder: String,
+    /// The mount points of the volumes that must belong to `remote_user`.
+    pub owned: Vec<String>,
+    /// The flags of the shell whose environment commands get, such as `-lic`.
+    pub probe: Option<String>,
+    /// Variables to set after that, or to remove.
+    pub remote_environment: BTreeMap<String, Option<String>>,
+    /// Paths in the checkout, by the paths at which they must also appear.
+    pub binds: BTreeMap<String, String>,
+    /// Shell commands that run at each start, before all hooks.
+    pub entrypoints: Vec<String>,
+    /// The image's own entrypoint and command; empty unless they must run.
+    pub command: Vec<String>,
+    /// The working directory of `command`.
+    pub directory: String,
+    /// The lifecycle commands, in their order.
+    pub hooks: Vec<Hook>,
+    /// The stage after which the space counts as running.
+    pub wait_for: Stage,
+    /// Whether the creation commands have yet to succeed.
+    pub is_new: bool,
+    /// The settings for editors, as JSON.
+    pub customizations: String,
+    /// The ids of extensions for VS Code.
+    pub extensions: Vec<String>,
+    /// The [`digest`] of each file that the set-up came from, by its path in the checkout; `None` for a
+    /// missing file.
+    pub watched: BTreeMap<String, Option<String>>,
+}
+
+/// A point in the life of a development container.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub enum Stage {
+    /// Before all commands.
+    Initialize,
+    /// `onCreateCommand`.
+    OnCreate,
+    /// `updateContentCommand`.
+    #[default]
+    UpdateContent,
+    /// `postCreateCommand`, the last creation command.
+    PostCreate,
+    /// `postStartCommand`.
+    PostStart,
+    /// `postAttachCommand`.
+    PostAttach,
+}
+
+/// One lifecycle command.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Hook {
+    /// When it runs.
+    pub stage: Stage,
+    /// The name of its step.
+    pub name: String,
+    /// The programs with their arguments. They run in parallel.
+    pub programs: Vec<Vec<String>>,
+}
+
+/// The state of a workspace as its agent sees it.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct WorkspaceReport {
+    /// The absolute directory in which terminals open.
+    pub folder: String,
+    /// The user of terminals.
+    pub user: String,
+    /// The state of the checkout; `None` until it is complete.
+    pub head: Option<Head>,
+    /// The agent's steps so far.
+    pub steps: Vec<Step>,
+    /// What has failed, each with its cause and remedy.
+    pub problems: Vec<String>,
+    /// Whether the creation commands have succeeded in this instance.
+    pub created: bool,
+    /// Whether a watched file has changed.
+    pub changed: bool,
+}
+
+/// What a checkout is at.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Head {
+    /// The branch; `None` if the head is detached.
+    pub branch: Option<String>,
+    /// The commit; `None` before the first one.
+    pub commit: Option<String>,
+}
+
+/// One step of a start. Each line that it logs begins with its [`Step::prefix`].
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Step {
+    /// The name, such as `clone` or `postCreateCommand`.
+    pub name: String,
+    /// Its duration in milliseconds; `None` while it runs.
+    pub millis: Option<u64>,
+    /// Whether it has failed.
+    pub failed: bool,
+}
+
+impl Step {
+    /// Returns the text before each line that the step with this name logs.
+    pub fn prefix(name: &str) -> String {
+        format!("[{name}] ")
+    }
+}
+
+impl WorkspaceReport {
+    /// Truncates all parts. The agent that sent them may be hostile.
+    pub(super) fn bound(&mut self) {
+        self.steps.truncate(MAX_STEPS);
+        self.problems.truncate(MAX_PROBLEMS);
+        let head = self.head.iter_mut().flat_map(|head| [&mut head.branch, &mut head.commit]);
+        let names = self.steps.iter_mut().map(|step| &mut step.name);
+        for text in
+            [&mut self.folder, &mut self.user].into_iter().chain(head.flatten()).chain(names)
+        {
+            *text = line(text, MAX_NAME_LEN);
+        }
+        self.problems.iter_mut().for_each(|problem| *problem = line(problem, MAX_PROBLEM_LEN));
+    }
+}
+
+/// Maximum length of a name or a path in a report, in characters.
+const MAX_NAME_LEN: usize = 250;
+/// Maximum length of a problem, in characters.
+pub const MAX_PROBLEM_LEN: usize = 1_000;
+
+/// Returns the beginning of a text, as one line without control characters.
+pub fn line(text: &str, max_len: usize) -> String {
+    let spaced = text.chars().map(|c| if c.is_whitespace() { ' ' } else { c });
+    spaced.filter(|c| !c.is_control()).take(max_len).collect()
+}
+
+/// Returns a short hash of a file's content.
+pub fn digest(content: &[u8]) -> String {
+    use sha2::{Digest as _, Sha256};
+    Sha256::digest(content).iter().take(8).map(|byte| format!("{byte:02x}")).collect()
+}
+
+/// Splits the output of a step into lines for a log. Of a progress bar, it keeps the last state.
+#[derive(Debug, Default)]
+pub struct Lines {
+    partial: Vec<u8>,
+    after_return: bool,
+}
+
+impl Lines {
+    /// Maximum length of a line, in bytes. A longer one is split.
+    const MAX_LEN: usize = 4 << 10;
+
+    /// Returns the lines that `output` completes, without their line ends.
+    pub fn push(&mut self, output: &[u8]) -> Vec<String> {
+        let mut lines = Vec::new();
+        for &byte in output {
+            let is_overwritten = std::mem::replace(&mut self.after_return, byte == b'\r');
+            match byte {
+                b'\r' => {}
+                b'\n' => lines.push(self.finish().unwrap_or_default()),
+                _ => {
+                    if is_overwritten {
+                        self.partial.clear();
+                    } else if self.partial.len() >= Self::MAX_LEN {
+                        lines.extend(self.finish());
+                    }
+                    self.partial.push(byte);
+                }
+            }
+        }
+        lines
+    }
+
+    /// Returns the last line, if it has no line end.
+    pub fn finish(&mut self) -> Option<String> {
+        let line = std::mem::take(&mut self.partial);
+        (!line.is_empty()).then(|| String::from_utf8_lossy(&line).into_owned())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn lines_do_not_depend_on_how_the_output_is_cut() {
+        let output = b"one\r\n10%\r50%\r100%\n\nlast";
+        for size in 1..output.len() {
+            let mut lines = Lines::default();
+            let mut all: Vec<_> = output.chunks(size).flat_map(|part| lines.push(part)).collect();
+            all.extend(lines.finish());
+            assert_eq!(all, ["one", "100%", "", "last"]);
+        }
+    }
+
+    #[test]
+    fn a_hostile_report_is_bounded() {
+        let step = Step { name: "\x1b[2J\n".repeat(1_000), ..Step::default() };
+        let mut report = WorkspaceReport { steps: vec![step; 1_000], ..Default::default() };
+        report.bound();
+        assert_eq!(report.steps.len(), MAX_STEPS);
+        assert_eq!(report.steps[0].name, "[2J ".repeat(100)[..MAX_NAME_LEN]);
+    }
+}

@@ -1,0 +1,101 @@
+//! The repository of a space, and what its home has made of it.
+
+use std::{collections::BTreeMap, fmt, str::FromStr};
+
+use serde::{Deserialize, Serialize};
+
+use crate::{
+    agent::workspace::{Head, Step, WorkspaceReport},
+    generation::Generation,
+    schema::by_text,
+};
+
+/// The repository that a space is a checkout of. It is one field, so that concurrent edits cannot mix
+/// its parts.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Repository {
+    /// The address, without a password or white space.
+    pub url: String,
+    /// A branch, a tag, a full ref or a commit; the default branch if not set.
+    pub reference: Option<String>,
+    /// The path of the `devcontainer.json` in the checkout, if users have chosen one.
+    pub config: Option<String>,
+}
+
+impl Repository {
+    /// The name of the volume with the checkout.
+    pub const VOLUME: &str = "checkout";
+}
+
+/// The address, the ref and the path, with a space between them.
+impl fmt::Display for Repository {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let [reference, config] =
+            [&self.reference, &self.config].map(|part| part.as_deref().unwrap_or_default());
+        write!(f, "{} {reference} {config}", self.url)
+    }
+}
+
+impl FromStr for Repository {
+    type Err = ();
+
+    fn from_str(text: &str) -> Result<Self, ()> {
+        let mut parts = text.splitn(3, ' ');
+        let mut next = || parts.next().filter(|part| !part.is_empty()).map(str::to_owned);
+        Ok(Self { url: next().ok_or(())?, reference: next(), config: next() })
+    }
+}
+
+by_text!([] Repository);
+
+/// The set-up of the newest generation of a space, in its home's record. All parts are bounded.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct WorkspaceStatus {
+    /// The `devcontainer.json` that the space runs from, by its path in the checkout.
+    pub config: Option<String>,
+    /// The generation that found no such file. Later starts do not look again, until a rebuild.
+    pub without_config: Option<Generation>,
+    /// The last known state of the checkout; `None` until the clone is complete.
+    pub head: Option<Head>,
+    /// The steps of the home. Their lines are in the log of the provisioning.
+    pub steps: Vec<Step>,
+    /// What has failed on the home, each with its cause and remedy.
+    pub problems: Vec<String>,
+    /// What the repository asks for, and does not get.
+    pub omissions: Vec<Omission>,
+    /// The private ports that the repository names, with their labels.
+    pub ports: BTreeMap<u16, String>,
+    /// The variables that the repository recommends, and that the space does not get.
+    pub missing_secrets: Vec<String>,
+    /// The names of the services.
+    pub services: Vec<String>,
+    /// The mount points of the volumes that the template does not declare, by volume name.
+    pub volumes: BTreeMap<String, String>,
+    /// The volumes that only services use, by name.
+    pub service_volumes: Vec<String>,
+    /// Whether the instance must be saved as an image once its creation commands have succeeded.
+    pub unsaved: bool,
+    /// The size of what the saved image adds to its base, in bytes.
+    pub image_size: u64,
+    /// The last report of the agent. The lines of its steps are in the output of the container.
+    pub reported: WorkspaceReport,
+}
+
+impl WorkspaceStatus {
+    /// Returns the problems of the home, and then those of the agent.
+    pub fn all_problems(&self) -> impl Iterator<Item = &String> {
+        self.problems.iter().chain(&self.reported.problems)
+    }
+}
+
+/// Something that a repository asks for, and that knot leaves out.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Omission {
+    /// The file, image or Feature that asks for it.
+    pub source: String,
+    /// The request, such as `capAdd: SYS_PTRACE`.
+    pub what: String,
+    /// Why it is left out, and what to do.
+    pub why: String,
+}

@@ -1,0 +1,133 @@
+//! Spaces with a repository: the request that creates one, and what commands print of its set-up.
+
+use std::time::Duration;
+
+use knot_api::{NewRepository, SetupStep, Space};
+use knot_input::repository::Url;
+
+use super::arguments::Repository;
+use crate::{
+    client::ApiResponse,
+    failure::Failure,
+    input::read_line,
+    text::{Cell, Colour, clean},
+    time::format_duration,
+};
+
+const TOO_OLD: &str = "this server is too old for repositories: ask an admin to upgrade it";
+
+/// Returns the repository to send, if the options name one. It then takes the template, so that an older
+/// server refuses the request.
+pub(super) fn request(
+    options: Repository,
+    template: &mut Option<String>,
+) -> Result<Option<NewRepository>, Failure> {
+    let Repository { repo, reference, config, token_stdin, token_user } = options;
+    let Some(repo) = repo else { return Ok(None) };
+    // An address with a password must not even be sent.
+    let url = Url::parse(&repo).map_err(Failure::usage)?.to_string();
+    let token = token_stdin.then(|| read_line("token")).transpose()?;
+    Ok(Some(NewRepository { url, reference, config, template: template.take(), token, token_user }))
+}
+
+/// Explains the response of a server that does not know repositories.
+pub(super) fn check_created(
+    response: Result<ApiResponse<Space>, Failure>,
+) -> Result<ApiResponse<Space>, Failure> {
+    match response {
+        Err(failure) if failure.to_string().contains("missing field `") => {
+            Err(Failure::operation(format!("no space was created: {TOO_OLD}")))
+        }
+        Ok(ApiResponse { value: Space { repository: None, name, .. }, .. }) => {
+            Err(Failure::operation(format!(
+                "the space {name} has no repository: its key was used before, or {TOO_OLD}"
+            )))
+        }
+        response => response,
+    }
+}
+
+/// Returns the lines that follow the outcome of a start: what still runs, what has failed, and what was
+/// left out. The outcome has the space's `cause` already.
+pub(super) fn remarks(space: &Space) -> String {
+    let Some(setup) = &space.setup else { return String::new() };
+    let running = setup
+        .current_step()
+        .map(|step| format!("Still running: {}; see `knot space show {}`", step.name, space.name));
+    let lines = findings(space).into_iter().map(|(label, text, _)| format!("{label}: {text}"));
+    lines.chain(running).map(|line| clean(&line) + "\n").collect()
+}
+
+/// Returns the lines of `knot space show`.
+pub(super) fn lines(space: &Space) -> Vec<(&'static str, Cell)> {
+    let mut lines = Vec::new();
+    if let Some(repository) = &space.repository {
+        let optional = [
+            ("Ref", &repository.reference),
+            ("Branch", &repository.branch),
+            ("Commit", &repository.commit),
+            ("Configuration", &repository.config),
+            ("Folder", &repository.folder),
+            ("User", &repository.user),
+        ];
+        lines.push(("Repository", Cell::from(repository.url.clone())));
+        lines
+            .extend(optional.map(|(label, text)| (label, text.clone().unwrap_or_default().into())));
+    }
+    if let Some(setup) = &space.setup {
+        lines.push(("Services", setup.services.join(", ").into()));
+        lines.extend(setup.steps.iter().map(|one| ("Step", step(one))));
+    }
+    let findings = findings(space).into_iter();
+    lines.extend(findings.map(|(label, text, colour)| (label, Cell::coloured(text, Some(colour)))));
+    lines
+}
+
+fn step(step: &SetupStep) -> Cell {
+    let took = step.millis.map(|millis| match millis {
+        ..10_000 => format!("{}.{}s", millis / 1_000, millis % 1_000 / 100),
+        _ => format_duration(Duration::from_millis(millis)),
+    });
+    let (state, colour) = match took {
+        Some(took) if step.failed => (format!("failed after {took}"), Some(Colour::Bad)),
+        Some(took) => (took, None),
+        None if step.failed => ("failed".to_owned(), Some(Colour::Bad)),
+        None if step.running => ("running".to_owned(), Some(Colour::Busy)),
+        None => ("interrupted".to_owned(), None),
+    };
+    Cell::coloured(format!("{} ({state})", step.name), colour)
+}
+
+/// Returns what needs the user's attention, each with its label and colour.
+fn findings(space: &Space) -> Vec<(&'static str, String, Colour)> {
+    let mut all = Vec::new();
+    if let Some(setup) = &space.setup {
+        let cause = space.cause.as_deref().unwrap_or_default();
+        let problems = setup.problems.iter().filter(|problem| !cause.contains(*problem));
+        all.extend(problems.map(|problem| ("Problem", problem.clone(), Colour::Bad)));
+        all.extend(setup.omissions.iter().map(|one| ("Left out", one.to_string(), Colour::Busy)));
+    }
+    let Some(repository) = &space.repository else { return all };
+    if !repository.missing_secrets.is_empty() {
+        let text = format!("{}; see `knot secret --help`", repository.missing_secrets.join(", "));
+        all.push(("Missing secrets", text, Colour::Busy));
+    }
+    if !repository.consent {
+        let text = "withheld until the owner agrees; see `knot space consent --help`".to_owned();
+        all.push(("Secrets", text, Colour::Busy));
+    }
+    if repository.rebuild_available {
+        let text = format!("available; run `knot space rebuild {}`", space.name);
+        all.push(("Rebuild", text, Colour::Busy));
+    }
+    all
+}
+
+/// Returns the repository and its branch, for a list.
+pub(super) fn summary(space: &Space) -> String {
+    let Some(repository) = &space.repository else { return String::new() };
+    match repository.position().as_str() {
+        "" => repository.short_url(),
+        position => format!("{} ({position})", repository.short_url()),
+    }
+}

@@ -1,0 +1,358 @@
+//! Translates the merged definition of one service.
+
+use super::files::{Defined, Model};
+use crate::{
+    checkout::{Checkout, join},
+    dockerfile::{Build, Settings},
+    env_file,
+    image::ImageName,
+    layer::{
+        CommandLine, Container, Health, Layer, Request, Resource, UNPUBLISHED, VOLUME_OPTIONS,
+        is_host_name,
+    },
+    mount::Spelling,
+    node::Node,
+    project::Base,
+    report::{Error, Omissions, UNSUPPORTED, quote},
+    variables::{Late, Scope},
+};
+
+/// The settings that are read elsewhere, or that mean nothing in a space.
+const ELSEWHERE: &str = "image build extends profiles links restart init stdin_open tty labels logging \
+    pull_policy stop_grace_period stop_signal attach annotations";
+
+/// Returns the services that must start before one.
+pub(super) fn dependencies(definition: &Node) -> Vec<&str> {
+    let declared = definition.get("depends_on").entries().iter().filter(|(_, how)| !is_reset(how));
+    let linked =
+        definition.get("links").items().iter().filter_map(|link| link.text()?.split(':').next());
+    let shared =
+        definition.get("network_mode").text().and_then(|mode| mode.strip_prefix("service:"));
+    declared.map(|(name, _)| name.as_str()).chain(linked).chain(shared).collect()
+}
+
+pub(super) fn is_scaled_to_zero(definition: &Node) -> bool {
+    [definition.get("scale"), definition.get("deploy").get("replicas")]
+        .iter()
+        .any(|n| n.text() == Some("0"))
+}
+
+fn is_reset(node: &Node) -> bool {
+    matches!(node, Node::Override(inner) if inner.is_null())
+}
+
+/// Returns the image and the settings of a service.
+pub(super) fn translate(
+    name: &str,
+    defined: &Defined,
+    model: &Model,
+    checkout: &Checkout<'_>,
+    scope: Scope<'_>,
+    omissions: &mut Omissions,
+) -> Result<(Option<Base>, Container), Error> {
+    let definition = defined.merged.as_ref().map_err(Error::clone)?;
+    let mut container = Container {
+        name: name.to_owned(),
+        layer: Layer::new(&defined.source),
+        ..Container::default()
+    };
+    container.aliases.extend(is_host_name(name).then(|| name.to_owned()));
+    let mut translator = Translator { container, model, checkout, scope, omissions };
+    for (key, value) in definition.entries().iter().filter(|(_, value)| !value.is_null()) {
+        if !ELSEWHERE.split(' ').any(|listed| listed == key) {
+            translator.setting(key, value.plain());
+        }
+    }
+    Ok((translator.base(definition)?, translator.container))
+}
+
+struct Translator<'a> {
+    container: Container,
+    model: &'a Model,
+    checkout: &'a Checkout<'a>,
+    scope: Scope<'a>,
+    omissions: &'a mut Omissions,
+}
+
+impl Translator<'_> {
+    /// Returns a setting for a message, such as `db: cap_add: SYS_NICE`.
+    fn what(&self, key: &str, value: &Node) -> String {
+        value.describe(&format!("{}: {key}", self.container.name))
+    }
+
+    fn omit(&mut self, what: &str, why: &str) {
+        self.omissions.add(&self.container.layer.source, what, why);
+    }
+
+    fn setting(&mut self, key: &str, value: &Node) {
+        match key {
+            "environment" | "depends_on" | "networks" | "volumes" | "deploy" if value.is_map() => {
+                for (name, entry) in value.entries().iter().filter(|(_, entry)| !is_reset(entry)) {
+                    if let Err(why) = self.entry(key, name, entry.plain()) {
+                        self.omit(&format!("{}: {key}: {name}", self.container.name), &why);
+                    }
+                }
+            }
+            "env_file" | "ports" | "expose" | "extra_hosts" | "cap_add" | "security_opt"
+            | "devices" | "secrets" | "configs" => {
+                for item in value.items() {
+                    let what =
+                        self.what(key, if key == "env_file" { item.get("path") } else { item });
+                    self.item(key, &what, item).unwrap_or_else(|why| self.omit(&what, &why));
+                }
+            }
+            _ => {
+                let what = self.what(key, value);
+                self.single(key, &what, value).unwrap_or_else(|why| self.omit(&what, &why));
+            }
+        }
+    }
+
+    fn single(&mut self, key: &str, what: &str, value: &Node) -> Result<(), String> {
+        let text = || value.text().ok_or("expected a string");
+        let words = |node: &Node| node.texts().ok_or("expected a string, or a list of strings");
+        let line = || {
+            value.text().map_or_else(
+                || words(value).map(CommandLine::Words),
+                |line| Ok(CommandLine::Line(line.into())),
+            )
+        };
+        let (aliases, layer) = (&mut self.container.aliases, &mut self.container.layer);
+        match key {
+            "command" => self.container.command = Some(line()?),
+            "entrypoint" => self.container.entrypoint = Some(line()?),
+            "healthcheck" => {
+                let shell =
+                    |line: &str| Health::Command(vec!["/bin/sh".into(), "-c".into(), line.into()]);
+                self.container.health =
+                    match (value.get("test").text(), words(value.get("test"))?.split_first()) {
+                        _ if value.get("disable").boolean() == Some(true) => Health::None,
+                        (Some(line), _) => shell(line),
+                        (_, None) => Health::OfImage,
+                        (_, Some((kind, _))) if kind == "NONE" => Health::None,
+                        (_, Some((kind, rest @ [_, ..]))) if kind == "CMD" => {
+                            Health::Command(rest.to_vec())
+                        }
+                        (_, Some((kind, rest @ [_, ..]))) if kind == "CMD-SHELL" => {
+                            shell(&rest.join(" "))
+                        }
+                        _ => {
+                            return Err("expected a test that begins with CMD, CMD-SHELL or NONE"
+                                .to_owned());
+                        }
+                    };
+            }
+            "user" => layer.set_user(text()?)?,
+            "working_dir" => layer.directory = Some(join("", text()?)),
+            "hostname" | "container_name" if is_host_name(text()?) => {
+                aliases.push(text()?.to_owned())
+            }
+            "hostname" | "container_name" => return Err("invalid host name".to_owned()),
+            "network_mode" if text()?.starts_with("service:") => {}
+            "network_mode" => layer.request(what, Request::Network(text()?.to_owned())),
+            "privileged" | "read_only" if value.boolean() == Some(false) => {}
+            "privileged" => layer.request(what, Request::Privileged),
+            "gpus" => layer.request(what, Request::Gpu),
+            "shm_size" => layer.request_amount(what, Resource::SharedMemory, text()?)?,
+            "mem_limit" => layer.request_amount(what, Resource::Memory, text()?)?,
+            "cpus" => layer.request_amount(what, Resource::Cpus, text()?)?,
+            "scale" if text()? == "1" => {}
+            _ => return Err(UNSUPPORTED.to_owned()),
+        }
+        Ok(())
+    }
+
+    /// Reads an entry of the map `key`.
+    fn entry(&mut self, key: &str, name: &str, value: &Node) -> Result<(), String> {
+        let container = &mut self.container;
+        let declared = self.model.resources.get(key);
+        match key {
+            "environment" => container.layer.environment.push((
+                name.to_owned(),
+                match value.text() {
+                    Some(text) => Late::Compose(text.to_owned()),
+                    None if value.is_null() => Late::Inherited(name.to_owned()),
+                    None => return Err("expected a string".to_owned()),
+                },
+            )),
+            "depends_on" if !self.model.services.contains_key(name) => {
+                return Err("no Compose file has this service".to_owned());
+            }
+            "depends_on" => match value.get("condition").text() {
+                Some("service_healthy") => container.depends_on.push(name.to_owned()),
+                None | Some("service_started") => {}
+                Some(_) => {
+                    return Err(
+                        "knot starts that service first, but does not wait for it to finish"
+                            .to_owned(),
+                    );
+                }
+            },
+            "networks" => {
+                let aliases = value.get("aliases").items().iter().filter_map(Node::text);
+                container
+                    .aliases
+                    .extend(aliases.filter(|alias| is_host_name(alias)).map(str::to_owned));
+                let network = declared.get(name);
+                if is_external(network) {
+                    let request =
+                        Request::Network(network.get("name").word().unwrap_or(name).to_owned());
+                    container
+                        .layer
+                        .request(&format!("{}: networks: {name}", container.name), request);
+                }
+                if value.entries().iter().any(|(key, _)| key != "aliases")
+                    || network.get("internal").boolean() == Some(true)
+                {
+                    return Err(
+                        "all services share the space's network, without addresses of their own"
+                            .to_owned(),
+                    );
+                }
+            }
+            "volumes" => {
+                let (volume, directory) =
+                    (value.get("volume"), value.get("directory").text().unwrap_or_default());
+                let spelling =
+                    volume.text().map_or_else(|| Spelling::long(volume), Spelling::short);
+                let (what, declared) = (self.what(key, volume), declared.get(&spelling.source));
+                self.container.layer.mount(
+                    &what,
+                    &spelling,
+                    (self.scope.place, directory),
+                    self.omissions,
+                );
+                let has_driver =
+                    declared.get("driver").text().is_some_and(|driver| driver != "local");
+                if is_external(declared) || has_driver || !declared.get("driver_opts").is_null() {
+                    self.omit(&what, VOLUME_OPTIONS);
+                }
+            }
+            _ if name == "restart_policy" || (name == "replicas" && value.text() == Some("1")) => {}
+            _ => {
+                return Err(
+                    "the template sets the resources of a space and its services".to_owned()
+                );
+            }
+        }
+        Ok(())
+    }
+
+    /// Reads an item of the list `key`.
+    fn item(&mut self, key: &str, what: &str, item: &Node) -> Result<(), String> {
+        let (layer, place) = (&mut self.container.layer, self.scope.place);
+        let text = || item.text().or_else(|| item.get("source").text()).ok_or("expected a string");
+        match key {
+            "env_file" => {
+                let path = place.resolve("", item.get("path").text().ok_or("expected a path")?)?;
+                let entries =
+                    match self.checkout.optional(&path).map_err(|error| error.to_string())? {
+                        Some(text) => {
+                            self.scope.budget.spend(text.len() * 8)?;
+                            let is_raw = item.get("format").text() == Some("raw");
+                            let entries = if is_raw {
+                                Ok(env_file::literal(&text))
+                            } else {
+                                env_file::compose(&path, &text)
+                            };
+                            entries.map_err(|error| error.to_string())?
+                        }
+                        None if item.get("required").boolean() == Some(false) => Vec::new(),
+                        None => {
+                            return Err(format!(
+                                "the file `{}` does not exist; create it, and rebuild the space",
+                                quote(&path)
+                            ));
+                        }
+                    };
+                layer.files.extend(entries);
+            }
+            "ports" if item.is_map() => {
+                let [port, protocol] = ["target", "protocol"].map(|key| item.get(key).text());
+                layer.add_ports(&format!(
+                    "{}/{}",
+                    port.unwrap_or_default(),
+                    protocol.unwrap_or("tcp")
+                ))?;
+                return Err(UNPUBLISHED.to_owned());
+            }
+            "ports" => layer.add_ports(text()?).and(Err(UNPUBLISHED.to_owned()))?,
+            "expose" => layer.add_ports(text()?)?,
+            "extra_hosts" => layer.add_host(text()?)?,
+            "cap_add" => layer.request(what, Request::Capability(text()?.to_owned())),
+            "security_opt" => layer.request(what, Request::SecurityOption),
+            "devices" => layer.request_device(what, text()?),
+            _ => {
+                let file = self.model.resources.get(key).get(text()?).get("file").word();
+                let source = file
+                    .ok_or("knot supports only those that name a `file` in the repository")?
+                    .to_owned();
+                let directory = if key == "secrets" { "/run/secrets" } else { "/" };
+                let target = join(directory, item.get("target").word().unwrap_or(text()?));
+                let spelling = Spelling {
+                    kind: "bind".to_owned(),
+                    source,
+                    target,
+                    read_only: true,
+                    has_options: false,
+                };
+                layer.mount(what, &spelling, (place, ""), self.omissions);
+            }
+        }
+        Ok(())
+    }
+
+    fn base(&mut self, definition: &Node) -> Result<Option<Base>, Error> {
+        let (source, place) = (self.container.layer.source.clone(), self.scope.place);
+        let name = quote(&self.container.name);
+        let failure = |why: String| Error::new(&source, &format!("service {name}: {why}"));
+        let build = definition.get("build");
+        if build.is_null() {
+            let image = definition.get("image").text().map(ImageName::parse);
+            return Ok(image.transpose().map_err(failure)?.map(Base::Image));
+        }
+        let known = [
+            "context",
+            "dockerfile",
+            "dockerfile_inline",
+            "args",
+            "target",
+            "tags",
+            "labels",
+            "pull",
+        ];
+        for (key, value) in build.entries() {
+            if !known.contains(&key.as_str()) && !key.starts_with("x-") {
+                self.omit(&self.what(&format!("build.{key}"), value), UNSUPPORTED);
+            }
+        }
+        let directory = build
+            .get("context")
+            .word()
+            .or_else(|| build.get("x-directory").word())
+            .unwrap_or_default();
+        let context =
+            place.resolve("", directory).map_err(|why| failure(format!("build.context: {why}")))?;
+        let path = place
+            .resolve(directory, build.get("dockerfile").word().unwrap_or("Dockerfile"))
+            .map_err(failure)?;
+        let inherit = |(name, value): &(String, Node)| match self.scope.compose.get(name) {
+            Some(inherited) if value.is_null() => (name.clone(), Node::Text(inherited.clone())),
+            _ => (name.clone(), value.clone()),
+        };
+        let arguments = &Node::Map(build.get("args").entries().iter().map(inherit).collect());
+        let (inline, target) = (build.get("dockerfile_inline").word(), build.get("target").word());
+        let settings =
+            Settings { source: &source, path: &path, inline, context: &context, arguments, target };
+        Ok(Some(Base::Build(Build::read(
+            &settings,
+            self.checkout,
+            self.scope.budget,
+            self.omissions,
+        )?)))
+    }
+}
+
+fn is_external(resource: &Node) -> bool {
+    resource.get("external").boolean() == Some(true) || resource.get("external").is_map()
+}

@@ -1,0 +1,42 @@
+//! Reads `devcontainer.json`, with its Features, Dockerfiles and Compose files, and translates it into
+//! what a space gets. The crate does no I/O, and treats all input as hostile.
+//!
+//! 1. [`choose`] finds the file, and [`Config`] reads it and the files that it names into a [`Project`].
+//! 2. A [`Resolver`] asks for the project's Features, and orders them.
+//! 3. A [`Recipe`] adds the metadata of the image. It has no secrets, so it can be stored.
+//! 4. At each start, [`Recipe::plan`] merges everything into a [`Plan`] below the template's [`Ceiling`].
+
+#![forbid(unsafe_code)]
+
+mod checkout;
+mod compose;
+mod config;
+mod dockerfile;
+mod env_file;
+mod features;
+mod image;
+mod json;
+mod layer;
+mod mount;
+mod node;
+mod plan;
+mod project;
+mod recipe;
+mod report;
+mod shell;
+mod variables;
+mod yaml;
+
+pub use self::{
+    checkout::{Files, Place},
+    config::{Config, Reading, choose},
+    dockerfile::Build,
+    features::{Features, Install, Installs, Resolver, Source, Wanted},
+    image::{ImageConfig, ImageName},
+    layer::{Health, Stage},
+    plan::{Ceiling, Hook, Plan, Service, VolumeMount},
+    project::{Base, Project},
+    recipe::Recipe,
+    report::{Error, Omission},
+    variables::Variables,
+};

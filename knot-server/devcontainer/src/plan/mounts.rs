@@ -1,0 +1,286 @@
+//! Decides where the checkout is mounted, and what becomes of the other mounts.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::access::Ceiling;
+use crate::{
+    checkout::{Place, below, join},
+    layer::{Container, Layer},
+    mount::{self, Content, Mount, volume_name},
+    project::Stored,
+    report::Omissions,
+};
+
+/// Maximum number of volumes of a repository, in all containers of a space.
+const MAX_VOLUMES: usize = 16;
+/// Maximum number of mounts of one container.
+const MAX_MOUNTS: usize = 64;
+/// The name of the volume with the checkout.
+const CHECKOUT: &str = "checkout";
+
+/// A volume at its mount point.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct VolumeMount {
+    /// The volume's name in the space, which is the same at each start. It begins with `repo-`, or is
+    /// `checkout`.
+    pub name: String,
+    /// The mount point.
+    pub path: String,
+    /// Whether it is the storage of Docker inside the space, which backups leave out.
+    pub is_cache: bool,
+}
+
+/// The mounts of one container.
+#[derive(Default)]
+pub(super) struct Mounted {
+    pub(super) volumes: Vec<VolumeMount>,
+    pub(super) binds: BTreeMap<String, String>,
+}
+
+pub(super) struct Workspace {
+    pub(super) checkout: String,
+    pub(super) folder: String,
+    pub(super) mounted: Mounted,
+}
+
+pub(super) struct Mounts<'a> {
+    place: &'a Place,
+    ceiling: &'a Ceiling,
+    /// The names of the volumes so far.
+    names: BTreeSet<String>,
+}
+
+impl<'a> Mounts<'a> {
+    pub(super) fn new(place: &'a Place, ceiling: &'a Ceiling) -> Self {
+        Self { place, ceiling, names: BTreeSet::new() }
+    }
+
+    pub(super) fn of_space(
+        &mut self,
+        project: &Stored,
+        layers: &[&Layer],
+        omissions: &mut Omissions,
+    ) -> Workspace {
+        let first = project.workspace.iter().map(|mount| (project.path.as_str(), mount));
+        let others = layers
+            .iter()
+            .flat_map(|layer| layer.mounts.iter().map(|mount| (layer.source.as_str(), mount)));
+        let all = by_target(first.chain(others), omissions);
+        let (checkout, folder) = self.locate(project, &all, omissions);
+        let (mut mounted, owner) =
+            (Mounted::default(), project.main.as_ref().map_or("", |main| &main.name));
+        for (source, mount) in all {
+            let Mount { content, target, .. } = mount;
+            let result = match content {
+                Content::Checkout | Content::Parent if mount.what.is_empty() => Ok(()),
+                Content::Checkout if *target == checkout => Ok(()),
+                Content::Parent if *target == join(&checkout, "..") => Ok(()),
+                Content::Part(path) if *target == join(&checkout, path) => Ok(()),
+                Content::Checkout | Content::Parent => {
+                    Err(format!("the space has the checkout only at {checkout}"))
+                }
+                Content::Part(_)
+                    if project
+                        .folder
+                        .as_ref()
+                        .is_some_and(|given| below(given, target).is_some()) =>
+                {
+                    Err(format!(
+                        "knot cannot mount a part of the checkout; the workspace is at {folder} instead"
+                    ))
+                }
+                Content::Host(path)
+                    if self
+                        .ceiling
+                        .binds
+                        .get(target)
+                        .is_some_and(|own| own.trim_end_matches(":ro") == path) =>
+                {
+                    Ok(())
+                }
+                _ if *target == checkout => Err("the checkout is mounted there".to_owned()),
+                Content::Host(_) => self.add(owner, mount, &mut mounted),
+                _ if self.is_taken(target) => {
+                    Err("the template has a mount there, which takes its place".to_owned())
+                }
+                _ => self.add(owner, mount, &mut mounted),
+            };
+            result.unwrap_or_else(|why| omissions.add(source, &mount.what, &why));
+        }
+        Workspace { checkout, folder, mounted }
+    }
+
+    pub(super) fn of_service(&mut self, service: &Container, omissions: &mut Omissions) -> Mounted {
+        let (mut mounted, layer) = (Mounted::default(), &service.layer);
+        let all =
+            by_target(layer.mounts.iter().map(|mount| (layer.source.as_str(), mount)), omissions);
+        for (source, mount) in &all {
+            let result = match &mount.content {
+                Content::Checkout | Content::Parent => {
+                    self.checkout_in(mount, None).and_then(|path| {
+                        if path != mount.target && all.iter().any(|(_, other)| other.target == path)
+                        {
+                            return Err("another mount has the place of the checkout".to_owned());
+                        }
+                        mounted.volumes.push(VolumeMount {
+                            name: CHECKOUT.to_owned(),
+                            path,
+                            is_cache: false,
+                        });
+                        if mount.read_only { Err(WRITABLE.to_owned()) } else { Ok(()) }
+                    })
+                }
+                // A copy would lose the database at each stop.
+                Content::Part(_) if !mount.read_only && holds_data(&mount.target) => {
+                    let volume =
+                        Mount { content: Content::Volume(String::new()), ..(*mount).clone() };
+                    let why = "the service keeps these files in a volume of the space, and not in the checkout";
+                    self.add(&service.name, &volume, &mut mounted).and(Err(why.to_owned()))
+                }
+                _ => self.add(&service.name, mount, &mut mounted),
+            };
+            result.unwrap_or_else(|why| omissions.add(source, &mount.what, &why));
+        }
+        mounted
+    }
+
+    /// Adds a mount other than the checkout. An error says what the container does not get.
+    fn add(&mut self, owner: &str, mount: &Mount, mounted: &mut Mounted) -> Result<(), String> {
+        let name =
+            match &mount.content {
+                Content::Part(path) => {
+                    mounted.binds.insert(mount.target.clone(), path.clone());
+                    return Ok(());
+                }
+                Content::Volume(name) if name.is_empty() => {
+                    volume_name(&format!("{owner}{}", mount.target))
+                }
+                Content::Volume(name) => volume_name(name),
+                _ => return Err(
+                    "a repository cannot mount files of the host; use a template that mounts them"
+                        .to_owned(),
+                ),
+            };
+        if self.names.len() == MAX_VOLUMES && !self.names.contains(&name) {
+            return Err(format!("a repository gets at most {MAX_VOLUMES} volumes"));
+        } else if let Some(other) = mounted.volumes.iter().find(|volume| volume.name == name) {
+            return Err(format!("the container has this volume only at {}", other.path));
+        }
+        self.names.insert(name.clone());
+        let is_cache = ["/var/lib/docker", "/var/lib/containerd"].contains(&mount.target.as_str());
+        mounted.volumes.push(VolumeMount { name, path: mount.target.clone(), is_cache });
+        if mount.read_only { Err(WRITABLE.to_owned()) } else { Ok(()) }
+    }
+
+    fn is_taken(&self, path: &str) -> bool {
+        self.ceiling.taken.contains(path) || self.ceiling.binds.contains_key(path)
+    }
+
+    /// Returns where a bind of the checkout or its parent puts the checkout.
+    fn checkout_in(&self, mount: &Mount, folder: Option<&str>) -> Result<String, String> {
+        let rest = folder.and_then(|folder| below(folder, &mount.target));
+        // The file may expect the directory to have another name than this repository.
+        let name = rest.and_then(|rest| rest.split('/').next()).filter(|name| !name.is_empty());
+        Ok(match mount.content {
+            Content::Parent => {
+                mount::target(&format!("{}/{}", mount.target, name.unwrap_or(&self.place.name)))?
+            }
+            _ => mount.target.clone(),
+        })
+    }
+
+    /// Returns the mount point of the checkout, and the workspace folder.
+    fn locate(
+        &self,
+        project: &Stored,
+        all: &[(&str, &Mount)],
+        omissions: &mut Omissions,
+    ) -> (String, String) {
+        let (root, folder) = (self.place.root(), project.folder.as_deref());
+        let mounts = || all.iter().map(|(_, mount)| *mount);
+        let binds = || {
+            mounts().filter(|mount| matches!(mount.content, Content::Checkout | Content::Parent))
+        };
+        let rest_in = |mount: &Mount| below(folder?, &mount.target);
+        let bind = binds().find(|mount| rest_in(mount).is_some()).or_else(|| binds().next());
+        let part = mounts().find_map(|mount| match &mount.content {
+            Content::Part(path) => Some((mount, format!("./{path}/{}", rest_in(mount)?))),
+            _ => None,
+        });
+        let wanted = match bind {
+            Some(mount) => self.checkout_in(mount, folder).ok(),
+            None if part.is_some() => None,
+            // Without a bind, the checkout goes where the file expects the sources.
+            None => folder
+                .and_then(|folder| mount::target(folder).ok())
+                .filter(|folder| below(&root, folder).is_none() && below(folder, &root).is_none()),
+        };
+        let wanted = wanted.unwrap_or_else(|| root.clone());
+        let checkout = if self.is_taken(&wanted) { root } else { wanted.clone() };
+        let folder = match (part, folder) {
+            (Some((_, path)), _) => join(&checkout, &path),
+            (None, Some(folder))
+                if folder.len() > 1024
+                    || folder.contains(char::is_control)
+                    || folder.contains("${") =>
+            {
+                omissions.add(
+                    &project.path,
+                    &format!("workspaceFolder: {folder}"),
+                    "invalid path; terminals begin in the checkout",
+                );
+                checkout.clone()
+            }
+            (None, Some(folder)) => {
+                below(folder, &wanted).map_or(folder.to_owned(), |rest| join(&checkout, rest))
+            }
+            (None, None) => checkout.clone(),
+        };
+        (checkout, folder)
+    }
+}
+
+const WRITABLE: &str = "the volume is mounted, but not read-only";
+
+/// Returns the last mount for each target, in their order.
+fn by_target<'a>(
+    all: impl Iterator<Item = (&'a str, &'a Mount)>,
+    omissions: &mut Omissions,
+) -> Vec<(&'a str, &'a Mount)> {
+    let mut merged: Vec<(&str, &Mount)> = Vec::new();
+    for (source, mount) in all {
+        let is_checkout = |mount: &Mount| mount.content == Content::Checkout;
+        match merged.iter().position(|(_, earlier)| earlier.target == mount.target) {
+            // Nothing hides the checkout.
+            Some(position)
+                if merged.get(position).is_some_and(|(_, earlier)| is_checkout(earlier)) =>
+            {
+                if !is_checkout(mount) {
+                    omissions.add(source, &mount.what, "the checkout is mounted there");
+                }
+                continue;
+            }
+            Some(position) => drop(merged.remove(position)),
+            None if merged.len() == MAX_MOUNTS => {
+                omissions.add(
+                    source,
+                    &mount.what,
+                    &format!("a container has at most {MAX_MOUNTS} mounts"),
+                );
+                continue;
+            }
+            None => {}
+        }
+        merged.push((source, mount));
+    }
+    merged
+}
+
+/// Returns whether a path is one in which databases and object stores usually keep their files.
+fn holds_data(path: &str) -> bool {
+    let name = path.rsplit('/').next().unwrap_or(path);
+    let is_below = |directory| below(path, directory).is_some();
+    !name.contains('.')
+        && (name == "data"
+            || ["/var/lib", "/var/opt", "/data", "/bitnami"].into_iter().any(is_below))
+}

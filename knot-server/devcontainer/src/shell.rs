@@ -1,0 +1,139 @@
+//! Expands `$NAME` and `${NAME:-default}` in Dockerfiles, Features and Compose files.
+
+use std::{cell::Cell, iter::Peekable, str::Chars};
+
+use crate::report::quote;
+
+/// Maximum number of `${…}` inside each other.
+const MAX_DEPTH: usize = 16;
+/// Maximum number of bytes that variables and other references may add in one operation.
+const MAX_EXPANSION: usize = 8 << 20;
+
+/// The cause of the failure once a [`Budget`] is spent.
+pub(crate) const TOO_LARGE: &str = "variables and references expand to too much text: use fewer";
+
+/// A limit of expansions. Each variable can double the one before, so a short file could fill the memory.
+#[derive(Debug, Default)]
+pub(crate) struct Budget(Cell<usize>);
+
+impl Budget {
+    pub(crate) fn spend(&self, bytes: usize) -> Result<(), String> {
+        self.0.set(self.0.get().saturating_add(bytes));
+        if self.is_spent() { Err(TOO_LARGE.to_owned()) } else { Ok(()) }
+    }
+
+    pub(crate) fn is_spent(&self) -> bool {
+        self.0.get() > MAX_EXPANSION
+    }
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Dialect {
+    /// A word of a Dockerfile: quotes are removed, and this character escapes the next one.
+    Word(char),
+    /// The inside of double quotes in a Dockerfile.
+    Quoted,
+    /// A value of a Compose file: only `$` is special, and `$$` stands for it.
+    Compose,
+}
+
+/// Returns the value of a variable, if it is set.
+pub(crate) type Lookup<'a> = &'a dyn Fn(&str) -> Option<String>;
+
+/// Expands a text, or returns why that is not possible. The reason has no value of a variable.
+pub(crate) fn expand(
+    text: &str,
+    dialect: Dialect,
+    lookup: Lookup<'_>,
+    budget: &Budget,
+) -> Result<String, String> {
+    let mut expander = Expander { rest: text.chars().peekable(), dialect, lookup, budget };
+    expander.until(None, 0, true)
+}
+
+struct Expander<'a> {
+    rest: Peekable<Chars<'a>>,
+    dialect: Dialect,
+    lookup: Lookup<'a>,
+    budget: &'a Budget,
+}
+
+impl Expander<'_> {
+    /// Expands up to the character `end`. A part that is not `used` looks nothing up.
+    fn until(&mut self, end: Option<char>, depth: usize, used: bool) -> Result<String, String> {
+        if depth > MAX_DEPTH {
+            return Err(format!(
+                "variables are too deeply nested: expected at most {MAX_DEPTH} levels"
+            ));
+        }
+        let (escape, is_quoted) = match self.dialect {
+            Dialect::Word(escape) => (Some(escape), end == Some('"')),
+            Dialect::Quoted => (Some('\\'), true),
+            Dialect::Compose => (None, true),
+        };
+        let (mut result, mut braces) = (String::new(), 0_usize);
+        while let Some(next) = self.rest.next() {
+            match next {
+                '{' if self.dialect == Dialect::Compose => {
+                    braces += 1;
+                    result.push(next);
+                }
+                '}' if braces > 0 => {
+                    braces -= 1;
+                    result.push(next);
+                }
+                _ if Some(next) == end => return Ok(result),
+                '$' => result.push_str(&self.variable(depth, used)?),
+                '"' if !is_quoted => result.push_str(&self.until(Some('"'), depth + 1, used)?),
+                '\'' if !is_quoted => result.extend(self.rest.by_ref().take_while(|c| *c != '\'')),
+                _ if Some(next) == escape => {
+                    let escaped = self.rest.next_if(|c| !is_quoted || ['"', '$', next].contains(c));
+                    result.extend(escaped.or(is_quoted.then_some(next)));
+                }
+                _ => result.push(next),
+            }
+        }
+        end.map_or(Ok(result), |end| Err(format!("a closing `{end}` is missing: add it")))
+    }
+
+    /// Expands what follows a `$`.
+    fn variable(&mut self, depth: usize, used: bool) -> Result<String, String> {
+        if self.dialect == Dialect::Compose && self.rest.next_if_eq(&'$').is_some() {
+            return Ok("$".to_owned());
+        }
+        let has_braces = self.rest.next_if_eq(&'{').is_some();
+        if !has_braces && !self.rest.peek().is_some_and(|c| c.is_ascii_alphabetic() || *c == '_') {
+            return Ok("$".to_owned());
+        }
+        let is_name = |c: &char| c.is_ascii_alphanumeric() || *c == '_';
+        let name: String = std::iter::from_fn(|| self.rest.next_if(is_name)).collect();
+        let value = if used && !self.budget.is_spent() { (self.lookup)(&name) } else { None };
+        self.budget.spend(value.as_ref().map_or(0, String::len))?;
+        if !has_braces || (!name.is_empty() && self.rest.next_if_eq(&'}').is_some()) {
+            return Ok(value.unwrap_or_default());
+        }
+        let empty_is_unset = self.rest.next_if_eq(&':').is_some();
+        let value = value.filter(|value| !(empty_is_unset && value.is_empty()));
+        let name = quote(&name);
+        match self.rest.next().filter(|_| !name.is_empty()) {
+            Some('-') => {
+                let default = self.until(Some('}'), depth + 1, used && value.is_none())?;
+                Ok(value.unwrap_or(default))
+            }
+            Some('+') => {
+                let other = self.until(Some('}'), depth + 1, used && value.is_some())?;
+                Ok(value.map(|_| other).unwrap_or_default())
+            }
+            Some('?') => {
+                let message = quote(&self.until(Some('}'), depth + 1, false)?);
+                let message = if message.is_empty() { message } else { format!(" ({message})") };
+                let value = if used { value } else { Some(String::new()) };
+                value.ok_or_else(|| format!("the variable {name} is not set{message}: set it"))
+            }
+            _ => Err(format!(
+                "cannot expand `${{{name}…`: expected ${{NAME}}, ${{NAME:-default}}, \
+                 ${{NAME:+other}} or ${{NAME:?message}}"
+            )),
+        }
+    }
+}

@@ -1,0 +1,17 @@
+//! Tests of the translation, from the files of a checkout to a plan.
+
+#![allow(
+    clippy::indexing_slicing,
+    clippy::panic,
+    clippy::unwrap_used,
+    reason = "a test fails by panicking"
+)]
+
+mod compose;
+mod dockerfiles;
+mod features;
+mod fixture;
+mod hostile;
+mod invariants;
+mod oracle;
+mod properties;

@@ -1,0 +1,141 @@
+//! Operations on the images of an engine, for spaces whose repository describes their image.
+
+use std::{collections::BTreeMap, io};
+
+use bytes::Bytes;
+use futures_util::{future::BoxFuture, stream::BoxStream};
+use knot_core::clock::Timestamp;
+use uuid::Uuid;
+
+use super::{Error, InstanceSpec, Progress, RegistryAuth, StartError};
+
+/// Fetches, builds and saves images. Like [`Driver`](super::Driver), it may be dropped in any call.
+///
+/// A *short name*, such as `cache:1234`, names an image of this server only.
+pub trait Images: Send + Sync {
+    /// Returns the full name for a short one.
+    fn own_name(&self, short: &str) -> String;
+
+    /// Returns an image that the engine has, by its full name or its id.
+    ///
+    /// # Errors
+    /// The engine fails.
+    fn inspect<'a>(&'a self, name: &'a str) -> BoxFuture<'a, Result<Option<ImageDetails>, Error>>;
+
+    /// Provides the image of an instance as its start would.
+    ///
+    /// # Errors
+    /// As [`Driver::start`](super::Driver::start).
+    fn provide<'a>(
+        &'a self,
+        spec: &'a InstanceSpec,
+        progress: &'a Progress,
+    ) -> BoxFuture<'a, Result<ImageDetails, StartError>>;
+
+    /// Fetches an image. It fails if the registry refuses, even if the engine has the image.
+    ///
+    /// # Errors
+    /// The engine or the registry fails.
+    fn pull<'a>(
+        &'a self,
+        name: &'a str,
+        login: Option<&'a RegistryAuth>,
+        progress: &'a Progress,
+    ) -> BoxFuture<'a, Result<ImageDetails, Error>>;
+
+    /// Returns the home directory of a user of an image, if the image names one.
+    ///
+    /// # Errors
+    /// The engine fails.
+    fn home_directory<'a>(
+        &'a self,
+        image: &'a str,
+        user: &'a str,
+    ) -> BoxFuture<'a, Result<Option<String>, Error>>;
+
+    /// Builds an image from a tar archive, without layers of earlier builds. A dropped call ends the
+    /// build, and removes its layers.
+    ///
+    /// # Errors
+    /// The engine or an instruction fails.
+    fn build<'a>(
+        &'a self,
+        spec: BuildSpec<'a>,
+        context: BoxStream<'static, io::Result<Bytes>>,
+        progress: &'a Progress,
+    ) -> BoxFuture<'a, Result<ImageDetails, StartError>>;
+
+    /// Saves the running instance of a space or a helper under a short name, without its volumes and
+    /// without pausing it. Returns how many bytes that adds to the instance's image.
+    ///
+    /// # Errors
+    /// The engine fails, or has no such instance.
+    fn save<'a>(&'a self, space: Uuid, short: &'a str) -> BoxFuture<'a, Result<u64, Error>>;
+
+    /// Gives an image a short name, which keeps it on the engine.
+    ///
+    /// # Errors
+    /// The engine fails.
+    fn keep<'a>(&'a self, image: &'a str, short: &'a str) -> BoxFuture<'a, Result<(), Error>>;
+
+    /// Returns all short names.
+    ///
+    /// # Errors
+    /// The engine fails.
+    fn list_own(&self) -> BoxFuture<'_, Result<Vec<OwnImage>, Error>>;
+
+    /// Removes a short name, and its image unless something else needs that. Does nothing while a
+    /// container depends on the name.
+    ///
+    /// # Errors
+    /// The engine fails.
+    fn remove_own<'a>(&'a self, short: &'a str) -> BoxFuture<'a, Result<(), Error>>;
+}
+
+/// The settings of an image.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct ImageDetails {
+    /// The engine's id.
+    pub id: String,
+    /// Its `USER`; empty for root.
+    pub user: String,
+    /// Its variables, as `NAME=value`. They include `PATH`.
+    pub environment: Vec<String>,
+    /// Its `ENTRYPOINT`.
+    pub entrypoint: Vec<String>,
+    /// Its `CMD`.
+    pub command: Vec<String>,
+    /// Its `WORKDIR`.
+    pub directory: String,
+    /// Its label `devcontainer.metadata`.
+    pub metadata: Option<String>,
+    /// The [`InstanceSpec::description`] that it was saved with. Only an own image can be trusted.
+    pub description: Option<String>,
+    /// Whether it has `ONBUILD` instructions.
+    pub has_triggers: bool,
+}
+
+/// An image with a short name.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct OwnImage {
+    /// The short name.
+    pub short: String,
+    /// When the image was created.
+    pub created: Timestamp,
+}
+
+/// A build of a Dockerfile.
+#[derive(Clone, Copy, Debug)]
+pub struct BuildSpec<'a> {
+    /// The instance whose network and limits the build gets.
+    pub like: &'a InstanceSpec,
+    /// The path of the Dockerfile in the archive.
+    pub dockerfile: &'a str,
+    /// The values of `ARG` instructions.
+    pub arguments: &'a BTreeMap<String, String>,
+    /// The stage to build, if it is not the last one.
+    pub target: Option<&'a str>,
+    /// The short name of the result.
+    pub short: &'a str,
+}

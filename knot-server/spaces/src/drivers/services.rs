@@ -1,0 +1,132 @@
+//! Operations on services: containers that share the network of an instance.
+
+use std::collections::BTreeMap;
+
+use futures_util::future::BoxFuture;
+use knot_core::agent::workspace::ServicePorts;
+use tokio_util::sync::CancellationToken;
+use uuid::Uuid;
+
+use super::{Ended, Error, Instance, InstanceSpec, Progress, StartError};
+
+/// Starts services. [`Driver::stop`](super::Driver::stop) stops them before their instance.
+pub trait Services: Send + Sync {
+    /// Starts a service beside a running instance.
+    ///
+    /// # Errors
+    /// As [`Driver::start`](super::Driver::start).
+    fn start_service<'a>(
+        &'a self,
+        instance: &'a Instance,
+        spec: &'a ServiceSpec,
+        progress: &'a Progress,
+    ) -> BoxFuture<'a, Result<Service, StartError>>;
+
+    /// Runs the health check of a service once.
+    ///
+    /// # Errors
+    /// The engine fails.
+    fn check_service<'a>(&'a self, service: &'a Service)
+    -> BoxFuture<'a, Result<Readiness, Error>>;
+
+    /// Returns the services of an instance that have exited with a failure.
+    ///
+    /// # Errors
+    /// The engine fails.
+    fn failed_services<'a>(
+        &'a self,
+        instance: &'a Instance,
+    ) -> BoxFuture<'a, Result<Vec<FailedService>, Error>>;
+
+    /// Returns the last output of a service, by the id of its container.
+    ///
+    /// # Errors
+    /// The engine fails.
+    fn service_log<'a>(&'a self, id: &'a str) -> BoxFuture<'a, Result<Vec<u8>, Error>>;
+
+    /// Tells the agent of an instance that its services have started.
+    ///
+    /// # Errors
+    /// The engine fails.
+    fn announce_services<'a>(
+        &'a self,
+        instance: &'a Instance,
+        ports: &'a ServicePorts,
+    ) -> BoxFuture<'a, Result<(), Error>>;
+
+    /// Pauses the services of a space that use a volume, until `thaw` is cancelled or a minute has
+    /// passed. A copy of the volume is then like one after a power cut, which databases survive.
+    ///
+    /// # Errors
+    /// The engine fails.
+    fn freeze_services(
+        &self,
+        space: Uuid,
+        volume: Uuid,
+        thaw: CancellationToken,
+    ) -> BoxFuture<'_, Result<(), Error>>;
+}
+
+/// A service to start.
+#[derive(Clone, Debug, Default)]
+pub struct ServiceSpec {
+    /// The name, unique in the space.
+    pub name: String,
+    /// The image, variables, volumes, limits and rights, as for an instance.
+    pub container: InstanceSpec,
+    /// The replacement of the image's `ENTRYPOINT`.
+    pub entrypoint: Option<Vec<String>>,
+    /// The replacement of the image's `CMD`.
+    pub command: Option<Vec<String>>,
+    /// The user; empty for that of the image.
+    pub user: String,
+    /// The working directory; empty for that of the image.
+    pub directory: String,
+    /// Absolute paths in the instance, by the paths that they are copied to.
+    pub copies: BTreeMap<String, String>,
+    /// The health check.
+    pub check: Check,
+}
+
+/// The health check of a service.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub enum Check {
+    /// The image's `HEALTHCHECK`, if it has one.
+    #[default]
+    OfImage,
+    /// A program with its arguments; none if the list is empty.
+    Command(Vec<String>),
+}
+
+/// A service that has started.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Service {
+    /// The engine's id of its container.
+    pub id: String,
+    /// The TCP ports that its image declares.
+    pub ports: Vec<u16>,
+    /// The program of its health check; empty for none.
+    pub check: Vec<String>,
+}
+
+/// A service that has exited with a failure.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct FailedService {
+    /// Its name in the space.
+    pub name: String,
+    /// The engine's id of its container.
+    pub id: String,
+    /// How it has exited.
+    pub ended: Ended,
+}
+
+/// The result of a health check.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Readiness {
+    /// The check has passed, or the service runs and has none.
+    Ready,
+    /// The check has failed, and may pass later.
+    NotYet,
+    /// The service has exited with this status.
+    Ended(i32),
+}

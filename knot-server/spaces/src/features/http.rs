@@ -1,0 +1,235 @@
+//! Requests to hosts that a repository names. Such a host must not make the server reach anything
+//! else in its network, so this module follows redirects itself, and checks each address.
+
+use std::{
+    collections::BTreeMap,
+    net::{IpAddr, Ipv4Addr, SocketAddr},
+    time::Duration,
+};
+
+use bytes::Bytes;
+use knot_core::{
+    model::{EngineAccess, HostPolicy},
+    with_causes,
+};
+use reqwest::{Client, Response, Url, header, redirect};
+
+use crate::failure::Failure;
+
+const USER_AGENT: &str = concat!("knot-server/", env!("CARGO_PKG_VERSION"));
+/// Manifests of Features, and whatever else a URL has.
+const ACCEPT: &str = "application/vnd.oci.image.manifest.v1+json, */*;q=0.5";
+/// Maximum number of redirects of one request.
+const MAX_REDIRECTS: usize = 5;
+/// Maximum number of hosts for one start.
+const MAX_HOSTS: usize = 32;
+/// Maximum size of all responses for one start, in bytes.
+const MAX_TOTAL: usize = 256 << 20;
+/// Maximum number of characters to quote from another system.
+const MAX_QUOTE: usize = 200;
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(20);
+/// How long a host may send nothing.
+const READ_TIMEOUT: Duration = Duration::from_secs(60);
+
+pub(super) struct Http {
+    policy: HostPolicy,
+    /// The clients by origin, and by whether that may have a private address.
+    clients: BTreeMap<(String, bool), Client>,
+    /// The size of all responses so far, in bytes.
+    total: usize,
+}
+
+impl Http {
+    pub(super) fn new(policy: HostPolicy) -> Self {
+        Self { policy, clients: BTreeMap::new(), total: 0 }
+    }
+
+    /// Gets `first`, and follows its redirects. `allowed` has the host that the repository names.
+    /// Only the origin of `first` gets the header `authorization`.
+    pub(super) async fn get(
+        &mut self,
+        allowed: &Url,
+        first: &Url,
+        authorization: Option<&str>,
+    ) -> Result<Response, Failure> {
+        let mut url = first.clone();
+        for _ in 0..=MAX_REDIRECTS {
+            let mut request =
+                self.client(allowed, &url).await?.get(url.clone()).header(header::ACCEPT, ACCEPT);
+            if let Some(value) = authorization.filter(|_| url.origin() == first.origin()) {
+                request = request.header(header::AUTHORIZATION, value);
+            }
+            let response = request.send().await.map_err(|error| unreachable_host(&url, error))?;
+            let location = response
+                .headers()
+                .get(header::LOCATION)
+                .filter(|_| response.status().is_redirection());
+            let Some(location) = location else { return Ok(response) };
+            let next = location.to_str().ok().and_then(|location| url.join(location).ok());
+            url = next.ok_or_else(|| {
+                Failure(format!("{} redirects to an invalid address", host(&url)))
+            })?;
+        }
+        Err(Failure(format!("{} redirects more than {MAX_REDIRECTS} times", host(first))))
+    }
+
+    /// Returns the body of a successful response, which may have at most `limit` bytes.
+    pub(super) async fn body(
+        &mut self,
+        mut response: Response,
+        limit: usize,
+    ) -> Result<Bytes, Failure> {
+        let (url, status) = (response.url().clone(), response.status());
+        if !status.is_success() {
+            let remedy = match status.as_u16() {
+                401 | 403 => {
+                    "check the id, and for a private registry, add or renew your login with `knot secret`"
+                }
+                404 => "check the id and its version",
+                _ => "try again later",
+            };
+            return Err(Failure(format!("{} answered {status}; {remedy}", host(&url))));
+        }
+        let mut body = Vec::new();
+        while let Some(chunk) =
+            response.chunk().await.map_err(|error| unreachable_host(&url, error))?
+        {
+            self.total = self.total.saturating_add(chunk.len());
+            if body.len() + chunk.len() > limit {
+                return Err(Failure(format!(
+                    "{} sent too much: expected at most {} MiB",
+                    host(&url),
+                    limit >> 20
+                )));
+            } else if self.total > MAX_TOTAL {
+                return Err(Failure(format!(
+                    "the Features are too large: expected at most {} MiB in all",
+                    MAX_TOTAL >> 20
+                )));
+            }
+            body.extend_from_slice(&chunk);
+        }
+        Ok(body.into())
+    }
+
+    /// Returns the client for a URL, unless the URL is not allowed.
+    async fn client(&mut self, allowed: &Url, url: &Url) -> Result<Client, Failure> {
+        // The element `any` does not count: nobody has chosen the target of a redirect.
+        let is_named = url.origin() == allowed.origin()
+            || self.policy.granted.contains(&EngineAccess::Registry(host(url)));
+        let refusal = |what: &str| {
+            Failure(format!("{} sends knot to {}, {what}", host(allowed), quote(&host(url))))
+        };
+        let key = (url.origin().ascii_serialization(), is_named);
+        if let Some(client) = self.clients.get(&key) {
+            return Ok(client.clone());
+        } else if self.clients.len() == MAX_HOSTS {
+            return Err(Failure(format!(
+                "the Features need too many hosts: expected at most {MAX_HOSTS}"
+            )));
+        }
+        let mut builder = Client::builder()
+            .user_agent(USER_AGENT)
+            .redirect(redirect::Policy::none())
+            .connect_timeout(CONNECT_TIMEOUT)
+            .read_timeout(READ_TIMEOUT);
+        if !is_named {
+            let name = url.host_str().unwrap_or_default();
+            let addresses = resolve(url).await;
+            // A name that only a proxy can resolve has no address here.
+            let is_local_name = addresses.is_empty() && !name.trim_end_matches('.').contains('.');
+            if is_local_name
+                || is_loopback(url)
+                || !addresses.iter().all(|address| is_public(address.ip()))
+            {
+                let element = format!("registry:{}", quote(&host(url)));
+                return Err(refusal(&format!(
+                    "which has a private address; if that is intended, an admin can add {element} to the host policy"
+                )));
+            }
+            // A second look-up could give another answer.
+            builder = builder.resolve_to_addrs(name, &addresses);
+        }
+        builder = match url.scheme() {
+            "https" => builder,
+            // A machine without any CA certificates can still use plain HTTP.
+            "http" if is_loopback(url) => builder.tls_certs_only([]),
+            _ => return Err(refusal("without HTTPS; only a registry on loopback may do that")),
+        };
+        if is_loopback(url) {
+            builder = builder.no_proxy();
+        }
+        // Reading the machine's certificates blocks.
+        let client = tokio::task::spawn_blocking(|| builder.build()).await?;
+        let client = client.map_err(|error| unreachable_host(url, error))?;
+        self.clients.insert(key, client.clone());
+        Ok(client)
+    }
+}
+
+/// Returns the host of a URL as the host policy spells it: with its port, unless that is the default.
+pub(super) fn host(url: &Url) -> String {
+    let name = url.host_str().unwrap_or_default();
+    url.port().map_or_else(|| name.to_owned(), |port| format!("{name}:{port}"))
+}
+
+fn literal_address(url: &Url) -> Option<IpAddr> {
+    url.host_str()?.trim_matches(['[', ']']).parse().ok()
+}
+
+pub(super) fn is_loopback(url: &Url) -> bool {
+    url.host_str() == Some("localhost")
+        || literal_address(url).is_some_and(|address| address.is_loopback())
+}
+
+/// Returns the addresses of a URL's host; none if the look-up fails.
+async fn resolve(url: &Url) -> Vec<SocketAddr> {
+    if let Some(address) = literal_address(url) {
+        return vec![(address, 0).into()];
+    }
+    let found = tokio::net::lookup_host((url.host_str().unwrap_or_default(), 0)).await;
+    found.map(Iterator::collect).unwrap_or_default()
+}
+
+/// Returns whether an address belongs to the internet, and not to a machine or its own networks.
+pub(super) fn is_public(address: IpAddr) -> bool {
+    let embedded = |high: u16, low: u16| {
+        is_public(Ipv4Addr::from((u32::from(high) << 16) | u32::from(low)).into())
+    };
+    match address.to_canonical() {
+        IpAddr::V4(address) => !matches!(
+            address.octets(),
+            [0 | 10 | 127 | 224..=255, ..]
+                | [100, 64..=127, ..]
+                | [169, 254, ..]
+                | [172, 16..=31, ..]
+                | [192, 168, ..]
+                | [192, 0, 0, _]
+                | [198, 18..=19, ..]
+        ),
+        IpAddr::V6(address) => match address.segments() {
+            // NAT64 and 6to4 lead to an IPv4 address.
+            [0x64, 0xff9b, 0, 0, 0, 0, high, low] | [0x2002, high, low, ..] => embedded(high, low),
+            // Teredo hides one.
+            [0x2001, 0, ..] => false,
+            [first, ..] => (0x2000..0x4000).contains(&first),
+        },
+    }
+}
+
+fn unreachable_host(url: &Url, error: reqwest::Error) -> Failure {
+    // The query of a redirect can have a signature.
+    let cause = with_causes(&error.without_url());
+    let remedy = match cause.contains("UnknownIssuer") || cause.contains("No CA certificates") {
+        true => {
+            "install the certificate authority on the server, or name its file in SSL_CERT_FILE"
+        }
+        false => "check that the server can reach this host",
+    };
+    Failure(format!("cannot reach {}: {}; {remedy}", quote(&host(url)), quote(&cause)))
+}
+
+/// Returns the start of another system's text, without control characters.
+pub(super) fn quote(text: &str) -> String {
+    text.chars().filter(|c| !c.is_control()).take(MAX_QUOTE).collect()
+}

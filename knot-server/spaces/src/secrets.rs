@@ -1,0 +1,128 @@
+//! The secrets and settings that a space gets from its owner and its template.
+//!
+//! The home passes on variables at a start, and keeps registry logins to itself. Tokens and
+//! signatures are [requested](answer) one at a time, from any server.
+
+mod requests;
+mod scope;
+
+use std::{collections::BTreeMap, fmt};
+
+use knot_core::{
+    agent::workspace::GitSettings,
+    id::{Author, Id},
+    model::{Secret, SecretKind, Space, Template, User},
+    replica::{Changed, Doc, Replica},
+    schema::Entity as _,
+    secrets::{Keyring, Plaintext},
+};
+
+pub(crate) use self::requests::serve_builder;
+pub use self::{
+    requests::{RequestRate, answer, serve},
+    scope::{Holder, Reach, in_scope, is_void},
+};
+use crate::drivers::RegistryAuth;
+
+/// Maximum size of all variables of a space together, in bytes. With more, it might not start.
+pub const MAX_VARIABLES_SIZE: usize = 48 << 10;
+
+/// What a space gets at a start. `Debug` shows no secret.
+#[derive(Clone, Default)]
+pub struct Grants {
+    /// The environment variables.
+    pub variables: BTreeMap<String, String>,
+    /// The logins to registries, by host and port. They must not enter the space.
+    pub registries: BTreeMap<String, RegistryAuth>,
+    /// The settings for git.
+    pub git: GitSettings,
+    /// The address of the owner's dotfiles.
+    pub dotfiles: Option<String>,
+    /// Whether the space is in the scope of a token or an SSH key.
+    pub has_credentials: bool,
+}
+
+impl fmt::Debug for Grants {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Grants").field("git", &self.git).finish_non_exhaustive()
+    }
+}
+
+/// Returns what a space gets, by its owner's consent and the scopes of the secrets.
+pub fn grants(keyring: &Keyring, space: &Doc<Space>, template: &Template) -> Grants {
+    let replica = keyring.replica();
+    let mut grants = Grants::default();
+    let mut size = 0;
+    for secret in scope::of_space(replica, space) {
+        let is_granted = Reach::of(space, &secret) == Reach::Always;
+        let text = || Some(open(keyring, &secret)?.expose_text()?.to_owned());
+        match secret.secret_kind {
+            // A later consent must work without a restart.
+            Some(SecretKind::Token | SecretKind::SshKey) => grants.has_credentials = true,
+            Some(SecretKind::Variable) if is_granted => {
+                let Some(value) = text() else { continue };
+                size += secret.name.len() + value.len();
+                if size > MAX_VARIABLES_SIZE {
+                    tracing::warn!(space = %space.id(), secret = %secret.id(), "too many variables: one is left out");
+                    continue;
+                }
+                grants.variables.entry(secret.name.clone()).or_insert(value);
+            }
+            Some(SecretKind::Registry) if is_granted => {
+                let Some(password) = text() else { continue };
+                let login = RegistryAuth { user: secret.login.clone(), password };
+                grants.registries.entry(secret.name.clone()).or_insert(login);
+            }
+            _ => {}
+        }
+    }
+    let owner = replica.get(space.owner());
+    let owner: Option<&User> = owner.as_deref();
+    grants.dotfiles = owner.map(|owner| owner.dotfiles.clone()).filter(|url| !url.is_empty());
+    grants.git = GitSettings {
+        name: owner.map(User::author_name).unwrap_or_default(),
+        email: owner.map(User::author_email).unwrap_or_default(),
+        known_hosts: template.known_hosts.clone(),
+        has_credentials: grants.has_credentials
+            || space.repository.is_some()
+            || grants.dotfiles.is_some(),
+    };
+    grants
+}
+
+/// Opens the value of a secret, and logs a failure.
+fn open(keyring: &Keyring, secret: &Doc<Secret>) -> Option<Plaintext> {
+    let opened = keyring.open(Secret::location(secret.id()), &secret.value);
+    opened
+        .inspect_err(|error| tracing::warn!(secret = %secret.id(), %error, "cannot use a secret"))
+        .ok()
+}
+
+/// Removes each consent that a share has ended, for as long as the future is polled.
+///
+/// Older servers share a space without removing its consent. The consent must not return when the
+/// share ends, because the guest may have left a program behind.
+pub async fn remove_ended_consents(replica: Replica) {
+    let mut changes = replica.watch_where(
+        |changed| matches!(changed, Changed::Document(doc) if doc.kind == Space::KIND),
+    );
+    let has_ended = |space: &Space| {
+        space.consent.as_ref().is_some_and(|consent| consent.ownership == space.ownership)
+            && space.valid_consent().is_none()
+    };
+    loop {
+        let id = Id::<Space>::from_uuid(changes.next().await.subject().uuid);
+        if !replica.get(id).is_some_and(|space| has_ended(&space)) {
+            continue;
+        }
+        let edit = replica.edit(id, Author::Server(replica.me()), move |edit| {
+            if has_ended(edit) {
+                edit.set(Space::consent, None);
+            }
+            Ok(())
+        });
+        if let Err(error) = edit.await {
+            tracing::warn!(space = %id, %error, "cannot remove the consent of a shared space");
+        }
+    }
+}

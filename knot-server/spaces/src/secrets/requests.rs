@@ -1,0 +1,243 @@
+//! Answers the requests of agents and builders for tokens and signatures, from this server's replica.
+//!
+//! Any program in a space can send them, and may even have the agent's key.
+
+use std::{
+    cmp::Reverse,
+    collections::HashMap,
+    time::{Duration, Instant},
+};
+
+use futures_util::{StreamExt as _, stream};
+use knot_core::{
+    agent::{
+        Outgoing,
+        credentials::{ANNOUNCEMENT, MAX_REQUEST, PublicKey, Reply, Request, Token, Wanted},
+    },
+    id::Id,
+    model::{Secret, SecretKind, Space, SpaceStatus},
+    replica::Doc,
+    secrets::{Keyring, SshKey},
+    wire::{self, MAX_AGENT_FRAME},
+};
+use knot_input::repository::Url;
+use parking_lot::Mutex;
+use quinn::{Connection, RecvStream, SendStream};
+use tokio::time::timeout;
+
+use super::{
+    open,
+    scope::{self, Reach},
+};
+
+/// How long an agent may take to send its request, and to read the reply.
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
+/// Maximum number of requests of one space in each [`RATE_PERIOD`].
+const MAX_REQUESTS: u32 = 300;
+/// The period in which requests are counted.
+const RATE_PERIOD: Duration = Duration::from_secs(10);
+/// Maximum number of requests of one builder that are served at once.
+const MAX_CONCURRENT: usize = 8;
+
+/// Counts the requests of each space, to limit them.
+#[derive(Debug, Default)]
+pub struct RequestRate(Mutex<Option<Period>>);
+
+#[derive(Debug)]
+struct Period {
+    began: Instant,
+    requests: HashMap<Id<Space>, u32>,
+}
+
+impl RequestRate {
+    /// Counts a request, and returns whether it is within the limit.
+    fn admits(&self, space: Id<Space>, now: Instant) -> bool {
+        let mut period = self.0.lock();
+        period.take_if(|period| now.duration_since(period.began) >= RATE_PERIOD);
+        let period = period.get_or_insert_with(|| Period { began: now, requests: HashMap::new() });
+        let count = period.requests.entry(space).or_default();
+        *count = count.saturating_add(1);
+        *count <= MAX_REQUESTS
+    }
+}
+
+/// Serves a stream of a space's agent, after its [`ANNOUNCEMENT`]. With an `obstacle`, the agent
+/// gets only that reason.
+pub async fn serve(
+    keyring: &Keyring,
+    rate: &RequestRate,
+    space: Id<Space>,
+    obstacle: Option<String>,
+    (mut send, mut receive): (SendStream, RecvStream),
+) {
+    let exchange = async {
+        let request: Request = wire::read_frame(&mut receive, MAX_REQUEST).await.ok()??;
+        let reply = match obstacle {
+            Some(why) => Reply::Denied { why },
+            None if rate.admits(space, Instant::now()) => answer(keyring, space, &request),
+            None => Reply::Denied {
+                why: "this space asks for credentials too often: try again in ten seconds"
+                    .to_owned(),
+            },
+        };
+        wire::write_frame(&mut send, &reply, MAX_AGENT_FRAME).await.ok()?;
+        send.finish().ok()?;
+        send.stopped().await.ok()
+    };
+    timeout(REQUEST_TIMEOUT, exchange).await.ok();
+}
+
+/// Answers the requests of a space's builder, until its connection ends.
+pub(crate) async fn serve_builder(keyring: &Keyring, space: Id<Space>, connection: &Connection) {
+    let rate = &RequestRate::default();
+    let streams =
+        stream::unfold((), |()| async move { Some((connection.accept_bi().await.ok()?, ())) });
+    let served = streams.for_each_concurrent(MAX_CONCURRENT, |(send, mut receive)| async move {
+        let first = wire::read_frame::<_, Outgoing>(&mut receive, MAX_REQUEST);
+        let first = timeout(REQUEST_TIMEOUT, first).await;
+        if matches!(first, Ok(Ok(Some(ANNOUNCEMENT)))) {
+            serve(keyring, rate, space, None, (send, receive)).await;
+        }
+    });
+    served.await;
+}
+
+/// Returns the reply to a request of a space.
+pub fn answer(keyring: &Keyring, space: Id<Space>, request: &Request) -> Reply {
+    let replica = keyring.replica();
+    let Some(space) = replica.get(space) else {
+        return Reply::Denied { why: "this space was deleted".to_owned() };
+    };
+    // After the clone, a stranger's code may speak for the agent. So the home has the last word.
+    let has_checkout = || {
+        let status = replica.record::<SpaceStatus>(space.id(), space.placement.server);
+        status.and_then(|status| status.workspace).is_some_and(|one| one.head.is_some())
+    };
+    let asker = Asker { keyring, is_cloning: request.for_clone && !has_checkout(), space: &space };
+    let reply = match &request.wanted {
+        Wanted::Token { url } => asker.token(url),
+        Wanted::Keys {} => asker.keys(),
+        Wanted::Signature { key, data } => asker.signature(key, data),
+        _ => Err("this server does not know the request: upgrade it".to_owned()),
+    };
+    reply.unwrap_or_else(|why| Reply::Denied { why })
+}
+
+/// A space that asks for a credential.
+struct Asker<'a> {
+    keyring: &'a Keyring,
+    space: &'a Doc<Space>,
+    is_cloning: bool,
+}
+
+impl Asker<'_> {
+    /// Returns the secrets of a kind that the space may use now, the best first.
+    fn usable(&self, kind: SecretKind, is_cloning: bool) -> Vec<Doc<Secret>> {
+        let mut secrets = scope::of_space(self.keyring.replica(), self.space);
+        secrets.retain(|secret| {
+            secret.secret_kind == Some(kind) && allows(Reach::of(self.space, secret), is_cloning)
+        });
+        secrets
+    }
+
+    fn token(&self, url: &str) -> Result<Reply, String> {
+        let url = Url::parse(url).map_err(|why| format!("no token: {why}"))?;
+        let own = scope::url_of(self.space);
+        // A stranger must not read another repository by adding it as a submodule.
+        let is_cloning =
+            self.is_cloning && own.as_ref().is_some_and(|own| own.same_repository(&url));
+        let tokens = self.usable(SecretKind::Token, is_cloning);
+        let covering =
+            tokens.iter().filter_map(|token| Some((scope::specificity(token, &url)?, token)));
+        let Some((_, secret)) = covering.min_by_key(|(length, _)| Reverse(*length)) else {
+            let remedy = self.remedy(SecretKind::Token, Some(&url), is_cloning);
+            return Err(format!("no token for {url}: {remedy}"));
+        };
+        let opened = open(self.keyring, secret);
+        let password = opened.as_ref().and_then(|value| value.expose_text()).ok_or_else(|| {
+            format!(
+                "this server cannot open the secret {}: try again, or enter it again",
+                secret.name
+            )
+        })?;
+        tracing::debug!(space = %self.space.id(), secret = %secret.id(), %url, "token served");
+        let (name, user) = (secret.name.clone(), secret.login.clone());
+        Ok(Reply::Token { token: Token { name, user, password: password.to_owned() } })
+    }
+
+    fn ssh_keys(&self) -> impl Iterator<Item = (Doc<Secret>, SshKey)> {
+        self.usable(SecretKind::SshKey, self.is_cloning).into_iter().filter_map(|secret| {
+            let key = SshKey::from_seed(open(self.keyring, &secret)?.expose())?;
+            Some((secret, key))
+        })
+    }
+
+    fn keys(&self) -> Result<Reply, String> {
+        let keys = self.ssh_keys().map(|(secret, key)| PublicKey {
+            name: secret.name.clone(),
+            blob: key.public().into(),
+        });
+        let keys: Vec<_> = keys.collect();
+        if keys.is_empty() {
+            let url = scope::url_of(self.space);
+            let remedy = self.remedy(SecretKind::SshKey, url.as_ref(), self.is_cloning);
+            return Err(format!("no SSH key: {remedy}"));
+        }
+        Ok(Reply::Keys { keys })
+    }
+
+    fn signature(&self, public: &[u8], data: &[u8]) -> Result<Reply, String> {
+        let found = self.ssh_keys().find(|(_, key)| key.public() == public);
+        let (secret, key) = found.ok_or("this space may not use this SSH key")?;
+        let signature =
+            key.sign_authentication(data).ok_or("knot's SSH keys only sign users in")?;
+        tracing::debug!(space = %self.space.id(), secret = %secret.id(), "SSH sign-in signed");
+        Ok(Reply::Signature { signature: signature.into() })
+    }
+
+    /// Returns what the owner must do to get a credential. It does not show which secrets exist.
+    fn remedy(&self, kind: SecretKind, url: Option<&Url>, is_cloning: bool) -> String {
+        if !allows(Reach::of_owner(self.space), is_cloning) {
+            return format!(
+                "this space may not use its owner's secrets; the owner can allow that on its page, or \
+                 with `knot space consent {}`",
+                self.space.name
+            );
+        }
+        let prefix = url.map(Url::parent);
+        let mut scope = Vec::from_iter(prefix.as_ref().map(ToString::to_string));
+        match scope::url_of(self.space) {
+            Some(own) if prefix.is_some_and(|prefix| prefix.covers(&own)) => {}
+            Some(own) => scope.push(own.to_string()),
+            None => {
+                let template = self.keyring.replica().name_of(self.space.template.into());
+                scope.push(format!("template:{}", template.unwrap_or_default()));
+            }
+        }
+        format!(
+            "add one on the page Git and secrets, or with `knot secret add NAME --kind {kind} --scope {}`",
+            scope.join(" --scope ")
+        )
+    }
+}
+
+fn allows(reach: Reach, is_cloning: bool) -> bool {
+    reach == Reach::Always || (reach == Reach::ForClone && is_cloning)
+}
+
+#[cfg(test)]
+mod tests {
+    use uuid::Uuid;
+
+    use super::*;
+
+    #[test]
+    fn each_space_has_its_own_limit_in_each_period() {
+        let (rate, now) = (RequestRate::default(), Instant::now());
+        let [greedy, other] = [1, 2].map(|n| Id::from_uuid(Uuid::from_u128(n)));
+        assert!((0..MAX_REQUESTS).all(|_| rate.admits(greedy, now)));
+        assert!(!rate.admits(greedy, now + RATE_PERIOD / 2));
+        assert!(rate.admits(other, now + RATE_PERIOD / 2));
+        assert!(rate.admits(greedy, now + RATE_PERIOD));
+    }
+}

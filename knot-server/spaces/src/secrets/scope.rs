@@ -1,0 +1,119 @@
+//! Decides which secrets a space may use: by their scopes, their bases, and its owner's consent.
+
+use std::cmp::Reverse;
+
+use knot_core::{
+    id::Id,
+    model::{Secret, Space, Template, User},
+    replica::{Doc, Replica},
+};
+use knot_input::repository::{self, Prefix, Url};
+
+/// The user or the template that a secret belongs to.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Holder {
+    /// A user.
+    User(Id<User>),
+    /// A template, whose secrets are deploy keys.
+    Template(Id<Template>),
+}
+
+impl Holder {
+    /// Returns the holder of a secret.
+    pub fn of(secret: &Secret) -> Option<Self> {
+        secret.owner.map(Self::User).or(secret.template.map(Self::Template))
+    }
+
+    /// Returns the holder's secrets, including void ones.
+    pub fn secrets(self, replica: &Replica) -> Vec<Doc<Secret>> {
+        let by_holder = replica.shared_index(|secret: &Doc<Secret>| Self::of(secret));
+        by_holder.key(self).take(usize::MAX).docs
+    }
+}
+
+/// When a space may use a secret whose scope it is in.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Reach {
+    /// At any time.
+    Always,
+    /// Only to clone its repository.
+    ForClone,
+    /// Not until its owner consents.
+    Never,
+}
+
+impl Reach {
+    /// Returns when a space may use a secret of its owner or its template.
+    pub fn of(space: &Space, secret: &Secret) -> Self {
+        match Self::of_owner(space) {
+            reach if secret.owner.is_some() || reach == Self::Always => reach,
+            // All users of a template may use its deploy keys, but a stranger's code may not.
+            _ if has_foreign_ref(space) => Self::ForClone,
+            _ => Self::Always,
+        }
+    }
+
+    /// Returns when a space may use its owner's secrets.
+    pub fn of_owner(space: &Space) -> Self {
+        match space.valid_consent() {
+            Some(consent) if consent.clone_only => Self::ForClone,
+            Some(_) => Self::Always,
+            None => Self::Never,
+        }
+    }
+}
+
+fn has_foreign_ref(space: &Space) -> bool {
+    let reference = space.repository.as_ref().and_then(|one| one.reference.as_deref());
+    reference.is_some_and(repository::is_foreign)
+}
+
+/// Returns whether a secret has no value, or a reset of its owner's credentials has ended it.
+pub fn is_void(replica: &Replica, secret: &Secret) -> bool {
+    let has_ended =
+        |owner| replica.get::<User>(owner).is_none_or(|user| user.basis() != secret.basis);
+    secret.value.is_empty() || secret.owner.is_some_and(has_ended)
+}
+
+/// Returns the secrets whose scope covers a space of this user, template and repository, whatever its
+/// consent is. The user's own come first, and then those with the longest prefix.
+pub fn in_scope(
+    replica: &Replica,
+    user: Id<User>,
+    template: Id<Template>,
+    url: Option<&Url>,
+) -> Vec<Doc<Secret>> {
+    if replica.get(user).is_none_or(|user| !user.disabled.is_empty()) {
+        return Vec::new();
+    }
+    let fit = |secret: &Secret| url.and_then(|url| specificity(secret, url));
+    let mut secrets = Holder::User(user).secrets(replica);
+    secrets.extend(Holder::Template(template).secrets(replica));
+    secrets.retain(|secret| {
+        let covers = secret.repositories.contains("*")
+            || secret.templates.contains(&template)
+            || fit(secret).is_some();
+        covers && !is_void(replica, secret)
+    });
+    secrets
+        .sort_by_cached_key(|secret| (secret.owner.is_none(), Reverse((fit(secret), secret.id()))));
+    secrets
+}
+
+/// Like [`in_scope`], for a space that exists.
+pub(super) fn of_space(replica: &Replica, space: &Space) -> Vec<Doc<Secret>> {
+    in_scope(replica, space.owner(), space.template, url_of(space).as_ref())
+}
+
+/// Returns the address of a space's repository.
+pub(super) fn url_of(space: &Space) -> Option<Url> {
+    Url::parse(&space.repository.as_ref()?.url).ok()
+}
+
+/// Returns the length of the longest prefix in a secret's scope that covers an address. `*` is no
+/// such prefix.
+pub(super) fn specificity(secret: &Secret, url: &Url) -> Option<usize> {
+    let prefixes = secret.repositories.iter().filter_map(|prefix| Prefix::parse(prefix).ok());
+    let covering = prefixes.filter(|prefix| prefix.covers(url));
+    covering.map(|prefix| prefix.specificity()).filter(|length| *length > 0).max()
+}

@@ -1,0 +1,302 @@
+//! The steps from a repository to the image in which its creation commands run.
+
+use std::collections::BTreeMap;
+
+use knot_core::{
+    agent::{builder::Request, workspace::digest},
+    model::{EngineAccess, Omission, PullPolicy, Repository, Template},
+};
+use knot_devcontainer::{Base, Config, Files, ImageConfig, ImageName, Project, Reading, Recipe};
+
+use super::{Origin, Setup, Watched, builder::Builder, images, saved::Saved};
+use crate::{
+    drivers::{ImageDetails, Images, InstanceSpec, Progress},
+    failure::Failure,
+    host_policy, secrets, volumes,
+};
+
+/// Maximum number of files that one configuration may need.
+const MAX_FILES: usize = 64;
+
+/// The state of one construction.
+pub(super) struct Construction<'a> {
+    pub(super) setup: &'a Setup<'a>,
+    pub(super) images: &'a dyn Images,
+    /// The builder with the checkout.
+    pub(super) builder: &'a Builder,
+    pub(super) repository: &'a Repository,
+}
+
+impl Setup<'_> {
+    /// Clones the repository, and provides the image that it describes. Adds each file that it reads to
+    /// `watched`.
+    pub(super) async fn construct(
+        &self,
+        images: &dyn Images,
+        repository: &Repository,
+        watched: &mut Watched,
+    ) -> Result<Origin, Failure> {
+        let step = self.journal.begin("clone").await;
+        let builder = match self.start_with_checkout(images, &step.progress).await {
+            Ok(builder) => builder,
+            Err(failure) => return step.with(Err(failure)),
+        };
+        let construction = Construction { setup: self, images, builder: &builder, repository };
+        let work = async {
+            let cloned = builder.clone_repository(&step.progress).await;
+            let (head, problem) = step.with(cloned)?;
+            // From the next record on, a pull request gets no more credentials.
+            self.journal.update(|status| status.head = Some(head));
+            problem.into_iter().for_each(|problem| self.journal.problem(problem));
+            construction.run(watched).await
+        };
+        let credentials = async {
+            let (keyring, connection) = (self.context.net.keyring(), &builder.helper.connection);
+            secrets::serve_builder(keyring, self.space.id(), connection).await;
+            std::future::pending().await
+        };
+        let origin = tokio::select! {
+            result = work => result?,
+            never = credentials => never,
+        };
+        *self.builder.lock() = Some(builder);
+        Ok(origin)
+    }
+
+    /// Starts a builder from the template's image. Certificates and proxies may be in its mounts and variables.
+    async fn start_with_checkout(
+        &self,
+        images: &dyn Images,
+        progress: &Progress,
+    ) -> Result<Builder, Failure> {
+        let InstanceSpec { image, pull, registry, environment, bind_mounts, .. } =
+            self.plain.clone();
+        let pull = pull.filter(|pull| *pull == PullPolicy::Never).or(Some(PullPolicy::Missing));
+        let mut spec =
+            InstanceSpec { image, pull, registry, environment, bind_mounts, ..self.builder_spec() };
+        images.provide(&spec, progress).await?;
+        let path = self.checkout_path();
+        let volumes = [(Repository::VOLUME.to_owned(), path.clone())].into();
+        let template = Template { volumes, ..self.template.template.clone() };
+        volumes::mount(self.context, self.space, &template, &**self.driver, &mut spec).await?;
+        spec.mounts.truncate(1);
+        spec.launch.workspace = Some(Box::new(self.workspace(path, true)));
+        self.start_builder(spec).await
+    }
+}
+
+impl Construction<'_> {
+    async fn run(&self, watched: &mut Watched) -> Result<Origin, Failure> {
+        let Self { setup, images, .. } = *self;
+        let Some((path, mut project)) = self.read(watched).await? else {
+            setup
+                .journal
+                .update(|status| status.without_config = Some(setup.plain.launch.generation));
+            return Ok(Origin::unread(true));
+        };
+        let mut omissions = Vec::new();
+        let described = match &project.base {
+            Some(base) => self.image(base, "", &path, &mut omissions).await?,
+            None => None,
+        };
+        let template_image = described.is_none().then(|| setup.template.image.clone());
+        let (name, base) = match described {
+            Some(described) => described,
+            None => (
+                setup.template.image.clone(),
+                images.provide(&setup.plain, &Progress::ignored()).await?,
+            ),
+        };
+        let services = self.service_images(&project, &path, &mut omissions).await;
+        project.services.retain(|name, _| services.contains_key(name));
+        let ImageDetails {
+            id, user, environment, entrypoint, command, directory, metadata, ..
+        } = base;
+        let config =
+            ImageConfig { name, user, environment, entrypoint, command, directory, metadata };
+        let (features, image) = self.add_features(&project, &config, id).await?;
+        for (name, image) in &services {
+            images.keep(image, &images::of_service(setup.space.id(), name)).await?;
+        }
+        let mut saved = Saved {
+            recipe: Recipe::new(&project, &config, &features),
+            config: path,
+            watched: watched.clone(),
+            generation: setup.plain.launch.generation,
+            volumes_reset_at: setup.space.volumes_reset_at,
+            template_image,
+            home: None,
+            omissions,
+        };
+        saved.home = images.home_directory(&image, &setup.plan(&saved).remote_user).await?;
+        saved.description()?;
+        Ok(Origin::Repository { saved: Box::new(saved), image, is_new: true })
+    }
+
+    /// Reads the configuration, and returns it with its path; `None` if the repository has none.
+    async fn read(&self, watched: &mut Watched) -> Result<Option<(String, Project)>, Failure> {
+        let (setup, place) = (self.setup, self.setup.place());
+        let step = setup.journal.begin("read").await;
+        let parsed = self.parse(watched, &step.progress).await;
+        let Some((path, config)) = step.with(parsed)? else { return Ok(None) };
+        let programs = config.initialize(&place, &setup.grants.variables);
+        if !programs.is_empty() {
+            let step = setup.journal.begin("initializeCommand").await;
+            let (environment, directory) = (setup.grants.variables.clone(), setup.checkout_path());
+            let ran = self.builder.perform(
+                Request::Run { programs, environment, directory },
+                &[],
+                &step.progress,
+            );
+            let ran = ran
+                .await
+                .map_err(|Failure(why)| Failure(format!("initializeCommand failed: {why}")));
+            step.with(ran)?;
+        }
+        let mut files = Files::new();
+        loop {
+            let needed = match config.read(&place, &files)? {
+                Reading::Done(project) => return Ok(Some((path, *project))),
+                Reading::Needs(needed) => needed,
+            };
+            let is_new = needed.iter().any(|file| !files.contains_key(file));
+            if !is_new || files.len() + needed.len() > MAX_FILES {
+                return Err(Failure(format!(
+                    "{path} needs more than {MAX_FILES} files: name fewer"
+                )));
+            }
+            for file in needed {
+                files.insert(file.clone(), self.read_file(file, watched).await?);
+            }
+        }
+    }
+
+    async fn parse(
+        &self,
+        watched: &mut Watched,
+        progress: &Progress,
+    ) -> Result<Option<(String, Config)>, Failure> {
+        let found = self.builder.configurations().await?;
+        let Some(path) = knot_devcontainer::choose(&found, self.repository.config.as_deref())?
+        else {
+            progress.line(
+                "the repository has no devcontainer.json: the space runs the template's image",
+            );
+            return Ok(None);
+        };
+        progress.line(format!("reading {path}"));
+        let content = self.read_file(path.clone(), watched).await?;
+        let content = content.ok_or_else(|| {
+            Failure(format!(
+                "the checkout has no file {path}: create it, or choose another with --config"
+            ))
+        })?;
+        Ok(Some((path.clone(), Config::parse(&path, &content)?)))
+    }
+
+    async fn read_file(
+        &self,
+        path: String,
+        watched: &mut Watched,
+    ) -> Result<Option<Vec<u8>>, Failure> {
+        let content = self.builder.read(&path).await?;
+        watched.insert(path, content.as_deref().map(digest));
+        Ok(content)
+    }
+
+    /// Returns the ids of the services' images. The space starts without a service whose image fails.
+    async fn service_images(
+        &self,
+        project: &Project,
+        path: &str,
+        omissions: &mut Vec<Omission>,
+    ) -> BTreeMap<String, String> {
+        let mut ids = BTreeMap::new();
+        for (name, base) in &project.services {
+            match self.image(base, name, path, omissions).await {
+                Ok(image) => ids.extend(image.map(|(_, image)| (name.clone(), image.id))),
+                Err(Failure(why)) => {
+                    let why = format!("{why}; then rebuild the space");
+                    self.setup.journal.problem(format!("service {name} has no image: {why}"));
+                    omissions.push(Omission {
+                        source: path.to_owned(),
+                        what: format!("service {name}"),
+                        why,
+                    });
+                }
+            }
+        }
+        ids
+    }
+
+    /// Fetches or builds the image of the space, or of the `service` with this name. Returns it with its
+    /// name for users, or `None` if the host policy does not allow it.
+    async fn image(
+        &self,
+        base: &Base,
+        service: &str,
+        source: &str,
+        omissions: &mut Vec<Omission>,
+    ) -> Result<Option<(String, ImageDetails)>, Failure> {
+        let (name, bases, is_build) = match base {
+            Base::Image(image) => (&image.full, std::slice::from_ref(image), false),
+            Base::Build(build) => (&build.source, &build.images[..], true),
+        };
+        let registries = bases.iter().map(|image| EngineAccess::Registry(image.host.clone()));
+        if let Some(why) =
+            self.denial(is_build.then_some(EngineAccess::Build).into_iter().chain(registries))
+        {
+            let what = match service {
+                "" => format!("{name}, in whose place the space runs the template's image"),
+                _ => format!("service {service}, from {name}"),
+            };
+            omissions.push(Omission { source: source.to_owned(), what, why });
+            return Ok(None);
+        }
+        let mut pulled = Vec::new();
+        if !bases.is_empty() {
+            let step = self.setup.journal.begin(format!("pull {service}").trim_end()).await;
+            let all = self.pull(bases, &step.progress).await;
+            pulled = step.with(all)?;
+        }
+        let Base::Build(build) = base else {
+            return Ok(pulled.pop().map(|image| (name.clone(), image)));
+        };
+        let step = self.setup.journal.begin(format!("build {service}").trim_end()).await;
+        let built = self.build(build, &pulled, &step.progress).await;
+        Ok(Some((name.clone(), step.with(built)?)))
+    }
+
+    /// Fetches images with the owner's logins. That proves the owner's right to those that the engine has.
+    async fn pull(
+        &self,
+        names: &[ImageName],
+        progress: &Progress,
+    ) -> Result<Vec<ImageDetails>, Failure> {
+        let mut pulled = Vec::new();
+        for ImageName { host, full, .. } in names {
+            pulled.push(
+                self.images.pull(full, self.setup.grants.registries.get(host), progress).await?,
+            );
+        }
+        Ok(pulled)
+    }
+
+    /// Returns what an admin must do, if the host policy does not grant all of this.
+    pub(super) fn denial(&self, wanted: impl IntoIterator<Item = EngineAccess>) -> Option<String> {
+        let policy = host_policy::current(&self.setup.context.replica);
+        let denied = wanted.into_iter().filter(|access| !policy.grants(access));
+        // Admins paste the command into their shell.
+        let quoted =
+            |access: EngineAccess| Some(shlex::try_quote(&access.to_string()).ok()?.into_owned());
+        let mut elements: Vec<_> = denied.filter_map(quoted).collect();
+        elements.dedup();
+        (!elements.is_empty()).then(|| {
+            format!(
+                "the host policy does not allow it: ask an admin to run `knot host-policy allow {}`, and \
+                 rebuild the space",
+                elements.join(" ")
+            )
+        })
+    }
+}

@@ -1,0 +1,127 @@
+//! Builds the Dockerfile of a repository, unless the engine has the result of the same inputs.
+
+use std::io;
+
+use bytes::Bytes;
+use futures_util::{StreamExt as _, stream};
+use knot_core::agent::builder::Pack;
+use knot_devcontainer::Build;
+use sha2::{Digest as _, Sha256};
+use tokio::sync::mpsc;
+use uuid::Uuid;
+
+use super::{construct::Construction, images};
+use crate::{
+    drivers::{BuildSpec, ImageDetails, Progress},
+    failure::Failure,
+};
+
+/// Maximum size of the archive of a context, in bytes.
+const MAX_CONTEXT: usize = 2 << 30;
+/// Number of chunks between the builder and the engine.
+const QUEUE_CAPACITY: usize = 16;
+
+impl Construction<'_> {
+    /// `bases` are the images that the Dockerfile names.
+    pub(super) async fn build(
+        &self,
+        build: &Build,
+        bases: &[ImageDetails],
+        progress: &Progress,
+    ) -> Result<ImageDetails, Failure> {
+        if let Some((base, _)) = build.images.iter().zip(bases).find(|(_, base)| base.has_triggers)
+        {
+            return Err(Failure(format!(
+                "{} builds on {}, whose ONBUILD instructions knot cannot check: choose another image",
+                build.source, base.full
+            )));
+        }
+        let context = self.read_context(build, None).await?;
+        let mut arguments = self.setup.proxies();
+        arguments.extend(build.arguments.clone());
+        let ids: Vec<_> = bases.iter().map(|base| &base.id).collect();
+        let inputs = (&build.dockerfile, &arguments, &build.target, ids, &context);
+        let short = images::of_inputs(self.setup.space.owner(), &serde_json::to_vec(&inputs)?);
+        if let Some(cached) = self.images.inspect(&self.images.own_name(&short)).await? {
+            progress.line("an earlier build had the same inputs");
+            return Ok(cached);
+        }
+        // The engine must get the file that was checked. The builder cannot replace what it cannot name.
+        let dockerfile = format!(".knot-dockerfile-{}", Uuid::new_v4().simple());
+        let (sender, mut chunks) = mpsc::channel(QUEUE_CAPACITY);
+        let first = stream::iter([first_entries(&dockerfile, &build.dockerfile)]);
+        let archive = first.chain(stream::poll_fn(move |task| chunks.poll_recv(task))).boxed();
+        let (like, target) = (&self.setup.builder_spec(), build.target.as_deref());
+        let spec = BuildSpec {
+            like,
+            dockerfile: &dockerfile,
+            arguments: &arguments,
+            target,
+            short: &short,
+        };
+        let built = async { Ok(self.images.build(spec, archive, progress).await?) };
+        let sent = async move {
+            match self.read_context(build, Some(&sender)).await? == context {
+                true => Ok(()),
+                false => Err(Failure(format!(
+                    "the context of {} changed during its build",
+                    build.source
+                ))),
+            }
+        };
+        let result = tokio::try_join!(built, sent);
+        if result.is_err() {
+            // Its name would promise other inputs.
+            self.images.remove_own(&short).await.ok();
+        }
+        Ok(result?.0)
+    }
+
+    /// Returns the hash of the context's archive, and sends the archive to `engine`.
+    async fn read_context(
+        &self,
+        build: &Build,
+        engine: Option<&mpsc::Sender<io::Result<Bytes>>>,
+    ) -> Result<Vec<u8>, Failure> {
+        let failed =
+            |Failure(why)| Failure(format!("cannot read the context of {}: {why}", build.source));
+        let pack = Pack {
+            directory: build.context.clone(),
+            only: build.only.clone(),
+            ignore: build.ignore.clone(),
+        };
+        let mut archive = self.builder.pack(pack).await?;
+        let (mut hash, mut size) = (Sha256::new(), 0);
+        while let Some(chunk) = archive.chunk().await.map_err(failed)? {
+            hash.update(&chunk);
+            size += chunk.len();
+            if size > MAX_CONTEXT {
+                let why = format!(
+                    "it is larger than {} GiB; add to its .dockerignore",
+                    MAX_CONTEXT >> 30
+                );
+                return Err(failed(Failure(why)));
+            }
+            if let Some(engine) = engine {
+                // An engine that stops reading reports the cause itself.
+                engine.send(Ok(chunk)).await.ok();
+            }
+        }
+        Ok(hash.finalize().to_vec())
+    }
+}
+
+/// Returns the beginning of an archive: the Dockerfile, and a `.dockerignore` that hides both from `COPY`.
+fn first_entries(name: &str, dockerfile: &str) -> io::Result<Bytes> {
+    let mut archive = tar::Builder::new(Vec::new());
+    for (path, content) in
+        [(name, dockerfile), (".dockerignore", &format!("{name}\n.dockerignore\n"))]
+    {
+        let mut header = tar::Header::new_gnu();
+        header.set_mode(0o644);
+        header.set_size(content.len() as u64);
+        archive.append_data(&mut header, path, content.as_bytes())?;
+    }
+    // Without the blocks that end an archive.
+    Ok(std::mem::take(archive.get_mut()).into())
+}

@@ -1,0 +1,161 @@
+//! The images that a home keeps: it names them, saves them, and removes those that nothing needs.
+
+use std::{sync::Arc, time::Duration};
+
+use knot_core::{
+    clock::Timestamp,
+    id::Id,
+    model::{Space, SpaceStatus, User},
+};
+use sha2::{Digest as _, Sha256};
+use tokio::time::sleep;
+
+use super::journal::Journal;
+use crate::{
+    context::Context,
+    drivers::{Driver, Images, OwnImage},
+    failure::Failure,
+};
+
+/// The beginning of the short names of a space's images.
+const SPACE: &str = "space-";
+/// The beginning of the short names of results that several spaces of a user can share.
+const CACHE: &str = "cache:";
+/// Maximum number of those on an engine.
+const MAX_CACHED: usize = 64;
+/// How long they are kept. A new build also brings the updates of packages.
+const MAX_CACHE_AGE: Duration = Duration::from_secs(14 * 24 * 3_600);
+/// How often to look for unused images.
+const SWEEP_INTERVAL: Duration = Duration::from_secs(10 * 60);
+
+/// Returns the short name of the image in which a space's creation commands have run.
+pub(super) fn of_space(space: Id<Space>) -> String {
+    format!("{SPACE}{}:saved", space.uuid().simple())
+}
+
+pub(super) fn of_service(space: Id<Space>, service: &str) -> String {
+    format!("{SPACE}{}:service-{service}", space.uuid().simple())
+}
+
+/// Returns the short name of the result of a build. Users share none: each controls its own network.
+pub(super) fn of_inputs(owner: Id<User>, inputs: &[u8]) -> String {
+    let hash = Sha256::new().chain_update(owner.uuid().as_bytes()).chain_update(inputs).finalize();
+    let digits: String = hash.iter().map(|byte| format!("{byte:02x}")).collect();
+    format!("{CACHE}{}", digits.get(..48).unwrap_or(&digits))
+}
+
+/// Saves the running instance of a space, and records the result.
+pub(crate) async fn save(
+    context: &Context,
+    driver: Option<&dyn Driver>,
+    space: Id<Space>,
+    status: &SpaceStatus,
+) {
+    let journal = Journal::new(context, space, status.generation, true);
+    let step = journal.begin("save").await;
+    let saved = match driver.and_then(Driver::images) {
+        Some(images) => images.save(space.uuid(), &of_space(space)).await.map_err(Failure::from),
+        None => Err(Failure("this server no longer has the engine".to_owned())),
+    };
+    match step.with(saved) {
+        Ok(size) => journal.update(|status| status.image_size = size),
+        Err(Failure(why)) => journal.problem(format!(
+            "saving the result of the creation commands failed, so the next start runs them again: {why}"
+        )),
+    }
+    journal.update(|status| status.unsaved = false);
+    journal.publish().await;
+}
+
+/// Removes the images of a deleted space. If that fails, a later sweep does it.
+pub(crate) async fn remove_images(driver: &dyn Driver, space: Id<Space>) {
+    if let Some(images) = driver.images() {
+        remove(images, |own| {
+            Vec::from_iter(own.into_iter().filter(|one| space_of(one) == Some(space)))
+        })
+        .await;
+    }
+}
+
+/// Removes unused images regularly, until the server stops.
+pub(crate) async fn sweep(context: Arc<Context>) {
+    let has_left = |space: Id<Space>| match context.replica.get(space) {
+        Some(space) => space.placement.server != context.me,
+        None => context.replica.tombstone(space).is_some(),
+    };
+    let sweeps = async {
+        loop {
+            sleep(SWEEP_INTERVAL).await;
+            let engines = context.engines.drivers().filter_map(|(_, driver)| driver.images());
+            for images in Vec::from_iter(engines) {
+                if context.freshness.now().may_act() {
+                    remove(images, |own| unused(own, has_left, Timestamp::now())).await;
+                }
+            }
+        }
+    };
+    context.stop.run_until_cancelled(sweeps).await;
+}
+
+async fn remove(images: &dyn Images, choose: impl FnOnce(Vec<OwnImage>) -> Vec<OwnImage>) {
+    for OwnImage { short, .. } in choose(images.list_own().await.unwrap_or_default()) {
+        if let Err(error) = images.remove_own(&short).await {
+            tracing::warn!(image = short, %error, "removing an unused image failed");
+        }
+    }
+}
+
+/// Returns the images of spaces that have left, and then the oldest results of builds.
+fn unused(
+    mut own: Vec<OwnImage>,
+    has_left: impl Fn(Id<Space>) -> bool,
+    now: Timestamp,
+) -> Vec<OwnImage> {
+    own.sort_by_key(|image| image.created);
+    let (cached, mut others): (Vec<_>, Vec<_>) =
+        own.into_iter().partition(|one| one.short.starts_with(CACHE));
+    others.retain(|image| space_of(image).is_some_and(&has_left));
+    let excess = cached.len().saturating_sub(MAX_CACHED);
+    let is_old = |(index, image): &(usize, OwnImage)| {
+        *index < excess || image.created.plus(MAX_CACHE_AGE) < now
+    };
+    others.extend(cached.into_iter().enumerate().filter(is_old).map(|(_, image)| image));
+    others
+}
+
+fn space_of(image: &OwnImage) -> Option<Id<Space>> {
+    let (id, _) = image.short.strip_prefix(SPACE)?.split_once(':')?;
+    id.parse().ok().map(Id::from_uuid)
+}
+
+#[cfg(test)]
+mod tests {
+    use uuid::Uuid;
+
+    use super::*;
+
+    #[test]
+    fn the_images_of_spaces_that_left_and_the_oldest_results_are_unused() {
+        let [here, left] = [1, 2].map(|n| Id::from_uuid(Uuid::from_u128(n)));
+        let now = Timestamp(0).plus(MAX_CACHE_AGE);
+        let image = |short: String, created| OwnImage { short, created: Timestamp(created) };
+        let cached = |n: i64| image(format!("{CACHE}{n}"), n);
+        let spaces =
+            [of_space(here), of_space(left), of_service(left, "db")].map(|short| image(short, -5));
+        let unused = |caches: std::ops::Range<i64>| {
+            unused(
+                caches.rev().map(cached).chain(spaces.clone()).collect(),
+                |space| space == left,
+                now,
+            )
+        };
+        assert_eq!(unused(-1..3), [&spaces[1..], &[cached(-1)]].concat());
+        assert_eq!(unused(0..66), [&spaces[1..], &[cached(0), cached(1)]].concat());
+    }
+
+    #[test]
+    fn users_share_no_result() {
+        let [ada, bo] = [1, 2].map(|n| Id::from_uuid(Uuid::from_u128(n)));
+        assert_ne!(of_inputs(ada, b"same"), of_inputs(bo, b"same"));
+    }
+}

@@ -1,0 +1,165 @@
+//! The steps, problems and omissions of a start, in the home's record and in the log of the provisioning.
+
+use knot_core::{
+    agent::workspace::{MAX_PROBLEM_LEN, MAX_PROBLEMS, MAX_STEPS, Step, line},
+    clock::Timestamp,
+    generation::Generation,
+    id::Id,
+    model::{Omission, Space, SpaceStatus, WorkspaceStatus},
+};
+use parking_lot::Mutex;
+use tokio::time::Instant;
+
+use crate::{
+    context::Context,
+    drivers::Progress,
+    failure::Failure,
+    logs::{Kind, Log},
+    transfer,
+};
+
+/// Maximum number of omissions in the record. The log has all.
+const MAX_OMISSIONS: usize = 40;
+/// Maximum length of each part of an omission, in characters.
+const MAX_OMISSION_LEN: usize = 300;
+
+/// Writes the workspace's part of a record. Only the space's worker may use it.
+pub(super) struct Journal<'a> {
+    context: &'a Context,
+    space: Id<Space>,
+    generation: Generation,
+    /// `None` if the space has nothing to record.
+    status: Option<Mutex<WorkspaceStatus>>,
+}
+
+/// A step that runs. If it is dropped, it has failed.
+pub(super) struct Running<'a> {
+    journal: &'a Journal<'a>,
+    name: String,
+    began: Instant,
+    has_succeeded: bool,
+    /// Writes to the step's log.
+    pub(super) progress: Progress,
+}
+
+impl<'a> Journal<'a> {
+    pub(super) fn new(
+        context: &'a Context,
+        space: Id<Space>,
+        generation: Generation,
+        is_recorded: bool,
+    ) -> Self {
+        let read = || {
+            let record: Option<SpaceStatus> = context.replica.record(space, context.me);
+            Mutex::new(*record.and_then(|record| record.workspace).unwrap_or_default())
+        };
+        Self { context, space, generation, status: is_recorded.then(read) }
+    }
+
+    pub(super) fn read<T: Default>(&self, read: impl FnOnce(&WorkspaceStatus) -> T) -> T {
+        self.status.as_ref().map(|status| read(&status.lock())).unwrap_or_default()
+    }
+
+    /// Changes what the next [`Journal::publish`] writes.
+    pub(super) fn update(&self, change: impl FnOnce(&mut WorkspaceStatus)) {
+        if let Some(status) = &self.status {
+            change(&mut status.lock());
+        }
+    }
+
+    /// Returns the workspace's part of the record.
+    pub(super) fn status(&self) -> Option<Box<WorkspaceStatus>> {
+        self.status.as_ref().map(|status| Box::new(status.lock().clone()))
+    }
+
+    /// If this fails, so does the worker's next record, and the worker handles that.
+    pub(super) async fn publish(&self) {
+        let workspace = self.status();
+        if workspace.is_some() {
+            transfer::update(self.context, self.space, |status| status.workspace = workspace)
+                .await
+                .ok();
+        }
+    }
+
+    pub(super) async fn begin(&self, name: &str) -> Running<'_> {
+        let name = line(name, MAX_OMISSION_LEN);
+        self.update(|status| {
+            if status.steps.len() < MAX_STEPS {
+                status.steps.push(Step { name: name.clone(), ..Step::default() });
+            }
+        });
+        self.publish().await;
+        let progress = self.progress(&name);
+        Running { journal: self, name, began: Instant::now(), has_succeeded: false, progress }
+    }
+
+    /// Returns what writes to the log of a step.
+    pub(super) fn progress(&self, name: &str) -> Progress {
+        let (log, prefix) = (self.log(), Step::prefix(name));
+        Progress::new(move |text| log.line(&format!("{}  INFO {prefix}{text}", Timestamp::now())))
+    }
+
+    /// Records a failure that does not end the start.
+    pub(super) fn problem(&self, problem: String) {
+        let problem = line(&problem, MAX_PROBLEM_LEN);
+        self.log().line(&format!("{} ERROR {problem}", Timestamp::now()));
+        self.update(|status| {
+            if status.problems.len() < MAX_PROBLEMS {
+                status.problems.push(problem);
+            }
+        });
+    }
+
+    pub(super) fn omit(&self, omissions: impl IntoIterator<Item = Omission>) {
+        for Omission { source, what, why } in omissions {
+            let [source, what, why] = [source, what, why].map(|part| line(&part, MAX_OMISSION_LEN));
+            self.log()
+                .line(&format!("{}  WARN left out {what}, from {source}: {why}", Timestamp::now()));
+            self.update(|status| {
+                let omission = match status.omissions.len() {
+                    ..MAX_OMISSIONS => Omission { source, what, why },
+                    MAX_OMISSIONS => Omission {
+                        source: "the repository".to_owned(),
+                        what: "further requests".to_owned(),
+                        why: "the log of the provisioning lists them".to_owned(),
+                    },
+                    _ => return,
+                };
+                status.omissions.push(omission);
+            });
+        }
+    }
+
+    fn log(&self) -> Log {
+        self.context.logs.open(self.space.uuid(), self.generation, Kind::Provision)
+    }
+}
+
+impl Running<'_> {
+    pub(super) fn end(mut self, has_succeeded: bool) {
+        self.has_succeeded = has_succeeded;
+    }
+
+    /// Ends the step with a result, and returns that.
+    pub(super) fn with<T>(self, result: Result<T, impl Into<Failure>>) -> Result<T, Failure> {
+        let result = result.map_err(Into::into);
+        if let Err(Failure(why)) = &result {
+            self.progress.line(why);
+        }
+        self.end(result.is_ok());
+        result
+    }
+}
+
+impl Drop for Running<'_> {
+    fn drop(&mut self) {
+        let millis = u64::try_from(self.began.elapsed().as_millis()).unwrap_or(u64::MAX);
+        self.journal.update(|status| {
+            let is_this = |step: &&mut Step| step.name == self.name && step.millis.is_none();
+            if let Some(step) = status.steps.iter_mut().find(is_this) {
+                (step.millis, step.failed) = (Some(millis), !self.has_succeeded);
+            }
+        });
+    }
+}

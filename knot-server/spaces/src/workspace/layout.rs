@@ -1,0 +1,288 @@
+//! Turns the template and the repository's plan into an instance with its volumes.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    net::Ipv4Addr,
+};
+
+use knot_core::{
+    agent::workspace::{DevContainer, Hook, Stage, line},
+    model::{Omission, PullPolicy, Repository, Template, is_path},
+};
+use knot_devcontainer::{Ceiling, Plan};
+
+use super::{
+    Origin, Setup, Watched, limits,
+    saved::Saved,
+    services::{Startup, Wanted},
+};
+use crate::{
+    drivers::{InstanceSpec, Progress},
+    failure::Failure,
+    indexes::volumes_of,
+    volumes,
+};
+
+/// The name of the volume with the home directory of a development container's user.
+const HOME_VOLUME: &str = "user-home";
+/// The directory with the volumes that a space has, but that nothing mounts elsewhere in it.
+const OTHER_VOLUMES: &str = "/.volumes";
+/// Maximum number of named ports and of missing secrets in a record, and the length of each name.
+const MAX_NAMES: usize = 64;
+
+/// A space that is ready to be started.
+pub(crate) struct Layout {
+    pub(crate) spec: InstanceSpec,
+    pub(crate) services: Startup,
+}
+
+/// A layout whose volumes have only names yet.
+struct Draft {
+    spec: InstanceSpec,
+    /// Mount points by volume name, including those of the template.
+    volumes: BTreeMap<String, String>,
+    caches: BTreeSet<String>,
+    services: Vec<Wanted>,
+    container: Option<DevContainer>,
+    checkout: String,
+}
+
+impl Setup<'_> {
+    /// Creates the volumes of the space, and returns what to start.
+    pub(crate) async fn lay_out(&self, origin: &Origin) -> Result<Layout, Failure> {
+        let mut draft = Draft {
+            spec: self.plain.clone(),
+            volumes: self.template.volumes.clone(),
+            caches: BTreeSet::new(),
+            services: self.template_services(),
+            container: None,
+            checkout: self.checkout_path(),
+        };
+        let may_clone = match origin {
+            Origin::Template { may_clone, watched } => {
+                self.add_template_image(&mut draft, watched).await?;
+                *may_clone
+            }
+            Origin::Repository { saved, image, is_new } => {
+                self.add_repository(&mut draft, saved, image, *is_new)?;
+                false
+            }
+        };
+        draft.spec.environment.extend(self.grants.variables.clone());
+        self.add_volumes(&mut draft);
+        let Draft { mut spec, volumes, caches, mut services, container, checkout } = draft;
+        let has_commands = !self.template.startup_script.is_empty()
+            || !self.template.command.is_empty()
+            || container.as_ref().is_some_and(|one| {
+                one.is_new || one.hooks.iter().any(|hook| hook.stage > Stage::PostCreate)
+            });
+        let mut workspace = self.workspace(checkout, may_clone);
+        workspace.dotfiles.clone_from(&self.grants.dotfiles);
+        workspace.container = container;
+        workspace.has_services = !services.is_empty();
+        workspace.notices = self.journal.read(|status| status.problems.clone());
+        spec.launch.workspace = Some(Box::new(workspace));
+        spec.hosts
+            .extend(services.iter().map(|one| (one.spec.name.clone(), Ipv4Addr::LOCALHOST.into())));
+        let template = Template { volumes, ..self.template.template.clone() };
+        volumes::mount(self.context, self.space, &template, &**self.driver, &mut spec).await?;
+        for name in &caches {
+            volumes::mark_as_cache(self.context, self.space.id(), name).await?;
+        }
+        services.iter_mut().for_each(|service| service.mount(&spec.mounts));
+        // Only root can read the files of a service. Otherwise a helper backs them up.
+        if !spec.runs_as_root() {
+            spec.mounts.retain(|mount| !mount.path.starts_with(OTHER_VOLUMES));
+        }
+        let dependencies =
+            services.iter().map(|one| (one.spec.name.clone(), one.depends_on.clone())).collect();
+        let mut services: Vec<_> = services.into_iter().map(|service| service.spec).collect();
+        limits::divide(&mut spec, &mut services);
+        Ok(Layout { spec, services: Startup { services, dependencies, has_commands } })
+    }
+
+    /// Returns what the repository gets under this template.
+    pub(super) fn plan(&self, saved: &Saved) -> Plan {
+        let (template, plain) = (self.template, &self.plain);
+        let host_path = |device: &String| device.split(':').next().map(str::to_owned);
+        let has_ports = !template.disabled_features.contains("ports");
+        let mut taken = template.volumes.clone();
+        taken.remove(Repository::VOLUME);
+        let attached = volumes_of(&self.context.replica, self.space.id()).into_iter();
+        let attached = attached
+            .filter(|volume| !volume.is_declared(volume.id()))
+            .map(|volume| volume.path.clone());
+        let ceiling = Ceiling {
+            environment: plain.environment.clone(),
+            capabilities: template.capabilities.clone(),
+            devices: template.devices.iter().filter_map(host_path).collect(),
+            binds: plain
+                .bind_mounts
+                .iter()
+                .map(|one| (one.path.clone(), one.source.clone()))
+                .collect(),
+            taken: taken.into_values().chain(attached).collect(),
+            network: template.network.clone(),
+            privileged: template.privileged,
+            has_runtime: !template.runtime.is_empty(),
+            any_port: has_ports && template.any_port,
+            ports: template.ports.values().filter(|_| has_ports).map(|port| port.number).collect(),
+            memory: template.memory,
+            millicpus: template.millicpus,
+            shm_size: template.shm_size.or(template.memory),
+            storage: template.volume_sizes.get(Repository::VOLUME).copied(),
+            services: template.declared_services().into_keys().collect(),
+        };
+        saved.recipe.plan(&self.place(), &self.grants.variables, &ceiling)
+    }
+
+    /// Under `devcontainer`, the agent is root also in the template's image: the checkout may belong to any user.
+    async fn add_template_image(
+        &self,
+        draft: &mut Draft,
+        watched: &Watched,
+    ) -> Result<(), Failure> {
+        self.journal.update(|status| (status.config, status.unsaved) = (None, false));
+        let Some(images) = self.images() else { return Ok(()) };
+        let user = images.provide(&self.plain, &Progress::ignored()).await?.user;
+        draft.spec.pull = Some(PullPolicy::Never);
+        draft.container = Some(DevContainer {
+            remote_user: user.clone(),
+            container_user: user,
+            watched: watched.clone(),
+            ..DevContainer::default()
+        });
+        Ok(())
+    }
+
+    fn add_repository(
+        &self,
+        draft: &mut Draft,
+        saved: &Saved,
+        image: &str,
+        is_new: bool,
+    ) -> Result<(), Failure> {
+        let mut plan = self.plan(saved);
+        self.record_plan(saved, &mut plan, is_new);
+        let spec = &mut draft.spec;
+        // The template's `entrypoint` is that of its own image.
+        if std::mem::take(&mut spec.entrypoint) {
+            spec.command.clear();
+        }
+        (spec.image, spec.pull, spec.registry) = (image.to_owned(), Some(PullPolicy::Never), None);
+        spec.description = is_new.then(|| saved.description()).transpose()?;
+        spec.shm_size = plan.shm_size.or(spec.shm_size);
+        spec.environment.extend(plan.environment);
+        spec.hosts = plan.hosts;
+        for volume in plan.volumes {
+            draft.caches.extend(volume.is_cache.then(|| volume.name.clone()));
+            draft.volumes.entry(volume.name).or_insert(volume.path);
+        }
+        let is_free = |home: &&String| {
+            let bound = spec.bind_mounts.iter().map(|mount| &mount.path);
+            let mut taken = draft.volumes.values().chain(bound).chain([&plan.checkout]);
+            let is_system =
+                ["/.knot", "/dev", "/proc", "/sys"].iter().any(|top| home.starts_with(top));
+            is_path(home) && !is_system && !taken.any(|path| path == *home)
+        };
+        if let Some(home) = saved.home.as_ref().filter(is_free) {
+            draft.volumes.insert(HOME_VOLUME.to_owned(), home.clone());
+        }
+        let services = plan.services.into_iter();
+        draft
+            .services
+            .extend(services.map(|service| self.repository_service(service, &plan.checkout)));
+        draft.checkout = plan.checkout;
+        let hook = |knot_devcontainer::Hook { stage: at, name, programs }| Hook {
+            stage: stage(at),
+            name,
+            programs,
+        };
+        draft.container = Some(DevContainer {
+            remote_user: plan.remote_user,
+            container_user: plan.container_user,
+            folder: plan.folder,
+            owned: Vec::new(),
+            probe: plan.probe,
+            remote_environment: plan.remote_environment,
+            binds: plan.binds,
+            entrypoints: plan.entrypoints,
+            command: plan.command,
+            directory: plan.directory,
+            hooks: plan.hooks.into_iter().map(hook).collect(),
+            wait_for: stage(plan.wait_for),
+            is_new,
+            customizations: plan.customizations,
+            extensions: plan.extensions,
+            watched: saved.watched.clone(),
+        });
+        Ok(())
+    }
+
+    fn record_plan(&self, saved: &Saved, plan: &mut Plan, is_new: bool) {
+        let omission =
+            |knot_devcontainer::Omission { source, what, why }| Omission { source, what, why };
+        let planned = std::mem::take(&mut plan.omissions).into_iter().map(omission);
+        self.journal.omit(saved.omissions.iter().cloned().chain(planned));
+        let ports =
+            plan.ports.iter().take(MAX_NAMES).map(|(port, label)| (*port, line(label, MAX_NAMES)));
+        let missing = plan.missing_secrets.iter().take(MAX_NAMES).map(|name| line(name, MAX_NAMES));
+        self.journal.update(|status| {
+            status.config = Some(line(&saved.config, 250));
+            status.without_config = None;
+            status.unsaved = is_new;
+            status.ports = ports.collect();
+            status.missing_secrets = missing.collect();
+        });
+    }
+
+    /// Adds the checkout, and the volumes that only services or earlier configurations use.
+    fn add_volumes(&self, draft: &mut Draft) {
+        let Draft { volumes, caches, services, container, checkout, .. } = draft;
+        let needs_checkout =
+            self.space.repository.is_some() && self.driver.platform().runs_containers();
+        if needs_checkout && !volumes.values().any(|path| path == checkout) {
+            volumes.insert(Repository::VOLUME.to_owned(), checkout.clone());
+        }
+        let of_services: BTreeSet<_> =
+            services.iter().flat_map(|one| one.volumes.values()).cloned().collect();
+        let mut others = of_services.clone();
+        if let Some(container) = container {
+            let is_owned = |name: &String| !caches.contains(name) && !of_services.contains(name);
+            container.owned = volumes
+                .iter()
+                .filter(|(name, _)| is_owned(name))
+                .map(|(_, path)| path.clone())
+                .collect();
+            let earlier = volumes_of(&self.context.replica, self.space.id()).into_iter();
+            let earlier = earlier.filter(|one| {
+                one.is_declared(one.id()) && !one.cache && one.platform == self.template.platform
+            });
+            others.extend(earlier.map(|volume| volume.name.clone()));
+        }
+        let service_volumes =
+            of_services.into_iter().filter(|name| !volumes.contains_key(name)).collect();
+        for name in others {
+            let path = format!("{OTHER_VOLUMES}/{name}");
+            volumes.entry(name).or_insert(path);
+        }
+        self.journal.update(|status| {
+            status.services = services.iter().map(|service| service.spec.name.clone()).collect();
+            status.service_volumes = service_volumes;
+            status.volumes = volumes.clone();
+            status.volumes.retain(|name, path| self.template.volumes.get(name) != Some(path));
+        });
+    }
+}
+
+fn stage(stage: knot_devcontainer::Stage) -> Stage {
+    use knot_devcontainer::Stage as Named;
+    match stage {
+        Named::Initialize => Stage::Initialize,
+        Named::OnCreate => Stage::OnCreate,
+        Named::UpdateContent => Stage::UpdateContent,
+        Named::PostCreate => Stage::PostCreate,
+        Named::PostStart => Stage::PostStart,
+        Named::PostAttach => Stage::PostAttach,
+    }
+}

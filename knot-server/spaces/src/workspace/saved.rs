@@ -1,0 +1,67 @@
+//! The description of a space's image. It is a label of the image, so that one operation stores both.
+
+use knot_core::{
+    generation::Generation,
+    model::{Omission, Placement, Space, Template},
+    replica::Doc,
+};
+use knot_devcontainer::Recipe;
+use serde::{Deserialize, Serialize};
+
+use super::{Watched, images};
+use crate::{drivers::Images, failure::Failure};
+
+/// Maximum size of a description, in bytes. The engine sends it with each list of containers.
+const MAX_LEN: usize = 512 << 10;
+
+/// Everything that a start needs to know about an image. It holds no secret.
+#[derive(Clone, Serialize, Deserialize)]
+pub(crate) struct Saved {
+    pub(super) recipe: Recipe,
+    /// The path of the `devcontainer.json`.
+    pub(super) config: String,
+    pub(super) watched: Watched,
+    /// The generation that has built the image.
+    pub(super) generation: Generation,
+    /// The volumes that the creation commands ran with.
+    pub(super) volumes_reset_at: Placement,
+    /// The template's image, if the space's is built on it.
+    pub(super) template_image: Option<String>,
+    /// The home directory of the user.
+    pub(super) home: Option<String>,
+    /// What the build has left out.
+    pub(super) omissions: Vec<Omission>,
+}
+
+impl Saved {
+    /// Returns the description and the id of the image that a space has saved with its current volumes.
+    ///
+    /// An image is only a cache: after an error, the space is built again.
+    pub(super) async fn find(
+        images: &dyn Images,
+        space: &Doc<Space>,
+    ) -> Option<(Box<Self>, String)> {
+        let image =
+            images.inspect(&images.own_name(&images::of_space(space.id()))).await.ok()??;
+        let saved: Box<Self> = serde_json::from_str(&image.description?).ok()?;
+        (saved.volumes_reset_at == space.volumes_reset_at).then_some((saved, image.id))
+    }
+
+    /// Returns `false` after a request to rebuild, and after a change of the template's image below it.
+    pub(super) fn is_current(&self, space: &Space, template: &Template) -> bool {
+        self.generation > space.rebuild
+            && self.template_image.as_ref().is_none_or(|image| *image == template.image)
+    }
+
+    pub(super) fn description(&self) -> Result<String, Failure> {
+        let json = serde_json::to_string(self)?;
+        match json.len() <= MAX_LEN {
+            true => Ok(json),
+            false => Err(Failure(format!(
+                "{} is too large with the settings of its image and Features: the limit is {} KiB",
+                self.config,
+                MAX_LEN >> 10
+            ))),
+        }
+    }
+}

@@ -1,0 +1,43 @@
+//! The tab of a template with its deploy keys.
+
+use askama::Template;
+use axum::{
+    extract::State,
+    response::{IntoResponse as _, Response},
+};
+use knot_api::SecretKind;
+use knot_spaces::secrets::Holder;
+
+use super::{SavedTemplate, Tab, saved};
+use crate::{
+    access::permissions,
+    api,
+    app::App,
+    html::html,
+    http::causality::document_token,
+    pages::{Chrome, secrets::SecretList},
+    secrets,
+};
+
+/// `/templates/{id}/secrets`: the secrets that all users of the template can use.
+#[derive(Template)]
+#[template(path = "template_secrets.html")]
+struct DeployKeysPage {
+    chrome: Chrome,
+    saved: SavedTemplate,
+    list: SecretList,
+}
+
+pub(in crate::pages) async fn page(State(app): State<App>, tab: Tab) -> Response {
+    let Tab { visitor, template, shown, members } = tab;
+    let holder = Holder::Template(template.id());
+    let list = SecretList {
+        path: format!("/api/v1/templates/{}/secrets", template.id()),
+        secrets: secrets::list(&app, holder),
+        may_change: permissions::may_write_templates(&visitor.caller),
+    };
+    let mut token = document_token(&template);
+    token.extend(&api::secrets::token(&app, holder));
+    let page = DeployKeysPage { chrome: visitor.chrome, saved: saved(shown, &members), list };
+    visitor.caller.answer(html(&page), &token).into_response()
+}

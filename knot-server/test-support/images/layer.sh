@@ -1,0 +1,64 @@
+#!/bin/bash
+# Writes an image layer with programs of this machine to stdout, as a tar archive.
+#
+#     layer.sh base|postgres|docker
+#
+# `base` has BusyBox, git and ssh, and the users `dev` (1500, also in the group `tools`) and `postgres`. The others
+# go on top of it.
+set -euo pipefail
+root=$(mktemp -d)
+trap 'rm -rf "$root"' EXIT
+chmod 755 "$root"
+cd "$root"
+
+copy() { # file…
+    cp --recursive --dereference --parents "$@" .
+}
+
+# Copies programs with their libraries.
+programs() { # file…
+    local libraries
+    mapfile -t libraries < <(ldd "$@" 2>/dev/null | grep -oP '\s\K/\S+' | sort -u)
+    copy "$@" "${libraries[@]}"
+}
+
+base() {
+    local git helpers
+    git=$(command -v git) helpers=$(git --exec-path)
+    programs "$git" "$helpers/git-remote-http" /usr/bin/{ssh,ssh-add}
+    copy /bin/busybox "$helpers"/git-{submodule,sh-setup,sh-i18n,sh-i18n--envsubst}
+    mkdir -p etc root home/dev usr/local/bin ".${git%/bin/git}/share/git-core/templates"
+    mkdir -m 1777 tmp
+    # shellcheck disable=SC2016 # The variable belongs to Perl.
+    /bin/busybox --list | grep -vx busybox | (cd bin && xargs perl -e 'symlink "busybox", $_ for @ARGV')
+    printf '%s\n' root:x:0:0::/root:/bin/sh dev:x:1500:1500::/home/dev:/bin/sh postgres:x:70:70::/tmp:/bin/sh >etc/passwd
+    printf '%s\n' root:x:0: dev:x:1500: tools:x:1600:dev postgres:x:70: >etc/group
+    chown 1500:1500 home/dev
+}
+
+postgres() {
+    local versions=(/usr/lib/postgresql/*/bin/postgres)
+    local prefix=${versions[-1]%/bin/postgres}
+    programs "$prefix"/bin/{postgres,initdb,psql,pg_isready} "$prefix"/lib/{plpgsql,dict_snowball}.so
+    copy "/usr/share/postgresql/${prefix##*/}"/{*.*,timezonesets,tsearch_data,extension/plpgsql*}
+    mkdir -p usr/local/bin var/lib/postgresql/data
+    chown 70:70 var/lib/postgresql/data
+    ln -s "$prefix"/bin/* usr/local/bin
+    cat >usr/local/bin/run-postgres <<'END'
+#!/bin/sh -e
+data=/var/lib/postgresql/data
+chmod 700 $data
+[ -e $data/PG_VERSION ] || initdb --auth=trust --no-locale --no-sync --wal-segsize=1 $data
+exec postgres -D $data -k /tmp
+END
+    chmod +x usr/local/bin/run-postgres
+}
+
+docker() {
+    local names=(docker dockerd containerd containerd-shim-runc-v2 runc) paths
+    mapfile -t paths < <(type -P "${names[@]}")
+    programs "${paths[@]}"
+}
+
+"$1"
+tar --create --numeric-owner .

@@ -1,0 +1,79 @@
+//! A Docker daemon of a test's own.
+
+use std::{
+    fs::{self, File},
+    process::{Command, Stdio},
+};
+
+use serde_json::json;
+use tempfile::TempDir;
+
+use crate::{
+    commands::{Process, on, succeed},
+    debian::try_docker,
+    wait::eventually,
+};
+
+/// A daemon, which is removed with all its data on drop. It must run in a network namespace of its own,
+/// because it replaces the firewall rules of any other daemon.
+pub struct Daemon {
+    process: Option<Process>,
+    prefix: Vec<String>,
+    directory: TempDir,
+}
+
+impl Daemon {
+    /// Starts a daemon in the namespace that `prefix` selects, or else in that of this thread.
+    pub fn start(prefix: Vec<String>) -> Self {
+        let mut daemon = Self { process: None, prefix, directory: tempfile::tempdir().unwrap() };
+        let directory = daemon.directory.path();
+        // Up to version 20, the id of a daemon follows from a key, which all daemons of a machine share by default.
+        let version = succeed(Command::new("dockerd").arg("--version"), &[]);
+        let settings = match version.starts_with(b"Docker version 20.") {
+            true => json!({"deprecated-key-path": directory.join("key.json")}),
+            false => json!({}),
+        };
+        fs::write(directory.join("daemon.json"), settings.to_string()).unwrap();
+        daemon.run();
+        daemon
+    }
+
+    pub fn host(&self) -> String {
+        format!("unix://{}/socket", self.directory.path().display())
+    }
+
+    /// Starts a stopped daemon again.
+    pub fn run(&mut self) {
+        let at = self.directory.path().display();
+        let namespace =
+            self.directory.path().file_name().unwrap().to_str().unwrap().replace('.', "knot");
+        let log = File::options().create(true).append(true).open(format!("{at}/log")).unwrap();
+        let daemon = on(&self.prefix, "dockerd")
+            .args([format!("--config-file={at}/daemon.json"), format!("--pidfile={at}/pid")])
+            .args([format!("--data-root={at}/data"), format!("--exec-root={at}/run")])
+            .args([
+                format!("--host={}", self.host()),
+                format!("--containerd-namespace={namespace}"),
+            ])
+            .stdin(Stdio::null())
+            .stdout(Stdio::null())
+            .stderr(log)
+            .spawn();
+        self.process = Some(Process(daemon.unwrap()));
+        eventually("the Docker daemon", || try_docker(Some(&self.host()), &["info"]).ok());
+    }
+
+    /// Stops the daemon with SIGTERM, as a machine that shuts down does.
+    pub fn stop(&mut self) {
+        self.process = None;
+    }
+}
+
+impl Drop for Daemon {
+    fn drop(&mut self) {
+        self.stop();
+        // The daemon leaves the mount of its default network behind.
+        let mount = self.directory.path().join("run/netns/default");
+        Command::new("umount").arg(mount).stderr(Stdio::null()).status().ok();
+    }
+}

@@ -1,0 +1,297 @@
+//! Spaces with a repository, as the API, the command and the pages show them. Their homes are fakes.
+
+use knot_core::{
+    agent::workspace::{Head, Step, WorkspaceReport},
+    generation::Generation,
+    id::Id,
+    model::{self, ObservedState, Omission, ServerStatus, SpaceStatus, WorkspaceStatus},
+};
+use reqwest::{Method, StatusCode, header};
+use serde_json::{Value, json};
+
+use super::{
+    command::knot,
+    fixture::{Client, Cluster, PASSWORD, Server, fetch, start_server, wait_until},
+};
+
+pub(crate) const APP: &str = "https://git.example/team/app.git";
+/// Text that a page or a terminal must not obey.
+const HOSTILE: &str = "<img src=x onerror=alert(1)>\u{1b}[2J";
+
+/// Applies a template that allows these repositories.
+pub(crate) async fn allow(admin: &Client, name: &str, repositories: &str, more: &str) {
+    let file =
+        format!("name: {name}\nplatform: docker\nimage: x\nrepositories: '{repositories}'\n{more}");
+    admin.apply(&file).await.ok();
+}
+
+pub(crate) async fn create(client: &Client, url: &str) -> Value {
+    client.post("/spaces", json!({"repository": {"url": url}})).await.ok()
+}
+
+fn text(value: &Value) -> &str {
+    value.as_str().unwrap()
+}
+
+/// Returns the record of a running space whose set-up has had a problem. `said` is in each text that the
+/// repository can choose.
+pub(crate) fn running(n: u64, said: &str) -> SpaceStatus {
+    let step = |name: &str, millis, failed| Step { name: name.to_owned(), millis, failed };
+    let workspace = WorkspaceStatus {
+        config: Some(".devcontainer/devcontainer.json".to_owned()),
+        steps: vec![step("clone", Some(1_200), false), step("build", Some(83_000), true)],
+        problems: vec![format!("the build failed: {said}")],
+        omissions: vec![Omission {
+            source: format!("image {said}"),
+            what: "capAdd: SYS_PTRACE".to_owned(),
+            why: "the template does not add this capability".to_owned(),
+        }],
+        ports: [(3000, format!("web {said}"))].into(),
+        missing_secrets: vec!["API_KEY".to_owned()],
+        services: vec!["db".to_owned()],
+        volumes: [("user-home".to_owned(), "/home/dev".to_owned())].into(),
+        reported: WorkspaceReport {
+            folder: "/workspaces/app/web".to_owned(),
+            user: "dev".to_owned(),
+            head: Some(Head { branch: Some(format!("fix-{said}")), commit: Some("0a".repeat(20)) }),
+            steps: vec![step(&format!("postCreateCommand of {said}"), None, false)],
+            problems: vec![format!("the dotfiles failed: {said}")],
+            changed: true,
+            ..WorkspaceReport::default()
+        },
+        ..WorkspaceStatus::default()
+    };
+    SpaceStatus {
+        state: ObservedState::Running,
+        generation: Generation { term: 1, n },
+        workspace: Some(Box::new(workspace)),
+        ..SpaceStatus::default()
+    }
+}
+
+async fn page(browser: &Client, path: &str) -> String {
+    let request = browser.http.get(format!("{}{path}", browser.base));
+    let response = fetch(request.header(header::COOKIE, &browser.cookies)).await;
+    assert_eq!(response.status, StatusCode::OK, "{path}: {}", response.text);
+    response.text
+}
+
+/// Makes a server report no features, as one of an earlier release does.
+async fn make_old(server: &Server) {
+    let status = ServerStatus { platforms: vec!["docker".to_owned()], ..ServerStatus::default() };
+    let id = Id::<model::Server>::from_uuid(server.replica.me().0);
+    server.replica.publish_record(id, &status).await.unwrap();
+}
+
+#[tokio::test]
+async fn a_repository_chooses_the_name_and_the_template() {
+    let server = start_server().await;
+    let (root, anna) = (server.root().await, server.create_user("anna").await);
+    let refused = anna.post("/spaces", json!({"repository": {"url": APP}})).await;
+    let detail = refused.problem("invalid_value")["detail"].clone();
+    assert!(text(&detail).contains("add `https://git.example/team` to `repositories`"), "{detail}");
+    allow(&root, "any", "*", "").await;
+    allow(&root, "team", "Git.Example/team/", "").await;
+    allow(&root, "hidden", APP, "groups: []").await;
+    allow(&root, "old", APP, "retired: true").await;
+    for (url, name, template) in [
+        (APP, "app", "team"),
+        ("git clone git@git.example:team/App", "app-2", "team"),
+        ("https://git.example/team-b/3D_Viewer.js/", "repo-3d-viewer-js", "any"),
+    ] {
+        let space = create(&anna, url).await;
+        assert_eq!((text(&space["name"]), text(&space["template"])), (name, template));
+    }
+    let all = futures_util::future::join_all([(); 4].map(|()| create(&anna, APP))).await;
+    let mut names: Vec<_> = all.iter().map(|space| text(&space["name"])).collect();
+    names.sort_unstable();
+    assert_eq!(names, ["app-3", "app-4", "app-5", "app-6"]);
+    for (template, url) in
+        [("team", "https://git.example/other/app"), ("any", "http://git.example/a")]
+    {
+        let space = json!({"template": template, "repository": {"url": url}});
+        anna.post("/spaces", space).await.problem("invalid_value");
+    }
+    let hidden = json!({"repository": {"url": APP, "template": "hidden"}});
+    anna.post("/spaces", hidden).await.problem("not_found");
+}
+
+#[tokio::test]
+async fn a_repeated_create_stores_one_space_and_one_token_and_undelete_keeps_the_repository() {
+    let server = start_server().await;
+    let root = server.root().await;
+    allow(&root, "any", "*", "").await;
+    let space =
+        json!({"repository": {"url": APP, "ref": "fix", "config": "./a/", "token": "s3cret"}});
+    let send = async || {
+        let request = root.request(Method::POST, "/spaces").header("idempotency-key", "k");
+        fetch(request.json(&space)).await.ok()
+    };
+    let (first, second) = (send().await, send().await);
+    assert_eq!((&first["id"], text(&second["name"])), (&second["id"], "app"));
+    assert_eq!(first["repository"]["consent"], true);
+    let secrets = root.get("/me/secrets").await;
+    assert_eq!(secrets.json()["secrets"].as_array().unwrap().len(), 1, "{}", secrets.text);
+    for text in [secrets.text, first.to_string(), root.get("/activity?fields=true").await.text] {
+        assert!(text.contains("git.example/team/app") && !text.contains("s3cret"), "{text}");
+    }
+    root.delete("/spaces/app").await.ok();
+    root.post(&format!("/spaces/{}/undelete", text(&first["id"])), json!({})).await.ok();
+    let back = root.get("/spaces/app").await.ok()["repository"].clone();
+    assert_eq!([&back["url"], &back["ref"], &back["config"]], [APP, "fix", "a/devcontainer.json"]);
+}
+
+#[tokio::test]
+async fn hostile_link() {
+    let server = start_server().await;
+    let root = server.root().await;
+    allow(&root, "any", "*", "parameters: {script: {}}").await;
+    let (browser, before) = (server.sign_in_browser("root").await, server.replica.root());
+    let hostile = [
+        ("ext::sh -c id", "", ""),
+        ("-uid", "", ""),
+        ("https://git.example/$(id)", "", ""),
+        ("https://git.example/team/%2e%2e/app", "", ""),
+        ("\"><script>alert(1)</script>", "", ""),
+        (APP, "--upload-pack=id", ""),
+        (APP, "$(id)", ""),
+        (APP, "", "../../etc/a.json"),
+    ];
+    for (repo, reference, config) in hostile {
+        let query = [("repo", repo), ("ref", reference), ("config", config)];
+        let link = reqwest::Url::parse_with_params(&server.url("/spaces/new"), query).unwrap();
+        let form = page(&browser, &format!("/spaces/new?{}", link.query().unwrap())).await;
+        assert!(
+            form.contains("source-refusal") && !form.contains("data-form=\"create\""),
+            "{form}"
+        );
+        assert!(!form.contains("<script>alert"), "{form}");
+    }
+    let link =
+        format!("/spaces/new?repo={APP}&token=planted&parameters/script=planted&name=planted");
+    let form = page(&browser, &link).await;
+    assert!(form.contains("data-form=\"create\"") && !form.contains("planted"), "{form}");
+    assert_eq!(server.replica.root(), before, "a link writes nothing");
+    for (url, reference, config) in hostile {
+        let space =
+            json!({"repository": {"url": url, "ref": reference, "config": config, "token": "a"}});
+        root.post("/spaces", space).await.problem("invalid_value");
+    }
+    assert_eq!(root.get("/spaces").await.ok()["spaces"], json!([]));
+    assert_eq!(root.get("/me/secrets").await.ok()["secrets"], json!([]));
+}
+
+#[tokio::test]
+async fn rebuilds_on_both_sides_name_one_generation() {
+    let mut cluster = Cluster::start().await;
+    let [a, b] = cluster.admins().await;
+    allow(&a, "any", "*", "").await;
+    a.create_space("plain", "any").await;
+    a.post("/spaces/plain/rebuild", Value::Null).await.problem("not_supported");
+    let space =
+        a.post("/spaces", json!({"server": "alpha", "repository": {"url": APP}})).await.ok();
+    let id = text(&space["id"]);
+    cluster.a.publish_status(id, running(3, "")).await;
+    cluster.partition().await;
+    a.post("/spaces/app/rebuild?config=../a.json", Value::Null).await.problem("invalid_value");
+    for (client, config) in [(&a, "a.json"), (&b, "b.json")] {
+        let space =
+            client.post(&format!("/spaces/app/rebuild?config={config}"), Value::Null).await.ok();
+        assert_eq!(space["repository"]["config"], config);
+    }
+    cluster.heal().await;
+    let ended = Generation { term: 1, n: 3 };
+    for space in cluster.servers().map(|server| server.space(id)) {
+        assert_eq!((space.rebuild, space.restart), (ended, ended));
+    }
+    let conflict = a.get("/spaces/app").await.ok()["conflicts"][0].clone();
+    let loser = &conflict["values"][1]["value"];
+    let chosen = json!({"field": "repository", "value": loser});
+    let resolved = a.post("/spaces/app/resolve", chosen).await.ok();
+    assert!(text(loser).ends_with(text(&resolved["repository"]["config"])), "{resolved}");
+    assert_eq!(resolved["conflicts"], json!([]));
+
+    let anna = cluster.a.create_user("anna").await;
+    a.post("/spaces/app/shares", json!({"user": "anna"})).await.ok();
+    anna.post(&format!("/spaces/{id}/rebuild?config="), Value::Null).await.problem("forbidden");
+    anna.post(&format!("/spaces/{id}/rebuild"), Value::Null).await.ok();
+    a.post("/spaces/app/rebuild?config=", Value::Null).await.ok();
+    assert_eq!(cluster.a.space(id).repository.unwrap().config, None);
+}
+
+#[tokio::test]
+async fn only_homes_with_the_features_get_the_space_and_its_checkout_counts_as_data() {
+    let cluster = Cluster::start().await;
+    let [a, _] = cluster.admins().await;
+    allow(&a, "any", "*", "services: {db: {image: x, volumes: [data:/data]}}").await;
+    let space =
+        a.post("/spaces", json!({"server": "alpha", "repository": {"url": APP}})).await.ok();
+    cluster.a.publish_status(text(&space["id"]), running(1, "")).await;
+    let lost = a.post("/spaces/app/recover", json!({"server": "beta", "force": true})).await;
+    let detail = lost.problem("volumes_not_movable")["detail"].clone();
+    assert!(
+        text(&detail).contains("volume checkout, volume db-data, volume user-home"),
+        "{detail}"
+    );
+    a.post("/volumes", json!({"name": "more", "server": "alpha", "platform": "docker"})).await.ok();
+    let attach = json!({"space": "app", "path": "/workspaces/app"});
+    a.post("/volumes/more/attach", attach).await.problem("invalid_value");
+
+    make_old(&cluster.b).await;
+    cluster.sync().await;
+    for _ in 0..4 {
+        assert_eq!(create(&a, APP).await["home"], "alpha");
+    }
+    make_old(&cluster.a).await;
+    let refused = a.post("/spaces", json!({"repository": {"url": APP}})).await.problem("no_engine");
+    assert!(text(&refused["detail"]).contains("needs repositories, services"), "{refused}");
+    // The space still needs them if its template no longer does.
+    a.create_template("any").await;
+    a.post("/spaces/app/move", json!({"server": "beta"})).await.problem("no_engine");
+    let recover = json!({"force": true, "volumes": "empty"});
+    a.post("/spaces/app/recover", recover).await.problem("no_engine");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_command_and_the_pages_show_a_set_up_as_text() {
+    let server = start_server().await;
+    allow(&server.root().await, "any", "*", "any_port: true").await;
+    let home = tempfile::tempdir().unwrap();
+    let run = async |line: &str, input: &str| {
+        let result = knot(&server, home.path(), &Vec::from_iter(line.split(' ')), input).await;
+        assert_eq!(result.code, Some(0), "{line}: {}{}", result.output, result.errors);
+        assert!(!result.output.contains('\u{1b}') && !result.errors.contains('\u{1b}'));
+        result.output
+    };
+    let has = |text: &str, parts: &[&str]| {
+        assert!(parts.iter().all(|part| text.contains(part)), "{parts:?} in {text}");
+    };
+    run(&format!("login {} --user root --password-stdin", server.url("")), PASSWORD).await;
+    let space = || server.replica.list::<model::Space>().pop();
+    let start = async |n| {
+        let is_asked = || space().is_some_and(|space| space.rebuild.n + 1 == n);
+        wait_until(&server.replica, is_asked).await;
+        server.publish_status(&space().unwrap().id().to_string(), running(n, HOSTILE)).await;
+    };
+    let create = format!("space create --repo {APP} --ref fix --token-stdin");
+    let (created, ()) = tokio::join!(run(&create, "s3cret\n"), start(1));
+    has(&created, &["app is running", "the build failed", "Problem: the dotfiles failed"]);
+    has(&created, &["Left out: capAdd: SYS_PTRACE (from image <img", "Still running: postCreate"]);
+    has(&run("space ls", "").await, &["git.example/team/app (fix-<img", "rebuild available"]);
+    let shown = run("space show app", "").await;
+    has(&shown, &[APP, "clone (1.2s)", "build (failed after 1m23s)", "API_KEY", "3000 web <img"]);
+    let (rebuilt, ()) = tokio::join!(run("space rebuild app --config b.json", ""), start(2));
+    has(&rebuilt, &["generation 1.2"]);
+
+    let browser = server.sign_in_browser("root").await;
+    let (list, overview) = (page(&browser, "/").await, page(&browser, "/spaces/app").await);
+    has(&list, &["app at <bdi>fix-&#60;img"]);
+    has(
+        &overview,
+        &["Rebuild available", "1 min 23 s", "API_KEY", "capAdd", "the dotfiles failed"],
+    );
+    has(&overview, &["/spaces/new?repo=https%3A//git.example/team/app.git&#38;config=b.json)"]);
+    assert!(!list.contains("<img") && !overview.contains("<img"));
+    let form = page(&browser, "/spaces/new?repo=git@git.example:team/app").await;
+    has(&form, &["You already have 1 space", "value=\"app-2\"", "needs an SSH key"]);
+}

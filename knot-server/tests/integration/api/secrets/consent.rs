@@ -1,0 +1,106 @@
+//! The consent that a space may use its owner's secrets, and what ends it.
+
+use knot_core::{
+    agent::workspace::Head,
+    model::{Space, SpaceStatus, WorkspaceStatus},
+    schema::Edit,
+};
+use knot_spaces::secrets::remove_ended_consents;
+use serde_json::json;
+
+use super::{APP, LIBRARY, add_secrets, anna_with_secrets, both, create, token_when, twice};
+use crate::api::fixture::{Cluster, start_server, wait_until};
+
+#[tokio::test]
+async fn gift_with_a_trap() {
+    let mut cluster = Cluster::start().await;
+    let anna = anna_with_secrets(&cluster.a).await;
+    let bert = cluster.a.create_user("bert").await;
+    add_secrets(&bert, "berts").await;
+    let trap = create(&anna, "trap", json!({"url": APP})).await;
+    anna.post("/spaces/trap/transfer", json!({"user": "bert"})).await.ok();
+    cluster.partition().await;
+    bert.post("/spaces/trap/accept", json!({})).await.ok();
+    // The previous owner consents again, through a server that still takes her for the owner.
+    let at_b = anna.through(&cluster.b);
+    at_b.delete("/spaces/trap/consent").await.ok();
+    at_b.put("/spaces/trap/consent", json!({})).await.ok();
+    assert_eq!((both(&cluster.a, &trap), both(&cluster.b, &trap)), ([None, None], twice("annas")));
+    cluster.heal().await;
+    for server in cluster.servers() {
+        assert_eq!(both(server, &trap), [None, None]);
+        let why = token_when(server, &trap, APP, true).unwrap_err();
+        assert!(why.contains("knot space consent trap"), "{why}");
+    }
+    let root = cluster.a.root().await;
+    root.put("/spaces/trap/consent", json!({})).await.problem("forbidden");
+    assert_eq!(
+        root.get("/spaces/trap/consent").await.ok(),
+        json!({"state": "missing", "secrets": []})
+    );
+    let given = bert.put("/spaces/trap/consent", json!({})).await.ok();
+    assert_eq!(given, json!({"state": "given", "secrets": ["NPM_TOKEN", "forge"]}));
+    assert_eq!(both(&cluster.a, &trap), twice("berts"));
+}
+
+#[tokio::test]
+async fn a_share_suspends_the_consent_until_the_owner_renews_it() {
+    let mut cluster = Cluster::start().await;
+    let anna = anna_with_secrets(&cluster.a).await;
+    let app = create(&anna, "app", json!({"url": APP})).await;
+    let (guest, consent) = (json!({"user": "root"}), "/spaces/app/consent");
+    anna.post("/spaces/app/shares", guest.clone()).await.ok();
+    assert_eq!(both(&cluster.a, &app), [None, None]);
+    anna.put(consent, json!({})).await.ok();
+    anna.post("/spaces/app/shares", guest.clone()).await.ok();
+    anna.post("/spaces/app/unshare", guest.clone()).await.ok();
+    assert_eq!(both(&cluster.a, &app), twice("annas"), "the owner knew of this guest");
+
+    anna.delete(consent).await.ok();
+    let [at_a, at_b] = cluster.clients(&anna).await;
+    cluster.partition().await;
+    at_a.put(consent, json!({})).await.ok();
+    at_b.post("/spaces/app/shares", guest.clone()).await.ok();
+    at_b.post("/spaces/app/unshare", guest).await.ok();
+    cluster.heal().await;
+    for server in cluster.servers() {
+        assert_eq!(both(server, &app), [None, None], "the owner did not know of this guest");
+    }
+}
+
+#[tokio::test]
+async fn a_share_through_an_older_server_ends_the_consent_too() {
+    let server = start_server().await;
+    let anna = anna_with_secrets(&server).await;
+    let app = create(&anna, "app", json!({"url": APP})).await;
+    let watcher = tokio::spawn(remove_ended_consents(server.replica.clone()));
+    let guest = server.root().await.get("/me").await.ok()["id"].as_str().unwrap().parse().unwrap();
+    let share = move |edit: &mut Edit<'_, Space>| {
+        edit.put(Space::shares, &guest, edit.ownership);
+        Ok(())
+    };
+    server.replica.edit(app.parse().unwrap(), server.author(), share).await.unwrap();
+    assert_eq!(both(&server, &app), [None, None]);
+    wait_until(&server.replica, || server.space(&app).consent.is_none()).await;
+    watcher.abort();
+}
+
+#[tokio::test]
+async fn a_strangers_commit_gets_a_token_only_for_its_clone() {
+    let server = start_server().await;
+    let anna = anna_with_secrets(&server).await;
+    for (name, reference) in [("pull", "refs/pull/7/head"), ("commit", "0a1b2c3d4e5f")] {
+        let space = create(&anna, name, json!({"url": APP, "ref": reference})).await;
+        assert_eq!(token_when(&server, &space, APP, true).as_deref(), Ok("annas"));
+        assert!(token_when(&server, &space, LIBRARY, true).is_err(), "a submodule");
+        assert_eq!(both(&server, &space), [None, None]);
+        let cloned = WorkspaceStatus { head: Some(Head::default()), ..WorkspaceStatus::default() };
+        let status = SpaceStatus { workspace: Some(Box::new(cloned)), ..SpaceStatus::default() };
+        server.publish_status(&space, status).await;
+        assert!(token_when(&server, &space, APP, true).is_err(), "the clone is over");
+        let consent = format!("/spaces/{name}/consent");
+        assert_eq!(anna.get(&consent).await.ok()["state"], "clone-only");
+        anna.put(&consent, json!({})).await.ok();
+        assert_eq!(both(&server, &space), twice("annas"));
+    }
+}

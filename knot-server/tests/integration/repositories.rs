@@ -1,0 +1,14 @@
+//! Spaces of repositories, with real servers, engines, git hosts and registries.
+//!
+//! A test with a short name, such as `killed_mid_clone`, plays the failure schedule of that name.
+
+mod ceiling;
+mod checkouts;
+mod configuration;
+mod crashes;
+mod features;
+mod first_day;
+mod rebuilds;
+mod scene;
+mod services;
+mod site;

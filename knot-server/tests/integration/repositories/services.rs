@@ -1,0 +1,139 @@
+//! Containers next to a space: from its template, and from Compose files.
+
+use knot_test_support::{images::private, registry::PASSWORD, wait::eventually};
+use serde_json::{Value, json};
+
+use super::{
+    checkouts::push,
+    scene::{
+        APP, COMPOSE, DEVCONTAINER, DOCKERFILE, HAS_TOOL, INSTALL_TOOL, Scene, assert_has, omission,
+    },
+    site::Site,
+};
+
+/// Adds the service `app` of [`COMPOSE`] to a configuration.
+pub(super) fn with_compose(mut config: Value) -> Value {
+    config["dockerComposeFile"] = json!("compose.yaml");
+    config["service"] = json!("app");
+    config["workspaceFolder"] = json!("/workspaces/app");
+    config
+}
+
+/// Returns a Compose file. `app` has this line for its image, and `db` serves the checkout over HTTP.
+pub(super) fn compose(app: &str, db_image: &str) -> String {
+    format!(
+        "services:
+  app:
+    {app}
+    command: sleep infinity
+    volumes: ['..:/workspaces/app']
+  db:
+    image: {db_image}
+    command: httpd -f -p 5432 -h /srv
+    volumes: ['..:/srv']
+    healthcheck: {{test: 'wget -qO- 127.0.0.1:5432/README', interval: 1s}}
+    ports: ['5432:5432']
+"
+    )
+}
+
+#[test]
+fn two_databases() {
+    let Some(scene) = Scene::shared() else { return };
+    // This fails unless the service is healthy first.
+    let config = with_compose(json!({"onCreateCommand": "wget -qO- db:5432/README"}));
+    scene.commit(&config, &[(COMPOSE, &compose(&format!("image: {}", scene.image), &scene.image))]);
+    let spaces = [scene.create(), scene.create()];
+    for space in &spaces {
+        let shown = scene.wait_until_saved(space);
+        omission(&shown, "5432");
+        let steps = shown["setup"]["steps"].as_array().unwrap();
+        assert!(steps.iter().all(|step| step["running"] == false), "a step still runs: {shown}");
+        scene.write(space, "owner", space);
+    }
+    for space in &spaces {
+        assert_eq!(scene.shell(space, "wget -qO- db:5432/owner").trim(), space);
+    }
+}
+
+#[test]
+fn the_services_of_a_template_start_in_order_keep_their_volumes_and_stop_with_the_space() {
+    let Some(scene) = Scene::new(Site::shared(), "") else { return };
+    let image = &scene.image;
+    let template = format!(
+        "startup_script: wget -qO /tmp/seen cache:6379/starts
+services:
+  db:
+    image: {image}
+    command: [sh, -c, 'echo $WORD $(id -un) >> ~/starts; exec httpd -f -p 5432 -h ~']
+    environment: {{WORD: '${{{{ .space.name }}}}'}}
+    user: dev
+    volumes: {{data: /home/dev}}
+    health: wget -qO- 127.0.0.1:5432/starts
+  cache:
+    image: {image}
+    command: [sh, -c, 'wget -qO /tmp/starts 127.0.0.1:5432/starts && exec httpd -f -p 6379 -h /tmp']
+    depends_on: [db]
+    health: wget -qO- 127.0.0.1:6379/starts
+"
+    );
+    scene.apply(&template).unwrap();
+    scene.forge.commit(APP, &[("README", "hello\n")]);
+    scene.add_token();
+    let space = scene.create();
+    let shown = scene.wait_until_running(&space);
+    let start = format!("{} dev\n", shown["name"].as_str().unwrap());
+    assert_eq!(scene.shell(&space, "cat /tmp/seen"), start);
+    assert_eq!(scene.shell(&space, "pwd; id -un"), "/workspaces/app\ndev\n");
+    push(&scene, &space, "first");
+
+    scene.knot(&format!("space stop {space}"));
+    eventually("the containers to go", || scene.all("container").is_empty().then_some(()));
+    scene.knot(&format!("space start {space}"));
+    assert_eq!(scene.shell(&space, "wget -qO- db:5432/starts"), start.repeat(2));
+
+    let label = format!("label=knot.service.space={}", shown["id"].as_str().unwrap());
+    let cache = scene.docker(&[
+        "ps",
+        "--quiet",
+        "--filter",
+        &label,
+        "--filter",
+        "label=knot.service=cache",
+    ]);
+    scene.docker(&["kill", cache.trim()]);
+    assert_has(scene.wait_for_notice(&space), &["service cache exited with status 137", "restart"]);
+}
+
+#[test]
+fn podman_runs_a_dockerfile_a_feature_and_a_service_from_a_private_registry() {
+    let Some(scene) = Scene::new(Site::podman(), DEVCONTAINER) else { return };
+    scene.add_secret(
+        "registry",
+        scene.image.split_once('/').unwrap().0,
+        PASSWORD,
+        &scene.forge.url(APP),
+    );
+    let feature = private(&scene.registry.push_feature("tool", json!({}), INSTALL_TOOL).id);
+    let config = with_compose(json!({
+        "features": {feature: {}},
+        "remoteUser": "dev",
+        "postCreateCommand": "wget -qO- db:5432/README >> /tmp/created",
+    }));
+    scene.commit(
+        &config,
+        &[
+            (COMPOSE, &compose("build: .", &scene.image)),
+            (DOCKERFILE, &format!("FROM {}\nCOPY data /\nRUN echo built >> /data\n", scene.image)),
+            (".devcontainer/data", "copied\n"),
+        ],
+    );
+    scene.add_token();
+    let space = scene.create_saved();
+    scene.knot(&format!("space restart {space}"));
+    scene.wait_for_step(&space, "services");
+    let facts = format!("{HAS_TOOL}; id -un; cat /data /tmp/created; wget -qO- db:5432/README");
+    assert_eq!(scene.shell(&space, &facts), "dev\ncopied\nbuilt\nhello\nhello\n");
+    push(&scene, &space, "first");
+    scene.knot(&format!("space delete {space}"));
+}

@@ -1,0 +1,109 @@
+//! The way from a link in a README to a space, and the page of such a space.
+
+use knot_core::model::Space;
+use knot_spaces::home_queries::HomeReply;
+use serde_json::json;
+
+use crate::{
+    api::{
+        fixture::{PASSWORD, start_server},
+        repositories::{APP, allow, running},
+    },
+    e2e::browser::Browser,
+};
+
+async fn screenshots(browser: &mut Browser, name: &str) {
+    for (width, scheme) in [(390, "light"), (1440, "dark"), (1440, "light")] {
+        browser.set_width(width).await;
+        browser.set_colours(scheme).await;
+        browser.screenshot(&format!("repository-{name}.{width}.{scheme}.png")).await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_invited_user_follows_a_link_enters_a_token_and_rebuilds() {
+    let Some(mut browser) = Browser::start().await else { return };
+    let server = start_server().await;
+    let root = server.root().await;
+    root.put("/host-policy/sudo", json!(null)).await.ok();
+    root.create_template("plain").await;
+    allow(
+        &root,
+        "team",
+        "git.example/team",
+        "allow_sudo: true\ndevcontainer: true\nany_port: true",
+    )
+    .await;
+    let invited = root.post("/users", json!({"name": "anna"})).await.text;
+    let invitation = invited.split('"').find(|part| part.contains("/invitation?")).unwrap();
+
+    browser.open(&server.url(&format!("/spaces/new?repo={APP}&ref=fix"))).await;
+    browser.loaded("#sign-in").await;
+    browser.open(invitation).await;
+    browser.loaded("#invitation").await;
+    browser.fill("#password", PASSWORD).await;
+    browser.fill("#repeated", PASSWORD).await;
+    browser.click("#invitation button").await;
+    browser.loaded("#token").await;
+    screenshots(&mut browser, "form").await;
+
+    // A token that was typed for one repository never goes to another.
+    browser.fill("#token", "s3cret").await;
+    browser.replace("#repo", "https://other.example/app").await;
+    browser
+        .until("document.querySelector('#source-refusal')?.innerText.includes('other.example/app')")
+        .await;
+    screenshots(&mut browser, "refused").await;
+    browser.replace("#repo", "git.example/team/api").await;
+    browser.until("document.querySelector('#clones')?.innerText.includes('team/api')").await;
+    assert_eq!(browser.value("document.querySelector('#token').value").await, "");
+    browser.fill("#token", "s3cret").await;
+    browser.click("[data-form=create] button.primary").await;
+    browser.loaded("#checkout").await;
+    let space = server.replica.list::<Space>().pop().unwrap();
+    let stored = space.repository.clone().unwrap();
+    assert_eq!((space.name.as_str(), stored.reference.as_deref()), ("api", Some("fix")));
+    let secrets = server.sign_in("anna").await.get("/me/secrets").await.text;
+    assert!(secrets.contains("https://git.example/team/api"), "{secrets}");
+
+    let id = space.id().to_string();
+    let log = "2026-11-22T08:12:00Z INFO [build] step 1/2\n2026-11-22T08:12:01Z ERROR [build] <b>no</b>\n[clone] done\n";
+    server.agents.set_reply(HomeReply::Text(Default::default()), log);
+    browser.open(&server.url("/spaces/api")).await;
+    server.publish_status(&id, running(1, "a <b>tool</b>")).await;
+    browser
+        .until("document.querySelector('#setup [open] pre')?.innerText.includes('1/2\\n<b>no</b>')")
+        .await;
+    screenshots(&mut browser, "space").await;
+    browser.click("#rebuild button").await;
+    browser.until("!document.querySelector('#rebuild')").await;
+    browser.click("[popovertarget=choose-config]").await;
+    browser.replace("#config", ".devcontainer/web").await;
+    browser.click("#choose-config button.primary").await;
+    browser
+        .until(
+            "document.querySelector('#repository dl').innerText.includes('web/devcontainer.json')",
+        )
+        .await;
+    assert_eq!(server.space(&id).rebuild.n, 1);
+    browser.open(&server.url("/")).await;
+    browser.loaded(".repository").await;
+    screenshots(&mut browser, "list").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_admin_allows_and_denies_an_element_of_the_host_policy() {
+    let Some(mut browser) = Browser::start().await else { return };
+    let server = start_server().await;
+    browser.sign_in_as(&server.url("/host-policy"), "root", PASSWORD).await;
+    browser.loaded("#access").await;
+    browser.fill("#access", "mount:/srv/data/").await;
+    browser.click("#allow button").await;
+    browser.loaded("#host-policy li button").await;
+    screenshots(&mut browser, "policy").await;
+    assert_eq!(server.root().await.get("/host-policy").await.ok()["allowed"][0], "mount:/srv/data");
+    browser.click("#host-policy li button").await;
+    browser
+        .until("document.querySelector('#host-policy').innerText.includes('Nothing is allowed')")
+        .await;
+}
