@@ -6,7 +6,7 @@
 //! space has that number of megabytes.
 //! `observers 50` connects that number of observers.
 //! `starts` runs only the beginning of `spaces`: the time until a command has run in a new space.
-//! `api`, `growth`, `routes` and `running` take less than a minute each if `quick` follows.
+//! `api`, `growth`, `repositories`, `routes` and `running` take less than a minute each if `quick` follows.
 //! `volumes [MEGABYTES FILES]` measures backups of a space; it needs 13 GB of disk by default.
 //! `restores [FILES]` restores a space with small files from a distant store; it needs `.ci/tools`.
 //!
@@ -35,6 +35,7 @@ mod moves;
 mod observers;
 mod outages;
 mod partitions;
+mod repositories;
 mod restores;
 mod running;
 mod sign_ins;
@@ -61,6 +62,7 @@ const PARTS: &[&str] = &[
     "indexes",
     "observers",
     "spaces",
+    "repositories",
     "move",
     "api",
     "growth",
@@ -96,7 +98,9 @@ async fn main() -> BenchResult<()> {
                 "growth" => api::growth(api::Sizes::QUICK).await,
                 "routes" => api::routes::measure(api::Sizes::QUICK).await,
                 "running" => running::measure(running::QUICK).await,
-                _ => Err("only api, growth, routes and running have a quick variant".into()),
+                "repositories" => repositories::measure(repositories::QUICK),
+                _ => Err("only api, growth, repositories, routes and running have a quick variant"
+                    .into()),
             };
         }
         [part, count, ticket, etcd @ ..] if part == "observe" => {
@@ -144,6 +148,7 @@ async fn main() -> BenchResult<()> {
             "indexes" => indexes::measure().await?,
             "observers" => observers::measure(observers::COUNT).await?,
             "spaces" => spaces::measure().await?,
+            "repositories" => repositories::measure(repositories::FULL)?,
             "move" => moves::measure(moves::MEGABYTES).await?,
             "api" => api::measure(api::Sizes::FULL).await?,
             "growth" => api::growth(api::Sizes::FULL).await?,

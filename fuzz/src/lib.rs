@@ -10,6 +10,7 @@
 //!
 //! The first command writes the initial inputs to `fuzz/corpus`, then exits.
 
+pub mod devcontainer;
 pub mod observers;
 pub mod seeds;
 

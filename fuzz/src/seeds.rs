@@ -1,6 +1,7 @@
 //! Initial inputs for the fuzz targets, created by the code that writes such bytes. A fuzzer alone
 //! would need days to find them.
 
+mod devcontainer;
 mod text;
 
 use std::{
@@ -46,12 +47,17 @@ pub fn write(corpus: &Path) -> io::Result<()> {
         ("agent_frame", agent_frames()),
         ("causality_token", causality_tokens()),
         ("change", histories()),
+        ("compose", devcontainer::compose_files()),
+        ("devcontainer", devcontainer::configurations()),
+        ("dockerfile", devcontainer::dockerfiles()),
+        ("features", devcontainer::metadata()),
         ("gelf", text::gelf_messages()),
         ("input", text::inputs()),
         ("join_token", join_tokens()),
         ("membership", datagrams()),
         ("message", messages()),
         ("observer", with_frames(crate::observers::seeds())),
+        ("repository", text::repositories()),
         ("scim_filter", text::scim_filters()),
         ("sftp", sftp_packets()),
         ("stored", stored()),

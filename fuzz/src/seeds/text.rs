@@ -47,6 +47,17 @@ pub(super) fn inputs() -> Vec<Vec<u8>> {
     seeds
 }
 
+pub(super) fn repositories() -> Vec<Vec<u8>> {
+    bytes(&[
+        "git clone https://anna@Git.Example:443/team/a%20b.git/",
+        "ssh://git@[::1]:2222/~anna/app",
+        "git@git.example:/srv/app/.git",
+        "git.example/team/*",
+        "pull/7/head",
+        "./.devcontainer/web",
+    ])
+}
+
 pub(super) fn scim_filters() -> Vec<Vec<u8>> {
     bytes(&[
         r#"userName eq "anna" and active eq true"#,
@@ -74,6 +85,8 @@ pub(super) fn template_files() -> Vec<Vec<u8>> {
         "'idle_stop': 1h # deprecated\nlinks: 3\nparameters: {n: {type: number, least: 1}}",
         "x-a: &a [A=b, {name: B, value: c}]\nenvironment: *a\nzones: a, b\nports:\n---",
         "command: cd /a && b \"$C\"\nvolumes: [a:/a/]\nschedule: {Sat-mon: 9am-5pm}\nmemory: 1.5Gi",
+        "repositories: ['*', a.example/b]\ndevcontainer: true\nallow_sudo: true\nruntime: c",
+        "services:\n  a: {image: a, volumes: [d:/d], memory: 1g}\n  b: {image: b, depends_on: a}",
         "backup: {interval: 6h, keep: {last: 3}}\nfeatures: {ssh: false}\nreadme: >+\n  a\n\n",
     ]
     .map(|fields| format!("name: a\nplatform: docker\nimage: b\n{fields}\n").into_bytes())
