@@ -131,6 +131,12 @@ impl Seen {
         self.0.is_empty()
     }
 
+    /// Returns the entries that the client has written.
+    #[must_use]
+    pub fn written(&self) -> Self {
+        Self(self.0.iter().filter(|entry| entry.sight == Sight::Written).cloned().collect())
+    }
+
     /// Adds the entries of another token of the same client.
     pub fn merge(&mut self, other: Self) {
         other.0.into_iter().for_each(|entry| self.push(entry));

@@ -24,7 +24,7 @@ use crate::{
     auth::cookies::session_cookie,
     http::{
         body::{Body, MAX_ANONYMOUS_SIZE},
-        causality::{WithToken, clear_seen_cookie, document_token},
+        causality::{WithToken, clear_cookies, document_token},
         extract::FromOwnPages,
         session::with_session,
     },
@@ -89,9 +89,7 @@ pub(super) async fn sign_out(
     } else {
         StatusCode::NO_CONTENT.into_response()
     };
-    for cookie in
-        [session_cookie(None, app.https), Some(clear_seen_cookie(app.https))].into_iter().flatten()
-    {
+    for cookie in session_cookie(None, app.https).into_iter().chain(clear_cookies(app.https)) {
         response.headers_mut().append(header::SET_COOKIE, cookie);
     }
     response

@@ -2,6 +2,7 @@
 //! token of what it shows. A server that receives the token fetches the same data. If it cannot, it
 //! replies that it is behind, or marks its response.
 
+mod cookies;
 mod track;
 
 use std::time::Duration;
@@ -12,21 +13,13 @@ use axum::{
 };
 use knot_core::{
     id::{ChangeHash, DocId, Id},
-    replica::{CausalityToken, Replica, Seen},
+    replica::{CausalityToken, Replica},
     schema::Entity,
 };
 
-pub(crate) use self::track::track;
+pub(crate) use self::{cookies::clear_cookies, track::track};
 use crate::activity::notes::note;
 
-/// The cookie in which a browser keeps the token of what it has seen.
-pub(crate) const SEEN_COOKIE: &str = "knot_causality";
-/// The same cookie over HTTPS. Pages on neighbouring host names cannot set it.
-const SECURE_SEEN_COOKIE: &str = "__Host-knot_causality";
-/// Maximum length of the cookie, in bytes; browsers silently drop longer ones.
-const MAX_COOKIE: usize = 3_500;
-/// How long a browser keeps the cookie, in seconds: as long as an entry counts.
-const COOKIE_SECONDS: u64 = 60 * 60;
 /// How long a change counts as recent.
 const RECENT: Duration = Duration::from_secs(60);
 
@@ -72,26 +65,6 @@ impl<T: IntoResponse> IntoResponse for WithToken<T> {
         response.extensions_mut().insert(self.shown);
         response
     }
-}
-
-/// Returns the `Set-Cookie` header that deletes the cookie, for a user who signs out.
-pub(crate) fn clear_seen_cookie(https: bool) -> HeaderValue {
-    HeaderValue::from_static(match https {
-        true => "__Host-knot_causality=; Path=/; HttpOnly; SameSite=Lax; Max-Age=0; Secure",
-        false => "knot_causality=; Path=/; HttpOnly; SameSite=Lax; Max-Age=0",
-    })
-}
-
-fn seen_cookie_name(https: bool) -> &'static str {
-    if https { SECURE_SEEN_COOKIE } else { SEEN_COOKIE }
-}
-
-/// Returns the `Set-Cookie` header with as many entries of a token as fit.
-fn seen_cookie(seen: &Seen, https: bool) -> String {
-    let text = seen.to_short_text(MAX_COOKIE);
-    let secure = if https { "; Secure" } else { "" };
-    let name = seen_cookie_name(https);
-    format!("{name}={text}; Path=/; HttpOnly; SameSite=Lax; Max-Age={COOKIE_SECONDS}{secure}")
 }
 
 /// Returns a token for a list: for the documents of type `E` that changed or were deleted recently,

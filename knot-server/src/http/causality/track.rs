@@ -14,10 +14,13 @@ use knot_api::{
 };
 use knot_core::{
     clock::Timestamp,
-    replica::{ParseTokenError, Seen, Sight},
+    replica::{Absence, ParseTokenError, Seen, Sight},
 };
 
-use super::{Shown, seen_cookie, seen_cookie_name};
+use super::{
+    Shown,
+    cookies::{SEEN, WRITTEN},
+};
 use crate::{
     activity::notes::is_identified,
     app::{App, causality},
@@ -72,10 +75,11 @@ pub(crate) async fn track(app: &App, request: Request, next: impl Next) -> Respo
     let headers = request.headers();
     let prefers_available = preference(headers, PREFER_AVAILABLE).is_some();
     let has_header = headers.contains_key(CAUSALITY_HEADER);
-    let has_cookie = cookie(headers, seen_cookie_name(app.https)).is_some();
+    let stored = [WRITTEN, SEEN].map(|cookie| cookie.read(headers, app.https));
+    let has_cookie = stored.iter().any(Option::is_some);
     let client = Client::of(&request, prefers_available, app.https);
     let sight = if request.method().is_safe() { Sight::Read } else { Sight::Written };
-    let (mut seen, tolerance) = match read(headers, app.https) {
+    let (mut seen, tolerance) = match merge(stored.into_iter().flatten(), headers) {
         Ok(seen) if client == Client::Strict => (seen, Tolerance::Strict),
         Ok(seen) => (seen, Tolerance::Available),
         Err(ParseTokenError) => (Seen::default(), Tolerance::Invalid),
@@ -118,22 +122,27 @@ pub(crate) async fn track(app: &App, request: Request, next: impl Next) -> Respo
         headers.insert(CAUSALITY_HEADER, value);
     }
     let has_changed = has_cookie && reports_loss && !lag.missing.is_empty();
-    if (has_changed || (is_new && shown.is_some_and(|shown| shown.to_browser)))
-        && let Ok(value) = seen_cookie(&seen, app.https).parse()
+    let is_for_browser = is_new && shown.is_some_and(|shown| shown.to_browser);
+    if (has_changed || is_for_browser)
+        && let Some(cookie) = SEEN.set(&seen, app.https)
     {
-        headers.append(header::SET_COOKIE, value);
+        headers.append(header::SET_COOKIE, cookie);
+    }
+    let has_lost = has_changed && lag.missing.iter().any(|one| one.absence == Absence::Lost);
+    if (has_lost || (is_for_browser && sight == Sight::Written))
+        && let Some(cookie) = WRITTEN.set(&seen.written(), app.https)
+    {
+        headers.append(header::SET_COOKIE, cookie);
     }
     response
 }
 
-/// Returns what a client has seen, from its headers and, for browsers, its cookie. An invalid cookie
-/// is ignored, since no user wrote it.
-fn read(headers: &HeaderMap, https: bool) -> Result<Seen, ParseTokenError> {
-    let now = Timestamp::now();
-    let stored = cookie(headers, seen_cookie_name(https));
-    let mut seen = stored.and_then(|text| Seen::from_text(text, now).ok()).unwrap_or_default();
+/// Returns what a client has seen, from the tokens in its cookies and in its headers.
+fn merge(stored: impl Iterator<Item = Seen>, headers: &HeaderMap) -> Result<Seen, ParseTokenError> {
+    let mut seen = Seen::default();
+    stored.for_each(|token| seen.merge(token));
     for value in headers.get_all(CAUSALITY_HEADER) {
-        seen.merge(Seen::from_text(value.to_str().unwrap_or_default(), now)?);
+        seen.merge(Seen::from_text(value.to_str().unwrap_or_default(), Timestamp::now())?);
     }
     Ok(seen)
 }

@@ -37,6 +37,19 @@ async fn users_who_change_sides_keep_their_answers() {
 }
 
 #[tokio::test]
+async fn a_late_response_to_a_read_does_not_make_a_browser_forget_its_write() {
+    let (cluster, [a, b]) = partitioned().await;
+    let mut browser = cluster.a.sign_in_browser("root").await;
+    let late = page(&mut browser.clone(), &a.base, "/spaces/web/settings").await;
+    assert!(late.cookies().contains("knot_causality="));
+    let saved = browser.patch("/spaces/web", json!({"note": "new"})).await;
+    keep_cookies(&mut browser, &saved);
+    keep_cookies(&mut browser, &late);
+    let other = page(&mut browser, &b.base, "/spaces/web/settings").await;
+    assert!(other.text.contains("Your latest changes are on alpha"), "{}", other.text);
+}
+
+#[tokio::test]
 async fn changes_of_others_cause_no_mark() {
     let (_cluster, [a, b]) = partitioned().await;
     Program::available().note(&a, "by another client").await.ok();
@@ -282,9 +295,10 @@ async fn a_write_that_dies_with_its_server_blocks_nobody() {
 
     // The removal has ended the session, which only alpha had recorded.
     let signed_in = cluster.b.sign_in_browser("root").await;
-    let seen = browser.cookies.split("; ").find(|pair| pair.starts_with("knot_causality="));
-    let cookies = signed_in.cookies.split("; ").filter(|pair| !pair.starts_with("knot_causality="));
-    browser.cookies = cookies.chain(seen).collect::<Vec<_>>().join("; ");
+    let is_session = |pair: &&str| pair.starts_with("knot_session=");
+    let session = signed_in.cookies.split("; ").find(is_session);
+    let others = browser.cookies.split("; ").filter(|pair| !is_session(pair));
+    browser.cookies = others.chain(session).collect::<Vec<_>>().join("; ");
     // The user sees no response to these.
     page(&mut browser, &b.base, "/search?q=web").await;
     for is_reported in [true, false] {
