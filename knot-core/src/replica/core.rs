@@ -385,6 +385,7 @@ impl Core {
             }
             Input::Tick(wall) => {
                 self.wall = wall;
+                self.shown.marks.release();
                 let outputs = self.gossip.tick(now);
                 self.gossip_outputs(now, outputs, effects);
                 self.sync_input(now, SyncInput::Tick, effects);

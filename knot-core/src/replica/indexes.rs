@@ -36,8 +36,8 @@ struct Shared<E, K> {
     marks: Arc<Marks>,
     /// Whether to leave out documents that a later one with their natural key supersedes.
     only_latest: bool,
-    /// `None` before the first query, and after `keys` has panicked.
-    entries: Mutex<Option<Entries<E, K>>>,
+    /// `None` before the first query, while the index is far behind, and after `keys` has panicked.
+    entries: Arc<Mutex<Option<Entries<E, K>>>>,
 }
 
 struct Entries<E, K> {
@@ -51,7 +51,7 @@ impl Replica {
     /// Returns an index of the documents of a type. It is built by its first query.
     ///
     /// `keys` returns any number of keys for a document: an array, an `Option` or a `Vec`. They must
-    /// follow from that document alone, because `keys` runs again only when the document changes.
+    /// follow from that document alone, because `keys` need not run again until the document changes.
     /// It runs on the thread of a query, and must not query this index.
     ///
     /// ```
@@ -120,12 +120,16 @@ impl Replica {
             keys.dedup();
             keys
         };
+        let entries = Arc::new(Mutex::new(None));
+        let stale = Arc::clone(&entries);
+        // A query that has the lock replaces the entries itself.
+        let release = move || drop(stale.try_lock().and_then(|mut entries| entries.take()));
         Index(Arc::new(Shared {
             shown: Arc::clone(&self.shown),
             keys: Box::new(keys),
-            marks: self.shown.marks.register(E::KIND),
+            marks: self.shown.marks.register(E::KIND, Box::new(release)),
             only_latest,
-            entries: Mutex::new(None),
+            entries,
         }))
     }
 }
@@ -176,7 +180,7 @@ impl<E: Entity, K: Ord + Clone + Send + Sync + 'static> Index<E, K> {
                 let is_hidden = *only_latest && natural_keys::is_superseded(index, doc);
                 (doc.uuid, entry.filter(|_| !is_hidden).cloned())
             };
-            match marks.take().filter(|_| slot.is_some()) {
+            match marks.take(index.documents.len()).filter(|_| slot.is_some()) {
                 Some(marked) => {
                     // A change can supersede the earlier documents of its natural key.
                     let with_earlier = |uuid| {

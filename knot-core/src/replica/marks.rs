@@ -1,7 +1,11 @@
 //! The documents that have changed since an index was last brought up to date.
+//!
+//! Until then, the index keeps their earlier states in memory. So an index that is far behind drops
+//! its entries, and its next query rebuilds it.
 
 use std::{
     collections::HashSet,
+    fmt,
     sync::{Arc, Weak},
 };
 
@@ -10,28 +14,43 @@ use uuid::Uuid;
 
 use crate::id::{DocId, Kind};
 
-/// The maximum number of marks for one index. With more, its next query rebuilds it.
+/// An index of `n` documents is far behind with more than `n / REBUILD_FACTOR` marks. So rebuilding
+/// costs at most this many documents for each change.
+const REBUILD_FACTOR: usize = 4;
+/// The range of that limit.
+const MIN_MARKS: usize = 1_024;
 const MAX_MARKS: usize = 16_384;
 
+/// Drops the entries of an index.
+type Release = Box<dyn Fn() + Send + Sync>;
+
 /// The changed documents of one index.
-#[derive(Debug)]
 pub(super) struct Marks {
     kind: Kind,
-    /// `None` stands for all documents.
-    changed: Mutex<Option<HashSet<Uuid>>>,
+    /// The marked documents, and their limit. `None` stands for all documents.
+    changed: Mutex<Option<(HashSet<Uuid>, usize)>>,
+    release: Release,
+}
+
+impl fmt::Debug for Marks {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Marks").field("kind", &self.kind).finish_non_exhaustive()
+    }
 }
 
 impl Marks {
-    /// Returns the marked documents, or `None` for all of them, and clears the marks.
-    pub(super) fn take(&self) -> Option<HashSet<Uuid>> {
-        self.changed.lock().replace(HashSet::new())
+    /// Returns the marked documents, or `None` for all of them, and clears the marks. A rebuild
+    /// would read at most `documents`.
+    pub(super) fn take(&self, documents: usize) -> Option<HashSet<Uuid>> {
+        let limit = (documents / REBUILD_FACTOR).clamp(MIN_MARKS, MAX_MARKS);
+        self.changed.lock().replace((HashSet::new(), limit)).map(|(marked, _)| marked)
     }
 
     fn add(&self, documents: impl Iterator<Item = DocId>) {
         let mut changed = self.changed.lock();
-        let Some(marked) = &mut *changed else { return };
+        let Some((marked, limit)) = &mut *changed else { return };
         marked.extend(documents.filter(|doc| doc.kind == self.kind).map(|doc| doc.uuid));
-        if marked.len() > MAX_MARKS {
+        if marked.len() > *limit {
             *changed = None;
         }
     }
@@ -43,8 +62,8 @@ pub(super) struct AllMarks(Mutex<Vec<Weak<Marks>>>);
 
 impl AllMarks {
     /// Returns the marks for a new index.
-    pub(super) fn register(&self, kind: Kind) -> Arc<Marks> {
-        let marks = Arc::new(Marks { kind, changed: Mutex::new(None) });
+    pub(super) fn register(&self, kind: Kind, release: Release) -> Arc<Marks> {
+        let marks = Arc::new(Marks { kind, changed: Mutex::new(None), release });
         let mut all = self.0.lock();
         all.retain(|marks| marks.strong_count() > 0);
         all.push(Arc::downgrade(&marks));
@@ -58,6 +77,15 @@ impl AllMarks {
             marks.add(documents.clone());
         }
     }
+
+    /// Drops the entries of the indexes that are far behind. That takes time, so do not call it while
+    /// readers wait.
+    pub(super) fn release(&self) {
+        let all: Vec<_> = self.0.lock().iter().filter_map(Weak::upgrade).collect();
+        for marks in all.iter().filter(|marks| marks.changed.lock().is_none()) {
+            (marks.release)();
+        }
+    }
 }
 
 #[cfg(test)]
@@ -67,14 +95,16 @@ mod tests {
     #[test]
     fn an_index_that_nobody_queries_holds_a_bounded_number_of_marks() {
         let (all, kind) = (AllMarks::default(), Kind::new("task"));
-        let marks = all.register(kind);
+        let marks = all.register(kind, Box::new(|| ()));
         let documents =
             |kind, count| (0..count as u128).map(move |n| DocId { kind, uuid: Uuid::from_u128(n) });
-        assert_eq!(marks.take(), None);
-        all.add(&documents(kind, MAX_MARKS));
-        all.add(&documents(Kind::new("other"), MAX_MARKS + 1));
-        assert_eq!(marks.take().map(|marked| marked.len()), Some(MAX_MARKS));
-        all.add(&documents(kind, MAX_MARKS + 1));
-        assert_eq!(marks.take(), None);
+        for (size, limit) in [(0, MIN_MARKS), (10_000, 2_500), (usize::MAX, MAX_MARKS)] {
+            marks.take(size);
+            all.add(&documents(kind, limit));
+            all.add(&documents(Kind::new("other"), limit + 1));
+            assert_eq!(marks.take(size).map(|marked| marked.len()), Some(limit));
+            all.add(&documents(kind, limit + 1));
+            assert_eq!(marks.take(size), None);
+        }
     }
 }

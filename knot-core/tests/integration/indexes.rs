@@ -22,6 +22,7 @@ use proptest::{prelude::*, strategy::ValueTree as _, test_runner::TestRunner};
 use uuid::Uuid;
 
 use crate::{
+    library::fixture::until,
     thing::{Op, Thing},
     wires::Wires,
 };
@@ -239,5 +240,23 @@ async fn the_closure_runs_once_for_each_change_and_may_panic() {
     assert!(catch_unwind(AssertUnwindSafe(|| index.count())).is_err());
     write(&replica, 1, "a", 1).await;
     assert_eq!(numbers(&index.take(9)), [1, 3, 4, 0, 2]);
+    service.stop().await;
+}
+
+#[tokio::test]
+async fn an_index_that_is_far_behind_frees_its_entries() {
+    const THINGS: u64 = 1_100;
+    let (service, replica) = start();
+    let key = Arc::new(());
+    let shared = Arc::clone(&key);
+    let index = replica.index(move |thing: &Doc<Thing>| [(thing.count, Arc::clone(&shared))]);
+    write(&replica, 0, "a", THINGS).await;
+    assert_eq!(index.count(), 1);
+    assert!(Arc::strong_count(&key) > 2);
+    for n in 1..THINGS {
+        write(&replica, n, "a", n).await;
+    }
+    until("the entries to be dropped", || Arc::strong_count(&key) == 2).await;
+    assert_eq!(numbers(&index.rev().take(2)), [0, u128::from(THINGS - 1)]);
     service.stop().await;
 }

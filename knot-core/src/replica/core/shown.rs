@@ -68,6 +68,7 @@ impl Shown {
             }));
         });
         self.watches.notify(changed);
+        self.marks.release();
     }
 
     /// Returns the fingerprint of everything held.
