@@ -15,7 +15,7 @@ mod restore;
 mod serve;
 mod set_up;
 
-use std::{io, path::PathBuf, process::ExitCode, time::Duration};
+use std::{ffi::c_long, io, path::PathBuf, process::ExitCode, time::Duration};
 
 use clap::{CommandFactory as _, FromArgMatches as _, Parser, Subcommand};
 use knot_input::duration;
@@ -35,6 +35,10 @@ use self::commands::{
 
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
+
+/// How long the allocator keeps freed memory, in milliseconds. With its default of a second, a busy
+/// server needs up to twice as much.
+const PURGE_DELAY: c_long = 10;
 
 /// The exit code if the reader of stdout has gone, as if SIGPIPE had ended the program.
 const OUTPUT_CLOSED: u8 = 141;
@@ -250,6 +254,7 @@ fn main() -> ExitCode {
             "cannot use the file in SSL_CERT_FILE: {error}; save it as UTF-8 without a BOM"
         ));
     }
+    mimalloc::option_set(mimalloc::sys::mi_option_purge_delay, PURGE_DELAY);
     // reqwest and bollard use the provider that the process has installed.
     rustls::crypto::ring::default_provider().install_default().ok();
     let is_set = |variable: &str| std::env::var_os(variable).is_some();
