@@ -154,19 +154,32 @@ impl Browser {
         }
     }
 
+    /// Waits until a control exists, the page's modules have run, and its form has been sent. Returns
+    /// a JavaScript expression for it.
+    async fn control(&mut self, selector: &str) -> String {
+        let element = format!("document.querySelector({selector:?})");
+        let is_sending = format!("{element}.form?.querySelector('[aria-busy=true]')");
+        self.until(&format!("{element} && document.readyState === 'complete' && !{is_sending}"))
+            .await;
+        element
+    }
+
     pub(crate) async fn fill(&mut self, selector: &str, text: &str) {
-        self.value(&format!("document.querySelector({selector:?}).focus()")).await;
+        let field = self.control(selector).await;
+        self.value(&format!("{field}.focus()")).await;
         self.write(text).await;
     }
 
     /// Types over the text of a field.
     pub(crate) async fn replace(&mut self, selector: &str, text: &str) {
-        self.value(&format!("document.querySelector({selector:?}).select()")).await;
+        let field = self.control(selector).await;
+        self.value(&format!("{field}.select()")).await;
         self.fill(selector, text).await;
     }
 
     pub(crate) async fn click(&mut self, selector: &str) {
-        self.value(&format!("document.querySelector({selector:?}).click()")).await;
+        let control = self.control(selector).await;
+        self.value(&format!("{control}.click()")).await;
     }
 
     /// Waits until the page has an element for `selector`, and its modules have run.

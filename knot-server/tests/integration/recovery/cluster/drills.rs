@@ -115,14 +115,7 @@ fn silent_monitor() {
     let (_, received) = listen(&cluster);
     let wait_for = |text| eventually(text, || received.lock().contains(text).then_some(()));
     wait_for("/heartbeat");
-    cluster.servers[0].succeed(&[
-        "backup",
-        "schedule",
-        "--drill-interval",
-        "2s",
-        "--rto-goal",
-        "2s",
-    ]);
+    cluster.servers[0].succeed(&["backup", "schedule", "--drill-interval", "2s"]);
     eventually("a drill", || {
         (cluster.get(0, "/backups").ok()["drills"][0]["passed"] == true).then_some(())
     });
@@ -132,6 +125,8 @@ fn silent_monitor() {
     fs::rename(cluster.beside("store"), cluster.beside("gone")).unwrap();
     cluster.run(0);
     received.lock().clear();
+    // A drill is overdue after two intervals and this goal. Until now, a slow one raised no alarm.
+    cluster.servers[0].succeed(&["backup", "schedule", "--rto-goal", "2s"]);
     wait_for("No drill has run for");
     assert!(!received.lock().contains("/heartbeat"));
     let Some(mut browser) = open_page(&cluster) else { return };
