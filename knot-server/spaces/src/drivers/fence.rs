@@ -14,11 +14,7 @@ pub(super) fn check(
     let (own, others): (Vec<_>, Vec<_>) =
         present.into_iter().partition(|found| found.labels.owner == wanted.owner);
     if let Some(found) = others.into_iter().find(|found| found.state == State::Running) {
-        return Err(if found.labels.generation > wanted.generation {
-            StartError::Newer(Box::new(found))
-        } else {
-            StartError::Elsewhere(Box::new(found))
-        });
+        return Err(in_the_way(wanted, found));
     }
     // The newest instance decides: if it is newer than the start, older ones do not matter.
     let latest = own.into_iter().max_by_key(|found| found.labels.generation);
@@ -38,6 +34,28 @@ pub(super) fn check(
     match found.state {
         State::Ended(ended) => Err(StartError::Ended { ended }),
         State::Created | State::Running => Ok(Some(found)),
+    }
+}
+
+/// Checks a start again after it has created its instance, and before that runs. Of two servers that
+/// start a space at the same time, at least one then sees the other's instance, and the later term wins.
+pub(super) fn check_rivals(wanted: &Labels, present: Vec<Instance>) -> Result<(), StartError> {
+    let is_rival = |found: &Instance| match found.state {
+        _ if found.labels.owner == wanted.owner => false,
+        State::Running => true,
+        // In the same term, neither server may remove the other's instance.
+        State::Created => found.labels.generation.term != wanted.generation.term,
+        State::Ended(_) => false,
+    };
+    present.into_iter().find(is_rival).map_or(Ok(()), |found| Err(in_the_way(wanted, found)))
+}
+
+/// Returns the error for an instance of another server.
+fn in_the_way(wanted: &Labels, found: Instance) -> StartError {
+    if found.labels.generation > wanted.generation {
+        StartError::Newer(Box::new(found))
+    } else {
+        StartError::Elsewhere(Box::new(found))
     }
 }
 
@@ -92,5 +110,19 @@ mod tests {
         assert_eq!(code(vec![instance(labels(9, 3, 1), State::Running)]), "newer-generation");
         assert_eq!(code(vec![instance(labels(9, 1, 5), State::Ended(Ended::default()))]), "free");
         assert_eq!(code(vec![instance(labels(9, 1, 5), State::Created)]), "free");
+    }
+
+    #[test]
+    fn of_two_starts_at_the_same_time_the_later_term_wins() {
+        let code = |found, state| {
+            let checked = check_rivals(&labels(1, 2, 5), vec![instance(found, state)]);
+            checked.map_or_else(|error| error.code(), |()| "free")
+        };
+        assert_eq!(code(labels(9, 1, 6), State::Created), "runs-elsewhere");
+        assert_eq!(code(labels(9, 3, 1), State::Created), "newer-generation");
+        assert_eq!(code(labels(9, 2, 1), State::Running), "runs-elsewhere");
+        assert_eq!(code(labels(9, 2, 1), State::Created), "free");
+        assert_eq!(code(labels(9, 3, 1), State::Ended(Ended::default())), "free");
+        assert_eq!(code(labels(1, 2, 5), State::Created), "free");
     }
 }

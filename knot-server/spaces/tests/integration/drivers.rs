@@ -334,6 +334,17 @@ async fn servers_leave_each_others_instances_alone_but_share_volumes(fixture: &F
     assert!(matches!(&error, StartError::Elsewhere(found) if **found == started), "{error}");
     assert_eq!(fixture.list().await, std::slice::from_ref(&started));
     stop(fixture, &started).await;
+    if matches!(fixture.platform, Platform::Docker | Platform::Podman) {
+        // The old home restarts the space just when the new one starts it.
+        let (again, new_home, progress) =
+            (fixture.spec(2), fixture.other_home(), Progress::ignored());
+        let both =
+            tokio::join!(fixture.driver.start(&again, &progress), new_home.start(&spec, &progress));
+        assert!(both.0.is_err() || both.1.is_err(), "the space runs twice: {both:?}");
+        for winner in [both.0, both.1].into_iter().flatten() {
+            stop(fixture, &winner).await;
+        }
+    }
     // A volume belongs to the space, and follows it to another server on the same engine.
     let count = async || {
         let found = fixture.driver.list_volumes().await.unwrap().unwrap_or_default();

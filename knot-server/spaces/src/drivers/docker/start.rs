@@ -23,7 +23,7 @@ use super::{
 };
 use crate::drivers::{
     Error, Instance, InstanceId, InstanceSpec, Labels, Progress, StartError, State, VolumeError,
-    fence::check,
+    fence::{check, check_rivals},
 };
 
 /// How long after a name conflict the container with that name may take to appear.
@@ -266,7 +266,13 @@ impl Docker {
                 firewall::separate_users().await;
             }
         };
-        tokio::join!(complete, separate).0?;
+        let labels = spec.labels(self.owner);
+        let present = find(client, Labels::filters_by_space(labels.owner.cluster, labels.space));
+        let (completed, present, ()) = tokio::join!(complete, present, separate);
+        let present =
+            present.map_err(|failure| self.flavour.engine("look for the space", failure))?;
+        check_rivals(&labels, present)?;
+        completed?;
         progress.line("the agent is in the container");
         with_timeout(OPERATION_TIMEOUT, client.api.start_container(id, None))
             .await
