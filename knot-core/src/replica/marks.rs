@@ -14,10 +14,10 @@ use uuid::Uuid;
 
 use crate::id::{DocId, Kind};
 
-/// An index of `n` documents is far behind with more than `n / REBUILD_FACTOR` marks. So rebuilding
-/// costs at most this many documents for each change.
+/// Among `n` documents, an index is far behind with more than `n / REBUILD_FACTOR` marks. So a rebuild
+/// reads at most this many documents for each change, unless the limit is [`MAX_MARKS`].
 const REBUILD_FACTOR: usize = 4;
-/// The range of that limit.
+/// The lowest and the highest limit.
 const MIN_MARKS: usize = 1_024;
 const MAX_MARKS: usize = 16_384;
 
