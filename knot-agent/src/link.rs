@@ -14,11 +14,12 @@ use knot_protocol::{
     net::{
         KeyFingerprint, KeyPair, dial_socket, keys,
         liveness::{self, CONNECT_TIMEOUT},
+        packets,
         tls::{self, Accept, KeyStatus, client_config},
     },
     wire::{self, MAX_AGENT_FRAME, read_known_frame, write_frame},
 };
-use quinn::{ClientConfig, Endpoint, RecvStream, SendStream, TokioRuntime};
+use quinn::{ClientConfig, Endpoint, RecvStream, Runtime as _, SendStream, TokioRuntime};
 use rustix::{
     net::{SocketType, sockopt::socket_type},
     process::{DumpableBehavior, set_dumpable_behavior},
@@ -128,6 +129,7 @@ pub(crate) async fn connect(
         if listed.contains(key) { KeyStatus::Accepted } else { KeyStatus::Unknown }
     };
     let config = client_config(key, chain, Accept::Known(Arc::new(verifier)), protocol)?;
+    let config = packets::dialling(config);
     let connected = async {
         let mut listed = pin!(connect_at(endpoint.clone(), config.clone(), server.address));
         let elsewhere = connect_elsewhere(endpoint, &config, server);
@@ -184,7 +186,8 @@ pub fn endpoint() -> io::Result<Endpoint> {
         Some(socket) => socket,
         None => dial_socket()?,
     };
-    Endpoint::new(tls::endpoint(), None, socket, Arc::new(TokioRuntime))
+    let socket = TokioRuntime.wrap_udp_socket(socket)?;
+    packets::endpoint(tls::endpoint(), None, socket, Arc::new(TokioRuntime))
 }
 
 /// Takes the UDP socket at stdin, if there is one.

@@ -12,7 +12,7 @@ use std::{
 use bytes::{Bytes, BytesMut};
 use knot_protocol::{
     agent::{CommandSpec, Exit, FromAgent, MAX_CHUNK, ToAgent},
-    wire::{self, MAX_AGENT_FRAME, read_raw, write_data_frame, write_frame},
+    wire::{self, MAX_AGENT_FRAME, read_raw, write_frame},
 };
 use quinn::{RecvStream, SendStream};
 use rustix::process::Signal;
@@ -33,6 +33,9 @@ use crate::{
 
 /// Number of input chunks that wait if the command does not read.
 const INPUT_QUEUE_CAPACITY: usize = 4;
+/// Size of the buffers for the output of a transfer, in bytes. Its chunks are sent without a copy. With
+/// smaller buffers, the allocator would return memory to the system and request it again all the time.
+const TRANSFER_BUFFER_SIZE: usize = 512 << 10;
 /// How long to wait for more output of a command that ends with its first process, if background
 /// processes hold its outputs open.
 const OUTPUT_IDLE_TIMEOUT: Duration = Duration::from_millis(200);
@@ -151,10 +154,10 @@ async fn forward_output<R: AsyncRead + Unpin>(
         let is_ending = ended.is_some() && ends_with == EndsWith::FirstProcess;
         let chunk = tokio::select! {
             more = output.next(), if output.is_open() => {
-                more.then_some((FromAgent::Stdout(Bytes::new()), &output.chunk))
+                more.then_some((FromAgent::Stdout(Bytes::new()), output.take()))
             }
             more = stderr.next(), if stderr.is_open() => {
-                more.then_some((FromAgent::Stderr(Bytes::new()), &stderr.chunk))
+                more.then_some((FromAgent::Stderr(Bytes::new()), stderr.take()))
             }
             exit = child.ended(), if ended.is_none() => {
                 ended = Some(exit);
@@ -171,7 +174,9 @@ async fn forward_output<R: AsyncRead + Unpin>(
         if is_ending {
             remaining = remaining.saturating_sub(chunk.len());
         }
-        write_data_frame(send, &empty, chunk, MAX_AGENT_FRAME).await?;
+        let head = wire::encode_head(&empty, chunk.len(), MAX_AGENT_FRAME)?;
+        let sent = send.write_all_chunks(&mut [head.into(), chunk]).await;
+        sent.map_err(|error| wire::Error::Stream(error.into()))?;
     }
 }
 
@@ -180,22 +185,37 @@ struct Source<R> {
     stream: Option<R>,
     /// The last chunk that was read.
     chunk: BytesMut,
+    /// Whether the chunk before it was full.
+    is_transfer: bool,
 }
 
 impl<R: AsyncRead + Unpin> Source<R> {
     fn new(stream: Option<R>) -> Self {
-        Self { stream, chunk: BytesMut::new() }
+        Self { stream, chunk: BytesMut::new(), is_transfer: false }
     }
 
     fn is_open(&self) -> bool {
         self.stream.is_some()
     }
 
+    /// Removes the last chunk. A short one is copied, or it would keep the whole buffer in memory.
+    fn take(&mut self) -> Bytes {
+        self.is_transfer = self.chunk.len() == MAX_CHUNK;
+        if self.is_transfer {
+            return self.chunk.split().freeze();
+        }
+        let copy = Bytes::copy_from_slice(&self.chunk);
+        self.chunk.clear();
+        copy
+    }
+
     /// Reads the next chunk; `false` at the end. Cancel safe.
     async fn next(&mut self) -> bool {
         let Some(stream) = &mut self.stream else { return pending().await };
-        self.chunk.clear();
-        self.chunk.reserve(MAX_CHUNK);
+        if !self.chunk.try_reclaim(MAX_CHUNK) {
+            let size = if self.is_transfer { TRANSFER_BUFFER_SIZE } else { MAX_CHUNK };
+            self.chunk = BytesMut::with_capacity(size);
+        }
         let mut space = (&mut *stream).take(MAX_CHUNK as u64);
         match space.read_buf(&mut self.chunk).await {
             Ok(n) if n > 0 => return true,

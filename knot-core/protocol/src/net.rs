@@ -6,6 +6,8 @@ mod congestion;
 pub mod keys;
 #[cfg(feature = "net")]
 pub mod liveness;
+#[cfg(feature = "net")]
+pub mod packets;
 mod public_key;
 #[cfg(feature = "net")]
 pub mod tls;

@@ -83,7 +83,7 @@ pub fn encode_frame<T: Serialize>(value: &T, limit: usize) -> Result<Vec<u8>, Er
 /// Encodes a frame up to its last item, a byte string of `length` bytes, which the caller appends.
 ///
 /// `empty` is the value with an empty byte string in that place.
-fn encode_head<T: Serialize>(empty: &T, length: usize, limit: usize) -> Result<Vec<u8>, Error> {
+pub fn encode_head<T: Serialize>(empty: &T, length: usize, limit: usize) -> Result<Vec<u8>, Error> {
     let mut head = encode_frame(empty, limit)?;
     if head.pop() != Some(EMPTY_BYTES) {
         return Err(Error::Unencodable(serde::ser::Error::custom(

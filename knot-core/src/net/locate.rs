@@ -53,6 +53,7 @@ pub(super) async fn connect(
     });
     let own = shared.own_keys.for_peer(expected.unwrap_or(shared.identity.server));
     let config = tls::client_config(&own.key, own.chain, Accept::Known(verifier), protocol)?;
+    let config = knot_protocol::net::packets::dialling(config);
     let connecting = shared.endpoint.connect_with(config, address, "knot")?;
     Ok(timeout(CONNECT_TIMEOUT, connecting).await.map_err(|_| Unreached::NoReply(address))??)
 }

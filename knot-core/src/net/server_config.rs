@@ -41,4 +41,5 @@ pub(super) fn server_config(
         peer::PROBE_ALPN,
     ];
     tls::server_config(&credentials.key, credentials.chain, verifier, &protocols)
+        .map(knot_protocol::net::packets::accepting)
 }

@@ -8,6 +8,7 @@ use std::{
     time::Instant,
 };
 
+use knot_protocol::net::packets;
 use quinn::{AsyncTimer, AsyncUdpSocket, Endpoint, Runtime, TokioRuntime};
 use tokio_util::sync::CancellationToken;
 
@@ -58,16 +59,14 @@ impl Socket {
         let mut endpoint = tls::endpoint();
         let runtime = Arc::new(Cancellable(release));
         let unknown = SocketAddr::from(([0, 0, 0, 0], 0));
-        let (address, result) = match self {
-            Self::Udp(socket) => {
-                (socket.local_addr(), Endpoint::new(endpoint, config, socket, runtime))
-            }
+        let (address, socket) = match self {
+            Self::Udp(socket) => (socket.local_addr(), runtime.wrap_udp_socket(socket)),
             Self::Other { socket, seed } => {
                 endpoint.rng_seed(Some(seed));
-                let address = socket.local_addr();
-                (address, Endpoint::new_with_abstract_socket(endpoint, config, socket, runtime))
+                (socket.local_addr(), Ok(socket))
             }
         };
+        let result = socket.and_then(|socket| packets::endpoint(endpoint, config, socket, runtime));
         result.map_err(|source| Error::Listen { address: address.unwrap_or(unknown), source })
     }
 }

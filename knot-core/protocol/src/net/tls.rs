@@ -122,7 +122,7 @@ pub fn server_config(
     let quic = QuicServerConfig::try_from(tls)
         .map_err(|_| TlsError::General("no QUIC cipher suite".to_owned()))?;
     let mut config = quinn::ServerConfig::with_crypto(Arc::new(quic));
-    config.transport_config(Arc::new(transport(MAX_CLIENT_STREAMS)));
+    config.transport_config(Arc::new(transport(MAX_CLIENT_STREAMS, MAX_PACKET_SIZE)));
     Ok(config)
 }
 
@@ -146,7 +146,7 @@ pub fn client_config(
     let quic = QuicClientConfig::try_from(tls)
         .map_err(|_| TlsError::General("no QUIC cipher suite".to_owned()))?;
     let mut config = quinn::ClientConfig::new(Arc::new(quic));
-    config.transport_config(Arc::new(transport(MAX_SERVER_STREAMS)));
+    config.transport_config(Arc::new(transport(MAX_SERVER_STREAMS, MAX_PACKET_SIZE)));
     Ok(config)
 }
 
@@ -154,12 +154,10 @@ pub fn client_config(
 /// datagrams are dropped.
 const DATAGRAM_BUFFER_SIZE: usize = 64 << 10;
 
-/// Largest UDP payload to try, in bytes. It fits into a jumbo frame.
+/// Largest UDP payload to try on a plain socket, in bytes; see [`packets`](super::packets).
 ///
 /// Path MTU discovery ([RFC 8899](https://www.rfc-editor.org/rfc/rfc8899)) finds out what a path
-/// supports. Large packets matter, because most of the cost of a transfer is per packet. The limit
-/// comes from quinn, which passes ten packets to the system at a time: the system accepts 65,487
-/// bytes in total and silently drops more, which would look like a path with a small MTU.
+/// supports.
 const MAX_PACKET_SIZE: u16 = 6_500;
 
 /// Returns the key that the other end of a connection has presented.
@@ -168,7 +166,7 @@ pub fn key_of(connection: &quinn::Connection) -> Option<KeyFingerprint> {
     KeyFingerprint::of_certificate(chain.first()?).ok()
 }
 
-/// Returns the endpoint configuration of servers and agents.
+/// Returns the configuration of an endpoint on a plain socket.
 pub fn endpoint() -> quinn::EndpointConfig {
     let mut endpoint = quinn::EndpointConfig::default();
     // This cannot fail: the value is between 1,200 and 65,527.
@@ -184,15 +182,15 @@ const STREAM_WINDOW: u32 = 512 << 10;
 
 /// Number of streams that a client may open at the same time. An agent needs one for each
 /// connection to another space. Together, their windows have 128 MiB.
-const MAX_CLIENT_STREAMS: u32 = 256;
+pub(super) const MAX_CLIENT_STREAMS: u32 = 256;
 /// Number of streams that a server may open to its client at the same time. An agent serves 1,000
 /// sessions.
-const MAX_SERVER_STREAMS: u32 = 1_024;
+pub(super) const MAX_SERVER_STREAMS: u32 = 1_024;
 
-fn transport(max_streams: u32) -> quinn::TransportConfig {
+pub(super) fn transport(max_streams: u32, max_packet_size: u16) -> quinn::TransportConfig {
     let mut transport = quinn::TransportConfig::default();
     let mut lengths = quinn::MtuDiscoveryConfig::default();
-    lengths.upper_bound(MAX_PACKET_SIZE);
+    lengths.upper_bound(max_packet_size);
     transport
         .congestion_controller_factory(Arc::new(congestion::Factory))
         .mtu_discovery_config(Some(lengths))
