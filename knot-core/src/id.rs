@@ -110,12 +110,28 @@ impl TryFrom<String> for Kind {
 }
 
 /// A document's identifier: its kind, and a UUID that is unique within the kind.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[derive(Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct DocId {
     /// The document's type.
     pub kind: Kind,
     /// A UUIDv7, or a hash if the document has a natural key.
     pub uuid: Uuid,
+}
+
+/// Orders by kind, then by UUID, byte by byte. Numbers compare several times faster than arrays.
+impl Ord for DocId {
+    #[inline]
+    fn cmp(&self, other: &Self) -> Ordering {
+        let numbers = |doc: &Self| (u128::from_be_bytes(doc.kind.0), doc.uuid.as_u128());
+        numbers(self).cmp(&numbers(other))
+    }
+}
+
+impl PartialOrd for DocId {
+    #[inline]
+    fn partial_cmp(&self, other: &Self) -> Option<Ordering> {
+        Some(self.cmp(other))
+    }
 }
 
 impl fmt::Display for DocId {

@@ -5,6 +5,7 @@
 
 mod authored;
 mod batch;
+mod blocking;
 mod catch_up;
 mod changes;
 mod core;

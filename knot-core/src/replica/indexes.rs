@@ -261,6 +261,16 @@ impl<E: Entity, K: Ord + Clone> Entries<E, K> {
 
     /// Replaces the entries of a document. `current` is `None` if the document is gone.
     fn replace(&mut self, uuid: Uuid, current: Option<(Vec<K>, Doc<E>)>) {
+        // Most edits change no key, and moving the entries would take far longer.
+        if let Some((keys, doc)) = &current
+            && self.keys.get(&uuid).is_some_and(|known| **known == **keys)
+        {
+            for key in keys {
+                let rank = self.sorted.rank(|entry| compare(entry, key, uuid).is_lt());
+                self.sorted.replace(rank, (key.clone(), doc.clone()));
+            }
+            return;
+        }
         for key in self.keys.remove(&uuid).unwrap_or_default() {
             self.sorted.remove(self.sorted.rank(|entry| compare(entry, &key, uuid).is_lt()));
         }

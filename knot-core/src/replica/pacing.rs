@@ -1,7 +1,7 @@
 //! Combines the updates of many small commits into one message.
 //!
 //! A peer wakes up and commits for each message, which takes far longer than applying one change.
-//! So while commits follow each other very closely, their updates wait for a few milliseconds. Any
+//! So in a long series of quick commits, their updates wait for a few milliseconds. Any
 //! other message sends them at once, so the order stays the same, and nobody who asks has to wait.
 
 use std::time::Duration;
@@ -12,9 +12,10 @@ use crate::{
 };
 
 /// The longest time for which updates wait.
-const WINDOW: Duration = Duration::from_millis(4);
-/// After a window with more messages of updates than this, those of the next window wait.
-const MAX_SINGLE_MESSAGES: usize = 4;
+const WINDOW: Duration = Duration::from_millis(8);
+/// Updates begin to wait after this many messages with updates, if they came within [`SERIES_TIME`].
+const SERIES_LEN: usize = 128;
+const SERIES_TIME: Duration = Duration::from_millis(500);
 /// Maximum size of the changes that wait, in bytes.
 const MAX_WAITING_BYTES: usize = 64 << 10;
 
@@ -22,7 +23,7 @@ type Sends = Vec<(Vec<ServerId>, Message)>;
 
 #[derive(Default)]
 pub(super) struct Pacer {
-    /// The start of the current window, and its number of messages with updates.
+    /// The start of the current series or window, and its number of messages with updates.
     began: Duration,
     messages: usize,
     is_busy: bool,
@@ -34,8 +35,11 @@ impl Pacer {
     /// Returns what to send now, given the messages of a step.
     pub(super) fn pace(&mut self, now: Duration, sends: Sends) -> Sends {
         let mut due = Sends::new();
-        if now >= self.began + WINDOW {
-            self.is_busy = self.messages > MAX_SINGLE_MESSAGES && now < self.began + 2 * WINDOW;
+        let (length, needed) = if self.is_busy { (WINDOW, 2) } else { (SERIES_TIME, SERIES_LEN) };
+        let is_complete = !self.is_busy && self.messages >= SERIES_LEN;
+        if is_complete || now >= self.began + length {
+            // A window with one message saves nothing, and its writer may be waiting for the peers.
+            self.is_busy = self.messages >= needed && now < self.began + SERIES_TIME;
             (self.began, self.messages) = (now, 0);
             self.flush(&mut due);
         }
@@ -114,14 +118,29 @@ mod tests {
             let (mut pacer, pause) = (Pacer::default(), Duration::from_micros(micros.into()));
             (0..1_000).map(|n| pacer.pace(pause * n, to_peer(update(0))).len()).sum::<usize>()
         };
-        assert_eq!(messages(1_000), 1_000);
-        assert!(messages(250) < 100);
+        assert_eq!(messages(5_000), 1_000);
+        assert!(messages(1_000) < 250);
+        assert!(messages(250) < 160);
+    }
+
+    #[test]
+    fn a_writer_who_waits_for_the_peers_is_rarely_delayed() {
+        let (mut pacer, mut now, mut delayed) = (Pacer::default(), Duration::ZERO, 0);
+        for n in 0..1_000 {
+            now += Duration::from_micros(300);
+            pacer.pace(now, to_peer(update(n)));
+            if let Some(wake) = pacer.wake() {
+                (now, delayed) = (wake, delayed + 1);
+                assert_eq!(pacer.pace(now, Sends::new()).len(), 1);
+            }
+        }
+        assert!(delayed < 10, "{delayed}");
     }
 
     proptest! {
         #[test]
         fn everything_is_sent_in_order_and_in_time(
-            steps in prop::collection::vec((0..1_500_u64, prop::bool::weighted(0.1)), 0..200),
+            steps in prop::collection::vec((0..1_500_u64, prop::bool::weighted(0.1)), 0..400),
         ) {
             let (mut pacer, mut now) = (Pacer::default(), Duration::ZERO);
             let (mut given, mut sent) = (Vec::new(), Vec::new());

@@ -13,14 +13,14 @@ use bytes::Bytes;
 use parking_lot::Mutex;
 use rand::Rng as _;
 use tokio::{
-    runtime::{self, Handle, RuntimeFlavor},
+    runtime,
     sync::{mpsc, oneshot},
-    task::block_in_place,
     time::{Instant, Interval, MissedTickBehavior, interval, sleep_until},
 };
 
 use super::{
     CommitError, INPUT_QUEUE_CAPACITY, Replica,
+    blocking::{self, Permit},
     core::{Core, Effects, Input},
     pacing::Pacer,
 };
@@ -38,6 +38,8 @@ use crate::{
 const MAX_BATCH_LEN: usize = 128;
 /// How often the core receives the current time.
 const TICK_INTERVAL: Duration = Duration::from_millis(100);
+/// The longest commit after which a caller makes the next one itself.
+const QUICK_COMMIT: Duration = Duration::from_millis(2);
 /// How often to measure the round-trip times of the links.
 const ROUND_TRIP_INTERVAL: Duration = Duration::from_secs(2);
 
@@ -66,8 +68,7 @@ pub(super) enum Command {
 /// does.
 ///
 /// While the replica is idle and its store [is local](Store::is_local), callers on a multi-threaded
-/// runtime commit their edits themselves, within [`block_in_place`]. That saves two thread switches,
-/// but rules out edits from a `LocalSet` on such a runtime.
+/// runtime commit their edits themselves, as long as commits are quick. That saves two thread switches.
 #[derive(Debug)]
 pub struct Service {
     replica: Replica,
@@ -129,6 +130,8 @@ pub(super) struct Runner {
     queue: mpsc::Receiver<Command>,
     links: BTreeMap<ServerId, (u64, Box<dyn Outbox>)>,
     pacer: Pacer,
+    /// Whether the last commit with a caller's write had only that one, and was quick.
+    is_light: bool,
     /// When the replica was opened; its internal clock counts from here.
     began: Instant,
     /// When the core next needs the time, if that is before the next tick.
@@ -168,6 +171,7 @@ impl ReplicaTask {
             queue,
             links: BTreeMap::new(),
             pacer: Pacer::default(),
+            is_light: true,
             began,
             wake: None,
             measured: Duration::ZERO,
@@ -193,7 +197,7 @@ impl ReplicaTask {
     /// Runs the replica until it is stopped or its last handle is dropped.
     pub async fn run(mut self) {
         while self.run_once().await {}
-        let mut runner = self.runner.lock();
+        let mut runner = blocking::lock(&self.runner);
         let now = runner.began.elapsed();
         runner.core.tidy_up(now);
     }
@@ -206,10 +210,10 @@ impl ReplicaTask {
     /// Must be called within a tokio runtime with timers enabled.
     pub async fn run_once(&mut self) -> bool {
         let ticks = self.ticks.get_or_insert_with(ticks);
-        let wake = self.runner.lock().wake();
+        let wake = blocking::lock(&self.runner).wake();
         // The lock is held from receiving to committing, so that no caller overtakes the queue.
         let received = poll_fn(|context| {
-            let mut runner = self.runner.lock();
+            let mut runner = blocking::lock(&self.runner);
             runner.queue.poll_recv(context).map(|first| first.map(|first| runner.process(first)))
         });
         // `biased` keeps this deterministic, and ticks come first so that a full queue cannot delay
@@ -220,7 +224,7 @@ impl ReplicaTask {
             () = sleep_until(wake.unwrap_or_else(Instant::now)), if wake.is_some() => {}
             processed = received => return processed.is_some(),
         }
-        self.runner.lock().process(Command::Input(Input::Tick(Timestamp::now())));
+        blocking::lock(&self.runner).process(Command::Input(Input::Tick(Timestamp::now())));
         true
     }
 }
@@ -250,7 +254,21 @@ impl Runner {
             }
             next = if inputs.len() < MAX_BATCH_LEN { self.queue.try_recv().ok() } else { None };
         }
+        let is_write = |input: &&Input| {
+            matches!(
+                input,
+                Input::Edit { .. }
+                    | Input::Delete { .. }
+                    | Input::Batch { .. }
+                    | Input::WithMemo(..)
+                    | Input::PublishRecord { .. }
+            )
+        };
+        let writes = inputs.iter().filter(is_write).count();
         let mut effects = self.core.step(now, inputs);
+        if writes > 0 {
+            self.is_light = writes == 1 && self.began.elapsed() < now + QUICK_COMMIT;
+        }
         effects.sends = self.pacer.pace(now, effects.sends);
         if self.stopped.is_some() {
             self.pacer.flush(&mut effects.sends);
@@ -285,15 +303,17 @@ pub struct Link {
 impl Replica {
     /// Processes a write on this thread if that is allowed and nothing waits. Otherwise returns it.
     pub(super) fn process_if_idle(&self, input: Input) -> Option<Input> {
-        let may_block = Handle::try_current()
-            .is_ok_and(|runtime| runtime.runtime_flavor() == RuntimeFlavor::MultiThread);
-        let runner = self.runner.upgrade().filter(|_| may_block);
+        let runner = self.runner.upgrade();
         let runner = runner.as_deref().and_then(Mutex::try_lock);
-        let idle = runner.filter(|runner| runner.queue.is_empty() && !runner.queue.is_closed());
-        let Some(mut runner) = idle else { return Some(input) };
+        let idle = runner.filter(|runner| {
+            runner.is_light && runner.queue.is_empty() && !runner.queue.is_closed()
+        });
+        let Some((mut runner, _permit)) = idle.and_then(|idle| Some((idle, Permit::take()?)))
+        else {
+            return Some(input);
+        };
         let wake = runner.wake;
-        // Other tasks move to another thread, so a stalled disk does not stop them.
-        block_in_place(|| runner.process(Command::Input(input)));
+        runner.process(Command::Input(input));
         if runner.wake.is_some_and(|new| wake.is_none_or(|known| new < known)) {
             self.inputs.try_send(Command::Input(Input::Tick(Timestamp::now()))).ok();
         }

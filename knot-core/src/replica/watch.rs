@@ -4,12 +4,21 @@ use std::{
     collections::{BTreeSet, HashSet, VecDeque},
     fmt,
     sync::{Arc, Weak},
+    time::Duration,
 };
 
 use parking_lot::Mutex;
-use tokio::sync::Notify;
+use tokio::{
+    sync::Notify,
+    time::{Instant, timeout_at},
+};
 
 use crate::id::{DocId, Kind};
+
+/// The average time between two wake-ups of a [relaxed](Watch::relaxed) watch, at least.
+const RELAXED_INTERVAL: Duration = Duration::from_millis(10);
+/// The number of wake-ups that may follow each other faster.
+const RELAXED_BURST: u32 = 32;
 
 /// A subject that changed. Read the replica for its current state.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -41,6 +50,8 @@ impl Changed {
 #[derive(Debug)]
 pub struct Watch {
     shared: Arc<Shared>,
+    /// For a relaxed watch: when all its wake-ups so far would be over, at the average interval.
+    paid_until: Option<Instant>,
 }
 
 struct Shared {
@@ -60,17 +71,41 @@ impl fmt::Debug for Shared {
 struct Queue {
     order: VecDeque<Changed>,
     all: HashSet<Changed>,
+    /// Set while the reader wakes up by a timer, unless a record changes.
+    is_resting: bool,
 }
 
 impl Watch {
+    /// Lets the reader sleep for up to 10 ms while documents change hundreds of times a second. Many
+    /// changes at a time cost far less than a wake-up for each. Records still wake it at once.
+    ///
+    /// [`Watch::next`] then needs a tokio runtime with timers.
+    #[must_use]
+    pub fn relaxed(self) -> Self {
+        Self { paid_until: Some(Instant::now()), ..self }
+    }
+
     /// Waits for the next subject that changed. Cancel-safe.
     pub async fn next(&mut self) -> Changed {
         loop {
-            let notified = self.shared.notify.notified();
+            let rest =
+                self.paid_until.and_then(|paid| paid.checked_sub(RELAXED_INTERVAL * RELAXED_BURST));
+            let rest = rest.filter(|until| *until > Instant::now());
+            self.shared.queue.lock().is_resting = rest.is_some();
             if let Some(changed) = self.shared.take() {
                 return changed;
             }
-            notified.await;
+            let notified = self.shared.notify.notified();
+            match rest {
+                None => notified.await,
+                Some(until) => {
+                    if timeout_at(until, notified).await.is_ok() {
+                        continue;
+                    }
+                }
+            }
+            self.paid_until =
+                self.paid_until.map(|paid| paid.max(Instant::now()) + RELAXED_INTERVAL);
         }
     }
 
@@ -99,13 +134,17 @@ impl Shared {
             return;
         }
         let mut queue = self.queue.lock();
+        let mut wakes = !queue.is_resting;
         for changed in wanted {
+            wakes |= matches!(changed, Changed::Record(_));
             if queue.all.insert(changed) {
                 queue.order.push_back(changed);
             }
         }
         drop(queue);
-        self.notify.notify_one();
+        if wakes {
+            self.notify.notify_one();
+        }
     }
 }
 
@@ -137,7 +176,7 @@ impl Watches {
         let mut watches = self.0.lock();
         watches.retain(|watch| watch.strong_count() > 0);
         watches.push(Arc::downgrade(&shared));
-        Watch { shared }
+        Watch { shared, paid_until: None }
     }
 
     pub(super) fn notify(&self, changed: &BTreeSet<Changed>) {
@@ -153,7 +192,8 @@ impl Watches {
 
 #[cfg(test)]
 mod tests {
-    use std::time::{Duration, Instant};
+    use tokio::time::advance;
+    use uuid::Uuid;
 
     use super::*;
     use crate::{id::Id, model::Space};
@@ -175,5 +215,44 @@ mod tests {
             drop(second_queue);
         });
         assert_eq!(second.try_next(), Some(change));
+    }
+
+    fn space(n: u128) -> DocId {
+        Id::<Space>::from_uuid(Uuid::from_u128(n)).into()
+    }
+
+    /// Changes a subject each millisecond. Returns how long each waited for a relaxed reader.
+    async fn delays(changed: fn(DocId) -> Changed) -> Vec<Duration> {
+        let watches = Watches::default();
+        let mut watch = watches.watch(&[]).relaxed();
+        let reader = tokio::spawn(async move {
+            let mut read = Vec::new();
+            while read.len() < 500 {
+                read.push((watch.next().await, Instant::now()));
+            }
+            read
+        });
+        let mut written = Vec::new();
+        for n in 0..500 {
+            advance(Duration::from_millis(1)).await;
+            watches.notify(&[changed(space(n))].into());
+            written.push((changed(space(n)), Instant::now()));
+            tokio::task::yield_now().await;
+        }
+        let both = written.into_iter().zip(reader.await.unwrap());
+        let delay = |((subject, then), (read, now))| {
+            assert_eq!(subject, read);
+            now - then
+        };
+        both.map(delay).collect()
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_relaxed_watch_delays_only_long_series_of_documents() {
+        let of_documents = delays(Changed::Document).await;
+        assert!(of_documents[..RELAXED_BURST as usize].iter().all(Duration::is_zero));
+        assert!(of_documents.iter().filter(|delay| delay.is_zero()).count() < 150);
+        assert!(of_documents.iter().all(|delay| *delay <= RELAXED_INTERVAL));
+        assert!(delays(Changed::Record).await.iter().all(Duration::is_zero));
     }
 }

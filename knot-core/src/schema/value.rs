@@ -1,6 +1,9 @@
 //! Scalars, and the Rust types that can be stored as one.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    ops::Bound,
+};
 
 use knot_protocol::net::KeyFingerprint;
 use serde::{Deserialize, Serialize};
@@ -237,15 +240,25 @@ impl<E, K: MapKey, T: FieldValue> Map<E, K, T> {
 pub(super) fn entries<'a>(
     fields: &'a Fields,
     name: &str,
-) -> impl Iterator<Item = (&'a str, &'a Scalar)> + use<'a> {
-    let prefix = format!("{name}/");
-    let from_prefix = fields.range::<String, _>(&prefix..);
-    from_prefix.map_while(move |(key, value)| Some((key.strip_prefix(prefix.as_str())?, value)))
+) -> impl Iterator<Item = (&'a str, &'a Scalar)> {
+    let from_name = fields.range::<str, _>((Bound::Included(name), Bound::Unbounded));
+    from_name
+        .map_while(move |(key, value)| Some((key.strip_prefix(name)?, value)))
+        .skip_while(|(rest, _)| *rest < "/")
+        .map_while(|(rest, value)| Some((rest.strip_prefix('/')?, value)))
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn entries_are_those_of_one_field() {
+        let keys = ["tag", "tag+/1", "tag-x/2", "tag/", "tag/a", "tag/b/c", "tag@/3", "tags/4"];
+        let fields = Fields::from(keys.map(|key| (key.to_owned(), Scalar::Bool(true))));
+        let of = |name| Vec::from_iter(entries(&fields, name).map(|(key, _)| key));
+        assert_eq!((of("tag"), of("tag+"), of("ta")), (vec!["", "a", "b/c"], vec!["1"], vec![]));
+    }
 
     #[test]
     fn lists_round_trip_with_newlines_and_backslashes() {

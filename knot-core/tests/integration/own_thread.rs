@@ -9,6 +9,7 @@ use knot_core::{
     schema::Schema,
     store::{Contents, Error, Store, Transaction, memory::MemoryStore},
 };
+use tokio::net::UdpSocket;
 
 use crate::replica::{ANNA, ME, Note, note, write};
 
@@ -47,14 +48,26 @@ impl Store for Stalling {
     }
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn stalled_fsync() {
     let ((begun, commits), (release, released)) = (mpsc::channel(), mpsc::channel());
     let store = Box::new(Stalling { store: MemoryStore::new(), begun, released });
     let (service, replica) = Service::start(ME, Schema::new().with::<Note>(), store).unwrap();
+    let bind = || std::net::UdpSocket::bind("127.0.0.1:0").unwrap();
+    // A datagram starts each edit, so it runs on the worker that polls the sockets.
     let edit = |text: String| {
-        let replica = replica.clone();
-        tokio::spawn(async move { write(&replica, 1, ANNA, &text).await })
+        let (replica, socket) = (replica.clone(), bind());
+        socket.set_nonblocking(true).unwrap();
+        let socket = UdpSocket::from_std(socket).unwrap();
+        let (address, (waits, waiting)) = (socket.local_addr().unwrap(), mpsc::channel());
+        let task = tokio::spawn(async move {
+            waits.send(()).unwrap();
+            socket.recv(&mut [0]).await.unwrap();
+            write(&replica, 1, ANNA, &text).await
+        });
+        waiting.recv().unwrap();
+        bind().send_to(&[0], address).unwrap();
+        task
     };
     // An edit is queued if the replica's thread happens to be busy.
     for attempt in 0.. {
@@ -66,9 +79,10 @@ async fn stalled_fsync() {
         release.send(()).unwrap();
         stalled.await.unwrap();
     }
+    let socket = UdpSocket::bind("127.0.0.1:0").await.unwrap();
+    socket.send_to(&[7], socket.local_addr().unwrap()).await.unwrap();
+    assert_eq!(socket.recv(&mut [0]).await.unwrap(), 1, "the runtime still polls its sockets");
     let later = edit("later".to_owned());
-    // The runtime has one worker, and still runs other tasks.
-    tokio::spawn(async {}).await.unwrap();
     drop(release);
     later.await.unwrap();
     assert_eq!(replica.get(note(1)).unwrap().text, "later");

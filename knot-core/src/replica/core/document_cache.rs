@@ -112,7 +112,7 @@ impl DocumentCache {
         let own = unstored.iter().filter(|(other, _)| *other == doc);
         stored.changes.extend(own.map(|(_, held)| StoredChange::from(held)));
         let document = self.load(doc, &stored, Some(&heads));
-        self.documents.insert(doc, document.keeping_history());
+        self.documents.insert_whole(doc, document);
         Ok(())
     }
 

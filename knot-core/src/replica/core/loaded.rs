@@ -2,8 +2,11 @@
 //!
 //! The last few that were used always stay. Others stay only if they were needed again soon after they
 //! had to go, so a pass over many documents takes no memory.
+//!
+//! A history takes the room of dozens of shortened documents. If these had to go for it, each would
+//! return with its own history, and displace dozens more.
 
-use std::collections::{BTreeMap, HashMap, HashSet, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet, VecDeque};
 
 use crate::{doc::Document, id::DocId};
 
@@ -21,6 +24,8 @@ pub(super) struct Loaded {
     reused: BTreeMap<u64, DocId>,
     recent: BTreeMap<u64, DocId>,
     reused_bytes: usize,
+    /// The documents in `reused` that were loaded for their history, and still have it. They go first.
+    whole: BTreeSet<DocId>,
     uses: u64,
     /// The documents that had to go last, oldest first.
     dropped: VecDeque<DocId>,
@@ -31,7 +36,7 @@ pub(super) struct Loaded {
 struct Slot {
     document: Document,
     used: u64,
-    /// Its size at its last use, if it was needed again.
+    /// Its size when it was last loaded or committed, if it was needed again.
     reused_bytes: Option<usize>,
 }
 
@@ -41,8 +46,22 @@ impl Loaded {
         self.documents.get(&doc).map(|slot| &slot.document)
     }
 
+    /// Lets a document forget its history after a commit, and measures it.
     pub(super) fn shorten(&mut self, doc: DocId) {
-        self.documents.get_mut(&doc).into_iter().for_each(|slot| slot.document.shorten());
+        let Some(Slot { document, .. }) = self.documents.get_mut(&doc) else { return };
+        document.shorten();
+        if document.is_shortened() {
+            self.whole.remove(&doc);
+        }
+        self.measure(doc);
+    }
+
+    fn measure(&mut self, doc: DocId) {
+        if let Some(Slot { document, reused_bytes: Some(bytes), .. }) = self.documents.get_mut(&doc)
+        {
+            self.reused_bytes -= std::mem::replace(bytes, document.memory());
+            self.reused_bytes += *bytes;
+        }
     }
 
     /// Returns a document; an empty one if it was not inserted.
@@ -56,9 +75,7 @@ impl Loaded {
         order.insert(self.uses, doc);
         slot.used = self.uses;
         if is_reused {
-            let bytes = slot.document.memory();
-            self.reused_bytes += bytes;
-            self.reused_bytes -= slot.reused_bytes.replace(bytes).unwrap_or(0);
+            slot.reused_bytes.get_or_insert(0);
         }
         &mut slot.document
     }
@@ -66,12 +83,22 @@ impl Loaded {
     pub(super) fn insert(&mut self, doc: DocId, document: Document) {
         self.documents.entry(doc).or_default().document = document;
         self.get(doc);
+        self.measure(doc);
+    }
+
+    /// Inserts a document that was loaded again because its history is needed.
+    pub(super) fn insert_whole(&mut self, doc: DocId, document: Document) {
+        self.insert(doc, document.keeping_history());
+        if self.documents.get(&doc).is_some_and(|slot| slot.reused_bytes.is_some()) {
+            self.whole.insert(doc);
+        }
     }
 
     pub(super) fn remove(&mut self, doc: DocId) {
         if let Some(Slot { used, reused_bytes, .. }) = self.documents.remove(&doc) {
             self.reused.remove(&used);
             self.recent.remove(&used);
+            self.whole.remove(&doc);
             self.reused_bytes -= reused_bytes.unwrap_or(0);
         }
     }
@@ -95,9 +122,12 @@ impl Loaded {
     }
 
     fn next_to_go(&self) -> Option<DocId> {
-        let is_over = |(used, _): &(&u64, &DocId)| {
-            self.reused_bytes > MAX_REUSED_BYTES || self.uses - **used > 4 * MAX_DISTANCE as u64
-        };
+        let is_full = self.reused_bytes > MAX_REUSED_BYTES;
+        if is_full && let Some(doc) = self.whole.first() {
+            return Some(*doc);
+        }
+        let is_over =
+            |(used, _): &(&u64, &DocId)| is_full || self.uses - **used > 4 * MAX_DISTANCE as u64;
         let recent = self.recent.first_key_value().filter(|_| self.recent.len() > MAX_RECENT);
         recent.or_else(|| self.reused.first_key_value().filter(is_over)).map(|(_, doc)| *doc)
     }
@@ -108,25 +138,59 @@ mod tests {
     use uuid::Uuid;
 
     use super::*;
-    use crate::id::Kind;
+    use crate::{
+        clock::Timestamp,
+        id::{Author, Kind},
+        schema::Scalar,
+    };
 
-    /// Uses documents in turn, and returns how many had to be loaded.
-    fn pass(loaded: &mut Loaded, documents: std::ops::Range<u128>) -> usize {
-        let is_missing = |n: &u128| {
-            let doc = DocId { kind: Kind::new("note"), uuid: Uuid::from_u128(*n) };
-            let is_missing = loaded.peek(doc).is_none();
-            loaded.get(doc);
+    fn note(n: u128) -> DocId {
+        DocId { kind: Kind::new("note"), uuid: Uuid::from_u128(n) }
+    }
+
+    fn with_changes(count: i64) -> Document {
+        let mut document = Document::default();
+        for n in 0..count {
+            let puts = [("n".to_owned(), Scalar::Int(n))].into();
+            document.edit(puts, Author::User(Uuid::nil()), Timestamp(n), || [1; 16]).unwrap();
+        }
+        document.compact();
+        document
+    }
+
+    /// Commits documents in turn, and returns how many had to be loaded as `stored`.
+    fn pass(loaded: &mut Loaded, documents: std::ops::Range<u128>, stored: &Document) -> usize {
+        let is_missing = |doc: &DocId| {
+            let is_missing = loaded.peek(*doc).is_none();
+            if is_missing {
+                loaded.insert(*doc, stored.clone());
+            }
+            loaded.get(*doc);
+            loaded.shorten(*doc);
             loaded.trim();
             is_missing
         };
-        documents.filter(is_missing).count()
+        documents.map(note).filter(is_missing).count()
     }
 
     #[test]
     fn documents_stay_only_while_they_are_needed_again_soon() {
-        let mut loaded = Loaded::default();
-        assert_eq!([(); 3].map(|()| pass(&mut loaded, 0..1_000)), [1_000, 744, 0]);
-        assert_eq!([(); 2].map(|()| pass(&mut loaded, 1_000..11_000)), [10_000; 2]);
+        let (mut loaded, empty) = (Loaded::default(), Document::default());
+        assert_eq!([(); 3].map(|()| pass(&mut loaded, 0..1_000, &empty)), [1_000, 744, 0]);
+        assert_eq!([(); 2].map(|()| pass(&mut loaded, 1_000..11_000, &empty)), [10_000; 2]);
         assert_eq!((loaded.documents.len(), loaded.reused_bytes), (MAX_RECENT, 0));
+    }
+
+    #[test]
+    fn histories_displace_no_other_documents() {
+        let (mut loaded, long) = (Loaded::default(), with_changes(100));
+        assert_eq!([(); 3].map(|()| pass(&mut loaded, 0..1_000, &long)), [1_000, 744, 0]);
+        for n in 400..700 {
+            loaded.insert_whole(note(n), long.clone());
+        }
+        assert!(!loaded.trim().is_empty());
+        assert!((0..400).chain(700..1_000).all(|n| loaded.peek(note(n)).is_some()));
+        let [first, second] = [(); 2].map(|()| pass(&mut loaded, 0..1_000, &long));
+        assert!(first + second <= 300, "{first} and {second} loads");
     }
 }

@@ -65,6 +65,15 @@ impl<T> Sorted<T> {
         self.renumber(at);
     }
 
+    /// Replaces the item with this rank, if there is one.
+    pub(super) fn replace(&mut self, rank: usize, item: T) {
+        let at = self.chunk_of(rank);
+        let old = self.0.get_mut(at).and_then(|chunk| chunk.items.get_mut(rank - chunk.start));
+        if let Some(old) = old {
+            *old = item;
+        }
+    }
+
     /// Removes the item with this rank, if there is one.
     pub(super) fn remove(&mut self, rank: usize) {
         let at = self.chunk_of(rank);

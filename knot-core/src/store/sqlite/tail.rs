@@ -24,6 +24,9 @@ use crate::{
 const MAX_TAIL_DOCUMENTS: usize = 1_024;
 /// The same for changes. This keeps the merge short.
 const MAX_TAIL_CHANGES: usize = 4_096;
+/// A merge writes a page for each document. So a tail with many documents may have this many changes
+/// of each.
+const CHANGES_PER_DOCUMENT: usize = 12;
 /// Maximum size of the changes in the tail, in bytes. The next commit then merges it.
 const MAX_TAIL_BYTES: usize = 8 << 20;
 
@@ -99,7 +102,7 @@ impl Tail {
 
     /// Returns whether the tail must be merged with this transaction.
     pub(super) fn must_merge(&self, transaction: &Transaction) -> bool {
-        self.count >= MAX_TAIL_CHANGES
+        self.count >= MAX_TAIL_CHANGES.max(CHANGES_PER_DOCUMENT * self.changes.len())
             || self.bytes >= MAX_TAIL_BYTES
             || self.documents.len() >= MAX_TAIL_DOCUMENTS
             || transaction.documents.len() >= MAX_TAIL_DOCUMENTS
