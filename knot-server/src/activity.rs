@@ -17,6 +17,7 @@ mod repeats;
 pub(crate) mod request;
 mod retention;
 mod store;
+mod terms;
 mod writer;
 
 use std::{collections::BTreeSet, path::Path, sync::Arc};
@@ -93,7 +94,7 @@ impl Log {
             };
             tokio::join!(
                 self.copy_from(&*peers),
-                self.write_repeats(),
+                self.tidy_up(),
                 self.write_deferred(),
                 retention::run(&self),
                 export
@@ -103,6 +104,7 @@ impl Log {
         let rest = self.0.repeats.lock().take_all();
         self.write(rest).await;
         self.flush().await;
+        self.index().await;
     }
 
     /// Adds an entry, with the current time. Refused requests that repeat are only counted at first.
@@ -125,13 +127,21 @@ impl Log {
         ActivityEntry { server: self.0.server.clone(), count: 1, ..entry }
     }
 
-    async fn write_repeats(&self) {
+    async fn tidy_up(&self) {
         let mut ticks = interval(repeats::WINDOW);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         loop {
             ticks.tick().await;
             let due = self.0.repeats.lock().take_due(Instant::now());
             self.write(due).await;
+            self.index().await;
+        }
+    }
+
+    /// Indexes the entries of a burst, which saves the next query from it.
+    async fn index(&self) {
+        if let Err(error) = self.with_store(Store::index).await {
+            tracing::warn!(%error, "cannot index the activity log; the next query tries again");
         }
     }
 

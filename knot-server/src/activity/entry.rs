@@ -1,8 +1,11 @@
 //! How entries are stored and found. Each entry has terms, such as the name of its user; a filter
 //! selects entries that have all of its terms.
 
-use knot_api::{ActivityEntry, ActivityObject, ActivityOutcome};
+use std::borrow::Cow;
+
+use knot_api::{ActivityEntry, ActivityOutcome};
 use knot_core::clock::Timestamp;
+use rusqlite::Row;
 use serde::{Deserialize, Serialize};
 use sha2::{Digest as _, Sha256};
 
@@ -15,6 +18,11 @@ pub(crate) struct Body {
 }
 
 impl Body {
+    /// Reads an entry from the first two columns: its time and text.
+    pub(super) fn read(row: &Row<'_>) -> rusqlite::Result<Self> {
+        Ok(Self { time: Timestamp(row.get(0)?), text: row.get(1)? })
+    }
+
     pub(super) fn new(time: Timestamp, entry: &ActivityEntry) -> Self {
         Self { time, text: serde_json::to_string(entry).unwrap_or_default() }
     }
@@ -28,12 +36,13 @@ impl Body {
 
     /// Returns the search terms that find the entry.
     pub(super) fn terms(&self) -> Vec<i64> {
-        let entry: ActivityEntry = serde_json::from_str(&self.text).unwrap_or_default();
-        let mut terms = vec![ALL, term("action", &entry.action)];
+        let entry: Searchable<'_> = serde_json::from_str(&self.text).unwrap_or_default();
+        let mut terms = Vec::with_capacity(USUAL_TERMS);
+        terms.extend([ALL, term("action", &entry.action)]);
         if entry.outcome == ActivityOutcome::Refused {
             terms.push(REFUSED);
         }
-        let mut add = |kind: &str, object: &ActivityObject| {
+        let mut add = |kind: &str, object: &Names<'_>| {
             terms.extend([&object.id, &object.name].map(|name| term(kind, name)));
         };
         add("server", &entry.server);
@@ -44,6 +53,30 @@ impl Body {
         terms
     }
 }
+
+/// The parts of an [`ActivityEntry`] that have terms.
+#[derive(Default, Deserialize)]
+#[serde(default, bound(deserialize = "'de: 'a"))]
+struct Searchable<'a> {
+    #[serde(borrow)]
+    action: Cow<'a, str>,
+    outcome: ActivityOutcome,
+    server: Names<'a>,
+    user: Option<Names<'a>>,
+    objects: Vec<Names<'a>>,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default)]
+struct Names<'a> {
+    #[serde(borrow)]
+    id: Cow<'a, str>,
+    #[serde(borrow)]
+    name: Cow<'a, str>,
+}
+
+/// The number of terms that few entries exceed.
+const USUAL_TERMS: usize = 12;
 
 /// The term that every entry has.
 pub(super) const ALL: i64 = 0;

@@ -10,8 +10,8 @@ use tokio::time::{MissedTickBehavior, interval};
 use super::{
     Log,
     chain::Head,
-    entry::{ALL, REFUSED},
-    store::{Error, Store, body},
+    entry::{ALL, Body, REFUSED},
+    store::{Error, Store},
 };
 
 /// How long entries are kept, as PCI DSS requires.
@@ -91,6 +91,7 @@ impl Store {
         before: Timestamp,
         limit: i64,
     ) -> Result<i64, Error> {
+        self.index()?;
         let tx = self.connection.transaction()?;
         let mut count = 0;
         {
@@ -100,7 +101,7 @@ impl Store {
                  WHERE t.term = ?1 AND t.time < ?2 ORDER BY t.time LIMIT ?3",
             )?;
             let old = select.query_map([term, before.0, limit], |row| {
-                Ok((body(row)?, row.get(2)?, row.get(3)?, row.get(4)?))
+                Ok((Body::read(row)?, row.get(2)?, row.get(3)?, row.get(4)?))
             })?;
             let old = old.collect::<Result<Vec<(_, i64, i64, _)>, _>>()?;
             let mut unindex = tx.prepare_cached(

@@ -10,13 +10,14 @@ use std::{
 use base64::{Engine as _, prelude::BASE64_URL_SAFE_NO_PAD};
 use knot_api::ActivityEntry;
 use knot_core::{clock::Timestamp, id::ServerId, wire};
-use rusqlite::{Connection, OptionalExtension as _, Row, params, params_from_iter};
+use rusqlite::{Connection, OptionalExtension as _, Row, params};
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
 use super::{
     chain::Head,
     entry::{ALL, Body, Filter},
+    terms::Backlog,
 };
 
 /// The format of the tables below.
@@ -24,6 +25,8 @@ const FORMAT: i64 = 1;
 
 /// `previous` is the hash up to the entry before. A chain keeps the position of its newest deleted
 /// entry, so that no server fetches it again, and of the last exported one.
+///
+/// In some databases, `entries` has no row ids. That is slower, since its rows are long.
 const TABLES: &str = "
     CREATE TABLE chains (
         chain    INTEGER PRIMARY KEY,
@@ -39,7 +42,7 @@ const TABLES: &str = "
         body     TEXT NOT NULL,
         previous BLOB NOT NULL,
         PRIMARY KEY (chain, number)
-    ) WITHOUT ROWID;
+    );
     CREATE TABLE terms (
         term   INTEGER NOT NULL,
         time   INTEGER NOT NULL,
@@ -53,9 +56,6 @@ const TABLES: &str = "
 const MAX_BATCH_SIZE: usize = 1 << 20;
 /// Maximum number of entries sent at once.
 const MAX_BATCH_LEN: i64 = 1_000;
-
-/// The number of terms that are inserted at a time. A statement costs as much as a row.
-const TERMS_PER_STATEMENT: usize = 32;
 
 /// The activity log failed.
 #[derive(Debug, thiserror::Error)]
@@ -137,6 +137,7 @@ pub(super) struct Chain {
 pub(super) struct Store {
     pub(super) connection: Connection,
     pub(super) chains: BTreeMap<i64, Chain>,
+    backlog: Backlog,
     me: ServerId,
     /// The chain of this run.
     pub(super) own: i64,
@@ -163,8 +164,8 @@ impl Store {
             ))?,
             other => return Err(Error::Format(other)),
         }
-        let chains = read_chains(&connection)?;
-        Ok(Self { connection, chains, me, own: rand::random(), version: rand::random() })
+        let (chains, backlog) = (read_chains(&connection)?, Backlog::read(&connection)?);
+        Ok(Self { connection, chains, backlog, me, own: rand::random(), version: rand::random() })
     }
 
     /// Adds entries of this server.
@@ -206,23 +207,28 @@ impl Store {
             tx.prepare_cached("INSERT OR IGNORE INTO chains VALUES (?1, ?2, ?3, ?4, 0)")?
                 .execute(params![chain, server.0.into_bytes(), head.number, head.hash])?;
             let mut entry = tx.prepare_cached("INSERT INTO entries VALUES (?1, ?2, ?3, ?4, ?5)")?;
-            let mut terms = Vec::new();
             for body in bodies {
                 let next = head.next(body.time, &body.text);
-                let (number, time) = (next.number, body.time.0);
-                entry.execute(params![chain, number, time, body.text, head.hash])?;
-                terms.extend(body.terms().into_iter().map(|term| [term, time, chain, number]));
+                entry.execute(params![chain, next.number, body.time.0, body.text, head.hash])?;
                 head = next;
             }
-            // In the order of the table, each of its pages is read and written once.
-            terms.sort_unstable();
-            let (groups, rest) = terms.as_chunks::<TERMS_PER_STATEMENT>();
-            insert_terms(&tx, groups)?;
-            insert_terms(&tx, rest.as_chunks::<1>().0)?;
         }
+        let indexed = self.backlog.add(&tx, (chain, from.head.number + 1), bodies)?;
         tx.commit()?;
+        self.backlog.committed(indexed);
         self.chains.insert(chain, Chain { server, head });
         self.version = self.version.wrapping_add(1);
+        Ok(())
+    }
+
+    /// Brings the table of terms up to date.
+    pub(super) fn index(&mut self) -> Result<(), Error> {
+        if !self.backlog.is_empty() {
+            let tx = self.connection.transaction()?;
+            let written = self.backlog.write(&tx)?;
+            tx.commit()?;
+            self.backlog.committed(written);
+        }
         Ok(())
     }
 
@@ -237,7 +243,7 @@ impl Store {
         let mut rows = select.query([chain, after, MAX_BATCH_LEN])?;
         let (mut next, mut size) = (None, 0);
         while let Some(row) = rows.next()? {
-            let (body, number) = (body(row)?, row.get::<_, i64>(2)?);
+            let (body, number) = (Body::read(row)?, row.get::<_, i64>(2)?);
             // The entries of a batch are consecutive, since it has only one hash.
             if next.is_some_and(|next| next != number) || size > MAX_BATCH_SIZE {
                 break;
@@ -253,11 +259,12 @@ impl Store {
     }
 
     pub(super) fn newest(
-        &self,
+        &mut self,
         filter: &Filter,
         before: Option<Position>,
         limit: usize,
     ) -> Result<Page, Error> {
+        self.index()?;
         let terms = if filter.terms.is_empty() { &[ALL] } else { filter.terms.as_slice() };
         let mut read = self
             .connection
@@ -268,7 +275,9 @@ impl Store {
             && let Some(at) = self.newest_with(terms, from)?
         {
             found.extend(
-                read.query_row([at.chain, at.number], body).optional()?.map(|body| (at, body)),
+                read.query_row([at.chain, at.number], Body::read)
+                    .optional()?
+                    .map(|body| (at, body)),
             );
             from = at.just_before();
         }
@@ -304,13 +313,14 @@ impl Store {
     }
 
     /// Returns the entries of all servers that have exactly this time.
-    pub(super) fn at(&self, time: Timestamp) -> Result<Vec<ActivityEntry>, Error> {
+    pub(super) fn at(&mut self, time: Timestamp) -> Result<Vec<ActivityEntry>, Error> {
+        self.index()?;
         let mut select = self.connection.prepare_cached(
             "SELECT e.time, e.body, e.chain, e.number FROM terms t
              JOIN entries e ON e.chain = t.chain AND e.number = t.number
              WHERE t.term = ?1 AND t.time = ?2",
         )?;
-        let entry = |row: &Row<'_>| Ok(body(row)?.entry(row.get(2)?, row.get(3)?));
+        let entry = |row: &Row<'_>| Ok(Body::read(row)?.entry(row.get(2)?, row.get(3)?));
         Ok(select.query_map([ALL, time.0], entry)?.collect::<Result<_, _>>()?)
     }
 
@@ -331,7 +341,7 @@ impl Store {
             }
             let mut rows = select.query([*chain, *position, left])?;
             while let Some(row) = rows.next()? {
-                let body = body(row)?;
+                let body = Body::read(row)?;
                 *position = row.get(2)?;
                 left -= 1;
                 if filter.selects(&body) {
@@ -360,7 +370,7 @@ impl Store {
              WHERE c.server = ?1 ORDER BY e.chain, e.number LIMIT ?2",
         )?;
         let found = select.query_map(params![server.0.into_bytes(), limit], |row| {
-            Ok((row.get(2)?, row.get(3)?, body(row)?))
+            Ok((row.get(2)?, row.get(3)?, Body::read(row)?))
         })?;
         Ok(found.collect::<Result<_, _>>()?)
     }
@@ -371,21 +381,6 @@ impl Store {
         self.connection.prepare_cached(update)?.execute([chain, number])?;
         Ok(())
     }
-}
-
-/// Inserts rows into the table of terms, with one statement for each group.
-fn insert_terms<const N: usize>(tx: &Connection, groups: &[[[i64; 4]; N]]) -> Result<(), Error> {
-    let rows = ["(?, ?, ?, ?)"; N].join(", ");
-    let mut insert = tx.prepare_cached(&format!("INSERT OR IGNORE INTO terms VALUES {rows}"))?;
-    for group in groups {
-        insert.execute(params_from_iter(group.as_flattened()))?;
-    }
-    Ok(())
-}
-
-/// Reads an entry from the first two columns: its time and text.
-pub(super) fn body(row: &Row<'_>) -> Result<Body, rusqlite::Error> {
-    Ok(Body { time: Timestamp(row.get(0)?), text: row.get(1)? })
 }
 
 fn read_chains(connection: &Connection) -> Result<BTreeMap<i64, Chain>, Error> {
@@ -402,7 +397,7 @@ fn read_chains(connection: &Connection) -> Result<BTreeMap<i64, Chain>, Error> {
         let deleted = Head { number: row.get(2)?, hash: row.get(3)? };
         let held = newest.query_row([chain], |row| {
             let before = Head { number: row.get::<_, i64>(2)? - 1, hash: row.get(3)? };
-            let body = body(row)?;
+            let body = Body::read(row)?;
             Ok(before.next(body.time, &body.text))
         });
         let held = held.optional()?.filter(|held| held.number > deleted.number);

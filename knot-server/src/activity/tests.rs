@@ -189,3 +189,32 @@ async fn filters_select_entries_by_name_and_id() {
         assert_eq!(found, expected, "{user:?} {object:?} {action:?}");
     }
 }
+
+/// The index of a burst is written later. A crash or a query can come first, or further bursts.
+#[test]
+fn searches_find_the_entries_of_bursts() {
+    let dir = tempfile::tempdir().unwrap();
+    let open = || Store::open(&dir.path().join("log.db"), server(1)).unwrap();
+    let append = |store: &mut Store, count: i64| {
+        let body = |n: i64| {
+            let objects = vec![object("space", (n % 10).to_string(), "a \"quoted\" name")];
+            entry::Body::new(Timestamp(n), &ActivityEntry { objects, ..entry("change-space") })
+        };
+        store.append(&Vec::from_iter((0..count).map(body))).unwrap();
+    };
+    let found = |store: &mut Store, object| {
+        let filter = Filter::new(None, Some(object), None, None, false);
+        store.newest(&filter, None, 100_000).unwrap().entries.len()
+    };
+    let mut store = open();
+    for count in [500, 10, 500] {
+        append(&mut store, count);
+    }
+    drop(store);
+    let mut store = open();
+    assert_eq!((found(&mut store, "3"), found(&mut store, "a \"quoted\" name")), (101, 1_010));
+    for _ in 0..6 {
+        append(&mut store, 4_000);
+    }
+    assert_eq!(found(&mut store, "3"), 2_501);
+}

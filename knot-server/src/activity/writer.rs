@@ -5,12 +5,14 @@ use std::{mem, sync::Arc, time::Duration};
 use knot_api::ActivityEntry;
 use knot_core::{clock::Timestamp, replica::Memo};
 use parking_lot::Mutex;
-use tokio::{sync::Notify, time::sleep};
+use tokio::{sync::Notify, time::timeout};
 
 use super::{Log, entry::Body};
 
 /// How long an entry that a memo keeps safe waits for others, unless a query needs it earlier.
 const DELAY: Duration = Duration::from_secs(1);
+/// The number of queued entries that are written without that delay.
+const FULL_BATCH: usize = 1_024;
 /// The number of queued entries from which each request waits for the commit.
 const MAX_DEFERRED: usize = 4_096;
 /// Maximum number of entries that wait in memory while the database fails.
@@ -26,6 +28,8 @@ pub(super) struct Writer {
     progress: Arc<tokio::sync::Mutex<Progress>>,
     /// Notified when an entry is queued that nobody waits for.
     deferred: Notify,
+    /// Notified when the queue has a full batch.
+    filled: Notify,
 }
 
 #[derive(Default)]
@@ -68,6 +72,9 @@ impl Log {
         }
         queue.entries.push((body, memo));
         queue.total += 1;
+        if queue.entries.len() == FULL_BATCH {
+            self.0.writer.filled.notify_one();
+        }
         queue.entries.len()
     }
 
@@ -75,7 +82,7 @@ impl Log {
     pub(super) async fn write_deferred(&self) {
         loop {
             self.0.writer.deferred.notified().await;
-            sleep(DELAY).await;
+            timeout(DELAY, self.0.writer.filled.notified()).await.ok();
             self.flush().await;
         }
     }
