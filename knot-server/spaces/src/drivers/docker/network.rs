@@ -83,7 +83,7 @@ pub(super) async fn ensure(
         let request = network.request(gateway);
         match with_timeout(OPERATION_TIMEOUT, client.api.create_network(request)).await {
             Ok(_) => return Ok(Network { mode: name, host: Some(gateway.into()) }),
-            Err(failure) if is_taken(&failure) => {}
+            Err(failure) if is_taken(&failure) || lost_an_interface(&failure) => {}
             Err(failure) => return Err(failed(failure).into()),
         }
     }
@@ -174,6 +174,12 @@ fn gateway_of(network: NetworkInspect) -> Option<IpAddr> {
 fn is_taken(failure: &bollard::errors::Error) -> bool {
     let message = engine_message(failure);
     ["overlaps", "already", "same bridge name"].iter().any(|part| message.contains(part))
+}
+
+/// Returns whether an interface of the machine vanished while Podman was listing their subnets, as
+/// when another container stops. The next attempt lists them again.
+fn lost_an_interface(failure: &bollard::errors::Error) -> bool {
+    engine_message(failure).contains("no such network interface")
 }
 
 #[cfg(test)]
