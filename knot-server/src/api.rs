@@ -37,7 +37,7 @@ pub(crate) mod volumes;
 mod websocket;
 mod write_policy;
 
-use axum::{Router, http::header, middleware, routing::get};
+use axum::{Router, http::header, routing::get};
 use utoipa::{
     Modify, OpenApi,
     openapi::{
@@ -50,24 +50,23 @@ use utoipa_axum::{router::OpenApiRouter, routes};
 use crate::{
     app::App,
     auth::cookies::SESSION_COOKIE,
-    http::{etag, list},
+    http::list,
     problem::{Code, Problem},
 };
 
-pub(crate) use health::{close_if_draining, unavailable};
+pub(crate) use health::unavailable;
 
 #[doc(hidden)]
 pub use crate::compat::api::*;
 
 /// Returns the routes under `/api/v1`.
-pub(crate) fn endpoints(app: &App) -> Router<App> {
+pub(crate) fn endpoints() -> Router<App> {
     let (api, description) = described();
     let text = description.to_pretty_json().unwrap_or_default();
     let description = get(async move || ([(header::CONTENT_TYPE, "application/json")], text));
     api.route("/api/v1/openapi.json", description)
         .route("/api/v1/{*path}", axum::routing::any(no_such_path))
         .method_not_allowed_fallback(no_such_method)
-        .layer(middleware::from_fn_with_state(etag::Conditions::new(app.clone()), etag::check))
 }
 
 /// Responds to paths that do not exist.

@@ -14,6 +14,7 @@ use knot_core::{
     replica::{Doc, Replica},
     schema::Entity,
 };
+use uuid::Uuid;
 
 use self::deletions::Deletions;
 use crate::{
@@ -70,6 +71,33 @@ pub(crate) fn around<E: Entity, S: Ord + Clone>(
     live: impl Fn(&str) -> Vec<Doc<E>>,
     scope: impl Fn(&Doc<E>) -> Option<S>,
 ) -> Names<S> {
+    Names::new(candidates(replica, name, purpose, live, scope))
+}
+
+/// Returns the document in a scope that a name refers to; see [`around`].
+pub(crate) fn find<E: Entity, S: Ord + Clone>(
+    replica: &Replica,
+    (within, name): (&S, &str),
+    purpose: Purpose,
+    live: impl Fn(&str) -> Vec<Doc<E>>,
+    scope: impl Fn(&Doc<E>) -> Option<S>,
+) -> Result<Uuid, LookupError> {
+    let all = candidates(replica, name, purpose, live, scope);
+    match all.as_slice() {
+        [only] if (only.status, &only.scope, &*only.name) == (Status::Live, within, name) => {
+            Ok(only.id)
+        }
+        _ => Names::new(all).find(within, name, purpose),
+    }
+}
+
+fn candidates<E: Entity, S: Ord + Clone>(
+    replica: &Replica,
+    name: &str,
+    purpose: Purpose,
+    live: impl Fn(&str) -> Vec<Doc<E>>,
+    scope: impl Fn(&Doc<E>) -> Option<S>,
+) -> Vec<Named<S>> {
     let named = |docs: Vec<Doc<E>>, name: &str, status| -> Vec<_> {
         let named = |doc: &Doc<E>| {
             Some(Named { id: doc.id().uuid(), scope: scope(doc)?, name: name.to_owned(), status })
@@ -91,7 +119,7 @@ pub(crate) fn around<E: Entity, S: Ord + Clone>(
             all.extend(stored().flat_map(deleted));
         });
     }
-    Names::new(all)
+    all
 }
 
 /// Returns a name without its end, if that may be a suffix from an id.
@@ -124,7 +152,7 @@ pub(crate) fn unused_id<E: Entity>(replica: &Replica, id_of: impl Fn(u32) -> Id<
 /// Returns an error if `key` is a name that may refer to another resource by now, after changes that
 /// the caller has seen and this server lacks. Call it before a deletion or a transfer.
 pub(crate) fn check_certain(what: &str, key: &str) -> Result<(), Problem> {
-    match lag::affecting(what, key).filter(|_| key.parse::<uuid::Uuid>().is_err()) {
+    match lag::affecting(what, key).filter(|_| key.parse::<Uuid>().is_err()) {
         None => Ok(()),
         Some(mark) => Err(Problem::behind(format!(
             "nothing was changed: the name could mean another {what}, as changes that you have seen \

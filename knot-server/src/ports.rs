@@ -23,6 +23,8 @@ mod start;
 mod upload;
 mod urls;
 
+use std::sync::Arc;
+
 use axum::{
     Router,
     extract::{Request, State},
@@ -39,17 +41,18 @@ use crate::app::App;
 /// all others to `own`. Without a domain, returns `own` unchanged.
 pub fn router(app: &App, own: Router) -> Router {
     let Some(domain) = app.ports().and_then(|settings| settings.domain.clone()) else { return own };
-    own.layer(middleware::from_fn_with_state((Ports::new(app.clone()), domain), dispatch))
+    own.layer(middleware::from_fn_with_state(Arc::new((Ports::new(app.clone()), domain)), dispatch))
 }
 
 async fn dispatch(
-    State((ports, domain)): State<(Ports, String)>,
+    State(state): State<Arc<(Ports, String)>>,
     request: Request,
     next: Next,
 ) -> Response {
-    let label = host(&request).and_then(|host| address::below(host, &domain)).map(str::to_owned);
+    let (ports, domain) = &*state;
+    let label = host(&request).and_then(|host| address::below(host, domain)).map(str::to_owned);
     match label {
-        Some(label) => ports.visit(PortRequest::by_host(&label), request).await,
+        Some(label) => Box::pin(ports.visit(PortRequest::by_host(&label), request)).await,
         None => next.run(request).await,
     }
 }

@@ -14,7 +14,7 @@ use crate::{
     api::{activity, agent, download, endpoints, events, health},
     app::App,
     compat,
-    http::{body, causality, compression, copies, trace},
+    http::{body, causality, compression, copies, etag, trace},
     pages::{self, sign_in},
     scim,
 };
@@ -22,11 +22,12 @@ use crate::{
 /// Returns the routes of everything that a server serves over HTTP.
 pub fn router(app: App) -> Router {
     let (compressor, feed) = (compression::Compressor::new(), events::feed::Feed::default());
-    let shared = Shared { app: app.clone(), compressor, feed };
+    let conditions = etag::Conditions::new(app.clone());
+    let shared = Shared { app: app.clone(), compressor, conditions, feed };
     let current = Router::new()
         .route("/health", get(health::health))
         .route("/sign-in/link", get(sign_in::link))
-        .merge(endpoints(&app))
+        .merge(endpoints())
         .nest(scim::PATH, scim::router())
         .merge(pages::router(&app))
         .route("/ports/enter", get(crate::ports::enter::enter))
@@ -42,15 +43,17 @@ pub fn router(app: App) -> Router {
 struct Shared {
     app: App,
     compressor: compression::Compressor,
+    conditions: etag::Conditions,
     feed: events::feed::Feed,
 }
 
 /// Passes a request through the steps around its handler. They are listed from the innermost one.
 async fn handle(State(shared): State<Arc<Shared>>, mut request: Request, next: Next) -> Response {
-    let Shared { app, compressor, feed } = &*shared;
+    let Shared { app, compressor, conditions, feed } = &*shared;
     request.extensions_mut().insert(feed.clone());
     DefaultBodyLimit::max(body::MAX_BODY_SIZE).apply(&mut request);
     let next = |request| next.run(request);
+    let next = |request| etag::check(conditions, request, next);
     let next = |request| causality::track(app, request, next);
     let next = |request| compression::compress(compressor, request, next);
     let next = |request| copies::wait(app, request, next);

@@ -63,7 +63,7 @@ async fn base_of(
 ) -> Result<Option<Base>, Problem> {
     match basis.heads.is_empty() {
         true => Ok(None),
-        false => Base::read(app, space, basis.clone()).await.map(Some),
+        false => Box::pin(Base::read(app, space, basis.clone())).await.map(Some),
     }
 }
 
@@ -77,6 +77,6 @@ async fn change_since(
 ) -> Result<Committed<Space>, Problem> {
     let Some(base) = base else { return change(app, caller, space, apply).await };
     let changes = base.changes(apply);
-    base.check(app, space, &changes).await?;
-    merge::commit(app, caller, space, changes).await
+    Box::pin(base.check(app, space, &changes)).await?;
+    Box::pin(merge::commit(app, caller, space, changes)).await
 }

@@ -85,7 +85,12 @@ impl Telemetry {
             let layer = tracing_opentelemetry::layer().with_tracer(provider.tracer("knot"));
             layer.with_filter(filter_fn(spans::is_exported).with_max_level_hint(Level::INFO))
         });
-        tracing_subscriber::registry().with(logs.with_filter(filter)).with(traces).init();
+        let registry = tracing_subscriber::registry();
+        match traces {
+            Some(traces) => registry.with(logs.with_filter(filter).and_then(traces)).init(),
+            // With a filter for only one layer, even spans that it rejects would be created.
+            None => registry.with(logs).with(filter).init(),
+        }
         for warning in variables.warnings() {
             tracing::warn!("{warning}");
         }

@@ -130,11 +130,12 @@ async fn supervise_helpers(context: Arc<Context>) {
 }
 
 async fn manage(context: Arc<Context>) {
-    let mut changes = context.replica.watch_where(|changed| match changed.subject().kind {
+    let changes = context.replica.watch_where(|changed| match changed.subject().kind {
         Space::KIND | SpaceBackups::KIND | Server::KIND => true,
         Template::KIND | User::KIND => matches!(changed, Changed::Document(_)),
         _ => false,
     });
+    let mut changes = changes.relaxed();
     let mut links = context.net.links().watch();
     let mut snapshots = context.engines.watch();
     let mut freshness = context.freshness.watch();

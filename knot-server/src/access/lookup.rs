@@ -227,7 +227,9 @@ impl<'a> Lookup<'a> {
         action: SpaceAction,
     ) -> Result<Doc<model::Space>, Problem> {
         let space = self.find(caller, key, Purpose::Writing)?;
-        permissions::check_space(caller, &space, &self.space_name(&space), action)?;
+        if !permissions::may(caller, &space, action) {
+            permissions::check_space(caller, &space, &self.space_name(&space), action)?;
+        }
         Ok(space)
     }
 

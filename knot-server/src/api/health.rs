@@ -2,9 +2,8 @@
 
 use axum::{
     Json, Router,
-    extract::{RawQuery, Request, State},
-    http::{HeaderValue, StatusCode, Version, header},
-    middleware::{self, Next},
+    extract::{RawQuery, State},
+    http::StatusCode,
     routing::get,
 };
 use knot_core::{
@@ -52,21 +51,6 @@ async fn ready(State(health): State<Health>, RawQuery(query): RawQuery) -> (Stat
         }
     }
     (if readiness.is_ready() { StatusCode::OK } else { StatusCode::SERVICE_UNAVAILABLE }, text)
-}
-
-/// Ends each HTTP/1.1 connection after its response while the server drains. Otherwise a load
-/// balancer would reuse a connection just as the server closes it.
-pub(crate) fn close_if_draining(router: Router, health: Health) -> Router {
-    let close = async |State(health): State<Health>, request: Request, next: Next| {
-        let version = request.version();
-        let mut response = next.run(request).await;
-        let is_reusable = version == Version::HTTP_11 && !response.status().is_informational();
-        if is_reusable && health.readiness().faults.contains_key(&Check::Draining) {
-            response.headers_mut().insert(header::CONNECTION, HeaderValue::from_static("close"));
-        }
-        response
-    };
-    router.layer(middleware::from_fn_with_state(health, close))
 }
 
 /// The server's state. Anyone can read it without signing in, so it names no servers.

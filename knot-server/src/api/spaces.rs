@@ -232,12 +232,22 @@ pub(super) fn respond(
     status: StatusCode,
     committed: &Committed<model::Space>,
 ) -> SpaceResult {
+    let change = committed.heads.first().map(ToString::to_string);
+    tracing::info!(space = %committed.id, change, "change accepted");
+    respond_quietly(app, caller, status, committed)
+}
+
+/// Like [`respond`], for a write that no home acts on. Only the activity log records it.
+fn respond_quietly(
+    app: &App,
+    caller: &Caller,
+    status: StatusCode,
+    committed: &Committed<model::Space>,
+) -> SpaceResult {
     let lookup = Lookup::new(app);
     let Some(space) = lookup.space(committed.id) else {
         return Err(Problem::not_found("space", &committed.id.to_string()));
     };
-    let change = committed.heads.first().map(ToString::to_string);
-    tracing::info!(space = %committed.id, change, "change accepted");
     let mut token: CausalityToken = committed.token();
     token.extend(&document_token(&space));
     let shown = SpaceViews::new(app, &lookup).show(&space);

@@ -150,6 +150,10 @@ impl Health {
         self.0.lock().clone()
     }
 
+    pub(crate) fn is_draining(&self) -> bool {
+        self.0.lock().faults.contains_key(&Check::Draining)
+    }
+
     /// Replaces the results, and logs a change.
     pub fn set(&self, readiness: Readiness) {
         let now = readiness.summary();

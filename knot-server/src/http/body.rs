@@ -10,7 +10,7 @@ use axum::{
         DefaultBodyLimit, FromRequest, Request,
         rejection::{BytesRejection, JsonRejection},
     },
-    http::StatusCode,
+    http::{StatusCode, header::CONTENT_TYPE},
     response::IntoResponse,
 };
 use futures_util::StreamExt as _;
@@ -69,14 +69,18 @@ impl<T: DeserializeOwned, const MAX: usize> FromRequest<App> for Body<T, MAX> {
 
 /// Reads a JSON body in any encoding that the reader of text knows.
 async fn json<T: DeserializeOwned>(request: Request, app: &App) -> Result<Json<T>, JsonRejection> {
-    let (parts, body) = request.into_parts();
-    let bytes = Bytes::from_request(Request::from_parts(parts.clone(), body), app).await?;
+    let mut decoded = Request::default();
+    decoded
+        .headers_mut()
+        .extend(request.headers().get(CONTENT_TYPE).map(|kind| (CONTENT_TYPE, kind.clone())));
+    let bytes = Bytes::from_request(request, app).await?;
     // Only plain UTF-8 begins like this. The parser of JSON reports what cannot be decoded.
     let bytes = match bytes.as_ref() {
         [b'{', 1..=0xff, ..] => bytes,
         other => text::decode(other).map_or_else(|_| bytes.clone(), Bytes::from),
     };
-    Json::from_request(Request::from_parts(parts, bytes.into()), app).await
+    *decoded.body_mut() = bytes.into();
+    Json::from_request(decoded, app).await
 }
 
 /// A template file.

@@ -8,14 +8,13 @@
 //!
 //! Two servers can accept edits of the same version at the same time. These edits merge.
 
-use std::{sync::Arc, time::Duration};
+use std::time::Duration;
 
 use axum::{
     Json,
     body::{Body, Bytes, to_bytes},
-    extract::{FromRequestParts as _, Request, State},
+    extract::{FromRequestParts as _, Request},
     http::{HeaderValue, Method, StatusCode, header},
-    middleware::Next,
     response::{IntoResponse as _, Response},
 };
 use base64::{Engine as _, prelude::BASE64_URL_SAFE_NO_PAD};
@@ -29,7 +28,7 @@ use serde::Deserialize;
 use sha2::{Digest as _, Sha256};
 use uuid::{Uuid, fmt::Hyphenated};
 
-use super::{body::MAX_BODY_SIZE, causality::Shown};
+use super::{body::MAX_BODY_SIZE, causality::Shown, next::Next};
 use crate::{
     access::Caller,
     app::{
@@ -43,27 +42,25 @@ use crate::{
 const READ_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Checks the conditions of requests.
-#[derive(Clone)]
 pub(crate) struct Conditions {
     app: App,
     /// Held from the comparison of versions until the edit is done. So of two edits of one version,
     /// this server accepts only the first.
-    edits: Arc<Keyed<Option<DocId>>>,
+    edits: Keyed<Option<DocId>>,
 }
 
 impl Conditions {
     pub(crate) fn new(app: App) -> Self {
-        Self { app, edits: Arc::default() }
+        Self { app, edits: Keyed::default() }
     }
 }
 
-/// Checks the conditions in a request's headers, and adds an ETag to each JSON response that shows
+/// Checks the conditions in the headers of a request to the API, and adds an ETag to each JSON response that shows
 /// resources.
-pub(crate) async fn check(
-    State(conditions): State<Conditions>,
-    request: Request,
-    next: Next,
-) -> Response {
+pub(crate) async fn check(conditions: &Conditions, request: Request, next: impl Next) -> Response {
+    if !request.uri().path().starts_with("/api/v1/") {
+        return next.run(request).await;
+    }
     let method = request.method().clone();
     let known = request.headers().get(header::IF_NONE_MATCH).cloned();
     let expected = request.headers().get(header::IF_MATCH).filter(|_| !method.is_safe()).cloned();
@@ -74,7 +71,10 @@ pub(crate) async fn check(
             Problem::new(Code::MalformedRequest, detail).into_response()
         }
         Some(expected) => {
-            conditions.edit(&expected, request, next).await.unwrap_or_else(|rejection| rejection)
+            // Boxed, so that other requests need no room for it.
+            Box::pin(conditions.edit(&expected, request, next))
+                .await
+                .unwrap_or_else(|rejection| rejection)
         }
         None => next.run(request).await,
     };
@@ -92,7 +92,7 @@ impl Conditions {
         &self,
         etag: &HeaderValue,
         request: Request,
-        next: Next,
+        next: impl Next,
     ) -> Result<Response, Response> {
         let version = parse(etag).ok_or_else(|| {
             let detail = "invalid `if-match`: expected the ETag of an earlier response that shows \

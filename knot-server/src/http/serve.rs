@@ -20,6 +20,7 @@ use tokio_util::{sync::CancellationToken, task::TaskTracker};
 use self::connection::Listener;
 use crate::{
     auth::Network,
+    health::Health,
     ports::admission::{Client, Holder},
 };
 
@@ -44,7 +45,7 @@ impl Holder for Client {
 ///
 /// Streams end when the `drain` token of their [`App`](crate::app::App) is cancelled.
 pub async fn serve(listener: TcpListener, router: Router, stop: CancellationToken) {
-    serve_with(listener, None, Vec::new(), router, stop).await;
+    serve_with(listener, None, Vec::new(), Health::default(), router, stop).await;
 }
 
 /// Like [`serve`], but with TLS if `tls` is set, and with proxies that may name their clients.
@@ -52,11 +53,12 @@ pub(crate) async fn serve_with(
     listener: TcpListener,
     tls: Option<TlsAcceptor>,
     proxies: Vec<Network>,
+    health: Health,
     router: Router,
     stop: CancellationToken,
 ) {
     open_files::raise_limit();
-    let shared = Arc::new(Listener::new(tls, proxies, router, stop.clone()));
+    let shared = Arc::new(Listener::new(tls, proxies, health, router, stop.clone()));
     let connections = TaskTracker::new();
     let mut last_warning = None;
     loop {

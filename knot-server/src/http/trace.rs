@@ -9,7 +9,7 @@ use axum::{
 };
 use knot_core::net::Origin;
 use tokio::time::Instant;
-use tracing::{Instrument as _, field::Empty};
+use tracing::{Instrument as _, Level, Span, field::Empty};
 use uuid::Uuid;
 
 use crate::{
@@ -43,8 +43,7 @@ pub(crate) async fn trace(app: &App, request: Request, next: impl Next) -> Respo
     let handled = origin.scope(handled).instrument(span.clone());
     let mut response = handled.instrument(traced.0.clone()).await;
     traced.end(response.status());
-    span.record("status", response.status().as_u16());
-    span.in_scope(|| count(route, &response, began.elapsed()));
+    count(&span, route, &response, began.elapsed());
     if let Ok(id) = id.parse() {
         response.headers_mut().insert(REQUEST_ID, id);
     }
@@ -63,13 +62,18 @@ fn is_valid(id: &str) -> bool {
         && id.chars().all(|c| c.is_ascii_alphanumeric() || c == '-')
 }
 
-fn count(route: &str, response: &Response, took: Duration) {
+fn count(span: &Span, route: &str, response: &Response, took: Duration) {
     let (status, code) = (response.status(), response.extensions().get::<Code>());
     METRICS.http_requests.add([route, status.as_str()], 1);
     METRICS.http_request_duration_seconds.observe([route], took);
     METRICS.http_behind.add([], u64::from(code == Some(&Code::Behind)));
     // The cause of a 503 lasts for many requests, and is logged where it begins.
-    if status.is_server_error() && status != 503 {
+    let is_fault = status.is_server_error() && status != 503;
+    if !is_fault && !tracing::enabled!(Level::DEBUG) {
+        return;
+    }
+    let _entered = span.record("status", status.as_u16()).enter();
+    if is_fault {
         tracing::warn!(millis = took.as_millis(), "request completed");
     } else {
         tracing::debug!(millis = took.as_millis(), "request completed");

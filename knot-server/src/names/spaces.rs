@@ -29,7 +29,8 @@ pub(crate) fn find(
     name: &str,
     purpose: Purpose,
 ) -> Result<Uuid, LookupError> {
-    around(replica, Among::Owner(owner), name, purpose, |_| true).find(&owner, name, purpose)
+    let live = |name: &str| Among::Owner(owner).named(replica, name).take(usize::MAX).docs;
+    super::find(replica, (&owner, name), purpose, live, |space| Some(space.owner()))
 }
 
 /// Returns the space that a name refers to, among those of all owners that `may_see` accepts.

@@ -78,10 +78,11 @@ async fn measure_lag(node: &Node, unconfirmed: &Mutex<Unconfirmed>) {
 
 /// Counts each generation of this server's spaces when it first runs or fails.
 async fn count_starts(replica: &Replica) {
-    let (began, mut changes) = (Timestamp::now(), replica.watch(&[Space::KIND]));
+    let is_status = |changed| matches!(changed, Changed::Record(doc) if doc.kind == Space::KIND);
+    let (began, mut changes) = (Timestamp::now(), replica.watch_where(is_status));
     let mut counted = HashMap::new();
     loop {
-        let Changed::Record(space) = changes.next().await else { continue };
+        let space = changes.next().await.subject();
         let Some(status) = replica.record::<SpaceStatus>(space, replica.me()) else { continue };
         let SpaceStatus { state, generation, driver, started, since, .. } = status;
         if state == ObservedState::Gone {

@@ -111,9 +111,9 @@ impl Listeners {
         router: Router,
         stop: &CancellationToken,
     ) -> impl Future<Output = ()> + use<> {
-        let router = api::close_if_draining(router, self.health.clone());
         let router = https::strict_transport_security(router, self.tls.as_ref());
-        serve::serve_with(listener, self.tls.clone(), self.proxies.clone(), router, stop.clone())
+        let (tls, proxies) = (self.tls.clone(), self.proxies.clone());
+        serve::serve_with(listener, tls, proxies, self.health.clone(), router, stop.clone())
     }
 
     /// Closes the listeners, and waits until their requests have ended or timed out.

@@ -89,7 +89,7 @@ async fn admit(
         }
         Need::Removal if fault == Fault::DiskFull => {
             // Otherwise a stranger could use up the reserve.
-            let is_user = Caller::identify(&app, request.headers()).await.is_ok();
+            let is_user = Box::pin(Caller::identify(&app, request.headers())).await.is_ok();
             let has_room = is_user && reserve.make_room(Purpose::Removal);
             node.store_works() || has_room && node.config.store == StoreLocation::Sqlite
         }

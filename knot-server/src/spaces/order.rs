@@ -7,8 +7,8 @@
 use knot_core::{
     id::{Author, ChangeHash, Id},
     model::{DesiredState, Space},
-    replica::{Doc, Event, Replica},
-    schema::{Edit, FieldValue, Scalar, View},
+    replica::{Changed, Doc, Replica},
+    schema::{Edit, Entity as _, FieldValue, Scalar, View},
 };
 
 use crate::lag;
@@ -54,12 +54,13 @@ impl Request {
 
 /// Resolves the conflicts of this server's spaces, until the future is dropped.
 pub(crate) async fn follow(replica: Replica) {
-    let (spaces, mut changes) = replica.watch_all::<Space>();
-    for space in spaces {
+    let is_space = |changed| matches!(changed, Changed::Document(doc) if doc.kind == Space::KIND);
+    let mut changes = replica.watch_where(is_space).relaxed();
+    for space in replica.list() {
         resolve(&replica, &space).await;
     }
     loop {
-        if let Event::Changed(space) = changes.next().await {
+        if let Some(space) = replica.get(Id::from_uuid(changes.next().await.subject().uuid)) {
             resolve(&replica, &space).await;
         }
     }
@@ -74,7 +75,7 @@ async fn resolve(replica: &Replica, space: &Doc<Space>) -> Option<()> {
     let key = Space::desired_after.key();
     let requests: Vec<_> = match space.conflicts().find(|(field, _)| *field == key) {
         Some((_, values)) => values.iter().filter_map(|one| Request::parse(&one.value)).collect(),
-        None => vec![Request::parse(space.fields().get(key)?)?],
+        None => vec![Request::parse(&space.desired_after.to_scalar())?],
     };
     let mut earlier = Vec::new();
     for request in &requests {

@@ -46,7 +46,7 @@ pub(super) struct Facts {
 impl Facts {
     /// Returns `None` if the space is not backed up, or does not concern the server.
     pub(super) fn read(coverage: &Coverage<'_>, id: Id<Space>, server: ServerId) -> Option<Self> {
-        let replica = coverage.replica;
+        let replica = coverage.is_on.then_some(coverage.replica)?;
         let space = replica.get(id).or_else(|| replica.deleted(id))?;
         let is_home = space.placement.server == server;
         let status = replica.record(id, server).or_else(|| is_home.then(SpaceStatus::default))?;

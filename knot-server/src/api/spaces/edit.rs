@@ -3,7 +3,7 @@
 use axum::{extract::State, http::StatusCode};
 use knot_api::{EditSpace, ForUser, Space};
 
-use super::{SpaceResult, respond};
+use super::{SpaceResult, respond, respond_quietly};
 use crate::{
     access::Caller,
     app::App,
@@ -24,7 +24,7 @@ pub(in crate::api) async fn edit(
     Body(wanted): Body<EditSpace>,
 ) -> SpaceResult {
     let committed = edit::edit(&app, &caller, &key, wanted).await?;
-    respond(&app, &caller, StatusCode::OK, &committed)
+    respond_quietly(&app, &caller, StatusCode::OK, &committed)
 }
 
 /// Shares a space with a user, who can then see it, open terminals in it, start it and stop it.

@@ -254,7 +254,9 @@ fn main() -> ExitCode {
             "cannot use the file in SSL_CERT_FILE: {error}; save it as UTF-8 without a BOM"
         ));
     }
-    mimalloc::option_set(mimalloc::sys::mi_option_purge_delay, PURGE_DELAY);
+    if std::env::var_os("MIMALLOC_PURGE_DELAY").is_none() {
+        mimalloc::option_set(mimalloc::sys::mi_option_purge_delay, PURGE_DELAY);
+    }
     // reqwest and bollard use the provider that the process has installed.
     rustls::crypto::ring::default_provider().install_default().ok();
     let is_set = |variable: &str| std::env::var_os(variable).is_some();

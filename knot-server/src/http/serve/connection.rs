@@ -13,7 +13,7 @@ use axum::{
     Router,
     body::{Body, Bytes},
     extract::ConnectInfo,
-    http::{StatusCode, Version},
+    http::{HeaderValue, StatusCode, Version, header},
     response::IntoResponse as _,
 };
 use hyper::{
@@ -30,7 +30,7 @@ use tokio::{
     io::{AsyncRead, AsyncWrite},
     net::TcpStream,
     sync::watch,
-    time::timeout,
+    time::{Instant, sleep_until, timeout},
 };
 use tokio_rustls::TlsAcceptor;
 use tokio_util::sync::CancellationToken;
@@ -38,6 +38,7 @@ use tokio_util::sync::CancellationToken;
 use super::CAPACITY;
 use crate::{
     auth::{Network, client_address},
+    health::Health,
     metrics::METRICS,
     ports::admission::{Activity, Admission, Client, Seat, Watched},
     problem::{Code, Problem},
@@ -78,6 +79,7 @@ const RETRY_SECONDS: u64 = 2;
 pub(super) struct Listener {
     tls: Option<TlsAcceptor>,
     proxies: Vec<Network>,
+    health: Health,
     router: Router,
     admission: Admission<Client>,
     stop: CancellationToken,
@@ -106,10 +108,11 @@ impl Listener {
     pub(super) fn new(
         tls: Option<TlsAcceptor>,
         proxies: Vec<Network>,
+        health: Health,
         router: Router,
         stop: CancellationToken,
     ) -> Self {
-        Self { tls, proxies, router, admission: Admission::new(CAPACITY), stop }
+        Self { tls, proxies, health, router, admission: Admission::new(CAPACITY), stop }
     }
 
     /// Admits a connection, or returns `None` if there are too many.
@@ -173,7 +176,7 @@ where
 {
     let address = peer.address;
     let idle_timeout = if peer.is_proxy { PROXY_IDLE_TIMEOUT } else { IDLE_TIMEOUT };
-    let (requests, mut first_request) = watch::channel(0);
+    let (requests, mut first_request) = watch::channel(Requests::default());
     let _counted = METRICS.http_connections.enter();
     let service = {
         let router = TowerToHyperService::new(listener.router.clone());
@@ -181,17 +184,23 @@ where
         service_fn(move |mut request: Request<Incoming>| {
             let in_progress = InProgress::begin(&requests);
             let upgraded = Arc::clone(&peer.upgraded);
+            let health = (request.version() == Version::HTTP_11).then(|| listener.health.clone());
             let admitted = listener.admit_request(&request, &peer).map(|seat| {
                 request.extensions_mut().insert(ConnectInfo(peer.address));
                 (router.call(request), seat)
             });
             async move {
-                let (response, mut seat) = match admitted {
+                let (mut response, mut seat) = match admitted {
                     Ok((response, seat)) => (response.await?, seat),
                     Err(problem) => (problem.into_response(), None),
                 };
                 if response.status() == StatusCode::SWITCHING_PROTOCOLS {
                     upgraded.set(seat.take()).ok();
+                } else if health.is_some_and(|health| health.is_draining()) {
+                    // Otherwise a load balancer would reuse the connection just as it is closed.
+                    response
+                        .headers_mut()
+                        .insert(header::CONNECTION, HeaderValue::from_static("close"));
                 }
                 let body = |body| ResponseBody { body, _request: (in_progress, seat) };
                 Ok::<_, Infallible>(response.map(body))
@@ -201,7 +210,8 @@ where
     let builder = builder(idle_timeout);
     let mut served = pin!(builder.serve_connection_with_upgrades(TokioIo::new(stream), service));
     let mut stopped = pin!(async {
-        listener.stop.cancelled().await;
+        // A token of its own, so that the connections share no lock.
+        listener.stop.child_token().cancelled().await;
         // A client that has just connected is about to send a request.
         timeout(FIRST_REQUEST_TIMEOUT, first_request.changed()).await.ok();
     });
@@ -255,25 +265,46 @@ fn builder(header_timeout: Duration) -> Builder<TokioExecutor> {
     builder
 }
 
+/// The requests of a connection. Only the first one notifies receivers, since each wake-up costs time.
+#[derive(Clone, Copy, Default)]
+struct Requests {
+    in_progress: usize,
+    last_ended: Option<Instant>,
+}
+
 /// Returns once no request has been in progress for `limit`.
-async fn no_request(requests: &watch::Sender<usize>, limit: Duration) {
-    let mut changes = requests.subscribe();
-    while timeout(limit, changes.changed()).await.is_ok() || *requests.borrow() > 0 {}
+async fn no_request(requests: &watch::Sender<Requests>, limit: Duration) {
+    let mut since = Instant::now();
+    loop {
+        sleep_until(since + limit).await;
+        since = match *requests.borrow() {
+            Requests { in_progress: 1.., .. } => Instant::now(),
+            Requests { last_ended: Some(ended), .. } if ended > since => ended,
+            Requests { .. } => return,
+        };
+    }
 }
 
 /// A request that counts as in progress until this is dropped.
-struct InProgress(watch::Sender<usize>);
+struct InProgress(watch::Sender<Requests>);
 
 impl InProgress {
-    fn begin(requests: &watch::Sender<usize>) -> Self {
-        requests.send_modify(|count| *count += 1);
+    fn begin(requests: &watch::Sender<Requests>) -> Self {
+        requests.send_if_modified(|requests| {
+            requests.in_progress += 1;
+            requests.last_ended.is_none()
+        });
         Self(requests.clone())
     }
 }
 
 impl Drop for InProgress {
     fn drop(&mut self) {
-        self.0.send_modify(|count| *count -= 1);
+        self.0.send_if_modified(|requests| {
+            requests.in_progress -= 1;
+            requests.last_ended = Some(Instant::now());
+            false
+        });
     }
 }
 

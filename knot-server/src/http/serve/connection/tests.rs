@@ -4,11 +4,7 @@ use std::future::pending;
 
 use axum::routing::get;
 use hyper::client::conn::http2::{self, SendRequest};
-use tokio::{
-    net::TcpListener,
-    task::JoinSet,
-    time::{Instant, sleep},
-};
+use tokio::{net::TcpListener, task::JoinSet, time::sleep};
 
 use super::*;
 use crate::http::serve::{MAX_PER_CLIENT, serve_with};
@@ -37,7 +33,8 @@ async fn clients_of_a_proxy_are_limited_separately() {
         .route("/fast", get(async || "ok"))
         .route("/slow", get(async || pending::<()>().await));
     let proxies = vec!["127.0.0.1".parse().unwrap()];
-    let server = serve_with(listener, None, proxies, router, CancellationToken::new());
+    let server =
+        serve_with(listener, None, proxies, Health::default(), router, CancellationToken::new());
     let server = tokio::spawn(server);
 
     let mut slow = JoinSet::new();
@@ -60,7 +57,7 @@ async fn clients_of_a_proxy_are_limited_separately() {
 
 #[tokio::test(start_paused = true)]
 async fn a_connection_is_idle_only_without_a_request_in_progress() {
-    let (requests, began) = (watch::Sender::new(0), Instant::now());
+    let (requests, began) = (watch::Sender::default(), Instant::now());
     let client = async {
         sleep(Duration::from_secs(7)).await;
         let request = InProgress::begin(&requests);
