@@ -33,6 +33,8 @@ pub const NAMESPACE: &str = "knot";
 /// The files of a client in [`Nomad::directory`]: the authority, its certificate and its key.
 pub const TLS_FILES: [&str; 3] =
     ["nomad-agent-ca.pem", "global-cli-nomad.pem", "global-cli-nomad-key.pem"];
+/// The number of lines of each agent's log that a failed test prints.
+const LOG_LINES: usize = 40;
 
 /// A cluster. It is removed on drop, or when the test program ends.
 pub struct Nomad {
@@ -205,6 +207,12 @@ impl Nomad {
 
 impl Drop for Nomad {
     fn drop(&mut self) {
+        for agent in ["server", "0", "1"].into_iter().filter(|_| std::thread::panicking()) {
+            let log = fs::read_to_string(self.directory.join(format!("{agent}.log")));
+            let last = Vec::from_iter(log.iter().flat_map(|log| log.lines().rev().take(LOG_LINES)));
+            eprintln!("--- Nomad's agent {agent}");
+            last.iter().rev().for_each(|line| eprintln!("{line}"));
+        }
         // This closes the script's stdin first.
         self.script.get_mut().0.wait().ok();
     }
