@@ -19,6 +19,7 @@ use crate::{
     BenchResult,
     etcd::Etcd,
     figures::{Times, format_ms},
+    spaces::Cluster,
     usage::{self, megabytes},
 };
 
@@ -26,6 +27,8 @@ use crate::{
 const CLIENTS: usize = 64;
 /// The number of requests from which a median is taken.
 const SAMPLES: usize = 200;
+/// The list of the newest 50 spaces.
+const NEWEST: &str = "/api/v1/spaces?sort=-created&limit=50";
 
 /// The sizes of a run.
 #[derive(Clone, Copy)]
@@ -104,6 +107,25 @@ pub(crate) async fn measure(sizes: Sizes) -> BenchResult<()> {
     Ok(())
 }
 
+/// Does what each cluster does all day, and then stops it.
+pub(crate) async fn exercise(cluster: Cluster, spaces: usize) -> BenchResult<()> {
+    let wrk = Wrk::find(Sizes::FULL.seconds).ok_or("wrk is missing: install it")?;
+    let mut population = Population::of(cluster).await?;
+    population.add_owners(1).await?;
+    population.grow_to(spaces).await?;
+    let mut requests = Vec::new();
+    for credential in [Credential::Token, Credential::Cookie] {
+        requests.extend(population.edits(credential));
+        requests.extend(population.reads(credential));
+        let newest = Request::new(Method::GET, NEWEST, String::new());
+        requests.push(population.by_owner(0, credential, newest));
+    }
+    for clients in [1, CLIENTS, CLIENTS] {
+        wrk.run(population.url()?, &requests, clients)?;
+    }
+    Ok(())
+}
+
 /// Returns etcd's rates for one writer, many writers and many readers.
 fn load_etcd(wrk: &Wrk, etcd: &Etcd, keys: usize) -> BenchResult<[f64; 3]> {
     let requests = |path: &str, field: &str, value: serde_json::Value| -> Vec<_> {
@@ -130,7 +152,7 @@ pub(crate) async fn growth(sizes: Sizes) -> BenchResult<()> {
     for (spaces, took) in [few, many].into_iter().zip(&mut creating) {
         *took += population.grow_to(spaces).await?;
         let mut medians = Vec::new();
-        let newest = population.request(Method::GET, "/api/v1/spaces?sort=-created&limit=50", "");
+        let newest = population.request(Method::GET, NEWEST, "");
         let (reads, edits) =
             (population.reads(Credential::Token), population.edits(Credential::Token));
         for requests in [&[newest][..], &reads, &edits] {

@@ -163,8 +163,13 @@ impl Cluster {
     }
 
     pub(crate) fn with_servers(count: usize) -> BenchResult<Self> {
+        Self::run_by(Command::new(program("knot-server")?), count)
+    }
+
+    /// Starts servers with a command that takes the arguments of `knot-server`.
+    pub(crate) fn run_by(mut command: Command, count: usize) -> BenchResult<Self> {
         let directory = tempfile::tempdir()?;
-        let mut dev = Command::new(program("knot-server")?)
+        let mut dev = command
             .args(["dev", "--json", "--servers", &count.to_string(), "--data"])
             .arg(directory.path())
             .stdin(Stdio::null())

@@ -37,7 +37,11 @@ pub(super) struct Population {
 impl Population {
     /// Starts three servers, with the template `plain`.
     pub(super) async fn start() -> BenchResult<Self> {
-        let cluster = Cluster::start()?;
+        Self::of(Cluster::start()?).await
+    }
+
+    /// Takes over a new cluster, and adds the template `plain`.
+    pub(super) async fn of(cluster: Cluster) -> BenchResult<Self> {
         cluster.apply("plain", "platform: manual\n")?;
         let admin = json!({"user": "admin", "password": cluster.password});
         let token = cluster.token.clone();
