@@ -1,5 +1,5 @@
-//! Finds few, short patterns that match the wanted functions of a program and little else. Most
-//! still match after an update of the compiler or of dependencies.
+//! Finds few, short patterns that match the wanted functions of a program and little else. They
+//! depend on the length of each crate's hash, but not on its value.
 
 use std::{collections::BTreeSet, ops::RangeInclusive};
 
