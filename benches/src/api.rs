@@ -17,9 +17,9 @@ use self::{
 };
 use crate::{
     BenchResult,
+    dev::Cluster,
     etcd::Etcd,
     figures::{Times, format_ms},
-    spaces::Cluster,
     usage::{self, megabytes},
 };
 

@@ -22,9 +22,9 @@ use uuid::Uuid;
 
 use crate::{
     BenchResult,
+    dev::{Cluster, program, run},
     figures::Times,
     many,
-    spaces::{Cluster, program, run},
     usage::{megabytes, resident_of},
 };
 

@@ -18,8 +18,8 @@ use uuid::Uuid;
 
 use crate::{
     BenchResult,
+    dev::Cluster,
     figures::{Times, format_ms},
-    spaces::Cluster,
 };
 
 const ROUNDS: usize = if cfg!(debug_assertions) { 3 } else { 15 };

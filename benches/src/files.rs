@@ -14,7 +14,7 @@ use tokio::time::sleep;
 use crate::{
     BenchResult,
     backups::{server, set_up, sizes},
-    spaces::{Cluster, run},
+    dev::{Cluster, run},
     usage::cpu_time_of,
 };
 

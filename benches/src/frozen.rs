@@ -18,8 +18,8 @@ use uuid::Uuid;
 use crate::{
     BenchResult,
     chromium::Page,
+    dev::{Cluster, run},
     figures::{Times, format_ms},
-    spaces::{Cluster, run},
 };
 
 const ROUNDS: usize = if cfg!(debug_assertions) { 2 } else { 9 };

@@ -8,7 +8,7 @@ use std::{collections::HashMap, fmt::Write as _, fs, path::Path, process::Comman
 use self::patterns::Function;
 use crate::{
     BenchResult, api,
-    spaces::{Cluster, program},
+    dev::{Cluster, program},
 };
 
 /// The number of spaces that are created, read and edited.

@@ -9,7 +9,7 @@ use reqwest::{Client, Response};
 use serde_json::{Value, json};
 use tokio::task::JoinSet;
 
-use crate::{BenchResult, figures::Times, spaces::Cluster};
+use crate::{BenchResult, dev::Cluster, figures::Times};
 
 const STREAMS: usize = 40;
 const FOLLOWED_SPACES: usize = 2_000;

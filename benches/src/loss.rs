@@ -21,7 +21,7 @@ use serde_json::{Value, json};
 
 use crate::{
     BenchResult,
-    spaces::{program, run},
+    dev::{program, run},
     ssh::{Client, Sshd},
 };
 

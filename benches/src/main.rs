@@ -19,6 +19,7 @@ mod backups;
 mod catch_up;
 mod chromium;
 mod cluster;
+mod dev;
 mod etcd;
 mod failover;
 mod figures;

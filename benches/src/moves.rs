@@ -11,8 +11,8 @@ use tokio::time::sleep;
 
 use crate::{
     BenchResult,
+    dev::{Cluster, run},
     figures::{format_ms, print_ratio},
-    spaces::{Cluster, run},
 };
 
 /// The size of the space in megabytes, unless the command line names another one.

@@ -19,8 +19,8 @@ use tokio::{
 
 use crate::{
     BenchResult,
+    dev::{Cluster, program, run},
     figures::format_ms,
-    spaces::{Cluster, program, run},
 };
 
 /// The time between two requests. They do not wait for each other.

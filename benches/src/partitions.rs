@@ -8,7 +8,7 @@ use std::{
 
 use knot_test_support::office::{Desk, Office, PARTITIONS, ROLES, Tool};
 
-use crate::{BenchResult, spaces::program};
+use crate::{BenchResult, dev::program};
 
 /// The time from one request of a user to the next, unless the first takes longer.
 const PACE: Duration = Duration::from_millis(500);

@@ -22,8 +22,8 @@ use serde_json::{Value, json};
 
 use crate::{
     BenchResult,
+    dev::{Cluster, run},
     figures::{Times, print_ratio},
-    spaces::{Cluster, run},
 };
 
 /// Numbers of rounds.

@@ -20,8 +20,8 @@ use tokio::runtime::Handle;
 use crate::{
     BenchResult,
     backups::server,
+    dev::{Cluster, run},
     figures::print_ratio,
-    spaces::{Cluster, run},
     usage::{megabytes, take_peak},
     volumes::create_root,
 };

@@ -7,7 +7,7 @@ use reqwest::Client;
 use serde_json::{Value, json};
 use tokio::time::sleep;
 
-use crate::{BenchResult, spaces::Cluster, usage};
+use crate::{BenchResult, dev::Cluster, usage};
 
 /// The smaller number of spaces, and how long the idle server is watched.
 pub(crate) const FULL: (usize, Duration) = (20, Duration::from_secs(60));

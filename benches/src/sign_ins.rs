@@ -6,7 +6,7 @@ use reqwest::Client;
 use serde_json::json;
 use tokio::task::JoinSet;
 
-use crate::{BenchResult, figures::Times, spaces::Cluster, usage::megabytes};
+use crate::{BenchResult, dev::Cluster, figures::Times, usage::megabytes};
 
 const SIGN_INS: usize = 1_000;
 /// Each unfinished sign-in counts as a failed one, and a server allows ten for one name and address.

@@ -15,8 +15,8 @@ use std::{
 
 use crate::{
     BenchResult,
+    dev::{Cluster, run},
     figures::{Times, print_ratio},
-    spaces::{Cluster, run},
 };
 
 const ROUNDS: usize = 10;

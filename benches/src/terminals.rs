@@ -14,8 +14,8 @@ use uuid::Uuid;
 
 use crate::{
     BenchResult,
+    dev::{Cluster, program},
     figures::{Times, print_ratio},
-    spaces::{Cluster, program},
     usage::{self, megabytes},
 };
 

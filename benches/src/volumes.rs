@@ -12,8 +12,8 @@ use std::{
 
 use crate::{
     BenchResult,
+    dev::{Cluster, program, run},
     figures::print_ratio,
-    spaces::{Cluster, program, run},
     usage::megabytes,
 };
 

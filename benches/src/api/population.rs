@@ -7,7 +7,7 @@ use reqwest::{Client, Method, Response, header::SET_COOKIE};
 use serde_json::{Value, json};
 
 use super::wrk::{Request, UNIQUE};
-use crate::{BenchResult, spaces::Cluster, usage};
+use crate::{BenchResult, dev::Cluster, usage};
 
 /// The number of users or spaces that are created at a time.
 const CREATORS: usize = 8;
