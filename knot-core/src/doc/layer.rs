@@ -8,13 +8,11 @@ mod full;
 mod registers;
 mod shorten;
 
-use std::{
-    collections::{BTreeSet, HashMap},
-    sync::Arc,
-};
+use std::{collections::BTreeSet, sync::Arc};
 
 use automerge::{ActorId, Automerge, Change};
 use bytes::Bytes;
+use foldhash::HashMap;
 use registers::Registers;
 
 use super::{

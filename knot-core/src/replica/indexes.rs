@@ -6,8 +6,9 @@
 mod query;
 mod sorted;
 
-use std::{cmp::Ordering, collections::HashMap, fmt, ops::RangeBounds, sync::Arc};
+use std::{cmp::Ordering, fmt, ops::RangeBounds, sync::Arc};
 
+use foldhash::HashMap;
 use parking_lot::Mutex;
 pub use query::{Cursor, Page, Query};
 use sorted::Sorted;
@@ -250,7 +251,7 @@ impl<E: Entity, K> fmt::Debug for Index<E, K> {
 
 impl<E: Entity, K: Ord + Clone> Entries<E, K> {
     fn new(documents: impl Iterator<Item = (Vec<K>, Doc<E>)>) -> Self {
-        let (mut all, mut by_document) = (Vec::new(), HashMap::new());
+        let (mut all, mut by_document) = (Vec::new(), HashMap::default());
         for (keys, doc) in documents.filter(|(keys, _)| !keys.is_empty()) {
             all.extend(keys.iter().map(|key| (key.clone(), doc.clone())));
             by_document.insert(doc.id().uuid(), keys.into());

@@ -4,11 +4,11 @@
 //! its entries, and its next query rebuilds it.
 
 use std::{
-    collections::HashSet,
     fmt,
     sync::{Arc, Weak},
 };
 
+use foldhash::HashSet;
 use parking_lot::Mutex;
 use uuid::Uuid;
 
@@ -43,7 +43,7 @@ impl Marks {
     /// would read at most `documents`.
     pub(super) fn take(&self, documents: usize) -> Option<HashSet<Uuid>> {
         let limit = (documents / REBUILD_FACTOR).clamp(MIN_MARKS, MAX_MARKS);
-        self.changed.lock().replace((HashSet::new(), limit)).map(|(marked, _)| marked)
+        self.changed.lock().replace((HashSet::default(), limit)).map(|(marked, _)| marked)
     }
 
     fn add(&self, documents: impl Iterator<Item = DocId>) {

@@ -1,12 +1,13 @@
 //! Subscriptions to changes on this replica.
 
 use std::{
-    collections::{BTreeSet, HashSet, VecDeque},
+    collections::{BTreeSet, VecDeque},
     fmt,
     sync::{Arc, Weak},
     time::Duration,
 };
 
+use foldhash::HashSet;
 use parking_lot::Mutex;
 use tokio::{
     sync::Notify,

@@ -5,9 +5,10 @@
 //! 256-bit sum of their hashes. A sum can be updated in O(depth) and does not depend on the order
 //! of the items (Meyer, "Range-Based Set Reconciliation", 2023, section 5).
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::BTreeMap;
 
 use bytes::Bytes;
+use foldhash::HashMap;
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
 
@@ -324,7 +325,7 @@ mod tests {
 
     #[test]
     fn a_node_is_the_sum_of_its_items_on_every_level() {
-        let (mut tree, mut sums) = (Tree::default(), HashMap::<Prefix, Fingerprint>::new());
+        let (mut tree, mut sums) = (Tree::default(), HashMap::<Prefix, Fingerprint>::default());
         for key in (0..2_000).map(key) {
             tree.put(key, [1; 32]);
             tree.put(key, [2; 32]);

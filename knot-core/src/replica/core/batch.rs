@@ -4,13 +4,14 @@ mod all_or_nothing;
 
 use std::{
     any::Any,
-    collections::{BTreeMap, BTreeSet, HashMap},
+    collections::{BTreeMap, BTreeSet},
     panic::{AssertUnwindSafe, catch_unwind},
     sync::atomic::Ordering::Relaxed,
 };
 
 pub(crate) use all_or_nothing::{Write, WritesReply};
 use bytes::Bytes;
+use foldhash::HashMap;
 
 use super::{CommitError, Core, Effects, into_messages, wire_size};
 use crate::{

@@ -1,11 +1,9 @@
 //! A bounded cache of documents in memory, and replies to peers from it.
 
-use std::{
-    collections::{BTreeSet, HashMap},
-    sync::Arc,
-};
+use std::{collections::BTreeSet, sync::Arc};
 
 use bytes::Bytes;
+use foldhash::HashMap;
 
 use super::{Core, into_messages, loaded::Loaded, wire_size};
 use crate::{

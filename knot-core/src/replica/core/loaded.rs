@@ -6,7 +6,9 @@
 //! A history takes the room of dozens of shortened documents. If these had to go for it, each would
 //! return with its own history, and displace dozens more.
 
-use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+
+use foldhash::{HashMap, HashSet};
 
 use crate::{doc::Document, id::DocId};
 

@@ -1,6 +1,6 @@
 //! The ids of recently held updates, in two generations. When one is full, the older is dropped.
 
-use std::collections::HashSet;
+use foldhash::HashSet;
 
 use super::UpdateId;
 
