@@ -20,12 +20,12 @@ mod store;
 mod terms;
 mod writer;
 
-use std::{collections::BTreeSet, path::Path, sync::Arc};
+use std::{collections::BTreeSet, path::Path, sync::Arc, time::Duration};
 
 use knot_api::{ActivityEntry, ActivityObject, ActivityOutcome};
 use knot_core::{clock::Timestamp, id::ServerId};
 use parking_lot::Mutex;
-use tokio::time::{Instant, MissedTickBehavior, interval};
+use tokio::time::{Instant, MissedTickBehavior, interval, sleep};
 use tokio_util::sync::CancellationToken;
 
 pub use copy::{LogQuery, LogReply, Peers};
@@ -38,6 +38,8 @@ use self::{notes::object, repeats::Repeats, writer::Writer};
 
 /// Name of the database in the data directory.
 pub const DATABASE: &str = "activity.db";
+/// A burst is over after this time without a large batch. Peers fetch one each second.
+const BURST_GAP: Duration = Duration::from_secs(3);
 
 /// The activity log of a server; clones share it.
 #[derive(Clone)]
@@ -95,6 +97,7 @@ impl Log {
             tokio::join!(
                 self.copy_from(&*peers),
                 self.tidy_up(),
+                self.index_bursts(),
                 self.write_deferred(),
                 retention::run(&self),
                 export
@@ -134,14 +137,33 @@ impl Log {
             ticks.tick().await;
             let due = self.0.repeats.lock().take_due(Instant::now());
             self.write(due).await;
-            self.index().await;
         }
     }
 
-    /// Indexes the entries of a burst, which saves the next query from it.
+    /// Indexes the entries of each burst once it is over, which saves the next query from it.
+    async fn index_bursts(&self) {
+        let mut waiting = 0;
+        loop {
+            sleep(BURST_GAP).await;
+            let before = waiting;
+            waiting = self.with_store(|store| store.unindexed()).await.unwrap_or_default();
+            if waiting > 0 && waiting == before {
+                self.index().await;
+                waiting = 0;
+            }
+        }
+    }
+
+    /// Indexes all entries. Others can write between its steps.
     async fn index(&self) {
-        if let Err(error) = self.with_store(Store::index).await {
-            tracing::warn!(%error, "cannot index the activity log; the next query tries again");
+        loop {
+            match self.with_store(Store::index_some).await {
+                Ok(0) => return,
+                Ok(_) => {}
+                Err(error) => {
+                    return tracing::warn!(%error, "cannot index the activity log; the next query tries again");
+                }
+            }
         }
     }
 

@@ -17,7 +17,7 @@ use uuid::Uuid;
 use super::{
     chain::Head,
     entry::{ALL, Body, Filter},
-    terms::Backlog,
+    terms,
 };
 
 /// The format of the tables below.
@@ -137,7 +137,6 @@ pub(super) struct Chain {
 pub(super) struct Store {
     pub(super) connection: Connection,
     pub(super) chains: BTreeMap<i64, Chain>,
-    backlog: Backlog,
     me: ServerId,
     /// The chain of this run.
     pub(super) own: i64,
@@ -164,8 +163,8 @@ impl Store {
             ))?,
             other => return Err(Error::Format(other)),
         }
-        let (chains, backlog) = (read_chains(&connection)?, Backlog::read(&connection)?);
-        Ok(Self { connection, chains, backlog, me, own: rand::random(), version: rand::random() })
+        let chains = read_chains(&connection)?;
+        Ok(Self { connection, chains, me, own: rand::random(), version: rand::random() })
     }
 
     /// Adds entries of this server.
@@ -213,9 +212,8 @@ impl Store {
                 head = next;
             }
         }
-        let indexed = self.backlog.add(&tx, (chain, from.head.number + 1), bodies)?;
+        terms::add(&tx, (chain, from.head.number + 1), bodies)?;
         tx.commit()?;
-        self.backlog.committed(indexed);
         self.chains.insert(chain, Chain { server, head });
         self.version = self.version.wrapping_add(1);
         Ok(())
@@ -223,13 +221,23 @@ impl Store {
 
     /// Brings the table of terms up to date.
     pub(super) fn index(&mut self) -> Result<(), Error> {
-        if !self.backlog.is_empty() {
-            let tx = self.connection.transaction()?;
-            let written = self.backlog.write(&tx)?;
-            tx.commit()?;
-            self.backlog.committed(written);
-        }
+        while self.index_some()? > 0 {}
         Ok(())
+    }
+
+    /// Indexes some of the entries that wait for it. Returns how many are left.
+    pub(super) fn index_some(&mut self) -> Result<i64, Error> {
+        if self.unindexed()? > 0 {
+            let tx = self.connection.transaction()?;
+            terms::step(&tx)?;
+            tx.commit()?;
+        }
+        self.unindexed()
+    }
+
+    /// Returns the number of entries that wait to be indexed.
+    pub(super) fn unindexed(&self) -> Result<i64, Error> {
+        Ok(terms::waiting(&self.connection)?)
     }
 
     /// Returns the entries of a chain after a number, as many as fit into a message.

@@ -1,97 +1,78 @@
 //! The index of the log: a row for each term of each entry.
 //!
-//! A commit rewrites a page of the index for each object that its entries name. So the rows of large
-//! batches wait in memory, until there are many or a query needs them. The table `unindexed` says
-//! which entries they belong to, so that a start can restore them.
+//! Indexing costs more than storing, and each commit rewrites a page for every object that its entries
+//! name. So large batches wait until their burst is over, or a query needs them. The table `unindexed`
+//! lists them.
 
-use rusqlite::{Connection, params_from_iter};
+use rusqlite::{Connection, OptionalExtension as _, params_from_iter};
 
 use super::entry::Body;
 
-/// The rows of batches with fewer entries are written at once.
+/// Batches with fewer entries are indexed at once.
 const MIN_WAITING_ENTRIES: usize = 128;
-/// Maximum number of rows that wait: those of some 12,000 entries, in 3 MB.
-const MAX_WAITING_ROWS: usize = 98_304;
+/// Maximum number of entries that wait. A query needs about a second to index them.
+pub(super) const MAX_WAITING_ENTRIES: i64 = 100_000;
+/// No further batch joins a step that has this many rows: those of some 12,000 entries, in 3 MB.
+const ROWS_PER_STEP: usize = 98_304;
 /// The number of rows that are inserted at a time. A statement costs as much as a row.
 const ROWS_PER_STATEMENT: usize = 32;
 
 /// A term, with the time, the chain and the number of its entry.
 type Row = [i64; 4];
 
-/// The rows that wait.
-#[derive(Default)]
-pub(super) struct Backlog(Vec<Row>);
-
-/// What becomes of a [`Backlog`] once a transaction is committed.
-#[must_use]
-pub(super) enum Outcome {
-    Grown(Vec<Row>),
-    Written,
+/// Adds new entries of a chain to the index, now or later. `first` is the number of the first one.
+pub(super) fn add(
+    tx: &Connection,
+    (chain, first): (i64, i64),
+    bodies: &[Body],
+) -> rusqlite::Result<()> {
+    if bodies.len() < MIN_WAITING_ENTRIES {
+        let numbered = bodies.iter().zip(first..);
+        let new = numbered.flat_map(|(body, number)| rows(body, chain, number));
+        return insert(tx, &mut Vec::from_iter(new));
+    }
+    tx.execute_batch(
+        "CREATE TABLE IF NOT EXISTS unindexed
+         (chain INTEGER NOT NULL, first INTEGER NOT NULL, last INTEGER NOT NULL)",
+    )?;
+    let last = first + bodies.len() as i64 - 1;
+    tx.prepare_cached("INSERT INTO unindexed VALUES (?1, ?2, ?3)")?
+        .execute([chain, first, last])?;
+    while waiting(tx)? > MAX_WAITING_ENTRIES {
+        step(tx)?;
+    }
+    Ok(())
 }
 
-impl Backlog {
-    /// Reads the rows that waited when the last run ended.
-    pub(super) fn read(connection: &Connection) -> rusqlite::Result<Self> {
-        let mut backlog = Self::default();
-        if connection.table_exists(None, "unindexed")? {
-            let mut select = connection.prepare(
-                "SELECT e.time, e.body, e.chain, e.number
-                 FROM unindexed u CROSS JOIN entries e ON e.chain = u.chain AND e.number >= u.first
-                   AND e.number <= u.last",
-            )?;
-            let mut entries = select.query([])?;
-            while let Some(entry) = entries.next()? {
-                backlog.0.extend(rows(&Body::read(entry)?, entry.get(2)?, entry.get(3)?));
-            }
-        }
-        Ok(backlog)
+/// Returns the number of entries that wait.
+pub(super) fn waiting(connection: &Connection) -> rusqlite::Result<i64> {
+    if !connection.table_exists(None, "unindexed")? {
+        return Ok(0);
     }
+    let count = "SELECT coalesce(sum(last - first + 1), 0) FROM unindexed";
+    connection.prepare_cached(count)?.query_row([], |row| row.get(0))
+}
 
-    pub(super) fn is_empty(&self) -> bool {
-        self.0.is_empty()
-    }
-
-    /// Adds new entries of a chain to the index, now or later. `first` is the number of the first one.
-    pub(super) fn add(
-        &mut self,
-        tx: &Connection,
-        (chain, first): (i64, i64),
-        bodies: &[Body],
-    ) -> rusqlite::Result<Outcome> {
-        let numbered = bodies.iter().zip(first..);
-        let mut new = Vec::from_iter(numbered.flat_map(|(body, number)| rows(body, chain, number)));
-        if bodies.len() < MIN_WAITING_ENTRIES {
-            return insert(tx, &mut new).map(|()| Outcome::Grown(Vec::new()));
-        }
-        if self.0.len() + new.len() > MAX_WAITING_ROWS {
-            let written = self.write(tx)?;
-            return insert(tx, &mut new).map(|()| written);
-        }
-        tx.execute_batch(
-            "CREATE TABLE IF NOT EXISTS unindexed
-             (chain INTEGER NOT NULL, first INTEGER NOT NULL, last INTEGER NOT NULL)",
-        )?;
-        let last = first + bodies.len() as i64 - 1;
-        tx.prepare_cached("INSERT INTO unindexed VALUES (?1, ?2, ?3)")?
-            .execute([chain, first, last])?;
-        Ok(Outcome::Grown(new))
-    }
-
-    /// Writes all rows that wait.
-    pub(super) fn write(&mut self, tx: &Connection) -> rusqlite::Result<Outcome> {
-        if !self.is_empty() {
-            insert(tx, &mut self.0)?;
-            tx.execute("DELETE FROM unindexed", [])?;
-        }
-        Ok(Outcome::Written)
-    }
-
-    pub(super) fn committed(&mut self, outcome: Outcome) {
-        match outcome {
-            Outcome::Grown(new) => self.0.extend(new),
-            Outcome::Written => self.0 = Vec::new(),
+/// Indexes the batches that have waited longest. There must be some.
+pub(super) fn step(tx: &Connection) -> rusqlite::Result<()> {
+    let mut take = tx.prepare_cached(
+        "DELETE FROM unindexed WHERE rowid = (SELECT min(rowid) FROM unindexed)
+         RETURNING chain, first, last",
+    )?;
+    let mut select = tx.prepare_cached(
+        "SELECT time, body, number FROM entries WHERE chain = ?1 AND number BETWEEN ?2 AND ?3",
+    )?;
+    let mut new = Vec::new();
+    while new.len() < ROWS_PER_STEP
+        && let Some((chain, first, last)) =
+            take.query_row([], |row| <(i64, i64, i64)>::try_from(row)).optional()?
+    {
+        let mut entries = select.query([chain, first, last])?;
+        while let Some(entry) = entries.next()? {
+            new.extend(rows(&Body::read(entry)?, chain, entry.get(2)?));
         }
     }
+    insert(tx, &mut new)
 }
 
 fn rows(body: &Body, chain: i64, number: i64) -> impl Iterator<Item = Row> + use<> {

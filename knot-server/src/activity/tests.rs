@@ -213,8 +213,20 @@ fn searches_find_the_entries_of_bursts() {
     drop(store);
     let mut store = open();
     assert_eq!((found(&mut store, "3"), found(&mut store, "a \"quoted\" name")), (101, 1_010));
-    for _ in 0..6 {
+    for _ in 0..26 {
         append(&mut store, 4_000);
     }
-    assert_eq!(found(&mut store, "3"), 2_501);
+    assert!((4_000..=terms::MAX_WAITING_ENTRIES).contains(&store.unindexed().unwrap()));
+    assert_eq!((found(&mut store, "3"), store.unindexed().unwrap()), (10_501, 0));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_burst_is_indexed_without_a_query() {
+    let dir = tempfile::tempdir().unwrap();
+    let log = open(&dir, 1);
+    let waiting = || log.0.store.lock().unindexed().unwrap();
+    log.write(vec![entry("change-space"); 200]).await;
+    assert_eq!(waiting(), 200);
+    tokio::time::timeout(BURST_GAP * 3, log.index_bursts()).await.unwrap_err();
+    assert_eq!(waiting(), 0);
 }
