@@ -10,7 +10,7 @@ use super::entry::Body;
 
 /// Batches with fewer entries are indexed at once.
 const MIN_WAITING_ENTRIES: usize = 128;
-/// Maximum number of entries that wait. A query needs about a second to index them.
+/// Maximum number of entries that wait. A query needs up to two seconds to index them.
 pub(super) const MAX_WAITING_ENTRIES: i64 = 100_000;
 /// No further batch joins a step that has this many rows: those of some 12,000 entries, in 3 MB.
 const ROWS_PER_STEP: usize = 98_304;
