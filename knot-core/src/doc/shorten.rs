@@ -35,6 +35,13 @@ impl Document {
         self
     }
 
+    /// Like [`Document::shorten`], also for a history that was just loaded and should be kept.
+    pub(crate) fn forget_history(&mut self) {
+        // No layer is below the first one, so none can have become cold.
+        self.grown &= self.layers.keys().any(|number| *number != self.base.first);
+        self.stop_keeping_history().shorten();
+    }
+
     pub(crate) fn is_shortened(&self) -> bool {
         self.shortened_layer().is_some()
     }

@@ -91,6 +91,8 @@ impl DocumentCache {
         doc: DocId,
         shown: Option<&[ChangeHash]>,
     ) -> Result<&mut Document, StoreError> {
+        // One message can ask for the histories of a thousand documents.
+        self.documents.forget_histories();
         self.restore_history_if(Document::is_shortened, store, doc, &[])?;
         self.get(store, doc, shown)
     }

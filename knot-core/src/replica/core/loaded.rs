@@ -6,7 +6,10 @@
 //! A history takes the room of dozens of shortened documents. If these had to go for it, each would
 //! return with its own history, and displace dozens more.
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::{
+    collections::{BTreeMap, BTreeSet, VecDeque},
+    ops::Bound::{Excluded, Unbounded},
+};
 
 use foldhash::{HashMap, HashSet};
 
@@ -105,8 +108,24 @@ impl Loaded {
         }
     }
 
+    /// Lets documents forget the histories that exceed the limit. The store must have all changes.
+    ///
+    /// If they went instead, their next edit would load them again and open a layer, for which each
+    /// peer loads the history too.
+    pub(super) fn forget_histories(&mut self) {
+        let mut next = self.whole.first().copied();
+        while let Some(doc) = next.filter(|_| self.reused_bytes > MAX_REUSED_BYTES) {
+            if let Some(slot) = self.documents.get_mut(&doc) {
+                slot.document.forget_history();
+            }
+            self.shorten(doc);
+            next = self.whole.range((Excluded(doc), Unbounded)).next().copied();
+        }
+    }
+
     /// Removes the documents that are beyond the limits, and returns them.
     pub(super) fn trim(&mut self) -> Vec<DocId> {
+        self.forget_histories();
         let mut removed = Vec::new();
         while let Some(doc) = self.next_to_go() {
             self.remove(doc);
@@ -142,6 +161,7 @@ mod tests {
     use super::*;
     use crate::{
         clock::Timestamp,
+        doc::{LayerPolicy, Stored},
         id::{Author, Kind},
         schema::Scalar,
     };
@@ -150,12 +170,19 @@ mod tests {
         DocId { kind: Kind::new("note"), uuid: Uuid::from_u128(n) }
     }
 
-    fn with_changes(count: i64) -> Document {
-        let mut document = Document::default();
+    /// Returns a document with this many changes, as it comes from the store.
+    fn stored_and_loaded(count: i64) -> Document {
+        let (mut document, mut stored) = (Document::default(), Stored::default());
         for n in 0..count {
             let puts = [("n".to_owned(), Scalar::Int(n))].into();
-            document.edit(puts, Author::User(Uuid::nil()), Timestamp(n), || [1; 16]).unwrap();
+            let held = document.edit(puts, Author::User(Uuid::nil()), Timestamp(n), || [1; 16]);
+            stored.changes.push((&held.unwrap().unwrap()).into());
         }
+        Document::load(&stored, LayerPolicy::default()).0
+    }
+
+    fn with_changes(count: i64) -> Document {
+        let mut document = stored_and_loaded(count);
         document.compact();
         document
     }
@@ -187,12 +214,12 @@ mod tests {
     fn histories_displace_no_other_documents() {
         let (mut loaded, long) = (Loaded::default(), with_changes(100));
         assert_eq!([(); 3].map(|()| pass(&mut loaded, 0..1_000, &long)), [1_000, 744, 0]);
+        let whole = stored_and_loaded(100);
         for n in 400..700 {
-            loaded.insert_whole(note(n), long.clone());
+            loaded.insert_whole(note(n), whole.clone());
         }
-        assert!(!loaded.trim().is_empty());
-        assert!((0..400).chain(700..1_000).all(|n| loaded.peek(note(n)).is_some()));
-        let [first, second] = [(); 2].map(|()| pass(&mut loaded, 0..1_000, &long));
-        assert!(first + second <= 300, "{first} and {second} loads");
+        assert!(loaded.reused_bytes > MAX_REUSED_BYTES);
+        assert_eq!((loaded.trim(), loaded.reused_bytes <= MAX_REUSED_BYTES), (Vec::new(), true));
+        assert_eq!(pass(&mut loaded, 0..1_000, &long), 0);
     }
 }
