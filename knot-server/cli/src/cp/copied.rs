@@ -29,13 +29,25 @@ pub(super) struct Copied {
     bytes: u64,
     skipped: u64,
     failed: u64,
+    /// Whether the copy has left a silent server.
+    pub(super) has_failed_over: bool,
 }
 
 impl Copied {
     pub(super) fn new(progress: Progress) -> Self {
         let (files, unchanged, resumed, bytes, skipped, failed) = Default::default();
-        let last_report = Instant::now();
-        Self { progress, last_report, files, unchanged, resumed, bytes, skipped, failed }
+        let (last_report, has_failed_over) = (Instant::now(), false);
+        Self {
+            progress,
+            last_report,
+            files,
+            unchanged,
+            resumed,
+            bytes,
+            skipped,
+            failed,
+            has_failed_over,
+        }
     }
 
     /// Counts `bytes` more as copied. `done` of the file's `size` bytes have now arrived.
@@ -51,6 +63,7 @@ impl Copied {
     /// Prints that the copy leaves a silent server. All entries are counted again.
     pub(super) fn begin_again(&mut self, silent: impl Display) {
         (self.files, self.unchanged, self.resumed, self.skipped, self.failed) = Default::default();
+        self.has_failed_over = true;
         self.progress
             .note(&format!("knot: {silent} does not respond; resuming through another server"));
     }

@@ -19,6 +19,8 @@ use crate::failure::Failure;
 const WINDOW: usize = 16;
 /// Number of bytes in a read or write that every server accepts.
 const DEFAULT_DATA_LEN: u32 = 32 * 1024;
+/// Number of bytes that the server copies for one request. A slow disk must finish them in time.
+const COPY_LEN: u64 = 64 << 20;
 
 /// Access to the files of a space.
 pub(super) struct Files {
@@ -243,6 +245,27 @@ impl Files {
             let Some(pending) = window.pop_front() else { return Ok(()) };
             done(&file.path, self.session.receive(pending).await?)?;
         }
+    }
+
+    /// Lets the server copy the first `length` bytes of a file. Returns how many it has copied: fewer if
+    /// it lacks this extension, or if the disk is full.
+    pub(super) async fn copy(
+        &mut self,
+        from: &Handle,
+        to: &Handle,
+        length: u64,
+    ) -> Result<u64, Error> {
+        let mut done = 0;
+        while done < length {
+            let (from, to, length) = (from.id.clone(), to.id.clone(), COPY_LEN.min(length - done));
+            let request =
+                Request::CopyData { from, from_offset: done, length, to, to_offset: done };
+            if code(&self.session.call(request).await?) != Some(Code::OK) {
+                break;
+            }
+            done += length;
+        }
+        Ok(done)
     }
 
     /// Returns the bytes of a path, unless the server would use another path in its place.

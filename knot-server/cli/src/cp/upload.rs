@@ -198,13 +198,40 @@ impl Upload<'_> {
                 && mode & 0o200 != 0
                 && length <= size
             {
+                let (handle, length) = match self.copied.has_failed_over {
+                    true => self.replace_by_copy(part, length).await?,
+                    false => (self.files.open(part, OpenFlags::WRITE).await?, length),
+                };
                 self.copied.resumed += u64::from(length > 0);
-                return Ok((self.files.open(part, OpenFlags::WRITE).await?, length));
+                return Ok((handle, length));
             }
             self.files.remove(part).await?;
         }
-        let flags = OpenFlags::WRITE | OpenFlags::CREATE | OpenFlags::EXCLUSIVE;
-        Ok((self.files.open(part, flags).await?, 0))
+        Ok((self.create(part).await?, 0))
+    }
+
+    /// Replaces a partial file by a new one with as much of its content as possible. The session through
+    /// the silent server still has the old one open, and delivers its writes when that server wakes up.
+    async fn replace_by_copy(
+        &mut self,
+        part: &RemotePath,
+        length: u64,
+    ) -> Result<(Handle, u64), Error> {
+        // OpenSSH copies only between files whose paths are spelled differently.
+        let alias = part.with_name(&format!("./{}", part.name().unwrap_or_default().display()));
+        let old = self.files.open(&alias, OpenFlags::READ).await?;
+        let replace = async {
+            self.files.remove(part).await?;
+            let new = self.create(part).await?;
+            let copied = self.files.copy(&old, &new, length).await?;
+            Ok((new, copied))
+        };
+        let replaced = replace.await;
+        self.files.close(old, replaced).await
+    }
+
+    async fn create(&mut self, part: &RemotePath) -> Result<Handle, Error> {
+        self.files.open(part, OpenFlags::WRITE | OpenFlags::CREATE | OpenFlags::EXCLUSIVE).await
     }
 
     /// Removes a partial file, if that is possible.

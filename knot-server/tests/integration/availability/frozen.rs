@@ -169,13 +169,23 @@ fn a_copy_resumes_through_another_server_at_the_same_place() {
     ] {
         let mut command = knot(&cluster, home, &["cp", "-r", from, to]);
         let child = command.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
-        eventually("the copy to begin", || fs::read_dir(created).ok()?.next()?.ok());
+        let mut part = eventually("the copy to begin", || {
+            let path = fs::read_dir(created).ok()?.next()?.ok()?.path();
+            let part = fs::File::options().write(true).open(path).ok()?;
+            (part.metadata().unwrap().len() > 0).then_some(part)
+        });
         cluster.servers[0].signal(Signal::STOP);
         let output = bounded(child.id(), || child.wait_with_output().unwrap());
         cluster.servers[0].signal(Signal::CONT);
         let resumed = describe(&output).contains("resuming through another server");
         assert!(output.status.success() && resumed, "{}", describe(&output));
-        assert_eq!(fs::read_dir(created).unwrap().count(), 1);
+        if home == "up" {
+            // Like a write that has waited in the frozen server.
+            part.write_all(b"late").unwrap();
+        }
+        assert!(describe(&output).contains("resumed 1"), "{}", describe(&output));
+        let names = fs::read_dir(created).unwrap().map(|entry| entry.unwrap().file_name());
+        assert_eq!(Vec::from_iter(names), ["large"], "{home}");
         assert!(
             fs::read(created.join("large")).unwrap() == fs::read(source.join("large")).unwrap()
         );
