@@ -12,10 +12,12 @@ use crate::{
 };
 
 /// The longest time for which updates wait.
-const WINDOW: Duration = Duration::from_millis(8);
+const WINDOW: Duration = Duration::from_millis(32);
+/// They are sent earlier if no further one follows for this long.
+const PAUSE: Duration = Duration::from_millis(8);
 /// Updates begin to wait after this many messages with updates, if they came within [`SERIES_TIME`].
 const SERIES_LEN: usize = 128;
-const SERIES_TIME: Duration = Duration::from_millis(500);
+const SERIES_TIME: Duration = Duration::from_secs(1);
 /// Maximum size of the changes that wait, in bytes.
 const MAX_WAITING_BYTES: usize = 64 << 10;
 
@@ -26,6 +28,8 @@ pub(super) struct Pacer {
     /// The start of the current series or window, and its number of messages with updates.
     began: Duration,
     messages: usize,
+    /// The time of the last such message.
+    last: Duration,
     is_busy: bool,
     waiting: Option<(Vec<ServerId>, Updates)>,
     waiting_bytes: usize,
@@ -35,16 +39,25 @@ impl Pacer {
     /// Returns what to send now, given the messages of a step.
     pub(super) fn pace(&mut self, now: Duration, sends: Sends) -> Sends {
         let mut due = Sends::new();
-        let (length, needed) = if self.is_busy { (WINDOW, 2) } else { (SERIES_TIME, SERIES_LEN) };
-        let is_complete = !self.is_busy && self.messages >= SERIES_LEN;
-        if is_complete || now >= self.began + length {
+        let is_over = match self.is_busy {
+            true => now >= self.end_of_window(),
+            false => self.messages >= SERIES_LEN || now >= self.began + SERIES_TIME,
+        };
+        if is_over {
             // A window with one message saves nothing, and its writer may be waiting for the peers.
-            self.is_busy = self.messages >= needed && now < self.began + SERIES_TIME;
-            (self.began, self.messages) = (now, 0);
+            let is_rapid =
+                if self.is_busy { self.messages != 1 } else { self.messages >= SERIES_LEN };
+            self.is_busy = is_rapid && now < self.began + SERIES_TIME;
+            self.messages = 0;
             self.flush(&mut due);
         }
         for (peers, message) in sends {
-            self.messages += usize::from(matches!(message, Message::Updates(_)));
+            if matches!(message, Message::Updates(_)) {
+                if self.messages == 0 {
+                    self.began = now;
+                }
+                (self.messages, self.last) = (self.messages + 1, now);
+            }
             match message {
                 Message::Updates(updates) if self.may_wait(&peers, &updates) => {
                     self.waiting_bytes += size(&updates);
@@ -62,13 +75,17 @@ impl Pacer {
 
     /// Returns when [`Pacer::pace`] must be called at the latest.
     pub(super) fn wake(&self) -> Option<Duration> {
-        self.waiting.as_ref().map(|_| self.began + WINDOW)
+        self.waiting.as_ref().map(|_| self.end_of_window())
     }
 
     /// Adds everything that waits to `due`.
     pub(super) fn flush(&mut self, due: &mut Sends) {
         self.waiting_bytes = 0;
         due.extend(self.waiting.take().map(|(peers, updates)| (peers, Message::Updates(updates))));
+    }
+
+    fn end_of_window(&self) -> Duration {
+        (self.began + WINDOW).min(self.last + PAUSE)
     }
 
     fn may_wait(&self, peers: &[ServerId], updates: &Updates) -> bool {
@@ -118,9 +135,22 @@ mod tests {
             let (mut pacer, pause) = (Pacer::default(), Duration::from_micros(micros.into()));
             (0..1_000).map(|n| pacer.pace(pause * n, to_peer(update(0))).len()).sum::<usize>()
         };
-        assert_eq!(messages(5_000), 1_000);
-        assert!(messages(1_000) < 250);
-        assert!(messages(250) < 160);
+        assert_eq!(messages(9_000), 1_000);
+        assert!(messages(5_000) < 260);
+        assert!(messages(1_000) < 160);
+    }
+
+    #[test]
+    fn a_series_outlasts_a_slow_commit_but_not_a_long_pause() {
+        for (pause, is_sent_at_once) in [(50, false), (1_000, true)] {
+            let mut pacer = Pacer::default();
+            for n in 0..200 {
+                pacer.pace(Duration::from_millis(n), to_peer(update(0)));
+            }
+            assert_eq!(pacer.pace(pacer.wake().unwrap(), Sends::new()).len(), 1);
+            let sent = pacer.pace(Duration::from_millis(200 + pause), to_peer(update(0)));
+            assert_eq!(!sent.is_empty(), is_sent_at_once);
+        }
     }
 
     #[test]
@@ -150,7 +180,7 @@ mod tests {
                 given.extend(contents(to_peer(message.clone())));
                 sent.extend(contents(pacer.pace(now, to_peer(message))));
                 prop_assert_eq!(pacer.wake().is_none(), sent.len() == given.len());
-                prop_assert!(pacer.wake().is_none_or(|wake| !is_other && wake <= now + WINDOW));
+                prop_assert!(pacer.wake().is_none_or(|wake| !is_other && wake <= now + PAUSE));
             }
             sent.extend(contents(pacer.pace(pacer.wake().unwrap_or(now), Sends::new())));
             prop_assert_eq!(sent, given);
