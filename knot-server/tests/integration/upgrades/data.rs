@@ -263,20 +263,24 @@ fn a_killed_migration_loses_nothing() {
     // Each migration mostly waits for the disk.
     const THREADS: usize = 4;
     let kills: usize = thread::scope(|scope| {
-        let kill_from =
-            |first| (first..).step_by(THREADS).take_while(|n| kill(*n, expected)).count();
+        let kill_from = |first| {
+            let kills =
+                |call| (first..).step_by(THREADS).take_while(|n| kill(call, *n, expected)).count();
+            kills("fsync") + kills("fdatasync")
+        };
         let threads: Vec<_> = (1..=THREADS).map(|n| scope.spawn(move || kill_from(n))).collect();
         threads.into_iter().map(|thread| thread.join().unwrap()).sum()
     });
     assert!(kills >= 8, "{kills}");
 }
 
-/// Kills a migration at its `n`th `fsync`, and checks the next attempt. Returns whether it had so many.
-fn kill(n: usize, expected: &str) -> bool {
+/// Kills a migration at the `n`th use of a system call, and checks the next attempt. Returns whether it had
+/// so many.
+fn kill(call: &str, n: usize, expected: &str) -> bool {
     let mut site = Site::unpack(FIRST);
     let server = &mut site.servers[0];
-    let inject = format!("inject=fsync:signal=KILL:when={n}");
-    let strace = ["strace", "-f", "-o", "/dev/null", "-e", "trace=fsync", "-e", &inject];
+    let (trace, inject) = (format!("trace={call}"), format!("inject={call}:signal=KILL:when={n}"));
+    let strace = ["strace", "-f", "-o", "/dev/null", "-e", &trace, "-e", &inject];
     server.program.splice(..0, strace.map(str::to_owned));
     if server.try_command(&OPEN).is_ok() {
         return false;
