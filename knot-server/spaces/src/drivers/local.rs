@@ -28,6 +28,7 @@
 //! cannot find a process that has left its process tree and also cleared its environment.
 
 mod agent;
+mod embedded;
 pub(super) mod files;
 mod homes;
 mod isolation;

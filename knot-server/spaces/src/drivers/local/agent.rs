@@ -17,7 +17,7 @@ use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
 
 use super::{
-    failed,
+    embedded, failed,
     files::{self, SpaceDirectory},
     homes,
     isolation::Level,
@@ -115,11 +115,20 @@ impl AgentCommand {
 /// Returns the name of the agent's file, which contains a hash of it.
 pub(super) fn file_name(agent: &[u8]) -> String {
     let mut name = "knot-agent-".to_owned();
-    for byte in Sha256::digest(agent).iter().take(8) {
+    let hash = hash_of(embedded::reader(agent)).unwrap_or_else(|_| Sha256::new_with_prefix(agent));
+    for byte in hash.finalize().iter().take(8) {
         // Writing to a string cannot fail.
         let _ = write!(name, "{byte:02x}");
     }
     name
+}
+
+fn hash_of(mut content: impl io::Read) -> io::Result<Sha256> {
+    let (mut hash, mut buffer) = (Sha256::new(), vec![0; 64 << 10]);
+    while let count @ 1.. = content.read(&mut buffer)? {
+        hash.update(buffer.get(..count).unwrap_or_default());
+    }
+    Ok(hash)
 }
 
 /// Writes the agent to `directory` under its [`file_name`] if it is not there yet, and returns its path.
@@ -131,7 +140,7 @@ pub(super) fn install(directory: &Path, name: &str, agent: &[u8]) -> io::Result<
     let is_installed = fs::metadata(&path).is_ok_and(|found| found.len() == agent.len() as u64);
     if !is_installed {
         files::create_private_dir(directory)?;
-        files::write_atomically(&path, agent, 0o755)?;
+        files::copy_atomically(&path, embedded::reader(agent), 0o755)?;
     }
     // A sandbox can show only files that exist when it is built.
     let addresses = directory.join(ADDRESSES);

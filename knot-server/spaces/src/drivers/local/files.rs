@@ -2,7 +2,7 @@
 
 use std::{
     fs::{self, DirBuilder, File, OpenOptions},
-    io::{self, Write},
+    io,
     os::unix::fs::{DirBuilderExt, OpenOptionsExt, PermissionsExt},
     path::{Path, PathBuf},
 };
@@ -137,12 +137,21 @@ pub(in crate::drivers) fn write_json(path: &Path, value: &impl Serialize) -> io:
 
 /// Replaces a file atomically. The new content is on disk before it becomes visible.
 pub(super) fn write_atomically(path: &Path, bytes: &[u8], mode: u32) -> io::Result<()> {
-    let write = || {
+    copy_atomically(path, bytes, mode)
+}
+
+/// Like [`write_atomically`], with the content of a reader.
+pub(super) fn copy_atomically(
+    path: &Path,
+    mut content: impl io::Read,
+    mode: u32,
+) -> io::Result<()> {
+    let mut write = || {
         let temporary = path.with_added_extension("new");
         ignore_missing(fs::remove_file(&temporary))?;
         let mut file =
             OpenOptions::new().write(true).create_new(true).mode(mode).open(&temporary)?;
-        file.write_all(bytes)?;
+        io::copy(&mut content, &mut file)?;
         // The umask may have reduced the mode given at creation.
         file.set_permissions(fs::Permissions::from_mode(mode))?;
         file.sync_all()?;
