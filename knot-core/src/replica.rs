@@ -267,6 +267,12 @@ impl Replica {
         self.shown.read(|index| index.deletion_learned(&id.into()))
     }
 
+    /// Returns when this server may purge the content of a deleted document, if it still has it. Watches do
+    /// not report purges.
+    pub fn purge_time<E: Entity>(&self, id: Id<E>) -> Option<Timestamp> {
+        self.shown.read(|index| Some(index.deleted.get(&id.into())?.1.plus(core::RETENTION)))
+    }
+
     /// Returns all tombstones of a kind.
     pub fn tombstones(&self, kind: Kind) -> Vec<Tombstone> {
         self.shown.read(|index| {

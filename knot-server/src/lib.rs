@@ -42,6 +42,7 @@ mod secrets;
 mod spaces;
 mod ssh;
 pub mod systemd;
+mod table;
 pub mod telemetry;
 mod template_file;
 mod templates;

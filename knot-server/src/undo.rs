@@ -11,6 +11,7 @@ mod kinds;
 mod references;
 mod report;
 mod rewind;
+pub(crate) mod table;
 mod undelete;
 
 pub(crate) use fields::{Extent, writes};

@@ -104,7 +104,7 @@ pub(crate) struct Core {
 }
 
 /// How long the content of a deleted document stays readable.
-const RETENTION: Duration = Duration::from_secs(30 * 86_400);
+pub(super) const RETENTION: Duration = Duration::from_secs(30 * 86_400);
 /// How often to purge the content of deleted documents.
 const SWEEP_INTERVAL: Duration = Duration::from_secs(60);
 

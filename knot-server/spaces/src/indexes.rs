@@ -156,6 +156,13 @@ pub fn volumes_naming(replica: &Replica, owner: Id<User>) -> Vec<Doc<Volume>> {
     replica.shared_index(|volume: &Doc<Volume>| [volume.owner]).key(owner).take(usize::MAX).docs
 }
 
+/// Returns the volumes of an owner that belong to no space.
+pub fn unattached_volumes(replica: &Replica, owner: Id<User>) -> Vec<Doc<Volume>> {
+    let index = replica
+        .shared_index(|volume: &Doc<Volume>| volume.space.uuid().is_nil().then_some(volume.owner));
+    index.key(owner).take(usize::MAX).docs
+}
+
 /// Returns the volumes whose documents name a server.
 pub fn volumes_on(replica: &Replica, server: Id<Server>) -> Vec<Doc<Volume>> {
     replica.shared_index(|volume: &Doc<Volume>| [volume.server]).key(server).take(usize::MAX).docs

@@ -33,6 +33,7 @@ pub mod rules;
 pub mod schedule;
 pub mod secrets;
 mod service;
+pub mod stale;
 pub mod stand_in;
 mod survey;
 pub mod tally;

@@ -7,9 +7,10 @@
 mod causes;
 pub(crate) mod feed;
 pub(crate) mod item;
+mod known;
 
 use std::{
-    collections::{BTreeMap, BTreeSet, VecDeque},
+    collections::{BTreeSet, VecDeque},
     convert::Infallible,
     sync::Arc,
     time::Duration,
@@ -31,7 +32,10 @@ use knot_core::{
 use serde::Serialize;
 use tokio::{sync::watch, time::Instant};
 
-use self::feed::{Feed, Subject};
+use self::{
+    feed::{Feed, Subject},
+    known::Known,
+};
 use crate::{
     access::Caller,
     app::App,
@@ -82,9 +86,7 @@ struct Follower {
     watch: Watch,
     reachability: watch::Receiver<u64>,
     validated: watch::Receiver<u64>,
-    /// What the client knows: a hash of each item as it was last sent, or as it was when the stream
-    /// began.
-    sent: BTreeMap<Subject, u64>,
+    sent: Known,
     /// Items that may differ from what the client knows.
     queue: VecDeque<Subject>,
     /// The version of the feed, and the caller's rights, at the last check for changes.
@@ -111,17 +113,7 @@ impl Follower {
         // Before the feed is read again, so that no change is missed in between.
         let watch = app.replica.watch(&kinds);
         let (reachability, validated) = (app.cluster.changes(), app.validations.validated());
-        let read = feed.read(&app, |board| {
-            let visible = |subject| Some((subject, board.get(subject, &caller)?.hash));
-            (
-                board.version(),
-                board
-                    .candidates(&app, &caller)
-                    .into_iter()
-                    .filter_map(visible)
-                    .collect::<BTreeMap<_, _>>(),
-            )
-        });
+        let read = feed.read(&app, |board| (board.version(), Known::new(&app, board, &caller)));
         let (version, sent) = read.await;
         Self {
             app,
@@ -181,7 +173,7 @@ impl Follower {
             let changed = board.changed_since(*version).filter(|_| *before == now);
             let all = || {
                 let candidates = board.candidates(&self.app, &self.caller).into_iter();
-                candidates.chain(self.sent.keys().copied()).collect()
+                candidates.chain(self.sent.subjects()).collect()
             };
             (board.version(), changed.unwrap_or_else(all))
         });
@@ -199,9 +191,10 @@ impl Follower {
         let read = feed.read(app, |board| {
             while let Some(subject) = queue.pop_front() {
                 let event = match board.get(subject, caller) {
-                    Some(item) => (sent.insert(subject, item.hash) != Some(item.hash))
+                    Some(item) => sent
+                        .set(subject, Some(item.hash))
                         .then(|| Event::default().event(name(subject)).data(item.text())),
-                    None => sent.remove(&subject).and_then(|_| deleted(subject)),
+                    None => sent.set(subject, None).then(|| deleted(subject)).flatten(),
                 };
                 if event.is_some() {
                     return event;

@@ -9,6 +9,7 @@ use crate::{
     app::App,
     http::{causality::WithToken, extract::PathParam, list::ListQuery},
     problem::Problem,
+    table::Table,
     undo::bin::{self, Bin, Done},
 };
 
@@ -21,7 +22,13 @@ pub(super) async fn list(
     caller: Caller,
     query: ListQuery,
 ) -> Result<WithToken<Response>, Problem> {
-    let deleted = Bin::new(&app, &caller).list();
+    let bin = Bin::new(&app, &caller);
+    let deleted = Table::read(&app, |table| match bin.offered(table) {
+        None => {
+            query.enough::<DeletedList>(table.rows_from(&query.position()).map(|row| bin.show(row)))
+        }
+        Some(rows) => rows.into_iter().map(|row| bin.show(row)).collect(),
+    });
     query.answer(&caller, &DeletedList { deleted }, &CausalityToken::new())
 }
 

@@ -3,6 +3,7 @@
 pub(super) mod attach;
 pub(super) mod reattach;
 pub(crate) mod show;
+mod table;
 
 use axum::{Json, extract::State, http::StatusCode, response::Response};
 use knot_api::{CreateVolume, DiscardVolume, EditVolume, Volume, Volumes};
@@ -11,19 +12,20 @@ use knot_core::{
     replica::Committed,
 };
 
-use self::show::{all, orphans, show};
+use self::show::{all, orphans, recent_changes, show};
 use crate::{
     access::{Caller, Lookup},
     app::App,
     auth::roles::Permission,
     http::{
         body::Body,
-        causality::{WithToken, recent, tombstone_token},
+        causality::{WithToken, tombstone_token},
         extract::PathParam,
         list::ListQuery,
     },
     problem::Problem,
     spaces::volumes,
+    table::Table,
 };
 
 type VolumeResult = Result<WithToken<(StatusCode, Json<Volume>)>, Problem>;
@@ -37,8 +39,13 @@ pub(super) async fn list(
 ) -> Result<WithToken<Response>, Problem> {
     let lookup = Lookup::new(&app);
     let servers = app.replica.list::<Server>();
-    let (volumes, ids) = all(&app, &lookup, &servers, &caller);
-    let token = recent(&app.replica, |id| ids.contains(&id));
+    let volumes = match volumes::sees_all(&caller) {
+        true => Table::<Volume>::read(&app, |table| {
+            query.enough::<Volumes>(table.rows_from(&query.position()).cloned())
+        }),
+        false => all(&app, &lookup, &servers, &caller),
+    };
+    let token = recent_changes(&app, &caller);
     let orphans =
         if caller.may(Permission::ChangeSpaces) { orphans(&app, &servers) } else { Vec::new() };
     query.answer(&caller, &Volumes { volumes, orphans }, &token)

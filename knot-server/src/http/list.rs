@@ -30,6 +30,7 @@ use crate::{
 };
 
 pub(crate) use describe::describe;
+pub(crate) use order::text_key;
 
 /// Maximum number of conditions, and of selected fields.
 const MAX_ELEMENTS: usize = 64;
@@ -142,6 +143,35 @@ impl ListQuery {
         let field = |row: &Value, name: &str| row.get(name).cloned().unwrap_or_default();
         let page = self.select::<L, _>(rows, field)?;
         Ok(caller.answer(self.respond::<L>(body, page), shown))
+    }
+
+    /// Returns the keys of the previous page's last item; none on the first page, or with `sort`.
+    pub(crate) fn position(&self) -> Vec<String> {
+        let cursor = self.params.after.as_deref().filter(|_| self.params.sort.is_none());
+        let keys = cursor.and_then(parse_cursor).map(|cursor| cursor.keys).unwrap_or_default();
+        keys.iter().map_while(|key| Some(key.as_str()?.to_owned())).collect()
+    }
+
+    /// Returns as many items as [`Self::answer`] needs. `items` must be in the order of the list, from
+    /// [`Self::position`] on.
+    pub(crate) fn enough<L: List>(&self, items: impl Iterator<Item = L::Item>) -> Vec<L::Item>
+    where
+        L::Item: Serialize,
+    {
+        let ListParams { limit: Some(limit), filter, sort: None, .. } = &self.params else {
+            return items.collect();
+        };
+        let conditions = filter.iter().flat_map(|filter| filter.split(',')).take(MAX_ELEMENTS);
+        let conditions = Vec::from_iter(conditions.filter_map(|one| one.split_once(':')));
+        let last = Vec::from_iter(self.position().into_iter().map(Value::from));
+        let is_wanted = |item: &L::Item| {
+            let item = serde_json::to_value(item).unwrap_or_default();
+            let field = |name: &str| item.get(name).unwrap_or(&Value::Null);
+            !L::ORDER.iter().map(|name| key(field(name).clone())).eq(last.iter().cloned())
+                && conditions.iter().all(|(name, wanted)| is_match(field(name), wanted))
+        };
+        // One more shows that there is a next page.
+        items.filter(is_wanted).take(limit + 1).collect()
     }
 
     /// Returns the response with one page. `list` contains its items, and `next` is the cursor of

@@ -52,11 +52,13 @@ impl<E: Entity> Deletions<E> {
     /// is the same document.
     pub(crate) fn named(&self, replica: &Replica, name: &str) -> Vec<Doc<E>> {
         let [first, last] = [Uuid::nil(), Uuid::max()].map(|id| (name.to_owned(), id));
-        let is_undeleted = |id: Id<E>| {
-            self.successors.contains_key(&id) || undeleted::<E>(replica).key(id).count() > 0
-        };
         let named = self.by_name.range(first..=last).map(|(_, doc)| doc);
-        named.filter(|doc| !is_undeleted(doc.id())).cloned().collect()
+        named.filter(|doc| !self.is_undeleted(replica, doc.id())).cloned().collect()
+    }
+
+    /// Returns whether a document was undeleted, even if its copy was deleted again.
+    pub(crate) fn is_undeleted(&self, replica: &Replica, id: Id<E>) -> bool {
+        self.successors.contains_key(&id) || undeleted::<E>(replica).key(id).count() > 0
     }
 
     /// Returns `id`, or an error if documents with unknown names were deleted: `name` may have referred

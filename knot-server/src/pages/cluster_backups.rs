@@ -1,5 +1,7 @@
 //! The page of the cluster's backups.
 
+mod days;
+
 use std::{collections::BTreeSet, fmt::Write as _, time::Duration};
 
 use askama::Template;
@@ -7,9 +9,8 @@ use axum::{
     extract::{RawQuery, State},
     response::Response,
 };
-use knot_api::{ClusterBackups, counted, size};
-use knot_backups::{cuts::status::Drills, volumes::catalogue};
-use knot_core::{clock::Timestamp, model::Snapshot, replica::Replica};
+use knot_api::{ClusterBackups, size};
+use knot_core::clock::Timestamp;
 
 use super::{Chrome, visitor::Visitor};
 use crate::{
@@ -113,7 +114,7 @@ pub(super) async fn show(
         _ => None,
     };
     let state = backups::show(app.keys.keyring());
-    let mut rows = [cluster_rows(&state), volume_rows(&app.replica)].concat();
+    let mut rows = [cluster_rows(&state), days::rows(&app.replica)].concat();
     rows.retain(|row| only.is_none_or(|only| row.kind == only));
     rows.sort_by(|a, b| b.time.cmp(&a.time));
     rows.truncate(MAX_ROWS);
@@ -134,25 +135,4 @@ fn cluster_rows(state: &ClusterBackups) -> Vec<PointRow> {
     let bases =
         state.points.iter().map(|one| row(&one.time, "Cluster", size(one.size), one.tested.into()));
     latest.chain(bases).collect()
-}
-
-/// Returns a row for the volume backups of each day.
-fn volume_rows(replica: &Replica) -> Vec<PointRow> {
-    let drills = Drills::of_cluster(replica).into_iter();
-    let tested: BTreeSet<_> = drills.filter_map(|drill| drill.outcome.ok()?.snapshot).collect();
-    let mut all = catalogue::all(replica);
-    all.sort_by_key(|snapshot| snapshot.time);
-    let day = |snapshot: &Snapshot| snapshot.time.0.div_euclid(86_400_000);
-    let rows = all.chunk_by(|a, b| day(a) == day(b)).filter_map(|day| {
-        let spaces: BTreeSet<_> = day.iter().map(|snapshot| snapshot.space).collect();
-        Some(PointRow {
-            kind: PointKind::Volumes,
-            time: day.last()?.time.to_string(),
-            what: format!("Files of {}", counted(spaces.len(), "space")),
-            size: format!("+{}", size(day.iter().map(|snapshot| snapshot.added).sum())),
-            tested: day.iter().filter(|one| tested.contains(&one.reference.to_string())).count(),
-            incomplete: day.iter().filter(|snapshot| !snapshot.is_complete()).count(),
-        })
-    });
-    rows.collect()
 }

@@ -10,10 +10,10 @@ use knot_core::replica::CausalityToken;
 
 use super::{
     Chrome, ListingQuery,
-    listing::{Listed, Listing},
+    listing::{Direction, Listing},
     visitor::Visitor,
 };
-use crate::{app::App, html::html, http::extract::QueryParams, undo::bin::Bin};
+use crate::{app::App, html::html, http::extract::QueryParams, table::Table, undo::bin::Bin};
 
 /// `/deleted`: everything that the user can undelete.
 #[derive(Template)]
@@ -27,29 +27,22 @@ pub struct DeletedPage {
     pub listing: Listing,
 }
 
-impl Listed for Deleted {
-    const FILTERS: &[&str] = &["kind", "owner"];
-
-    fn texts(&self) -> Vec<&str> {
-        vec![&self.name]
-    }
-
-    fn values(&self, filter: &str) -> Vec<&str> {
-        match filter {
-            "kind" => vec![&self.kind],
-            _ => Vec::from_iter(self.owner.as_deref()),
-        }
-    }
-}
-
 pub(super) async fn page(
     State(app): State<App>,
     Visitor { caller, chrome }: Visitor,
     QueryParams(query): QueryParams<ListingQuery>,
 ) -> Response {
-    let mut deleted = Bin::new(&app, &caller).list();
-    deleted.sort_by(|a, b| b.deleted.cmp(&a.deleted));
-    let listing = Listing::select(&query, &mut deleted);
+    let bin = Bin::new(&app, &caller);
+    let (listing, deleted) = Table::read(&app, |table| {
+        let (listing, rows) = match bin.offered(table) {
+            None => Listing::of_table(&query, table, Direction::Descending),
+            Some(mut rows) => {
+                rows.reverse();
+                (Listing::select(&query, &mut rows), rows)
+            }
+        };
+        (listing, rows.into_iter().map(|row| bin.show(row)).collect())
+    });
     let page = html(&DeletedPage { chrome, deleted, listing });
     caller.answer(page, &CausalityToken::new()).into_response()
 }

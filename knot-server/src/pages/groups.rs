@@ -8,7 +8,6 @@ use knot_core::model::Template;
 
 use super::{
     Chrome, Listing, ListingQuery,
-    listing::Listed,
     users::{UserCounts, counts, recent_changes, roles_to_give},
     visitor::Visitor,
 };
@@ -26,6 +25,7 @@ use crate::{
         extract::{PathParam, QueryParams},
     },
     problem::Problem,
+    table::Listed,
 };
 
 /// Maximum number of avatars in the row of a group.

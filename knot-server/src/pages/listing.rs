@@ -5,6 +5,7 @@ use std::{cmp::Reverse, collections::BTreeMap};
 use askama::filters::urlencode_strict;
 
 use super::Search;
+use crate::table::{Listed, Row, Table};
 
 /// Number of rows on a page.
 const PAGE_SIZE: usize = 50;
@@ -13,20 +14,6 @@ const MAX_CHOICES: usize = 15;
 
 /// The query of a list: `q` for the search, `page`, and a value for each filter.
 pub type ListingQuery = BTreeMap<String, String>;
-
-/// A row that users can search for.
-pub(crate) trait Listed {
-    /// The names of the filters.
-    const FILTERS: &[&str] = &[];
-
-    /// Returns the texts that the search reads, in addition to the values of the filters.
-    fn texts(&self) -> Vec<&str>;
-
-    /// Returns the row's values for a filter.
-    fn values(&self, _filter: &str) -> Vec<&str> {
-        Vec::new()
-    }
-}
 
 /// The part of a list that a page shows.
 #[derive(Clone, Debug, Default)]
@@ -37,6 +24,13 @@ pub struct Listing {
     pub(super) matching: usize,
     /// Number of pages before this one.
     skipped: usize,
+}
+
+/// The direction in which a page shows the rows of a table.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Direction {
+    Ascending,
+    Descending,
 }
 
 /// A chip above a table.
@@ -62,11 +56,40 @@ impl Listing {
         rows.retain(|row| search.is_empty() || has_words(row, &words));
         let filter = |&name| Filter { name, chosen: given(name), choices: choices(rows, name) };
         let (filters, matching) = (T::FILTERS.iter().map(filter).collect(), rows.len());
-        let page: usize = given("page").parse().unwrap_or(1);
-        let skipped = page.min(matching.div_ceil(PAGE_SIZE)).saturating_sub(1);
+        let skipped = skipped_pages(query, matching);
         rows.drain(..skipped * PAGE_SIZE);
         rows.truncate(PAGE_SIZE);
         Self { search, filters, matching, skipped }
+    }
+
+    /// Like [`Self::select`], for all rows of a table. Only a search without a filter reads them all.
+    pub(super) fn of_table<'a, R: Row>(
+        query: &ListingQuery,
+        table: &'a Table<R>,
+        direction: Direction,
+    ) -> (Self, Vec<&'a R>) {
+        let given = |key: &str| query.get(key).filter(|value| !value.is_empty());
+        let groups = R::FILTERS.iter().filter_map(|name| Some(table.rows_with(name, given(name)?)));
+        let smallest = groups.min_by_key(ExactSizeIterator::len).map(Vec::from_iter);
+        if let Some(mut rows) = smallest.or_else(|| given("q").map(|_| table.rows().collect())) {
+            if direction == Direction::Descending {
+                rows.reverse();
+            }
+            return (Self::select(query, &mut rows), rows);
+        }
+        let filter = |&name| Filter {
+            name,
+            chosen: String::new(),
+            choices: most_frequent(table.counts(name)),
+        };
+        let (filters, matching) = (R::FILTERS.iter().map(filter).collect(), table.rows().len());
+        let skipped = skipped_pages(query, matching);
+        let before = skipped * PAGE_SIZE;
+        let rows = match direction {
+            Direction::Ascending => table.rows().skip(before).take(PAGE_SIZE).collect(),
+            Direction::Descending => table.rows().rev().skip(before).take(PAGE_SIZE).collect(),
+        };
+        (Self { search: String::new(), filters, matching, skipped }, rows)
     }
 
     pub(super) fn is_filtered(&self) -> bool {
@@ -99,6 +122,11 @@ impl Listing {
     }
 }
 
+fn skipped_pages(query: &ListingQuery, matching: usize) -> usize {
+    let page: usize = query.get("page").and_then(|page| page.parse().ok()).unwrap_or(1);
+    page.min(matching.div_ceil(PAGE_SIZE)).saturating_sub(1)
+}
+
 fn has_words<T: Listed>(row: &T, words: &Search) -> bool {
     let mut texts = row.texts();
     texts.extend(T::FILTERS.iter().flat_map(|filter| row.values(filter)));
@@ -110,7 +138,10 @@ fn choices(rows: &[impl Listed], filter: &str) -> Vec<(String, usize)> {
     for value in rows.iter().flat_map(|row| row.values(filter)) {
         *counts.entry(value).or_default() += 1;
     }
-    let mut counts = Vec::from_iter(counts);
+    most_frequent(Vec::from_iter(counts))
+}
+
+fn most_frequent(mut counts: Vec<(&str, usize)>) -> Vec<(String, usize)> {
     counts.sort_by_key(|(_, count)| Reverse(*count));
     counts.into_iter().take(MAX_CHOICES).map(|(value, count)| (value.to_owned(), count)).collect()
 }

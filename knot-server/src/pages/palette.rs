@@ -1,13 +1,13 @@
 //! The options of the command palette.
 
-use std::{cmp::Reverse, collections::BinaryHeap, iter};
+mod ranking;
 
 use askama::Template;
 use axum::{Extension, extract::State, response::Response};
-use knot_core::model::User;
 use serde::Deserialize;
 
-use super::{Scope, Search, SpaceRow, rows::ListedSpace, visitor::Visitor};
+pub(super) use self::ranking::SharedRanking;
+use super::{Search, SpaceRow, visitor::Visitor};
 use crate::{
     access::{Caller, lookup::template_names, permissions},
     api::events::feed::Feed,
@@ -15,6 +15,7 @@ use crate::{
     auth::roles::Permission,
     html::html,
     http::extract::QueryParams,
+    names::users,
 };
 
 /// `/search`: a fragment that the palette shows.
@@ -66,6 +67,7 @@ pub(super) struct PaletteQuery {
 pub(super) async fn options(
     State(app): State<App>,
     Extension(feed): Extension<Feed>,
+    Extension(ranking): Extension<SharedRanking>,
     Visitor { caller, .. }: Visitor,
     QueryParams(PaletteQuery { q }): QueryParams<PaletteQuery>,
 ) -> Response {
@@ -74,23 +76,16 @@ pub(super) async fn options(
     let text = if verb.is_some() { rest } else { &q }.trim();
     let search = Search::new(text);
 
-    let mut found = feed.spaces(&app, &caller).await;
-    found.retain(|space| search.finds(&space.texts()));
-    let found: Vec<_> = found.into_iter().map(|space| ListedSpace::new(&caller, space)).collect();
-    let ranked = found.iter().enumerate().map(|(index, space)| {
-        let name = &space.view.name;
-        (name == text, name.contains(text), space.scope != Scope::All, space.used(), Reverse(index))
+    let found = ranking.search(&app, &feed, &caller, text, |best| {
+        let rows = best.take(MAX_CANDIDATES).map(|space| space.row(&app, &caller));
+        let rows = rows.filter(|row| verb.is_none_or(|verb| row.offers().contains(&verb)));
+        rows.take(MAX_OPTIONS).collect()
     });
-    // Only the best few are put in order.
-    let mut ranked: BinaryHeap<_> = ranked.collect();
-    let best = iter::from_fn(|| ranked.pop()).filter_map(|(.., Reverse(index))| found.get(index));
-    let rows = best.take(MAX_CANDIDATES).map(|space| space.row(&app, &caller));
-    let rows = rows.filter(|row| verb.is_none_or(|verb| row.offers().contains(&verb)));
-    let spaces = rows.take(MAX_OPTIONS).collect();
+    let spaces = found.await;
 
     let mut groups = vec![("Commands", commands(&caller))];
     if !text.is_empty() {
-        groups.extend(others(&app, &caller));
+        groups.extend(others(&app, &caller, &search));
     }
     groups.retain_mut(|(_, options)| {
         options.retain(|option| verb.is_none() && search.finds(&[&option.label, synonyms(option)]));
@@ -159,7 +154,7 @@ fn synonyms(option: &PaletteOption) -> &'static str {
 }
 
 /// Returns the templates, users and servers whose pages the caller can open.
-fn others(app: &App, caller: &Caller) -> [(&'static str, Vec<PaletteOption>); 3] {
+fn others(app: &App, caller: &Caller, search: &Search) -> [(&'static str, Vec<PaletteOption>); 3] {
     let option = |icon, label: &str, path| PaletteOption {
         icon,
         label: label.to_owned(),
@@ -169,7 +164,9 @@ fn others(app: &App, caller: &Caller) -> [(&'static str, Vec<PaletteOption>); 3]
     let templates = templates
         .filter(|template| permissions::may_use_template(caller, template))
         .map(|one| option("template", &one.name, format!("/templates/{}", one.id())));
-    let users = app.replica.list::<User>().into_iter().filter(|_| caller.may(Permission::Users));
+    let users =
+        caller.may(Permission::Users).then(|| users::by_name(&app.replica).take(usize::MAX));
+    let users = users.into_iter().flatten().filter(|user| search.finds(&[&user.name]));
     let users = users.map(|user| option("users", &user.name, format!("/users/{}", user.id())));
     let servers = cluster::members(app).into_iter();
     let servers = servers.map(|one| option("server", &one.name, format!("/servers/{}", one.id())));

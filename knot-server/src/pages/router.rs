@@ -26,7 +26,7 @@ use crate::{
 pub(crate) fn router(app: &App) -> Router<App> {
     Router::new()
         .route("/", get(spaces::page).layer(Extension(spaces::Selections::default())))
-        .route("/search", get(palette::options))
+        .route("/search", get(palette::options).layer(Extension(palette::SharedRanking::default())))
         .route("/sign-in", get(sign_in))
         .route("/sign-in/code", get(sign_in_code))
         .route("/sign-in/command", get(command_sign_in::page))

@@ -1,5 +1,7 @@
 //! The pages of all users and of one, for admins.
 
+mod table;
+
 use askama::Template;
 use axum::{
     extract::State,
@@ -14,7 +16,7 @@ use knot_core::{
 
 use super::{
     Chrome, ListingQuery,
-    listing::{Listed, Listing},
+    listing::{Direction, Listing},
     status::Status,
     visitor::Visitor,
 };
@@ -39,6 +41,7 @@ use crate::{
         extract::{PathParam, QueryParams},
     },
     names::users::by_name,
+    table::Table,
 };
 
 /// The numbers in the tabs of these pages.
@@ -120,23 +123,6 @@ impl SignInProtection {
             Self::None => ("warning", "warning", "None"),
         };
         Status { tone, icon, label }
-    }
-}
-
-impl Listed for UserRow {
-    const FILTERS: &[&str] = &["role", "group", "status", "second-factor"];
-
-    fn texts(&self) -> Vec<&str> {
-        vec![&self.name, &self.contact]
-    }
-
-    fn values(&self, filter: &str) -> Vec<&str> {
-        match filter {
-            "role" => self.roles.iter().map(String::as_str).collect(),
-            "group" => self.groups.iter().map(String::as_str).collect(),
-            "status" => vec![self.status().map_or("Active", |status| status.label)],
-            _ => vec![self.protection.status().label],
-        }
     }
 }
 
@@ -222,14 +208,16 @@ pub(super) async fn users(
         return visitor.show_problem(problem);
     }
     let Visitor { caller, chrome } = visitor;
-    let users = app.replica.list::<User>();
-    let mut rows: Vec<_> = users.iter().map(|user| user_row(&app, user)).collect();
-    rows.sort_by(|a, b| (&a.name, &a.id).cmp(&(&b.name, &b.id)));
+    let (listing, ids) = Table::<UserRow>::read(&app, |table| {
+        let (listing, rows) = Listing::of_table(&query, table, Direction::Ascending);
+        (listing, Vec::from_iter(rows.iter().filter_map(|row| row.id.parse().ok())))
+    });
+    let users = ids.into_iter().filter_map(|id| app.replica.get(id));
     let page = html(&UsersPage {
         chrome,
-        listing: Listing::select(&query, &mut rows),
+        listing,
         counts: counts(&app),
-        users: rows,
+        users: users.map(|user| user_row(&app, &user)).collect(),
         roles: roles_to_give(&app, &caller, &[DEFAULT_ROLE.to_owned()]),
         groups: group_names(&app, &caller),
     });

@@ -10,10 +10,7 @@ use axum::{
 use knot_core::model::{Server, Variable};
 
 use super::{
-    Chrome, Conflict, ListingQuery,
-    conflicts::conflict,
-    listing::{Listed, Listing},
-    visitor::Visitor,
+    Chrome, Conflict, ListingQuery, conflicts::conflict, listing::Listing, visitor::Visitor,
 };
 use crate::{
     access::permissions::{self, Action},
@@ -21,6 +18,7 @@ use crate::{
     app::App,
     html::html,
     http::{causality::recent, extract::QueryParams},
+    table::Listed,
 };
 
 /// `/variables`.

@@ -18,7 +18,7 @@ use knot_spaces::indexes::{Among, volumes_of};
 
 use super::{
     Chrome, ListingQuery,
-    listing::{Listed, Listing},
+    listing::{Direction, Listing},
     status::Status,
     visitor::Visitor,
 };
@@ -28,12 +28,13 @@ use crate::{
         lookup::{server_names, volume_owner},
         permissions::{self, SpaceAction},
     },
-    api::volumes::show::{all, orphans, show_all},
+    api::volumes::show::{all, orphans, recent_changes, show_all},
     app::{App, Reachability},
     auth::roles::Permission,
     html::html,
-    http::{causality::recent, extract::QueryParams},
-    spaces::volumes::{is_declared, may_change, may_see},
+    http::extract::QueryParams,
+    spaces::volumes::{is_declared, may_change, may_see, sees_all},
+    table::{Listed, Table},
 };
 
 /// `/volumes`: the volumes that the user may see, and a form for a new one.
@@ -177,11 +178,18 @@ pub(super) async fn page(
     let lookup = Lookup::new(&app);
     let Visitor { caller, chrome } = visitor;
     let servers = app.replica.list::<Server>();
-    let (mut volumes, ids) = all(&app, &lookup, &servers, &caller);
-    let token = recent(&app.replica, |id| ids.contains(&id));
+    let (listing, volumes) = if sees_all(&caller) {
+        Table::<knot_api::Volume>::read(&app, |table| {
+            let (listing, rows) = Listing::of_table(&query, table, Direction::Ascending);
+            (listing, rows.into_iter().cloned().collect())
+        })
+    } else {
+        let mut volumes = all(&app, &lookup, &servers, &caller);
+        (Listing::select(&query, &mut volumes), volumes)
+    };
+    let token = recent_changes(&app, &caller);
     let orphans =
         if caller.may(Permission::ChangeSpaces) { orphans(&app, &servers) } else { Vec::new() };
-    let listing = Listing::select(&query, &mut volumes);
     let volumes = rows(&app, &lookup, &caller, volumes);
     let page = html(&VolumesPage { chrome, volumes, listing, orphans, places: places(&app) });
     caller.answer(page, &token).into_response()

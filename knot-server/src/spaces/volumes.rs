@@ -213,7 +213,7 @@ pub(crate) fn expected_engine_id(app: &App, volume: &Doc<Volume>) -> String {
 
 /// Returns the volumes that a caller may see, by id.
 pub(crate) fn visible(app: &App, caller: &Caller) -> Vec<Doc<Volume>> {
-    let mut volumes = if caller.may(Permission::SeeSpaces) || caller.may(Permission::ChangeSpaces) {
+    let mut volumes = if caller.may(Permission::SeeSpaces) || sees_all(caller) {
         app.replica.list()
     } else {
         let spaces = Lookup::new(app).of_user(caller.user);
@@ -226,11 +226,16 @@ pub(crate) fn visible(app: &App, caller: &Caller) -> Vec<Doc<Volume>> {
     volumes
 }
 
+/// Returns whether a caller may see every volume.
+pub(crate) fn sees_all(caller: &Caller) -> bool {
+    caller.may(Permission::ChangeSpaces)
+}
+
 /// Returns whether a caller may see a volume.
 pub(crate) fn may_see(app: &App, caller: &Caller, volume: &Volume) -> bool {
     let space = app.replica.get(volume.space);
     let in_space = space.is_some_and(|space| permissions::may_see(caller, &space));
-    in_space || caller.may(Permission::ChangeSpaces) || volume_owner(app, volume) == caller.user
+    in_space || sees_all(caller) || volume_owner(app, volume) == caller.user
 }
 
 /// Returns whether a caller may change a volume.

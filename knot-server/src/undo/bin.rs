@@ -4,14 +4,16 @@
 use knot_api::{ActivityEntry, ActivityOutcome, Deleted, Undeleted};
 use knot_core::{
     clock::Timestamp,
-    id::{ChangeHash, Id},
+    id::{ChangeHash, DocId, Id},
     model::{Space, SpaceBackups, Template, User},
     replica::{Batch, CausalityToken, Doc},
+    schema::Entity as _,
 };
 
 use super::{
     files::Files,
     references::Successors,
+    table::DeletedRow,
     undelete::{Plan, Undeletable, UndeleteError},
 };
 use crate::{
@@ -21,12 +23,13 @@ use crate::{
         rights,
     },
     app::App,
-    auth::roles::Permission,
+    auth::roles::{Permission, Permissions},
     problem::{Code, Problem},
     spaces::{
         lifecycle,
         quota::{self, Change},
     },
+    table::{Row as _, Table},
 };
 
 /// The copy of a deleted document, and a token for everything that was written.
@@ -129,21 +132,35 @@ impl<'a> Bin<'a> {
         Self { app, caller, successors: Successors::read(&app.replica) }
     }
 
-    /// Returns everything that the caller can undelete.
-    pub(crate) fn list(&self) -> Vec<Deleted> {
-        let replica = &self.app.replica;
-        let space = |space: &Doc<Space>| Deleted {
-            owner: replica.name_of(space.owner().into()),
-            files: Some(match self.is_being_removed(space) {
-                true => "not known yet".to_owned(),
-                false => Files::of(replica, space).to_string(),
-            }),
-            ..self.show(space)
+    /// Returns the rows that the caller can undelete, in order; `None` stands for all.
+    pub(crate) fn offered<'t>(&self, table: &'t Table<DeletedRow>) -> Option<Vec<&'t DeletedRow>> {
+        let caller = self.caller;
+        if caller.permissions.includes(Permissions::all()) {
+            return None;
+        }
+        let beyond_own = [Permission::SeeSpaces, Permission::Templates, Permission::Users];
+        let mut rows = if beyond_own.into_iter().any(|permission| caller.may(permission)) {
+            Vec::from_iter(table.rows())
+        } else {
+            let ids = self.successors.all_ids(caller.user);
+            let mut own = Vec::from_iter(ids.flat_map(|id| DeletedRow::of_owner(table, id)));
+            own.sort_by_cached_key(|row| DeletedRow::order(row));
+            own
         };
-        let mut deleted: Vec<_> = self.all().iter().map(space).collect();
-        deleted.extend(self.all::<Template>().iter().map(|template| self.show(template)));
-        deleted.extend(self.all::<User>().iter().map(|user| self.show(user)));
-        deleted
+        rows.retain(|row| self.offers_document(row.doc));
+        Some(rows)
+    }
+
+    /// Returns a row in the API's form.
+    pub(crate) fn show(&self, row: &DeletedRow) -> Deleted {
+        let replica = &self.app.replica;
+        let space =
+            replica.deleted(Id::from_uuid(row.doc.uuid)).filter(|_| row.doc.kind == Space::KIND);
+        let files = space.map(|space| match self.is_being_removed(&space) {
+            true => "not known yet".to_owned(),
+            false => Files::of(replica, &space).to_string(),
+        });
+        Deleted { files, ..row.shown.clone() }
     }
 
     /// Returns the path of the request that undoes a deletion in the activity log, if there is one.
@@ -153,33 +170,25 @@ impl<'a> Bin<'a> {
             .strip_prefix("delete-")
             .filter(|_| entry.outcome != ActivityOutcome::Refused)?;
         let id = &entry.objects.iter().find(|object| object.kind == kind)?.id;
-        let replica = &self.app.replica;
-        let offered = match kind {
-            "space" => self.offers::<Space>(&replica.deleted(id.parse().ok()?)?),
-            "template" => self.offers::<Template>(&replica.deleted(id.parse().ok()?)?),
-            "user" => self.offers::<User>(&replica.deleted(id.parse().ok()?)?),
+        let is_offered = self.offers_document(format!("{kind}/{id}").parse().ok()?);
+        is_offered.then(|| format!("/api/v1/{kind}s/{id}/undelete"))
+    }
+
+    fn offers_document(&self, DocId { kind, uuid }: DocId) -> bool {
+        match kind {
+            Space::KIND => self.offers_id::<Space>(Id::from_uuid(uuid)),
+            Template::KIND => self.offers_id::<Template>(Id::from_uuid(uuid)),
+            User::KIND => self.offers_id::<User>(Id::from_uuid(uuid)),
             _ => false,
-        };
-        offered.then(|| format!("/api/v1/{kind}s/{id}/undelete"))
+        }
+    }
+
+    fn offers_id<E: Resource>(&self, id: Id<E>) -> bool {
+        self.app.replica.deleted(id).is_some_and(|doc| self.offers(&doc))
     }
 
     fn offers<E: Resource>(&self, doc: &Doc<E>) -> bool {
         self.successors.latest(doc.id()) == doc.id() && E::may_undelete(self, doc)
-    }
-
-    fn all<E: Resource>(&self) -> Vec<Doc<E>> {
-        self.app.replica.all_deleted().into_iter().filter(|doc| self.offers(doc)).collect()
-    }
-
-    fn show<E: Resource>(&self, doc: &Doc<E>) -> Deleted {
-        Deleted {
-            kind: E::KIND.to_string(),
-            id: doc.id().to_string(),
-            name: self.name(doc.id()),
-            deleted: self.deleted_at(doc).to_string(),
-            owner: None,
-            files: None,
-        }
     }
 
     fn name<E: Resource>(&self, id: Id<E>) -> String {

@@ -55,6 +55,12 @@ impl Successors {
         chain.take(self.0.len()).last().map_or(id, |last| Id::from_uuid(*last))
     }
 
+    /// Returns the ids that a live document has had, including its current one.
+    pub(crate) fn all_ids<E>(&self, id: Id<E>) -> impl Iterator<Item = Id<E>> {
+        let old = self.0.keys().copied().map(Id::from_uuid);
+        old.filter(move |old| self.latest(*old) == id).chain([id])
+    }
+
     /// Returns the fields of a document, with the latest id in each reference.
     pub(crate) fn follow(&self, fields: &Fields) -> Fields {
         let part = |part: &str| {

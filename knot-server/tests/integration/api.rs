@@ -31,6 +31,7 @@ mod sharing;
 pub(crate) mod space_backups;
 mod spaces;
 mod spellings;
+mod tables;
 mod template_files;
 mod templates;
 mod terminals;

@@ -28,7 +28,7 @@ pub fn of_space(replica: &Replica, space: Id<Space>) -> Vec<Snapshot> {
 }
 
 /// Returns the snapshots that were written under one id of a space, newest first.
-fn of_id(replica: &Replica, space: Id<Space>) -> Vec<Snapshot> {
+pub fn of_id(replica: &Replica, space: Id<Space>) -> Vec<Snapshot> {
     let written = records(replica, space).flat_map(|record| record.snapshots.into_iter().rev());
     let mut snapshots: Vec<_> = written.collect();
     snapshots.sort_by_key(|one| Reverse((one.files_of, one.generation)));

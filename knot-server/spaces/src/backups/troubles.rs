@@ -2,14 +2,18 @@
 
 use std::time::Duration;
 
+use knot_backups::volumes::catalogue;
 use knot_core::{
     clock::Timestamp,
     id::Id,
-    model::{BackupProgress, BackupReason, Snapshot, Space, SpaceBackups},
-    replica::{Doc, Replica},
+    model::{BackupProgress, BackupReason, Snapshot, Space, SpaceBackups, Template, Volume},
+    replica::{Changed, Replica},
+    schema::Entity as _,
 };
+use parking_lot::Mutex;
 
 use super::{coverage::Coverage, due::Facts};
+use crate::stale::{AT_ONCE, Stale, Tracker};
 
 /// How long a backup may wait for its turn.
 const MAX_WAIT: Duration = Duration::from_secs(60 * 60);
@@ -25,17 +29,52 @@ pub struct Trouble {
     pub why: String,
 }
 
+/// Knows which spaces can be in trouble: those that have changed, and those whose time has come.
+struct Suspects(Mutex<Tracker>);
+
 /// Returns the troubles of all spaces that are backed up.
 pub fn troubles(replica: &Replica, now: Timestamp) -> Vec<Trouble> {
     let coverage = Coverage::read(replica);
     if !coverage.is_on {
         return Vec::new();
     }
-    let trouble = |space: Doc<Space>| {
-        let facts = Facts::read(&coverage, space.id(), space.placement.server)?;
-        Some(Trouble { space: facts.id, why: why(replica, &facts, now)?, name: facts.space.name })
+    let kinds = [Space::KIND, SpaceBackups::KIND, Template::KIND, Volume::KIND];
+    let suspects = replica.shared(|| Suspects(Tracker::new(replica.watch(&kinds)).into()));
+    let mut tracker = suspects.0.lock();
+    let ids: Vec<Id<Space>> = match tracker.take(now, |changed| affected(replica, changed)) {
+        Stale::All => catalogue::spaces(replica),
+        Stale::Some(spaces) => spaces.iter().map(|doc| Id::from_uuid(doc.uuid)).collect(),
     };
-    replica.list().into_iter().chain(replica.all_deleted()).filter_map(trouble).collect()
+    let trouble = |id: Id<Space>| {
+        let space = replica.get(id).or_else(|| replica.deleted(id))?;
+        let facts = Facts::read(&coverage, id, space.placement.server)?;
+        tracker.set_expiry(id.into(), earliest_trouble(&facts, now));
+        Some(Trouble { space: id, why: why(replica, &facts, now)?, name: facts.space.name })
+    };
+    let mut troubles: Vec<_> = ids.into_iter().filter_map(trouble).collect();
+    troubles.sort_by_key(|trouble| trouble.space);
+    troubles
+}
+
+/// Returns the spaces that a change can get into trouble.
+fn affected(replica: &Replica, changed: Changed) -> Stale {
+    let subject = changed.subject();
+    match subject.kind {
+        Template::KIND => Stale::All,
+        Volume::KIND => {
+            Stale::of(replica.get::<Volume>(Id::from_uuid(subject.uuid)).map(|volume| volume.space))
+        }
+        _ => Stale::of([Id::<Space>::from_uuid(subject.uuid)]),
+    }
+}
+
+/// Returns a time before which a space is not in trouble, unless something changes.
+fn earliest_trouble(facts: &Facts, now: Timestamp) -> Option<Timestamp> {
+    let SpaceBackups { failure, snapshots, .. } = &facts.record;
+    if failure.is_some() || stays_incomplete(snapshots, Timestamp(i64::MAX)) {
+        return Some(AT_ONCE);
+    }
+    facts.automatic(now).map(|(due, _)| due.plus(MAX_WAIT))
 }
 
 fn why(replica: &Replica, facts: &Facts, now: Timestamp) -> Option<String> {

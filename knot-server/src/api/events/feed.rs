@@ -23,7 +23,7 @@ use serde::Serialize;
 use tokio::sync::{Mutex, watch};
 use uuid::Uuid;
 
-use super::{causes::Causes, item::SpaceItem};
+use super::{causes::Causes, item::SpaceItem, known::Snapshot};
 use crate::{
     access::{
         Caller, Lookup,
@@ -59,11 +59,6 @@ impl Feed {
         let board = board.get_or_insert_with(|| Board::new(app));
         board.catch_up(app);
         read(board)
-    }
-
-    /// Returns the spaces that the caller may see.
-    pub(crate) async fn spaces(&self, app: &App, caller: &Caller) -> Vec<Arc<SpaceItem>> {
-        self.read(app, |board| board.spaces(app, caller)).await
     }
 
     /// Returns the board's version, and what has changed for the caller since an earlier one.
@@ -111,6 +106,7 @@ pub(super) struct Board {
     changes: VecDeque<Subject>,
     /// The number of all changes so far.
     version: u64,
+    pub(super) snapshot: Snapshot,
 }
 
 /// An item, as events show it.
@@ -188,6 +184,7 @@ impl Board {
             deleting: BTreeSet::new(),
             changes: VecDeque::new(),
             version: 0,
+            snapshot: Snapshot::default(),
         };
         let all = board.everything(app);
         board.rebuild(app, &Lookup::new(app), all);
@@ -214,7 +211,7 @@ impl Board {
     }
 
     /// Returns the items that are not spaces.
-    fn others(&self) -> impl Iterator<Item = (&Subject, &Item)> {
+    pub(super) fn others(&self) -> impl Iterator<Item = (&Subject, &Item)> {
         self.items.range(Subject::Template(Uuid::nil())..)
     }
 

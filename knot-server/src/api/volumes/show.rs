@@ -1,13 +1,11 @@
 //! Builds the API's view of volumes, from their documents and the records of the servers that store
 //! them.
 
-use std::collections::BTreeSet;
-
 use knot_api::{Orphan, Volume};
 use knot_core::{
-    id::{Id, ServerId},
+    id::ServerId,
     model::{self, Server, ServerStatus, VolumeStatus},
-    replica::Doc,
+    replica::{CausalityToken, Doc},
 };
 
 use crate::{
@@ -16,22 +14,28 @@ use crate::{
         lookup::{user_name, volume_owner},
     },
     app::{App, Reachability, cluster::server_name},
+    http::causality::recent,
     spaces::{
         repository::implied_volumes,
-        volumes::{expected_engine_id, records, visible},
+        volumes::{expected_engine_id, may_see, records, visible},
     },
 };
 
-/// Returns the volumes that a caller may see, including archived ones, sorted by space and name;
-/// and the ids of their documents.
+/// Returns the volumes that a caller may see, including archived ones, sorted by space and name.
 pub(crate) fn all(
     app: &App,
     lookup: &Lookup<'_>,
     servers: &[Doc<Server>],
     caller: &Caller,
-) -> (Vec<Volume>, BTreeSet<Id<model::Volume>>) {
-    let visible = visible(app, caller);
-    (show_all(app, lookup, servers, &visible), visible.iter().map(Doc::id).collect())
+) -> Vec<Volume> {
+    show_all(app, lookup, servers, &visible(app, caller))
+}
+
+/// Returns the causality token for a list of the volumes that a caller may see.
+pub(crate) fn recent_changes(app: &App, caller: &Caller) -> CausalityToken {
+    recent::<model::Volume>(&app.replica, |id| {
+        app.replica.get(id).is_some_and(|volume| may_see(app, caller, &volume))
+    })
 }
 
 /// Returns volumes in the API's form, including archived ones, sorted by space and name.

@@ -26,13 +26,17 @@ pub(super) fn is_match(value: &Value, wanted: &str) -> bool {
 /// Returns the part of a value that counts for the order.
 pub(super) fn key(value: Value) -> Value {
     match value {
-        Value::String(text) if text.len() > MAX_KEY_LEN => {
-            text.chars().take(MAX_KEY_LEN).collect::<String>().into()
-        }
+        Value::String(text) if text.len() > MAX_KEY_LEN => text_key(&text).into(),
         Value::Array(items) => items.len().into(),
         Value::Object(map) => map.len().into(),
         value => value,
     }
+}
+
+/// Returns the part of a text that counts for the order.
+pub(crate) fn text_key(text: &str) -> &str {
+    let end = text.char_indices().nth(MAX_KEY_LEN).map(|(end, _)| end);
+    end.and_then(|end| text.get(..end)).unwrap_or(text)
 }
 
 /// Compares the keys of two items. `descending` applies to the first key.

@@ -26,7 +26,7 @@ fn column(list: &Value, field: &str) -> Vec<String> {
 }
 
 /// Returns the query of the next page.
-fn next_page(response: &HttpResponse) -> Option<String> {
+pub(super) fn next_page(response: &HttpResponse) -> Option<String> {
     let link = response.headers.get(header::LINK)?.to_str().unwrap();
     Some(link.strip_prefix('<').unwrap().strip_suffix(">; rel=\"next\"").unwrap().to_owned())
 }

@@ -120,6 +120,13 @@ async fn incomplete_overdue_and_failed_backups_are_troubles() {
     let stopped =
         SpaceStatus { state: ObservedState::Stopped, generation, ..SpaceStatus::default() };
     server.replica.publish_record(id, &stopped).await.unwrap();
+    server
+        .replica
+        .publish_record(SpaceBackups::subject(id), &SpaceBackups::default())
+        .await
+        .unwrap();
+    // Only time passes between these two.
+    assert_eq!(knot_spaces::backups::troubles(&server.replica, Timestamp(1)), []);
     assert!(trouble().unwrap().why.contains("due since 1970"));
     let failure = Some(BackupFailure { time: Timestamp::now(), cause: "full".to_owned() });
     let record = SpaceBackups { failure, ..SpaceBackups::default() };

@@ -1,0 +1,113 @@
+//! The volume backups of each day, summed up. Only the records that have changed are read again.
+
+use std::collections::{BTreeMap, BTreeSet, HashMap};
+
+use knot_api::{counted, size};
+use knot_backups::{cuts::status::Drills, volumes::catalogue};
+use knot_core::{
+    clock::Timestamp,
+    id::Id,
+    model::{Snapshot, Space, SpaceBackups},
+    replica::{Replica, Watch},
+};
+use parking_lot::Mutex;
+
+use super::{PointKind, PointRow};
+
+struct Days {
+    watch: Watch,
+    /// The snapshots that drills have restored.
+    tested: BTreeSet<String>,
+    /// What each space has added to the days, with the time of its last backup on each.
+    by_space: HashMap<Id<Space>, Box<[(Timestamp, Sum)]>>,
+    by_day: BTreeMap<i64, Day>,
+}
+
+#[derive(Default)]
+struct Day {
+    /// The last backup of each space.
+    last: BTreeSet<(Timestamp, Id<Space>)>,
+    sum: Sum,
+}
+
+#[derive(Clone, Copy, Default)]
+struct Sum {
+    added: u64,
+    tested: usize,
+    incomplete: usize,
+}
+
+/// Returns a row for the volume backups of each day.
+pub(super) fn rows(replica: &Replica) -> Vec<PointRow> {
+    let drills = Drills::of_cluster(replica).into_iter();
+    let tested: BTreeSet<_> = drills.filter_map(|drill| drill.outcome.ok()?.snapshot).collect();
+    let shared = replica.shared(|| Mutex::new(None::<Days>));
+    let mut days = shared.lock();
+    days.take_if(|days| days.tested != tested);
+    let days = days.get_or_insert_with(|| Days::new(replica, tested));
+    while let Some(changed) = days.watch.try_next() {
+        let space = Id::from_uuid(changed.subject().uuid);
+        days.remove(space);
+        days.add(space, catalogue::of_id(replica, space));
+    }
+    days.by_day.retain(|_, day| !day.last.is_empty());
+    days.by_day.values().filter_map(Day::row).collect()
+}
+
+impl Days {
+    fn new(replica: &Replica, tested: BTreeSet<String>) -> Self {
+        let watch = replica.watch(&[SpaceBackups::KIND]);
+        let mut days = Self { watch, tested, by_space: HashMap::new(), by_day: BTreeMap::new() };
+        for space in BTreeSet::from_iter(catalogue::spaces(replica)) {
+            days.add(space, catalogue::of_id(replica, space));
+        }
+        days
+    }
+
+    fn add(&mut self, space: Id<Space>, mut snapshots: Vec<Snapshot>) {
+        snapshots.sort_by_key(|snapshot| snapshot.time);
+        let is_tested = |one: &&Snapshot| self.tested.contains(&one.reference.to_string());
+        let sum = |day: &[Snapshot]| Sum {
+            added: day.iter().map(|snapshot| snapshot.added).fold(0, u64::saturating_add),
+            tested: day.iter().filter(is_tested).count(),
+            incomplete: day.iter().filter(|snapshot| !snapshot.is_complete()).count(),
+        };
+        let days = snapshots.chunk_by(|a, b| day_of(a.time) == day_of(b.time));
+        let parts: Box<[_]> = days.filter_map(|day| Some((day.last()?.time, sum(day)))).collect();
+        for (time, part) in &parts {
+            let Day { last, sum } = self.by_day.entry(day_of(*time)).or_default();
+            last.insert((*time, space));
+            sum.added = sum.added.wrapping_add(part.added);
+            sum.tested += part.tested;
+            sum.incomplete += part.incomplete;
+        }
+        self.by_space.insert(space, parts);
+    }
+
+    fn remove(&mut self, space: Id<Space>) {
+        for (time, part) in self.by_space.remove(&space).unwrap_or_default() {
+            let Day { last, sum } = self.by_day.entry(day_of(time)).or_default();
+            last.remove(&(time, space));
+            sum.added = sum.added.wrapping_sub(part.added);
+            sum.tested -= part.tested;
+            sum.incomplete -= part.incomplete;
+        }
+    }
+}
+
+impl Day {
+    fn row(&self) -> Option<PointRow> {
+        Some(PointRow {
+            kind: PointKind::Volumes,
+            time: self.last.last()?.0.to_string(),
+            what: format!("Files of {}", counted(self.last.len(), "space")),
+            size: format!("+{}", size(self.sum.added)),
+            tested: self.sum.tested,
+            incomplete: self.sum.incomplete,
+        })
+    }
+}
+
+fn day_of(time: Timestamp) -> i64 {
+    time.0.div_euclid(86_400_000)
+}

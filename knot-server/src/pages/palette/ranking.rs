@@ -1,0 +1,128 @@
+//! Finds the spaces that match a search best, without ranking all that match.
+
+use std::{
+    cmp::Reverse,
+    collections::{BTreeMap, HashMap, HashSet},
+    sync::Arc,
+};
+
+use knot_core::{
+    id::Id,
+    model::{Space, User},
+};
+use knot_spaces::indexes::Among;
+use tokio::sync::Mutex;
+
+use crate::{
+    access::Caller,
+    api::events::{
+        feed::{Feed, SpaceChanges},
+        item::SpaceItem,
+    },
+    app::App,
+    auth::roles::Permission,
+    names::stem,
+    pages::{Search, rows::ListedSpace, search::Signature},
+};
+
+/// The ranking for the users who may see all spaces. Clones share it.
+#[derive(Clone, Default)]
+pub(in crate::pages) struct SharedRanking(Arc<Mutex<Ranking>>);
+
+/// Sorts the space that was used last first.
+type Place = (Reverse<Arc<str>>, Id<Space>);
+
+#[derive(Default)]
+struct Ranking {
+    /// The version of the feed that the spaces are from; `None` at first.
+    version: Option<u64>,
+    by_use: BTreeMap<Place, Candidate>,
+    places: HashMap<Id<Space>, Place>,
+}
+
+/// A space, with enough to rule it out for most searches without reading it.
+struct Candidate {
+    item: Arc<SpaceItem>,
+    owner: Id<User>,
+    is_shared: bool,
+    name: Signature,
+    texts: Signature,
+}
+
+impl SharedRanking {
+    /// Passes the spaces that a text finds to `read`, the best first.
+    pub(super) async fn search<T>(
+        &self,
+        app: &App,
+        feed: &Feed,
+        caller: &Caller,
+        text: &str,
+        read: impl FnOnce(&mut dyn Iterator<Item = ListedSpace>) -> T,
+    ) -> T {
+        let own = Mutex::default();
+        let mut ranking =
+            if caller.may(Permission::SeeSpaces) { &*self.0 } else { &own }.lock().await;
+        let (version, changes) = feed.spaces_since(app, caller, ranking.version).await;
+        ranking.apply(changes);
+        ranking.version = Some(version);
+        let best = ranking.best(app, caller.user, text);
+        read(&mut best.map(|space| ListedSpace::new(caller, Arc::clone(&space.item))))
+    }
+}
+
+impl Ranking {
+    fn apply(&mut self, changes: SpaceChanges) {
+        let changes = match changes {
+            SpaceChanges::Some(changes) => changes,
+            SpaceChanges::All(items) => {
+                *self = Self::default();
+                items.into_iter().map(|item| (item.doc.id(), Some(item))).collect()
+            }
+        };
+        for (id, item) in changes {
+            if let Some(place) = self.places.remove(&id) {
+                self.by_use.remove(&place);
+            }
+            let Some(item) = item else { continue };
+            let place = (Reverse(Arc::from(item.used())), id);
+            self.places.insert(id, place.clone());
+            self.by_use.insert(place, Candidate::new(item));
+        }
+    }
+
+    /// Returns the spaces with this name, then those with the text in their names, then all that it finds.
+    /// In each group, those of the user come first.
+    fn best(&self, app: &App, user: Id<User>, text: &str) -> impl Iterator<Item = &Candidate> {
+        let stored = [text].into_iter().chain(stem(text));
+        let named = stored.flat_map(|name| Among::All.named(&app.replica, name).take(usize::MAX));
+        let named =
+            named.filter_map(|space| self.by_use.get_key_value(self.places.get(&space.id())?));
+        let mut named = Vec::from_iter(named.filter(|(_, space)| space.item.view.name == text));
+        named.sort_by_key(|(place, space)| (!space.is_of(user), *place));
+
+        let search = Search::new(text);
+        let wanted = search.signature();
+        let own = self.by_use.values().filter(move |space| space.is_of(user));
+        let all = own.chain(self.by_use.values());
+        let by_name = all.clone().filter(move |space| {
+            space.name.may_have(wanted) && space.item.view.name.contains(text)
+        });
+        let others = all
+            .filter(move |space| space.texts.may_have(wanted) && search.finds(&space.item.texts()));
+        let mut seen = HashSet::new();
+        let best = named.into_iter().map(|(_, space)| space).chain(by_name).chain(others);
+        best.filter(move |space| seen.insert(space.item.doc.id()))
+    }
+}
+
+impl Candidate {
+    fn new(item: Arc<SpaceItem>) -> Self {
+        let (owner, is_shared) = (item.doc.owner(), item.doc.shared_with().next().is_some());
+        let (name, texts) = (Signature::of(&[&item.view.name]), Signature::of(&item.texts()));
+        Self { item, owner, is_shared, name, texts }
+    }
+
+    fn is_of(&self, user: Id<User>) -> bool {
+        self.owner == user || (self.is_shared && self.item.doc.is_shared_with(user))
+    }
+}

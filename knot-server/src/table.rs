@@ -1,0 +1,181 @@
+//! Long lists whose rows show several documents, so that no index can sort or count them.
+//!
+//! The first reader builds all rows. Later ones rebuild those that have become stale.
+
+use std::{
+    collections::{BTreeMap, HashMap},
+    sync::Arc,
+};
+
+use knot_core::{
+    clock::Timestamp,
+    id::{DocId, Kind},
+    replica::Changed,
+};
+use knot_spaces::stale::{Stale, Tracker};
+use parking_lot::Mutex;
+use tokio::sync::watch;
+
+use crate::app::App;
+
+/// Joins texts so that the results sort as the lists of texts do.
+const SEPARATOR: &str = "\0";
+
+/// A row that users can search for.
+pub(crate) trait Listed {
+    /// The names of the filters.
+    const FILTERS: &[&str] = &[];
+
+    /// Returns the texts that the search reads, in addition to the values of the filters.
+    fn texts(&self) -> Vec<&str>;
+
+    /// Returns the row's values for a filter.
+    fn values(&self, _filter: &str) -> Vec<&str> {
+        Vec::new()
+    }
+}
+
+impl<R: Listed> Listed for &R {
+    const FILTERS: &'static [&'static str] = R::FILTERS;
+
+    fn texts(&self) -> Vec<&str> {
+        R::texts(self)
+    }
+
+    fn values(&self, filter: &str) -> Vec<&str> {
+        R::values(self, filter)
+    }
+}
+
+/// A row of a [`Table`]. It is the same for all users.
+pub(crate) trait Row: Listed + Sized + Send + Sync + 'static {
+    /// The kinds of everything that rows show. They may also show which servers are reachable.
+    const KINDS: &[Kind];
+    /// Further filters, which pages do not offer.
+    const HIDDEN_FILTERS: &[&str] = &[];
+
+    /// Returns all documents that can have rows.
+    fn documents(app: &App) -> Vec<DocId>;
+
+    /// Returns the rows of a document, and when they become stale even without a change.
+    fn build(app: &App, doc: DocId) -> (Vec<Self>, Option<Timestamp>);
+
+    /// Returns the documents whose rows a change can affect.
+    fn affected(app: &App, table: &Table<Self>, changed: Changed) -> Stale;
+
+    /// Returns the texts by which rows are sorted. They include the id of the document.
+    fn order(&self) -> Vec<&str>;
+}
+
+/// The joined texts of [`Row::order`], and the row's number among those of its document.
+type Position = (Arc<str>, usize);
+type Sorted<R> = BTreeMap<Position, Arc<R>>;
+
+/// All rows of a type, sorted, and grouped by their values for each filter.
+pub(crate) struct Table<R> {
+    sorted: Sorted<R>,
+    groups: BTreeMap<&'static str, BTreeMap<String, Sorted<R>>>,
+    positions: HashMap<DocId, Box<[Position]>>,
+}
+
+/// A server's table, with the sources of its changes.
+struct Kept<R> {
+    table: Table<R>,
+    tracker: Tracker,
+    reachability: watch::Receiver<u64>,
+}
+
+impl<R: Row> Table<R> {
+    /// Brings the server's table up to date, and reads it.
+    pub(crate) fn read<T>(app: &App, read: impl FnOnce(&Self) -> T) -> T {
+        let shared = app.replica.shared(|| {
+            let tracker = Tracker::new(app.replica.watch(R::KINDS));
+            Mutex::new(Kept { table: Self::new(), tracker, reachability: app.cluster.changes() })
+        });
+        let Kept { table, tracker, reachability } = &mut *shared.lock();
+        if reachability.has_changed().unwrap_or(false) {
+            reachability.mark_unchanged();
+            tracker.expire_all();
+        }
+        let stale = match tracker.take(Timestamp::now(), |changed| R::affected(app, table, changed))
+        {
+            Stale::Some(documents) => Vec::from_iter(documents),
+            Stale::All => {
+                *table = Self::new();
+                R::documents(app)
+            }
+        };
+        for doc in stale {
+            let (rows, expiry) = R::build(app, doc);
+            tracker.set_expiry(doc, expiry);
+            table.remove(doc);
+            table.add(doc, rows);
+        }
+        read(table)
+    }
+
+    /// Returns all rows, in order.
+    pub(crate) fn rows(&self) -> impl DoubleEndedIterator<Item = &R> + ExactSizeIterator {
+        self.sorted.values().map(Arc::as_ref)
+    }
+
+    /// Returns the rows from the one with this [order](Row::order) on.
+    pub(crate) fn rows_from(&self, order: &[String]) -> impl Iterator<Item = &R> + use<'_, R> {
+        self.sorted.range((order.join(SEPARATOR).into(), 0)..).map(|(_, row)| &**row)
+    }
+
+    /// Returns the rows that have a value for a filter, in order.
+    pub(crate) fn rows_with(
+        &self,
+        filter: &str,
+        value: &str,
+    ) -> impl ExactSizeIterator<Item = &R> + use<'_, R> {
+        let group = self.groups.get(filter).and_then(|groups| groups.get(value));
+        group.map(BTreeMap::values).unwrap_or_default().map(Arc::as_ref)
+    }
+
+    /// Returns the values of a filter in order, each with its number of rows.
+    pub(crate) fn counts(&self, filter: &str) -> Vec<(&str, usize)> {
+        let groups = self.groups.get(filter).into_iter().flatten();
+        groups.map(|(value, rows)| (value.as_str(), rows.len())).collect()
+    }
+
+    fn new() -> Self {
+        let groups =
+            R::FILTERS.iter().chain(R::HIDDEN_FILTERS).map(|filter| (*filter, BTreeMap::new()));
+        Self { sorted: Sorted::new(), groups: groups.collect(), positions: HashMap::new() }
+    }
+
+    fn add(&mut self, doc: DocId, rows: Vec<R>) {
+        let mut positions = Vec::with_capacity(rows.len());
+        for (number, row) in rows.into_iter().map(Arc::new).enumerate() {
+            let position: Position = (row.order().join(SEPARATOR).into(), number);
+            for (filter, groups) in &mut self.groups {
+                for value in row.values(filter) {
+                    let group = groups.entry(value.to_owned()).or_default();
+                    group.insert(position.clone(), Arc::clone(&row));
+                }
+            }
+            self.sorted.insert(position.clone(), row);
+            positions.push(position);
+        }
+        if !positions.is_empty() {
+            self.positions.insert(doc, positions.into());
+        }
+    }
+
+    fn remove(&mut self, doc: DocId) {
+        for position in self.positions.remove(&doc).unwrap_or_default() {
+            let Some(row) = self.sorted.remove(&position) else { continue };
+            for (filter, groups) in &mut self.groups {
+                for value in row.values(filter) {
+                    let Some(group) = groups.get_mut(value) else { continue };
+                    group.remove(&position);
+                    if group.is_empty() {
+                        groups.remove(value);
+                    }
+                }
+            }
+        }
+    }
+}

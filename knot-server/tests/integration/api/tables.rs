@@ -1,0 +1,181 @@
+//! Lists that a server keeps between requests follow each change of what they show.
+
+use knot_core::{
+    clock::Timestamp,
+    id::Id,
+    model::{Snapshot, SpaceBackups, User, Volume, VolumeStatus},
+};
+use reqwest::header::COOKIE;
+use serde_json::{Value, json};
+
+use super::{
+    fixture::{Client, Cluster, fetch, start_server},
+    lists::next_page,
+    space_backups::Stored,
+};
+
+async fn page(browser: &Client, path: &str) -> String {
+    let request = browser.http.get(format!("{}{path}", browser.base));
+    let response = fetch(request.header(COOKIE, &browser.cookies)).await;
+    assert!(response.status.is_success(), "{path}: {}", response.text);
+    response.text
+}
+
+/// Returns the number beside a value in the menu of a filter.
+async fn count(browser: &Client, path: &str, value: &str) -> usize {
+    let page = page(browser, path).await;
+    let rest = page.split_once(&format!("<span>{value}</span> <small>"));
+    rest.map_or(0, |(_, rest)| rest.split_once('<').unwrap().0.parse().unwrap())
+}
+
+/// Reads a list in pages of one item.
+async fn one_by_one(client: &Client, list: &str, query: &str) -> Vec<Value> {
+    let (mut items, mut next) = (Vec::new(), Some(format!("?limit=1{query}")));
+    while let Some(query) = next {
+        let response = client.get(&format!("/{list}{query}")).await;
+        next = next_page(&response);
+        items.append(response.ok()[list].as_array_mut().unwrap());
+    }
+    items
+}
+
+#[tokio::test]
+async fn an_admin_sees_the_same_volumes_as_their_owner_after_each_change() {
+    let mut cluster = Cluster::start().await;
+    let [root, _] = cluster.admins().await;
+    root.create_template("rust").await;
+    let [anna, elsewhere] = cluster.clients(&cluster.a.create_user("anna").await).await;
+    let mut before = Value::Null;
+    // The owner's list is built for each request.
+    let mut check = async |step: &str| {
+        for query in ["", "&sort=-name", "&filter=state:wanted"] {
+            let expected = one_by_one(&anna, "volumes", query).await;
+            assert_eq!(one_by_one(&root, "volumes", query).await, expected, "{step}{query}");
+        }
+        let now = root.get("/volumes").await.ok();
+        assert_ne!(std::mem::replace(&mut before, now.clone()), now, "{step}");
+    };
+    cluster.partition().await;
+    let older = elsewhere.create_space("api", "rust").await;
+    let space = anna.create_space("web", "rust").await;
+    let mut id = Id::<Volume>::default();
+    for name in ["c", "b", "a"] {
+        let new = json!({"name": name, "server": "alpha", "platform": "docker"});
+        id = anna.post("/volumes", new).await.ok()["id"].as_str().unwrap().parse().unwrap();
+        check("created").await;
+    }
+    let (engine_id, archived) = (Some(id.to_string()), ["old".to_owned()].into());
+    let status = VolumeStatus { engine_id, archived, ..VolumeStatus::default() };
+    cluster.a.replica.publish_record(id, &status).await.unwrap();
+    check("archived").await;
+    anna.post("/volumes/a/attach", json!({"space": "web", "path": "/a"})).await.ok();
+    check("attached").await;
+    anna.patch("/spaces/web", json!({"name": "api"})).await.ok();
+    check("space renamed").await;
+    cluster.heal().await;
+    check("name taken by an older space").await;
+    anna.patch(&format!("/spaces/{older}"), json!({"name": "other"})).await.ok();
+    check("name free again").await;
+    let rename =
+        cluster.a.replica.edit(cluster.a.space(&space).owner(), cluster.a.author(), |user| {
+            user.set(User::name, "anne".to_owned());
+            Ok(())
+        });
+    rename.await.unwrap();
+    check("owner renamed").await;
+    anna.delete("/volumes/b").await;
+    check("deleted").await;
+}
+
+#[tokio::test]
+async fn the_filters_of_users_follow_groups_limits_and_spaces() {
+    let server = start_server().await;
+    let root = server.sign_in_browser("root").await;
+    root.create_template("rust").await;
+    let users = async |value| count(&root, "/users", value).await;
+    assert_eq!(users("Active").await, 1);
+    let anna = server.create_user("anna").await;
+    anna.create_space("web", "rust").await;
+    assert_eq!(users("Active").await, 2);
+    root.patch("/limits", json!({"spaces": "0"})).await.ok();
+    assert_eq!(users("Active").await, 1);
+    anna.delete("/spaces/web").await;
+    assert_eq!(users("Active").await, 2);
+    root.post("/groups", json!({"name": "lab"})).await.ok();
+    root.put("/groups/lab/members/anna", Value::Null).await.ok();
+    assert_eq!((users("lab").await, count(&root, "/users?group=lab", "Active").await), (1, 1));
+    assert_eq!(count(&root, "/users?q=ROO", "Active").await, 1);
+}
+
+#[tokio::test]
+async fn deleted_spaces_are_listed_for_their_owners_until_they_are_undeleted() {
+    let server = start_server().await;
+    let (root, anna) = (server.sign_in_browser("root").await, server.create_user("anna").await);
+    root.create_template("rust").await;
+    let names = async |client| {
+        let items = one_by_one(client, "deleted", "").await;
+        Vec::from_iter(items.iter().map(|item| item["name"].as_str().unwrap())).join(" ")
+    };
+    assert_eq!(names(&root).await, "");
+    for (owner, name) in [(&anna, "web"), (&root, "own"), (&anna, "api")] {
+        owner.create_space(name, "rust").await;
+        owner.delete(&format!("/spaces/{name}")).await;
+    }
+    assert_eq!([names(&root).await, names(&anna).await], ["web own api", "web api"]);
+    assert_eq!(count(&root, "/deleted", "anna").await, 2);
+    anna.post("/spaces/web/undelete", Value::Null).await.ok();
+    assert_eq!([names(&root).await, names(&anna).await], ["own api", "api"]);
+    anna.post("/spaces/api/undelete", Value::Null).await.ok();
+    anna.delete("/spaces/api").await;
+    assert_eq!(names(&root).await, "own api");
+    assert_eq!(count(&root, "/deleted", "anna").await, 1);
+}
+
+#[tokio::test]
+async fn the_palette_prefers_exact_names_then_parts_of_names_then_own_spaces() {
+    let server = start_server().await;
+    let (root, anna) = (server.sign_in_browser("root").await, server.create_user("anna").await);
+    root.create_template("rust").await;
+    let found = async || {
+        let page = page(&root, "/search?q=rust").await;
+        let before = page.split(" <small>").take(page.matches(" <small>").count());
+        Vec::from_iter(before.map(|text| text.rsplit(' ').next().unwrap())).join(" ")
+    };
+    assert_eq!(found().await, "");
+    for (owner, name) in
+        [(&anna, "rust"), (&root, "rusty"), (&anna, "trust"), (&root, "a"), (&anna, "b")]
+    {
+        owner.create_space(name, "rust").await;
+    }
+    assert_eq!(found().await, "rust rusty trust a b");
+    anna.delete("/spaces/rust").await;
+    anna.patch("/spaces/b", json!({"name": "rust"})).await.ok();
+    assert_eq!(found().await, "rust rusty trust a");
+}
+
+#[tokio::test]
+async fn the_backups_of_each_day_follow_new_and_removed_snapshots() {
+    let server = start_server().await;
+    let (root, _stored) = (server.sign_in_browser("root").await, Stored::create(&server).await);
+    root.create_template("rust").await;
+    let (web, api) =
+        (root.create_space("web", "rust").await, root.create_space("api", "rust").await);
+    for (space, days, spaces_each_day) in
+        [(&web, &[1, 1, 2][..], "11"), (&api, &[2], "21"), (&web, &[], "1")]
+    {
+        let snapshot =
+            |day: &i64| Snapshot { time: Timestamp(day * 86_400_000), ..Snapshot::default() };
+        let record = SpaceBackups {
+            snapshots: days.iter().map(snapshot).collect(),
+            ..SpaceBackups::default()
+        };
+        server
+            .replica
+            .publish_record(SpaceBackups::subject(space.parse().unwrap()), &record)
+            .await
+            .unwrap();
+        let page = page(&root, "/backups").await;
+        let counts = page.split("Files of ").filter_map(|rest| rest.chars().next());
+        assert_eq!(String::from_iter(counts.filter(char::is_ascii_digit)), spaces_each_day);
+    }
+}
