@@ -1,11 +1,10 @@
 //! The HTTP API under load: three servers beside three members of etcd, both loaded by `wrk`; and how
 //! the cost of requests grows with the number of spaces.
 
+pub(crate) mod growth;
 mod population;
 pub(crate) mod routes;
 mod wrk;
-
-use std::time::{Duration, Instant};
 
 use base64::{Engine as _, prelude::BASE64_STANDARD};
 use reqwest::Method;
@@ -19,14 +18,14 @@ use crate::{
     BenchResult,
     dev::Cluster,
     etcd::Etcd,
-    figures::{Times, format_ms},
+    figures::format_ms,
     usage::{self, megabytes},
 };
 
 /// The number of concurrent clients in the rows with many.
 const CLIENTS: usize = 64;
-/// The number of requests from which a median is taken.
-const SAMPLES: usize = 200;
+/// The number of loads that make up a long one.
+const LONG_LOAD: usize = 10;
 /// The list of the newest 50 spaces.
 const NEWEST: &str = "/api/v1/spaces?sort=-created&limit=50";
 
@@ -56,8 +55,13 @@ pub(crate) async fn measure(sizes: Sizes) -> BenchResult<()> {
     let (Some(wrk), Some(etcd)) = (Wrk::find(sizes.seconds), Etcd::start().await?) else {
         return Ok(());
     };
-    let mut by_etcd = None;
+    let (etcd_url, [puts, ranges]) =
+        (format!("http://{}", etcd.address()), etcd_requests(sizes.spaces));
+    let of_etcd = |requests, clients| wrk.run(&etcd_url, requests, clients).map(|load| load.rate());
     for owners in [1, sizes.owners] {
+        // Not between knot's rows, since etcd would then compete with the work that follows a load.
+        let [one, many, reads] =
+            [of_etcd(&puts, 1)?, of_etcd(&puts, CLIENTS)?, of_etcd(&ranges, CLIENTS)?];
         let mut population = Population::start().await?;
         population.add_owners(owners - 1).await?;
         population.grow_to(sizes.spaces).await?;
@@ -65,10 +69,6 @@ pub(crate) async fn measure(sizes: Sizes) -> BenchResult<()> {
         println!(
             "{spaces} spaces, owners: {owners}; requests per second: knot, etcd, their ratio; knot's CPU time for one"
         );
-        let [one, many, reads] = match by_etcd {
-            Some(known) => known,
-            None => *by_etcd.insert(load_etcd(&wrk, &etcd, spaces)?),
-        };
         let row = |label: &str, requests: Vec<Request>, clients, of_etcd: f64| -> BenchResult<()> {
             let before = population.cpu_time()?;
             let load = wrk.run(url, &requests, clients)?;
@@ -107,6 +107,30 @@ pub(crate) async fn measure(sizes: Sizes) -> BenchResult<()> {
     Ok(())
 }
 
+/// Compares the rates of many writers under a load that is too long to put off any work until its end.
+pub(crate) async fn long_load(sizes: Sizes) -> BenchResult<()> {
+    let (Some(wrk), Some(etcd)) = (Wrk::find(sizes.seconds), Etcd::start().await?) else {
+        return Ok(());
+    };
+    println!("{CLIENTS} writers, {LONG_LOAD} times {} s; writes per second", sizes.seconds);
+    let load = |name: &str, url: &str, requests: &[Request]| -> BenchResult<f64> {
+        let rates = (0..LONG_LOAD).map(|_| Ok(wrk.run(url, requests, CLIENTS)?.rate()));
+        let rates = rates.collect::<BenchResult<Vec<_>>>()?;
+        let mean = rates.iter().sum::<f64>() / LONG_LOAD as f64;
+        println!("  {name}: {rates:.0?}, mean {mean:.0}");
+        Ok(mean)
+    };
+    let [puts, _] = etcd_requests(sizes.spaces);
+    let of_etcd = load("etcd", &format!("http://{}", etcd.address()), &puts)?;
+    drop(etcd);
+    let mut population = Population::start().await?;
+    population.grow_to(sizes.spaces).await?;
+    let of_knot = load("knot", population.url()?, &population.edits(Credential::Token))?;
+    let peak = megabytes(usage::take_peak(&population.cluster.pid(0)?)?);
+    println!("  knot / etcd ×{:.2}; the server had up to {peak} resident", of_knot / of_etcd);
+    Ok(())
+}
+
 /// Does what each cluster does all day, and then stops it.
 pub(crate) async fn exercise(cluster: Cluster, spaces: usize) -> BenchResult<()> {
     let wrk = Wrk::find(Sizes::FULL.seconds).ok_or("wrk is missing: install it")?;
@@ -126,80 +150,13 @@ pub(crate) async fn exercise(cluster: Cluster, spaces: usize) -> BenchResult<()>
     Ok(())
 }
 
-/// Returns etcd's rates for one writer, many writers and many readers.
-fn load_etcd(wrk: &Wrk, etcd: &Etcd, keys: usize) -> BenchResult<[f64; 3]> {
+/// Returns a request for each of etcd's keys that writes it, and one that reads it.
+fn etcd_requests(keys: usize) -> [Vec<Request>; 2] {
     let requests = |path: &str, field: &str, value: serde_json::Value| -> Vec<_> {
         let body =
             |key: usize| json!({"key": BASE64_STANDARD.encode(key.to_string()), field: value});
         (0..keys).map(|key| Request::new(Method::POST, path, body(key).to_string())).collect()
     };
     let puts = requests("/v3/kv/put", "value", BASE64_STANDARD.encode("note 1234567").into());
-    let ranges = requests("/v3/kv/range", "serializable", true.into());
-    let url = format!("http://{}", etcd.address());
-    let rate = |requests, clients| wrk.run(&url, requests, clients).map(|load| load.rate());
-    Ok([rate(&puts, 1)?, rate(&puts, CLIENTS)?, rate(&ranges, CLIENTS)?])
-}
-
-/// Compares the costs of requests before and after the number of spaces has grown tenfold.
-pub(crate) async fn growth(sizes: Sizes) -> BenchResult<()> {
-    let Some(wrk) = Wrk::find(sizes.seconds) else { return Ok(()) };
-    let (few, many) = (sizes.spaces, sizes.spaces * 10);
-    println!("From {few} to {many} spaces of one owner, on three servers");
-    let mut population = Population::start().await?;
-    let mut creating = [population.grow_to(36).await?, Duration::ZERO];
-    print_memory("with 36 spaces", &population)?;
-    let mut costs = Vec::new();
-    for (spaces, took) in [few, many].into_iter().zip(&mut creating) {
-        *took += population.grow_to(spaces).await?;
-        let mut medians = Vec::new();
-        let newest = population.request(Method::GET, NEWEST, "");
-        let (reads, edits) =
-            (population.reads(Credential::Token), population.edits(Credential::Token));
-        for requests in [&[newest][..], &reads, &edits] {
-            let mut times = Times::default();
-            for request in
-                requests.iter().step_by(requests.len().div_ceil(SAMPLES)).cycle().take(SAMPLES)
-            {
-                let began = Instant::now();
-                population.send(request).await?.error_for_status()?.bytes().await?;
-                times.add(began);
-            }
-            medians.push(times.median());
-        }
-        costs.push(medians);
-        for requests in [edits, reads] {
-            wrk.run(population.url()?, &requests, CLIENTS)?;
-        }
-        print_memory(&format!("with {spaces} spaces, after a load"), &population)?;
-    }
-    let (before, after) = (costs.first().ok_or("no costs")?, costs.last().ok_or("no costs")?);
-    for ((label, before), after) in
-        ["the newest 50", "reading one", "editing one"].iter().zip(before).zip(after)
-    {
-        println!(
-            "  {label:44} {} to {}  ×{:.2}",
-            format_ms(*before),
-            format_ms(*after),
-            after.div_duration_f64(*before)
-        );
-    }
-    let [first, rest] = creating;
-    let (first, rest) =
-        (few as f64 / first.as_secs_f64(), (many - few) as f64 / rest.as_secs_f64());
-    println!(
-        "  {:44} {first:.0}/s for the first {few}, {rest:.0}/s for the rest",
-        "creating, 8 at a time"
-    );
-    Ok(())
-}
-
-fn print_memory(when: &str, population: &Population) -> BenchResult<()> {
-    let pid = population.cluster.pid(0)?;
-    let (all, own) = (usage::resident_of(&pid)?, usage::anonymous_of(&pid)?);
-    println!(
-        "  resident memory {when}: {}, of which {} are not the program's file",
-        megabytes(all),
-        megabytes(own)
-    );
-    Ok(())
+    [puts, requests("/v3/kv/range", "serializable", true.into())]
 }

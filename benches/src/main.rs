@@ -68,6 +68,7 @@ const PARTS: &[&str] = &[
     "repositories",
     "move",
     "api",
+    "long-load",
     "growth",
     "routes",
     "running",
@@ -99,7 +100,7 @@ async fn main() -> BenchResult<()> {
         [part, quick] if quick == "quick" => {
             return match part.as_str() {
                 "api" => api::measure(api::Sizes::QUICK).await,
-                "growth" => api::growth(api::Sizes::QUICK).await,
+                "growth" => api::growth::measure(api::Sizes::QUICK).await,
                 "routes" => api::routes::measure(api::Sizes::QUICK).await,
                 "running" => running::measure(running::QUICK).await,
                 "repositories" => repositories::measure(repositories::QUICK),
@@ -155,7 +156,8 @@ async fn main() -> BenchResult<()> {
             "repositories" => repositories::measure(repositories::FULL)?,
             "move" => moves::measure(moves::MEGABYTES).await?,
             "api" => api::measure(api::Sizes::FULL).await?,
-            "growth" => api::growth(api::Sizes::FULL).await?,
+            "long-load" => api::long_load(api::Sizes::FULL).await?,
+            "growth" => api::growth::measure(api::Sizes::FULL).await?,
             "routes" => api::routes::measure(api::Sizes::FULL).await?,
             "running" => running::measure(running::FULL).await?,
             "lists" => lists::measure().await?,

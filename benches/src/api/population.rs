@@ -146,7 +146,8 @@ impl Population {
         }
     }
 
-    async fn carry_out(&self, request: Request) -> BenchResult<()> {
+    /// Sends a request that must succeed, and reads its response.
+    pub(super) async fn carry_out(&self, request: Request) -> BenchResult<()> {
         self.send(&request).await?.error_for_status()?.bytes().await?;
         Ok(())
     }

@@ -1,5 +1,5 @@
-//! Requests every page, every route that reads, and the usual writes: first in a small cluster, then
-//! with ten times the spaces and users, and a long activity log.
+//! Requests every page, every route that reads, and the usual writes: in turns in a large cluster, and in
+//! one with a tenth of everything.
 
 use std::{
     collections::BTreeMap,
@@ -7,27 +7,27 @@ use std::{
 };
 
 use reqwest::Method;
-use serde_json::Value;
+use serde_json::{Value, json};
 
 use super::{
     CLIENTS, Sizes,
     population::{Credential, Population},
     wrk::{Request, Wrk},
 };
-use crate::{
-    BenchResult,
-    figures::{Times, format_ms},
-};
+use crate::{BenchResult, figures::format_ms};
 
 const DESCRIPTION: &str = include_str!("../../../docs/src/openapi.json");
 /// How often each request is sent.
 const ROUNDS: usize = 9;
 /// The number of spaces of the ordinary user.
 const OWN_SPACES: usize = 50;
+/// There is a volume and a deleted space for this many spaces.
+const SPACES_PER_VOLUME: usize = 5;
 /// The growth from which a request is listed.
 const NOTABLE: f64 = 2.0;
 
-const PAGES: &str = "/ /?sort=name /?q=space-1 /?status=Running /search?q=space-1 /account \
+const PAGES: &str = "/ /?sort=name /?q=space-1 /?status=Running /search?q=space-1 /search?q= \
+    /search?q=nothing /account \
     /account/second-factor /spaces/new /spaces/{space} /spaces/{space}/logs /spaces/{space}/activity \
     /spaces/{space}/sharing /spaces/{space}/settings /spaces/{space}/backups /spaces/{space}/terminal \
     /templates /templates/new /templates/{template} /templates/{template}/file \
@@ -55,34 +55,21 @@ const WRITES: [(Method, &str, &str); 8] = [
 type Costs = BTreeMap<String, (Duration, usize)>;
 
 pub(crate) async fn measure(sizes: Sizes) -> BenchResult<()> {
-    let Some(wrk) = Wrk::find(sizes.seconds) else { return Ok(()) };
+    let Some(wrk) = Wrk::find(1) else { return Ok(()) };
     let Sizes { spaces, users, entries, .. } = sizes;
     println!(
-        "Routes and pages, from {spaces} spaces and {} users to ten times as many, and {entries} entries of activity",
-        users / 10
+        "Routes and pages with {} spaces, {users} users and {entries} entries of activity, and with a tenth",
+        spaces * 10
     );
-    let mut population = Population::start().await?;
-    population.add_owners(1).await?;
-    population.grow_to(2 * OWN_SPACES).await?;
-    let requests = requests(&population)?;
-    population.leave_the_rest_to_the_admin();
-    let group = population.request(Method::POST, "/api/v1/groups", r#"{"name": "lab"}"#);
-    population.send(&group).await?.error_for_status()?;
-    let mut costs = Vec::new();
-    for (spaces, users, entries) in
-        [(spaces, 0..users / 10, 0), (spaces * 10, users / 10..users, entries)]
-    {
-        population.grow_to(spaces).await?;
-        for n in users {
-            population.invite(&format!("user-{n}")).await?;
+    let small = populate(&wrk, spaces, users / 10, entries / 10).await?;
+    let large = populate(&wrk, spaces * 10, users, entries).await?;
+    let mut costs = [Costs::new(), Costs::new()];
+    for _ in 0..ROUNDS {
+        for (population, costs) in [&small, &large].into_iter().zip(&mut costs) {
+            walk(population, costs).await?;
         }
-        let (edits, mut written) = (population.edits(Credential::Token), 0);
-        while written < entries {
-            written += wrk.run(population.url()?, &edits, CLIENTS)?.requests;
-        }
-        costs.push(walk(&population, &requests).await?);
     }
-    let (small, large) = (costs.first().ok_or("no costs")?, costs.last().ok_or("no costs")?);
+    let [small, large] = costs;
     let both = small.iter().filter_map(|(label, before)| Some((label, before, large.get(label)?)));
     let mut notable = 0;
     for (label, (before, size), (after, size_after)) in both {
@@ -98,6 +85,41 @@ pub(crate) async fn measure(sizes: Sizes) -> BenchResult<()> {
     }
     println!("  the other {} requests grew less than ×{NOTABLE}", small.len() - notable);
     Ok(())
+}
+
+/// Starts a cluster, and fills it.
+async fn populate(wrk: &Wrk, spaces: usize, users: usize, entries: u64) -> BenchResult<Population> {
+    let mut population = Population::start().await?;
+    population.add_owners(1).await?;
+    population.grow_to(2 * OWN_SPACES).await?;
+    population.leave_the_rest_to_the_admin();
+    population.grow_to(spaces).await?;
+    for n in 0..users {
+        population.invite(&format!("user-{n}")).await?;
+    }
+    let create = |list: &str, body: Value| {
+        population.carry_out(population.request(
+            Method::POST,
+            &format!("/api/v1/{list}"),
+            &body.to_string(),
+        ))
+    };
+    create("groups", json!({"name": "lab"})).await?;
+    for n in 0..spaces / SPACES_PER_VOLUME {
+        let (name, server) = (format!("other-{n}"), population.cluster.field(n, "name")?);
+        create("volumes", json!({"name": name, "server": server, "platform": "local"})).await?;
+        create("spaces", json!({"name": name, "template": "plain"})).await?;
+        let delete = population.request(Method::DELETE, &format!("/api/v1/spaces/{name}"), "");
+        population.carry_out(delete).await?;
+    }
+    let (mut edits, mut written) = (population.edits(Credential::Token), 0);
+    while written < entries {
+        let sent = wrk.run(population.url()?, &edits, CLIENTS)?.requests;
+        // The next run continues with the next space, so that all get equally long histories.
+        edits.rotate_left(usize::try_from(sent)? % spaces);
+        written += sent;
+    }
+    Ok(population)
 }
 
 /// Returns each request for the admin and for another user, with its label.
@@ -139,20 +161,18 @@ fn requests(population: &Population) -> BenchResult<Vec<(String, Request)>> {
     Ok(requests)
 }
 
-/// Returns the costs of the requests that succeed. The fastest of several counts, since the others may
-/// have built an index or met other work.
-async fn walk(population: &Population, requests: &[(String, Request)]) -> BenchResult<Costs> {
-    let mut all = BTreeMap::<_, (Times, usize)>::new();
-    for (label, request) in requests.iter().cycle().take(ROUNDS * requests.len()) {
+/// Sends each request, and notes its cost if it succeeds. The fastest of several walks counts, since the
+/// others may have built an index or met other work.
+async fn walk(population: &Population, costs: &mut Costs) -> BenchResult<()> {
+    for (label, request) in requests(population)? {
         let began = Instant::now();
-        let response = population.send(request).await?;
+        let response = population.send(&request).await?;
         if response.status().is_success() {
             let is_stream = request.path.ends_with("/events");
             let size = if is_stream { 0 } else { response.bytes().await?.len() };
-            let (times, last_size) = all.entry(label.clone()).or_default();
-            times.add(began);
-            *last_size = size.max(1);
+            let cost = (began.elapsed(), size.max(1));
+            costs.entry(label).and_modify(|least| *least = cost.min(*least)).or_insert(cost);
         }
     }
-    Ok(all.into_iter().map(|(label, (times, size))| (label, (times.percentile(0), size))).collect())
+    Ok(())
 }
