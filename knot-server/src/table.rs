@@ -63,7 +63,7 @@ pub(crate) trait Row: Listed + Sized + Send + Sync + 'static {
     /// Returns the documents whose rows a change can affect.
     fn affected(app: &App, table: &Table<Self>, changed: Changed) -> Stale;
 
-    /// Returns the texts by which rows are sorted. They include the id of the document.
+    /// Returns the row's sort keys. They include the id of the document.
     fn order(&self) -> Vec<&str>;
 }
 

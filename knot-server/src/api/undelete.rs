@@ -23,12 +23,15 @@ pub(super) async fn list(
     query: ListQuery,
 ) -> Result<WithToken<Response>, Problem> {
     let bin = Bin::new(&app, &caller);
-    let deleted = Table::read(&app, |table| match bin.offered(table) {
+    let mut deleted = Table::read(&app, |table| match bin.offered(table) {
         None => {
             query.enough::<DeletedList>(table.rows_from(&query.position()).map(|row| bin.show(row)))
         }
         Some(rows) => rows.into_iter().map(|row| bin.show(row)).collect(),
     });
+    if query.is_plain() {
+        deleted.sort_by(|a, b| (&a.kind, &a.id).cmp(&(&b.kind, &b.id)));
+    }
     query.answer(&caller, &DeletedList { deleted }, &CausalityToken::new())
 }
 

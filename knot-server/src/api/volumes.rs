@@ -39,7 +39,7 @@ pub(super) async fn list(
 ) -> Result<WithToken<Response>, Problem> {
     let lookup = Lookup::new(&app);
     let servers = app.replica.list::<Server>();
-    let volumes = match volumes::sees_all(&caller) {
+    let volumes = match volumes::sees_all(&caller) && !query.is_plain() {
         true => Table::<Volume>::read(&app, |table| {
             query.enough::<Volumes>(table.rows_from(&query.position()).cloned())
         }),

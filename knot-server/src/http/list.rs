@@ -136,13 +136,18 @@ impl ListQuery {
         list: &L,
         shown: &CausalityToken,
     ) -> Result<WithToken<Response>, Problem> {
-        if self.params == ListParams::default() {
+        if self.is_plain() {
             return Ok(caller.answer(Json(list).into_response(), shown));
         }
         let (body, rows) = split(list)?;
         let field = |row: &Value, name: &str| row.get(name).cloned().unwrap_or_default();
         let page = self.select::<L, _>(rows, field)?;
         Ok(caller.answer(self.respond::<L>(body, page), shown))
+    }
+
+    /// Returns whether the request has no parameters. It then gets all items, in the handler's order.
+    pub(crate) fn is_plain(&self) -> bool {
+        self.params == ListParams::default()
     }
 
     /// Returns the keys of the previous page's last item; none on the first page, or with `sort`.
@@ -183,7 +188,7 @@ impl ListQuery {
         next: Option<String>,
         shown: &CausalityToken,
     ) -> Result<WithToken<Response>, Problem> {
-        if self.params == ListParams::default() {
+        if self.is_plain() {
             return Ok(caller.answer(Json(list).into_response(), shown));
         }
         let (body, rows) = split(list)?;

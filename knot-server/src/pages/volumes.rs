@@ -180,7 +180,8 @@ pub(super) async fn page(
     let servers = app.replica.list::<Server>();
     let (listing, volumes) = if sees_all(&caller) {
         Table::<knot_api::Volume>::read(&app, |table| {
-            let (listing, rows) = Listing::of_table(&query, table, Direction::Ascending);
+            let (listing, mut rows) = Listing::of_table(&query, table, Direction::Ascending);
+            rows.sort_by_key(|row| (&row.space, &row.name, &row.id, row.state == "archived"));
             (listing, rows.into_iter().cloned().collect())
         })
     } else {

@@ -107,7 +107,7 @@ impl Row for DeletedRow {
     }
 }
 
-/// Returns the deleted document of which this one is the undeleted copy.
+/// Returns the deleted original of an undeleted document.
 fn predecessor<E: Entity>(replica: &Replica, doc: DocId) -> Option<DocId> {
     let id = Id::<E>::from_uuid(doc.uuid);
     Some(replica.get(id).or_else(|| replica.deleted(id))?.predecessor()?.into())

@@ -1,4 +1,4 @@
-//! What the client of a stream knows: a hash of each item as it was last sent, or as it was when the stream
+//! The state of a stream's client: a hash of each item as it was last sent, or as it was when the stream
 //! began. Streams that see all spaces share most of these hashes.
 
 use std::{collections::BTreeMap, sync::Arc};

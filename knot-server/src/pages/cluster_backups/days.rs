@@ -18,7 +18,7 @@ struct Days {
     watch: Watch,
     /// The snapshots that drills have restored.
     tested: BTreeSet<String>,
-    /// What each space has added to the days, with the time of its last backup on each.
+    /// Each space's sum for each day, with the time of that day's last backup.
     by_space: HashMap<Id<Space>, Box<[(Timestamp, Sum)]>>,
     by_day: BTreeMap<i64, Day>,
 }

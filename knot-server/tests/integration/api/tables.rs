@@ -53,6 +53,7 @@ async fn an_admin_sees_the_same_volumes_as_their_owner_after_each_change() {
             assert_eq!(one_by_one(&root, "volumes", query).await, expected, "{step}{query}");
         }
         let now = root.get("/volumes").await.ok();
+        assert_eq!(now, anna.get("/volumes").await.ok(), "{step}");
         assert_ne!(std::mem::replace(&mut before, now.clone()), now, "{step}");
     };
     cluster.partition().await;
@@ -64,7 +65,7 @@ async fn an_admin_sees_the_same_volumes_as_their_owner_after_each_change() {
         id = anna.post("/volumes", new).await.ok()["id"].as_str().unwrap().parse().unwrap();
         check("created").await;
     }
-    let (engine_id, archived) = (Some(id.to_string()), ["old".to_owned()].into());
+    let (engine_id, archived) = (Some(id.to_string()), ["0-old".to_owned()].into());
     let status = VolumeStatus { engine_id, archived, ..VolumeStatus::default() };
     cluster.a.replica.publish_record(id, &status).await.unwrap();
     check("archived").await;

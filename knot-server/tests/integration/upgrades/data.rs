@@ -274,8 +274,8 @@ fn a_killed_migration_loses_nothing() {
     assert!(kills >= 8, "{kills}");
 }
 
-/// Kills a migration at the `n`th use of a system call, and checks the next attempt. Returns whether it had
-/// so many.
+/// Kills a migration at the `n`th use of a system call, and checks the next attempt. Returns whether it was
+/// killed.
 fn kill(call: &str, n: usize, expected: &str) -> bool {
     let mut site = Site::unpack(FIRST);
     let server = &mut site.servers[0];
