@@ -351,6 +351,9 @@ fn connect(path: &Path) -> Result<Connection, Error> {
                  COMMIT;",
         )
         .map_err(in_use)?;
+    // Otherwise SQLite compiles a query with a range again whenever it gets other values.
+    let stable_plans = connection.set_db_config(DbConfig::SQLITE_DBCONFIG_ENABLE_QPSG, true);
+    stable_plans.map_err(failed("opening the file"))?;
     connection.set_prepared_statement_cache_capacity(32);
     Ok(connection)
 }

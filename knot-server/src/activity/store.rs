@@ -10,7 +10,7 @@ use std::{
 use base64::{Engine as _, prelude::BASE64_URL_SAFE_NO_PAD};
 use knot_api::ActivityEntry;
 use knot_core::{clock::Timestamp, id::ServerId, wire};
-use rusqlite::{Connection, OptionalExtension as _, Row, params};
+use rusqlite::{Connection, OptionalExtension as _, Row, config::DbConfig, params};
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
@@ -156,6 +156,8 @@ impl Store {
              PRAGMA cache_size = -4096;
              PRAGMA temp_store = MEMORY;",
         )?;
+        // Otherwise SQLite compiles a query with a range again whenever it gets other values.
+        connection.set_db_config(DbConfig::SQLITE_DBCONFIG_ENABLE_QPSG, true)?;
         match connection.pragma_query_value(None, "user_version", |row| row.get(0))? {
             FORMAT => {}
             0 => connection.execute_batch(&format!(
