@@ -25,7 +25,7 @@ use crate::{
     clock::Timestamp,
     generation::Generation,
     id::{Id, ServerId},
-    schema::by_text,
+    schema::{Field, by_text},
 };
 
 string_enum! {
@@ -323,6 +323,9 @@ crate::entity! {
 }
 
 impl Space {
+    /// The fields that only people read. Nothing that runs a space depends on them.
+    pub const REMARKS: [Field<Self, String>; 2] = [Self::description, Self::note];
+
     /// Returns the owner.
     pub fn owner(&self) -> Id<User> {
         self.ownership.user

@@ -441,7 +441,7 @@ async fn follow(
     if accepts_agents {
         kinds.extend([Space::KIND, enrol::KIND]);
     }
-    let mut changes = shared.replica.watch(&kinds).relaxed();
+    let mut changes = shared.replica.watch(&kinds).ignoring(&Space::REMARKS).relaxed();
     let mut diallers: BTreeMap<ServerId, Dialler> = BTreeMap::new();
     shared.key_registry.follow_all(&shared.replica, accepts_agents);
     shared.swim.set_members(dial_peers(&shared, &mut diallers)).await;

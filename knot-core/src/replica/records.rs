@@ -1,6 +1,10 @@
 //! Records and presence, which servers publish about a subject. Only records are stored.
 
+use std::sync::Arc;
+
 use bytes::Bytes;
+use foldhash::HashMap;
+use parking_lot::Mutex;
 use serde::{Serialize, de::DeserializeOwned};
 use uuid::Uuid;
 
@@ -9,6 +13,15 @@ use crate::{
     id::{DocId, ServerId},
     wire,
 };
+
+/// Maximum number of decoded records that [`Replica::shared_record`] keeps of one type.
+const MAX_DECODED: usize = 1_024;
+
+/// A record's value, and the bytes that it was decoded from.
+struct Decoded<T> {
+    bytes: Bytes,
+    value: Arc<T>,
+}
 
 /// A record exists, but cannot be read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
@@ -42,6 +55,28 @@ impl Replica {
         by: ServerId,
     ) -> Option<T> {
         self.try_record(subject, by).ok().flatten()
+    }
+
+    /// Like [`Replica::record`], but decodes the record only if it has changed since the last call.
+    /// Meant for a few records that are read often.
+    pub fn shared_record<T: DeserializeOwned + Send + Sync + 'static>(
+        &self,
+        subject: impl Into<DocId>,
+        by: ServerId,
+    ) -> Option<Arc<T>> {
+        let key = (subject.into(), by);
+        let bytes = self.shown.read(|index| index.records.get(&key)?.value.clone())?;
+        let shared = self.shared(Mutex::<HashMap<(DocId, ServerId), Decoded<T>>>::default);
+        let mut all = shared.lock();
+        if let Some(decoded) = all.get(&key).filter(|decoded| decoded.bytes == bytes) {
+            return Some(Arc::clone(&decoded.value));
+        }
+        if all.len() == MAX_DECODED {
+            all.clear();
+        }
+        let value = Arc::new(wire::decode(&bytes).ok()?);
+        all.insert(key, Decoded { bytes, value: Arc::clone(&value) });
+        Some(value)
     }
 
     /// Like [`Replica::record`], but tells a missing record from an unreadable one.

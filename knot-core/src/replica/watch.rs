@@ -1,7 +1,7 @@
 //! Subscriptions to changes on this replica.
 
 use std::{
-    collections::{BTreeSet, VecDeque},
+    collections::{BTreeMap, BTreeSet, VecDeque},
     fmt,
     sync::{Arc, Weak},
     time::Duration,
@@ -14,12 +14,18 @@ use tokio::{
     time::{Instant, timeout_at},
 };
 
-use crate::id::{DocId, Kind};
+use crate::{
+    id::{DocId, Kind},
+    schema::{Entity, Field},
+};
 
 /// The average time between two wake-ups of a [relaxed](Watch::relaxed) watch, at least.
 const RELAXED_INTERVAL: Duration = Duration::from_millis(10);
 /// The number of wake-ups that may follow each other faster.
 const RELAXED_BURST: u32 = 32;
+
+/// The keys that a commit has written, for the documents in which nothing else has happened.
+pub(super) type PlainEdits = BTreeMap<DocId, BTreeSet<Arc<str>>>;
 
 /// A subject that changed. Read the replica for its current state.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -74,6 +80,16 @@ struct Queue {
     all: HashSet<Changed>,
     /// Set while the reader wakes up by a timer, unless a record changes.
     is_resting: bool,
+    /// See [`Watch::ignoring`].
+    ignored: Vec<(Kind, &'static str)>,
+}
+
+impl Queue {
+    fn ignores(&self, changed: Changed, edits: &PlainEdits) -> bool {
+        let Changed::Document(doc) = changed else { return false };
+        let is_ignored = |key: &Arc<str>| self.ignored.contains(&(doc.kind, key));
+        !self.ignored.is_empty() && edits.get(&doc).is_some_and(|keys| keys.iter().all(is_ignored))
+    }
 }
 
 impl Watch {
@@ -84,6 +100,14 @@ impl Watch {
     #[must_use]
     pub fn relaxed(self) -> Self {
         Self { paid_until: Some(Instant::now()), ..self }
+    }
+
+    /// Lets the watch skip edits that write only these fields. It may still report them. It always
+    /// reports creations, deletions, and changes that are concurrent with others.
+    #[must_use]
+    pub fn ignoring<E: Entity, T>(self, fields: &[Field<E, T>]) -> Self {
+        self.shared.queue.lock().ignored.extend(fields.iter().map(|field| (E::KIND, field.key())));
+        self
     }
 
     /// Waits for the next subject that changed. Cancel-safe.
@@ -117,7 +141,7 @@ impl Watch {
 
     /// Reports a subject as changed.
     pub(super) fn add(&self, changed: Changed) {
-        self.shared.add(std::iter::once(changed));
+        self.shared.add(std::iter::once(changed), &PlainEdits::new());
     }
 }
 
@@ -129,15 +153,18 @@ impl Shared {
         Some(next)
     }
 
-    fn add(&self, changed: impl Iterator<Item = Changed>) {
+    fn add(&self, changed: impl Iterator<Item = Changed>, edits: &PlainEdits) {
         let mut wanted = changed.filter(|changed| (self.wanted)(*changed)).peekable();
         if wanted.peek().is_none() {
             return;
         }
         let mut queue = self.queue.lock();
-        let mut wakes = !queue.is_resting;
+        let mut wakes = false;
         for changed in wanted {
-            wakes |= matches!(changed, Changed::Record(_));
+            if queue.ignores(changed, edits) {
+                continue;
+            }
+            wakes |= !queue.is_resting || matches!(changed, Changed::Record(_));
             if queue.all.insert(changed) {
                 queue.order.push_back(changed);
             }
@@ -181,12 +208,17 @@ impl Watches {
     }
 
     pub(super) fn notify(&self, changed: &BTreeSet<Changed>) {
+        self.notify_with(changed, &PlainEdits::new());
+    }
+
+    /// Like [`Watches::notify`], but lets watches skip some of the `edits`.
+    pub(super) fn notify_with(&self, changed: &BTreeSet<Changed>, edits: &PlainEdits) {
         if changed.is_empty() {
             return;
         }
         let watches = self.0.lock();
         for watch in watches.iter().filter_map(Weak::upgrade) {
-            watch.add(changed.iter().copied());
+            watch.add(changed.iter().copied(), edits);
         }
     }
 }

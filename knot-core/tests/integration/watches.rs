@@ -3,15 +3,16 @@
 
 #![allow(clippy::expect_used, clippy::unwrap_used, clippy::panic, clippy::indexing_slicing)]
 
-use std::{collections::BTreeMap, time::Duration};
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use crate::wires::Wires;
 use knot_core::{
     entity,
     id::{Author, ChangeHash, Id, ServerId},
-    replica::{Changes, Event, Replica, Service},
+    replica::{Batch, Changes, Cut, EditError, Event, Replica, Service},
     schema::{Edit, Schema},
     store::memory::MemoryStore,
+    sync::Updates,
 };
 use proptest::prelude::*;
 use uuid::Uuid;
@@ -280,4 +281,61 @@ async fn a_resumed_watch_reports_only_differences() {
     }
     assert_eq!(reported, [(id(1), false), (id(2), true), (id(4), false)].into());
     service.stop().await;
+}
+
+fn set_text(text: &'static str) -> impl FnOnce(&mut Edit<'_, Page>) -> Result<(), EditError> {
+    move |page| {
+        page.set(Page::text, text.to_owned());
+        Ok(())
+    }
+}
+
+#[tokio::test]
+async fn a_watch_skips_only_plain_edits_of_ignored_fields() {
+    let [(_a, here), (_b, there)] = [start(), start()];
+    let author = Author::Server(here.me());
+    let mut watches = [&here, &there].map(|replica| replica.watch(&[]).ignoring(&[Page::text]));
+    let mut unfiltered = there.watch(&[]);
+    let mut reported = async || {
+        let changes = here.export(&here.cut().since(&Cut::default()).documents).await.unwrap();
+        there.merge(Updates { changes, ..Updates::default() }).await.unwrap();
+        assert!(unfiltered.try_next().is_some());
+        watches.each_mut().map(|watch| watch.try_next().is_some())
+    };
+    here.put(id(1), author, set_text("created")).await.unwrap();
+    assert_eq!(reported().await, [true, true]);
+    here.put(id(1), author, set_text("plain")).await.unwrap();
+    assert_eq!(reported().await, [false, false]);
+    write(&here, 1, "with another field").await;
+    assert_eq!(reported().await, [true, true]);
+
+    let mut batch = Batch::new(author);
+    batch.put(id(2), set_text("created"));
+    batch.put(id(2), set_text("and edited in one commit"));
+    here.commit(batch).await.unwrap();
+    assert_eq!(reported().await, [true, true]);
+
+    there.put(id(1), author, set_text("one")).await.unwrap();
+    here.put(id(1), author, set_text("concurrent")).await.unwrap();
+    assert_eq!(reported().await, [false, true]);
+
+    let mut batch = Batch::new(author);
+    batch.put(id(2), set_text("edited, and deleted in one commit"));
+    batch.delete(id(2));
+    here.commit(batch).await.unwrap();
+    assert_eq!(watches[0].try_next().unwrap().subject(), id(2).into());
+}
+
+#[tokio::test]
+async fn a_shared_record_is_decoded_once_for_each_value() {
+    let (_service, replica) = start();
+    let read = || replica.shared_record::<u8>(id(1), replica.me());
+    assert_eq!(read(), None);
+    for value in [1_u8, 2] {
+        replica.publish_record(id(1), &value).await.unwrap();
+        assert_eq!(read().as_deref(), Some(&value));
+        assert!(Arc::ptr_eq(&read().unwrap(), &read().unwrap()));
+    }
+    replica.publish_record(id(1), &"another type").await.unwrap();
+    assert_eq!(read(), None);
 }

@@ -104,7 +104,7 @@ fn open(keyring: &Keyring, secret: &Doc<Secret>) -> Option<Plaintext> {
 /// share ends, because the guest may have left a program behind.
 pub async fn remove_ended_consents(replica: Replica) {
     let is_space = |changed| matches!(changed, Changed::Document(doc) if doc.kind == Space::KIND);
-    let mut changes = replica.watch_where(is_space).relaxed();
+    let mut changes = replica.watch_where(is_space).ignoring(&Space::REMARKS).relaxed();
     let has_ended = |space: &Space| {
         space.consent.as_ref().is_some_and(|consent| consent.ownership == space.ownership)
             && space.valid_consent().is_none()

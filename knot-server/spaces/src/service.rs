@@ -136,6 +136,10 @@ async fn manage(context: Arc<Context>) {
         _ => false,
     });
     let mut changes = changes.relaxed();
+    // A job on a shared engine can name any change of its space, and the worker then waits for that one.
+    if !context.engines.drivers().any(|(platform, _)| platform.is_shared()) {
+        changes = changes.ignoring(&Space::REMARKS);
+    }
     let mut links = context.net.links().watch();
     let mut snapshots = context.engines.watch();
     let mut freshness = context.freshness.watch();

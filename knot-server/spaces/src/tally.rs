@@ -134,7 +134,7 @@ impl Tally {
 
     fn new(replica: &Replica) -> Self {
         let mut tally = Self {
-            watch: replica.watch(&[Space::KIND]),
+            watch: replica.watch(&[Space::KIND]).ignoring(&Space::REMARKS),
             spaces: HashMap::new(),
             classes: BTreeMap::new(),
             placed: BTreeMap::new(),

@@ -55,7 +55,7 @@ impl Request {
 /// Resolves the conflicts of this server's spaces, until the future is dropped.
 pub(crate) async fn follow(replica: Replica) {
     let is_space = |changed| matches!(changed, Changed::Document(doc) if doc.kind == Space::KIND);
-    let mut changes = replica.watch_where(is_space).relaxed();
+    let mut changes = replica.watch_where(is_space).ignoring(&Space::REMARKS).relaxed();
     for space in replica.list() {
         resolve(&replica, &space).await;
     }

@@ -51,10 +51,10 @@ impl NewSpace<'_> {
         let isolates =
             |server: &ServerId| check_isolation(app, caller, template.id(), *server).is_ok();
         let candidate = |server: ServerId| {
-            let status = app.replica.record::<ServerStatus>(server.document(), server);
+            let status = app.replica.shared_record::<ServerStatus>(server.document(), server);
             Candidate {
                 server,
-                capacity: status.unwrap_or_default().memory,
+                capacity: status.map(|status| status.memory).unwrap_or_default(),
                 reserved: lookup.reserved(server),
             }
         };
@@ -109,7 +109,7 @@ pub(crate) fn candidates(app: &App, template: &Template) -> Vec<ServerId> {
     let servers = app.replica.list::<Server>();
     let candidates = servers.iter().filter_map(|server| {
         let id = ServerId(server.id().uuid());
-        let status: ServerStatus = app.replica.record(server.id(), id)?;
+        let status = app.replica.shared_record::<ServerStatus>(server.id(), id)?;
         let has_engine = status.platforms.contains(&template.platform);
         let is_new_enough = template.needs.is_subset(&status.features);
         (has_engine && is_new_enough && template.allows_zone(&server.zone)).then_some(id)

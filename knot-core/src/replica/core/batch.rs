@@ -19,7 +19,7 @@ use crate::{
     doc::{Compaction, Document, Held, StoredChange, Touched, validate},
     id::{Author, ChangeHash, DocId, ServerId},
     record::{Record, Tombstone},
-    replica::{CausalityToken, EditError, Memo, index::Entry},
+    replica::{CausalityToken, EditError, Memo, index::Entry, watch::PlainEdits},
     schema::{Fields, Puts, Schema, Writer},
     store::Transaction,
     sync::{DocChanges, ItemKey, Message, Updates, Want, plumtree::UpdateId},
@@ -37,6 +37,7 @@ pub(crate) type Reply = Box<dyn FnOnce(Result<Vec<ChangeHash>, EditError>) + Sen
 pub(super) struct Batch {
     pub(super) changes: Vec<(DocId, Held)>,
     pub(super) entries: BTreeMap<DocId, Entry>,
+    pub(super) plain_edits: PlainEdits,
     pub(super) tombstones: BTreeMap<DocId, Tombstone>,
     pub(super) compactions: BTreeMap<DocId, Compaction>,
     pub(super) purges: Vec<DocId>,
@@ -76,6 +77,16 @@ impl Batch {
         if !writes.is_empty() {
             self.memos.push((memo, writes));
         }
+    }
+
+    /// Removes a document's entry before it gets the next one. `plain` has the keys of the change, if
+    /// that is a single one which follows all earlier changes of an existing document.
+    pub(super) fn outdate(&mut self, doc: DocId, plain: Option<&Touched>) {
+        let is_first = self.entries.remove(&doc).is_none();
+        match plain {
+            Some(Touched::Keys(keys)) if is_first => self.plain_edits.insert(doc, keys.clone()),
+            _ => self.plain_edits.remove(&doc),
+        };
     }
 
     /// Adds a record, unless the batch already has a newer one.
@@ -179,7 +190,7 @@ impl Core {
             cache.get(&mut **store, doc, shown).map_err(|error| EditError::Commit(error.into()))?;
         let held = document.write(puts, author, time, || Self::random(rng))?;
         let Some(held) = held else { return Ok(document.heads()) };
-        batch.entries.remove(&doc);
+        batch.outdate(doc, entry.is_some().then_some(&touched));
         batch.entries.insert(doc, views.next(doc, entry, document, touched, schema));
         let heads = document.heads();
         batch.compact(doc, document.compact_in_haste());
@@ -316,7 +327,10 @@ impl Core {
             // Stored changes may have waited for these ones.
             self.unread.insert(doc);
         }
-        batch.entries.remove(&doc);
+        let is_plain = before.as_ref().is_some_and(|before| !before.heads.is_empty())
+            && receipt.held.len() == 1
+            && document.heads().len() == 1;
+        batch.outdate(doc, is_plain.then_some(&touched));
         batch.entries.insert(doc, views.next(doc, before, document, touched, schema));
         batch.compact(doc, document.compact_in_haste());
         unchunked.extend(document.is_chunk_due().then_some(doc));
@@ -389,6 +403,6 @@ fn panicked(payload: Box<dyn Any + Send>) -> EditError {
 }
 
 fn delete_document(batch: &mut Batch, tombstone: Tombstone) {
-    batch.entries.remove(&tombstone.doc);
+    batch.outdate(tombstone.doc, None);
     batch.tombstones.insert(tombstone.doc, tombstone);
 }

@@ -72,7 +72,7 @@ impl Core {
         }
         self.show_root();
         self.acks.committed(batch.entries.keys().chain(batch.tombstones.keys()));
-        self.shown.watches.notify(&changed);
+        self.shown.watches.notify_with(&changed, &batch.plain_edits);
         self.send_updates(now, batch, effects);
         self.forward(now, batch, effects);
     }

@@ -65,6 +65,7 @@ impl Core {
             self.unread.remove(&doc);
             let shown = self.entry(batch, doc).map(|shown| shown.heads).unwrap_or_default();
             if shown != entry.heads && !self.is_deleted(batch, doc) {
+                batch.outdate(doc, None);
                 batch.entries.insert(doc, entry);
             }
         }
@@ -90,6 +91,7 @@ impl Core {
                     if !known {
                         self.shown.rewinds.fetch_add(1, SeqCst);
                         let entry = Entry::new(doc.kind, &self.schema, heads, view);
+                        batch.outdate(doc, None);
                         batch.entries.insert(doc, entry);
                     }
                 }

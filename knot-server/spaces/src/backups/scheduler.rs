@@ -46,7 +46,7 @@ const MAX_REMOVAL_DELAY: Duration = Duration::from_secs(24 * 60 * 60);
 /// Backs up this server's spaces, until the server stops.
 pub(crate) async fn schedule(context: Arc<Context>) {
     let kinds = [Space::KIND, SpaceBackups::KIND, Template::KIND, BackupSettings::KIND];
-    let mut changes = context.replica.watch(&kinds).relaxed();
+    let mut changes = context.replica.watch(&kinds).ignoring(&Space::REMARKS).relaxed();
     let mut sweeps = interval(SWEEP_INTERVAL);
     sweeps.set_missed_tick_behavior(MissedTickBehavior::Delay);
     let mut queue = Queue::default();

@@ -1,20 +1,15 @@
 //! Collects what the API's views of spaces show from documents and records: names, owners, homes
 //! and conflicts.
 
-use std::{
-    cell::RefCell,
-    collections::{BTreeMap, BTreeSet},
-    sync::Arc,
-};
+use std::cell::RefCell;
 
 use knot_core::{
-    id::{Id, ServerId},
-    model::{self, EngineNode, ServerStatus, SpaceStatus, StandInStatus},
+    id::Id,
+    model::{self, ServerStatus, SpaceStatus, StandInStatus},
     net::AgentRoute,
     replica::Doc,
 };
 use knot_spaces::drivers::Platform;
-use serde::Deserialize;
 use serde_json::Value;
 use uuid::Uuid;
 
@@ -33,28 +28,17 @@ use crate::{
     spaces::{copies, lifecycle::awaits_removal},
 };
 
-/// The fields of [`ServerStatus`] that views show. Decoding the others would only take time.
-#[derive(Default, Deserialize)]
-#[serde(default)]
-struct Troubles {
-    restored: bool,
-    stale_spaces: BTreeSet<Uuid>,
-    nodes: Vec<EngineNode>,
-}
-
-/// Builds the views of spaces for one response, and caches what several of them show.
+/// Builds the views of spaces for one response.
 pub(crate) struct SpaceViews<'a> {
     app: &'a App,
     lookup: &'a Lookup<'a>,
-    servers: RefCell<BTreeMap<ServerId, Option<Arc<ServerStatus>>>>,
     /// The last space for which [`SpaceViews::field`] needed the complete view, with this view.
     last: RefCell<Option<(Id<model::Space>, Value)>>,
 }
 
 impl<'a> SpaceViews<'a> {
     pub(crate) fn new(app: &'a App, lookup: &'a Lookup<'a>) -> Self {
-        let (servers, last) = Default::default();
-        Self { app, lookup, servers, last }
+        Self { app, lookup, last: RefCell::default() }
     }
 
     /// Returns a space in the API's form.
@@ -65,7 +49,10 @@ impl<'a> SpaceViews<'a> {
         let template_name = template.as_ref().map(|template| template_name(self.app, template));
         let home = self.app.replica.get(server_id(space.placement.server));
         let status: Option<SpaceStatus> = self.app.replica.record(doc.id(), space.placement.server);
-        let server = self.server(space.placement.server);
+        let server = self.app.replica.shared_record::<ServerStatus>(
+            server_id(space.placement.server),
+            space.placement.server,
+        );
         let mut conflicts = conflicts(self.app, doc);
         // Each copy of a space that was created twice has its own time, and users cannot set it.
         conflicts.retain(|conflict| conflict.field != model::Space::created.key());
@@ -168,21 +155,6 @@ impl<'a> SpaceViews<'a> {
         };
         let via = servers.into_iter().map(|server| server_name(self.app, server)).collect();
         Some(knot_api::Route { direct, via })
-    }
-
-    /// Returns what a server publishes about itself, as far as it concerns spaces.
-    fn server(&self, server: ServerId) -> Option<Arc<ServerStatus>> {
-        let read = || {
-            let Troubles { restored, stale_spaces, nodes } =
-                self.app.replica.record(server_id(server), server)?;
-            Some(Arc::new(ServerStatus {
-                restored,
-                stale_spaces,
-                nodes,
-                ..ServerStatus::default()
-            }))
-        };
-        self.servers.borrow_mut().entry(server).or_insert_with(read).clone()
     }
 }
 
