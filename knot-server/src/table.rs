@@ -12,7 +12,10 @@ use knot_core::{
     id::{DocId, Kind},
     replica::Changed,
 };
-use knot_spaces::stale::{Stale, Tracker};
+use knot_spaces::{
+    stale::{Stale, Tracker},
+    tally::Tally,
+};
 use parking_lot::Mutex;
 use tokio::sync::watch;
 
@@ -32,6 +35,13 @@ pub(crate) trait Listed {
     /// Returns the row's values for a filter.
     fn values(&self, _filter: &str) -> Vec<&str> {
         Vec::new()
+    }
+
+    /// Returns the texts and the values for all filters.
+    fn searched(&self) -> Vec<&str> {
+        let mut texts = self.texts();
+        texts.extend(Self::FILTERS.iter().flat_map(|filter| self.values(filter)));
+        texts
     }
 }
 
@@ -74,6 +84,8 @@ type Sorted<R> = BTreeMap<Position, Arc<R>>;
 /// All rows of a type, sorted, and grouped by their values for each filter.
 pub(crate) struct Table<R> {
     sorted: Sorted<R>,
+    /// What a search looks at in each row, joined and in lower case.
+    texts: BTreeMap<Position, Box<str>>,
     groups: BTreeMap<&'static str, BTreeMap<String, Sorted<R>>>,
     positions: HashMap<DocId, Box<[Position]>>,
 }
@@ -89,6 +101,8 @@ impl<R: Row> Table<R> {
     /// Brings the server's table up to date, and reads it.
     pub(crate) fn read<T>(app: &App, read: impl FnOnce(&Self) -> T) -> T {
         let shared = app.replica.shared(|| {
+            // Rows may read the tally, so its watch must learn of a change first.
+            Tally::read(&app.replica, |_| ());
             let tracker = Tracker::new(app.replica.watch(R::KINDS));
             Mutex::new(Kept { table: Self::new(), tracker, reachability: app.cluster.changes() })
         });
@@ -134,6 +148,13 @@ impl<R: Row> Table<R> {
         group.map(BTreeMap::values).unwrap_or_default().map(Arc::as_ref)
     }
 
+    /// Returns the rows that have each of some words, in order. The words must be in lower case.
+    pub(crate) fn search(&self, words: &[String]) -> Vec<&R> {
+        let both = self.rows().zip(self.texts.values());
+        let found = both.filter(|(_, text)| words.iter().all(|word| text.contains(word.as_str())));
+        found.map(|(row, _)| row).collect()
+    }
+
     /// Returns the values of a filter in order, each with its number of rows.
     pub(crate) fn counts(&self, filter: &str) -> Vec<(&str, usize)> {
         let groups = self.groups.get(filter).into_iter().flatten();
@@ -143,7 +164,8 @@ impl<R: Row> Table<R> {
     fn new() -> Self {
         let groups =
             R::FILTERS.iter().chain(R::HIDDEN_FILTERS).map(|filter| (*filter, BTreeMap::new()));
-        Self { sorted: Sorted::new(), groups: groups.collect(), positions: HashMap::new() }
+        let (sorted, texts, positions) = Default::default();
+        Self { sorted, texts, groups: groups.collect(), positions }
     }
 
     fn add(&mut self, doc: DocId, rows: Vec<R>) {
@@ -156,6 +178,7 @@ impl<R: Row> Table<R> {
                     group.insert(position.clone(), Arc::clone(&row));
                 }
             }
+            self.texts.insert(position.clone(), row.searched().join(" ").to_lowercase().into());
             self.sorted.insert(position.clone(), row);
             positions.push(position);
         }
@@ -166,6 +189,7 @@ impl<R: Row> Table<R> {
 
     fn remove(&mut self, doc: DocId) {
         for position in self.positions.remove(&doc).unwrap_or_default() {
+            self.texts.remove(&position);
             let Some(row) = self.sorted.remove(&position) else { continue };
             for (filter, groups) in &mut self.groups {
                 for value in row.values(filter) {

@@ -1,6 +1,10 @@
 //! Finds spaces and volumes without reading all of them. Each index is built by its first query.
 
-use std::sync::Arc;
+use std::{
+    iter::successors,
+    ops::Bound::{Excluded, Unbounded},
+    sync::Arc,
+};
 
 use knot_core::{
     clock::Timestamp,
@@ -8,7 +12,7 @@ use knot_core::{
     model::{DesiredState, Server, Space, Template, User, Volume},
     replica::{Doc, Query, Replica},
 };
-use uuid::Uuid;
+use uuid::{Uuid, Version};
 
 /// The spaces of a group, sorted by a `T` and then by their ids.
 pub type Sorted<T> = Query<Space, (Uuid, T)>;
@@ -146,6 +150,19 @@ pub fn with_alt_name(replica: &Replica, owner: Id<User>, name: &str) -> Vec<Doc<
     index.key((owner, name.to_owned())).take(usize::MAX).docs
 }
 
+/// Returns the spaces of an owner that have this home and this template.
+pub fn placed_with(
+    replica: &Replica,
+    owner: Id<User>,
+    home: ServerId,
+    template: Id<Template>,
+) -> Vec<Doc<Space>> {
+    let index = replica.shared_index(|space: &Doc<Space>| {
+        [(space.owner(), space.placement.server, space.template)]
+    });
+    index.key((owner, home, template)).take(usize::MAX).docs
+}
+
 /// Returns the volumes whose documents name a space, which may be deleted.
 pub fn volumes_of(replica: &Replica, space: Id<Space>) -> Vec<Doc<Volume>> {
     replica.shared_index(|volume: &Doc<Volume>| [volume.space]).key(space).take(usize::MAX).docs
@@ -156,11 +173,22 @@ pub fn volumes_naming(replica: &Replica, owner: Id<User>) -> Vec<Doc<Volume>> {
     replica.shared_index(|volume: &Doc<Volume>| [volume.owner]).key(owner).take(usize::MAX).docs
 }
 
-/// Returns the volumes of an owner that belong to no space.
-pub fn unattached_volumes(replica: &Replica, owner: Id<User>) -> Vec<Doc<Volume>> {
-    let index = replica
-        .shared_index(|volume: &Doc<Volume>| volume.space.uuid().is_nil().then_some(volume.owner));
-    index.key(owner).take(usize::MAX).docs
+/// Returns the volumes that a space's template has declared, and that no longer belong to any space.
+pub fn released_volumes(replica: &Replica, space: &Doc<Space>) -> Vec<Doc<Volume>> {
+    // Only its id ties such a volume to the space. It derives from the name, and templates have few names.
+    let index = replica.shared_index(|volume: &Doc<Volume>| {
+        let is_derived = volume.id().uuid().get_version() == Some(Version::Custom);
+        (is_derived && volume.space.uuid().is_nil()).then(|| (volume.owner, volume.name.clone()))
+    });
+    let owner = space.owner();
+    let first_of_each_name = successors(index.prefix(owner).first(), |last| {
+        let next = index.range((Excluded((owner, last.name.clone())), Unbounded)).first();
+        next.filter(|next| next.owner == owner)
+    });
+    first_of_each_name
+        .filter_map(|namesake| replica.get(Volume::id_of(space.id(), &namesake.name)))
+        .filter(|volume| volume.space.uuid().is_nil() && volume.owner == owner)
+        .collect()
 }
 
 /// Returns the volumes whose documents name a server.

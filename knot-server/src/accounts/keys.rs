@@ -7,7 +7,7 @@ use knot_api::KeyRestriction;
 use knot_core::{
     id::Id,
     model::{Authority, Restriction, User, UserKey},
-    replica::{Committed, Doc},
+    replica::{Committed, Doc, Replica},
 };
 
 use super::{restriction, users};
@@ -41,7 +41,7 @@ pub(crate) async fn add(
         let detail = format!("you have reached the limit of {MAX_KEYS} keys: remove one first");
         return Err(Problem::new(Code::InvalidValue, detail));
     }
-    if holders(app, &fingerprint).iter().any(|holder| holder.id() != caller.user) {
+    if holders(&app.replica, &fingerprint).iter().any(|holder| holder.id() != caller.user) {
         return Err(Problem::new(
             Code::KeyTaken,
             "another user has this key, and a key identifies one user: use a different one",
@@ -81,9 +81,8 @@ pub(crate) async fn remove(
 }
 
 /// Returns the users who have a key. There are several only after concurrent edits in two partitions.
-pub(crate) fn holders(app: &App, fingerprint: &str) -> Vec<Doc<User>> {
-    let by_key =
-        app.replica.shared_index(|user: &Doc<User>| Vec::from_iter(user.keys.keys().cloned()));
+pub(crate) fn holders(replica: &Replica, fingerprint: &str) -> Vec<Doc<User>> {
+    let by_key = replica.shared_index(|user: &Doc<User>| Vec::from_iter(user.keys.keys().cloned()));
     let mut users = by_key.key(fingerprint.to_owned()).take(usize::MAX).docs;
     users.retain(|user| user.key(fingerprint).is_some());
     users

@@ -205,10 +205,9 @@ pub(super) async fn withdraw_consent(
 
 /// Returns the token for a list of the secrets of a user or a template.
 pub(crate) fn token(app: &App, holder: Holder) -> CausalityToken {
-    let deleted = app.replica.all_deleted::<model::Secret>().into_iter();
-    let deleted = deleted.filter(|secret| Holder::of(secret) == Some(holder));
-    let ids: Vec<_> = deleted.chain(holder.secrets(&app.replica)).map(|one| one.id()).collect();
-    recent::<model::Secret>(&app.replica, |id| ids.contains(&id))
+    recent::<model::Secret>(&app.replica, |id| {
+        app.replica.get(id).is_some_and(|secret| Holder::of(&secret) == Some(holder))
+    })
 }
 
 fn respond(

@@ -1,6 +1,6 @@
-//! The recent deletions of one type of document. A request by name may still mean such a document.
+//! The deleted documents of one type, by name. A request by name may still mean a recently deleted one.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use knot_core::{
     clock::Timestamp,
@@ -17,11 +17,11 @@ use super::NAME_RETENTION_MILLIS;
 /// Maximum number of deleted documents that an error names.
 const MAX_NAMED: usize = 8;
 
-/// The deleted documents of a type whose names are remembered.
+/// The deleted documents of a type whose content is not purged yet.
 pub(crate) struct Deletions<E> {
     /// See [`Replica::deleted_since`].
     mark: Option<u64>,
-    by_name: BTreeMap<(String, Uuid), Doc<E>>,
+    by_name: BTreeSet<(String, Timestamp, Uuid)>,
     /// The names, by when this server learned of the deletion.
     by_time: BTreeMap<(Timestamp, Uuid), String>,
     /// Documents whose content this server never had. They may have had any name.
@@ -36,24 +36,38 @@ impl<E: Entity> Deletions<E> {
     pub(crate) fn read<T>(replica: &Replica, read: impl FnOnce(&Self) -> T) -> T {
         let shared = replica.shared(|| Mutex::new(Self::new()));
         let deletions = &mut *shared.lock();
-        let since = Timestamp(Timestamp::now().0.saturating_sub(NAME_RETENTION_MILLIS));
         for id in replica.deleted_since(&mut deletions.mark) {
             deletions.refresh(replica, id);
         }
-        while let Some(oldest) = deletions.by_time.first_entry().filter(|one| one.key().0 < since) {
-            let ((_, id), name) = oldest.remove_entry();
-            deletions.by_name.remove(&(name, id));
+        let is_purged = |id| replica.deleted(Id::<E>::from_uuid(id)).is_none();
+        while let Some(oldest) =
+            deletions.by_time.first_entry().filter(|one| is_purged(one.key().1))
+        {
+            let ((learned, id), name) = oldest.remove_entry();
+            deletions.by_name.remove(&(name, learned, id));
         }
-        deletions.nameless.retain(|_, learned| *learned >= since);
+        deletions.nameless.retain(|_, learned| *learned >= recent());
         read(deletions)
     }
 
-    /// Returns the documents with a stored name, except those that were undeleted: to users, the copy
-    /// is the same document.
+    /// Returns the recently deleted documents with a stored name, except those that were undeleted: to
+    /// users, the copy is the same document.
     pub(crate) fn named(&self, replica: &Replica, name: &str) -> Vec<Doc<E>> {
-        let [first, last] = [Uuid::nil(), Uuid::max()].map(|id| (name.to_owned(), id));
-        let named = self.by_name.range(first..=last).map(|(_, doc)| doc);
-        named.filter(|doc| !self.is_undeleted(replica, doc.id())).cloned().collect()
+        let mut named = self.named_since(replica, name, recent());
+        named.retain(|doc| !self.is_undeleted(replica, doc.id()));
+        named
+    }
+
+    /// Returns the documents with a stored name whose deletion this server has learned of since a time.
+    pub(crate) fn named_since(
+        &self,
+        replica: &Replica,
+        name: &str,
+        since: Timestamp,
+    ) -> Vec<Doc<E>> {
+        let later = self.by_name.range((name.to_owned(), since, Uuid::nil())..);
+        let named = later.take_while(|(other, ..)| other == name);
+        named.filter_map(|(.., id)| replica.deleted(Id::from_uuid(*id))).collect()
     }
 
     /// Returns whether a document was undeleted, even if its copy was deleted again.
@@ -87,8 +101,13 @@ impl<E: Entity> Deletions<E> {
         let name = replica.name_of(id.into()).unwrap_or_default();
         self.successors.extend(doc.predecessor().map(|old| (old, id)));
         self.by_time.insert((learned, uuid), name.clone());
-        self.by_name.insert((name, uuid), doc);
+        self.by_name.insert((name, learned, uuid));
     }
+}
+
+/// Returns the time from which deletions count as recent.
+pub(super) fn recent() -> Timestamp {
+    Timestamp(Timestamp::now().0.saturating_sub(NAME_RETENTION_MILLIS))
 }
 
 /// Returns the old and the new id of each undeleted document, even if it was deleted again.

@@ -4,13 +4,14 @@
 //! created both `anna` and `ANNA`; each of them then answers to its exact spelling.
 
 use knot_core::{
-    clock::Timestamp,
     id::Id,
     model::User,
     names::{LookupError, Purpose},
     replica::{Doc, Index, Replica},
 };
 use uuid::Uuid;
+
+use super::deletions::{Deletions, recent};
 
 /// Returns the user with this name. If two partitions each created one, this is the older; the
 /// other one's name gets a suffix from its id, see [`knot_core::names`].
@@ -32,11 +33,8 @@ pub(crate) fn stored_spelling(replica: &Replica, name: &str) -> Option<String> {
     let spelling =
         users.first().filter(|first| users.iter().all(|user| user.name == first.name))?;
     // A repeated request to delete `anna` must not delete `ANNA`.
-    let since = Timestamp::now().0 - super::NAME_RETENTION_MILLIS;
-    let was_meant = |user: &Doc<User>| {
-        user.name == name && replica.deletion_learned(user.id()).is_some_and(|at| at.0 >= since)
-    };
-    (!replica.all_deleted::<User>().iter().any(was_meant)).then(|| spelling.name.clone())
+    let deleted = Deletions::<User>::read(replica, |all| all.named_since(replica, name, recent()));
+    deleted.is_empty().then(|| spelling.name.clone())
 }
 
 /// Returns the id of the user that a name refers to.

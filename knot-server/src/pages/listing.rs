@@ -53,7 +53,7 @@ impl Listing {
         }
         let search = given("q");
         let words = Search::new(&search);
-        rows.retain(|row| search.is_empty() || has_words(row, &words));
+        rows.retain(|row| search.is_empty() || words.finds(&row.searched()));
         let filter = |&name| Filter { name, chosen: given(name), choices: choices(rows, name) };
         let (filters, matching) = (T::FILTERS.iter().map(filter).collect(), rows.len());
         let skipped = skipped_pages(query, matching);
@@ -62,7 +62,7 @@ impl Listing {
         Self { search, filters, matching, skipped }
     }
 
-    /// Like [`Self::select`], for all rows of a table. Only a search without a filter reads them all.
+    /// Like [`Self::select`], for all rows of a table.
     pub(super) fn of_table<'a, R: Row>(
         query: &ListingQuery,
         table: &'a Table<R>,
@@ -71,7 +71,9 @@ impl Listing {
         let given = |key: &str| query.get(key).filter(|value| !value.is_empty());
         let groups = R::FILTERS.iter().filter_map(|name| Some(table.rows_with(name, given(name)?)));
         let smallest = groups.min_by_key(ExactSizeIterator::len).map(Vec::from_iter);
-        if let Some(mut rows) = smallest.or_else(|| given("q").map(|_| table.rows().collect())) {
+        if let Some(mut rows) =
+            smallest.or_else(|| given("q").map(|text| table.search(Search::new(text).words())))
+        {
             if direction == Direction::Descending {
                 rows.reverse();
             }
@@ -125,12 +127,6 @@ impl Listing {
 fn skipped_pages(query: &ListingQuery, matching: usize) -> usize {
     let page: usize = query.get("page").and_then(|page| page.parse().ok()).unwrap_or(1);
     page.min(matching.div_ceil(PAGE_SIZE)).saturating_sub(1)
-}
-
-fn has_words<T: Listed>(row: &T, words: &Search) -> bool {
-    let mut texts = row.texts();
-    texts.extend(T::FILTERS.iter().flat_map(|filter| row.values(filter)));
-    words.finds(&texts)
 }
 
 fn choices(rows: &[impl Listed], filter: &str) -> Vec<(String, usize)> {

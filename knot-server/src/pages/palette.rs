@@ -85,7 +85,7 @@ pub(super) async fn options(
 
     let mut groups = vec![("Commands", commands(&caller))];
     if !text.is_empty() {
-        groups.extend(others(&app, &caller, &search));
+        groups.extend(others(&app, &caller, text, &search));
     }
     groups.retain_mut(|(_, options)| {
         options.retain(|option| verb.is_none() && search.finds(&[&option.label, synonyms(option)]));
@@ -154,7 +154,12 @@ fn synonyms(option: &PaletteOption) -> &'static str {
 }
 
 /// Returns the templates, users and servers whose pages the caller can open.
-fn others(app: &App, caller: &Caller, search: &Search) -> [(&'static str, Vec<PaletteOption>); 3] {
+fn others(
+    app: &App,
+    caller: &Caller,
+    text: &str,
+    search: &Search,
+) -> [(&'static str, Vec<PaletteOption>); 3] {
     let option = |icon, label: &str, path| PaletteOption {
         icon,
         label: label.to_owned(),
@@ -164,9 +169,12 @@ fn others(app: &App, caller: &Caller, search: &Search) -> [(&'static str, Vec<Pa
     let templates = templates
         .filter(|template| permissions::may_use_template(caller, template))
         .map(|one| option("template", &one.name, format!("/templates/{}", one.id())));
-    let users =
-        caller.may(Permission::Users).then(|| users::by_name(&app.replica).take(usize::MAX));
-    let users = users.into_iter().flatten().filter(|user| search.finds(&[&user.name]));
+    let users = caller.may(Permission::Users).then(|| {
+        let all = users::by_name(&app.replica).all().iter().map(|(_, user)| user);
+        let similar = all.filter(|user| user.name != text && search.finds(&[&user.name]));
+        users::stored_as(&app.replica, text).into_iter().chain(similar)
+    });
+    let users = users.into_iter().flatten().take(MAX_OPTIONS);
     let users = users.map(|user| option("users", &user.name, format!("/users/{}", user.id())));
     let servers = cluster::members(app).into_iter();
     let servers = servers.map(|one| option("server", &one.name, format!("/servers/{}", one.id())));

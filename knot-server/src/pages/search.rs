@@ -11,6 +11,11 @@ impl Search {
         Self(text.split_whitespace().take(MAX_WORDS).map(str::to_lowercase).collect())
     }
 
+    /// Returns the words, in lower case.
+    pub(super) fn words(&self) -> &[String] {
+        &self.0
+    }
+
     /// Returns the signature of the words.
     pub(super) fn signature(&self) -> Signature {
         Signature::of(&self.0)

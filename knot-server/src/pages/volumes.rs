@@ -14,7 +14,7 @@ use knot_core::{
     replica::Doc,
 };
 use knot_spaces::drivers::Platform;
-use knot_spaces::indexes::{Among, volumes_of};
+use knot_spaces::indexes::{placed_with, volumes_of};
 
 use super::{
     Chrome, ListingQuery,
@@ -285,17 +285,17 @@ impl Attachable {
         volume: &model::Volume,
     ) -> Vec<(String, String)> {
         let (owner, server) = (volume_owner(app, volume), ServerId(volume.server.uuid()));
-        let fits = |space: &Doc<Space>| {
-            space.placement.server == server
-                && app
-                    .replica
-                    .get(space.template)
-                    .is_some_and(|one| one.platform == volume.platform)
-                && permissions::may(caller, space, SpaceAction::Volumes)
-        };
         let find = || {
-            let spaces = lookup.visible(caller, Among::Owner(owner)).filter(fits);
-            spaces.map(|space| (space.id().to_string(), lookup.space_name(&space))).collect()
+            let templates = app.replica.list::<model::Template>().into_iter();
+            let mut spaces: Vec<_> = templates
+                .filter(|template| template.platform == volume.platform)
+                .flat_map(|template| placed_with(&app.replica, owner, server, template.id()))
+                .filter(|space| permissions::may_see(caller, space))
+                .filter(|space| permissions::may(caller, space, SpaceAction::Volumes))
+                .map(|space| (space.id().to_string(), lookup.space_name(&space)))
+                .collect();
+            spaces.sort_by(|(_, a), (_, b)| a.cmp(b));
+            spaces
         };
         self.spaces.entry((owner, server, volume.platform.clone())).or_insert_with(find).clone()
     }

@@ -22,7 +22,7 @@ use crate::{
 /// Returns the user that an SSH key signs in. If two users have the key, after concurrent edits in two partitions, it
 /// signs in neither.
 pub(super) fn by_key(app: &App, fingerprint: &str) -> Option<Caller> {
-    match keys::holders(app, fingerprint).as_slice() {
+    match keys::holders(&app.replica, fingerprint).as_slice() {
         [user] => {
             let key = auth::read_fingerprint(fingerprint)?;
             Caller::with(app, Credential::Key { user: user.id(), key }).ok()

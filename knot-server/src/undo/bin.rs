@@ -24,6 +24,7 @@ use crate::{
     },
     app::App,
     auth::roles::{Permission, Permissions},
+    names::deletions::Deletions,
     problem::{Code, Problem},
     spaces::{
         lifecycle,
@@ -219,13 +220,13 @@ impl<'a> Bin<'a> {
     /// Returns the document with this id, or the last deleted one with this name. The caller's own spaces
     /// come first.
     fn find<E: Resource>(&self, key: &str) -> Result<Doc<E>, Problem> {
-        let mut found = self.app.replica.all_deleted::<E>();
-        found.retain(|doc| {
-            (key.parse() == Ok(doc.id()) || self.name(doc.id()) == key)
-                && E::may_undelete(self, doc)
-        });
+        let replica = &self.app.replica;
+        let mut found =
+            Deletions::<E>::read(replica, |all| all.named_since(replica, key, Timestamp(i64::MIN)));
+        found.extend(key.parse().ok().and_then(|id| replica.deleted(id)));
+        found.retain(|doc| E::may_undelete(self, doc));
         let is_own = |doc: &Doc<E>| doc.name_scope() == Some(self.caller.user);
-        let last = found.iter().max_by_key(|doc| (is_own(doc), self.deleted_at(doc)));
+        let last = found.iter().max_by_key(|doc| (is_own(doc), self.deleted_at(doc), doc.id()));
         let last = last.ok_or_else(|| not_found::<E>(key))?;
         if !is_own(last) && found.iter().any(|other| other.name_scope() != last.name_scope()) {
             let detail =

@@ -10,7 +10,7 @@ use knot_core::{
     },
     replica::{Doc, Replica},
 };
-use knot_spaces::indexes::{unattached_volumes, volumes_of};
+use knot_spaces::indexes::{released_volumes, volumes_of};
 use knot_spaces::{drivers::Platform, engine_id, last_backup};
 
 use super::{fields::set, undelete::Plan};
@@ -90,7 +90,7 @@ fn volumes(replica: &Replica, space: &Doc<Space>) -> Vec<Doc<Volume>> {
         status.is_some_and(|status| !status.lost && status.engine_id == Some(engine))
             && replica.get(volume.server).is_some()
     };
-    let mut volumes = unattached_volumes(replica, space.owner());
+    let mut volumes = released_volumes(replica, space);
     volumes.extend(volumes_of(replica, space.id()));
     volumes.sort_by_key(Doc::id);
     volumes

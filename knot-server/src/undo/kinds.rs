@@ -13,7 +13,10 @@ use super::{
     undelete::{Plan, Undeletable, UndeleteError},
 };
 use crate::{
-    accounts::provider_accounts::{self, Provided as _},
+    accounts::{
+        keys,
+        provider_accounts::{self, Provided as _},
+    },
     names,
 };
 
@@ -70,21 +73,19 @@ impl Undeletable for Template {
 
 impl Undeletable for User {
     fn adapt(plan: &mut Plan<Self>, replica: &Replica) -> Result<(), UndeleteError> {
-        let (user, others) = (plan.document(), replica.list::<Self>());
+        let user = plan.document();
         if let Some(provider) = user.provider {
             if provider_accounts::find::<Self>(replica, provider, user.external_key()).is_some() {
                 return Err(UndeleteError::Replaced(user.name));
             }
             plan.id = provider_accounts::new_id(replica, provider, user.external_key());
         }
-        plan.choose_name(&user.name, |name| {
-            others.iter().any(|other| other.name.eq_ignore_ascii_case(name))
-        });
+        plan.choose_name(&user.name, |name| !names::users::in_any_case(replica, name).is_empty());
         plan.fields.retain(|key, _| match key.split_once('/') {
             // The authenticator has stored the old id.
             Some(("passkeys", _)) => false,
             // A key of two users signs in neither.
-            Some(("keys", key)) => others.iter().all(|other| other.key(key).is_none()),
+            Some(("keys", key)) => keys::holders(replica, key).is_empty(),
             _ => true,
         });
         // The purpose of the deletion may have been to end the user's access.

@@ -1,11 +1,11 @@
 //! Replaces the ids of deleted documents by those under which they were undeleted.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use knot_core::{
     id::{DocId, Id},
     model::{Group, Secret, Space, Template, User, Variable, Volume},
-    replica::{Batch, Doc, Replica, difference},
+    replica::{Batch, Doc, Index, Replica, difference},
     schema::{Entity, Fields, Scalar},
 };
 use uuid::Uuid;
@@ -13,7 +13,7 @@ use uuid::Uuid;
 use super::fields::field_of;
 use crate::names::deletions::successors;
 
-/// The fields whose keys or values contain ids, between slashes.
+/// The fields whose keys or values contain ids, between slashes. [`Successors::redirect`] names them too.
 const REFERENCES: &[&str] = &[
     "consent",
     "depends_on",
@@ -77,13 +77,20 @@ impl Successors {
 
     /// Lets a batch update the references in all live documents.
     pub(crate) fn redirect(&self, replica: &Replica, batch: &mut Batch) {
-        let mut volumes = replica.list::<Volume>();
         // The id of a declared volume derives from its space, so the new space has another document.
-        volumes.retain(|volume| !volume.is_declared(volume.id()));
-        self.redirect_in(volumes, batch);
-        self.redirect_in(replica.list::<Space>(), batch);
-        self.redirect_in(replica.list::<Group>(), batch);
-        self.redirect_in(replica.list::<Secret>(), batch);
+        let of_volume = |volume: &Doc<Volume>| match volume.is_declared(volume.id()) {
+            true => Vec::new(),
+            false => vec![volume.owner.uuid(), volume.space.uuid()],
+        };
+        let of_group = |group: &Doc<Group>| Vec::from_iter(uuids(&group.members));
+        let of_secret = |secret: &Doc<Secret>| {
+            let templates = uuids(secret.templates.iter().chain(&secret.template));
+            Vec::from_iter(templates.chain(uuids(&secret.owner)))
+        };
+        self.redirect_in(&replica.shared_index(of_volume), batch);
+        self.redirect_in(&replica.shared_index(of_space), batch);
+        self.redirect_in(&replica.shared_index(of_group), batch);
+        self.redirect_in(&replica.shared_index(of_secret), batch);
     }
 
     /// Lets a batch update the references in one document, which the batch may have created.
@@ -92,15 +99,23 @@ impl Successors {
         batch.put_fields(doc, move |now| difference(now, &successors.follow(now)));
     }
 
-    fn redirect_in<E: Entity>(&self, documents: Vec<Doc<E>>, batch: &mut Batch) {
-        let old: Vec<_> = self.0.keys().map(Uuid::to_string).collect();
-        let names_old = |text: &str| old.iter().any(|old| text.contains(old));
-        let may_refer = |(key, value): (&String, &Scalar)| {
-            names_old(key) || matches!(value, Scalar::Text(text) if names_old(text))
-        };
-        let candidates = documents.iter().filter(|doc| doc.fields().iter().any(may_refer));
-        for doc in candidates.filter(|doc| self.follow(doc.fields()) != *doc.fields()) {
-            self.redirect_one(doc.id().into(), batch);
+    fn redirect_in<E: Entity>(&self, by_reference: &Index<E, Uuid>, batch: &mut Batch) {
+        let referring = self.0.keys().flat_map(|old| by_reference.key(*old).take(usize::MAX));
+        for id in BTreeSet::from_iter(referring.map(|doc| doc.id())) {
+            self.redirect_one(id.into(), batch);
         }
     }
+}
+
+/// Returns the ids that a space refers to. A grant also names an owner, but is void unless that is the
+/// current one.
+fn of_space(space: &Doc<Space>) -> Vec<Uuid> {
+    let guests = space.consent.iter().flat_map(|consent| &consent.shared_with);
+    let users = space.shares.keys().chain(space.offers.keys()).chain(guests);
+    let spaces = space.forwards.values().map(|forward| &forward.space).chain(&space.depends_on);
+    uuids(users).chain(uuids(spaces)).chain([space.owner().uuid(), space.template.uuid()]).collect()
+}
+
+fn uuids<'a, E: 'a>(ids: impl IntoIterator<Item = &'a Id<E>>) -> impl Iterator<Item = Uuid> {
+    ids.into_iter().map(|id| id.uuid())
 }

@@ -2,8 +2,8 @@
 
 use knot_core::{
     clock::Timestamp,
-    id::Id,
-    model::{Snapshot, SpaceBackups, User, Volume, VolumeStatus},
+    id::{Author, Id},
+    model::{Snapshot, Space, SpaceBackups, User, Volume, VolumeStatus},
 };
 use reqwest::header::COOKIE;
 use serde_json::{Value, json};
@@ -178,5 +178,59 @@ async fn the_backups_of_each_day_follow_new_and_removed_snapshots() {
         let page = page(&root, "/backups").await;
         let counts = page.split("Files of ").filter_map(|rest| rest.chars().next());
         assert_eq!(String::from_iter(counts.filter(char::is_ascii_digit)), spaces_each_day);
+    }
+}
+
+#[tokio::test]
+async fn a_volume_is_offered_to_the_spaces_of_its_owner_on_its_server() {
+    let cluster = Cluster::start().await;
+    let [root, _] = cluster.admins().await;
+    root.create_template("rust").await;
+    root.create_template("go").await;
+    let [anna, _] = cluster.clients(&cluster.a.create_user("anna").await).await;
+    for (owner, name, template, server) in [
+        (&anna, "web", "rust", "alpha"),
+        (&anna, "api", "go", "alpha"),
+        (&anna, "far", "rust", "beta"),
+        (&root, "foreign", "rust", "alpha"),
+    ] {
+        owner
+            .post("/spaces", json!({"name": name, "template": template, "server": server}))
+            .await
+            .ok();
+    }
+    anna.post("/volumes", json!({"name": "data", "server": "alpha", "platform": "docker"}))
+        .await
+        .ok();
+    let page = page(&cluster.a.sign_in_browser("root").await, "/volumes").await;
+    let (menu, _) = page.split_once("Attach to").unwrap().1.split_once("</select>").unwrap();
+    let names = menu.lines().filter_map(|line| line.strip_suffix("</option>")?.rsplit('>').next());
+    assert_eq!(Vec::from_iter(names), ["api", "web"]);
+}
+
+#[tokio::test]
+async fn released_volumes_are_found_among_those_of_other_spaces() {
+    let cluster = Cluster::start().await;
+    let ([root, _], replica) = (cluster.admins().await, &cluster.a.replica);
+    root.create_template("rust").await;
+    let mut spaces = Vec::new();
+    for (name, volumes) in [("web", ["a", "b"]), ("api", ["b", "c"])] {
+        let id: Id<Space> = root.create_space(name, "rust").await.parse().unwrap();
+        let space = replica.get(id).unwrap();
+        for name in volumes {
+            let owner = space.owner();
+            let put =
+                replica.put(Volume::id_of(id, name), Author::Server(replica.me()), move |edit| {
+                    edit.set(Volume::name, name.to_owned());
+                    edit.set(Volume::owner, owner);
+                    Ok(())
+                });
+            put.await.unwrap();
+        }
+        spaces.push((space, volumes.map(|name| Volume::id_of(id, name))));
+    }
+    for (space, expected) in spaces {
+        let found = knot_spaces::indexes::released_volumes(replica, &space);
+        assert_eq!(Vec::from_iter(found.iter().map(|volume| volume.id())), expected);
     }
 }
