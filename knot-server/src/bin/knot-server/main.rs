@@ -39,6 +39,9 @@ static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 /// How long the allocator keeps freed memory, in milliseconds. With its default of a second, a busy
 /// server needs up to twice as much.
 const PURGE_DELAY: c_long = 10;
+/// After how many of its slow allocations the allocator looks for freed memory. With its default of
+/// 10,000, a server needs about 7 MB more.
+const COLLECT_INTERVAL: c_long = 1_000;
 
 /// The exit code if the reader of stdout has gone, as if SIGPIPE had ended the program.
 const OUTPUT_CLOSED: u8 = 141;
@@ -256,6 +259,9 @@ fn main() -> ExitCode {
     }
     if std::env::var_os("MIMALLOC_PURGE_DELAY").is_none() {
         mimalloc::option_set(mimalloc::sys::mi_option_purge_delay, PURGE_DELAY);
+    }
+    if std::env::var_os("MIMALLOC_GENERIC_COLLECT").is_none() {
+        mimalloc::option_set(mimalloc::sys::mi_option_generic_collect, COLLECT_INTERVAL);
     }
     // reqwest and bollard use the provider that the process has installed.
     rustls::crypto::ring::default_provider().install_default().ok();
