@@ -45,7 +45,10 @@ use utoipa::{
         security::{ApiKey, ApiKeyValue, Http, HttpAuthScheme, SecurityScheme},
     },
 };
-use utoipa_axum::{router::OpenApiRouter, routes};
+use utoipa_axum::{
+    router::{OpenApiRouter, UtoipaMethodRouter},
+    routes,
+};
 
 use crate::{
     app::App,
@@ -116,8 +119,19 @@ impl Modify for Common {
     }
 }
 
+/// Collects routes under `/api/v1`. With axum's `nest`, each request would get a new URI.
+struct Versioned(OpenApiRouter<App>);
+
+impl Versioned {
+    fn routes(self, (schemas, mut paths, handlers): UtoipaMethodRouter<App>) -> Self {
+        let all = std::mem::take(&mut paths.paths).into_iter();
+        paths.paths = all.map(|(path, item)| (format!("/api/v1{path}"), item)).collect();
+        Self(self.0.routes((schemas, paths, handlers)))
+    }
+}
+
 fn described() -> (Router<App>, utoipa::openapi::OpenApi) {
-    let api = OpenApiRouter::new()
+    let Versioned(api) = Versioned(OpenApiRouter::new())
         .routes(routes!(sign_in::sign_in))
         .routes(routes!(sign_in::code::enter))
         .routes(routes!(sign_in::command::approve))
@@ -253,7 +267,7 @@ fn described() -> (Router<App>, utoipa::openapi::OpenApi) {
         .routes(routes!(write_policy::get, write_policy::set))
         .routes(routes!(events::events));
     let (router, mut openapi) =
-        OpenApiRouter::with_openapi(Described::openapi()).nest("/api/v1", api).split_for_parts();
+        OpenApiRouter::with_openapi(Described::openapi()).merge(api).split_for_parts();
     let problem = ContentBuilder::new().schema(Some(Ref::from_schema_name("Problem"))).build();
     let problem = ResponseBuilder::new()
         .description(

@@ -41,6 +41,7 @@ mod scim;
 mod secrets;
 mod spaces;
 mod ssh;
+mod steps;
 pub mod systemd;
 mod table;
 pub mod telemetry;

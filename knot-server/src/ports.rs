@@ -29,30 +29,43 @@ use axum::{
     Router,
     extract::{Request, State},
     http::{header::HOST, uri::Authority},
-    middleware::{self, Next},
     response::Response,
     routing::any,
 };
 
 use self::{handler::Ports, request::PortRequest};
-use crate::app::App;
+use crate::{
+    app::App,
+    steps::{Next, before},
+};
 
 /// Wraps knot's own router for the HTTP address: requests to host names of ports go to the ports,
 /// all others to `own`. Without a domain, returns `own` unchanged.
 pub fn router(app: &App, own: Router) -> Router {
-    let Some(domain) = app.ports().and_then(|settings| settings.domain.clone()) else { return own };
-    own.layer(middleware::from_fn_with_state(Arc::new((Ports::new(app.clone()), domain)), dispatch))
+    let Some(hosts) = Hosts::of(app).map(Arc::new) else { return own };
+    before(own, |request, next| async move { dispatch(Some(&hosts), request, next).await })
 }
 
-async fn dispatch(
-    State(state): State<Arc<(Ports, String)>>,
-    request: Request,
-    next: Next,
-) -> Response {
-    let (ports, domain) = &*state;
-    let label = host(&request).and_then(|host| address::below(host, domain)).map(str::to_owned);
-    match label {
-        Some(label) => Box::pin(ports.visit(PortRequest::by_host(&label), request)).await,
+/// The ports that the HTTP address serves, by their host names.
+pub(crate) struct Hosts {
+    ports: Ports,
+    domain: String,
+}
+
+impl Hosts {
+    /// Returns `None` if ports have no domain.
+    pub(crate) fn of(app: &App) -> Option<Self> {
+        Some(Self { domain: app.ports()?.domain.clone()?, ports: Ports::new(app.clone()) })
+    }
+}
+
+/// Passes a request to a port if it has a port's host name, and otherwise to `next`.
+pub(crate) async fn dispatch(hosts: Option<&Hosts>, request: Request, next: impl Next) -> Response {
+    let label = hosts.and_then(|hosts| address::below(host(&request)?, &hosts.domain));
+    match hosts.zip(label.map(str::to_owned)) {
+        Some((hosts, label)) => {
+            Box::pin(hosts.ports.visit(PortRequest::by_host(&label), request)).await
+        }
         None => next.run(request).await,
     }
 }

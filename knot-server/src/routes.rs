@@ -17,14 +17,20 @@ use crate::{
     http::{body, causality, compression, copies, etag, trace},
     pages::{self, sign_in},
     scim,
+    steps::before,
 };
 
 /// Returns the routes of everything that a server serves over HTTP.
 pub fn router(app: App) -> Router {
+    before(current(app), compat::requests::translate)
+}
+
+/// Returns the routes without their deprecated names.
+pub(crate) fn current(app: App) -> Router {
     let (compressor, feed) = (compression::Compressor::new(), events::feed::Feed::default());
     let conditions = etag::Conditions::new(app.clone());
     let shared = Shared { app: app.clone(), compressor, conditions, feed };
-    let current = Router::new()
+    Router::new()
         .route("/health", get(health::health))
         .route("/sign-in/link", get(sign_in::link))
         .merge(endpoints())
@@ -35,8 +41,7 @@ pub fn router(app: App) -> Router {
         .route("/download/{file}", get(download::command))
         .layer(middleware::from_fn_with_state(Arc::new(shared), handle))
         .with_state(app.clone())
-        .merge(health::probes(app.health.clone()));
-    compat::requests::with_old_names(current)
+        .merge(health::probes(app.health.clone()))
 }
 
 /// The state of the steps that all requests pass.

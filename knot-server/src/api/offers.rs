@@ -1,6 +1,6 @@
 //! Giving a space away: its owner offers it, and the other user accepts or declines.
 
-use axum::{Json, extract::State, http::StatusCode, response::Response};
+use axum::{extract::State, http::StatusCode, response::Response};
 use knot_api::{AcceptedSpace, ForUser, Offer, Offers};
 use knot_core::model::Space;
 use knot_spaces::indexes::Among;
@@ -14,6 +14,7 @@ use crate::{
         body::Body,
         causality::{WithToken, document_token, recent},
         extract::PathParam,
+        json::Json,
         list::ListQuery,
     },
     problem::Problem,

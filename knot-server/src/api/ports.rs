@@ -2,7 +2,7 @@
 
 #![allow(unused_qualifications, reason = "utoipa's macro produces them for handlers with a query")]
 
-use axum::{Json, extract::State, http::StatusCode, response::Response};
+use axum::{extract::State, http::StatusCode, response::Response};
 use knot_api::{
     Space,
     ports::{Access, Port, Ports, SetForward, SharePort},
@@ -28,6 +28,7 @@ use crate::{
         body::Body,
         causality::{WithToken, document_token},
         extract::{PathParam, QueryParams},
+        json::Json,
         list::ListQuery,
     },
     ports::{

@@ -17,7 +17,6 @@ mod show;
 pub(crate) mod views;
 
 use axum::{
-    Json,
     extract::State,
     http::{HeaderMap, StatusCode},
     response::Response,
@@ -40,6 +39,7 @@ use crate::{
         causality::{WithToken, document_token, recent, tombstone_token},
         extract::{PathParam, QueryParams},
         idempotency::idempotency_key,
+        json::Json,
         list::ListQuery,
     },
     problem::Problem,

@@ -4,11 +4,9 @@
 //! current names.
 
 use axum::{
-    Router,
     body::{Body, to_bytes},
     extract::Request,
     http::{HeaderMap, Method, Uri, header},
-    middleware::{self, Next},
     response::{IntoResponse as _, Response},
 };
 use knot_api::{
@@ -17,7 +15,10 @@ use knot_api::{
 };
 use serde_json::{Map, Value};
 
-use crate::problem::{Code, Problem};
+use crate::{
+    problem::{Code, Problem},
+    steps::Next,
+};
 
 /// Maximum size of a response that is translated, in bytes.
 const MAX_BODY_SIZE: usize = 1 << 20;
@@ -33,12 +34,8 @@ enum Client {
     Unknown,
 }
 
-/// Returns a router that also accepts the deprecated names.
-pub(crate) fn with_old_names(router: Router) -> Router {
-    Router::new().fallback_service(router).layer(middleware::from_fn(translate))
-}
-
-async fn translate(mut request: Request, next: Next) -> Response {
+/// Runs a request that may use deprecated names.
+pub(crate) async fn translate(mut request: Request, next: impl Next) -> Response {
     if !request.uri().path().starts_with("/api/v1/") {
         return next.run(request).await;
     }

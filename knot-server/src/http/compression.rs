@@ -15,8 +15,8 @@ use tokio::sync::Semaphore;
 
 use crate::{
     html::{asset, static_url},
-    http::next::Next,
     problem::Problem,
+    steps::Next,
 };
 
 /// The sizes in bytes for which compression is worth its time.

@@ -13,7 +13,7 @@ use super::prefer::{PREFERENCE_APPLIED, preference};
 use crate::{
     activity::notes::note,
     app::{App, copies},
-    http::next::Next,
+    steps::Next,
 };
 
 /// The pages below this path sign users in, and may create their accounts, with the method GET.

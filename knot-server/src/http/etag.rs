@@ -28,7 +28,7 @@ use serde::Deserialize;
 use sha2::{Digest as _, Sha256};
 use uuid::{Uuid, fmt::Hyphenated};
 
-use super::{body::MAX_BODY_SIZE, causality::Shown, next::Next};
+use super::{body::MAX_BODY_SIZE, causality::Shown};
 use crate::{
     access::Caller,
     app::{
@@ -36,6 +36,7 @@ use crate::{
         locks::{Keyed, while_holding},
     },
     problem::{Code, Problem},
+    steps::Next,
 };
 
 /// How long a client may take to send the body of a conditional edit.

@@ -7,16 +7,16 @@ use axum::{
     http::HeaderName,
     response::Response,
 };
-use knot_core::net::Origin;
+use knot_core::{clock::Timestamp, net::Origin};
 use tokio::time::Instant;
 use tracing::{Instrument as _, Level, Span, field::Empty};
-use uuid::Uuid;
+use uuid::Builder;
 
 use crate::{
     app::App,
-    http::next::Next,
     metrics::METRICS,
     problem::Code,
+    steps::Next,
     telemetry::{HttpSpan, TRACEPARENT},
 };
 
@@ -29,7 +29,7 @@ const MAX_ID_LEN: usize = 64;
 /// since paths can contain names.
 pub(crate) async fn trace(app: &App, request: Request, next: impl Next) -> Response {
     let id = from_proxy(app, &request, "x-request-id").filter(|id| is_valid(id));
-    let id = id.map_or_else(|| Uuid::now_v7().simple().to_string(), str::to_owned);
+    let id = id.map_or_else(new_id, str::to_owned);
     let route = request.extensions().get::<MatchedPath>().cloned();
     let route = route.as_ref().map(MatchedPath::as_str);
     let traced =
@@ -50,6 +50,13 @@ pub(crate) async fn trace(app: &App, request: Request, next: impl Next) -> Respo
     response
 }
 
+/// Returns a UUID of version 7. `Uuid::now_v7` would need a system call.
+fn new_id() -> String {
+    let id =
+        Builder::from_unix_timestamp_millis(Timestamp::now().0.unsigned_abs(), &rand::random());
+    id.into_uuid().simple().to_string()
+}
+
 /// Returns a header if a trusted proxy has sent the request. Other clients could forge log entries.
 fn from_proxy<'a>(app: &App, request: &'a Request, name: &str) -> Option<&'a str> {
     let ConnectInfo(peer) = request.extensions().get::<ConnectInfo<SocketAddr>>()?;
@@ -66,7 +73,9 @@ fn count(span: &Span, route: &str, response: &Response, took: Duration) {
     let (status, code) = (response.status(), response.extensions().get::<Code>());
     METRICS.http_requests.add([route, status.as_str()], 1);
     METRICS.http_request_duration_seconds.observe([route], took);
-    METRICS.http_behind.add([], u64::from(code == Some(&Code::Behind)));
+    if code == Some(&Code::Behind) {
+        METRICS.http_behind.add([], 1);
+    }
     // The cause of a 503 lasts for many requests, and is logged where it begins.
     let is_fault = status.is_server_error() && status != 503;
     if !is_fault && !tracing::enabled!(Level::DEBUG) {

@@ -26,12 +26,15 @@ pub(crate) type Histogram<const N: usize> = Labelled<histogram::Histogram, N>;
 pub(crate) trait Kind: Clone {
     /// The text that the library appends to the name.
     const SUFFIX: &str = "";
+    /// Whether a metric without labels shows 0 before its first use.
+    const STARTS_AT_ZERO: bool = false;
 
     fn create() -> Self;
 }
 
 impl Kind for counter::Counter {
     const SUFFIX: &str = "_total";
+    const STARTS_AT_ZERO: bool = true;
 
     fn create() -> Self {
         Self::default()
@@ -65,6 +68,9 @@ impl<M: Kind, const N: usize> Labelled<M, N> {
     {
         let family: Family<Labels, M> = Family::new_with_constructor(M::create);
         registry.register(name, help.trim().trim_end_matches('.'), family.clone());
+        if N == 0 && M::STARTS_AT_ZERO {
+            drop(family.get_or_create(&Labels::new()));
+        }
         Self { names, family }
     }
 

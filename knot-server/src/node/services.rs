@@ -2,6 +2,7 @@
 
 use std::{sync::Arc, time::Duration};
 
+use axum::Router;
 use knot_backups::volumes::Repositories;
 use knot_core::{
     id::{Author, Id},
@@ -19,9 +20,11 @@ use super::{
 };
 use crate::{
     app::{self, App},
+    compat,
     config::Config,
     data::members,
     health, ports, routes, ssh,
+    steps::before,
 };
 
 /// How long terminals, commands and SSH connections may take to end.
@@ -82,8 +85,7 @@ impl Services {
         let gateway = ssh::Gateway::start(app.clone(), config.ssh.then_some(options));
 
         stop.requested.run_until_cancelled(app.restored.wait_for_peer(replica)).await;
-        let router = storage::refuse_writes_if_futile(routes::router(app.clone()), node, &app);
-        let listeners = listeners.serve(ports::router(&app, router), ports::apart(&app));
+        let listeners = listeners.serve(router(node, &app), ports::apart(&app));
         Ok(Self { app, listeners, gateway, spaces, activity: (log, stop_log), _tasks: tasks })
     }
 
@@ -189,4 +191,15 @@ async fn update_own_document(
         Ok(())
     });
     edit.await.map(drop)
+}
+
+/// Returns the router of the HTTP address. The steps before routing are listed from the innermost one.
+fn router(node: &Node, app: &App) -> Router {
+    let shared = Arc::new((node.clone(), app.clone(), ports::Hosts::of(app)));
+    before(routes::current(app.clone()), |request, next| async move {
+        let (node, app, hosts) = &*shared;
+        let next = |request| compat::requests::translate(request, next);
+        let next = |request| storage::admit(node, app, request, next);
+        ports::dispatch(hosts.as_ref(), request, next).await
+    })
 }

@@ -1,13 +1,11 @@
 //! A server whose disk is full or whose database fails: it refuses changes before it tries them, so
 //! that clients can safely use another server. Sign-ins and removals get the disk's reserve.
 
-use std::{sync::Arc, time::Duration};
+use std::time::Duration;
 
 use axum::{
-    Router,
-    extract::{Request, State},
+    extract::Request,
     http::Method,
-    middleware::{self, Next},
     response::{IntoResponse as _, Response},
 };
 use tokio::{task::spawn_blocking, time::sleep};
@@ -24,6 +22,7 @@ use crate::{
     health::{Disk, Fault},
     http::body,
     problem::{Code, NotWritable, Problem},
+    steps::Next,
 };
 
 /// How often to check the reserve. A failed commit shows for up to a second.
@@ -63,18 +62,9 @@ impl Need {
     }
 }
 
-/// Lets a router refuse changes that cannot be stored. It also refuses them once this server has been
-/// removed from the cluster, because no other server would learn of them.
-pub(super) fn refuse_writes_if_futile(router: Router, node: &Node, app: &App) -> Router {
-    // Each layer around this one clones its state for each request.
-    router.layer(middleware::from_fn_with_state((Arc::new(node.clone()), app.clone()), admit))
-}
-
-async fn admit(
-    State((node, app)): State<(Arc<Node>, App)>,
-    request: Request,
-    next: Next,
-) -> Response {
+/// Refuses changes that cannot be stored. It also refuses them once this server has been removed from
+/// the cluster, because no other server would learn of them.
+pub(super) async fn admit(node: &Node, app: &App, request: Request, next: impl Next) -> Response {
     if !request.method().is_safe() && *node.net.removed().borrow() {
         return Problem::new(Code::ServerRemoved, super::api_backend::REMOVED).into_response();
     }
@@ -89,7 +79,7 @@ async fn admit(
         }
         Need::Removal if fault == Fault::DiskFull => {
             // Otherwise a stranger could use up the reserve.
-            let is_user = Box::pin(Caller::identify(&app, request.headers())).await.is_ok();
+            let is_user = Box::pin(Caller::identify(app, request.headers())).await.is_ok();
             let has_room = is_user && reserve.make_room(Purpose::Removal);
             node.store_works() || has_room && node.config.store == StoreLocation::Sqlite
         }

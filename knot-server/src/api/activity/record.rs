@@ -20,9 +20,9 @@ use crate::{
     },
     app::App,
     http::extract::ClientAddress,
-    http::next::Next,
     metrics::METRICS,
     problem::Code,
+    steps::Next,
 };
 
 /// Actions that change nothing, although their method allows it.

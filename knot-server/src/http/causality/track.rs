@@ -25,11 +25,11 @@ use crate::{
     activity::notes::is_identified,
     app::{App, causality},
     auth::cookies::{cookie, session_cookie_name},
-    http::next::Next,
     http::prefer::{PREFERENCE_APPLIED, preference},
     lag::{Lag, Mark, Tolerance},
     metrics::METRICS,
     problem::Code,
+    steps::Next,
 };
 
 /// The beginnings of the paths whose responses do not depend on what a client has seen.
@@ -93,8 +93,8 @@ pub(crate) async fn track(app: &App, request: Request, next: impl Next) -> Respo
     let is_refused = response.extensions().get::<Code>() == Some(&Code::Behind);
     let mark = if is_refused { lag.mark(|_| true) } else { lag.own_mark() };
     let mark = mark.filter(|_| is_identified());
-    METRICS.http_older_responses.add([], u64::from(mark.is_some() && !is_refused));
     if let Some(mark) = mark {
+        METRICS.http_older_responses.add([], u64::from(!is_refused));
         add_mark(response.headers_mut(), &mark);
     }
     // A lost change leaves the token with the response that reports it.

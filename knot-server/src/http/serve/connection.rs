@@ -4,7 +4,10 @@ use std::{
     convert::Infallible,
     net::SocketAddr,
     pin::{Pin, pin},
-    sync::{Arc, OnceLock},
+    sync::{
+        Arc, OnceLock,
+        atomic::{AtomicU16, Ordering::Relaxed},
+    },
     task::{Context, Poll},
     time::Duration,
 };
@@ -82,6 +85,8 @@ pub(super) struct Listener {
     health: Health,
     router: Router,
     admission: Admission<Client>,
+    /// The client's port of the last request. It changes while several connections are in use.
+    last_port: AtomicU16,
     stop: CancellationToken,
 }
 
@@ -112,7 +117,8 @@ impl Listener {
         router: Router,
         stop: CancellationToken,
     ) -> Self {
-        Self { tls, proxies, health, router, admission: Admission::new(CAPACITY), stop }
+        let (admission, last_port) = (Admission::new(CAPACITY), AtomicU16::default());
+        Self { tls, proxies, health, router, admission, last_port, stop }
     }
 
     /// Admits a connection, or returns `None` if there are too many.
@@ -183,6 +189,7 @@ where
         let (listener, requests) = (Arc::clone(listener), requests.clone());
         service_fn(move |mut request: Request<Incoming>| {
             let in_progress = InProgress::begin(&requests);
+            let has_company = listener.last_port.swap(address.port(), Relaxed) != address.port();
             let upgraded = Arc::clone(&peer.upgraded);
             let health = (request.version() == Version::HTTP_11).then(|| listener.health.clone());
             let admitted = listener.admit_request(&request, &peer).map(|seat| {
@@ -190,6 +197,7 @@ where
                 (router.call(request), seat)
             });
             async move {
+                gather(has_company).await;
                 let (mut response, mut seat) = match admitted {
                     Ok((response, seat)) => (response.await?, seat),
                     Err(problem) => (problem.into_response(), None),
@@ -202,6 +210,8 @@ where
                         .headers_mut()
                         .insert(header::CONNECTION, HeaderValue::from_static("close"));
                 }
+                // In a pause, hyper would send `100 Continue` for a body that was refused.
+                gather(has_company && response.status().is_success()).await;
                 let body = |body| ResponseBody { body, _request: (in_progress, seat) };
                 Ok::<_, Infallible>(response.map(body))
             }
@@ -242,6 +252,14 @@ where
     };
     if let Err(error) = ended {
         tracing::debug!(peer = %address, error, "connection failed");
+    }
+}
+
+/// Lets the requests of other connections reach the same stage. A thread then reads many, handles many
+/// and writes many, so the code of each stage stays in the CPU's caches. A single client would only wait.
+async fn gather(has_company: bool) {
+    if has_company {
+        tokio::task::yield_now().await;
     }
 }
 
