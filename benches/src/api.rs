@@ -6,6 +6,8 @@ mod population;
 pub(crate) mod routes;
 mod wrk;
 
+use std::time::Duration;
+
 use base64::{Engine as _, prelude::BASE64_STANDARD};
 use reqwest::Method;
 use serde_json::json;
@@ -57,54 +59,60 @@ pub(crate) async fn measure(sizes: Sizes) -> BenchResult<()> {
     };
     let (etcd_url, [puts, ranges]) =
         (format!("http://{}", etcd.address()), etcd_requests(sizes.spaces));
-    let of_etcd = |requests, clients| wrk.run(&etcd_url, requests, clients).map(|load| load.rate());
+    let half = wrk.halved();
+    let of_etcd =
+        |requests, clients| half.run(&etcd_url, requests, clients).map(|load| load.rate());
     for owners in [1, sizes.owners] {
-        // Not between knot's rows, since etcd would then compete with the work that follows a load.
-        let [one, many, reads] =
-            [of_etcd(&puts, 1)?, of_etcd(&puts, CLIENTS)?, of_etcd(&ranges, CLIENTS)?];
         let mut population = Population::start().await?;
         population.add_owners(owners - 1).await?;
         population.grow_to(sizes.spaces).await?;
-        let (spaces, url) = (sizes.spaces, population.url()?);
+        population.settle().await?;
         println!(
-            "{spaces} spaces, owners: {owners}; requests per second: knot, etcd, their ratio; knot's CPU time for one"
+            "{} spaces, owners: {owners}; requests per second: knot, etcd, their ratio; knot's CPU time for one, with the work afterwards",
+            sizes.spaces
         );
-        let row = |label: &str, requests: Vec<Request>, clients, of_etcd: f64| -> BenchResult<()> {
-            let before = population.cpu_time()?;
-            let load = wrk.run(url, &requests, clients)?;
-            let each = (population.cpu_time()? - before).div_f64(load.requests as f64);
-            let rate = load.rate();
-            println!(
-                "  {label:44} {rate:7.0} {of_etcd:7.0}  ×{:.2}  {}",
-                rate / of_etcd,
-                format_ms(each)
-            );
-            Ok(())
-        };
-        for (credential, name) in [(Credential::Token, "token"), (Credential::Cookie, "cookie")] {
-            let edits = || population.edits(credential);
-            row(&format!("1 writer, {name}"), edits(), 1, one)?;
-            row(&format!("{CLIENTS} writers, {name}"), edits(), CLIENTS, many)?;
-            row(
-                &format!("{CLIENTS} readers, {name}"),
-                population.reads(credential),
-                CLIENTS,
-                reads,
-            )?;
+        let credentials = [("token", Credential::Token), ("cookie", Credential::Cookie)];
+        let reads = Vec::from(credentials.map(|(name, with)| (name, population.reads(with))));
+        let mut edits = Vec::from(credentials.map(|(name, with)| (name, population.edits(with))));
+        if owners == 1 {
+            let wait = |edit: Request| edit.with_header("prefer", "knot-copies=2");
+            let waiting = population.edits(Credential::Token).into_iter().map(wait);
+            edits.push(("token, waiting for two copies", waiting.collect()));
         }
-        let two_copies = || {
-            let edits = population.edits(Credential::Token).into_iter();
-            edits.map(|edit| edit.with_header("prefer", "knot-copies=2")).collect()
-        };
-        row("1 writer, token, waiting for two copies", two_copies(), 1, one)?;
-        row(
-            &format!("{CLIENTS} writers, token, waiting for two copies"),
-            two_copies(),
-            CLIENTS,
-            many,
-        )?;
+        for (clients, role, rows, to_etcd) in [
+            (1, "writer", &edits, &puts),
+            (CLIENTS, "writers", &edits, &puts),
+            (CLIENTS, "readers", &reads, &ranges),
+        ] {
+            // etcd has half of its time before each row and half after it, as a machine's speed drifts.
+            let mut before = of_etcd(to_etcd, clients)?;
+            for (name, requests) in rows {
+                let (rate, each) = rate_and_cost(&wrk, &population, requests, clients).await?;
+                let after = of_etcd(to_etcd, clients)?;
+                let (label, other) = (format!("{clients} {role}, {name}"), before.midpoint(after));
+                println!(
+                    "  {label:44} {rate:7.0} {other:7.0}  ×{:.2}  {}",
+                    rate / other,
+                    format_ms(each)
+                );
+                before = after;
+            }
+        }
     }
     Ok(())
+}
+
+/// Returns the rate of a load, and the servers' CPU time for each request until they are idle again.
+async fn rate_and_cost(
+    wrk: &Wrk,
+    population: &Population,
+    requests: &[Request],
+    clients: usize,
+) -> BenchResult<(f64, Duration)> {
+    let before = population.cpu_time()?;
+    let load = wrk.run(population.url()?, requests, clients)?;
+    population.settle().await?;
+    Ok((load.rate(), (population.cpu_time()? - before).div_f64(load.requests as f64)))
 }
 
 /// Compares the rates of many writers under a load that is too long to put off any work until its end.

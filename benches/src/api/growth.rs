@@ -35,7 +35,9 @@ pub(crate) async fn measure(sizes: Sizes) -> BenchResult<()> {
     let (mut first, mut rest, mut small) = (Duration::ZERO, Duration::ZERO, None);
     for step in 2..=FACTOR {
         let new = small.insert(Population::start().await?);
+        large.settle().await?;
         first += new.grow_to(few).await?;
+        new.settle().await?;
         rest += large.grow_to(step * few).await?;
     }
     let [first, rest] = [first, rest].map(|time| (many - few) as f64 / time.as_secs_f64());
@@ -46,6 +48,7 @@ pub(crate) async fn measure(sizes: Sizes) -> BenchResult<()> {
     );
 
     let small = small.ok_or("no small cluster")?;
+    large.settle().await?;
     let both = [&small, &large];
     compare("the newest 50", both, |one| vec![one.request(Method::GET, NEWEST, "")]).await?;
     compare("reading one", both, |one| one.reads(Credential::Token)).await?;
@@ -86,7 +89,7 @@ fn print_memory(when: &str, population: &Population) -> BenchResult<()> {
     let pid = population.cluster.pid(0)?;
     let (all, own) = (usage::resident_of(&pid)?, usage::anonymous_of(&pid)?);
     println!(
-        "  resident memory {when}: {}, of which {} are not the program's file",
+        "  resident memory {when}: {}; {} without the program's file",
         megabytes(all),
         megabytes(own)
     );

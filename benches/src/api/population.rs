@@ -11,6 +11,10 @@ use crate::{BenchResult, dev::Cluster, usage};
 
 /// The number of users or spaces that are created at a time.
 const CREATORS: usize = 8;
+/// The servers count as idle if they use less than a tenth of a core for this long.
+const IDLE_TIME: Duration = Duration::from_millis(1_500);
+/// How often to check that.
+const MAX_IDLE_CHECKS: usize = 400;
 
 #[derive(Clone, Copy)]
 pub(super) enum Credential {
@@ -26,6 +30,8 @@ struct Owner {
 
 pub(super) struct Population {
     pub(super) cluster: Cluster,
+    /// The home of the next spaces. By default, the server chooses one.
+    pub(super) home: Option<String>,
     http: Client,
     /// The admin, then the other users who own spaces.
     owners: Vec<Owner>,
@@ -47,6 +53,7 @@ impl Population {
         let token = cluster.token.clone();
         let mut population = Self {
             cluster,
+            home: None,
             http: Client::new(),
             owners: Vec::new(),
             spaces: 0,
@@ -66,6 +73,19 @@ impl Population {
     /// Returns the CPU time of all servers.
     pub(super) fn cpu_time(&self) -> BenchResult<Duration> {
         (0..3).map(|n| usage::cpu_time_of(&self.cluster.pid(n)?)).sum()
+    }
+
+    /// Waits until the servers have done the work that follows a load, so that it does not slow down the
+    /// next measurement.
+    pub(super) async fn settle(&self) -> BenchResult<()> {
+        for _ in 0..MAX_IDLE_CHECKS {
+            let before = self.cpu_time()?;
+            tokio::time::sleep(IDLE_TIME).await;
+            if self.cpu_time()? - before < IDLE_TIME / 10 {
+                return Ok(());
+            }
+        }
+        Err("the servers stay busy without any load".into())
     }
 
     /// Creates a user, and returns the link with which the user chooses a password.
@@ -99,7 +119,9 @@ impl Population {
     pub(super) async fn grow_to(&mut self, spaces: usize) -> BenchResult<Duration> {
         let began = Instant::now();
         let request = |n| {
-            let space = json!({"name": format!("space-{n}"), "template": "plain"}).to_string();
+            let space =
+                json!({"name": format!("space-{n}"), "template": "plain", "server": self.home})
+                    .to_string();
             self.by_owner(n, Credential::Token, Request::new(Method::POST, "/api/v1/spaces", space))
         };
         let created = stream::iter(self.spaces..spaces).map(|n| self.carry_out(request(n)));

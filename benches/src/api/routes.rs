@@ -1,8 +1,9 @@
-//! Requests every page, every route that reads, and the usual writes: in turns in a large cluster, and in
+//! Requests every page, every route that reads, and the writes of a story: in turns in a large cluster, and in
 //! one with a tenth of everything.
 
 use std::{
     collections::BTreeMap,
+    iter::repeat,
     time::{Duration, Instant},
 };
 
@@ -26,6 +27,9 @@ const SPACES_PER_VOLUME: usize = 5;
 /// The growth from which a request is listed.
 const NOTABLE: f64 = 2.0;
 
+/// The first two owners of a population.
+const USERS: [&str; 2] = ["admin", "user"];
+
 const PAGES: &str = "/ /?sort=name /?q=space-1 /?status=Running /search?q=space-1 /search?q= \
     /search?q=nothing /account \
     /account/second-factor /spaces/new /spaces/{space} /spaces/{space}/logs /spaces/{space}/activity \
@@ -33,23 +37,16 @@ const PAGES: &str = "/ /?sort=name /?q=space-1 /?status=Running /search?q=space-
     /templates /templates/new /templates/{template} /templates/{template}/file \
     /templates/{template}/spaces /templates/{template}/history /deleted /volumes /backups /servers \
     /servers/{server} /write-policy /variables /activity /users /users/{user} /groups /groups/{group} \
-    /roles /providers /health";
+    /roles /providers /health /account/secrets /templates/{template}/secrets /host-policy /manual \
+    /search?q=user /users?q=user-77 /users?role=admin /users?status=Active /volumes?q=other-77 \
+    /volumes?owner=admin /deleted?q=other-77";
 /// Queries in addition to the routes of the API's description.
 const QUERIES: &str = "spaces?limit=50&sort=-created spaces?limit=50&filter=owner:owner-1 \
     spaces?limit=50&filter=template:plain spaces?filter=name:space-1 \
     spaces?limit=50&filter=observed:running activity?object=space-1 \
     activity?user=admin&action=create-group activity?action=change-space&refused=true";
-/// Requests that undo each other, so that they can be repeated.
-const WRITES: [(Method, &str, &str); 8] = [
-    (Method::POST, "spaces", r#"{"name": "walked", "template": "plain"}"#),
-    (Method::PATCH, "spaces/walked", r#"{"name": "renamed-UNIQUE"}"#),
-    (Method::PATCH, "spaces/{space}", r#"{"note": "UNIQUE"}"#),
-    (Method::POST, "spaces/{space}/shares", r#"{"user": "user-0"}"#),
-    (Method::POST, "spaces/{space}/unshare", r#"{"user": "user-0"}"#),
-    (Method::POST, "spaces/{space}/transfer", r#"{"user": "user-0"}"#),
-    (Method::DELETE, "spaces/{space}/transfer/user-0", ""),
-    (Method::POST, "spaces/{space}/stop", ""),
-];
+/// The writes. The file describes its format.
+const STORY: &str = include_str!("routes/story.txt");
 
 /// The time of each request and the size of its response, by its user, method and path.
 type Costs = BTreeMap<String, (Duration, usize)>;
@@ -64,9 +61,14 @@ pub(crate) async fn measure(sizes: Sizes) -> BenchResult<()> {
     let small = populate(&wrk, spaces, users / 10, entries / 10).await?;
     let large = populate(&wrk, spaces * 10, users, entries).await?;
     let mut costs = [Costs::new(), Costs::new()];
-    for _ in 0..ROUNDS {
+    // The story edits a template and a server, after which the next reader rebuilds all rows that show them.
+    let story = STORY.lines().filter(|line| !line.is_empty() && !line.starts_with('#'));
+    let walks = [reads()?, story.map(str::to_owned).collect()];
+    for (lines, round) in walks.iter().flat_map(|lines| repeat(lines).zip(0..ROUNDS)) {
         for (population, costs) in [&small, &large].into_iter().zip(&mut costs) {
-            walk(population, costs).await?;
+            for user in USERS.into_iter().enumerate() {
+                walk(population, lines, user, round, costs).await?;
+            }
         }
     }
     let [small, large] = costs;
@@ -84,6 +86,11 @@ pub(crate) async fn measure(sizes: Sizes) -> BenchResult<()> {
         }
     }
     println!("  the other {} requests grew less than ×{NOTABLE}", small.len() - notable);
+    let has_succeeded =
+        |line: &String| USERS.iter().any(|who| large.contains_key(&format!("{who}: {line}")));
+    for line in walks.iter().flatten().filter(|line| !has_succeeded(line)) {
+        println!("  not measured, since it failed: {line}");
+    }
     Ok(())
 }
 
@@ -91,6 +98,10 @@ pub(crate) async fn measure(sizes: Sizes) -> BenchResult<()> {
 async fn populate(wrk: &Wrk, spaces: usize, users: usize, entries: u64) -> BenchResult<Population> {
     let mut population = Population::start().await?;
     population.add_owners(1).await?;
+    // Some requests ask the home of their space, which takes longer if that is another server.
+    population.home = Some(population.cluster.field(0, "name")?.to_owned());
+    population.grow_to(USERS.len()).await?;
+    population.home = None;
     population.grow_to(2 * OWN_SPACES).await?;
     population.leave_the_rest_to_the_admin();
     population.grow_to(spaces).await?;
@@ -104,6 +115,7 @@ async fn populate(wrk: &Wrk, spaces: usize, users: usize, entries: u64) -> Bench
             &body.to_string(),
         ))
     };
+    population.cluster.apply("local", "platform: local\n")?;
     create("groups", json!({"name": "lab"})).await?;
     for n in 0..spaces / SPACES_PER_VOLUME {
         let (name, server) = (format!("other-{n}"), population.cluster.field(n, "name")?);
@@ -119,11 +131,12 @@ async fn populate(wrk: &Wrk, spaces: usize, users: usize, entries: u64) -> Bench
         edits.rotate_left(usize::try_from(sent)? % spaces);
         written += sent;
     }
+    population.settle().await?;
     Ok(population)
 }
 
-/// Returns each request for the admin and for another user, with its label.
-fn requests(population: &Population) -> BenchResult<Vec<(String, Request)>> {
+/// Returns the requests that only read, in the format of the story.
+fn reads() -> BenchResult<Vec<String>> {
     let description: Value = serde_json::from_str(DESCRIPTION)?;
     let paths = description.get("paths").and_then(Value::as_object).ok_or("no paths")?;
     let reads = paths.iter().filter_map(|(path, methods)| {
@@ -133,46 +146,56 @@ fn requests(population: &Population) -> BenchResult<Vec<(String, Request)>> {
     });
     let reads = reads.chain(QUERIES.split_whitespace().map(|query| format!("/api/v1/{query}")));
     let reads = reads.chain(PAGES.split_whitespace().map(str::to_owned));
-    let writes = WRITES.map(|(method, path, body)| (method, format!("/api/v1/{path}"), body));
-    let all: Vec<_> = reads.map(|path| (Method::GET, path, "")).chain(writes).collect();
-    let mut requests = Vec::new();
-    for (n, who) in ["admin", "user"].into_iter().enumerate() {
-        let (space, server) = (format!("space-{n}"), population.cluster.field(0, "name")?);
-        let values = [
-            ("space", &*space),
-            ("server", server),
-            ("template", "plain"),
-            ("user", "admin"),
-            ("group", "lab"),
-        ];
-        for (method, route, body) in &all {
-            let path = values.iter().fold(route.clone(), |path, (name, value)| {
-                path.replace(&format!("{{{name}}}"), value)
-            });
-            if !path.contains('{') {
-                let request = Request::new(method.clone(), &path, (*body).to_owned());
-                requests.push((
-                    format!("{who}: {method} {route}"),
-                    population.by_owner(n, Credential::Cookie, request),
-                ));
-            }
-        }
-    }
-    Ok(requests)
+    Ok(reads.map(|path| format!("GET {path}")).collect())
 }
 
-/// Sends each request, and notes its cost if it succeeds. The fastest of several walks counts, since the
-/// others may have built an index or met other work.
-async fn walk(population: &Population, costs: &mut Costs) -> BenchResult<()> {
-    for (label, request) in requests(population)? {
+/// Sends each request as the n-th user, and notes its cost if it succeeds. The fastest of several walks
+/// counts, since the others may have built an index or met other work.
+async fn walk(
+    population: &Population,
+    lines: &[String],
+    (n, who): (usize, &str),
+    round: usize,
+    costs: &mut Costs,
+) -> BenchResult<()> {
+    let mut values = BTreeMap::from([
+        ("space", format!("space-{n}")),
+        ("new", format!("new-{who}-{round}")),
+        ("server", population.cluster.field(0, "name")?.to_owned()),
+        ("template", "plain".to_owned()),
+        ("user", "admin".to_owned()),
+        ("group", "lab".to_owned()),
+    ]);
+    for line in lines {
+        let filled = values
+            .iter()
+            .fold(line.clone(), |line, (name, value)| line.replace(&format!("{{{name}}}"), value));
+        let request = population.by_owner(n, Credential::Cookie, parse(&filled)?);
         let began = Instant::now();
         let response = population.send(&request).await?;
-        if response.status().is_success() {
-            let is_stream = request.path.ends_with("/events");
-            let size = if is_stream { 0 } else { response.bytes().await?.len() };
-            let cost = (began.elapsed(), size.max(1));
-            costs.entry(label).and_modify(|least| *least = cost.min(*least)).or_insert(cost);
+        if !response.status().is_success() {
+            continue;
         }
+        let is_stream = request.path.ends_with("/events");
+        let body = if is_stream { Default::default() } else { response.bytes().await? };
+        let cost = (began.elapsed(), body.len().max(1));
+        costs
+            .entry(format!("{who}: {line}"))
+            .and_modify(|least| *least = cost.min(*least))
+            .or_insert(cost);
+        let body: Value = serde_json::from_slice(&body).unwrap_or_default();
+        values.extend(body.get("id").and_then(Value::as_str).map(|id| ("id", id.to_owned())));
     }
     Ok(())
+}
+
+fn parse(line: &str) -> BenchResult<Request> {
+    let (method, rest) = line.split_once(' ').ok_or_else(|| format!("no path in `{line}`"))?;
+    let (path, body) = rest.split_once(' ').unwrap_or((rest, ""));
+    let base = if path.starts_with('/') { "" } else { "/api/v1/" };
+    let mut request = Request::new(method.parse()?, &format!("{base}{path}"), body.to_owned());
+    if path == "templates" {
+        request.headers = vec![("content-type", "application/yaml".to_owned())];
+    }
+    Ok(request)
 }

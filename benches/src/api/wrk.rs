@@ -80,6 +80,11 @@ impl Wrk {
         Some(Self { seconds })
     }
 
+    /// Returns one whose loads last half as long.
+    pub(super) fn halved(&self) -> Self {
+        Self { seconds: self.seconds.div_ceil(2) }
+    }
+
     /// Sends requests in turn, from a number of connections.
     pub(super) fn run(&self, url: &str, requests: &[Request], clients: usize) -> BenchResult<Load> {
         // Rust's notation of ASCII strings is also Lua's.
