@@ -180,7 +180,7 @@ impl Change {
                 fields.push((key.to_string(), value));
             }
         }
-        let (hash, parents, applied) = (node.hash, node.parents.clone(), node.applied);
+        let (hash, parents, applied) = (node.hash, node.parents.to_vec(), node.applied);
         Self { hash, author, time, parents, fields, applied }
     }
 }

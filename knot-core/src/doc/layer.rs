@@ -14,6 +14,7 @@ use automerge::{ActorId, Automerge, Change};
 use bytes::Bytes;
 use foldhash::HashMap;
 use registers::Registers;
+use smallvec::SmallVec;
 
 use super::{
     EditError, commit_message,
@@ -23,16 +24,19 @@ use super::{
 };
 use crate::{clock::Timestamp, id::ChangeHash, schema::Scalar};
 
+/// A list that nearly always has one item, and then needs no allocation.
+type Few<T> = SmallVec<[T; 1]>;
+
 /// A held change.
 #[derive(Clone, Debug)]
 pub(super) struct Node {
     pub(super) hash: ChangeHash,
     /// The dependencies in this layer, by index.
-    deps: Vec<usize>,
+    deps: Few<usize>,
     /// All changes with a lower index than this one are ancestors.
     covers: usize,
     /// All dependencies, in this layer and in lower ones.
-    pub(super) parents: Vec<ChangeHash>,
+    pub(super) parents: Few<ChangeHash>,
     pub(super) change: Change,
     pub(super) applied: bool,
     /// Set if another held change has the same actor and sequence number, and a lower hash.
@@ -94,9 +98,9 @@ pub(super) struct Layer {
     places: HashMap<ChangeHash, usize>,
     heads: BTreeSet<ChangeHash>,
     /// Indexes of the changes with each actor and sequence number. More than one is a fork.
-    by_actor: HashMap<(ActorId, u64), Vec<usize>>,
+    by_actor: HashMap<(ActorId, u64), Few<usize>>,
     /// The held operations. After a fork, several can have the same id.
-    operations: HashMap<OperationId, Vec<HeldOperation>>,
+    operations: HashMap<OperationId, Few<HeldOperation>>,
     /// Number of stored rows outside the layer's chunk.
     unchunked: usize,
     /// Number of held changes that are no longer in `nodes`; see `shorten.rs`.
@@ -176,7 +180,7 @@ impl Layer {
         let ValidChange { hash, deps, below, change, operations, .. } = checked;
         let place = self.nodes.len();
         self.unchunked += usize::from(options.row.is_some());
-        let here: Vec<_> = deps.iter().filter_map(|dep| self.places.get(dep).copied()).collect();
+        let here: Few<_> = deps.iter().filter_map(|dep| self.places.get(dep).copied()).collect();
         for dep in &deps {
             self.heads.remove(dep);
         }
@@ -196,7 +200,7 @@ impl Layer {
         let parents = deps.into_iter().chain(below).collect();
         let siblings = self.by_actor.entry((change.actor_id().clone(), change.seq())).or_default();
         siblings.push(place);
-        let siblings = if siblings.len() > 1 { siblings.clone() } else { Vec::new() };
+        let siblings = if siblings.len() > 1 { siblings.clone() } else { Few::new() };
         self.nodes.push(Node {
             hash,
             deps: here,
@@ -269,8 +273,7 @@ impl Layer {
             let seen = |id| self.operations.get(id).into_iter().flatten().any(same_key);
             valid &= overwrites.iter().all(seen);
             let held = HeldOperation { place, key: Arc::clone(key), deletes: *deletes };
-            let same_id = self.operations.entry((counter, change.actor_id().clone()));
-            same_id.or_insert_with(|| Vec::with_capacity(1)).push(held);
+            self.operations.entry((counter, change.actor_id().clone())).or_default().push(held);
         }
         valid
     }

@@ -11,6 +11,7 @@ mod document_cache;
 mod gossip;
 mod input;
 mod loaded;
+mod lull;
 mod outage;
 mod pending;
 mod presence;
@@ -35,6 +36,7 @@ use batch::Batch;
 pub(crate) use batch::{EditFn, Reply, Write, WritesReply};
 use document_cache::{DocumentCache, Item};
 pub(crate) use input::{Effects, Input};
+use lull::Lull;
 use outage::Outage;
 use pending::Pending;
 use rand::{Rng as _, RngExt as _, SeedableRng as _, rngs::StdRng};
@@ -97,8 +99,7 @@ pub(crate) struct Core {
     wall: Timestamp,
     /// When the core last looked for deleted documents to purge.
     swept: Duration,
-    /// Whether there was any input except ticks since the last tick.
-    busy: bool,
+    lull: Lull,
     /// When a document was last checked for damage, and which one.
     scrubbed: (Duration, Option<DocId>),
 }
@@ -159,7 +160,7 @@ impl Core {
             number: 0,
             wall,
             swept: Duration::ZERO,
-            busy: false,
+            lull: Lull::default(),
             scrubbed: (Duration::ZERO, None),
         };
         let mut index = Index::default();
@@ -242,8 +243,7 @@ impl Core {
         batch.tombstones = std::mem::take(&mut self.in_doubt);
         self.show_unread(&mut batch);
         let only_time = inputs.iter().all(|input| matches!(input, Input::Tick(_)));
-        let was_busy = std::mem::replace(&mut self.busy, !only_time);
-        let idle = only_time && !was_busy;
+        let idle = self.lull.note(now, only_time);
         let mut others = Vec::new();
         for input in inputs {
             let (input, memo) = match input {
@@ -306,6 +306,7 @@ impl Core {
     fn trim_cache(&mut self) {
         for doc in self.cache.trim() {
             self.unchunked.remove(&doc);
+            self.views.forget(doc);
             if let Some(entry) = self.read(|index| index.documents.get(&doc).cloned()) {
                 let entry = entry.packed();
                 self.write(|index| {

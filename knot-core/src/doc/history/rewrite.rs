@@ -168,7 +168,7 @@ impl History {
 
     /// Walks from a change to its ancestors, and stops on each path where `find` has a result.
     fn nearest<T>(&self, node: &Node, mut find: impl FnMut(&ChangeHash) -> Option<T>) -> Vec<T> {
-        let (mut found, mut seen, mut next) = (Vec::new(), BTreeSet::new(), node.parents.clone());
+        let (mut found, mut seen, mut next) = (Vec::new(), BTreeSet::new(), node.parents.to_vec());
         while let Some(hash) = next.pop() {
             if !seen.insert(hash) {
                 continue;

@@ -71,7 +71,7 @@ fn snapshot(document: &Document) -> Snapshot {
     let nodes = document.layers.values().flat_map(|layer| layer.nodes());
     let history = nodes.map(|node| {
         let (author, time) = node.written();
-        (node.hash, node.parents.clone(), node.applied, author, time)
+        (node.hash, node.parents.to_vec(), node.applied, author, time)
     });
     let view = document.view(Kind::new("thing"), &schema);
     let keys = ["", "name", "count", "shares/a", "shares/b", "other"];

@@ -1,11 +1,11 @@
 //! Updates the view of a document in time that depends on the change, not on the document.
 //!
-//! Readers must see the old view until the commit, so an update needs a second copy. For large
-//! documents, the core keeps the previous view as a *spare*, and brings that up to date instead of
+//! Readers must see the old view until the commit, so an update needs a second copy. For documents
+//! in the cache, the core keeps the previous view as a *spare*, and brings that up to date instead of
 //! copying the current one.
 
 use std::{
-    collections::{BTreeSet, VecDeque},
+    collections::{BTreeMap, BTreeSet},
     mem,
     sync::Arc,
 };
@@ -17,23 +17,22 @@ use crate::{
     schema::{Schema, View},
 };
 
-/// Views with fewer keys get no spare: copying them is as fast.
+/// The maximum number of spares.
+const MAX_SPARES: usize = 1_024;
+/// Only a view with this many keys displaces another spare. Copying a smaller one costs little.
 const MIN_KEYS: usize = 32;
-/// The maximum number of spares. The one that was used least recently is dropped.
-const MAX_SPARES: usize = 256;
 
 /// An earlier view of a document.
 struct Spare {
-    doc: DocId,
     view: Arc<View>,
     /// The keys in which it differs from the view at `heads`.
     stale: BTreeSet<Arc<str>>,
     heads: Arc<[ChangeHash]>,
 }
 
-/// The spares, the most recently used one last.
+/// The spares by their documents.
 #[derive(Default)]
-pub(super) struct Views(VecDeque<Spare>);
+pub(super) struct Views(BTreeMap<DocId, Spare>);
 
 impl Views {
     /// Returns the entry of a document after a change. `before` is its entry right before the
@@ -53,14 +52,12 @@ impl Views {
             entry(view)
         };
         let (Some(Entry { heads, view, .. }), Touched::Keys(keys)) = (before, touched) else {
-            self.remove(doc);
+            self.0.remove(&doc);
             return entry(Arc::new(document.view(doc.kind, schema)));
         };
         let view = view.into_arc();
-        if view.fields.len() < MIN_KEYS {
-            return refresh(view, &keys);
-        }
-        let mut spare = self.remove(doc).filter(|spare| spare.heads == heads);
+        let is_large = view.fields.len() >= MIN_KEYS;
+        let mut spare = self.0.remove(&doc).filter(|spare| spare.heads == heads);
         spare.iter_mut().for_each(|spare| spare.stale.extend(keys.iter().cloned()));
         // Nobody else has the view if an earlier input of the same batch created it.
         let (next, spare) = if Arc::strong_count(&view) == 1 {
@@ -72,23 +69,19 @@ impl Views {
             };
             (next, Some((view, keys)))
         };
-        if let Some((view, stale)) = spare {
-            if self.0.len() == MAX_SPARES {
-                self.0.pop_front();
+        let is_full = self.0.len() == MAX_SPARES;
+        if let Some((view, stale)) = spare.filter(|_| is_large || !is_full) {
+            if is_full {
+                self.0.pop_first();
             }
-            self.0.push_back(Spare { doc, view, stale, heads: Arc::clone(&next.heads) });
+            self.0.insert(doc, Spare { view, stale, heads: Arc::clone(&next.heads) });
         }
         next
     }
 
     /// Drops the spare of a document.
     pub(super) fn forget(&mut self, doc: DocId) {
-        self.remove(doc);
-    }
-
-    fn remove(&mut self, doc: DocId) -> Option<Spare> {
-        let at = self.0.iter().rposition(|spare| spare.doc == doc)?;
-        self.0.remove(at)
+        self.0.remove(&doc);
     }
 }
 

@@ -123,10 +123,31 @@ proptest! {
 }
 
 #[test]
-fn a_large_document_alternates_between_two_views_without_copying() {
+fn only_a_large_view_displaces_a_spare() {
+    for (keys, gets_spare) in [(1, false), (MIN_KEYS, true)] {
+        let mut server = Server::new(1, LayerPolicy::default());
+        for n in 1..=MAX_SPARES {
+            let (view, stale, heads) = Default::default();
+            let other = DocId { uuid: Uuid::from_u128(n as u128), ..DOC };
+            server.views.0.insert(other, Spare { view, stale, heads });
+        }
+        server.edit(filler(keys));
+        let _shown = server.view();
+        server.edit([("name".to_owned(), Scalar::Int(1))].into());
+        assert_eq!(server.views.0.contains_key(&DOC), gets_spare);
+        assert_eq!(server.views.0.len(), MAX_SPARES);
+    }
+}
+
+#[test]
+fn a_document_alternates_between_two_views_without_copying() {
+    [5, 1_000].into_iter().for_each(assert_alternates);
+}
+
+fn assert_alternates(keys: usize) {
     let layering = LayerPolicy::default();
     let [mut sender, mut receiver] = [1, 2].map(|actor| Server::new(actor, layering));
-    sender.edit(filler(1_000));
+    sender.edit(filler(keys));
     receiver.receive(&sender.stored.changes, layering);
     // A copy would allocate each key again.
     let address = |view: &View| view.fields.first_key_value().unwrap().0.as_ptr();
@@ -136,8 +157,8 @@ fn a_large_document_alternates_between_two_views_without_copying() {
         let shown = receiver.view();
         receiver.receive(&sender.stored.changes[n..], layering);
         assert_ne!(shown.fields.get("name"), receiver.view().fields.get("name"));
-        assert_eq!(receiver.views.0[0].stale.len(), 1);
-        assert!(Arc::ptr_eq(&receiver.views.0[0].view, &shown));
+        assert_eq!(receiver.views.0[&DOC].stale.len(), 1);
+        assert!(Arc::ptr_eq(&receiver.views.0[&DOC].view, &shown));
         addresses.push(address(&receiver.view()));
     }
     assert_eq!(addresses[..4], addresses[2..]);
