@@ -1,5 +1,7 @@
 //! Starts the command of a session, with a terminal or with pipes.
 
+mod widening;
+
 use std::{
     fs::File,
     io::{self, Write as _},
@@ -13,6 +15,7 @@ use tokio::{
     net::unix::pipe,
 };
 
+use self::widening::Widening;
 use crate::{
     children::{Child, Children, Group},
     modes,
@@ -163,8 +166,8 @@ fn on_pipes(program: &Program, children: &Children) -> Result<Process, Error> {
     })?;
     Ok(Process {
         child,
-        input: Box::new(input),
-        output: Box::new(output),
+        input: Box::new(Widening::new(input)),
+        output: Box::new(Widening::new(output)),
         stderr: Some(Box::new(stderr)),
         control,
     })
