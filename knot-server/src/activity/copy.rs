@@ -59,6 +59,13 @@ pub enum LogReply {
     Missing,
 }
 
+/// What a peer has of the chains of third servers, beyond what this one had.
+struct Offer {
+    /// The version of the peer's log.
+    version: u64,
+    heads: Vec<(i64, ServerId, Head)>,
+}
+
 impl Log {
     /// Answers a query of another server.
     pub async fn answer(&self, peer: ServerId, query: LogQuery) -> LogReply {
@@ -113,32 +120,31 @@ impl Log {
                 linked.truncate(MAX_PEERS);
                 turn = turn.wrapping_add(MAX_PEERS);
             }
-            let copies = linked.into_iter().map(|peer| {
+            // The authors come first. Otherwise, each peer would send the same new entries.
+            let offers = linked.into_iter().map(|peer| {
                 let known = versions.get(&peer).copied().unwrap_or_default();
-                async move { (peer, timeout(COPY_TIMEOUT, self.copy(peers, peer, known)).await) }
+                in_time(peer, self.copy_own(peers, peer, known))
             });
-            let copied = join_all(copies).await;
-            for (peer, copied) in copied {
-                match copied {
-                    Ok(Ok(version)) => {
-                        versions.insert(peer, version);
-                    }
-                    Ok(Err(error)) => tracing::debug!(%peer, error, "cannot copy the activity log"),
-                    // The rest follows in the next round.
-                    Err(_) => {}
-                }
-            }
+            let offers = join_all(offers).await.into_iter().flatten();
+            let copies = offers.map(|(peer, offer)| in_time(peer, self.accept(peers, peer, offer)));
+            versions.extend(join_all(copies).await.into_iter().flatten());
         }
     }
 
-    /// Copies everything that a peer has and this server lacks. Returns the peer's version.
-    async fn copy(&self, peers: &dyn Peers, peer: ServerId, known: u64) -> Result<u64, String> {
+    /// Copies the entries that a peer has written. Returns what else it has.
+    async fn copy_own(
+        &self,
+        peers: &dyn Peers,
+        peer: ServerId,
+        known: u64,
+    ) -> Result<Offer, String> {
         // Read before the query: whatever this server holds now, its author has had for longer.
         let held = self.with_store(|store| Ok((store.own, store.chains.clone()))).await;
         let (own, held) = held.map_err(|error| error.to_string())?;
         let LogReply::Heads(version, heads) = peers.ask(peer, LogQuery::Heads(known)).await? else {
             return Err("the server did not say which entries it has".to_owned());
         };
+        let mut offer = Offer { version, heads: Vec::new() };
         // Nobody else has entries of the current run that this server lacks.
         for (chain, server, theirs) in heads.into_iter().filter(|(chain, ..)| *chain != own) {
             let ours = held.get(&chain).copied();
@@ -147,24 +153,50 @@ impl Log {
             {
                 self.report(server, chain, fault).await;
             }
-            let mut number = ours.map_or(-1, |ours| ours.head.number);
-            while number < theirs.number {
-                let batch = fetch(peers, peer, chain, number.max(0)..theirs.number).await?;
-                let received = self.with_store(move |store| {
-                    let consistent = store.receive(&batch)?;
-                    Ok((consistent, store.chains.get(&chain).map(|held| held.head.number)))
-                });
-                let (consistent, now) = received.await.map_err(|error| error.to_string())?;
-                if !consistent {
-                    self.report(server, chain, Fault::Changed(theirs.number)).await;
-                }
-                match now {
-                    Some(now) if consistent && now > number => number = now,
-                    _ => break,
-                }
+            if ours.is_some_and(|ours| ours.head.number >= theirs.number) {
+                continue;
+            }
+            match server == peer {
+                true => self.copy_chain(peers, peer, (chain, server, theirs)).await?,
+                false => offer.heads.push((chain, server, theirs)),
             }
         }
-        Ok(version)
+        Ok(offer)
+    }
+
+    /// Copies what this server still lacks of an offer. Returns the offer's version.
+    async fn accept(&self, peers: &dyn Peers, peer: ServerId, offer: Offer) -> Result<u64, String> {
+        for head in offer.heads {
+            self.copy_chain(peers, peer, head).await?;
+        }
+        Ok(offer.version)
+    }
+
+    async fn copy_chain(
+        &self,
+        peers: &dyn Peers,
+        peer: ServerId,
+        (chain, server, theirs): (i64, ServerId, Head),
+    ) -> Result<(), String> {
+        let ours = self.with_store(move |store| Ok(store.chains.get(&chain).copied())).await;
+        let mut number =
+            ours.map_err(|error| error.to_string())?.map_or(-1, |ours| ours.head.number);
+        while number < theirs.number {
+            let batch = fetch(peers, peer, chain, number.max(0)..theirs.number).await?;
+            let received = self.with_store(move |store| {
+                let consistent = store.receive(&batch)?;
+                Ok((consistent, store.chains.get(&chain).map(|held| held.head.number)))
+            });
+            let (consistent, now) = received.await.map_err(|error| error.to_string())?;
+            if !consistent {
+                self.report(server, chain, Fault::Changed(theirs.number)).await;
+            }
+            match now {
+                Some(now) if consistent && now > number => number = now,
+                _ => break,
+            }
+        }
+        Ok(())
     }
 
     /// Writes an entry about a fault in the log of a server, once for each chain.
@@ -185,6 +217,16 @@ impl Log {
         let (action, outcome) = (action.to_owned(), ActivityOutcome::Unclear);
         self.record(ActivityEntry { action, outcome, objects, ..ActivityEntry::default() }).await;
     }
+}
+
+/// Returns the result of copying from a peer. If that fails or takes long, the next round continues it.
+async fn in_time<T>(
+    peer: ServerId,
+    copy: impl Future<Output = Result<T, String>>,
+) -> Option<(ServerId, T)> {
+    let copied = timeout(COPY_TIMEOUT, copy).await.ok()?;
+    let failed = |error: &String| tracing::debug!(%peer, error, "cannot copy the activity log");
+    Some((peer, copied.inspect_err(failed).ok()?))
 }
 
 /// Fetches entries of a chain after the start of `wanted`. It joins the batches that arrive quickly,

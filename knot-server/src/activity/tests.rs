@@ -15,6 +15,8 @@ const TIMEOUT: Duration = Duration::from_secs(30);
 struct Reachable {
     me: ServerId,
     peers: Vec<(ServerId, Log)>,
+    /// Those that were asked for entries.
+    senders: Mutex<BTreeSet<ServerId>>,
 }
 
 impl Peers for Reachable {
@@ -28,6 +30,7 @@ impl Peers for Reachable {
 
     fn ask(&self, peer: ServerId, query: LogQuery) -> BoxFuture<'_, Result<LogReply, String>> {
         let (_, log) = self.peers.iter().find(|(server, _)| *server == peer).unwrap();
+        self.senders.lock().extend(matches!(query, LogQuery::Entries(..)).then_some(peer));
         log.answer(self.me, query).map(Ok).boxed()
     }
 }
@@ -53,11 +56,11 @@ async fn actions(log: &Log) -> Vec<String> {
     page.entries.into_iter().map(|entry| entry.action).collect()
 }
 
-/// Lets a log copy from others until it has `count` entries.
-async fn copy_until(log: &Log, from: &[(ServerId, &Log)], count: usize) {
+/// Lets a log copy from others until it has `count` entries. Returns those that have sent any.
+async fn copy_until(log: &Log, from: &[(ServerId, &Log)], count: usize) -> BTreeSet<ServerId> {
     let me = ServerId(log.0.server.id.parse().unwrap());
     let peers = from.iter().map(|(server, log)| (*server, (*log).clone())).collect();
-    let peers = Reachable { me, peers };
+    let peers = Reachable { me, peers, senders: Mutex::default() };
     let arrived = async {
         while actions(log).await.len() < count {
             tokio::task::yield_now().await;
@@ -70,6 +73,16 @@ async fn copy_until(log: &Log, from: &[(ServerId, &Log)], count: usize) {
         }
     });
     done.await.unwrap_or_else(|_| panic!("expected {count} entries"));
+    peers.senders.into_inner()
+}
+
+#[tokio::test]
+async fn only_their_author_sends_entries_that_several_peers_have() {
+    let dir = tempfile::tempdir().unwrap();
+    let [a, b, c] = [1, 2, 3].map(|n| open(&dir, n));
+    b.record(entry("at-b")).await;
+    copy_until(&c, &[(server(2), &b)], 1).await;
+    assert_eq!(copy_until(&a, &[(server(3), &c), (server(2), &b)], 1).await, [server(2)].into());
 }
 
 /// `log-after-partition`: an auditor follows the log at A, while B is cut off. C passes on what it
@@ -145,7 +158,7 @@ async fn log_flood() {
     }
     let stop = CancellationToken::new();
     stop.cancel();
-    let alone = Reachable { me: server(1), peers: Vec::new() };
+    let alone = Reachable { me: server(1), peers: Vec::new(), senders: Mutex::default() };
     a.clone().run(Arc::new(alone), None, stop).await;
     let entries = a.newest(everything(), None, 1_000).await.unwrap().entries;
     assert!(entries.iter().any(|entry| entry.action == "create-space"));
