@@ -195,11 +195,12 @@ async fn update_own_document(
 
 /// Returns the router of the HTTP address. The steps before routing are listed from the innermost one.
 fn router(node: &Node, app: &App) -> Router {
-    let shared = Arc::new((node.clone(), app.clone(), ports::Hosts::of(app)));
+    let shared =
+        Arc::new((node.clone(), app.clone(), ports::Hosts::of(app), storage::Room::default()));
     before(routes::current(app.clone()), |request, next| async move {
-        let (node, app, hosts) = &*shared;
+        let (node, app, hosts, room) = &*shared;
         let next = |request| compat::requests::translate(request, next);
-        let next = |request| storage::admit(node, app, request, next);
+        let next = |request| storage::admit(node, app, room, request, next);
         ports::dispatch(hosts.as_ref(), request, next).await
     })
 }

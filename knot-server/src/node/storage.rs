@@ -1,13 +1,14 @@
 //! A server whose disk is full or whose database fails: it refuses changes before it tries them, so
 //! that clients can safely use another server. Sign-ins and removals get the disk's reserve.
 
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use axum::{
     extract::Request,
     http::Method,
     response::{IntoResponse as _, Response},
 };
+use parking_lot::Mutex;
 use tokio::{task::spawn_blocking, time::sleep};
 
 use super::Node;
@@ -29,6 +30,24 @@ use crate::{
 const CHECK_INTERVAL: Duration = Duration::from_millis(250);
 /// Number of checks after which the reserve is refilled, or used for replication again.
 const CHECKS_PER_ROUND: u32 = 20;
+/// No disk fills this many bytes within [`AMPLE_ROOM_TIME`].
+const AMPLE_ROOM: u64 = 1 << 30;
+const AMPLE_ROOM_TIME: Duration = Duration::from_millis(10);
+
+/// Until when the disk is known to have room. Asking the system takes a hundredth of a write's time.
+#[derive(Default)]
+pub(super) struct Room(Mutex<Option<Instant>>);
+
+impl Room {
+    fn is_exhausted(&self, now: Instant, disk: impl FnOnce() -> Option<Disk>) -> bool {
+        if self.0.lock().is_some_and(|until| now < until) {
+            return false;
+        }
+        let Some(disk) = disk() else { return false };
+        *self.0.lock() = (disk.free >= AMPLE_ROOM).then(|| now + AMPLE_ROOM_TIME);
+        disk.is_full()
+    }
+}
 
 /// What a request needs from the database.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -64,12 +83,18 @@ impl Need {
 
 /// Refuses changes that cannot be stored. It also refuses them once this server has been removed from
 /// the cluster, because no other server would learn of them.
-pub(super) async fn admit(node: &Node, app: &App, request: Request, next: impl Next) -> Response {
+pub(super) async fn admit(
+    node: &Node,
+    app: &App,
+    room: &Room,
+    request: Request,
+    next: impl Next,
+) -> Response {
     if !request.method().is_safe() && *node.net.removed().borrow() {
         return Problem::new(Code::ServerRemoved, super::api_backend::REMOVED).into_response();
     }
     let need = Need::of(request.method(), request.uri().path());
-    let fault = if need == Need::Nothing { None } else { node.storage_fault() };
+    let fault = if need == Need::Nothing { None } else { node.storage_fault(room) };
     let Some(fault) = fault else { return next.run(request).await };
     let reserve = Reserve::of(&node.config.data);
     let is_admitted = match need {
@@ -127,8 +152,8 @@ impl Node {
     }
 
     /// Returns why a write would fail now. Unlike the readiness checks, this follows at once.
-    fn storage_fault(&self) -> Option<Fault> {
-        if Disk::of(&self.config.data).is_some_and(Disk::is_full) {
+    fn storage_fault(&self, room: &Room) -> Option<Fault> {
+        if room.is_exhausted(Instant::now(), || Disk::of(&self.config.data)) {
             return Some(Fault::DiskFull);
         }
         (!self.store_works()).then_some(Fault::StoreFailing)
@@ -138,6 +163,18 @@ impl Node {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn only_ample_room_saves_the_next_check_and_only_briefly() {
+        let is_checked = |free, after| {
+            let (room, now) = (Room::default(), Instant::now());
+            assert!(!room.is_exhausted(now, || Some(Disk { used: 1, free })));
+            room.is_exhausted(now + after, || Some(Disk { used: 1, free: 0 }))
+        };
+        assert!(is_checked(AMPLE_ROOM - 1, Duration::ZERO));
+        assert!(!is_checked(AMPLE_ROOM, Duration::ZERO));
+        assert!(is_checked(AMPLE_ROOM, AMPLE_ROOM_TIME));
+    }
 
     #[test]
     fn a_name_in_a_path_does_not_change_what_a_request_needs() {
