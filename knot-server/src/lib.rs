@@ -47,4 +47,5 @@ mod table;
 pub mod telemetry;
 mod template_file;
 mod templates;
+mod trigrams;
 pub mod undo;

@@ -3,7 +3,7 @@
 //! The first reader builds all rows. Later ones rebuild those that have become stale.
 
 use std::{
-    collections::{BTreeMap, HashMap},
+    collections::{BTreeMap, BTreeSet, HashMap},
     sync::Arc,
 };
 
@@ -19,7 +19,7 @@ use knot_spaces::{
 use parking_lot::Mutex;
 use tokio::sync::watch;
 
-use crate::app::App;
+use crate::{app::App, trigrams::Trigrams};
 
 /// Joins texts so that the results sort as the lists of texts do.
 const SEPARATOR: &str = "\0";
@@ -86,6 +86,7 @@ pub(crate) struct Table<R> {
     sorted: Sorted<R>,
     /// What a search looks at in each row, joined and in lower case.
     texts: BTreeMap<Position, Box<str>>,
+    trigrams: Trigrams<Position>,
     groups: BTreeMap<&'static str, BTreeMap<String, Sorted<R>>>,
     positions: HashMap<DocId, Box<[Position]>>,
 }
@@ -150,9 +151,15 @@ impl<R: Row> Table<R> {
 
     /// Returns the rows that have each of some words, in order. The words must be in lower case.
     pub(crate) fn search(&self, words: &[String]) -> Vec<&R> {
-        let both = self.rows().zip(self.texts.values());
-        let found = both.filter(|(_, text)| words.iter().all(|word| text.contains(word.as_str())));
-        found.map(|(row, _)| row).collect()
+        let has_all = |text: &str| words.iter().all(|word| text.contains(word.as_str()));
+        let Some(candidates) = self.trigrams.candidates(words) else {
+            let both = self.rows().zip(self.texts.values());
+            return both.filter(|(_, text)| has_all(text)).map(|(row, _)| row).collect();
+        };
+        let found =
+            candidates.iter().filter(|at| self.texts.get(at).is_some_and(|text| has_all(text)));
+        let found = BTreeSet::from_iter(found).into_iter();
+        found.filter_map(|at| self.sorted.get(at)).map(Arc::as_ref).collect()
     }
 
     /// Returns the values of a filter in order, each with its number of rows.
@@ -164,8 +171,8 @@ impl<R: Row> Table<R> {
     fn new() -> Self {
         let groups =
             R::FILTERS.iter().chain(R::HIDDEN_FILTERS).map(|filter| (*filter, BTreeMap::new()));
-        let (sorted, texts, positions) = Default::default();
-        Self { sorted, texts, groups: groups.collect(), positions }
+        let (sorted, texts, trigrams, positions) = Default::default();
+        Self { sorted, texts, trigrams, groups: groups.collect(), positions }
     }
 
     fn add(&mut self, doc: DocId, rows: Vec<R>) {
@@ -178,7 +185,9 @@ impl<R: Row> Table<R> {
                     group.insert(position.clone(), Arc::clone(&row));
                 }
             }
-            self.texts.insert(position.clone(), row.searched().join(" ").to_lowercase().into());
+            let text = row.searched().join(" ").to_lowercase();
+            self.trigrams.insert(&position, &[&text]);
+            self.texts.insert(position.clone(), text.into());
             self.sorted.insert(position.clone(), row);
             positions.push(position);
         }
@@ -189,7 +198,7 @@ impl<R: Row> Table<R> {
 
     fn remove(&mut self, doc: DocId) {
         for position in self.positions.remove(&doc).unwrap_or_default() {
-            self.texts.remove(&position);
+            self.trigrams.remove(&position, &[&self.texts.remove(&position).unwrap_or_default()]);
             let Some(row) = self.sorted.remove(&position) else { continue };
             for (filter, groups) in &mut self.groups {
                 for value in row.values(filter) {

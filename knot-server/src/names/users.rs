@@ -3,6 +3,8 @@
 //! Names that differ only in letter case are one name. Earlier releases and partitions can still have
 //! created both `anna` and `ANNA`; each of them then answers to its exact spelling.
 
+use std::sync::Arc;
+
 use knot_core::{
     id::Id,
     model::User,
@@ -12,6 +14,7 @@ use knot_core::{
 use uuid::Uuid;
 
 use super::deletions::{Deletions, recent};
+use crate::trigrams;
 
 /// Returns the user with this name. If two partitions each created one, this is the older; the
 /// other one's name gets a suffix from its id, see [`knot_core::names`].
@@ -55,4 +58,19 @@ pub(crate) fn stored_as(replica: &Replica, name: &str) -> Vec<Doc<User>> {
 /// Returns all users by their stored names.
 pub(crate) fn by_name(replica: &Replica) -> Index<User, String> {
     replica.shared_index(|user: &Doc<User>| [user.name.clone()])
+}
+
+/// Returns users that include all whose names contain each word, sorted by name.
+pub(crate) fn candidates(
+    replica: &Replica,
+    words: &[String],
+) -> impl Iterator<Item = Doc<User>> + use<> {
+    // Words without a trigram find all users under `None`.
+    let index = replica.shared_index(|user: &Doc<User>| {
+        let name = Arc::<str>::from(user.name.as_str());
+        let trigrams = trigrams::of(&[&name]).into_iter().map(Some).chain([None]);
+        trigrams.map(move |trigram| (trigram, Arc::clone(&name)))
+    });
+    let rarest = trigrams::of(words).into_iter().min_by_key(|one| index.prefix(Some(*one)).count());
+    index.prefix(rarest).iter().map(|(_, user)| user)
 }

@@ -170,7 +170,7 @@ fn others(
         .filter(|template| permissions::may_use_template(caller, template))
         .map(|one| option("template", &one.name, format!("/templates/{}", one.id())));
     let users = caller.may(Permission::Users).then(|| {
-        let all = users::by_name(&app.replica).all().iter().map(|(_, user)| user);
+        let all = users::candidates(&app.replica, search.words());
         let similar = all.filter(|user| user.name != text && search.finds(&[&user.name]));
         users::stored_as(&app.replica, text).into_iter().chain(similar)
     });

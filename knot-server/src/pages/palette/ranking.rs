@@ -23,6 +23,7 @@ use crate::{
     auth::roles::Permission,
     names::stem,
     pages::{Search, rows::ListedSpace, search::Signature},
+    trigrams::Trigrams,
 };
 
 /// The ranking for the users who may see all spaces. Clones share it.
@@ -38,6 +39,8 @@ struct Ranking {
     version: Option<u64>,
     by_use: BTreeMap<Place, Candidate>,
     places: HashMap<Id<Space>, Place>,
+    /// Only the shared ranking lasts long enough to need them.
+    trigrams: Option<Trigrams<Id<Space>>>,
 }
 
 /// A space, with enough to rule it out for most searches without reading it.
@@ -60,10 +63,10 @@ impl SharedRanking {
         read: impl FnOnce(&mut dyn Iterator<Item = ListedSpace>) -> T,
     ) -> T {
         let own = Mutex::default();
-        let mut ranking =
-            if caller.may(Permission::SeeSpaces) { &*self.0 } else { &own }.lock().await;
+        let is_shared = caller.may(Permission::SeeSpaces);
+        let mut ranking = if is_shared { &*self.0 } else { &own }.lock().await;
         let (version, changes) = feed.spaces_since(app, caller, ranking.version).await;
-        ranking.apply(changes);
+        ranking.apply(changes, is_shared);
         ranking.version = Some(version);
         let best = ranking.best(app, caller.user, text);
         read(&mut best.map(|space| ListedSpace::new(caller, Arc::clone(&space.item))))
@@ -71,17 +74,19 @@ impl SharedRanking {
 }
 
 impl Ranking {
-    fn apply(&mut self, changes: SpaceChanges) {
+    fn apply(&mut self, changes: SpaceChanges, is_shared: bool) {
         let changes = match changes {
             SpaceChanges::Some(changes) => changes,
             SpaceChanges::All(items) => {
-                *self = Self::default();
+                *self = Self { trigrams: is_shared.then(Trigrams::default), ..Self::default() };
                 items.into_iter().map(|item| (item.doc.id(), Some(item))).collect()
             }
         };
         for (id, item) in changes {
-            if let Some(place) = self.places.remove(&id) {
-                self.by_use.remove(&place);
+            let old = self.places.remove(&id).and_then(|place| self.by_use.remove(&place));
+            if let Some(trigrams) = &mut self.trigrams {
+                old.iter().for_each(|old| trigrams.remove(&id, &old.item.texts()));
+                item.iter().for_each(|item| trigrams.insert(&id, &item.texts()));
             }
             let Some(item) = item else { continue };
             let place = (Reverse(Arc::from(item.used())), id);
@@ -102,8 +107,8 @@ impl Ranking {
 
         let search = Search::new(text);
         let wanted = search.signature();
-        let own = self.by_use.values().filter(move |space| space.is_of(user));
-        let all = own.chain(self.by_use.values());
+        let candidates = self.candidates(&search);
+        let all = candidates.clone().filter(move |space| space.is_of(user)).chain(candidates);
         let by_name = all.clone().filter(move |space| {
             space.name.may_have(wanted) && space.item.view.name.contains(text)
         });
@@ -112,6 +117,16 @@ impl Ranking {
         let mut seen = HashSet::new();
         let best = named.into_iter().map(|(_, space)| space).chain(by_name).chain(others);
         best.filter(move |space| seen.insert(space.item.doc.id()))
+    }
+
+    /// Returns spaces that include all that a search finds, the one that was used last first.
+    fn candidates(&self, search: &Search) -> impl Iterator<Item = &Candidate> + Clone + use<'_> {
+        let few = self.trigrams.as_ref().and_then(|index| index.candidates(search.words()));
+        let all = few.is_none().then(|| self.by_use.values()).into_iter().flatten();
+        let mut few =
+            Vec::from_iter(few.into_iter().flatten().filter_map(|id| self.places.get(id)));
+        few.sort_unstable();
+        few.into_iter().filter_map(|place| self.by_use.get(place)).chain(all)
     }
 }
 

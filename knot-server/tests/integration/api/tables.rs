@@ -234,3 +234,30 @@ async fn released_volumes_are_found_among_those_of_other_spaces() {
         assert_eq!(Vec::from_iter(found.iter().map(|volume| volume.id())), expected);
     }
 }
+
+#[tokio::test]
+async fn new_and_repeated_searches_in_a_long_list_follow_changes() {
+    let server = start_server().await;
+    let root = server.sign_in_browser("root").await;
+    root.create_template("rust").await;
+    for n in 0..60 {
+        root.create_space(&format!("space-{n}"), "rust").await;
+    }
+    let found = async |words: &str| count(&root, &format!("/?q={words}"), "rust").await;
+    assert_eq!([found("CE-1").await, found("web").await, found("9").await], [11, 0, 6]);
+    root.patch("/spaces/space-19", json!({"name": "web"})).await.ok();
+    root.create_space("webmail", "rust").await;
+    assert_eq!([found("CE-1").await, found("web").await, found("9").await], [10, 2, 5]);
+    assert_eq!([found("e-1").await, found("mail+roo").await, found("rus").await], [10, 1, 61]);
+}
+
+#[tokio::test]
+async fn the_palette_finds_users_by_any_part_of_their_names() {
+    let server = start_server().await;
+    let root = server.sign_in_browser("root").await;
+    server.create_user("anna").await;
+    for (words, users) in [("NNA", 1), ("nn", 1), ("ann+na", 1), ("annb", 0), ("oot", 1)] {
+        let page = page(&root, &format!("/search?q={words}")).await;
+        assert_eq!(page.matches("/users/").count(), users, "{words}");
+    }
+}
