@@ -40,16 +40,24 @@ pub(crate) struct Sizes {
     owners: usize,
     /// The duration of one load.
     seconds: u64,
+    /// The number of loads in a row with many writers. Their rates vary the most.
+    turns: u32,
     /// The numbers of users and of entries in the activity log, in a large cluster.
     users: usize,
     entries: u64,
 }
 
 impl Sizes {
-    pub(crate) const FULL: Self =
-        Self { spaces: 1_000, owners: 500, seconds: 10, users: 1_000, entries: 1_000_000 };
+    pub(crate) const FULL: Self = Self {
+        spaces: 1_000,
+        owners: 500,
+        seconds: 10,
+        turns: 3,
+        users: 1_000,
+        entries: 1_000_000,
+    };
     pub(crate) const QUICK: Self =
-        Self { spaces: 300, owners: 10, seconds: 1, users: 100, entries: 5_000 };
+        Self { spaces: 300, owners: 10, seconds: 1, turns: 1, users: 100, entries: 5_000 };
 }
 
 /// Compares the rates of knot and etcd.
@@ -79,23 +87,28 @@ pub(crate) async fn measure(sizes: Sizes) -> BenchResult<()> {
             let waiting = population.edits(Credential::Token).into_iter().map(wait);
             edits.push(("token, waiting for two copies", waiting.collect()));
         }
-        for (clients, role, rows, to_etcd) in [
-            (1, "writer", &edits, &puts),
-            (CLIENTS, "writers", &edits, &puts),
-            (CLIENTS, "readers", &reads, &ranges),
+        for (clients, turns, role, rows, to_etcd) in [
+            (1, 1, "writer", &edits, &puts),
+            (CLIENTS, sizes.turns, "writers", &edits, &puts),
+            (CLIENTS, 1, "readers", &reads, &ranges),
         ] {
-            // etcd has half of its time before each row and half after it, as a machine's speed drifts.
+            // etcd has half of its time before each load and half after it, as a machine's speed drifts.
             let mut before = of_etcd(to_etcd, clients)?;
             for (name, requests) in rows {
-                let (rate, each) = rate_and_cost(&wrk, &population, requests, clients).await?;
-                let after = of_etcd(to_etcd, clients)?;
-                let (label, other) = (format!("{clients} {role}, {name}"), before.midpoint(after));
+                let (mut rate, mut other, mut each) = (0.0, 0.0, Duration::ZERO);
+                for _ in 0..turns {
+                    let (once, cost) = rate_and_cost(&wrk, &population, requests, clients).await?;
+                    let after = of_etcd(to_etcd, clients)?;
+                    rate += once / f64::from(turns);
+                    other += before.midpoint(after) / f64::from(turns);
+                    (each, before) = (each + cost / turns, after);
+                }
+                let label = format!("{clients} {role}, {name}");
                 println!(
                     "  {label:44} {rate:7.0} {other:7.0}  ×{:.2}  {}",
                     rate / other,
                     format_ms(each)
                 );
-                before = after;
             }
         }
     }

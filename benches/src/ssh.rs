@@ -23,6 +23,9 @@ const ROUNDS: usize = 10;
 /// Number of keystrokes per round, after those for warming up.
 const KEYS_PER_ROUND: usize = 200;
 const WARMUP_KEYS: usize = 20;
+/// Number of downloads and of uploads with each cipher and route.
+const DOWNLOADS: usize = 9;
+const UPLOADS: usize = 3;
 /// Size of a transfer, in MiB.
 const TRANSFER_MIB: u64 = 512;
 /// Ciphers that both OpenSSH and the gateway offer. The first is the default of OpenSSH's client.
@@ -95,9 +98,9 @@ fn measure_echoes(clients: &[(&str, Client)]) -> BenchResult<()> {
 }
 
 fn measure_transfers(clients: &[(&str, Client)], cipher: &str) -> BenchResult<()> {
-    for (direction, is_upload) in [("down", false), ("up", true)] {
+    for (direction, is_upload, rounds) in [("down", false, DOWNLOADS), ("up", true, UPLOADS)] {
         let mut times: Vec<_> = clients.iter().map(|_| Times::default()).collect();
-        for round in 0..=ROUNDS / 2 {
+        for round in 0..=rounds {
             for ((_, client), times) in clients.iter().zip(&mut times) {
                 let began = Instant::now();
                 client.transfer(cipher, is_upload)?;

@@ -11,6 +11,7 @@ use crate::{BenchResult, dev::Cluster, usage};
 
 /// The number of users or spaces that are created at a time.
 const CREATORS: usize = 8;
+const SERVERS: usize = 3;
 /// The servers count as idle if they use less than a tenth of a core for this long.
 const IDLE_TIME: Duration = Duration::from_millis(1_500);
 /// How often to check that.
@@ -72,7 +73,7 @@ impl Population {
 
     /// Returns the CPU time of all servers.
     pub(super) fn cpu_time(&self) -> BenchResult<Duration> {
-        (0..3).map(|n| usage::cpu_time_of(&self.cluster.pid(n)?)).sum()
+        (0..SERVERS).map(|n| usage::cpu_time_of(&self.cluster.pid(n)?)).sum()
     }
 
     /// Waits until the servers have done the work that follows a load, so that it does not slow down the
@@ -82,6 +83,10 @@ impl Population {
             let before = self.cpu_time()?;
             tokio::time::sleep(IDLE_TIME).await;
             if self.cpu_time()? - before < IDLE_TIME / 10 {
+                // A query indexes the new activity, which each server would do a few seconds later.
+                for server in 0..SERVERS {
+                    self.cluster.get(server, "/activity?limit=1").await?;
+                }
                 return Ok(());
             }
         }

@@ -31,7 +31,7 @@ const NOTABLE: f64 = 2.0;
 const USERS: [&str; 2] = ["admin", "user"];
 
 const PAGES: &str = "/ /?sort=name /?q=space-1 /?status=Running /search?q=space-1 /search?q= \
-    /search?q=nothing /account \
+    /search?q=nothing /?q={new} /?q=space-99{round} /account \
     /account/second-factor /spaces/new /spaces/{space} /spaces/{space}/logs /spaces/{space}/activity \
     /spaces/{space}/sharing /spaces/{space}/settings /spaces/{space}/backups /spaces/{space}/terminal \
     /templates /templates/new /templates/{template} /templates/{template}/file \
@@ -61,9 +61,12 @@ pub(crate) async fn measure(sizes: Sizes) -> BenchResult<()> {
     let small = populate(&wrk, spaces, users / 10, entries / 10).await?;
     let large = populate(&wrk, spaces * 10, users, entries).await?;
     let mut costs = [Costs::new(), Costs::new()];
+    let chapters = STORY.split("\n---\n").map(|chapter| {
+        let lines = chapter.lines().filter(|line| !line.is_empty() && !line.starts_with('#'));
+        lines.map(str::to_owned).collect()
+    });
     // The story edits a template and a server, after which the next reader rebuilds all rows that show them.
-    let story = STORY.lines().filter(|line| !line.is_empty() && !line.starts_with('#'));
-    let walks = [reads()?, story.map(str::to_owned).collect()];
+    let walks: Vec<Vec<_>> = [reads()?].into_iter().chain(chapters).collect();
     for (lines, round) in walks.iter().flat_map(|lines| repeat(lines).zip(0..ROUNDS)) {
         for (population, costs) in [&small, &large].into_iter().zip(&mut costs) {
             for user in USERS.into_iter().enumerate() {
@@ -115,7 +118,7 @@ async fn populate(wrk: &Wrk, spaces: usize, users: usize, entries: u64) -> Bench
             &body.to_string(),
         ))
     };
-    population.cluster.apply("local", "platform: local\n")?;
+    population.cluster.apply("local", "platform: local\nports: {web: 3000/http}\n")?;
     create("groups", json!({"name": "lab"})).await?;
     for n in 0..spaces / SPACES_PER_VOLUME {
         let (name, server) = (format!("other-{n}"), population.cluster.field(n, "name")?);
@@ -161,6 +164,7 @@ async fn walk(
     let mut values = BTreeMap::from([
         ("space", format!("space-{n}")),
         ("new", format!("new-{who}-{round}")),
+        ("round", round.to_string()),
         ("server", population.cluster.field(0, "name")?.to_owned()),
         ("template", "plain".to_owned()),
         ("user", "admin".to_owned()),
