@@ -10,13 +10,14 @@ use std::{
 
 use base64::{Engine as _, prelude::BASE64_URL_SAFE_NO_PAD};
 pub use knot_protocol::ParseError;
-use serde::{Deserialize, Serialize};
-use sha2::{Digest, Sha256};
+use serde::{Deserialize, Serialize, Serializer};
 use uuid::Uuid;
 
+use crate::digest;
+
 /// The type of a document: 1 to 16 lower-case letters, digits and dashes.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
-#[serde(into = "String", try_from = "String")]
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Deserialize)]
+#[serde(try_from = "String")]
 pub struct Kind([u8; Self::MAX]);
 
 impl Kind {
@@ -82,6 +83,12 @@ impl fmt::Display for Kind {
 impl fmt::Debug for Kind {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(self.as_str())
+    }
+}
+
+impl Serialize for Kind {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        serializer.serialize_str(self.as_str())
     }
 }
 
@@ -173,13 +180,8 @@ impl<E> Id<E> {
     /// Derives the id of a document with a natural key, so that every server gets the same id for
     /// the same key.
     pub fn from_natural_key(parts: &[&[u8]]) -> Self {
-        let mut hash = Sha256::new();
-        for part in parts {
-            hash.update(u64::try_from(part.len()).unwrap_or(u64::MAX).to_be_bytes());
-            hash.update(part);
-        }
-        let mut bytes = [0; 16];
-        bytes.iter_mut().zip(hash.finalize()).for_each(|(to, from)| *to = from);
+        let hash = digest::of_parts(parts.iter().copied());
+        let bytes = hash.first_chunk().copied().unwrap_or_default();
         Self::from_uuid(uuid::Builder::from_custom_bytes(bytes).into_uuid())
     }
 
@@ -243,7 +245,7 @@ impl<E> fmt::Debug for Id<E> {
 }
 
 impl<E> Serialize for Id<E> {
-    fn serialize<S: serde::Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         self.uuid().serialize(serializer)
     }
 }

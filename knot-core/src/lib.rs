@@ -43,6 +43,7 @@ pub use node::Node;
 mod causes;
 pub mod collection;
 mod compat;
+mod digest;
 pub mod doc;
 mod error;
 pub mod file;

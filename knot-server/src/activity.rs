@@ -12,6 +12,7 @@ mod chain;
 mod copy;
 mod entry;
 mod export;
+mod hash;
 pub(crate) mod notes;
 mod repeats;
 pub(crate) mod request;

@@ -11,10 +11,9 @@ use automerge::{
     legacy::{self, Key, ObjectId, OpType},
 };
 use bytes::Bytes;
-use sha2::{Digest, Sha256};
 
 use super::{commit_message, operation::Operation, scalar};
-use crate::{clock::Timestamp, id::ChangeHash};
+use crate::{clock::Timestamp, digest, id::ChangeHash};
 
 /// Maximum length of a change, in bytes: 1 MiB. Fixed by the protocol.
 pub const MAX_CHANGE: usize = 1 << 20;
@@ -128,7 +127,7 @@ pub fn change(bytes: &Bytes) -> Result<ValidChange, InvalidChange> {
     if magic != MAGIC || content.first() != Some(&TYPE_CHANGE) {
         return Err(InvalidChange::NotAChange);
     }
-    let digest: [u8; 32] = Sha256::digest(content).into();
+    let digest = digest::of(content);
     if !digest.starts_with(checksum) {
         return Err(InvalidChange::Checksum);
     }
@@ -154,7 +153,7 @@ fn within_limits(change: &Change) -> Result<(), InvalidChange> {
 /// Returns whether the stored bytes of a change are undamaged, by their checksum.
 pub(crate) fn is_intact(bytes: &[u8]) -> bool {
     let (Some(checksum), Some(content)) = (bytes.get(4..8), bytes.get(8..)) else { return false };
-    Sha256::digest(content).starts_with(checksum)
+    digest::of(content).starts_with(checksum)
 }
 
 fn operations(change: &Change) -> Result<Vec<Operation>, InvalidChange> {

@@ -201,17 +201,21 @@ impl SqliteStore {
     /// Writes a transaction. With `merge_tail`, also merges the tail into the tables indexed by
     /// document.
     fn write(&mut self, transaction: &Transaction, merge_tail: bool) -> Result<(), write::Failure> {
+        let changes = transaction.changes.iter();
+        let changes: Vec<_> = changes
+            .map(|(doc, change)| (*doc, (change.clone(), checksum::of_change(*doc, change))))
+            .collect();
         let tx = self.connection.transaction_with_behavior(TransactionBehavior::Immediate)?;
         if merge_tail {
-            self.tail.merge_into(&tx, transaction)?;
+            self.tail.merge_into(&tx, transaction, &changes)?;
         } else {
-            self.tail.append(&tx, transaction)?;
+            Tail::append(&tx, &changes)?;
         }
         write::other_parts(&tx, transaction)?;
         let memos = self.memos.write(&tx)?;
         tx.commit()?;
         (self.failing, self.memos) = (false, memos);
-        self.tail.committed(transaction, merge_tail);
+        self.tail.committed(transaction, changes, merge_tail);
         Ok(())
     }
 

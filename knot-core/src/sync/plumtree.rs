@@ -19,17 +19,15 @@
 //! The time and a random seed are passed in, and messages are returned.
 
 mod missing;
-mod recent;
 mod view;
 
 use std::{collections::BTreeMap, time::Duration};
 
 use missing::Missing;
 use rand::{SeedableRng as _, rngs::StdRng};
-use recent::Recent;
 use view::Link;
 
-use super::{message::Message, packed::Items, tree::ItemKey};
+use super::{message::Message, packed::Items, recent::Recent, tree::ItemKey};
 #[doc(hidden)]
 pub use crate::compat::plumtree::*;
 use crate::id::ServerId;
@@ -119,6 +117,11 @@ impl Plumtree {
     /// Returns whether this server sends its own updates to each linked peer.
     pub fn is_direct(&self) -> bool {
         self.links.len() <= self.direct
+    }
+
+    /// Returns whether [`Plumtree::holds`] has any effect on what this server does now.
+    pub(crate) fn needs_ids(&self) -> bool {
+        self.is_used || self.missing.next().is_some()
     }
 
     /// A peer was linked.

@@ -10,9 +10,9 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use foldhash::HashMap;
 use serde::{Deserialize, Serialize};
-use sha2::{Digest, Sha256};
 
 use crate::{
+    digest,
     id::{ChangeHash, DocId, ServerId},
     record::Record,
 };
@@ -93,12 +93,7 @@ pub fn record_digest(record: &Record) -> [u8; 32] {
 }
 
 fn digest(parts: &[&[u8]]) -> [u8; 32] {
-    let mut hash = Sha256::new();
-    for part in parts {
-        hash.update(u64::try_from(part.len()).unwrap_or(u64::MAX).to_be_bytes());
-        hash.update(part);
-    }
-    hash.finalize().into()
+    digest::of_parts(parts.iter().copied())
 }
 
 /// A node of the tree, identified by the first bits of its item keys.
@@ -224,28 +219,40 @@ fn item_hash(key: ItemKey, item: [u8; 32]) -> [u64; 4] {
     words
 }
 
+/// The values that follow from an item's digest.
+#[derive(Clone, Copy, Debug)]
+struct Item {
+    /// The part of the digest that is sent.
+    short: u64,
+    /// The item's share of the sums.
+    hash: [u64; 4],
+}
+
 /// Fingerprints over a set of items, each with a key and a digest.
 #[derive(Clone, Debug, Default)]
 pub struct Tree {
-    items: BTreeMap<ItemKey, [u8; 32]>,
+    items: BTreeMap<ItemKey, Item>,
     nodes: HashMap<Prefix, Fingerprint>,
 }
 
 impl Tree {
     /// Adds an item, or replaces its digest.
     pub fn put(&mut self, key: ItemKey, digest: [u8; 32]) {
-        let before = self.items.insert(key, digest);
-        if before == Some(digest) {
-            return;
-        }
-        let (before, hash) = (before.map(|before| item_hash(key, before)), item_hash(key, digest));
+        self.replace(key, digest);
+    }
+
+    /// Like [`Tree::put`], and returns the truncated digest that the item had.
+    pub(super) fn replace(&mut self, key: ItemKey, digest: [u8; 32]) -> Option<u64> {
+        let hash = item_hash(key, digest);
+        let before = self.items.insert(key, Item { short: short_digest(&digest), hash });
         for depth in 0..=KEPT_DEPTH {
             let node = self.nodes.entry(Prefix::of(key, depth)).or_default();
             if let Some(before) = before {
-                node.subtract(before);
+                node.subtract(before.hash);
             }
             node.add(hash);
         }
+        before.map(|before| before.short)
     }
 
     /// Returns the fingerprint of all items.
@@ -259,19 +266,19 @@ impl Tree {
             return self.nodes.get(&prefix).copied().unwrap_or_default();
         }
         let ((first, last), mut node) = (prefix.range(), Fingerprint::default());
-        self.items.range(first..=last).for_each(|(key, digest)| node.add(item_hash(*key, *digest)));
+        self.items.range(first..=last).for_each(|(_, item)| node.add(item.hash));
         node
     }
 
     /// Returns an item's digest, truncated as on the wire.
     pub fn item(&self, key: ItemKey) -> Option<u64> {
-        self.items.get(&key).map(short_digest)
+        self.items.get(&key).map(|item| item.short)
     }
 
     /// Returns the items below a node, with truncated digests.
     pub fn items(&self, prefix: Prefix) -> impl Iterator<Item = (ItemKey, u64)> {
         let (first, last) = prefix.range();
-        self.items.range(first..=last).map(|(key, digest)| (*key, short_digest(digest)))
+        self.items.range(first..=last).map(|(key, item)| (*key, item.short))
     }
 }
 

@@ -3,7 +3,8 @@
 
 use knot_core::{clock::Timestamp, id::ServerId};
 use serde::{Deserialize, Serialize};
-use sha2::{Digest as _, Sha256};
+
+use super::hash;
 
 /// A position in a chain: the number of an entry, and the hash of everything up to it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -15,17 +16,13 @@ pub struct Head {
 impl Head {
     /// Returns the position before the first entry of a server's chain.
     pub(super) fn start(server: ServerId, chain: i64) -> Self {
-        let hash = Sha256::new().chain_update(server.0).chain_update(chain.to_be_bytes());
-        Self { number: 0, hash: hash.finalize().into() }
+        Self { number: 0, hash: hash::of(&[server.0.as_bytes(), &chain.to_be_bytes()]) }
     }
 
     /// Returns the position after one more entry.
     pub(super) fn next(self, time: Timestamp, text: &str) -> Self {
-        let hash = Sha256::new()
-            .chain_update(self.hash)
-            .chain_update(time.0.to_be_bytes())
-            .chain_update(text);
-        Self { number: self.number + 1, hash: hash.finalize().into() }
+        let hash = hash::of(&[&self.hash, &time.0.to_be_bytes(), text.as_bytes()]);
+        Self { number: self.number + 1, hash }
     }
 }
 
@@ -53,6 +50,12 @@ mod tests {
     use uuid::Uuid;
 
     use super::*;
+
+    #[test]
+    fn hashes_stay_those_that_other_versions_compute() {
+        let head = Head::start(ServerId(Uuid::from_u128(1)), 7).next(Timestamp(2), "a");
+        assert_eq!(head.hash[..4], [75, 232, 138, 162]);
+    }
 
     #[test]
     fn a_changed_or_shortened_log_is_noticed() {

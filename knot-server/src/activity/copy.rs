@@ -1,13 +1,13 @@
 //! Copies the entries that this server lacks from its peers, including those of third servers, and
 //! reports a server that has lost or changed entries of its own log.
 
-use std::{collections::BTreeMap, ops::Range, time::Duration};
+use std::{collections::BTreeMap, time::Duration};
 
 use futures_util::future::{BoxFuture, join_all};
 use knot_api::{ActivityEntry, ActivityOutcome};
 use knot_core::id::ServerId;
 use serde::{Deserialize, Serialize};
-use tokio::time::{Instant, MissedTickBehavior, interval, timeout};
+use tokio::time::{MissedTickBehavior, interval, timeout};
 
 use super::{
     Log,
@@ -22,10 +22,6 @@ const POLL_INTERVAL: Duration = Duration::from_secs(1);
 const MAX_PEERS: usize = 8;
 /// How long to copy from one peer before its next turn.
 const COPY_TIMEOUT: Duration = Duration::from_secs(10);
-/// No further batch joins a commit after this time.
-const MAX_GATHER_TIME: Duration = Duration::from_millis(250);
-/// No further batch joins a commit that has this many entries.
-const MAX_GATHERED: usize = 4_000;
 
 /// The other members, as far as the activity log needs them.
 pub trait Peers: Send + Sync {
@@ -182,7 +178,10 @@ impl Log {
         let mut number =
             ours.map_err(|error| error.to_string())?.map_or(-1, |ours| ours.head.number);
         while number < theirs.number {
-            let batch = fetch(peers, peer, chain, number.max(0)..theirs.number).await?;
+            let query = LogQuery::Entries(chain, number.max(0));
+            let LogReply::Entries(batch) = peers.ask(peer, query).await? else {
+                return Err("the server did not send its entries".to_owned());
+            };
             let received = self.with_store(move |store| {
                 let consistent = store.receive(&batch)?;
                 Ok((consistent, store.chains.get(&chain).map(|held| held.head.number)))
@@ -227,36 +226,4 @@ async fn in_time<T>(
     let copied = timeout(COPY_TIMEOUT, copy).await.ok()?;
     let failed = |error: &String| tracing::debug!(%peer, error, "cannot copy the activity log");
     Some((peer, copied.inspect_err(failed).ok()?))
-}
-
-/// Fetches entries of a chain after the start of `wanted`. It joins the batches that arrive quickly,
-/// because each commit writes a page for every object that its entries name.
-async fn fetch(
-    peers: &dyn Peers,
-    peer: ServerId,
-    chain: i64,
-    wanted: Range<i64>,
-) -> Result<Batch, String> {
-    let ask = async |after| match peers.ask(peer, LogQuery::Entries(chain, after)).await? {
-        LogReply::Entries(batch) => Ok(batch),
-        _ => Err("the server did not send its entries".to_owned()),
-    };
-    let after = |head: Head, batch: &Batch| {
-        batch.bodies.iter().fold(head, |head, body| head.next(body.time, &body.text))
-    };
-    let began = Instant::now();
-    let mut all = ask(wanted.start).await?;
-    let mut end = after(all.from, &all);
-    while end.number < wanted.end
-        && all.bodies.len() < MAX_GATHERED
-        && began.elapsed() < MAX_GATHER_TIME
-    {
-        let next = ask(end.number).await?;
-        if (next.server, next.from) != (all.server, end) || next.bodies.is_empty() {
-            break;
-        }
-        end = after(end, &next);
-        all.bodies.extend(next.bodies);
-    }
-    Ok(all)
 }

@@ -7,7 +7,8 @@ use knot_api::{ActivityEntry, ActivityOutcome};
 use knot_core::clock::Timestamp;
 use rusqlite::Row;
 use serde::{Deserialize, Serialize};
-use sha2::{Digest as _, Sha256};
+
+use super::hash;
 
 /// An entry as it is stored and sent.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -85,8 +86,7 @@ pub(super) const REFUSED: i64 = 1;
 
 /// Returns the term for a value: 64 bits of its hash, since an index of numbers is small.
 fn term(kind: &str, value: &str) -> i64 {
-    let hash: [u8; 32] =
-        Sha256::new().chain_update(kind).chain_update([0]).chain_update(value).finalize().into();
+    let hash = hash::of(&[kind.as_bytes(), &[0], value.as_bytes()]);
     hash.first_chunk().map_or(ALL, |bytes| i64::from_be_bytes(*bytes))
 }
 

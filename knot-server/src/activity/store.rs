@@ -55,7 +55,7 @@ const TABLES: &str = "
 /// Maximum size of the entries sent at once, in bytes. It must fit into a frame between servers.
 const MAX_BATCH_SIZE: usize = 1 << 20;
 /// Maximum number of entries sent at once.
-const MAX_BATCH_LEN: i64 = 1_000;
+const MAX_BATCH_LEN: i64 = 2_000;
 
 /// The activity log failed.
 #[derive(Debug, thiserror::Error)]

@@ -24,8 +24,8 @@ use knot_core::{
     replica::{CausalityToken, Replica},
     schema::Entity,
 };
+use ring::digest::{SHA256, digest};
 use serde::Deserialize;
-use sha2::{Digest as _, Sha256};
 use uuid::{Uuid, fmt::Hyphenated};
 
 use super::{body::MAX_BODY_SIZE, causality::Shown};
@@ -177,7 +177,7 @@ async fn tag(response: Response, known: Option<&HeaderValue>) -> Response {
 fn etag(shown: Option<&CausalityToken>, body: &[u8]) -> String {
     let version = shown.and_then(|shown| version(shown, body));
     let version = version.map(|version| version.to_text()).unwrap_or_default();
-    format!("\"{version}.{}\"", BASE64_URL_SAFE_NO_PAD.encode(Sha256::digest(body)))
+    format!("\"{version}.{}\"", BASE64_URL_SAFE_NO_PAD.encode(digest(&SHA256, body)))
 }
 
 /// Returns the version of the resource that a response shows, if it shows a single one. The token

@@ -2,10 +2,9 @@
 
 use std::{collections::BTreeMap, time::Duration};
 
-use sha2::{Digest as _, Sha256};
-
 use super::{Batch, Core, Effects, SyncInput, into_messages, wire_size};
 use crate::{
+    digest,
     id::ServerId,
     record::{Record, Tombstone},
     sync::{
@@ -61,8 +60,12 @@ impl Core {
 
     /// Forwards the pushed updates of a committed batch.
     pub(super) fn forward(&mut self, now: Duration, batch: &Batch, effects: &mut Effects) {
+        // A small cluster saves hashing and remembering each change.
+        if batch.received_from.is_empty() && !self.gossip.needs_ids() {
+            return;
+        }
         let mut pushed: BTreeMap<(ServerId, u8), Vec<(UpdateId, SizedUpdates)>> = BTreeMap::new();
-        // Only build updates that will be forwarded. In a small cluster, there are none.
+        // Only build updates that will be forwarded.
         batch.each_new(|id, part| match batch.received_from.get(&id) {
             Some(from) => pushed.entry(*from).or_default().push((id, part())),
             None => self.gossip.holds(id),
@@ -169,8 +172,7 @@ fn ids(updates: &Updates) -> impl Iterator<Item = UpdateId> {
 
 /// Returns the id of a change. Its hash covers the bytes after the magic and the checksum.
 fn change_id(key: ItemKey, change: &[u8]) -> UpdateId {
-    let hash = Sha256::digest(change.get(8..).unwrap_or_default());
-    (key, short_digest(&hash.into()))
+    (key, short_digest(&digest::of(change.get(8..).unwrap_or_default())))
 }
 
 fn tombstone_id(tombstone: &Tombstone) -> UpdateId {

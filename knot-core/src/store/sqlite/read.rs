@@ -60,7 +60,7 @@ fn document(row: &Row<'_>, doc: DocId, stale: bool) -> Result<StoredDocument, ru
         return Ok(unread);
     }
     let (heads, view): (Vec<u8>, Vec<u8>) = (row.get(2)?, row.get(3)?);
-    let intact = checksum::of_document(doc, &heads, &view, schema) == row.get::<_, Vec<u8>>(5)?;
+    let intact = row.get::<_, Vec<u8>>(5)? == checksum::of_document(doc, &heads, &view, schema);
     if intact && let (Ok(heads), Ok(view)) = (wire::decode(&heads), wire::decode(&view)) {
         return Ok(StoredDocument { doc, heads, view: Some(std::sync::Arc::new(view)), schema });
     }
@@ -104,7 +104,7 @@ fn records(connection: &Connection, contents: &mut Contents) -> Result<(), rusql
 /// Decodes a row that begins with a body and its checksum. Returns `None` if it is damaged.
 fn body<T: DeserializeOwned>(row: &Row<'_>, table: &str) -> Result<Option<T>, rusqlite::Error> {
     let (body, sum): (Vec<u8>, Vec<u8>) = (row.get(0)?, row.get(1)?);
-    let decoded = wire::decode(&body).ok().filter(|_| checksum::of_body(&body) == sum);
+    let decoded = wire::decode(&body).ok().filter(|_| sum == checksum::of_body(&body));
     if decoded.is_none() {
         tracing::error!(table, "damaged row, which is skipped");
     }
@@ -142,7 +142,7 @@ pub(super) fn stored(
     let rows = query.query_map(params![key, first], |row| {
         let bytes = Bytes::from(row.get::<_, Vec<u8>>(2)?);
         let mut change = StoredChange { number: row.get(0)?, layer: row.get(1)?, bytes };
-        if checksum::of_change(doc, &change) != row.get::<_, Vec<u8>>(3)? {
+        if row.get::<_, Vec<u8>>(3)? != checksum::of_change(doc, &change) {
             // An empty change is invalid, but keeps its number in use.
             change.bytes.clear();
         }
@@ -163,7 +163,7 @@ fn base(
         .query_row([key], |row| Ok((row.get(0)?, row.get(1)?, row.get(2)?)))
         .optional()?;
     let intact = row.filter(|(first, bytes, stored): &(u32, Vec<u8>, Vec<u8>)| {
-        checksum::of_base(doc, *first, bytes) == *stored
+        *stored == checksum::of_base(doc, *first, bytes)
     });
     Ok(intact.map(|(first, bytes, _)| (first, bytes.into())))
 }
@@ -182,7 +182,7 @@ fn chunks(
     let (mut chunks, mut damaged) = (BTreeMap::new(), false);
     while let Some(row) = rows.next()? {
         let (bytes, stored): (Vec<u8>, Vec<u8>) = (row.get(1)?, row.get(2)?);
-        if checksum::of_chunk(doc, row.get(0)?, &bytes) == stored {
+        if stored == checksum::of_chunk(doc, row.get(0)?, &bytes) {
             chunks.insert(row.get(0)?, bytes.into());
         } else {
             damaged = true;

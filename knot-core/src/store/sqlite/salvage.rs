@@ -140,7 +140,7 @@ enum Part {
     /// Several changes can have had one number, before and after a compaction.
     Change {
         number: u32,
-        checksum: Vec<u8>,
+        checksum: checksum::Checksum,
     },
 }
 

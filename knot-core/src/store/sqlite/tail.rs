@@ -10,7 +10,8 @@ use bytes::Bytes;
 use rusqlite::{Connection, params};
 
 use super::{
-    checksum, doc_id, read,
+    checksum::{self, Summed},
+    doc_id, read,
     write::{self, Failure},
 };
 use crate::{
@@ -32,7 +33,7 @@ const MAX_TAIL_BYTES: usize = 8 << 20;
 
 #[derive(Debug, Default)]
 pub(super) struct Tail {
-    changes: BTreeMap<DocId, Vec<StoredChange>>,
+    changes: BTreeMap<DocId, Vec<Summed>>,
     /// States still to be written, of documents with changes in the tail and of some others.
     documents: BTreeMap<DocId, StoredDocument>,
     /// The documents that were written last, newest last, with repetitions.
@@ -55,9 +56,10 @@ impl Tail {
             let Some(doc) = doc_id(row.get(0)?, row.get(1)?) else { continue };
             let bytes = Bytes::from(row.get::<_, Vec<u8>>(4)?);
             let change = StoredChange { number: row.get(2)?, layer: row.get(3)?, bytes };
-            if checksum::of_change(doc, &change) == row.get::<_, Vec<u8>>(5)? {
+            let sum = checksum::of_change(doc, &change);
+            if row.get::<_, Vec<u8>>(5)? == sum {
                 tail.touch([doc]);
-                tail.push(doc, change);
+                tail.push(doc, (change, sum));
             } else {
                 tracing::error!(%doc, "damaged change, which is skipped");
             }
@@ -65,10 +67,10 @@ impl Tail {
         Ok(tail)
     }
 
-    fn push(&mut self, doc: DocId, change: StoredChange) {
+    fn push(&mut self, doc: DocId, (change, sum): Summed) {
         self.count += 1;
         self.bytes += change.bytes.len();
-        self.changes.entry(doc).or_default().push(change);
+        self.changes.entry(doc).or_default().push((change, sum));
     }
 
     fn touch(&mut self, docs: impl IntoIterator<Item = DocId>) {
@@ -123,23 +125,24 @@ impl Tail {
 
     /// Adds the tail's changes of a document to `stored`.
     pub(super) fn add_to(&self, doc: DocId, stored: &mut Stored) {
-        stored.changes.extend(self.changes.get(&doc).into_iter().flatten().cloned());
+        let changes = self.changes.get(&doc).into_iter().flatten();
+        stored.changes.extend(changes.map(|(change, _)| change.clone()));
     }
 
     /// Appends new changes to the table.
-    pub(super) fn append(&self, tx: &Connection, transaction: &Transaction) -> Result<(), Failure> {
+    pub(super) fn append(tx: &Connection, changes: &[(DocId, Summed)]) -> Result<(), Failure> {
         let mut insert = tx.prepare_cached(
             "INSERT INTO tail (kind, uuid, number, layer, bytes, sum)
              VALUES (?1, ?2, ?3, ?4, ?5, ?6)",
         )?;
-        for (doc, change) in &transaction.changes {
+        for (doc, (change, sum)) in changes {
             insert.execute(params![
                 doc.kind.as_str(),
                 doc.uuid.as_bytes(),
                 change.number,
                 change.layer,
                 change.bytes.as_ref(),
-                checksum::of_change(*doc, change)
+                sum
             ])?;
         }
         Ok(())
@@ -150,6 +153,7 @@ impl Tail {
         &self,
         tx: &Connection,
         transaction: &Transaction,
+        changes: &[(DocId, Summed)],
     ) -> Result<(), Failure> {
         let written: BTreeSet<_> = transaction.documents.iter().map(|one| one.doc).collect();
         let newer = |doc: &DocId| written.contains(doc);
@@ -165,7 +169,7 @@ impl Tail {
         for (doc, changes) in &self.changes {
             write::changes(tx, doc, changes)?;
         }
-        for run in transaction.changes.chunk_by(|(a, _), (b, _)| a == b) {
+        for run in changes.chunk_by(|(a, _), (b, _)| a == b) {
             let Some((doc, _)) = run.first() else { continue };
             write::changes(tx, doc, run.iter().map(|(_, change)| change))?;
         }
@@ -175,14 +179,19 @@ impl Tail {
     }
 
     /// Updates the tail after a transaction became durable.
-    pub(super) fn committed(&mut self, transaction: &Transaction, merged: bool) {
+    pub(super) fn committed(
+        &mut self,
+        transaction: &Transaction,
+        changes: Vec<(DocId, Summed)>,
+        merged: bool,
+    ) {
         self.touch(transaction.touched());
         if merged {
             *self = Self { touched: std::mem::take(&mut self.touched), ..Self::default() };
             return;
         }
-        for (doc, change) in &transaction.changes {
-            self.push(*doc, change.clone());
+        for (doc, change) in changes {
+            self.push(doc, change);
         }
         for document in &transaction.documents {
             self.documents.insert(document.doc, document.clone());

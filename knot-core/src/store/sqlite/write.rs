@@ -5,10 +5,10 @@ use std::error::Error as StdError;
 use rusqlite::{Connection, OptionalExtension as _, params};
 use serde::Serialize;
 
-use super::checksum;
+use super::checksum::{self, Checksum, Summed};
 use crate::{
     clock::Timestamp,
-    doc::{Compaction, StoredChange},
+    doc::Compaction,
     id::DocId,
     record::{Record, Tombstone},
     store::{MAX_RECENT_DOCUMENTS, StoredDocument, Transaction},
@@ -66,14 +66,13 @@ pub(super) fn mark_stale(tx: &Connection, doc: &DocId) -> Result<(), Failure> {
 pub(super) fn changes<'a>(
     tx: &Connection,
     doc: &DocId,
-    changes: impl IntoIterator<Item = &'a StoredChange>,
+    changes: impl IntoIterator<Item = &'a Summed>,
 ) -> Result<(), Failure> {
     let Some(key) = key(tx, doc)? else { return Ok(()) };
     let mut replace = tx.prepare_cached(
         "REPLACE INTO changes (document, number, layer, bytes, sum) VALUES (?1, ?2, ?3, ?4, ?5)",
     )?;
-    for change in changes {
-        let sum = checksum::of_change(*doc, change);
+    for (change, sum) in changes {
         replace.execute(params![key, change.number, change.layer, change.bytes.as_ref(), sum])?;
     }
     Ok(())
@@ -153,7 +152,7 @@ fn put_record(tx: &Connection, record: &Record) -> Result<(), Failure> {
     Ok(())
 }
 
-fn body<T: Serialize>(value: &T) -> Result<(Vec<u8>, Vec<u8>), wire::Error> {
+fn body<T: Serialize>(value: &T) -> Result<(Vec<u8>, Checksum), wire::Error> {
     let body = wire::encode(value)?;
     let sum = checksum::of_body(&body);
     Ok((body, sum))

@@ -70,7 +70,7 @@ impl Keys {
                 ..,
             ] => {
                 let (doc, schema) = (doc(kind, uuid)?, u32::try_from(*schema).ok()?);
-                let intact = checksum::of_document(doc, heads, view, schema) == *sum;
+                let intact = **sum == checksum::of_document(doc, heads, view, schema);
                 let heads = wire::decode(heads).ok().filter(|_| intact)?;
                 let deleted_since = if let Int(at) = since { Some(Timestamp(*at)) } else { None };
                 let View { fields, .. } = wire::decode(view).ok()?;
@@ -78,16 +78,16 @@ impl Keys {
             }
             [Null, Text(kind), Blob(uuid), Int(number), Int(layer), Blob(bytes), Blob(sum), ..] => {
                 let (doc, change) = (doc(kind, uuid)?, change(*number, *layer, bytes)?);
-                (checksum::of_change(doc, &change) == *sum).then_some(Item::Change(doc, change))
+                (**sum == checksum::of_change(doc, &change)).then_some(Item::Change(doc, change))
             }
             [Int(key), Int(number), Int(layer), Blob(bytes), Blob(sum), ..] => {
                 let change = change(*number, *layer, bytes)?;
-                let doc = self.find(*key, |doc| checksum::of_change(doc, &change) == *sum)?;
+                let doc = self.find(*key, |doc| **sum == checksum::of_change(doc, &change))?;
                 Some(Item::Change(doc, change))
             }
             [Int(key), Int(layer), Blob(bytes), Blob(sum), ..] => {
                 let layer = u32::try_from(*layer).ok()?;
-                let doc = self.find(*key, |doc| checksum::of_chunk(doc, layer, bytes) == *sum)?;
+                let doc = self.find(*key, |doc| **sum == checksum::of_chunk(doc, layer, bytes))?;
                 Some(Item::Chunk(doc, layer, bytes.clone()))
             }
             [Text(_), Blob(_), Blob(_), Blob(body), Blob(sum), ..] => {
@@ -109,5 +109,5 @@ fn change(number: i64, layer: i64, bytes: &Bytes) -> Option<StoredChange> {
 }
 
 fn decode<T: DeserializeOwned>(body: &[u8], sum: &[u8]) -> Option<T> {
-    wire::decode(body).ok().filter(|_| checksum::of_body(body) == sum)
+    wire::decode(body).ok().filter(|_| sum == checksum::of_body(body))
 }

@@ -56,7 +56,7 @@ pub(super) fn history(connection: &Connection, doc: DocId) -> Result<History, Er
     let mut chunks = chunks.query(id)?;
     while let Some(row) = chunks.next()? {
         let bytes: Vec<u8> = row.get(1)?;
-        if checksum::of_body(&bytes) == row.get::<_, Vec<u8>>(2)? {
+        if row.get::<_, Vec<u8>>(2)? == checksum::of_body(&bytes) {
             stored.chunks.insert(row.get(0)?, bytes.into());
         } else {
             stored.damaged = true;
