@@ -7,11 +7,12 @@
 //! `now` is the time since any fixed moment.
 
 mod compare;
+mod former;
+mod pulls;
 
-use std::{
-    collections::{BTreeMap, btree_map::Entry},
-    time::Duration,
-};
+use std::{collections::BTreeMap, time::Duration};
+
+use former::FormerStates;
 
 use super::{
     message::Message,
@@ -35,10 +36,6 @@ const PULL_TIMEOUT: Duration = Duration::from_secs(2);
 /// The maximum number of peers to compare with, or pull from, at a time. Comparisons that others
 /// start are ignored.
 const MAX_COMPARISONS: usize = 4;
-/// The maximum number of items in one `Pull`.
-const MAX_PULL_ITEMS: usize = 512;
-/// The maximum number of open pulls from one peer.
-const MAX_OPEN_PULLS: usize = 4;
 /// The maximum number of items remembered as missing, for each peer.
 const MAX_WANTED_ITEMS: usize = 1 << 17;
 
@@ -122,11 +119,14 @@ impl Peer {
 pub struct AntiEntropy {
     me: ServerId,
     tree: Tree,
+    former: FormerStates,
     peers: BTreeMap<ServerId, Peer>,
     /// The requested items, each with the peer that it was requested from.
     in_flight: BTreeMap<ItemKey, ServerId>,
     /// When updates were last spreading.
     spreading: Option<Duration>,
+    /// When updates were last exchanged with any peer.
+    last_update: Option<Duration>,
     /// The number of the last pull.
     number: u32,
     /// The number of the last comparison, used as the salt of its sums.
@@ -141,9 +141,11 @@ impl AntiEntropy {
         Self {
             me,
             tree: Tree::default(),
+            former: FormerStates::default(),
             peers: BTreeMap::new(),
             in_flight: BTreeMap::new(),
             spreading: None,
+            last_update: None,
             number: 0,
             salt: 0,
             last_tick: None,
@@ -198,6 +200,7 @@ impl AntiEntropy {
             Input::Updates(id) => {
                 if let Some(peer) = self.peers.get_mut(&id) {
                     peer.last_update = Some(now);
+                    self.last_update = Some(now);
                 }
                 Vec::new()
             }
@@ -212,7 +215,12 @@ impl AntiEntropy {
                 Vec::new()
             }
             Input::Put(key, digest) => {
-                self.tree.put(key, digest);
+                // Without a peer, no update is on its way.
+                if let Some(before) = self.tree.replace(key, digest)
+                    && !self.peers.is_empty()
+                {
+                    self.former.insert(key, before);
+                }
                 let asked = self.in_flight.get(&key);
                 if let Some(peer) = asked.and_then(|peer| self.peers.get_mut(peer)) {
                     peer.progress = true;
@@ -229,6 +237,7 @@ impl AntiEntropy {
             return Vec::new();
         }
         self.last_tick = Some(now);
+        self.former.tick(now);
         let (mut outputs, mut stalled) = (Vec::new(), Vec::new());
         for peer in self.peers.values_mut() {
             peer.comparing = peer.comparing.filter(|at| now <= *at + COMPARISON_TIMEOUT);
@@ -339,92 +348,6 @@ impl AntiEntropy {
         let others = self.peers.values_mut().filter(|peer| !quiet && peer.differs_since.is_some());
         others.for_each(|peer| peer.differs_since = Some(now));
         vec![Output::Send(id, self.first_step())]
-    }
-
-    fn want(
-        &mut self,
-        now: Duration,
-        id: ServerId,
-        items: impl IntoIterator<Item = (ItemKey, u64)>,
-    ) {
-        let Some(peer) = self.peers.get_mut(&id) else { return };
-        if peer.wanted.is_empty() && !peer.is_quiet(now, self.spreading) {
-            peer.pull_after = now + QUIET_PERIOD;
-        }
-        for (key, digest) in items {
-            if self.tree.item(key) != Some(digest) && peer.wanted.len() < MAX_WANTED_ITEMS {
-                peer.wanted.insert(key, digest);
-            }
-        }
-    }
-
-    /// Requests missing items from a peer, except those already requested from another, within the
-    /// limits.
-    fn pull(&mut self, now: Duration, id: ServerId) -> Vec<Output> {
-        let Some(peer) = self.peers.get_mut(&id) else { return Vec::new() };
-        let mut outputs = Vec::new();
-        if now < peer.pull_after {
-            return outputs;
-        }
-        while peer.pulls.len() < MAX_OPEN_PULLS && !peer.wanted.is_empty() {
-            let (mut keys, mut done) = (Vec::new(), Vec::new());
-            // Start at a different key for each peer, so that several peers share the work.
-            let start = ItemKey::from_bytes(*id.0.as_bytes());
-            let wanted = peer.wanted.range(start..).chain(peer.wanted.range(..start));
-            for (key, digest) in wanted {
-                if self.tree.item(*key) == Some(*digest) {
-                    done.push(*key);
-                } else if let Entry::Vacant(entry) = self.in_flight.entry(*key) {
-                    entry.insert(id);
-                    keys.push(*key);
-                }
-                if keys.len() == MAX_PULL_ITEMS {
-                    break;
-                }
-            }
-            for key in keys.iter().chain(&done) {
-                peer.wanted.remove(key);
-            }
-            if keys.is_empty() {
-                break;
-            }
-            if peer.pulls.is_empty() {
-                peer.last_pull_progress = now;
-            }
-            self.number = following(self.number);
-            peer.pulls.insert(self.number, keys.clone());
-            outputs.push(Output::Pull(id, self.number, keys));
-        }
-        outputs
-    }
-
-    fn pulled(
-        &mut self,
-        now: Duration,
-        id: ServerId,
-        number: u32,
-        rest: Vec<ItemKey>,
-    ) -> Vec<Output> {
-        let Some(peer) = self.peers.get_mut(&id) else { return Vec::new() };
-        let Some(keys) = peer.pulls.remove(&number) else { return Vec::new() };
-        peer.last_pull_progress = now;
-        peer.comparing = None;
-        for key in rest.into_iter().filter(|key| keys.contains(key)) {
-            // The digest is no longer known. Use one that differs from ours, so that the item is
-            // requested.
-            peer.wanted.insert(key, !self.tree.item(key).unwrap_or_default());
-        }
-        self.release(BTreeMap::from([(number, keys)]));
-        let more = self.pull(now, id);
-        let busy = self.peers.get(&id).is_some_and(Peer::is_busy);
-        if busy { more } else { vec![self.send_root(id)] }
-    }
-
-    /// Frees the items of ended pulls, so that they can be requested from other peers.
-    fn release(&mut self, pulls: BTreeMap<u32, Vec<ItemKey>>) {
-        for key in pulls.into_values().flatten() {
-            self.in_flight.remove(&key);
-        }
     }
 
     fn send_root(&mut self, to: ServerId) -> Output {

@@ -79,6 +79,17 @@ fn read(sim: &Simulation, at: usize, n: u64) -> Option<String> {
 }
 
 #[test]
+fn concurrent_edits_share_their_requests_for_confirmation() {
+    let mut sim = linked(2);
+    let requests: Vec<_> = (0..50).map(|n| sim.ask_durable(0, write(n, "a"), 2, TIMEOUT)).collect();
+    for request in requests {
+        assert_eq!(outcome(&mut sim, request), Outcome::Done);
+    }
+    let sent = sim.traffic().messages("AckRequest");
+    assert!(sent < 25, "{sent} requests");
+}
+
+#[test]
 fn durability_is_confirmed_after_the_others_have_committed() {
     let mut sim = linked(3);
     let request = sim.ask_durable(0, write(1, "a"), 3, TIMEOUT);

@@ -10,7 +10,10 @@ use std::{
 
 use knot_core::{
     id::{ChangeHash, ServerId},
-    sync::{AntiEntropy, Buckets, Input, ItemKey, Items, Message, Nodes, Output, Prefix, Want},
+    sync::{
+        AntiEntropy, Buckets, Input, ItemKey, Items, Message, Nodes, Output, Prefix, Want,
+        short_digest,
+    },
     wire,
 };
 use negentropy::{Id, Negentropy, NegentropyStorageVector};
@@ -359,4 +362,22 @@ fn items_offered_by_several_peers_are_pulled_once() {
     }
     assert_eq!(requested.len(), 4_000, "pulls to three peers must cover all items");
     assert!(requested.values().all(|times| *times == 1));
+}
+
+#[test]
+fn a_state_that_was_lost_is_pulled_even_while_updates_flow() {
+    let (key, whole) = item(0, 1);
+    let mut side = Side::new(9, Set::from([(key, whole)]));
+    let peer = ServerId(Uuid::from_u128(1));
+    side.anti_entropy.handle(Duration::ZERO, Input::PeerUp(peer));
+    side.put(key, item(0, 0).1);
+    let offer = Message::Offer(Items::new(&[(ItemKey::from_bytes(key), short_digest(&whole))]));
+    let pulls_at = |now: &Duration| {
+        let inputs = [Input::Updates(peer), Input::Message(peer, offer.clone()), Input::Tick];
+        let mut outputs =
+            inputs.into_iter().flat_map(|input| side.anti_entropy.handle(*now, input));
+        outputs.any(|output| matches!(output, Output::Pull(..)))
+    };
+    let first = (0..100).map(|tenths| SECOND * tenths / 10).find(pulls_at).unwrap();
+    assert!((2 * SECOND..5 * SECOND).contains(&first), "{first:?}");
 }

@@ -184,7 +184,16 @@ impl Core {
         let wait = self.acks.waits.entry(edit.clone()).or_default();
         wait.held_here = held_here;
         wait.waiters.push(Waiter { servers, until: now + bound, reply });
-        effects.sends.push((peers, Message::AckRequest(vec![edit])));
+        // The edits of one step share a request, and so their acknowledgements share a reply.
+        let fits = |edits: &[DocHeads]| {
+            edits.iter().chain([&edit]).map(|edit| edit.heads.len()).sum::<usize>() <= MAX_HEADS
+        };
+        match effects.sends.last_mut() {
+            Some((to, Message::AckRequest(edits))) if *to == peers && fits(edits) => {
+                edits.push(edit)
+            }
+            _ => effects.sends.push((peers, Message::AckRequest(vec![edit]))),
+        }
     }
 
     /// Acknowledges the edits that this server holds, and defers the others.

@@ -257,6 +257,10 @@ impl Core {
             heads.iter().try_fold(true, |all, head| Ok(all && document.holds(head)?))
         };
         let Self { cache, store, .. } = self;
+        // Even a shortened document has its last few changes.
+        if cache.peek(doc).is_some_and(|document| all(document) == Ok(true)) {
+            return true;
+        }
         let Ok(document) = cache.get_whole(&mut **store, doc, Some(&shown)) else { return false };
         all(document).unwrap_or_else(|LayersNotLoaded| {
             let complete = cache.read(&mut **store, doc, Some(&shown), true);
@@ -322,6 +326,10 @@ impl Core {
     /// Returns the held changes of a document that a peer with the changes `have` lacks.
     fn changes_since(&mut self, doc: DocId, have: &[ChangeHash]) -> Result<Vec<Bytes>, StoreError> {
         let shown = self.heads_shown(doc);
+        let has_all = |shown: &[ChangeHash]| shown.iter().all(|head| have.contains(head));
+        if !have.is_empty() && shown.as_deref().is_some_and(has_all) {
+            return Ok(Vec::new());
+        }
         let Self { cache, store, .. } = self;
         if have.is_empty()
             && cache.peek(doc).is_none()

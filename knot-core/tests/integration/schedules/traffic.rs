@@ -35,6 +35,19 @@ fn a_replica_keeps_up_with_continuous_edits() {
 }
 
 #[test]
+fn updates_that_are_on_their_way_are_not_pulled() {
+    let mut sim = simulation(3);
+    sim.settle().unwrap();
+    for n in 0..3_000 {
+        sim.ask(0, set_name(n % 40, &n.to_string()));
+        sim.run(Duration::from_millis(5)).unwrap();
+    }
+    assert!(sim.traffic().messages("Offer") > 0, "no comparison has found a difference");
+    let pulled = |at| sim.replica(at).unwrap().statistics().pulled.values().sum::<u64>();
+    assert_eq!([0, 1, 2].map(pulled), [0; 3]);
+}
+
+#[test]
 fn servers_with_full_disks_do_not_exchange_messages_endlessly() {
     let mut sim = simulation(2);
     perform(&mut sim, 0, set_name(1, "it"));
