@@ -4,6 +4,7 @@
 //! on a driver and publishes the result in this server's record. Any server may change the desired
 //! state; only the home acts on it.
 
+mod affected;
 pub mod backups;
 mod builds;
 mod context;

@@ -15,7 +15,7 @@ use knot_core::{
         ObservedState, Server, ServerStatus, Space, SpaceBackups, SpaceStatus, Template, User,
     },
     net::Net,
-    replica::{Changed, Replica},
+    replica::{Changed, Doc, Replica},
     schema::Entity as _,
 };
 use tokio::{
@@ -26,7 +26,7 @@ use tokio_util::sync::CancellationToken;
 use uuid::Uuid;
 
 use super::{
-    Options, backups,
+    Options, affected, backups,
     builds::Builds,
     context::Context,
     drivers::{Kept, Platform},
@@ -35,7 +35,6 @@ use super::{
     freshness::DataFreshness,
     helpers::Helpers,
     home_queries::HomeQueryServer,
-    indexes::Among,
     logs::Logs,
     survey,
     usage::Usages,
@@ -161,8 +160,8 @@ async fn manage(context: Arc<Context>) {
                     Space::KIND | SpaceBackups::KIND => wake(&context, &mut workers, &mut tasks, subject.uuid),
                     // The template has the schedule and the maximum uptime, the owner has the time
                     // zone.
-                    Template::KIND => wake_all(&context, &workers, Among::Template(Id::from_uuid(subject.uuid))),
-                    User::KIND => wake_all(&context, &workers, Among::Owner(Id::from_uuid(subject.uuid))),
+                    Template::KIND => wake_all(&workers, &affected::by_template(&context.replica, Id::from_uuid(subject.uuid))),
+                    User::KIND => wake_all(&workers, &affected::by_owner(&context.replica, Id::from_uuid(subject.uuid))),
                     _ => wake_shared(&context, &workers),
                 }
             }
@@ -209,9 +208,9 @@ fn differing(
 }
 
 /// Wakes the workers of a group of spaces.
-fn wake_all(context: &Context, workers: &HashMap<Uuid, Arc<Notify>>, among: Among) {
-    let spaces = among.list(&context.replica).into_iter();
+fn wake_all(workers: &HashMap<Uuid, Arc<Notify>>, spaces: &[Doc<Space>]) {
     spaces
+        .iter()
         .filter_map(|space| workers.get(&space.id().uuid()))
         .for_each(|worker| worker.notify_one());
 }
