@@ -244,9 +244,11 @@ impl Sshd {
         let port = std::net::TcpListener::bind("127.0.0.1:0")?.local_addr()?.port();
         let text = format!(
             "Port {port}\nListenAddress {host}\nHostKey {}\nAuthorizedKeysFile {}\nPidFile none\nUsePAM no\nStrictModes no\n\
-             PermitRootLogin yes\n",
+             PermitRootLogin yes\nSetEnv HOME={}\n",
             at("host").display(),
             at("authorized").display(),
+            // Otherwise the shell would run the user's start-up files, which a space does not have.
+            directory.path().display(),
         );
         fs::write(at("config"), text)?;
         let process = Command::new("env")
