@@ -115,7 +115,9 @@ impl Replica {
         let open: Vec<_> = seen.0.iter_mut().filter(|entry| entry.absence.is_some()).collect();
         if !open.is_empty() {
             let deadline = Instant::now() + bound;
-            timeout_at(deadline + GRACE, self.settle(open, &is_reachable, deadline)).await.ok();
+            // Boxed, so that callers who lack nothing need no room for it.
+            let settled = Box::pin(self.settle(open, &is_reachable, deadline));
+            timeout_at(deadline + GRACE, settled).await.ok();
         }
         seen.remove_expired(Timestamp::now());
         let (mut servers, mut missing) = (None, Vec::new());

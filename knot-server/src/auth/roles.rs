@@ -1,6 +1,6 @@
 //! Named permissions, and the built-in roles that grant them.
 
-use std::{collections::BTreeSet, fmt};
+use std::{collections::BTreeSet, fmt, sync::LazyLock};
 
 use knot_core::{id::Id, model::Role, replica::Replica};
 
@@ -197,8 +197,10 @@ pub(crate) fn requires_second_factor(replica: &Replica, role: &str) -> bool {
 /// Returns the id of the document that says whether a built-in role requires a second factor. It
 /// exists only if an admin has ever required one.
 pub(crate) fn built_in_document(role: &str) -> Option<Id<Role>> {
-    let built_in = BUILT_IN.iter().any(|built_in| built_in.name == role);
-    built_in.then(|| Role::id_of(role, 0))
+    // Each request needs them, and each is a hash.
+    static IDS: LazyLock<Vec<Id<Role>>> =
+        LazyLock::new(|| BUILT_IN.iter().map(|built_in| Role::id_of(built_in.name, 0)).collect());
+    BUILT_IN.iter().zip(&*IDS).find(|(built_in, _)| built_in.name == role).map(|(_, id)| *id)
 }
 
 /// Returns the names of roles, as in [`of_role`]. Leaves out those that were deleted.

@@ -22,15 +22,18 @@ const SIGN_IN_PAGES: &str = "/sign-in/";
 /// Runs a request. If it succeeds, waits for the copies of its writes, and adds their number to the
 /// response.
 pub(crate) async fn wait(app: &App, request: Request, next: impl Next) -> Response {
-    if request.method().is_safe() && !request.uri().path().starts_with(SIGN_IN_PAGES) {
-        return next.run(request).await;
-    }
+    let only_reads = request.method().is_safe() && !request.uri().path().starts_with(SIGN_IN_PAGES);
     let preferred = preferred(request.headers());
+    // One future for all branches. Otherwise each request would need room for two.
+    let handled = std::pin::pin!(next.run(request));
+    if only_reads {
+        return handled.await;
+    }
     let wanted = preferred.unwrap_or_else(|| copies::by_default(app));
     if wanted == 1 && preferred.is_none() {
-        return next.run(request).await;
+        return handled.await;
     }
-    let (mut response, mut writes) = Writes::of(std::pin::pin!(next.run(request))).await;
+    let (mut response, mut writes) = Writes::of(handled).await;
     if response.status().is_client_error() || response.status().is_server_error() {
         return response;
     }
@@ -42,7 +45,7 @@ pub(crate) async fn wait(app: &App, request: Request, next: impl Next) -> Respon
     if writes.is_empty() {
         return response;
     }
-    let copies = copies::wait(app, &writes, wanted).await;
+    let copies = Box::pin(copies::wait(app, &writes, wanted)).await;
     response.headers_mut().insert(COPIES_HEADER, copies.into());
     if preferred == Some(copies)
         && let Ok(applied) = HeaderValue::try_from(format!("{PREFER_COPIES}={copies}"))

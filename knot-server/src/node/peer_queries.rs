@@ -100,7 +100,11 @@ async fn answer(stream: AppStream, node: Node, spaces: HomeQueryServer) {
             PeerQuery::Home(query) => spaces.answer(&query, &mut send).await,
             PeerQuery::Copy { request } => spaces.copy(request, &mut send, receive).await,
             PeerQuery::Log(query) => {
-                reply(&mut send, node.activity.answer(peer, query).await).await
+                let entries = node.activity.answer(peer, query).await;
+                let frame =
+                    wire::encode_frame(&entries, MAX_PEER_FRAME).map_err(io::Error::other)?;
+                // Without another copy: the frame can have a megabyte.
+                Ok(send.write_chunk(frame.into()).await?)
             }
             PeerQuery::Holds { token } => {
                 let token = CausalityToken::from_text(&token).map_err(io::Error::other)?;

@@ -1,6 +1,6 @@
 //! Edits and shares spaces.
 
-use std::collections::BTreeSet;
+use std::{collections::BTreeSet, pin::pin};
 
 use knot_api::EditSpace;
 use knot_core::{
@@ -53,7 +53,8 @@ pub(crate) async fn edit(
     check(app, &space, &wanted)?;
     let depends_on = wanted.depends_on.as_ref();
     let depends_on = depends_on.map(|keys| dependencies(app, caller, &space, keys)).transpose()?;
-    let write = change_since(app, caller, &space, base, move |edit| {
+    // Boxed, because each future on the way to the replica would hold a copy of it.
+    let apply = Box::new(move |edit: &mut Edit<'_, Space>| {
         if let Some(name) = wanted.name {
             edit.set(Space::name, name);
         }
@@ -79,6 +80,7 @@ pub(crate) async fn edit(
             }
         }
     });
+    let write = pin!(change_since(app, caller, &space, base, apply));
     while_holding(&app.replica, claims, write).await
 }
 

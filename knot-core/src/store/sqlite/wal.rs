@@ -5,7 +5,7 @@
 
 use std::{
     fs,
-    io::{self, Seek as _, SeekFrom, Write as _},
+    io::{self, IoSlice, Seek as _, SeekFrom, Write as _},
     path::{Path, PathBuf},
 };
 
@@ -47,8 +47,9 @@ pub(super) fn pad(log: &Path, padded: u64) -> io::Result<u64> {
     if length == padded {
         return Ok(length);
     }
-    file.write_all(&vec![0; PADDING])?;
-    Ok(length + PADDING as u64)
+    // One small buffer many times: a large one would cost a page fault for each of its pages.
+    let zeros = [IoSlice::new(&[0; PAGE_SIZE]); PADDING / PAGE_SIZE];
+    Ok(length + file.write_vectored(&zeros)? as u64)
 }
 
 /// Returns an error if SQLite would drop commits that were acknowledged.

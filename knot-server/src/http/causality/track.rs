@@ -70,7 +70,8 @@ impl Client {
 /// Runs a request once this server holds what its client has seen, or cannot get it.
 pub(crate) async fn track(app: &App, request: Request, next: impl Next) -> Response {
     if UNTRACKED.iter().any(|path| request.uri().path().starts_with(path)) {
-        return next.run(request).await;
+        // Boxed, so that other requests need no room for it.
+        return Box::pin(next.run(request)).await;
     }
     let headers = request.headers();
     let prefers_available = preference(headers, PREFER_AVAILABLE).is_some();
