@@ -51,9 +51,12 @@ impl Filter {
         self.0.iter().all(is_known)
     }
 
-    /// Returns the text that an attribute must have, if the filter demands one.
+    /// Returns the text that an attribute, or its main part, must have, if the filter demands one.
     pub(super) fn text_of(&self, attribute: &str) -> Option<&str> {
-        let is_it = |one: &&Comparison| one.path.attribute.eq_ignore_ascii_case(attribute);
+        let is_it = |Comparison { path, .. }: &&Comparison| {
+            path.attribute.eq_ignore_ascii_case(attribute)
+                && path.part.as_ref().is_none_or(|part| part.eq_ignore_ascii_case("value"))
+        };
         self.0.iter().filter(is_it).find_map(|one| one.value.as_str())
     }
 

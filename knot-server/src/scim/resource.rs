@@ -10,7 +10,10 @@ use knot_core::replica::{Committed, Doc};
 use serde_json::{Value, json};
 
 use super::{
-    Attributes, Directory, Input, Scim, ScimError, ScimResult, filter, patch, query::Query,
+    Attributes, Directory, Input, Scim, ScimError, ScimResult,
+    filter::{self, Filter},
+    patch,
+    query::Query,
 };
 use crate::{
     accounts::provider_accounts::{self, Provided},
@@ -31,6 +34,11 @@ pub(super) trait Resource: Provided {
 
     /// Returns the attributes that the provider can write.
     fn attributes(&self, directory: &Directory) -> Attributes;
+
+    /// Returns the resources that may fulfil a filter, if this type has an index of its own for it.
+    fn look_up(_: &Directory, _: &Filter) -> Option<Vec<Doc<Self>>> {
+        None
+    }
 
     /// Writes these attributes to an existing document, or to a new one. Hold the lock on names.
     fn write(
@@ -64,10 +72,20 @@ async fn list<R: Resource>(directory: Directory, query: Query) -> ScimResult {
             all.skip(skipped).take(count).iter().map(|one| show(&directory, one)).collect()
         });
     };
-    // Before a provider creates a resource, it looks for one with the same name or id.
-    let known = ["externalId", R::REQUIRED].into_iter().find_map(|name| filter.text_of(name));
-    let found = known.map_or_else(|| directory.all::<R>(), |text| directory.known_as(text));
+    let found = candidates::<R>(&directory, &filter);
     query.answer(found.iter().map(|one| show(&directory, one)).collect(), R::FILTERED)
+}
+
+/// Returns the resources that may fulfil a filter, sorted by id. A provider sends one for each resource
+/// that it manages, so they come from an index if possible.
+fn candidates<R: Resource>(directory: &Directory, filter: &Filter) -> Vec<Doc<R>> {
+    if let Some(id) = filter.text_of("id") {
+        return directory.find(id).into_iter().collect();
+    }
+    match ["externalId", R::REQUIRED].into_iter().find_map(|name| filter.text_of(name)) {
+        Some(text) => directory.known_as(text),
+        None => R::look_up(directory, filter).unwrap_or_else(|| directory.all()),
+    }
 }
 
 async fn search<R: Resource>(directory: Directory, Input(query): Input<Query>) -> ScimResult {

@@ -10,8 +10,11 @@ use knot_core::{
 use serde_json::{Value, json};
 
 use super::{
-    Attributes, Directory, ScimError, filter::get, required, resource::Resource, schema, text,
-    without_empty,
+    Attributes, Directory, ScimError,
+    filter::{Filter, get},
+    required,
+    resource::Resource,
+    schema, text, without_empty,
 };
 use crate::{
     accounts::{
@@ -47,6 +50,16 @@ impl Resource for User {
             "emails": email.as_slice(),
             "active": (!self.active_omitted).then(|| scim_marks(self).next().is_none()),
         }))
+    }
+
+    fn look_up(directory: &Directory, filter: &Filter) -> Option<Vec<Doc<Self>>> {
+        let text = filter.text_of("emails").or_else(|| filter.text_of("displayName"))?;
+        let index = directory.app.replica.shared_index(|user: &Doc<Self>| {
+            let texts = [&user.email, &user.display_name];
+            let keys = |provider| texts.map(|text| (provider, text.to_lowercase()));
+            Vec::from_iter(user.provider.into_iter().flat_map(keys))
+        });
+        Some(index.key((directory.provider.id(), text.to_lowercase())).take(usize::MAX).docs)
     }
 
     async fn write(

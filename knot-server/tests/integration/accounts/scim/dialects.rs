@@ -11,6 +11,37 @@ const USER: &str = "urn:ietf:params:scim:schemas:core:2.0:User";
 const ENTERPRISE: &str = "urn:ietf:params:scim:schemas:extension:enterprise:2.0:User";
 
 #[tokio::test]
+async fn each_filter_finds_its_users_once() {
+    let server = start_server().await;
+    let entra = Directory::add(&server.root().await).await;
+    let mut ids = Vec::new();
+    for (name, shown, email) in
+        [("a", "A@example.org", "a@example.org"), ("b", "Bo", "b@example.org")]
+    {
+        let emails = json!([{"type": "work", "value": email}]);
+        let user = json!({"userName": name, "displayName": shown, "emails": emails});
+        ids.push(entra.create("Users", user).await);
+    }
+    for (filter, expected) in [
+        (r#"emails eq "A@example.org""#, "a"),
+        (r#"emails.value eq "b@example.org""#, "b"),
+        (r#"emails[type eq "home"].value eq "b@example.org""#, ""),
+        (r#"emails.type eq "work""#, "ab"),
+        (r#"emails.type eq "work" and displayName eq "bo""#, "b"),
+        (r#"displayName eq "b@example.org""#, ""),
+        (&format!(r#"id eq "{}""#, ids[1]), "b"),
+        (&format!(r#"id eq "{}" and userName eq "a""#, ids[1]), ""),
+        (r#"id eq "b""#, ""),
+    ] {
+        let list = entra.get(&format!("Users?filter={filter}")).await.ok();
+        let users = list["Resources"].as_array().unwrap().iter();
+        let mut names: Vec<_> = users.map(|user| user["userName"].as_str().unwrap()).collect();
+        names.sort_unstable();
+        assert_eq!(names.concat(), expected, "{filter}");
+    }
+}
+
+#[tokio::test]
 async fn entra_manages_users_and_groups_with_patches() {
     let server = start_server().await;
     let root = server.root().await;
