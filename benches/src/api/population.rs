@@ -94,7 +94,7 @@ impl Population {
     }
 
     /// Creates a user, and returns the link with which the user chooses a password.
-    pub(super) async fn invite(&self, name: &str) -> BenchResult<String> {
+    async fn invite(&self, name: &str) -> BenchResult<String> {
         let request =
             self.request(Method::POST, "/api/v1/users", &json!({"name": name}).to_string());
         let link: Value = self.send(&request).await?.error_for_status()?.json().await?;
@@ -165,9 +165,7 @@ impl Population {
     pub(super) fn by_owner(&self, n: usize, credential: Credential, request: Request) -> Request {
         let owner = if n < self.shared_out { n % self.owners.len().max(1) } else { 0 };
         match (self.owners.get(owner), credential) {
-            (Some(owner), Credential::Token) => {
-                request.with_header("authorization", &format!("Bearer {}", owner.token))
-            }
+            (Some(owner), Credential::Token) => request.with_token(&owner.token),
             (Some(owner), Credential::Cookie) => as_browser(request, &owner.cookie),
             (None, _) => request,
         }
@@ -188,12 +186,12 @@ impl Population {
     }
 }
 
-fn as_browser(request: Request, cookie: &str) -> Request {
+pub(super) fn as_browser(request: Request, cookie: &str) -> Request {
     request.with_header("cookie", cookie).with_header("sec-fetch-site", "same-origin")
 }
 
 /// Returns the session cookie that a response sets.
-fn session(response: &Response) -> BenchResult<String> {
+pub(super) fn session(response: &Response) -> BenchResult<String> {
     let cookies = response.headers().get_all(SET_COOKIE).iter();
     let mut cookies = cookies.filter_map(|value| value.to_str().ok()?.split(';').next());
     let session = cookies.find(|cookie| cookie.contains("session"));

@@ -1,15 +1,14 @@
 //! Requests every page, every route that reads, and the writes of a story: in turns in a large cluster, and in
 //! one with a tenth of everything.
 
-use std::{
-    collections::BTreeMap,
-    iter::repeat,
-    time::{Duration, Instant},
-};
+mod walk;
+
+use std::iter::repeat;
 
 use reqwest::Method;
 use serde_json::{Value, json};
 
+use self::walk::{Costs, route_of, walk};
 use super::{
     CLIENTS, Sizes,
     population::{Credential, Population},
@@ -47,9 +46,6 @@ const QUERIES: &str = "spaces?limit=50&sort=-created spaces?limit=50&filter=owne
     activity?user=admin&action=create-group activity?action=change-space&refused=true";
 /// The writes. The file describes its format.
 const STORY: &str = include_str!("routes/story.txt");
-
-/// The time of each request and the size of its response, by its user, method and path.
-type Costs = BTreeMap<String, (Duration, usize)>;
 
 pub(crate) async fn measure(sizes: Sizes) -> BenchResult<()> {
     let Some(wrk) = Wrk::find(1) else { return Ok(()) };
@@ -91,10 +87,46 @@ pub(crate) async fn measure(sizes: Sizes) -> BenchResult<()> {
     println!("  the other {} requests grew less than ×{NOTABLE}", small.len() - notable);
     let has_succeeded =
         |line: &String| USERS.iter().any(|who| large.contains_key(&format!("{who}: {line}")));
-    for line in walks.iter().flatten().filter(|line| !has_succeeded(line)) {
+    let (measured, failed): (Vec<_>, Vec<_>) =
+        walks.iter().flatten().partition(|line| has_succeeded(line));
+    for line in failed {
         println!("  not measured, since it failed: {line}");
     }
+    print_missing(&measured)
+}
+
+/// Prints the routes of the API's description that none of these lines has requested.
+fn print_missing(lines: &[&String]) -> BenchResult<()> {
+    let requested = lines.iter().map(|line| route_of(line)).collect::<BenchResult<Vec<_>>>()?;
+    let mut routes = operations()?;
+    routes.retain(|(.., operation)| operation.get("deprecated").is_none());
+    let total = routes.len();
+    routes.retain(|(method, route, _)| {
+        !requested.iter().any(|(other, path)| other == method && is_of_route(path, route))
+    });
+    println!("  {} of the API's {total} routes were not measured:", routes.len());
+    for (method, route, _) in routes {
+        println!("    {method} {route}");
+    }
     Ok(())
+}
+
+fn is_of_route(path: &str, route: &str) -> bool {
+    let (path, route) = (path.split('/'), route.split('/'));
+    path.clone().count() == route.clone().count()
+        && path.zip(route).all(|(given, wanted)| given == wanted || wanted.starts_with('{'))
+}
+
+/// Returns the method, path and description of each route of the API.
+fn operations() -> BenchResult<Vec<(Method, String, Value)>> {
+    let description: Value = serde_json::from_str(DESCRIPTION)?;
+    let mut all = Vec::new();
+    for (path, methods) in description.get("paths").and_then(Value::as_object).ok_or("no paths")? {
+        for (method, operation) in methods.as_object().into_iter().flatten() {
+            all.push((method.to_uppercase().parse()?, path.clone(), operation.clone()));
+        }
+    }
+    Ok(all)
 }
 
 /// Starts a cluster, and fills it.
@@ -108,9 +140,7 @@ async fn populate(wrk: &Wrk, spaces: usize, users: usize, entries: u64) -> Bench
     population.grow_to(2 * OWN_SPACES).await?;
     population.leave_the_rest_to_the_admin();
     population.grow_to(spaces).await?;
-    for n in 0..users {
-        population.invite(&format!("user-{n}")).await?;
-    }
+    provide_users(&population, users).await?;
     let create = |list: &str, body: Value| {
         population.carry_out(population.request(
             Method::POST,
@@ -119,6 +149,7 @@ async fn populate(wrk: &Wrk, spaces: usize, users: usize, entries: u64) -> Bench
         ))
     };
     population.cluster.apply("local", "platform: local\nports: {web: 3000/http}\n")?;
+    population.cluster.start_space("running", "local")?;
     create("groups", json!({"name": "lab"})).await?;
     for n in 0..spaces / SPACES_PER_VOLUME {
         let (name, server) = (format!("other-{n}"), population.cluster.field(n, "name")?);
@@ -138,68 +169,35 @@ async fn populate(wrk: &Wrk, spaces: usize, users: usize, entries: u64) -> Bench
     Ok(population)
 }
 
-/// Returns the requests that only read, in the format of the story.
-fn reads() -> BenchResult<Vec<String>> {
-    let description: Value = serde_json::from_str(DESCRIPTION)?;
-    let paths = description.get("paths").and_then(Value::as_object).ok_or("no paths")?;
-    let reads = paths.iter().filter_map(|(path, methods)| {
-        let get = methods.get("get").filter(|get| get.pointer("/responses/101").is_none())?;
-        let is_list = get.to_string().contains(r#""name":"limit""#);
-        Some(if is_list { format!("{path}?limit=50") } else { path.clone() })
-    });
-    let reads = reads.chain(QUERIES.split_whitespace().map(|query| format!("/api/v1/{query}")));
-    let reads = reads.chain(PAGES.split_whitespace().map(str::to_owned));
-    Ok(reads.map(|path| format!("GET {path}")).collect())
-}
-
-/// Sends each request as the n-th user, and notes its cost if it succeeds. The fastest of several walks
-/// counts, since the others may have built an index or met other work.
-async fn walk(
-    population: &Population,
-    lines: &[String],
-    (n, who): (usize, &str),
-    round: usize,
-    costs: &mut Costs,
-) -> BenchResult<()> {
-    let mut values = BTreeMap::from([
-        ("space", format!("space-{n}")),
-        ("new", format!("new-{who}-{round}")),
-        ("round", round.to_string()),
-        ("server", population.cluster.field(0, "name")?.to_owned()),
-        ("template", "plain".to_owned()),
-        ("user", "admin".to_owned()),
-        ("group", "lab".to_owned()),
-    ]);
-    for line in lines {
-        let filled = values
-            .iter()
-            .fold(line.clone(), |line, (name, value)| line.replace(&format!("{{{name}}}"), value));
-        let request = population.by_owner(n, Credential::Cookie, parse(&filled)?);
-        let began = Instant::now();
-        let response = population.send(&request).await?;
-        if !response.status().is_success() {
-            continue;
-        }
-        let is_stream = request.path.ends_with("/events");
-        let body = if is_stream { Default::default() } else { response.bytes().await? };
-        let cost = (began.elapsed(), body.len().max(1));
-        costs
-            .entry(format!("{who}: {line}"))
-            .and_modify(|least| *least = cost.min(*least))
-            .or_insert(cost);
-        let body: Value = serde_json::from_slice(&body).unwrap_or_default();
-        values.extend(body.get("id").and_then(Value::as_str).map(|id| ("id", id.to_owned())));
+/// Adds the identity provider `directory`, and its users.
+async fn provide_users(population: &Population, users: usize) -> BenchResult<()> {
+    let post = |path: &str, body: Value| population.request(Method::POST, path, &body.to_string());
+    population.carry_out(post("/api/v1/providers", json!({"name": "directory"}))).await?;
+    let token = post("/api/v1/providers/directory/tokens", json!({"label": "bench"}));
+    let token: Value = population.send(&token).await?.error_for_status()?.json().await?;
+    let token = token.get("secret").and_then(Value::as_str).ok_or("no token")?;
+    for n in 0..users {
+        let user = json!({
+            "userName": format!("user-{n}"),
+            "displayName": format!("User {n}"),
+            "emails": [{"value": format!("user-{n}@example.org")}],
+        });
+        let create = Request::new(Method::POST, "/scim/v2/Users", user.to_string());
+        population.carry_out(create.with_token(token)).await?;
     }
     Ok(())
 }
 
-fn parse(line: &str) -> BenchResult<Request> {
-    let (method, rest) = line.split_once(' ').ok_or_else(|| format!("no path in `{line}`"))?;
-    let (path, body) = rest.split_once(' ').unwrap_or((rest, ""));
-    let base = if path.starts_with('/') { "" } else { "/api/v1/" };
-    let mut request = Request::new(method.parse()?, &format!("{base}{path}"), body.to_owned());
-    if path == "templates" {
-        request.headers = vec![("content-type", "application/yaml".to_owned())];
-    }
-    Ok(request)
+/// Returns the requests that only read, in the format of the story.
+fn reads() -> BenchResult<Vec<String>> {
+    let reads = operations()?.into_iter().filter(|(method, _, operation)| {
+        method == Method::GET && operation.pointer("/responses/101").is_none()
+    });
+    let reads = reads.map(|(_, path, operation)| {
+        let is_list = operation.to_string().contains(r#""name":"limit""#);
+        if is_list { format!("{path}?limit=50") } else { path }
+    });
+    let reads = reads.chain(QUERIES.split_whitespace().map(|query| format!("/api/v1/{query}")));
+    let reads = reads.chain(PAGES.split_whitespace().map(str::to_owned));
+    Ok(reads.map(|path| format!("GET {path}")).collect())
 }

@@ -52,6 +52,10 @@ impl Request {
         self.headers.push((name, value.to_owned()));
         self
     }
+
+    pub(super) fn with_token(self, token: &str) -> Self {
+        self.with_header("authorization", &format!("Bearer {token}"))
+    }
 }
 
 /// The result of a run in which every request has succeeded.
