@@ -10,6 +10,7 @@ use std::{
     os::unix::fs::PermissionsExt as _,
     path::{Path, PathBuf},
     process::{Child, ChildStdin, ChildStdout, Command, Stdio},
+    thread,
     time::{Duration, Instant},
 };
 
@@ -23,6 +24,8 @@ const ROUNDS: usize = 10;
 /// Number of keystrokes per round, after those for warming up.
 const KEYS_PER_ROUND: usize = 200;
 const WARMUP_KEYS: usize = 20;
+/// The pause between two keystrokes during a download.
+const KEY_INTERVAL: Duration = Duration::from_millis(5);
 /// Number of downloads and of uploads with each cipher and route.
 const DOWNLOADS: usize = 9;
 const UPLOADS: usize = 3;
@@ -55,6 +58,7 @@ pub(crate) fn measure() -> BenchResult<()> {
         ("relayed", client(&cluster.ssh(relayed)?, "bench")),
     ];
     measure_echoes(&clients)?;
+    measure_busy_echoes(&clients)?;
     for cipher in CIPHERS {
         measure_transfers(&clients, cipher)?;
     }
@@ -93,6 +97,29 @@ fn measure_echoes(clients: &[(&str, Client)]) -> BenchResult<()> {
                 difference(99)
             );
         }
+    }
+    Ok(())
+}
+
+/// Types while another connection downloads over the same route.
+fn measure_busy_echoes(clients: &[(&str, Client)]) -> BenchResult<()> {
+    let [cipher, _] = CIPHERS;
+    for (name, client) in clients {
+        let (mut shell, mut times) = (Shell::open(client)?, Times::default());
+        thread::scope(|scope| -> BenchResult<()> {
+            let download = scope.spawn(|| client.transfer(cipher, false).is_ok());
+            while !download.is_finished() {
+                let began = Instant::now();
+                shell.key()?;
+                times.add(began);
+                thread::park_timeout(KEY_INTERVAL);
+            }
+            match download.join() {
+                Ok(true) => Ok(()),
+                _ => Err(format!("the download from {name} failed").into()),
+            }
+        })?;
+        times.print(&format!("  keystroke and its echo during a download: {name}"));
     }
     Ok(())
 }
@@ -265,7 +292,7 @@ impl Sshd {
             if began.elapsed() > START_TIMEOUT {
                 return Err("sshd does not listen".into());
             }
-            std::thread::park_timeout(Duration::from_millis(20));
+            thread::park_timeout(Duration::from_millis(20));
         }
         Ok(Some(Self { directory, address, process }))
     }
