@@ -1,5 +1,5 @@
-//! Requests every page, every route that reads, and the writes of a story: in turns in a large cluster, and in
-//! one with a tenth of everything.
+//! Requests pages, the routes that read, and those of a story: in turns in a large cluster, and in one with a
+//! tenth of everything. Lists the routes of the API that it has not measured.
 
 mod walk;
 
@@ -44,7 +44,7 @@ const QUERIES: &str = "spaces?limit=50&sort=-created spaces?limit=50&filter=owne
     spaces?limit=50&filter=template:plain spaces?filter=name:space-1 \
     spaces?limit=50&filter=observed:running activity?object=space-1 \
     activity?user=admin&action=create-group activity?action=change-space&refused=true";
-/// The writes. The file describes its format.
+/// The writes, and the reads that depend on them. The file describes its format.
 const STORY: &str = include_str!("routes/story.txt");
 
 pub(crate) async fn measure(sizes: Sizes) -> BenchResult<()> {
