@@ -20,7 +20,7 @@ use knot_core::{
 use knot_spaces::home_queries::{HomeQuery, HomeQueryServer};
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 use tokio::{
-    io::{AsyncBufReadExt as _, AsyncWrite, BufReader},
+    io::{AsyncBufReadExt as _, BufReader},
     sync::mpsc,
     time::timeout,
 };
@@ -96,30 +96,24 @@ async fn answer(stream: AppStream, node: Node, spaces: HomeQueryServer) {
     let Ok(Ok(Some(query))) = timeout(QUERY_TIMEOUT, query).await else { return };
     let closed = send.stopped();
     let reply = async {
-        match query {
-            PeerQuery::Home(query) => spaces.answer(&query, &mut send).await,
-            PeerQuery::Copy { request } => spaces.copy(request, &mut send, receive).await,
-            PeerQuery::Log(query) => {
-                let entries = node.activity.answer(peer, query).await;
-                let frame =
-                    wire::encode_frame(&entries, MAX_PEER_FRAME).map_err(io::Error::other)?;
-                // Without another copy: the frame can have a megabyte.
-                Ok(send.write_chunk(frame.into()).await?)
-            }
+        let frame = match query {
+            PeerQuery::Home(query) => return spaces.answer(&query, &mut send).await,
+            PeerQuery::Copy { request } => return spaces.copy(request, &mut send, receive).await,
+            PeerQuery::Log(query) => frame_of(node.activity.answer(peer, query).await),
             PeerQuery::Holds { token } => {
                 let token = CausalityToken::from_text(&token).map_err(io::Error::other)?;
-                reply(&mut send, node.replica.wait_for(&token, SPREAD_TIMEOUT).await.is_ok()).await
+                frame_of(node.replica.wait_for(&token, SPREAD_TIMEOUT).await.is_ok())
             }
-            PeerQuery::CatchUp => {
-                reply(&mut send, node.net.catch_up(peer, QUERY_TIMEOUT).await.is_ok()).await
-            }
-            PeerQuery::Asset { name } => reply(&mut send, assets::asset(&name)).await,
+            PeerQuery::CatchUp => frame_of(node.net.catch_up(peer, QUERY_TIMEOUT).await.is_ok()),
+            PeerQuery::Asset { name } => frame_of(assets::asset(&name)),
             PeerQuery::SpaceHeads { space } => {
                 let deleted = node.replica.tombstone(space).map(|_| vec![ChangeHash::TOMBSTONE]);
                 let live = node.replica.get(space).map(|space| space.heads().to_vec());
-                reply(&mut send, deleted.or(live)).await
+                frame_of(deleted.or(live))
             }
-        }
+        };
+        // This does not copy the frame, which can have a megabyte.
+        Ok(send.write_chunk(frame?).await?)
     };
     tokio::select! {
         done = reply => {
@@ -131,8 +125,8 @@ async fn answer(stream: AppStream, node: Node, spaces: HomeQueryServer) {
     }
 }
 
-async fn reply(send: &mut (impl AsyncWrite + Unpin), reply: impl Serialize) -> io::Result<()> {
-    wire::write_frame(send, &reply, MAX_PEER_FRAME).await.map_err(io::Error::other)
+fn frame_of(reply: impl Serialize) -> io::Result<Bytes> {
+    wire::encode_frame(&reply, MAX_PEER_FRAME).map(Bytes::from).map_err(io::Error::other)
 }
 
 /// Sends a query to the home of a space, and returns the stream with its reply.
