@@ -103,9 +103,19 @@ pub(crate) fn known_as<E: Provided>(
     provider: Id<Provider>,
     text: &str,
 ) -> Vec<Doc<E>> {
-    let index = replica.shared_index(|one: &Doc<E>| {
-        let texts = [one.external_key(), one.name_at_provider()];
-        let keys = |provider| texts.map(|text| (provider, text.to_lowercase()));
+    with_text(replica, provider, text, |one: &E| [one.external_key(), one.name_at_provider()])
+}
+
+/// Returns the accounts or the groups of a provider that have a text, in any case, in one of two fields.
+/// They are sorted by id. Each function `fields` gets an index, so it must capture nothing.
+pub(crate) fn with_text<E: Provided>(
+    replica: &Replica,
+    provider: Id<Provider>,
+    text: &str,
+    fields: impl Fn(&E) -> [&str; 2] + Send + Sync + 'static,
+) -> Vec<Doc<E>> {
+    let index = replica.shared_index(move |one: &Doc<E>| {
+        let keys = |provider| fields(one).map(|text| (provider, text.to_lowercase()));
         Vec::from_iter(one.provider_id().into_iter().flat_map(keys))
     });
     index.key((provider, text.to_lowercase())).take(usize::MAX).docs

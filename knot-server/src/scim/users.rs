@@ -18,7 +18,7 @@ use super::{
 };
 use crate::{
     accounts::{
-        provider_accounts::{self, Provided as _, external_key, free_name},
+        provider_accounts::{self, Provided as _, external_key, free_name, with_text},
         provider_links,
         users::{SCIM_MARK, scim_marks},
     },
@@ -54,12 +54,8 @@ impl Resource for User {
 
     fn look_up(directory: &Directory, filter: &Filter) -> Option<Vec<Doc<Self>>> {
         let text = filter.text_of("emails").or_else(|| filter.text_of("displayName"))?;
-        let index = directory.app.replica.shared_index(|user: &Doc<Self>| {
-            let texts = [&user.email, &user.display_name];
-            let keys = |provider| texts.map(|text| (provider, text.to_lowercase()));
-            Vec::from_iter(user.provider.into_iter().flat_map(keys))
-        });
-        Some(index.key((directory.provider.id(), text.to_lowercase())).take(usize::MAX).docs)
+        let (replica, provider) = (&directory.app.replica, directory.provider.id());
+        Some(with_text(replica, provider, text, |user: &Self| [&user.email, &user.display_name]))
     }
 
     async fn write(
