@@ -122,7 +122,8 @@ impl Log {
             _ => Some(entry),
         };
         if let Some(entry) = entry {
-            self.write(vec![entry]).await;
+            // Boxed, or this large future would be part of every request's.
+            Box::pin(self.write(vec![entry])).await;
         }
     }
 

@@ -106,7 +106,7 @@ impl Log {
     /// be lost.
     pub(crate) async fn record_with(&self, entry: ActivityEntry, notes: &Notes, memo: Memo) {
         let Some(StoredMemo { time, writes, .. }) = memo.stored() else {
-            return Box::pin(self.record(entry)).await;
+            return self.record(entry).await;
         };
         let is_written = |(doc, _)| writes.entries().any(|(written, _)| written == doc);
         let is_rebuildable = entry.outcome == ActivityOutcome::Done

@@ -61,7 +61,7 @@ pub(crate) async fn record(app: &App, request: Request, next: impl Next) -> Resp
     let entry = request.entry(&app.replica, notes.clone(), outcome);
     match memo {
         Some(memo) => app.activity.record_with(entry, &notes, memo).await,
-        None => Box::pin(app.activity.record(entry)).await,
+        None => app.activity.record(entry).await,
     }
     response
 }
