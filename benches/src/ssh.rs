@@ -107,17 +107,15 @@ fn measure_busy_echoes(clients: &[(&str, Client)]) -> BenchResult<()> {
     for (name, client) in clients {
         let (mut shell, mut times) = (Shell::open(client)?, Times::default());
         thread::scope(|scope| -> BenchResult<()> {
-            let download = scope.spawn(|| client.transfer(cipher, false).is_ok());
+            let download = scope.spawn(|| client.transfer(cipher, false));
             while !download.is_finished() {
                 let began = Instant::now();
                 shell.key()?;
                 times.add(began);
                 thread::park_timeout(KEY_INTERVAL);
             }
-            match download.join() {
-                Ok(true) => Ok(()),
-                _ => Err(format!("the download from {name} failed").into()),
-            }
+            let result = download.join().map_err(|_| "the thread of a download has panicked")?;
+            result.map_err(|error| format!("the download from {name} failed: {error}").into())
         })?;
         times.print(&format!("  keystroke and its echo during a download: {name}"));
     }

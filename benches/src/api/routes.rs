@@ -90,7 +90,7 @@ pub(crate) async fn measure(sizes: Sizes) -> BenchResult<()> {
     let (measured, failed): (Vec<_>, Vec<_>) =
         walks.iter().flatten().partition(|line| has_succeeded(line));
     for line in failed {
-        println!("  not measured, since it failed: {line}");
+        println!("  failed for both users: {line}");
     }
     print_missing(&measured)
 }
