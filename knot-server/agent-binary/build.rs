@@ -7,6 +7,7 @@
 
 use std::{
     env, fs,
+    hash::{DefaultHasher, Hasher as _},
     path::{Path, PathBuf},
     process::{Command, exit},
 };
@@ -63,7 +64,18 @@ fn main() {
         None => build_agent(),
     };
     println!("cargo::rustc-env={RESULT_VARIABLE}={}", agent.display());
+    write_hash(&agent);
     list_other_agents();
+}
+
+/// Writes a hash of the agent's file to `OUT_DIR/hash.rs`.
+fn write_hash(agent: &Path) {
+    let mut hasher = DefaultHasher::new();
+    match fs::read(agent) {
+        Ok(content) => hasher.write(&content),
+        Err(error) => fail(&format!("cannot read {}: {error}", agent.display())),
+    }
+    write_expression("hash.rs", &hasher.finish().to_string());
 }
 
 /// Writes an expression with the agents of other architectures to `OUT_DIR/others.rs`.
@@ -74,9 +86,13 @@ fn list_other_agents() {
         .filter(|path| !path.as_os_str().is_empty())
         .map(|path| format!("include_bytes!({:?})", prebuilt(OTHERS_VARIABLE, &path)))
         .collect();
-    let list = Path::new(&variable("OUT_DIR")).join("others.rs");
-    if let Err(error) = fs::write(&list, format!("&[{}]", others.join(", "))) {
-        fail(&format!("cannot write {}: {error}", list.display()));
+    write_expression("others.rs", &format!("&[{}]", others.join(", ")));
+}
+
+fn write_expression(name: &str, expression: &str) {
+    let file = Path::new(&variable("OUT_DIR")).join(name);
+    if let Err(error) = fs::write(&file, expression) {
+        fail(&format!("cannot write {}: {error}", file.display()));
     }
 }
 

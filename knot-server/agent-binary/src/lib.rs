@@ -2,7 +2,10 @@
 //!
 //! Packages embed them compressed with zstd. Each is then unpacked when it is first needed.
 
-use std::sync::LazyLock;
+use std::{
+    hash::{DefaultHasher, Hasher as _},
+    sync::LazyLock,
+};
 
 /// A static, because a constant would be copied to each place that uses it.
 static AGENT: &[u8] = include_bytes!(env!("KNOT_AGENT_BINARY"));
@@ -13,6 +16,18 @@ static OTHERS: &[&[u8]] = include!(concat!(env!("OUT_DIR"), "/others.rs"));
 pub fn bytes() -> &'static [u8] {
     static UNPACKED: LazyLock<&[u8]> = LazyLock::new(|| unpack(AGENT));
     *UNPACKED
+}
+
+/// Returns a number that tells an agent apart from other builds. It is no protection against forgery, and
+/// other versions of knot may return another one.
+pub fn hash_of(agent: &[u8]) -> u64 {
+    // The build has read this one, so that a server need not at each start.
+    if std::ptr::eq(agent, bytes()) {
+        return include!(concat!(env!("OUT_DIR"), "/hash.rs"));
+    }
+    let mut hasher = DefaultHasher::new();
+    hasher.write(agent);
+    hasher.finish()
 }
 
 /// Returns the agents for other architectures than the server's. Only packages have any.
@@ -65,6 +80,14 @@ mod tests {
         let plain = b"\x7fELF and more";
         assert_eq!(unpack(zstd::encode_all(&plain[..], 1).unwrap().leak()), plain);
         assert_eq!(unpack(plain), plain);
+    }
+
+    #[test]
+    fn the_hash_follows_the_content() {
+        let mut file = AGENT.to_vec();
+        assert_eq!(hash_of(&file), hash_of(bytes()));
+        *file.last_mut().unwrap() ^= 1;
+        assert_ne!(hash_of(&file), hash_of(bytes()));
     }
 
     #[test]

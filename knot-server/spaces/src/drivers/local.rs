@@ -47,7 +47,7 @@ use crate::drivers::error::EngineErrorExt as _;
 use std::{
     fs, io,
     path::{Path, PathBuf},
-    sync::{Arc, OnceLock},
+    sync::Arc,
     time::Duration,
 };
 
@@ -87,7 +87,6 @@ struct Inner {
     owner: Owner,
     data: PathBuf,
     agent: &'static [u8],
-    agent_name: OnceLock<String>,
     isolation: Isolation,
     reaper: Reaper,
     locks: Locks,
@@ -103,16 +102,7 @@ impl Local {
     #[must_use]
     pub fn new(owner: Owner, data: PathBuf, agent: &'static [u8], isolation: Isolation) -> Self {
         let (reaper, locks, volumes) = (Reaper::default(), Locks::default(), Mutex::default());
-        let inner = Inner {
-            owner,
-            data,
-            agent,
-            agent_name: OnceLock::new(),
-            isolation,
-            reaper,
-            locks,
-            volumes,
-        };
+        let inner = Inner { owner, data, agent, isolation, reaper, locks, volumes };
         Self { inner: Arc::new(inner) }
     }
 

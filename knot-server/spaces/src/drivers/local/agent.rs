@@ -2,7 +2,6 @@
 
 use std::{
     collections::BTreeMap,
-    fmt::Write as _,
     fs::{self, OpenOptions},
     io::{self, Write as _},
     os::unix::{fs::OpenOptionsExt, process::CommandExt},
@@ -14,7 +13,6 @@ use std::{
 use knot_core::agent::{ADDRESSES_VARIABLE, TREES_VARIABLE, files::HOME};
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
-use sha2::{Digest, Sha256};
 
 use super::{
     embedded, failed,
@@ -112,30 +110,11 @@ impl AgentCommand {
     }
 }
 
-/// Returns the name of the agent's file, which contains a hash of it.
-pub(super) fn file_name(agent: &[u8]) -> String {
-    let mut name = "knot-agent-".to_owned();
-    let hash = hash_of(embedded::reader(agent)).unwrap_or_else(|_| Sha256::new_with_prefix(agent));
-    for byte in hash.finalize().iter().take(8) {
-        // Writing to a string cannot fail.
-        let _ = write!(name, "{byte:02x}");
-    }
-    name
-}
-
-fn hash_of(mut content: impl io::Read) -> io::Result<Sha256> {
-    let (mut hash, mut buffer) = (Sha256::new(), vec![0; 64 << 10]);
-    while let count @ 1.. = content.read(&mut buffer)? {
-        hash.update(buffer.get(..count).unwrap_or_default());
-    }
-    Ok(hash)
-}
-
-/// Writes the agent to `directory` under its [`file_name`] if it is not there yet, and returns its path.
-pub(super) fn install(directory: &Path, name: &str, agent: &[u8]) -> io::Result<PathBuf> {
+/// Writes the agent to `directory` if this build of it is not there yet, and returns its path.
+pub(super) fn install(directory: &Path, agent: &[u8]) -> io::Result<PathBuf> {
     // Concurrent starts would write the same temporary file.
     static INSTALLING: Mutex<()> = Mutex::new(());
-    let path = directory.join(name);
+    let path = directory.join(format!("knot-agent-{:016x}", knot_agent_binary::hash_of(agent)));
     let _installing = INSTALLING.lock();
     let is_installed = fs::metadata(&path).is_ok_and(|found| found.len() == agent.len() as u64);
     if !is_installed {
@@ -214,7 +193,7 @@ mod tests {
         let together = std::sync::Barrier::new(8);
         let start = || {
             together.wait();
-            let path = install(directory.path(), "agent", &agent).unwrap();
+            let path = install(directory.path(), &agent).unwrap();
             assert!(fs::read(path).unwrap() == agent);
         };
         std::thread::scope(|scope| (0..8).for_each(|_| drop(scope.spawn(start))));

@@ -170,7 +170,7 @@ impl Isolation {
     ) -> io::Result<Output> {
         directory.create()?;
         let agent = AgentCommand {
-            program: agent::install(&data.join("agent"), &agent::file_name(agent), agent)?,
+            program: agent::install(&data.join("agent"), agent)?,
             arguments: vec!["--version".to_owned()],
             home: directory.home(),
             environment: BTreeMap::new(),

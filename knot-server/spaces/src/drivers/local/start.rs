@@ -47,8 +47,7 @@ impl Inner {
         if !(spec.published.is_empty() && spec.capabilities.is_empty() && spec.devices.is_empty()) {
             progress.line("the local platform ignores published ports, capabilities and devices");
         }
-        let name = self.agent_name.get_or_init(|| agent::file_name(self.agent));
-        let program = agent::install(&self.data.join("agent"), name, self.agent)
+        let program = agent::install(&self.data.join("agent"), self.agent)
             .map_err(failed("write the agent"))?;
         let guard = self.volumes.lock();
         for mount in &spec.mounts {
