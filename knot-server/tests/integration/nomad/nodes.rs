@@ -58,7 +58,13 @@ impl Scene {
             let ready = nodes.as_array().unwrap().iter().filter(|node| node["Status"] == "ready");
             let has_plugin = || {
                 let details = self.nomad.get(&self.nomad.node_path(node));
-                details["CSINodePlugins"]["disks"]["Healthy"] == true
+                let plugin = &details["CSINodePlugins"]["disks"];
+                // A client that returns runs its old plugin at first, although Nomad has given that up.
+                let is_current = |id| {
+                    let allocation = self.nomad.get(&format!("allocation/{id}"));
+                    allocation["DesiredStatus"] == "run" && allocation["ClientStatus"] == "running"
+                };
+                plugin["Healthy"] == true && plugin["AllocID"].as_str().is_some_and(is_current)
             };
             (ready.count() == 2 && has_plugin()).then_some(())
         });
