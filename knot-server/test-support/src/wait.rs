@@ -11,6 +11,15 @@ use rustix::process::{Pid, Signal, kill_process};
 /// even on a busy machine.
 pub const TIMEOUT: Duration = Duration::from_secs(180);
 
+/// The shortest and the longest pause between two checks of a condition.
+const PAUSES: (Duration, Duration) = (Duration::from_millis(20), Duration::from_millis(300));
+
+/// Returns the pause before the next check in a wait that has `started` then. It grows with the wait,
+/// since each check takes CPU time from the programs that the test is waiting for.
+pub fn pause(started: Instant) -> Duration {
+    (started.elapsed() / 8).clamp(PAUSES.0, PAUSES.1)
+}
+
 /// Polls `condition` until it returns a value. Panics if that takes too long.
 #[track_caller]
 pub fn eventually<T>(what: &str, mut condition: impl FnMut() -> Option<T>) -> T {
@@ -20,7 +29,7 @@ pub fn eventually<T>(what: &str, mut condition: impl FnMut() -> Option<T>) -> T 
             return found;
         }
         assert!(started.elapsed() < TIMEOUT, "timed out waiting for {what}");
-        std::thread::park_timeout(Duration::from_millis(20));
+        std::thread::park_timeout(pause(started));
     }
 }
 

@@ -3,7 +3,7 @@
 use std::{
     io::{BufRead as _, BufReader},
     process::{Child, Command, Stdio},
-    time::Duration,
+    time::Instant,
 };
 
 use futures_util::{SinkExt as _, StreamExt as _};
@@ -15,7 +15,7 @@ use tokio_tungstenite::{MaybeTlsStream, WebSocketStream, connect_async, tungsten
 use self::netlink::without_netlink;
 use crate::e2e::fixture::{DevCluster, describe, knot_server, path};
 use knot_test_support::engine::have;
-use knot_test_support::wait::{TIMEOUT, bounded};
+use knot_test_support::wait::{TIMEOUT, bounded, pause};
 
 const PROGRAMS: [&str; 3] = ["chromium", "chromium-browser", "google-chrome"];
 
@@ -42,6 +42,8 @@ impl Browser {
                 .args(["--headless", "--no-sandbox", "--disable-gpu", "--disable-quic"])
                 .args(["--no-first-run", "--disable-background-networking", "--disable-sync"])
                 .args(["--disable-component-update", "--window-size=1280,800"])
+                // These draw the browser's own controls, and double the CPU time of a start.
+                .arg("--disable-features=WebUIOmniboxPopup,WebUIOmniboxAimPopup,PreloadTopChromeWebUI")
                 .args(arguments)
                 .args(["--remote-debugging-port=0", "about:blank"])
                 .arg(format!("--user-data-dir={}", profile.path().display()))
@@ -114,6 +116,7 @@ impl Browser {
 
     /// Waits until a JavaScript expression is true in the page. It may be a promise.
     pub(crate) async fn until(&mut self, expression: &str) {
+        let started = Instant::now();
         let poll = async {
             // The browser responds with an error while another page is loading.
             let evaluation = evaluate(&format!("Promise.resolve({expression}).then(Boolean)"));
@@ -121,7 +124,7 @@ impl Browser {
                 response.is_ok_and(|response| response["result"]["value"] == true)
             };
             while !is_true(self.attempt("Runtime.evaluate", evaluation.clone()).await) {
-                tokio::time::sleep(Duration::from_millis(20)).await;
+                tokio::time::sleep(pause(started)).await;
             }
         };
         let succeeded = timeout(TIMEOUT, poll).await.is_ok();

@@ -23,7 +23,7 @@ use tokio::{
 pub(crate) use self::server::Server;
 use crate::api::fixture::Client;
 use knot_test_support::leftovers::kill_all_below;
-use knot_test_support::wait::{TIMEOUT, eventually};
+use knot_test_support::wait::{TIMEOUT, eventually, pause};
 
 /// Limits the clusters that exist at a time: twelve servers are enough for a small machine.
 static CLUSTERS: Semaphore = Semaphore::const_new(4);
@@ -289,7 +289,7 @@ impl TestCluster {
             if last[field] == expected {
                 return last;
             }
-            std::thread::park_timeout(Duration::from_millis(30));
+            std::thread::park_timeout(pause(started));
         }
         panic!(
             "timed out waiting for {field} to be {expected} on {}: {last}",
