@@ -1,5 +1,7 @@
 //! Every page must pass axe-core in both colour schemes and two widths, work with the
 //! keyboard, and keep to its content security policy. Each variant leaves a screenshot.
+//!
+//! With `KNOT_PAGES=all`, each width has both schemes.
 
 use std::fs;
 
@@ -20,6 +22,14 @@ const AXE: &str =
     "axe.run({ preload: false, resultTypes: ['violations'] }).then(({ violations }) =>
     violations.map(({ id, nodes }) => `${id}: ${nodes[0].html}`))";
 const MAX_TAB_STOPS: usize = 80;
+
+/// Returns the widths and colour schemes that this run tests.
+fn variants() -> &'static [(u32, &'static str)] {
+    match std::env::var("KNOT_PAGES").as_deref() {
+        Ok("all") => &[(390, "light"), (390, "dark"), (1440, "dark"), (1440, "light")],
+        _ => &[(390, "dark"), (1440, "light")],
+    }
+}
 
 /// Returns a cluster with something to show on each page.
 fn cluster() -> DevCluster {
@@ -84,7 +94,7 @@ impl Inspector {
 
     async fn check(&mut self, name: &str) {
         self.browser.value(&self.axe).await;
-        for (width, scheme) in [(390, "light"), (390, "dark"), (1440, "dark"), (1440, "light")] {
+        for &(width, scheme) in variants() {
             self.browser.set_width(width).await;
             self.browser.set_colours(scheme).await;
             self.browser.screenshot(&format!("{name}.{width}.{scheme}.png")).await;
