@@ -14,7 +14,7 @@ use super::{
     population::{Credential, Population},
     wrk::{Request, Wrk},
 };
-use crate::{BenchResult, figures::format_ms};
+use crate::{BenchResult, backups, dev::run, figures::format_ms};
 
 const DESCRIPTION: &str = include_str!("../../../docs/src/openapi.json");
 /// How often each request is sent.
@@ -46,6 +46,8 @@ const QUERIES: &str = "spaces?limit=50&sort=-created spaces?limit=50&filter=owne
     activity?user=admin&action=create-group activity?action=change-space&refused=true";
 /// The writes, and the reads that depend on them. The file describes its format.
 const STORY: &str = include_str!("routes/story.txt");
+/// The requests that need backups. They come last, since backups keep the servers busy.
+const WITH_BACKUPS: &str = include_str!("routes/backups.txt");
 
 pub(crate) async fn measure(sizes: Sizes) -> BenchResult<()> {
     let Some(wrk) = Wrk::find(1) else { return Ok(()) };
@@ -56,20 +58,17 @@ pub(crate) async fn measure(sizes: Sizes) -> BenchResult<()> {
     );
     let small = populate(&wrk, spaces, users / 10, entries / 10).await?;
     let large = populate(&wrk, spaces * 10, users, entries).await?;
-    let mut costs = [Costs::new(), Costs::new()];
-    let chapters = STORY.split("\n---\n").map(|chapter| {
-        let lines = chapter.lines().filter(|line| !line.is_empty() && !line.starts_with('#'));
-        lines.map(str::to_owned).collect()
-    });
+    let (populations, mut costs) = ([&small, &large], [Costs::new(), Costs::new()]);
+    let described = described_reads()?;
+    let reads = described.iter().cloned().chain(other_reads()).collect();
     // The story edits a template and a server, after which the next reader rebuilds all rows that show them.
-    let walks: Vec<Vec<_>> = [reads()?].into_iter().chain(chapters).collect();
-    for (lines, round) in walks.iter().flat_map(|lines| repeat(lines).zip(0..ROUNDS)) {
-        for (population, costs) in [&small, &large].into_iter().zip(&mut costs) {
-            for user in USERS.into_iter().enumerate() {
-                walk(population, lines, user, round, costs).await?;
-            }
-        }
+    let without_backups: Vec<_> = [reads].into_iter().chain(chapters(STORY)).collect();
+    walk_in_turns(populations, &without_backups, &mut costs).await?;
+    for population in populations {
+        set_up_backups(population).await?;
     }
+    let with_backups: Vec<_> = chapters(WITH_BACKUPS).collect();
+    walk_in_turns(populations, &with_backups, &mut costs).await?;
     let [small, large] = costs;
     let both = small.iter().filter_map(|(label, before)| Some((label, before, large.get(label)?)));
     let mut notable = 0;
@@ -88,11 +87,43 @@ pub(crate) async fn measure(sizes: Sizes) -> BenchResult<()> {
     let has_succeeded =
         |line: &String| USERS.iter().any(|who| large.contains_key(&format!("{who}: {line}")));
     let (measured, failed): (Vec<_>, Vec<_>) =
-        walks.iter().flatten().partition(|line| has_succeeded(line));
-    for line in failed {
+        without_backups.iter().chain(&with_backups).flatten().partition(|line| has_succeeded(line));
+    // Those of the description are missing below, unless the story has prepared and requested them.
+    for line in failed.into_iter().filter(|line| !described.contains(line)) {
         println!("  failed for both users: {line}");
     }
     print_missing(&measured)
+}
+
+/// Returns the requests in each chapter of a story.
+fn chapters(story: &str) -> impl Iterator<Item = Vec<String>> {
+    story.split("\n---\n").map(|chapter| {
+        let lines = chapter.lines().filter(|line| !line.is_empty() && !line.starts_with('#'));
+        lines.map(str::to_owned).collect()
+    })
+}
+
+async fn walk_in_turns(
+    populations: [&Population; 2],
+    chapters: &[Vec<String>],
+    costs: &mut [Costs; 2],
+) -> BenchResult<()> {
+    for (lines, round) in chapters.iter().flat_map(|lines| repeat(lines).zip(0..ROUNDS)) {
+        for (population, costs) in populations.into_iter().zip(&mut *costs) {
+            for user in USERS.into_iter().enumerate() {
+                walk(population, lines, user, round, costs).await?;
+            }
+        }
+    }
+    Ok(())
+}
+
+async fn set_up_backups(population: &Population) -> BenchResult<()> {
+    let cluster = &population.cluster;
+    backups::set_up(cluster)?;
+    run(cluster.knot(0)?.args(["space", "exec", "running", "--", "touch", "note"]))?;
+    run(cluster.knot(0)?.args(["backup", "now", "running"]))?;
+    population.settle().await
 }
 
 /// Prints the routes of the API's description that none of these lines has requested.
@@ -148,8 +179,13 @@ async fn populate(wrk: &Wrk, spaces: usize, users: usize, entries: u64) -> Bench
             &body.to_string(),
         ))
     };
-    population.cluster.apply("local", "platform: local\nports: {web: 3000/http}\n")?;
-    population.cluster.start_space("running", "local")?;
+    let local = "platform: local\nports: {web: 3000/http}\n";
+    population
+        .cluster
+        .apply("local", &format!("{local}repositories: ['{}']", population.url()?))?;
+    let command = "command: [python3, -m, http.server, --bind, 127.0.0.1, '3999']";
+    population.cluster.apply("listening", &format!("{local}{command}"))?;
+    population.cluster.start_space("running", "listening")?;
     create("groups", json!({"name": "lab"})).await?;
     for n in 0..spaces / SPACES_PER_VOLUME {
         let (name, server) = (format!("other-{n}"), population.cluster.field(n, "name")?);
@@ -188,16 +224,19 @@ async fn provide_users(population: &Population, users: usize) -> BenchResult<()>
     Ok(())
 }
 
-/// Returns the requests that only read, in the format of the story.
-fn reads() -> BenchResult<Vec<String>> {
+/// Returns a request for each route of the API that only reads, in the format of the story.
+fn described_reads() -> BenchResult<Vec<String>> {
     let reads = operations()?.into_iter().filter(|(method, _, operation)| {
         method == Method::GET && operation.pointer("/responses/101").is_none()
     });
     let reads = reads.map(|(_, path, operation)| {
         let is_list = operation.to_string().contains(r#""name":"limit""#);
-        if is_list { format!("{path}?limit=50") } else { path }
+        format!("GET {path}{}", if is_list { "?limit=50" } else { "" })
     });
-    let reads = reads.chain(QUERIES.split_whitespace().map(|query| format!("/api/v1/{query}")));
-    let reads = reads.chain(PAGES.split_whitespace().map(str::to_owned));
-    Ok(reads.map(|path| format!("GET {path}")).collect())
+    Ok(reads.collect())
+}
+
+fn other_reads() -> impl Iterator<Item = String> {
+    let queries = QUERIES.split_whitespace().map(|query| format!("GET /api/v1/{query}"));
+    queries.chain(PAGES.split_whitespace().map(|path| format!("GET {path}")))
 }

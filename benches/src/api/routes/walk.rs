@@ -2,12 +2,20 @@
 
 use std::{
     collections::BTreeMap,
-    time::{Duration, Instant},
+    time::{Duration, Instant, UNIX_EPOCH},
 };
 
 use base64::{Engine as _, prelude::BASE64_STANDARD};
+use bytes::Bytes;
+use futures_util::{SinkExt as _, TryStreamExt as _};
 use reqwest::Method;
 use serde_json::Value;
+use tokio::time::timeout;
+use tokio_tungstenite::{
+    connect_async,
+    tungstenite::{Message, client::IntoClientRequest as _},
+};
+use uuid::Uuid;
 
 use crate::{
     BenchResult,
@@ -15,13 +23,22 @@ use crate::{
         population::{Credential, Population, as_browser, session},
         wrk::Request,
     },
+    dev::TIMEOUT,
 };
 
 /// Begins the lines that use the last session that a response has begun.
 const GUEST: char = '~';
+/// Stands for the method of a WebSocket.
+const SOCKET: &str = "WS";
 /// The values that later lines can use, with their places in a response.
-const KEPT: [(&str, &str); 4] =
-    [("id", "/id"), ("secret", "/secret"), ("code", "/code"), ("revision", "/revisions/1/id")];
+const KEPT: [(&str, &str); 6] = [
+    ("id", "/id"),
+    ("id", "/sessions/0/id"),
+    ("secret", "/secret"),
+    ("code", "/code"),
+    ("code", "/recovery_codes/0"),
+    ("revision", "/revisions/1/id"),
+];
 
 /// The time of each request and the size of its response, by its user, method and path.
 pub(super) type Costs = BTreeMap<String, (Duration, usize)>;
@@ -35,6 +52,7 @@ pub(super) async fn walk(
     round: usize,
     costs: &mut Costs,
 ) -> BenchResult<()> {
+    let app = totp_rs::Builder::new().with_secret(rand::random::<[u8; 20]>()).build_noncompliant();
     let mut values = BTreeMap::from([
         ("space", format!("space-{n}")),
         ("new", format!("new-{who}-{round}")),
@@ -45,6 +63,9 @@ pub(super) async fn walk(
         ("user", "admin".to_owned()),
         ("group", "lab".to_owned()),
         ("key", public_key()),
+        ("uuid", Uuid::new_v4().to_string()),
+        ("app", app.secret().to_base32()),
+        ("app-code", app.generate(UNIX_EPOCH.elapsed()?.as_secs()).to_string()),
     ]);
     let mut guest = String::new();
     for line in lines {
@@ -58,13 +79,12 @@ pub(super) async fn walk(
             _ => population.by_owner(n, Credential::Cookie, request),
         };
         let began = Instant::now();
-        let response = population.send(&request).await?;
-        if !response.status().is_success() {
-            continue;
-        }
-        guest = session(&response).unwrap_or(guest);
-        let is_stream = request.path.ends_with("/events");
-        let body = if is_stream { Default::default() } else { response.bytes().await? };
+        let body = if line.starts_with(SOCKET) {
+            timeout(TIMEOUT, first_reply(population.url()?, &request)).await?.ok()
+        } else {
+            body_of(population, &request, &mut guest).await?
+        };
+        let Some(body) = body else { continue };
         let cost = (began.elapsed(), body.len().max(1));
         costs
             .entry(format!("{who}: {line}"))
@@ -73,6 +93,42 @@ pub(super) async fn walk(
         values.extend(kept(&serde_json::from_slice(&body).unwrap_or_default()));
     }
     Ok(())
+}
+
+/// Returns the body of the response to a request, unless that is refused. Keeps the session that it begins.
+async fn body_of(
+    population: &Population,
+    request: &Request,
+    guest: &mut String,
+) -> BenchResult<Option<Bytes>> {
+    let response = population.send(request).await?;
+    if !response.status().is_success() {
+        return Ok(None);
+    }
+    if let Ok(begun) = session(&response) {
+        *guest = begun;
+    }
+    let is_stream = request.path.ends_with("/events");
+    Ok(Some(if is_stream { Bytes::new() } else { response.bytes().await? }))
+}
+
+/// Opens a WebSocket. If the request has a body, sends it and returns the reply.
+async fn first_reply(url: &str, request: &Request) -> BenchResult<Bytes> {
+    let mut upgrade = (url.replacen("http", "ws", 1) + &request.path).into_client_request()?;
+    for (name, value) in &request.headers {
+        upgrade.headers_mut().insert(*name, value.parse()?);
+    }
+    let (mut socket, _) = connect_async(upgrade).await?;
+    if request.body.is_empty() {
+        return Ok(Bytes::new());
+    }
+    socket.send(Message::text(&request.body)).await?;
+    while let Some(message) = socket.try_next().await? {
+        if message.is_text() || message.is_binary() {
+            return Ok(message.into_data());
+        }
+    }
+    Err("the server closed the WebSocket without a reply".into())
 }
 
 /// Returns the values of a response that later lines can use.
@@ -102,7 +158,8 @@ fn parse(line: &str) -> BenchResult<Request> {
     let (method, rest) = line.split_once(' ').ok_or_else(|| format!("no path in `{line}`"))?;
     let (path, body) = rest.split_once(' ').unwrap_or((rest, ""));
     let base = if path.starts_with('/') { "" } else { "/api/v1/" };
-    let mut request = Request::new(method.parse()?, &format!("{base}{path}"), body.to_owned());
+    let method = if method == SOCKET { Method::GET } else { method.parse()? };
+    let mut request = Request::new(method, &format!("{base}{path}"), body.to_owned());
     if path == "templates" {
         request.headers = vec![("content-type", "application/yaml".to_owned())];
     }
