@@ -18,10 +18,10 @@ pub fn bytes() -> &'static [u8] {
     *UNPACKED
 }
 
-/// Returns a number that tells an agent apart from other builds. It is no protection against forgery, and
-/// other versions of knot may return another one.
+/// Returns a number that tells an agent apart from other builds. It is not a cryptographic hash, and it may
+/// differ between versions of knot.
 pub fn hash_of(agent: &[u8]) -> u64 {
-    // The build has read this one, so that a server need not at each start.
+    // The build has hashed the embedded agent, which saves each start of a server from reading it.
     if std::ptr::eq(agent, bytes()) {
         return include!(concat!(env!("OUT_DIR"), "/hash.rs"));
     }

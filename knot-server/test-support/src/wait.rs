@@ -14,7 +14,7 @@ pub const TIMEOUT: Duration = Duration::from_secs(180);
 /// The shortest and the longest pause between two checks of a condition.
 const PAUSES: (Duration, Duration) = (Duration::from_millis(20), Duration::from_millis(300));
 
-/// Returns the pause before the next check in a wait that has `started` then. It grows with the wait,
+/// Returns the pause before the next check of a wait that began at `started`. It grows with the wait,
 /// since each check takes CPU time from the programs that the test is waiting for.
 pub fn pause(started: Instant) -> Duration {
     (started.elapsed() / 8).clamp(PAUSES.0, PAUSES.1)

@@ -59,7 +59,7 @@ impl Scene {
             let has_plugin = || {
                 let details = self.nomad.get(&self.nomad.node_path(node));
                 let plugin = &details["CSINodePlugins"]["disks"];
-                // A client that returns runs its old plugin at first, although Nomad has given that up.
+                // A client that returns may still report its old plugin, which Nomad has given up.
                 let is_current = |id| {
                     let allocation = self.nomad.get(&format!("allocation/{id}"));
                     allocation["DesiredStatus"] == "run" && allocation["ClientStatus"] == "running"
