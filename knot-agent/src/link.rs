@@ -19,7 +19,7 @@ use knot_protocol::{
     },
     wire::{self, MAX_AGENT_FRAME, read_known_frame, write_frame},
 };
-use quinn::{ClientConfig, Endpoint, RecvStream, Runtime as _, SendStream, TokioRuntime};
+use quinn::{ClientConfig, Endpoint, RecvStream, SendStream, TokioRuntime};
 use rustix::{
     net::{SocketType, sockopt::socket_type},
     process::{DumpableBehavior, set_dumpable_behavior},
@@ -186,8 +186,7 @@ pub fn endpoint() -> io::Result<Endpoint> {
         Some(socket) => socket,
         None => dial_socket()?,
     };
-    let socket = TokioRuntime.wrap_udp_socket(socket)?;
-    packets::endpoint(tls::endpoint(), None, socket, Arc::new(TokioRuntime))
+    packets::udp_endpoint(tls::endpoint(), None, socket, Arc::new(TokioRuntime))
 }
 
 /// Takes the UDP socket at stdin, if there is one.

@@ -59,14 +59,15 @@ impl Socket {
         let mut endpoint = tls::endpoint();
         let runtime = Arc::new(Cancellable(release));
         let unknown = SocketAddr::from(([0, 0, 0, 0], 0));
-        let (address, socket) = match self {
-            Self::Udp(socket) => (socket.local_addr(), runtime.wrap_udp_socket(socket)),
+        let (address, result) = match self {
+            Self::Udp(socket) => {
+                (socket.local_addr(), packets::udp_endpoint(endpoint, config, socket, runtime))
+            }
             Self::Other { socket, seed } => {
                 endpoint.rng_seed(Some(seed));
-                (socket.local_addr(), Ok(socket))
+                (socket.local_addr(), packets::endpoint(endpoint, config, socket, runtime))
             }
         };
-        let result = socket.and_then(|socket| packets::endpoint(endpoint, config, socket, runtime));
         result.map_err(|source| Error::Listen { address: address.unwrap_or(unknown), source })
     }
 }

@@ -18,10 +18,11 @@ use quinn::{
 };
 use quinn_proto::RttEstimator;
 
-/// Initial congestion window, in bytes. It has room for several packets of maximum size: quinn
-/// sends no close frame while the window is full, and one MTU probe is as long as several normal
-/// packets.
+/// Initial congestion window, in bytes. It has room for the first MTU probe, which is as long as many
+/// normal packets: quinn sends no close frame while the window is full.
 const INITIAL_WINDOW: u64 = 64 << 10;
+/// Number of packets that the window always has room for. So later probes do not fill it either.
+const MIN_PACKETS: u64 = 4;
 /// Time without an acknowledgement after which a connection is stalled.
 const STALLED_AFTER: Duration = Duration::from_secs(1);
 /// Minimum time between two batches of packets that a stalled connection sends beyond its window.
@@ -44,6 +45,7 @@ impl ControllerFactory for Factory {
         Box::new(Tolerant {
             cubic: Cubic::new(Arc::new(config), now, mtu),
             signs: Signs::new(now),
+            mtu,
             acknowledgements: 0,
             acknowledged_at: now,
             sent_at: now,
@@ -61,6 +63,7 @@ pub(super) fn acknowledgements(connection: &Connection) -> Option<u64> {
 struct Tolerant {
     cubic: Cubic,
     signs: Signs,
+    mtu: u16,
     acknowledgements: u64,
     acknowledged_at: Instant,
     sent_at: Instant,
@@ -99,6 +102,7 @@ impl Controller for Tolerant {
     }
 
     fn on_mtu_update(&mut self, mtu: u16) {
+        self.mtu = mtu;
         self.cubic.on_mtu_update(mtu);
     }
 
@@ -109,7 +113,7 @@ impl Controller for Tolerant {
         if is_stalled && now.saturating_duration_since(self.sent_at) >= PROBE_INTERVAL {
             u64::MAX
         } else {
-            self.cubic.window()
+            self.cubic.window().max(MIN_PACKETS * u64::from(self.mtu))
         }
     }
 
@@ -201,6 +205,15 @@ mod tests {
             }
         }
         verdict.unwrap()
+    }
+
+    #[test]
+    fn a_probe_leaves_room_for_another_packet() {
+        let mut controller = Arc::new(Factory).build(Instant::now(), 1_200);
+        for (mtu, probe) in [(1_200, 33_100), (33_100, 49_050), (64_000, 65_000)] {
+            controller.on_mtu_update(mtu);
+            assert!(controller.window() > probe + u64::from(mtu), "with packets of {mtu} bytes");
+        }
     }
 
     #[test]

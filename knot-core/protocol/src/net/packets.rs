@@ -6,7 +6,7 @@
 
 use std::{
     io::{self, IoSliceMut},
-    net::SocketAddr,
+    net::{SocketAddr, UdpSocket},
     pin::Pin,
     sync::Arc,
     task::{Context, Poll},
@@ -16,28 +16,52 @@ use quinn::{
     AsyncUdpSocket, ClientConfig, Endpoint, EndpointConfig, Runtime, ServerConfig, UdpPoller,
     udp::{RecvMeta, Transmit},
 };
+use rustix::net::sockopt::socket_recv_buffer_size;
 
 use super::tls::{self, MAX_CLIENT_STREAMS, MAX_SERVER_STREAMS};
 
-/// Largest UDP payload to try, in bytes. The initial congestion window has room for four.
-const MAX_PACKET_SIZE: u16 = 16_256;
+/// Largest UDP payload to try, in bytes. The other end may accept less.
+const MAX_PACKET_SIZE: u16 = 65_000;
+/// Largest UDP payload that a socket with a small buffer accepts, in bytes. Such a buffer overflows, and
+/// longer packets make each loss cost more.
+const MODEST_PACKET_SIZE: u16 = 16_256;
+/// Size from which a receive buffer is not small, in bytes.
+const LARGE_BUFFER_SIZE: usize = 2 << 20;
 /// The largest batch that the system sends, in bytes.
 const MAX_BATCH_SIZE: usize = 65_487;
-/// The system also receives at most 64 KiB at a time. quinn's buffers have room for this many packets.
-const MAX_RECEIVED_PACKETS: usize = 5;
+/// The most that the system receives at a time, in bytes.
+const MAX_RECEIVED_SIZE: usize = 64 << 10;
 
-/// Creates an endpoint. It accepts connections only if `accepting` is given.
+/// Creates an endpoint on any carrier of datagrams. It accepts connections only if `accepting` is given.
 ///
 /// # Errors
 /// The socket has no address.
 pub fn endpoint(
-    mut config: EndpointConfig,
+    config: EndpointConfig,
     accepting: Option<ServerConfig>,
     socket: Arc<dyn AsyncUdpSocket>,
     runtime: Arc<dyn Runtime>,
 ) -> io::Result<Endpoint> {
-    config.max_udp_payload_size(MAX_PACKET_SIZE).map_err(io::Error::other)?;
-    Endpoint::new_with_abstract_socket(config, accepting, Arc::new(Splitting(socket)), runtime)
+    Splitting { socket, packet_size: MODEST_PACKET_SIZE }.endpoint(config, accepting, runtime)
+}
+
+/// Like [`endpoint`], on a UDP socket. It accepts longer packets if its receive buffer is large.
+///
+/// # Errors
+/// The socket has no address, or the runtime cannot use it.
+pub fn udp_endpoint(
+    config: EndpointConfig,
+    accepting: Option<ServerConfig>,
+    socket: UdpSocket,
+    runtime: Arc<dyn Runtime>,
+) -> io::Result<Endpoint> {
+    let packet_size = packet_size_for(socket_recv_buffer_size(&socket)?);
+    let socket = runtime.wrap_udp_socket(socket)?;
+    Splitting { socket, packet_size }.endpoint(config, accepting, runtime)
+}
+
+fn packet_size_for(buffer_size: usize) -> u16 {
+    if buffer_size >= LARGE_BUFFER_SIZE { MAX_PACKET_SIZE } else { MODEST_PACKET_SIZE }
 }
 
 /// Lets the connections that an [`endpoint`] accepts send long packets.
@@ -54,22 +78,38 @@ pub fn dialling(mut config: ClientConfig) -> ClientConfig {
 
 /// A socket that sends a large batch in several parts.
 #[derive(Debug)]
-struct Splitting(Arc<dyn AsyncUdpSocket>);
+struct Splitting {
+    socket: Arc<dyn AsyncUdpSocket>,
+    /// The largest UDP payload that it accepts, in bytes.
+    packet_size: u16,
+}
+
+impl Splitting {
+    fn endpoint(
+        self,
+        mut config: EndpointConfig,
+        accepting: Option<ServerConfig>,
+        runtime: Arc<dyn Runtime>,
+    ) -> io::Result<Endpoint> {
+        config.max_udp_payload_size(self.packet_size).map_err(io::Error::other)?;
+        Endpoint::new_with_abstract_socket(config, accepting, Arc::new(self), runtime)
+    }
+}
 
 impl AsyncUdpSocket for Splitting {
     fn create_io_poller(self: Arc<Self>) -> Pin<Box<dyn UdpPoller>> {
-        Arc::clone(&self.0).create_io_poller()
+        Arc::clone(&self.socket).create_io_poller()
     }
 
     /// If a part would block, quinn repeats the whole batch. The receiver ignores the duplicates.
     fn try_send(&self, batch: &Transmit<'_>) -> io::Result<()> {
         let Some(size) = batch.segment_size.filter(|size| (1..=MAX_BATCH_SIZE).contains(size))
         else {
-            return self.0.try_send(batch);
+            return self.socket.try_send(batch);
         };
         batch.contents.chunks(MAX_BATCH_SIZE / size * size).try_for_each(|contents| {
             let segment_size = (contents.len() > size).then_some(size);
-            self.0.try_send(&Transmit { contents, segment_size, ..*batch })
+            self.socket.try_send(&Transmit { contents, segment_size, ..*batch })
         })
     }
 
@@ -79,29 +119,31 @@ impl AsyncUdpSocket for Splitting {
         buffers: &mut [IoSliceMut<'_>],
         meta: &mut [RecvMeta],
     ) -> Poll<io::Result<usize>> {
-        self.0.poll_recv(context, buffers, meta)
+        self.socket.poll_recv(context, buffers, meta)
     }
 
     fn local_addr(&self) -> io::Result<SocketAddr> {
-        self.0.local_addr()
+        self.socket.local_addr()
     }
 
     fn max_transmit_segments(&self) -> usize {
-        self.0.max_transmit_segments()
+        self.socket.max_transmit_segments()
     }
 
+    /// Each of quinn's buffers has room for this many packets.
     fn max_receive_segments(&self) -> usize {
-        self.0.max_receive_segments().min(MAX_RECEIVED_PACKETS)
+        self.socket.max_receive_segments().min(MAX_RECEIVED_SIZE.div_ceil(self.packet_size.into()))
     }
 
     fn may_fragment(&self) -> bool {
-        self.0.may_fragment()
+        self.socket.may_fragment()
     }
 }
 
 #[cfg(test)]
 mod tests {
     use quinn::TokioRuntime;
+    use rustix::net::sockopt::set_socket_recv_buffer_size;
 
     use super::*;
     use crate::net::{
@@ -110,32 +152,51 @@ mod tests {
         udp,
     };
 
-    #[tokio::test]
-    async fn a_transfer_over_loopback_keeps_its_long_packets() {
+    fn socket() -> UdpSocket {
+        udp(([127, 0, 0, 1], 0).into()).unwrap()
+    }
+
+    /// Sends data to a socket. Returns the size of the packets at the end.
+    async fn transfer(to: UdpSocket, mebibytes: u32) -> u16 {
         let key = KeyPair::generate().unwrap();
         let chain = || vec![key.self_signed("test").unwrap()];
         let accept: KeyVerifier = Arc::new(|_: &KeyFingerprint| KeyStatus::Accepted);
         let server = tls::server_config(&key, chain(), Arc::clone(&accept), &[b"test"]).unwrap();
         let client = tls::client_config(&key, chain(), Accept::Known(accept), b"test").unwrap();
-        let open = |config| {
-            let socket = TokioRuntime.wrap_udp_socket(udp(([127, 0, 0, 1], 0).into()).unwrap());
-            endpoint(tls::endpoint(), config, socket.unwrap(), Arc::new(TokioRuntime)).unwrap()
+        let open = |config, socket| {
+            udp_endpoint(tls::endpoint(), config, socket, Arc::new(TokioRuntime)).unwrap()
         };
-        let server = open(Some(accepting(server)));
+        let server = open(Some(accepting(server)), to);
         let address = server.local_addr().unwrap();
-        let connecting = open(None).connect_with(dialling(client), address, "test").unwrap();
+        let connecting = open(None, socket()).connect_with(dialling(client), address, "test");
         let (sender, receiver) =
-            tokio::join!(connecting, async { server.accept().await.unwrap().await });
+            tokio::join!(connecting.unwrap(), async { server.accept().await.unwrap().await });
         let (sender, receiver) = (sender.unwrap(), receiver.unwrap());
 
-        let data = Vec::from_iter((0..16 << 20).map(|n: u32| (n % 251) as u8));
+        let data = Vec::from_iter((0..mebibytes << 20).map(|n: u32| (n % 251) as u8));
         let send = async {
             let (mut stream, _) = sender.open_bi().await.unwrap();
             stream.write_all(&data).await.unwrap();
         };
         let receive = async { receiver.accept_bi().await.unwrap().1.read_to_end(data.len()).await };
         assert!(tokio::join!(send, receive).1.unwrap() == data);
-        let path = sender.stats().path;
-        assert!(path.current_mtu > 15_000, "{path:?}");
+        sender.stats().path.current_mtu
+    }
+
+    #[tokio::test]
+    async fn a_transfer_over_loopback_keeps_its_long_packets() {
+        let to = socket();
+        // The system decides how large the buffer is.
+        let longest = packet_size_for(socket_recv_buffer_size(&to).unwrap());
+        let size = transfer(to, 16).await;
+        assert!(size > longest / 10 * 9, "{size} of {longest} bytes");
+    }
+
+    #[tokio::test]
+    async fn a_small_buffer_gets_shorter_packets() {
+        let to = socket();
+        set_socket_recv_buffer_size(&to, 208 << 10).unwrap();
+        let size = transfer(to, 4).await;
+        assert!(size <= MODEST_PACKET_SIZE, "{size} bytes");
     }
 }
