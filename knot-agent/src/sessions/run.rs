@@ -3,13 +3,15 @@
 //! As with `sshd`, the end of the stream closes the command's pipes or hangs up its terminal, and
 //! nothing more.
 
+mod source;
+
 use std::{
     convert::Infallible,
     future::pending,
     time::{Duration, Instant},
 };
 
-use bytes::{Bytes, BytesMut};
+use bytes::Bytes;
 use knot_protocol::{
     agent::{CommandSpec, Exit, FromAgent, MAX_CHUNK, ToAgent},
     wire::{self, MAX_AGENT_FRAME, read_raw, write_frame},
@@ -17,12 +19,13 @@ use knot_protocol::{
 use quinn::{RecvStream, SendStream};
 use rustix::process::Signal;
 use tokio::{
-    io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _},
+    io::{AsyncRead, AsyncWrite, AsyncWriteExt as _},
     sync::mpsc,
     time::sleep,
 };
 use tokio_util::sync::CancellationToken;
 
+use self::source::Source;
 use super::{Disconnected, FINAL_FRAME_TIMEOUT, Shared, finish};
 use crate::{
     activity::Activity,
@@ -33,9 +36,6 @@ use crate::{
 
 /// Number of input chunks that wait if the command does not read.
 const INPUT_QUEUE_CAPACITY: usize = 4;
-/// Size of the buffers for the output of a transfer, in bytes. Its chunks are sent without a copy. With
-/// smaller buffers, the allocator would return memory to the system and request it again all the time.
-const TRANSFER_BUFFER_SIZE: usize = 512 << 10;
 /// How long to wait for more output of a command that ends with its first process, if background
 /// processes hold its outputs open.
 const OUTPUT_IDLE_TIMEOUT: Duration = Duration::from_millis(200);
@@ -124,7 +124,7 @@ impl Shared {
         };
         tracing::debug!(process = id, exit = ?ended.as_ref().ok(), "session ended");
         if spec.unattended {
-            for open in [output.stream, stderr.stream].into_iter().flatten() {
+            for open in [output, stderr].into_iter().filter_map(Source::into_stream) {
                 self.children.outputs().copy(open, Sink::Stderr, Vec::new());
             }
         }
@@ -174,57 +174,19 @@ async fn forward_output<R: AsyncRead + Unpin>(
         if is_ending {
             remaining = remaining.saturating_sub(chunk.len());
         }
-        let head = wire::encode_head(&empty, chunk.len(), MAX_AGENT_FRAME)?;
-        let sent = send.write_all_chunks(&mut [head.into(), chunk]).await;
+        let sent = send.write_all_chunks(&mut frames(&empty, &chunk)?).await;
         sent.map_err(|error| wire::Error::Stream(error.into()))?;
     }
 }
 
-/// An output, read in chunks until it ends.
-struct Source<R> {
-    stream: Option<R>,
-    /// The last chunk that was read.
-    chunk: BytesMut,
-    /// Whether the chunk before it was full.
-    is_transfer: bool,
-}
-
-impl<R: AsyncRead + Unpin> Source<R> {
-    fn new(stream: Option<R>) -> Self {
-        Self { stream, chunk: BytesMut::new(), is_transfer: false }
+/// Returns the parts of the frames that carry some output. `empty` is such a frame without data.
+fn frames(empty: &FromAgent, output: &Bytes) -> Result<Vec<Bytes>, wire::Error> {
+    let mut parts = Vec::new();
+    for data in output.chunks(MAX_CHUNK) {
+        let head = wire::encode_head(empty, data.len(), MAX_AGENT_FRAME)?;
+        parts.extend([head.into(), output.slice_ref(data)]);
     }
-
-    fn is_open(&self) -> bool {
-        self.stream.is_some()
-    }
-
-    /// Removes the last chunk. A short one is copied, or it would keep the whole buffer in memory.
-    fn take(&mut self) -> Bytes {
-        self.is_transfer = self.chunk.len() == MAX_CHUNK;
-        if self.is_transfer {
-            return self.chunk.split().freeze();
-        }
-        let copy = Bytes::copy_from_slice(&self.chunk);
-        self.chunk.clear();
-        copy
-    }
-
-    /// Reads the next chunk; `false` at the end. Cancel safe.
-    async fn next(&mut self) -> bool {
-        let Some(stream) = &mut self.stream else { return pending().await };
-        if !self.chunk.try_reclaim(MAX_CHUNK) {
-            let size = if self.is_transfer { TRANSFER_BUFFER_SIZE } else { MAX_CHUNK };
-            self.chunk = BytesMut::with_capacity(size);
-        }
-        let mut space = (&mut *stream).take(MAX_CHUNK as u64);
-        match space.read_buf(&mut self.chunk).await {
-            Ok(n) if n > 0 => return true,
-            Ok(_) => {}
-            Err(error) => tracing::debug!(%error, "cannot read more output"),
-        }
-        self.stream = None;
-        false
-    }
+    Ok(parts)
 }
 
 /// Handles frames from the server until it is gone. Closes the input once the first process has
@@ -296,5 +258,22 @@ async fn write_input(
     }
     if let (Some(mut input), Some(end)) = (input, control.end_of_file()) {
         let _ = input.write_all(&[end]).await;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn long_output_is_split_into_frames_within_the_limit() {
+        let output = Bytes::from(b"1234567".repeat(10_000));
+        let sent = frames(&FromAgent::Stderr(Bytes::new()), &output).unwrap().concat();
+        let mut stream = sent.as_slice();
+        for expected in output.chunks(MAX_CHUNK) {
+            let frame = wire::read_frame(&mut stream, MAX_AGENT_FRAME).await.unwrap();
+            assert_eq!(frame, Some(FromAgent::Stderr(output.slice_ref(expected))));
+        }
+        assert!(stream.is_empty());
     }
 }
