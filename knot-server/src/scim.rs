@@ -64,8 +64,20 @@ pub(crate) fn router() -> Router<App> {
 
 /// Lists accounts and groups together.
 async fn search(directory: Directory, Input(query): Input<Query>) -> ScimResult {
-    let all = [resource::show_all::<User>(&directory), resource::show_all::<Group>(&directory)];
-    query.answer(all.concat(), &["id", "externalId", "userName", "displayName"])
+    use resource::{candidates, count, page};
+    const FILTERED: &[&str] = &["id", "externalId", "userName", "displayName"];
+
+    if let Some(filter) = query.filter(FILTERED)? {
+        let mut found = candidates::<User>(&directory, &filter);
+        found.extend(candidates::<Group>(&directory, &filter));
+        return query.answer(found, FILTERED);
+    }
+    let users = count::<User>(&directory);
+    query.answer_page(users + count::<Group>(&directory), |skipped, limit| {
+        let mut found = page::<User>(&directory, skipped, limit);
+        found.extend(page::<Group>(&directory, skipped.saturating_sub(users), limit - found.len()));
+        found
+    })
 }
 
 /// The accounts and groups of the provider that sent a request.

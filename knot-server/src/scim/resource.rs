@@ -66,26 +66,36 @@ pub(super) fn routes<R: Resource>() -> Router<App> {
 }
 
 async fn list<R: Resource>(directory: Directory, query: Query) -> ScimResult {
-    let Some(filter) = query.filter(R::FILTERED)? else {
-        let all = provider_accounts::by_id::<R>(&directory.app.replica, directory.provider.id());
-        return query.answer_page(all.count(), |skipped, count| {
-            all.skip(skipped).take(count).iter().map(|one| show(&directory, one)).collect()
-        });
-    };
-    let found = candidates::<R>(&directory, &filter);
-    query.answer(found.iter().map(|one| show(&directory, one)).collect(), R::FILTERED)
+    match query.filter(R::FILTERED)? {
+        Some(filter) => query.answer(candidates::<R>(&directory, &filter), R::FILTERED),
+        None => query.answer_page(count::<R>(&directory), |skipped, limit| {
+            page::<R>(&directory, skipped, limit)
+        }),
+    }
+}
+
+/// Returns the number of a provider's resources of one type.
+pub(super) fn count<R: Resource>(directory: &Directory) -> usize {
+    provider_accounts::by_id::<R>(&directory.app.replica, directory.provider.id()).count()
+}
+
+/// Returns some of a provider's resources of one type, sorted by id.
+pub(super) fn page<R: Resource>(directory: &Directory, skipped: usize, limit: usize) -> Vec<Value> {
+    let all = provider_accounts::by_id::<R>(&directory.app.replica, directory.provider.id());
+    all.skip(skipped).take(limit).iter().map(|one| show(directory, one)).collect()
 }
 
 /// Returns the resources that may fulfil a filter, sorted by id. A provider sends one for each resource
 /// that it manages, so they come from an index if possible.
-fn candidates<R: Resource>(directory: &Directory, filter: &Filter) -> Vec<Doc<R>> {
-    if let Some(id) = filter.text_of("id") {
-        return directory.find(id).into_iter().collect();
-    }
-    match ["externalId", R::REQUIRED].into_iter().find_map(|name| filter.text_of(name)) {
-        Some(text) => directory.known_as(text),
-        None => R::look_up(directory, filter).unwrap_or_else(|| directory.all()),
-    }
+pub(super) fn candidates<R: Resource>(directory: &Directory, filter: &Filter) -> Vec<Value> {
+    let key = ["externalId", R::REQUIRED].into_iter().find_map(|name| filter.text_of(name));
+    let found: Vec<Doc<R>> = match (filter.text_of("id"), key) {
+        _ if !filter.uses_only(R::FILTERED) => Vec::new(),
+        (Some(id), _) => directory.find(id).into_iter().collect(),
+        (None, Some(text)) => directory.known_as(text),
+        (None, None) => R::look_up(directory, filter).unwrap_or_else(|| directory.all()),
+    };
+    found.iter().map(|one| show(directory, one)).collect()
 }
 
 async fn search<R: Resource>(directory: Directory, Input(query): Input<Query>) -> ScimResult {
@@ -174,11 +184,6 @@ async fn answer<R: Resource>(
     tracing::info!(kind = %R::KIND, id = %committed.id, "written by an identity provider");
     let written = directory.app.replica.get(committed.id).ok_or_else(ScimError::not_found)?;
     Ok(directory.changed(status, show(directory, &written), committed.token()).await)
-}
-
-/// Returns all of a provider's resources of one type.
-pub(super) fn show_all<R: Resource>(directory: &Directory) -> Vec<Value> {
-    directory.all::<R>().iter().map(|one| show(directory, one)).collect()
 }
 
 fn show<R: Resource>(directory: &Directory, resource: &Doc<R>) -> Value {

@@ -54,6 +54,38 @@ async fn a_provider_manages_only_its_own_users_and_only_with_its_token() {
 }
 
 #[tokio::test]
+async fn a_search_of_all_resources_finds_users_and_groups() {
+    let server = start_server().await;
+    let directory = Directory::add(&server.root().await).await;
+    let anna = directory.create("Users", json!({"userName": "anna", "displayName": "Lab"})).await;
+    directory.create_user("bert").await;
+    let lab = directory.create_group("Lab", &[]).await;
+    directory.create_group("Staff", &[]).await;
+    let search = async |path: &str, query| {
+        let list = directory.send(Method::POST, path, Some(query)).await.ok();
+        let found = list["Resources"].as_array().unwrap().iter();
+        let ids = Vec::from_iter(found.map(|one| one["id"].as_str().unwrap().to_owned()));
+        (list["totalResults"].as_u64().unwrap(), ids)
+    };
+    let (_, users) = search("Users/.search", json!({})).await;
+    let all = [users, search("Groups/.search", json!({})).await.1].concat();
+    for (first, count, part) in
+        [(1, 9, 0..4), (2, 2, 1..3), (1, 1, 0..1), (4, 9, 3..4), (9, 9, 0..0)]
+    {
+        let page = search(".search", json!({"startIndex": first, "count": count})).await;
+        assert_eq!(page, (4, all[part].to_vec()), "{count} from {first}");
+    }
+    for (filter, expected) in [
+        ("displayName eq \"lab\"", vec![anna.clone(), lab.clone()]),
+        ("userName eq \"anna\"", vec![anna]),
+        (&format!("id eq \"{lab}\""), vec![lab]),
+        ("userName eq \"Staff\"", vec![]),
+    ] {
+        assert_eq!(search(".search", json!({"filter": filter})).await.1, expected, "{filter}");
+    }
+}
+
+#[tokio::test]
 async fn neither_provider_nor_operator_lifts_a_disabling_by_an_admin() {
     let server = start_server().await;
     let root = server.root().await;
