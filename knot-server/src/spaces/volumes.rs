@@ -1,6 +1,7 @@
 //! The rules for volumes. They write what volumes should exist, and the server whose engine stores a
 //! volume acts on it.
 
+mod archived;
 pub(crate) mod attach;
 pub(crate) mod reattach;
 

@@ -9,7 +9,7 @@ use knot_core::{
 };
 use uuid::Uuid;
 
-use super::{change, find, in_use, is_declared, records};
+use super::{archived::volume_of, change, find, in_use, is_declared, records};
 use crate::{
     access::Caller,
     app::{App, cluster::server_name},
@@ -62,12 +62,7 @@ fn by_engine(app: &App, engine: &str) -> Option<Id<Volume>> {
     if app.replica.get(id).is_some() {
         return None;
     }
-    let volumes = app.replica.list::<Volume>();
-    let servers = app.replica.list::<Server>();
-    let has = |volume: &&Doc<Volume>| {
-        records(app, &servers, volume.id()).any(|(_, status)| status.archived.contains(engine))
-    };
-    volumes.iter().find(has).map(Doc::id)
+    volume_of(app, engine)
 }
 
 /// Returns the archived volume on the space's home: the one that was named, or the only one.

@@ -169,7 +169,11 @@ async fn space_with_archived(
 async fn a_stopped_space_can_reattach_an_archived_volume() {
     let (server, anna, bert) = server_with_users().await;
     let old = Uuid::from_u128(7);
+    // The server must also find volumes that are archived after its first search.
+    anna.post(&format!("/volumes/{old}/reattach"), json!({})).await.problem("not_found");
     let (space, id) = space_with_archived(&server, &anna, &[old]).await;
+    let just_before = Uuid::from_u128(6);
+    anna.post(&format!("/volumes/{just_before}/reattach"), json!({})).await.problem("not_found");
     let path = "/volumes/web:data/reattach";
     bert.post(path, json!({})).await.problem("not_found");
     bert.post(&format!("/volumes/{old}/reattach"), json!({})).await.problem("not_found");
