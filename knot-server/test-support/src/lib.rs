@@ -23,6 +23,7 @@ pub mod namespaces;
 pub mod nomad;
 pub mod object_stores;
 pub mod office;
+pub mod passkey;
 pub mod podman;
 pub mod ports;
 pub mod registry;

@@ -1,83 +1,36 @@
-//! A passkey in software, for tests that need no browser.
+//! Adds a passkey and signs in with it, for tests that need no browser.
 
-use base64::{Engine as _, prelude::BASE64_URL_SAFE_NO_PAD};
-use rcgen::{KeyPair, SigningKey as _};
-use serde_json::{Value, json};
-use sha2::{Digest as _, Sha256};
+use knot_test_support::passkey::Passkey;
+use serde_json::json;
 
 use crate::api::fixture::{Client, HttpResponse};
 
-/// The flags that say that the user is present and verified.
-const VERIFIED: u8 = 0x05;
-/// The flag that says that a public key follows.
-const HAS_KEY: u8 = 0x40;
-
-/// A NIST P-256 key for the host name `localhost`.
-pub(super) struct Authenticator {
-    key: KeyPair,
-    id: [u8; 16],
-    /// The id of the user, in base64url.
-    user: Value,
-}
+pub(super) struct Authenticator(Passkey);
 
 impl Authenticator {
     /// Adds a new passkey to the account of a browser.
     pub(super) async fn add(browser: &Client) -> Self {
         let begun = browser.get("/me/passkeys/options").await;
         let cookies = format!("{}; {}", browser.cookies, begun.cookies());
-        let options = begun.ok()["options"].take();
-        let user = options["user"]["id"].clone();
-        let passkey = Self { key: KeyPair::generate().unwrap(), id: rand::random(), user };
-        let (x, y) = passkey.key.public_key_raw()[1..].split_at(32);
-        // The key in COSE's format, and the attestation without a statement. Both are CBOR.
-        let key = [b"\xa5\x01\x02\x03\x26\x20\x01\x21\x58\x20", x, b"\x22\x58\x20", y].concat();
-        let (model, id_length) = (vec![0; 16], vec![0, 16]);
-        let data = [header(VERIFIED | HAS_KEY), model, id_length, passkey.id.into(), key].concat();
-        let start = b"\xa3\x63fmt\x64none\x67attStmt\xa0\x68authData\x58";
-        let attestation = [start, &[u8::try_from(data.len()).unwrap()][..], &data].concat();
-        let answer = passkey.answer(json!({
-            "clientDataJSON": encode(client_data(browser, "webauthn.create", &options)),
-            "attestationObject": encode(attestation),
-        }));
+        let (passkey, answer) = Passkey::create(&origin(browser), &begun.ok()["options"]);
         let request = json!({"label": "phone", "answer": answer});
         Client { cookies, ..browser.clone() }.post("/me/passkeys", request).await.ok();
-        passkey
+        Self(passkey)
     }
 
     /// Returns the id that the API shows.
     pub(super) fn id(&self) -> String {
-        encode(self.id)
+        self.0.id()
     }
 
     pub(super) async fn sign_in(&self, visitor: &Client) -> HttpResponse {
         let begun = visitor.get("/sign-in/passkey/options").await;
         let browser = Client { cookies: begun.cookies(), ..visitor.clone() };
-        let client_data = client_data(visitor, "webauthn.get", &begun.ok()["options"]);
-        let signed = [header(VERIFIED), Sha256::digest(&client_data).to_vec()].concat();
-        let answer = self.answer(json!({
-            "clientDataJSON": encode(client_data),
-            "authenticatorData": encode(header(VERIFIED)),
-            "signature": encode(self.key.sign(&signed).unwrap()),
-            "userHandle": self.user,
-        }));
+        let answer = self.0.confirm(&origin(visitor), &begun.ok()["options"]);
         browser.post("/sign-in/passkey", json!({"answer": answer})).await
     }
-
-    fn answer(&self, response: Value) -> Value {
-        json!({"id": self.id(), "rawId": self.id(), "type": "public-key", "response": response})
-    }
 }
 
-/// Returns the start of the authenticator's data: the site, the flags and a counter.
-fn header(flags: u8) -> Vec<u8> {
-    [&Sha256::digest("localhost")[..], &[flags, 0, 0, 0, 0]].concat()
-}
-
-fn client_data(client: &Client, kind: &str, options: &Value) -> String {
-    let origin = client.base.replace("127.0.0.1", "localhost");
-    json!({"type": kind, "challenge": options["challenge"], "origin": origin}).to_string()
-}
-
-fn encode(bytes: impl AsRef<[u8]>) -> String {
-    BASE64_URL_SAFE_NO_PAD.encode(bytes)
+fn origin(client: &Client) -> String {
+    client.base.replace("127.0.0.1", "localhost")
 }
