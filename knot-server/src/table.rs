@@ -61,7 +61,8 @@ impl<R: Listed> Listed for &R {
 pub(crate) trait Row: Listed + Sized + Send + Sync + 'static {
     /// The kinds of everything that rows show. They may also show which servers are reachable.
     const KINDS: &[Kind];
-    /// Further filters, which pages do not offer.
+    /// Further filters, which pages do not offer. One that has the name of a field in the API must have
+    /// that field's values.
     const HIDDEN_FILTERS: &[&str] = &[];
 
     /// Returns all documents that can have rows.
@@ -134,9 +135,21 @@ impl<R: Row> Table<R> {
         self.sorted.values().map(Arc::as_ref)
     }
 
-    /// Returns the rows from the one with this [order](Row::order) on.
-    pub(crate) fn rows_from(&self, order: &[String]) -> impl Iterator<Item = &R> + use<'_, R> {
-        self.sorted.range((order.join(SEPARATOR).into(), 0)..).map(|(_, row)| &**row)
+    /// Returns the rows from the one with this [order](Row::order) on that meet the rarest condition, if there
+    /// is any. `condition` returns the value that a filter must have.
+    pub(crate) fn rows_from<'c, C: Fn(&str) -> Option<&'c str>>(
+        &self,
+        order: &[String],
+        condition: C,
+    ) -> impl Iterator<Item = &R> + use<'_, R, C> {
+        let groups = self.groups.iter().filter_map(|(filter, groups)| {
+            // Rows without a value meet an empty condition, but are in no group.
+            condition(filter).filter(|value| !value.is_empty()).map(|value| groups.get(value))
+        });
+        let rarest = groups.min_by_key(|rows| rows.map(BTreeMap::len));
+        let from = (order.join(SEPARATOR).into(), 0);
+        let rows = rarest.unwrap_or(Some(&self.sorted)).map(|rows| rows.range(from..));
+        rows.unwrap_or_default().map(|(_, row)| &**row)
     }
 
     /// Returns the rows that have a value for a filter, in order.

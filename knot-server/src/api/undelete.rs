@@ -25,7 +25,8 @@ pub(super) async fn list(
     let bin = Bin::new(&app, &caller);
     let mut deleted = Table::read(&app, |table| match bin.offered(table) {
         None => {
-            query.enough::<DeletedList>(table.rows_from(&query.position()).map(|row| bin.show(row)))
+            let rows = table.rows_from(&query.position(), |field| query.condition(field));
+            query.enough::<DeletedList>(rows.map(|row| bin.show(row)))
         }
         Some(rows) => rows.into_iter().map(|row| bin.show(row)).collect(),
     });

@@ -41,7 +41,8 @@ pub(super) async fn list(
     let servers = app.replica.list::<Server>();
     let volumes = match volumes::sees_all(&caller) && !query.is_plain() {
         true => Table::<Volume>::read(&app, |table| {
-            query.enough::<Volumes>(table.rows_from(&query.position()).cloned())
+            let rows = table.rows_from(&query.position(), |field| query.condition(field));
+            query.enough::<Volumes>(rows.cloned())
         }),
         false => all(&app, &lookup, &servers, &caller),
     };

@@ -62,8 +62,11 @@ impl Listed for knot_api::Volume {
 
     fn values(&self, filter: &str) -> Vec<&str> {
         match filter {
+            "name" => vec![&self.name],
             "owner" => vec![&self.owner],
             "server" => vec![&self.server],
+            "space" => vec![&self.space],
+            "state" => vec![&self.state],
             _ if self.space.is_empty() => {
                 vec![Status::of_volume(&self.state).label, "Not attached"]
             }

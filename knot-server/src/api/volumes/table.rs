@@ -22,6 +22,7 @@ use crate::{
 
 impl Row for knot_api::Volume {
     const KINDS: &[Kind] = &[Server::KIND, Space::KIND, Template::KIND, User::KIND, Volume::KIND];
+    const HIDDEN_FILTERS: &[&str] = &["name", "space", "state"];
 
     fn documents(app: &App) -> Vec<DocId> {
         app.replica.list::<Volume>().iter().map(|volume| volume.id().into()).collect()

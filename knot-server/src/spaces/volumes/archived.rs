@@ -18,7 +18,7 @@ use crate::{
 /// Returns the volume that has an archived one with this name on its engine.
 pub(super) fn volume_of(app: &App, engine_id: &str) -> Option<Id<Volume>> {
     Table::<Archived>::read(app, |table| {
-        let next = table.rows_from(&[engine_id.to_owned()]).next()?;
+        let next = table.rows_from(&[engine_id.to_owned()], |_| None).next()?;
         next.volume.parse().ok().filter(|_| next.engine_id == engine_id)
     })
 }

@@ -48,7 +48,15 @@ async fn an_admin_sees_the_same_volumes_as_their_owner_after_each_change() {
     let mut before = Value::Null;
     // The owner's list is built for each request.
     let mut check = async |step: &str| {
-        for query in ["", "&sort=-name", "&filter=state:wanted"] {
+        for query in [
+            "",
+            "&sort=-name",
+            "&filter=state:wanted",
+            "&filter=space:",
+            "&filter=space:web,owner:anna",
+            "&filter=server:alpha,name:a&sort=-state",
+            "&filter=name:missing,server:alpha",
+        ] {
             let expected = one_by_one(&anna, "volumes", query).await;
             assert_eq!(one_by_one(&root, "volumes", query).await, expected, "{step}{query}");
         }
@@ -124,6 +132,11 @@ async fn deleted_spaces_are_listed_for_their_owners_until_they_are_undeleted() {
     }
     assert_eq!([names(&root).await, names(&anna).await], ["web own api", "web api"]);
     assert_eq!(count(&root, "/deleted", "anna").await, 2);
+    for (filter, expected) in [("owner:anna,kind:space", 2), ("kind:template", 0), ("name:own", 1)]
+    {
+        let found = one_by_one(&root, "deleted", &format!("&filter={filter}")).await;
+        assert_eq!(found.len(), expected, "{filter}");
+    }
     anna.post("/spaces/web/undelete", Value::Null).await.ok();
     assert_eq!([names(&root).await, names(&anna).await], ["own api", "api"]);
     anna.post("/spaces/api/undelete", Value::Null).await.ok();
