@@ -7,19 +7,17 @@ use futures_util::{SinkExt as _, StreamExt as _};
 use serde_json::{Value, json};
 use tokio::{
     io::{AsyncReadExt as _, AsyncWriteExt as _},
-    net::{TcpListener, TcpStream},
+    net::TcpListener,
     time::{sleep, timeout},
 };
-use tokio_tungstenite::{
-    MaybeTlsStream, WebSocketStream, connect_async,
-    tungstenite::{Message, client::IntoClientRequest as _},
-};
+use tokio_tungstenite::tungstenite::Message;
 use uuid::Uuid;
 
 use crate::{
     BenchResult,
     dev::Cluster,
     figures::{Times, format_ms},
+    sockets::{self, Socket},
 };
 
 const ROUNDS: usize = if cfg!(debug_assertions) { 3 } else { 15 };
@@ -32,8 +30,6 @@ const REQUEST_TIME: Duration = Duration::from_secs(6);
 const REQUEST_INTERVAL: Duration = Duration::from_millis(10);
 const SPACE: &str = "dev";
 const ECHO: &str = "stty raw -echo; printf ready; exec cat";
-
-type Socket = WebSocketStream<MaybeTlsStream<TcpStream>>;
 
 pub(crate) async fn measure() -> BenchResult<()> {
     println!("Failover: one of three servers of `knot-server dev` is killed; {ROUNDS} rounds each");
@@ -211,10 +207,8 @@ impl Terminal {
     }
 
     async fn connect(&mut self, cluster: &Cluster, n: usize) -> BenchResult<()> {
-        let url = format!("{}/{SPACE}/terminals/{}", cluster.url(n)?, self.id);
-        let mut request = url.replacen("http", "ws", 1).into_client_request()?;
-        request.headers_mut().insert("authorization", format!("Bearer {}", cluster.token).parse()?);
-        let mut socket = connect_async(request).await?.0;
+        let path = format!("{SPACE}/terminals/{}", self.id);
+        let mut socket = sockets::connect(cluster, n, &path).await?;
         let create = (!self.created).then(|| json!({"command": ["sh", "-c", ECHO]}));
         let view = json!({
             "create": create, "viewer": self.viewer, "size": {"columns": 80, "rows": 24},

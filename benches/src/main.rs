@@ -42,6 +42,7 @@ mod repositories;
 mod restores;
 mod running;
 mod sign_ins;
+mod sockets;
 mod spaces;
 mod ssh;
 mod stores;

@@ -5,17 +5,15 @@ use std::time::{Duration, Instant};
 
 use futures_util::{SinkExt as _, StreamExt as _};
 use serde_json::json;
-use tokio::{net::TcpStream, time::sleep};
-use tokio_tungstenite::{
-    MaybeTlsStream, WebSocketStream, connect_async,
-    tungstenite::{Message, client::IntoClientRequest as _},
-};
+use tokio::time::sleep;
+use tokio_tungstenite::tungstenite::Message;
 use uuid::Uuid;
 
 use crate::{
     BenchResult,
     dev::{Cluster, program},
     figures::{Times, print_ratio},
+    sockets::{Socket, connect},
     usage::{self, megabytes},
 };
 
@@ -27,8 +25,6 @@ const KEYS: usize = 500;
 /// Output of each terminal, in bytes. It fills the screen and part of the log.
 const OUTPUT_LEN: usize = 64 << 10;
 const ECHO: &str = "stty raw -echo; printf ready; exec cat";
-
-type Socket = WebSocketStream<MaybeTlsStream<TcpStream>>;
 
 pub(crate) async fn measure() -> BenchResult<()> {
     println!("Terminals, through three servers of `knot-server dev`");
@@ -181,12 +177,4 @@ impl Terminal {
         }
         Ok(times)
     }
-}
-
-async fn connect(cluster: &Cluster, n: usize, path: &str) -> BenchResult<Socket> {
-    let url = format!("{}/{path}", cluster.url(n)?).replacen("http", "ws", 1);
-    let mut request = url.into_client_request()?;
-    let bearer = format!("Bearer {}", cluster.token).parse()?;
-    request.headers_mut().insert("authorization", bearer);
-    Ok(connect_async(request).await?.0)
 }

@@ -178,8 +178,14 @@ impl Population {
     }
 
     pub(super) async fn send(&self, request: &Request) -> BenchResult<Response> {
+        self.send_to(0, request).await
+    }
+
+    /// Sends a request to the n-th server.
+    pub(super) async fn send_to(&self, n: usize, request: &Request) -> BenchResult<Response> {
         let Request { method, path, headers, body } = request;
-        let request = self.http.request(method.clone(), format!("{}{path}", self.url()?));
+        let url = format!("{}{path}", self.cluster.field(n, "http")?);
+        let request = self.http.request(method.clone(), url);
         let request =
             headers.iter().fold(request, |request, (name, value)| request.header(*name, value));
         Ok(request.body(body.replace(UNIQUE, &rand::random::<u64>().to_string())).send().await?)
@@ -190,11 +196,15 @@ pub(super) fn as_browser(request: Request, cookie: &str) -> Request {
     request.with_header("cookie", cookie).with_header("sec-fetch-site", "same-origin")
 }
 
+/// Returns the cookies that a response sets, each as `NAME=VALUE`.
+pub(super) fn cookies(response: &Response) -> impl Iterator<Item = &str> {
+    let headers = response.headers().get_all(SET_COOKIE).iter();
+    headers.filter_map(|value| value.to_str().ok()?.split(';').next())
+}
+
 /// Returns the session cookie that a response sets.
-pub(super) fn session(response: &Response) -> BenchResult<String> {
-    let cookies = response.headers().get_all(SET_COOKIE).iter();
-    let mut cookies = cookies.filter_map(|value| value.to_str().ok()?.split(';').next());
-    let session = cookies.find(|cookie| cookie.contains("session"));
+fn session(response: &Response) -> BenchResult<String> {
+    let session = cookies(response).find(|cookie| cookie.contains("session"));
     Ok(session
         .ok_or_else(|| format!("no session in a response with {}", response.status()))?
         .to_owned())

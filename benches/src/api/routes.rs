@@ -1,9 +1,10 @@
 //! Requests pages, the routes that read, and those of a story: in turns in a large cluster, and in one with a
 //! tenth of everything. Lists the routes of the API that it has not measured.
 
+mod guest;
 mod walk;
 
-use std::iter::repeat;
+use std::{iter::repeat, process::Command};
 
 use reqwest::Method;
 use serde_json::{Value, json};
@@ -14,7 +15,11 @@ use super::{
     population::{Credential, Population},
     wrk::{Request, Wrk},
 };
-use crate::{BenchResult, backups, dev::run, figures::format_ms};
+use crate::{
+    BenchResult, backups,
+    dev::{Cluster, program, run},
+    figures::format_ms,
+};
 
 const DESCRIPTION: &str = include_str!("../../../docs/src/openapi.json");
 /// How often each request is sent.
@@ -42,7 +47,8 @@ const PAGES: &str = "/ /?sort=name /?q=space-1 /?status=Running /search?q=space-
 /// Queries in addition to the routes of the API's description.
 const QUERIES: &str = "spaces?limit=50&sort=-created spaces?limit=50&filter=owner:owner-1 \
     spaces?limit=50&filter=template:plain spaces?filter=name:space-1 \
-    spaces?limit=50&filter=observed:running activity?object=space-1 \
+    spaces?limit=50&filter=observed:running deleted?limit=50&filter=kind:template \
+    volumes?limit=50&filter=name:other-77 activity?object=space-1 \
     activity?user=admin&action=create-group activity?action=change-space&refused=true";
 /// The writes, and the reads that depend on them. The file describes its format.
 const STORY: &str = include_str!("routes/story.txt");
@@ -162,7 +168,9 @@ fn operations() -> BenchResult<Vec<(Method, String, Value)>> {
 
 /// Starts a cluster, and fills it.
 async fn populate(wrk: &Wrk, spaces: usize, users: usize, entries: u64) -> BenchResult<Population> {
-    let mut population = Population::start().await?;
+    let mut server = Command::new(program("knot-server")?);
+    server.env("KNOT_HTTP_URL", guest::ORIGIN);
+    let mut population = Population::of(Cluster::run_by(server, 3)?).await?;
     population.add_owners(1).await?;
     // Some requests ask the home of their space, which takes longer if that is another server.
     population.home = Some(population.cluster.field(0, "name")?.to_owned());
@@ -186,6 +194,7 @@ async fn populate(wrk: &Wrk, spaces: usize, users: usize, entries: u64) -> Bench
     let command = "command: [python3, -m, http.server, --bind, 127.0.0.1, '3999']";
     population.cluster.apply("listening", &format!("{local}{command}"))?;
     population.cluster.start_space("running", "listening")?;
+    archive_volumes(&population.cluster)?;
     create("groups", json!({"name": "lab"})).await?;
     for n in 0..spaces / SPACES_PER_VOLUME {
         let (name, server) = (format!("other-{n}"), population.cluster.field(n, "name")?);
@@ -203,6 +212,27 @@ async fn populate(wrk: &Wrk, spaces: usize, users: usize, entries: u64) -> Bench
     }
     population.settle().await?;
     Ok(population)
+}
+
+/// Creates a stopped space for each round. Each has an archived volume on its home, and one on the second server.
+fn archive_volumes(cluster: &Cluster) -> BenchResult<()> {
+    cluster.apply("stored", "platform: local\nvolumes: {data: /data}\n")?;
+    for round in 0..ROUNDS {
+        let space = format!("moved-{round}");
+        cluster.start_space(&space, "stored")?;
+        for to in [cluster.field(1, "name")?, cluster.field(0, "name")?] {
+            run(cluster.knot(0)?.args([
+                "space",
+                "move",
+                &space,
+                "--with-empty-volumes",
+                "--to",
+                to,
+            ]))?;
+        }
+        run(cluster.knot(0)?.args(["space", "stop", &space]))?;
+    }
+    Ok(())
 }
 
 /// Adds the identity provider `directory`, and its users.

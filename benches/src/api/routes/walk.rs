@@ -7,36 +7,38 @@ use std::{
 
 use base64::{Engine as _, prelude::BASE64_STANDARD};
 use bytes::Bytes;
-use futures_util::{SinkExt as _, TryStreamExt as _};
-use reqwest::Method;
+use futures_util::{SinkExt as _, TryStreamExt as _, future::try_join_all};
+use reqwest::{Method, Response};
 use serde_json::Value;
 use tokio::time::timeout;
-use tokio_tungstenite::{
-    connect_async,
-    tungstenite::{Message, client::IntoClientRequest as _},
-};
+use tokio_tungstenite::tungstenite::Message;
 use uuid::Uuid;
 
+use super::guest::Guest;
 use crate::{
     BenchResult,
     api::{
-        population::{Credential, Population, as_browser, session},
+        population::{Credential, Population},
         wrk::Request,
     },
     dev::TIMEOUT,
+    sockets,
 };
 
-/// Begins the lines that use the last session that a response has begun.
+/// Begins the lines that the guest sends.
 const GUEST: char = '~';
+/// Begins the lines that go to all servers at once.
+const EVERYWHERE: char = '&';
 /// Stands for the method of a WebSocket.
 const SOCKET: &str = "WS";
 /// The values that later lines can use, with their places in a response.
-const KEPT: [(&str, &str); 6] = [
+const KEPT: [(&str, &str); 7] = [
     ("id", "/id"),
     ("id", "/sessions/0/id"),
     ("secret", "/secret"),
     ("code", "/code"),
     ("code", "/recovery_codes/0"),
+    ("engine", "/volumes/0/engine_id"),
     ("revision", "/revisions/1/id"),
 ];
 
@@ -67,7 +69,7 @@ pub(super) async fn walk(
         ("app", app.secret().to_base32()),
         ("app-code", app.generate(UNIX_EPOCH.elapsed()?.as_secs()).to_string()),
     ]);
-    let mut guest = String::new();
+    let mut guest = Guest::default();
     for line in lines {
         let filled = values
             .iter()
@@ -75,14 +77,21 @@ pub(super) async fn walk(
         let request = parse(&filled)?;
         let request = match values.get("secret") {
             Some(token) if request.path.starts_with("/scim/") => request.with_token(token),
-            _ if line.starts_with(GUEST) => as_browser(request, &guest),
+            _ if line.starts_with(GUEST) => guest.add_cookies(request),
             _ => population.by_owner(n, Credential::Cookie, request),
         };
         let began = Instant::now();
         let body = if line.starts_with(SOCKET) {
             timeout(TIMEOUT, first_reply(population.url()?, &request)).await?.ok()
         } else {
-            body_of(population, &request, &mut guest).await?
+            let response = match line.starts_with(EVERYWHERE) {
+                true => send_to_all(population, request).await?,
+                false => population.send(&request).await?,
+            };
+            if line.starts_with(GUEST) {
+                guest.keep_cookies(&response);
+            }
+            body_of(response).await?
         };
         let Some(body) = body else { continue };
         let cost = (began.elapsed(), body.len().max(1));
@@ -90,35 +99,33 @@ pub(super) async fn walk(
             .entry(format!("{who}: {line}"))
             .and_modify(|least| *least = cost.min(*least))
             .or_insert(cost);
-        values.extend(kept(&serde_json::from_slice(&body).unwrap_or_default()));
+        let body = serde_json::from_slice(&body).unwrap_or_default();
+        values.extend(kept(&body));
+        values.extend(guest.answer(&body).map(|answer| ("passkey", answer.to_string())));
     }
     Ok(())
 }
 
-/// Returns the body of the response to a request, unless that is refused. Keeps the session that it begins.
-async fn body_of(
-    population: &Population,
-    request: &Request,
-    guest: &mut String,
-) -> BenchResult<Option<Bytes>> {
-    let response = population.send(request).await?;
+/// Sends a write to all servers at once. Returns the first one's response, once each has all the writes.
+async fn send_to_all(population: &Population, request: Request) -> BenchResult<Response> {
+    let request = request.with_header("prefer", "knot-copies=3");
+    // Twice, because one write may reach the other servers before their own requests do.
+    let sent = (0..2 * population.cluster.size()).map(|n| population.send_to(n, &request));
+    Ok(try_join_all(sent).await?.into_iter().next().ok_or("no servers")?)
+}
+
+/// Returns the body of a response, unless the request was refused.
+async fn body_of(response: Response) -> BenchResult<Option<Bytes>> {
     if !response.status().is_success() {
         return Ok(None);
     }
-    if let Ok(begun) = session(&response) {
-        *guest = begun;
-    }
-    let is_stream = request.path.ends_with("/events");
+    let is_stream = response.url().path().ends_with("/events");
     Ok(Some(if is_stream { Bytes::new() } else { response.bytes().await? }))
 }
 
 /// Opens a WebSocket. If the request has a body, sends it and returns the reply.
 async fn first_reply(url: &str, request: &Request) -> BenchResult<Bytes> {
-    let mut upgrade = (url.replacen("http", "ws", 1) + &request.path).into_client_request()?;
-    for (name, value) in &request.headers {
-        upgrade.headers_mut().insert(*name, value.parse()?);
-    }
-    let (mut socket, _) = connect_async(upgrade).await?;
+    let mut socket = sockets::open(&format!("{url}{}", request.path), &request.headers).await?;
     if request.body.is_empty() {
         return Ok(Bytes::new());
     }
@@ -154,7 +161,7 @@ pub(super) fn route_of(line: &str) -> BenchResult<(Method, String)> {
 }
 
 fn parse(line: &str) -> BenchResult<Request> {
-    let line = line.trim_start_matches(GUEST);
+    let line = line.trim_start_matches([GUEST, EVERYWHERE]);
     let (method, rest) = line.split_once(' ').ok_or_else(|| format!("no path in `{line}`"))?;
     let (path, body) = rest.split_once(' ').unwrap_or((rest, ""));
     let base = if path.starts_with('/') { "" } else { "/api/v1/" };
