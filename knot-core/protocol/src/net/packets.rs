@@ -187,9 +187,9 @@ mod tests {
     async fn a_transfer_over_loopback_keeps_its_long_packets() {
         let to = socket();
         // The system decides how large the buffer is.
-        let longest = packet_size_for(socket_recv_buffer_size(&to).unwrap());
+        let is_large = socket_recv_buffer_size(&to).unwrap() >= 2 << 20;
         let size = transfer(to, 16).await;
-        assert!(size > longest / 10 * 9, "{size} of {longest} bytes");
+        assert!(size > if is_large { 58_500 } else { 15_000 }, "{size} bytes");
     }
 
     #[tokio::test]
