@@ -62,9 +62,10 @@ impl Process {
 
     /// Opens the process; returns `None` if it has ended.
     pub(super) fn open(&self) -> io::Result<Option<OpenProcess>> {
-        let process = self.open_child()?;
+        // This fails if the id now belongs to a thread.
+        let process = self.open_child();
         // The id of an open process is not reused, so this checks the same process.
-        Ok(if self.is_alive()? { process } else { None })
+        if self.is_alive()? { process } else { Ok(None) }
     }
 
     /// Opens a child that was not waited for, even if it has ended: its id is not reused yet.
@@ -354,5 +355,15 @@ mod tests {
         for other in [earlier, before_the_boot] {
             assert!(!other.is_alive().unwrap() && other.open().unwrap().is_none());
         }
+    }
+
+    #[test]
+    fn a_process_has_ended_if_its_id_now_belongs_to_a_thread() {
+        let check = || {
+            let id = rustix::thread::gettid().as_raw_nonzero().get().cast_unsigned();
+            let earlier = Process { id, began: 0, boot: "another".to_owned() };
+            assert!(earlier.open().unwrap().is_none());
+        };
+        std::thread::spawn(check).join().unwrap();
     }
 }
