@@ -6,6 +6,8 @@ use super::workspace::WorkspaceReport;
 
 /// Maximum length of an excerpt, in characters.
 const MAX_EXCERPT_LEN: usize = 400;
+/// How many of these characters a long failure keeps from its beginning, which says what has failed.
+const BEGINNING_LEN: usize = 120;
 
 /// State of a space as its agent sees it.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -65,10 +67,10 @@ impl Report {
     #[must_use]
     pub fn bounded(mut self) -> Self {
         if let Startup::Failed(why) = &mut self.startup {
-            *why = excerpt(why.as_bytes());
+            *why = shorten_failure(why);
         }
         if let Some(why) = &mut self.command_failure {
-            *why = excerpt(why.as_bytes());
+            *why = shorten_failure(why);
         }
         if let Some(workspace) = &mut self.workspace {
             workspace.bound();
@@ -82,10 +84,22 @@ impl Report {
 
 /// Returns the end of a program's output as one line of bounded length, without control characters.
 pub fn excerpt(output: &[u8]) -> String {
-    let text = String::from_utf8_lossy(output);
+    let line = one_line(&String::from_utf8_lossy(output));
+    line.iter().skip(line.len().saturating_sub(MAX_EXCERPT_LEN)).collect()
+}
+
+/// Like [`excerpt`], but leaves out the middle of a long text.
+fn shorten_failure(why: &str) -> String {
+    let mut line = one_line(why);
+    if line.len() > MAX_EXCERPT_LEN {
+        line.splice(BEGINNING_LEN..=BEGINNING_LEN + line.len() - MAX_EXCERPT_LEN, ['…']);
+    }
+    line.into_iter().collect()
+}
+
+fn one_line(text: &str) -> Vec<char> {
     let line = text.split_whitespace().collect::<Vec<_>>().join(" ");
-    let skipped = line.chars().count().saturating_sub(MAX_EXCERPT_LEN);
-    line.chars().skip(skipped).filter(|letter| !letter.is_control()).collect()
+    line.chars().filter(|letter| !letter.is_control()).collect()
 }
 
 #[cfg(test)]
@@ -96,5 +110,17 @@ mod tests {
     fn an_excerpt_is_one_line_of_bounded_length() {
         assert_eq!(excerpt(b" a\n\tb\x1b[0m "), "a b[0m");
         assert_eq!(excerpt(&[b'x'; 2_000]).len(), MAX_EXCERPT_LEN);
+    }
+
+    #[test]
+    fn a_long_failure_keeps_its_cause_and_its_end() {
+        let why = format!("`serve` was not found in {}/bin", "/opt/é:".repeat(100));
+        let startup = Startup::Failed(why.clone());
+        let report = Report { startup, command_failure: Some(why), ..Report::default() }.bounded();
+        let short = report.command_failure.clone().unwrap();
+        assert!(short.starts_with("`serve` was not found in /opt") && short.ends_with("é:/bin"));
+        assert_eq!((short.chars().count(), short.matches('…').count()), (400, 1));
+        assert_eq!(report.startup, Startup::Failed(short));
+        assert_eq!(report.clone().bounded(), report);
     }
 }
