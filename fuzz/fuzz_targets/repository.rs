@@ -1,30 +1,4 @@
-//! Addresses of repositories, prefixes, refs and paths. Whatever is accepted is safe as an argument of
-//! git, and has a canonical form that means the same.
+//! Runs [`knot_fuzz::targets::repository::check`].
 #![no_main]
 
-use knot_input::repository::{Prefix, Url, config_path, reference};
-use libfuzzer_sys::fuzz_target;
-
-fn check_argument(text: &str) {
-    assert!(!text.starts_with('-') && !text.contains(char::is_control), "{text:?}");
-    assert!(!text.contains(['$', '`', '\\']), "{text:?}");
-    assert!(text.split('/').all(|part| part != ".."), "{text:?}");
-}
-
-fuzz_target!(|text: &str| {
-    if let Ok(url) = Url::parse(text) {
-        check_argument(&url.to_string());
-        assert_eq!(Url::parse(&url.to_string()).as_ref(), Ok(&url));
-        assert!(!url.name().starts_with('.') && !url.name().contains('/'));
-        assert!(url.parent().covers(&url) && Prefix::from(url.clone()).covers(&url));
-    }
-    if let Ok(prefix) = Prefix::parse(text) {
-        assert_eq!(Prefix::parse(&prefix.to_string()), Ok(prefix));
-    }
-    for parse in [reference, config_path] {
-        if let Ok(canonical) = parse(text) {
-            check_argument(&canonical);
-            assert_eq!(parse(&canonical), Ok(canonical));
-        }
-    }
-});
+libfuzzer_sys::fuzz_target!(|text: &str| knot_fuzz::targets::repository::check(text));

@@ -1,7 +1,8 @@
-//! Helpers for the fuzz targets: decoding frames as a connection does, splitting an input into
-//! changes, writing and checking log messages, and a panic hook for code that catches its own panics.
+//! The checks of the fuzz targets, their initial inputs, and helpers: decoding frames as a connection does,
+//! splitting an input into changes, writing and checking log messages, and a panic hook for code that
+//! catches its own panics.
 //!
-//! Run them from the root of the repository, on stable Rust and with a C++ compiler:
+//! Run the targets from the root of the repository, on stable Rust and with a C++ compiler:
 //!
 //! ```text
 //! cargo fuzz run -s none seeds
@@ -10,9 +11,39 @@
 //!
 //! The first command writes the initial inputs to `fuzz/corpus`, then exits.
 
-pub mod devcontainer;
+// The unit tests of included source files belong to their own crates.
+#![cfg(not(test))]
+
+// The parser of template files comes from knot-server and knot-spaces. This crate takes the names of the
+// crates that it imports, and `stand_ins` replaces the few items that would pull in large dependencies.
+extern crate self as knot_backups;
+extern crate self as knot_spaces;
+
+mod devcontainer;
 pub mod observers;
 pub mod seeds;
+#[allow(dead_code, unused_imports, unfulfilled_lint_expectations)]
+#[path = "../../../knot-server/src"]
+mod server {
+    pub mod compat {
+        pub mod template_fields;
+    }
+    pub mod template_file;
+}
+#[allow(dead_code, unused_imports, unfulfilled_lint_expectations)]
+#[path = "../../../knot-server/spaces/src"]
+mod spaces {
+    pub mod drivers {
+        mod platform;
+        pub use platform::Platform;
+    }
+    pub mod render;
+    pub mod rules;
+    pub mod validity;
+}
+#[allow(dead_code)]
+mod stand_ins;
+pub mod targets;
 
 use std::{
     backtrace::Backtrace,
@@ -39,6 +70,12 @@ use knot_core::{KeyFingerprint, id, record, schema};
 use serde::{Serialize, de::DeserializeOwned};
 use sha2::{Digest as _, Sha256};
 use uuid::Uuid;
+
+use self::{
+    server::{compat, template_file},
+    spaces::{drivers, render, rules, validity},
+    stand_ins::{display, html, problem, volumes},
+};
 
 /// Replaces the panic hook of libFuzzer, which aborts the process at every panic, even if the code
 /// under test catches it.

@@ -1,7 +1,7 @@
 //! The frames between members and observers, and the tickets of observers.
 
 #[allow(dead_code)]
-#[path = "../../knot-core/src/sync/observing.rs"]
+#[path = "../../../knot-core/src/sync/observing.rs"]
 mod observing;
 
 use std::{collections::BTreeSet, sync::Arc};
