@@ -46,7 +46,8 @@ Exit codes:
 
 /// Create, run and connect to development environments (spaces) on a knot cluster
 #[derive(Debug, Parser)]
-#[command(name = "knot", version, after_help = AFTER_HELP, infer_long_args = false)]
+#[command(name = "knot", version = crate::version::TEXT)]
+#[command(after_help = AFTER_HELP, infer_long_args = false)]
 pub(crate) struct Arguments {
     #[command(flatten)]
     pub(crate) global: GlobalOptions,

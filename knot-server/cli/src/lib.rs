@@ -82,6 +82,8 @@ mod undelete;
 mod update;
 mod users;
 mod variables;
+#[doc(hidden)]
+pub mod version;
 mod volumes;
 mod wait;
 mod websocket;
@@ -166,8 +168,8 @@ async fn run(arguments: Arguments) -> Result<u8, Failure> {
             .map_err(Failure::local)
             .and_then(|text| output::print(&text)),
         Command::Version => {
-            let version = env!("CARGO_PKG_VERSION");
-            context.output.show(&json!({ "version": version }), |_| format!("knot {version}\n"))
+            let fields = json!({ "version": env!("CARGO_PKG_VERSION"), "commit": version::COMMIT });
+            context.output.show(&fields, |_| format!("knot {}\n", version::TEXT))
         }
     };
     result.map(|()| 0)

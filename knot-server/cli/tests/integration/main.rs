@@ -460,11 +460,19 @@ fn help_names_the_exit_codes() {
     let (status, output, _) = run(knot(&server, &["--help"]));
     assert_eq!(status, 0);
     assert!(output.contains("6  no server can be reached"), "{output}");
-    assert_eq!(
-        run(knot(&server, &["--version"])).1,
-        format!("knot {}\n", env!("CARGO_PKG_VERSION"))
-    );
     assert_eq!(run(knot(&server, &["space"])).0, 2);
+}
+
+#[test]
+fn the_version_has_the_number_and_the_commit() {
+    let server = TestServer::start(Script::default());
+    let (number, commit) = (env!("CARGO_PKG_VERSION"), env!("KNOT_COMMIT"));
+    for argument in ["--version", "version"] {
+        assert_eq!(run(knot(&server, &[argument])).1, format!("knot {number} ({commit})\n"));
+    }
+    let fields: Value =
+        serde_json::from_str(&run(knot(&server, &["version", "--json"])).1).unwrap();
+    assert_eq!(fields, json!({"version": number, "commit": commit}));
 }
 
 #[test]

@@ -48,7 +48,7 @@ const OUTPUT_CLOSED: u8 = 141;
 
 /// Run development environments for a team, on its own servers
 #[derive(Parser)]
-#[command(name = "knot-server", version)]
+#[command(name = "knot-server", version = knot_cli::version::TEXT)]
 struct Arguments {
     #[command(subcommand)]
     command: Command,
