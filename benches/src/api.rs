@@ -123,7 +123,7 @@ async fn rate_and_cost(
     clients: usize,
 ) -> BenchResult<(f64, Duration)> {
     let before = population.cpu_time()?;
-    let load = wrk.run(population.url()?, requests, clients)?;
+    let load = wrk.run(population.url(), requests, clients)?;
     population.settle().await?;
     Ok((load.rate(), (population.cpu_time()? - before).div_f64(load.requests as f64)))
 }
@@ -146,8 +146,8 @@ pub(crate) async fn long_load(sizes: Sizes) -> BenchResult<()> {
     drop(etcd);
     let mut population = Population::start().await?;
     population.grow_to(sizes.spaces).await?;
-    let of_knot = load("knot", population.url()?, &population.edits(Credential::Token))?;
-    let peak = megabytes(usage::take_peak(&population.cluster.pid(0)?)?);
+    let of_knot = load("knot", population.url(), &population.edits(Credential::Token))?;
+    let peak = megabytes(usage::take_peak(&population.cluster.pid(0))?);
     println!("  knot / etcd ×{:.2}; the server had up to {peak} resident", of_knot / of_etcd);
     Ok(())
 }
@@ -166,7 +166,7 @@ pub(crate) async fn exercise(cluster: Cluster, spaces: usize) -> BenchResult<()>
         requests.push(population.by_owner(0, credential, newest));
     }
     for clients in [1, CLIENTS, CLIENTS] {
-        wrk.run(population.url()?, &requests, clients)?;
+        wrk.run(population.url(), &requests, clients)?;
     }
     Ok(())
 }

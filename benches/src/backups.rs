@@ -43,16 +43,16 @@ pub(crate) async fn measure() -> BenchResult<()> {
 async fn many_documents() -> BenchResult<()> {
     println!("Backups of {DOCUMENTS} documents, on one server");
     let mut cluster = Cluster::start()?;
-    (0..3).try_for_each(|n| cluster.kill(n))?;
+    (0..3).for_each(|n| cluster.kill(n));
     sleep(Duration::from_secs(1)).await;
-    let (service, replica) = open(cluster.field(0, "data")?.as_ref())?;
+    let (service, replica) = open(cluster.field(0, "data").as_ref())?;
     many::create(&replica, DOCUMENTS).await?;
     service.stop().await;
-    cluster.restart(0)?;
+    cluster.restart(0);
     while cluster.get(0, "/me").await.is_err() {
         sleep(POLL_INTERVAL).await;
     }
-    let pid = cluster.signal(0, "-0")?.to_string();
+    let pid = cluster.pid(0);
     let (idle, ()) = under_load(&cluster, 1, sleep(Duration::from_secs(10))).await?;
     let (before, mut peak, began) = (resident_of(&pid)?, 0, Instant::now());
     set_up(&cluster)?;
@@ -82,7 +82,7 @@ async fn many_documents() -> BenchResult<()> {
     logged.times.print("  a write through the API, around a backup of the changes");
     println!("  the slowest write: {:.1?}", logged.times.max());
 
-    cluster.kill(0)?;
+    cluster.kill(0);
     let (time, peak) = restore(&cluster).await?;
     println!("  restore: {time:.1?}, {} of memory at most", megabytes(peak));
     Ok(())
@@ -93,7 +93,7 @@ async fn total_loss() -> BenchResult<()> {
     let mut cluster = Cluster::start()?;
     set_up(&cluster)?;
     let (load, ()) = under_load(&cluster, 3, sleep(TIME_TO_KILL)).await?;
-    (0..3).try_for_each(|n| cluster.kill(n))?;
+    (0..3).for_each(|n| cluster.kill(n));
     let killed = Instant::now();
     println!("  backups of the changes, in bytes: {:?}", sizes(&cluster, "log-*")?);
     restore(&cluster).await?;
@@ -123,7 +123,7 @@ async fn under_load<T>(
         let mut load = Load::default();
         for n in (0..servers).cycle().take_while(|_| !done.load(Relaxed)) {
             let (name, began) = (format!("g{:x}", rand::random::<u64>()), Instant::now());
-            let request = client.post(format!("{}/api/v1/groups", cluster.field(n, "http")?));
+            let request = client.post(format!("{}/api/v1/groups", cluster.field(n, "http")));
             request
                 .bearer_auth(&cluster.token)
                 .json(&json!({"name": name}))
@@ -145,7 +145,7 @@ pub(crate) fn server(cluster: &Cluster, arguments: &[&str]) -> BenchResult<Comma
     let mut command = Command::new(program("knot-server")?);
     command
         .args(arguments)
-        .env("KNOT_DATA", cluster.field(0, "data")?)
+        .env("KNOT_DATA", cluster.field(0, "data"))
         .current_dir(cluster.directory());
     Ok(command)
 }
@@ -165,7 +165,7 @@ async fn restore(cluster: &Cluster) -> BenchResult<(Duration, u64)> {
         "--data",
         "restored",
         "--server",
-        cluster.field(0, "name")?,
+        cluster.field(0, "name"),
     ];
     let (began, mut child, mut peak) = (Instant::now(), server(cluster, &arguments)?.spawn()?, 0);
     while child.try_wait()?.is_none() {

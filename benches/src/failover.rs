@@ -44,7 +44,7 @@ pub(crate) async fn measure() -> BenchResult<()> {
         let (gateway, relay) = wait_for_links(&cluster).await?;
         terminal.connect(&cluster, gateway).await?;
         terminal.key().await?;
-        cluster.kill(gateway)?;
+        cluster.kill(gateway);
         let began = Instant::now();
         // The client notices the failure because its connection closes, as the page does.
         while terminal.read().await.is_ok() {}
@@ -52,7 +52,7 @@ pub(crate) async fn measure() -> BenchResult<()> {
         terminal.connect(&cluster, relay).await?;
         terminal.key().await?;
         times.add(began);
-        cluster.restart(gateway)?;
+        cluster.restart(gateway);
     }
     print("  gateway killed: next echo, through another server", &times);
 
@@ -63,7 +63,7 @@ pub(crate) async fn measure() -> BenchResult<()> {
         terminal.connect(&cluster, gateway).await?;
         terminal.key().await?;
         baseline.push(longest_gap(&cluster, gateway, port, Duration::from_secs(1)).await?);
-        cluster.kill(relay)?;
+        cluster.kill(relay);
         let began = Instant::now();
         let echo = async {
             terminal.key().await?;
@@ -73,7 +73,7 @@ pub(crate) async fn measure() -> BenchResult<()> {
         let (echo, gap) = tokio::join!(echo, longest_gap(&cluster, gateway, port, REQUEST_TIME));
         let (): () = echo.map_err(|error: Box<dyn std::error::Error + Send + Sync>| error)?;
         gaps.push(gap?);
-        cluster.restart(relay)?;
+        cluster.restart(relay);
     }
     print("  relay killed: next echo, on the same connection", &echoes);
     print("  relay killed: longest time without a response of a port", &gaps);
@@ -126,7 +126,7 @@ async fn find_gateway_and_relay(cluster: &Cluster) -> BenchResult<Option<(usize,
     let Some((gateway, relays)) = gateway.filter(|_| direct == 2) else { return Ok(None) };
     let first = relays.first().and_then(Value::as_str).ok_or("no name")?;
     for n in 0..3 {
-        if cluster.field(n, "name")? == first {
+        if cluster.field(n, "name") == first {
             return Ok(Some((gateway, n)));
         }
     }
@@ -164,7 +164,7 @@ async fn longest_gap(
     time: Duration,
 ) -> BenchResult<Duration> {
     let client = reqwest::Client::new();
-    let address = cluster.field(n, "http")?;
+    let address = cluster.field(n, "http");
     let host = format!("{port}--{SPACE}--admin.localhost");
     let (began, mut last, mut longest) = (Instant::now(), Instant::now(), Duration::ZERO);
     while began.elapsed() < time {

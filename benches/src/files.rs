@@ -34,7 +34,7 @@ pub(crate) async fn measure() -> BenchResult<()> {
     let _leftovers = Leftovers::below(cluster.directory());
     cluster.apply("plain", "platform: local\n")?;
     let create = ["space", "create", "dev", "--template", "plain", "--start", "--server"];
-    run(cluster.knot(0)?.args(create).arg(cluster.field(1, "name")?))?;
+    run(cluster.knot(0).args(create).arg(cluster.field(1, "name")))?;
     let fill = format!("mkdir old; head -c {FILES}kB /dev/urandom | split -b 1kB - old/");
     run(&mut shell(&cluster, &fill)?)?;
     idle(&cluster, "without backups").await?;
@@ -51,20 +51,20 @@ pub(crate) async fn measure() -> BenchResult<()> {
         pause(began).await?;
     }
     sleep(TIME_TO_KILL).await;
-    (0..3).try_for_each(|n| cluster.kill(n))?;
+    (0..3).for_each(|n| cluster.kill(n));
     let killed = Timestamp::now();
     for n in 0..3 {
-        kill_all_below(cluster.field(n, "data")?.as_ref());
-        fs::remove_dir_all(cluster.field(n, "data")?)?;
+        kill_all_below(cluster.field(n, "data").as_ref());
+        fs::remove_dir_all(cluster.field(n, "data"))?;
     }
     restore(&cluster, killed).await
 }
 
 /// Prints the CPU time of the home and the agent while no file changes.
 async fn idle(cluster: &Cluster, label: &str) -> BenchResult<()> {
-    let agents = processes_below(cluster.field(1, "data")?.as_ref());
+    let agents = processes_below(cluster.field(1, "data").as_ref());
     let mut pids = Vec::from_iter(agents.iter().map(|pid| pid.as_raw_nonzero().to_string()));
-    pids.push(cluster.signal(1, "-0")?.to_string());
+    pids.push(cluster.pid(1));
     let cpu_time = || pids.iter().map(|pid| cpu_time_of(pid)).sum::<BenchResult<Duration>>();
     // restic names each object after its SHA-256.
     let objects = || sizes(cluster, &"?".repeat(64)).map(|all| all.len());
@@ -78,7 +78,7 @@ async fn idle(cluster: &Cluster, label: &str) -> BenchResult<()> {
 async fn restore(cluster: &Cluster, killed: Timestamp) -> BenchResult<()> {
     let arguments = ["restore", "kit.toml", "--all-lost", "--all-spaces", "--run", "--server"];
     let mut restore = server(cluster, &arguments)?;
-    restore.arg(cluster.field(0, "name")?).stdout(Stdio::null()).stderr(Stdio::null());
+    restore.arg(cluster.field(0, "name")).stdout(Stdio::null()).stderr(Stdio::null());
     let (began, mut restored) = (Instant::now(), restore.spawn()?);
     let newest = newest_file(cluster, began).await;
     restored.kill()?;
@@ -107,7 +107,7 @@ async fn pause(began: Instant) -> BenchResult<()> {
 }
 
 fn shell(cluster: &Cluster, script: &str) -> BenchResult<Command> {
-    let mut knot = cluster.knot(0)?;
+    let mut knot = cluster.knot(0);
     knot.args(["space", "exec", "dev", "--", "sh", "-ec", script]);
     Ok(knot)
 }

@@ -11,6 +11,7 @@ use knot_test_support::{
     balancer::{Balancer, Product},
     terminal_user::TerminalUser,
 };
+use rustix::process::Signal;
 use serde_json::json;
 use tokio::time::{sleep, timeout};
 use uuid::Uuid;
@@ -62,7 +63,7 @@ pub(crate) async fn measure() -> BenchResult<()> {
     let cluster = Cluster::start()?;
     cluster.apply("plain", "platform: local\n")?;
     let create = ["space", "create", "dev", "--template", "plain", "--start", "--server"];
-    run(cluster.knot(1)?.args(create).arg(cluster.field(1, "name")?))?;
+    run(cluster.knot(1).args(create).arg(cluster.field(1, "name")))?;
     let servers =
         [cluster.socket_address(0)?, cluster.socket_address(1)?, cluster.socket_address(2)?];
     let balancer = Balancer::start(Product::HaProxy, cluster.directory(), servers);
@@ -72,7 +73,7 @@ pub(crate) async fn measure() -> BenchResult<()> {
         let mut times = Times::default();
         for _ in 0..ROUNDS {
             let time = timeout(TIMEOUT, bench.round(client)).await;
-            bench.cluster.signal(VICTIM, "-CONT")?;
+            bench.cluster.signal(VICTIM, Signal::CONT);
             let Some(time) = time?? else { break };
             times.push(time);
             sleep(RECOVERY).await;
@@ -100,10 +101,9 @@ impl Bench {
     /// Returns the time from the freeze until the client works again, or `None` if it is missing.
     async fn round(&mut self, client: Client) -> BenchResult<Option<Duration>> {
         let (cluster, name) = (&self.cluster, format!("n{}", Uuid::new_v4().simple()));
-        let urls =
-            [cluster.field(0, "http")?, cluster.field(1, "http")?, cluster.field(2, "http")?];
+        let urls = [cluster.field(0, "http"), cluster.field(1, "http"), cluster.field(2, "http")];
         let knot = |arguments: &[&str]| -> BenchResult<Command> {
-            let mut command = cluster.knot(VICTIM)?;
+            let mut command = cluster.knot(VICTIM);
             // A new directory, so that the command does not know of earlier freezes.
             command.env("XDG_CONFIG_HOME", cluster.directory().join(&name));
             command.env("KNOT_URL", urls.join(",")).args(arguments);
@@ -138,7 +138,8 @@ impl Bench {
                 began
             }
             Client::SshDial => {
-                let mut dial = knot(&["ssh-dial", &cluster.ssh(0)?, &cluster.ssh(1)?])?;
+                let mut dial =
+                    knot(&["ssh-dial", cluster.field(0, "ssh"), cluster.field(1, "ssh")])?;
                 let (_ours, theirs) = UnixStream::pair()?;
                 let began = freeze(cluster).await?;
                 run(dial.stdout(OwnedFd::from(theirs)))?;
@@ -153,7 +154,7 @@ impl Bench {
                         "document.documentElement.dataset.state === 'connected'",
                     ),
                 };
-                let own = cluster.field(VICTIM, "http")?;
+                let own = cluster.field(VICTIM, "http");
                 sign_in(page, own, &cluster.password).await?;
                 page.open(&format!("{own}{path}")).await?;
                 page.until(&format!(
@@ -177,7 +178,7 @@ impl Bench {
 /// Freezes the server at a random moment, relative to the periodic checks of its clients.
 async fn freeze(cluster: &Cluster) -> BenchResult<Instant> {
     sleep(Duration::from_secs(1).mul_f64(rand::random())).await;
-    cluster.signal(VICTIM, "-STOP")?;
+    cluster.signal(VICTIM, Signal::STOP);
     Ok(Instant::now())
 }
 

@@ -33,7 +33,7 @@ pub(crate) async fn write(script: &Path) -> BenchResult<()> {
             &format!("--callgrind-out-file={}/%p", reports.path().display()),
         ])
         .arg(&server);
-    api::exercise(Cluster::run_by(traced, 3)?, SPACES).await?;
+    api::exercise(Cluster::run_by(traced, 3), SPACES).await?;
 
     let mut calls = HashMap::new();
     for report in fs::read_dir(reports.path())? {

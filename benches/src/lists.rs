@@ -54,7 +54,7 @@ async fn create(cluster: &Cluster, numbers: Range<usize>) -> BenchResult<()> {
             done??;
         }
         let space = json!({ "name": format!("many-{n}"), "template": "plain" });
-        let request = client.post(cluster.url(0)?).bearer_auth(&cluster.token).json(&space);
+        let request = client.post(cluster.url(0)).bearer_auth(&cluster.token).json(&space);
         tasks.spawn(async move { request.send().await?.error_for_status().map(drop) });
     }
     while let Some(done) = tasks.join_next().await {
@@ -65,7 +65,7 @@ async fn create(cluster: &Cluster, numbers: Range<usize>) -> BenchResult<()> {
 
 /// Edits a space again and again, and waits each time until all event streams have reported it.
 async fn follow(cluster: &Cluster) -> BenchResult<Times> {
-    let spaces = cluster.url(0)?;
+    let spaces = cluster.url(0);
     let events = spaces.strip_suffix("/spaces").map(|api| format!("{api}/events"));
     let events = events.ok_or("no address of the events")?;
     let list = cluster.get(0, "/spaces?limit=1&fields=id").await?;

@@ -35,23 +35,21 @@ pub(crate) async fn measure(megabytes: u64) -> BenchResult<()> {
         "plain",
         "--start",
         "--server",
-        cluster.field(0, "name")?,
+        cluster.field(0, "name"),
     ];
-    run(cluster.knot(0)?.args(create))?;
+    run(cluster.knot(0).args(create))?;
     let fill = format!(
         "cd data; head -c {megabytes}00kB /dev/urandom | split -b 10kB - small; \
          head -c {}00kB /dev/urandom | split -b 10MB - large; sync -f .",
         megabytes * 9
     );
-    run(cluster.knot(0)?.args(["space", "exec", "dev", "--", "sh", "-ec", &fill]))?;
-    let copied = copy(&Path::new(cluster.field(0, "data")?).join("volumes"))?;
+    run(cluster.knot(0).args(["space", "exec", "dev", "--", "sh", "-ec", &fill]))?;
+    let copied = copy(&Path::new(cluster.field(0, "data")).join("volumes"))?;
     sleep(REST).await;
 
     let began = Instant::now();
-    let mut command = cluster
-        .knot(0)?
-        .args(["space", "move", "dev", "--to", cluster.field(1, "name")?])
-        .spawn()?;
+    let mut command =
+        cluster.knot(0).args(["space", "move", "dev", "--to", cluster.field(1, "name")]).spawn()?;
     let mut last_running = began;
     while command.try_wait()?.is_none() {
         let space = cluster.get(0, "/spaces/dev").await?;

@@ -10,6 +10,7 @@ use std::{
 
 use knot_test_support::balancer::{Balancer, Product};
 use reqwest::Client;
+use rustix::process::Signal;
 use serde_json::json;
 use tokio::{
     sync::oneshot,
@@ -74,32 +75,32 @@ pub(crate) async fn measure() -> BenchResult<()> {
 impl Fault {
     /// Causes the fault and ends it. Returns the time from its end until the server works.
     async fn inflict(self, cluster: &mut Cluster) -> BenchResult<Duration> {
-        let data = cluster.field(VICTIM, "data")?.to_owned();
+        let data = cluster.field(VICTIM, "data").to_owned();
         sleep(PATIENCE).await;
         match self {
             Self::Killed => {
-                cluster.kill(VICTIM)?;
+                cluster.kill(VICTIM);
                 sleep(PHASE).await;
             }
             Self::Drained => {
                 run(Command::new(program("knot-server")?).args(["drain", "--data", &data]))?
             }
             Self::Damaged => {
-                cluster.kill(VICTIM)?;
+                cluster.kill(VICTIM);
                 let path = Path::new(&data).join("knot.db");
                 // Otherwise, the log would hide the damage.
                 rusqlite::Connection::open(&path)?.execute_batch("PRAGMA wal_checkpoint")?;
                 File::options().write(true).open(path)?.write_all(&[0; 4_096])?;
             }
             Self::Frozen => {
-                cluster.signal(VICTIM, "-STOP")?;
+                cluster.signal(VICTIM, Signal::STOP);
                 sleep(PHASE).await;
             }
         }
         let began = Instant::now();
         match self {
-            Self::Frozen => drop(cluster.signal(VICTIM, "-CONT")?),
-            _ => cluster.restart(VICTIM)?,
+            Self::Frozen => cluster.signal(VICTIM, Signal::CONT),
+            _ => cluster.restart(VICTIM),
         }
         while let Err(error) = cluster.get(VICTIM, "/me").await {
             if began.elapsed() > 10 * PHASE {

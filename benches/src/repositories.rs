@@ -143,7 +143,7 @@ impl Bench {
         };
         let features = Value::Object(["one", "two"].map(feature).into_iter().collect());
         let cluster = Cluster::with_servers(1)?;
-        let id = Identity::load(cluster.field(0, "data")?.as_ref())?.cluster;
+        let id = Identity::load(cluster.field(0, "data").as_ref())?.cluster;
         let labels = [format!("knot.cluster={id}"), registry.label()];
         let leftovers = Leftovers { labels, earlier: docker(&["images", "--all", "--quiet"]) };
         let bench = Self {
@@ -192,7 +192,7 @@ impl Bench {
     }
 
     fn knot(&self, arguments: &[&str]) -> BenchResult<()> {
-        run(self.cluster.knot(0)?.args(arguments))
+        run(self.cluster.knot(0).args(arguments))
     }
 
     fn create(&self, repository: &str, space: &str) -> BenchResult<Duration> {
@@ -202,8 +202,7 @@ impl Bench {
         let time = began.elapsed();
         // The home now saves the image, which must not slow down the reference.
         eventually("the image to be saved", || {
-            let output =
-                self.cluster.knot(0).ok()?.args(["--json", "space", "show", space]).output();
+            let output = self.cluster.knot(0).args(["--json", "space", "show", space]).output();
             let shown: Value = serde_json::from_slice(&output.ok()?.stdout).ok()?;
             let steps = shown.pointer("/setup/steps")?.as_array()?;
             let save =

@@ -57,9 +57,9 @@ pub(crate) fn measure(count: usize) -> BenchResult<()> {
     run(restic("backup").arg(&root))?;
     let setup = ["backup", "setup", "s3://backups/knot", "--kit", "kit.toml"];
     run(server(&cluster, &setup)?.args(arguments(&proxy.endpoint)))?;
-    run(cluster.knot(0)?.args(["backup", "now", "bench", "--timeout", "2h"]))?;
+    run(cluster.knot(0).args(["backup", "now", "bench", "--timeout", "2h"]))?;
     for n in 0..3 {
-        fs::remove_dir_all(Path::new(cluster.field(n, "data")?).join("backup-cache")).ok();
+        fs::remove_dir_all(Path::new(cluster.field(n, "data")).join("backup-cache")).ok();
     }
 
     let requests = Arc::new(AtomicUsize::new(0));
@@ -79,11 +79,11 @@ pub(crate) fn measure(count: usize) -> BenchResult<()> {
     };
     let target = scratch.path().join("files");
     let theirs = time("  restic", restic("restore").args(["latest", "--target"]).arg(target))?;
-    let peak = |n| take_peak(&cluster.signal(n, "-0")?.to_string());
+    let peak = |n| take_peak(&cluster.pid(n));
     (0..3).try_for_each(|n| peak(n).map(drop))?;
     let before = cluster.resident()?;
     let restore = ["backup", "restore", "bench", "--new", "copy", "--timeout", "2h"];
-    let ours = time("  knot, until the new space runs", cluster.knot(0)?.args(restore))?;
+    let ours = time("  knot, until the new space runs", cluster.knot(0).args(restore))?;
     print_ratio("    knot / restic", ours, theirs);
     let mut growth = 0;
     for (n, before) in before.into_iter().enumerate() {
@@ -92,7 +92,7 @@ pub(crate) fn measure(count: usize) -> BenchResult<()> {
     println!("{:58} {}", "  most memory that the home has added", megabytes(growth));
 
     let check = format!("test $(find bench-files -type f -size {FILE_SIZE}c | wc -l) = {count}");
-    run(cluster.knot(0)?.args(["space", "exec", "copy", "--", "sh", "-c", &check]))
+    run(cluster.knot(0).args(["space", "exec", "copy", "--", "sh", "-c", &check]))
 }
 
 fn write_files(root: &Path, count: usize) -> BenchResult<()> {

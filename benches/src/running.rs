@@ -42,28 +42,28 @@ pub(crate) async fn measure((few, idle): (usize, Duration)) -> BenchResult<()> {
 async fn costs(spaces: usize, idle: Duration) -> BenchResult<[f64; 4]> {
     let (mut cluster, http) = (Cluster::with_servers(1)?, Client::new());
     cluster.apply("plain", "platform: local\n")?;
-    cluster.leave_dev()?;
+    cluster.leave_dev();
     wait_until_reachable(&cluster, 0).await?;
     let began = Instant::now();
     for n in 0..spaces {
         let space = json!({"name": format!("space-{n}"), "template": "plain", "start": true});
-        let request = http.post(cluster.url(0)?).bearer_auth(&cluster.token).json(&space);
+        let request = http.post(cluster.url(0)).bearer_auth(&cluster.token).json(&space);
         request.send().await?.error_for_status()?;
     }
     wait_until_reachable(&cluster, spaces).await?;
     let starting = began.elapsed();
 
     sleep(idle / 5).await;
-    let pid = cluster.pid(0)?;
+    let pid = cluster.pid(0);
     let before = usage::cpu_time_of(&pid)?;
     sleep(idle).await;
     let busy = (usage::cpu_time_of(&pid)? - before).div_duration_f64(idle);
     let resident = usage::resident_of(&pid)?;
 
     // A server of `dev` that stops in order also stops its spaces.
-    cluster.kill(0)?;
+    cluster.kill(0);
     let began = Instant::now();
-    cluster.restart(0)?;
+    cluster.restart(0);
     wait_until_reachable(&cluster, spaces).await?;
     Ok([starting.as_secs_f64(), busy * 100.0, resident as f64 / 1e6, began.elapsed().as_secs_f64()])
 }

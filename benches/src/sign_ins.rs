@@ -27,7 +27,7 @@ pub(crate) async fn measure() -> BenchResult<()> {
     let (before, began) = (resident()?, Instant::now());
     let mut clients = JoinSet::new();
     for _ in 0..CLIENTS {
-        let url = format!("{}/api/v1/sign-in", cluster.field(0, "http")?);
+        let url = format!("{}/api/v1/sign-in", cluster.field(0, "http"));
         clients.spawn(sign_in_repeatedly(url, cluster.password.clone()));
     }
     while !clients.is_empty() {

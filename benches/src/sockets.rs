@@ -21,5 +21,5 @@ pub(crate) async fn open(url: &str, headers: &[(&'static str, String)]) -> Bench
 /// Opens a WebSocket as the admin, at a path below the spaces of the n-th server.
 pub(crate) async fn connect(cluster: &Cluster, n: usize, path: &str) -> BenchResult<Socket> {
     let bearer = ("authorization", format!("Bearer {}", cluster.token));
-    open(&format!("{}/{path}", cluster.url(n)?), &[bearer]).await
+    open(&format!("{}/{path}", cluster.url(n)), &[bearer]).await
 }

@@ -153,7 +153,7 @@ impl Cluster {
             {
                 done??;
             }
-            let (client, token, url) = (self.http.clone(), self.token.clone(), self.url(n)?);
+            let (client, token, url) = (self.http.clone(), self.token.clone(), self.url(n));
             tasks.spawn(async move {
                 let space = json!({ "name": format!("many-{n}"), "template": "plain" });
                 let request = client.post(url).bearer_auth(token).json(&space);
@@ -202,17 +202,17 @@ impl Cluster {
             let space = format!("{template}-{n}");
             let began = Instant::now();
             let create = ["space", "create", &space, "--template", template, "--start"];
-            run(self.knot(n)?.args(create))?;
-            run(self.knot(n + 1)?.args(["space", "exec", &space, "--", "/bin/busybox", "true"]))?;
+            run(self.knot(n).args(create))?;
+            run(self.knot(n + 1).args(["space", "exec", &space, "--", "/bin/busybox", "true"]))?;
             times.add(began);
-            run(self.knot(n)?.args(["space", "delete", &space]))?;
+            run(self.knot(n).args(["space", "delete", &space]))?;
         }
         Ok(times)
     }
 
     /// Returns the ids of all spaces, as one server lists them.
     async fn list(&self, n: usize) -> BenchResult<Vec<String>> {
-        let request = self.http.get(self.url(n)?).bearer_auth(&self.token);
+        let request = self.http.get(self.url(n)).bearer_auth(&self.token);
         let response: Value = request.send().await?.error_for_status()?.json().await?;
         let spaces = response.get("spaces").and_then(Value::as_array).ok_or("no spaces")?;
         let ids = spaces.iter().filter_map(|space| Some(space.get("id")?.as_str()?.to_owned()));

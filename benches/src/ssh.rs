@@ -54,8 +54,8 @@ pub(crate) fn measure() -> BenchResult<()> {
     };
     let clients = [
         ("sshd", client(&sshd.address, &user)),
-        ("direct", client(&cluster.ssh(direct)?, "bench")),
-        ("relayed", client(&cluster.ssh(relayed)?, "bench")),
+        ("direct", client(cluster.field(direct, "ssh"), "bench")),
+        ("relayed", client(cluster.field(relayed, "ssh"), "bench")),
     ];
     measure_echoes(&clients)?;
     measure_busy_echoes(&clients)?;

@@ -55,12 +55,12 @@ pub(crate) async fn measure((total, count): (usize, usize)) -> BenchResult<()> {
 
     fs::create_dir(&store)?;
     // Otherwise a scheduled backup could begin before the measured one.
-    run(cluster.knot(0)?.args(["space", "restart", "bench"]))?;
+    run(cluster.knot(0).args(["space", "restart", "bench"]))?;
     let mut setup = Command::new(program("knot-server")?);
     setup.args(["backup", "setup"]).arg(&store).arg("--kit").arg(scratch.path().join("kit"));
-    run(setup.args(["--data", cluster.field(0, "data")?]))?;
+    run(setup.args(["--data", cluster.field(0, "data")]))?;
     let now = ["backup", "now", "bench", "--timeout", "2h"];
-    let ours = files.back_up("knot", cluster.knot(0)?.args(now), &store).await?;
+    let ours = files.back_up("knot", cluster.knot(0).args(now), &store).await?;
     print_ratio("    first backup, knot / restic", ours.0, theirs.0);
     print_ratio("    second backup, knot / restic", ours.1, theirs.1);
     let resident = cluster.resident()?.into_iter().max().unwrap_or_default();
@@ -70,7 +70,7 @@ pub(crate) async fn measure((total, count): (usize, usize)) -> BenchResult<()> {
 
 /// Creates a directory in the space, and returns its path on this machine.
 pub(crate) fn create_root(cluster: &Cluster) -> BenchResult<PathBuf> {
-    run(cluster.knot(0)?.args(["space", "exec", "bench", "--", "mkdir", "bench-files"]))?;
+    run(cluster.knot(0).args(["space", "exec", "bench", "--", "mkdir", "bench-files"]))?;
     let found =
         Command::new("find").arg(cluster.directory()).args(["-name", "bench-files"]).output()?;
     Ok(String::from_utf8(found.stdout)?.lines().next().ok_or("no home directory")?.into())

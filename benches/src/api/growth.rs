@@ -54,7 +54,7 @@ pub(crate) async fn measure(sizes: Sizes) -> BenchResult<()> {
     compare("reading one", both, |one| one.reads(Credential::Token)).await?;
     compare("editing one", both, |one| one.edits(Credential::Token)).await?;
     for (spaces, population) in [(few, small), (many, large)] {
-        let (url, edits) = (population.url()?, population.edits(Credential::Token));
+        let (url, edits) = (population.url(), population.edits(Credential::Token));
         let writes = wrk.run(url, &edits, CLIENTS)?.rate();
         print_memory(&format!("with {spaces} spaces, after {writes:.0} writes/s"), &population)?;
         let reads = wrk.run(url, &population.reads(Credential::Token), CLIENTS)?.rate();
@@ -86,7 +86,7 @@ async fn compare(
 }
 
 fn print_memory(when: &str, population: &Population) -> BenchResult<()> {
-    let pid = population.cluster.pid(0)?;
+    let pid = population.cluster.pid(0);
     let (all, own) = (usage::resident_of(&pid)?, usage::anonymous_of(&pid)?);
     println!(
         "  resident memory {when}: {}; {} without the program's file",

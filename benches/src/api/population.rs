@@ -67,13 +67,13 @@ impl Population {
     }
 
     /// Returns the address of the first server, which gets all requests.
-    pub(super) fn url(&self) -> BenchResult<&str> {
+    pub(super) fn url(&self) -> &str {
         self.cluster.field(0, "http")
     }
 
     /// Returns the CPU time of all servers.
     pub(super) fn cpu_time(&self) -> BenchResult<Duration> {
-        (0..SERVERS).map(|n| usage::cpu_time_of(&self.cluster.pid(n)?)).sum()
+        (0..SERVERS).map(|n| usage::cpu_time_of(&self.cluster.pid(n))).sum()
     }
 
     /// Waits until the servers have done the work that follows a load, so that it does not slow down the
@@ -184,7 +184,7 @@ impl Population {
     /// Sends a request to the n-th server.
     pub(super) async fn send_to(&self, n: usize, request: &Request) -> BenchResult<Response> {
         let Request { method, path, headers, body } = request;
-        let url = format!("{}{path}", self.cluster.field(n, "http")?);
+        let url = format!("{}{path}", self.cluster.field(n, "http"));
         let request = self.http.request(method.clone(), url);
         let request =
             headers.iter().fold(request, |request, (name, value)| request.header(*name, value));

@@ -127,8 +127,8 @@ async fn walk_in_turns(
 async fn set_up_backups(population: &Population) -> BenchResult<()> {
     let cluster = &population.cluster;
     backups::set_up(cluster)?;
-    run(cluster.knot(0)?.args(["space", "exec", "running", "--", "touch", "note"]))?;
-    run(cluster.knot(0)?.args(["backup", "now", "running"]))?;
+    run(cluster.knot(0).args(["space", "exec", "running", "--", "touch", "note"]))?;
+    run(cluster.knot(0).args(["backup", "now", "running"]))?;
     population.settle().await
 }
 
@@ -170,10 +170,10 @@ fn operations() -> BenchResult<Vec<(Method, String, Value)>> {
 async fn populate(wrk: &Wrk, spaces: usize, users: usize, entries: u64) -> BenchResult<Population> {
     let mut server = Command::new(program("knot-server")?);
     server.env("KNOT_HTTP_URL", guest::ORIGIN);
-    let mut population = Population::of(Cluster::run_by(server, 3)?).await?;
+    let mut population = Population::of(Cluster::run_by(server, 3)).await?;
     population.add_owners(1).await?;
     // Some requests ask the home of their space, which takes longer if that is another server.
-    population.home = Some(population.cluster.field(0, "name")?.to_owned());
+    population.home = Some(population.cluster.field(0, "name").to_owned());
     population.grow_to(USERS.len()).await?;
     population.home = None;
     population.grow_to(2 * OWN_SPACES).await?;
@@ -188,16 +188,14 @@ async fn populate(wrk: &Wrk, spaces: usize, users: usize, entries: u64) -> Bench
         ))
     };
     let local = "platform: local\nports: {web: 3000/http}\n";
-    population
-        .cluster
-        .apply("local", &format!("{local}repositories: ['{}']", population.url()?))?;
+    population.cluster.apply("local", &format!("{local}repositories: ['{}']", population.url()))?;
     let command = "command: [python3, -m, http.server, --bind, 127.0.0.1, '3999']";
     population.cluster.apply("listening", &format!("{local}{command}"))?;
     population.cluster.start_space("running", "listening")?;
     archive_volumes(&population.cluster)?;
     create("groups", json!({"name": "lab"})).await?;
     for n in 0..spaces / SPACES_PER_VOLUME {
-        let (name, server) = (format!("other-{n}"), population.cluster.field(n, "name")?);
+        let (name, server) = (format!("other-{n}"), population.cluster.field(n, "name"));
         create("volumes", json!({"name": name, "server": server, "platform": "local"})).await?;
         create("spaces", json!({"name": name, "template": "plain"})).await?;
         let delete = population.request(Method::DELETE, &format!("/api/v1/spaces/{name}"), "");
@@ -205,7 +203,7 @@ async fn populate(wrk: &Wrk, spaces: usize, users: usize, entries: u64) -> Bench
     }
     let (mut edits, mut written) = (population.edits(Credential::Token), 0);
     while written < entries {
-        let sent = wrk.run(population.url()?, &edits, CLIENTS)?.requests;
+        let sent = wrk.run(population.url(), &edits, CLIENTS)?.requests;
         // The next run continues with the next space, so that all get equally long histories.
         edits.rotate_left(usize::try_from(sent)? % spaces);
         written += sent;
@@ -220,8 +218,8 @@ fn archive_volumes(cluster: &Cluster) -> BenchResult<()> {
     for round in 0..ROUNDS {
         let space = format!("moved-{round}");
         cluster.start_space(&space, "stored")?;
-        for to in [cluster.field(1, "name")?, cluster.field(0, "name")?] {
-            run(cluster.knot(0)?.args([
+        for to in [cluster.field(1, "name"), cluster.field(0, "name")] {
+            run(cluster.knot(0).args([
                 "space",
                 "move",
                 &space,
@@ -230,7 +228,7 @@ fn archive_volumes(cluster: &Cluster) -> BenchResult<()> {
                 to,
             ]))?;
         }
-        run(cluster.knot(0)?.args(["space", "stop", &space]))?;
+        run(cluster.knot(0).args(["space", "stop", &space]))?;
     }
     Ok(())
 }

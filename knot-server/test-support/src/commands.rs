@@ -2,7 +2,7 @@
 
 use std::{
     io::{Seek as _, Write as _},
-    process::{Child, Command},
+    process::{Child, Command, Output},
 };
 
 use rustix::process::{Pid, Signal, kill_process};
@@ -31,12 +31,26 @@ pub(crate) fn with_input<'a>(command: &'a mut Command, input: &[u8]) -> &'a mut 
     command.stdin(file)
 }
 
-/// A server that gets SIGTERM on drop.
-pub(crate) struct Process(pub(crate) Child);
+/// Returns the status and all output of a program, for a failed assertion.
+pub fn describe(output: &Output) -> String {
+    format!(
+        "{}\n{}{}",
+        output.status,
+        String::from_utf8_lossy(&output.stdout),
+        String::from_utf8_lossy(&output.stderr)
+    )
+}
+
+/// A program in the background, which is stopped on drop.
+pub struct Process(pub Child);
 
 impl Drop for Process {
     fn drop(&mut self) {
-        kill_process(Pid::from_child(&self.0), Signal::TERM).ok();
+        // Not SIGINT: a shell that runs the tests in the background makes all their processes
+        // ignore it.
+        if let Ok(None) = self.0.try_wait() {
+            kill_process(Pid::from_child(&self.0), Signal::TERM).ok();
+        }
         self.0.wait().ok();
     }
 }

@@ -9,6 +9,7 @@ use serde_json::json;
 use tempfile::TempDir;
 
 use crate::{
+    budget,
     commands::{Process, on, succeed},
     debian::try_docker,
     wait::eventually,
@@ -25,6 +26,7 @@ pub struct Daemon {
 impl Daemon {
     /// Starts a daemon in the namespace that `prefix` selects, or else in that of this thread.
     pub fn start(prefix: Vec<String>) -> Self {
+        budget::take_engine();
         let mut daemon = Self { process: None, prefix, directory: tempfile::tempdir().unwrap() };
         let directory = daemon.directory.path();
         // Up to version 20, the id of a daemon follows from a key, which all daemons of a machine share by default.

@@ -5,7 +5,7 @@ use std::{
     process::{Command, Stdio},
 };
 
-use crate::debian::try_docker;
+use crate::{budget, debian::try_docker};
 
 /// Returns `works`. If it is false, prints that the test is skipped, or panics in CI.
 pub fn have(what: &str, works: bool) -> bool {
@@ -30,8 +30,9 @@ pub fn have_privileges() -> bool {
     have("root with all capabilities", tried.is_ok_and(|output| output.status.success()))
 }
 
-/// Returns whether a Docker engine responds.
+/// Returns whether a Docker engine responds, and takes its cost from the [`budget`].
 pub fn have_docker() -> bool {
+    budget::take_engine();
     let info = Command::new("docker").arg("info").output();
     have("a Docker engine", info.is_ok_and(|output| output.status.success()))
 }

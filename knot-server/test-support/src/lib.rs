@@ -11,11 +11,14 @@
 )]
 
 pub mod balancer;
-mod commands;
+pub mod budget;
+pub mod commands;
 pub mod daemon;
 pub mod debian;
+pub mod dev;
 pub mod engine;
 pub mod forge;
+mod http;
 pub mod images;
 pub mod leftovers;
 pub mod logs;

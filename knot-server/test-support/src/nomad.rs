@@ -21,6 +21,7 @@ use uuid::Uuid;
 
 pub use self::proxy::{Faults, NO_LEADER, Proxy, Registration};
 use crate::{
+    budget,
     debian::try_docker,
     engine::{have_docker, have_privileges, have_programs},
     ports::port,
@@ -49,6 +50,7 @@ impl Nomad {
     /// Returns the cluster that tests share. They must leave its nodes alone.
     pub fn shared() -> Option<&'static Self> {
         static SHARED: OnceLock<Option<Nomad>> = OnceLock::new();
+        budget::take_engine();
         SHARED.get_or_init(Self::start).as_ref()
     }
 

@@ -17,7 +17,7 @@ use std::{
 
 use rustix::process::getpid;
 
-use crate::{registry, tools::tool, wait::TIMEOUT};
+use crate::{budget, registry, tools::tool, wait::TIMEOUT};
 
 /// Environment variable with the service's address, for the server processes that the suite kills.
 const ADDRESS: &str = "KNOT_TEST_PODMAN";
@@ -50,6 +50,7 @@ pub fn variable() -> (&'static str, String) {
 /// Starts the service on the first call, if Podman is installed.
 pub fn start() {
     static STARTED: OnceLock<()> = OnceLock::new();
+    budget::take_engine();
     STARTED.get_or_init(|| {
         let directory = directory();
         fs::create_dir_all(&directory).unwrap();

@@ -59,8 +59,8 @@ pub(super) async fn walk(
         ("space", format!("space-{n}")),
         ("new", format!("new-{who}-{round}")),
         ("round", round.to_string()),
-        ("server", population.cluster.field(0, "name")?.to_owned()),
-        ("url", population.url()?.to_owned()),
+        ("server", population.cluster.field(0, "name").to_owned()),
+        ("url", population.url().to_owned()),
         ("template", "plain".to_owned()),
         ("user", "admin".to_owned()),
         ("group", "lab".to_owned()),
@@ -82,7 +82,7 @@ pub(super) async fn walk(
         };
         let began = Instant::now();
         let body = if line.starts_with(SOCKET) {
-            timeout(TIMEOUT, first_reply(population.url()?, &request)).await?.ok()
+            timeout(TIMEOUT, first_reply(population.url(), &request)).await?.ok()
         } else {
             let response = match line.starts_with(EVERYWHERE) {
                 true => send_to_all(population, request).await?,
