@@ -1,6 +1,7 @@
 //! Upgrades from each release: with the data that it wrote, and with its programs.
 
 mod data;
+mod observers;
 mod programs;
 
 use std::{
@@ -21,6 +22,27 @@ fn releases() -> Vec<String> {
     let commits: Vec<_> = directories.map(|one| one.file_name().into_string().unwrap()).collect();
     assert!(commits.len() >= 2, "{commits:?}");
     commits
+}
+
+/// Returns whether a release has repositories, secrets, services and observers.
+fn has_repositories(commit: &str) -> bool {
+    !["0fe145f", "ff38aad"].contains(&commit)
+}
+
+/// Unpacks an archive of a release's data into a directory.
+fn unpack(commit: &str, name: &str, directory: &Path) {
+    let archive = release_files(commit).join(format!("data/{name}.tar.gz"));
+    output(Command::new("tar").arg("-xzf").arg(archive).current_dir(directory)).unwrap();
+}
+
+/// Creates an image with a shell, on the engine at `host` or else on this machine's.
+fn import_busybox(host: Option<&str>, name: &str) {
+    let root = tempfile::tempdir().unwrap();
+    let script = "mkdir bin && cp /bin/busybox bin && ln -s busybox bin/sh && ln -s busybox bin/cat \
+                  && tar -c . | docker import - \"$0\"";
+    let mut shell = Command::new("sh");
+    shell.envs(host.map(|host| ("DOCKER_HOST", host)));
+    output(shell.args(["-c", script, name]).current_dir(&root)).unwrap();
 }
 
 /// Runs a command. Returns its stdout, or all its output if it fails.

@@ -32,6 +32,46 @@ fn two_nodes_of_0fe145f_runs() {
     two_nodes_of_0fe145f::main().unwrap();
 }
 
+#[path = "3b5c137/examples/convergence_test.rs"]
+mod convergence_test_of_3b5c137;
+
+#[test]
+fn convergence_test_of_3b5c137_runs() {
+    convergence_test_of_3b5c137::main().unwrap();
+}
+
+#[expect(dead_code, reason = "it runs until a user ends it")]
+#[path = "3b5c137/examples/first.rs"]
+mod first_of_3b5c137;
+
+#[expect(dead_code, reason = "it runs until a user ends it")]
+#[path = "3b5c137/examples/flags.rs"]
+mod flags_of_3b5c137;
+
+#[path = "3b5c137/examples/one_replica.rs"]
+mod one_replica_of_3b5c137;
+
+#[test]
+fn one_replica_of_3b5c137_runs() {
+    one_replica_of_3b5c137::main().unwrap();
+}
+
+#[path = "3b5c137/examples/own_kinds.rs"]
+mod own_kinds_of_3b5c137;
+
+#[test]
+fn own_kinds_of_3b5c137_runs() {
+    own_kinds_of_3b5c137::main().unwrap();
+}
+
+#[path = "3b5c137/examples/two_nodes.rs"]
+mod two_nodes_of_3b5c137;
+
+#[test]
+fn two_nodes_of_3b5c137_runs() {
+    two_nodes_of_3b5c137::main().unwrap();
+}
+
 #[path = "ff38aad/examples/convergence_test.rs"]
 mod convergence_test_of_ff38aad;
 

@@ -12,6 +12,8 @@ use knot_core::{
     store::{Store as _, sqlite::SqliteStore},
 };
 use knot_test_support::{
+    budget,
+    daemon::Daemon,
     engine::{have, have_programs},
     leftovers::Leftovers,
     namespaces::Switch,
@@ -22,7 +24,7 @@ use serde_json::{Value, json};
 use sha2::{Digest as _, Sha256};
 use tempfile::TempDir;
 
-use super::{output, release_files, releases};
+use super::{has_repositories, import_busybox, output, releases, unpack};
 use crate::three::fixture::Server;
 
 /// The release whose data needs a migration.
@@ -45,8 +47,7 @@ impl Site {
         // Local spaces run as users of their own.
         fs::set_permissions(&directory, fs::Permissions::from_mode(0o711)).unwrap();
         let servers = ["alpha", "beta", "gamma"].map(|name| Server::new(directory.path(), name));
-        let archive = release_files(commit).join("data/cluster.tar.gz");
-        output(Command::new("tar").arg("-xzf").arg(archive).current_dir(&directory)).unwrap();
+        unpack(commit, "cluster", directory.path());
         Self { servers, _leftovers: Leftovers::below(directory.path()), directory }
     }
 
@@ -104,15 +105,41 @@ impl Site {
         output(curl.arg(format!("{}/api/v1/sign-in", url(n)))).is_ok()
     }
 
-    /// Waits until a space runs, and checks its files and secrets.
+    /// Waits until a space runs, and returns the output of a script there.
+    #[track_caller]
+    fn shell(&self, n: usize, space: &str, script: &str) -> String {
+        let exec = |script| self.try_knot(n, &["space", "exec", space, "--", "sh", "-ec", script]);
+        eventually("the space to run", || exec("true").ok());
+        exec(script).unwrap()
+    }
+
+    /// Checks the files and secrets of a space.
     #[track_caller]
     fn check_space(&self, n: usize, space: &str) {
         let script = "cat data/file file && echo more >>data/other && echo $SECRET, $TOKEN";
-        let exec = ["space", "exec", space, "--", "sh", "-c", script];
-        eventually("the space to run", || self.try_knot(n, &[&exec[..4], &["true"]].concat()).ok());
         assert_eq!(
-            self.try_knot(n, &exec).unwrap(),
+            self.shell(n, space, script),
             format!("volume of {space}\nhome of {space}\nsealed variable, sealed parameter\n")
+        );
+    }
+
+    /// Checks the checkout of the space `app`, and each secret that it gets. Its git host is gone.
+    #[track_caller]
+    fn check_repository(&self, n: usize) {
+        let script =
+            "cat README notes; git log --format=%s; git config user.name; echo $OWN, $DEPLOY
+            echo url=$(git remote get-url origin) | git credential fill | grep password";
+        assert_eq!(
+            self.shell(n, "app", script),
+            "committed\nuncommitted\nAdd a README\nAnna\nsealed secret, sealed deploy key\n\
+             password=sealed-token\n"
+        );
+        let key = fs::read_to_string(self.path("home/anna/signing.pub")).unwrap();
+        let offered = self.shell(n, "app", "ssh-add -L");
+        assert!(key.contains(offered.split(' ').nth(1).unwrap()), "{offered} is not {key}");
+        assert_eq!(
+            named(&self.json(n, "secret ls")["secrets"], "registry.example")["user"],
+            "anna"
         );
     }
 }
@@ -130,6 +157,7 @@ fn named<'a>(list: &'a Value, name: &str) -> &'a Value {
 
 #[test]
 fn each_release_opens_with_everything_in_it() {
+    budget::take_servers(3 * releases().len());
     thread::scope(|scope| {
         for commit in releases() {
             let thread = thread::Builder::new().name(commit.clone());
@@ -162,6 +190,9 @@ fn open(commit: &str) {
     site.check_space(2, "work");
     site.knot(0, "space start idle");
     site.check_space(0, "idle");
+    if has_repositories(commit) {
+        site.check_repository(1);
+    }
     let mut ssh = Command::new("ssh");
     ssh.current_dir(site.path("home/anna")).args(["-F", "/dev/null", "-i", "key", "-p", "2221"]);
     ssh.args(["-o", "UserKnownHostsFile=known_hosts", "-o", "BatchMode=yes"]);
@@ -232,16 +263,29 @@ fn heads(server: &Server) -> BTreeMap<DocId, Vec<ChangeHash>> {
     contents.documents.into_iter().map(|document| (document.doc, document.heads)).collect()
 }
 
-/// Restores a server and the files of its space from the backup, with the kit.
+/// Restores a server and the files of its spaces from the backup, with the kit, on a new engine.
 fn restore(commit: &str) {
+    let has_engine = has_repositories(commit) && have_programs(&["dockerd", "/bin/busybox"]);
+    let engine = has_engine.then(|| Daemon::start(Vec::new()));
     let mut site = Site::unpack(commit);
     site.mount_at_origin();
+    if let Some(engine) = &engine {
+        import_busybox(Some(&engine.host()), "localhost/knot-release:1");
+        site.servers[0].set("KNOT_DOCKER_HOST", engine.host());
+    }
     fs::remove_dir_all(&site.servers[0].data).unwrap();
     let kit = site.path("kit.toml");
     site.servers[0].succeed(&["restore", kit.to_str().unwrap(), "--server", "alpha", "--all-lost"]);
     site.start(0);
     assert_eq!(site.json(0, "template show dev")["description"], "third");
     site.check_space(0, "work");
+    if has_engine {
+        site.check_repository(0);
+        eventually("the engine", || site.try_knot(0, &["space", "start", "shop"]).ok());
+        // The release has written the first line.
+        let starts = site.shell(0, "shop", "busybox wget -qO- db:5432/starts");
+        assert_eq!(starts, "sealed variable\n".repeat(2));
+    }
 }
 
 /// Returns the changes, tombstones and records of a database.

@@ -18,9 +18,9 @@ use knot_test_support::{
 };
 use serde_json::json;
 
-use super::{output, releases};
+use super::{import_busybox, output, releases};
 use crate::{
-    api::fixture::Client,
+    api::fixture::{Client, fetch},
     availability::{balancers::start_on, load::Load},
     causality::{Program, servers::create_web},
     three::{docker::containers, fixture::TestCluster},
@@ -71,10 +71,7 @@ struct Busybox(String);
 impl Busybox {
     fn import() -> Self {
         let name = format!("knot-test-{}:1", uuid::Uuid::new_v4().simple());
-        let root = tempfile::tempdir().unwrap();
-        let script = "mkdir bin && cp /bin/busybox bin && ln -s busybox bin/sh && ln -s busybox bin/cat \
-                      && tar -c . | docker import - \"$0\"";
-        output(Command::new("sh").args(["-c", script, &name]).current_dir(&root)).unwrap();
+        import_busybox(None, &name);
         Self(name)
     }
 }
@@ -98,16 +95,26 @@ impl Drop for SetOnDrop<'_> {
 
 #[test]
 #[ignore = "needs .ci/build-release"]
-fn rolling_upgrade_fails_no_request() {
+fn rolling_upgrade_from_ff38aad_fails_no_request() {
+    upgrade_one_by_one("ff38aad");
+}
+
+#[test]
+#[ignore = "needs .ci/build-release"]
+fn rolling_upgrade_from_3b5c137_fails_no_request() {
+    upgrade_one_by_one("3b5c137");
+}
+
+fn upgrade_one_by_one(commit: &str) {
     let Some(switch) = Switch::enter() else { return };
-    let mut cluster = start_on(&switch, &program("ff38aad", "knot-server"));
+    let mut cluster = start_on(&switch, &program(commit, "knot-server"));
     let addresses = [0, 1, 2].map(|n| cluster.http(n));
     let Some(balancer) = Balancer::start(Product::HaProxy, cluster.directory.path(), addresses)
     else {
         return;
     };
     let url = format!("http://{}", balancer.address);
-    let knot = Knot::of("ff38aad", &cluster, url.clone());
+    let knot = Knot::of(commit, &cluster, url.clone());
     let spaces = ["one", "two", "three"];
     for (home, space) in spaces.into_iter().enumerate() {
         cluster.create_running_space(space, home);
@@ -131,6 +138,7 @@ fn rolling_upgrade_fails_no_request() {
             cluster.run(n);
             cluster.wait_until_ready(n);
             assert_eq!(load.failures(), [""; 0]);
+            check_versions(&cluster, n + 1);
             // A space with today's agent, reached through a server that may still be old.
             let space = format!("new-{n}");
             cluster.create_running_space(&space, n);
@@ -143,6 +151,19 @@ fn rolling_upgrade_fails_no_request() {
     load.verify(&cluster, &[0, 1, 2]);
     for space in spaces {
         assert_eq!(cluster.wait_for(0, space, "observed", "running")["generation"], "1.1");
+    }
+}
+
+/// Checks that `doctor` and the page *Servers* show the old version while it runs, on new and old servers.
+fn check_versions(cluster: &TestCluster, upgraded: usize) {
+    for n in 0..3 {
+        eventually("the page to mark the older servers", || {
+            let request = cluster.admin(n).http.get(format!("http://{}/servers", cluster.http(n)));
+            let page = cluster.block_on(fetch(request.bearer_auth(cluster.token()))).text;
+            (page.matches("Outdated</span>").count() == 3 - upgraded).then_some(())
+        });
+        let report = cluster.servers[n].try_command(&["doctor"]).unwrap_or_else(|report| report);
+        assert_eq!(report.contains("different versions"), upgraded < 3, "{report}");
     }
 }
 

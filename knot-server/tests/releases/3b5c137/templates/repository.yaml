@@ -1,0 +1,24 @@
+name: repository
+description: A git repository, set up by its devcontainer.json
+icon: code
+platform: docker
+# Clones the repository, and runs those without a devcontainer.json.
+image: buildpack-deps:bookworm-scm
+any_port: true
+volumes:
+  # Only files in volumes outlive a stop. The checkout gets a volume of its own.
+  home: /root
+# Needs `knot host-policy allow sudo`.
+allow_sudo: true
+memory: 8g
+# Or only some, such as https://git.example/team.
+repositories: ["*"]
+devcontainer: true
+idle_timeout: 2h
+start_on_connect: true
+readme: |
+  Create a space with `knot space create --repo URL`, or enter the address under *New space*.
+
+  - After you change `devcontainer.json`, run `knot space rebuild NAME`.
+  - Images and Features need `registry:HOST` in the host policy, and Dockerfiles need `build`. The page of your space
+    lists what was left out.

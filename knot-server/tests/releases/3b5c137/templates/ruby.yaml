@@ -1,0 +1,20 @@
+name: ruby
+description: Ruby 3.4 with Bundler, Git and a C compiler
+icon: ruby
+platform: docker
+image: ruby:3.4-bookworm
+environment:
+  BUNDLE_PATH: /root/.gems
+ports:
+  web: 3000/http
+volumes:
+  # Only files in volumes outlive a stop.
+  home: /root
+memory: 2g
+idle_timeout: 2h
+start_on_connect: true
+readme: |
+  Keep your work in `/root`: everything else is reset when the space stops.
+
+  - Install the gems of a project with `bundle install`.
+  - Let your server listen on port 3000, then open **web** on the page of the space.
