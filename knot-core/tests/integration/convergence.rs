@@ -3,8 +3,8 @@
 
 #![allow(clippy::unwrap_used, clippy::panic, clippy::indexing_slicing)]
 
-/// Default number of schedules. `.ci/run` runs more.
-const CASES: u64 = 1_000;
+/// Default number of schedules. The slow tier plays more, and `.ci/release` a million.
+const CASES: u64 = 50;
 
 use std::time::Duration;
 

@@ -86,6 +86,7 @@ fn the_first_machine_needs_five_commands_and_each_further_one_two() {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn three_empty_machines_become_a_cluster_with_a_user_in_a_space() {
     if !machine::PROGRAMS.iter().all(|program| have(program, machine::is_installed(program))) {
         return;

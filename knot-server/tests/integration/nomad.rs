@@ -25,6 +25,7 @@ fn wait_for_doctor(cluster: &TestCluster, texts: &[&str]) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn an_engine_that_is_configured_but_does_not_work_is_logged_and_shown() {
     let Some(nomad) = Nomad::shared() else { return };
     let without = |keys: &[&str]| -> String {
@@ -54,6 +55,7 @@ fn an_engine_that_is_configured_but_does_not_work_is_logged_and_shown() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn an_ordinary_user_owns_the_volumes_and_gets_values_unchanged() {
     let Some(nomad) = Nomad::shared() else { return };
     let template = format!(

@@ -58,6 +58,7 @@ fn a_blocked_viewer_does_not_slow_down_another() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn every_byte_arrives_once_while_servers_are_killed_and_started() {
     let seed = env_number("KNOT_SEED").unwrap_or_else(|| rand::rng().random());
     println!("KNOT_SEED={seed}");

@@ -43,10 +43,10 @@ macro_rules! conformance {
             $(#[test] fn $name() { super::check(super::Platform::Docker, super::$name); })*
         }
         mod podman_service {
-            $(#[test] fn $name() { super::check(super::Platform::Podman, super::$name); })*
+            $(#[test] #[ignore = "slow"] fn $name() { super::check(super::Platform::Podman, super::$name); })*
         }
         mod nomad {
-            $(#[test] fn $name() { super::check(super::Platform::Nomad, super::$name); })*
+            $(#[test] #[ignore = "slow"] fn $name() { super::check(super::Platform::Nomad, super::$name); })*
         }
     };
 }

@@ -16,6 +16,7 @@ const STEPS: usize = 8;
 const HEALED: [u8; 3] = [0; 3];
 
 #[test]
+#[ignore = "slow"]
 fn users_who_alternate_between_the_sides_get_their_answers() {
     rustls::crypto::ring::default_provider().install_default().ok();
     let directory = tempfile::tempdir().unwrap();

@@ -25,16 +25,19 @@ use crate::{
 };
 
 #[test]
+#[ignore = "slow"]
 fn kept_connections_and_no_lost_write_behind_haproxy() {
     check(Product::HaProxy);
 }
 
 #[test]
+#[ignore = "slow"]
 fn kept_connections_and_no_lost_write_behind_nginx() {
     check(Product::Nginx);
 }
 
 #[test]
+#[ignore = "slow"]
 fn kept_connections_and_no_lost_write_behind_caddy() {
     check(Product::Caddy);
 }

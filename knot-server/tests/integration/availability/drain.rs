@@ -20,6 +20,7 @@ fn begin_drain(cluster: &TestCluster, n: usize) -> Child {
 }
 
 #[test]
+#[ignore = "slow"]
 fn two_drain() {
     let cluster =
         TestCluster::start_custom(3, |_, server| server.set("KNOT_HTTP_DRAIN_SECONDS", 5));
@@ -42,6 +43,7 @@ fn two_drain() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn drain_cancelled() {
     let cluster = start_with_long_notice();
     let mut drain = begin_drain(&cluster, 0);
@@ -54,6 +56,7 @@ fn drain_cancelled() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn drain_killed() {
     let mut cluster = start_with_long_notice();
     let mut drain = begin_drain(&cluster, 0);
@@ -67,6 +70,7 @@ fn drain_killed() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_second_sigterm_skips_the_notice_and_leaves_no_marker() {
     let mut cluster = start_with_long_notice();
     cluster.servers[0].signal(Signal::TERM);

@@ -68,6 +68,7 @@ fn exec(command: &mut Command) -> TerminalUser {
 }
 
 #[test]
+#[ignore = "slow"]
 fn every_command_leaves_a_frozen_server_and_remembers_it() {
     let cluster = cluster_with_space(2);
     cluster.servers[0].signal(Signal::STOP);
@@ -99,6 +100,7 @@ fn every_command_leaves_a_frozen_server_and_remembers_it() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_vanished_machine_is_left_and_remembered() {
     let Some(switch) = Switch::enter() else { return };
     let cluster = start_on(&switch, crate::SERVER);
@@ -117,6 +119,7 @@ fn a_vanished_machine_is_left_and_remembered() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn open_streams_continue_through_another_server() {
     let cluster = cluster_with_space(2);
     let mut user = terminal(&mut knot(&cluster, "terminal", &[]));
@@ -155,6 +158,7 @@ fn open_streams_continue_through_another_server() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_copy_resumes_through_another_server_at_the_same_place() {
     let cluster = cluster_with_space(2);
     let [source, copy] = ["source", "copy"].map(|name| cluster.directory.path().join(name));
@@ -199,6 +203,7 @@ fn a_copy_resumes_through_another_server_at_the_same_place() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn an_open_command_ends_with_a_frozen_server_but_waits_if_no_other_one_answers() {
     let cluster = cluster_with_space(2);
     let mut with_choice = exec(&mut knot(&cluster, "choice", &[]));
@@ -222,7 +227,10 @@ fn an_open_command_ends_with_a_frozen_server_but_waits_if_no_other_one_answers()
 }
 
 #[test]
+#[ignore = "slow"]
 fn an_open_command_survives_a_short_freeze() {
+    // The freeze must end before `knot` gives up.
+    knot_test_support::budget::take_all();
     let cluster = cluster_with_space(2);
     // Only the command's own server freezes, and not the way from there to the space.
     let urls = format!("{},{}", cluster.http(1), cluster.http(0));
@@ -236,6 +244,7 @@ fn an_open_command_survives_a_short_freeze() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn terminals_and_reads_leave_a_frozen_server_behind_a_load_balancer() {
     let cluster = cluster_with_space(3);
     let servers = [0, 1, 2].map(|n| cluster.http(n));
@@ -259,6 +268,7 @@ fn terminals_and_reads_leave_a_frozen_server_behind_a_load_balancer() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn every_listener_queues_a_thousand_connections() {
     let limit = fs::read_to_string("/proc/sys/net/core/somaxconn").unwrap();
     let count = limit.trim().parse::<usize>().unwrap().min(1_000);

@@ -78,6 +78,7 @@ fn start_on(disk: &SmallDisk, count: usize) -> TestCluster {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_full_disk_refuses_a_write_and_knot_moves_on() {
     let Some(disk) = SmallDisk::mount() else { return };
     let cluster = start_on(&disk, 2);
@@ -101,6 +102,7 @@ fn a_full_disk_refuses_a_write_and_knot_moves_on() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_server_with_a_full_disk_starts_signs_users_in_and_deletes() {
     let Some(disk) = SmallDisk::mount() else { return };
     let mut cluster = start_on(&disk, 1);
@@ -137,6 +139,7 @@ fn a_server_with_a_full_disk_starts_signs_users_in_and_deletes() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_deletion_through_another_server_makes_room_on_a_full_one() {
     let Some(disk) = SmallDisk::mount() else { return };
     let mut cluster = start_on(&disk, 2);
@@ -156,6 +159,7 @@ fn a_deletion_through_another_server_makes_room_on_a_full_one() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_activity_log_catches_up_after_the_reserve_was_used_up() {
     let Some(disk) = SmallDisk::mount() else { return };
     let cluster = start_on(&disk, 1);
@@ -170,6 +174,7 @@ fn the_activity_log_catches_up_after_the_reserve_was_used_up() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_server_starts_on_a_disk_without_inodes() {
     let Some(disk) = SmallDisk::mount() else { return };
     let mut cluster = start_on(&disk, 1);

@@ -66,6 +66,7 @@ fn every_metric_has_a_value_and_a_dead_peer_lags() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn logs_and_traces_follow_a_request_to_another_server() {
     let collector = format!("127.0.0.1:{}", port());
     let cluster = TestCluster::start_custom(2, |_, server| {

@@ -140,6 +140,7 @@ impl Sessions {
 /// The agent is linked to two of the servers, and the third needs a relay. The pause separates all
 /// three, and so the agent from at least one of its servers.
 #[test]
+#[ignore = "slow"]
 fn twenty_seconds_without_a_network_end_no_session() {
     let Some(switch) = Switch::enter().filter(|_| have_ssh()) else { return };
     let (cluster, id) = start_with_space(&switch);
@@ -168,6 +169,7 @@ fn twenty_seconds_without_a_network_end_no_session() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn logs_usage_and_commands_pass_through_a_third_server() {
     let Some(switch) = Switch::enter() else { return };
     let cluster = start_on(&switch, crate::SERVER);
@@ -188,6 +190,7 @@ fn logs_usage_and_commands_pass_through_a_third_server() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn one_command_joins_servers_and_spaces_that_all_have_new_addresses() {
     let Some(switch) = Switch::enter() else { return };
     let (mut cluster, id) = start_with_space(&switch);
@@ -224,6 +227,7 @@ fn one_command_joins_servers_and_spaces_that_all_have_new_addresses() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_agent_the_space_and_doctor_name_blocked_udp() {
     let Some(switch) = Switch::enter().filter(|_| have_programs(&["curl"])) else { return };
     let cluster = TestCluster::start_custom(1, |_, server| {

@@ -10,6 +10,7 @@ fn space(n: usize) -> Value {
 }
 
 #[test]
+#[ignore = "slow"]
 fn spaces_spread_by_memory_and_avoid_servers_that_drain_or_are_down() {
     let mut cluster = TestCluster::start_custom(3, |n, server| {
         server.settings.insert_str(0, &format!("memory_gib = {}\n", [16, 16, 32][n]));

@@ -16,6 +16,7 @@ use super::load::Load;
 use crate::three::fixture::TestCluster;
 
 #[test]
+#[ignore = "slow"]
 fn wal_left_behind() {
     let mut cluster = TestCluster::start();
     cluster.isolate(0);
@@ -32,6 +33,7 @@ fn wal_left_behind() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_running_server_that_meets_damage_rebuilds_and_keeps_its_spaces() {
     let mut cluster = TestCluster::start();
     let space = cluster.create_running_space("dev", 0);
@@ -49,6 +51,7 @@ fn a_running_server_that_meets_damage_rebuilds_and_keeps_its_spaces() {
 
 /// strace kills the server before each file that it renames, which is how every step ends.
 #[test]
+#[ignore = "slow"]
 fn killed_while_rebuilding() {
     if !have("strace", Command::new("strace").arg("-V").output().is_ok()) {
         return;
@@ -76,6 +79,7 @@ fn killed_while_rebuilding() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn peer_before_salvage() {
     let mut cluster = TestCluster::start();
     let space = cluster.create_running_space("dev", 0);
@@ -93,6 +97,7 @@ fn peer_before_salvage() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn two_rebuild() {
     let mut cluster = TestCluster::start();
     (0..3).for_each(|n| cluster.kill(n));
@@ -110,6 +115,7 @@ fn two_rebuild() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn rebuild_under_load() {
     let mut cluster = TestCluster::start();
     let load = Load::start(&cluster, &cluster.admin(1), Duration::ZERO);
@@ -123,6 +129,7 @@ fn rebuild_under_load() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn generation_forgotten() {
     let mut cluster = TestCluster::start();
     cluster.post(0, "/spaces", json!({"name": "dev", "template": "shell", "server": "alpha"})).ok();
@@ -140,6 +147,7 @@ fn generation_forgotten() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn own_record_damaged() {
     let mut cluster = TestCluster::start_with("stop_on_exit = true\n[docker]\nenabled = false\n");
     let space = cluster.create_running_space("dev", 0);
@@ -155,6 +163,7 @@ fn own_record_damaged() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn tombstone_damaged_alone() {
     let mut cluster = TestCluster::start_custom(1, |_, _| ());
     ["kept", "deleted"].iter().for_each(|name| cluster.write(0, name));
@@ -171,6 +180,7 @@ fn tombstone_damaged_alone() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_lone_server_keeps_the_values_of_documents_whose_history_is_lost() {
     let mut cluster = TestCluster::start_custom(1, |_, _| ());
     cluster.write(0, "precious");
@@ -185,6 +195,7 @@ fn a_lone_server_keeps_the_values_of_documents_whose_history_is_lost() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_server_stays_down_after_the_second_damage_or_without_a_source() {
     let mut cluster = TestCluster::start_custom(1, |_, _| ());
     for _ in 0..2 {
@@ -205,6 +216,7 @@ fn a_server_stays_down_after_the_second_damage_or_without_a_source() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn removed_server_helps() {
     let mut cluster = TestCluster::start();
     cluster.isolate(2);
@@ -254,6 +266,7 @@ impl Drop for SmallDisk {
 }
 
 #[test]
+#[ignore = "slow"]
 fn all_disks_full() {
     if !knot_test_support::engine::have_privileges() {
         return;

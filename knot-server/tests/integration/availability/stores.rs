@@ -13,6 +13,7 @@ use crate::{
 };
 
 #[test]
+#[ignore = "slow"]
 fn a_cluster_of_three_stores_survives_outages_of_its_databases() {
     let (Some(mut mysql), Some(mut redis)) = (MariaDb::start(), RedisSentinel::start()) else {
         return;
@@ -52,6 +53,7 @@ fn a_cluster_of_three_stores_survives_outages_of_its_databases() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_server_starts_and_signs_users_in_while_its_database_is_down() {
     let Some(mut redis) = Redis::start() else { return };
     let stores = [redis.url(), "sqlite".to_owned()];
@@ -93,6 +95,7 @@ fn a_server_starts_and_signs_users_in_while_its_database_is_down() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn an_emptied_database_is_filled_from_the_peers() {
     let Some(redis) = Redis::start() else { return };
     let stores = [redis.url(), "sqlite".to_owned()];
@@ -108,6 +111,7 @@ fn an_emptied_database_is_filled_from_the_peers() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_server_migrates_to_redis_and_to_mysql() {
     let (Some(mysql), Some(redis)) = (MariaDb::start(), Redis::start()) else { return };
     let mut cluster = TestCluster::start_custom(1, |_, _| ());
@@ -125,6 +129,7 @@ fn a_server_migrates_to_redis_and_to_mysql() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_server_trusts_the_authorities_of_its_machine() {
     let (files, pair) = (
         tempfile::tempdir().unwrap(),
@@ -147,6 +152,7 @@ fn a_server_trusts_the_authorities_of_its_machine() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn fenced_while_idle() {
     let Some(redis) = Redis::start() else { return };
     let mut cluster =

@@ -46,6 +46,7 @@ fn assert_has(all: &[KeyValue], expected: &[&str]) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn spans_follow_the_conventions_and_a_failing_collector_is_reported() {
     let address = format!("127.0.0.1:{}", port());
     // Its end causes an error of the server.

@@ -1,78 +1,49 @@
 //! Tests of the web pages in a real browser: Chromium, controlled over the DevTools protocol.
 
-use std::{
-    io::{BufRead as _, BufReader},
-    process::{Child, Command, Stdio},
-    time::Instant,
-};
+use std::{sync::Arc, time::Instant};
 
 use futures_util::{SinkExt as _, StreamExt as _};
 use serde_json::{Value, json};
-use tempfile::TempDir;
 use tokio::{net::TcpStream, time::timeout};
 use tokio_tungstenite::{MaybeTlsStream, WebSocketStream, connect_async, tungstenite::Message};
 
-use self::netlink::without_netlink;
+use self::chromium::Chromium;
 use crate::e2e::fixture::{DevCluster, describe, knot_server, path};
-use knot_test_support::engine::have;
-use knot_test_support::wait::{TIMEOUT, bounded, pause};
+use knot_test_support::wait::{TIMEOUT, pause};
 
-const PROGRAMS: [&str; 3] = ["chromium", "chromium-browser", "google-chrome"];
-
-/// A headless browser with one page.
+/// One page of a headless browser, with cookies, storage and permissions of its own.
 pub(crate) struct Browser {
-    process: Child,
-    _profile: TempDir,
     socket: WebSocketStream<MaybeTlsStream<TcpStream>>,
+    /// The id of the browser context. Chromium closes the context when the socket is closed.
+    context: Value,
     session: String,
     calls: u64,
+    _chromium: Arc<Chromium>,
 }
 
 impl Browser {
-    /// Starts Chromium. If it is not installed, returns `None`, or panics in CI.
+    /// Opens a page in the Chromium that tests share. If it is not installed, returns `None`, or panics in CI.
     pub(crate) async fn start() -> Option<Self> {
-        Self::start_with(&[]).await
+        Some(Self::open_in(Chromium::shared()?).await)
     }
 
-    /// Like [`Browser::start`], with further arguments.
+    /// Like [`Browser::start`], in a Chromium of its own with further arguments.
     pub(crate) async fn start_with(arguments: &[&str]) -> Option<Self> {
-        let profile = tempfile::tempdir().unwrap();
-        let start = |program| {
-            Command::new(program)
-                .args(["--headless", "--no-sandbox", "--disable-gpu", "--disable-quic"])
-                .args(["--no-first-run", "--disable-background-networking", "--disable-sync"])
-                .args(["--disable-component-update", "--window-size=1280,800"])
-                // These draw the browser's own controls, and double the CPU time of a start.
-                .arg("--disable-features=WebUIOmniboxPopup,WebUIOmniboxAimPopup,PreloadTopChromeWebUI")
-                .args(arguments)
-                .args(["--remote-debugging-port=0", "about:blank"])
-                .arg(format!("--user-data-dir={}", profile.path().display()))
-                // A killed Chromium leaves its temporary files behind.
-                .env("TMPDIR", profile.path())
-                .stdin(Stdio::null())
-                .stdout(Stdio::null())
-                .stderr(Stdio::piped())
-                .spawn()
-        };
-        let process = without_netlink(|| PROGRAMS.iter().find_map(|program| start(program).ok()));
-        have("Chromium", process.is_some());
-        let mut process = process?;
-        let mut lines = BufReader::new(process.stderr.take().unwrap()).lines();
-        let url = bounded(process.id(), || {
-            lines.find_map(|line| {
-                line.unwrap().strip_prefix("DevTools listening on ").map(str::to_owned)
-            })
-        });
-        // Chromium would block if nobody read its stderr.
-        std::thread::spawn(move || lines.count());
-        let (socket, _) = connect_async(url.expect("Chromium did not start")).await.unwrap();
-        let session = String::new();
-        let mut browser = Self { process, _profile: profile, socket, session, calls: 0 };
-        let target = browser.call("Target.createTarget", json!({"url": "about:blank"})).await;
+        Some(Self::open_in(Arc::new(Chromium::start(arguments)?)).await)
+    }
+
+    async fn open_in(chromium: Arc<Chromium>) -> Self {
+        let (socket, _) = connect_async(&chromium.url).await.unwrap();
+        let (context, session) = (Value::Null, String::new());
+        let mut browser = Self { socket, context, session, calls: 0, _chromium: chromium };
+        let created = browser.call("Target.createBrowserContext", json!({"disposeOnDetach": true}));
+        browser.context = created.await["browserContextId"].clone();
+        let page = json!({"url": "about:blank", "browserContextId": browser.context});
+        let target = browser.call("Target.createTarget", page).await;
         let attach = json!({"targetId": target["targetId"], "flatten": true});
         let attached = browser.call("Target.attachToTarget", attach).await;
         browser.session = attached["sessionId"].as_str().unwrap().to_owned();
-        Some(browser)
+        browser
     }
 
     pub(crate) async fn call(&mut self, method: &str, parameters: Value) -> Value {
@@ -193,7 +164,7 @@ impl Browser {
 
     /// Opens a page of the cluster, and signs in as `admin`.
     pub(crate) async fn sign_in(&mut self, cluster: &DevCluster, url: &str) {
-        self.sign_in_as(url, "admin", cluster.info["admin"]["password"].as_str().unwrap()).await;
+        self.sign_in_as(url, "admin", cluster.password()).await;
     }
 
     /// Opens a page, and signs in with a password.
@@ -211,17 +182,10 @@ fn evaluate(expression: &str) -> Value {
     json!({"expression": expression, "awaitPromise": true, "returnByValue": true})
 }
 
-impl Drop for Browser {
-    fn drop(&mut self) {
-        self.process.kill().ok();
-        self.process.wait().ok();
-    }
-}
-
 #[tokio::test(flavor = "multi_thread")]
 async fn a_new_space_appears_in_the_browser_and_its_terminal_works() {
     let Some(mut browser) = Browser::start().await else { return };
-    let cluster = tokio::task::spawn_blocking(|| DevCluster::start(3)).await.unwrap();
+    let cluster = DevCluster::start(3);
 
     // The browser is signed in to the first server.
     browser.sign_in(&cluster, cluster.url(1)).await;
@@ -252,9 +216,10 @@ async fn a_new_space_appears_in_the_browser_and_its_terminal_works() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn a_space_can_be_created_edited_and_shared_in_the_browser() {
     let Some(mut browser) = Browser::start().await else { return };
-    let cluster = tokio::task::spawn_blocking(|| DevCluster::start(1)).await.unwrap();
+    let cluster = DevCluster::start(1);
     cluster.apply(
         1,
         "name: lab\nplatform: local\nparameters:\n  branch: {pattern: '[a-z]+', required: true}\n  \
@@ -319,6 +284,7 @@ async fn a_space_can_be_created_edited_and_shared_in_the_browser() {
 }
 
 mod actions;
+mod chromium;
 pub(crate) mod display;
 mod netlink;
 mod ports;

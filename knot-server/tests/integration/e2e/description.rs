@@ -40,6 +40,7 @@ const CONFIG: &str = r#"
 "#;
 
 #[test]
+#[ignore = "slow"]
 fn generated_requests_get_responses_that_the_description_allows() {
     let Some(program) = tool("bin/schemathesis") else { return };
     let cluster = DevCluster::start(1);

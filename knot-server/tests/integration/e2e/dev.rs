@@ -5,14 +5,14 @@ use std::{
     process::{Command, Stdio},
 };
 
-use crate::e2e::fixture::{BackgroundProcess, assign_ports, describe, lock_startup};
+use crate::e2e::fixture::{BackgroundProcess, assign_ports, describe};
 use knot_test_support::{terminal_user::TerminalUser, wait::bounded};
 
 #[test]
 fn the_printed_environment_provides_a_signed_in_knot() {
     let directory = tempfile::tempdir().unwrap();
     assign_ports(directory.path(), 1);
-    let _lock = lock_startup();
+    knot_test_support::budget::take_servers(1);
     let mut dev = Command::new(crate::SERVER)
         .args(["dev", "--data"])
         .arg(directory.path())
@@ -47,7 +47,7 @@ fn the_printed_environment_provides_a_signed_in_knot() {
 fn one_command_leads_to_a_shell_in_a_space() {
     let directory = tempfile::tempdir().unwrap();
     assign_ports(directory.path(), 1);
-    let _lock = lock_startup();
+    knot_test_support::budget::take_servers(1);
     let mut dev = Command::new(crate::SERVER);
     let mut user = TerminalUser::at(dev.args(["dev", "--shell", "--data"]).arg(directory.path()));
     user.sees("is running on");

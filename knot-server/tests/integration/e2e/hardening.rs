@@ -55,6 +55,7 @@ fn resident_kib(process: u32) -> u64 {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn wrong_passwords_leave_no_memory_behind() {
     let directory = tempfile::tempdir().unwrap();
     let (server, url) = start(&directory.path().join("data"));

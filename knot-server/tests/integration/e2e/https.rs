@@ -10,7 +10,7 @@ use std::{
 
 use rcgen::{BasicConstraints, CertificateParams, DnType, IsCa, Issuer, KeyPair};
 
-use crate::e2e::fixture::{BackgroundProcess, describe, knot_server, lock_startup, path};
+use crate::e2e::fixture::{BackgroundProcess, describe, knot_server, path};
 use knot_test_support::engine::have;
 use knot_test_support::leftovers::Leftovers;
 use knot_test_support::ports::port;
@@ -58,7 +58,7 @@ fn https_uses_a_renewed_certificate_without_a_restart() {
     let _leftovers = Leftovers::below(directory.path());
     let authority = Authority::new(directory.path());
     authority.issue("127.0.0.1");
-    let lock = lock_startup();
+    knot_test_support::budget::take_servers(1);
     let (http, ports) = (port(), port());
     let data = directory.path().join("data");
     let certificate = authority.file("server.pem");
@@ -106,7 +106,6 @@ fn https_uses_a_renewed_certificate_without_a_restart() {
     };
     let live = format!("{url}/livez");
     eventually("the server to respond", || curl(&[&live]).status.success().then_some(()));
-    drop(lock);
     let version = curl(&["-o", "/dev/null", "-w", "%{http_version}", &live]);
     assert_eq!(String::from_utf8_lossy(&version.stdout), "2", "{}", describe(&version));
     let version = curl(&["--http1.1", "-o", "/dev/null", "-w", "%{http_version}", &live]);

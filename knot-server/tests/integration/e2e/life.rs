@@ -196,7 +196,7 @@ fn dev_continues_an_existing_cluster() {
 
 #[test]
 fn dev_stops_and_restarts_the_spaces_of_a_killed_server() {
-    let cluster = DevCluster::start(2);
+    let mut cluster = DevCluster::start(2);
     let home = cluster.name(2).to_owned();
     for name in ["dev", "other"] {
         let create = ["space", "create", name, "--template", "shell", "--server", home.as_str()];
@@ -222,7 +222,7 @@ fn dev_stops_the_containers_of_a_killed_server() {
         return;
     }
     let image = EmptyImage::make();
-    let cluster = DevCluster::start(2);
+    let mut cluster = DevCluster::start(2);
     cluster.wait_for_platform("docker");
     cluster.apply(1, &format!("name: box\nplatform: docker\nimage: {}\n", image.name()));
     let home = cluster.name(2);

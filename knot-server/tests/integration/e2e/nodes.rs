@@ -5,7 +5,7 @@ use std::{
     process::{Command, Stdio},
 };
 
-use crate::e2e::fixture::{BackgroundProcess, describe, knot_server, lock_startup, path};
+use crate::e2e::fixture::{BackgroundProcess, describe, knot_server, path};
 use knot_test_support::ports::port;
 use knot_test_support::wait::eventually;
 
@@ -69,7 +69,7 @@ fn sign_in(home: &Path, url: &str, password: &str) -> String {
 #[test]
 fn two_servers_form_a_cluster() {
     let directory = tempfile::tempdir().unwrap();
-    let lock = lock_startup();
+    knot_test_support::budget::take_servers(2);
     let [http, quic] = [(); 2].map(|()| [port(), port()]);
     let one = flags(&directory.path().join("one"), "one", http[0], quic[0]);
     let two = flags(&directory.path().join("two"), "two", http[1], quic[1]);
@@ -81,7 +81,6 @@ fn two_servers_form_a_cluster() {
     let address = format!("127.0.0.1:{}", quic[0]);
     succeed(run(&["join", &address, token.trim()], &two));
     let _two = start_server(&two[..2]);
-    drop(lock);
 
     // An API token of the second server is valid on the first.
     wait_for_join_token(&two);

@@ -224,8 +224,8 @@ fn a_relay_forwards_events_and_websocket_messages_immediately() {
 
 #[test]
 fn requests_recover_when_the_relays_target_is_killed() {
-    let fixture = Fixture::start();
-    let request_succeeds = || {
+    let mut fixture = Fixture::start();
+    let request_succeeds = |fixture: &Fixture| {
         let request = fixture.request(fixture.relay, Method::GET, "/");
         fixture.runtime.block_on(async {
             let response = request.send().await.ok()?;
@@ -233,7 +233,7 @@ fn requests_recover_when_the_relays_target_is_killed() {
         })
     };
     for _ in 0..10 {
-        eventually("a successful request", request_succeeds);
+        eventually("a successful request", || request_succeeds(&fixture));
     }
     let target = fixture.relay_target();
     let killed = Instant::now();
@@ -247,7 +247,7 @@ fn requests_recover_when_the_relays_target_is_killed() {
             "{failed} requests failed, the last {:?} after the kill",
             killed.elapsed()
         );
-        if request_succeeds().is_some() {
+        if request_succeeds(&fixture).is_some() {
             longest_gap = longest_gap.max(last_success.elapsed());
             (last_success, in_a_row) = (Instant::now(), in_a_row + 1);
         } else {
@@ -260,7 +260,7 @@ fn requests_recover_when_the_relays_target_is_killed() {
 
 #[test]
 fn port_forward_fails_over_to_another_server() {
-    let cluster = DevCluster::start_on_shared_network(3);
+    let mut cluster = DevCluster::start_on_shared_network(3);
     cluster.json(
         1,
         &["space", "create", "dev", "--template", "shell", "--start", "--server", cluster.name(2)],

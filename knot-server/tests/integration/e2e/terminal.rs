@@ -18,7 +18,7 @@ use tokio::{
     net::{TcpListener, TcpStream},
 };
 
-use self::window::{CONNECTED, ENDED, SCREEN, TerminalPage, shows, start_cluster};
+use self::window::{CONNECTED, ENDED, SCREEN, TerminalPage, shows};
 use crate::e2e::browser::Browser;
 use crate::e2e::fixture::DevCluster;
 
@@ -63,13 +63,14 @@ const PRINT_NUMBERS: &str = "stty -echo; PS1=; clear; i=0; while [ $i -lt 300 ];
     sleep 0.02; done; read x; echo got:$x";
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn a_terminal_page_reconnects_when_its_server_is_killed() {
     let Some(browser) = Browser::start().await else { return };
-    let cluster = start_cluster(3).await;
+    let cluster = DevCluster::start(3);
     let load_balancer = LoadBalancer::start(http_port(&cluster, 2)).await;
     let url = format!("http://{}", load_balancer.address);
     // The home keeps running: this test kills the server that the browser uses.
-    let TerminalPage { mut browser, cluster, page_url, .. } =
+    let TerminalPage { mut browser, mut cluster, page_url, .. } =
         TerminalPage::open(browser, cluster, &url).await;
     browser.type_line(PRINT_NUMBERS).await;
     browser.until(&shows("n30n")).await;
@@ -98,6 +99,7 @@ async fn a_terminal_page_reconnects_when_its_server_is_killed() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn the_terminal_page_can_search_list_rename_join_and_end_terminals() {
     let Some(TerminalPage { mut browser, cluster, page_url }) = TerminalPage::on_one_server().await
     else {
@@ -148,6 +150,7 @@ async fn the_terminal_page_can_search_list_rename_join_and_end_terminals() {
 const FLOOD: &str = "head -c 20000000 /dev/zero | tr '\\0' x; printf 'the%s' end; touch written; read x; echo got:$x";
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn a_hidden_page_does_not_block_the_program() {
     let Some(TerminalPage { mut browser, cluster, .. }) = TerminalPage::on_one_server().await
     else {

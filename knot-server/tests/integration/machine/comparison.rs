@@ -177,6 +177,7 @@ fn status(status: ExitStatus) -> String {
 }
 
 #[test]
+#[ignore = "slow"]
 fn sshd_gives_the_results_of_the_table() {
     let Some(sshd) = Sshd::start() else { return };
     let has_root = Kind::all().iter().any(|kind| kind.user == "root");
@@ -194,12 +195,14 @@ fn check_space(kind: Kind) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn spaces_give_the_results_of_the_table() {
     Kind::all().into_iter().for_each(check_space);
 }
 
 /// On Nomad, a user whom the image does not list has no home directory.
 #[test]
+#[ignore = "slow"]
 fn spaces_on_nomad_give_the_results_of_the_table() {
     for kind in Kind::all().into_iter().filter(|kind| kind.platform == "docker") {
         if kind.user != "4711" {

@@ -40,6 +40,7 @@ exec /usr/sbin/sshd -D -e -o AuthorizedKeysFile=/etc/ssh/keys -o ListenAddress=1
 "#;
 
 #[test]
+#[ignore = "slow"]
 fn a_day_of_work_survives_a_lost_connection_and_all_restarts() {
     if !have("dockerd", runs("dockerd", "--version")) || !have("curl", runs("curl", "--version")) {
         return;

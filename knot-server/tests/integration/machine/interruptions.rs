@@ -7,6 +7,7 @@ use super::fixture::{Kind, Site, output, until_exists};
 use crate::e2e::fixture::describe;
 
 #[test]
+#[ignore = "slow"]
 fn a_space_returns_unless_it_has_crashed_and_then_a_connection_starts_it() {
     for kind in Kind::all().into_iter().filter(|kind| kind.user == "ada") {
         let Some(mut site) = Site::start(kind) else { continue };
@@ -37,6 +38,7 @@ fn a_space_returns_unless_it_has_crashed_and_then_a_connection_starts_it() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn after_a_reboot_spaces_start_a_few_at_a_time_and_none_twice() {
     let Some(mut site) = Site::start_on(Kind::LOCAL, None, 2) else { return };
     let names = ["a", "b", "c", "d", "e", "f"];

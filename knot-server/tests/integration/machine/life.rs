@@ -12,6 +12,7 @@ const SERVICE: &str = r#"trap 'sleep 1; echo $1 >> "$2/clean"; echo $1 has finis
 touch "$HOME/$1"; while :; do sleep 0.1; done"#;
 
 #[test]
+#[ignore = "slow"]
 fn every_process_gets_sigterm_and_time_to_finish() {
     for kind in Kind::all() {
         let Some(mut site) = Site::start(kind) else { continue };
@@ -51,6 +52,7 @@ fn every_process_gets_sigterm_and_time_to_finish() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn processes_that_sudo_has_started_get_sigterm_too() {
     let Some(mut site) = Site::start(Kind::DOCKER) else { return };
     site.succeed(&["host-policy", "allow", "sudo"]);
@@ -68,6 +70,7 @@ fn processes_that_sudo_has_started_get_sigterm_too() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_agent_outlives_programs_that_use_up_memory_or_processes() {
     let Some(mut site) = Site::start(Kind::DOCKER) else { return };
     site.run("dev", "memory: 96m\nmax_processes: 100");
@@ -88,6 +91,7 @@ fn the_agent_outlives_programs_that_use_up_memory_or_processes() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_waiting_client_is_use_and_unwatched_output_is_not() {
     let Some(mut site) = Site::start(Kind::LOCAL) else { return };
     site.run("dev", "");
@@ -110,6 +114,7 @@ fn a_waiting_client_is_use_and_unwatched_output_is_not() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_connection_has_one_agent_socket_and_a_space_knows_its_ports() {
     let Some(mut site) = Site::start(Kind::LOCAL) else { return };
     site.run("dev", "ports: {my-app: 3000/http, db: 5432/tcp}");

@@ -6,6 +6,7 @@ use super::fixture::{Kind, Site, output, stdout, until_exists};
 use crate::e2e::fixture::describe;
 
 #[test]
+#[ignore = "slow"]
 fn the_owner_enters_a_space_whose_script_has_failed() {
     for kind in Kind::all() {
         let Some(mut site) = Site::start(kind) else { continue };
@@ -62,6 +63,7 @@ fn the_owner_enters_a_space_whose_script_has_failed() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_owner_enters_a_space_whose_script_still_runs() {
     let Some(mut site) = Site::start(Kind::LOCAL) else { return };
     site.create("dev", &format!("startup_script: echo building; {}", until_exists("go")));
@@ -80,6 +82,7 @@ fn the_owner_enters_a_space_whose_script_still_runs() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn what_a_script_leaves_running_writes_to_the_log() {
     let Some(mut site) = Site::start(Kind::LOCAL) else { return };
     let script = format!("({}; echo tick && echo tock >&2 && touch written) &", until_exists("go"));
@@ -97,6 +100,7 @@ fn what_a_script_leaves_running_writes_to_the_log() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_command_that_does_not_run_is_shown() {
     let Some(mut site) = Site::start(Kind::LOCAL) else { return };
     site.create("missing", "command: no-such-program --serve");

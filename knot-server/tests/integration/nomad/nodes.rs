@@ -160,6 +160,7 @@ impl Scene {
 }
 
 #[test]
+#[ignore = "slow"]
 fn spaces_survive_silent_dead_and_drained_nodes() {
     let Some(scene) = Scene::start() else { return };
     scene.silence_is_harmless();

@@ -142,6 +142,7 @@ async fn chat_server() -> (String, Received<(String, Value)>) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn each_chat_gets_its_format_and_a_channel_that_fails_is_reported() {
     let cluster = TestCluster::start_custom(2, |_, server| {
         server.set("KNOT_HTTP_URL", "http://knot.example.net")
@@ -199,6 +200,7 @@ fn each_chat_gets_its_format_and_a_channel_that_fails_is_reported() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn both_sides_of_a_partition_raise_alarms_and_resolve_them() {
     let cluster = TestCluster::start();
     let (url, requests) = cluster.block_on(web_server());

@@ -48,6 +48,7 @@ fn edit(cluster: &TestCluster, n: usize, space: &str, fields: Value) {
 
 /// `as-of-access`: after the time, a space moves to beta, and anna loses her key and her share.
 #[test]
+#[ignore = "slow"]
 fn as_of_access() {
     let cluster = TestCluster::start_custom(2, |_, _| ());
     let id = cluster.create_running_space("dev", 0);
@@ -84,6 +85,7 @@ fn as_of_access() {
 /// `as-of-disk-returns`: alpha goes back to a time. Then the disk of beta turns up, with the undone edits
 /// and with later ones.
 #[test]
+#[ignore = "slow"]
 fn as_of_disk_returns() {
     let mut cluster = TestCluster::start_custom(2, |_, _| ());
     let created = cluster.post(0, "/spaces", json!({"name": "dev", "template": "shell"})).ok();
@@ -106,6 +108,7 @@ fn as_of_disk_returns() {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn a_rewind_undeletes_and_deletes_newer_documents_only_on_request() {
     let server = start_server().await;
     let (root, anna) = (server.root().await, server.create_user("anna").await);

@@ -62,6 +62,7 @@ fn set_up_backups(cluster: &mut TestCluster) {
 /// `undelete-complete`: a space is undeleted through two servers, after its volumes were removed and its
 /// name was taken.
 #[test]
+#[ignore = "slow"]
 fn undelete_complete() {
     let mut cluster = TestCluster::start_custom(2, |_, server| {
         server.settings.insert_str(0, "volume_retention_hours = 0\n")
@@ -99,6 +100,7 @@ fn undelete_complete() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn without_backups_a_space_gets_the_volumes_that_still_exist() {
     let cluster = TestCluster::start_custom(1, |_, _| ());
     create_db(&cluster);
@@ -151,6 +153,7 @@ async fn an_undeleted_user_has_the_id_that_the_provider_would_create_next() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn buttons_in_the_activity_log_undelete_a_template_and_then_its_space() {
     let Some(mut browser) = Browser::start().await else { return };
     let server = start_server().await;

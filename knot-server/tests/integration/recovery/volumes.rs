@@ -56,6 +56,7 @@ fn restic_restores_a_hostile_tree_with_only_the_recovery_kit() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn changing_files() {
     let before =
         "cp rows dump; touch frozen; while test -e hold; do sleep 0.1; done; test ! -e broken";
@@ -85,6 +86,7 @@ fn changing_files() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn changes_are_backed_up_unasked_and_an_earlier_backup_stands_in_for_a_removed_one() {
     let site = Site::local(1, "");
     site.shell("dev", "echo first > note");
@@ -101,6 +103,7 @@ fn changes_are_backed_up_unasked_and_an_earlier_backup_stands_in_for_a_removed_o
 }
 
 #[test]
+#[ignore = "slow"]
 fn empty_backups() {
     let mut site =
         Site::local(2, "backup: {interval: 1d, keep: {last: 1, days: 0, weeks: 0, months: 0}}");
@@ -126,6 +129,7 @@ fn empty_backups() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_space_is_backed_up_by_schedule_and_before_its_files_are_removed() {
     let site = Site::local(1, "backup: {interval: 1s}");
     site.shell("dev", "echo draft > thesis");

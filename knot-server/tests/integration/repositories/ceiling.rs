@@ -24,6 +24,7 @@ use super::{
 const RIGHTS: &str = "grep -E '^(CapBnd|Seccomp):' /proc/self/status";
 
 #[test]
+#[ignore = "slow"]
 fn greedy_label() {
     let Some(scene) = Scene::shared() else { return };
     let directory = tempfile::tempdir().unwrap();
@@ -58,6 +59,7 @@ fn greedy_label() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn server_environment() {
     let Some(scene) = Scene::shared() else { return };
     let names = "[${localEnv:KNOT_STORE}${localEnv:SERVER_SECRET}${env:PATH}]";
@@ -86,6 +88,7 @@ fn server_environment() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn neighbours_image() {
     let Some(mut scene) = Scene::shared() else { return };
     let image =
@@ -129,6 +132,7 @@ fn neighbours_image() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn forged_labels() {
     let Some(scene) = Scene::shared() else { return };
     let victim = scene.create_with("");
@@ -170,6 +174,7 @@ fn forged_labels() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_host_policy_decides_on_builds_registries_runtimes_and_privileges() {
     let Some(scene) = Scene::new(Site::docker(1), DEVCONTAINER) else { return };
     let withdraw = |element: &str| {

@@ -26,6 +26,7 @@ pub(super) fn push(scene: &Scene, space: &str, message: &str) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_local_space_clones_and_pushes_over_http_with_its_owners_settings() {
     let Some(scene) = local(1) else { return };
     let commit = scene.forge.commit_to(APP, "refs/heads/fix", &[("README", "fixed\n")]);
@@ -67,6 +68,7 @@ fn a_local_space_clones_and_pushes_over_http_with_its_owners_settings() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_local_space_clones_and_pushes_over_ssh_with_a_key_that_it_never_sees() {
     let Some(scene) = local(1) else { return };
     let key = scene.add_secret("ssh-key", "key", "", &scene.forge.ssh_url("team"));
@@ -82,6 +84,7 @@ fn a_local_space_clones_and_pushes_over_ssh_with_a_key_that_it_never_sees() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_manual_space_clones_and_pushes() {
     let Some(scene) = Scene::new(Site::machines(1, "manual"), "") else { return };
     scene.forge.commit(APP, &[("README", "hello\n")]);
@@ -111,6 +114,7 @@ fn a_manual_space_clones_and_pushes() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_space_on_nomad_clones_pushes_and_lists_its_configuration_as_omitted() {
     let Some(nomad) = Nomad::shared() else { return };
     let site = Site::nomad(nomad);
@@ -126,6 +130,7 @@ fn a_space_on_nomad_clones_pushes_and_lists_its_configuration_as_omitted() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_pull_request_gets_a_credential_for_the_clone_only() {
     let Some(scene) = local(1) else { return };
     let commit = scene.forge.commit_to(APP, "refs/pull/7/head", &[("README", "from a stranger\n")]);
@@ -148,6 +153,7 @@ fn a_pull_request_gets_a_credential_for_the_clone_only() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_failed_clone_gives_a_notice_and_a_terminal_and_is_repeated_at_the_next_start() {
     let Some(scene) = Scene::shared() else { return };
     scene.commit(&serde_json::json!({"image": scene.image}), &[]);
@@ -163,6 +169,7 @@ fn a_failed_clone_gives_a_notice_and_a_terminal_and_is_repeated_at_the_next_star
 }
 
 #[test]
+#[ignore = "slow"]
 fn foreign_submodule() {
     let Some(scene) = local(1) else { return };
     let Some(elsewhere) = Forge::start(scene.site.address) else { return };
@@ -195,6 +202,7 @@ fn foreign_submodule() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn home_down_push() {
     let Some(mut scene) = local(2) else { return };
     let space = scene.create();

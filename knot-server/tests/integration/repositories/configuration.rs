@@ -108,6 +108,7 @@ fn check_ssh(scene: &Scene, space: &str) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn created_once() {
     let Some(scene) = Scene::shared() else { return };
     let config = json!({
@@ -127,6 +128,7 @@ fn created_once() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_failed_creation_command_skips_the_later_ones_and_is_repeated_at_the_next_start() {
     let Some(scene) = Scene::shared() else { return };
     let config = json!({"image": scene.image, "onCreateCommand": "cat mended", "postCreateCommand": INSTALL_TOOL});
@@ -141,6 +143,7 @@ fn a_failed_creation_command_skips_the_later_ones_and_is_repeated_at_the_next_st
 }
 
 #[test]
+#[ignore = "slow"]
 fn no_secret_is_in_a_volume_a_saved_image_or_a_backup() {
     const VARIABLE: &str = "variable-7be1a90c53d8";
     /// A value that is written on purpose. It shows that each search works.

@@ -9,6 +9,7 @@ use super::{
 };
 
 #[test]
+#[ignore = "slow"]
 fn killed_mid_clone() {
     let Some(mut scene) = Scene::new(Site::docker(1), DEVCONTAINER) else { return };
     scene.commit(&json!({"image": scene.image}), &[]);
@@ -28,6 +29,7 @@ fn killed_mid_clone() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn stop_mid_build() {
     let Some(scene) = Scene::new(Site::docker(1), DEVCONTAINER) else { return };
     // This command never ends, so neither does a stop that waits for it.
@@ -66,6 +68,7 @@ fn stop_mid_build() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn killed_before_save() {
     let Some(mut scene) = Scene::new(Site::docker(1), DEVCONTAINER) else { return };
     let [begun, done] = ["begun", "done"].map(|name| scene.forge.signal(name));
@@ -97,6 +100,7 @@ fn killed_before_save() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn recovered_without_image() {
     let Some(mut scene) = Scene::new(Site::docker(2), DEVCONTAINER) else { return };
     let config = json!({

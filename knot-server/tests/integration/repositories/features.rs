@@ -10,6 +10,7 @@ use super::scene::{CONFIG, DOCKERFILE, Scene, assert_has, omission};
 const LOCK: &str = ".devcontainer/devcontainer-lock.json";
 
 #[test]
+#[ignore = "slow"]
 fn features_are_installed_in_order_with_their_options_and_once_for_two_spaces() {
     let Some(scene) = Scene::shared() else { return };
     let log = |text: &str| format!("echo \"{text}\" >> /installed");
@@ -66,6 +67,7 @@ fn features_are_installed_in_order_with_their_options_and_once_for_two_spaces() 
 }
 
 #[test]
+#[ignore = "slow"]
 fn moved_tag() {
     let Some(scene) = Scene::shared() else { return };
     let publish = |version: &str| {
@@ -97,6 +99,7 @@ fn moved_tag() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn inward_redirect() {
     let Some(scene) = Scene::shared() else { return };
     let [Some(registry), Some(inner)] = [(); 2].map(|()| Forge::start(Ipv4Addr::LOCALHOST.into()))

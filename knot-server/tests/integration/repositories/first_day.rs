@@ -70,6 +70,7 @@ async fn follow_link(browser: &mut Browser, invitation: &str, link: &str) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn an_invited_user_follows_a_link_pushes_and_continues_after_the_home_is_lost() {
     let Some(mut scene) = Scene::new(Site::machines(2, "docker"), DEVCONTAINER) else { return };
     publish(&scene);

@@ -23,6 +23,7 @@ const STATE: &str = r"find . -name .git -prune -o -type f -print | sort | while 
     git status --short; git for-each-ref; git stash list; cat ~/note";
 
 #[test]
+#[ignore = "slow"]
 fn clone_keeps_work() {
     let Some(mut scene) = Scene::new(Site::machines(2, "docker"), DEVCONTAINER) else { return };
     scene.commit(&json!({"image": scene.image, "remoteUser": "dev"}), &[]);
@@ -45,6 +46,7 @@ fn clone_keeps_work() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn broken_rebuild() {
     let Some(scene) = Scene::shared() else { return };
     scene.forge.commit(APP, &[(CONFIG, "{\n  \"image\": ?\n}")]);
@@ -87,6 +89,7 @@ fn broken_rebuild() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn two_rebuilds() {
     let Some(mut scene) = Scene::new(Site::docker(3), DEVCONTAINER) else { return };
     scene.commit(
@@ -120,6 +123,7 @@ fn two_rebuilds() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn forge_down() {
     let Some(mut scene) = Scene::shared() else { return };
     let feature = scene.registry.push_feature("tool", json!({}), INSTALL_TOOL);

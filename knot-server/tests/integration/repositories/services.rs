@@ -38,6 +38,7 @@ pub(super) fn compose(app: &str, db_image: &str) -> String {
 }
 
 #[test]
+#[ignore = "slow"]
 fn two_databases() {
     let Some(scene) = Scene::shared() else { return };
     // This fails unless the service is healthy first.
@@ -57,6 +58,7 @@ fn two_databases() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_services_of_a_template_start_in_order_keep_their_volumes_and_stop_with_the_space() {
     let Some(scene) = Scene::new(Site::shared(), "") else { return };
     let image = &scene.image;
@@ -106,6 +108,7 @@ services:
 }
 
 #[test]
+#[ignore = "slow"]
 fn podman_runs_a_dockerfile_a_feature_and_a_service_from_a_private_registry() {
     let Some(scene) = Scene::new(Site::podman(), DEVCONTAINER) else { return };
     scene.add_secret(

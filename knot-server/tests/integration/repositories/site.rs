@@ -9,6 +9,7 @@ use std::{
 
 use knot_core::net::identity::Identity;
 use knot_test_support::{
+    budget,
     daemon::Daemon,
     engine::{Bridge, have_docker, have_programs, labelled, remove_labelled},
     namespaces::Switch,
@@ -46,6 +47,7 @@ impl Site {
     /// host policy.
     pub(super) fn shared() -> Option<Arc<Self>> {
         static SHARED: Mutex<Weak<Site>> = Mutex::new(Weak::new());
+        budget::take_engine();
         let mut shared = SHARED.lock();
         let site = shared.upgrade().or_else(|| Self::docker(1))?;
         *shared = Arc::downgrade(&site);

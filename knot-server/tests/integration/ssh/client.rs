@@ -4,17 +4,22 @@ use std::{
     io::{Read, Write},
     path::{Path, PathBuf},
     process::{Child, Command, Output, Stdio},
+    sync::{Arc, Weak},
 };
 
+use parking_lot::Mutex;
 use serde_json::Value;
 
 use crate::e2e::fixture::DevCluster;
+use knot_test_support::budget;
 use knot_test_support::engine::have;
-use knot_test_support::wait::{bounded, eventually};
+use knot_test_support::wait::bounded;
 
-/// A cluster with a space `dev`, and the files of an OpenSSH client.
+/// A cluster with a space, and the files of an OpenSSH client.
 pub(crate) struct Client {
-    pub(crate) cluster: DevCluster,
+    pub(crate) cluster: Arc<DevCluster>,
+    /// The name of the space: `dev`, unless the cluster is shared.
+    pub(crate) space: String,
     /// Directory of the client's keys and configuration.
     pub(crate) directory: PathBuf,
 }
@@ -34,8 +39,7 @@ impl Client {
     /// Starts a cluster with a running space `dev`, and registers a key. Returns `None` if OpenSSH
     /// is missing.
     pub(crate) fn start() -> Option<Self> {
-        let client = Self::with_template("shell", true)?;
-        Some(client)
+        Self::with_template("shell", true)
     }
 
     /// Like [`Client::start`], with a space `dev` from another template: the content of a template
@@ -46,48 +50,69 @@ impl Client {
 
     /// Like [`Client::with_template`], with several servers.
     pub(crate) fn with_servers(servers: usize, template: &str, start: bool) -> Option<Self> {
-        if !have_ssh() {
-            return None;
-        }
-        let cluster = DevCluster::start_on_shared_network(servers);
-        let directory = cluster.directory.path().join("client");
+        let cluster = have_ssh().then(|| DevCluster::start_on_shared_network(servers))?;
+        Some(Self::new(Arc::new(cluster), "dev".to_owned(), template, start))
+    }
+
+    /// Starts a space with a name and a key of its own, on a server that concurrent tests share. They must leave that
+    /// server and its other spaces alone.
+    pub(crate) fn shared(template: &str) -> Option<Self> {
+        static SHARED: Mutex<(Weak<DevCluster>, u32)> = Mutex::new((Weak::new(), 0));
+        budget::take_servers(1);
+        let mut shared = have_ssh().then(|| SHARED.lock())?;
+        let cluster = shared.0.upgrade();
+        let cluster = cluster.unwrap_or_else(|| Arc::new(DevCluster::start_on_shared_network(1)));
+        *shared = (Arc::downgrade(&cluster), shared.1 + 1);
+        let space = format!("dev-{}", shared.1);
+        drop(shared);
+        Some(Self::new(cluster, space, template, true))
+    }
+
+    fn new(cluster: Arc<DevCluster>, space: String, template: &str, start: bool) -> Self {
+        let directory = cluster.directory.path().join(format!("client-{space}"));
         std::fs::create_dir(&directory).unwrap();
-        let client = Self { cluster, directory };
+        let client = Self { cluster, space, directory };
         client.keygen("key", &["-t", "ed25519", "-C", "laptop"]);
         client.add_key("key.pub");
         if template != "shell" {
             client.cluster.apply(1, template);
         }
         let name = template.lines().next().unwrap().trim_start_matches("name: ");
-        let home = client.cluster.name(1);
-        let mut arguments = vec!["space", "create", "dev", "--template", name, "--server", home];
+        let (space, home) = (&client.space, client.cluster.name(1));
+        let mut arguments = vec!["space", "create", space, "--template", name, "--server", home];
         if start {
             arguments.push("--start");
         }
         client.cluster.json(1, &arguments);
-        client.wait_for_gateways();
+        // A server that has just joined cannot decrypt the host key immediately.
+        client.cluster.wait_for_servers("all gateways", |server| server["ssh"].is_string());
         let host_key = client.host_key();
         std::fs::write(client.directory.join("known_hosts"), format!("cluster {host_key}\n"))
             .unwrap();
         client.write_config("key");
-        Some(client)
+        client
+    }
+
+    /// Returns the cluster, if no other test shares it.
+    pub(crate) fn cluster_mut(&mut self) -> &mut DevCluster {
+        Arc::get_mut(&mut self.cluster).unwrap()
     }
 
     /// Writes an SSH configuration that signs in with one key, and returns its path. The host
-    /// `gateN` is the gateway of the n-th server, and `gate` that of the first.
+    /// `gateN` is the gateway of the n-th server, and `gate` that of the first. The host `space` leads
+    /// through `gate` to the client's space.
     pub(crate) fn write_config(&self, key: &str) -> PathBuf {
-        let servers = self.cluster.info["servers"].as_array().unwrap();
-        let hosts: String = (1..=servers.len())
+        let hosts: String = (1..=self.cluster.size())
             .map(|n| {
                 let (host, port) = self.address(n);
-                let also = if n == 1 { "gate " } else { "" };
+                let also = if n == 1 { "space gate " } else { "" };
                 format!("Host {also}gate{n}\n  HostName {host}\n  Port {port}\n")
             })
             .collect();
         let path = self.directory.join(format!("{key}.config"));
-        let directory = self.directory.display();
+        let (directory, space) = (self.directory.display(), &self.space);
         let text = format!(
-            "{hosts}Host *\n  HostKeyAlias cluster\n  UserKnownHostsFile {directory}/known_hosts\n  StrictHostKeyChecking yes\n  \
+            "{hosts}Host space\n  User {space}\nHost *\n  HostKeyAlias cluster\n  UserKnownHostsFile {directory}/known_hosts\n  StrictHostKeyChecking yes\n  \
              IdentityFile {directory}/{key}\n  IdentitiesOnly yes\n  BatchMode yes\n  LogLevel ERROR\n  ConnectTimeout 30\n"
         );
         std::fs::write(&path, text).unwrap();
@@ -96,21 +121,8 @@ impl Client {
 
     /// Returns host and port of the n-th server's gateway.
     pub(crate) fn address(&self, n: usize) -> (String, String) {
-        let address = self.cluster.info["servers"][n - 1]["ssh"].as_str().unwrap();
-        let (host, port) = address.rsplit_once(':').unwrap();
+        let (host, port) = self.cluster.field(n, "ssh").rsplit_once(':').unwrap();
         (host.to_owned(), port.to_owned())
-    }
-
-    /// Waits until every server lists the gateways of all. A server that has just joined cannot
-    /// decrypt the host key immediately.
-    fn wait_for_gateways(&self) {
-        for n in 1..=self.cluster.info["servers"].as_array().unwrap().len() {
-            eventually("every server to list all gateways", || {
-                let listed = self.cluster.json(n, &["server", "ls"]);
-                let mut servers = listed["servers"].as_array()?.iter();
-                servers.all(|server| server["ssh"].is_string()).then_some(())
-            });
-        }
     }
 
     pub(crate) fn host_key(&self) -> String {
@@ -152,12 +164,12 @@ impl Client {
         command
     }
 
-    /// Runs a command in the space `dev`.
+    /// Runs a command in the space.
     pub(crate) fn run(&self, line: &str) -> Output {
-        self.ssh(&["dev@gate", line]).output().unwrap()
+        self.ssh(&["space", line]).output().unwrap()
     }
 
-    /// Runs a command in the space `dev`, and returns its stdout. The command must succeed.
+    /// Runs a command in the space, and returns its stdout. The command must succeed.
     pub(crate) fn stdout_of(&self, line: &str) -> String {
         stdout(&self.run(line), line)
     }

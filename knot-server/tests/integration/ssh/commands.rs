@@ -10,7 +10,7 @@ use crate::ssh::client::{Client, Piped, stdout};
 
 #[test]
 fn output_and_exit_status_of_a_command_are_forwarded() {
-    let Some(client) = Client::start() else { return };
+    let Some(client) = Client::shared("shell") else { return };
     let output = client.run("echo out; echo err >&2; exit 7");
     assert_eq!(
         (output.status.code(), &*output.stdout, &*output.stderr),
@@ -19,7 +19,7 @@ fn output_and_exit_status_of_a_command_are_forwarded() {
     assert_eq!(client.run("true").status.code(), Some(0));
     assert_eq!(client.run("exit 255").status.code(), Some(255));
     // For a signal, OpenSSH's client only reports that there was no exit status.
-    let killed = client.ssh(&["-v", "dev@gate", "kill -TERM $$"]).output().unwrap();
+    let killed = client.ssh(&["-v", "space", "kill -TERM $$"]).output().unwrap();
     assert_eq!(killed.status.code(), Some(255));
     let stderr = String::from_utf8_lossy(&killed.stderr);
     assert!(stderr.contains("exit-signal"), "{stderr}");
@@ -27,7 +27,7 @@ fn output_and_exit_status_of_a_command_are_forwarded() {
     // All input and output is forwarded unchanged.
     let text: Vec<u8> = (0..=255_u8).cycle().take(1_000_003).collect();
     let mut cat = client
-        .ssh(&["dev@gate", "cat; echo end >&2"])
+        .ssh(&["space", "cat; echo end >&2"])
         .stdin(Stdio::piped())
         .stdout(Stdio::piped())
         .stderr(Stdio::piped())
@@ -42,7 +42,7 @@ fn output_and_exit_status_of_a_command_are_forwarded() {
     assert_eq!((output.status.code(), &*output.stderr), (Some(0), &b"end\n"[..]));
 
     // A command ends when the client disconnects.
-    let mut endless = Piped::start(&mut client.ssh(&["dev@gate", "echo $$; exec yes"]));
+    let mut endless = Piped::start(&mut client.ssh(&["space", "echo $$; exec yes"]));
     let process = endless.line();
     drop(endless);
     let has_ended = || (!std::path::Path::new(&format!("/proc/{process}")).exists()).then_some(());
@@ -51,20 +51,20 @@ fn output_and_exit_status_of_a_command_are_forwarded() {
 
 #[test]
 fn only_allowed_environment_variables_are_accepted() {
-    let Some(client) = Client::start() else { return };
+    let Some(client) = Client::shared("shell") else { return };
     let mut command = client.ssh(&[
         "-o",
         "SendEnv=LC_TEST GIT_AUTHOR_NAME COLORTERM SECRET_THING",
         "-o",
         "SetEnv=LD_PRELOAD=/none TZ=UTC",
-        "dev@gate",
+        "space",
         "echo $LC_TEST-$GIT_AUTHOR_NAME-$COLORTERM-$SECRET_THING-$LD_PRELOAD-$TZ-$KNOT_SPACE; echo $SSH_CONNECTION",
     ]);
     command.env("LC_TEST", "a").env("GIT_AUTHOR_NAME", "b").env("COLORTERM", "c");
     command.env("SECRET_THING", "d");
     let output = stdout(&command.output().unwrap(), "echo");
     let mut lines = output.lines();
-    assert_eq!(lines.next(), Some("a-b-c---UTC-dev"));
+    assert_eq!(lines.next(), Some(&*format!("a-b-c---UTC-{}", client.space)));
     assert!(lines.next().unwrap().starts_with("127.0.0.1 "), "{output}");
 }
 
@@ -113,8 +113,7 @@ fn a_stopping_server_notifies_its_ssh_sessions() {
     command.stderr(Stdio::piped());
     let mut session = Piped::start(&mut command);
     assert_eq!(session.line(), "up");
-    let Client { cluster, directory: _ } = client;
-    let _directory = cluster.stop();
+    let _directory = std::sync::Arc::into_inner(client.cluster).unwrap().stop();
     let mut stderr = String::new();
     std::io::Read::read_to_string(session.0.stderr.as_mut().unwrap(), &mut stderr).unwrap();
     assert!(stderr.contains("knot: this server is stopping"), "{stderr}");
@@ -127,7 +126,7 @@ fn the_bootstrap_of_a_remote_editor_works() {
     // VS Code's Remote-SSH sends a script to the stdin of a shell, and opens a SOCKS port in the
     // same connection. Then it connects to a server that the script left running, by port or
     // socket.
-    let Some(client) = Client::start() else { return };
+    let Some(client) = Client::shared("shell") else { return };
     let port = knot_test_support::ports::port();
     let mut shell = Piped::start(&mut client.ssh(&[
         "-T",
@@ -135,7 +134,7 @@ fn the_bootstrap_of_a_remote_editor_works() {
         &port.to_string(),
         "-o",
         "ExitOnForwardFailure=yes",
-        "dev@gate",
+        "space",
         "bash --login -c bash",
     ]));
     let script = "echo \"start-$(uname -s)\"\n\
@@ -157,7 +156,7 @@ fn the_bootstrap_of_a_remote_editor_works() {
 
 #[test]
 fn git_and_rsync_work() {
-    let Some(client) = Client::start() else { return };
+    let Some(client) = Client::shared("shell") else { return };
     let ssh = format!("ssh -F {}", client.directory.join("key.config").display());
     let home = client.stdout_of("pwd").trim().to_owned();
     if knot_test_support::engine::have("git", crate::ssh::client::runs("git", "--version")) {
@@ -176,7 +175,7 @@ fn git_and_rsync_work() {
         std::fs::create_dir(&checkout).unwrap();
         git(&["init", "-q", "-b", "main"]);
         git(&["commit", "-q", "--allow-empty", "-m", "one"]);
-        git(&["push", "-q", &format!("dev@gate:{home}/repo.git"), "main"]);
+        git(&["push", "-q", &format!("space:{home}/repo.git"), "main"]);
         assert!(client.stdout_of("git --git-dir repo.git log --format=%s main").contains("one"));
     }
     if knot_test_support::engine::have("rsync", crate::ssh::client::runs("rsync", "--version")) {
@@ -186,7 +185,7 @@ fn git_and_rsync_work() {
         let output = Command::new("rsync")
             .args(["-a", "-e", &ssh])
             .arg(&tree)
-            .arg(format!("dev@gate:{home}/"))
+            .arg(format!("space:{home}/"))
             .output()
             .unwrap();
         stdout(&output, "rsync");

@@ -65,7 +65,7 @@ fn stderr_after_disconnect(mut session: Piped) -> String {
 
 #[test]
 fn sessions_through_other_servers_work_after_a_server_is_killed() {
-    let Some(client) = Client::with_servers(3, "shell", true) else { return };
+    let Some(mut client) = Client::with_servers(3, "shell", true) else { return };
     let routes = Routes::of(&client);
     // All servers have the same host key, or the client would reject some of them.
     let (process, _) =
@@ -94,7 +94,7 @@ fn sessions_through_other_servers_work_after_a_server_is_killed() {
     let _forwarding = Piped::start(&mut client.ssh(&["-N", "-R", &remote_forward, &relayed]));
     assert_eq!(exchange(connect(remote_port), b"before"), b"before");
     let started = Instant::now();
-    client.cluster.kill(killed);
+    client.cluster_mut().kill(killed);
     let (output, elapsed) = run_through(&client, routes.relayed, &is_alive);
     assert_eq!(output, "lives\n");
     println!(
@@ -119,7 +119,7 @@ fn sessions_through_other_servers_work_after_a_server_is_killed() {
 
 #[test]
 fn the_written_ssh_configuration_works_with_every_server() {
-    let Some(client) = Client::with_servers(3, "shell", true) else { return };
+    let Some(mut client) = Client::with_servers(3, "shell", true) else { return };
     let home = client.directory.join("home");
     std::fs::create_dir_all(home.join(".ssh")).unwrap();
     let output =
@@ -166,7 +166,8 @@ fn the_written_ssh_configuration_works_with_every_server() {
     Routes::of(&client);
     let command = written.lines().find(|line| line.contains("ProxyCommand")).unwrap();
     let position = |n: &usize| command.find(&client.address(*n).1).unwrap();
-    client.cluster.kill((1..=3).min_by_key(position).unwrap());
+    let first = (1..=3).min_by_key(position).unwrap();
+    client.cluster_mut().kill(first);
     for host in ["dev.knot", "dev@knot-servers"] {
         let started = Instant::now();
         let output =

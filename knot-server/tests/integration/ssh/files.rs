@@ -16,14 +16,14 @@ fn check_file_transfer(client: &Client) {
     let scp = |from: &str, to: &str| {
         stdout(&client.program("scp", "key", &["-p", "-r", from, to]).output().unwrap(), "scp");
     };
-    scp(local, "dev@gate:there");
+    scp(local, "space:there");
     assert_eq!(client.stdout_of("stat -c %a there").trim(), "750");
-    scp("dev@gate:there", downloaded.to_str().unwrap());
+    scp("space:there", downloaded.to_str().unwrap());
     assert!(std::fs::read(local).unwrap() == std::fs::read(&downloaded).unwrap());
     let tree = client.directory.join("tree");
     std::fs::create_dir_all(tree.join("a/b")).unwrap();
     std::fs::write(tree.join("a/b/c"), "deep").unwrap();
-    scp(tree.to_str().unwrap(), "dev@gate:tree");
+    scp(tree.to_str().unwrap(), "space:tree");
     assert_eq!(client.stdout_of("cat tree/a/b/c"), "deep");
 
     let batch = "mkdir made\ncd made\npwd\nput LOCAL one\nchmod 600 one\nrename one two\nsymlink two link\n\
@@ -32,7 +32,7 @@ fn check_file_transfer(client: &Client) {
         .replace("BACK", downloaded.to_str().unwrap());
     client.stdout_of("rm -rf made empty; mkdir empty");
     let mut sftp = client
-        .program("sftp", "key", &["-b", "-", "dev@gate"])
+        .program("sftp", "key", &["-b", "-", "space"])
         .stdin(Stdio::piped())
         .stdout(Stdio::piped())
         .stderr(Stdio::piped())
@@ -55,7 +55,7 @@ fn check_file_transfer(client: &Client) {
     assert_eq!(client.stdout_of("readlink made/link 2>/dev/null || echo none").trim(), "none");
 
     // A missing file is reported.
-    let mut failed = client.program("sftp", "key", &["-b", "-", "dev@gate"]);
+    let mut failed = client.program("sftp", "key", &["-b", "-", "space"]);
     failed.stdin(Stdio::piped()).stderr(Stdio::piped()).stdout(Stdio::piped());
     let mut failed = failed.spawn().unwrap();
     failed.stdin.take().unwrap().write_all(b"get nothing\n").unwrap();
@@ -68,7 +68,7 @@ fn check_file_transfer(client: &Client) {
 #[test]
 fn the_agent_serves_sftp_if_the_image_has_no_server() {
     let template = "name: own\nplatform: local\nenvironment:\n  SFTP_SERVER: built-in\n";
-    let Some(client) = Client::with_template(template, true) else { return };
+    let Some(client) = Client::shared(template) else { return };
     check_file_transfer(&client);
 }
 
@@ -78,20 +78,20 @@ fn the_sftp_server_of_the_image_is_preferred() {
     if !knot_test_support::engine::have("OpenSSH's sftp-server", is_installed) {
         return;
     }
-    let Some(client) = Client::start() else { return };
+    let Some(client) = Client::shared("shell") else { return };
     check_file_transfer(&client);
 }
 
 /// Set `KNOT_SSH_BYTES=4294967296` to transfer 4 GiB, which takes minutes.
 #[test]
 fn a_large_transfer_survives_repeated_key_exchanges() {
-    let Some(client) = Client::start() else { return };
+    let Some(client) = Client::shared("shell") else { return };
     let bytes = std::env::var("KNOT_SSH_BYTES").ok().and_then(|bytes| bytes.parse().ok());
     let bytes = bytes.unwrap_or(64 << 20);
     let file = client.directory.join("large");
     write_random_file(&file, bytes);
     let expected = checksum(File::open(&file).unwrap());
-    let options = ["-v", "-o", "RekeyLimit=1M", "dev@gate"];
+    let options = ["-v", "-o", "RekeyLimit=1M", "space"];
     let started = Instant::now();
     let mut upload = client.ssh(&[&options[..], &["cksum"]].concat());
     let output = upload.stdin(File::open(&file).unwrap()).output().unwrap();

@@ -68,7 +68,7 @@ pub(crate) fn exchange_through_socks(port: u16, to: SocketAddr, text: &[u8]) -> 
 
 #[test]
 fn ports_are_forwarded_both_ways() {
-    let Some(client) = Client::start() else { return };
+    let Some(client) = Client::shared("shell") else { return };
     let text: Vec<u8> = (0..=255_u8).cycle().take(700_001).collect();
     let (_server, address) = echo_server();
     let (local, socks, closed) = (port(), port(), port());
@@ -82,7 +82,7 @@ fn ports_are_forwarded_both_ways() {
         &closed_forward,
         "-D",
         &socks.to_string(),
-        "dev@gate",
+        "space",
     ]));
     assert!(exchange(connect(local), &text) == text);
     assert!(exchange_through_socks(socks, address, &text) == text);
@@ -92,7 +92,7 @@ fn ports_are_forwarded_both_ways() {
     // A remote forward with port 0: the gateway chooses a port and reports it to the client.
     let (_server, address) = echo_server();
     let remote = format!("0:127.0.0.1:{}", address.port());
-    let mut command = client.ssh(&["-o", "LogLevel=INFO", "-R", &remote, "dev@gate", "cat"]);
+    let mut command = client.ssh(&["-o", "LogLevel=INFO", "-R", &remote, "space", "cat"]);
     command.stderr(std::process::Stdio::piped());
     let mut connection = Piped::start(&mut command);
     let (mut message, mut byte) = (Vec::new(), [0]);
@@ -113,13 +113,10 @@ fn ports_are_forwarded_both_ways() {
 
 #[test]
 fn stdin_and_stdout_can_be_forwarded_to_a_port() {
-    let Some(client) = Client::start() else { return };
+    let Some(client) = Client::shared("shell") else { return };
     let (_server, address) = echo_server();
-    let mut client_process = Piped::start(&mut client.ssh(&[
-        "-W",
-        &format!("127.0.0.1:{}", address.port()),
-        "dev@gate",
-    ]));
+    let mut client_process =
+        Piped::start(&mut client.ssh(&["-W", &format!("127.0.0.1:{}", address.port()), "space"]));
     client_process.types("over the wire\n");
     drop(client_process.0.stdin.take());
     assert_eq!(client_process.line(), "over the wire");
@@ -127,7 +124,7 @@ fn stdin_and_stdout_can_be_forwarded_to_a_port() {
 
 #[test]
 fn sockets_are_forwarded_both_ways() {
-    let Some(client) = Client::start() else { return };
+    let Some(client) = Client::shared("shell") else { return };
     let (local_socket, remote_socket) =
         (client.directory.join("here.sock"), client.directory.join("there.sock"));
     let target = client.directory.join("target.sock");
@@ -149,7 +146,7 @@ fn sockets_are_forwarded_both_ways() {
         &local_forward,
         "-R",
         &remote_forward,
-        "dev@gate",
+        "space",
     ]));
     for socket in [&local_socket, &remote_socket] {
         let mut stream = eventually("the forwarded socket", || UnixStream::connect(socket).ok());
@@ -164,7 +161,7 @@ fn sockets_are_forwarded_both_ways() {
 
 #[test]
 fn an_ssh_agent_can_be_forwarded_into_the_space() {
-    let Some(client) = Client::start() else { return };
+    let Some(client) = Client::shared("shell") else { return };
     let socket = client.directory.join("agent.sock");
     let mut agent = Piped::start(Command::new("ssh-agent").arg("-D").arg("-a").arg(&socket));
     eventually("the SSH agent to start", || UnixStream::connect(&socket).ok());
@@ -174,7 +171,7 @@ fn an_ssh_agent_can_be_forwarded_into_the_space() {
         .output()
         .unwrap();
     assert!(added.status.success(), "{added:?}");
-    let mut command = client.ssh(&["-A", "dev@gate", "ssh-add -l; test -S \"$SSH_AUTH_SOCK\""]);
+    let mut command = client.ssh(&["-A", "space", "ssh-add -l; test -S \"$SSH_AUTH_SOCK\""]);
     let output = stdout(&command.env("SSH_AUTH_SOCK", &socket).output().unwrap(), "ssh-add");
     assert!(output.contains("laptop (ED25519)"), "{output}");
     let without = client.stdout_of("echo \"[$SSH_AUTH_SOCK]\"");

@@ -7,7 +7,7 @@ use knot_test_support::wait::eventually;
 
 #[test]
 fn a_blocked_channel_does_not_block_the_others() {
-    let Some(client) = Client::start() else { return };
+    let Some(client) = Client::shared("shell") else { return };
     let socket = client.directory.join("master");
     let control_path = format!("ControlPath={}", socket.display());
     let _master = Piped::start(&mut client.ssh(&[
@@ -16,12 +16,12 @@ fn a_blocked_channel_does_not_block_the_others() {
         "-o",
         "ControlMaster=yes",
         "-N",
-        "dev@gate",
+        "space",
     ]));
     eventually("the control socket", || socket.exists().then_some(()));
     let run_shared = |line: &str| {
         let output =
-            client.ssh(&["-o", &control_path, "-o", "ControlMaster=no", "dev@gate", line]).output();
+            client.ssh(&["-o", &control_path, "-o", "ControlMaster=no", "space", line]).output();
         stdout(&output.unwrap(), line)
     };
     assert_eq!(run_shared("echo one"), "one\n");
@@ -29,13 +29,13 @@ fn a_blocked_channel_does_not_block_the_others() {
     // One command never reads its stdin, and nobody reads the output of the other.
     let start_blocked = |line: &str| {
         let mut command =
-            client.ssh(&["-o", &control_path, "-o", "ControlMaster=no", "dev@gate", line]);
+            client.ssh(&["-o", &control_path, "-o", "ControlMaster=no", "space", line]);
         command.stdin(File::open("/dev/zero").unwrap()).stdout(Stdio::piped());
         command.spawn().unwrap()
     };
     let mut not_reading = start_blocked("exec sleep 1000");
     let mut not_read = client
-        .ssh(&["-o", &control_path, "-o", "ControlMaster=no", "dev@gate", "exec yes"])
+        .ssh(&["-o", &control_path, "-o", "ControlMaster=no", "space", "exec yes"])
         .stdout(Stdio::piped())
         .spawn()
         .unwrap();
@@ -52,8 +52,7 @@ fn a_blocked_channel_does_not_block_the_others() {
         child.wait().ok();
     }
     // A large upload still works afterwards.
-    let mut upload =
-        client.ssh(&["-o", &control_path, "-o", "ControlMaster=no", "dev@gate", "wc -c"]);
+    let mut upload = client.ssh(&["-o", &control_path, "-o", "ControlMaster=no", "space", "wc -c"]);
     let zeros = client.directory.join("zeros");
     std::fs::write(&zeros, vec![0; 9_000_000]).unwrap();
     let output = upload.stdin(File::open(&zeros).unwrap()).output().unwrap();
@@ -62,11 +61,11 @@ fn a_blocked_channel_does_not_block_the_others() {
 
 #[test]
 fn a_slow_reader_receives_the_complete_input() {
-    let Some(client) = Client::start() else { return };
+    let Some(client) = Client::shared("shell") else { return };
     let file = client.directory.join("large");
     crate::ssh::client::write_random_file(&file, 24 << 20);
     // The file is larger than the buffers, so the client has to wait.
-    let mut command = client.ssh(&["dev@gate", "sleep 2; cksum"]);
+    let mut command = client.ssh(&["space", "sleep 2; cksum"]);
     let output = command.stdin(File::open(&file).unwrap()).output().unwrap();
     assert_eq!(stdout(&output, "cksum"), crate::ssh::client::checksum(File::open(&file).unwrap()));
 }

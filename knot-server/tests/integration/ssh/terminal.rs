@@ -8,10 +8,10 @@ use knot_test_support::terminal_user::TerminalUser;
 
 #[test]
 fn a_terminal_has_the_size_modes_and_type_of_the_clients() {
-    let Some(client) = Client::start() else { return };
+    let Some(client) = Client::shared("shell") else { return };
     let script = "stty size; stty -a | grep -o 'erase = ^.'; echo $TERM; \
         trap 'stty size; exit 9' WINCH; echo ready; while :; do sleep 0.1; done";
-    let mut user = TerminalUser::at(&mut client.ssh(&["-tt", "dev@gate", script]));
+    let mut user = TerminalUser::at(&mut client.ssh(&["-tt", "space", script]));
     let output = user.sees("ready");
     assert!(output.contains("33 101"), "{output}");
     assert!(output.contains("erase = ^H"), "{output}");
@@ -27,8 +27,8 @@ fn a_terminal_has_the_size_modes_and_type_of_the_clients() {
 
 #[test]
 fn a_login_shell_receives_keys_and_returns_its_status() {
-    let Some(client) = Client::start() else { return };
-    let mut user = TerminalUser::at(&mut client.ssh(&["dev@gate"]));
+    let Some(client) = Client::shared("shell") else { return };
+    let mut user = TerminalUser::at(&mut client.ssh(&["space"]));
     user.types("echo \"shell$0-$((40 + 2))\"\n");
     let output = user.sees("-42");
     // A login shell has a name that starts with `-`.

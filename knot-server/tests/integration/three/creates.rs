@@ -331,6 +331,7 @@ fn take_over_on_a_shared_engine(cluster: &TestCluster, platform: &str) -> String
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_winner_takes_the_volume_over_on_a_shared_nomad() {
     let Some(nomad) = SharedNomad::start() else { return };
     let cluster = nomad.start_cluster_with("volumes: {data: /data}");

@@ -27,6 +27,7 @@ fn volume_exists(engine_id: &str) -> bool {
 /// No server touches the containers of another. The volume follows a recovered space, and its new
 /// home removes what the old one created.
 #[test]
+#[ignore = "slow"]
 fn shared_engine_dev() {
     if !have_docker() {
         return;

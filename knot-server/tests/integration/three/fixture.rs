@@ -15,18 +15,13 @@ use std::{
 use reqwest::{Method, StatusCode};
 use serde_json::{Value, json};
 use tempfile::TempDir;
-use tokio::{
-    runtime::Runtime,
-    sync::{Semaphore, SemaphorePermit},
-};
+use tokio::runtime::Runtime;
 
 pub(crate) use self::server::Server;
 use crate::api::fixture::Client;
+use knot_test_support::budget;
 use knot_test_support::leftovers::kill_all_below;
 use knot_test_support::wait::{TIMEOUT, eventually, pause};
-
-/// Limits the clusters that exist at a time: twelve servers are enough for a small machine.
-static CLUSTERS: Semaphore = Semaphore::const_new(4);
 
 pub(crate) struct TestCluster {
     pub(crate) servers: Vec<Server>,
@@ -34,7 +29,6 @@ pub(crate) struct TestCluster {
     pub(crate) runtime: Runtime,
     http: reqwest::Client,
     token: String,
-    _turn: SemaphorePermit<'static>,
 }
 
 /// The response of a server.
@@ -78,9 +72,9 @@ impl TestCluster {
 
     /// Starts up to three servers. `prepare` can change each one before it joins.
     pub(crate) fn start_custom(count: usize, mut prepare: impl FnMut(usize, &mut Server)) -> Self {
+        budget::take_servers(count);
         rustls::crypto::ring::default_provider().install_default().ok();
         let runtime = Runtime::new().unwrap();
-        let turn = runtime.block_on(CLUSTERS.acquire()).unwrap();
         let directory = tempfile::tempdir().unwrap();
         let names = ["alpha", "beta", "gamma"].into_iter().take(count);
         let mut servers: Vec<_> = names.map(|name| Server::new(directory.path(), name)).collect();
@@ -102,7 +96,7 @@ impl TestCluster {
             .build()
             .unwrap();
         let token = String::new();
-        let mut cluster = Self { servers, directory, runtime, http, token, _turn: turn };
+        let mut cluster = Self { servers, directory, runtime, http, token };
         // The first release has no command `status`.
         cluster.servers[0].wait_for_log("server up");
         cluster.reset_admin(0);

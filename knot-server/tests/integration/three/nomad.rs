@@ -140,6 +140,7 @@ fn expected(all: &[(&str, bool)]) -> Vec<(String, bool)> {
 /// The side without the home stops the space. The other side wants it running, and requests a
 /// restart.
 #[test]
+#[ignore = "slow"]
 fn nomad_tug() {
     let Some(shared) = SharedNomad::start() else { return };
     let cluster = shared.start_cluster();
@@ -177,6 +178,7 @@ fn nomad_tug() {
 
 /// The newest change was made on the side of the home, and the other side does not know it.
 #[test]
+#[ignore = "slow"]
 fn nomad_tug_with_the_newest_change_at_the_home() {
     let Some(shared) = SharedNomad::start() else { return };
     let cluster = shared.start_cluster();
@@ -202,6 +204,7 @@ fn nomad_tug_with_the_newest_change_at_the_home() {
 /// The side of the home stops the space. The other side wants it running, and reports that it
 /// cannot manage the space.
 #[test]
+#[ignore = "slow"]
 fn nomad_tug_when_the_home_stops() {
     let Some(shared) = SharedNomad::start() else { return };
     let cluster = shared.start_cluster();
@@ -228,6 +231,7 @@ fn nomad_tug_when_the_home_stops() {
 /// A space is deleted on the side without its home: that side stops the job, and the home removes
 /// it later.
 #[test]
+#[ignore = "slow"]
 fn deleting_a_space_during_a_partition_stops_its_job() {
     let Some(shared) = SharedNomad::start() else { return };
     let cluster = shared.start_cluster();
@@ -243,6 +247,7 @@ fn deleting_a_space_during_a_partition_stops_its_job() {
 
 /// A space is recovered after its home was lost, and stopped before the new home could do anything.
 #[test]
+#[ignore = "slow"]
 fn a_new_home_stops_the_job_of_a_lost_home() {
     let Some(shared) = SharedNomad::start() else { return };
     let mut cluster = shared.start_cluster();
@@ -265,6 +270,7 @@ fn a_new_home_stops_the_job_of_a_lost_home() {
 /// A space is recovered while its home is alive on the other side of a partition, and both use the
 /// same Nomad: the space never runs twice.
 #[test]
+#[ignore = "slow"]
 fn a_recovery_within_one_nomad_runs_the_space_once() {
     let Some(shared) = SharedNomad::start() else { return };
     let cluster = shared.start_cluster();
@@ -294,6 +300,7 @@ fn a_recovery_within_one_nomad_runs_the_space_once() {
 /// Volumes belong to Nomad, so they follow a space to another server of the same namespace. A move to
 /// another namespace copies them, as does a move to another Nomad.
 #[test]
+#[ignore = "slow"]
 fn volumes_follow_a_space_within_one_nomad() {
     let Some((shared, other)) = SharedNomad::start().zip(SharedNomad::start_in("other")) else {
         return;

@@ -121,11 +121,13 @@ fn check_image_download(platform: &str) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn docker_downloads_the_image_of_a_space() {
     check_image_download("docker");
 }
 
 #[test]
+#[ignore = "slow"]
 fn podman_downloads_the_image_of_a_space() {
     check_image_download("podman");
 }

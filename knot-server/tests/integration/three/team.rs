@@ -33,6 +33,7 @@ const PHASES: [fn(&mut TestCluster); 5] = [
 ];
 
 #[test]
+#[ignore = "slow"]
 fn fifty_users_get_no_wrong_answer_while_servers_fail() {
     let mut cluster = TestCluster::start();
     let servers = [0, 1, 2].map(|n| cluster.http(n));

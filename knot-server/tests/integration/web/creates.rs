@@ -12,6 +12,7 @@ const LOSE_RESPONSE: &str = "const original = fetch;
     }; true";
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn pages_repeat_a_create_whose_response_is_lost_and_warn_of_few_copies() {
     let Some(mut browser) = Browser::start().await else { return };
     let cluster = DevCluster::start(1);

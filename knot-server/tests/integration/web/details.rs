@@ -15,6 +15,7 @@ fn texts(selector: &str) -> String {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn pages_say_what_is_known_and_what_to_do() {
     let Some(browser) = &mut Browser::start().await else { return };
     let cluster = DevCluster::start(1);

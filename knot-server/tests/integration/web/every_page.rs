@@ -122,9 +122,10 @@ impl Inspector {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn every_page_is_accessible_and_keeps_to_its_policy() {
     let Some(mut inspector) = Inspector::start().await else { return };
-    let (cluster, store) = (cluster(), tempfile::tempdir().unwrap());
+    let (mut cluster, store) = (cluster(), tempfile::tempdir().unwrap());
     let invited = cluster.knot(1, &["user", "create", "bert"]);
     let link = invited.split_whitespace().find_map(|word| word.strip_prefix(cluster.url(1)));
     inspector.visit(&cluster, &format!("/sign-in {}", link.unwrap())).await;

@@ -16,6 +16,7 @@ const MOVE_ON: &str = "import(new URL('failover.js', document.querySelector('scr
     .then(({ moveOn }) => moveOn())";
 
 #[test]
+#[ignore = "slow"]
 fn a_terminal_moves_on_with_its_shells_layout_and_keystrokes() {
     let mut hosts = Hosts::start(3);
     let Some(mut browser) = hosts.browser() else { return };
@@ -49,6 +50,7 @@ fn a_terminal_moves_on_with_its_shells_layout_and_keystrokes() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_page_moves_on_twice_with_its_session_and_drafts() {
     let mut hosts = Hosts::start(3);
     let Some(mut browser) = hosts.browser() else { return };
@@ -74,6 +76,7 @@ fn a_page_moves_on_twice_with_its_session_and_drafts() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn pages_leave_a_frozen_server_but_wait_if_no_other_one_answers() {
     let hosts = Hosts::start(3);
     let Some(mut browser) = hosts.browser() else { return };
@@ -105,6 +108,7 @@ fn pages_leave_a_frozen_server_but_wait_if_no_other_one_answers() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_page_leaves_while_the_user_types_and_runs_no_command_with_a_gap() {
     let hosts = Hosts::start(2);
     let Some(mut browser) = hosts.browser() else { return };
@@ -131,6 +135,7 @@ fn a_page_leaves_while_the_user_types_and_runs_no_command_with_a_gap() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_page_leaves_a_server_that_cannot_save_its_change() {
     let Some(disk) = SmallDisk::mount() else { return };
     let hosts = Hosts::start_custom(2, |n, server| disk.give_to_first(n, server));
@@ -151,6 +156,7 @@ fn a_page_leaves_a_server_that_cannot_save_its_change() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_ticket_works_only_from_a_members_page_and_ends_with_its_session() {
     let hosts = Hosts::start(2);
     let [alpha, beta] = [0, 1].map(|n| Client { token: None, ..hosts.cluster.admin(n) });

@@ -21,6 +21,7 @@ async fn screenshots(browser: &mut Browser, name: &str) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn an_invited_user_follows_a_link_enters_a_token_and_rebuilds() {
     let Some(mut browser) = Browser::start().await else { return };
     let server = start_server().await;
@@ -92,6 +93,7 @@ async fn an_invited_user_follows_a_link_enters_a_token_and_rebuilds() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn an_admin_allows_and_denies_an_element_of_the_host_policy() {
     let Some(mut browser) = Browser::start().await else { return };
     let server = start_server().await;

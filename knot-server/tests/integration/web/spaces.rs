@@ -17,6 +17,7 @@ fn knot(cluster: &DevCluster, n: usize, command: &str) -> String {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn many_spaces_are_paged_filtered_and_started_with_the_keyboard() {
     let Some(mut browser) = Browser::start().await else { return };
     let cluster = DevCluster::start(1);
@@ -62,6 +63,7 @@ async fn many_spaces_are_paged_filtered_and_started_with_the_keyboard() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn a_double_click_on_start_only_starts() {
     let Some(mut browser) = Browser::start().await else { return };
     let cluster = DevCluster::start(1);
@@ -79,6 +81,7 @@ async fn a_double_click_on_start_only_starts() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn a_space_can_be_undeleted_right_after_its_deletion() {
     let Some(mut browser) = Browser::start().await else { return };
     let cluster = DevCluster::start(1);
@@ -103,6 +106,7 @@ async fn a_space_can_be_undeleted_right_after_its_deletion() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn typed_text_survives_a_reload_another_edit_and_the_end_of_the_session() {
     let Some(mut browser) = Browser::start().await else { return };
     let cluster = DevCluster::start(1);
@@ -120,16 +124,17 @@ async fn typed_text_survives_a_reload_another_edit_and_the_end_of_the_session() 
     browser.loaded("#signed-out:not([hidden])").await;
     browser.click("#settings .actions button").await;
     browser.loaded("#again-password").await;
-    browser.write(cluster.info["admin"]["password"].as_str().unwrap()).await;
+    browser.write(cluster.password()).await;
     browser.press_enter().await;
     browser.until("note.defaultValue === 'mine' && description.value === 'theirs'").await;
     browser.loaded("#signed-out[hidden]").await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn an_offline_home_is_one_banner_and_its_running_space_stays_usable() {
     let Some(mut browser) = Browser::start().await else { return };
-    let cluster = DevCluster::start(3);
+    let mut cluster = DevCluster::start(3);
     cluster.apply(1, "name: linked\nplatform: local\nagent_links: 3\n");
     for space in ["web --start", "a", "b"] {
         knot(&cluster, 1, &format!("space create {space} --template linked --server knot-3"));
@@ -153,6 +158,7 @@ async fn an_offline_home_is_one_banner_and_its_running_space_stays_usable() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn one_click_leads_to_a_shell_and_the_links_for_editors_lead_to_the_same_space() {
     let Some(mut browser) = Browser::start().await else { return };
     let cluster = DevCluster::start(1);

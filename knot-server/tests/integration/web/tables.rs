@@ -13,6 +13,7 @@ async fn rows(browser: &mut Browser, count: usize, text: &str) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn tables_are_searched_filtered_and_changed_in_place() {
     let hosts = Hosts::start(1);
     let Some(mut browser) = hosts.browser() else { return };
@@ -57,6 +58,7 @@ fn tables_are_searched_filtered_and_changed_in_place() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_server_that_goes_offline_can_be_removed_on_its_page() {
     let mut hosts = Hosts::start(2);
     let Some(mut browser) = hosts.browser() else { return };

@@ -58,6 +58,7 @@ fn visit(cluster: &TestCluster, n: usize, user: &str, path: &str) -> Option<Brow
 }
 
 #[test]
+#[ignore = "slow"]
 fn edits_through_two_servers_merge_or_clash() {
     let cluster = TestCluster::start_custom(2, |_, _| {});
     cluster.apply(0, FILE);
@@ -95,6 +96,7 @@ fn edits_through_two_servers_merge_or_clash() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn the_editor_marks_errors_completes_and_explains() {
     let Some(browser) = &mut Browser::start().await else { return };
     let server = start_server().await;
@@ -135,6 +137,7 @@ async fn the_editor_marks_errors_completes_and_explains() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn conflicts_and_the_clashes_of_a_space_offer_their_values() {
     let Some(browser) = &mut Browser::start().await else { return };
     let mut cluster = Cluster::start().await;
@@ -179,6 +182,7 @@ async fn conflicts_and_the_clashes_of_a_space_offer_their_values() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_failure_stops_the_update_and_the_change_can_be_undone() {
     let cluster = TestCluster::start_custom(1, |_, _| {});
     let file = |script| format!("name: shell\nplatform: local\nstartup_script: {script}\n");

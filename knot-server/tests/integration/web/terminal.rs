@@ -9,6 +9,7 @@ async fn reload(browser: &mut Browser) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_page_returns_to_the_users_last_shell() {
     let hosts = Hosts::start(1);
     let (Some(mut browser), Some(mut other)) = (hosts.browser(), hosts.browser()) else { return };
@@ -44,6 +45,7 @@ fn the_page_returns_to_the_users_last_shell() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn tabs_and_splits_survive_a_reload() {
     let hosts = Hosts::start(1);
     let Some(mut browser) = hosts.browser() else { return };

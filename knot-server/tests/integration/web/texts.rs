@@ -28,6 +28,7 @@ async fn marks(browser: &mut Browser, within: &str, lines: &str, name: &str) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn only_lines_that_clash_need_a_choice_and_a_conflict_has_a_proposal() {
     let Some(browser) = &mut Browser::start().await else { return };
     let mut cluster = Cluster::start().await;

@@ -20,7 +20,7 @@ macro_rules! dialects {
             $(#[test] fn $name() { super::check(super::Platform::Docker, super::$name); })*
         }
         mod podman_service {
-            $(#[test] fn $name() { super::check(super::Platform::Podman, super::$name); })*
+            $(#[test] #[ignore = "slow"] fn $name() { super::check(super::Platform::Podman, super::$name); })*
         }
     };
 }
@@ -72,17 +72,23 @@ async fn an_engine_of_another_architecture_is_refused(fixture: &Fixture) {
 
 /// Runs the drivers' tests for Podman again, in a process that starts Podman 5.
 #[test]
+#[ignore = "slow"]
 fn version_5_of_podman_passes_the_suite() {
     if tool("podman/bin/podman").is_none() {
         return;
     }
     let mut suite = Command::new(std::env::current_exe().unwrap());
-    let output = suite.arg("podman_service").env(podman::VERSION_5, "true").output().unwrap();
+    let output = suite
+        .args(["--ignored", "podman_service"])
+        .env(podman::VERSION_5, "true")
+        .output()
+        .unwrap();
     let report = String::from_utf8_lossy(&output.stdout);
     assert!(output.status.success() && !report.contains(" 0 passed"), "{report}");
 }
 
 #[test]
+#[ignore = "slow"]
 fn podman_service_has_the_selected_version() {
     check(Platform::Podman, async |fixture| {
         let version = fixture.driver.probe().await.unwrap().version;

@@ -16,10 +16,16 @@ use crate::drivers::fixture::{Fixture, agent_bytes, check, isolation};
 use knot_test_support::podman;
 use knot_test_support::ports::port;
 
+/// Declares tests on an engine. Only those on Docker are in the quick tier.
 macro_rules! on {
+    (docker, Docker: $($name:ident),* $(,)?) => {
+        mod docker {
+            $(#[test] fn $name() { super::check(super::Platform::Docker, super::$name); })*
+        }
+    };
     ($module:ident, $platform:ident: $($name:ident),* $(,)?) => {
         mod $module {
-            $(#[test] fn $name() { super::check(super::Platform::$platform, super::$name); })*
+            $(#[test] #[ignore = "slow"] fn $name() { super::check(super::Platform::$platform, super::$name); })*
         }
     };
 }

@@ -194,11 +194,15 @@ fn check_on(platform: Platform, test: impl AsyncFnOnce(&Fixture)) {
 
 #[test]
 fn docker_follows_a_moved_tag() {
+    // A start gives the registry only a few seconds.
+    knot_test_support::budget::take_all();
     check_on(Platform::Docker, a_moved_tag_is_fetched_by_policy);
 }
 
 #[test]
+#[ignore = "slow"]
 fn podman_service_follows_a_moved_tag() {
+    knot_test_support::budget::take_all();
     check_on(Platform::Podman, a_moved_tag_is_fetched_by_policy);
 }
 
@@ -213,6 +217,7 @@ fn docker_fetches_from_a_registry() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn podman_service_fetches_from_a_registry() {
     check_on(Platform::Podman, an_image_is_fetched_from_a_registry);
 }

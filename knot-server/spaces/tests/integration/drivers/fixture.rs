@@ -38,6 +38,7 @@ use serde_json::json;
 use uuid::Uuid;
 
 use knot_test_support::{
+    budget,
     nomad::{self, Proxy},
     podman,
     wait::TIMEOUT,
@@ -504,6 +505,7 @@ fn image(platform: Platform, owner: Owner) -> String {
 /// Connects to the engine and imports an empty image. Returns nothing if there is no engine, which
 /// is an error in CI.
 async fn engine(platform: Platform, owner: Owner) -> Option<bollard::Docker> {
+    budget::take_engine();
     let connect = async {
         let engine = match platform {
             Platform::Podman => {

@@ -31,7 +31,7 @@ macro_rules! hardening {
             $(#[test] fn $name() { super::check(super::Platform::Docker, super::$name); })*
         }
         mod podman_service {
-            $(#[test] fn $name() { super::check(super::Platform::Podman, super::$name); })*
+            $(#[test] #[ignore = "slow"] fn $name() { super::check(super::Platform::Podman, super::$name); })*
         }
     };
 }
@@ -236,6 +236,7 @@ async fn start_and_stop(server: &dyn Driver, mut spec: InstanceSpec) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_job_that_is_built_from_fields_is_hardened_too() {
     check(Platform::Nomad, async |fixture| {
         let started = start(fixture, &fixture.spec(1)).await;

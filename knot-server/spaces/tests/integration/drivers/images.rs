@@ -27,7 +27,7 @@ macro_rules! images {
             $(#[test] fn $name() { super::check(super::Platform::Docker, super::$name); })*
         }
         mod podman_service {
-            $(#[test] fn $name() { super::check(super::Platform::Podman, super::$name); })*
+            $(#[test] #[ignore = "slow"] fn $name() { super::check(super::Platform::Podman, super::$name); })*
         }
     };
 }
@@ -355,6 +355,7 @@ fn the_network_and_the_agent_are_kept_for_the_next_start() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_job_for_nomad_has_the_pull_policy_and_the_shared_memory() {
     check(Platform::Nomad, async |fixture| {
         let (pull, memory) = (Some(PullPolicy::Always), Some(1 << 30));

@@ -18,7 +18,9 @@ impl Browser {
     pub(crate) async fn allow_clipboard(&mut self) {
         // `Browser.grantPermissions` would revoke all other permissions, including cookies.
         for name in ["clipboard-read", "clipboard-write"] {
-            let permission = json!({"permission": {"name": name}, "setting": "granted"});
+            let permission = json!({
+                "permission": {"name": name}, "setting": "granted", "browserContextId": self.context
+            });
             self.call_browser("Browser.setPermission", permission).await;
         }
         self.call("Emulation.setFocusEmulationEnabled", json!({"enabled": true})).await;
@@ -114,7 +116,8 @@ impl Browser {
             loop {
                 let targets = self.call_browser("Target.getTargets", json!({})).await;
                 let mut all = targets["targetInfos"].as_array().unwrap().iter();
-                if let Some(target) = all.find(|target| target["url"] == url) {
+                let is_own = |target: &Value| target["browserContextId"] == self.context;
+                if let Some(target) = all.find(|target| is_own(target) && target["url"] == url) {
                     return target["targetId"].clone();
                 }
                 sleep(POLL_INTERVAL).await;

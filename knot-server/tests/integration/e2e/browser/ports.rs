@@ -43,16 +43,13 @@ async fn fetch_from_page(browser: &mut Browser, url: &str) -> Value {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn a_page_served_by_a_space_requires_a_sign_in_and_cannot_read_the_api() {
     let Some(mut browser) = Browser::start().await else { return };
-    let cluster = tokio::task::spawn_blocking(|| {
-        let cluster = DevCluster::start_on_shared_network(1);
-        for name in ["dev", "other"] {
-            cluster.json(1, &["space", "create", name, "--template", "shell", "--start"]);
-        }
-        cluster
-    });
-    let cluster = cluster.await.unwrap();
+    let cluster = DevCluster::start_on_shared_network(1);
+    for name in ["dev", "other"] {
+        cluster.json(1, &["space", "create", name, "--template", "shell", "--start"]);
+    }
     let (port, knot_url) = (page_server().await, cluster.url(1).to_owned());
     let http_port = knot_url.rsplit_once(':').unwrap().1;
     let url = |space: &str| format!("http://{port}--{space}--admin.localhost:{http_port}/");
@@ -62,7 +59,7 @@ async fn a_page_served_by_a_space_requires_a_sign_in_and_cannot_read_the_api() {
     browser.loaded("input[type=password]").await;
     assert!(browser.value("location.href").await.as_str().unwrap().starts_with(&knot_url));
     browser.fill("input[name=user]", "admin").await;
-    let password = cluster.info["admin"]["password"].as_str().unwrap().to_owned();
+    let password = cluster.password().to_owned();
     browser.fill("input[name=password]", &password).await;
     browser.click("form button[type=submit]").await;
     browser.until("document.querySelector('h1')?.innerText === 'A program'").await;

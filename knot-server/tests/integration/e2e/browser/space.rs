@@ -5,19 +5,16 @@ use crate::e2e::fixture::{DevCluster, knot_server, path};
 use knot_test_support::wait::eventually;
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn a_spaces_page_shows_its_ports_and_the_logs_of_earlier_starts() {
     let Some(mut browser) = Browser::start().await else { return };
-    let cluster = tokio::task::spawn_blocking(|| {
-        let cluster = DevCluster::start(2);
-        let template = "name: shop\nplatform: local\nany_port: true\nports: {web: 8080/http, db: 5432/tcp, dns: 53/udp}\n\
+    let cluster = DevCluster::start(2);
+    let template = "name: shop\nplatform: local\nany_port: true\nports: {web: 8080/http, db: 5432/tcp, dns: 53/udp}\n\
                         startup_script: echo good morning\n";
-        cluster.apply(1, template);
-        cluster.json(1, &["space", "create", "dev", "--template", "shop", "--start"]);
-        cluster.knot(1, &["port", "share", "dev", "web", "--with", "public"]);
-        cluster.knot(1, &["space", "restart", "dev"]);
-        cluster
-    });
-    let cluster = cluster.await.unwrap();
+    cluster.apply(1, template);
+    cluster.json(1, &["space", "create", "dev", "--template", "shop", "--start"]);
+    cluster.knot(1, &["port", "share", "dev", "web", "--with", "public"]);
+    cluster.knot(1, &["space", "restart", "dev"]);
 
     // The command and the page show the same ports.
     let space = cluster.json(2, &["space", "show", "dev"]);
@@ -81,10 +78,10 @@ async fn a_spaces_page_shows_its_ports_and_the_logs_of_earlier_starts() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn opening_a_port_starts_the_space_and_then_shows_the_page() {
     let Some(mut browser) = Browser::start().await else { return };
-    let cluster =
-        tokio::task::spawn_blocking(|| DevCluster::start_on_shared_network(1)).await.unwrap();
+    let cluster = DevCluster::start_on_shared_network(1);
     let port = super::ports::page_server().await;
     cluster.apply(1, "name: lazy\nplatform: local\nany_port: true\nstart_on_connect: true\n");
     cluster.json(1, &["space", "create", "dev", "--template", "lazy"]);
@@ -109,6 +106,7 @@ async fn opening_a_port_starts_the_space_and_then_shows_the_page() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn a_space_is_backed_up_browsed_and_restored_on_its_page() {
     let Some(mut browser) = Browser::start().await else { return };
     let (cluster, store) = (DevCluster::start(1), tempfile::tempdir().unwrap());

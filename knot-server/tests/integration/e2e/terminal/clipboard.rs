@@ -2,14 +2,17 @@
 //! the clipboard, but not read it, and it can print links.
 
 use super::window::{SCREEN, TerminalPage, shows};
+use crate::e2e::{browser::Browser, fixture::DevCluster};
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn a_program_can_write_to_the_clipboard_but_not_read_it() {
-    let Some(TerminalPage { mut browser, cluster: _cluster, .. }) =
-        TerminalPage::on_one_server().await
-    else {
-        return;
-    };
+    // All pages of one Chromium have the same clipboard.
+    let Some(browser) = Browser::start_with(&[]).await else { return };
+    let cluster = DevCluster::start(1);
+    let url = cluster.url(1).to_owned();
+    let TerminalPage { mut browser, cluster: _cluster, .. } =
+        TerminalPage::open(browser, cluster, &url).await;
     browser.allow_clipboard().await;
     browser.value("navigator.clipboard.writeText('a secret of mine')").await;
     // A reply would arrive as input, and `cat -v` would print it.
@@ -39,6 +42,7 @@ async fn a_program_can_write_to_the_clipboard_but_not_read_it() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn urls_and_links_on_the_terminal_open_in_new_windows() {
     let Some(TerminalPage { mut browser, cluster, .. }) = TerminalPage::on_one_server().await
     else {

@@ -4,7 +4,7 @@ use serde_json::json;
 
 use super::{
     LoadBalancer, http_port,
-    window::{CONNECTED, ENDED, TerminalPage, shows, start_cluster},
+    window::{CONNECTED, ENDED, TerminalPage, shows},
 };
 use crate::e2e::browser::Browser;
 use crate::e2e::fixture::{DevCluster, knot_server, path};
@@ -18,11 +18,12 @@ async fn sign_in_again(browser: &mut Browser, cluster: &DevCluster) {
     browser.until("document.querySelector('input[type=password]')").await;
     browser.until("document.readyState === 'complete'").await;
     browser.fill("input[name=user]", "admin").await;
-    browser.fill("input[name=password]", cluster.info["admin"]["password"].as_str().unwrap()).await;
+    browser.fill("input[name=password]", cluster.password()).await;
     browser.click("form button[type=submit]").await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn a_signed_out_user_can_sign_in_again_and_continue() {
     let Some(TerminalPage { mut browser, cluster, .. }) = TerminalPage::on_one_server().await
     else {
@@ -73,9 +74,10 @@ async fn a_signed_out_user_can_sign_in_again_and_continue() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn the_page_distinguishes_an_exit_a_stopped_space_and_a_stopping_server() {
     let Some(browser) = Browser::start().await else { return };
-    let cluster = start_cluster(2).await;
+    let cluster = DevCluster::start(2);
     let load_balancer = LoadBalancer::start(http_port(&cluster, 2)).await;
     let url = format!("http://{}", load_balancer.address);
     let TerminalPage { mut browser, cluster, .. } =
@@ -86,7 +88,7 @@ async fn the_page_distinguishes_an_exit_a_stopped_space_and_a_stopping_server() 
         .observe(document.querySelector('#status'), {childList: true, characterData: true, subtree: true})";
     browser.value(record_statuses).await;
     load_balancer.set_target(http_port(&cluster, 1));
-    cluster.stop_server(2);
+    cluster.signal(2, rustix::process::Signal::TERM);
     browser.until("statuses.includes('its server is stopping, reconnecting')").await;
     browser.until(CONNECTED).await;
     browser.type_line("exit 3").await;

@@ -13,11 +13,6 @@ pub(super) fn shows(text: &str) -> String {
     format!("{SCREEN}.includes('{text}')")
 }
 
-/// Starts a cluster.
-pub(super) async fn start_cluster(servers: usize) -> DevCluster {
-    tokio::task::spawn_blocking(move || DevCluster::start(servers)).await.unwrap()
-}
-
 /// A browser that shows a new terminal of the space `dev`.
 pub(super) struct TerminalPage {
     pub(super) browser: Browser,
@@ -30,7 +25,7 @@ impl TerminalPage {
     /// Starts a cluster of one server. Returns `None` if no browser is installed.
     pub(super) async fn on_one_server() -> Option<Self> {
         let browser = Browser::start().await?;
-        let cluster = start_cluster(1).await;
+        let cluster = DevCluster::start(1);
         let url = cluster.url(1).to_owned();
         Some(Self::open(browser, cluster, &url).await)
     }

@@ -14,6 +14,7 @@ use knot_test_support::wait::eventually;
 use crate::three::fixture::TestCluster;
 
 #[test]
+#[ignore = "slow"]
 fn keys_are_replaced_if_the_writer_gets_the_tombstone_before_the_mark() {
     let mut cluster = TestCluster::backed_up(3);
     let ids = [0, 1, 2].map(|n| Identity::load(&cluster.servers[n].data).unwrap());

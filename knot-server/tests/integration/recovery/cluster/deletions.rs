@@ -66,6 +66,7 @@ fn expect_listed(cluster: &TestCluster, when: &str, exists: impl Fn(Returns) -> 
 }
 
 #[test]
+#[ignore = "slow"]
 fn only_undeleting_and_going_back_undo_a_deletion() {
     let mut cluster = TestCluster::backed_up(1);
     create_all(&cluster);

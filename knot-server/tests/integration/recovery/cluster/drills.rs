@@ -30,6 +30,7 @@ fn listen(cluster: &TestCluster) -> (u16, Arc<Mutex<String>>) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn drill_beside_production() {
     if !have("strace", Command::new("strace").arg("-V").output().is_ok()) {
         return;
@@ -66,6 +67,7 @@ fn drill_beside_production() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_drill_fails_on_what_the_cluster_never_had() {
     let mut cluster = TestCluster::backed_up(1);
     let until = Timestamp::now().to_string();
@@ -92,6 +94,7 @@ fn a_drill_fails_on_what_the_cluster_never_had() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn no_metric_reports_a_failed_drill_while_drills_are_off() {
     let address = format!("127.0.0.1:{}", port());
     let cluster = TestCluster::start_custom(1, |_, server| {
@@ -110,6 +113,7 @@ fn no_metric_reports_a_failed_drill_while_drills_are_off() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn silent_monitor() {
     let mut cluster = TestCluster::backed_up(1);
     let (_, received) = listen(&cluster);
@@ -146,6 +150,7 @@ fn open_page(cluster: &TestCluster) -> Option<Browser> {
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_page_runs_a_drill_and_changes_the_schedule() {
     let cluster = TestCluster::backed_up(2);
     let Some(mut browser) = open_page(&cluster) else { return };

@@ -42,6 +42,7 @@ impl TestCluster {
 }
 
 #[test]
+#[ignore = "slow"]
 fn old_disk_returns() {
     let mut cluster = TestCluster::backed_up(2);
     let id = cluster.saved_space(0);
@@ -74,6 +75,7 @@ fn old_disk_returns() {
 
 /// Both directories use Docker, where the restored server finds its container and keeps it.
 #[test]
+#[ignore = "slow"]
 fn old_directory_started() {
     if !have_docker() {
         return;
@@ -97,6 +99,7 @@ fn old_directory_started() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_lone_server_learns_from_the_store_that_it_was_replaced() {
     let mut cluster = TestCluster::backed_up(1);
     cluster.replace_machine(0, &["--all-lost"]);
@@ -106,6 +109,7 @@ fn a_lone_server_learns_from_the_store_that_it_was_replaced() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn restored_twice() {
     let mut cluster = TestCluster::backed_up(2);
     let (id, kit) = (cluster.saved_space(0), cluster.kit());
@@ -134,6 +138,7 @@ fn restored_twice() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn restored_peers() {
     let mut cluster = TestCluster::backed_up(3);
     let id = cluster.saved_space(1);

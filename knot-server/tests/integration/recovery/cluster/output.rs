@@ -11,6 +11,7 @@ fn unread(command: &mut Command) -> Option<i32> {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_closed_pipe_neither_crashes_nor_interrupts_a_command() {
     let cluster = TestCluster::start_custom(1, |_, _| ());
     let (server, store, kit) = (&cluster.servers[0], cluster.beside("store"), cluster.kit());

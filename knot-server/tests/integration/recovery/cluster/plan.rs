@@ -104,6 +104,7 @@ fn every_section_has_a_test() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_lost_server_is_restored() {
     let mut disaster = Disaster::prepare(3);
     disaster.cluster.servers[2].lose_machine();
@@ -111,6 +112,7 @@ fn a_lost_server_is_restored() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_spaces_of_a_lost_zone_are_recovered() {
     let mut disaster = Disaster::prepare(3);
     disaster.cluster.servers[1..].iter_mut().for_each(|server| server.lose_machine());
@@ -119,6 +121,7 @@ fn the_spaces_of_a_lost_zone_are_recovered() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_space_outlives_the_only_database() {
     let mut disaster = Disaster::prepare(1);
     let running = disaster.cluster.instances(&disaster.web);
@@ -128,6 +131,7 @@ fn a_space_outlives_the_only_database() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_lost_volume_is_restored() {
     let mut disaster = Disaster::prepare(3);
     disaster.cluster.in_web(0, "rm notes.txt");
@@ -142,6 +146,7 @@ fn all_servers_are_restored() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_mistake_is_undone() {
     let mut disaster = Disaster::prepare(3);
     disaster.cluster.apply(0, "name: shell\nplatform: local\ndescription: mistaken\n");
@@ -152,6 +157,7 @@ fn a_mistake_is_undone() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_corrupted_store_is_filled_again() {
     let mut disaster = Disaster::prepare(3);
     for object in
@@ -165,6 +171,7 @@ fn a_corrupted_store_is_filled_again() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_lost_kit_is_replaced() {
     let mut disaster = Disaster::prepare(3);
     fs::remove_file(disaster.cluster.kit()).unwrap();
@@ -174,6 +181,7 @@ fn a_lost_kit_is_replaced() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_compromised_server_opens_no_later_backup() {
     let mut disaster = Disaster::prepare(3);
     disaster.cluster.kill(2);
@@ -182,6 +190,7 @@ fn a_compromised_server_opens_no_later_backup() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn nothing_of_an_attack_comes_back() {
     attack(S3::minio);
 }
@@ -248,6 +257,7 @@ fn attack(start: fn(&Path) -> Option<S3>) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_space_on_nomad_keeps_its_csi_volume() {
     let Some(nomad) = SharedNomad::start() else { return };
     let cluster = nomad.start_cluster();

@@ -13,6 +13,7 @@ use crate::{
 };
 
 #[test]
+#[ignore = "slow"]
 fn all_killed() {
     let mut cluster = TestCluster::backed_up(3);
     cluster.saved_space(2);
@@ -49,6 +50,7 @@ fn all_killed() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn two_writers() {
     let mut cluster = TestCluster::backed_up(3);
     let names = ["old-0", "old-1"];
@@ -68,6 +70,7 @@ fn two_writers() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_restore_into_a_living_cluster_merges_and_rolls_nothing_back() {
     let mut cluster = TestCluster::backed_up(3);
     cluster.write(0, "deleted");
@@ -85,6 +88,7 @@ fn a_restore_into_a_living_cluster_merges_and_rolls_nothing_back() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn going_back_refuses_a_mistyped_time_and_asks_only_on_a_terminal() {
     let cluster = TestCluster::start_custom(1, |_, _| ());
     let before_backups = moment().to_string();
@@ -123,6 +127,7 @@ fn going_back_refuses_a_mistyped_time_and_asks_only_on_a_terminal() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn store_full() {
     let mut cluster = TestCluster::backed_up(2);
     cluster.servers[0].succeed(&["backup", "schedule", "--rpo-goal", "2s"]);
@@ -155,6 +160,7 @@ fn store_full() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn keys_changed() {
     let mut cluster = TestCluster::backed_up(1);
     let (old, new) = (cluster.kit(), cluster.beside("new.toml"));
@@ -190,6 +196,7 @@ fn keys_changed() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_killed_restore_leaves_no_server_and_can_be_repeated() {
     let mut cluster = TestCluster::backed_up(1);
     let occupied = cluster.servers[0].restore(&cluster.kit(), &[]).unwrap_err();

@@ -62,6 +62,7 @@ fn assert_has_files(cluster: &TestCluster) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_store_without_conditional_writes_refuses_and_throttles() {
     let directory = tempfile::tempdir().unwrap();
     let Some(s3) = S3::minio(directory.path()) else { return };
@@ -161,6 +162,7 @@ fn a_private_authority_is_trusted_however_its_file_was_saved() {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn errors_name_their_cause_and_remedy() {
     rustls::crypto::ring::default_provider().install_default().ok();
     let directory = tempfile::tempdir().unwrap();

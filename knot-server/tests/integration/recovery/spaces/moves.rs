@@ -33,6 +33,7 @@ fn move_until(site: &Site, to: &str, step: &str) {
 
 /// Each step gets one of the three choices of victims; with `KNOT_EVERY_KILL`, it gets all.
 #[test]
+#[ignore = "slow"]
 fn move_killed_anywhere() {
     let mut site = site(2);
     let (id, passes) =
@@ -56,6 +57,7 @@ fn move_killed_anywhere() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn move_requested_twice() {
     let site = site(3);
     let (id, before) = (space_id(&site), checksum(&site));
@@ -101,6 +103,7 @@ fn move_requested_twice() {
 
 /// The tests of the plan cover the record that is ready; this one covers the volumes.
 #[test]
+#[ignore = "slow"]
 fn a_cancelled_move_leaves_nothing_that_the_next_one_uses() {
     let mut site = site(2);
     // The home cannot stop the space before the test lets it.
@@ -122,6 +125,7 @@ fn a_cancelled_move_leaves_nothing_that_the_next_one_uses() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn hostile_tree() {
     if !have("root, for a Unix user of the space", rustix::process::getuid().is_root()) {
         return;
@@ -171,6 +175,7 @@ fn hostile_tree() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_stopped_space_moves_there_and_back_without_starting() {
     let site = site(2);
     let before = checksum(&site);

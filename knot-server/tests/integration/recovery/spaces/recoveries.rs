@@ -23,6 +23,7 @@ fn back_up(site: &mut Site) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn recover_newer_files() {
     let mut site = site(2);
     back_up(&mut site);
@@ -68,6 +69,7 @@ impl Drop for SmallDisk {
 }
 
 #[test]
+#[ignore = "slow"]
 fn recover_interrupted() {
     let mut site = site(2);
     back_up(&mut site);
@@ -106,6 +108,7 @@ fn recover_interrupted() {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn a_recovery_uses_the_copy_of_an_unfinished_move_only_if_it_is_complete() {
     let (alpha, lost) = (start_server().await, start_server_named("lost", &["docker"]).await);
     let root = alpha.root().await;
@@ -131,6 +134,7 @@ async fn a_recovery_uses_the_copy_of_an_unfinished_move_only_if_it_is_complete()
 
 /// `KNOT_LOST_SPACES=10000` runs the full size, which takes minutes without optimisation.
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn recover_ten_thousand() {
     let count: usize =
         std::env::var("KNOT_LOST_SPACES").map_or(200, |count| count.parse().unwrap());

@@ -16,6 +16,7 @@ fn run_restored(site: &mut Site) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_restored_server_recovers_the_spaces_that_its_engine_has_lost() {
     let mut site = site(1);
     site.knot("backup now dev");
@@ -35,6 +36,7 @@ fn a_restored_server_recovers_the_spaces_that_its_engine_has_lost() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn agent_after_cut() {
     let mut site = site(1);
     site.knot("space stop dev");

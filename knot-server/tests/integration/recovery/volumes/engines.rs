@@ -58,16 +58,19 @@ fn on_container_engine(platform: &str, client: &str, settings: &str) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn local() {
     back_up_and_restore(&Site::local(1, VOLUME), || "data".to_owned());
 }
 
 #[test]
+#[ignore = "slow"]
 fn docker() {
     on_container_engine("docker", "docker", "");
 }
 
 #[test]
+#[ignore = "slow"]
 fn podman() {
     podman::start();
     let host = podman::address();
@@ -93,11 +96,13 @@ fn on_nomad(kind: &str) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn nomad_with_a_host_volume() {
     on_nomad("host");
 }
 
 #[test]
+#[ignore = "slow"]
 fn nomad_with_a_csi_volume() {
     on_nomad("csi:disks");
 }
