@@ -1,4 +1,4 @@
-//! What each fuzz target does with an input. A check fails by panicking.
+//! The check of each fuzz target, which takes one input and fails by panicking.
 
 pub mod agent_frame;
 pub mod causality_token;

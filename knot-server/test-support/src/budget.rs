@@ -90,7 +90,7 @@ struct Budget {
     changed: Condvar,
 }
 
-/// What one test has taken.
+/// The part of the budget that one test holds.
 #[derive(Default)]
 struct Share {
     servers: usize,
