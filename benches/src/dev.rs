@@ -36,7 +36,15 @@ impl Cluster {
 
     /// Starts servers with a command that takes the arguments of `knot-server`.
     pub(crate) fn run_by(command: Command, count: usize) -> Self {
-        let dev = DevCluster::run_by(command, count);
+        Self::of(DevCluster::run_by(command, count))
+    }
+
+    /// Starts three servers whose local spaces share this machine's loopback interface.
+    pub(crate) fn on_shared_network() -> Self {
+        Self::of(DevCluster::start_on_shared_network(3))
+    }
+
+    fn of(dev: DevCluster) -> Self {
         let (token, password) = (dev.token().to_owned(), dev.password().to_owned());
         Self { dev, token, password, http: Client::new() }
     }

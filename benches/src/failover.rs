@@ -33,7 +33,7 @@ const ECHO: &str = "stty raw -echo; printf ready; exec cat";
 
 pub(crate) async fn measure() -> BenchResult<()> {
     println!("Failover: one of three servers of `knot-server dev` is killed; {ROUNDS} rounds each");
-    let mut cluster = Cluster::start()?;
+    let mut cluster = Cluster::on_shared_network();
     cluster.apply("open", "platform: local\nany_port: true\n")?;
     cluster.start_space(SPACE, "open")?;
     let port = program().await?;
