@@ -5,6 +5,9 @@
 //! length is checked against a limit before any memory is allocated. No other module names a CBOR
 //! crate.
 
+mod decoder;
+mod item;
+
 use std::io;
 
 #[doc(hidden)]
@@ -61,14 +64,16 @@ pub fn encode<T: Serialize>(value: &T) -> Result<Vec<u8>, Error> {
 
 /// Decodes one value, which must span all of `bytes` and may borrow from them.
 pub fn decode<'a, T: Deserialize<'a>>(bytes: &'a [u8]) -> Result<T, Error> {
-    serde_cbor::from_slice(bytes).map_err(|error| {
-        // serde reports the kind of an error only in its message.
-        if error.to_string().starts_with("unknown variant") {
-            Error::Unknown(error)
-        } else {
-            Error::Malformed(error)
-        }
-    })
+    decoder::decode(bytes).map_err(unreadable)
+}
+
+fn unreadable(error: serde_cbor::Error) -> Error {
+    // serde reports the kind of an error only in its message.
+    if error.to_string().starts_with("unknown variant") {
+        Error::Unknown(error)
+    } else {
+        Error::Malformed(error)
+    }
 }
 
 /// Encodes one value as a frame.
