@@ -18,7 +18,7 @@ use tokio::time::{sleep, timeout};
 
 use crate::{
     link,
-    links::{FIRST_BACKOFF, MAX_BACKOFF},
+    links::BACKOFF,
 };
 
 /// How long one server may take to respond. It may have to ask the space's home.
@@ -52,7 +52,7 @@ pub async fn enrol(
 ) -> Result<KeyPair, Error> {
     let key = KeyPair::generate().map_err(Error::Key)?;
     let request = Enrol { generation, key: key.public() };
-    let (started, mut backoff) = (Instant::now(), FIRST_BACKOFF);
+    let (started, mut backoff) = (Instant::now(), BACKOFF);
     loop {
         for server in servers {
             let response =
@@ -73,8 +73,7 @@ pub async fn enrol(
             }
         }
         let jitter = rand::rng().random_range(0.5..=1.0);
-        sleep(backoff.mul_f64(jitter)).await;
-        backoff = backoff.saturating_mul(2).min(MAX_BACKOFF);
+        sleep(backoff.next_delay().mul_f64(jitter)).await;
     }
 }
 

@@ -11,7 +11,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use knot_protocol::{
+use knot_protocol::{backoff::Backoff, 
     agent::{DEFAULT_LINKS, ServerAddress},
     net::KeyFingerprint,
 };
@@ -23,6 +23,8 @@ use uuid::Uuid;
 pub const FIRST_BACKOFF: Duration = Duration::from_millis(100);
 /// Longest wait after any number of failures.
 pub const MAX_BACKOFF: Duration = Duration::from_secs(5);
+/// The waits between attempts to reach a server.
+pub(crate) const BACKOFF: Backoff = Backoff::new(FIRST_BACKOFF, MAX_BACKOFF);
 /// A link that lasted this long counts as stable, and resets the backoff.
 pub const STABLE_AFTER: Duration = Duration::from_secs(5);
 
@@ -224,8 +226,7 @@ impl Links {
             State::Idle { .. } => return,
             _ => server.failures = server.failures.saturating_add(1),
         }
-        let doublings = server.failures.saturating_sub(1).min(16);
-        let wait = FIRST_BACKOFF.saturating_mul(1 << doublings).min(MAX_BACKOFF);
+        let wait = BACKOFF.delay(server.failures.saturating_sub(1).into());
         let jitter = self.random.random_range(0.5..=1.0);
         server.state = State::Idle { until: now + wait.mul_f64(jitter) };
     }

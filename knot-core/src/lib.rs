@@ -36,7 +36,7 @@ pub use causes::with_causes;
 pub use error::Error;
 /// The fingerprint of a public key, which documents contain also without feature `net`.
 pub use knot_protocol::net::KeyFingerprint;
-pub use knot_protocol::{agent, clock, generation, version, wire};
+pub use knot_protocol::{agent, backoff, clock, generation, version, wire};
 #[cfg(feature = "net")]
 pub use node::Node;
 

@@ -98,6 +98,9 @@ const INPUT_QUEUE_CAPACITY: usize = 1_024;
 /// The key whose removal creates a document without values. No declaration can name it.
 const EMPTY: &str = "#empty";
 
+/// The heads of a document after a write, or why the write failed.
+type Outcome = Result<Vec<ChangeHash>, EditError>;
+
 /// The result of an edit or a deletion that is durable on this server.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Committed<E> {
@@ -294,7 +297,7 @@ impl Replica {
         E: Entity + Default,
         F: FnOnce(&mut Edit<'_, E>) -> Result<(), EditError> + Send + 'static,
     {
-        self.write(Id::from_uuid(uuid::Uuid::now_v7()), false, author, edit).await
+        self.write(Id::from_uuid(uuid::Uuid::now_v7()), false, author, edit_fn(edit)).await
     }
 
     /// Edits a document, or creates it if it does not exist. For ids derived from a natural key.
@@ -311,7 +314,7 @@ impl Replica {
         E: Entity + Default,
         F: FnOnce(&mut Edit<'_, E>) -> Result<(), EditError> + Send + 'static,
     {
-        self.write(id, false, author, edit).await
+        self.write(id, false, author, edit_fn(edit)).await
     }
 
     /// Edits an existing document. Returns once the edit is durable on this server.
@@ -330,32 +333,19 @@ impl Replica {
         E: Entity + Default,
         F: FnOnce(&mut Edit<'_, E>) -> Result<(), EditError> + Send + 'static,
     {
-        self.write(id, true, author, edit).await
+        self.write(id, true, author, edit_fn(edit)).await
     }
 
-    async fn write<E, F>(
+    /// Not generic over the closure, so that each type has one copy, and not each caller.
+    async fn write<E: Entity>(
         &self,
         id: Id<E>,
         must_exist: bool,
         author: Author,
-        edit: F,
-    ) -> Result<Committed<E>, EditError>
-    where
-        E: Entity + Default,
-        F: FnOnce(&mut Edit<'_, E>) -> Result<(), EditError> + Send + 'static,
-    {
+        edit: EditFn,
+    ) -> Result<Committed<E>, EditError> {
         self.check_declared::<E>()?;
-        let edit = creating(edit_fn(edit));
-        let heads = self
-            .ask(|reply| Input::Edit {
-                doc: id.into(),
-                must_exist,
-                author,
-                time: Timestamp::now(),
-                edit,
-                reply,
-            })
-            .await?;
+        let heads = self.ask_edit(id.into(), must_exist, author, creating(edit)).await?;
         Ok(Committed { id, heads })
     }
 
@@ -425,12 +415,22 @@ impl Replica {
         self.shown.watches.watch_where(wanted)
     }
 
-    pub(crate) async fn ask(
+    /// Applies an edit to a document, and returns its new heads.
+    async fn ask_edit(&self, doc: DocId, must_exist: bool, author: Author, edit: EditFn) -> Outcome {
+        let time = Timestamp::now();
+        self.ask(|reply| Input::Edit { doc, must_exist, author, time, edit, reply }).await
+    }
+
+    /// Hands a write to the core, and waits for its outcome.
+    pub(crate) fn ask(
         &self,
         input: impl FnOnce(Reply) -> Input,
-    ) -> Result<Vec<ChangeHash>, EditError> {
+    ) -> impl Future<Output = Outcome> + Send {
         let (reply, response) = oneshot::channel();
-        let input = input(Box::new(move |outcome| drop(reply.send(outcome))));
+        self.outcome(input(Box::new(move |outcome| drop(reply.send(outcome)))), response)
+    }
+
+    async fn outcome(&self, input: Input, response: oneshot::Receiver<Outcome>) -> Outcome {
         let write = PendingWrite::of(&input);
         self.submit(input).await?;
         let heads = response.await.map_err(|_| CommitError::Stopped)??;

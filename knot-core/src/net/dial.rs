@@ -17,13 +17,13 @@ use super::{
     shared::{ClusterStatus, Shared},
     tls,
 };
-use crate::{
+use crate::{backoff::Backoff, 
     id::{Id, ServerId},
     model::Server,
 };
 
-/// First and longest delay between two attempts to dial a peer. The delay doubles each time.
-const BACKOFF: (Duration, Duration) = (Duration::from_millis(100), Duration::from_secs(3));
+/// The delays between attempts to dial a peer.
+const BACKOFF: Backoff = Backoff::new(Duration::from_millis(100), Duration::from_secs(3));
 /// Longest delay once this server knows that it was removed.
 const MAX_REMOVED_BACKOFF: Duration = Duration::from_secs(60);
 /// Minimum duration of a stable link. After a stable link, the backoff starts over.
@@ -102,6 +102,7 @@ pub(super) async fn keep_linked(
     let mut wait = if shared.identity.server > id { HIGHER_ID_DELAY } else { Duration::ZERO };
     let (seed, _) = id.0.as_u64_pair();
     let mut rng = StdRng::seed_from_u64(shared.seed ^ seed);
+    let mut backoff = BACKOFF;
     loop {
         let disconnected = async {
             tokio::time::sleep(wait).await;
@@ -127,9 +128,11 @@ pub(super) async fn keep_linked(
             }
             None => {}
         }
-        let next = if began.elapsed() > STABLE_LINK { BACKOFF.0 } else { wait * 2 };
-        let longest = if *shared.removed.borrow() { MAX_REMOVED_BACKOFF } else { BACKOFF.1 };
-        wait = next.clamp(BACKOFF.0, longest).mul_f64(0.5 + rng.random::<f64>() / 2.0);
+        if began.elapsed() > STABLE_LINK {
+            backoff.reset();
+        }
+        backoff.longest = if *shared.removed.borrow() { MAX_REMOVED_BACKOFF } else { BACKOFF.longest };
+        wait = backoff.next_delay().mul_f64(0.5 + rng.random::<f64>() / 2.0);
     }
 }
 

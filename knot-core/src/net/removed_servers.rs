@@ -19,13 +19,12 @@ use super::{
     socket::Socket,
     tls::{self, Accept, KeyStatus},
 };
-use crate::{model::Server, schema::Entity as _};
+use crate::{backoff::Backoff, model::Server, schema::Entity as _};
 
 /// Time limit for the connection, for the peer's verdict on this server's key, and for closing.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(3);
-/// First and longest delay between two rounds of polling removed servers. The delay doubles each
-/// time, and starts over when another server is removed.
-const POLL_BACKOFF: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(60));
+/// The delays between rounds of polling removed servers. They start over when another server is removed.
+const POLL_BACKOFF: Backoff = Backoff::new(Duration::from_secs(1), Duration::from_secs(60));
 /// Maximum number of removed servers to poll in one round. The most recently removed come first.
 const MAX_POLLED: usize = 8;
 
@@ -63,7 +62,7 @@ pub async fn responding_servers(
 /// Compromised servers are never believed.
 pub(super) async fn poll_removed_servers(shared: Shared) {
     let mut deletions = shared.replica.watch(&[Server::KIND]);
-    let mut backoff = POLL_BACKOFF.0;
+    let mut backoff = POLL_BACKOFF;
     while !*shared.removed.borrow() {
         let mut removed = shared.replica.all_deleted::<Server>();
         let known = removed.len();
@@ -91,11 +90,10 @@ pub(super) async fn poll_removed_servers(shared: Shared) {
                 deletions.next().await;
             }
         };
-        let delay = if known == 0 { Duration::MAX } else { backoff };
-        backoff = match timeout(delay, another_removed).await {
-            Ok(()) => POLL_BACKOFF.0,
-            Err(_) => (backoff * 2).min(POLL_BACKOFF.1),
-        };
+        let delay = if known == 0 { Duration::MAX } else { backoff.next_delay() };
+        if timeout(delay, another_removed).await.is_ok() {
+            backoff.reset();
+        }
     }
 }
 

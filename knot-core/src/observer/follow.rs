@@ -14,7 +14,7 @@ use tokio::{
 use tokio_util::task::AbortOnDropHandle;
 
 use super::{database::State, holdings::Holdings, status::Status};
-use crate::{
+use crate::{backoff::Backoff, 
     id::ServerId,
     net::{
         KeyPair,
@@ -26,8 +26,8 @@ use crate::{
     wire,
 };
 
-/// First and longest delay between two rounds of attempts. The delay doubles each time.
-const BACKOFF: (Duration, Duration) = (Duration::from_millis(100), Duration::from_secs(5));
+/// The delays between rounds of attempts.
+const BACKOFF: Backoff = Backoff::new(Duration::from_millis(100), Duration::from_secs(5));
 /// Minimum duration of a stable connection. After one, the backoff starts over.
 const STABLE: Duration = Duration::from_secs(5);
 /// How long a member may stay behind the observer before the next one is tried.
@@ -53,7 +53,7 @@ pub(super) struct Follower {
 impl Follower {
     /// Follows the cluster until the ticket is revoked. Cancel-safe.
     pub(super) async fn run(&mut self) {
-        let (mut wait, mut left) = (BACKOFF.0, None);
+        let (mut backoff, mut left) = (BACKOFF, None);
         'rounds: loop {
             let mut outcome = None;
             for address in self.addresses(left.take()).await {
@@ -67,9 +67,9 @@ impl Follower {
                 };
                 if let Some(since) = current_since {
                     self.report(status);
-                    wait = if since.elapsed() > STABLE { BACKOFF.0 } else { wait };
+                    if since.elapsed() > STABLE { backoff.reset(); }
                     left = Some(address);
-                    self.pause(&mut wait).await;
+                    self.pause(&mut backoff).await;
                     continue 'rounds;
                 }
                 outcome = outcome.into_iter().chain([status]).max_by_key(|status| match status {
@@ -79,13 +79,12 @@ impl Follower {
                 });
             }
             outcome.into_iter().for_each(|status| self.report(status));
-            self.pause(&mut wait).await;
+            self.pause(&mut backoff).await;
         }
     }
 
-    async fn pause(&mut self, wait: &mut Duration) {
-        sleep(wait.mul_f64(self.rng.random())).await;
-        *wait = (*wait * 2).min(BACKOFF.1);
+    async fn pause(&mut self, backoff: &mut Backoff) {
+ sleep(backoff.next_delay().mul_f64(self.rng.random())).await;
     }
 
     /// Returns all known addresses in random order, which spreads the observers over the members.

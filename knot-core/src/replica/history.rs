@@ -6,7 +6,6 @@ use tokio::sync::oneshot;
 
 use super::{CommitError, Committed, EditError, Replica, core::Input};
 use crate::{
-    clock::Timestamp,
     doc::history::{History, UnknownHeads},
     id::{Author, ChangeHash, DocId, Id},
     replica::index::Entry,
@@ -136,8 +135,7 @@ impl Replica {
             });
             Ok(puts.into())
         });
-        let time = Timestamp::now();
-        self.ask(|reply| Input::Edit { doc, must_exist: true, author, time, edit, reply }).await
+        self.ask_edit(doc, true, author, edit).await
     }
 }
 

@@ -5,7 +5,6 @@ use tokio::sync::{mpsc, oneshot};
 
 use super::{EditError, Entry, Replica, core::Input};
 use crate::{
-    clock::Timestamp,
     doc::{LayerPolicy, Stored},
     id::{Author, ChangeHash, DocId},
     schema::Schema,
@@ -114,9 +113,7 @@ impl Replica {
             }
             Ok(fields.into())
         });
-        let time = Timestamp::now();
-        self.ask(|reply| Input::Edit { doc, must_exist: false, author, time, edit, reply })
-            .await
+        self.ask_edit(doc, false, author, edit).await
             .map(drop)
     }
 

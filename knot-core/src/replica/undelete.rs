@@ -4,9 +4,8 @@ use std::{collections::BTreeMap, mem};
 
 use uuid::Uuid;
 
-use super::{Batch, Committed, Doc, EditError, Input, Replica, batch::fields_fn};
+use super::{Batch, Committed, Doc, EditError, Replica, batch::fields_fn};
 use crate::{
-    clock::Timestamp,
     doc::{MAX_EDIT, MAX_PUTS},
     id::{Author, ChangeHash, DocId, Id},
     schema::{Entity, Field, Fields, Scalar, counter::with_totals},
@@ -99,8 +98,7 @@ impl Replica {
         author: Author,
         puts: impl FnOnce(&Fields) -> BTreeMap<String, Scalar> + Send + 'static,
     ) -> Result<Vec<ChangeHash>, EditError> {
-        let (edit, time) = (fields_fn(puts), Timestamp::now());
-        self.ask(|reply| Input::Edit { doc, must_exist: false, author, time, edit, reply }).await
+        self.ask_edit(doc, false, author, fields_fn(puts)).await
     }
 }
 

@@ -11,6 +11,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
+use knot_protocol::backoff::Backoff;
 use clap::Args;
 use futures_util::stream::{SplitSink, SplitStream};
 use futures_util::{SinkExt, StreamExt};
@@ -37,8 +38,8 @@ const BUFFER_LEN: usize = 32 * 1024;
 /// Time after which a new connection fails if no server can be reached.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(15);
 
-/// First and longest delay between attempts to connect.
-const BACKOFF: (Duration, Duration) = (Duration::from_millis(200), Duration::from_secs(3));
+/// The delays between attempts to connect.
+const BACKOFF: Backoff = Backoff::new(Duration::from_millis(200), Duration::from_secs(3));
 
 /// Maximum number of concurrent connections; further ones wait to be accepted.
 const MAX_CONNECTIONS: usize = 512;
@@ -150,7 +151,7 @@ impl Forwarder {
     /// Opens a WebSocket to a port. Retries for a limited time if no server can be reached. The
     /// WebSocket fails once its server is in the state `limit`.
     async fn open(&self, kind: &str, port: u16, limit: Liveness) -> Result<WebSocket, Failure> {
-        let (started, mut delay) = (Instant::now(), BACKOFF.0);
+        let (started, mut backoff) = (Instant::now(), BACKOFF);
         let port = port.to_string();
         loop {
             let path = ["spaces", self.space.as_str(), kind];
@@ -165,11 +166,11 @@ impl Forwarder {
                     Err(failure) => failure,
                 };
             let is_transient = failure.is_transient() && !failure.has_code("not_listening");
+            let delay = backoff.next_delay();
             if !is_transient || started.elapsed() + delay > CONNECT_TIMEOUT {
                 return Err(failure);
             }
             sleep(delay).await;
-            delay = (delay * 2).min(BACKOFF.1);
         }
     }
 
@@ -187,7 +188,7 @@ async fn serve(forwarder: Rc<Forwarder>, listener: TcpListener, port: u16) {
             Ok((connection, _)) => connection,
             Err(error) => {
                 forwarder.report_error(port, &format!("cannot accept it: {}", cause(&error)));
-                sleep(BACKOFF.0).await;
+                sleep(BACKOFF.first).await;
                 continue;
             }
         };

@@ -14,7 +14,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use clap::Args;
-use knot_protocol::clock::Timestamp;
+use knot_protocol::{backoff::Backoff, clock::Timestamp};
 use rand::RngExt as _;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::sync::mpsc;
@@ -46,8 +46,8 @@ const MAX_INPUT_CHUNK: usize = 16 * 1024;
 const INPUT_QUEUE_CAPACITY: usize = 4;
 /// Time after which to stop reconnecting.
 const RECONNECT_TIMEOUT: Duration = Duration::from_secs(60 * 60);
-/// First and longest delay between attempts to reconnect.
-const BACKOFF: (Duration, Duration) = (Duration::from_millis(100), Duration::from_secs(3));
+/// The delays between attempts to reconnect.
+const BACKOFF: Backoff = Backoff::new(Duration::from_millis(100), Duration::from_secs(3));
 /// Time without messages after which a connection counts as lost. Servers ping every 15 s.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(40);
 /// Interval for checking the connection, and whether this machine has slept.
@@ -211,18 +211,19 @@ impl TerminalClient {
         path: &[&str],
     ) -> Result<End, Failure> {
         let mut socket = Some(first);
-        let (mut lost_at, mut delay) = (Instant::now(), BACKOFF.0);
+        let (mut lost_at, mut backoff) = (Instant::now(), BACKOFF);
         loop {
             if let Some(socket) = socket.take() {
                 match self.handle_connection(socket).await? {
                     Disconnect::End(end) => return Ok(end),
                     Disconnect::Lost => {
                         if self.view.was_attached() {
-                            (lost_at, delay) = (Instant::now(), BACKOFF.0);
+                            (lost_at, backoff) = (Instant::now(), BACKOFF);
                         }
                     }
                 }
             }
+            let delay = backoff.next_delay();
             let attempt = async {
                 sleep(delay.mul_f64(rand::rng().random_range(0.5..1.0))).await;
                 websocket::open(client, path, &[], Liveness::Silent).await
@@ -242,7 +243,6 @@ impl TerminalClient {
                 },
                 end = self.handle_input_offline() => return Ok(end),
             }
-            delay = (delay * 2).min(BACKOFF.1);
         }
     }
 

@@ -3,6 +3,7 @@
 
 use std::{cell::Cell, pin::pin, time::Duration};
 
+use knot_protocol::backoff::Backoff;
 use serde_json::Value;
 use tokio::time::{Instant, sleep, timeout_at};
 
@@ -19,8 +20,8 @@ const IDLE_TIMEOUT: Duration = Duration::from_secs(30);
 /// The longest patient wait. The home has shorter deadlines for the build and the creation commands.
 const MAX_SETUP: Duration = Duration::from_secs(4 * 60 * 60);
 
-/// First and longest delay before reconnecting.
-const BACKOFF: (Duration, Duration) = (Duration::from_millis(250), Duration::from_secs(5));
+/// The delays before reconnecting.
+const BACKOFF: Backoff = Backoff::new(Duration::from_millis(250), Duration::from_secs(5));
 
 /// The outcome to wait for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -230,7 +231,7 @@ type Outcome = Option<ApiResponse<Space>>;
 impl Waiting<'_> {
     /// Follows the space, and reconnects when the connection is lost.
     async fn follow(&self) -> Result<Outcome, Failure> {
-        let mut delay = BACKOFF.0;
+        let mut backoff = BACKOFF;
         loop {
             let connected = Instant::now();
             match self.follow_connection().await {
@@ -241,11 +242,10 @@ impl Waiting<'_> {
                 }
                 Err(failure) => return Err(failure),
             }
-            if connected.elapsed() > BACKOFF.1 {
-                delay = BACKOFF.0;
+            if connected.elapsed() > BACKOFF.longest {
+                backoff.reset();
             }
-            sleep(delay).await;
-            delay = BACKOFF.1.min(delay * 2);
+            sleep(backoff.next_delay()).await;
         }
     }
 

@@ -2,14 +2,12 @@
 
 use std::time::Duration;
 
-use knot_core::{clock::Timestamp, model::SpaceStatus};
+use knot_core::{backoff::Backoff, clock::Timestamp, model::SpaceStatus};
 
 use super::plan::Cause;
 
-/// Delay before the first restart in a row; it doubles with each further restart.
-const INITIAL_BACKOFF: Duration = Duration::from_secs(10);
-/// Upper bound of that delay.
-const MAX_BACKOFF: Duration = Duration::from_secs(5 * 60);
+/// The delays before restarts in a row.
+const BACKOFF: Backoff = Backoff::new(Duration::from_secs(10), Duration::from_secs(5 * 60));
 /// Delay before the next attempt to stop an instance that could not be stopped.
 const STOP_RETRY_DELAY: Duration = Duration::from_secs(60);
 
@@ -58,8 +56,7 @@ pub fn next_retry(
 
 /// Returns the delay before the next restart, after `restarts` in a row.
 fn backoff(restarts: u64) -> Duration {
-    let doublings = u32::try_from(restarts.min(16)).unwrap_or(16);
-    INITIAL_BACKOFF.saturating_mul(1 << doublings).min(MAX_BACKOFF)
+    BACKOFF.delay(restarts)
 }
 
 #[cfg(test)]
@@ -70,7 +67,7 @@ mod tests {
     fn waits_double_up_to_five_minutes() {
         let waits: Vec<_> = (0..8).map(|restarts| backoff(restarts).as_secs()).collect();
         assert_eq!(waits, [10, 20, 40, 80, 160, 300, 300, 300]);
-        assert_eq!(backoff(u64::MAX), MAX_BACKOFF);
+        assert_eq!(backoff(u64::MAX), BACKOFF.longest);
     }
 
     #[test]

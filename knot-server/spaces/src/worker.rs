@@ -63,8 +63,8 @@ pub(super) struct Worker {
     agent: AgentWatch,
     /// The number of reports about the workspace that this generation has recorded.
     workspace_reports: (Generation, u32),
-    /// When to look for failed services next, and the wait after that.
-    service_check: Option<(Instant, Duration)>,
+    /// When to look for failed services next, and the number of checks so far.
+    service_check: Option<(Instant, u64)>,
 }
 
 /// When a worker takes its next step.

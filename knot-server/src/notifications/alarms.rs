@@ -6,17 +6,15 @@
 
 use std::{collections::BTreeMap, time::Duration};
 
-use knot_core::clock::Timestamp;
+use knot_core::{backoff::Backoff, clock::Timestamp};
 use serde::{Deserialize, Serialize};
 
 use crate::health::Finding;
 
 /// How often to repeat an alarm while its problem lasts.
 const REPEAT_INTERVAL: Duration = Duration::from_secs(24 * 60 * 60);
-/// The pause after a first failure to send. It doubles with each further one.
-const MIN_RETRY_DELAY: Duration = Duration::from_secs(1);
-/// The longest pause between two attempts.
-const MAX_RETRY_DELAY: Duration = Duration::from_secs(5 * 60);
+/// The pauses after failures to send.
+const RETRY_DELAYS: Backoff = Backoff::new(Duration::from_secs(1), Duration::from_secs(5 * 60));
 /// Maximum number of raised alarms. Further problems wait until others are resolved.
 const MAX_RAISED: usize = 100;
 
@@ -85,7 +83,8 @@ pub(crate) struct Alarms {
     ledger: Ledger,
     /// The uptime from which each alarm has been unsent.
     unsent_since: BTreeMap<String, Duration>,
-    retry_delay: Duration,
+    /// The number of failures in a row.
+    failures: u64,
     retry_at: Duration,
 }
 
@@ -124,7 +123,7 @@ impl Alarms {
 
     /// Records that the channel has accepted alarms.
     pub(crate) fn sent(&mut self, alarms: Vec<Alarm>, seen: &Observation) {
-        self.retry_delay = Duration::ZERO;
+        self.failures = 0;
         for Alarm { key, state, what, number, .. } in alarms {
             self.unsent_since.remove(&key);
             self.ledger.insert(key, Sent { number, state, what, at: seen.time });
@@ -133,8 +132,8 @@ impl Alarms {
 
     /// Records that the channel has not accepted the alarms.
     pub(crate) fn failed(&mut self, seen: &Observation) {
-        self.retry_delay = (2 * self.retry_delay).clamp(MIN_RETRY_DELAY, MAX_RETRY_DELAY);
-        self.retry_at = seen.uptime + self.retry_delay;
+        self.retry_at = seen.uptime + RETRY_DELAYS.delay(self.failures);
+        self.failures += 1;
     }
 }
 

@@ -2,6 +2,7 @@
 
 use std::{sync::Arc, time::Duration};
 
+use knot_core::backoff::Backoff;
 use parking_lot::Mutex;
 use tokio::time::{Instant, sleep};
 
@@ -11,8 +12,8 @@ use super::failure::{Cause, Failure};
 const BRIEF: Duration = Duration::from_secs(30);
 /// How long a request of a restore waits. The stream to an agent may stall for ten minutes.
 const LONG: Duration = Duration::from_secs(5 * 60);
-const FIRST_PAUSE: Duration = Duration::from_millis(250);
-const MAX_PAUSE: Duration = Duration::from_secs(8);
+/// The delays between attempts.
+const BACKOFF: Backoff = Backoff::new(Duration::from_millis(250), Duration::from_secs(8));
 /// The shortest time between two warnings about one store.
 const WARNING_INTERVAL: Duration = Duration::from_secs(20);
 
@@ -44,7 +45,7 @@ impl Patience {
     where
         F: Future<Output = Result<T, Failure>>,
     {
-        let (began, mut pause) = (Instant::now(), FIRST_PAUSE);
+        let (began, mut backoff) = (Instant::now(), BACKOFF);
         loop {
             let failure = match request().await {
                 Err(failure) => failure,
@@ -59,8 +60,7 @@ impl Patience {
                 return Err(failure);
             }
             self.warn(&failure, limit);
-            sleep(pause.mul_f64(rand::random_range(0.5..1.0))).await;
-            pause = MAX_PAUSE.min(pause * 2);
+            sleep(backoff.next_delay().mul_f64(rand::random_range(0.5..1.0))).await;
         }
     }
 

@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use knot_core::{
+use knot_core::{backoff::Backoff, 
     agent::workspace::WorkspaceReport,
     model::{ObservedState, SpaceStatus, WorkspaceStatus},
     replica::EditError,
@@ -17,10 +17,8 @@ use super::{Next, RETRY_DELAY, Worker, decide::Observation};
 const MAX_PROMPT_REPORTS: u32 = 200;
 /// The pause after each further one.
 const REPORT_PAUSE: Duration = Duration::from_secs(1);
-/// The first wait before a look for failed services. Most fail at their start, so the wait then doubles.
-const MIN_SERVICE_CHECK: Duration = Duration::from_secs(1);
-/// The longest such wait.
-const MAX_SERVICE_CHECK: Duration = Duration::from_secs(30);
+/// The waits between checks for failed services. Most services fail at their start.
+const SERVICE_CHECKS: Backoff = Backoff::new(Duration::from_secs(1), Duration::from_secs(30));
 
 impl Worker {
     /// Records failed services if it is time to look, and corrects the observation. Returns when to look again.
@@ -37,16 +35,15 @@ impl Worker {
             return None;
         };
         let now = Instant::now();
-        let (due, wait) =
-            *self.service_check.get_or_insert((now + MIN_SERVICE_CHECK, MIN_SERVICE_CHECK));
+        let (due, checks) = *self.service_check.get_or_insert((now + SERVICE_CHECKS.first, 0));
         if now < due {
             return Some(due - now);
         }
         let engine = self.context.engines.driver(*platform)?.services()?;
         crate::workspace::record_failed_services(&self.context, engine, instance).await;
         seen.status = self.status();
-        let wait = MAX_SERVICE_CHECK.min(wait * 2);
-        self.service_check = Some((Instant::now() + wait, wait));
+        let wait = SERVICE_CHECKS.delay(checks + 1);
+        self.service_check = Some((Instant::now() + wait, checks + 1));
         Some(wait)
     }
 

@@ -15,7 +15,7 @@ use knot_api::compat::Dialect;
 use knot_api::terminals::{
     Attached, ClientMessage, Closed, Reason, ServerMessage, Snapshot, TerminalSize, WINDOW,
 };
-use knot_core::{
+use knot_core::{backoff::Backoff, 
     agent::{self, FromTerminal, MAX_TERMINAL_NAME, Refusal, ToTerminal},
     model,
     net::liveness::PATIENCE,
@@ -48,8 +48,8 @@ const REATTACH_TIMEOUT: Duration = PATIENCE;
 /// How long to wait for more frames over a route that is lost. An agent that stops sends its last ones
 /// just before that.
 const LAST_FRAME_TIMEOUT: Duration = Duration::from_millis(50);
-/// The first and the longest delay between two attempts.
-const RETRY_DELAYS: (Duration, Duration) = (Duration::from_millis(100), Duration::from_secs(2));
+/// The delays between attempts.
+const RETRY_DELAYS: Backoff = Backoff::new(Duration::from_millis(100), Duration::from_secs(2));
 /// After a connection that lasted this long, try again immediately.
 const STABLE_AFTER: Duration = Duration::from_secs(1);
 
@@ -180,7 +180,7 @@ impl Bridge {
         client: &Client,
     ) -> End {
         let mut pings = interval(PING_INTERVAL);
-        let (mut lost_at, mut delay) = (Instant::now(), RETRY_DELAYS.0);
+        let (mut lost_at, mut backoff) = (Instant::now(), RETRY_DELAYS);
         loop {
             let attempt = pinging(sink, &mut pings, self.attach(&mut position, client)).await;
             let why = match attempt {
@@ -188,7 +188,7 @@ impl Bridge {
                 Ok(Err(AttachError::Failed(why))) => why,
                 Ok(Ok((Session { reader, writer, lost, .. }, attached))) => {
                     let attached_at = Instant::now();
-                    delay = RETRY_DELAYS.0;
+                    backoff.reset();
                     let output =
                         position.copy_output(attached, (reader, &lost), sink, client, &mut pings);
                     let input = client.copy_input(writer, attached.acked);
@@ -210,10 +210,9 @@ impl Bridge {
             if lost_at.elapsed() > REATTACH_TIMEOUT {
                 return closed(Reason::Unreachable, why);
             }
-            if let Err(end) = pinging(sink, &mut pings, sleep(delay)).await {
+            if let Err(end) = pinging(sink, &mut pings, sleep(backoff.next_delay())).await {
                 return end;
             }
-            delay = (delay * 2).min(RETRY_DELAYS.1);
         }
     }
 

@@ -7,6 +7,7 @@ mod claims;
 
 use std::time::Duration;
 
+use knot_core::backoff::Backoff;
 use reqwest::Method;
 use serde::Deserialize;
 use serde_json::{Value, json};
@@ -21,8 +22,8 @@ use super::{
 };
 use crate::drivers::{Owner, Platform, VolumeError, VolumeSpec, error::EngineErrorExt as _};
 
-/// The first and the longest delay between two checks of a volume.
-const POLL_BACKOFF: (Duration, Duration) = (Duration::from_millis(100), Duration::from_secs(1));
+/// The delays between checks of a volume.
+const POLL_BACKOFF: Backoff = Backoff::new(Duration::from_millis(100), Duration::from_secs(1));
 /// How long a node may take to report a new host volume.
 const READY_TIMEOUT: Duration = Duration::from_secs(60);
 /// Nomad's built-in plugin that creates directories.
@@ -157,15 +158,14 @@ impl Nomad {
         if stored.node.is_none() {
             return self.wait_for_release(stored).await;
         }
-        let (begin, mut pause, mut state) = (Instant::now(), POLL_BACKOFF.0, stored.state.clone());
+        let (begin, mut backoff, mut state) = (Instant::now(), POLL_BACKOFF, stored.state.clone());
         let action = "prepare a volume";
         while state == "pending" {
             if begin.elapsed() > READY_TIMEOUT {
                 let cause = format!("its node does not report host volume {}", stored.id);
                 return Err(Platform::Nomad.unknown(action, cause).into());
             }
-            sleep(pause).await;
-            pause = (pause * 2).min(POLL_BACKOFF.1);
+            sleep(backoff.next_delay()).await;
             let path = format!("v1/volume/host/{}", stored.id);
             let now = self.api.get::<Stored>(&path, &[("namespace", &stored.namespace)]).await;
             state = now.map_err(|failure| failure.into_error(action))?.state;

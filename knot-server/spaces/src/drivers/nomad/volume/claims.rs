@@ -54,7 +54,7 @@ impl Nomad {
         let path = format!("v1/volume/csi/{}", stored.id);
         let (namespace, timeout) = (stored.namespace.as_str(), self.settings.release);
         let query = [("namespace", namespace)];
-        let (begin, mut pause, mut reminded) = (Instant::now(), POLL_BACKOFF.0, false);
+        let (begin, mut backoff, mut reminded) = (Instant::now(), POLL_BACKOFF, false);
         loop {
             let volume = optional(self.api.get::<Claimed>(&path, &query).await).map_err(failed)?;
             let Some(Claimed { allocations, read_allocs, write_allocs, fields }) = volume else {
@@ -81,8 +81,7 @@ impl Nomad {
                     tracing::warn!(volume = stored.id, ?failure, "releasing a claim failed");
                 }
             }
-            sleep(pause).await;
-            pause = (pause * 2).min(POLL_BACKOFF.1);
+            sleep(backoff.next_delay()).await;
         }
     }
 
