@@ -18,7 +18,6 @@ use self::{
 };
 use crate::{
     BenchResult,
-    dev::Cluster,
     etcd::Etcd,
     figures::format_ms,
     usage::{self, megabytes},
@@ -149,25 +148,6 @@ pub(crate) async fn long_load(sizes: Sizes) -> BenchResult<()> {
     let of_knot = load("knot", population.url(), &population.edits(Credential::Token))?;
     let peak = megabytes(usage::take_peak(&population.cluster.pid(0))?);
     println!("  knot / etcd ×{:.2}; the server had up to {peak} resident", of_knot / of_etcd);
-    Ok(())
-}
-
-/// Does what each cluster does all day, and then stops it.
-pub(crate) async fn exercise(cluster: Cluster, spaces: usize) -> BenchResult<()> {
-    let wrk = Wrk::find(Sizes::FULL.seconds).ok_or("wrk is missing: install it")?;
-    let mut population = Population::of(cluster).await?;
-    population.add_owners(1).await?;
-    population.grow_to(spaces).await?;
-    let mut requests = Vec::new();
-    for credential in [Credential::Token, Credential::Cookie] {
-        requests.extend(population.edits(credential));
-        requests.extend(population.reads(credential));
-        let newest = Request::new(Method::GET, NEWEST, String::new());
-        requests.push(population.by_owner(0, credential, newest));
-    }
-    for clients in [1, CLIENTS, CLIENTS] {
-        wrk.run(population.url(), &requests, clients)?;
-    }
     Ok(())
 }
 

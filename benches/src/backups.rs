@@ -25,7 +25,7 @@ use crate::{
     dev::{Cluster, program, run},
     figures::Times,
     many,
-    usage::{megabytes, resident_of},
+    usage::{Memory, megabytes},
 };
 
 const DOCUMENTS: usize = 100_000;
@@ -54,23 +54,18 @@ async fn many_documents() -> BenchResult<()> {
     }
     let pid = cluster.pid(0);
     let (idle, ()) = under_load(&cluster, 1, sleep(Duration::from_secs(10))).await?;
-    let (before, mut peak, began) = (resident_of(&pid)?, 0, Instant::now());
+    let (before, mut peak, began) = (Memory::of(&pid)?, Memory::default(), Instant::now());
     set_up(&cluster)?;
     let base = async {
         while cluster.get(0, "/backups").await?.pointer("/points/0").is_none() {
-            peak = peak.max(resident_of(&pid)?);
+            peak = peak.max(Memory::of(&pid)?);
             sleep(POLL_INTERVAL).await;
         }
         BenchResult::Ok(began.elapsed())
     };
     let (busy, time) = under_load(&cluster, 1, base).await?;
     let size = megabytes(sizes(&cluster, "base-*")?.iter().sum());
-    println!(
-        "  everything: {:.1?}, {size}; memory {} before, {} at most",
-        time?,
-        megabytes(before),
-        megabytes(peak)
-    );
+    println!("  everything: {:.1?}, {size}; memory {} before, {} at most", time?, before, peak);
     idle.times.print("  a write through the API, before");
     busy.times.print("  a write through the API, during the backup");
     println!(
@@ -84,7 +79,7 @@ async fn many_documents() -> BenchResult<()> {
 
     cluster.kill(0);
     let (time, peak) = restore(&cluster).await?;
-    println!("  restore: {time:.1?}, {} of memory at most", megabytes(peak));
+    println!("  restore: {time:.1?}, {} of memory at most", peak);
     Ok(())
 }
 
@@ -157,7 +152,7 @@ pub(crate) fn set_up(cluster: &Cluster) -> BenchResult<()> {
 }
 
 /// Returns the time and the most memory that a restore takes.
-async fn restore(cluster: &Cluster) -> BenchResult<(Duration, u64)> {
+async fn restore(cluster: &Cluster) -> BenchResult<(Duration, Memory)> {
     let arguments = [
         "restore",
         "kit.toml",
@@ -167,9 +162,10 @@ async fn restore(cluster: &Cluster) -> BenchResult<(Duration, u64)> {
         "--server",
         cluster.field(0, "name"),
     ];
-    let (began, mut child, mut peak) = (Instant::now(), server(cluster, &arguments)?.spawn()?, 0);
+    let (began, mut child, mut peak) =
+        (Instant::now(), server(cluster, &arguments)?.spawn()?, Memory::default());
     while child.try_wait()?.is_none() {
-        peak = peak.max(resident_of(&child.id().to_string()).unwrap_or(0));
+        peak = peak.max(Memory::of(&child.id().to_string()).unwrap_or_default());
         sleep(POLL_INTERVAL).await;
     }
     if child.wait()?.success() {

@@ -183,10 +183,10 @@ async fn idle(nodes: &[&Node; 3]) -> BenchResult<()> {
     let used = (usage::cpu_time()? - used).as_secs_f64() / seconds / 3.0;
     let sent = (traffic() - sent) as f64 / seconds / 3.0;
     println!(
-        "{:58} {:.2} % of a core, {sent:.0} bytes per second sent, {} resident for all three",
+        "{:58} {:.2} % of a core, {sent:.0} bytes per second sent, {} for all three",
         "  idle, each server",
         used * 100.0,
-        usage::megabytes(usage::resident()?)
+        usage::Memory::of("self")?
     );
     Ok(())
 }

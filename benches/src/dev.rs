@@ -159,8 +159,8 @@ impl Cluster {
         Err(format!("the agent of {space} did not connect to exactly two of three servers").into())
     }
 
-    pub(crate) fn resident(&self) -> BenchResult<Vec<u64>> {
-        (0..self.size()).map(|n| usage::resident_of(&self.pid(n))).collect()
+    pub(crate) fn memory(&self) -> BenchResult<Vec<usage::Memory>> {
+        (0..self.size()).map(|n| usage::Memory::of(&self.pid(n))).collect()
     }
 }
 

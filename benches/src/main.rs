@@ -9,7 +9,6 @@
 //! `api`, `growth`, `repositories`, `routes` and `running` take less than a minute each if `quick` follows.
 //! `volumes [MEGABYTES FILES]` measures backups of a space; it needs 13 GB of disk by default.
 //! `restores [FILES]` restores a space with small files from a distant store; it needs `.ci/tools`.
-//! `layout FILE` measures nothing: it writes the server's linker script.
 //!
 //! Compare the ratios, not the absolute figures, which mostly describe the machine: the disk's
 //! `fsync` takes most of the time of each write.
@@ -29,7 +28,6 @@ mod gossip;
 mod history;
 mod indexes;
 mod keys;
-mod layout;
 mod lists;
 mod local;
 mod loss;
@@ -96,7 +94,6 @@ async fn main() -> BenchResult<()> {
     let named: Vec<String> = env::args().skip(1).collect();
     match named.as_slice() {
         [part, path] if part == "start" => return many::start(path.as_ref()).await,
-        [part, script] if part == "layout" => return layout::write(script.as_ref()).await,
         [part, servers] if part == "gossip" => return gossip::measure(servers.parse()?, 199),
         [part, quick] if quick == "quick" => {
             return match part.as_str() {

@@ -49,12 +49,12 @@ pub(crate) async fn measure() -> BenchResult<()> {
 /// Starts a replica on an existing database, and prints the time and the memory. Runs in a separate
 /// process.
 pub(crate) async fn start(path: &std::path::Path) -> BenchResult<()> {
-    let before = usage::resident()?;
+    let before = usage::own_memory()?;
     let began = Instant::now();
     let store = SqliteStore::open(path)?;
     let (service, replica) = Service::start(SERVER, model::schema(), Box::new(store))?;
     let ready = began.elapsed();
-    let resident = usage::resident()? - before;
+    let memory = usage::own_memory()? - before;
     let began = Instant::now();
     let all = replica.list::<Space>();
     let listed = began.elapsed();
@@ -66,11 +66,11 @@ pub(crate) async fn start(path: &std::path::Path) -> BenchResult<()> {
         ready.as_secs_f64() * 1e3
     );
     println!("{:58} {:.0} ms", "    listing all of them", listed.as_secs_f64() * 1e3);
-    println!("{:58} {}", "    resident memory after the start", usage::megabytes(resident));
+    println!("{:58} {}", "    memory after the start", usage::megabytes(memory));
     println!(
         "{:58} {}",
-        "    resident memory after listing",
-        usage::megabytes(usage::resident()? - before)
+        "    memory after listing",
+        usage::megabytes(usage::own_memory()? - before)
     );
     service.stop().await;
     Ok(())

@@ -44,7 +44,7 @@ pub(crate) async fn measure(count: usize) -> BenchResult<()> {
     }
     let ticket = node.invite_observer().of::<Flag>().await?;
     let mut etcd = Etcd::start().await?;
-    let before = usage::resident()?;
+    let before = usage::own_memory()?;
     let mut readers = Command::new(std::env::current_exe()?)
         .args(["observe", &count.to_string(), &ticket.to_string()])
         .args(etcd.as_ref().map(Etcd::address))
@@ -76,7 +76,7 @@ pub(crate) async fn measure(count: usize) -> BenchResult<()> {
         print_ratio("    knot / etcd, ratio of medians", knot_times.median(), etcd_times.median());
     }
     let each = |bytes: u64| format!("{:.0} KB", bytes as f64 / 1e3 / count as f64);
-    let members_memory = usage::resident()?.saturating_sub(before);
+    let members_memory = usage::own_memory()?.saturating_sub(before);
     println!("{:58} {}", "  memory of the member, for each observer", each(members_memory));
     println!("{:58} {}", "  memory of each observer, with its documents", each(own_memory));
     let used = usage::cpu_time()?;
@@ -93,7 +93,7 @@ pub(crate) async fn measure(count: usize) -> BenchResult<()> {
 /// a line whenever all observers or all watchers have read another change.
 pub(crate) async fn observe(count: usize, ticket: &str, etcd: Option<&str>) -> BenchResult<()> {
     let (all_have_read, mut changes) = mpsc::channel(1);
-    let (before, mut observers) = (usage::resident()?, Vec::new());
+    let (before, mut observers) = (usage::own_memory()?, Vec::new());
     let barrier = Arc::new(Barrier::new(count));
     for _ in 0..count {
         let observer = Observer::in_memory().with::<Flag>().join(ticket).await?;
@@ -108,7 +108,7 @@ pub(crate) async fn observe(count: usize, ticket: &str, etcd: Option<&str>) -> B
         });
         observers.push(observer);
     }
-    let memory = usage::resident()?.saturating_sub(before);
+    let memory = usage::own_memory()?.saturating_sub(before);
     let barrier = Arc::new(Barrier::new(count));
     for address in etcd.into_iter().cycle().take(count) {
         let mut events = etcd::watch(address, 0).await?;

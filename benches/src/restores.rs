@@ -81,13 +81,13 @@ pub(crate) fn measure(count: usize) -> BenchResult<()> {
     let theirs = time("  restic", restic("restore").args(["latest", "--target"]).arg(target))?;
     let peak = |n| take_peak(&cluster.pid(n));
     (0..3).try_for_each(|n| peak(n).map(drop))?;
-    let before = cluster.resident()?;
+    let before = cluster.memory()?;
     let restore = ["backup", "restore", "bench", "--new", "copy", "--timeout", "2h"];
     let ours = time("  knot, until the new space runs", cluster.knot(0).args(restore))?;
     print_ratio("    knot / restic", ours, theirs);
     let mut growth = 0;
     for (n, before) in before.into_iter().enumerate() {
-        growth = growth.max(peak(n)?.saturating_sub(before));
+        growth = growth.max(peak(n)?.saturating_sub(before.resident));
     }
     println!("{:58} {}", "  most memory that the home has added", megabytes(growth));
 

@@ -17,10 +17,11 @@ const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// Timeout for every wait. Nothing slower is worth measuring.
 const TIMEOUT: Duration = Duration::from_secs(600);
 
-const ROWS: [&str; 4] = [
+const ROWS: [&str; 5] = [
     "starting all, in seconds",
     "idle CPU time, in % of a core",
-    "resident memory, in MB",
+    "memory, in MB",
+    "the same with mapped files",
     "until all are reachable after a restart, in seconds",
 ];
 
@@ -39,7 +40,7 @@ pub(crate) async fn measure((few, idle): (usize, Duration)) -> BenchResult<()> {
 }
 
 /// Returns the figures of [`ROWS`].
-async fn costs(spaces: usize, idle: Duration) -> BenchResult<[f64; 4]> {
+async fn costs(spaces: usize, idle: Duration) -> BenchResult<[f64; 5]> {
     let (mut cluster, http) = (Cluster::with_servers(1)?, Client::new());
     cluster.apply("plain", "platform: local\n")?;
     cluster.leave_dev();
@@ -58,14 +59,15 @@ async fn costs(spaces: usize, idle: Duration) -> BenchResult<[f64; 4]> {
     let before = usage::cpu_time_of(&pid)?;
     sleep(idle).await;
     let busy = (usage::cpu_time_of(&pid)? - before).div_duration_f64(idle);
-    let resident = usage::resident_of(&pid)?;
+    let memory = usage::Memory::of(&pid)?;
+    let [own, resident] = [memory.own, memory.resident].map(|bytes| bytes as f64 / 1e6);
 
     // A server of `dev` that stops in order also stops its spaces.
     cluster.kill(0);
     let began = Instant::now();
     cluster.restart(0);
     wait_until_reachable(&cluster, spaces).await?;
-    Ok([starting.as_secs_f64(), busy * 100.0, resident as f64 / 1e6, began.elapsed().as_secs_f64()])
+    Ok([starting.as_secs_f64(), busy * 100.0, own, resident, began.elapsed().as_secs_f64()])
 }
 
 /// Waits until the server responds, and has a route to this many running spaces.

@@ -6,7 +6,7 @@ use reqwest::Client;
 use serde_json::json;
 use tokio::task::JoinSet;
 
-use crate::{BenchResult, dev::Cluster, figures::Times, usage::megabytes};
+use crate::{BenchResult, dev::Cluster, figures::Times, usage};
 
 const SIGN_INS: usize = 1_000;
 /// Each unfinished sign-in counts as a failed one, and a server allows ten for one name and address.
@@ -18,13 +18,12 @@ const REQUEST_INTERVAL: Duration = Duration::from_millis(5);
 pub(crate) async fn measure() -> BenchResult<()> {
     println!("{SIGN_INS} sign-ins with a password at one of three servers, {CLIENTS} at a time");
     let cluster = Cluster::start()?;
-    let resident =
-        || -> BenchResult<_> { Ok(megabytes(*cluster.resident()?.first().ok_or("no server")?)) };
+    let memory = || usage::Memory::of(&cluster.pid(0));
     let (mut quiet, mut busy) = (Times::default(), Times::default());
     for _ in 0..QUIET_REQUESTS {
         other_request(&cluster, &mut quiet).await?;
     }
-    let (before, began) = (resident()?, Instant::now());
+    let (before, began) = (memory()?, Instant::now());
     let mut clients = JoinSet::new();
     for _ in 0..CLIENTS {
         let url = format!("{}/api/v1/sign-in", cluster.field(0, "http"));
@@ -39,7 +38,7 @@ pub(crate) async fn measure() -> BenchResult<()> {
     println!("  sign-ins per second: {:.0}", SIGN_INS as f64 / began.elapsed().as_secs_f64());
     quiet.print("  another request, before");
     busy.print("  another request, during the sign-ins");
-    println!("  resident memory: {before} before, {} after", resident()?);
+    println!("  memory: {before} before, {} after", memory()?);
     Ok(())
 }
 

@@ -24,7 +24,7 @@ use crate::{
     dev::{Cluster, TIMEOUT, run},
     figures::{Times, format_ms, print_ratio},
     local::SERVER,
-    usage::{self, megabytes},
+    usage,
 };
 
 const SHELL_ROUNDS: usize = 20;
@@ -144,7 +144,7 @@ impl Cluster {
     /// Creates many spaces through all servers in turn, and waits until every server lists the same
     /// ones.
     async fn create_many(&self) -> BenchResult<()> {
-        let before = self.resident()?;
+        let before = self.memory()?;
         let began = Instant::now();
         let mut tasks = JoinSet::new();
         for n in 0..CREATED_SPACES {
@@ -184,13 +184,8 @@ impl Cluster {
             lists.len(),
             format_ms(converged - created)
         );
-        for (server, (before, after)) in before.into_iter().zip(self.resident()?).enumerate() {
-            println!(
-                "  resident memory of server {}: {} before, {} after",
-                server + 1,
-                megabytes(before),
-                megabytes(after)
-            );
+        for (server, (before, after)) in before.into_iter().zip(self.memory()?).enumerate() {
+            println!("  memory of server {}: {before} before, {after} after", server + 1);
         }
         Ok(())
     }

@@ -36,16 +36,12 @@ pub(crate) async fn measure() -> BenchResult<()> {
         cluster.start_space(&format!("space-{n}"), "plain")?;
     }
     let agents = agents(&cluster)?;
-    let resident = |agents: &[u64]| -> BenchResult<u64> {
-        agents.iter().map(|pid| usage::resident_of(&pid.to_string())).sum()
+    let memory = |agents: &[u64]| -> BenchResult<u64> {
+        agents.iter().map(|pid| Ok(usage::Memory::of(&pid.to_string())?.own)).sum()
     };
-    let before = resident(&agents)?;
+    let before = memory(&agents)?;
     let count = agents.len().max(1) as u64;
-    println!(
-        "  {} idle agents, resident memory of each: {}",
-        agents.len(),
-        megabytes(before / count)
-    );
+    println!("  {} idle agents, memory of each: {}", agents.len(), megabytes(before / count));
     let mut open = Vec::new();
     for n in 0..SPACES * TERMINALS_PER_SPACE {
         let space = format!("space-{}", n % SPACES);
@@ -53,10 +49,10 @@ pub(crate) async fn measure() -> BenchResult<()> {
         terminal.attached().await?;
         open.push(terminal);
     }
-    let opened = resident(&agents)?;
+    let opened = memory(&agents)?;
     let total = open.len() as u64;
     println!(
-        "  {total} open terminals, additional resident memory of each: {}",
+        "  {total} open terminals, additional memory of each: {}",
         megabytes((opened - before) / total)
     );
     let used = || {
@@ -71,14 +67,14 @@ pub(crate) async fn measure() -> BenchResult<()> {
     cluster.start_space("talking", "plain")?;
     let agent =
         self::agents(&cluster)?.into_iter().find(|pid| !agents.contains(pid)).ok_or("no agent")?;
-    let before = resident(&[agent])?;
+    let before = memory(&[agent])?;
     for n in 0..TERMINALS_PER_SPACE {
         let script = format!("head -c {OUTPUT_LEN} /dev/zero | tr '\\0' x; exec sleep 100000");
         let mut terminal = Terminal::open(&cluster, n, "talking", &script).await?;
         terminal.until(OUTPUT_LEN).await?;
         terminals.push(terminal);
     }
-    let after = resident(&[agent])?;
+    let after = memory(&[agent])?;
     let each = after.saturating_sub(before) / TERMINALS_PER_SPACE as u64;
     println!(
         "  the same for {TERMINALS_PER_SPACE} terminals with {OUTPUT_LEN} bytes of output: {}",

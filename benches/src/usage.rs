@@ -1,22 +1,33 @@
 //! Resource usage of processes, as Linux reports it.
 
-use std::time::Duration;
+use std::{fmt, time::Duration};
 
 use crate::BenchResult;
 
-/// Returns the resident memory of this process, in bytes.
-pub(crate) fn resident() -> BenchResult<u64> {
-    resident_of("self")
+/// The memory of a process, in bytes.
+#[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct Memory {
+    /// `RssAnon`: the resident memory that belongs to no file. Targets count this.
+    pub(crate) own: u64,
+    /// `VmRSS`: also the pages of the program's file, which the kernel can drop.
+    pub(crate) resident: u64,
 }
 
-/// Returns the resident memory of a process, in bytes.
-pub(crate) fn resident_of(pid: &str) -> BenchResult<u64> {
-    memory(pid, "VmRSS:")
+impl Memory {
+    pub(crate) fn of(pid: &str) -> BenchResult<Self> {
+        Ok(Self { own: memory(pid, "RssAnon:")?, resident: memory(pid, "VmRSS:")? })
+    }
 }
 
-/// Returns the part of a process's resident memory that belongs to no file, in bytes.
-pub(crate) fn anonymous_of(pid: &str) -> BenchResult<u64> {
-    memory(pid, "RssAnon:")
+impl fmt::Display for Memory {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{} ({} with mapped files)", megabytes(self.own), megabytes(self.resident))
+    }
+}
+
+/// Returns [`Memory::own`] of this process.
+pub(crate) fn own_memory() -> BenchResult<u64> {
+    Ok(Memory::of("self")?.own)
 }
 
 /// Returns the most resident memory that a process has had since the last call, in bytes.

@@ -63,8 +63,8 @@ pub(crate) async fn measure((total, count): (usize, usize)) -> BenchResult<()> {
     let ours = files.back_up("knot", cluster.knot(0).args(now), &store).await?;
     print_ratio("    first backup, knot / restic", ours.0, theirs.0);
     print_ratio("    second backup, knot / restic", ours.1, theirs.1);
-    let resident = cluster.resident()?.into_iter().max().unwrap_or_default();
-    println!("{:58} {}", "  resident memory of the home afterwards", megabytes(resident));
+    let memory = cluster.memory()?.into_iter().max().unwrap_or_default();
+    println!("{:58} {memory}", "  memory of the home afterwards");
     Ok(())
 }
 

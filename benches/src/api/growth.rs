@@ -14,7 +14,7 @@ use super::{
 use crate::{
     BenchResult,
     figures::{Times, format_ms},
-    usage::{self, megabytes},
+    usage::Memory,
 };
 
 /// The ratio of the two clusters' sizes.
@@ -86,12 +86,6 @@ async fn compare(
 }
 
 fn print_memory(when: &str, population: &Population) -> BenchResult<()> {
-    let pid = population.cluster.pid(0);
-    let (all, own) = (usage::resident_of(&pid)?, usage::anonymous_of(&pid)?);
-    println!(
-        "  resident memory {when}: {}; {} without the program's file",
-        megabytes(all),
-        megabytes(own)
-    );
+    println!("  memory {when}: {}", Memory::of(&population.cluster.pid(0))?);
     Ok(())
 }
