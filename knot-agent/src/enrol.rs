@@ -16,10 +16,7 @@ use quinn::Endpoint;
 use rand::RngExt as _;
 use tokio::time::{sleep, timeout};
 
-use crate::{
-    link,
-    links::BACKOFF,
-};
+use crate::{link, links::BACKOFF};
 
 /// How long one server may take to respond. It may have to ask the space's home.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(8);

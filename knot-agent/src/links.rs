@@ -11,8 +11,9 @@ use std::{
     time::{Duration, Instant},
 };
 
-use knot_protocol::{backoff::Backoff, 
+use knot_protocol::{
     agent::{DEFAULT_LINKS, ServerAddress},
+    backoff::Backoff,
     net::KeyFingerprint,
 };
 use rand::{RngExt as _, SeedableRng as _, rngs::StdRng};

@@ -38,8 +38,8 @@ pub use space::{
     StandInStatus, Tree, Volume, VolumeStatus, WorkspaceStatus,
 };
 pub use template::{
-    Parameter, ParameterKind, ParsePartError, Port, Protocol, PullPolicy, Service, Template,
-    TimeRange, is_path,
+    BACKUP_RULES, Parameter, ParameterKind, ParsePartError, Port, Protocol, PullPolicy, Service,
+    Template, TimeRange, is_path,
 };
 pub use user::{
     Authority, Basis, Passkey, Restriction, SignIn, SignIns, Token, UsedOnce, User, UserKey,

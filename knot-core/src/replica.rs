@@ -416,7 +416,13 @@ impl Replica {
     }
 
     /// Applies an edit to a document, and returns its new heads.
-    async fn ask_edit(&self, doc: DocId, must_exist: bool, author: Author, edit: EditFn) -> Outcome {
+    async fn ask_edit(
+        &self,
+        doc: DocId,
+        must_exist: bool,
+        author: Author,
+        edit: EditFn,
+    ) -> Outcome {
         let time = Timestamp::now();
         self.ask(|reply| Input::Edit { doc, must_exist, author, time, edit, reply }).await
     }

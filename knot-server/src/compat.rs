@@ -1,12 +1,9 @@
 //! Deprecated names, which `docs/src/upgrading.md` lists. New code needs none of this.
 //!
-//! The submodules in files translate requests, settings and template files. The others have the paths
-//! under which earlier releases exported what has moved since. Each of these is re-exported, hidden, by
-//! the module with the same name.
+//! `requests` translates requests. The other submodules have the paths under which earlier releases
+//! exported what has moved since. Each of these is re-exported, hidden, by the module with the same name.
 
 pub(crate) mod requests;
-pub(crate) mod settings;
-pub(crate) mod template_fields;
 
 pub(crate) mod access {
     pub use crate::{

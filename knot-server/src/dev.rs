@@ -15,14 +15,12 @@ use std::{
 
 use knot_cli::eprintln;
 use knot_core::net::join::ParseError;
+use knot_server_operations::{config, control};
 use serde::{Deserialize, Serialize};
 use tokio_util::sync::CancellationToken;
 
 use self::servers::Running;
-use crate::{
-    config, control,
-    node::{self, InitError, JoinError},
-};
+use crate::node::{self, InitError, JoinError};
 
 /// Name of the file that marks a directory of `knot-server dev` and holds its [`State`].
 const FILE: &str = "dev.json";
@@ -308,7 +306,7 @@ fn lock(dir: &Path) -> Result<std::fs::File, Error> {
     if !is_empty && !dir.join(FILE).exists() && !path.exists() {
         return Err(Error::Folder(dir.to_owned()));
     }
-    crate::data::make_private(dir).map_err(failed)?;
+    knot_server_operations::data::make_private(dir).map_err(failed)?;
     let file = std::fs::File::create(&path).map_err(failed)?;
     match file.try_lock() {
         Ok(()) => Ok(file),

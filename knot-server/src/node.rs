@@ -35,25 +35,24 @@ use knot_core::{
     secrets::SessionKeys,
     store,
 };
-use knot_spaces::{
+use knot_drivers::{Isolation, IsolationError};
+use knot_reconciler::{
     desired_changes::HeldDesiredChanges,
-    drivers::{Driver, Isolation, IsolationError, Owner},
+    drivers::{Driver, Owner},
     freshness::{DataFreshness, Freshness},
 };
+use knot_server_monitoring::{activity, health::Health};
+use knot_server_operations::{
+    config::Config,
+    data::{self, Database, OpenError, StoreState, rebuild::Cause, removal_marker},
+    https,
+    systemd::Notice,
+};
+use knot_server_state::{app::RestoreGate, auth};
 use tokio::{sync::watch, task::block_in_place};
 use tokio_util::{sync::CancellationToken, task::AbortOnDropHandle};
 
 use self::{drain::Drain, services::Services};
-use crate::{
-    activity,
-    app::RestoreGate,
-    auth,
-    config::Config,
-    data::{self, Database, OpenError, StoreState, rebuild::Cause, removal_marker},
-    health::Health,
-    https,
-    systemd::Notice,
-};
 
 pub use drain::Stop;
 pub use drill::drill;

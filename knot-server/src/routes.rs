@@ -1,5 +1,7 @@
 //! The one router: everything that a server serves over HTTP.
 
+mod agent;
+
 use std::sync::Arc;
 
 use axum::{
@@ -9,16 +11,20 @@ use axum::{
     response::Response,
     routing::get,
 };
-
-use crate::{
-    api::{activity, agent, download, endpoints, events, health},
-    app::App,
-    compat,
-    http::{body, causality, compression, copies, etag, trace},
-    pages::{self, sign_in},
+use knot_server_handlers::{
+    api::{activity, download, endpoints, health},
     scim,
+};
+use knot_server_http::{
+    http::{body, causality, compression, copies, etag, trace},
     steps::before,
 };
+use knot_server_pages::{self as pages, sign_in};
+use knot_server_rules::accounts::providers::SCIM_PATH;
+use knot_server_state::app::App;
+use knot_server_views::feed::Feed;
+
+use crate::compat;
 
 /// Returns the routes of everything that a server serves over HTTP.
 pub fn router(app: App) -> Router {
@@ -27,16 +33,16 @@ pub fn router(app: App) -> Router {
 
 /// Returns the routes without their deprecated names.
 pub(crate) fn current(app: App) -> Router {
-    let (compressor, feed) = (compression::Compressor::new(), events::feed::Feed::default());
+    let (compressor, feed) = (compression::Compressor::default(), Feed::default());
     let conditions = etag::Conditions::new(app.clone());
     let shared = Shared { app: app.clone(), compressor, conditions, feed };
     Router::new()
         .route("/health", get(health::health))
         .route("/sign-in/link", get(sign_in::link))
         .merge(endpoints())
-        .nest(scim::PATH, scim::router())
+        .nest(SCIM_PATH, scim::router())
         .merge(pages::router(&app))
-        .route("/ports/enter", get(crate::ports::enter::enter))
+        .route("/ports/enter", get(knot_server_http::ports::enter::enter))
         .route("/agent/{file}", get(agent::archive))
         .route("/download/{file}", get(download::command))
         .layer(middleware::from_fn_with_state(Arc::new(shared), handle))
@@ -49,7 +55,7 @@ struct Shared {
     app: App,
     compressor: compression::Compressor,
     conditions: etag::Conditions,
-    feed: events::feed::Feed,
+    feed: Feed,
 }
 
 /// Passes a request through the steps around its handler. They are listed from the innermost one.

@@ -14,35 +14,9 @@
 // The unit tests of included source files belong to their own crates.
 #![cfg(not(test))]
 
-// The parser of template files comes from knot-server and knot-spaces. This crate takes the names of the
-// crates that it imports, and `stand_ins` replaces the few items that would pull in large dependencies.
-extern crate self as knot_backups;
-extern crate self as knot_spaces;
-
 mod devcontainer;
 pub mod observers;
 pub mod seeds;
-#[allow(dead_code, unused_imports, unfulfilled_lint_expectations)]
-#[path = "../../../knot-server/src"]
-mod server {
-    pub mod compat {
-        pub mod template_fields;
-    }
-    pub mod template_file;
-}
-#[allow(dead_code, unused_imports, unfulfilled_lint_expectations)]
-#[path = "../../../knot-server/spaces/src"]
-mod spaces {
-    pub mod drivers {
-        mod platform;
-        pub use platform::Platform;
-    }
-    pub mod render;
-    pub mod rules;
-    pub mod validity;
-}
-#[allow(dead_code)]
-mod stand_ins;
 pub mod targets;
 
 use std::{
@@ -71,12 +45,6 @@ use serde::{Serialize, de::DeserializeOwned};
 use sha2::{Digest as _, Sha256};
 use uuid::Uuid;
 
-use self::{
-    server::{compat, template_file},
-    spaces::{drivers, render, rules, validity},
-    stand_ins::{display, html, problem, volumes},
-};
-
 /// Replaces the panic hook of libFuzzer, which aborts the process at every panic, even if the code
 /// under test catches it.
 ///
@@ -98,12 +66,13 @@ pub fn poll_ready<F: Future>(future: F) -> F::Output {
     }
 }
 
-/// Decodes the input as one value, and as a stream of frames. Checks that a decoded value survives
-/// encoding.
+/// Decodes the input as one value, and as a stream of frames. Checks that `serde_cbor` agrees, and
+/// that a decoded value survives encoding.
 pub fn decode_as<T>(data: &[u8], limit: usize)
 where
     T: Serialize + DeserializeOwned + PartialEq + std::fmt::Debug,
 {
+    targets::cbor::compare::<T>(data);
     if let Ok(value) = knot_core::wire::decode::<T>(data) {
         let bytes = knot_core::wire::encode(&value).expect("a decoded value can be encoded");
         let decoded =

@@ -46,6 +46,7 @@ pub fn write(corpus: &Path) -> io::Result<()> {
     for (target, seeds) in [
         ("agent_frame", agent_frames()),
         ("causality_token", causality_tokens()),
+        ("cbor", crate::targets::cbor::seeds()),
         ("change", histories()),
         ("compose", devcontainer::compose_files()),
         ("devcontainer", devcontainer::configurations()),

@@ -2,6 +2,7 @@
 
 pub mod agent_frame;
 pub mod causality_token;
+pub mod cbor;
 pub mod change;
 pub mod compose;
 pub mod devcontainer;

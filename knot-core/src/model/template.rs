@@ -16,6 +16,9 @@ pub use self::{
 use super::Group;
 use crate::{agent::Probe, id::Id, sealing::Sealed};
 
+/// The keys of a template's `backup_keep`.
+pub const BACKUP_RULES: [&str; 4] = ["last", "days", "weeks", "months"];
+
 crate::entity! {
     /// The configuration from which spaces are created. Each setting is a field of its own, so that
     /// concurrent edits merge.

@@ -17,7 +17,8 @@ use super::{
     shared::{ClusterStatus, Shared},
     tls,
 };
-use crate::{backoff::Backoff, 
+use crate::{
+    backoff::Backoff,
     id::{Id, ServerId},
     model::Server,
 };
@@ -131,7 +132,8 @@ pub(super) async fn keep_linked(
         if began.elapsed() > STABLE_LINK {
             backoff.reset();
         }
-        backoff.longest = if *shared.removed.borrow() { MAX_REMOVED_BACKOFF } else { BACKOFF.longest };
+        backoff.longest =
+            if *shared.removed.borrow() { MAX_REMOVED_BACKOFF } else { BACKOFF.longest };
         wait = backoff.next_delay().mul_f64(0.5 + rng.random::<f64>() / 2.0);
     }
 }

@@ -14,7 +14,8 @@ use tokio::{
 use tokio_util::task::AbortOnDropHandle;
 
 use super::{database::State, holdings::Holdings, status::Status};
-use crate::{backoff::Backoff, 
+use crate::{
+    backoff::Backoff,
     id::ServerId,
     net::{
         KeyPair,
@@ -67,7 +68,9 @@ impl Follower {
                 };
                 if let Some(since) = current_since {
                     self.report(status);
-                    if since.elapsed() > STABLE { backoff.reset(); }
+                    if since.elapsed() > STABLE {
+                        backoff.reset();
+                    }
                     left = Some(address);
                     self.pause(&mut backoff).await;
                     continue 'rounds;
@@ -84,7 +87,7 @@ impl Follower {
     }
 
     async fn pause(&mut self, backoff: &mut Backoff) {
- sleep(backoff.next_delay().mul_f64(self.rng.random())).await;
+        sleep(backoff.next_delay().mul_f64(self.rng.random())).await;
     }
 
     /// Returns all known addresses in random order, which spreads the observers over the members.

@@ -113,8 +113,7 @@ impl Replica {
             }
             Ok(fields.into())
         });
-        self.ask_edit(doc, false, author, edit).await
-            .map(drop)
+        self.ask_edit(doc, false, author, edit).await.map(drop)
     }
 
     fn heads_of(&self, doc: DocId) -> Option<Vec<ChangeHash>> {

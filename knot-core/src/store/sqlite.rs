@@ -6,6 +6,7 @@
 //! see `tail.rs`.
 
 mod checksum;
+mod contents;
 mod memos;
 mod migrate;
 mod pages;
@@ -251,7 +252,7 @@ impl Store for SqliteStore {
     fn open_each(&mut self, each: &mut dyn FnMut(StoredDocument)) -> Result<Contents, Error> {
         self.ensure_migrated()?;
         let run = self.next_run().map_err(failed("raising the run number"))?;
-        let contents = read::contents(&self.connection, &self.tail, run, each);
+        let contents = contents::read(&self.connection, &self.tail, run, each);
         // Frees the page cache: later reads need other pages.
         self.connection
             .execute_batch("PRAGMA shrink_memory")

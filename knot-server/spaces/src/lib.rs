@@ -1,88 +1,29 @@
-//! The reconciler: the home of a space moves it from its observed state to its desired state.
+//! Runs spaces: the reconciler, the drivers of engines, and the rules of templates.
 //!
-//! [`plan`] computes the next step as a pure function. A worker for each space carries the step out
-//! on a driver and publishes the result in this server's record. Any server may change the desired
-//! state; only the home acts on it.
+//! This crate exports `knot-reconciler`, `knot-drivers` and `knot-templates`. Other programs can rely on these names,
+//! and on no others of those crates.
 
-mod affected;
-pub mod backups;
-mod builds;
-mod context;
-pub mod current;
-pub mod desired_changes;
-pub mod drivers;
-pub mod engines;
-mod failure;
-mod features;
-mod files;
-pub mod freshness;
-mod helpers;
-pub mod home_queries;
-pub mod host_policy;
-pub mod indexes;
-pub mod logs;
-mod persistence;
-pub mod placement;
-pub mod plan;
-pub mod policy;
-pub mod port_variables;
-pub mod render;
-pub mod rendezvous;
-pub mod resolved_template;
-pub mod restart;
-pub mod rules;
-pub mod schedule;
-pub mod secrets;
-mod service;
-pub mod stale;
-pub mod stand_in;
-mod survey;
-pub mod tally;
-mod transfer;
-pub mod usage;
-pub mod validity;
-mod volumes;
-mod worker;
-mod workspace;
+pub use knot_reconciler::{
+    CopyRequest, Engines, Options, Service, backups, current, desired_changes, engine_id, engines,
+    freshness, home_queries, host_policy, indexes, last_backup, logs, persistent_paths, placement,
+    plan, policy, port_variables, rendezvous, resolved_template, restart, schedule, secrets, stale,
+    stand_in, tally, usage,
+};
+pub use knot_templates::{render, rules, validity};
 
-use std::time::Duration;
-
-pub use engines::Engines;
-pub use persistence::persistent_paths;
-pub use service::Service;
-pub use survey::last_backup;
-pub use transfer::CopyRequest;
-pub use volumes::engine_id;
-
-/// Settings for running spaces.
-#[derive(Clone, Copy, Debug)]
-pub struct Options {
-    /// Maximum time to start a container, including the image download.
-    pub start_deadline: Duration,
-    /// Time that a container has to exit before it is killed.
-    pub stop_grace: Duration,
-    /// How long the volumes of a deleted space are retained.
-    pub volume_retention: Duration,
-    /// Whether to stop all spaces when the server stops. Their desired state does not change, so
-    /// they start again with the server.
-    pub stop_on_exit: bool,
-    /// The memory that this server offers to spaces, in bytes.
-    pub memory: u64,
-}
-
-impl Default for Options {
-    fn default() -> Self {
-        Self {
-            start_deadline: Duration::from_secs(15 * 60),
-            stop_grace: Duration::from_secs(10),
-            volume_retention: Duration::from_secs(24 * 60 * 60),
-            stop_on_exit: false,
-            memory: machine_memory(),
-        }
-    }
-}
-
-fn machine_memory() -> u64 {
-    let machine = rustix::system::sysinfo();
-    u64::try_from(u128::from(machine.totalram) * u128::from(machine.mem_unit)).unwrap_or(u64::MAX)
+/// Drivers, which start and stop instances of spaces on one kind of engine.
+pub mod drivers {
+    pub use knot_drivers::{
+        Archive, Docker, Isolation, IsolationError, IsolationSettings, Level, Local, Manual, Nomad,
+        NomadSettings, NomadTls, ParseIsolationError, ParseUserRangeError, RequiredIsolation,
+        UserRange, config, launcher, setting,
+    };
+    pub use knot_reconciler::drivers::{
+        BindMount, BuildSpec, Check, DesiredChanges, Driver, Ended, Engine, Error, FailedService,
+        FoundVolume, HomeDirectory, INSTANCE_VARIABLE, ImageDetails, Images, Instance, InstanceId,
+        InstanceSpec, InvalidSpec, Inventory, Job, Kept, Labels, LeftoversError, MAX_LOG,
+        MilliCpus, Mount, OwnImage, Owner, ParsePlatformError, Platform, Progress, Readiness,
+        RegistryAuth, Service, ServiceSpec, Services, StartError, State, StopError, Stopped,
+        VolumeError, VolumeSpec,
+    };
 }

@@ -13,12 +13,9 @@ use knot_api::{
     CAUSALITY_HEADER,
     compat::{CODES, OLD_CAUSALITY_HEADER, ROUTES, Renamed, STARTS},
 };
+use knot_server_http::steps::Next;
+use knot_server_state::problem::{Code, Problem};
 use serde_json::{Map, Value};
-
-use crate::{
-    problem::{Code, Problem},
-    steps::Next,
-};
 
 /// Maximum size of a response that is translated, in bytes.
 const MAX_BODY_SIZE: usize = 1 << 20;

@@ -7,7 +7,7 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use crate::data::make_private;
+use knot_server_operations::data::make_private;
 
 /// Creates the link in the directory of `knot-server dev`, or replaces an old one. Returns the
 /// directory to add to `PATH`.

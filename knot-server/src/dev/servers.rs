@@ -10,6 +10,10 @@ use std::{
 };
 
 use knot_cli::eprintln;
+use knot_server_operations::{
+    config::{self, Config, Flags},
+    control::{self, Reply, Request, Status},
+};
 use rustix::process::{Pid, Signal, kill_process};
 use tokio::{
     process::{Child, ChildStdin, Command},
@@ -18,11 +22,7 @@ use tokio::{
 use tokio_util::sync::CancellationToken;
 
 use super::{Error, START_TIMEOUT, UpServer, ports::Ports};
-use crate::{
-    config::{self, Config, Flags},
-    control::{self, Reply, Request, Status},
-    node,
-};
+use crate::node;
 
 /// How often to ask a starting server for its status.
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
@@ -53,7 +53,7 @@ pub(super) fn configure(
          [quic]\nlisten = \"{quic}\"\nadvertise = \"{}\"\n\n[ssh]\nlisten = \"{ssh}\"\n\n[ports]\ndomain = \"localhost\"\n\n[spaces]\nstop_on_exit = true\nstop_grace_seconds = 3\n",
         on_loopback(quic)
     );
-    crate::data::make_private(&data).map_err(failed)?;
+    knot_server_operations::data::make_private(&data).map_err(failed)?;
     knot_core::file::replace(&file, text.as_bytes()).map_err(failed)?;
     Ok(Config::load(&flags)?)
 }

@@ -4,14 +4,12 @@
 use std::{pin::pin, time::Duration};
 
 use futures_util::future::join_all;
+use knot_server_monitoring::health::AddressState;
+use knot_server_operations::control::{Connected, EXCHANGE_TIMEOUT};
+use knot_server_state::app::cluster::server_id;
 use tokio::time::{sleep, timeout};
 
 use super::Node;
-use crate::{
-    app::cluster::server_id,
-    control::{Connected, EXCHANGE_TIMEOUT},
-    health::AddressState,
-};
 
 /// How often to check the advertised address.
 const CHECK_INTERVAL: Duration = Duration::from_secs(15);
@@ -63,7 +61,7 @@ impl Node {
         let connect = |address: String| async move {
             let member = timeout(EXCHANGE_TIMEOUT, self.connect_to(&address)).await;
             let member = member.unwrap_or_else(|_| Err("it took too long: try again".to_owned()));
-            Connected { address, member }
+            Connected::new(address, member)
         };
         join_all(addresses.into_iter().map(connect)).await
     }

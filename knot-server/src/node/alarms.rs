@@ -4,18 +4,18 @@ use std::{collections::BTreeMap, time::Duration};
 
 use futures_util::future::join_all;
 use knot_core::{clock::Timestamp, model::Notifications};
-use knot_spaces::rendezvous;
-use tokio::time::{Instant, sleep, timeout};
-
-use super::Node;
-use crate::{
-    app::cluster::server_id,
+use knot_reconciler::rendezvous;
+use knot_server_monitoring::{
     health::{Finding, ServerOverview, Service, Vitals},
     notifications::{
         Channel, Message,
         alarms::{Alarms, Ledger, Observation},
     },
 };
+use knot_server_state::app::cluster::server_id;
+use tokio::time::{Instant, sleep, timeout};
+
+use super::Node;
 
 /// How often to look for problems.
 const CHECK_INTERVAL: Duration = Duration::from_secs(3);

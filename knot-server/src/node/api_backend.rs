@@ -17,10 +17,15 @@ use knot_core::{
     net::{AgentRoute, OpenError, OpenStreamError, RoutedStream},
     replica::CausalityToken,
 };
-use knot_spaces::{
+use knot_reconciler::{
     Engines,
     drivers::{self, Platform},
     home_queries::{HomeQuery, HomeQueryServer},
+};
+use knot_server_operations::config::join_line::Newcomer;
+use knot_server_state::app::{
+    AgentConnector, AgentReader, AgentWriter, ClusterControl, JoinTokenError, ReachError,
+    Reachability, agent_stream::AGENT_MISSING,
 };
 use tokio::{
     io::{AsyncRead, DuplexStream, ReadBuf},
@@ -32,13 +37,6 @@ use tokio_util::{sync::CancellationToken, task::AbortOnDropHandle};
 use super::{
     Node,
     peer_queries::{ask_home, fetch_asset, fetch_space, wait_for_members},
-};
-use crate::{
-    app::{
-        AgentConnector, AgentReader, AgentWriter, ClusterControl, JoinTokenError, ReachError,
-        Reachability, agent_stream::AGENT_MISSING,
-    },
-    config::join_line::Newcomer,
 };
 
 /// Opens streams to agents and sends queries to homes.

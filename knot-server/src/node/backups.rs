@@ -25,7 +25,8 @@ use knot_core::{
     net::ClusterStatus,
     replica::{Cut, Doc, Replica},
 };
-use knot_spaces::rendezvous;
+use knot_reconciler::rendezvous;
+use knot_server_operations::recovery::files;
 use tokio::{
     task::block_in_place,
     time::{Instant, sleep, timeout},
@@ -33,7 +34,6 @@ use tokio::{
 
 use self::turn::Turn;
 use super::Node;
-use crate::recovery::files;
 
 /// How often to check whether something is due.
 const TICK: Duration = Duration::from_millis(250);

@@ -1,7 +1,14 @@
-//! The server side of the [control protocol](crate::control).
+//! The server side of the [control protocol](knot_server_operations::control).
 
 use std::{io, os::unix::fs::PermissionsExt as _, path::Path, sync::Arc};
 
+use knot_server_operations::{
+    config::join_line::Newcomer,
+    control::{
+        ConnectRequest, EXCHANGE_TIMEOUT, Reply, Request, SOCKET_NAME, SetUpQuestion,
+        inventory::Question, read_line,
+    },
+};
 use serde::Serialize;
 use tokio::{
     io::AsyncWriteExt as _,
@@ -13,11 +20,6 @@ use tokio::{
 use tokio_util::sync::CancellationToken;
 
 use super::Node;
-use crate::config::join_line::Newcomer;
-use crate::control::{
-    ConnectRequest, EXCHANGE_TIMEOUT, Reply, Request, SOCKET_NAME, SetUpQuestion,
-    inventory::Question, read_line,
-};
 
 /// Maximum length of a request, in bytes.
 const MAX_REQUEST_LEN: u64 = 64 << 10;

@@ -12,6 +12,8 @@ use knot_core::{
     id::Id,
     model::{Server, Space},
 };
+use knot_server_monitoring::{health, metrics::METRICS};
+use knot_server_operations::control::Handover;
 use tokio::{
     sync::watch,
     time::{sleep, timeout},
@@ -19,7 +21,6 @@ use tokio::{
 use tokio_util::sync::CancellationToken;
 
 use super::{Node, peer_queries::has_caught_up};
-use crate::{control::Handover, health, metrics::METRICS};
 
 /// Exists from `knot-server drain` until its end. So a server that is killed in between does not
 /// return as ready.

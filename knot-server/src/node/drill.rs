@@ -36,7 +36,14 @@ use knot_core::{
     secrets::Keyring,
     with_causes,
 };
-use knot_spaces::Engines;
+use knot_reconciler::Engines;
+use knot_server_http::http::serve;
+use knot_server_monitoring::health::{Disk, Health};
+use knot_server_operations::{
+    control::inventory,
+    data,
+    recovery::{Error, Progress, open_backups, scratch::Scratch},
+};
 use rand::seq::IteratorRandom as _;
 use serde_json::json;
 use tokio::{net::TcpListener, time::sleep};
@@ -44,14 +51,7 @@ use tokio_util::{sync::CancellationToken, task::AbortOnDropHandle};
 use uuid::Uuid;
 
 use super::{Node, backups::drills::SCRATCH, monitor, operator, services};
-use crate::{
-    control::inventory,
-    data,
-    health::{Disk, Health},
-    http::serve,
-    recovery::{Error, Progress, open_backups, scratch::Scratch},
-    routes,
-};
+use crate::routes;
 
 /// Time limit for each request to the copy.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(60);

@@ -17,12 +17,13 @@ use knot_core::{
     replica::{CausalityToken, Changed, Replica},
     schema::Entity as _,
 };
+use knot_server_http::http::serve;
+use knot_server_monitoring::metrics::METRICS;
 use parking_lot::Mutex;
 use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
 
 use super::{Node, peer_queries::holds};
-use crate::{http::serve, metrics::METRICS};
 
 const OPEN_METRICS: &str = "application/openmetrics-text; version=1.0.0; charset=utf-8";
 /// How often to ask peers whether they hold this server's last edit.
@@ -34,7 +35,7 @@ type Unconfirmed = BTreeMap<ServerId, (CausalityToken, Instant)>;
 /// Runs until the future is dropped. If the address is in use, the server runs without metrics.
 pub(super) async fn run(node: Node) {
     let address = node.config.metrics_listen;
-    let listener = match crate::listen::bind(address) {
+    let listener = match knot_server_state::listen::bind(address) {
         Ok(listener) => listener,
         Err(error) => return tracing::warn!(%address, %error, "no metrics: change metrics.listen"),
     };

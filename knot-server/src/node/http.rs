@@ -5,21 +5,20 @@
 use std::{net::SocketAddr, os::fd::AsFd as _, time::Duration};
 
 use axum::Router;
+use knot_server_handlers::api;
+use knot_server_http::http::serve;
+use knot_server_monitoring::health::Health;
+use knot_server_operations::{
+    config::Config,
+    data::rebuild::Rebuild,
+    https::{self, Certificate},
+};
+use knot_server_state::{auth::Network, listen};
 use tokio::{net::TcpListener, task::JoinSet, time::sleep};
 use tokio_rustls::TlsAcceptor;
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
 
 use super::Error;
-use crate::{
-    api,
-    auth::Network,
-    config::Config,
-    data::rebuild::Rebuild,
-    health::Health,
-    http::serve,
-    https::{self, Certificate},
-    listen,
-};
 
 /// How often a starting server checks whether a rebuild has begun.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);

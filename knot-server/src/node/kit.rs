@@ -19,12 +19,11 @@ use knot_core::{
     replica::Replica,
     secrets::Keyring,
 };
-use uuid::Uuid;
-
-use crate::{
+use knot_server_operations::{
     data,
     recovery::{Error, scratch::Scratch},
 };
+use uuid::Uuid;
 
 type Passwords = BTreeMap<String, String>;
 

@@ -10,11 +10,12 @@ use knot_core::{
     model::{ObservedState, Space, SpaceStatus},
     replica::Replica,
 };
+use knot_drivers::Isolation;
+use knot_reconciler::drivers::{Driver, Instance, Platform};
+use knot_server_operations::{config::Config, data};
 use tokio::time::timeout;
 
 use super::enabled_drivers;
-use crate::{config::Config, data};
-use knot_spaces::drivers::{Driver, Instance, Isolation, Platform};
 
 /// How long an engine may take to list its instances, or to stop one once the stop grace is over.
 const ENGINE_TIMEOUT: Duration = Duration::from_secs(10);

@@ -3,10 +3,10 @@
 
 use std::{sync::Arc, time::Duration};
 
+use knot_server_operations::data;
 use tokio::{task::spawn_blocking, time::sleep};
 
 use super::{Error, Node};
-use crate::data;
 
 /// The pause between two attempts to open the database.
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);

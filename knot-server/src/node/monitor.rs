@@ -3,18 +3,16 @@
 use std::time::Duration;
 
 use knot_core::id::ServerId;
-use knot_spaces::freshness::Freshness;
+use knot_reconciler::freshness::Freshness;
+use knot_server_http::html::assets;
+use knot_server_monitoring::health::{
+    Contact, CpuHistory, Debounce, Disk, Fault, Overview, Readiness, ServerOverview, Vitals,
+};
+use knot_server_operations::data::StoreState;
 use tokio::time::{Instant, timeout};
 use tokio_util::task::AbortOnDropHandle;
 
 use super::{Node, drain::Phase};
-use crate::{
-    data::StoreState,
-    health::{
-        Contact, CpuHistory, Debounce, Disk, Fault, Overview, Readiness, ServerOverview, Vitals,
-    },
-    html::assets,
-};
 
 /// How often to run the checks.
 const CHECK_INTERVAL: Duration = Duration::from_millis(250);

@@ -11,22 +11,25 @@ use knot_core::{
     replica::{Doc, Replica},
     secrets::{Removal, remove_server},
 };
+use knot_server_monitoring::{
+    activity::notes::object,
+    health::{SetUp, Step},
+};
+use knot_server_operations::{
+    config::{Config, DEFAULT_DATA_DIR, join_line::Newcomer},
+    control::{self, AdminAccess, Reply, Request, Status},
+    data, systemd,
+};
+use knot_server_rules::accounts;
+use knot_server_ssh::{self as ssh, host_key};
+use knot_server_state::{
+    app::left_on_drained,
+    auth::{self, NewToken},
+    names::users,
+};
 use rand::distr::{Alphanumeric, SampleString as _};
 
 use super::{Node, api_backend::REMOVED};
-use crate::{
-    accounts,
-    activity::notes::object,
-    app::left_on_drained,
-    auth::{self, NewToken},
-    config::{Config, DEFAULT_DATA_DIR, join_line::Newcomer},
-    control::{self, AdminAccess, Reply, Request, Status},
-    data,
-    health::{SetUp, Step},
-    names::users,
-    ssh::{self, host_key},
-    systemd,
-};
 
 /// How long a sign-in link for an operator is valid.
 pub(super) const SIGN_IN_LINK_TTL: Duration = Duration::from_secs(12 * 60 * 60);

@@ -4,9 +4,10 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use knot_core::{model::Provider, replica::Replica};
+use knot_server_monitoring::{health::Service, telemetry};
+use knot_server_rules::accounts::providers;
+use knot_server_state::app::App;
 use tokio::time::sleep;
-
-use crate::{accounts::providers, app::App, health::Service, telemetry};
 
 /// How often to read the configuration of each provider.
 const PROVIDER_INTERVAL: Duration = Duration::from_secs(60);

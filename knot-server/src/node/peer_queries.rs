@@ -17,7 +17,14 @@ use knot_core::{
     schema::Entity as _,
     wire::{self, MAX_PEER_FRAME, MAX_UNAUTHENTICATED_FRAME},
 };
-use knot_spaces::home_queries::{HomeQuery, HomeQueryServer};
+use knot_reconciler::home_queries::{HomeQuery, HomeQueryServer};
+use knot_server_http::html::assets;
+use knot_server_monitoring::{
+    activity::{LogQuery, LogReply, Peers},
+    health::Vitals,
+    telemetry::query_span,
+};
+use knot_server_state::app::AgentReader;
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 use tokio::{
     io::{AsyncBufReadExt as _, BufReader},
@@ -27,13 +34,6 @@ use tokio::{
 use tracing::{Instrument as _, Span};
 
 use super::Node;
-use crate::{
-    activity::{LogQuery, LogReply, Peers},
-    app::AgentReader,
-    health::Vitals,
-    html::assets,
-    telemetry::query_span,
-};
 
 /// How long a server may take to send its query, or to answer one with a single frame.
 const QUERY_TIMEOUT: Duration = Duration::from_secs(10);
@@ -47,10 +47,10 @@ const SEARCH_TIMEOUT: Duration = Duration::from_millis(500);
 /// The first frame of a stream between two servers.
 #[derive(Debug, Serialize, Deserialize)]
 enum PeerQuery {
-    /// Answered with a [`knot_spaces::home_queries::HomeReply`].
+    /// Answered with a [`knot_reconciler::home_queries::HomeReply`].
     Home(HomeQuery),
-    /// Answered with the files of a moving space. `knot_spaces` sends this variant itself.
-    Copy { request: knot_spaces::CopyRequest },
+    /// Answered with the files of a moving space. `knot_reconciler` sends this variant itself.
+    Copy { request: knot_reconciler::CopyRequest },
     /// Answered with a [`LogReply`].
     Log(LogQuery),
     /// Asks for the changes in a causality token. Answered with whether the server holds them, as

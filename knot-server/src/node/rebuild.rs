@@ -12,11 +12,11 @@ use knot_core::{
     replica::{EditError, Replica},
     store::sqlite::{IncompleteDocument, Salvaged},
 };
-use knot_spaces::freshness::Freshness;
+use knot_reconciler::freshness::Freshness;
+use knot_server_operations::data::{OpenError, members, rebuild::Rebuild};
 use tokio::time::sleep;
 
 use super::{Error, Node, setup::put_own_document};
-use crate::data::{OpenError, members, rebuild::Rebuild};
 
 /// How long to wait for the data of the peers before asking them again.
 const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(30);

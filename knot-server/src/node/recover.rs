@@ -13,8 +13,7 @@ use knot_core::{
         removed_servers, sole_survivor,
     },
 };
-
-use crate::{
+use knot_server_operations::{
     config::Config,
     data::{self, removal_marker},
 };
@@ -124,7 +123,9 @@ mod tests {
     };
 
     use super::*;
-    use crate::{access::users, config::Flags, node};
+    use crate::node;
+    use knot_server_operations::config::Flags;
+    use knot_server_rules::accounts::users;
 
     async fn create_server(dir: &std::path::Path) -> Config {
         let flags = Flags {

@@ -5,13 +5,16 @@
 
 use std::{convert::Infallible, time::Duration};
 
-use knot_core::agent::stop_limit;
-use knot_core::net::{ClusterStatus, Terms};
-use knot_spaces::drivers::{Driver, Instance, Isolation};
+use knot_core::{
+    agent::stop_limit,
+    net::{ClusterStatus, Terms},
+};
+use knot_drivers::Isolation;
+use knot_reconciler::drivers::{Driver, Instance};
+use knot_server_operations::data::removal_marker;
 use tokio::time::timeout;
 
 use super::{End, Error, Node, enabled_drivers};
-use crate::data::removal_marker;
 
 /// How long an engine may take for one step, in addition to the stop grace.
 const ENGINE_TIMEOUT: Duration = Duration::from_secs(30);

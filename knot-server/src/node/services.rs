@@ -10,7 +10,12 @@ use knot_core::{
     net::identity::Identity,
     replica::{EditError, Replica},
 };
-use knot_spaces::Engines;
+use knot_reconciler::Engines;
+use knot_server_http::{ports, steps::before};
+use knot_server_monitoring::health;
+use knot_server_operations::{config::Config, data::members};
+use knot_server_ssh as ssh;
+use knot_server_state::app::{self, App};
 use tokio::task::{JoinHandle, JoinSet};
 use tokio_util::sync::CancellationToken;
 
@@ -18,14 +23,7 @@ use super::{
     Error, Node, Stop, addresses, alarms, api_backend, backups, enabled_drivers, http::Listeners,
     outside, peer_queries, storage,
 };
-use crate::{
-    app::{self, App},
-    compat,
-    config::Config,
-    data::members,
-    health, ports, routes, ssh,
-    steps::before,
-};
+use crate::{compat, routes};
 
 /// How long terminals, commands and SSH connections may take to end.
 const SESSION_TIMEOUT: Duration = Duration::from_secs(10);
@@ -37,7 +35,7 @@ pub(super) struct Services {
     app: App,
     listeners: Listeners,
     gateway: ssh::Gateway,
-    spaces: knot_spaces::Service,
+    spaces: knot_reconciler::Service,
     activity: (JoinHandle<()>, CancellationToken),
     _tasks: JoinSet<()>,
 }
@@ -64,8 +62,8 @@ impl Services {
         let (spaces, app) = spaces_and_app(node, engines);
 
         tasks.spawn(addresses::watch(node.clone()));
-        tasks.spawn(crate::spaces::order::follow(replica.clone()));
-        tasks.spawn(knot_spaces::secrets::remove_ended_consents(replica.clone()));
+        tasks.spawn(knot_server_rules::spaces::order::follow(replica.clone()));
+        tasks.spawn(knot_reconciler::secrets::remove_ended_consents(replica.clone()));
         tasks.spawn(storage::keep_reserve(node.clone()));
         tasks.spawn(alarms::run(node.clone()));
         tasks.spawn(outside::check_providers(app.clone()));
@@ -106,7 +104,7 @@ impl Services {
 }
 
 /// Starts the service that runs spaces, and returns it with the state of the API.
-pub(super) fn spaces_and_app(node: &Node, engines: Engines) -> (knot_spaces::Service, App) {
+pub(super) fn spaces_and_app(node: &Node, engines: Engines) -> (knot_reconciler::Service, App) {
     let Node { config, identity, replica, net, .. } = node;
     let backups = Repositories::new(
         net.keyring().clone(),
@@ -115,7 +113,7 @@ pub(super) fn spaces_and_app(node: &Node, engines: Engines) -> (knot_spaces::Ser
         config.data.join("backup-cache"),
     )
     .without_voided(identity);
-    let spaces = knot_spaces::Service::start(
+    let spaces = knot_reconciler::Service::start(
         config.spaces,
         &config.data,
         node.freshness.clone(),
@@ -131,7 +129,12 @@ pub(super) fn spaces_and_app(node: &Node, engines: Engines) -> (knot_spaces::Ser
     (spaces, app)
 }
 
-fn app(node: &Node, spaces: &knot_spaces::Service, engines: Engines, backups: Repositories) -> App {
+fn app(
+    node: &Node,
+    spaces: &knot_reconciler::Service,
+    engines: Engines,
+    backups: Repositories,
+) -> App {
     let config = &node.config;
     let app = App::new(app::Parts {
         replica: node.replica.clone(),

@@ -19,20 +19,20 @@ use knot_core::{
     replica::{EditError, Replica},
     secrets::{Keyring, SessionKeys},
 };
-use knot_spaces::drivers::{Driver as _, Owner};
+use knot_reconciler::drivers::{Driver as _, Owner};
+use knot_server_monitoring::health::{SetUp, Step};
+use knot_server_operations::{
+    config::{self, Config, NewConfig},
+    data,
+};
+use knot_server_rules::accounts::users;
+use knot_server_ssh::host_key;
+use knot_server_state::auth;
 use tokio::time::{sleep, timeout};
 
 use super::{
     operator::{SIGN_IN_LINK_TTL, new_password},
     samples,
-};
-use crate::{
-    accounts::users,
-    auth,
-    config::{self, Config, NewConfig},
-    data,
-    health::{SetUp, Step},
-    ssh::host_key,
 };
 
 /// How long a new server waits for its own document, and then for the rest of the data.

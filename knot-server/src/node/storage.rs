@@ -8,23 +8,24 @@ use axum::{
     http::Method,
     response::{IntoResponse as _, Response},
 };
-use parking_lot::Mutex;
-use tokio::{task::spawn_blocking, time::sleep};
-
-use super::Node;
-use crate::{
-    access::Caller,
-    app::App,
+use knot_server_http::{http::body, steps::Next};
+use knot_server_monitoring::health::{Disk, Fault};
+use knot_server_operations::{
     config::StoreLocation,
     data::{
         StoreState,
         reserve::{Purpose, Reserve},
     },
-    health::{Disk, Fault},
-    http::body,
-    problem::{Code, NotWritable, Problem},
-    steps::Next,
 };
+use knot_server_state::{
+    access::Caller,
+    app::App,
+    problem::{Code, NotWritable, Problem},
+};
+use parking_lot::Mutex;
+use tokio::{task::spawn_blocking, time::sleep};
+
+use super::Node;
 
 /// How often to check the reserve. A failed commit shows for up to a second.
 const CHECK_INTERVAL: Duration = Duration::from_millis(250);

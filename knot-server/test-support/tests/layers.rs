@@ -1,5 +1,5 @@
 //! The modules directly below the `src/` of each crate form layers: they import each other in one direction only. So do
-//! the submodules of each of them. So a newcomer can read a crate from the bottom up, and a part can be moved into a
+//! the submodules of each module, at every level. So a newcomer can read a crate from the bottom up, and a part can be moved into a
 //! crate of its own.
 
 #![allow(clippy::unwrap_used, clippy::panic, reason = "a test fails by panicking")]
@@ -22,7 +22,7 @@ type Graph = BTreeMap<String, BTreeMap<String, PathBuf>>;
 type Parts = Vec<String>;
 
 /// The crates that the code map in `architecture.md` lists completely, with their directories.
-const MAPPED: [(&str, &str); 9] = [
+const MAPPED: [(&str, &str); 17] = [
     ("knot-input", "knot-core/input"),
     ("knot-protocol", "knot-core/protocol"),
     ("knot-core", "knot-core"),
@@ -30,12 +30,25 @@ const MAPPED: [(&str, &str); 9] = [
     ("knot-agent", "knot-agent"),
     ("knot-backups", "knot-server/backups"),
     ("knot-devcontainer", "knot-server/devcontainer"),
-    ("knot-spaces", "knot-server/spaces"),
+    ("knot-templates", "knot-server/spaces/templates"),
+    ("knot-reconciler", "knot-server/spaces/reconciler"),
+    ("knot-drivers", "knot-server/spaces/drivers"),
+    ("knot-server-monitoring", "knot-server/monitoring"),
+    ("knot-server-state", "knot-server/state"),
+    ("knot-server-rules", "knot-server/rules"),
+    ("knot-server-http", "knot-server/http"),
+    ("knot-server-operations", "knot-server/operations"),
+    ("knot-server-handlers", "knot-server/handlers"),
     ("knot-server", "knot-server"),
 ];
-/// The crates with a module for each resource or command, which the code map does not list.
-const UNMAPPED: [(&str, &str); 2] =
-    [("knot-api", "knot-server/api"), ("knot-cli", "knot-server/cli")];
+/// The crates with a module for each resource, page, command or part of a protocol. The code map does not list these.
+const UNMAPPED: [(&str, &str); 5] = [
+    ("knot-api", "knot-server/api"),
+    ("knot-cli", "knot-server/cli"),
+    ("knot-server-pages", "knot-server/pages"),
+    ("knot-server-ssh", "knot-server/ssh"),
+    ("knot-server-views", "knot-server/views"),
+];
 
 /// The modules whose submodules may import each other. Documents refer to each other by typed ids, in both directions.
 const INTERWOVEN: [(&str, &str); 1] = [("knot-core", "model")];
@@ -67,11 +80,13 @@ fn modules_form_layers() {
     for (name, directory) in MAPPED.into_iter().chain(UNMAPPED) {
         let files = read_crate(directory);
         assert!(graph(&files, &[]).len() > 1, "no modules in {directory}");
-        let first_level: BTreeSet<_> = files.keys().map(|module| module.first().unwrap()).collect();
-        let parents =
-            first_level.into_iter().filter(|parent| !INTERWOVEN.contains(&(name, parent)));
-        for parent in parents.map(|parent| vec![parent.clone()]).chain([Vec::new()]) {
-            if let Some(circle) = circle(&graph(&files, &parent)) {
+        let parents: BTreeSet<_> =
+            files.keys().filter_map(|module| Some(module.split_last()?.1)).collect();
+        for parent in parents {
+            if INTERWOVEN.contains(&(name, &parent.join("/"))) {
+                continue;
+            }
+            if let Some(circle) = circle(&graph(&files, parent)) {
                 circles += &format!("in {name}/{}:\n{circle}", parent.join("/"));
             }
         }
@@ -114,6 +129,8 @@ fn read_crate(directory: &str) -> BTreeMap<Parts, Source> {
     let source = workspace().join(directory).join("src");
     let modules = modules(&source).filter(|(module, _)| module != COMPAT);
     let mut paths: Vec<_> = modules.map(|(_, path)| path).collect();
+    // For the names that the root imports.
+    paths.push(source.join("lib.rs"));
     let mut files = BTreeMap::new();
     while let Some(path) = paths.pop() {
         if path.file_stem().is_some_and(|name| name == "tests") {
@@ -166,7 +183,8 @@ impl Source {
     /// Reads the text of a file. `path` begins below `src/`.
     fn parse(path: &Path, text: &str) -> Self {
         let module = path.with_extension("");
-        let module = module.iter().map(|part| part.to_str().unwrap().to_owned()).collect();
+        let module = module.iter().filter(|_| path != Path::new("lib.rs"));
+        let module = module.map(|part| part.to_str().unwrap().to_owned()).collect();
         let file = syn::parse_file(text).unwrap();
         let children = file.items.iter().filter_map(|item| match item {
             Item::Mod(child) => Some(child.ident.to_string()),
@@ -242,14 +260,15 @@ fn is_test(attribute: &Attribute) -> bool {
         && attribute.parse_args::<Ident>().is_ok_and(|condition| condition == "test")
 }
 
-/// Removes modules that import nothing any more, until none is left or only circles are. Returns the imports of these.
+/// Removes modules that import nothing, or that nothing imports, until at most circles are left. Returns their imports.
 fn circle(graph: &Graph) -> Option<String> {
     let mut left = graph.clone();
     loop {
         let names: BTreeSet<_> = left.keys().cloned().collect();
         left.values_mut().for_each(|imports| imports.retain(|import, _| names.contains(import)));
         let before = left.len();
-        left.retain(|_, imports| !imports.is_empty());
+        let imported: BTreeSet<_> = left.values().flat_map(BTreeMap::keys).cloned().collect();
+        left.retain(|module, imports| !imports.is_empty() && imported.contains(module));
         if left.is_empty() {
             return None;
         }

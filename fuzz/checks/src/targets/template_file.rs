@@ -1,11 +1,10 @@
 //! Template files, with their comments, rules and expressions.
 
 use knot_core::model::Template;
-
-use crate::{problem, render, template_file};
+use knot_templates::{render, template_file};
 
 /// An error points at a line of the file, or at its end.
-fn check_error(text: &str, problem: &problem::Problem) {
+fn check_error(text: &str, problem: &template_file::InvalidFile) {
     assert!(!problem.detail.is_empty());
     if let Some(location) = &problem.location {
         let lines = text.split(['\n', '\r']).count() as u64;

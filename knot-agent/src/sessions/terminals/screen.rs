@@ -5,6 +5,7 @@
 
 mod colours;
 mod extra_state;
+mod pending;
 mod print;
 mod switch;
 
@@ -292,6 +293,11 @@ fn draw_screen(out: &mut String, screen: &vt100::Screen, extra: &ExtraState) {
         out.push_str(&screen.cursor_state_formatted());
     }
     out.push_str(&screen.attributes_formatted());
+}
+
+/// Parses a number in a sequence.
+fn number(text: &[u8]) -> Option<u16> {
+    std::str::from_utf8(text).ok()?.parse().ok()
 }
 
 #[cfg(test)]

@@ -1,4 +1,4 @@
-//! The inputs of the core, and the effects of a step.
+//! The inputs of the core.
 
 use std::time::Duration;
 
@@ -60,15 +60,4 @@ pub(crate) enum Input {
     Missed(ServerId),
     /// Time has passed. Carries the current wall-clock time.
     Tick(Timestamp),
-}
-
-/// Actions for the caller after a step.
-#[derive(Debug, Default)]
-pub(crate) struct Effects {
-    /// Messages to send, each with its receivers.
-    pub(crate) sends: Vec<(Vec<ServerId>, Message)>,
-    /// Peers that violated the protocol, with the reason. Their links must be closed.
-    pub(crate) violators: Vec<(ServerId, String)>,
-    /// When the core next needs the time, if that is before the next tick.
-    pub(crate) wake: Option<Duration>,
 }

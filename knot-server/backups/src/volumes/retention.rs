@@ -10,7 +10,7 @@ use std::{
 
 use knot_core::{
     clock::Timestamp,
-    model::{BackupReason, Snapshot, SnapshotRef},
+    model::{BACKUP_RULES, BackupReason, Snapshot, SnapshotRef},
 };
 
 /// The time between marking a snapshot and removing it.
@@ -43,11 +43,12 @@ impl Rule {
 
     /// Returns the rule's name in templates.
     pub fn name(self) -> &'static str {
+        let [last, days, weeks, months] = BACKUP_RULES;
         match self {
-            Self::Last => "last",
-            Self::Days => "days",
-            Self::Weeks => "weeks",
-            Self::Months => "months",
+            Self::Last => last,
+            Self::Days => days,
+            Self::Weeks => weeks,
+            Self::Months => months,
         }
     }
 

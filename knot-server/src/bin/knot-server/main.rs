@@ -18,6 +18,7 @@ mod set_up;
 use std::{ffi::c_long, io, path::PathBuf, process::ExitCode, time::Duration};
 
 use clap::{CommandFactory as _, FromArgMatches as _, Parser, Subcommand};
+use knot_drivers::launcher;
 use knot_input::duration;
 use knot_server::{
     config::{Config, DEFAULT_DATA_DIR, Flags, Host},
@@ -25,7 +26,6 @@ use knot_server::{
     dev, node,
     telemetry::{LogFormat, Telemetry},
 };
-use knot_spaces::drivers::launcher;
 use tokio::runtime::Runtime;
 
 use self::commands::{

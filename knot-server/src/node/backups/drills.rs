@@ -4,16 +4,16 @@ use std::{io, process::Stdio, time::Duration};
 
 use knot_backups::cuts::status::{Drill, Drills, Published as _};
 use knot_core::{clock::Timestamp, model::BackupSettings, replica::Replica};
-use knot_spaces::drivers::launcher::THIS_PROGRAM;
+use knot_drivers::launcher::THIS_PROGRAM;
+use knot_server_monitoring::{backups::fulfilled_drill_request, health::BackupHealth};
+use knot_server_operations::recovery::scratch::Scratch;
 use tokio::{
     process::Command,
     task::block_in_place,
     time::{sleep, timeout},
 };
 
-use crate::{
-    backups::fulfilled_drill_request, health::BackupHealth, node::Node, recovery::scratch::Scratch,
-};
+use crate::node::Node;
 
 /// The first drill waits this long, so that there are volume backups to test.
 const FIRST_DELAY: Duration = Duration::from_secs(10 * 60);

@@ -16,10 +16,10 @@ use knot_core::{
     model::{BackupSettings, Server},
     replica::Cut,
 };
+use knot_server_monitoring::notifications;
 use tokio::{task::JoinSet, time::Instant};
 
 use super::{Node, Setup, drills};
-use crate::notifications;
 
 /// After a failed base, the next attempt waits for this many logs.
 const LOGS_BEFORE_RETRY: u64 = 10;

@@ -1,15 +1,15 @@
 //! Sets the metrics that describe a current state, right before a scrape.
 
 use knot_core::{id::ServerId, replica::Statistics};
-use knot_spaces::tally::Tally;
-
-use super::Unconfirmed;
-use crate::{
-    data::rebuild::FILES,
+use knot_reconciler::tally::Tally;
+use knot_server_monitoring::{
     health::{BackupHealth, Check, Contact, Disk, Overview, ServerOverview},
     metrics::METRICS,
-    node::Node,
 };
+use knot_server_operations::data::rebuild::FILES;
+
+use super::Unconfirmed;
+use crate::node::Node;
 
 pub(super) fn all(node: &Node, unconfirmed: &Unconfirmed) {
     let (overview, statistics) = (node.overview(), node.replica.statistics());

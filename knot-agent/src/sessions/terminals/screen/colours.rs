@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use super::extra_state::number;
+use super::number;
 
 /// Maximum length of a colour, in bytes.
 const MAX_COLOUR_LEN: usize = 40;

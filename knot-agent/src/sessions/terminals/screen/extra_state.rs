@@ -14,7 +14,8 @@ use knot_protocol::agent::escape_sequences::Piece;
 use super::{
     MAX_COLUMNS, Scrollback,
     colours::{self, Palette},
-    print::{clear_pending_wrap, clear_unreproducible_wrap, incomplete_character},
+    number,
+    pending::{clear_pending_wrap, clear_unreproducible_wrap, incomplete_character},
 };
 
 /// Private modes to track here. They are off by default, except autowrap: reversed colours (5),
@@ -412,9 +413,4 @@ fn set_keys(keys: &mut Vec<u8>, mark: u8, settings: &[u8]) {
 fn column(parser: &Parser) -> u16 {
     let screen = parser.screen();
     screen.cursor_position().1.min(screen.size().1.get() - 1)
-}
-
-/// Parses a number in a sequence.
-pub(super) fn number(text: &[u8]) -> Option<u16> {
-    std::str::from_utf8(text).ok()?.parse().ok()
 }

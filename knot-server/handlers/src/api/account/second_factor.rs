@@ -1,0 +1,66 @@
+//! Setting up and removing the caller's second factor.
+
+use axum::{
+    Json,
+    extract::State,
+    http::StatusCode,
+    response::{IntoResponse as _, Response},
+};
+use knot_api::{ConfirmSecondFactor, RecoveryCodes, SetUpSecondFactor};
+use knot_server_http::http::{body::Body, causality::WithToken, session::with_session};
+use knot_server_rules::accounts::{attempts::ClientInfo, authenticator};
+use knot_server_state::{access::Caller, app::App, problem::Problem};
+
+/// Sets up an authenticator app as the caller's second factor.
+///
+/// From then on, signing in requires a code. A browser gets a new session, which counts as one with a
+/// second factor. If that gives the caller administrative permissions, the current session must have
+/// begun with a link from an admin: otherwise, a stolen password would suffice.
+#[utoipa::path(
+    put, path = "/me/second-factor", tag = "account", request_body = SetUpSecondFactor,
+    responses((status = 200, body = RecoveryCodes))
+)]
+pub(in crate::api) async fn set_up(
+    State(app): State<App>,
+    caller: Caller,
+    client: ClientInfo,
+    Body(SetUpSecondFactor { secret, code }): Body<SetUpSecondFactor>,
+) -> Result<Response, Problem> {
+    let (codes, committed, renewed) =
+        authenticator::set_up(&app, &caller, &client, &secret, &code).await?;
+    match renewed {
+        Some(proven) => with_session(&app, &proven, &client, Json(codes)).await,
+        None => Ok(caller.answer(Json(codes), &committed.token()).into_response()),
+    }
+}
+
+/// Removes the caller's second factor. Roles that require one then count only in sessions that began
+/// with it, and in their API tokens and SSH keys.
+#[utoipa::path(
+    post, path = "/me/second-factor/remove", tag = "account", request_body = ConfirmSecondFactor,
+    responses((status = 204))
+)]
+pub(in crate::api) async fn remove(
+    State(app): State<App>,
+    caller: Caller,
+    client: ClientInfo,
+    Body(ConfirmSecondFactor { code }): Body<ConfirmSecondFactor>,
+) -> Result<WithToken<StatusCode>, Problem> {
+    let committed = authenticator::remove(&app, &caller, &client, &code).await?;
+    Ok(caller.answer(StatusCode::NO_CONTENT, &committed.token()))
+}
+
+/// Replaces the caller's recovery codes.
+#[utoipa::path(
+    post, path = "/me/second-factor/recovery-codes", tag = "account",
+    request_body = ConfirmSecondFactor, responses((status = 200, body = RecoveryCodes))
+)]
+pub(in crate::api) async fn renew_codes(
+    State(app): State<App>,
+    caller: Caller,
+    client: ClientInfo,
+    Body(ConfirmSecondFactor { code }): Body<ConfirmSecondFactor>,
+) -> Result<WithToken<Json<RecoveryCodes>>, Problem> {
+    let (codes, committed) = authenticator::renew_codes(&app, &caller, &client, &code).await?;
+    Ok(caller.answer(Json(codes), &committed.token()))
+}

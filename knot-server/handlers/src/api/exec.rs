@@ -1,0 +1,302 @@
+//! Runs commands and shells: connects a WebSocket to one session of a space's agent.
+//!
+//! The bridge buffers at most one message and a few frames in each direction, so a slow reader
+//! slows down the writer at the other end. It ends with the command, with either connection, when
+//! the caller loses access, or when this server drains. If the client is still connected, the last
+//! message says why.
+
+use axum::{
+    extract::{
+        State,
+        ws::{CloseFrame, Message, WebSocket, close_code},
+    },
+    response::Response,
+};
+use bytes::{BufMut as _, Bytes, BytesMut};
+use futures_util::{
+    SinkExt as _, StreamExt as _,
+    stream::{SplitSink, SplitStream},
+};
+use knot_api::exec::{ClientMessage, ERROR_OUTPUT, OUTPUT, Open, ServerMessage};
+use knot_core::{
+    agent::{self, FromAgent, MAX_CHUNK, ToAgent},
+    model,
+    replica::Doc,
+    wire::{self, MAX_AGENT_FRAME},
+};
+use knot_server_http::http::extract::PathParam;
+use knot_server_state::{
+    access::{self, Caller, Feature, Lookup},
+    app::{AgentReader, AgentWriter, App, ReachError},
+    problem::{Code, Problem},
+};
+use tokio::{sync::mpsc, time::timeout};
+use tokio_util::task::AbortOnDropHandle;
+
+use super::websocket::{
+    ACCESS_REVOKED, CLOSE_TIMEOUT, ClientActivity, FRAME_QUEUE_CAPACITY, MAX_MESSAGE, OPEN_TIMEOUT,
+    PING_INTERVAL, Upgrade, client_idle, ended, read_frames,
+};
+
+type Sink = SplitSink<WebSocket, Message>;
+type Stream = SplitStream<WebSocket>;
+
+/// Runs a command, or a shell, in a space, over a WebSocket.
+///
+/// The client's first message is an `Open`, as text. After that, its binary messages are standard
+/// input, and its text messages are `ClientMessage`s. Each binary message from the server starts
+/// with a byte that names the stream, 1 for stdout and 2 for stderr; the rest is data. The server's
+/// last message is its only text message, a `ServerMessage`.
+#[utoipa::path(
+    get, path = "/spaces/{space}/exec", tag = "spaces", responses((status = 101)),
+    params(("space" = String, Path, description = "The space's name or id."))
+)]
+pub(super) async fn exec(
+    State(app): State<App>,
+    caller: Caller,
+    PathParam(key): PathParam,
+    upgrade: Upgrade,
+) -> Result<Response, Problem> {
+    let found = Lookup::new(&app).find_to_enter(&caller, &key)?;
+    let space = found.id();
+    app.refuse_if_draining()?;
+    let opened = timeout(OPEN_TIMEOUT, app.reach.open(space)).await;
+    let opened =
+        opened.unwrap_or_else(|_| Err(ReachError::Failed("it did not respond in time".to_owned())));
+    let (reader, writer) = opened.map_err(|error| {
+        let code = match error {
+            ReachError::NotRunning => Code::NotRunning,
+            _ => Code::AgentUnreachable,
+        };
+        Problem::new(code, error.to_string())
+    })?;
+    tracing::info!(%space, user = %caller.user, "command session opened");
+    let sessions = app.sessions.clone();
+    Ok(upgrade.limited(MAX_MESSAGE).on_upgrade(move |socket| {
+        sessions.track_future(async move {
+            let bridge = Bridge { app, caller, space: found };
+            bridge.run(socket, reader, writer).await;
+            tracing::info!(%space, "command session ended");
+        })
+    }))
+}
+
+struct Bridge {
+    app: App,
+    caller: Caller,
+    space: Doc<model::Space>,
+}
+
+/// Why a bridge ends before the command does.
+enum End {
+    /// The client closed the connection or no longer responds.
+    Client,
+    /// Something else ended it; the client receives this message.
+    Failed(String),
+}
+
+impl Bridge {
+    /// Runs the bridge until the command, a connection or the caller's access ends.
+    async fn run(self, mut socket: WebSocket, reader: AgentReader, mut writer: AgentWriter) {
+        let run = match receive_command(&mut socket).await {
+            Ok(run) => self.check_features(&run).await.map(|()| run),
+            Err(why) => Err(why),
+        };
+        let run = match run {
+            Ok(run) => run,
+            Err(why) => {
+                let (sink, stream) = socket.split();
+                return close(sink, stream, ServerMessage::Failed(why)).await;
+            }
+        };
+        let (mut sink, mut stream) = socket.split();
+        let activity = ClientActivity::default();
+        let last = {
+            let input = copy_input(&mut stream, &mut writer, run, &activity);
+            let output = self.copy_output(&mut sink, reader, &activity);
+            let revoked = async {
+                tokio::select! {
+                    reason = self.app.drained() => End::Failed(reason.message().to_owned()),
+                    () = self.caller.access_revoked(&self.app, self.space.id()) =>
+                        End::Failed(ACCESS_REVOKED.to_owned()),
+                    () = client_idle(&activity) => End::Client,
+                }
+            };
+            tokio::pin!(revoked);
+            tokio::select! {
+                last = output => match last {
+                    // The connection to the agent may break first, and its reason arrive a moment
+                    // later.
+                    Err(End::Failed(why)) => {
+                        let reason = timeout(CLOSE_TIMEOUT, &mut revoked).await;
+                        Err(reason.unwrap_or(End::Failed(why)))
+                    }
+                    last => last,
+                },
+                end = input => Err(end),
+                end = &mut revoked => Err(end),
+            }
+        };
+        // If the stream ends before the command, the agent closes its pipes or its terminal.
+        drop(writer);
+        match last {
+            Ok(last) => close(sink, stream, last).await,
+            Err(End::Failed(why)) => close(sink, stream, ServerMessage::Failed(why)).await,
+            Err(End::Client) => {}
+        }
+    }
+
+    /// Returns an error if the space's template disables commands, or terminals.
+    async fn check_features(&self, run: &agent::CommandSpec) -> Result<(), String> {
+        let feature = if run.terminal.is_some() { Feature::Terminal } else { Feature::Exec };
+        let allowed = access::check_feature(&self.app.replica, &self.space, feature).await;
+        allowed.map_err(|disabled| disabled.to_string())
+    }
+
+    /// Copies output from the agent to the client, until the command ends.
+    async fn copy_output(
+        &self,
+        sink: &mut Sink,
+        reader: AgentReader,
+        activity: &ClientActivity,
+    ) -> Result<ServerMessage, End> {
+        let (frames, mut read) = mpsc::channel(FRAME_QUEUE_CAPACITY);
+        let _reader = AbortOnDropHandle::new(tokio::spawn(read_frames(reader, frames)));
+        let mut pings = tokio::time::interval(PING_INTERVAL);
+        pings.tick().await;
+        loop {
+            let message = tokio::select! {
+                frame = read.recv() => match frame {
+                    Some(Ok(FromAgent::Stdout(data))) => binary(OUTPUT, &data),
+                    Some(Ok(FromAgent::Stderr(data))) => binary(ERROR_OUTPUT, &data),
+                    Some(Ok(FromAgent::Exit(exit))) => return Ok(ServerMessage::Exit(ended(exit))),
+                    Some(Ok(FromAgent::Failed(why))) => return Ok(ServerMessage::Failed(why)),
+                    Some(Err(error)) => return Err(agent_lost(&error.to_string())),
+                    None => return Err(agent_lost("the agent closed the stream")),
+                },
+                _ = pings.tick() => Message::Ping(Bytes::new()),
+            };
+            // A client that reads slowly cannot reply to pings it has not received yet.
+            let _blocked = activity.pause();
+            sink.send(message).await.map_err(|_| End::Client)?;
+        }
+    }
+}
+
+fn agent_lost(why: &str) -> End {
+    End::Failed(format!(
+        "lost the connection to the space's agent ({why}): the command may still be running"
+    ))
+}
+
+/// Waits for the client's first message, and returns the command in it.
+async fn receive_command(socket: &mut WebSocket) -> Result<agent::CommandSpec, String> {
+    let received = timeout(OPEN_TIMEOUT, async {
+        loop {
+            match socket.recv().await {
+                Some(Ok(Message::Ping(_) | Message::Pong(_))) => {}
+                other => return other,
+            }
+        }
+    });
+    let Ok(Some(Ok(Message::Text(text)))) = received.await else {
+        return Err("expected an `Open` as the first message, as text: nothing was run".to_owned());
+    };
+    let open: Open = serde_json::from_str(&text).map_err(|error| {
+        format!("the first message is not a valid `Open` ({error}): nothing was run")
+    })?;
+    let size = |size: knot_api::exec::TerminalSize| agent::TerminalSize {
+        columns: size.columns,
+        rows: size.rows,
+    };
+    let command = match open.command.is_empty() {
+        true => agent::Command::Login,
+        false => agent::Command::Program(open.command),
+    };
+    Ok(agent::CommandSpec {
+        command,
+        environment: open.environment,
+        directory: open.directory,
+        terminal: open.terminal.map(size),
+        ..agent::CommandSpec::default()
+    })
+}
+
+/// Copies input from the client to the agent. After a failed write, it only waits for the client to
+/// disconnect: the agent's last message may still be on its way to the client.
+async fn copy_input(
+    stream: &mut Stream,
+    writer: &mut AgentWriter,
+    run: agent::CommandSpec,
+    activity: &ClientActivity,
+) -> End {
+    let mut written = wire::write_frame(writer, &agent::Open::Exec(run), MAX_AGENT_FRAME).await;
+    if let Err(wire::Error::TooLong { limit, .. }) = written {
+        return End::Failed(format!(
+            "the command and its environment exceed {limit} bytes: nothing was run"
+        ));
+    }
+    loop {
+        let message = match stream.next().await {
+            Some(Ok(message)) => message,
+            Some(Err(_)) | None => return End::Client,
+        };
+        activity.touch();
+        let frames = match message {
+            Message::Binary(data) => chunks(data),
+            Message::Text(text) => match serde_json::from_str(&text) {
+                Ok(message) => to_frame(message).into_iter().collect(),
+                Err(error) => return End::Failed(format!("invalid `ClientMessage`: {error}")),
+            },
+            Message::Close(_) => return End::Client,
+            Message::Ping(_) | Message::Pong(_) => continue,
+        };
+        let _blocked = activity.pause();
+        for frame in frames {
+            if written.is_ok() {
+                written = wire::write_frame(writer, &frame, MAX_AGENT_FRAME).await;
+            }
+        }
+    }
+}
+
+fn chunks(mut data: Bytes) -> Vec<ToAgent> {
+    let mut frames = Vec::new();
+    while !data.is_empty() {
+        frames.push(ToAgent::Stdin(data.split_to(data.len().min(MAX_CHUNK))));
+    }
+    frames
+}
+
+fn to_frame(message: ClientMessage) -> Option<ToAgent> {
+    match message {
+        ClientMessage::EndOfInput(end) => end.then_some(ToAgent::StdinEof),
+        ClientMessage::Resize(size) => {
+            Some(ToAgent::Resize(agent::TerminalSize { columns: size.columns, rows: size.rows }))
+        }
+        ClientMessage::Signal(number) => Some(ToAgent::Signal(number)),
+    }
+}
+
+fn binary(stream: u8, data: &[u8]) -> Message {
+    let mut bytes = BytesMut::with_capacity(1 + data.len());
+    bytes.put_u8(stream);
+    bytes.put_slice(data);
+    Message::Binary(bytes.freeze())
+}
+
+/// Sends the last message, and waits until the client has closed its end: dropping a connection
+/// with unread bytes may lose the message.
+async fn close(mut sink: Sink, mut stream: Stream, last: ServerMessage) {
+    let text = serde_json::to_string(&last).unwrap_or_default();
+    let frame = CloseFrame { code: close_code::NORMAL, reason: "ended".into() };
+    let closed = async {
+        sink.send(Message::Text(text.into())).await.ok()?;
+        sink.send(Message::Close(Some(frame))).await.ok()?;
+        while let Some(Ok(_)) = stream.next().await {}
+        Some(())
+    };
+    if timeout(CLOSE_TIMEOUT, closed).await.is_err() {
+        tracing::debug!("a client did not close its connection in time");
+    }
+}

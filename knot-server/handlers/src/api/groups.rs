@@ -1,0 +1,139 @@
+//! Groups of users. Templates can be restricted to groups, and groups can have roles.
+
+use axum::{Json, extract::State, http::StatusCode, response::Response};
+use knot_api::{CreateGroup, Group, Groups};
+use knot_core::{
+    model::{self, User},
+    replica::Committed,
+};
+use knot_server_http::http::{
+    body::Body,
+    causality::{WithToken, document_token, recent, tombstone_token},
+    extract::PathParam,
+    list::ListQuery,
+};
+use knot_server_rules::accounts::groups;
+use knot_server_state::{access::Caller, app::App, problem::Problem};
+use knot_server_views::groups::{all, show};
+
+type GroupResult = Result<WithToken<Json<Group>>, Problem>;
+
+/// Lists the groups that the caller may see.
+#[utoipa::path(get, path = "/groups", tag = "groups", responses((status = 200, body = Groups)))]
+pub(super) async fn list(
+    State(app): State<App>,
+    caller: Caller,
+    query: ListQuery,
+) -> Result<WithToken<Response>, Problem> {
+    let groups = all(&app, &caller);
+    let mut token = recent::<model::Group>(&app.replica, |_| true);
+    token.extend(&recent::<User>(&app.replica, |_| true));
+    query.answer(&caller, &Groups { groups }, &token)
+}
+
+/// Creates a group. Requires the permission `users`, and all permissions of the group's roles.
+#[utoipa::path(
+    post, path = "/groups", tag = "groups", request_body = CreateGroup,
+    responses((status = 201, body = Group))
+)]
+pub(super) async fn create(
+    State(app): State<App>,
+    caller: Caller,
+    Body(wanted): Body<CreateGroup>,
+) -> Result<WithToken<(StatusCode, Json<Group>)>, Problem> {
+    let group = groups::create(&app, &caller, wanted).await?;
+    let shown = show(&app, &group);
+    Ok(caller.answer((StatusCode::CREATED, Json(shown)), &document_token(&group)))
+}
+
+/// Deletes a group, if no template is restricted to it. Requires the permission `users`, and all
+/// permissions of the group's roles.
+#[utoipa::path(
+    delete, path = "/groups/{group}", tag = "groups", responses((status = 204)),
+    params(("group" = String, Path, description = "The group's name."))
+)]
+pub(super) async fn delete(
+    State(app): State<App>,
+    caller: Caller,
+    PathParam(name): PathParam,
+) -> Result<WithToken<StatusCode>, Problem> {
+    let group = groups::delete(&app, &caller, &name).await?;
+    Ok(caller.answer(StatusCode::NO_CONTENT, &tombstone_token(group.into())))
+}
+
+/// Adds a user to a group. Requires the permission `users`, and all permissions of the group's roles.
+#[utoipa::path(
+    put, path = "/groups/{group}/members/{user}", tag = "groups",
+    responses((status = 200, body = Group)),
+    params(
+        ("group" = String, Path, description = "The group's name."),
+        ("user" = String, Path, description = "The user's name or id."),
+    )
+)]
+pub(super) async fn add(
+    State(app): State<App>,
+    caller: Caller,
+    PathParam((group, user)): PathParam<(String, String)>,
+) -> GroupResult {
+    respond(&app, &caller, &groups::add(&app, &caller, &group, &user).await?)
+}
+
+/// Removes a user from a group. Requires the permission `users`, and all permissions of the group's
+/// roles.
+#[utoipa::path(
+    delete, path = "/groups/{group}/members/{user}", tag = "groups",
+    responses((status = 200, body = Group)),
+    params(
+        ("group" = String, Path, description = "The group's name."),
+        ("user" = String, Path, description = "The user's name or id."),
+    )
+)]
+pub(super) async fn remove(
+    State(app): State<App>,
+    caller: Caller,
+    PathParam((group, user)): PathParam<(String, String)>,
+) -> GroupResult {
+    respond(&app, &caller, &groups::remove(&app, &caller, &group, &user).await?)
+}
+
+/// Gives a role to all members of a group. Requires the permission `users`, and all permissions of
+/// this role and the group's others.
+#[utoipa::path(
+    put, path = "/groups/{group}/roles/{role}", tag = "groups",
+    responses((status = 200, body = Group)),
+    params(
+        ("group" = String, Path, description = "The group's name."),
+        ("role" = String, Path, description = "The role's name."),
+    )
+)]
+pub(super) async fn grant(
+    State(app): State<App>,
+    caller: Caller,
+    PathParam((group, role)): PathParam<(String, String)>,
+) -> GroupResult {
+    respond(&app, &caller, &groups::grant(&app, &caller, &group, &role).await?)
+}
+
+/// Takes a role from a group. Requires the permission `users`, and all permissions of the group's
+/// roles.
+#[utoipa::path(
+    delete, path = "/groups/{group}/roles/{role}", tag = "groups",
+    responses((status = 200, body = Group)),
+    params(
+        ("group" = String, Path, description = "The group's name."),
+        ("role" = String, Path, description = "The role's name."),
+    )
+)]
+pub(super) async fn revoke(
+    State(app): State<App>,
+    caller: Caller,
+    PathParam((group, role)): PathParam<(String, String)>,
+) -> GroupResult {
+    respond(&app, &caller, &groups::revoke(&app, &caller, &group, &role).await?)
+}
+
+/// Returns the response to a change of a group, with the group's new state.
+fn respond(app: &App, caller: &Caller, committed: &Committed<model::Group>) -> GroupResult {
+    let group = app.replica.get(committed.id).ok_or_else(Problem::internal)?;
+    Ok(caller.answer(Json(show(app, &group)), &committed.token()))
+}

@@ -1,0 +1,184 @@
+//! Ports of spaces: who may open them over HTTP, connections to them, and forwards between spaces.
+
+#![allow(unused_qualifications, reason = "utoipa's macro produces them for handlers with a query")]
+
+use axum::{extract::State, http::StatusCode, response::Response};
+use knot_api::{
+    Space,
+    ports::{Ports, SetForward, SharePort},
+};
+use knot_core::{
+    agent::{Open, Target},
+    names::Purpose,
+};
+use knot_server_http::{
+    http::{
+        body::Body,
+        causality::{WithToken, document_token},
+        extract::{PathParam, QueryParams},
+        json::Json,
+        list::ListQuery,
+    },
+    ports::sharing,
+};
+use knot_server_state::{
+    access::{Caller, Lookup},
+    app::{App, agent_stream},
+    problem::Problem,
+};
+use knot_server_views::ports::of_space;
+use serde::Deserialize;
+use utoipa::IntoParams;
+
+use super::{
+    bridge::{Bridge, Kind, access_problem},
+    spaces::respond,
+    websocket::Upgrade,
+};
+
+type SpaceResult = Result<WithToken<(StatusCode, Json<Space>)>, Problem>;
+
+/// Lists the ports of a space, their URLs, and who may open them over HTTP.
+#[utoipa::path(
+    get, path = "/spaces/{space}/ports", tag = "ports", responses((status = 200, body = Ports)),
+    params(("space" = String, Path, description = "The space's name or id."))
+)]
+pub(super) async fn list(
+    State(app): State<App>,
+    caller: Caller,
+    PathParam(key): PathParam,
+    query: ListQuery,
+) -> Result<WithToken<Response>, Problem> {
+    let space = Lookup::new(&app).find(&caller, &key, Purpose::Reading)?;
+    query.answer(&caller, &of_space(&app, &space).await, &document_token(&space))
+}
+
+/// Sets who may open a port of a space over HTTP.
+#[utoipa::path(
+    put, path = "/spaces/{space}/ports/{port}", tag = "ports", request_body = SharePort,
+    responses((status = 200, body = Space)),
+    params(
+        ("space" = String, Path, description = "The space's name or id."),
+        ("port" = u16, Path, description = "The port's number, or its name in the template.")
+    )
+)]
+pub(super) async fn share(
+    State(app): State<App>,
+    caller: Caller,
+    PathParam((key, port)): PathParam<(String, String)>,
+    Body(SharePort { access }): Body<SharePort>,
+) -> SpaceResult {
+    let committed = sharing::share(&app, &caller, &key, &port, access).await?;
+    respond(&app, &caller, StatusCode::OK, &committed)
+}
+
+/// Restricts a port of a space to the space's users.
+///
+/// This overrides concurrent requests on other servers.
+#[utoipa::path(
+    delete, path = "/spaces/{space}/ports/{port}", tag = "ports",
+    responses((status = 200, body = Space)),
+    params(
+        ("space" = String, Path, description = "The space's name or id."),
+        ("port" = u16, Path, description = "The port's number, or its name in the template.")
+    )
+)]
+pub(super) async fn unshare(
+    State(app): State<App>,
+    caller: Caller,
+    PathParam((key, port)): PathParam<(String, String)>,
+) -> SpaceResult {
+    let committed = sharing::unshare(&app, &caller, &key, &port).await?;
+    respond(&app, &caller, StatusCode::OK, &committed)
+}
+
+/// Forwards a port of a space to a port of another space.
+///
+/// The owner must be allowed to use the other space.
+#[utoipa::path(
+    put, path = "/spaces/{space}/forwards/{port}", tag = "ports", request_body = SetForward,
+    responses((status = 200, body = Space)),
+    params(
+        ("space" = String, Path, description = "The space's name or id."),
+        ("port" = u16, Path, description = "The local port, on the space's loopback address.")
+    )
+)]
+pub(super) async fn forward(
+    State(app): State<App>,
+    caller: Caller,
+    PathParam((key, port)): PathParam<(String, String)>,
+    Body(wanted): Body<SetForward>,
+) -> SpaceResult {
+    let committed = sharing::forward(&app, &caller, &key, &port, wanted).await?;
+    respond(&app, &caller, StatusCode::OK, &committed)
+}
+
+/// Stops forwarding a port of a space.
+#[utoipa::path(
+    delete, path = "/spaces/{space}/forwards/{port}", tag = "ports",
+    responses((status = 200, body = Space)),
+    params(
+        ("space" = String, Path, description = "The space's name or id."),
+        ("port" = u16, Path, description = "The local port.")
+    )
+)]
+pub(super) async fn unforward(
+    State(app): State<App>,
+    caller: Caller,
+    PathParam((key, port)): PathParam<(String, String)>,
+) -> SpaceResult {
+    let committed = sharing::unforward(&app, &caller, &key, &port).await?;
+    respond(&app, &caller, StatusCode::OK, &committed)
+}
+
+/// Selects a port.
+#[derive(Debug, Deserialize, IntoParams)]
+#[into_params(parameter_in = Query)]
+pub(super) struct PortQuery {
+    /// The port number.
+    port: u16,
+}
+
+/// Opens a TCP connection to a port of a space, over a WebSocket.
+///
+/// Binary messages carry the bytes in both directions. The text message `end` means that its sender
+/// will send no more data.
+#[utoipa::path(
+    get, path = "/spaces/{space}/connect", tag = "ports", responses((status = 101)),
+    params(PortQuery, ("space" = String, Path, description = "The space's name or id."))
+)]
+pub(super) async fn connect(
+    State(app): State<App>,
+    caller: Caller,
+    PathParam(key): PathParam,
+    QueryParams(PortQuery { port }): QueryParams<PortQuery>,
+    Upgrade(upgrade): Upgrade,
+) -> Result<Response, Problem> {
+    let space = sharing::find_space(&app, &caller, &key, port, false).await?;
+    let target = Target::Tcp { host: "localhost".to_owned(), port };
+    let opened = agent_stream::open_ready(&*app.reach, space.id(), &Open::Connect(target)).await;
+    let agent_stream::Session { reader, writer, .. } = opened.map_err(access_problem)?;
+    let bridge = Bridge { app, caller, space: space.id(), kind: Kind::Bytes };
+    Ok(bridge.answer(upgrade, reader, writer))
+}
+
+/// Exchanges datagrams with a UDP port of a space, over a WebSocket.
+///
+/// Each binary message is a datagram.
+#[utoipa::path(
+    get, path = "/spaces/{space}/datagrams", tag = "ports", responses((status = 101)),
+    params(PortQuery, ("space" = String, Path, description = "The space's name or id."))
+)]
+pub(super) async fn datagrams(
+    State(app): State<App>,
+    caller: Caller,
+    PathParam(key): PathParam,
+    QueryParams(PortQuery { port }): QueryParams<PortQuery>,
+    Upgrade(upgrade): Upgrade,
+) -> Result<Response, Problem> {
+    let space = sharing::find_space(&app, &caller, &key, port, true).await?;
+    let opened = agent_stream::open_ready(&*app.reach, space.id(), &Open::Datagrams(port)).await;
+    let agent_stream::Session { reader, writer, .. } = opened.map_err(access_problem)?;
+    let bridge = Bridge { app, caller, space: space.id(), kind: Kind::Datagrams };
+    Ok(bridge.answer(upgrade, reader, writer))
+}

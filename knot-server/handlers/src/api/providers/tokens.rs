@@ -1,0 +1,43 @@
+//! The tokens with which identity providers manage accounts.
+
+use axum::{Json, extract::State, http::StatusCode};
+use knot_api::{AddScimToken, AddedScimToken};
+use knot_server_http::http::{body::Body, causality::WithToken, extract::PathParam};
+use knot_server_rules::accounts::providers::{self, SCIM_PATH};
+use knot_server_state::{access::Caller, app::App, problem::Problem};
+
+/// Creates a token with which an identity provider manages accounts over SCIM. Requires all
+/// permissions.
+#[utoipa::path(
+    post, path = "/providers/{provider}/tokens", tag = "providers", request_body = AddScimToken,
+    responses((status = 201, body = AddedScimToken)),
+    params(("provider" = String, Path, description = "The provider's name."))
+)]
+pub(in crate::api) async fn add(
+    State(app): State<App>,
+    caller: Caller,
+    PathParam(provider): PathParam,
+    Body(AddScimToken { label }): Body<AddScimToken>,
+) -> Result<WithToken<(StatusCode, Json<AddedScimToken>)>, Problem> {
+    let (secret, committed) = providers::add_token(&app, &caller, &provider, label).await?;
+    let added = AddedScimToken { secret, scim_url: format!("{}{}", app.address(), SCIM_PATH) };
+    Ok(caller.answer((StatusCode::CREATED, Json(added)), &committed.token()))
+}
+
+/// Deletes a token of an identity provider. Requires all permissions.
+#[utoipa::path(
+    delete, path = "/providers/{provider}/tokens/{label}", tag = "providers",
+    responses((status = 204)),
+    params(
+        ("provider" = String, Path, description = "The provider's name."),
+        ("label" = String, Path, description = "The token's label."),
+    )
+)]
+pub(in crate::api) async fn delete(
+    State(app): State<App>,
+    caller: Caller,
+    PathParam((provider, label)): PathParam<(String, String)>,
+) -> Result<WithToken<StatusCode>, Problem> {
+    let committed = providers::delete_token(&app, &caller, &provider, &label).await?;
+    Ok(caller.answer(StatusCode::NO_CONTENT, &committed.token()))
+}

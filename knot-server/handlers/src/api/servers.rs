@@ -1,0 +1,74 @@
+//! The cluster's servers: listing, inviting and removing them.
+
+use axum::{Json, extract::State, http::StatusCode, response::Response};
+use knot_api::{Invitation, Invite, Servers};
+use knot_core::model;
+use knot_server_http::http::{
+    body::Body,
+    causality::{WithToken, recent, tombstone_token},
+    extract::{PathParam, QueryParams},
+    list::ListQuery,
+};
+use knot_server_rules::cluster::servers;
+use knot_server_state::{
+    access::{Caller, lookup::server_names},
+    app::{App, cluster},
+    problem::Problem,
+};
+use knot_server_views::servers::show;
+
+/// Lists the servers of the cluster, and whether this server can reach them.
+#[utoipa::path(get, path = "/servers", tag = "servers", responses((status = 200, body = Servers)))]
+pub(super) async fn list(
+    State(app): State<App>,
+    caller: Caller,
+    query: ListQuery,
+) -> Result<WithToken<Response>, Problem> {
+    let names = server_names(&app);
+    let mut servers: Vec<_> =
+        cluster::members(&app).iter().map(|server| show(&app, server, &names)).collect();
+    servers.sort_by(|a, b| (&a.name, &a.id).cmp(&(&b.name, &b.id)));
+    let token = recent::<model::Server>(&app.replica, |_| true);
+    query.answer(&caller, &Servers { servers }, &token)
+}
+
+/// Creates an invitation for a new server. Requires admin rights.
+#[utoipa::path(
+    post, path = "/servers/tokens", tag = "servers", request_body = Invite,
+    responses((status = 201, body = Invitation))
+)]
+pub(super) async fn invite(
+    State(app): State<App>,
+    caller: Caller,
+    Body(wanted): Body<Invite>,
+) -> Result<WithToken<(StatusCode, Json<Invitation>)>, Problem> {
+    let invitation = servers::invite(&app, &caller, wanted).await?;
+    let shown = recent::<model::Server>(&app.replica, |_| true);
+    Ok(caller.answer((StatusCode::CREATED, Json(invitation)), &shown))
+}
+
+/// Options of a removal.
+#[derive(Debug, serde::Deserialize, utoipa::IntoParams)]
+#[into_params(parameter_in = Query)]
+pub(super) struct DeleteQuery {
+    /// Whether to give up the spaces and volumes of a drained server.
+    #[serde(default)]
+    abandon: bool,
+}
+
+/// Removes a server from the cluster, or revokes an invitation. Requires admin rights.
+///
+/// Removal is permanent. Drain the server first, or the changes that only it holds are lost.
+#[utoipa::path(
+    delete, path = "/servers/{server}", tag = "servers", responses((status = 204)),
+    params(DeleteQuery, ("server" = String, Path, description = "The server's name or id."))
+)]
+pub(super) async fn delete(
+    State(app): State<App>,
+    caller: Caller,
+    PathParam(key): PathParam,
+    QueryParams(query): QueryParams<DeleteQuery>,
+) -> Result<WithToken<StatusCode>, Problem> {
+    let server = servers::remove(&app, &caller, &key, query.abandon).await?;
+    Ok(caller.answer(StatusCode::NO_CONTENT, &tombstone_token(server.into())))
+}

@@ -1,0 +1,87 @@
+//! Backups of a space: listing them, requesting one, and restoring one.
+
+pub(crate) mod files;
+
+use axum::{
+    Json,
+    extract::State,
+    http::{HeaderMap, StatusCode},
+    response::Response,
+};
+use knot_api::{RestoreBackup, Space, SpaceBackups};
+use knot_core::names::Purpose;
+use knot_server_http::http::{
+    body::Body,
+    causality::{WithToken, document_token},
+    extract::PathParam,
+    idempotency::idempotency_key,
+    list::ListQuery,
+};
+use knot_server_rules::spaces::{backups, to_change};
+use knot_server_state::{
+    access::{Caller, Lookup, permissions::SpaceAction},
+    app::App,
+    problem::Problem,
+};
+use knot_server_views::spaces::backups::show;
+
+use super::{SpaceResult, respond, respond_created};
+
+/// Lists the backups of a space's home directory and volumes.
+#[utoipa::path(
+    get, path = "/spaces/{space}/backups", tag = "spaces", responses((status = 200, body = SpaceBackups)),
+    params(("space" = String, Path, description = "The space's name or id."))
+)]
+pub(in crate::api) async fn list(
+    State(app): State<App>,
+    caller: Caller,
+    PathParam(key): PathParam,
+    query: ListQuery,
+) -> Result<WithToken<Response>, Problem> {
+    let space = Lookup::new(&app).find(&caller, &key, Purpose::Reading)?;
+    query.answer(&caller, &show(&app, &caller, &space), &document_token(&space))
+}
+
+/// Asks the home to back up a space now. The list has the result once `requested` is false.
+#[utoipa::path(
+    post, path = "/spaces/{space}/backups", tag = "spaces", responses((status = 202, body = SpaceBackups)),
+    params(("space" = String, Path, description = "The space's name or id."))
+)]
+pub(in crate::api) async fn request(
+    State(app): State<App>,
+    caller: Caller,
+    PathParam(key): PathParam,
+) -> Result<WithToken<(StatusCode, Json<SpaceBackups>)>, Problem> {
+    let space = to_change(&app, &caller, &key, SpaceAction::Run)?;
+    let shown = SpaceBackups { requested: true, ..show(&app, &caller, &space) };
+    let committed = backups::request(&app, &caller, &space).await?;
+    Ok(caller.answer((StatusCode::ACCEPTED, Json(shown)), &committed.token()))
+}
+
+/// Restores a backup into its space, or into a new one with the same template and parameters.
+///
+/// The backup's own space restarts if it is running. Its previous files are archived.
+#[utoipa::path(
+    post, path = "/spaces/{space}/backups/{backup}/restore", tag = "spaces", request_body = RestoreBackup,
+    responses((status = 200, body = Space), (status = 201, body = Space, description = "The new space.")),
+    params(
+        ("space" = String, Path, description = "The space's name or id."),
+        ("backup" = String, Path, description = "The backup's id, its first digits, or `latest`."),
+        ("idempotency-key" = Option<String>, Header, description = "Makes the creation of a space safe to retry.")
+    )
+)]
+pub(in crate::api) async fn restore(
+    State(app): State<App>,
+    caller: Caller,
+    headers: HeaderMap,
+    PathParam((key, backup)): PathParam<(String, String)>,
+    Body(wanted): Body<RestoreBackup>,
+) -> SpaceResult {
+    if let Some(name) = wanted.name {
+        let request = idempotency_key(&headers)?;
+        let created = backups::restore_as(&app, &caller, &key, &backup, name, request).await?;
+        return respond_created(&app, &caller, created);
+    }
+    let committed = backups::restore(&app, &caller, &key, &backup).await?;
+    respond(&app, &caller, StatusCode::OK, &committed)
+}

@@ -1,0 +1,74 @@
+//! The files in a backup. Each server reads them from the backup store, without the space's home.
+
+use axum::{
+    Json,
+    body::Body,
+    extract::State,
+    http::header,
+    response::{IntoResponse as _, Response},
+};
+use futures_util::StreamExt as _;
+use knot_api::BackupDirectory;
+use knot_server_http::http::{
+    causality::{WithToken, document_token},
+    extract::{PathParam, QueryParams},
+};
+use knot_server_rules::spaces::backups::{find_readable, open, problem};
+use knot_server_state::{access::Caller, app::App, problem::Problem};
+use knot_server_views::spaces::backups::files::{FileQuery, directory, unescape};
+use percent_encoding::percent_encode_byte;
+
+/// Lists a directory in a backup.
+#[utoipa::path(
+    get, path = "/spaces/{space}/backups/{backup}/directory", tag = "spaces",
+    responses((status = 200, body = BackupDirectory)),
+    params(
+        ("space" = String, Path, description = "The space's name or id."),
+        ("backup" = String, Path, description = "The backup's id, its first digits, or `latest`."), FileQuery
+    )
+)]
+pub(in crate::api) async fn list(
+    State(app): State<App>,
+    caller: Caller,
+    PathParam((key, backup)): PathParam<(String, String)>,
+    QueryParams(query): QueryParams<FileQuery>,
+) -> Result<WithToken<Json<BackupDirectory>>, Problem> {
+    let (space, directory) = directory(&app, &caller, &key, &backup, &query).await?;
+    Ok(caller.answer(Json(directory), &document_token(&space)))
+}
+
+/// Downloads a file from a backup.
+#[utoipa::path(
+    get, path = "/spaces/{space}/backups/{backup}/file", tag = "spaces",
+    responses((status = 200, body = String, content_type = "application/octet-stream")),
+    params(
+        ("space" = String, Path, description = "The space's name or id."),
+        ("backup" = String, Path, description = "The backup's id, its first digits, or `latest`."), FileQuery
+    )
+)]
+pub(in crate::api) async fn download(
+    State(app): State<App>,
+    caller: Caller,
+    PathParam((key, backup)): PathParam<(String, String)>,
+    QueryParams(FileQuery { path, .. }): QueryParams<FileQuery>,
+) -> Result<Response, Problem> {
+    let (space, snapshot) = find_readable(&app, &caller, &key, &backup).await?;
+    let (reader, slot) = open(&app, &caller, &snapshot).await?;
+    let (size, content) = reader.file(&unescape(&path)).await.map_err(problem)?;
+    let name = path.rsplit('/').next().unwrap_or_default();
+    let name: String = name.bytes().map(percent_encode_byte).collect();
+    // The space chose the content, so no browser may render it or run it as a script.
+    let headers = [
+        (header::CONTENT_TYPE, "application/octet-stream".to_owned()),
+        (header::CONTENT_DISPOSITION, format!("attachment; filename*=UTF-8''{name}")),
+        (header::CONTENT_SECURITY_POLICY, "sandbox; default-src 'none'".to_owned()),
+        (header::X_CONTENT_TYPE_OPTIONS, "nosniff".to_owned()),
+        (header::CACHE_CONTROL, "no-store".to_owned()),
+        (header::CONTENT_LENGTH, size.to_string()),
+    ];
+    let revoked = async move {
+        app.drain.run_until_cancelled(caller.access_revoked(&app, space.id())).await;
+        drop(slot);
+    };
+    Ok((headers, Body::from_stream(content.take_until(revoked))).into_response())
+}

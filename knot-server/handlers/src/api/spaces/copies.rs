@@ -1,0 +1,42 @@
+//! The other copies of a space that was created on both sides of a partition.
+
+use axum::{extract::State, http::StatusCode};
+use knot_api::{RestoreCopy, Space};
+use knot_server_http::http::{body::Body, extract::PathParam};
+use knot_server_rules::spaces::copies;
+use knot_server_state::{access::Caller, app::App};
+
+use super::{SpaceResult, respond};
+
+/// Continues a space with the files of one of its `other_copies`, on the server that has them.
+///
+/// A running space restarts. Its current files are archived, and listed as another copy.
+#[utoipa::path(
+    post, path = "/spaces/{space}/restore-copy", tag = "spaces", request_body = RestoreCopy,
+    responses((status = 200, body = Space)),
+    params(("space" = String, Path, description = "The space's name or id."))
+)]
+pub(in crate::api) async fn restore(
+    State(app): State<App>,
+    caller: Caller,
+    PathParam(key): PathParam,
+    Body(wanted): Body<RestoreCopy>,
+) -> SpaceResult {
+    let committed = copies::restore(&app, &caller, &key, wanted).await?;
+    respond(&app, &caller, StatusCode::OK, &committed)
+}
+
+/// Removes the `other_copies` from a space. Their files stay archived.
+#[utoipa::path(
+    post, path = "/spaces/{space}/dismiss-copy", tag = "spaces",
+    responses((status = 200, body = Space)),
+    params(("space" = String, Path, description = "The space's name or id."))
+)]
+pub(in crate::api) async fn dismiss(
+    State(app): State<App>,
+    caller: Caller,
+    PathParam(key): PathParam,
+) -> SpaceResult {
+    let committed = copies::dismiss(&app, &caller, &key).await?;
+    respond(&app, &caller, StatusCode::OK, &committed)
+}

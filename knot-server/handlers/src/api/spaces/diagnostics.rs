@@ -1,0 +1,117 @@
+//! Logs, generations and resource usage of spaces. Only the home has them, so handlers query it.
+
+#![allow(unused_qualifications, reason = "utoipa's macro produces them for handlers with a query")]
+
+use axum::{
+    Json,
+    body::Body,
+    extract::State,
+    http::{HeaderName, header},
+    response::{IntoResponse as _, Response},
+};
+use futures_util::StreamExt as _;
+use knot_api::{Generations, SpaceUsage};
+use knot_core::names::Purpose;
+use knot_reconciler::home_queries::{HomeQuery, HomeReply};
+use knot_server_http::http::{
+    causality::{WithToken, document_token},
+    extract::{PathParam, QueryParams},
+    list::ListQuery,
+};
+use knot_server_state::{
+    access::{Caller, Lookup, permissions::SpaceAction},
+    app::App,
+    problem::Problem,
+};
+use knot_server_views::spaces::diagnostics::{LogQuery, generations_of, query_home, usage_of};
+use tokio_util::io::ReaderStream;
+
+/// The header that names the generation of a log.
+const GENERATION: HeaderName = HeaderName::from_static("knot-generation");
+
+/// Returns a log of a space, as text.
+///
+/// The response header `knot-generation` names the generation that the log belongs to.
+#[utoipa::path(
+    get, path = "/spaces/{space}/logs", tag = "spaces",
+    responses((status = 200, body = String, content_type = "text/plain")),
+    params(("space" = String, Path, description = "The space's name or id."), LogQuery)
+)]
+pub(crate) async fn logs(
+    State(app): State<App>,
+    caller: Caller,
+    PathParam(key): PathParam,
+    QueryParams(wanted): QueryParams<LogQuery>,
+) -> Result<Response, Problem> {
+    let space = Lookup::new(&app).find(&caller, &key, Purpose::Reading)?;
+    let query = wanted.for_home(&space, wanted.follow)?;
+    let (reply, reader) = query_home(&app, &space, query).await?;
+    let HomeReply::Text(generation) = reply else { return Err(Problem::internal()) };
+    let revoked = async move {
+        tokio::select! {
+            () = app.drain.cancelled() => {}
+            () = caller.sight_revoked(&app, space.id()) => {}
+        }
+    };
+    let text = ReaderStream::new(reader).take_until(revoked);
+    let headers = [
+        (header::CONTENT_TYPE, "text/plain; charset=utf-8".to_owned()),
+        (GENERATION, generation.to_string()),
+    ];
+    Ok((headers, Body::from_stream(text)).into_response())
+}
+
+/// Returns the shell command that starts the agent of a space, for spaces on platform `manual`.
+///
+/// Keep the command secret: it contains the agent's enrolment secret.
+#[utoipa::path(
+    get, path = "/spaces/{space}/agent-command", tag = "spaces",
+    responses((status = 200, body = String, content_type = "text/plain")),
+    params(("space" = String, Path, description = "The space's name or id."))
+)]
+pub(crate) async fn launch(
+    State(app): State<App>,
+    caller: Caller,
+    PathParam(key): PathParam,
+) -> Result<Response, Problem> {
+    let space = Lookup::new(&app).find_for(&caller, &key, SpaceAction::AgentCommand)?;
+    let (reply, reader) = query_home(&app, &space, HomeQuery::Launch(space.id().uuid())).await?;
+    let HomeReply::Text(generation) = reply else { return Err(Problem::internal()) };
+    let headers = [
+        (header::CONTENT_TYPE, "text/plain; charset=utf-8".to_owned()),
+        (header::CACHE_CONTROL, "no-store".to_owned()),
+        (GENERATION, generation.to_string()),
+    ];
+    Ok((headers, Body::from_stream(ReaderStream::new(reader))).into_response())
+}
+
+/// Returns the resource usage of a space: the current one, and one sample per minute of the last
+/// day.
+#[utoipa::path(
+    get, path = "/spaces/{space}/usage", tag = "spaces", responses((status = 200, body = SpaceUsage)),
+    params(("space" = String, Path, description = "The space's name or id."))
+)]
+pub(crate) async fn usage(
+    State(app): State<App>,
+    caller: Caller,
+    PathParam(key): PathParam,
+) -> Result<Json<SpaceUsage>, Problem> {
+    let space = Lookup::new(&app).find(&caller, &key, Purpose::Reading)?;
+    usage_of(&app, &space).await.map(Json)
+}
+
+/// Lists the generations of a space whose logs its home has kept.
+#[utoipa::path(
+    get, path = "/spaces/{space}/generations", tag = "spaces", responses((status = 200, body = Generations)),
+    params(("space" = String, Path, description = "The space's name or id."))
+)]
+pub(in crate::api) async fn generations(
+    State(app): State<App>,
+    caller: Caller,
+    PathParam(key): PathParam,
+    query: ListQuery,
+) -> Result<WithToken<Response>, Problem> {
+    let space = Lookup::new(&app).find(&caller, &key, Purpose::Reading)?;
+    let generations = generations_of(&app, &space).await?;
+    query.answer(&caller, &Generations { generations }, &document_token(&space))
+}

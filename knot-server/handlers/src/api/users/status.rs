@@ -1,0 +1,64 @@
+//! Disabling and enabling users, and ending all their sessions.
+
+use axum::extract::State;
+use knot_api::{DisableUser, User};
+use knot_server_http::http::{body::Body, extract::PathParam};
+use knot_server_rules::accounts::manage_users;
+use knot_server_state::{access::Caller, app::App};
+
+use super::{UserResult, respond};
+
+/// Disables a user: ends all sessions and connections, on each server as soon as it learns of it.
+///
+/// Nothing is deleted. Requires the permission `users`, and all permissions of the user.
+#[utoipa::path(
+    post, path = "/users/{user}/disable", tag = "users", request_body = DisableUser,
+    responses((status = 200, body = User)),
+    params(("user" = String, Path, description = "The user's name or id."))
+)]
+pub(in crate::api) async fn disable(
+    State(app): State<App>,
+    caller: Caller,
+    PathParam(key): PathParam,
+    Body(DisableUser { reason }): Body<DisableUser>,
+) -> UserResult {
+    let committed = manage_users::disable(&app, &caller, &key, reason).await?;
+    respond(&app, &caller, &committed)
+}
+
+/// Enables a user again, unless another server disables the user at the same time.
+///
+/// Sessions, API tokens and SSH keys that are still valid work again. Requires the permission
+/// `users`, and all permissions of the user. If SCIM has deactivated the user, only the identity provider
+/// can undo that, as long as it has a token.
+#[utoipa::path(
+    post, path = "/users/{user}/enable", tag = "users",
+    responses((status = 200, body = User)),
+    params(("user" = String, Path, description = "The user's name or id."))
+)]
+pub(in crate::api) async fn enable(
+    State(app): State<App>,
+    caller: Caller,
+    PathParam(key): PathParam,
+) -> UserResult {
+    let committed = manage_users::enable(&app, &caller, &key).await?;
+    respond(&app, &caller, &committed)
+}
+
+/// Ends all sessions of a user in browsers, and what was opened with them. API tokens and SSH keys
+/// stay valid.
+///
+/// Requires the permission `users`, and all permissions of the user.
+#[utoipa::path(
+    post, path = "/users/{user}/sign-out", tag = "users",
+    responses((status = 200, body = User)),
+    params(("user" = String, Path, description = "The user's name or id."))
+)]
+pub(in crate::api) async fn sign_out(
+    State(app): State<App>,
+    caller: Caller,
+    PathParam(key): PathParam,
+) -> UserResult {
+    let committed = manage_users::sign_out(&app, &caller, &key).await?;
+    respond(&app, &caller, &committed)
+}

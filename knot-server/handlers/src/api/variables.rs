@@ -1,0 +1,71 @@
+//! Variables: values that admins set for all templates.
+
+use axum::{Json, extract::State, http::StatusCode, response::Response};
+use knot_api::{SetVariable, Variable, Variables};
+use knot_core::model;
+use knot_server_http::http::{
+    body::Body,
+    causality::{WithToken, document_token, recent, tombstone_token},
+    extract::PathParam,
+    list::ListQuery,
+};
+use knot_server_rules::templates::variables;
+use knot_server_state::{
+    access::{
+        Caller,
+        permissions::{self, Action},
+    },
+    app::App,
+    problem::Problem,
+};
+use knot_server_views::variables::{all, show};
+
+/// Lists all variables. Requires admin rights.
+#[utoipa::path(
+    get, path = "/variables", tag = "variables", responses((status = 200, body = Variables))
+)]
+pub(super) async fn list(
+    State(app): State<App>,
+    caller: Caller,
+    query: ListQuery,
+) -> Result<WithToken<Response>, Problem> {
+    permissions::check(&caller, Action::Variables)?;
+    let variables = all(&app);
+    let token = recent::<model::Variable>(&app.replica, |_| true);
+    query.answer(&caller, &Variables { variables }, &token)
+}
+
+/// Sets a variable, for all zones or for some. Requires admin rights.
+///
+/// Running spaces keep the old value until their next start.
+#[utoipa::path(
+    put, path = "/variables/{variable}", tag = "variables", request_body = SetVariable,
+    responses((status = 200, body = Variable)),
+    params(("variable" = String, Path, description = "The variable's name."))
+)]
+pub(super) async fn set(
+    State(app): State<App>,
+    caller: Caller,
+    PathParam(name): PathParam,
+    Body(wanted): Body<SetVariable>,
+) -> Result<WithToken<Json<Variable>>, Problem> {
+    let committed = variables::set(&app, &caller, name, wanted).await?;
+    let variable = app.replica.get(committed.id).ok_or_else(Problem::internal)?;
+    Ok(caller.answer(Json(show(&app, &variable)), &document_token(&variable)))
+}
+
+/// Deletes a variable. Requires admin rights.
+///
+/// Spaces whose template uses the variable can no longer start.
+#[utoipa::path(
+    delete, path = "/variables/{variable}", tag = "variables", responses((status = 204)),
+    params(("variable" = String, Path, description = "The variable's id, or its name if unique."))
+)]
+pub(super) async fn delete(
+    State(app): State<App>,
+    caller: Caller,
+    PathParam(key): PathParam,
+) -> Result<WithToken<StatusCode>, Problem> {
+    let variable = variables::delete(&app, &caller, &key).await?;
+    Ok(caller.answer(StatusCode::NO_CONTENT, &tombstone_token(variable.into())))
+}

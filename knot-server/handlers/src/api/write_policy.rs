@@ -1,0 +1,45 @@
+//! The write policy: how many servers should hold a write before its response.
+
+use axum::{Json, extract::State};
+use knot_api::WritePolicy;
+use knot_core::{model, replica::CausalityToken};
+use knot_server_http::http::{
+    body::Body,
+    causality::{WithToken, document_token},
+};
+use knot_server_rules::cluster::write_policy;
+use knot_server_state::{access::Caller, app::App, problem::Problem};
+
+type Answer = Result<WithToken<Json<WritePolicy>>, Problem>;
+
+/// Returns how many servers should hold a write before its response. Requires the permission
+/// `servers`.
+#[utoipa::path(
+    get, path = "/write-policy", tag = "servers", responses((status = 200, body = WritePolicy))
+)]
+pub(super) async fn get(State(app): State<App>, caller: Caller) -> Answer {
+    answer(&app, &caller)
+}
+
+/// Sets how many servers should hold a write before its response. Requires the permission `servers`.
+///
+/// Responses then have the header `knot-copies`, with the number of servers that hold the write.
+#[utoipa::path(
+    put, path = "/write-policy", tag = "servers", request_body = WritePolicy,
+    responses((status = 200, body = WritePolicy))
+)]
+pub(super) async fn set(
+    State(app): State<App>,
+    caller: Caller,
+    Body(policy): Body<WritePolicy>,
+) -> Answer {
+    write_policy::set(&app, &caller, policy).await?;
+    answer(&app, &caller)
+}
+
+fn answer(app: &App, caller: &Caller) -> Answer {
+    let policy = write_policy::get(app, caller)?;
+    let stored = app.replica.get(model::WritePolicy::id());
+    Ok(caller
+        .answer(Json(policy), &stored.as_ref().map_or_else(CausalityToken::new, document_token)))
+}

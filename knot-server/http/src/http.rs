@@ -1,0 +1,17 @@
+//! Extractors, middleware and connections for the handlers of the API, the pages and SCIM.
+
+pub mod body;
+pub mod causality;
+pub mod compression;
+pub mod copies;
+pub mod etag;
+pub mod extract;
+pub mod idempotency;
+pub mod json;
+pub mod list;
+pub(crate) mod prefer;
+pub mod serve;
+pub mod session;
+pub mod trace;
+
+pub use serve::serve;

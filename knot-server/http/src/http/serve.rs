@@ -1,0 +1,108 @@
+//! Serves HTTP on a listener, with limits on connections, requests and shutdown.
+//!
+//! No client, which means no address, can take all connections and requests. The requests of a
+//! trusted proxy count for the clients that it names, and its connections only for the total.
+
+mod connection;
+mod open_files;
+
+use std::{io, net::SocketAddr, sync::Arc, time::Duration};
+
+use axum::Router;
+use knot_server_monitoring::health::Health;
+use knot_server_state::auth::Network;
+use rustix::net::{SocketFlags, accept_with};
+use tokio::{
+    net::{TcpListener, TcpStream},
+    time::Instant,
+};
+use tokio_rustls::TlsAcceptor;
+use tokio_util::{sync::CancellationToken, task::TaskTracker};
+
+use self::connection::Listener;
+use crate::ports::admission::{Client, Holder};
+
+/// Maximum number of open connections and concurrent requests of a listener. Requests to ports of
+/// spaces have a lower limit of their own, so they leave room for knot's pages and API.
+const CAPACITY: usize = 8_192;
+/// Maximum number of them for one client. An office may share one address.
+const MAX_PER_CLIENT: usize = 2_048;
+/// Delay after a failed accept, for example without free file descriptors.
+const ACCEPT_BACKOFF: Duration = Duration::from_millis(100);
+/// Minimum time between two warnings about rejected connections.
+const WARNING_INTERVAL: Duration = Duration::from_secs(60);
+
+impl Holder for Client {
+    fn limit(self) -> usize {
+        MAX_PER_CLIENT
+    }
+}
+
+/// Serves plain HTTP until `stop` is cancelled. Returns once all connections have ended, at most
+/// ten seconds later.
+///
+/// Streams end when the `drain` token of their [`App`](knot_server_state::app::App) is cancelled.
+pub async fn serve(listener: TcpListener, router: Router, stop: CancellationToken) {
+    serve_with(listener, None, Vec::new(), Health::default(), router, stop).await;
+}
+
+/// Like [`serve`], but with TLS if `tls` is set, and with proxies that may name their clients.
+pub async fn serve_with(
+    listener: TcpListener,
+    tls: Option<TlsAcceptor>,
+    proxies: Vec<Network>,
+    health: Health,
+    router: Router,
+    stop: CancellationToken,
+) {
+    open_files::raise_limit();
+    let shared = Arc::new(Listener::new(tls, proxies, health, router, stop.clone()));
+    let connections = TaskTracker::new();
+    let mut last_warning = None;
+    loop {
+        let accepted = tokio::select! {
+            () = stop.cancelled() => break,
+            accepted = listener.accept() => accepted,
+        };
+        let (stream, peer) = match accepted {
+            Ok(accepted) => accepted,
+            Err(error) => {
+                tracing::warn!(%error, "accepting a connection failed");
+                tokio::time::sleep(ACCEPT_BACKOFF).await;
+                continue;
+            }
+        };
+        match shared.admit(stream, peer) {
+            Some(connection) => drop(connections.spawn(connection.run())),
+            None => warn_of_rejection(peer, &mut last_warning),
+        }
+    }
+    // Closing the listener would reset the connections that the kernel has already accepted.
+    for _ in 0..CAPACITY {
+        let Ok((stream, peer)) = accept_waiting(&listener) else { break };
+        if let Some(connection) = shared.admit(stream, peer) {
+            connections.spawn(connection.run());
+        }
+    }
+    drop(listener);
+    connections.close();
+    connections.wait().await;
+}
+
+/// Accepts a connection without waiting, even if the runtime has not noticed it yet.
+fn accept_waiting(listener: &TcpListener) -> io::Result<(TcpStream, SocketAddr)> {
+    let socket = accept_with(listener, SocketFlags::CLOEXEC | SocketFlags::NONBLOCK)?;
+    let stream = TcpStream::from_std(socket.into())?;
+    stream.peer_addr().map(|peer| (stream, peer))
+}
+
+fn warn_of_rejection(peer: SocketAddr, last: &mut Option<Instant>) {
+    if last.is_none_or(|last| last.elapsed() >= WARNING_INTERVAL) {
+        *last = Some(Instant::now());
+        tracing::warn!(
+            %peer,
+            "connection rejected: this client has too many, or all clients together. If it is a \
+             proxy, add it to `http.trusted_proxies`"
+        );
+    }
+}

@@ -1,0 +1,277 @@
+//! Handles a request for a port: finds the port, authenticates the caller, checks access, and
+//! proxies the request.
+
+use std::{net::SocketAddr, sync::Arc};
+
+use axum::{
+    extract::{ConnectInfo, Request},
+    http::{
+        HeaderMap, HeaderName, Uri,
+        header::{AUTHORIZATION, HOST, ORIGIN},
+        request::Parts,
+    },
+    response::Response,
+};
+use knot_core::model::Space;
+use knot_server_state::{
+    access::{Caller, may_enter},
+    app::{
+        App, DrainReason, PortSettings,
+        ports::address::{Address, below},
+    },
+    auth::{self, client_address, cookies::cookie, ports::SpacePort},
+    problem::Code,
+};
+
+use super::{
+    enter,
+    headers::{ForwardedInfo, KNOT_AUTHORIZATION, MAX_HOPS, hops},
+    limits::Requests,
+    pages::{ErrorReply, wants_page},
+    pool::Pool,
+    proxy::{self, ProxyRequest},
+    request::{PASS_COOKIE, PortError, PortRequest, RequestUrl, redirect, resolve_port},
+    resolve::{find, may_open},
+    start, upload,
+};
+
+/// Handles requests for ports. Clones share their state.
+#[derive(Clone)]
+pub(super) struct Ports(Arc<Inner>);
+
+struct Inner {
+    app: App,
+    pool: Pool,
+    requests: Requests,
+}
+
+impl Ports {
+    pub(super) fn new(app: App) -> Self {
+        Self(Arc::new(Inner { app, pool: Pool::default(), requests: Requests::default() }))
+    }
+
+    /// Handles a request for a port.
+    pub(super) async fn visit(&self, target: PortRequest, request: Request) -> Response {
+        let (method, headers) = (request.method().clone(), request.headers().clone());
+        let retry_url = start::retry_url(target.prefix.as_deref(), request.uri());
+        let is_http2_upload = upload::is_over_http2(&request);
+        match self.open(target, request.map(upload::lingering)).await {
+            Ok(response) if is_http2_upload => upload::in_one_piece(response).await,
+            Ok(response) => response,
+            Err(reply) => reply.respond(&method, &headers, Some(&retry_url)),
+        }
+    }
+
+    async fn open(&self, target: PortRequest, request: Request) -> Result<Response, ErrorReply> {
+        let Inner { app, pool, requests } = &*self.0;
+        let Some(settings) = app.ports() else { return Err(ErrorReply::not_found()) };
+        match app.drain_reason() {
+            Some(DrainReason::Stopping) => {
+                let detail = "This server is stopping. Another one responds in a moment.";
+                return Err(ErrorReply::new(Code::Draining, "One moment", detail).with_retry());
+            }
+            Some(DrainReason::Removed) => {
+                let detail = "This server was removed from its cluster. Use another server.";
+                return Err(ErrorReply::new(
+                    Code::ServerRemoved,
+                    "This server was removed",
+                    detail,
+                ));
+            }
+            None => {}
+        }
+        let (mut parts, body) = request.into_parts();
+        if parts.headers.get_all(HOST).iter().nth(1).is_some() {
+            let title = "Invalid request";
+            return Err(ErrorReply::new(
+                Code::MalformedRequest,
+                title,
+                "The request has more than one `Host` header.",
+            ));
+        }
+        if hops(&parts.headers) >= MAX_HOPS {
+            let detail = format!(
+                "The request has passed through {MAX_HOPS} ports of spaces. Check that this port \
+                 belongs to a program in the space, and that the program does not forward requests \
+                 to knot."
+            );
+            let title = "This port leads back to knot";
+            return Err(ErrorReply::new(Code::UpstreamFailed, title, detail));
+        }
+        let url = RequestUrl::of(&parts, &target, settings).filter(|_| target.address.is_some());
+        let url = url.ok_or_else(ErrorReply::not_found)?;
+        if target.prefix.is_some()
+            && parts.uri.path() == target.prefix.as_deref().unwrap_or_default()
+        {
+            // Relative links on the page need the slash.
+            return Ok(redirect(&format!("{}/", parts.uri.path())));
+        }
+        let resolved = resolve_port(app, &target).await;
+        if target.inner(parts.uri.path()) == enter::PATH {
+            return enter::accept_ticket(app, &url, resolved.ok().as_ref(), &parts);
+        }
+        let auth = match &resolved {
+            Ok(resolved) => authenticate(app, &parts.headers, resolved.space_port()),
+            // Passes belong to a port, so only a token can identify the caller here.
+            Err(_) => caller_by_token(app, &parts.headers)
+                .map_or(RequestAuth::Anonymous, RequestAuth::Token),
+        };
+        let caller = auth.caller();
+        let allowed =
+            resolved.as_ref().is_ok_and(|one| may_open(app, caller, &one.space, one.access));
+        let resolved = match resolved {
+            Ok(resolved) if allowed => resolved,
+            // Users of the space may know why its port is closed.
+            Err(PortError::Closed(space, reply))
+                if caller.is_some_and(|one| may_enter(app, one, &space)) =>
+            {
+                return Err(reply);
+            }
+            _ if caller.is_some() => return Err(ErrorReply::not_found()),
+            _ if has_unchecked_token(app, &parts.headers) => {
+                let detail = "this server cannot check your API token: the latest changes to your \
+                              account have not arrived; try again, or use another server";
+                return Err(
+                    ErrorReply::new(Code::Behind, Code::Behind.title(), detail).with_retry()
+                );
+            }
+            _ if wants_page(&parts.headers) && parts.method.is_safe() => {
+                return Ok(enter::redirect_to_sign_in(&url, settings, &parts));
+            }
+            _ if parts.headers.contains_key(ORIGIN) => {
+                let detail = "sign in first: a request from a page cannot sign a browser in to a \
+                              port; open this port in a tab once, or send the request through the \
+                              page's own server";
+                return Err(ErrorReply::new(Code::Unauthenticated, "Not signed in", detail));
+            }
+            _ => {
+                let detail = "sign in first: open the port in a browser, or send an API token of knot \
+                              in the header Authorization or Knot-Authorization";
+                return Err(ErrorReply::new(Code::Unauthenticated, "Not signed in", detail));
+            }
+        };
+        let is_own = |origin: &str| is_of_owner(app, settings, origin, &resolved.space);
+        if matches!(auth, RequestAuth::Pass(_)) && !is_origin_allowed(&parts, &url, is_own) {
+            let detail = "A page of another origin sent this request with your sign-in. Open the port \
+                          by its address.";
+            return Err(ErrorReply::new(
+                Code::CrossOrigin,
+                "Cross-origin request rejected",
+                detail,
+            ));
+        }
+        if target.inner(parts.uri.path()) == start::WAIT_PATH {
+            return start::wait(app, &url, &resolved, caller, &parts.uri).await;
+        }
+        let may_start =
+            start::may_start_space(&parts.headers, matches!(auth, RequestAuth::Pass(_)));
+        let client = parts.extensions.get::<ConnectInfo<SocketAddr>>().map(|ConnectInfo(peer)| {
+            client_address(peer.ip(), &parts.headers, &app.trusted_proxies)
+        });
+        let seat = requests.admit(resolved.space.id(), caller, client)?;
+        // Spaces that are served by path share a host. Only the owner's own space gets an ordinary
+        // page there.
+        let sandboxed = target.prefix.is_some()
+            && caller.is_none_or(|caller| caller.user != resolved.space.owner());
+        let from = ForwardedInfo {
+            host: &url.authority,
+            https: url.https,
+            client,
+            prefix: target.prefix.as_deref(),
+        };
+        let path = target.inner(parts.uri.path());
+        let query = parts.uri.query().map(|query| format!("?{query}")).unwrap_or_default();
+        let path: Uri = format!("{path}{query}").parse().map_err(|_| ErrorReply::not_found())?;
+        parts.headers.insert(HOST, url.authority.parse().map_err(|_| ErrorReply::not_found())?);
+        let proxy_request = ProxyRequest {
+            app,
+            pool,
+            resolved: &resolved,
+            caller: auth.into_caller(),
+            may_start,
+            sandboxed,
+        };
+        proxy::proxy(proxy_request, &from, path, (parts, body), seat).await
+    }
+}
+
+/// How a request for a port was authenticated.
+enum RequestAuth {
+    Anonymous,
+    Token(Caller),
+    Pass(Caller),
+}
+
+impl RequestAuth {
+    fn caller(&self) -> Option<&Caller> {
+        match self {
+            Self::Anonymous => None,
+            Self::Token(caller) | Self::Pass(caller) => Some(caller),
+        }
+    }
+
+    fn into_caller(self) -> Option<Caller> {
+        match self {
+            Self::Anonymous => None,
+            Self::Token(caller) | Self::Pass(caller) => Some(caller),
+        }
+    }
+}
+
+fn authenticate(app: &App, headers: &HeaderMap, space_port: SpacePort) -> RequestAuth {
+    if let Some(caller) = caller_by_token(app, headers) {
+        return RequestAuth::Token(caller);
+    }
+    let names = ["__Host-", "__Secure-", ""].map(|prefix| format!("{prefix}{PASS_COOKIE}"));
+    let credentials = names.iter().filter_map(|name| cookie(headers, name));
+    let mut credentials =
+        credentials.filter_map(|text| auth::ports::read_pass(&app.keys, text, space_port));
+    match credentials.find_map(|credential| Caller::with(app, credential).ok()) {
+        Some(caller) => RequestAuth::Pass(caller),
+        None => RequestAuth::Anonymous,
+    }
+}
+
+/// Returns the caller that a token of knot identifies.
+fn caller_by_token(app: &App, headers: &HeaderMap) -> Option<Caller> {
+    tokens(headers).find_map(|token| Caller::by_token(app, token).ok())
+}
+
+/// Returns whether a request has a token of knot that this server cannot check yet.
+fn has_unchecked_token(app: &App, headers: &HeaderMap) -> bool {
+    tokens(headers)
+        .any(|token| matches!(Caller::by_token(app, token), Err(auth::Rejection::Behind)))
+}
+
+fn tokens(headers: &HeaderMap) -> impl Iterator<Item = &str> {
+    let names = [KNOT_AUTHORIZATION, AUTHORIZATION].into_iter();
+    names.filter_map(|name| auth::bearer(headers.get(name)?.to_str().ok()?))
+}
+
+/// Whether an origin is a port of a space with the same owner.
+fn is_of_owner(app: &App, settings: &PortSettings, origin: &str, space: &Space) -> bool {
+    let Some(domain) = &settings.domain else { return false };
+    let Some((_, authority)) = origin.split_once("://") else { return false };
+    let address = below(authority, domain).and_then(Address::parse);
+    let other = address.and_then(|address| find(app, &address));
+    other.is_some_and(|(other, _)| other.owner() == space.owner())
+}
+
+/// Whether to accept a request from a browser that has a pass: it must come from a page of the same
+/// port, from a port of a space with the same owner, or from a link that the user followed.
+fn is_origin_allowed(parts: &Parts, url: &RequestUrl, is_own: impl Fn(&str) -> bool) -> bool {
+    let text = |name: HeaderName| parts.headers.get(name).and_then(|value| value.to_str().ok());
+    let fetch = |name: &'static str| text(HeaderName::from_static(name));
+    let origin = text(ORIGIN);
+    let from_own = origin.is_some_and(&is_own);
+    match fetch("sec-fetch-site") {
+        Some("same-origin" | "none") => true,
+        Some(_) => {
+            let is_link = fetch("sec-fetch-mode") == Some("navigate")
+                && fetch("sec-fetch-dest") == Some("document")
+                && parts.method.is_safe();
+            from_own || is_link
+        }
+        None => origin.is_none_or(|origin| origin == url.origin() || from_own),
+    }
+}

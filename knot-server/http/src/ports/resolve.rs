@@ -1,0 +1,140 @@
+//! Resolves an address to a space and port, and checks who may open it.
+
+use std::collections::BTreeMap;
+
+use knot_core::{
+    model::{LocalIsolation, Port, PortAccess, Protocol, Space},
+    names::Purpose,
+    replica::{Doc, Replica},
+};
+use knot_server_state::{
+    access::{self, Caller, Feature, Lookup, TurnedOff, may_enter},
+    app::{
+        App,
+        ports::address::{Address, PortName},
+    },
+    names::users,
+};
+
+/// Ports that a template allows its spaces to open.
+#[derive(Clone, Debug, Default)]
+pub struct Rules {
+    ports: BTreeMap<String, Port>,
+    any: bool,
+    commands: bool,
+}
+
+/// A port that may be opened over HTTP.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct HttpPort {
+    /// The port number.
+    pub(crate) number: u16,
+    /// Whether the program on this port speaks TLS.
+    pub(crate) tls: bool,
+}
+
+/// Returns the space that an address names, and the port as written in the address.
+pub(crate) fn find(app: &App, address: &Address) -> Option<(Doc<Space>, PortName)> {
+    match address {
+        Address::Named { port, space, owner } => {
+            let owner = users::find(&app.replica, owner)?;
+            let space = Lookup::new(app).of_owner(owner.id(), space, Purpose::Using)?;
+            Some((space, port.clone()))
+        }
+        Address::ById { port, space } => Some((app.replica.get(*space)?, PortName::Number(*port))),
+        Address::Alternative { name, owner } => {
+            let owner = users::find(&app.replica, owner)?;
+            let (space, port) = Lookup::new(app).by_alt_name(owner.id(), name)?;
+            Some((space, PortName::Number(port)))
+        }
+    }
+}
+
+/// Returns who may open a port of a space over HTTP.
+pub fn access_of(space: &Space, port: u16) -> PortAccess {
+    space.access_to_port(&port.to_string())
+}
+
+/// Whether a caller may open a port with this access setting.
+pub(crate) fn may_open(
+    app: &App,
+    caller: Option<&Caller>,
+    space: &Space,
+    access: PortAccess,
+) -> bool {
+    match access {
+        PortAccess::Public => true,
+        PortAccess::SignedIn => caller.is_some(),
+        PortAccess::Owner => caller.is_some_and(|caller| may_enter(app, caller, space)),
+    }
+}
+
+/// Whether ports of one space may be forwarded to another: only if the owner of `from` may also use
+/// `to`.
+pub(crate) fn may_forward(from: &Space, to: &Space) -> bool {
+    from.owner() == to.owner() || to.is_shared_with(from.owner())
+}
+
+impl Rules {
+    /// Returns the rules of the current revision of a space's template.
+    ///
+    /// # Errors
+    /// The template disables ports.
+    pub async fn of(replica: &Replica, space: &Space) -> Result<Self, TurnedOff> {
+        access::check_feature(replica, space, Feature::Ports).await?;
+        let Some(template) = access::template(replica, space).await else {
+            return Ok(Self::default());
+        };
+        let level = access::isolation(replica, space.template, space.placement.server);
+        let features = [Feature::Terminal, Feature::Exec, Feature::Ssh];
+        Ok(Self {
+            commands: features
+                .iter()
+                .any(|feature| !template.disabled_features.contains(feature.as_str())),
+            ports: template.ports,
+            // There, the loopback interface of the space is that of its machine.
+            any: template.any_port && level != Some(LocalIsolation::Files),
+        })
+    }
+
+    /// Returns the port with this name or number if it may be opened over HTTP.
+    pub fn http_port(&self, port: &PortName) -> Option<HttpPort> {
+        let declared = match port {
+            PortName::Name(name) => self.ports.get(name),
+            PortName::Number(number) => {
+                self.ports.values().find(|port| port.number == *number && is_tcp(port))
+            }
+        };
+        let opened =
+            |port: &Port| HttpPort { number: port.number, tls: port.protocol == Protocol::Https };
+        match (declared.filter(|port| is_tcp(port)), port) {
+            (Some(declared), _) => Some(opened(declared)),
+            (None, PortName::Number(number)) if self.any => {
+                Some(HttpPort { number: *number, tls: false })
+            }
+            (None, _) => None,
+        }
+    }
+
+    /// Whether users of the space may forward this port. If the template allows terminals, commands
+    /// or SSH, they may forward any port, because they can reach all of them that way.
+    pub(crate) fn may_forward_port(&self, number: u16, udp: bool) -> bool {
+        let declared = self.ports.values();
+        let mut declared = declared.filter(|port| port.number == number && is_tcp(port) != udp);
+        self.any || self.commands || declared.next().is_some()
+    }
+
+    /// Returns the ports that the template declares, by name.
+    pub fn declared(&self) -> &BTreeMap<String, Port> {
+        &self.ports
+    }
+
+    /// Whether ports that the template does not declare may be opened over HTTP too.
+    pub fn any(&self) -> bool {
+        self.any
+    }
+}
+
+fn is_tcp(port: &Port) -> bool {
+    port.protocol != Protocol::Udp
+}

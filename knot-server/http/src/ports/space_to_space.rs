@@ -1,0 +1,196 @@
+//! Forwards connections from one space to another. The first space's agent opens a stream, and this
+//! server connects it to the agent of the other space, if the owner may use both.
+//!
+//! An agent's requests for credentials arrive in the same way, and go to [`knot_reconciler::secrets`].
+
+use std::{iter::successors, sync::Arc, time::Duration};
+
+use knot_core::{
+    agent::{Answer, Open, Outgoing, Refusal, Target, credentials},
+    model,
+    net::AgentStream,
+    replica::Changed,
+    wire::{self, MAX_AGENT_FRAME},
+};
+use knot_reconciler::secrets::{self, RequestRate};
+use knot_server_state::{
+    access::Lookup,
+    app::{AgentReader, AgentWriter, App, agent_stream},
+};
+use tokio::{
+    io::{AsyncWriteExt as _, copy},
+    sync::mpsc,
+    time::timeout,
+};
+
+use super::resolve::{Rules, may_forward};
+
+/// How long an agent may take to send its request, and to read the reply.
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
+/// How often a connection may be forwarded: the other space can forward the port to a third one.
+const MAX_FORWARDS: usize = 8;
+
+/// Serves the streams that agents open, until this server drains.
+pub async fn serve(app: App, mut calls: mpsc::Receiver<AgentStream>) {
+    let rate = Arc::new(RequestRate::default());
+    while let Some(Some(call)) = app.drain.run_until_cancelled(calls.recv()).await {
+        let (task_app, rate) = (app.clone(), Arc::clone(&rate));
+        // The number of tasks is bounded, because each agent may open only a limited number of
+        // streams.
+        tokio::spawn(app.sessions.track_future(async move {
+            let app = task_app;
+            tokio::select! {
+                () = connect(&app, &rate, call) => {}
+                () = app.drain.cancelled() => {}
+            }
+        }));
+    }
+}
+
+async fn connect(app: &App, rate: &RequestRate, mut call: AgentStream) {
+    let request =
+        timeout(REQUEST_TIMEOUT, wire::read_frame(&mut call.receive, MAX_AGENT_FRAME)).await;
+    let Ok(Ok(Some(Outgoing { port }))) = request else { return };
+    if port == credentials::ANNOUNCEMENT.port {
+        let (obstacle, streams) = (obstacle(app, &call), (call.send, call.receive));
+        return secrets::serve(app.keys.keyring(), rate, call.space, obstacle, streams).await;
+    }
+    let (reader, writer, to) = match open(app, &call, port).await {
+        Ok(opened) => opened,
+        Err((refusal, why)) => {
+            tracing::debug!(space = %call.space, port, why, "connection to another space refused");
+            let refused = Answer::Refused { refusal, why };
+            if wire::write_frame(&mut call.send, &refused, MAX_AGENT_FRAME).await.is_ok() {
+                call.send.finish().ok();
+                timeout(REQUEST_TIMEOUT, call.send.stopped()).await.ok();
+            }
+            return;
+        }
+    };
+    if wire::write_frame(&mut call.send, &Answer::Ready, MAX_AGENT_FRAME).await.is_err() {
+        return;
+    }
+    let space = call.space;
+    tokio::select! {
+        () = exchange(call, reader, writer) => {}
+        () = forward_removed(app, space, port, to) => {}
+    }
+}
+
+/// Returns why this server gives an agent no credential, whatever its space may use.
+fn obstacle(app: &App, call: &AgentStream) -> Option<String> {
+    let space = app.replica.get(call.space);
+    if space.is_some_and(|space| call.generation.term < space.placement.term) {
+        return Some(
+            "no credential: this space now runs on another server; continue there".to_owned(),
+        );
+    }
+    // A restored database lacks the latest revocations.
+    app.restored.check(None).err().map(|problem| problem.detail)
+}
+
+type Connection = (AgentReader, AgentWriter, model::Forward);
+
+/// Checks where a space's port is forwarded to, and connects to it.
+async fn open(app: &App, call: &AgentStream, port: u16) -> Result<Connection, (Refusal, String)> {
+    let no = |why: &str| (Refusal::NotFound, why.to_owned());
+    let space = app.replica.get(call.space).ok_or_else(|| no("this space was deleted"))?;
+    let to = space.forwards.get(&port.to_string()).copied();
+    let to = to.ok_or_else(|| no("this port is not forwarded"))?;
+    let other = app.replica.get(to.space).ok_or_else(|| no("the other space was deleted"))?;
+    let name = Lookup::new(app).space_name(&other);
+    if !may_forward(&space, &other) {
+        let why = format!("{name} is no longer shared with this space's owner");
+        return Err((Refusal::Failed, why));
+    }
+    let next =
+        |at: model::Forward| app.replica.get(at.space)?.forwards.get(&at.port.to_string()).copied();
+    if is_loop(to, next) {
+        let why = format!("port {} of {name} leads back here: remove one of the forwards", to.port);
+        return Err((Refusal::Failed, why));
+    }
+    let rules = Rules::of(&app.replica, &other).await;
+    let rules = rules.map_err(|off| (Refusal::Failed, off.to_string()))?;
+    if !rules.may_forward_port(to.port, false) {
+        let why = format!("the template of {name} does not allow port {}", to.port);
+        return Err((Refusal::Failed, why));
+    }
+    let target = Target::Tcp { host: "localhost".to_owned(), port: to.port };
+    match agent_stream::open_ready(&*app.reach, to.space, &Open::Connect(target)).await {
+        Ok(session) => Ok((session.reader, session.writer, to)),
+        Err(agent_stream::Error::Refused { refusal, why }) => {
+            Err((refusal, format!("{name}: {why}")))
+        }
+        Err(error) => Err((Refusal::NotFound, format!("{name}: {error}"))),
+    }
+}
+
+/// Whether a connection would be forwarded from space to space without end. `next` returns the
+/// target of a port that is forwarded.
+fn is_loop(to: model::Forward, next: impl Fn(model::Forward) -> Option<model::Forward>) -> bool {
+    successors(Some(to), |at| next(*at)).nth(MAX_FORWARDS).is_some()
+}
+
+/// Copies bytes in both directions until both have ended, or one fails.
+async fn exchange(call: AgentStream, mut reader: AgentReader, mut writer: AgentWriter) {
+    let AgentStream { mut send, mut receive, .. } = call;
+    let forth = async {
+        copy(&mut receive, &mut writer).await?;
+        writer.shutdown().await
+    };
+    let back = async {
+        copy(&mut reader, &mut send).await?;
+        send.shutdown().await
+    };
+    if let Err(error) = tokio::try_join!(forth, back) {
+        tracing::debug!(%error, "connection between spaces broke");
+    }
+}
+
+/// Returns when the port is no longer forwarded to `to`.
+async fn forward_removed(
+    app: &App,
+    from: knot_core::id::Id<model::Space>,
+    port: u16,
+    to: model::Forward,
+) {
+    let mut changes = app.replica.watch_where(move |changed| {
+        matches!(changed, Changed::Document(doc) if [from.uuid(), to.space.uuid()].contains(&doc.uuid))
+    });
+    loop {
+        let (space, other) = (app.replica.get(from), app.replica.get(to.space));
+        let still_forwarded = space.zip(other).is_some_and(|(space, other)| {
+            space.forwards.get(&port.to_string()) == Some(&to) && may_forward(&space, &other)
+        });
+        if !still_forwarded {
+            return;
+        }
+        changes.next().await;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use knot_core::id::Id;
+    use uuid::Uuid;
+
+    use super::*;
+
+    fn port(space: u128) -> model::Forward {
+        model::Forward { space: Id::from_uuid(Uuid::from_u128(space)), port: 80 }
+    }
+
+    #[test]
+    fn forwards_that_lead_back_are_a_loop() {
+        let chain = [port(1), port(2), port(3)];
+        let next = |last: Option<model::Forward>| {
+            move |at: model::Forward| {
+                let position = chain.iter().position(|one| *one == at)?;
+                chain.get(position + 1).copied().or(last)
+            }
+        };
+        assert!(!is_loop(port(1), next(None)), "a chain that ends");
+        assert!(is_loop(port(1), next(Some(port(2)))));
+        assert!(is_loop(port(3), next(Some(port(3)))), "to itself");
+    }
+}

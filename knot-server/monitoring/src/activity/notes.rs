@@ -1,0 +1,79 @@
+//! Notes about the request that a task handles: who sent it, and what it touches. Code that learns of
+//! it calls [`note`]; the middleware that writes the log reads the result.
+
+use std::sync::Arc;
+
+use knot_api::{ActivityEntry, ActivityObject};
+use knot_core::{
+    id::Id,
+    model::{Space, User},
+    replica::{CausalityToken, Replica},
+};
+use parking_lot::Mutex;
+
+tokio::task_local! {
+    static NOTES: Arc<Mutex<Notes>>;
+}
+
+/// What is known about a request.
+#[derive(Clone, Debug, Default)]
+pub struct Notes {
+    /// The user, if the request has a valid credential.
+    pub user: Option<ActivityObject>,
+    /// The kind of credential.
+    pub credential: &'static str,
+    /// The documents that the response shows. That includes those that the request has changed.
+    pub shown: CausalityToken,
+    /// The space of another user that the request enters.
+    pub entered: Option<ActivityObject>,
+}
+
+/// Adds to the notes about the current request. Does nothing in tasks that handle none.
+pub fn note(write: impl FnOnce(&mut Notes)) {
+    let _ = NOTES.try_with(|notes| write(&mut notes.lock()));
+}
+
+/// Runs a future that handles a request.
+pub async fn with_notes<T>(notes: Arc<Mutex<Notes>>, work: impl Future<Output = T>) -> T {
+    NOTES.scope(notes, work).await
+}
+
+/// Notes which user sent the current request.
+pub fn note_user(id: Id<User>, name: &str, credential: &'static str) {
+    note(|notes| {
+        notes.user = Some(object("user", id.to_string(), name));
+        notes.credential = credential;
+    });
+}
+
+/// Returns whether the current request has shown a valid credential.
+pub fn is_identified() -> bool {
+    NOTES.try_with(|notes| notes.lock().user.is_some()).unwrap_or(false)
+}
+
+/// Notes that the current request enters a space of another user.
+pub fn note_entry(id: Id<Space>, name: &str) {
+    note(|notes| notes.entered = Some(object("space", id.to_string(), name)));
+}
+
+/// Adds the owner of the space that an entry is about, unless the owner sent the request. Spaces of
+/// different users can have the same name.
+pub fn add_owner(replica: &Replica, entry: &mut ActivityEntry) {
+    let space = entry.objects.iter().find(|object| object.kind == "space");
+    let id = space.and_then(|space| space.id.parse::<Id<Space>>().ok());
+    let Some(space) = id.and_then(|id| replica.get(id).or_else(|| replica.deleted(id))) else {
+        return;
+    };
+    let owner = space.owner();
+    let id = owner.to_string();
+    if entry.user.iter().chain(&entry.objects).all(|object| object.id != id) {
+        let name = replica.name_of(owner.into()).unwrap_or_default();
+        entry.objects.push(object("user", id, &name));
+    }
+}
+
+/// Returns an object without changes.
+pub fn object(kind: &str, id: String, name: &str) -> ActivityObject {
+    let (kind, name) = (kind.to_owned(), name.to_owned());
+    ActivityObject { kind, id, name, ..ActivityObject::default() }
+}

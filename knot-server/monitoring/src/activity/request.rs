@@ -1,0 +1,176 @@
+//! The entries of requests.
+//!
+//! The commit of a request's change contains a [`Memo`] about the request. If the entry says nothing
+//! that the memo lacks, the response leaves without waiting for the disk again. After a crash, the
+//! next start writes the entries that are missing.
+
+use std::{
+    collections::{BTreeMap, btree_map::Entry},
+    sync::Arc,
+};
+
+use knot_api::{ActivityEntry, ActivityObject, ActivityOutcome};
+use knot_core::{
+    id::{ChangeHash, DocId},
+    model::User,
+    replica::{Memo, Replica, StoredMemo},
+    schema::Entity as _,
+};
+use parking_lot::Mutex;
+use serde::{Deserialize, Serialize};
+
+use super::{
+    Error, Log,
+    entry::Body,
+    notes::{self, Notes, add_owner},
+};
+
+/// Maximum number of objects in an entry, without the owner of a space.
+const MAX_OBJECTS: usize = 8;
+
+/// What is known about a request before it runs.
+#[derive(Debug, Serialize, Deserialize)]
+pub struct Request {
+    /// The name of the action, such as `start-space`.
+    pub action: String,
+    /// Whether the request may change something.
+    pub writes: bool,
+    /// The names and values in the path.
+    pub parameters: Vec<(String, String)>,
+    /// The client's IP address.
+    pub address: String,
+    /// The request's id.
+    pub id: String,
+}
+
+/// The content of a memo: the request, its user, and the kind of credential.
+type Described = (Request, ActivityObject, String);
+
+/// Returns whether an action is one of users who have no credential yet.
+pub fn is_sign_in(action: &str) -> bool {
+    matches!(action, "sign-in" | "choose-password")
+}
+
+impl Request {
+    /// Returns the memo for the request's writes. Sign-ins get none, since they may be refused after
+    /// a write.
+    pub fn memo(self: Arc<Self>, notes: Arc<Mutex<Notes>>) -> Memo {
+        Memo::new(move || {
+            let notes = notes.lock();
+            let user = notes.user.as_ref().filter(|_| !is_sign_in(&self.action))?;
+            serde_json::to_vec(&(&*self, user, notes.credential)).ok().map(Into::into)
+        })
+    }
+
+    /// Returns the entry for the request, once it has ended.
+    pub fn entry(
+        &self,
+        replica: &Replica,
+        notes: Notes,
+        outcome: ActivityOutcome,
+    ) -> ActivityEntry {
+        let Notes { mut user, credential, shown, entered } = notes;
+        let signs_in = is_sign_in(&self.action);
+        let object = |(doc, heads)| object(replica, doc, heads, self.writes && !signs_in);
+        let mut objects: Vec<_> = shown.entries().map(object).chain(entered).collect();
+        if user.is_none() && signs_in {
+            user = objects.iter().find(|object| object.kind == User::KIND.as_str()).cloned();
+        }
+        for (kind, value) in &self.parameters {
+            let is_same = |object: &ActivityObject| {
+                object.kind == *kind || object.id == *value || object.name == *value
+            };
+            if !objects.iter().any(is_same) {
+                objects.push(named(replica, kind, value));
+            }
+        }
+        // The response can show more documents than an entry has objects.
+        let is_named = |object: &ActivityObject| {
+            self.parameters.iter().any(|(_, value)| object.id == *value || object.name == *value)
+        };
+        objects.sort_by_key(|object| !is_named(object));
+        objects.truncate(MAX_OBJECTS);
+        let mut entry = ActivityEntry {
+            action: self.action.clone(),
+            outcome,
+            user,
+            credential: credential.to_owned(),
+            objects,
+            address: self.address.clone(),
+            request: self.id.clone(),
+            ..ActivityEntry::default()
+        };
+        add_owner(replica, &mut entry);
+        entry
+    }
+}
+
+impl Log {
+    /// Like [`Log::record`], for a request that ran with a memo. Returns once the entry can no longer
+    /// be lost.
+    #[doc(hidden)]
+    pub async fn record_with(&self, entry: ActivityEntry, notes: &Notes, memo: Memo) {
+        let Some(StoredMemo { time, writes, .. }) = memo.stored() else {
+            return self.record(entry).await;
+        };
+        let is_written = |(doc, _)| writes.entries().any(|(written, _)| written == doc);
+        let is_rebuildable = entry.outcome == ActivityOutcome::Done
+            && notes.entered.is_none()
+            && notes.shown.entries().all(is_written);
+        // By its time, a start recognises that the memo has an entry.
+        self.defer(Body::new(time, &self.as_own(entry)), memo).await;
+        if !is_rebuildable {
+            self.flush().await;
+        }
+    }
+
+    /// Queues the entries that earlier runs have left only as memos.
+    #[doc(hidden)]
+    pub fn recover(&self, replica: &Replica) -> Result<(), Error> {
+        let mut written = BTreeMap::new();
+        for memo in replica.take_memos() {
+            let Some(StoredMemo { time, text, writes, .. }) = memo.stored() else { continue };
+            let Ok((request, user, credential)) = serde_json::from_slice::<Described>(&text) else {
+                tracing::error!(%time, "cannot read the memo about a request, so it has no entry");
+                continue;
+            };
+            let notes = Notes { user: Some(user), shown: writes, ..Notes::default() };
+            let entry = request.entry(replica, notes, ActivityOutcome::Done);
+            let entry = self.as_own(ActivityEntry { credential, ..entry });
+            let written = match written.entry(time) {
+                Entry::Occupied(known) => known.into_mut(),
+                Entry::Vacant(unknown) => unknown.insert(self.0.store.lock().at(time)?),
+            };
+            let is_same = |other: &ActivityEntry| {
+                (&other.server.id, &other.request) == (&entry.server.id, &entry.request)
+            };
+            // A proxy can give several requests the same id.
+            if let Some(index) = written.iter().position(is_same) {
+                written.swap_remove(index);
+            } else {
+                self.queue(Body::new(time, &entry), Some(memo));
+            }
+        }
+        Ok(())
+    }
+}
+
+fn object(replica: &Replica, doc: DocId, heads: &[ChangeHash], changed: bool) -> ActivityObject {
+    let change = heads.first().filter(|head| changed && **head != ChangeHash::TOMBSTONE);
+    ActivityObject {
+        kind: doc.kind.to_string(),
+        id: doc.uuid.to_string(),
+        name: replica.name_of(doc).unwrap_or_default(),
+        change: change.map(ChangeHash::to_string),
+        fields: Vec::new(),
+    }
+}
+
+/// Returns the object that a part of the path refers to, which can be its name or id.
+fn named(replica: &Replica, kind: &str, value: &str) -> ActivityObject {
+    let doc = format!("{kind}/{value}").parse::<DocId>().ok();
+    match doc.and_then(|doc| Some((doc.uuid.to_string(), replica.name_of(doc)?))) {
+        Some((id, name)) => notes::object(kind, id, &name),
+        None => notes::object(kind, String::new(), value),
+    }
+}

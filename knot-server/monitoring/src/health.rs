@@ -1,0 +1,48 @@
+//! The health of this server and of its cluster.
+//!
+//! Each server checks its own [`Readiness`], and publishes the result in its [`Vitals`]. From these and
+//! the replicated data, any server builds an [`Overview`] and explains what is wrong in [`Finding`]s.
+
+mod addresses;
+mod backups;
+mod checklist;
+mod cpu;
+mod engines;
+mod finding;
+mod findings;
+mod outages;
+mod overview;
+mod readiness;
+mod vitals;
+
+use std::time::Duration;
+
+use knot_core::clock::Timestamp;
+
+pub use addresses::AddressState;
+pub use backups::BackupHealth;
+pub use checklist::{SetUp, Step};
+pub use cpu::CpuHistory;
+pub use finding::{Finding, Severity};
+pub use outages::Service;
+pub use overview::{Contact, Overview, ServerOverview, Zone};
+pub use readiness::{Check, Debounce, Fault, Health, Readiness};
+pub use vitals::{Disk, Vitals, set_drained, was_drained};
+
+/// Formats a time to the minute, such as `2026-11-22 14:25 UTC`.
+pub fn minute(time: Timestamp) -> String {
+    format!("{:.16} UTC", time.to_string().replace('T', " "))
+}
+
+/// Formats a duration with at most two units, such as `0.4 s`, `6 min 20 s` or `3 d`.
+pub fn span(duration: Duration) -> String {
+    let seconds = duration.as_secs();
+    let (large, unit, small, subunit) = match seconds {
+        0..10 if duration.subsec_millis() > 0 => return format!("{:.1} s", duration.as_secs_f64()),
+        0..60 => return format!("{seconds} s"),
+        60..3_600 => (seconds / 60, "min", seconds % 60, "s"),
+        3_600..86_400 => (seconds / 3_600, "h", seconds / 60 % 60, "min"),
+        _ => (seconds / 86_400, "d", seconds / 3_600 % 24, "h"),
+    };
+    if small == 0 { format!("{large} {unit}") } else { format!("{large} {unit} {small} {subunit}") }
+}

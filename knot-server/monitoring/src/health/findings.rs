@@ -1,0 +1,305 @@
+//! Explains what is wrong in a cluster, whom it affects, and what helps. These are pure functions.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use knot_api::{counted, size};
+use knot_core::model::NetworkStatus;
+
+use super::{
+    Contact, Fault, Overview, ServerOverview, Vitals,
+    finding::{CAPACITY, Finding, OFFLINE, problem, warning},
+};
+
+/// Maximum number of names in a sentence.
+const MAX_NAMES: usize = 5;
+
+impl Overview {
+    /// Returns everything that is wrong, problems first.
+    pub fn findings(&self) -> Vec<Finding> {
+        let mut findings: Vec<_> = self.servers.iter().flat_map(ServerOverview::findings).collect();
+        findings.extend(self.of_nodes());
+        findings.extend(self.of_names());
+        findings.extend(self.zones().into_iter().filter_map(|zone| {
+            let short = size(zone.spare.filter(|spare| *spare < 0)?.unsigned_abs());
+            Some(warning(
+                format!("{CAPACITY}{}", zone.name),
+                format!("If zone {} fails, the others are {short} of memory short.", zone.name),
+                "Not all of its spaces could be recovered.",
+                "Stop spaces, or add a server in another zone with `knot-server token`.",
+            ))
+        }));
+        let versions = self.servers.iter().map(|server| server.status.version.clone());
+        let versions: BTreeSet<_> = versions.filter(|version| !version.is_empty()).collect();
+        if versions.len() > 1 {
+            findings.push(warning(
+                "versions",
+                format!("Servers run different versions: {}.", some_of(&versions)),
+                "New features work only on the newer ones.",
+                "Upgrade the older servers, one after another.",
+            ));
+        }
+        findings.extend(self.backups.iter().flat_map(|backups| backups.findings()));
+        findings.sort_by_key(|finding| finding.severity);
+        findings
+    }
+
+    fn of_names(&self) -> impl Iterator<Item = Finding> {
+        let mut counts = BTreeMap::<&str, usize>::new();
+        self.servers.iter().for_each(|server| *counts.entry(&server.name).or_default() += 1);
+        counts.into_iter().filter(|(_, count)| *count > 1).map(|(name, count)| {
+            warning(
+                format!("name/{name}"),
+                format!("{count} servers have the name {name}."),
+                "Commands cannot choose one of them by this name.",
+                "Give each its own `name` in knot.toml, and restart it.",
+            )
+        })
+    }
+}
+
+impl ServerOverview {
+    fn key(&self, check: &str) -> String {
+        self.key_prefix() + check
+    }
+
+    #[doc(hidden)]
+    pub fn findings(&self) -> Vec<Finding> {
+        let (name, network) = (&self.name, self.status.network.clone().unwrap_or_default());
+        if !self.is_online() {
+            return vec![problem(
+                format!("{OFFLINE}{name}"),
+                format!("{name} {}.", if self.drained { "was drained" } else { "is offline" }),
+                self.spaces_wait(),
+                offline_remedy(name, &network),
+            )];
+        }
+        let mut findings = match &self.vitals {
+            Some(vitals) => self.of_vitals(vitals),
+            None => vec![warning(
+                self.key("indirect"),
+                format!("{name} is reachable only through other servers."),
+                "Changes, logs and sessions take longer, and this server cannot check its health.",
+                "Check that UDP passes between the two servers in both directions.",
+            )],
+        };
+        if let Contact::Online { skew: Some(skew) } = self.contact {
+            let side = if skew > 0 { "ahead" } else { "behind" };
+            findings.push(warning(
+                self.key("clock"),
+                format!("The clock of {name} is {} min {side}.", skew.unsigned_abs() / 60),
+                "One-time codes may fail, and sessions expire at the wrong time.",
+                "Check the time on both servers with `timedatectl`.",
+            ));
+        }
+        findings.extend(self.of_network(&network));
+        findings.extend(self.of_spaces());
+        findings.extend(self.status.outages.iter().map(|outage| {
+            problem(&outage.key, outage.what.clone(), &outage.effect, &outage.remedy)
+        }));
+        findings
+    }
+
+    fn of_vitals(&self, vitals: &Vitals) -> Vec<Finding> {
+        let name = &self.name;
+        let mut findings: Vec<_> =
+            vitals.faults.iter().map(|one| self.of_fault(*one, vitals)).collect();
+        if let Some(disk) = vitals.disk.filter(|disk| disk.is_nearly_full() && !disk.is_full()) {
+            findings.push(warning(
+                self.key("disk-low"),
+                format!("{name} has only {} of disk space left.", size(disk.free)),
+                "Once the disk is full, the server refuses writes.",
+                "Free space. `knot volume ls --orphans` lists unused volumes.",
+            ));
+        }
+        if vitals.incomplete {
+            findings.push(problem(
+                self.key("incomplete"),
+                format!("{name} may have lost data when it rebuilt its database."),
+                self.spaces_wait(),
+                "Read `damaged-*/report.txt` in its data directory. If you have a copy, run \
+                 `knot-server import`. Then run `knot-server trust-data`.",
+            ));
+        }
+        if vitals.duplicate {
+            findings.push(problem(
+                self.key("duplicate"),
+                format!("{name} runs twice, from copies of one data directory."),
+                "Edits through this copy reach no other server.",
+                "Stop one copy, and merge its directory with `knot-server import`.",
+            ));
+        }
+        if vitals.unapplied > 0 {
+            findings.push(warning(
+                self.key("unapplied"),
+                format!("{name} holds changes that its version cannot apply."),
+                "Its users see older values than those of other servers.",
+                "Upgrade it.",
+            ));
+        }
+        findings
+    }
+
+    fn of_fault(&self, fault: Fault, vitals: &Vitals) -> Finding {
+        let what = format!("{} {fault}.", self.name);
+        let key = self.key(fault.check().name());
+        let remedy = match fault {
+            Fault::Draining => {
+                let remedy = "To keep it in service, run `knot-server drain --cancel` on it.";
+                return warning(key, what, "Load balancers and new spaces avoid it.", remedy);
+            }
+            Fault::Rebuilding | Fault::Restored => {
+                "It continues once it has caught up with a server that has all data. If no such \
+                 server is left, run `knot-server trust-data` on it."
+            }
+            Fault::StoreFailing if vitals.store_error.is_empty() => "It is recovering.",
+            Fault::StoreFailing => {
+                &format!("It recovers by itself once this ends: {}.", vitals.store_error)
+            }
+            Fault::DiskFull => "Free space. `knot volume ls --orphans` lists unused volumes.",
+            Fault::Removed => "Run `knot-server join` on it, with an empty data directory.",
+            Fault::Replaced => {
+                "Stop it. To keep its last edits, run `knot-server import` with its directory on a member."
+            }
+            Fault::Unknown => "Run `knot-server doctor` on it.",
+        };
+        problem(key, what, self.spaces_wait(), remedy)
+    }
+
+    fn of_network(&self, network: &NetworkStatus) -> Vec<Finding> {
+        let (name, NetworkStatus { address, lost_agents, awaited_agents, .. }) =
+            (&self.name, network);
+        let mut findings = Vec::new();
+        if network.is_address_dead {
+            findings.push(problem(
+                self.key("address"),
+                format!("{name} does not respond at {address}, which it advertises."),
+                "Agents and other servers cannot dial it.",
+                "Correct its `quic.advertise` and restart it, or let UDP through the firewall.",
+            ));
+        }
+        let udp = format!("no firewall blocks UDP from these spaces to {address}");
+        if !lost_agents.is_empty() {
+            findings.push(problem(
+                self.key("lost-agents"),
+                format!("Agents of spaces on {name} reach no server: {}.", some_of(lost_agents)),
+                "These spaces run, but users cannot enter them.",
+                format!("Check that {udp}. If all servers have new addresses, restart the spaces."),
+            ));
+        }
+        if !awaited_agents.is_empty() {
+            findings.push(warning(
+                self.key("awaited-agents"),
+                format!(
+                    "Agents of spaces on {name} have not connected: {}.",
+                    some_of(awaited_agents)
+                ),
+                "These spaces cannot finish their start.",
+                format!("Check that the agents were started, and that {udp}."),
+            ));
+        }
+        findings
+    }
+
+    fn of_spaces(&self) -> Vec<Finding> {
+        let Self { name, status, .. } = self;
+        let mut findings = self.of_engines();
+        if !status.stale_spaces.is_empty() {
+            findings.push(problem(
+                self.key("stale"),
+                format!("{name} has data that is stale, damaged or from a newer version."),
+                format!("It leaves {} alone.", counted(status.stale_spaces.len(), "space")),
+                "Connect it to another server, or upgrade it. If it is the last one, run \
+                 `knot-server trust-data`.",
+            ));
+        }
+        if !status.orphan_volumes.is_empty() {
+            findings.push(warning(
+                self.key("orphans"),
+                format!("{name} has {}.", counted(status.orphan_volumes.len(), "orphaned volume")),
+                "They use disk space.",
+                "List them with `knot volume ls --orphans`.",
+            ));
+        }
+        if !self.old_agents.is_empty() {
+            findings.push(warning(
+                self.key("old-agents"),
+                format!("Spaces on {name} have older agents: {}.", some_of(&self.old_agents)),
+                "They lack new features.",
+                "Run `knot space restart` for them when it suits their users.",
+            ));
+        }
+        findings
+    }
+
+    #[doc(hidden)]
+    pub fn spaces_wait(&self) -> String {
+        match self.space_count() {
+            0 => "It has no spaces.".to_owned(),
+            count => format!(
+                "{} of {} cannot start or stop.",
+                counted(count, "space"),
+                some_of(&self.owners)
+            ),
+        }
+    }
+}
+
+fn offline_remedy(name: &str, NetworkStatus { address, is_unaware, .. }: &NetworkStatus) -> String {
+    if *is_unaware {
+        return format!(
+            "This server's address has changed. If {name} is no longer at {address} either, run \
+             `knot-server connect HOST:PORT` here with its new address. Otherwise check that it runs, \
+             and that no firewall blocks UDP."
+        );
+    }
+    format!(
+        "Check its network: UDP must reach {address}. Start it with `knot-server run`, or name a new \
+         address with `knot-server connect HOST:PORT`. If it will not return, use \
+         `knot space recover --from {name}` for its spaces, and `knot-server remove {name}`."
+    )
+}
+
+fn some_of(names: &BTreeSet<String>) -> String {
+    let listed = names.iter().take(MAX_NAMES).cloned().collect::<Vec<_>>().join(", ");
+    match names.len().saturating_sub(MAX_NAMES) {
+        0 => listed,
+        more => format!("{listed} and {more} more"),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use knot_core::model::ServerStatus;
+
+    use super::*;
+
+    fn server(zone: &str, reserved: u64, memory: u64) -> ServerOverview {
+        ServerOverview {
+            name: zone.to_owned(),
+            zone: zone.to_owned(),
+            reserved: reserved << 30,
+            status: ServerStatus { memory: memory << 30, ..ServerStatus::default() },
+            vitals: Some(Vitals::default()),
+            ..ServerOverview::default()
+        }
+    }
+
+    #[test]
+    fn servers_with_the_same_name_are_reported() {
+        let servers = vec![server("east", 0, 64), server("east", 0, 64), server("west", 0, 64)];
+        let [finding] = Overview { servers, backups: None }.findings().try_into().unwrap();
+        assert_eq!(finding.what, "2 servers have the name east.");
+    }
+
+    #[test]
+    fn a_zone_is_named_if_the_others_have_no_room_for_its_spaces() {
+        assert_eq!(
+            Overview { servers: vec![server("east", 60, 64)], backups: None }.findings(),
+            []
+        );
+        let servers = vec![server("east", 30, 64), server("west", 10, 32)];
+        let [finding] = Overview { servers, backups: None }.findings().try_into().unwrap();
+        assert_eq!(finding.what, "If zone east fails, the others are 8 GiB of memory short.");
+        assert_eq!((&*finding.key, finding.is_alarm()), ("capacity/east", true));
+    }
+}

@@ -1,0 +1,215 @@
+//! Whether load balancers should send requests to this server.
+//!
+//! Peers, engines and clocks are never checked: their faults would take out healthy servers.
+
+use std::{collections::BTreeMap, fmt, sync::Arc, time::Duration};
+
+use parking_lot::Mutex;
+use serde::{Deserialize, Serialize};
+
+/// How long a fault must last before its check fails.
+const FAIL_AFTER: Duration = Duration::from_secs(2);
+/// How long a fault must be gone before its check passes again.
+const RECOVER_AFTER: Duration = Duration::from_secs(10);
+
+/// A condition for readiness.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Check {
+    /// The server is not about to stop.
+    Draining,
+    /// The server has the cluster's data.
+    Data,
+    /// The database accepts writes.
+    Store,
+    /// The disk has room.
+    Disk,
+    /// The server is a member.
+    Removed,
+}
+
+impl Check {
+    #[doc(hidden)]
+    pub const ALL: [Self; 5] = [Self::Draining, Self::Data, Self::Store, Self::Disk, Self::Removed];
+
+    #[doc(hidden)]
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::Draining => "draining",
+            Self::Data => "data",
+            Self::Store => "store",
+            Self::Disk => "disk",
+            Self::Removed => "removed",
+        }
+    }
+}
+
+/// The reason why a check fails. Anyone may read it, so it has no details.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+#[expect(missing_docs, reason = "`Display` explains each variant")]
+pub enum Fault {
+    Draining,
+    Rebuilding,
+    Restored,
+    StoreFailing,
+    DiskFull,
+    Removed,
+    Replaced,
+    #[serde(other)]
+    Unknown,
+}
+
+impl Fault {
+    pub(super) fn check(self) -> Check {
+        match self {
+            Self::Draining => Check::Draining,
+            Self::Rebuilding | Self::Restored | Self::Unknown => Check::Data,
+            Self::StoreFailing => Check::Store,
+            Self::DiskFull => Check::Disk,
+            Self::Removed | Self::Replaced => Check::Removed,
+        }
+    }
+
+    /// Returns the fault in one or two words.
+    pub fn label(self) -> &'static str {
+        match self {
+            Self::Draining => "draining",
+            Self::Rebuilding => "rebuilding",
+            Self::Restored => "restored",
+            Self::StoreFailing => "database failing",
+            Self::DiskFull => "disk full",
+            Self::Removed => "removed",
+            Self::Replaced => "replaced",
+            Self::Unknown => "not ready",
+        }
+    }
+}
+
+/// A sentence without its subject, the server.
+impl fmt::Display for Fault {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            Self::Draining => "is draining",
+            Self::Rebuilding => "is rebuilding its database",
+            Self::Restored => "was restored, and has not caught up with a peer",
+            Self::StoreFailing => "cannot write to its database",
+            Self::DiskFull => "has a full disk",
+            Self::Removed => "was removed from its cluster",
+            Self::Replaced => "was replaced by a server that was restored from a backup",
+            Self::Unknown => "is not ready",
+        })
+    }
+}
+
+/// The results of all checks.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Readiness {
+    #[doc(hidden)]
+    pub faults: BTreeMap<Check, Fault>,
+    /// Whether this server knows no other healthy member.
+    #[doc(hidden)]
+    pub is_last: bool,
+}
+
+impl FromIterator<Fault> for Readiness {
+    fn from_iter<I: IntoIterator<Item = Fault>>(faults: I) -> Self {
+        Self { faults: faults.into_iter().map(|one| (one.check(), one)).collect(), is_last: false }
+    }
+}
+
+impl Readiness {
+    /// Returns whether the server is ready. Disks can fill up on all servers at once, so the last
+    /// ones stay ready for reads.
+    #[doc(hidden)]
+    pub fn is_ready(&self) -> bool {
+        self.faults.keys().all(|check| self.is_last && matches!(check, Check::Store | Check::Disk))
+    }
+
+    /// Returns whether the server is ready, and not just for reads.
+    #[doc(hidden)]
+    pub fn is_ready_for_writes(&self) -> bool {
+        self.faults.is_empty()
+    }
+
+    #[doc(hidden)]
+    pub fn summary(&self) -> &'static str {
+        match self.faults.values().next() {
+            None => "ready",
+            Some(_) if self.is_ready() => "ready for reads",
+            Some(fault) => fault.label(),
+        }
+    }
+}
+
+/// The current [`Readiness`] of a server; clones share it.
+#[derive(Clone, Debug, Default)]
+pub struct Health(Arc<Mutex<Readiness>>);
+
+impl From<Fault> for Health {
+    fn from(fault: Fault) -> Self {
+        Self(Arc::new(Readiness::from_iter([fault]).into()))
+    }
+}
+
+impl Health {
+    #[doc(hidden)]
+    pub fn readiness(&self) -> Readiness {
+        self.0.lock().clone()
+    }
+
+    #[doc(hidden)]
+    pub fn is_draining(&self) -> bool {
+        self.0.lock().faults.contains_key(&Check::Draining)
+    }
+
+    /// Replaces the results, and logs a change.
+    pub fn set(&self, readiness: Readiness) {
+        let now = readiness.summary();
+        let before = std::mem::replace(&mut *self.0.lock(), readiness).summary();
+        if before != now {
+            tracing::warn!(before, now, "readiness changed");
+        }
+    }
+}
+
+/// Keeps a check from flapping.
+#[derive(Debug, Default)]
+pub struct Debounce {
+    fails: bool,
+    /// Since when all samples have contradicted `fails`.
+    since: Option<Duration>,
+}
+
+impl Debounce {
+    /// Takes a sample, and returns whether the check fails.
+    pub fn fails(&mut self, has_fault: bool, now: Duration) -> bool {
+        self.since = (has_fault != self.fails).then(|| self.since.unwrap_or(now));
+        let delay = if has_fault { FAIL_AFTER } else { RECOVER_AFTER };
+        if self.since.is_some_and(|since| now >= since + delay) {
+            *self = Self { fails: has_fault, since: None };
+        }
+        self.fails
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_check_fails_after_two_seconds_and_recovers_after_ten() {
+        let mut check = Debounce::default();
+        let samples = (0..).map(Duration::from_secs).zip("xx.xxx...x...........".chars());
+        let results =
+            samples.map(|(now, one)| if check.fails(one == 'x', now) { 'x' } else { '.' });
+        assert_eq!(results.collect::<String>(), ".....xxxxxxxxxxxxxxx.");
+    }
+
+    #[test]
+    fn the_last_server_stays_ready_only_if_its_data_can_be_read() {
+        let last = |fault| Readiness { is_last: true, ..Readiness::from_iter([fault]) }.is_ready();
+        assert!(last(Fault::DiskFull) && last(Fault::StoreFailing));
+        assert!(!last(Fault::Draining) && !last(Fault::Rebuilding) && !last(Fault::Removed));
+        assert!(!Readiness::from_iter([Fault::DiskFull]).is_ready());
+    }
+}

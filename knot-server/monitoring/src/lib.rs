@@ -1,0 +1,11 @@
+//! What a server reports about itself and its cluster: health, metrics, traces, the activity log and notifications.
+
+#![forbid(unsafe_code)]
+
+pub mod activity;
+pub mod backups;
+pub mod health;
+pub mod metrics;
+pub mod notifications;
+pub mod outbound;
+pub mod telemetry;

@@ -1,0 +1,132 @@
+//! Logs as text or JSON, and OpenTelemetry traces.
+
+mod collector;
+mod former_targets;
+mod spans;
+mod variables;
+
+use std::{
+    env,
+    io::{self, IsTerminal as _},
+    net::SocketAddr,
+};
+
+use opentelemetry::{KeyValue, trace::TracerProvider as _};
+use opentelemetry_otlp::{ExporterBuildError, SpanExporter, WithHttpConfig as _};
+use opentelemetry_sdk::{
+    Resource,
+    resource::{EnvResourceDetector, TelemetryResourceDetector},
+    trace::SdkTracerProvider,
+};
+use tracing::Level;
+use tracing_subscriber::{
+    EnvFilter, Layer as _, filter::filter_fn, fmt, layer::SubscriberExt as _,
+    util::SubscriberInitExt as _,
+};
+
+use self::{collector::Collector, variables::Variables};
+
+pub use collector::failure;
+pub use spans::{HttpSpan, TRACEPARENT, query_span, send_test_span};
+
+/// The form of log lines.
+#[derive(Clone, Copy, Debug, clap::ValueEnum)]
+pub enum LogFormat {
+    /// Lines for reading
+    Text,
+    /// One object on each line
+    Json,
+}
+
+/// Sends the remaining spans when it is dropped.
+#[derive(Debug)]
+pub struct Telemetry(Option<SdkTracerProvider>);
+
+impl Telemetry {
+    /// Sets up logs and traces for this process. `level` applies unless `KNOT_LOG` is set. Must be
+    /// called outside a tokio runtime.
+    ///
+    /// # Errors
+    /// The settings for traces are invalid.
+    pub fn start(format: LogFormat, level: &str) -> Result<Self, ExporterBuildError> {
+        Self::start_as(None, format, level)
+    }
+
+    /// Like [`Telemetry::start`], with the server's name for its traces.
+    ///
+    /// # Errors
+    /// The settings for traces are invalid.
+    pub fn start_as(
+        server: Option<&str>,
+        format: LogFormat,
+        level: &str,
+    ) -> Result<Self, ExporterBuildError> {
+        // Inside a space, the variable is also the deprecated name of `KNOT_LOG_ADDRESS`.
+        let filter = env::var("KNOT_LOG").ok().filter(|text| text.parse::<SocketAddr>().is_err());
+        let filter =
+            filter.and_then(|text| EnvFilter::try_new(former_targets::translate(&text)).ok());
+        let filter = filter.unwrap_or_else(|| EnvFilter::new(level));
+        // At trace level, bollard logs request bodies, which contain the keys of agents.
+        // rustic logs the names of users' files, and warns about what knot reports itself.
+        // automerge has a span for each column of each change, which would be formatted.
+        let exported = format!("{}=off", spans::TARGET);
+        let quiet = ["automerge=warn", "bollard=info", "rustic_core=error", &exported]
+            .into_iter()
+            .flat_map(str::parse);
+        let filter = quiet.fold(filter, EnvFilter::add_directive);
+        let logs = fmt::layer().with_writer(io::stderr).log_internal_errors(false);
+        let logs = match format {
+            LogFormat::Text => logs.with_ansi(io::stderr().is_terminal()).boxed(),
+            LogFormat::Json => logs.json().flatten_event(true).with_span_list(false).boxed(),
+        };
+        let variables = Variables::of_process();
+        let collector = variables.endpoint().and_then(|url| Collector::new(url, &variables));
+        let provider = collector.map(|collector| provider(collector, resource(server, &variables)));
+        let provider = provider.transpose()?;
+        let traces = provider.as_ref().map(|provider| {
+            let layer = tracing_opentelemetry::layer().with_tracer(provider.tracer("knot"));
+            layer.with_filter(filter_fn(spans::is_exported).with_max_level_hint(Level::INFO))
+        });
+        let registry = tracing_subscriber::registry();
+        match traces {
+            Some(traces) => registry.with(logs.with_filter(filter).and_then(traces)).init(),
+            // With a filter for only one layer, even spans that it rejects would be created.
+            None => registry.with(logs).with(filter).init(),
+        }
+        for warning in variables.warnings() {
+            tracing::warn!("{warning}");
+        }
+        Ok(Self(provider))
+    }
+}
+
+impl Drop for Telemetry {
+    fn drop(&mut self) {
+        if let Some(Err(error)) = self.0.as_ref().map(SdkTracerProvider::shutdown) {
+            tracing::warn!(%error, "the last traces were not sent");
+        }
+    }
+}
+
+fn provider(
+    collector: Collector,
+    resource: Resource,
+) -> Result<SdkTracerProvider, ExporterBuildError> {
+    let exporter = SpanExporter::builder().with_http().with_http_client(collector).build()?;
+    Ok(SdkTracerProvider::builder().with_resource(resource).with_batch_exporter(exporter).build())
+}
+
+/// Describes this process. Each step overrides the earlier ones.
+fn resource(server: Option<&str>, variables: &Variables) -> Resource {
+    let named = |key: &'static str, value: Option<&str>| {
+        value.map(|value| KeyValue::new(key, value.to_owned()))
+    };
+    Resource::builder_empty()
+        .with_service_name("knot-server")
+        .with_attribute(KeyValue::new("service.version", env!("CARGO_PKG_VERSION")))
+        .with_attributes(named("service.instance.id", server))
+        .with_detector(Box::new(TelemetryResourceDetector))
+        .with_detector(Box::new(EnvResourceDetector::new()))
+        .with_attributes(named("service.name", variables.get("SERVICE_NAME")))
+        .build()
+}

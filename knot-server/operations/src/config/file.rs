@@ -1,0 +1,217 @@
+//! The configuration file: its keys, reading it, and writing a server's settings to it.
+
+use std::{
+    io,
+    net::SocketAddr,
+    path::{Path, PathBuf},
+};
+
+use knot_drivers::{config::DriverConfig, setting};
+use knot_input::{lookalike, text};
+use knot_reconciler::{Options, drivers::Platform};
+use knot_server_state::auth::Network;
+use serde::{Deserialize, Serialize};
+use toml::{
+    Spanned,
+    de::{DeTable, Deserializer},
+};
+
+use super::{Config, Error, FILE, values};
+
+/// Content of the configuration file. All keys are optional.
+#[derive(Clone, Debug, Default, Deserialize, Serialize)]
+#[serde(deny_unknown_fields, default)]
+pub(super) struct File {
+    pub(super) name: Option<String>,
+    pub(super) zone: Option<String>,
+    pub(super) store: Option<String>,
+    pub(super) http: Http,
+    pub(super) quic: Quic,
+    pub(super) ssh: Ssh,
+    pub(super) ports: Ports,
+    pub(super) metrics: Metrics,
+    #[serde(skip)]
+    pub(super) drivers: DriverConfig,
+    pub(super) activity: Activity,
+    pub(super) spaces: Spaces,
+}
+
+#[derive(Clone, Debug, Default, Deserialize, Serialize)]
+#[serde(deny_unknown_fields, default)]
+pub(super) struct Http {
+    #[serde(deserialize_with = "values::http")]
+    pub(super) listen: Option<SocketAddr>,
+    pub(super) url: Option<String>,
+    #[serde(deserialize_with = "setting::boolean")]
+    pub(super) allow_plain: Option<bool>,
+    #[serde(deserialize_with = "setting::list")]
+    pub(super) trusted_proxies: Option<Vec<String>>,
+    pub(super) certificate: Option<PathBuf>,
+    pub(super) key: Option<PathBuf>,
+    #[serde(deserialize_with = "values::seconds")]
+    pub(super) drain_seconds: Option<u64>,
+}
+
+#[derive(Clone, Debug, Default, Deserialize, Serialize)]
+#[serde(deny_unknown_fields, default)]
+pub(super) struct Quic {
+    #[serde(deserialize_with = "values::quic")]
+    pub(super) listen: Option<SocketAddr>,
+    pub(super) advertise: Option<String>,
+}
+
+#[derive(Clone, Debug, Default, Deserialize, Serialize)]
+#[serde(deny_unknown_fields, default)]
+pub(super) struct Ssh {
+    #[serde(deserialize_with = "setting::boolean")]
+    pub(super) enabled: Option<bool>,
+    #[serde(deserialize_with = "values::ssh")]
+    pub(super) listen: Option<SocketAddr>,
+    pub(super) advertise: Option<String>,
+}
+
+#[derive(Clone, Debug, Default, Deserialize, Serialize)]
+#[serde(deny_unknown_fields, default)]
+pub(super) struct Ports {
+    pub(super) domain: Option<String>,
+    #[serde(deserialize_with = "values::ports")]
+    pub(super) listen: Option<SocketAddr>,
+    pub(super) url: Option<String>,
+}
+
+#[derive(Clone, Debug, Default, Deserialize, Serialize)]
+#[serde(deny_unknown_fields, default)]
+pub(super) struct Activity {
+    pub(super) syslog: Option<String>,
+}
+
+#[derive(Clone, Debug, Default, Deserialize, Serialize)]
+#[serde(deny_unknown_fields, default)]
+pub(super) struct Spaces {
+    #[serde(deserialize_with = "values::seconds")]
+    pub(super) start_deadline_seconds: Option<u64>,
+    #[serde(deserialize_with = "values::seconds")]
+    pub(super) stop_grace_seconds: Option<u64>,
+    #[serde(deserialize_with = "values::hours")]
+    pub(super) volume_retention_hours: Option<u64>,
+    #[serde(deserialize_with = "setting::boolean")]
+    pub(super) stop_on_exit: Option<bool>,
+    #[serde(deserialize_with = "values::gib")]
+    pub(super) memory_gib: Option<u64>,
+}
+
+#[derive(Clone, Debug, Default, Deserialize, Serialize)]
+#[serde(deny_unknown_fields, default)]
+pub(super) struct Metrics {
+    #[serde(deserialize_with = "values::metrics")]
+    pub(super) listen: Option<SocketAddr>,
+}
+
+/// Returns the text of a file that [`read`] has accepted; `None` if it is missing.
+pub(super) fn text(path: &Path) -> Result<Option<String>, Error> {
+    match text::read_file(path) {
+        Ok(text) => Ok(Some(text)),
+        Err(error) if error.is_not_found() => Ok(None),
+        Err(error) => Err(Error::Unreadable { path: path.to_owned(), source: error.into() }),
+    }
+}
+
+/// Reads the file that the user named, or the one in the data directory, which may be missing.
+pub(super) fn read(named: Option<&Path>, data: &Path) -> Result<File, Error> {
+    let path = named.map_or_else(|| data.join(FILE), Path::to_owned);
+    let text = match text::read_file(&path) {
+        Ok(text) => text,
+        Err(error) if error.is_not_found() && named.is_none() => {
+            return Ok(File::default());
+        }
+        Err(error) => return Err(Error::Unreadable { path, source: error.into() }),
+    };
+    parse(&text).map_err(|mut error| {
+        let (number, line) = text::line_at(&text, error.span().unwrap_or_default().start);
+        error.set_input(Some(&text));
+        let found = lookalike::in_line(line).map(|found| format!("line {number} has {found}"));
+        Error::Wrong { path, why: error.to_string() + &found.unwrap_or_default() }
+    })
+}
+
+/// Parses the sections of drivers separately. With serde's `flatten`, errors would name no line.
+fn parse(text: &str) -> Result<File, toml::de::Error> {
+    let mut all = DeTable::parse(text)?;
+    super::compat::rename_keys(all.get_mut());
+    let span = all.span();
+    let (drivers, own): (Vec<_>, Vec<_>) = all
+        .into_inner()
+        .into_iter()
+        .partition(|(key, _)| key.get_ref().parse::<Platform>().is_ok());
+    let part = |keys| Deserializer::from(Spanned::new(span.clone(), DeTable::from_iter(keys)));
+    Ok(File { drivers: DriverConfig::deserialize(part(drivers))?, ..File::deserialize(part(own))? })
+}
+
+impl Config {
+    /// Writes the configuration to its data directory, unless a file exists there. So
+    /// `knot-server run` needs no flags. Returns whether it wrote the file.
+    ///
+    /// # Errors
+    /// The file cannot be written.
+    pub fn write_if_missing(&self) -> io::Result<bool> {
+        let path = self.data.join(FILE);
+        if path.exists() {
+            return Ok(false);
+        }
+        knot_core::file::replace(&path, self.toml_with(self.store.setting()).as_bytes())
+            .map(|()| true)
+    }
+
+    /// Returns the configuration as TOML, with the value of each key, but no database password.
+    pub fn to_toml(&self) -> String {
+        self.toml_with(&self.store.to_string())
+    }
+
+    fn toml_with(&self, store: &str) -> String {
+        // Left out by default, so that it follows the machine.
+        let memory = Some(self.spaces.memory).filter(|memory| *memory != Options::default().memory);
+        let file = File {
+            store: Some(store.to_owned()),
+            metrics: Metrics { listen: Some(self.metrics_listen) },
+            name: Some(self.name.clone()),
+            zone: Some(self.zone.clone()),
+            http: Http {
+                listen: Some(self.http_listen),
+                url: Some(self.http_url.clone()),
+                drain_seconds: Some(self.drain_notice.as_secs()),
+                allow_plain: Some(self.http_allow_plain),
+                trusted_proxies: Some(
+                    self.trusted_proxies.iter().map(Network::to_string).collect(),
+                ),
+                certificate: self.https.as_ref().map(|files| files.certificate.clone()),
+                key: self.https.as_ref().map(|files| files.key.clone()),
+            },
+            quic: Quic {
+                listen: Some(self.quic_listen),
+                advertise: Some(self.quic_advertise.clone()),
+            },
+            ssh: Ssh {
+                enabled: Some(self.ssh),
+                listen: Some(self.ssh_listen),
+                advertise: Some(self.ssh_advertise.clone()),
+            },
+            ports: Ports {
+                domain: self.ports_domain.clone(),
+                listen: self.ports_listen,
+                url: self.ports_url.clone(),
+            },
+            drivers: self.drivers.clone(),
+            activity: Activity { syslog: self.syslog.clone() },
+            spaces: Spaces {
+                start_deadline_seconds: Some(self.spaces.start_deadline.as_secs()),
+                stop_grace_seconds: Some(self.spaces.stop_grace.as_secs()),
+                volume_retention_hours: Some(self.spaces.volume_retention.as_secs() / 3_600),
+                memory_gib: memory.map(|bytes| bytes >> 30),
+                stop_on_exit: Some(self.spaces.stop_on_exit),
+            },
+        };
+        [toml::to_string(&file), toml::to_string(&file.drivers)]
+            .map(Result::unwrap_or_default)
+            .join("\n")
+    }
+}

@@ -1,0 +1,134 @@
+//! A store that reports its state and its metrics, and keeps its run number in the data directory.
+
+use std::{path::PathBuf, time::Instant};
+
+use knot_core::{
+    doc::Stored,
+    id::{ChangeHash, DocId},
+    schema::Schema,
+    store::{Contents, Error, MemoRow, Store, StoredDocument, Transaction},
+    with_causes,
+};
+use knot_server_monitoring::metrics::METRICS;
+use tokio::sync::watch;
+
+use super::notes::Runs;
+
+/// The state of a server's database. Each string is the error, for operators.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum StoreState {
+    /// The database accepts writes.
+    Working,
+    /// The database accepts no writes at the moment.
+    Failing(String),
+    /// The database must be rebuilt. This state is final.
+    Damaged(String),
+    /// Another process uses the database. This state is final.
+    Taken(String),
+}
+
+impl StoreState {
+    /// Returns whether the state lasts until the server stops.
+    pub fn is_final(&self) -> bool {
+        matches!(self, Self::Damaged(_) | Self::Taken(_))
+    }
+}
+
+pub(super) struct Monitored {
+    pub(super) store: Box<dyn Store>,
+    pub(super) dir: PathBuf,
+    pub(super) state: watch::Sender<StoreState>,
+    /// Whether the store only stands in for the database, whose state it says nothing about.
+    pub(super) is_substitute: bool,
+}
+
+impl Monitored {
+    fn set(&self, new: StoreState) {
+        if !self.is_substitute && !self.state.borrow().is_final() && *self.state.borrow() != new {
+            self.state.send_replace(new);
+        }
+    }
+
+    fn observe<T>(
+        &mut self,
+        call: impl FnOnce(&mut dyn Store) -> Result<T, Error>,
+    ) -> Result<T, Error> {
+        call(&mut *self.store).inspect_err(|error| {
+            let state = match error {
+                Error::Damaged(_) => StoreState::Damaged,
+                Error::Taken(_) => StoreState::Taken,
+                _ => StoreState::Failing,
+            };
+            self.set(state(with_causes(error)));
+        })
+    }
+}
+
+impl Store for Monitored {
+    fn migrate(&mut self, schema: &Schema) -> Result<(), Error> {
+        self.store.migrate(schema)
+    }
+
+    fn successor(&mut self, change: ChangeHash) -> Option<ChangeHash> {
+        self.store.successor(change)
+    }
+
+    fn open(&mut self) -> Result<Contents, Error> {
+        let mut documents = Vec::new();
+        let contents = self.open_each(&mut |document| documents.push(document))?;
+        Ok(Contents { documents, ..contents })
+    }
+
+    fn open_each(&mut self, each: &mut dyn FnMut(StoredDocument)) -> Result<Contents, Error> {
+        let contents = self.store.open_each(each)?;
+        let runs = Runs::update(&self.dir, |runs| runs.last = contents.run.max(runs.last + 1));
+        let runs = runs.map_err(|error| Error::Failed {
+            what: "raising the run number",
+            source: error.into(),
+        })?;
+        METRICS.store_rebuilds.set([], runs.rebuilds);
+        METRICS.store_damaged_rows.add([], contents.damaged_records.len() as u64);
+        METRICS.store_commits.add(["failed"], 0);
+        Ok(Contents { run: runs.last, ..contents })
+    }
+
+    fn load(&mut self, doc: DocId, all_layers: bool) -> Result<Stored, Error> {
+        let stored = self.observe(|store| store.load(doc, all_layers))?;
+        if stored.damaged || stored.changes.iter().any(|change| change.bytes.is_empty()) {
+            METRICS.store_damaged_rows.add([], 1);
+        }
+        Ok(stored)
+    }
+
+    fn has_tombstone(&mut self, doc: DocId) -> Result<bool, Error> {
+        self.observe(|store| store.has_tombstone(doc))
+    }
+
+    fn commit(&mut self, transaction: &Transaction) -> Result<(), Error> {
+        let began = Instant::now();
+        let committed = self.observe(|store| store.commit(transaction));
+        METRICS.store_commits.add([if committed.is_ok() { "ok" } else { "failed" }], 1);
+        METRICS.store_commit_duration_seconds.observe([], began.elapsed());
+        committed
+    }
+
+    fn memos(&mut self) -> Result<Option<Vec<MemoRow>>, Error> {
+        self.observe(|store| store.memos())
+    }
+
+    fn stage_memos(&mut self, new: Vec<MemoRow>, keep_from: u64) {
+        self.store.stage_memos(new, keep_from);
+    }
+
+    fn maintain(&mut self) -> Result<(), Error> {
+        self.observe(|store| store.maintain())
+    }
+
+    fn check(&mut self) -> Result<(), Error> {
+        self.observe(|store| store.check()).inspect(|()| self.set(StoreState::Working))
+    }
+
+    fn is_local(&self) -> bool {
+        self.store.is_local()
+    }
+}

@@ -1,0 +1,10 @@
+//! What operators work with: the configuration, the data directory, the control socket, and restores.
+
+#![forbid(unsafe_code)]
+
+pub mod config;
+pub mod control;
+pub mod data;
+pub mod https;
+pub mod recovery;
+pub mod systemd;

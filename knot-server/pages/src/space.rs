@@ -1,0 +1,397 @@
+//! The pages of a space: a header, and one of its tabs.
+
+mod log;
+pub(super) mod overview;
+pub(super) mod settings;
+mod setup;
+mod start;
+
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
+
+use askama::Template;
+use axum::{
+    extract::{FromRequestParts, State},
+    http::request::Parts,
+    response::{IntoResponse as _, Response},
+};
+use knot_api::{
+    BackupDirectory, SpaceBackups,
+    ports::{Access, Ports},
+    terminals::Terminal,
+};
+use knot_core::{model::Space, names::Purpose, replica::Doc};
+use knot_server_http::{
+    html::html_with_values,
+    http::{
+        causality::document_token,
+        extract::{PathParam, QueryParams},
+    },
+};
+use knot_server_state::{
+    access::{
+        Lookup,
+        permissions::{self, SpaceAction},
+    },
+    app::App,
+    problem::{Code, Problem},
+};
+use knot_server_views::{
+    activity::Query,
+    feed::item::SpaceItem,
+    spaces::{
+        SpaceViews,
+        backups::{self, files::FileQuery},
+        diagnostics::{self, LogKind, LogQuery},
+    },
+    terminals,
+};
+use knot_templates::template_file::notation::SEALED;
+use serde::Deserialize;
+
+use self::{setup::SetupView, start::StepState};
+use super::{
+    ActivityRow, Chrome, Conflict, Markdown, ParameterField, ServerChoice, SpaceRow, VolumeRow,
+    activity::{self, ActivityTab},
+    conflicts::conflict,
+    rows::ListedSpace,
+    visitor::Visitor,
+};
+
+pub use start::StartProgress;
+
+/// `/spaces/{id}`, and the tabs below it.
+#[derive(Template)]
+#[template(path = "space.html")]
+pub struct SpacePage {
+    /// The frame of the page.
+    pub chrome: Chrome,
+    /// The space.
+    pub space: SpaceRow,
+    /// Its fields with conflicts.
+    pub conflicts: Vec<Conflict>,
+    /// Its open terminals.
+    pub terminals: Vec<Terminal>,
+    /// The content of the page below the header.
+    pub tab: Tab,
+}
+
+/// What the pages of a space show of its template.
+#[derive(Default)]
+struct AboutTemplate {
+    /// `None` if there is none, or if the user may not see the template.
+    readme: Option<Markdown>,
+    has_parameters: bool,
+}
+
+impl AboutTemplate {
+    fn has_parameters(&self) -> bool {
+        self.has_parameters
+    }
+}
+
+impl SpacePage {
+    /// Returns the names of the tabs that the user can open, and whether each is the current one.
+    fn tabs(&self) -> Vec<(&'static str, bool)> {
+        let (tab, may) = (&self.tab, self.space.may);
+        let mut tabs = vec![
+            ("overview", matches!(tab, Tab::Overview(_))),
+            ("logs", matches!(tab, Tab::Logs(_))),
+            ("activity", matches!(tab, Tab::Activity(_))),
+            ("backups", matches!(tab, Tab::Backups(_))),
+        ];
+        let has_settings = may.edit || may.relocate;
+        tabs.extend(may.share.then_some(("sharing", matches!(tab, Tab::Sharing(_)))));
+        tabs.extend(has_settings.then_some(("settings", matches!(tab, Tab::Settings(_)))));
+        tabs
+    }
+
+    fn audience(access: &Access) -> &'static str {
+        match access {
+            Access::Owner => "Users of this space",
+            Access::SignedIn => "Everyone signed in",
+            Access::Public => "Anyone with the link",
+        }
+    }
+}
+
+/// A tab of a space.
+#[derive(Clone, Debug)]
+pub enum Tab {
+    /// What is open in the space, or how its start is going.
+    Overview(OverviewTab),
+    /// One of its logs.
+    Logs(LogsTab),
+    /// Its entries in the activity log.
+    Activity(ActivityTab),
+    /// Its backups, or the files in one of them.
+    Backups(BackupsTab),
+    /// The users of the space and of its ports.
+    Sharing(SharingTab),
+    /// Everything else that users can change.
+    Settings(SettingsTab),
+}
+
+/// The first tab of a space.
+#[derive(Clone, Debug, Default)]
+pub struct OverviewTab {
+    /// The start that is in progress or has failed. The tab then shows nothing else.
+    pub start: Option<StartProgress>,
+    /// Whether users start the agent by hand, and this user may see the command.
+    pub by_hand: bool,
+    /// The ports, and their URLs.
+    pub ports: Ports,
+    /// Whether the user has an SSH key.
+    pub has_key: bool,
+    /// The latest entries of the activity log.
+    pub activity: Vec<ActivityRow>,
+    /// CPU usage in each of the last minutes, in thousandths of a core.
+    pub cpu: Vec<u64>,
+    /// How long the space runs without being used.
+    pub idle_timeout: Option<Duration>,
+    /// The names of its volumes.
+    pub volumes: Vec<String>,
+    /// The spaces that must be running before this one starts, as id and name.
+    pub depends_on: Vec<(String, String)>,
+}
+
+impl OverviewTab {
+    /// Returns the CPU usage as an SVG path in a square of 100 units. The top is at least one core.
+    fn cpu_line(&self) -> String {
+        let top = self.cpu.iter().copied().fold(1000, u64::max);
+        let last = self.cpu.len().saturating_sub(1).max(1);
+        let point = |(at, used): (usize, &u64)| {
+            format!("{} {}", at * 100 / last, 100 - used.saturating_mul(100) / top)
+        };
+        format!("M{}", self.cpu.iter().enumerate().map(point).collect::<Vec<_>>().join("L"))
+    }
+}
+
+/// A log of a space.
+#[derive(Clone, Debug)]
+pub struct LogsTab {
+    /// The API's name for the kind of the log.
+    pub kind: &'static str,
+    /// The generation that the user has chosen; `None` for the latest.
+    pub chosen: Option<String>,
+    /// The earlier generations that have logs, newest first.
+    pub earlier: Vec<String>,
+    /// The generation and the text of the log, or why there is none.
+    pub log: Result<(String, String), String>,
+}
+
+/// The backups of a space.
+#[derive(Clone, Debug)]
+pub struct BackupsTab {
+    /// All backups.
+    pub list: SpaceBackups,
+    /// Whether the user may replace the space's files.
+    pub may_replace: bool,
+    /// The path and the entries of the directory that the page shows instead of the list.
+    pub directory: Option<(String, BackupDirectory)>,
+}
+
+impl BackupsTab {
+    /// Returns each name in a path, with the path up to that name.
+    fn steps(path: &str) -> Vec<(&str, String)> {
+        let mut walked = String::new();
+        let step = |name| {
+            walked = format!("{walked}/{name}");
+            (name, walked.clone())
+        };
+        path.split('/').filter(|name| !name.is_empty()).map(step).collect()
+    }
+}
+
+/// The users of a space and of its ports.
+#[derive(Clone, Debug, Default)]
+pub struct SharingTab {
+    /// The users that it is shared with, as id and name.
+    pub users: Vec<(String, String)>,
+    /// The users who may accept the space as their own, as id and name.
+    pub offered_to: Vec<(String, String)>,
+    /// The ports.
+    pub ports: Ports,
+}
+
+/// The settings of a space.
+#[derive(Clone, Debug, Default)]
+pub struct SettingsTab {
+    /// The last author of each text field.
+    pub writers: BTreeMap<&'static str, String>,
+    /// All spaces that this one may depend on, including those that it does.
+    pub dependencies: Vec<Dependency>,
+    /// The template's parameters with the space's values.
+    pub parameters: Vec<ParameterField>,
+    /// The volumes.
+    pub volumes: Vec<VolumeRow>,
+    /// The servers that the space can move to; `None` if the user may not move it.
+    pub placing: Option<MoveTargets>,
+}
+
+impl SettingsTab {
+    fn writer(&self, field: &str) -> &str {
+        self.writers.get(field).map_or("Another user", String::as_str)
+    }
+}
+
+/// A possible dependency of a space.
+#[derive(Clone, Debug)]
+pub struct Dependency {
+    /// The space's id.
+    pub id: String,
+    /// The space's name.
+    pub name: String,
+    /// Whether the space depends on it.
+    pub chosen: bool,
+}
+
+/// The servers that a space can move to.
+#[derive(Clone, Debug, Default)]
+pub struct MoveTargets {
+    /// The servers that could be the space's home, without the current one.
+    pub servers: Vec<ServerChoice>,
+    /// The outcome of a recovery with the newest files; `None` if it needs empty volumes or a server.
+    pub recovery: Option<knot_api::Recovery>,
+    /// The backups that a recovery can restore, newest first, as id and description.
+    pub backups: Vec<(String, String)>,
+}
+
+/// How long a page waits for a home or an agent. It shows what is missing after its next refresh.
+const PART_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// A visit to a page of the space that the path names.
+pub(super) struct SpaceVisit {
+    visitor: Visitor,
+    space: Doc<Space>,
+    row: SpaceRow,
+    /// Empty, except on the overview.
+    setup: SetupView,
+}
+
+#[derive(Deserialize)]
+struct SpacePath {
+    space: String,
+}
+
+impl FromRequestParts<App> for SpaceVisit {
+    type Rejection = Response;
+
+    async fn from_request_parts(parts: &mut Parts, app: &App) -> Result<Self, Response> {
+        let visitor = Visitor::from_request_parts(parts, app).await?;
+        let path = PathParam::<SpacePath>::from_request_parts(parts, app).await;
+        let (lookup, caller) = (Lookup::new(app), &visitor.caller);
+        match path.and_then(|PathParam(path)| lookup.find(caller, &path.space, Purpose::Reading)) {
+            Ok(space) => {
+                let view = Arc::new(SpaceViews::new(app, &lookup).show(&space));
+                let row =
+                    ListedSpace::new(caller, Arc::new(SpaceItem::new(app, space.clone(), view)))
+                        .row(app, caller);
+                Ok(Self { visitor, space, row, setup: SetupView::default() })
+            }
+            Err(problem) => Err(visitor.show_problem(problem)),
+        }
+    }
+}
+
+impl SpaceVisit {
+    fn may(&self, action: SpaceAction) -> bool {
+        permissions::may(&self.visitor.caller, &self.space, action)
+    }
+
+    async fn show(self, app: &App, tab: Result<Tab, Problem>) -> Response {
+        let tab = match tab {
+            Ok(tab) => tab,
+            Err(problem) => return self.visitor.show_problem(problem),
+        };
+        let Self { visitor: Visitor { caller, chrome }, space, row, setup } = self;
+        // For other users, a look at the terminals would be an entry into the space, which is logged.
+        let is_user = space.owner() == caller.user || space.is_shared_with(caller.user);
+        let terminals = match is_user && row.has_terminal() {
+            true => promptly(terminals::of_space(app, &space)).await.unwrap_or_default(),
+            false => Vec::new(),
+        };
+        let conflicts = row.conflicts.iter().cloned().map(conflict).collect();
+        let about = app.replica.get(space.template).map(|template| AboutTemplate {
+            readme: (!template.readme.is_empty()
+                && permissions::may_use_template(&caller, &template))
+            .then(|| Markdown(template.readme.clone())),
+            has_parameters: !template.parameters.is_empty(),
+        });
+        let page = SpacePage { chrome, space: row, conflicts, terminals, tab };
+        let page =
+            html_with_values(&page, &[("template", &about.unwrap_or_default()), ("setup", &setup)]);
+        caller.answer(page, &document_token(&space)).into_response()
+    }
+}
+
+async fn promptly<T>(part: impl Future<Output = Result<T, Problem>>) -> Result<T, Problem> {
+    let late = |_| Problem::new(Code::AgentUnreachable, "the space's home has not replied yet");
+    tokio::time::timeout(PART_TIMEOUT, part).await.map_err(late)?
+}
+
+pub(super) async fn logs(
+    State(app): State<App>,
+    visit: SpaceVisit,
+    QueryParams(query): QueryParams<LogQuery>,
+) -> Response {
+    let (log, starts) = tokio::join!(
+        promptly(diagnostics::log_text(&app, &visit.space, &query)),
+        promptly(diagnostics::generations_of(&app, &visit.space))
+    );
+    let tab = LogsTab {
+        kind: match query.kind {
+            LogKind::Provision => "provision",
+            LogKind::Container => "container",
+        },
+        chosen: query.generation,
+        earlier: starts.into_iter().flatten().skip(1).map(|start| start.generation).collect(),
+        log: log.map_err(|problem| problem.detail),
+    };
+    visit.show(&app, Ok(Tab::Logs(tab))).await
+}
+
+pub(super) async fn activity(
+    State(app): State<App>,
+    visit: SpaceVisit,
+    QueryParams(Query { before, .. }): QueryParams<Query>,
+) -> Response {
+    let query = Query { before, fields: true, ..Query::default() };
+    let tab = activity::of_space(&app, &visit.visitor.caller, &visit.space, query).await;
+    visit.show(&app, tab.map(Tab::Activity)).await
+}
+
+pub(super) async fn backups(State(app): State<App>, visit: SpaceVisit) -> Response {
+    let tab = backups_tab(&app, &visit);
+    visit.show(&app, Ok(Tab::Backups(tab))).await
+}
+
+pub(super) async fn backup(
+    State(app): State<App>,
+    visit: SpaceVisit,
+    PathParam((key, backup)): PathParam<(String, String)>,
+    QueryParams(query): QueryParams<FileQuery>,
+) -> Response {
+    let read = backups::files::directory(&app, &visit.visitor.caller, &key, &backup, &query).await;
+    let tab = read.map(|(_, directory)| BackupsTab {
+        directory: Some((query.path, directory)),
+        ..backups_tab(&app, &visit)
+    });
+    visit.show(&app, tab.map(Tab::Backups)).await
+}
+
+fn backups_tab(app: &App, visit: &SpaceVisit) -> BackupsTab {
+    let list = backups::show(app, &visit.visitor.caller, &visit.space);
+    BackupsTab { list, may_replace: visit.may(SpaceAction::Volumes), directory: None }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_latest_minute_is_on_the_right_and_the_maximum_on_top() {
+        let line = |cpu| OverviewTab { cpu, ..OverviewTab::default() }.cpu_line();
+        assert_eq!(line(vec![0, 4000, 1000]), "M0 100L50 0L100 75");
+        assert_eq!(line(vec![10, 20]), "M0 99L100 98", "an idle space looks idle");
+    }
+}

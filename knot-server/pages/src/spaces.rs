@@ -1,0 +1,162 @@
+//! The list of spaces.
+
+mod query;
+mod select;
+
+use std::{collections::BTreeMap, fmt};
+
+use askama::Template;
+use axum::{
+    Extension,
+    extract::State,
+    http::HeaderMap,
+    response::{IntoResponse as _, Response},
+};
+use knot_api::{Offer, counted};
+use knot_server_http::{
+    html::html_with_value,
+    http::{causality::recent, extract::QueryParams},
+};
+use knot_server_monitoring::health::SetUp;
+use knot_server_state::{
+    access::{Lookup, permissions},
+    app::App,
+    problem::Problem,
+};
+use knot_server_views::{feed::Feed, offers};
+
+use super::{Chrome, SpaceRow, TemplateChoice, new_space::choices, rows::Scope, visitor::Visitor};
+
+pub(crate) use query::PAGE_LEN;
+pub use query::{Column, SpaceQuery};
+pub(super) use select::Selections;
+
+/// With at most this number of spaces, the page also offers templates.
+const FEW_SPACES: usize = 6;
+/// The number of templates that can be started in one click.
+const QUICK_STARTS: usize = 3;
+
+/// `/`: the spaces that the user may see.
+#[derive(Template)]
+#[template(path = "spaces.html")]
+pub struct SpacesPage {
+    /// The frame of the page.
+    pub chrome: Chrome,
+    /// The filters, the order and the page.
+    pub query: SpaceQuery,
+    /// The spaces on this page.
+    pub spaces: Vec<SpaceRow>,
+    /// Figures about the spaces on all pages.
+    pub counts: SpaceCounts,
+    /// The templates that the user can create spaces from, the most used first.
+    pub templates: Vec<TemplateChoice>,
+    /// The spaces that other users want to give to the user.
+    pub offers: Vec<Offer>,
+}
+
+impl SpacesPage {
+    fn quick_starts(&self) -> Vec<&TemplateChoice> {
+        self.templates.iter().filter(|template| !template.needs_input).take(QUICK_STARTS).collect()
+    }
+
+    /// Returns each scope with its label and its number of spaces.
+    fn scopes(&self) -> [(Scope, &str, usize); 3] {
+        let SpaceCounts { mine, shared, all, .. } = self.counts;
+        [(Scope::Mine, "Mine", mine), (Scope::Shared, "Shared", shared), (Scope::All, "All", all)]
+    }
+
+    /// Returns the name of each filter that has a menu, its value, and its possible values.
+    fn facets(&self) -> [(&str, &str, &BTreeMap<String, usize>); 3] {
+        let Self { query, counts, .. } = self;
+        [
+            ("status", &query.status, &counts.by_status),
+            ("template", &query.template, &counts.by_template),
+            ("server", &query.server, &counts.by_server),
+        ]
+    }
+}
+
+/// Numbers of spaces.
+#[derive(Clone, Debug, Default)]
+pub struct SpaceCounts {
+    /// All that the user may see.
+    pub all: usize,
+    /// The user's own.
+    pub mine: usize,
+    /// Those that are shared with the user.
+    pub shared: usize,
+    /// Those of each offline server, by its name.
+    pub outages: BTreeMap<String, Outage>,
+    /// Those that match the filters.
+    pub matching: usize,
+    /// Matching ones that run an older revision of their template.
+    pub outdated: usize,
+    /// Matching ones by the word for their state.
+    pub by_status: BTreeMap<String, usize>,
+    /// Matching ones by the name of their template.
+    pub by_template: BTreeMap<String, usize>,
+    /// Matching ones by the name of their home.
+    pub by_server: BTreeMap<String, usize>,
+    /// New ones that are left out, because they would move the rows of the open page.
+    pub waiting: usize,
+}
+
+/// The spaces of an offline server.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Outage {
+    /// How many are reached through other servers.
+    pub working: usize,
+    /// How many cannot be used.
+    pub waiting: usize,
+}
+
+impl fmt::Display for Outage {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        if self.working > 0 {
+            write!(f, "You can still use {} on it. ", counted(self.working, "running space"))?;
+        }
+        match self.waiting {
+            0 => Ok(()),
+            1 => f.write_str("1 space waits for it."),
+            waiting => write!(f, "{waiting} spaces wait for it."),
+        }
+    }
+}
+
+/// The header in which an open page names its rows when it refreshes.
+const SHOWN: &str = "knot-shown";
+
+pub(super) async fn page(
+    State(app): State<App>,
+    Extension(feed): Extension<Feed>,
+    Extension(selections): Extension<Selections>,
+    visitor: Visitor,
+    headers: HeaderMap,
+    query: Result<QueryParams<SpaceQuery>, Problem>,
+) -> Response {
+    let QueryParams(mut query) = match query {
+        Ok(query) => query,
+        Err(problem) => return visitor.show_problem(problem),
+    };
+    let Visitor { caller, chrome } = visitor;
+    let shown = headers.get(SHOWN).and_then(|value| value.to_str().ok()).unwrap_or_default();
+    let (rows, counts) = selections.select(&app, &feed, &caller, &mut query, shown).await;
+    let lookup = Lookup::new(&app);
+    let token = recent(&app.replica, |id| {
+        lookup.space(id).is_some_and(|space| permissions::may_see(&caller, &space))
+    });
+    let page = SpacesPage {
+        chrome,
+        query,
+        spaces: rows.iter().map(|space| space.row(&app, &caller)).collect(),
+        counts,
+        templates: choices(&app, &caller).into_iter().map(|(_, choice)| choice).collect(),
+        offers: offers::all(&app, &lookup, &caller),
+    };
+    let steps = match permissions::check(&caller, permissions::Action::InviteServer) {
+        Ok(()) => SetUp::of(&app.replica, app.ports().is_some()).steps(),
+        Err(_) => Vec::new(),
+    };
+    let page = html_with_value(&page, "steps", &steps);
+    caller.answer(page, &token).into_response()
+}

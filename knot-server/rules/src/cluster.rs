@@ -1,0 +1,6 @@
+//! The rules for administering the cluster through the API: its servers, where its messages go, and
+//! how many copies its writes get.
+
+pub mod channels;
+pub mod servers;
+pub mod write_policy;

@@ -1,0 +1,94 @@
+//! The rules for the consent that a space may use its owner's secrets.
+
+use knot_api::{ConsentState, SpaceConsent};
+use knot_core::{
+    model::{Consent, Ownership, Space},
+    names::Purpose,
+    replica::Doc,
+    schema::Edit,
+};
+use knot_input::repository::{self, Url};
+use knot_reconciler::secrets::{Reach, in_scope};
+use knot_server_state::{
+    access::{Caller, Lookup, permissions::SpaceAction},
+    app::App,
+    names,
+    problem::{Code, Problem},
+};
+
+/// Sets the consent in the edit with which a user creates a space. With a pull request or a bare
+/// commit, it covers only the clone.
+pub(crate) fn give_at_creation(
+    edit: &mut Edit<'_, Space>,
+    ownership: Ownership,
+    reference: Option<&str>,
+) {
+    let clone_only = reference.is_some_and(repository::is_foreign);
+    edit.set(Space::consent, Some(Consent { clone_only, ownership, ..Consent::default() }));
+}
+
+/// Returns whether a space gets its owner's secrets, and not only for its clone.
+pub fn holds(space: &Space) -> bool {
+    Reach::of_owner(space) == Reach::Always
+}
+
+/// Lets a space of the caller use the caller's secrets, with the shares that it has now.
+pub async fn give(app: &App, caller: &Caller, key: &str) -> Result<Doc<Space>, Problem> {
+    let lookup = Lookup::new(app);
+    let space = lookup.find(caller, key, Purpose::Writing)?;
+    if space.owner() != caller.user {
+        let name = lookup.space_name(&space);
+        let detail = format!("only the owner of {name} may let it use secrets: ask its owner");
+        return Err(Problem::new(Code::Forbidden, detail));
+    }
+    let space = lookup.find_for(caller, key, SpaceAction::Share)?;
+    names::check_certain("space", key)?;
+    let shared_with = space.shared_with().collect();
+    let consent = Consent { clone_only: false, ownership: space.ownership, shared_with };
+    write(app, caller, &space, Some(consent)).await
+}
+
+/// Withdraws the consent of a space.
+pub async fn withdraw(app: &App, caller: &Caller, key: &str) -> Result<Doc<Space>, Problem> {
+    let space = Lookup::new(app).find_for(caller, key, SpaceAction::Edit)?;
+    write(app, caller, &space, None).await
+}
+
+async fn write(
+    app: &App,
+    caller: &Caller,
+    space: &Doc<Space>,
+    consent: Option<Consent>,
+) -> Result<Doc<Space>, Problem> {
+    let (id, given) = (space.id(), consent.is_some());
+    let edit = app.edit(id, caller.author(), move |edit| {
+        edit.set(Space::consent, consent);
+        if !given {
+            // The consent may exist only on servers that are unreachable.
+            edit.force();
+        }
+        Ok(())
+    });
+    edit.await?;
+    tracing::info!(space = %id, given, user = %caller.user, "consent to secrets changed");
+    app.replica.get(id).ok_or_else(|| Problem::not_found("space", &space.name))
+}
+
+/// Returns the consent of a space that a caller may see.
+pub fn show(app: &App, caller: &Caller, space: &Space) -> SpaceConsent {
+    let state = match Reach::of_owner(space) {
+        Reach::Always => ConsentState::Given,
+        Reach::ForClone => ConsentState::CloneOnly,
+        Reach::Never => ConsentState::Missing,
+    };
+    if space.owner() != caller.user {
+        return SpaceConsent { state, secrets: Vec::new() };
+    }
+    let url = space.repository.as_ref().and_then(|one| Url::parse(&one.url).ok());
+    let mut secrets = in_scope(&app.replica, space.owner(), space.template, url.as_ref());
+    let without = Space { consent: None, ..space.clone() };
+    secrets.retain(|secret| Reach::of(&without, secret) != Reach::Always);
+    let mut secrets: Vec<_> = secrets.iter().map(|secret| secret.name.clone()).collect();
+    secrets.sort();
+    SpaceConsent { state, secrets }
+}

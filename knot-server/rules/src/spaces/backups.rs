@@ -1,0 +1,180 @@
+//! The rules for the backups of a space: who may request, read and restore them.
+
+use std::{collections::BTreeMap, sync::Arc};
+
+use knot_api::{CreateSpace, NewRepository};
+use knot_backups::volumes::{self, Reader, catalogue};
+use knot_core::{
+    id::Id,
+    model::{self, Snapshot, SnapshotRef, Space, User},
+    replica::{Committed, Doc},
+    secrets::SecretLocation,
+};
+use knot_reconciler::backups::Coverage;
+use knot_server_state::{
+    access::{Caller, Feature, Lookup, lookup::find_with_feature, permissions::SpaceAction},
+    app::{App, Reachability, cluster::server_name},
+    problem::{Code, Problem},
+};
+use knot_templates::template_file::notation::is_sealed;
+
+use super::{
+    change,
+    lifecycle::{self, Created},
+    to_change,
+};
+
+/// Maximum number of backups that are open at once. Each has its repository's index in memory.
+const MAX_OPEN: usize = 12;
+/// Maximum number of those for one user.
+const MAX_OPEN_PER_USER: usize = 3;
+
+/// Asks the home to back up a space now. The caller may start the space.
+pub async fn request(
+    app: &App,
+    caller: &Caller,
+    space: &Doc<Space>,
+) -> Result<Committed<Space>, Problem> {
+    if let Some(why) = why_disabled(app, space) {
+        return Err(Problem::new(Code::NotSupported, why));
+    }
+    check_home(app, space)?;
+    let served = catalogue::served(&app.replica, space.id());
+    let edit = app.replica.edit(space.id(), caller.author(), move |edit| {
+        edit.set(Space::backup_request, edit.backup_request.max(served).saturating_add(1));
+        Ok(())
+    });
+    Ok(edit.await?)
+}
+
+/// Returns why a space has no backups, if it has none.
+pub fn why_disabled(app: &App, space: &Doc<Space>) -> Option<String> {
+    Coverage::read(&app.replica).template(space).err().map(|why| why.to_string())
+}
+
+/// Restores a backup into its space.
+pub async fn restore(
+    app: &App,
+    caller: &Caller,
+    key: &str,
+    backup: &str,
+) -> Result<Committed<Space>, Problem> {
+    let space = Lookup::new(app).find_to_enter(caller, key)?;
+    let snapshot = find(app, &space, backup)?.reference;
+    let space = to_change(app, caller, key, SpaceAction::Volumes)?;
+    check_home(app, &space)?;
+    // A space must not give up its files for a backup that does not open.
+    open(app, caller, &snapshot).await?;
+    change(app, caller, &space, |edit| Space::restore(edit, edit.placement.server, snapshot)).await
+}
+
+/// Restores a backup into a new space with the same template, parameters and repository.
+pub async fn restore_as(
+    app: &App,
+    caller: &Caller,
+    key: &str,
+    backup: &str,
+    name: String,
+    idempotency_key: Option<&[u8]>,
+) -> Result<Created, Problem> {
+    let space = Lookup::new(app).find_to_enter(caller, key)?;
+    let snapshot = find(app, &space, backup)?.reference;
+    let (template, parameters) = (space.template.to_string(), parameters(app, caller, &space));
+    let repository =
+        space.repository.clone().map(|model::Repository { url, reference, config }| {
+            NewRepository { url, reference, config, ..NewRepository::default() }
+        });
+    let new = CreateSpace { name, template, start: true, server: None, parameters, repository };
+    lifecycle::create(app, caller, idempotency_key, new, Some(snapshot)).await
+}
+
+/// Finds a backup, if the caller could also copy files out of the running space.
+pub async fn find_readable(
+    app: &App,
+    caller: &Caller,
+    key: &str,
+    backup: &str,
+) -> Result<(Doc<Space>, SnapshotRef), Problem> {
+    let space = find_with_feature(app, caller, key, Feature::Exec).await?;
+    let snapshot = find(app, &space, backup)?;
+    Ok((space, snapshot.reference))
+}
+
+/// Opens a backup. It counts towards the limits until the second value is dropped.
+pub async fn open(
+    app: &App,
+    caller: &Caller,
+    snapshot: &SnapshotRef,
+) -> Result<(Reader, Arc<Id<User>>), Problem> {
+    let slot = Arc::new(caller.user);
+    {
+        let mut open = app.open_backups.lock();
+        open.retain(|slot| Arc::strong_count(slot) > 1);
+        let own = open.iter().filter(|other| **other == slot).count();
+        if open.len() >= MAX_OPEN || own >= MAX_OPEN_PER_USER {
+            let detail = "too many backups are being read: try again when a download has ended";
+            return Err(Problem { retry_after: Some(1), ..Problem::new(Code::Busy, detail) });
+        }
+        open.push(Arc::clone(&slot));
+    }
+    Ok((app.backups.open(snapshot).await.map_err(problem)?, slot))
+}
+
+/// Returns the problem for a backup that could not be read.
+pub fn problem(error: volumes::Error) -> Problem {
+    if let volumes::Error::NotFound(..) = error {
+        let detail =
+            format!("{error}: paths begin with `home` or `volumes`; see `knot backup files`");
+        return Problem::new(Code::NotFound, detail);
+    }
+    tracing::error!(%error, "reading a backup failed");
+    let detail =
+        "cannot read the backup from the backup store: ask an admin to check the server's log";
+    Problem::new(Code::UpstreamFailed, detail)
+}
+
+/// Finds a backup among those of one space. Repositories also have the backups of other users.
+fn find(app: &App, space: &Doc<Space>, key: &str) -> Result<Snapshot, Problem> {
+    let mut found = catalogue::of_space(&app.replica, space.id());
+    found.retain(|snapshot| snapshot.reference.id.starts_with(key));
+    if key == "latest" {
+        found.extend(catalogue::latest(&app.replica, space.id()));
+    }
+    if found.len() > 1 {
+        let detail = format!("several backups begin with `{key}`: use more digits");
+        return Err(Problem::new(Code::AmbiguousName, detail));
+    }
+    found.pop().ok_or_else(|| {
+        let name = &space.name;
+        let detail = format!("{name} has no backup `{key}`: see `knot backup ls {name}`");
+        Problem::new(Code::NotFound, detail)
+    })
+}
+
+fn check_home(app: &App, space: &Space) -> Result<(), Problem> {
+    if app.reachability(space.placement.server) == Reachability::Reachable {
+        return Ok(());
+    }
+    let detail = format!(
+        "the space's home {} is unreachable: wait for it, or use `knot space recover`",
+        server_name(app, space.placement.server)
+    );
+    Err(Problem::new(Code::HomeUnreachable, detail))
+}
+
+/// Returns the parameter values for a copy of a space. Only the owner's copy gets the secret ones.
+fn parameters(app: &App, caller: &Caller, space: &Doc<Space>) -> BTreeMap<String, String> {
+    let declared = app.replica.get(space.template).map(|template| template.declared());
+    let value = |name: &str| {
+        let stored = space.parameters.get(name)?;
+        if !is_sealed(stored) {
+            return Some(stored.clone());
+        }
+        let is_secret = declared.as_ref()?.get(name)?.kind == model::ParameterKind::Secret;
+        let sealed = stored.parse().ok().filter(|_| is_secret && space.owner() == caller.user)?;
+        let location =
+            SecretLocation { doc: space.id().into(), field: &format!("parameters/{name}") };
+        Some(app.keys.keyring().open(location, &sealed).ok()?.expose_text()?.to_owned())
+    };
+    declared.iter().flatten().filter_map(|(name, _)| Some((name.clone(), value(name)?))).collect()
+}

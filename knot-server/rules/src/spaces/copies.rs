@@ -1,0 +1,157 @@
+//! The rules for spaces that are created twice, with one idempotency key on both sides of a partition.
+//!
+//! No server can rule that out, so each copy gets volumes of its own. One copy wins everywhere. Users
+//! see the others, and can continue with their files instead.
+
+use knot_api::{OtherCopy, RestoreCopy};
+use knot_core::{
+    id::ServerId,
+    model::{Placement, Server, ServerStatus, Space, SpaceStatus, Template, Volume, VolumeStatus},
+    replica::{Committed, Doc},
+};
+use knot_reconciler::{drivers::Platform, engines::share_engine, indexes::volumes_of};
+use knot_server_state::{
+    access::{Caller, check_isolation, lookup::find_server, permissions::SpaceAction},
+    app::{
+        App, Reachability,
+        cluster::{server_id, server_name},
+    },
+    problem::{Code, Problem},
+};
+
+use super::{change, place, start::template_deleted, to_change};
+
+/// A term above those in which servers without [`ServerStatus::knows_copies`] create spaces.
+const TERM_ABOVE_OLDER_SERVERS: u64 = 3;
+
+/// Returns the placement of a new space with an idempotency key, if it needs volumes of its own. It
+/// needs none if every possible home has the same engine: all copies then use the same files.
+pub(super) fn first_placement(app: &App, template: &Template, home: ServerId) -> Option<Placement> {
+    let shares = |other: &ServerId| {
+        *other == home || share_engine(&app.replica, &template.platform, home, *other)
+    };
+    if place::candidates(app, template).iter().all(shares) {
+        return None;
+    }
+    // The copy of an older server must not win, because it would continue with this copy's volumes.
+    let is_older_rival = |server: ServerId| {
+        app.reachability(server) != Reachability::Reachable && is_older(app, server)
+    };
+    let mut servers = app.replica.list::<Server>().into_iter();
+    let has_older_rival = servers.any(|server| is_older_rival(ServerId(server.id().uuid())));
+    Some(Placement {
+        term: if has_older_rival { TERM_ABOVE_OLDER_SERVERS } else { 1 },
+        server: home,
+    })
+}
+
+fn is_older(app: &App, server: ServerId) -> bool {
+    let status = app.replica.record::<ServerStatus>(server.document(), server);
+    status.is_some_and(|status| !status.knows_copies)
+}
+
+/// A copy of a space that has run on a member of the cluster, and whose files the space does not use.
+struct LostCopy {
+    server: ServerId,
+    /// The placement that its volumes are named after.
+    placement: Placement,
+    /// Descriptions of the files that are left of it.
+    files: Vec<String>,
+}
+
+fn lost_copies(app: &App, space: &Doc<Space>) -> Vec<LostCopy> {
+    let lost = |(server, placement): (ServerId, Placement)| {
+        app.replica.get(server_id(server))?;
+        let status: SpaceStatus = app.replica.record(space.id(), server)?;
+        status.files_term()?;
+        let is_kept = |volume: &Doc<Volume>| {
+            let engine = Volume::engine_id_of(volume.id(), placement).to_string();
+            let kept = app.replica.record::<VolumeStatus>(volume.id(), server).unwrap_or_default();
+            kept.engine_id.iter().chain(&kept.archived).any(|name| *name == engine)
+                && !volume.discard.contains(&engine)
+        };
+        let mut volumes = volumes_of(&app.replica, space.id());
+        volumes.retain(is_kept);
+        let home = (status.driver == Platform::Local.as_str()).then(|| "home directory".to_owned());
+        let volumes = volumes.iter().map(|volume| format!("volume {}", volume.name));
+        Some(LostCopy { server, placement, files: home.into_iter().chain(volumes).collect() })
+    };
+    space.other_copies().filter_map(lost).collect()
+}
+
+/// Returns the other copies of a space in the API's form.
+pub fn show(app: &App, space: &Doc<Space>) -> Vec<OtherCopy> {
+    let show = |LostCopy { server, files, .. }| OtherCopy {
+        server: server_name(app, server),
+        server_id: server.to_string(),
+        files,
+    };
+    lost_copies(app, space).into_iter().map(show).collect()
+}
+
+/// Continues a space on the server of another copy, with that copy's files.
+pub async fn restore(
+    app: &App,
+    caller: &Caller,
+    key: &str,
+    RestoreCopy { server }: RestoreCopy,
+) -> Result<Committed<Space>, Problem> {
+    let space = to_change(app, caller, key, SpaceAction::Relocate)?;
+    let template = app.replica.get(space.template).ok_or_else(|| template_deleted(&space.name))?;
+    let LostCopy { server, placement, .. } = choose(app, &space, server.as_deref())?;
+    let name = server_name(app, server);
+    if app.reachability(server) != Reachability::Reachable {
+        let detail = format!("{name} has the files, but is unreachable: wait until it is back");
+        return Err(Problem::new(Code::HomeUnreachable, detail));
+    }
+    if is_older(app, server) {
+        let detail = format!("{name} has the files, but cannot restore them: upgrade that server");
+        return Err(Problem::new(Code::NotSupported, detail));
+    }
+    place::check_home(app, &server.to_string(), &template)?;
+    check_isolation(app, caller, space.template, server)?;
+    let from = space.placement;
+    let committed = change(app, caller, &space, move |edit| {
+        // Of two concurrent requests, the second must not begin again.
+        if edit.placement == from {
+            Space::restore_copy(edit, server, placement);
+        }
+    });
+    let committed = committed.await?;
+    tracing::info!(space = %space.id(), %server, by = %caller.user, "other copy restored");
+    Ok(committed)
+}
+
+/// Returns the copy with files on the named server, or the only one.
+fn choose(app: &App, space: &Doc<Space>, server: Option<&str>) -> Result<LostCopy, Problem> {
+    let named = server.map(|key| find_server(app, key)).transpose()?;
+    let mut copies = lost_copies(app, space);
+    copies.retain(|copy| {
+        !copy.files.is_empty()
+            && named.as_ref().is_none_or(|one| one.id() == server_id(copy.server))
+    });
+    let name = &space.name;
+    if copies.len() > 1 {
+        let servers: Vec<_> = copies.iter().map(|copy| server_name(app, copy.server)).collect();
+        let detail = format!("{name} has other copies on {}: name one server", servers.join(", "));
+        return Err(Problem::new(Code::AmbiguousName, detail));
+    }
+    copies.pop().ok_or_else(|| {
+        let place = named.map(|server| format!(" on {}", server.name)).unwrap_or_default();
+        let detail =
+            format!("{name} has no other copy with files{place}: see `knot space show {name}`");
+        Problem::new(Code::NotFound, detail)
+    })
+}
+
+/// Ends the notice about the other copies of a space. Their files stay archived.
+pub async fn dismiss(app: &App, caller: &Caller, key: &str) -> Result<Committed<Space>, Problem> {
+    let space = to_change(app, caller, key, SpaceAction::Relocate)?;
+    let copies = lost_copies(app, &space);
+    change(app, caller, &space, move |edit| {
+        for copy in copies {
+            edit.remove_entry(Space::copies, &server_id(copy.server));
+        }
+    })
+    .await
+}

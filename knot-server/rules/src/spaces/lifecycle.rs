@@ -1,0 +1,264 @@
+//! Creates and deletes spaces.
+
+use knot_api::{CreateSpace, NewRepository};
+use knot_core::{
+    clock::Timestamp,
+    id::Id,
+    model::{
+        self, DesiredState, ObservedState, Ownership, Placement, Space, SpaceStatus, Template,
+        Volume,
+    },
+    names::Purpose,
+    replica::{Batch, Committed, Doc},
+};
+use knot_input::repository::Url;
+use knot_reconciler::{indexes::volumes_of, resolved_template};
+use knot_server_state::{
+    access::{
+        Caller, Lookup, check_isolation,
+        lookup::find_template_of,
+        permissions::{self, Action, SpaceAction},
+    },
+    app::{
+        App, Reachability,
+        locks::{Claim, Claims, while_holding},
+    },
+    names,
+    problem::{Code, Problem},
+};
+use uuid::Uuid;
+
+use super::{
+    copies, parameters, place,
+    quota::{self, Change},
+    repository::{self, Source},
+    start::template_heads,
+    to_change,
+};
+use crate::secrets;
+
+/// How often a request chooses a name again, because a concurrent one has taken it.
+const MAX_NAME_ATTEMPTS: usize = 32;
+
+/// A space that a request has created.
+pub enum Created {
+    /// By this attempt.
+    Now(Committed<Space>),
+    /// By an earlier attempt of the same request.
+    Before(Doc<Space>),
+}
+
+/// Creates a space, which begins with the files of a snapshot if there is one.
+///
+/// The idempotency key `key` determines the id. So repeated requests create one space, even through
+/// different servers. If these cannot reach each other, the space has several [`copies`].
+pub async fn create(
+    app: &App,
+    caller: &Caller,
+    key: Option<&[u8]>,
+    mut wanted: CreateSpace,
+    files: Option<model::SnapshotRef>,
+) -> Result<Created, Problem> {
+    permissions::check(caller, Action::CreateSpace)?;
+    let asked = wanted.repository.take();
+    let source = asked.as_ref().map(source_of).transpose()?;
+    // The repository that gives the space its name, if the user has not.
+    let namesake = source.as_ref().map(|source| &source.url).filter(|_| wanted.name.is_empty());
+    if namesake.is_none() {
+        names::check(&wanted.name).map_err(|problem| problem.of_field("name"))?;
+    }
+    let user = caller.user.uuid();
+    let key = key.map(|key| Id::from_natural_key(&[b"space", user.as_bytes(), key]));
+    if let Some(id) = key.filter(|id| app.replica.get(*id).is_none()) {
+        // An earlier attempt may have chosen another home, by the loads of that time.
+        app.cluster.fetch_space(id).await;
+    }
+    let claims = claim_name(app, caller, key, namesake, &mut wanted.name).await;
+    if let Some(id) = key
+        && let Some(space) = created_before(app, caller, id)?
+    {
+        return Ok(Created::Before(space));
+    }
+    let named = asked.as_ref().and_then(|asked| asked.template.as_deref());
+    let template = template_for(app, caller, named.unwrap_or(&wanted.template), source.as_ref())?;
+    parameters::check_template(app, &template).await?;
+    let id = key.unwrap_or_else(|| Id::from_uuid(Uuid::now_v7()));
+    let values = parameters::validate(app, id, &template, wanted.parameters)?;
+    let variables = resolved_template::variables_token(&app.replica, &template);
+    let placement = {
+        let lookup = Lookup::new(app);
+        if lookup.is_taken(caller.user, &wanted.name, None) {
+            return Err(Problem::new(
+                Code::NameTaken,
+                format!("you already have a space named {}: choose another name", wanted.name),
+            )
+            .of_field("name"));
+        }
+        let new = place::NewSpace { app, caller, id, template: &template };
+        match (&wanted.server, key) {
+            (Some(server), _) => place::check_home(app, server, &template)
+                .map(|server| Placement { term: 1, server })
+                .map_err(|problem| problem.of_field("server"))?,
+            (None, Some(_)) => new.place_by_key(&lookup)?,
+            (None, None) => new.place(&lookup)?,
+        }
+    };
+    let server = placement.server;
+    let copy = key.and_then(|_| copies::first_placement(app, &template, server));
+    let placement = copy.unwrap_or(placement);
+    check_isolation(app, caller, template.id(), server)?;
+    let change = Change::Create { template: &template, start: wanted.start };
+    let quota = quota::admit(app, caller.author(), caller.user, change).await?;
+    let (owner, template_id, heads) = (caller.user, template.id(), template_heads(&template));
+    let mut batch = Batch::new(caller.author());
+    if let Some((NewRepository { token: Some(token), token_user, .. }, source)) =
+        asked.as_ref().zip(source.as_ref())
+    {
+        let user = token_user.as_deref().unwrap_or_default();
+        secrets::add_token(app, caller, &source.url, user, token, &mut batch)?;
+    }
+    let repository = source.as_ref().map(Source::stored);
+    batch.put::<Space, _>(id, move |edit| {
+        let ownership = Ownership { term: 1, user: owner };
+        edit.set(Space::name, wanted.name);
+        edit.set(Space::ownership, ownership);
+        // The files of a snapshot may come from another user, so the owner must agree first.
+        if files.is_none() {
+            let reference = repository.as_ref().and_then(|one| one.reference.as_deref());
+            secrets::consent::give_at_creation(edit, ownership, reference);
+        }
+        edit.set_sparse(Space::repository, repository);
+        edit.set(Space::template, template_id);
+        edit.set(Space::placement, placement);
+        edit.set(Space::created, Timestamp::now());
+        for (name, value) in values {
+            edit.put(Space::parameters, &name, value);
+        }
+        if let Some(placement) = copy {
+            Space::begin_copy(edit, placement);
+        }
+        if let Some(snapshot) = files {
+            Space::replace_volumes(edit, placement, model::Source::Snapshot(snapshot));
+        }
+        if wanted.start {
+            edit.set(Space::desired, DesiredState::Running);
+            edit.set(Space::template_heads, heads);
+            edit.set(Space::variables_seen, variables);
+        } else {
+            edit.set(Space::desired, DesiredState::Stopped);
+        }
+        Ok(())
+    });
+    let writes = while_holding(&app.replica, (claims, quota), app.replica.commit(batch)).await?;
+    let committed = writes.get(id).ok_or_else(Problem::internal)?;
+    tracing::info!(space = %committed.id, %server, user = %caller.user, "space created");
+    Ok(Created::Now(committed))
+}
+
+fn source_of(asked: &NewRepository) -> Result<Source, Problem> {
+    let [reference, config] =
+        [&asked.reference, &asked.config].map(|part| part.as_deref().unwrap_or_default());
+    Source::parse(&asked.url, reference, config)
+}
+
+/// Claims the idempotency key and the name of a new space. With a `namesake`, first sets `name` to a free
+/// one that follows from this repository.
+async fn claim_name(
+    app: &App,
+    caller: &Caller,
+    key: Option<Id<Space>>,
+    namesake: Option<&Url>,
+    name: &mut String,
+) -> Claims {
+    let mut attempts = 1..MAX_NAME_ATTEMPTS;
+    loop {
+        if let Some(url) = namesake {
+            *name = repository::free_name(&Lookup::new(app), caller.user, url);
+        }
+        let claim = Claim::SpaceName(caller.user, name.clone());
+        let claims =
+            app.names.claim(|| key.map(Claim::Space).into_iter().chain([claim]).collect()).await;
+        let was_overtaken =
+            namesake.is_some() && Lookup::new(app).is_taken(caller.user, name, None);
+        if !was_overtaken || attempts.next().is_none() {
+            return claims;
+        }
+    }
+}
+
+/// Returns the template with this name or id. Without one, chooses a template for the repository.
+fn template_for(
+    app: &App,
+    caller: &Caller,
+    key: &str,
+    source: Option<&Source>,
+) -> Result<Doc<Template>, Problem> {
+    match (key, source) {
+        ("", None) => Err(Problem::new(
+            Code::MalformedRequest,
+            "invalid body: missing field `template`; name a template or a repository",
+        )),
+        ("", Some(Source { url, .. })) => {
+            let best = repository::templates(app, caller, url).into_iter().next();
+            best.ok_or_else(|| repository::no_template(url))
+        }
+        _ => {
+            let template = find_template_of(app, caller, key, Purpose::Using)?;
+            source.map_or(Ok(()), |source| repository::check_allowed(&template, &source.url))?;
+            Ok(template)
+        }
+    }
+}
+
+/// Returns the space if an earlier request with the same idempotency key has created it.
+fn created_before(
+    app: &App,
+    caller: &Caller,
+    id: Id<Space>,
+) -> Result<Option<Doc<Space>>, Problem> {
+    if app.replica.tombstone(id).is_some() {
+        return Err(Problem::new(
+            Code::NotFound,
+            "the space created with this idempotency key was deleted: use a new key",
+        ));
+    }
+    let lookup = Lookup::new(app);
+    let Some(space) = lookup.space(id) else { return Ok(None) };
+    if !permissions::may_see(caller, &space) {
+        return Err(Problem::new(
+            Code::NotFound,
+            "the space created with this idempotency key now belongs to another user: use a new \
+             key",
+        ));
+    }
+    Ok(Some(space))
+}
+
+/// Deletes a space.
+pub async fn delete(app: &App, caller: &Caller, key: &str) -> Result<Id<Space>, Problem> {
+    let space = to_change(app, caller, key, SpaceAction::Delete)?;
+    names::check_certain("space", key)?;
+    // Volumes that outlast the space belong to its last owner.
+    let (id, owner) = (space.id(), space.owner());
+    let mut volumes = volumes_of(&app.replica, id);
+    volumes.retain(|volume| volume.owner != owner);
+    let mut batch = Batch::new(caller.author());
+    for volume in volumes {
+        batch.edit(volume.id(), move |edit| {
+            edit.set(Volume::owner, owner);
+            Ok(())
+        });
+    }
+    batch.delete(id);
+    app.replica.commit_large(batch).await?;
+    tracing::info!(space = %space.id(), user = %caller.user, "space deleted");
+    Ok(id)
+}
+
+/// Returns whether the home of a deleted space is reachable, and has not removed the space yet.
+pub fn awaits_removal(app: &App, deleted: &Doc<Space>) -> bool {
+    let home = deleted.placement.server;
+    let status: Option<SpaceStatus> = app.replica.record(deleted.id(), home);
+    status.is_some_and(|status| status.state != ObservedState::Gone)
+        && app.reachability(home) == Reachability::Reachable
+}

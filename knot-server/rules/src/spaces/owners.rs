@@ -1,0 +1,218 @@
+//! Changes the owners of spaces: by an offer that the other user accepts, or because a user is deleted.
+//!
+//! Either begins a new ownership. Shares, public ports and other offers name the old one, so they
+//! end, even if another server grants them at the same time.
+
+use knot_core::{
+    id::Id,
+    model::{Ownership, Space, User, Volume},
+    replica::{Batch, Committed, Doc, EditError},
+    schema::Edit,
+};
+use knot_reconciler::indexes::{Among, volumes_naming};
+use knot_server_state::{
+    access::{
+        Caller, Lookup,
+        lookup::{find_user, find_user_id},
+        permissions::{self, Action, OfferState, SpaceAction, offer_state},
+    },
+    app::App,
+    names,
+    problem::{Code, Problem},
+};
+
+use super::{
+    quota::{self, Change},
+    volumes::is_declared,
+};
+
+/// Offers a space to a user.
+pub async fn offer(
+    app: &App,
+    caller: &Caller,
+    key: &str,
+    user: &str,
+) -> Result<Committed<Space>, Problem> {
+    let space = Lookup::new(app).find_for(caller, key, SpaceAction::Transfer)?;
+    names::check_certain("space", key)?;
+    names::check_certain("user", user)?;
+    let user = find_user(app, user)?;
+    if user.id() == space.owner() {
+        let detail = format!("{} owns the space: choose another user", user.name);
+        return Err(Problem::new(Code::InvalidValue, detail).of_field("user"));
+    }
+    let to = user.id();
+    let insert = move |edit: &mut Edit<'_, Space>| {
+        let ownership = edit.ownership;
+        edit.put(Space::offers, &to, ownership);
+    };
+    let committed = super::change(app, caller, &space, insert).await?;
+    tracing::info!(space = %space.id(), %to, by = %caller.user, "space offered");
+    Ok(committed)
+}
+
+/// Withdraws the offer of a space to a user.
+pub async fn withdraw(
+    app: &App,
+    caller: &Caller,
+    key: &str,
+    user: &str,
+) -> Result<Committed<Space>, Problem> {
+    let space = Lookup::new(app).find_for(caller, key, SpaceAction::Transfer)?;
+    let to = find_user_id(app, user)?;
+    let remove = move |edit: &mut Edit<'_, Space>| {
+        edit.remove_entry(Space::offers, &to);
+        // The offer may exist only on servers that are unreachable.
+        edit.force();
+    };
+    let committed = super::change(app, caller, &space, remove).await?;
+    tracing::info!(space = %space.id(), %to, by = %caller.user, "offer of a space withdrawn");
+    Ok(committed)
+}
+
+/// Accepts a space that was offered to the caller, and returns its new state.
+pub async fn accept(app: &App, caller: &Caller, key: &str) -> Result<Doc<Space>, Problem> {
+    permissions::check(caller, Action::CreateSpace)?;
+    let _guard = app.names.lock().await;
+    let space = find(app, caller, key, &[OfferState::Open, OfferState::Accepted])?;
+    names::check_certain("space", key)?;
+    // Otherwise, an earlier attempt of the same request has succeeded.
+    if space.is_offered_to(caller.user) {
+        let user = app.replica.get(caller.user).ok_or_else(Problem::internal)?;
+        check_names(&Lookup::new(app), &space, &user)?;
+        let change = Change::Accept(&space);
+        let _quota = quota::admit(app, caller.author(), caller.user, change).await?;
+        let to = caller.user;
+        let edit = app.replica.edit(space.id(), caller.author(), move |edit| {
+            if !edit.is_offered_to(to) {
+                return Err(EditError::Refused("the offer has just ended".to_owned()));
+            }
+            begin_ownership(edit, to);
+            Ok(())
+        });
+        edit.await.map_err(|error| match error {
+            EditError::Refused(_) => Lookup::new(app).not_found(caller, key),
+            error => error.into(),
+        })?;
+        tracing::info!(space = %space.id(), from = %space.owner(), %to, "space accepted");
+    }
+    app.replica.get(space.id()).ok_or_else(|| Problem::not_found("space", key))
+}
+
+/// Declines a space that was offered to the caller.
+pub async fn decline(app: &App, caller: &Caller, key: &str) -> Result<Committed<Space>, Problem> {
+    permissions::check(caller, Action::CreateSpace)?;
+    let space = find(app, caller, key, &[OfferState::Open])?;
+    let user = caller.user;
+    let edit = app.replica.edit(space.id(), caller.author(), move |edit| {
+        edit.remove_entry(Space::offers, &user);
+        Ok(())
+    });
+    let committed = edit.await?;
+    tracing::info!(space = %space.id(), %user, "offer of a space declined");
+    Ok(committed)
+}
+
+/// Returns the space with this name or id that was offered to the caller, if the offer is in one of
+/// these states.
+fn find(
+    app: &App,
+    caller: &Caller,
+    key: &str,
+    states: &[OfferState],
+) -> Result<Doc<Space>, Problem> {
+    let lookup = Lookup::new(app);
+    let id = key.parse::<Id<Space>>().ok();
+    let mut found = Among::OfferedTo(caller.user).list(&app.replica);
+    found.retain(|space| {
+        offer_state(space, caller.user).is_some_and(|state| states.contains(&state))
+            && id.map_or_else(|| lookup.space_name(space) == key, |id| space.id() == id)
+    });
+    match (found.pop(), found.is_empty()) {
+        (Some(space), true) => Ok(space),
+        (None, _) => Err(lookup.not_found(caller, key)),
+        (Some(space), false) => {
+            let ids: Vec<_> =
+                found.iter().chain([&space]).map(|one| one.id().to_string()).collect();
+            let detail = format!(
+                "several spaces named {key} were offered to you: use one of the ids {}",
+                ids.join(" or ")
+            );
+            Err(Problem::new(Code::AmbiguousName, detail))
+        }
+    }
+}
+
+/// Returns an error if a user cannot become the owner of a space, because another space of the user
+/// has one of its names.
+fn check_names(lookup: &Lookup<'_>, space: &Doc<Space>, owner: &Doc<User>) -> Result<(), Problem> {
+    let mut names = std::iter::once(&space.name).chain(space.alt_names.keys());
+    match names.find(|name| lookup.is_taken(owner.id(), name, Some(space.id()))) {
+        None => Ok(()),
+        Some(name) => Err(Problem::new(
+            Code::NameTaken,
+            format!("{} already has a space named {name}: rename one of them first", owner.name),
+        )),
+    }
+}
+
+fn begin_ownership(edit: &mut Edit<'_, Space>, user: Id<User>) {
+    let term = edit.ownership.term.saturating_add(1);
+    edit.set(Space::ownership, Ownership { term, user });
+}
+
+/// What a user owns.
+pub(crate) struct Belongings {
+    spaces: Vec<Doc<Space>>,
+    /// Volumes that belong to no space, or that outlast a deleted one.
+    volumes: Vec<Doc<Volume>>,
+}
+
+impl Belongings {
+    pub(crate) fn of(app: &App, user: Id<User>) -> Self {
+        let spaces = Among::Owner(user).list(&app.replica);
+        let mut volumes = volumes_naming(&app.replica, user);
+        volumes.retain(|volume| {
+            let stays = volume.keep || !is_declared(volume);
+            stays && app.replica.get(volume.space).is_none()
+        });
+        Self { spaces, volumes }
+    }
+
+    pub(crate) fn is_empty(&self) -> bool {
+        self.spaces.is_empty() && self.volumes.is_empty()
+    }
+
+    /// Lets a batch make another user the owner of everything.
+    pub(crate) fn give_to(
+        self,
+        app: &App,
+        from: &Doc<User>,
+        to: &Doc<User>,
+        batch: &mut Batch,
+    ) -> Result<(), Problem> {
+        if from.id() == to.id() {
+            let detail = format!("{} is being deleted: choose another new owner", to.name);
+            return Err(Problem::new(Code::InvalidValue, detail));
+        }
+        let lookup = Lookup::new(app);
+        self.spaces.iter().try_for_each(|space| check_names(&lookup, space, to))?;
+        let (from, to) = (from.id(), to.id());
+        for space in self.spaces {
+            batch.edit(space.id(), move |edit| {
+                // Unless another user has accepted it in the meantime.
+                if edit.owner() == from {
+                    begin_ownership(edit, to);
+                }
+                Ok(())
+            });
+        }
+        for volume in self.volumes {
+            batch.edit(volume.id(), move |edit| {
+                edit.set(Volume::owner, to);
+                Ok(())
+            });
+        }
+        Ok(())
+    }
+}

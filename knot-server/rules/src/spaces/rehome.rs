@@ -1,0 +1,80 @@
+//! Moves a space to another server.
+//!
+//! The home carries out a move: it stops the space, then raises the term. If both servers use the
+//! same engine, the space keeps its volumes. Otherwise the target copies them first.
+
+use knot_api::{MoveSpace, NewVolumes};
+use knot_core::{
+    model::{Move, MovedVolumes, Space},
+    replica::Committed,
+};
+use knot_reconciler::engines::share_engine;
+use knot_server_state::{
+    access::{Caller, check_isolation, permissions::SpaceAction},
+    app::{App, Reachability, cluster::server_name},
+    problem::{Code, Problem},
+};
+
+use super::{
+    change, place,
+    recover::{already_there, stored_data},
+    start::template_deleted,
+    to_change,
+};
+
+/// Requests that a space moves to another server, or cancels a move.
+pub async fn move_to(
+    app: &App,
+    caller: &Caller,
+    key: &str,
+    MoveSpace { server, volumes }: MoveSpace,
+) -> Result<Committed<Space>, Problem> {
+    let space = to_change(app, caller, key, SpaceAction::Relocate)?;
+    let template = app.replica.get(space.template).ok_or_else(|| template_deleted(&space.name))?;
+    let (home, to) = (
+        space.placement.server,
+        place::check_home(app, &server, &place::needs_of(&space, &template))?,
+    );
+    check_isolation(app, caller, space.template, to)?;
+    if space.pending_fill().is_some() && space.files_from_copy().is_some() {
+        let detail = format!(
+            "{} still waits for the files of its other copy: start it before you move it",
+            space.name
+        );
+        return Err(Problem::new(Code::VolumesNotMovable, detail));
+    }
+    let has_files = !stored_data(app, &space, &template).is_empty();
+    let volumes = match (space.moving_to(), volumes) {
+        (None, _) if to == home => return Err(already_there(app, &space, to)),
+        // This cancels the move. If the home has just handed the space over, it moves back.
+        (Some(Move { volumes: MovedVolumes::Copied, .. }), _) if to == home => MovedVolumes::Copied,
+        _ if to == home
+            || !has_files
+            || share_engine(&app.replica, &template.platform, home, to) =>
+        {
+            MovedVolumes::Shared
+        }
+        (_, Some(NewVolumes::Empty)) => MovedVolumes::Empty,
+        (_, None) => MovedVolumes::Copied,
+    };
+    if app.reachability(home) != Reachability::Reachable {
+        return Err(Problem::new(
+            Code::HomeUnreachable,
+            format!(
+                "the home {} of {} is unreachable, so it cannot hand the space over: wait until it \
+                 is back, or recover the space if the server is lost",
+                server_name(app, home),
+                space.name
+            ),
+        ));
+    }
+    let committed = change(app, caller, &space, move |edit| {
+        // A repeated request must not make the target start over.
+        if edit.moving_to().is_none_or(|now| (now.placement.server, now.volumes) != (to, volumes)) {
+            edit.set(Space::moving, Move { placement: edit.next_placement(to), volumes });
+        }
+    });
+    let committed = committed.await?;
+    tracing::info!(space = %space.id(), %to, ?volumes, by = %caller.user, "move requested");
+    Ok(committed)
+}

@@ -1,0 +1,216 @@
+//! Requests that spaces start or stop: checks whether they can, and writes their desired state. The space's
+//! home acts on it.
+
+use knot_core::{
+    id::{Author, ChangeHash, Id},
+    model::{DesiredState, ObservedState, Repository, Space, SpaceStatus, Template},
+    replica::{Committed, Doc},
+};
+use knot_reconciler::resolved_template;
+use knot_server_state::{
+    access::{
+        Caller, check_isolation, lookup::Lookup, permissions::SpaceAction, starts_on_connect,
+    },
+    app::{App, locks::while_holding},
+    problem::{Code, Problem},
+};
+
+use super::{
+    change, order,
+    quota::{self, Change},
+    repository, to_change,
+};
+
+/// Requests that a space starts, if the caller may start it.
+pub async fn request(app: &App, caller: &Caller, space: Id<Space>) -> Result<(), Problem> {
+    start(app, caller, &space.to_string(), false).await.map(drop)
+}
+
+/// Requests that a space starts for a visitor of one of its ports. The visitor may be anonymous:
+/// the caller has checked that the template allows it. The history names this server as the author.
+pub async fn request_for_visitor(app: &App, space: &Doc<Space>) -> Result<(), Problem> {
+    let author = Author::Server(app.replica.me());
+    set_running(app, author, space, failed_status(app, space), Write::IfChanged).await.map(drop)
+}
+
+/// Returns the status of a space if its last start failed. The home leaves a failed generation
+/// alone until a request ends it.
+fn failed_status(app: &App, space: &Doc<Space>) -> Option<SpaceStatus> {
+    let status: Option<SpaceStatus> = app.replica.record(space.id(), space.placement.server);
+    status.filter(|status| status.state == ObservedState::Failed)
+}
+
+/// When a request writes the desired state, and what else it writes.
+#[derive(PartialEq, Eq)]
+enum Write {
+    IfChanged,
+    /// Even if the space has this state here. The user may have asked for the opposite on a server
+    /// that is unreachable, and that request would win after the partition.
+    Always,
+    /// Like `IfChanged`, and the ended generation's image must not be used again. Holds the repository
+    /// if the user has chosen its configuration.
+    Rebuild(Option<Repository>),
+}
+
+/// Requests that a space runs, and first ends the generation in `ended`. Does not check
+/// permissions.
+async fn set_running(
+    app: &App,
+    author: Author,
+    space: &Doc<Space>,
+    ended: Option<SpaceStatus>,
+    write: Write,
+) -> Result<Committed<Space>, Problem> {
+    let template: Doc<Template> =
+        app.replica.get(space.template).ok_or_else(|| template_deleted(&space.name))?;
+    check_dependencies(app, space)?;
+    let change = Change::Start { space: space.id(), template: &template };
+    let quota = quota::admit(app, author, space.owner(), change).await?;
+    let heads = template_heads(&template);
+    let variables = resolved_template::variables_token(&app.replica, &template);
+    let request = order::request(space.id(), DesiredState::Running);
+    let edited = app.replica.edit(space.id(), author, move |edit| {
+        request(edit);
+        if write == Write::Always {
+            edit.force();
+        }
+        edit.set(Space::template_heads, heads);
+        edit.set(Space::variables_seen, variables);
+        let ended = ended.map(|ended| ended.generation);
+        if let Some(ended) = ended {
+            edit.set(Space::restart, ended.max(edit.restart));
+        }
+        if let Write::Rebuild(repository) = write {
+            edit.set_sparse(Space::rebuild, ended.unwrap_or_default().max(edit.rebuild));
+            if repository.is_some() {
+                edit.set(Space::repository, repository);
+            }
+        }
+        Ok(())
+    });
+    Ok(while_holding(&app.replica, quota, edited).await?)
+}
+
+/// Returns an error if a dependency of a space is stopped. A dependency that is starting is enough:
+/// the home waits until it runs. Deleted dependencies are ignored, and so are cycles, which
+/// concurrent edits can create.
+fn check_dependencies(app: &App, space: &Doc<Space>) -> Result<(), Problem> {
+    let lookup = Lookup::new(app);
+    for id in &space.depends_on {
+        let Some(other) = app.replica.get(*id) else { continue };
+        let stopped = other.desired == DesiredState::Stopped;
+        if stopped && !other.depends_on.contains(&space.id()) {
+            // The message may name the dependency, even if the caller has no access to it.
+            tracing::debug!(space = %space.id(), dependency = %id, "a dependency is stopped");
+            return Err(Problem::new(
+                Code::DependencyStopped,
+                format!(
+                    "{} depends on {}, which is stopped: start it first",
+                    lookup.space_name(space),
+                    lookup.space_name(&other)
+                ),
+            ));
+        }
+    }
+    Ok(())
+}
+
+/// Returns the heads of a template as a space's document stores them. The home waits for them
+/// before it starts the space.
+pub(crate) fn template_heads(template: &Doc<Template>) -> Vec<String> {
+    template.heads().iter().map(ChangeHash::to_string).collect()
+}
+
+/// Returns the problem for a space that cannot be started because its template was deleted.
+pub(crate) fn template_deleted(space: &str) -> Problem {
+    Problem::new(
+        Code::TemplateDeleted,
+        format!(
+            "cannot start {space}: its template was deleted; the space keeps its volumes until you \
+             delete it"
+        ),
+    )
+}
+
+/// Starts a space. If its last start failed, starts it again. A start for a connection needs the
+/// template's consent, and leaves a failed space alone if it can be entered.
+pub async fn start(
+    app: &App,
+    caller: &Caller,
+    key: &str,
+    connecting: bool,
+) -> Result<Committed<Space>, Problem> {
+    let space = to_change(app, caller, key, SpaceAction::Run)?;
+    let failed = failed_status(app, &space);
+    let should_run = space.desired == DesiredState::Running;
+    if connecting && !should_run && !starts_on_connect(&app.replica, &space).await {
+        let name = Lookup::new(app).space_name(&space);
+        return Err(Problem::new(
+            Code::NotRunning,
+            format!(
+                "{name} is not running, and its template does not allow connections to start it: \
+                 start it with `knot space start {name}`, or on its page"
+            ),
+        ));
+    }
+    // Other users may be working in a space whose startup script has failed.
+    let ended = failed.filter(|failed| !(connecting && failed.is_usable()));
+    check_isolation(app, caller, space.template, space.placement.server)?;
+    let write = if connecting { Write::IfChanged } else { Write::Always };
+    set_running(app, caller.author(), &space, ended, write).await
+}
+
+/// Restarts a space, whether it is running or not.
+pub async fn restart(app: &App, caller: &Caller, key: &str) -> Result<Committed<Space>, Problem> {
+    let space = to_change(app, caller, key, SpaceAction::Run)?;
+    let status = app.replica.record(space.id(), space.placement.server);
+    run(app, caller, &space, status).await
+}
+
+/// Sets a space up again from its checkout, and starts it. `config` chooses another `devcontainer.json`;
+/// an empty one returns to the default.
+///
+/// The request names the generation that it ends, so two servers with the same request cause one rebuild.
+pub async fn rebuild(
+    app: &App,
+    caller: &Caller,
+    key: &str,
+    config: Option<&str>,
+) -> Result<Committed<Space>, Problem> {
+    let action = if config.is_some() { SpaceAction::Parameters } else { SpaceAction::Run };
+    let space = to_change(app, caller, key, action)?;
+    let Some(current) = space.repository.clone() else {
+        let name = Lookup::new(app).space_name(&space);
+        let detail = format!(
+            "{name} has no repository to rebuild it from: restart it with `knot space restart {name}`"
+        );
+        return Err(Problem::new(Code::NotSupported, detail));
+    };
+    let config = config.map(repository::parse_config).transpose()?;
+    let write = Write::Rebuild(config.map(|config| Repository { config, ..current }));
+    check_isolation(app, caller, space.template, space.placement.server)?;
+    let status = app.replica.record(space.id(), space.placement.server);
+    set_running(app, caller.author(), &space, status, write).await
+}
+
+/// Stops a space. Writes the request even if the space is stopped here: see `Write::Always`.
+pub async fn stop(app: &App, caller: &Caller, key: &str) -> Result<Committed<Space>, Problem> {
+    let space = to_change(app, caller, key, SpaceAction::Run)?;
+    let request = order::request(space.id(), DesiredState::Stopped);
+    change(app, caller, &space, |edit| {
+        request(edit);
+        edit.force();
+    })
+    .await
+}
+
+/// Requests that a space runs, and first ends the generation in `ended`. The caller may start the space.
+pub(super) async fn run(
+    app: &App,
+    caller: &Caller,
+    space: &Doc<Space>,
+    ended: Option<SpaceStatus>,
+) -> Result<Committed<Space>, Problem> {
+    check_isolation(app, caller, space.template, space.placement.server)?;
+    set_running(app, caller.author(), space, ended, Write::IfChanged).await
+}

@@ -1,0 +1,65 @@
+//! Finds archived volumes by their names on the engines, which only the records of servers contain.
+
+use knot_core::{
+    clock::Timestamp,
+    id::{DocId, Id, Kind},
+    model::{Server, Volume},
+    replica::Changed,
+    schema::Entity as _,
+};
+use knot_reconciler::stale::Stale;
+use knot_server_state::{
+    app::App,
+    table::{Listed, Row, Table},
+};
+
+use super::records;
+
+/// Returns the volume that has an archived one with this name on its engine.
+pub(super) fn volume_of(app: &App, engine_id: &str) -> Option<Id<Volume>> {
+    Table::<Archived>::read(app, |table| {
+        let next = table.rows_from(&[engine_id.to_owned()], |_| None).next()?;
+        next.volume.parse().ok().filter(|_| next.engine_id == engine_id)
+    })
+}
+
+struct Archived {
+    engine_id: String,
+    /// The id of the volume's document.
+    volume: String,
+}
+
+impl Listed for Archived {
+    fn texts(&self) -> Vec<&str> {
+        Vec::new()
+    }
+}
+
+impl Row for Archived {
+    const KINDS: &[Kind] = &[Server::KIND, Volume::KIND];
+
+    fn documents(app: &App) -> Vec<DocId> {
+        app.replica.list::<Volume>().iter().map(|volume| volume.id().into()).collect()
+    }
+
+    fn build(app: &App, doc: DocId) -> (Vec<Self>, Option<Timestamp>) {
+        let Some(volume) = app.replica.get::<Volume>(Id::from_uuid(doc.uuid)) else {
+            return Default::default();
+        };
+        let servers = app.replica.list();
+        let names = records(app, &servers, volume.id()).flat_map(|(_, status)| status.archived);
+        (names.map(|engine_id| Self { engine_id, volume: volume.id().to_string() }).collect(), None)
+    }
+
+    fn affected(_: &App, _: &Table<Self>, changed: Changed) -> Stale {
+        match (changed.subject().kind, changed) {
+            (Volume::KIND, _) => Stale::of([changed.subject()]),
+            (_, Changed::Record(_)) => Stale::NONE,
+            _ => Stale::All,
+        }
+    }
+
+    fn order(&self) -> Vec<&str> {
+        vec![&self.engine_id, &self.volume]
+    }
+}

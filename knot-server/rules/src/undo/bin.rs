@@ -1,0 +1,284 @@
+//! The rules for undeleting spaces, templates and users. A caller may undelete what the caller could have
+//! deleted. Each request can be repeated through any server.
+
+use knot_api::{ActivityEntry, ActivityOutcome, Deleted, Undeleted};
+use knot_core::{
+    clock::Timestamp,
+    id::{ChangeHash, DocId, Id},
+    model::{Space, SpaceBackups, Template, User},
+    replica::{Batch, CausalityToken, Doc},
+    schema::Entity as _,
+};
+use knot_server_state::{
+    access::{
+        Caller,
+        permissions::{self, Action, SpaceAction},
+        rights,
+    },
+    app::App,
+    auth::roles::{Permission, Permissions},
+    names::deletions::Deletions,
+    problem::{Code, Problem},
+    table::{Row as _, Table},
+};
+
+use super::{
+    files::Files,
+    references::Successors,
+    table::DeletedRow,
+    undelete::{Plan, Undeletable, UndeleteError},
+};
+use crate::spaces::{
+    lifecycle,
+    quota::{self, Change},
+};
+
+/// The copy of a deleted document, and a token for everything that was written.
+pub type Done = (Undeleted, CausalityToken);
+
+/// Undeletes a space, once its home has stopped it and backed it up.
+pub async fn undelete_space(app: &App, caller: &Caller, key: &str) -> Result<Done, Problem> {
+    let _guard = app.names.lock().await;
+    let bin = Bin::new(app, caller);
+    let old = bin.find::<Space>(key)?;
+    let Some(plan) = bin.plan(&old)? else { return bin.finish(&old, None).await };
+    if bin.is_being_removed(&old) {
+        let detail = format!(
+            "the home of {} is still stopping it or backing it up: try again in a moment",
+            old.name
+        );
+        return Err(Problem::new(Code::StillDeleting, detail));
+    }
+    let new = plan.document();
+    let template = app
+        .replica
+        .get(new.template)
+        .ok_or_else(|| Problem::not_found("template", &new.template.to_string()))?;
+    if new.owner() == caller.user && !permissions::may_use_template(caller, &template) {
+        let detail = format!(
+            "you may no longer use the template of {}: ask an admin to undelete it",
+            old.name
+        );
+        return Err(Problem::new(Code::Forbidden, detail));
+    }
+    let change = Change::Create { template: &template, start: false };
+    let _quota = quota::admit(app, caller.author(), new.owner(), change).await?;
+    bin.finish(&old, Some(plan)).await
+}
+
+/// Undeletes a template, by its name or id.
+pub async fn undelete_template(app: &App, caller: &Caller, key: &str) -> Result<Done, Problem> {
+    permissions::check(caller, Action::WriteTemplate)?;
+    undelete::<Template>(app, caller, key).await
+}
+
+/// Undeletes a user, by name or id.
+pub async fn undelete_user(app: &App, caller: &Caller, key: &str) -> Result<Done, Problem> {
+    permissions::check(caller, Action::Users)?;
+    undelete::<User>(app, caller, key).await
+}
+
+async fn undelete<E: Resource>(app: &App, caller: &Caller, key: &str) -> Result<Done, Problem> {
+    let _guard = app.names.lock().await;
+    let bin = Bin::new(app, caller);
+    let old = bin.find::<E>(key)?;
+    bin.finish(&old, bin.plan(&old)?).await
+}
+
+/// A type whose documents users can undelete.
+trait Resource: Undeletable {
+    fn may_undelete(bin: &Bin<'_>, doc: &Doc<Self>) -> bool;
+
+    /// Returns the user among whose documents the name is unique, if it is not unique in the cluster.
+    fn name_scope(&self) -> Option<Id<User>> {
+        None
+    }
+}
+
+impl Resource for Space {
+    fn may_undelete(bin: &Bin<'_>, space: &Doc<Self>) -> bool {
+        let mut space = (**space).clone();
+        space.ownership.user = bin.successors.latest(space.owner());
+        permissions::may(bin.caller, &space, SpaceAction::Delete)
+    }
+
+    fn name_scope(&self) -> Option<Id<User>> {
+        Some(self.owner())
+    }
+}
+
+impl Resource for Template {
+    fn may_undelete(bin: &Bin<'_>, _: &Doc<Self>) -> bool {
+        permissions::may_write_templates(bin.caller)
+    }
+}
+
+impl Resource for User {
+    fn may_undelete(Bin { app, caller, .. }: &Bin<'_>, user: &Doc<Self>) -> bool {
+        caller.may(Permission::Users) && caller.permissions.includes(rights(&app.replica, user).0)
+    }
+}
+
+/// The deleted documents, as one caller sees them.
+pub struct Bin<'a> {
+    app: &'a App,
+    caller: &'a Caller,
+    successors: Successors,
+}
+
+impl<'a> Bin<'a> {
+    /// Returns what a caller may undelete.
+    pub fn new(app: &'a App, caller: &'a Caller) -> Self {
+        Self { app, caller, successors: Successors::read(&app.replica) }
+    }
+
+    /// Returns the rows that the caller can undelete, in order; `None` stands for all.
+    pub fn offered<'t>(&self, table: &'t Table<DeletedRow>) -> Option<Vec<&'t DeletedRow>> {
+        let caller = self.caller;
+        if caller.permissions.includes(Permissions::all()) {
+            return None;
+        }
+        let beyond_own = [Permission::SeeSpaces, Permission::Templates, Permission::Users];
+        let mut rows = if beyond_own.into_iter().any(|permission| caller.may(permission)) {
+            Vec::from_iter(table.rows())
+        } else {
+            let ids = self.successors.all_ids(caller.user);
+            let mut own = Vec::from_iter(ids.flat_map(|id| DeletedRow::of_owner(table, id)));
+            own.sort_by_cached_key(|row| DeletedRow::order(row));
+            own
+        };
+        rows.retain(|row| self.offers_document(row.doc));
+        Some(rows)
+    }
+
+    /// Returns a row in the API's form.
+    pub fn show(&self, row: &DeletedRow) -> Deleted {
+        let replica = &self.app.replica;
+        let space =
+            replica.deleted(Id::from_uuid(row.doc.uuid)).filter(|_| row.doc.kind == Space::KIND);
+        let files = space.map(|space| match self.is_being_removed(&space) {
+            true => "not known yet".to_owned(),
+            false => Files::of(replica, &space).to_string(),
+        });
+        Deleted { files, ..row.shown.clone() }
+    }
+
+    /// Returns the path of the request that undoes a deletion in the activity log, if there is one.
+    pub fn path_for(&self, entry: &ActivityEntry) -> Option<String> {
+        let kind = entry
+            .action
+            .strip_prefix("delete-")
+            .filter(|_| entry.outcome != ActivityOutcome::Refused)?;
+        let id = &entry.objects.iter().find(|object| object.kind == kind)?.id;
+        let is_offered = self.offers_document(format!("{kind}/{id}").parse().ok()?);
+        is_offered.then(|| format!("/api/v1/{kind}s/{id}/undelete"))
+    }
+
+    fn offers_document(&self, DocId { kind, uuid }: DocId) -> bool {
+        match kind {
+            Space::KIND => self.offers_id::<Space>(Id::from_uuid(uuid)),
+            Template::KIND => self.offers_id::<Template>(Id::from_uuid(uuid)),
+            User::KIND => self.offers_id::<User>(Id::from_uuid(uuid)),
+            _ => false,
+        }
+    }
+
+    fn offers_id<E: Resource>(&self, id: Id<E>) -> bool {
+        self.app.replica.deleted(id).is_some_and(|doc| self.offers(&doc))
+    }
+
+    fn offers<E: Resource>(&self, doc: &Doc<E>) -> bool {
+        self.successors.latest(doc.id()) == doc.id() && E::may_undelete(self, doc)
+    }
+
+    fn name<E: Resource>(&self, id: Id<E>) -> String {
+        self.app.replica.name_of(id.into()).unwrap_or_default()
+    }
+
+    fn deleted_at<E: Resource>(&self, doc: &Doc<E>) -> Timestamp {
+        self.app
+            .replica
+            .tombstone(doc.id())
+            .map(|tombstone| tombstone.deleted_at)
+            .unwrap_or_default()
+    }
+
+    /// Returns whether the home of a deleted space may still change its files, or back them up.
+    fn is_being_removed(&self, space: &Doc<Space>) -> bool {
+        let replica = &self.app.replica;
+        // While backups fail, that lasts for a day, and then the volumes are lost.
+        let needs_volumes_now = || {
+            let backups = replica
+                .record::<SpaceBackups>(SpaceBackups::subject(space.id()), space.placement.server);
+            backups.is_some_and(|record| record.failure.is_some())
+                && matches!(Files::of(replica, space), Files::Volumes { is_local: false, .. })
+        };
+        lifecycle::awaits_removal(self.app, space) && !needs_volumes_now()
+    }
+
+    /// Returns the document with this id, or the last deleted one with this name. The caller's own spaces
+    /// come first.
+    fn find<E: Resource>(&self, key: &str) -> Result<Doc<E>, Problem> {
+        let replica = &self.app.replica;
+        let mut found =
+            Deletions::<E>::read(replica, |all| all.named_since(replica, key, Timestamp(i64::MIN)));
+        found.extend(key.parse().ok().and_then(|id| replica.deleted(id)));
+        found.retain(|doc| E::may_undelete(self, doc));
+        let is_own = |doc: &Doc<E>| doc.name_scope() == Some(self.caller.user);
+        let last = found.iter().max_by_key(|doc| (is_own(doc), self.deleted_at(doc), doc.id()));
+        let last = last.ok_or_else(|| not_found::<E>(key))?;
+        if !is_own(last) && found.iter().any(|other| other.name_scope() != last.name_scope()) {
+            let detail =
+                format!("several users had a space {key}: use the id that `knot undelete` lists");
+            return Err(Problem::new(Code::AmbiguousName, detail));
+        }
+        Ok(last.clone())
+    }
+
+    /// Returns `None` if an earlier request has undeleted the document.
+    fn plan<E: Resource>(&self, old: &Doc<E>) -> Result<Option<Plan<E>>, UndeleteError> {
+        let plan = || Plan::new(self.app.keys.keyring(), old, self.successors.follow(old.fields()));
+        self.offers(old).then(plan).transpose()
+    }
+
+    /// Carries out a plan. Even without one, an earlier request may have left references to update.
+    async fn finish<E: Resource>(
+        &self,
+        old: &Doc<E>,
+        plan: Option<Plan<E>>,
+    ) -> Result<Done, Problem> {
+        let (replica, mut batch) = (&self.app.replica, Batch::new(self.caller.author()));
+        let (id, notes) = match plan {
+            Some(plan) => {
+                plan.write(&mut batch);
+                (plan.id, plan.notes)
+            }
+            None => {
+                let new = replica.get(self.successors.latest(old.id()));
+                let new = new.ok_or_else(|| not_found::<E>(&old.id().to_string()))?;
+                (new.id(), vec!["An earlier request had already done that.".to_owned()])
+            }
+        };
+        let mut successor = Successors::default();
+        successor.add(old.id(), id);
+        successor.redirect_one(id.into(), &mut batch);
+        successor.redirect(replica, &mut batch);
+        let writes = replica.commit_large(batch).await?;
+        // These two come first, so that the activity log names them and not one that refers to them.
+        let mut token = writes.get(id).ok_or_else(Problem::internal)?.token();
+        token.add(old.id().into(), &[ChangeHash::TOMBSTONE]);
+        for (doc, heads) in writes.token().entries().filter(|(doc, _)| *doc != id.into()) {
+            token.add(doc, heads);
+        }
+        tracing::info!(kind = %E::KIND, old = %old.id(), new = %id, user = %self.caller.user, "undeleted");
+        Ok((Undeleted { id: id.to_string(), name: self.name(id), notes }, token))
+    }
+}
+
+fn not_found<E: Resource>(key: &str) -> Problem {
+    let detail = format!(
+        "there is no {} `{key:.80}` that you can undelete: `knot undelete` lists them",
+        E::KIND
+    );
+    Problem::new(Code::NotFound, detail)
+}

@@ -1,0 +1,117 @@
+//! Finds the files of a deleted space, and gives them to the undeleted one.
+
+use std::fmt;
+
+use knot_core::{
+    id::ServerId,
+    model::{
+        BackupReason, Fill, Placement, Reattach, Snapshot, Source, Space, SpaceStatus, Volume,
+        VolumeStatus,
+    },
+    replica::{Doc, Replica},
+};
+use knot_reconciler::{
+    drivers::Platform,
+    engine_id,
+    indexes::{released_volumes, volumes_of},
+    last_backup,
+};
+use knot_server_monitoring::health::minute;
+
+use super::{fields::set, undelete::Plan};
+
+/// The newest files that are left of a deleted space.
+#[derive(Debug)]
+pub(crate) enum Files {
+    Backup(Snapshot),
+    /// The volumes on the engine of its home. A local space has lost its home directory.
+    Volumes {
+        volumes: Vec<Doc<Volume>>,
+        is_local: bool,
+    },
+    None,
+}
+
+impl Files {
+    pub(crate) fn of(replica: &Replica, space: &Doc<Space>) -> Self {
+        let status: SpaceStatus =
+            replica.record(space.id(), space.placement.server).unwrap_or_default();
+        let is_final = |snapshot: &Snapshot| {
+            snapshot.space == space.id()
+                && snapshot.generation >= status.generation
+                && matches!(snapshot.reason, BackupReason::Stopped | BackupReason::Deleted)
+        };
+        let volumes = volumes(replica, space);
+        let is_local = volumes.iter().any(|volume| volume.platform.parse() == Ok(Platform::Local));
+        match last_backup(replica, space) {
+            // If both have the same files, the backup is safer: the home may be removing the volumes.
+            Some(snapshot) if is_final(&snapshot) || is_local || volumes.is_empty() => {
+                Self::Backup(snapshot)
+            }
+            _ if volumes.is_empty() => Self::None,
+            _ => Self::Volumes { volumes, is_local },
+        }
+    }
+
+    pub(super) fn add_to(self, plan: &mut Plan<Space>) {
+        plan.notes.push(format!("The space is stopped. Files: {self}."));
+        match self {
+            Self::Backup(snapshot) => {
+                let (placement, source) =
+                    (plan.old.placement, Source::Snapshot(snapshot.reference));
+                set(&mut plan.fields, Space::volumes_reset_at, placement);
+                set(&mut plan.fields, Space::fill, Fill { placement, source });
+            }
+            Self::Volumes { volumes, .. } => {
+                volumes.iter().for_each(|volume| reattach(plan, volume))
+            }
+            Self::None => {}
+        }
+    }
+}
+
+impl fmt::Display for Files {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Backup(snapshot) if snapshot.is_complete() => {
+                write!(f, "backup of {}", minute(snapshot.time))
+            }
+            Self::Backup(snapshot) => write!(f, "incomplete backup of {}", minute(snapshot.time)),
+            Self::Volumes { is_local: true, .. } => {
+                f.write_str("volumes, without the home directory")
+            }
+            Self::Volumes { is_local: false, .. } => f.write_str("volumes"),
+            Self::None => f.write_str("none"),
+        }
+    }
+}
+
+/// Returns the declared volumes of a space that still exist, and that no other space uses.
+fn volumes(replica: &Replica, space: &Doc<Space>) -> Vec<Doc<Volume>> {
+    let exists = |volume: &Doc<Volume>| {
+        let status = replica.record::<VolumeStatus>(volume.id(), ServerId(volume.server.uuid()));
+        let engine = engine_id(volume.id(), volume, Some(space)).to_string();
+        status.is_some_and(|status| !status.lost && status.engine_id == Some(engine))
+            && replica.get(volume.server).is_some()
+    };
+    let mut volumes = released_volumes(replica, space);
+    volumes.extend(volumes_of(replica, space.id()));
+    volumes.sort_by_key(Doc::id);
+    volumes
+        .retain(|volume| volume.id() == Volume::id_of(space.id(), &volume.name) && exists(volume));
+    volumes
+}
+
+/// Adds the document of a volume under the new space's id. The volume's server deletes the old one.
+fn reattach(plan: &mut Plan<Space>, volume: &Doc<Volume>) {
+    let engine = engine_id(volume.id(), volume, Some(&plan.old));
+    let mut fields = volume.fields().clone();
+    set(&mut fields, Volume::space, plan.id);
+    set(&mut fields, Volume::engine, None);
+    set(
+        &mut fields,
+        Volume::reattach,
+        Some(Reattach { engine, volumes_reset_at: Placement::default() }),
+    );
+    plan.parts.push((Volume::id_of(plan.id, &volume.name).into(), fields));
+}

@@ -1,0 +1,120 @@
+//! Copies a deleted document to a new id, because a tombstone is permanent.
+//!
+//! The new id follows from the old document. So repeated and concurrent requests create one copy,
+//! through any server.
+
+use knot_core::{
+    id::{DocId, Id},
+    names::MAX_NAME_LEN,
+    replica::{Batch, Doc, EditError, Replica},
+    schema::{Entity, FieldValue as _, Fields},
+    secrets::{Keyring, OpenError, SealError, Sealed, SecretLocation},
+};
+use knot_server_state::problem::{Code, Problem};
+
+use super::fields::{field_of, set};
+
+/// A document cannot be undeleted.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum UndeleteError {
+    #[error("the {kind} {name} was deleted too: run `knot undelete {kind} {}` first", .doc.uuid, kind = .doc.kind)]
+    Needs { doc: DocId, name: String },
+    #[error("{0} was created again in the meantime: delete the new one first")]
+    Replaced(String),
+    #[error(transparent)]
+    Open(#[from] OpenError),
+    #[error(transparent)]
+    Seal(#[from] SealError),
+    #[error(transparent)]
+    Edit(#[from] EditError),
+}
+
+/// A type whose documents can be undeleted.
+pub(crate) trait Undeletable: Entity {
+    /// Adapts the copy of a deleted document to the current state of the cluster.
+    fn adapt(plan: &mut Plan<Self>, replica: &Replica) -> Result<(), UndeleteError>;
+}
+
+/// The writes that undelete a document.
+#[derive(Debug)]
+pub(crate) struct Plan<E> {
+    pub(super) old: Doc<E>,
+    pub(crate) id: Id<E>,
+    pub(super) fields: Fields,
+    /// Other documents that the new one needs.
+    pub(super) parts: Vec<(DocId, Fields)>,
+    /// Sentences about the differences from the deleted document.
+    pub(crate) notes: Vec<String>,
+}
+
+impl<E: Undeletable> Plan<E> {
+    /// Plans to bring a deleted document back with these fields.
+    pub(crate) fn new(
+        keyring: &Keyring,
+        old: &Doc<E>,
+        fields: Fields,
+    ) -> Result<Self, UndeleteError> {
+        let id = Doc::<E>::successor_id(old.id());
+        let mut plan = Self { old: old.clone(), id, fields, parts: Vec::new(), notes: Vec::new() };
+        E::adapt(&mut plan, keyring.replica())?;
+        plan.seal_again(keyring)?;
+        set(&mut plan.fields, Doc::PREDECESSOR, Some(old.id()));
+        Ok(plan)
+    }
+
+    /// Returns the new document.
+    pub(crate) fn document(&self) -> E {
+        E::read(&self.fields)
+    }
+
+    /// Lets a batch create the documents, unless another server's copies have arrived.
+    pub(crate) fn write(&self, batch: &mut Batch) {
+        for (doc, fields) in
+            self.parts.clone().into_iter().chain([(self.id.into(), self.fields.clone())])
+        {
+            batch.put_fields(doc, |now| if now.is_empty() { fields } else { Fields::new() });
+        }
+    }
+
+    /// Adds a number to the document's name if another document has taken it.
+    pub(super) fn choose_name(&mut self, name: &str, is_taken: impl Fn(&str) -> bool) {
+        if !is_taken(name) {
+            return;
+        }
+        let stem: String = name.chars().take(MAX_NAME_LEN - "-999".len()).collect();
+        if let Some(free) = (2..=999).map(|n| format!("{stem}-{n}")).find(|name| !is_taken(name)) {
+            self.notes.push(format!("The name {name} is taken, so the new name is {free}."));
+            self.fields.insert("name".to_owned(), free.to_scalar());
+        }
+    }
+
+    /// Seals all secrets for the new id. A damaged secret stays as it is.
+    fn seal_again(&mut self, keyring: &Keyring) -> Result<(), UndeleteError> {
+        for (key, value) in &mut self.fields {
+            let Some(sealed) = Sealed::from_scalar(value) else { continue };
+            // See `User::totp`.
+            let field = if field_of(key) == "totp" { "totp" } else { key };
+            let location = |id: Id<E>| SecretLocation { doc: id.into(), field };
+            match keyring.open(location(self.old.id()), &sealed) {
+                Ok(secret) => {
+                    *value = keyring.seal(location(self.id), secret.expose())?.to_scalar()
+                }
+                Err(OpenError::Empty | OpenError::Damaged) => {}
+                Err(error) => return Err(error.into()),
+            }
+        }
+        Ok(())
+    }
+}
+
+impl From<UndeleteError> for Problem {
+    fn from(error: UndeleteError) -> Self {
+        let code = match error {
+            UndeleteError::Edit(error) => return error.into(),
+            UndeleteError::Needs { .. } => Code::NotFound,
+            UndeleteError::Replaced(_) => Code::NameTaken,
+            UndeleteError::Open(_) | UndeleteError::Seal(_) => Code::Behind,
+        };
+        Self::new(code, error.to_string())
+    }
+}

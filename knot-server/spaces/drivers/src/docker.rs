@@ -1,0 +1,348 @@
+//! Spaces as containers of a Docker engine, or of Podman through its Docker-compatible API.
+//!
+//! The agent is the first process in a container. It comes from outside, so any image works. The
+//! driver creates the container, adds the agent and the directories of the image's user, and then
+//! starts it. If the server is killed in between, the next start of the same generation completes the
+//! container.
+
+mod agent;
+mod architecture;
+mod archive;
+mod build;
+mod container;
+mod failure;
+mod find;
+mod firewall;
+mod flavour;
+mod identity;
+mod image;
+mod images;
+mod lenient;
+mod names;
+mod network;
+mod ownership;
+mod protocol;
+mod pull;
+mod scratch;
+mod services;
+mod settings;
+pub mod start;
+mod stop;
+mod survey;
+mod unused;
+mod user;
+mod volume;
+
+use std::{collections::VecDeque, sync::Arc, time::Duration};
+
+use bollard::query_parameters::LogsOptionsBuilder;
+use futures_util::{StreamExt, future::BoxFuture};
+use knot_reconciler::drivers::{
+    Driver, Engine, Error, FoundVolume, Images, Instance, InstanceSpec, Kept, Labels,
+    LeftoversError, MAX_LOG, Owner, Platform, Progress, Services, StartError, StopError, Stopped,
+    VolumeError, VolumeSpec,
+};
+use parking_lot::Mutex;
+use tokio::sync::OnceCell;
+use uuid::Uuid;
+
+use self::{
+    agent::SharedAgent,
+    failure::{is_status, with_timeout},
+    flavour::{Client, Flavour},
+    protocol::{About, EngineResult},
+    survey::Remembered,
+    unused::Unused,
+};
+use super::locks::Locks;
+
+/// How long an engine may take to answer a query.
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(30);
+/// How long an engine may take to change something. Creating and removing are slow on a busy disk.
+const OPERATION_TIMEOUT: Duration = Duration::from_secs(120);
+/// How often to check whether the engine has completed an operation.
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
+/// Maximum grace period of a stop.
+const MAX_GRACE: Duration = Duration::from_secs(3600);
+
+/// The driver for a Docker or Podman engine.
+pub struct Docker {
+    flavour: Flavour,
+    owner: Owner,
+    host: Option<String>,
+    agent: &'static [u8],
+    other_agents: fn() -> &'static [&'static [u8]],
+    /// Created at first use. The engine may have been upgraded, so each probe and each failed listing
+    /// replace it.
+    client: Mutex<Option<Client>>,
+    locks: Locks,
+    shared_agent: SharedAgent,
+    scratches: scratch::InUse,
+    remembered: Remembered,
+    frozen: services::Frozen,
+    machine: OnceCell<Machine>,
+    unused: Mutex<Unused>,
+    /// How long to keep networks and agents that no container uses.
+    keep: Duration,
+}
+
+/// The machine that an engine runs on.
+#[derive(Clone, Copy, Default)]
+struct Machine {
+    /// Its memory in bytes, if the engine reveals it.
+    memory: Option<u64>,
+    /// Whether SELinux confines its containers.
+    has_selinux: bool,
+}
+
+impl Docker {
+    /// Creates a driver for the engine at `host` (`unix:///path` or `tcp://host:port`), or else for
+    /// this machine's own. The engine is not contacted yet. `agent` is the static program that is
+    /// copied into containers.
+    #[must_use]
+    pub fn new(owner: Owner, host: Option<String>, agent: &'static [u8]) -> Self {
+        Self::of(Flavour::Docker, owner, host, agent)
+    }
+
+    /// Like [`Self::new`], but for Podman: its service at `host`, or else this user's or this
+    /// machine's own.
+    #[must_use]
+    pub fn podman(owner: Owner, host: Option<String>, agent: &'static [u8]) -> Self {
+        Self::of(Flavour::Podman, owner, host, agent)
+    }
+
+    fn of(flavour: Flavour, owner: Owner, host: Option<String>, agent: &'static [u8]) -> Self {
+        Self {
+            flavour,
+            owner,
+            host,
+            agent,
+            other_agents: || &[],
+            client: Mutex::new(None),
+            locks: Locks::default(),
+            shared_agent: SharedAgent::default(),
+            scratches: scratch::InUse::default(),
+            remembered: Remembered::default(),
+            frozen: services::Frozen::default(),
+            machine: OnceCell::new(),
+            unused: Mutex::default(),
+            keep: Duration::ZERO,
+        }
+    }
+
+    /// Keeps a user's network and the shared agent for some time after their last container, so that
+    /// the next start is faster. The caller must then call [`Driver::remove_unused`] regularly.
+    #[must_use]
+    pub fn keeping_unused(self, keep: Duration) -> Self {
+        Self { keep, ..self }
+    }
+
+    /// Adds agents for engines of other architectures. The function is only called for such an engine.
+    #[must_use]
+    pub fn with_other_agents(self, other_agents: fn() -> &'static [&'static [u8]]) -> Self {
+        Self { other_agents, ..self }
+    }
+
+    async fn client(&self) -> EngineResult<Client> {
+        let existing = self.client.lock().clone();
+        match existing {
+            Some(client) => Ok(client),
+            None => self.connect().await,
+        }
+    }
+
+    /// Creates a client that speaks the engine's version of the API.
+    async fn connect(&self) -> EngineResult<Client> {
+        let client = match &self.host {
+            Some(host) => bollard::Docker::connect_with_host(host)?,
+            None => self.flavour.connect()?,
+        };
+        let about = About::new(with_timeout(RESPONSE_TIMEOUT, client.version()).await?)?;
+        let version = about.api;
+        let api = client.with_request_modifier(move |request| protocol::correct(request, version));
+        let client = Client { api, flavour: self.flavour, about: Arc::new(about) };
+        *self.client.lock() = Some(client.clone());
+        Ok(client)
+    }
+
+    async fn version(&self) -> EngineResult<Engine> {
+        let about = self.connect().await?.about;
+        Ok(Engine {
+            name: self.flavour.name().to_owned(),
+            version: format!("{} (API {})", about.version, about.api),
+        })
+    }
+
+    async fn machine(&self, client: &Client) -> Machine {
+        let ask = || async {
+            let info = with_timeout(RESPONSE_TIMEOUT, client.api.info()).await?;
+            let mut options = info.security_options.iter().flatten();
+            EngineResult::Ok(Machine {
+                memory: info.mem_total.and_then(|bytes| u64::try_from(bytes).ok()),
+                has_selinux: options.any(|option| option == "name=selinux"),
+            })
+        };
+        self.machine.get_or_try_init(ask).await.copied().unwrap_or_default()
+    }
+
+    async fn read_log(&self, container: &str, bytes: usize) -> EngineResult<Vec<u8>> {
+        let bytes = bytes.min(MAX_LOG);
+        let client = self.client().await?;
+        // The last `bytes` bytes are always within the last `bytes` lines.
+        let options = LogsOptionsBuilder::new().stdout(true).stderr(true);
+        let options = options.tail(&bytes.to_string()).build();
+        let mut output = Box::pin(client.api.logs(container, Some(options)));
+        let mut last = VecDeque::new();
+        while let Some(chunk) =
+            with_timeout(RESPONSE_TIMEOUT, async { output.next().await.transpose() })
+                .await
+                .or_else(|failure| if is_status(&failure, 404) { Ok(None) } else { Err(failure) })?
+        {
+            last.extend(chunk.as_ref());
+            last.drain(..last.len().saturating_sub(bytes));
+        }
+        Ok(last.into())
+    }
+}
+
+impl Driver for Docker {
+    fn platform(&self) -> Platform {
+        self.flavour.platform()
+    }
+
+    fn images(&self) -> Option<&dyn Images> {
+        Some(self)
+    }
+
+    fn services(&self) -> Option<&dyn Services> {
+        Some(self)
+    }
+
+    fn probe(&self) -> BoxFuture<'_, Result<Engine, Error>> {
+        Box::pin(async {
+            self.version()
+                .await
+                .map_err(|failure| self.flavour.engine("return its version", failure))
+        })
+    }
+
+    fn start<'a>(
+        &'a self,
+        spec: &'a InstanceSpec,
+        progress: &'a Progress,
+    ) -> BoxFuture<'a, Result<Instance, StartError>> {
+        Box::pin(self.bring_up(spec, progress))
+    }
+
+    fn stop<'a>(
+        &'a self,
+        instance: &'a Instance,
+        grace: Duration,
+    ) -> BoxFuture<'a, Result<Stopped, StopError>> {
+        Box::pin(async move { Ok(self.bring_down(instance, grace, 0).await?.0) })
+    }
+
+    fn stop_and_read<'a>(
+        &'a self,
+        instance: &'a Instance,
+        grace: Duration,
+        bytes: usize,
+    ) -> BoxFuture<'a, Result<Vec<u8>, StopError>> {
+        Box::pin(async move { Ok(self.bring_down(instance, grace, bytes).await?.1) })
+    }
+
+    fn list(&self) -> BoxFuture<'_, Result<Vec<Instance>, Error>> {
+        Box::pin(async {
+            let found = async {
+                let client = self.client().await?;
+                find::find(&client, Labels::filters_by_owner(self.owner)).await
+            };
+            found.await.map_err(|failure| {
+                self.client.lock().take();
+                self.flavour.engine("list containers", failure)
+            })
+        })
+    }
+
+    fn ensure_volume<'a>(
+        &'a self,
+        volume: &'a VolumeSpec,
+    ) -> BoxFuture<'a, Result<(), VolumeError>> {
+        Box::pin(async move {
+            let client = self
+                .client()
+                .await
+                .map_err(|failure| self.flavour.engine("create a volume", failure))?;
+            volume::ensure(&client, self.owner, volume).await
+        })
+    }
+
+    fn remove_volume(&self, volume: Uuid) -> BoxFuture<'_, Result<(), VolumeError>> {
+        Box::pin(async move {
+            let client = self
+                .client()
+                .await
+                .map_err(|failure| self.flavour.engine("remove a volume", failure))?;
+            volume::remove(&client, self.owner, volume).await
+        })
+    }
+
+    fn list_volumes(&self) -> BoxFuture<'_, Result<Option<Vec<FoundVolume>>, Error>> {
+        Box::pin(async {
+            let found = async { volume::list(&self.client().await?, self.owner.cluster).await };
+            found.await.map(Some).map_err(|failure| self.flavour.engine("list volumes", failure))
+        })
+    }
+
+    fn identity(&self) -> BoxFuture<'_, Result<Option<String>, Error>> {
+        Box::pin(self.ask("return its identity", identity::of))
+    }
+
+    fn host_name(&self) -> BoxFuture<'_, Result<Option<String>, Error>> {
+        Box::pin(self.ask("return its host name", identity::host_name))
+    }
+
+    fn remove_leftovers(&self, space: Uuid) -> BoxFuture<'_, Result<(), LeftoversError>> {
+        Box::pin(async move {
+            let mut remaining = self.list().await?.into_iter().map(|instance| instance.labels);
+            if let Some(labels) = remaining.find(|labels| labels.space == space) {
+                return Err(LeftoversError::InUse(Box::new(labels)));
+            }
+            // A removed container leaves nothing else behind.
+            self.remove_unused_for(self.keep).await;
+            Ok(())
+        })
+    }
+
+    fn write_addresses<'a>(
+        &'a self,
+        instance: &'a Instance,
+        json: &'a [u8],
+    ) -> BoxFuture<'a, Result<(), Error>> {
+        Box::pin(async move {
+            let written =
+                async { agent::write_addresses(&self.client().await?, &instance.id.0, json).await };
+            written
+                .await
+                .map_err(|failure| self.flavour.engine("copy addresses into a container", failure))
+        })
+    }
+
+    fn remove_unused(&self, which: Kept) -> BoxFuture<'_, ()> {
+        Box::pin(self.remove_unused_for(match which {
+            Kept::Expired => self.keep,
+            Kept::All => Duration::ZERO,
+        }))
+    }
+
+    fn logs<'a>(
+        &'a self,
+        instance: &'a Instance,
+        bytes: usize,
+    ) -> BoxFuture<'a, Result<Vec<u8>, Error>> {
+        Box::pin(async move {
+            let read = self.read_log(&instance.id.0, bytes).await;
+            read.map_err(|failure| self.flavour.engine("read a container's output", failure))
+        })
+    }
+}

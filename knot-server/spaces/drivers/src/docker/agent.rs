@@ -1,0 +1,133 @@
+//! Puts the agent into containers.
+//!
+//! Docker starts a process of its own for each upload, which takes as long as a fifth of a start. So its
+//! containers share one copy of the agent, in a volume that they can only read. Each run of a server has
+//! a new volume, so the agent never changes under a running space.
+
+use bollard::models::{ContainerInspectResponse, Mount, MountType, MountVolumeOptions};
+use knot_core::agent::ADDRESSES_PATH;
+use knot_reconciler::drivers::{InstanceSpec, Owner, instance::CLUSTER};
+use uuid::Uuid;
+
+use super::{
+    Docker,
+    archive::{self, Access, Entry, Kind},
+    flavour::{Client, Flavour},
+    ownership::Ownership,
+    protocol::EngineResult,
+    scratch::Scratch,
+};
+
+/// The path of the agent in a container.
+pub(super) const AGENT_PATH: &str = "/.knot/agent";
+/// Label of a volume with the agent, with the id of the server that created it.
+pub(super) const AGENT: &str = "knot.agent";
+const DIRECTORY: &str = "/.knot";
+/// An empty file that is unpacked after the agent. If it exists, the agent is complete.
+const MARKER: &str = ".complete";
+
+/// Where the agent of a container is stored.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) enum Source {
+    /// In the container itself.
+    Own,
+    /// In the volume with this name.
+    Shared(String),
+}
+
+impl Source {
+    /// Returns the source of a container that exists.
+    pub(super) fn of(container: &ContainerInspectResponse) -> Self {
+        let mut mounts = container.mounts.iter().flatten();
+        let shared = mounts.find(|mount| mount.destination.as_deref() == Some(DIRECTORY));
+        shared.and_then(|mount| mount.name.clone()).map_or(Self::Own, Self::Shared)
+    }
+
+    /// Returns the mount of a shared agent. The engine creates the volume if it does not exist.
+    pub(super) fn mount(&self, owner: Owner) -> Option<Mount> {
+        let Self::Shared(volume) = self else { return None };
+        let labels = [(CLUSTER, owner.cluster), (AGENT, owner.home)];
+        Some(Mount {
+            typ: Some(MountType::VOLUME),
+            source: Some(volume.clone()),
+            target: Some(DIRECTORY.to_owned()),
+            read_only: Some(true),
+            volume_options: Some(MountVolumeOptions {
+                no_copy: Some(true),
+                labels: Some(labels.map(|(key, id)| (key.to_owned(), id.to_string())).into()),
+                ..MountVolumeOptions::default()
+            }),
+            ..Mount::default()
+        })
+    }
+}
+
+/// The volume with the agent that a driver gives to new containers.
+pub(super) struct SharedAgent {
+    volume: String,
+    /// Held while a volume is filled.
+    filling: tokio::sync::Mutex<()>,
+}
+
+impl Default for SharedAgent {
+    fn default() -> Self {
+        let volume = format!("knot-agent-{}", Uuid::new_v4().simple());
+        Self { volume, filling: tokio::sync::Mutex::default() }
+    }
+}
+
+impl Docker {
+    /// Chooses where the agent of a new container is stored.
+    pub(super) fn agent_source(&self, spec: &InstanceSpec, ownership: &Ownership) -> Source {
+        // With some capabilities and devices, a program can write through a read-only mount.
+        let is_privileged = spec.capabilities.iter().any(|name| !name.starts_with('-'))
+            || !spec.devices.is_empty()
+            || spec.privileged
+            || spec.runtime.is_some();
+        if self.flavour == Flavour::Podman || is_privileged || ownership.has_spare_home() {
+            return Source::Own;
+        }
+        Source::Shared(self.shared_agent.volume.clone())
+    }
+
+    /// Makes sure that a container of this image has the complete agent.
+    pub(super) async fn install_agent(
+        &self,
+        client: &Client,
+        container: &str,
+        image: &str,
+        source: &Source,
+    ) -> EngineResult<()> {
+        let agent = self.agent_for(client);
+        let file = |path, content| Entry { path, access: Access::ROOT, content: Some(content) };
+        let Source::Shared(volume) = source else {
+            let directory = Entry { path: ".knot", access: Access::ROOT, content: None };
+            let entries = [directory, file(".knot/agent", agent)];
+            return archive::unpack(client, container, "/", &entries).await;
+        };
+        let _filling = self.shared_agent.filling.lock().await;
+        // Checked at each start, because an operator may have pruned the volume.
+        let marker = format!("{DIRECTORY}/{MARKER}");
+        if archive::kind(client, container, &marker).await? != Kind::Missing {
+            return Ok(());
+        }
+        let volumes = std::slice::from_ref(volume);
+        let scratch = Scratch::create(client, self.owner, &self.scratches, image, volumes).await?;
+        let entries = [file("agent", agent), file(MARKER, &[])];
+        let path = Scratch::path_of(volume);
+        let unpacked = archive::unpack(client, &scratch.name, &path, &entries).await;
+        scratch.remove(client).await;
+        unpacked
+    }
+}
+
+/// Writes the file with the addresses of servers into a running container.
+pub(super) async fn write_addresses(
+    client: &Client,
+    container: &str,
+    json: &[u8],
+) -> EngineResult<()> {
+    let (path, access) =
+        (ADDRESSES_PATH.trim_start_matches('/'), Access { mode: 0o644, ..Access::ROOT });
+    archive::unpack(client, container, "/", &[Entry { path, access, content: Some(json) }]).await
+}

@@ -1,0 +1,146 @@
+//! Builds a Dockerfile with the classic builder. BuildKit would ignore the user's network and the limits.
+
+use std::{collections::HashMap, io, time::Duration};
+
+use bollard::{
+    errors::Error as Failure,
+    query_parameters::{BuildImageOptionsBuilder, BuilderVersion, RemoveImageOptions},
+};
+use bytes::Bytes;
+use futures_util::{StreamExt as _, stream::BoxStream};
+use knot_core::{agent::workspace::Lines, clock::Timestamp};
+use knot_reconciler::drivers::{BuildSpec, MilliCpus, Progress};
+
+use super::{
+    OPERATION_TIMEOUT, RESPONSE_TIMEOUT,
+    failure::{is_status, with_timeout},
+    flavour::Client,
+    protocol::{self, EngineResult},
+};
+
+/// How long an engine may take to receive the context. The caller limits the build itself.
+const UPLOAD_TIMEOUT: Duration = Duration::from_secs(3_600);
+/// The period of the CPU limit, in microseconds.
+const CPU_PERIOD: i32 = 100_000;
+/// Maximum number of layers that a build remembers.
+const MAX_LAYERS: usize = 1_024;
+/// How often to try to remove a layer while the container of an ended build still uses it.
+const MAX_REMOVALS: usize = 20;
+/// The time between two such attempts.
+const REMOVAL_DELAY: Duration = Duration::from_millis(250);
+
+/// Builds an image with this name.
+pub(super) async fn run(
+    client: &Client,
+    spec: BuildSpec<'_>,
+    name: &str,
+    network: &str,
+    context: BoxStream<'static, io::Result<Bytes>>,
+    progress: &Progress,
+) -> EngineResult<()> {
+    let arguments: HashMap<_, _> = spec.arguments.clone().into_iter().collect();
+    let mut options = BuildImageOptionsBuilder::new()
+        .version(BuilderVersion::BuilderV1)
+        .dockerfile(spec.dockerfile)
+        .t(name)
+        .buildargs(&arguments)
+        .networkmode(network)
+        // The cache is shared by all users, and each controls what its network returns.
+        .nocache(true)
+        .rm(true)
+        .forcerm(true);
+    if let Some(target) = spec.target {
+        options = options.target(target);
+    }
+    if let Some(MilliCpus(milli)) = spec.like.cpus {
+        let quota = i32::try_from(milli).unwrap_or(i32::MAX).saturating_mul(CPU_PERIOD / 1_000);
+        options = options.cpuperiod(CPU_PERIOD).cpuquota(quota);
+    }
+    let (version, memory) = (client.about.api, spec.like.memory);
+    let api = client.api.clone().with_timeout(UPLOAD_TIMEOUT).with_request_modifier(
+        move |mut request| {
+            // bollard's own fields end at 2 GiB.
+            let limited =
+                memory.map(|bytes| format!("{}&memory={bytes}&memswap={bytes}", request.uri()));
+            if let Some(Ok(uri)) = limited.map(|uri| uri.parse()) {
+                *request.uri_mut() = uri;
+            }
+            protocol::correct(request, version)
+        },
+    );
+    let mut layers = Layers { client: client.clone(), began: Timestamp::now(), ids: Vec::new() };
+    let mut messages =
+        Box::pin(api.build_image(options.build(), None, Some(bollard::body_try_stream(context))));
+    let mut lines = Lines::default();
+    while let Some(message) = messages.next().await {
+        let text = match message {
+            Ok(message) => message.stream.unwrap_or_default(),
+            Err(Failure::DockerStreamError { error }) => {
+                let error = format!("{}; the step `build` has the output", error.trim());
+                return Err(Failure::DockerStreamError { error });
+            }
+            Err(other) => return Err(other),
+        };
+        for line in lines.push(text.as_bytes()) {
+            layers.note(&line);
+            progress.line(line);
+        }
+    }
+    Ok(())
+}
+
+/// The images of a build's instructions. Dropping this removes those that the result does not need.
+struct Layers {
+    client: Client,
+    began: Timestamp,
+    ids: Vec<String>,
+}
+
+impl Layers {
+    fn note(&mut self, line: &str) {
+        let id = line.trim_start().trim_start_matches('-').strip_prefix("> ");
+        let is_id = |id: &&str| id.len() >= 11 && id.bytes().all(|byte| byte.is_ascii_hexdigit());
+        if self.ids.len() < MAX_LAYERS {
+            self.ids.extend(id.filter(is_id).map(str::to_owned));
+        }
+    }
+}
+
+impl Drop for Layers {
+    fn drop(&mut self) {
+        let (client, began, ids) = (self.client.clone(), self.began, std::mem::take(&mut self.ids));
+        let Ok(runtime) = tokio::runtime::Handle::try_current() else { return };
+        runtime.spawn(async move {
+            for id in ids.iter().rev() {
+                // An instruction can print the id of any other image.
+                let image = with_timeout(RESPONSE_TIMEOUT, client.api.inspect_image(id)).await;
+                let created =
+                    image.ok().and_then(|image| image.created?.parse::<jiff::Timestamp>().ok());
+                if created.is_some_and(|created| created.as_second() >= began.0 / 1_000) {
+                    remove_unnamed(&client, id).await;
+                }
+            }
+        });
+    }
+}
+
+/// Removes an image, unless it has a name or another image is built on it.
+pub(super) async fn remove_unnamed(client: &Client, id: &str) {
+    for _ in 0..MAX_REMOVALS {
+        let Ok(image) = with_timeout(RESPONSE_TIMEOUT, client.api.inspect_image(id)).await else {
+            return;
+        };
+        if image.repo_tags.is_some_and(|names| !names.is_empty()) {
+            return;
+        }
+        let removed = client.api.remove_image(id, None::<RemoveImageOptions>, None);
+        match with_timeout(OPERATION_TIMEOUT, removed).await {
+            Err(failure)
+                if is_status(&failure, 409) && failure.to_string().contains("container") =>
+            {
+                tokio::time::sleep(REMOVAL_DELAY).await;
+            }
+            _ => return,
+        }
+    }
+}

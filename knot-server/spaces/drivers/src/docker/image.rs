@@ -1,0 +1,238 @@
+//! Finds images on the engine, and fetches them by the template's policy.
+
+use std::time::Duration;
+
+use bollard::{
+    auth::DockerCredentials, errors::Error as Failure, models::ImageInspect,
+    query_parameters::CreateImageOptionsBuilder,
+};
+use futures_util::StreamExt;
+use knot_core::model::PullPolicy;
+use knot_reconciler::drivers::{Error, InstanceSpec, Progress, StartError};
+use tokio::time::{Instant, timeout_at};
+
+use super::{
+    RESPONSE_TIMEOUT,
+    failure::{engine_message, is_status, with_timeout},
+    flavour::Client,
+    protocol::EngineResult,
+    pull::Pull,
+};
+
+/// How long an engine may report no progress while it fetches an image.
+pub(super) const STALL_TIMEOUT: Duration = Duration::from_secs(120);
+/// How long a registry may send nothing if the engine has an earlier version of the image.
+const REGISTRY_TIMEOUT: Duration = Duration::from_secs(4);
+
+/// The settings of an image that a start needs.
+pub(super) struct Image {
+    pub(super) id: String,
+    /// Its `USER`; empty for root.
+    pub(super) user: String,
+    /// The value of `HOME` in its `ENV`.
+    pub(super) home: Option<String>,
+    /// Its `WORKDIR`.
+    pub(super) directory: String,
+    entrypoint: Vec<String>,
+    command: Vec<String>,
+    /// The repositories that it came from, each with a digest.
+    origins: Vec<String>,
+}
+
+impl Image {
+    pub(super) fn new(details: ImageInspect) -> Self {
+        let config = details.config.unwrap_or_default();
+        let mut variables = config.env.iter().flatten();
+        let directory = config.working_dir.filter(|directory| !directory.is_empty());
+        Self {
+            id: details.id.unwrap_or_default(),
+            user: config.user.unwrap_or_default(),
+            home: variables.find_map(|line| line.strip_prefix("HOME=")).map(str::to_owned),
+            directory: directory.unwrap_or_else(|| "/".to_owned()),
+            entrypoint: config.entrypoint.unwrap_or_default(),
+            command: config.cmd.unwrap_or_default(),
+            origins: details.repo_digests.unwrap_or_default(),
+        }
+    }
+
+    /// Returns what `docker run` would run, given these arguments.
+    pub(super) fn command_with(&self, arguments: &[String]) -> Vec<String> {
+        let arguments = if arguments.is_empty() { &self.command } else { arguments };
+        // `ENTRYPOINT [""]` removes that of the base image.
+        let entrypoint = if self.entrypoint == [""] { &[][..] } else { &self.entrypoint };
+        [entrypoint, arguments].concat()
+    }
+}
+
+/// Returns an image that the engine has, by its name or id.
+pub(super) async fn inspect(client: &Client, name: &str) -> EngineResult<Image> {
+    with_timeout(RESPONSE_TIMEOUT, client.api.inspect_image(name)).await.map(Image::new)
+}
+
+/// Returns the image of an instance, after fetching it if its policy says so.
+pub(super) async fn ensure(
+    client: &Client,
+    spec: &InstanceSpec,
+    progress: &Progress,
+) -> Result<Image, StartError> {
+    let (name, policy) = (full_name(&spec.image), spec.pull.unwrap_or_default());
+    let unavailable = |cause| StartError::Image { image: name.clone(), cause };
+    let failed = |failure| match is_status(&failure, 400) || is_status(&failure, 404) {
+        true => unavailable(engine_message(&failure)),
+        false => client.flavour.engine("look for the image", failure).into(),
+    };
+    let present = match inspect(client, &name).await {
+        Ok(image) if policy == PullPolicy::Always && can_move(&name, &image.origins) => image,
+        Err(failure) if is_status(&failure, 404) => {
+            if policy == PullPolicy::Never {
+                return Err(unavailable("the template has `pull: never`".to_owned()));
+            }
+            progress.line(format!("fetching the image {name}"));
+            fetch(client, spec, STALL_TIMEOUT, progress).await.map_err(|failure| {
+                match client.flavour.engine("fetch the image", failure) {
+                    Error::Unknown { cause, .. } => unavailable(explain_refusal(cause, spec)),
+                    other => other.into(),
+                }
+            })?;
+            progress.line(format!("fetched the image {name}"));
+            return inspect(client, &name).await.map_err(failed);
+        }
+        found => return found.map_err(failed),
+    };
+    progress.line(format!("looking for a newer version of the image {name}"));
+    let fetched = fetch(client, spec, REGISTRY_TIMEOUT, progress).await;
+    let image = inspect(client, &name).await.map_err(failed)?;
+    progress.line(match fetched {
+        _ if image.id != present.id => format!("fetched a newer version of the image {name}"),
+        Ok(()) => "the image is up to date".to_owned(),
+        Err(failure) => {
+            let cause = match failure {
+                Failure::RequestTimeoutError => {
+                    format!("the registry sent nothing for {} s", REGISTRY_TIMEOUT.as_secs())
+                }
+                other => explain_refusal(engine_message(&other), spec),
+            };
+            format!("updating the image failed: {cause}; starting from the image on this machine")
+        }
+    });
+    Ok(image)
+}
+
+/// Adds where credentials come from, if the registry has asked for them.
+fn explain_refusal(cause: String, spec: &InstanceSpec) -> String {
+    if !is_refusal(&cause) {
+        return cause;
+    }
+    match spec.registry {
+        Some(_) => {
+            format!("{cause}; check the template's `registry`, whose password may have expired")
+        }
+        None => {
+            format!("{cause}; set `registry` in the template: knot does not use `docker login`")
+        }
+    }
+}
+
+/// Returns whether a registry has asked for credentials.
+pub(super) fn is_refusal(cause: &str) -> bool {
+    const REFUSALS: [&str; 4] =
+        ["unauthorized", "authentication required", "no basic auth", "denied"];
+    let lower_case = cause.to_ascii_lowercase();
+    REFUSALS.iter().any(|words| lower_case.contains(words))
+}
+
+/// Returns an image's name with its tag. If the name has none, engines would fetch all tags, but
+/// create containers from `latest`.
+pub(super) fn full_name(image: &str) -> String {
+    let last = image.rsplit('/').next().unwrap_or(image);
+    if last.contains([':', '@']) { image.to_owned() } else { format!("{image}:latest") }
+}
+
+/// Returns whether a full name is a tag in a repository that the image came from. An image that was built
+/// or named on the machine must not be replaced by whatever a registry has under its name.
+fn can_move(name: &str, origins: &[String]) -> bool {
+    fn short(repository: &str) -> &str {
+        let hub = ["docker.io/", "index.docker.io/"];
+        let name = hub.iter().find_map(|host| repository.strip_prefix(host)).unwrap_or(repository);
+        name.strip_prefix("library/").unwrap_or(name)
+    }
+    let Some((repository, _)) = name.rsplit_once(':') else { return false };
+    let mut origins = origins.iter().filter_map(|origin| origin.split_once('@'));
+    // Podman gives a digest to all images, and the host `localhost` to those of the machine.
+    !name.contains('@')
+        && !name.starts_with("localhost/")
+        && origins.any(|(origin, _)| short(origin) == short(repository))
+}
+
+/// Fetches an image. Gives up once the registry has sent nothing for the time `patience`.
+pub(super) async fn fetch(
+    client: &Client,
+    spec: &InstanceSpec,
+    patience: Duration,
+    progress: &Progress,
+) -> EngineResult<()> {
+    let options = CreateImageOptionsBuilder::new().from_image(&full_name(&spec.image)).build();
+    let credentials = spec.registry.as_ref().map(|registry| DockerCredentials {
+        username: Some(registry.user.clone()),
+        password: Some(registry.password.clone()),
+        ..DockerCredentials::default()
+    });
+    let mut steps = Box::pin(client.api.create_image(Some(options), None, credentials));
+    let mut pull = Pull::new(client.flavour);
+    let mut deadline = Instant::now() + patience;
+    while let Some(step) =
+        timeout_at(deadline, steps.next()).await.or(Err(Failure::RequestTimeoutError))?
+    {
+        let (step, now) = (step?, Instant::now());
+        // Docker counts down the seconds to each retry.
+        let is_retry = step.status.as_ref().is_some_and(|status| status.starts_with("Retrying"));
+        if let Some(line) = pull.step(step, now) {
+            progress.line(line);
+        }
+        if pull.is_unpacking() {
+            deadline = now + STALL_TIMEOUT;
+        } else if !is_retry {
+            deadline = now + patience;
+        }
+    }
+    if let Some(line) = pull.end() {
+        progress.line(line);
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{can_move, full_name};
+
+    #[test]
+    fn only_a_tag_that_came_from_a_registry_can_move() {
+        for (name, origin, expected) in [
+            ("debian:13", "debian@sha256:01", true),
+            ("debian:13", "docker.io/library/debian@sha256:01", true),
+            ("docker.io/team/dev:1", "team/dev@sha256:01", true),
+            ("localhost:5000/dev:latest", "localhost:5000/dev@sha256:01", true),
+            ("debian@sha256:01", "debian@sha256:01", false),
+            ("debian:13@sha256:01", "debian@sha256:01", false),
+            ("mine:1", "debian@sha256:01", false),
+            ("mine:1", "localhost/mine@sha256:01", false),
+            ("localhost/mine:1", "localhost/mine@sha256:01", false),
+        ] {
+            assert_eq!(can_move(name, &[origin.to_owned()]), expected, "{name} from {origin}");
+        }
+        assert!(!can_move("mine:1", &[]));
+    }
+
+    #[test]
+    fn a_name_without_a_tag_means_latest() {
+        for (image, full) in [
+            ("debian", "debian:latest"),
+            ("debian:13", "debian:13"),
+            ("host:5000/team/dev", "host:5000/team/dev:latest"),
+            ("host:5000/team/dev:1", "host:5000/team/dev:1"),
+            ("dev@sha256:0123", "dev@sha256:0123"),
+        ] {
+            assert_eq!(full_name(image), full);
+        }
+    }
+}

@@ -1,0 +1,242 @@
+//! Networks of the engine: one for each user, so that only the user's own spaces reach each other.
+//!
+//! The first container of a user creates the network, and the network goes after the last one.
+//! Servers that share an engine may do both at once. So a start that loses its network begins again.
+
+use std::net::{IpAddr, Ipv4Addr};
+
+use bollard::models::{Ipam, IpamConfig, NetworkCreateRequest, NetworkInspect};
+use knot_reconciler::drivers::{
+    InstanceSpec, Owner, StartError,
+    instance::{CLUSTER, USER},
+};
+use uuid::Uuid;
+
+use super::{
+    OPERATION_TIMEOUT, RESPONSE_TIMEOUT,
+    failure::{engine_message, is_status, with_timeout},
+    flavour::{Client, Flavour},
+    protocol::EngineResult,
+};
+
+/// Number of subnets, and so of users whose spaces an engine can run at the same time.
+const SUBNET_COUNT: u32 = 1_024;
+/// Number of addresses in a subnet. All but three are for spaces.
+const SUBNET_SIZE: u32 = 64;
+/// The prefix of a subnet with [`SUBNET_SIZE`] addresses.
+const SUBNET_PREFIX: u32 = 26;
+
+/// The network of a container.
+pub(super) struct Network {
+    /// The network mode, in the notation of engines.
+    pub(super) mode: String,
+    /// The address of the engine's host, if this is the network of a user.
+    pub(super) host: Option<IpAddr>,
+}
+
+/// The network of a user. Every server derives the same name and the same order of subnets from the
+/// ids.
+struct UserNetwork {
+    flavour: Flavour,
+    cluster: Uuid,
+    user: Uuid,
+}
+
+/// Checks that an agent on the network that the template names can reach the servers.
+pub(super) fn check(spec: &InstanceSpec) -> Result<(), StartError> {
+    let reject = |cause: &str| Err(StartError::Network { cause: cause.to_owned() });
+    match spec.network.as_deref() {
+        None | Some("host") => Ok(()),
+        Some("none") => reject(
+            "on network `none`, the agent cannot reach any server; name another in the template",
+        ),
+        Some(name) if name.is_empty() || name.starts_with("container:") => reject(
+            "a space cannot share a container's network; name one of the engine's in the template",
+        ),
+        Some(name) if spec.servers_are_loopback() => reject(&format!(
+            "from network `{name}`, the agent cannot reach the servers, which have only loopback \
+             addresses; give the servers an address that containers can reach, or name no network \
+             in the template"
+        )),
+        Some(_) => Ok(()),
+    }
+}
+
+/// Returns the network that the template names, or else that of the space's owner, which is created
+/// if necessary.
+pub(super) async fn ensure(
+    client: &Client,
+    owner: Owner,
+    spec: &InstanceSpec,
+) -> Result<Network, StartError> {
+    if let Some(name) = &spec.network {
+        return Ok(Network { mode: name.clone(), host: None });
+    }
+    let user = spec.user.unwrap_or_default();
+    let network = UserNetwork { flavour: client.flavour, cluster: owner.cluster, user };
+    let name = network.name();
+    let failed = |failure| client.flavour.engine("create the user's network", failure);
+    for gateway in network.gateways() {
+        // It exists if the user has another space here, or if another start was faster.
+        if let Some(found) = inspect(client, &name).await.map_err(failed)? {
+            return Ok(Network { mode: name, host: gateway_of(found) });
+        }
+        let request = network.request(gateway);
+        match with_timeout(OPERATION_TIMEOUT, client.api.create_network(request)).await {
+            Ok(_) => return Ok(Network { mode: name, host: Some(gateway.into()) }),
+            Err(failure) if is_taken(&failure) || lost_an_interface(&failure) => {}
+            Err(failure) => return Err(failed(failure).into()),
+        }
+    }
+    let cause = format!("all {SUBNET_COUNT} subnets are in use");
+    Err(client.flavour.unknown("create the user's network", cause).into())
+}
+
+impl UserNetwork {
+    /// Returns the first network of the range for users.
+    ///
+    /// RFC 2544 reserves 198.18.0.0/15 for tests of network devices. So the range collides neither
+    /// with a company's private networks nor with those that engines choose themselves. Docker does
+    /// not know the networks of Podman on the same machine, so each has its own half.
+    fn range(&self) -> Ipv4Addr {
+        match self.flavour {
+            Flavour::Docker => Ipv4Addr::new(198, 19, 0, 0),
+            Flavour::Podman => Ipv4Addr::new(198, 18, 0, 0),
+        }
+    }
+
+    /// Returns a number that is almost certainly different for each user of each cluster.
+    fn number(&self) -> u128 {
+        self.cluster.as_u128() ^ self.user.as_u128()
+    }
+
+    fn name(&self) -> String {
+        let cluster = self.cluster.simple().to_string();
+        format!("knot-{}-{}", cluster.get(24..).unwrap_or(&cluster), self.user)
+    }
+
+    /// Returns the name of the network's interface on the host.
+    ///
+    /// No two networks can have the same interface, so concurrent starts create only one. Firewall
+    /// rules can use the prefix. Linux allows 15 characters.
+    fn interface(&self) -> String {
+        let engine = match self.flavour {
+            Flavour::Docker => 'd',
+            Flavour::Podman => 'p',
+        };
+        format!("knot{engine}{:010x}", self.number() & 0xff_ffff_ffff)
+    }
+
+    /// Returns the gateway of each subnet, in the order in which to try them.
+    fn gateways(&self) -> impl Iterator<Item = Ipv4Addr> {
+        let first = u32::try_from(self.number() % u128::from(SUBNET_COUNT)).unwrap_or(0);
+        let range = self.range().to_bits();
+        (0..SUBNET_COUNT).map(move |attempt| {
+            let subnet = (first + attempt) % SUBNET_COUNT;
+            Ipv4Addr::from_bits(range + subnet * SUBNET_SIZE + 1)
+        })
+    }
+
+    fn request(&self, gateway: Ipv4Addr) -> NetworkCreateRequest {
+        let subnet = Ipv4Addr::from_bits(gateway.to_bits() - 1);
+        let config = IpamConfig {
+            subnet: Some(format!("{subnet}/{SUBNET_PREFIX}")),
+            gateway: Some(gateway.to_string()),
+            ..IpamConfig::default()
+        };
+        let text = |key: &str, value: String| (key.to_owned(), value);
+        NetworkCreateRequest {
+            name: self.name(),
+            driver: Some("bridge".to_owned()),
+            ipam: Some(Ipam { config: Some(vec![config]), ..Ipam::default() }),
+            options: Some([text("com.docker.network.bridge.name", self.interface())].into()),
+            labels: Some(
+                [text(CLUSTER, self.cluster.to_string()), text(USER, self.user.to_string())].into(),
+            ),
+            ..NetworkCreateRequest::default()
+        }
+    }
+}
+
+async fn inspect(client: &Client, name: &str) -> EngineResult<Option<NetworkInspect>> {
+    match with_timeout(RESPONSE_TIMEOUT, client.api.inspect_network(name, None)).await {
+        Ok(network) => Ok(Some(network)),
+        Err(failure) if is_status(&failure, 404) => Ok(None),
+        Err(failure) => Err(failure),
+    }
+}
+
+fn gateway_of(network: NetworkInspect) -> Option<IpAddr> {
+    let config = network.ipam?.config?.into_iter().next()?;
+    config.gateway?.parse().ok()
+}
+
+/// Returns whether another network has the name, the interface or the subnet.
+fn is_taken(failure: &bollard::errors::Error) -> bool {
+    let message = engine_message(failure);
+    ["overlaps", "already", "same bridge name"].iter().any(|part| message.contains(part))
+}
+
+/// Returns whether an interface of the machine vanished while Podman was listing their subnets, as
+/// when another container stops. The next attempt lists them again.
+fn lost_an_interface(failure: &bollard::errors::Error) -> bool {
+    engine_message(failure).contains("no such network interface")
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::HashSet;
+
+    use super::*;
+
+    fn network(flavour: Flavour, user: u128) -> UserNetwork {
+        UserNetwork { flavour, cluster: Uuid::from_u128(0), user: Uuid::from_u128(user) }
+    }
+
+    #[test]
+    fn subnets_are_distinct_and_within_the_range_of_their_engine() {
+        let last = network(Flavour::Docker, 1_023);
+        let gateways: Vec<_> = last.gateways().collect();
+        assert_eq!(gateways[..2], [[198, 19, 255, 193], [198, 19, 0, 1]].map(Ipv4Addr::from));
+        assert_eq!(gateways.iter().collect::<HashSet<_>>().len(), 1_024);
+        let first = network(Flavour::Podman, 1_024).gateways().next().unwrap();
+        assert_eq!(first, Ipv4Addr::new(198, 18, 0, 1));
+        let config = last.request(gateways[0]).ipam.unwrap().config.unwrap().remove(0);
+        assert_eq!(config.subnet.as_deref(), Some("198.19.255.192/26"));
+        assert_eq!(1 << (32 - SUBNET_PREFIX), SUBNET_SIZE);
+    }
+
+    #[test]
+    fn interfaces_differ_between_users_and_engines_and_fit_linux() {
+        let interfaces = [
+            network(Flavour::Docker, 1).interface(),
+            network(Flavour::Docker, 2).interface(),
+            network(Flavour::Podman, 1).interface(),
+            network(Flavour::Docker, u128::MAX).interface(),
+        ];
+        assert_eq!(interfaces.iter().collect::<HashSet<_>>().len(), interfaces.len());
+        assert!(interfaces.iter().all(|name| name.starts_with("knot") && name.len() == 15));
+    }
+
+    #[test]
+    fn a_taken_subnet_is_told_apart_from_other_failures() {
+        let is_taken = |message: &str| {
+            let message = message.to_owned();
+            is_taken(&bollard::errors::Error::DockerResponseServerError {
+                status_code: 500,
+                message,
+            })
+        };
+        for message in [
+            "Pool overlaps with other one on this address space",
+            "cannot create network 1 (knotd1): conflicts with network 2 (knotd1): networks have same \
+             bridge name",
+            "subnet 198.18.0.0/26 is already used on the host or by another config",
+            "bridge name knotp1 already in use",
+            "network name knot-1 already used: network already exists",
+        ] {
+            assert!(is_taken(message), "{message}");
+        }
+        assert!(!is_taken("permission denied"));
+    }
+}

@@ -1,0 +1,80 @@
+//! Chooses the version of the API, and corrects two faults in bollard's requests.
+
+use std::fmt;
+
+use bollard::{
+    API_DEFAULT_VERSION, BollardRequest, errors::Error as Failure, models::SystemVersion,
+};
+
+/// What an engine says about itself.
+pub(super) struct About {
+    pub(super) version: String,
+    /// The version of the API to speak with it.
+    pub(super) api: ApiVersion,
+    /// Its platform as Go names it, such as `linux/arm64`; `None` if it does not say.
+    pub(super) platform: Option<String>,
+    /// Whether it is Podman, which can also serve Docker's socket.
+    pub(super) is_podman: bool,
+}
+
+/// The major and minor number of a version of Docker's API.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct ApiVersion(usize, usize);
+
+impl About {
+    pub(super) fn new(engine: SystemVersion) -> EngineResult<Self> {
+        let newest =
+            ApiVersion::parse(engine.api_version).ok_or(Failure::APIVersionParseError {})?;
+        let known =
+            ApiVersion(API_DEFAULT_VERSION.major_version, API_DEFAULT_VERSION.minor_version);
+        let common = newest.min(known);
+        Ok(Self {
+            version: engine.version.unwrap_or_else(|| "unknown version".to_owned()),
+            // An engine that has dropped all known versions may still understand the requests.
+            api: ApiVersion::parse(engine.min_api_version)
+                .map_or(common, |oldest| oldest.max(common)),
+            platform: engine.os.zip(engine.arch).map(|(os, arch)| format!("{os}/{arch}")),
+            is_podman: engine
+                .components
+                .iter()
+                .flatten()
+                .any(|part| part.name.starts_with("Podman")),
+        })
+    }
+}
+
+impl ApiVersion {
+    fn parse(version: Option<String>) -> Option<Self> {
+        let (major, minor) = version.as_deref()?.split_once('.')?;
+        Some(Self(major.parse().ok()?, minor.parse().ok()?))
+    }
+}
+
+impl fmt::Display for ApiVersion {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}.{}", self.0, self.1)
+    }
+}
+
+/// Puts the version into the path, from which bollard drops it. Also converts a registry's credentials
+/// from the standard alphabet of base64 to the URL-safe one, which engines expect.
+pub(super) fn correct(mut request: BollardRequest, version: ApiVersion) -> BollardRequest {
+    let uri = request.uri();
+    if let (Some(scheme), Some(host), Some(path)) =
+        (uri.scheme(), uri.authority(), uri.path_and_query())
+        && !path.as_str().starts_with("/v1.")
+        && let Ok(versioned) = format!("{scheme}://{host}/v{version}{path}").parse()
+    {
+        *request.uri_mut() = versioned;
+    }
+    if let Some(header) = request.headers_mut().get_mut("x-registry-auth")
+        && let Ok(standard) = header.to_str()
+        && let Ok(url_safe) = standard.replace('+', "-").replace('/', "_").parse()
+    {
+        *header = url_safe;
+    }
+    request
+}
+
+/// The result of a request to the engine.
+pub(super) type EngineResult<T> = Result<T, Failure>;

@@ -1,0 +1,405 @@
+//! Services: containers in the network namespace of a space's container.
+//!
+//! A user's spaces share a network, so aliases on it could not tell two services `db` apart.
+
+use std::{
+    collections::{HashMap, HashSet},
+    io,
+    path::Path,
+    sync::Arc,
+    time::Duration,
+};
+
+use bollard::{
+    exec::StartExecResults,
+    models::{
+        ContainerCreateBody, ContainerSummary, ContainerSummaryStateEnum, ExecConfig, HostConfig,
+        Mount, MountType,
+    },
+    query_parameters::CreateContainerOptionsBuilder,
+};
+use futures_util::{
+    StreamExt as _,
+    future::{BoxFuture, try_join_all},
+};
+use knot_core::agent::workspace::{SERVICES_PATH, ServicePorts};
+use knot_reconciler::drivers::{
+    Check, Error, FailedService, Instance, MilliCpus, Progress, Readiness, Service, ServiceSpec,
+    Services, StartError, State, instance::CLUSTER,
+};
+use parking_lot::Mutex;
+use tokio::time::{sleep, timeout};
+use tokio_util::sync::CancellationToken;
+use tracing::warn;
+use uuid::Uuid;
+
+use super::{
+    Docker, OPERATION_TIMEOUT, RESPONSE_TIMEOUT,
+    archive::{self, Access, Entry, Kind},
+    container::{bounded_log, no_health_check},
+    failure::with_timeout,
+    find::state,
+    flavour::Client,
+    image, images, lenient,
+    protocol::EngineResult,
+    stop, volume,
+};
+
+/// Label of a service, with its name.
+const NAME: &str = "knot.service";
+/// Label of a service, with the id of its space.
+const SPACE: &str = "knot.service.space";
+/// Label of a service, with the id of the container whose network it shares.
+const CONTAINER: &str = "knot.service.container";
+/// Label of a service, with the id of the server that created it.
+const HOME: &str = "knot.service.home";
+/// The beginning of a service's name. An image can bring labels, but no name.
+const PREFIX: &str = "knot_service_";
+/// Maximum size of the archive of a file or directory that a service gets from the checkout, in bytes.
+const MAX_COPY: usize = 32 << 20;
+/// How long one health check may take.
+const CHECK_TIMEOUT: Duration = Duration::from_secs(30);
+/// How often to ask whether it has ended.
+const CHECK_POLL_INTERVAL: Duration = Duration::from_millis(25);
+/// How much of a service's output is read, in bytes.
+const MAX_OUTPUT: usize = 16 << 10;
+/// How long services may be paused.
+const MAX_FREEZE: Duration = Duration::from_secs(60);
+
+/// The ids of the services that this driver has paused. Its other paused services are left over from a
+/// killed server.
+#[derive(Clone, Default)]
+pub(super) struct Frozen(Arc<Mutex<HashSet<String>>>);
+
+impl Docker {
+    /// Stops and removes the services of an instance.
+    pub(super) async fn stop_services(
+        &self,
+        client: &Client,
+        instance: &Instance,
+        grace: Duration,
+    ) -> EngineResult<()> {
+        let services = list(client, format!("{CONTAINER}={}", instance.id)).await?;
+        let stops =
+            services.iter().filter_map(|service| service.id.as_deref()).map(|id| async move {
+                stop::stop(client, id, grace).await?;
+                stop::remove(client, id).await
+            });
+        try_join_all(stops).await.map(drop)
+    }
+
+    /// Among all containers of the cluster, removes the services whose instance is gone, and resumes
+    /// those that were left paused.
+    pub(super) async fn clean_up_services(&self, client: &Client, all: &[ContainerSummary]) {
+        let home = self.owner.home.to_string();
+        for service in all.iter().filter(|one| is_service(one) && label(one, HOME) == Some(&home)) {
+            let Some(id) = &service.id else { continue };
+            let is_paused = service
+                .status
+                .as_ref()
+                .is_some_and(|status| status.to_lowercase().contains("paused"));
+            let cleaned = if !all.iter().any(|one| one.id.as_ref() == label(service, CONTAINER)) {
+                stop::remove(client, id).await
+            } else if is_paused && !self.frozen.0.lock().contains(id) {
+                with_timeout(OPERATION_TIMEOUT, client.api.unpause_container(id)).await
+            } else {
+                Ok(())
+            };
+            if let Err(failure) = cleaned {
+                warn!(container = id, %failure, "cleaning up a service failed");
+            }
+        }
+    }
+
+    async fn bring_up_service(
+        &self,
+        instance: &Instance,
+        spec: &ServiceSpec,
+        progress: &Progress,
+    ) -> Result<Service, StartError> {
+        spec.container.check()?;
+        let failed = |failure| self.flavour.engine("prepare the service", failure);
+        let client = self.client().await.map_err(failed)?;
+        // The service of a container that has vanished may still use the volumes.
+        for old in
+            list(&client, format!("{SPACE}={}", instance.labels.space)).await.map_err(failed)?
+        {
+            if let Some(id) =
+                old.id.as_ref().filter(|_| label(&old, CONTAINER) != Some(&instance.id.0))
+            {
+                stop::remove(&client, id).await.map_err(failed)?;
+            }
+        }
+        let image = image::ensure(&client, &spec.container, progress).await?.id;
+        let config = images::inspect(&client, &image).await.map_err(failed)?;
+        let config = config.and_then(|image| image.config).unwrap_or_default();
+        let short = instance.id.0.get(..12).unwrap_or(&instance.id.0);
+        let options =
+            CreateContainerOptionsBuilder::new().name(&format!("{PREFIX}{}_{short}", spec.name));
+        let created =
+            client.api.create_container(Some(options.build()), self.body(instance, spec, image));
+        let created = with_timeout(OPERATION_TIMEOUT, created).await;
+        let id = created.map_err(|failure| self.flavour.create(failure))?.id;
+        for (target, source) in &spec.copies {
+            if !copy(&client, &instance.id.0, source, &id, target).await.map_err(failed)? {
+                let limit = MAX_COPY >> 20;
+                progress.line(format!(
+                    "{source} is missing or larger than {limit} MiB: {target} stays empty"
+                ));
+            }
+        }
+        let started = with_timeout(OPERATION_TIMEOUT, client.api.start_container(&id, None)).await;
+        started.map_err(|failure| self.flavour.engine("start the service", failure))?;
+        let ports = config.exposed_ports.into_iter().flatten();
+        let ports = ports.filter_map(|port| port.trim_end_matches("/tcp").parse().ok()).collect();
+        let check = match &spec.check {
+            Check::Command(words) => words.clone(),
+            Check::OfImage => {
+                program_of(config.healthcheck.and_then(|check| check.test).unwrap_or_default())
+            }
+        };
+        Ok(Service { id, ports, check })
+    }
+
+    fn body(&self, instance: &Instance, spec: &ServiceSpec, image: String) -> ContainerCreateBody {
+        let ServiceSpec { container, entrypoint, command, user, directory, .. } = spec.clone();
+        let signed = |number| i64::try_from(number).unwrap_or(i64::MAX);
+        let labels = [
+            (CLUSTER, self.owner.cluster.to_string()),
+            (NAME, spec.name.clone()),
+            (HOME, self.owner.home.to_string()),
+            (SPACE, instance.labels.space.to_string()),
+            (CONTAINER, instance.id.to_string()),
+        ];
+        let mounts = container.mounts.iter().map(|mount| Mount {
+            typ: Some(MountType::VOLUME),
+            source: Some(volume::name(self.owner, mount.volume.id)),
+            target: Some(mount.path.clone()),
+            ..Mount::default()
+        });
+        let dropped = container.capabilities.iter().filter_map(|name| name.strip_prefix('-'));
+        ContainerCreateBody {
+            image: Some(image),
+            // An empty list would keep that of the image.
+            entrypoint: entrypoint
+                .map(|words| if words.is_empty() { vec![String::new()] } else { words }),
+            cmd: command,
+            user: Some(user),
+            working_dir: Some(directory),
+            env: Some(
+                container
+                    .environment
+                    .iter()
+                    .map(|(name, value)| format!("{name}={value}"))
+                    .collect(),
+            ),
+            labels: Some(HashMap::from(labels.map(|(key, value)| (key.to_owned(), value)))),
+            healthcheck: Some(no_health_check()),
+            host_config: Some(HostConfig {
+                network_mode: Some(format!("container:{}", instance.id)),
+                mounts: Some(mounts.collect()),
+                memory: container.memory.map(signed),
+                memory_swap: container.memory.map(signed),
+                nano_cpus: container
+                    .cpus
+                    .map(|MilliCpus(milli)| i64::from(milli).saturating_mul(1_000_000)),
+                pids_limit: Some(signed(container.process_limit())),
+                security_opt: (!container.allow_sudo).then(|| vec!["no-new-privileges".to_owned()]),
+                cap_drop: Some(dropped.map(str::to_owned).collect()),
+                runtime: container.runtime.clone(),
+                log_config: Some(bounded_log()),
+                ..HostConfig::default()
+            }),
+            ..ContainerCreateBody::default()
+        }
+    }
+}
+
+impl Services for Docker {
+    fn start_service<'a>(
+        &'a self,
+        instance: &'a Instance,
+        spec: &'a ServiceSpec,
+        progress: &'a Progress,
+    ) -> BoxFuture<'a, Result<Service, StartError>> {
+        Box::pin(self.bring_up_service(instance, spec, progress))
+    }
+
+    fn check_service<'a>(
+        &'a self,
+        service: &'a Service,
+    ) -> BoxFuture<'a, Result<Readiness, Error>> {
+        Box::pin(self.ask("check a service", move |client| async move {
+            let found = lenient::inspect(&client, &service.id).await?;
+            Ok(match found.and_then(|container| container.state).map(state) {
+                Some(State::Ended(ended)) => Readiness::Ended(ended.status.unwrap_or(1)),
+                None => Readiness::Ended(1),
+                Some(_) if service.check.is_empty() => Readiness::Ready,
+                // An error means that the service has just ended. The next check shows that.
+                Some(_) => match timeout(CHECK_TIMEOUT, run(&client, service)).await {
+                    Ok(Ok(Some(0))) => Readiness::Ready,
+                    _ => Readiness::NotYet,
+                },
+            })
+        }))
+    }
+
+    fn failed_services<'a>(
+        &'a self,
+        instance: &'a Instance,
+    ) -> BoxFuture<'a, Result<Vec<FailedService>, Error>> {
+        Box::pin(self.ask("list services", move |client| async move {
+            let mut failed = Vec::new();
+            for service in list(&client, format!("{CONTAINER}={}", instance.id)).await? {
+                let is_running = service.state == Some(ContainerSummaryStateEnum::RUNNING);
+                let (Some(id), Some(name), false) =
+                    (&service.id, label(&service, NAME), is_running)
+                else {
+                    continue;
+                };
+                let found =
+                    lenient::inspect(&client, id).await?.and_then(|container| container.state);
+                if let Some(State::Ended(ended)) = found.map(state)
+                    && ended.status != Some(0)
+                {
+                    failed.push(FailedService { name: name.clone(), id: id.clone(), ended });
+                }
+            }
+            Ok(failed)
+        }))
+    }
+
+    fn service_log<'a>(&'a self, id: &'a str) -> BoxFuture<'a, Result<Vec<u8>, Error>> {
+        Box::pin(self.ask("read a service's output", move |_| self.read_log(id, MAX_OUTPUT)))
+    }
+
+    fn announce_services<'a>(
+        &'a self,
+        instance: &'a Instance,
+        ports: &'a ServicePorts,
+    ) -> BoxFuture<'a, Result<(), Error>> {
+        Box::pin(self.ask("tell the space about its services", move |client| async move {
+            let (json, path) = (serde_json::to_vec(ports)?, SERVICES_PATH.trim_start_matches('/'));
+            let entry = Entry {
+                path,
+                access: Access { mode: 0o644, ..Access::ROOT },
+                content: Some(&json),
+            };
+            archive::unpack(&client, &instance.id.0, "/", &[entry]).await
+        }))
+    }
+
+    fn freeze_services(
+        &self,
+        space: Uuid,
+        volume: Uuid,
+        thaw: CancellationToken,
+    ) -> BoxFuture<'_, Result<(), Error>> {
+        Box::pin(self.ask("pause a service", move |client| async move {
+            let volume = Some(volume::name(self.owner, volume));
+            for service in list(&client, format!("{SPACE}={space}")).await? {
+                let uses_it = service.mounts.iter().flatten().any(|mount| mount.name == volume);
+                let Some(id) = service.id.filter(|_| uses_it) else { continue };
+                self.frozen.0.lock().insert(id.clone());
+                let (paused, is_paused) = tokio::sync::oneshot::channel();
+                let (client, frozen, thaw) = (client.clone(), self.frozen.clone(), thaw.clone());
+                // A task of its own resumes the service, also if this call is dropped.
+                tokio::spawn(async move {
+                    // A service that has ended cannot be paused, and need not be.
+                    let _ = with_timeout(OPERATION_TIMEOUT, client.api.pause_container(&id)).await;
+                    let _ = paused.send(());
+                    let _ = timeout(MAX_FREEZE, thaw.cancelled()).await;
+                    let _ =
+                        with_timeout(OPERATION_TIMEOUT, client.api.unpause_container(&id)).await;
+                    frozen.0.lock().remove(&id);
+                });
+                let _ = is_paused.await;
+            }
+            Ok(())
+        }))
+    }
+}
+
+async fn list(client: &Client, filter: String) -> EngineResult<Vec<ContainerSummary>> {
+    let mut found = lenient::list(client, &[filter]).await?;
+    found.retain(is_service);
+    Ok(found)
+}
+
+fn is_service(container: &ContainerSummary) -> bool {
+    container.names.iter().flatten().any(|name| name.trim_start_matches('/').starts_with(PREFIX))
+}
+
+fn label<'a>(container: &'a ContainerSummary, name: &str) -> Option<&'a String> {
+    container.labels.as_ref()?.get(name)
+}
+
+/// Returns the program of an image's `HEALTHCHECK`.
+fn program_of(test: Vec<String>) -> Vec<String> {
+    match test.split_first() {
+        Some((kind, words)) if kind == "CMD" => words.to_vec(),
+        Some((kind, words)) if kind == "CMD-SHELL" => {
+            vec!["/bin/sh".to_owned(), "-c".to_owned(), words.join(" ")]
+        }
+        _ => Vec::new(),
+    }
+}
+
+/// Runs the health check of a service, and returns its exit status.
+async fn run(client: &Client, service: &Service) -> EngineResult<Option<i64>> {
+    let (cmd, attached) = (Some(service.check.clone()), Some(true));
+    let config =
+        ExecConfig { cmd, attach_stdout: attached, attach_stderr: attached, ..Default::default() };
+    let id = client.api.create_exec(&service.id, config).await?.id;
+    // Podman 4 never notices the end of a command that is not attached.
+    if let StartExecResults::Attached { mut output, .. } = client.api.start_exec(&id, None).await? {
+        while let Some(Ok(_)) = output.next().await {}
+    }
+    loop {
+        let found = with_timeout(RESPONSE_TIMEOUT, client.api.inspect_exec(&id)).await?;
+        if found.running != Some(true) && found.exit_code.is_some() {
+            return Ok(found.exit_code);
+        }
+        sleep(CHECK_POLL_INTERVAL).await;
+    }
+}
+
+/// Copies a file or a directory from one container to another. Returns `false` if it cannot be read.
+async fn copy(
+    client: &Client,
+    from: &str,
+    source: &str,
+    to: &str,
+    target: &str,
+) -> EngineResult<bool> {
+    let source = match archive::kind(client, from, source).await? {
+        Kind::Link(real) => real,
+        _ => source.to_owned(),
+    };
+    let Some(original) = archive::download(client, from, &source, MAX_COPY).await? else {
+        return Ok(false);
+    };
+    archive::upload(client, to, "/", rename(&original, target)?).await.map(|()| true)
+}
+
+/// Gives the top entry of an archive another path. Only files, directories and symbolic links remain.
+fn rename(archive: &[u8], target: &str) -> io::Result<Vec<u8>> {
+    let mut renamed = tar::Builder::new(Vec::new());
+    for entry in tar::Archive::new(archive).entries()? {
+        let entry = entry?;
+        let inner: std::path::PathBuf = entry.path()?.iter().skip(1).collect();
+        let path: std::path::PathBuf = Path::new(target).iter().skip(1).chain(&inner).collect();
+        let (mut header, link) =
+            (entry.header().clone(), entry.link_name()?.map(|link| link.into_owned()));
+        match (header.entry_type(), link) {
+            (tar::EntryType::Symlink, Some(link)) => {
+                renamed.append_link(&mut header, path, link)?
+            }
+            (tar::EntryType::Regular | tar::EntryType::Directory, _) => {
+                renamed.append_data(&mut header, path, entry)?;
+            }
+            _ => {}
+        }
+    }
+    renamed.into_inner()
+}

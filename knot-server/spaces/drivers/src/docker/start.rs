@@ -1,0 +1,301 @@
+//! Starts a container.
+
+use std::time::Duration;
+
+use knot_reconciler::drivers::{
+    Error, Instance, InstanceId, InstanceSpec, Labels, Progress, StartError, State, VolumeError,
+};
+use tracing::warn;
+
+use super::{
+    Docker, OPERATION_TIMEOUT, POLL_INTERVAL,
+    agent::Source,
+    architecture::Mismatch,
+    container::{self, Blueprint, Created},
+    failure::{engine_message, with_timeout},
+    find::{find, instance, state},
+    firewall,
+    flavour::Client,
+    image::{self, Image},
+    lenient::inspect,
+    network,
+    ownership::Ownership,
+    protocol::EngineResult,
+    settings::Settings,
+    stop::remove,
+    volume,
+};
+use crate::fence::{check, check_rivals};
+
+/// How long after a name conflict the container with that name may take to appear.
+const NAME_TIMEOUT: Duration = Duration::from_secs(10);
+/// How often to try if the user's network is removed during the start.
+const MAX_ATTEMPTS: usize = 5;
+
+/// A container that exists, but has not started.
+struct Unstarted {
+    id: InstanceId,
+    /// The id of its image.
+    image: String,
+    agent: Source,
+    ownership: Ownership,
+    settings: Settings,
+}
+
+impl Docker {
+    pub(super) async fn bring_up(
+        &self,
+        spec: &InstanceSpec,
+        progress: &Progress,
+    ) -> Result<Instance, StartError> {
+        spec.check()?;
+        network::check(spec)?;
+        let labels = spec.labels(self.owner);
+        let _guard = self.locks.lock(labels.space).await;
+        let failed = |failure| self.flavour.engine("look for the space", failure);
+        let client = self.client().await.map_err(failed)?;
+        let mut started = self.try_bring_up(&client, spec, &labels, progress).await;
+        for _ in 1..MAX_ATTEMPTS {
+            // The user's network goes after the last container, which may have stopped meanwhile.
+            if spec.network.is_some() || !matches!(started, Err(StartError::Network { .. })) {
+                break;
+            }
+            started = self.try_bring_up(&client, spec, &labels, progress).await;
+        }
+        if let Err(error) = &started
+            && !matches!(error, StartError::Engine(Error::Unreachable { .. }))
+        {
+            self.remove_unused_for(self.keep).await;
+        }
+        started
+    }
+
+    async fn try_bring_up(
+        &self,
+        client: &Client,
+        spec: &InstanceSpec,
+        labels: &Labels,
+        progress: &Progress,
+    ) -> Result<Instance, StartError> {
+        let failed = |failure| self.flavour.engine("look for the space", failure);
+        let mismatch = Mismatch::of(self.agent_for(client), client);
+        mismatch.as_ref().map(Mismatch::check_system).transpose()?;
+        let filters = Labels::filters_by_space(labels.owner.cluster, labels.space);
+        let found = check(labels, find(client, filters).await.map_err(failed)?)?;
+        let unstarted = match found {
+            Some(running) if running.state == State::Running => {
+                progress.line("the container is already running");
+                return Ok(running);
+            }
+            Some(created) => {
+                progress.line("the container exists, but was never started");
+                self.ensure_volumes(client, spec).await?;
+                self.adopt(client, spec, created.id, progress).await?
+            }
+            None => self.create(client, spec, labels, progress).await?,
+        };
+        progress.line("the container was created");
+        let mut started = self.finish(client, spec, &unstarted, progress).await;
+        if let Some(mismatch) = &mismatch {
+            started = self.try_emulation(client, mismatch, started, progress).await;
+        }
+        if let Err(error) = &started
+            && !matches!(error, StartError::Engine(Error::Unreachable { .. }))
+        {
+            remove_unstarted(client, &unstarted.id.0).await;
+        }
+        started
+    }
+
+    /// Provides the image, the volumes and the network, and creates the container.
+    async fn create(
+        &self,
+        client: &Client,
+        spec: &InstanceSpec,
+        labels: &Labels,
+        progress: &Progress,
+    ) -> Result<Unstarted, StartError> {
+        let image = image::ensure(client, spec, progress).await?;
+        self.ensure_volumes(client, spec).await?;
+        progress.line("the image and the volumes are ready");
+        let (network, ownership, machine) = tokio::join!(
+            network::ensure(client, self.owner, spec),
+            self.ownership_or_none(client, spec, &image, progress),
+            self.machine(client),
+        );
+        let (network, ownership) = (network?, ownership?);
+        progress.line(format!("the container gets network {}", network.mode));
+        if machine.has_selinux && !spec.bind_mounts.is_empty() {
+            progress.line(
+                "SELinux denies access to a mounted directory of the host until its operator runs \
+                 `chcon -R -t container_file_t` on it",
+            );
+        }
+        let agent = self.agent_source(spec, &ownership);
+        let blueprint = Blueprint {
+            spec,
+            labels,
+            image: &image,
+            network: &network,
+            agent: &agent,
+            ownership: &ownership,
+            machine_memory: machine.memory,
+        };
+        match container::create(client, &blueprint).await? {
+            Created::New(id) => {
+                let settings =
+                    Settings::new(self.flavour, spec, labels, &image, network.host, &ownership)?;
+                Ok(Unstarted { id, image: image.id, agent, ownership, settings })
+            }
+            Created::NameTaken(name) => {
+                let id = self.find_by_name(client, labels, name).await?;
+                self.adopt(client, spec, id, progress).await
+            }
+        }
+    }
+
+    /// Finds out what a container needs that an interrupted start has created.
+    async fn adopt(
+        &self,
+        client: &Client,
+        spec: &InstanceSpec,
+        id: InstanceId,
+        progress: &Progress,
+    ) -> Result<Unstarted, StartError> {
+        let failed = |failure| self.flavour.engine("inspect the container", failure);
+        let details =
+            inspect(client, &id.0).await.map_err(failed)?.ok_or_else(|| self.removed())?;
+        let image = details.image.as_deref().unwrap_or_default();
+        let image = image::inspect(client, image).await.map_err(failed)?;
+        let ownership = self.ownership_or_none(client, spec, &image, progress).await?;
+        let host = network::ensure(client, self.owner, spec).await?.host;
+        let labels = spec.labels(self.owner);
+        let settings = Settings::new(self.flavour, spec, &labels, &image, host, &ownership)?;
+        Ok(Unstarted { id, image: image.id, agent: Source::of(&details), ownership, settings })
+    }
+
+    async fn ownership_or_none(
+        &self,
+        client: &Client,
+        spec: &InstanceSpec,
+        image: &Image,
+        progress: &Progress,
+    ) -> Result<Ownership, Error> {
+        self.tolerate(self.ownership(client, spec, image).await, progress)
+    }
+
+    /// Lets a start continue if the engine refuses a request about the owners of directories. Otherwise
+    /// the content of a volume could lock its owner out.
+    fn tolerate<T: Default>(
+        &self,
+        result: EngineResult<T>,
+        progress: &Progress,
+    ) -> Result<T, Error> {
+        const ACTION: &str = "give new directories to the image's user";
+        result.or_else(|failure| {
+            let cause = engine_message(&failure);
+            match self.flavour.engine(ACTION, failure) {
+                Error::Unknown { .. } => {
+                    progress.line(format!("cannot {ACTION}: {cause}; they may belong to root"));
+                    Ok(T::default())
+                }
+                other => Err(other),
+            }
+        })
+    }
+
+    fn removed(&self) -> Error {
+        self.flavour.unknown("start the container", "it was removed at once".to_owned())
+    }
+
+    async fn ensure_volumes(
+        &self,
+        client: &Client,
+        spec: &InstanceSpec,
+    ) -> Result<(), VolumeError> {
+        for mount in &spec.mounts {
+            volume::ensure(client, self.owner, &mount.volume).await?;
+        }
+        Ok(())
+    }
+
+    /// Returns the container that has the name of the one to create, if it is that one: a server
+    /// may have been killed while it created the container. The engine reserves the name before it
+    /// shows the container.
+    async fn find_by_name(
+        &self,
+        client: &Client,
+        labels: &Labels,
+        name: String,
+    ) -> Result<InstanceId, StartError> {
+        let failed = |failure| self.flavour.engine("look for the space", failure);
+        let shown = async {
+            loop {
+                if let Some(details) = inspect(client, &name).await.map_err(failed)? {
+                    let found = instance(&name, details);
+                    let present = found.filter(|found| found.labels == *labels);
+                    return Ok(check(labels, present.into_iter().collect())?.map(|found| found.id));
+                }
+                tokio::time::sleep(POLL_INTERVAL).await;
+            }
+        };
+        let found: Result<_, StartError> =
+            tokio::time::timeout(NAME_TIMEOUT, shown).await.unwrap_or(Ok(None));
+        found?.ok_or(StartError::NameTaken { name })
+    }
+
+    /// Completes a container, and starts it.
+    async fn finish(
+        &self,
+        client: &Client,
+        spec: &InstanceSpec,
+        Unstarted { id: InstanceId(id), image, agent, ownership, settings }: &Unstarted,
+        progress: &Progress,
+    ) -> Result<Instance, StartError> {
+        let complete = async {
+            self.install_agent(client, id, image, agent).await.map_err(|failure| {
+                self.flavour.engine("copy the agent into the container", failure)
+            })?;
+            settings.upload(client, id).await.map_err(|failure| {
+                self.flavour.engine("copy the agent's settings into the container", failure)
+            })?;
+            self.tolerate(ownership.apply(client, id).await, progress)
+        };
+        let separate = async {
+            // At each start, because reloading a firewall can delete all tables.
+            if spec.network.is_none() {
+                firewall::separate_users().await;
+            }
+        };
+        let labels = spec.labels(self.owner);
+        let present = find(client, Labels::filters_by_space(labels.owner.cluster, labels.space));
+        let (completed, present, ()) = tokio::join!(complete, present, separate);
+        let present =
+            present.map_err(|failure| self.flavour.engine("look for the space", failure))?;
+        check_rivals(&labels, present)?;
+        completed?;
+        progress.line("the agent is in the container");
+        with_timeout(OPERATION_TIMEOUT, client.api.start_container(id, None))
+            .await
+            .map_err(|failure| self.flavour.start(failure))?;
+        progress.line("the container was started");
+        inspect(client, id)
+            .await
+            .map_err(|failure| self.flavour.engine("inspect the started container", failure))?
+            .and_then(|details| instance(id, details))
+            .ok_or_else(|| self.removed().into())
+    }
+}
+
+/// Removes the container of a start that the engine refused. If this fails, the next stop removes
+/// it.
+async fn remove_unstarted(client: &Client, id: &str) {
+    let never_started = match inspect(client, id).await {
+        Ok(Some(details)) => details.state.map(state) == Some(State::Created),
+        Ok(None) => false,
+        Err(_) => false,
+    };
+    if never_started && let Err(failure) = remove(client, id).await {
+        warn!(container = id, %failure, "removing a container that never started failed");
+    }
+}

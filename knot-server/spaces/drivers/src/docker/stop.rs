@@ -1,0 +1,117 @@
+//! Stops a container, and removes it.
+
+use std::time::Duration;
+
+use bollard::query_parameters::{RemoveContainerOptionsBuilder, StopContainerOptionsBuilder};
+use knot_reconciler::drivers::{Ended, Instance, State, StopError, Stopped};
+use tracing::warn;
+
+use super::{
+    Docker, MAX_GRACE, OPERATION_TIMEOUT, POLL_INTERVAL,
+    failure::{is_status, with_timeout},
+    find::{self, state},
+    flavour::Client,
+    lenient::inspect,
+    protocol::EngineResult,
+};
+
+/// How long a removal by something else may take.
+const REMOVAL_TIMEOUT: Duration = Duration::from_secs(30);
+
+impl Docker {
+    /// Stops and removes a container. Also returns the last `bytes` of its output.
+    pub(super) async fn bring_down(
+        &self,
+        instance: &Instance,
+        grace: Duration,
+        bytes: usize,
+    ) -> Result<(Stopped, Vec<u8>), StopError> {
+        let id = instance.id.0.as_str();
+        let guard = self.locks.lock(instance.labels.space).await;
+        let failed = |failure| StopError::from(self.flavour.engine("stop the container", failure));
+        let client = self.client().await.map_err(failed)?;
+        let Some(details) = inspect(&client, id).await.map_err(failed)? else {
+            drop(guard);
+            self.remove_unused_for(self.keep).await;
+            return Ok((Stopped::Gone, Vec::new()));
+        };
+        let found = find::instance(id, details);
+        instance.expect(found.as_ref().map(|found| &found.labels))?;
+        self.stop_services(&client, instance, grace).await.map_err(failed)?;
+        let stopped = match found.map(|found| found.state) {
+            Some(State::Running) => {
+                stop(&client, id, grace.min(MAX_GRACE)).await.map_err(failed)?
+            }
+            Some(State::Created) | None => Stopped::NeverStarted,
+            Some(State::Ended(ended)) => Stopped::Ended(ended),
+        };
+        let output = match bytes {
+            0 => Vec::new(),
+            _ => self.read_log(id, bytes).await.unwrap_or_default(),
+        };
+        remove(&client, id).await.map_err(failed)?;
+        drop(guard);
+        self.remove_unused_for(self.keep).await;
+        Ok((stopped, output))
+    }
+}
+
+/// Stops a running container. The engine kills it after the grace period.
+pub(super) async fn stop(client: &Client, id: &str, grace: Duration) -> EngineResult<Stopped> {
+    let seconds = i32::try_from(grace.as_secs()).unwrap_or(i32::MAX);
+    let options = StopContainerOptionsBuilder::new().t(seconds).build();
+    let timeout = grace + OPERATION_TIMEOUT;
+    let client_with_timeout = client.api.clone().with_timeout(timeout);
+    if let Err(failure) =
+        with_timeout(timeout, client_with_timeout.stop_container(id, Some(options.clone()))).await
+    {
+        if is_status(&failure, 404) {
+            return Ok(Stopped::Gone);
+        }
+        // Podman also fails if it cannot clean up after a container that has ended.
+        if let Ok(Some(State::Ended(ended))) = current_state(client, id).await {
+            warn!(container = id, %failure, "the engine reported an error after a stop");
+            return Ok(Stopped::Ended(ended));
+        }
+        // A paused container does not handle signals, and some engines refuse to stop it.
+        with_timeout(OPERATION_TIMEOUT, client.api.unpause_container(id))
+            .await
+            .map_err(|_| failure)?;
+        with_timeout(timeout, client_with_timeout.stop_container(id, Some(options))).await?;
+    }
+    Ok(match current_state(client, id).await? {
+        Some(State::Ended(ended)) => Stopped::Ended(ended),
+        // If the container runs although the engine has reported success, its removal kills it.
+        Some(State::Running | State::Created) => Stopped::Ended(Ended::default()),
+        None => Stopped::Gone,
+    })
+}
+
+async fn current_state(client: &Client, id: &str) -> EngineResult<Option<State>> {
+    Ok(inspect(client, id).await?.and_then(|details| details.state).map(state))
+}
+
+/// Removes a container and its anonymous volumes, but no named ones.
+pub(super) async fn remove(client: &Client, id: &str) -> EngineResult<()> {
+    let options = RemoveContainerOptionsBuilder::new().force(true).v(true).build();
+    match with_timeout(OPERATION_TIMEOUT, client.api.remove_container(id, Some(options))).await {
+        Err(failure) if is_status(&failure, 404) => Ok(()),
+        // Something else is already removing the container.
+        Err(failure) if is_status(&failure, 409) => {
+            let gone = async {
+                while inspect(client, id).await?.is_some() {
+                    tokio::time::sleep(POLL_INTERVAL).await;
+                }
+                Ok(())
+            };
+            tokio::time::timeout(REMOVAL_TIMEOUT, gone).await.unwrap_or(Err(failure))
+        }
+        Err(failure)
+            if is_status(&failure, 500) && matches!(inspect(client, id).await, Ok(None)) =>
+        {
+            warn!(container = id, %failure, "the engine reported an error after a removal");
+            Ok(())
+        }
+        done => done,
+    }
+}

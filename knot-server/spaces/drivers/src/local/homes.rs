@@ -1,0 +1,72 @@
+//! Home directories: finding, archiving and replacing them.
+
+use std::{
+    fs::{self, File},
+    io,
+    path::{Path, PathBuf},
+};
+
+use knot_reconciler::drivers::HomeDirectory;
+use uuid::Uuid;
+
+use super::{
+    files::{self, SpaceDirectory},
+    removal, volumes, with_path,
+};
+
+/// The directory with the archived homes of all spaces.
+const ARCHIVE: &str = "archive";
+
+pub(super) fn path(root: &Path, home: &HomeDirectory) -> PathBuf {
+    match home {
+        HomeDirectory::Current(space) => SpaceDirectory::of(root, *space).home(),
+        HomeDirectory::Archived(name) => root.join(ARCHIVE).join(name),
+    }
+}
+
+/// Returns the current and the archived home directories of a space.
+pub(super) fn list(root: &Path, space: Uuid) -> io::Result<Vec<HomeDirectory>> {
+    let (current, archive) = (HomeDirectory::Current(space), root.join(ARCHIVE));
+    let mut homes = Vec::from_iter(path(root, &current).try_exists()?.then_some(current));
+    if archive.try_exists()? {
+        let prefix = space.to_string();
+        for entry in fs::read_dir(archive)? {
+            let name = entry?.file_name().into_string().ok();
+            homes
+                .extend(name.filter(|name| name.starts_with(&prefix)).map(HomeDirectory::Archived));
+        }
+    }
+    Ok(homes)
+}
+
+/// Archives the home directory of an unused space under a name that no start finds.
+pub(super) fn archive(root: &Path, space: Uuid, term: u64) -> io::Result<()> {
+    let home = path(root, &HomeDirectory::Current(space));
+    if !home.exists() {
+        return Ok(());
+    }
+    let archive = root.join(ARCHIVE);
+    files::create_private_dir(&archive)?;
+    let name = HomeDirectory::archive_name(space, term);
+    let mut to = archive.join(&name);
+    for number in 2_u32.. {
+        if !to.exists() {
+            break;
+        }
+        to = archive.join(format!("{name}-{number}"));
+    }
+    fs::rename(&home, &to).map_err(with_path(&home))
+}
+
+/// Turns a volume into the home directory of an unused space, unless an earlier call has done so.
+pub(super) fn install(root: &Path, space: Uuid, volume: Uuid, term: u64) -> io::Result<()> {
+    let (data, home) = (volumes::data(root, volume), path(root, &HomeDirectory::Current(space)));
+    if data.try_exists()? {
+        archive(root, space, term)?;
+        // This also creates the space's directory. The rename replaces the empty home.
+        files::create_private_dir(&home)?;
+        fs::rename(&data, &home).map_err(with_path(&home))?;
+        home.ancestors().skip(1).take(2).try_for_each(|parent| File::open(parent)?.sync_all())?;
+    }
+    removal::remove_all(&volumes::directory(root, volume))
+}

@@ -1,0 +1,128 @@
+//! Finds out why Nomad could not run a job, from the messages of its scheduler and its tasks.
+
+use knot_reconciler::drivers::{
+    Ended, Error, InstanceSpec, Platform, StartError, State, VolumeError,
+};
+
+use super::{
+    job,
+    model::{Allocation, Evaluation, Metric, TaskEvent},
+};
+
+/// The beginning of the reason that a node lacks a resource.
+const TOO_LITTLE: &str = "too little";
+
+/// Returns why an allocation has ended before the agent in `task` ran.
+pub(super) fn of_task(spec: &InstanceSpec, allocation: &Allocation, task: &str) -> StartError {
+    match allocation.failure(task) {
+        Some((name, event)) if name != task && !job::is_own_task(name) => {
+            StartError::Job { cause: format!("its task `{name}` failed: {}", event.message()) }
+        }
+        Some((name, event)) if name != task || event.kind != "Terminated" => of_event(spec, event),
+        _ => match allocation.state(task) {
+            State::Ended(ended) => StartError::Ended { ended },
+            State::Created | State::Running => StartError::Ended { ended: Ended::default() },
+        },
+    }
+}
+
+fn of_event(spec: &InstanceSpec, event: &TaskEvent) -> StartError {
+    let cause = event.message();
+    let lower_case = cause.to_ascii_lowercase();
+    let has = |words: &[&str]| words.iter().any(|word| lower_case.contains(word));
+    let unknown =
+        |cause| Error::Unknown { platform: Platform::Nomad, action: "start the task", cause };
+    if has(&["no space left on device"]) {
+        Error::DiskFull { platform: Platform::Nomad, cause }.into()
+    } else if !event.download_error.is_empty() {
+        StartError::Agent {
+            cause: format!(
+                "the node could not download it: {cause}; set nomad.agent_url to a URL of this \
+                 server that Nomad's nodes can reach"
+            ),
+        }
+    } else if has(&["failed to pull", "pull access denied", "manifest unknown", "no such image"]) {
+        let has_tag = spec.image.rsplit('/').next().is_some_and(|name| name.contains(':'));
+        let is_latest = !spec.image.is_empty() && (!has_tag || spec.image.ends_with(":latest"));
+        let remark =
+            " (Nomad always fetches the tag `latest`, so a loaded image needs another tag)";
+        let cause = if is_latest { cause + remark } else { cause };
+        StartError::Image { image: spec.image.clone(), cause }
+    } else if has(&["does not allow the following capabilities"]) {
+        let remedy = "add them to `allow_caps` of the plugin `docker` on Nomad's clients";
+        unknown(format!("{cause}; {remedy}")).into()
+    } else if has(&["volumes are not enabled"]) {
+        let remedy = "set `volumes { enabled = true }` for the plugin `docker` on Nomad's clients";
+        StartError::Mount { cause: format!("{cause}; {remedy}") }
+    } else if has(&["port is already allocated", "address already in use"]) {
+        StartError::PortTaken { cause }
+    } else if has(&["exec format error", "knot/agent"]) {
+        StartError::Agent { cause }
+    } else if has(&["mount"]) {
+        StartError::Mount { cause }
+    } else if has(&["network"]) {
+        StartError::Network { cause }
+    } else {
+        unknown(cause).into()
+    }
+}
+
+/// Returns why the scheduler found no node for the job that was registered at `index`; `None` if it
+/// has not reported a failure.
+pub(super) fn of_placement(
+    spec: &InstanceSpec,
+    index: u64,
+    evaluations: &[Evaluation],
+) -> Option<StartError> {
+    let evaluations = evaluations.iter().filter(|evaluation| evaluation.job_modify_index >= index);
+    let newest = evaluations.max_by_key(|evaluation| evaluation.create_index)?;
+    if newest.status == "failed" {
+        let cause = newest.status_description.clone();
+        return Some(StartError::NoRoom { cause });
+    }
+    Some(of_refusal(spec, described(newest.failed.as_ref()?.values().next()?)))
+}
+
+/// Returns the error for the scheduler's reasons against all nodes.
+pub(super) fn of_refusal(spec: &InstanceSpec, cause: String) -> StartError {
+    let claimed = spec.mounts.iter().find(|mount| {
+        let id = mount.volume.id.to_string();
+        cause.contains(&id) && cause.contains("claim")
+    });
+    match claimed {
+        Some(mount) => VolumeError::Claimed { volume: mount.volume.id, by: cause }.into(),
+        None if cause.contains("reserved port collision") => StartError::PortTaken { cause },
+        None if cause.contains(TOO_LITTLE) => StartError::NoRoom { cause },
+        None => StartError::NoRoom {
+            cause: format!(
+                "{cause}; check `nomad node status`, `nomad.datacenters`, and the template's \
+                 volumes and job"
+            ),
+        },
+    }
+}
+
+/// Returns the scheduler's reasons against the nodes, without knot's own choice of a node.
+pub(super) fn described(metric: &Metric) -> String {
+    let exhausted = metric.dimension_exhausted.iter().flatten();
+    let exhausted = exhausted.map(|(resource, _)| format!("{TOO_LITTLE} {resource}"));
+    let filtered = metric.constraint_filtered.iter().flatten().map(|(reason, _)| reason.clone());
+    let filtered = filtered.filter(|reason| !reason.starts_with(job::NODE_ID));
+    let reasons: Vec<_> = exhausted.chain(filtered).collect();
+    if reasons.is_empty() {
+        return "not ready, or not in the job's datacenters and node pool".to_owned();
+    }
+    reasons.join(", ")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_full_disk_is_reported() {
+        let driver_error = "failed to create container: no space left on device".to_owned();
+        let event = TaskEvent { driver_error, ..TaskEvent::default() };
+        assert_eq!(of_event(&InstanceSpec::default(), &event).code(), "disk-full");
+    }
+}

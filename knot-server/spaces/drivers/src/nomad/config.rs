@@ -1,0 +1,125 @@
+//! Configuration of the Nomad cluster that runs spaces.
+
+use std::{fmt, path::PathBuf, sync::Arc, time::Duration};
+
+use knot_input::address::normal_url;
+use knot_reconciler::drivers::{DesiredChanges, Error, Owner, Platform};
+use reqwest::Url;
+use serde::{Deserialize, Serialize};
+
+use super::{Nomad, Settings, Tls};
+use crate::{
+    archive::Archive,
+    setting::{self, InvalidSetting},
+};
+
+/// How long Nomad may take to release the claim on a volume.
+const CLAIM_RELEASE_TIMEOUT: Duration = Duration::from_secs(60);
+
+/// The `[nomad]` section of the file. It has no key for the token itself, so knot never writes the
+/// token to a file.
+#[derive(Clone, Default, Deserialize, Serialize)]
+#[serde(deny_unknown_fields, default)]
+pub(crate) struct Section {
+    address: Option<String>,
+    token_file: Option<PathBuf>,
+    ca_file: Option<PathBuf>,
+    cert_file: Option<PathBuf>,
+    key_file: Option<PathBuf>,
+    server_name: Option<String>,
+    region: Option<String>,
+    #[serde(deserialize_with = "setting::list")]
+    datacenters: Option<Vec<String>>,
+    namespace: Option<String>,
+    #[serde(deserialize_with = "setting::boolean")]
+    namespace_per_user: Option<bool>,
+    agent_url: Option<String>,
+    /// The result of [`Section::load`]; `None` without an address.
+    #[serde(skip)]
+    settings: Option<(Settings, Tls)>,
+}
+
+impl fmt::Debug for Section {
+    /// Leaves out the token.
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Section").field("address", &self.address).finish_non_exhaustive()
+    }
+}
+
+impl Section {
+    /// Applies the flags `address` and `token`, fills in the defaults, and reads the files.
+    pub(crate) fn load(
+        &mut self,
+        address: Option<String>,
+        token: Option<String>,
+        http_url: &str,
+    ) -> Result<(), InvalidSetting> {
+        self.address = address.or(self.address.take());
+        let Some(address) = &self.address else { return Ok(()) };
+        // `Url::join` replaces everything after the last slash.
+        let address = match Url::parse(&format!("{}/", normal_url(address, None))) {
+            Ok(url) if matches!(url.scheme(), "http" | "https") => url,
+            _ => {
+                let why = format!("`{address}` must be an http:// or https:// URL");
+                return Err(InvalidSetting { key: "nomad.address", why });
+            }
+        };
+        let token = match (token, &self.token_file) {
+            (None, Some(path)) => {
+                let text = knot_input::text::read_file(path).map_err(|error| InvalidSetting {
+                    key: "nomad.token_file",
+                    why: format!("{}: {error}", path.display()),
+                })?;
+                Some(text.trim().to_owned())
+            }
+            (token, _) => token.map(|token| token.trim().to_owned()),
+        };
+        let tls = self.tls(&address)?;
+        let settings = Settings {
+            address,
+            token,
+            region: self.region.clone(),
+            datacenters: self.datacenters.get_or_insert_with(|| vec!["*".to_owned()]).clone(),
+            namespace: self.namespace.get_or_insert_with(|| "default".to_owned()).clone(),
+            namespace_per_user: *self.namespace_per_user.get_or_insert(false),
+            agent_url: normal_url(self.agent_url.as_deref().unwrap_or(http_url), None),
+            release: CLAIM_RELEASE_TIMEOUT,
+        };
+        self.settings = Some((settings, tls));
+        Ok(())
+    }
+
+    fn tls(&self, address: &Url) -> Result<Tls, InvalidSetting> {
+        let invalid = |key, why: &str| Err(InvalidSetting { key, why: why.to_owned() });
+        let identity = match (self.cert_file.as_deref(), self.key_file.as_deref()) {
+            (Some(_), None) => return invalid("nomad.cert_file", "it needs `nomad.key_file`"),
+            (None, Some(_)) => return invalid("nomad.key_file", "it needs `nomad.cert_file`"),
+            (certificate, key) => certificate.zip(key),
+        };
+        let is_set = identity.is_some() || self.ca_file.is_some() || self.server_name.is_some();
+        if is_set && address.scheme() != "https" {
+            return invalid("nomad.address", "with settings for TLS, it must be an https:// URL");
+        }
+        Tls::load(self.ca_file.as_deref(), identity, self.server_name.clone())
+    }
+
+    pub(crate) fn has_address(&self) -> bool {
+        self.address.is_some()
+    }
+
+    /// Creates the driver, if there is an address.
+    pub(crate) fn driver(
+        &self,
+        owner: Owner,
+        desired: Arc<dyn DesiredChanges>,
+    ) -> Result<Option<Nomad>, Error> {
+        let Some((settings, tls)) = self.settings.clone() else { return Ok(None) };
+        let archive = Archive::own().cloned().ok_or_else(|| Error::Unknown {
+            platform: Platform::Nomad,
+            action: "pack the agent",
+            cause: "not enough memory".to_owned(),
+        })?;
+        let nomad = Nomad::with_tls(owner, settings, &tls, archive, desired)?;
+        Ok(Some(nomad.with_other_agents(Archive::others().to_vec())))
+    }
+}

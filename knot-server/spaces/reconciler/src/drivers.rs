@@ -1,0 +1,377 @@
+//! Drivers: start and stop instances of spaces on one kind of engine.
+//!
+//! A driver acts on an engine and returns what happened. It writes no documents, does not know the
+//! replica, makes no decisions and does not retry. The home's reconciler calls it with a deadline,
+//! and may drop any call before it completes. The next `start` of the same generation completes
+//! what a dropped call or a killed server left behind, and `stop` removes it.
+//!
+//! Everything that a driver creates carries [`Labels`]. Servers of a cluster may share an engine.
+//! So a driver lists only what carries its own [`Owner`], and it stops an instance only if all
+//! labels match those that the caller names.
+
+mod checks;
+pub mod error;
+mod images;
+pub mod instance;
+pub mod run;
+mod services;
+mod shared;
+pub mod volumes;
+
+use std::{sync::Arc, time::Duration};
+
+use futures_util::future::BoxFuture;
+use knot_core::model::{EngineNode, LocalIsolation};
+use uuid::Uuid;
+
+pub use self::{
+    error::{Error, LeftoversError, StartError, StopError, VolumeError},
+    images::{BuildSpec, ImageDetails, Images, OwnImage},
+    instance::{Ended, Instance, InstanceId, Labels, Owner, State, Stopped},
+    run::{
+        BindMount, HomeDirectory, INSTANCE_VARIABLE, InstanceSpec, InvalidSpec, MilliCpus, Mount,
+        RegistryAuth, VolumeSpec,
+    },
+    services::{Check, FailedService, Readiness, Service, ServiceSpec, Services},
+    shared::{DesiredChanges, Inventory, Job},
+    volumes::FoundVolume,
+};
+pub use knot_templates::{ParsePlatformError, Platform};
+
+/// Maximum number of bytes that [`Driver::logs`] returns.
+pub const MAX_LOG: usize = 1 << 20;
+
+/// Starts and stops the instances of one server on an engine.
+pub trait Driver: Send + Sync {
+    /// Returns the platform that this driver serves.
+    fn platform(&self) -> Platform;
+
+    /// Returns how far this server isolates the spaces of platform `local`.
+    fn isolation(&self) -> LocalIsolation {
+        LocalIsolation::default()
+    }
+
+    /// Returns the operations on images, if the engine can build and save them.
+    fn images(&self) -> Option<&dyn Images> {
+        None
+    }
+
+    /// Returns the operations on services, if the engine can run them.
+    fn services(&self) -> Option<&dyn Services> {
+        None
+    }
+
+    /// Returns the engine's name and version, within half a minute.
+    ///
+    /// # Errors
+    /// [`Error::Unreachable`] if the engine does not respond.
+    fn probe(&self) -> BoxFuture<'_, Result<Engine, Error>>;
+
+    /// Starts one generation of a space: provides the image and the volumes, creates the container,
+    /// and starts the agent in it.
+    ///
+    /// Idempotent: an existing instance of the same generation and config hash is used, and
+    /// completed if necessary. An image may take any time to download as long as it makes progress.
+    /// So the caller must set a deadline, and drop the call when it expires.
+    ///
+    /// # Errors
+    /// There is one variant for each cause that needs a different remedy. If the engine refuses to
+    /// start a container that this call has created, the container is removed.
+    fn start<'a>(
+        &'a self,
+        spec: &'a InstanceSpec,
+        progress: &'a Progress,
+    ) -> BoxFuture<'a, Result<Instance, StartError>>;
+
+    /// Waits until a dropped [`Driver::start`] of the space does nothing more on this machine. From
+    /// then on, [`Driver::list`] shows what it left behind.
+    fn wait_for_dropped_start(&self, _space: Uuid) -> BoxFuture<'_, ()> {
+        Box::pin(std::future::ready(()))
+    }
+
+    /// Stops and removes an instance: sends SIGTERM to its agent, and SIGKILL to everything in it
+    /// after `grace`.
+    ///
+    /// Idempotent: returns [`Stopped::Gone`] if the instance does not exist. Volumes are kept.
+    ///
+    /// # Errors
+    /// [`StopError::Foreign`] if the instance with that id does not have exactly `instance.labels`.
+    fn stop<'a>(
+        &'a self,
+        instance: &'a Instance,
+        grace: Duration,
+    ) -> BoxFuture<'a, Result<Stopped, StopError>>;
+
+    /// Like [`Driver::stop`], and returns the instance's last output as [`Driver::logs`] does; nothing
+    /// if that cannot be read. A driver whose instances write output while they stop must include it.
+    ///
+    /// # Errors
+    /// As [`Driver::stop`].
+    fn stop_and_read<'a>(
+        &'a self,
+        instance: &'a Instance,
+        grace: Duration,
+        bytes: usize,
+    ) -> BoxFuture<'a, Result<Vec<u8>, StopError>> {
+        Box::pin(async move {
+            let output = self.logs(instance, bytes).await.unwrap_or_default();
+            self.stop(instance, grace).await.map(|_| output)
+        })
+    }
+
+    /// Returns every instance on the engine that carries this cluster's and this home's labels.
+    ///
+    /// # Errors
+    /// The engine does not respond. An instance that cannot be read is skipped, and reported in the
+    /// server's log.
+    fn list(&self) -> BoxFuture<'_, Result<Vec<Instance>, Error>>;
+
+    /// Returns the result of [`Driver::list`] and, on a shared engine, the jobs of all spaces of
+    /// the cluster.
+    ///
+    /// # Errors
+    /// As [`Driver::list`].
+    fn inventory(&self) -> BoxFuture<'_, Result<Inventory, Error>> {
+        Box::pin(async {
+            let instances = self.list().await?;
+            Ok(Inventory { instances, jobs: Vec::new() })
+        })
+    }
+
+    /// Creates a volume if it does not exist, unless [`Driver::defers_volume`] says otherwise.
+    ///
+    /// On a shared engine, another home of the same cluster may have created the volume. It is used
+    /// as it is, because the data belongs to the space and follows it.
+    ///
+    /// # Errors
+    /// [`VolumeError::Foreign`] if the name is taken by something outside this cluster.
+    fn ensure_volume<'a>(
+        &'a self,
+        volume: &'a VolumeSpec,
+    ) -> BoxFuture<'a, Result<(), VolumeError>>;
+
+    /// Returns whether the place of a volume depends on the instance that uses it. Only
+    /// [`Driver::provide_volumes`] and [`Driver::start`] create such a volume.
+    fn defers_volume(&self, _volume: &VolumeSpec) -> bool {
+        false
+    }
+
+    /// Creates the volumes of an instance that do not exist, at a place where the instance can run.
+    ///
+    /// # Errors
+    /// As [`Driver::start`].
+    fn provide_volumes<'a>(
+        &'a self,
+        spec: &'a InstanceSpec,
+    ) -> BoxFuture<'a, Result<(), StartError>> {
+        Box::pin(async {
+            for mount in &spec.mounts {
+                self.ensure_volume(&mount.volume).await?;
+            }
+            Ok(())
+        })
+    }
+
+    /// Removes a volume with its data. Does nothing if the volume does not exist.
+    ///
+    /// A volume that another server of this cluster created is removed too: a space takes its
+    /// volumes along when it moves, and its new home removes them.
+    ///
+    /// # Errors
+    /// [`VolumeError::InUse`] while an instance has the volume, even if it does not run;
+    /// [`VolumeError::Foreign`] if another cluster created the volume.
+    fn remove_volume(&self, volume: Uuid) -> BoxFuture<'_, Result<(), VolumeError>>;
+
+    /// Removes everything else that the platform keeps for a deleted space, such as its home
+    /// directory. Volumes are kept. Idempotent.
+    ///
+    /// # Errors
+    /// [`LeftoversError::InUse`] while an instance of the space exists.
+    fn remove_leftovers(&self, space: Uuid) -> BoxFuture<'_, Result<(), LeftoversError>>;
+
+    /// Removes what the driver keeps on the engine only to make the next start faster. The next call
+    /// repeats what fails.
+    fn remove_unused(&self, _which: Kept) -> BoxFuture<'_, ()> {
+        Box::pin(std::future::ready(()))
+    }
+
+    /// Returns every volume on the engine that carries this cluster's labels, whichever server
+    /// created it; `None` if the engine cannot list volumes.
+    ///
+    /// # Errors
+    /// The engine does not respond.
+    fn list_volumes(&self) -> BoxFuture<'_, Result<Option<Vec<FoundVolume>>, Error>> {
+        Box::pin(async { Ok(None) })
+    }
+
+    /// Resizes a volume to the size in `volume`.
+    ///
+    /// # Errors
+    /// [`VolumeError::CannotResize`] if the engine cannot limit the size of volumes, or cannot
+    /// change it after their creation.
+    fn resize_volume<'a>(
+        &'a self,
+        volume: &'a VolumeSpec,
+    ) -> BoxFuture<'a, Result<(), VolumeError>> {
+        let error = VolumeError::CannotResize { volume: volume.id, platform: self.platform() };
+        Box::pin(async { Err(error) })
+    }
+
+    /// Archives what the platform keeps of a space, such as its home directory, under a name that
+    /// no start finds. Volumes are not affected.
+    ///
+    /// `term` is the term of the space's last generation here.
+    ///
+    /// # Errors
+    /// [`LeftoversError::InUse`] while an instance of the space exists.
+    fn archive(&self, _space: Uuid, _term: u64) -> BoxFuture<'_, Result<(), LeftoversError>> {
+        Box::pin(async { Ok(()) })
+    }
+
+    /// Returns the home directories of a space that exist.
+    ///
+    /// # Errors
+    /// The directories cannot be listed.
+    fn homes(&self, _space: Uuid) -> BoxFuture<'_, Result<Vec<HomeDirectory>, Error>> {
+        Box::pin(async { Ok(Vec::new()) })
+    }
+
+    /// Turns a volume into the home directory of a space, and archives the previous one under `term`.
+    /// No instance may use either of them. Does nothing if the volume does not exist.
+    ///
+    /// # Errors
+    /// A directory cannot be renamed.
+    fn install_home(
+        &self,
+        _space: Uuid,
+        _volume: Uuid,
+        _term: u64,
+    ) -> BoxFuture<'_, Result<(), Error>> {
+        Box::pin(async { Ok(()) })
+    }
+
+    /// Returns the engine's identity. Servers whose engines return the same identity and host
+    /// name share the engine and everything on it.
+    ///
+    /// Returns `None` if only this server uses the engine, or if it has no identity.
+    ///
+    /// # Errors
+    /// The engine does not respond.
+    fn identity(&self) -> BoxFuture<'_, Result<Option<String>, Error>> {
+        Box::pin(async { Ok(None) })
+    }
+
+    /// Returns the host name of the engine's machine, if cloning that machine copies the identity.
+    ///
+    /// # Errors
+    /// The engine does not respond.
+    fn host_name(&self) -> BoxFuture<'_, Result<Option<String>, Error>> {
+        Box::pin(async { Ok(None) })
+    }
+
+    /// Returns the last output of an instance: at most `bytes`, and at most [`MAX_LOG`]. Returns
+    /// nothing if the instance does not exist.
+    ///
+    /// # Errors
+    /// The engine does not respond.
+    fn logs<'a>(
+        &'a self,
+        instance: &'a Instance,
+        bytes: usize,
+    ) -> BoxFuture<'a, Result<Vec<u8>, Error>>;
+
+    /// Writes the file from which the agent of a running instance reads the
+    /// [new addresses](knot_core::agent::NewAddresses) of servers. Does nothing if the platform
+    /// cannot do that.
+    ///
+    /// # Errors
+    /// The engine does not respond, or the file cannot be written.
+    fn write_addresses<'a>(
+        &'a self,
+        _instance: &'a Instance,
+        _json: &'a [u8],
+    ) -> BoxFuture<'a, Result<(), Error>> {
+        Box::pin(async { Ok(()) })
+    }
+
+    /// Returns the shell command with which a user starts the agent of a space. It contains the
+    /// agent's key, so it is secret.
+    ///
+    /// Returns `None` if the engine starts the agent itself, or if there is nothing to start.
+    ///
+    /// # Errors
+    /// The state of the space cannot be read.
+    fn agent_command(&self, _space: Uuid) -> BoxFuture<'_, Result<Option<String>, Error>> {
+        Box::pin(async { Ok(None) })
+    }
+
+    /// Returns the shell commands that go before [`Driver::agent_command`]. They download the agent from the
+    /// server with this URL.
+    fn agent_download<'a>(&'a self, _server: &'a str) -> BoxFuture<'a, Option<String>> {
+        Box::pin(async { None })
+    }
+
+    /// Returns the engine's nodes that are silent or being drained, if it has several.
+    ///
+    /// # Errors
+    /// The engine does not respond, or does not show its nodes.
+    fn troubled_nodes(&self) -> BoxFuture<'_, Result<Vec<EngineNode>, Error>> {
+        Box::pin(async { Ok(Vec::new()) })
+    }
+
+    /// Tells the engine that a silent node is dead. From then on, the instances on it count as ended.
+    ///
+    /// # Errors
+    /// The engine refuses, or the node responds again.
+    fn give_up_node<'a>(&'a self, _id: &'a str) -> BoxFuture<'a, Result<(), Error>> {
+        Box::pin(async { Ok(()) })
+    }
+
+    /// Asks the engine whether it can parse a job. Engines without jobs accept everything.
+    ///
+    /// # Errors
+    /// [`StartError::Job`] with the engine's message.
+    fn check_job<'a>(&'a self, _job: &'a str) -> BoxFuture<'a, Result<(), StartError>> {
+        Box::pin(async { Ok(()) })
+    }
+}
+
+/// A part of what a driver keeps for later starts.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Kept {
+    /// Everything that no instance has used for some time.
+    Expired,
+    /// Everything that no instance uses now.
+    All,
+}
+
+/// An engine that responded.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Engine {
+    /// The engine's name, for users.
+    pub name: String,
+    /// The engine's version, for users.
+    pub version: String,
+}
+
+/// Receives the steps of a start, one line for each. Calls must return at once.
+#[derive(Clone)]
+pub struct Progress(Arc<dyn Fn(&str) + Send + Sync>);
+
+impl Progress {
+    /// Calls `receive` with each line, without a line end. Calls can come from any thread.
+    pub fn new(receive: impl Fn(&str) + Send + Sync + 'static) -> Self {
+        Self(Arc::new(receive))
+    }
+
+    /// Ignores all lines.
+    #[must_use]
+    pub fn ignored() -> Self {
+        Self::new(|_| ())
+    }
+
+    #[doc(hidden)]
+    pub fn line(&self, text: impl AsRef<str>) {
+        (self.0)(text.as_ref());
+    }
+}

@@ -1,0 +1,41 @@
+//! The paths of a space whose files survive a stop.
+
+use knot_core::{
+    model::{Space, SpaceStatus},
+    replica::{Doc, Replica},
+};
+use knot_templates::render;
+
+use crate::{drivers::Platform, indexes::volumes_of, resolved_template::public_values};
+
+/// Returns the sorted paths whose files survive a stop, by the current template and attached volumes.
+/// `~` is the home directory. Returns `None` if knot does not manage the space's files.
+///
+/// A path keeps its expressions if they need a variable or a secret.
+pub fn persistent_paths(replica: &Replica, space: &Doc<Space>) -> Option<Vec<String>> {
+    let template = replica.get(space.template)?;
+    match template.platform.parse().ok()? {
+        Platform::Manual => return None,
+        // Its volumes are in the home directory.
+        Platform::Local => return Some(vec!["~".to_owned()]),
+        Platform::Docker | Platform::Podman | Platform::Nomad => {}
+    }
+    let names = public_values(replica, space, &template);
+    let writable = template.mounts.iter().filter(|(_, source)| !source.ends_with(":ro"));
+    let declared = template.volumes.values().chain(writable.map(|(path, _)| path));
+    let filled =
+        |path: &String| render::text("volumes", path, &names).unwrap_or_else(|_| path.clone());
+    let mut paths: Vec<_> = declared.map(filled).collect();
+    for volume in volumes_of(replica, space.id()) {
+        if !volume.is_declared(volume.id()) {
+            paths.push(volume.path.clone());
+        }
+    }
+    let status: Option<SpaceStatus> = replica.record(space.id(), space.placement.server);
+    let workspace = status.and_then(|status| status.workspace).unwrap_or_default();
+    let is_own = |(name, _): &(&String, &String)| !workspace.service_volumes.contains(name);
+    paths.extend(workspace.volumes.iter().filter(is_own).map(|(_, path)| path.clone()));
+    paths.sort();
+    paths.dedup();
+    Some(paths)
+}

@@ -1,0 +1,13 @@
+//! The language of templates: their files, the expressions in them, and the rules that they must meet.
+//!
+//! Nothing here asks an engine, a clock or another document, so every server gets the same result.
+
+#![forbid(unsafe_code)]
+
+mod platform;
+pub mod render;
+pub mod rules;
+pub mod template_file;
+pub mod validity;
+
+pub use platform::{ParsePlatformError, Platform};

@@ -1,0 +1,360 @@
+//! Connects SSH sessions to their space: starts the space if allowed, and waits for it.
+
+use std::{sync::Arc, time::Duration};
+
+use knot_core::{
+    agent::{Open, Refusal},
+    generation::Generation,
+    id::{DocId, Id},
+    model::{DesiredState, ObservedState, Space, SpaceStatus},
+    net::{AgentRoute, liveness::MAX_PAUSE},
+    replica::Watch,
+};
+use knot_server_rules::spaces::start;
+use knot_server_state::{
+    access::{self, Caller, Feature},
+    app::{
+        AgentReader, AgentWriter, App, ReachError,
+        agent_stream::{self, Session},
+    },
+};
+use parking_lot::Mutex;
+use tokio::time::{Instant, sleep, timeout};
+use uuid::Uuid;
+
+use super::readiness::{Entry, Readiness, readiness};
+
+/// How long a space may take to start. Its home has a shorter deadline of its own.
+const START_TIMEOUT: Duration = Duration::from_secs(15 * 60);
+/// How long to wait for a startup script before entering the space anyway.
+const SCRIPT_PATIENCE: Duration = Duration::from_secs(5);
+/// How long an agent may take to reconnect.
+const RELINK_TIMEOUT: Duration = MAX_PAUSE;
+/// How often to check the state again if this server learns of no change.
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
+
+/// Receives messages about the progress of a start.
+pub(super) type ProgressFn<'a> = &'a (dyn Fn(String) + Send + Sync);
+
+/// Connects one caller to one space.
+#[derive(Clone)]
+pub(super) struct SpaceConnector {
+    app: App,
+    caller: Caller,
+    space: Id<Space>,
+    name: String,
+    history: Arc<Mutex<History>>,
+}
+
+/// The starts and entries of one connection's channels.
+#[derive(Default)]
+struct History {
+    /// Whether one has requested the start that they wait for.
+    awaits_own_start: bool,
+    /// Whether one has ever requested a start. A start that has failed is not requested again.
+    has_started: bool,
+    /// The generation that one has entered.
+    entered: Option<Generation>,
+}
+
+impl SpaceConnector {
+    pub(super) fn new(app: App, caller: Caller, space: Id<Space>, name: String) -> Self {
+        Self { app, caller, space, name, history: Arc::default() }
+    }
+
+    pub(super) fn space(&self) -> Id<Space> {
+        self.space
+    }
+
+    pub(super) fn user(&self) -> Uuid {
+        self.caller.user.uuid()
+    }
+
+    /// Opens a stream to the agent and sends `open` as its first frame. Starts the space if
+    /// necessary. `progress` receives each step of the start.
+    pub(super) async fn stream(
+        &self,
+        open: &Open,
+        progress: ProgressFn<'_>,
+    ) -> Result<(AgentReader, AgentWriter), String> {
+        let started = Instant::now();
+        loop {
+            self.ensure_running(Entry::Program, progress).await?;
+            match agent_stream::open(&*self.app.reach, self.space, open).await {
+                Ok(session) => return Ok((session.reader, session.writer)),
+                Err(ReachError::NotRunning | ReachError::NoAgent { .. })
+                    if started.elapsed() < RELINK_TIMEOUT =>
+                {
+                    sleep(POLL_INTERVAL).await;
+                }
+                Err(error) => return Err(error.to_string()),
+            }
+        }
+    }
+
+    /// As [`SpaceConnector::stream`], but also waits until the agent is ready.
+    pub(super) async fn ready(
+        &self,
+        open: &Open,
+        progress: ProgressFn<'_>,
+    ) -> Result<Session, agent_stream::Error> {
+        let refused = |why| agent_stream::Error::Refused { refusal: Refusal::Failed, why };
+        let started = Instant::now();
+        loop {
+            self.ensure_running(Entry::Program, progress).await.map_err(refused)?;
+            match agent_stream::open_ready(&*self.app.reach, self.space, open).await {
+                Err(agent_stream::Error::Reach(
+                    ReachError::NotRunning | ReachError::NoAgent { .. },
+                )) if started.elapsed() < RELINK_TIMEOUT => {
+                    sleep(POLL_INTERVAL).await;
+                }
+                other => return other,
+            }
+        }
+    }
+
+    /// As [`SpaceConnector::ready`], for a space that was running a moment ago. Does not start the
+    /// space, because a user may have stopped it since.
+    pub(super) async fn reopen(&self, open: &Open) -> Result<Session, agent_stream::Error> {
+        let started = Instant::now();
+        loop {
+            sleep(POLL_INTERVAL).await;
+            match agent_stream::open_ready(&*self.app.reach, self.space, open).await {
+                Err(agent_stream::Error::Reach(ReachError::NotRunning)) => {
+                    return Err(ReachError::NotRunning.into());
+                }
+                // For some seconds, the agent may hold on to what it opened over the broken route.
+                Err(_) if started.elapsed() < RELINK_TIMEOUT => {}
+                other => return other,
+            }
+        }
+    }
+
+    /// As [`SpaceConnector::ready`], without progress messages and with a time limit.
+    pub(super) async fn ready_within(
+        &self,
+        open: &Open,
+        limit: Duration,
+    ) -> Result<Session, agent_stream::Error> {
+        let timed_out = || {
+            agent_stream::Error::Reach(ReachError::Failed(
+                "the space did not respond in time".into(),
+            ))
+        };
+        timeout(limit, self.ready(open, &|_| {})).await.map_err(|_| timed_out())?
+    }
+
+    /// Returns a watch of the space's document, records and agents.
+    fn watch(&self) -> Watch {
+        let space = DocId::from(self.space);
+        self.app.replica.watch_where(move |changed| changed.subject() == space)
+    }
+
+    /// Waits until the space is running, and then until this generation has ended. Returns what
+    /// happened to it. Calls `on_ending` once, as soon as it is about to end.
+    pub(super) async fn run_ended(&self, on_ending: impl Fn(String)) -> String {
+        let mut changes = self.watch();
+        let (mut current, mut notified) = (None, false);
+        loop {
+            let space = self.app.replica.get(self.space);
+            let status = space
+                .as_ref()
+                .and_then(|space| self.app.replica.record(self.space, space.placement.server));
+            let status: SpaceStatus = status.unwrap_or_default();
+            current = current.or(self.history.lock().entered);
+            match run_status(space.as_deref(), &status, current) {
+                RunStatus::NotStarted => {}
+                RunStatus::Running(generation) => current = Some(generation),
+                RunStatus::Ending(message) => {
+                    if !std::mem::replace(&mut notified, true) {
+                        on_ending(format!("{} {message}", self.name));
+                    }
+                }
+                RunStatus::Ended(message) => return format!("{} {message}", self.name),
+            }
+            let _ = changes.next().await;
+            while changes.try_next().is_some() {}
+        }
+    }
+
+    /// Waits until the space can be entered. Starts it if it has failed, or if it is stopped and its
+    /// template allows that. Fails if the template disables SSH.
+    ///
+    /// A program that starts the space waits for the startup script, and fails with it. All others
+    /// enter after [`SCRIPT_PATIENCE`], and also if the script has failed.
+    pub(super) async fn ensure_running(
+        &self,
+        entry: Entry,
+        progress: ProgressFn<'_>,
+    ) -> Result<(), String> {
+        let mut changes = self.watch();
+        let (name, started) = (&self.name, Instant::now());
+        let mut before_request: Option<SpaceStatus> = None;
+        let (mut reported, mut script_seen, mut has_waited) = ("", None, false);
+        loop {
+            let Some(space) = self.app.replica.get(self.space) else {
+                return Err(format!("{name} was deleted"));
+            };
+            let allowed = access::check_feature(&self.app.replica, &space, Feature::Ssh).await;
+            allowed.map_err(|off| off.to_string())?;
+            let status: SpaceStatus =
+                self.app.replica.record(self.space, space.placement.server).unwrap_or_default();
+            let (needs_script, has_started, entered) = {
+                let History { awaits_own_start, has_started, entered } = *self.history.lock();
+                (awaits_own_start && entry == Entry::Program, has_started, entered)
+            };
+            let has_agent = self.app.reach.route(self.space) != AgentRoute::None;
+            let step = match readiness(&space, &status, before_request.as_ref(), has_agent) {
+                Readiness::ScriptFailed(why) if needs_script => {
+                    self.history.lock().awaits_own_start = false;
+                    return Err(format!(
+                        "{name} failed: {why}; it still runs: connect again to enter it"
+                    ));
+                }
+                Readiness::Running | Readiness::ScriptFailed(_) => None,
+                Readiness::ScriptRuns if entered == Some(status.generation) => None,
+                Readiness::ScriptRuns => {
+                    let waited = script_seen.get_or_insert_with(Instant::now).elapsed();
+                    match (waited < SCRIPT_PATIENCE, needs_script) {
+                        (true, _) => Some("is starting"),
+                        (false, true) => {
+                            Some("runs its startup script: another connection can enter it now")
+                        }
+                        (false, false) => None,
+                    }
+                }
+                Readiness::Starting(step) => Some(step),
+                Readiness::Failed(why) => {
+                    let failed = format!("{name} failed: {why}");
+                    let should_run = space.desired == DesiredState::Running;
+                    if has_waited || has_started || entered.is_some() || !should_run {
+                        return Err(failed);
+                    }
+                    self.request_start().await.map_err(|_| failed.clone())?;
+                    progress(format!("{failed}; starting it again"));
+                    before_request = Some(status);
+                    continue;
+                }
+                Readiness::Stopped => {
+                    if !access::starts_on_connect(&self.app.replica, &space).await {
+                        return Err(format!(
+                            "{name} is not running: start it with `knot space start {name}` or on its page"
+                        ));
+                    }
+                    progress(format!("{name} is stopped: starting it"));
+                    self.request_start().await?;
+                    before_request = Some(status);
+                    continue;
+                }
+            };
+            let Some(step) = step else {
+                let mut history = self.history.lock();
+                (history.entered, history.awaits_own_start) = (Some(status.generation), false);
+                return Ok(());
+            };
+            if step != reported && !step.is_empty() {
+                progress(format!("{name} {step}"));
+                reported = step;
+            }
+            let script_limit = Duration::from_secs(status.startup_timeout.unwrap_or_default());
+            if started.elapsed() > START_TIMEOUT.saturating_add(script_limit) {
+                return Err(format!("{name} is still not running: its page shows the cause"));
+            }
+            has_waited = true;
+            let _ = timeout(POLL_INTERVAL, changes.next()).await;
+            while changes.try_next().is_some() {}
+        }
+    }
+
+    async fn request_start(&self) -> Result<(), String> {
+        let requested = start::request(&self.app, &self.caller, self.space).await;
+        requested.map_err(|problem| problem.detail)?;
+        let mut history = self.history.lock();
+        (history.awaits_own_start, history.has_started) = (true, true);
+        Ok(())
+    }
+}
+
+/// Returns the message for a space that does not exist, or that the caller may not know of.
+pub(super) fn space_not_found(login: &str) -> String {
+    let name = login.split_once('+').map_or(login, |(_, name)| name);
+    let name: String = name.chars().filter(|c| !c.is_control()).take(80).collect();
+    format!(
+        "there is no space `{name}` that you can use: connect with `ssh SPACE@…`; `knot space ls` \
+         lists your spaces"
+    )
+}
+
+/// State of one generation of a space.
+#[derive(Debug, PartialEq, Eq)]
+enum RunStatus {
+    /// The generation has not started.
+    NotStarted,
+    Running(Generation),
+    /// The generation is about to end, or may be.
+    Ending(String),
+    /// The generation has ended.
+    Ended(String),
+}
+
+/// Returns the state of the generation `known`, or of the next one if none is known yet.
+fn run_status(space: Option<&Space>, status: &SpaceStatus, known: Option<Generation>) -> RunStatus {
+    let ended = |message: &str| RunStatus::Ended(message.to_owned());
+    let ending = |message: &str| RunStatus::Ending(message.to_owned());
+    let should_run = space.is_some_and(|space| space.desired == DesiredState::Running);
+    let Some(known) = known else {
+        let runs = should_run && status.is_usable();
+        return if runs { RunStatus::Running(status.generation) } else { RunStatus::NotStarted };
+    };
+    if space.is_none() {
+        return ended("was deleted");
+    }
+    if status.generation > known {
+        return ended("was restarted: connect again");
+    }
+    match (status.state, should_run) {
+        (ObservedState::Stopped, _) => ended("was stopped"),
+        (ObservedState::Deleting | ObservedState::Gone, _) => ended("was deleted"),
+        // Perhaps only the attempt to stop the space has failed.
+        (ObservedState::Failed, _) if !status.is_usable() => {
+            ending(&format!("failed: {}", status.cause.as_deref().unwrap_or("see its page")))
+        }
+        (_, false) => ending("is being stopped"),
+        (ObservedState::Stopping, true) => ending("is being restarted"),
+        (_, true) => RunStatus::Running(known),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_generation_ends_only_after_it_has_started() {
+        let mut space = Space { desired: DesiredState::Running, ..Space::default() };
+        let generation = Generation { term: 1, n: 3 };
+        let mut status =
+            SpaceStatus { state: ObservedState::Starting, generation, ..SpaceStatus::default() };
+        assert_eq!(run_status(Some(&space), &status, None), RunStatus::NotStarted);
+        status.state = ObservedState::Running;
+        assert_eq!(run_status(Some(&space), &status, None), RunStatus::Running(generation));
+        let known = Some(generation);
+        assert_eq!(run_status(Some(&space), &status, known), RunStatus::Running(generation));
+        status.state = ObservedState::Stopping;
+        let ending = |message: &str| RunStatus::Ending(message.to_owned());
+        assert_eq!(run_status(Some(&space), &status, known), ending("is being restarted"));
+        space.desired = DesiredState::Stopped;
+        assert_eq!(run_status(Some(&space), &status, known), ending("is being stopped"));
+        status.state = ObservedState::Stopped;
+        let ended = |message: &str| RunStatus::Ended(message.to_owned());
+        assert_eq!(run_status(Some(&space), &status, known), ended("was stopped"));
+        assert_eq!(run_status(Some(&space), &status, None), RunStatus::NotStarted);
+        assert_eq!(run_status(None, &status, known), ended("was deleted"));
+        space.desired = DesiredState::Running;
+        (status.state, status.generation.n) = (ObservedState::Running, 4);
+        assert_eq!(run_status(Some(&space), &status, known), ended("was restarted: connect again"));
+        (status.state, status.generation.n) = (ObservedState::Failed, 3);
+        status.cause = Some("it ended".to_owned());
+        assert_eq!(run_status(Some(&space), &status, known), ending("failed: it ended"));
+    }
+}

@@ -1,0 +1,16 @@
+//! Who may do what: the caller of a request, its permissions, and what it may find by name or id.
+
+pub mod admission;
+pub mod answer;
+mod caller;
+mod features;
+mod isolation;
+pub mod lookup;
+pub mod permissions;
+mod revocation;
+
+pub use caller::{Caller, Rights, groups_of, rights, settled};
+pub use features::{Feature, TurnedOff, check_feature, starts_on_connect, template};
+pub use isolation::{check_author, check_isolation, isolation, may_enter};
+pub use lookup::Lookup;
+pub use permissions::may_see;

@@ -1,0 +1,290 @@
+//! The caller: the user that a request or connection acts for.
+
+use std::{collections::BTreeSet, sync::Arc, time::Duration};
+
+use axum::http::{HeaderMap, header};
+use knot_core::{
+    clock::Timestamp,
+    id::{Author, Id},
+    model::{DataKey, Group, SessionKey, Token, User},
+    replica::{Absence, Doc, Replica},
+    schema::Entity as _,
+};
+use knot_server_monitoring::activity::notes::note_user;
+use tokio::time::timeout;
+
+use crate::{
+    app::App,
+    auth::{
+        self, Claims, Credential, Rejection, cookies,
+        roles::{Permission, Permissions, of_role, requires_second_factor},
+    },
+    lag,
+    problem::{Code, Problem},
+};
+
+/// The user that a request or connection acts for.
+#[derive(Clone, Debug)]
+pub struct Caller {
+    /// The user's id.
+    pub user: Id<User>,
+    /// The user's name.
+    pub name: String,
+    /// What the user's roles and the credential allow.
+    pub permissions: Permissions,
+    /// What the user's roles would grant in addition if the credential had a second factor.
+    pub withheld: Permissions,
+    /// What the user's roles grant in addition, if the credential's scopes are not known yet.
+    pub(crate) unconfirmed: Permissions,
+    /// The user's groups.
+    pub groups: Arc<BTreeSet<Id<Group>>>,
+    /// What identified the user.
+    pub credential: Credential,
+    /// What the credential says about itself, if it is an API token.
+    pub claims: Option<Claims>,
+}
+
+/// How long a request waits for data that its credential is based on.
+const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(2);
+/// The same if that data may be on a server that is unreachable.
+const CUT_OFF_TIMEOUT: Duration = Duration::from_millis(300);
+
+impl Caller {
+    /// Returns the caller that a request's API token or session cookie belongs to. If this server
+    /// lacks data about it, waits for a moment.
+    ///
+    /// # Errors
+    /// There is no valid credential, or this server still cannot tell.
+    pub async fn identify(app: &App, headers: &HeaderMap) -> Result<Self, Problem> {
+        let authorization = headers.get(header::AUTHORIZATION);
+        let cookie = cookies::cookie(headers, cookies::session_cookie_name(app.https));
+        if authorization.is_none() && cookie.is_none() {
+            return Err(Problem::new(
+                Code::Unauthenticated,
+                "not signed in: use the page /sign-in, `knot login` or POST /api/v1/sign-in",
+            ));
+        }
+        let attempt = || match (authorization, cookie) {
+            (Some(value), _) => {
+                let token = value.to_str().ok().and_then(auth::bearer);
+                Self::by_token(app, token.ok_or(Rejection::Invalid)?)
+            }
+            (None, cookie) => {
+                Self::with(app, auth::read_session(&app.keys, cookie.unwrap_or_default())?)
+            }
+        };
+        if let Err(restored) = app.restored.check(None) {
+            return attempt().map_err(|_| restored);
+        }
+        settled(app, attempt).await.map_err(|rejection| match rejection {
+            Rejection::Behind => unchecked(app),
+            Rejection::Invalid | Rejection::UnknownKey => {
+                let kind = if authorization.is_some() { "API token" } else { "session" };
+                Problem::new(
+                    Code::Unauthenticated,
+                    format!(
+                        "this {kind} has expired, was revoked, or belongs to another cluster: sign in \
+                         again"
+                    ),
+                )
+            }
+        })
+    }
+
+    /// Returns the caller that an API token belongs to.
+    ///
+    /// # Errors
+    /// The token is not valid, or this server cannot tell.
+    pub fn by_token(app: &App, token: &str) -> Result<Self, Rejection> {
+        let (credential, claims) = auth::read_claims(&app.keys, &app.replica, token)?;
+        // Nobody can list or revoke a token whose document is on no server. So it counts like one
+        // of another cluster.
+        if auth::is_overdue(&app.replica, credential, Timestamp::now()) && !app.is_cut_off() {
+            return Err(Rejection::UnknownKey);
+        }
+        Self::with_claims(app, credential, claims)
+    }
+
+    /// Returns the caller that a credential other than an API token belongs to.
+    ///
+    /// # Errors
+    /// The credential is not valid, or this server cannot tell.
+    pub fn with(app: &App, credential: Credential) -> Result<Self, Rejection> {
+        Self::with_claims(app, credential, None)
+    }
+
+    /// Like [`Caller::with`], for any credential with its claims.
+    pub(crate) fn with_claims(
+        app: &App,
+        credential: Credential,
+        claims: Option<Claims>,
+    ) -> Result<Self, Rejection> {
+        let user = credential.check_with(claims, &app.replica, Timestamp::now())?;
+        app.restored.check(Some(user.id())).map_err(|_| Rejection::Behind)?;
+        note_user(user.id(), &user.name, credential.kind());
+        let rights = Rights::of(&app.replica, &user);
+        let permissions = rights.permissions(credential.has_second_factor(&user));
+        let scopes = credential.scopes(claims, &app.replica, &user);
+        let allowed = scopes.as_ref().map_or_else(Permissions::all, Permissions::of_scopes);
+        let unconfirmed = match (credential, claims) {
+            (Credential::Token { token, .. }, None) if app.replica.get(token).is_none() => {
+                permissions.without(allowed)
+            }
+            _ => Permissions::default(),
+        };
+        // Such permissions decide what lists show, so any response could be wrong.
+        if unconfirmed.is_administrative() {
+            return Err(Rejection::Behind);
+        }
+        Ok(Self {
+            user: user.id(),
+            name: user.name.clone(),
+            permissions: permissions.limited_to(allowed),
+            withheld: rights.with_second_factor.without(permissions),
+            groups: Arc::new(rights.groups),
+            credential,
+            claims,
+            unconfirmed,
+        })
+    }
+
+    /// Returns the user that a browser is signed in as.
+    pub fn by_session(app: &App, headers: &HeaderMap) -> Option<Self> {
+        let text = cookies::cookie(headers, cookies::session_cookie_name(app.https))?;
+        Self::with(app, auth::read_session(&app.keys, text).ok()?).ok()
+    }
+
+    /// Returns whether the caller has a permission.
+    pub fn may(&self, permission: Permission) -> bool {
+        self.permissions.contains(permission)
+    }
+
+    /// Returns whether the request comes from a browser, with a session cookie.
+    pub fn is_browser(&self) -> bool {
+        matches!(self.credential, Credential::Session { .. })
+    }
+
+    /// Returns the author that the history shows for changes made by this request.
+    pub fn author(&self) -> Author {
+        Author::User(self.user.uuid())
+    }
+
+    /// Returns the caller with the current rights, or `None` if the credential is no longer valid.
+    /// Long-lived connections check it repeatedly.
+    pub fn now(&self, app: &App) -> Option<Self> {
+        Self::with_claims(app, self.credential, self.claims).ok()
+    }
+}
+
+/// Repeats an attempt that failed because this server lacks data, whenever data arrives, for a
+/// moment. Waits only briefly for data that may be on an unreachable server.
+///
+/// An unknown key may be on such a server too. It then gives [`Rejection::Behind`].
+pub async fn settled<T>(
+    app: &App,
+    attempt: impl Fn() -> Result<T, Rejection>,
+) -> Result<T, Rejection> {
+    let first = attempt();
+    if !matches!(first, Err(Rejection::Behind | Rejection::UnknownKey)) {
+        return first;
+    }
+    let is_cut_off = app.is_cut_off();
+    let bound = match is_cut_off {
+        _ if account_absence().is_some() => Duration::ZERO,
+        true if app.is_alone() => Duration::ZERO,
+        true => CUT_OFF_TIMEOUT,
+        false => CATCH_UP_TIMEOUT,
+    };
+    let mut changes =
+        app.replica.watch(&[User::KIND, Token::KIND, SessionKey::KIND, DataKey::KIND]);
+    let known = async {
+        loop {
+            match attempt() {
+                Err(Rejection::Behind | Rejection::UnknownKey) => drop(changes.next().await),
+                done => return done,
+            }
+        }
+    };
+    timeout(bound, known).await.unwrap_or(if is_cut_off { Err(Rejection::Behind) } else { first })
+}
+
+/// Returns why this server lacks changes of accounts that the client has seen, if it does.
+fn account_absence() -> Option<Absence> {
+    let lag = lag::current()?;
+    let accounts =
+        lag.missing.iter().filter(|one| [User::KIND, Token::KIND].contains(&one.doc.kind));
+    accounts.map(|one| one.absence).max()
+}
+
+/// Returns the problem for a credential that this server cannot check.
+fn unchecked(app: &App) -> Problem {
+    let why = if account_absence() == Some(Absence::Lost) {
+        "the latest change to your account was lost with its server; sign in again, and if you had \
+         changed your password, use the previous one"
+    } else if app.is_cut_off() {
+        "your account was changed on a server that cannot be reached; try again later, use another \
+         server, or sign in again: if you have changed your password, the previous one works here"
+    } else {
+        "the latest changes to your account have not arrived; try again in a moment, or sign in \
+         again if that does not help"
+    };
+    Problem::behind(format!("this server cannot check your sign-in: {why}"))
+}
+
+/// Returns what a user may do according to the roles of the user and of the user's groups, and
+/// these groups. Roles that require a second factor are included.
+pub fn rights(replica: &Replica, user: &Doc<User>) -> (Permissions, BTreeSet<Id<Group>>) {
+    let rights = Rights::of(replica, user);
+    (rights.with_second_factor, rights.groups)
+}
+
+/// Returns the groups that a user is a member of.
+pub fn groups_of(replica: &Replica, user: Id<User>) -> Vec<Doc<Group>> {
+    let by_member = replica.shared_index(|group: &Doc<Group>| group.members.clone());
+    by_member.key(user).take(usize::MAX).docs
+}
+
+/// The permissions from the roles of a user and of the user's groups.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Rights {
+    /// Permissions from the roles that require no second factor.
+    always: Permissions,
+    /// Permissions from all roles.
+    with_second_factor: Permissions,
+    groups: BTreeSet<Id<Group>>,
+}
+
+impl Rights {
+    /// Returns what a user's roles and groups grant.
+    pub fn of(replica: &Replica, user: &Doc<User>) -> Self {
+        let account = Permissions::from_iter([Permission::Account]);
+        let groups = BTreeSet::new();
+        let mut rights = Self { always: account, with_second_factor: account, groups };
+        rights.add(replica, &user.roles);
+        for group in groups_of(replica, user.id()) {
+            rights.groups.insert(group.id());
+            rights.add(replica, &group.roles);
+        }
+        rights
+    }
+
+    fn add(&mut self, replica: &Replica, roles: &BTreeSet<String>) {
+        for role in roles {
+            let granted = of_role(replica, role);
+            self.with_second_factor = self.with_second_factor.and(granted);
+            if !requires_second_factor(replica, role) {
+                self.always = self.always.and(granted);
+            }
+        }
+    }
+
+    /// Returns what the user may do with a credential that has a second factor, or has none.
+    pub fn permissions(&self, second_factor: bool) -> Permissions {
+        if second_factor { self.with_second_factor } else { self.always }
+    }
+
+    /// Returns whether a second factor gives the user more permissions.
+    pub fn need_second_factor(&self) -> bool {
+        self.always != self.with_second_factor
+    }
+}

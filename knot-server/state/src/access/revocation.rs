@@ -1,0 +1,70 @@
+//! Notices when a caller loses access, so that open connections can end.
+
+use std::time::Duration;
+
+use knot_core::{
+    id::{DocId, Id, Kind},
+    model::{Authority, Group, Role, Server, SessionKey, Space, Template, Token, User},
+    replica::Changed,
+    schema::Entity as _,
+};
+
+use super::{caller::Caller, isolation::may_enter, permissions};
+use crate::app::App;
+
+/// How often to recheck the credential of an open connection: some expire without any change of
+/// data.
+const RECHECK_INTERVAL: Duration = Duration::from_secs(15);
+/// The documents on which access to a space depends, besides that space.
+const KINDS: &[Kind] = &[
+    Authority::KIND,
+    Group::KIND,
+    Role::KIND,
+    Server::KIND,
+    SessionKey::KIND,
+    Template::KIND,
+    Token::KIND,
+    User::KIND,
+];
+
+impl Caller {
+    /// Waits until the credential is no longer valid, or the user may no longer enter a space.
+    pub async fn access_revoked(&self, app: &App, space: Id<Space>) {
+        let may = |now: &Self, space: &Space| may_enter(app, now, space);
+        self.until_revoked(app, Some(space), || self.still(app, space, may)).await;
+    }
+
+    /// Waits until the credential is no longer valid, or the user may no longer see a space.
+    pub async fn sight_revoked(&self, app: &App, space: Id<Space>) {
+        self.until_revoked(app, Some(space), || self.still(app, space, permissions::may_see)).await;
+    }
+
+    /// Waits until the credential is no longer valid.
+    pub async fn credential_revoked(&self, app: &App) {
+        self.until_revoked(app, None, || self.now(app).is_some()).await;
+    }
+
+    fn still(&self, app: &App, space: Id<Space>, may: impl Fn(&Self, &Space) -> bool) -> bool {
+        // A deleted space remains accessible until its home has removed it.
+        let space = app.replica.get(space).or_else(|| app.replica.deleted(space));
+        let now = self.now(app);
+        now.zip(space).is_some_and(|(now, space)| may(&now, &space))
+    }
+
+    async fn until_revoked(&self, app: &App, space: Option<Id<Space>>, holds: impl Fn() -> bool) {
+        // Records, such as the state of each space, change far more often and grant nothing.
+        let mut changes = app.replica.watch_where(move |changed| match changed {
+            Changed::Document(doc) => {
+                KINDS.contains(&doc.kind) || space.map(DocId::from) == Some(doc)
+            }
+            Changed::Record(_) => false,
+        });
+        let mut ticks = tokio::time::interval(RECHECK_INTERVAL);
+        while holds() {
+            tokio::select! {
+                _ = ticks.tick() => {}
+                _ = changes.next() => while changes.try_next().is_some() {},
+            }
+        }
+    }
+}

@@ -1,0 +1,176 @@
+//! Streams to the agents of spaces, directly or through another server.
+
+use std::time::Duration;
+
+use futures_util::future::BoxFuture;
+use knot_core::{
+    agent::{Answer, Open, Refusal, Target},
+    id::{Id, ServerId},
+    model::Space,
+    net::AgentRoute,
+    wire::{self, MAX_AGENT_FRAME},
+};
+use knot_reconciler::home_queries::HomeQuery;
+use tokio::{
+    io::{AsyncRead, AsyncWrite},
+    time::{Instant, sleep, timeout},
+};
+use tokio_util::sync::CancellationToken;
+
+/// How long it may take to open a stream to an agent, and then to receive the agent's first frame.
+const OPEN_TIMEOUT: Duration = Duration::from_secs(12);
+
+/// How long to keep reopening a stream that broke before the agent replied. The relay may have
+/// failed, and servers need a moment to notice that.
+const REOPEN_TIMEOUT: Duration = Duration::from_secs(5);
+/// Delay before each of these retries.
+const RETRY_DELAY: Duration = Duration::from_millis(100);
+
+/// What users read about a space whose agent has reached no server for some time.
+pub const AGENT_MISSING: &str = "the agent reaches no server: check that it runs, and that no \
+                                        firewall blocks UDP from the space to the servers";
+/// Why a stream whose route is lost was given up.
+pub const ROUTE_LOST: &str = "the route to the agent is silent";
+
+/// Receives the bytes that a space's agent sends on one stream.
+pub type AgentReader = Box<dyn AsyncRead + Send + Unpin>;
+/// Sends bytes to a space's agent on one stream.
+pub type AgentWriter = Box<dyn AsyncWrite + Send + Unpin>;
+
+/// Opens streams to the agents of spaces, directly or through another server.
+pub trait AgentConnector: Send + Sync {
+    /// Opens a stream to the agent of a space's running generation. The caller sends the first
+    /// frame, [`knot_core::agent::Open`], and drops both halves to end the session.
+    fn open(
+        &self,
+        space: Id<Space>,
+    ) -> BoxFuture<'_, Result<(AgentReader, AgentWriter), ReachError>>;
+
+    /// Like [`AgentConnector::open`]. The token is cancelled when the route of the stream is
+    /// [lost](knot_core::net::RoutedStream::lost).
+    fn open_routed(
+        &self,
+        space: Id<Space>,
+    ) -> BoxFuture<'_, Result<(AgentReader, AgentWriter, CancellationToken), ReachError>> {
+        Box::pin(async move {
+            let (reader, writer) = self.open(space).await?;
+            Ok((reader, writer, CancellationToken::new()))
+        })
+    }
+
+    /// Returns the route that a new stream to the agent of a space would take.
+    fn route(&self, space: Id<Space>) -> AgentRoute;
+
+    /// Sends a query to the home of a space. The reply begins with a
+    /// [`knot_reconciler::home_queries::HomeReply`]; drop the reader to cancel it.
+    fn ask(
+        &self,
+        home: ServerId,
+        query: HomeQuery,
+    ) -> BoxFuture<'_, Result<AgentReader, ReachError>>;
+}
+
+/// Why no stream to an agent could be opened.
+#[derive(Clone, Debug, thiserror::Error)]
+#[non_exhaustive]
+pub enum ReachError {
+    /// No generation of the space is running.
+    #[error("the space is not running: start it first")]
+    NotRunning,
+    /// The space is running, but its agent is connected to no server that this one can reach.
+    #[error(
+        "the space is running, but no server that this one can reach has a connection to its \
+         agent: {why}"
+    )]
+    NoAgent {
+        /// The agent's last known state, and what to do.
+        why: String,
+    },
+    /// The agent is connected, but opening a stream to it failed.
+    #[error("cannot reach the space's agent: {0}; try again")]
+    Failed(String),
+}
+
+/// A stream to the agent could not be opened.
+#[derive(Debug, thiserror::Error)]
+pub enum Error {
+    /// The agent could not be reached.
+    #[error(transparent)]
+    Reach(#[from] ReachError),
+    /// The agent refused the request.
+    #[error("{why}")]
+    Refused {
+        /// The kind of refusal, for programs.
+        refusal: Refusal,
+        /// The agent's message, for users.
+        why: String,
+    },
+}
+
+/// A stream to an agent.
+pub struct Session {
+    /// The data from the agent.
+    pub reader: AgentReader,
+    /// The data to the agent.
+    pub writer: AgentWriter,
+    /// The address that the agent listens on, if it was asked to listen.
+    pub bound: Option<Target>,
+    /// Cancelled when new streams take another route. This one then waits for the network.
+    pub lost: CancellationToken,
+}
+
+/// Opens a stream to the agent and sends `open` as its first frame.
+pub async fn open(
+    reach: &dyn AgentConnector,
+    space: Id<Space>,
+    open: &Open,
+) -> Result<Session, ReachError> {
+    let opened = timeout(OPEN_TIMEOUT, async {
+        let (reader, mut writer, lost) = reach.open_routed(space).await?;
+        let sent = wire::write_frame(&mut writer, open, MAX_AGENT_FRAME).await;
+        sent.map_err(|error| ReachError::Failed(error.to_string()))?;
+        Ok(Session { reader, writer, bound: None, lost })
+    });
+    opened.await.unwrap_or_else(|_| Err(response_timeout()))
+}
+
+/// Opens a stream to the agent and waits until the agent is ready for what `open` requests.
+pub async fn open_ready(
+    reach: &dyn AgentConnector,
+    space: Id<Space>,
+    open: &Open,
+) -> Result<Session, Error> {
+    let started = Instant::now();
+    loop {
+        match open_once(reach, space, open).await {
+            Err(Error::Reach(ReachError::Failed(why))) if started.elapsed() < REOPEN_TIMEOUT => {
+                tracing::debug!(%space, why, "stream to an agent broke, reopening");
+                sleep(RETRY_DELAY).await;
+            }
+            other => return other,
+        }
+    }
+}
+
+async fn open_once(
+    reach: &dyn AgentConnector,
+    space: Id<Space>,
+    request: &Open,
+) -> Result<Session, Error> {
+    let mut session = open(reach, space, request).await?;
+    let reply = wire::read_frame(&mut session.reader, MAX_AGENT_FRAME);
+    let reply = timeout(OPEN_TIMEOUT, session.lost.run_until_cancelled(reply)).await;
+    let failed = |why: String| Error::Reach(ReachError::Failed(why));
+    let reply = reply.map_err(|_| response_timeout())?;
+    match reply.ok_or_else(|| failed(ROUTE_LOST.to_owned()))? {
+        Ok(Some(Answer::Ready)) => Ok(session),
+        Ok(Some(Answer::Listening(at))) => Ok(Session { bound: Some(at), ..session }),
+        Ok(Some(Answer::Refused { refusal, why })) => Err(Error::Refused { refusal, why }),
+        Ok(None) => Err(failed("the agent closed the stream".to_owned())),
+        Err(error) => Err(failed(error.to_string())),
+    }
+}
+
+fn response_timeout() -> ReachError {
+    ReachError::Failed("the agent did not respond in time".to_owned())
+}

@@ -1,0 +1,119 @@
+//! The deleted documents of one type, by name. A request by name may still mean a recently deleted one.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use knot_core::{
+    clock::Timestamp,
+    id::Id,
+    names::LookupError,
+    replica::{Doc, Index, Replica},
+    schema::Entity,
+};
+use parking_lot::Mutex;
+use uuid::Uuid;
+
+use super::NAME_RETENTION_MILLIS;
+
+/// Maximum number of deleted documents that an error names.
+const MAX_NAMED: usize = 8;
+
+/// The deleted documents of a type whose content is not purged yet.
+pub struct Deletions<E> {
+    /// See [`Replica::deleted_since`].
+    mark: Option<u64>,
+    by_name: BTreeSet<(String, Timestamp, Uuid)>,
+    /// The names, by when this server learned of the deletion.
+    by_time: BTreeMap<(Timestamp, Uuid), String>,
+    /// Documents whose content this server never had. They may have had any name.
+    nameless: BTreeMap<Uuid, Timestamp>,
+    /// Documents that were undeleted and deleted again, by the ids that they had before.
+    successors: BTreeMap<Id<E>, Id<E>>,
+}
+
+impl<E: Entity> Deletions<E> {
+    /// Brings the deletions up to date, and reads them. They include each document that was missing
+    /// from an earlier query of live ones.
+    pub fn read<T>(replica: &Replica, read: impl FnOnce(&Self) -> T) -> T {
+        let shared = replica.shared(|| Mutex::new(Self::new()));
+        let deletions = &mut *shared.lock();
+        for id in replica.deleted_since(&mut deletions.mark) {
+            deletions.refresh(replica, id);
+        }
+        let is_purged = |id| replica.deleted(Id::<E>::from_uuid(id)).is_none();
+        while let Some(oldest) =
+            deletions.by_time.first_entry().filter(|one| is_purged(one.key().1))
+        {
+            let ((learned, id), name) = oldest.remove_entry();
+            deletions.by_name.remove(&(name, learned, id));
+        }
+        deletions.nameless.retain(|_, learned| *learned >= recent());
+        read(deletions)
+    }
+
+    /// Returns the recently deleted documents with a stored name, except those that were undeleted: to
+    /// users, the copy is the same document.
+    pub(crate) fn named(&self, replica: &Replica, name: &str) -> Vec<Doc<E>> {
+        let mut named = self.named_since(replica, name, recent());
+        named.retain(|doc| !self.is_undeleted(replica, doc.id()));
+        named
+    }
+
+    /// Returns the documents with a stored name whose deletion this server has learned of since a time.
+    pub fn named_since(&self, replica: &Replica, name: &str, since: Timestamp) -> Vec<Doc<E>> {
+        let later = self.by_name.range((name.to_owned(), since, Uuid::nil())..);
+        let named = later.take_while(|(other, ..)| other == name);
+        named.filter_map(|(.., id)| replica.deleted(Id::from_uuid(*id))).collect()
+    }
+
+    /// Returns whether a document was undeleted, even if its copy was deleted again.
+    pub fn is_undeleted(&self, replica: &Replica, id: Id<E>) -> bool {
+        self.successors.contains_key(&id) || undeleted::<E>(replica).key(id).count() > 0
+    }
+
+    /// Returns `id`, or an error if documents with unknown names were deleted: `name` may have referred
+    /// to one of them. The user must then identify the document by its id.
+    pub(crate) fn rule_out_nameless(&self, name: &str, id: Uuid) -> Result<Uuid, LookupError> {
+        if self.nameless.is_empty() {
+            return Ok(id);
+        }
+        let ids = self.nameless.keys().copied().take(MAX_NAMED).chain([id]).collect();
+        Err(LookupError::Ambiguous { name: name.to_owned(), ids })
+    }
+
+    fn new() -> Self {
+        let (by_name, by_time, nameless, successors) = Default::default();
+        Self { mark: None, by_name, by_time, nameless, successors }
+    }
+
+    fn refresh(&mut self, replica: &Replica, id: Id<E>) {
+        let uuid = id.uuid();
+        // By this server's clock: that of the server which deleted it may be hours off.
+        let Some(learned) = replica.deletion_learned(id) else { return };
+        let Some(doc) = replica.deleted(id) else {
+            self.nameless.insert(uuid, learned);
+            return;
+        };
+        let name = replica.name_of(id.into()).unwrap_or_default();
+        self.successors.extend(doc.predecessor().map(|old| (old, id)));
+        self.by_time.insert((learned, uuid), name.clone());
+        self.by_name.insert((name, learned, uuid));
+    }
+}
+
+/// Returns the time from which deletions count as recent.
+pub(super) fn recent() -> Timestamp {
+    Timestamp(Timestamp::now().0.saturating_sub(NAME_RETENTION_MILLIS))
+}
+
+/// Returns the old and the new id of each undeleted document, even if it was deleted again.
+pub fn successors<E: Entity>(replica: &Replica) -> Vec<(Uuid, Uuid)> {
+    let mut all: Vec<_> =
+        undeleted::<E>(replica).all().iter().map(|(old, new)| (old, new.id())).collect();
+    all.extend(Deletions::<E>::read(replica, |deletions| deletions.successors.clone()));
+    all.into_iter().map(|(old, new)| (old.uuid(), new.uuid())).collect()
+}
+
+/// Returns the live documents that were undeleted, by the ids that they had before.
+fn undeleted<E: Entity>(replica: &Replica) -> Index<E, Id<E>> {
+    replica.shared_index(Doc::<E>::predecessor)
+}

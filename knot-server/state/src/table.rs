@@ -1,0 +1,234 @@
+//! Long lists whose rows show several documents, so that no index can sort or count them.
+//!
+//! The first reader builds all rows. Later ones rebuild those that have become stale.
+
+use std::{
+    collections::{BTreeMap, BTreeSet, HashMap},
+    sync::Arc,
+};
+
+use knot_core::{
+    clock::Timestamp,
+    id::{DocId, Kind},
+    replica::Changed,
+};
+use knot_reconciler::{
+    stale::{Stale, Tracker},
+    tally::Tally,
+};
+use parking_lot::Mutex;
+use tokio::sync::watch;
+
+use crate::{app::App, trigrams::Trigrams};
+
+/// Joins texts so that the results sort as the lists of texts do.
+const SEPARATOR: &str = "\0";
+
+/// A row that users can search for.
+pub trait Listed {
+    /// The names of the filters.
+    const FILTERS: &[&str] = &[];
+
+    /// Returns the texts that the search reads, in addition to the values of the filters.
+    fn texts(&self) -> Vec<&str>;
+
+    /// Returns the row's values for a filter.
+    fn values(&self, _filter: &str) -> Vec<&str> {
+        Vec::new()
+    }
+
+    /// Returns the texts and the values for all filters.
+    fn searched(&self) -> Vec<&str> {
+        let mut texts = self.texts();
+        texts.extend(Self::FILTERS.iter().flat_map(|filter| self.values(filter)));
+        texts
+    }
+}
+
+impl<R: Listed> Listed for &R {
+    const FILTERS: &'static [&'static str] = R::FILTERS;
+
+    fn texts(&self) -> Vec<&str> {
+        R::texts(self)
+    }
+
+    fn values(&self, filter: &str) -> Vec<&str> {
+        R::values(self, filter)
+    }
+}
+
+/// A row of a [`Table`]. It is the same for all users.
+pub trait Row: Listed + Sized + Send + Sync + 'static {
+    /// The kinds of everything that rows show. They may also show which servers are reachable.
+    const KINDS: &[Kind];
+    /// Further filters, which pages do not offer. One that has the name of a field in the API must have
+    /// that field's values.
+    const HIDDEN_FILTERS: &[&str] = &[];
+
+    /// Returns all documents that can have rows.
+    fn documents(app: &App) -> Vec<DocId>;
+
+    /// Returns the rows of a document, and when they become stale even without a change.
+    fn build(app: &App, doc: DocId) -> (Vec<Self>, Option<Timestamp>);
+
+    /// Returns the documents whose rows a change can affect.
+    fn affected(app: &App, table: &Table<Self>, changed: Changed) -> Stale;
+
+    /// Returns the row's sort keys. They include the id of the document.
+    fn order(&self) -> Vec<&str>;
+}
+
+/// The joined texts of [`Row::order`], and the row's number among those of its document.
+type Position = (Arc<str>, usize);
+type Sorted<R> = BTreeMap<Position, Arc<R>>;
+
+/// All rows of a type, sorted, and grouped by their values for each filter.
+pub struct Table<R> {
+    sorted: Sorted<R>,
+    /// What a search looks at in each row, joined and in lower case.
+    texts: BTreeMap<Position, Box<str>>,
+    trigrams: Trigrams<Position>,
+    groups: BTreeMap<&'static str, BTreeMap<String, Sorted<R>>>,
+    positions: HashMap<DocId, Box<[Position]>>,
+}
+
+/// A server's table, with the sources of its changes.
+struct Kept<R> {
+    table: Table<R>,
+    tracker: Tracker,
+    reachability: watch::Receiver<u64>,
+}
+
+impl<R: Row> Table<R> {
+    /// Brings the server's table up to date, and reads it.
+    pub fn read<T>(app: &App, read: impl FnOnce(&Self) -> T) -> T {
+        let shared = app.replica.shared(|| {
+            // Rows may read the tally, so its watch must learn of a change first.
+            Tally::read(&app.replica, |_| ());
+            let tracker = Tracker::new(app.replica.watch(R::KINDS));
+            Mutex::new(Kept { table: Self::new(), tracker, reachability: app.cluster.changes() })
+        });
+        let Kept { table, tracker, reachability } = &mut *shared.lock();
+        if reachability.has_changed().unwrap_or(false) {
+            reachability.mark_unchanged();
+            tracker.expire_all();
+        }
+        let stale = match tracker.take(Timestamp::now(), |changed| R::affected(app, table, changed))
+        {
+            Stale::Some(documents) => Vec::from_iter(documents),
+            Stale::All => {
+                *table = Self::new();
+                R::documents(app)
+            }
+        };
+        for doc in stale {
+            let (rows, expiry) = R::build(app, doc);
+            tracker.set_expiry(doc, expiry);
+            table.remove(doc);
+            table.add(doc, rows);
+        }
+        read(table)
+    }
+
+    /// Returns all rows, in order.
+    pub fn rows(&self) -> impl DoubleEndedIterator<Item = &R> + ExactSizeIterator {
+        self.sorted.values().map(Arc::as_ref)
+    }
+
+    /// Returns the rows from the one with this [order](Row::order) on that meet the rarest condition, if there
+    /// is any. `condition` returns the value that a filter must have.
+    pub fn rows_from<'c, C: Fn(&str) -> Option<&'c str>>(
+        &self,
+        order: &[String],
+        condition: C,
+    ) -> impl Iterator<Item = &R> + use<'_, R, C> {
+        let groups = self.groups.iter().filter_map(|(filter, groups)| {
+            // Rows without a value meet an empty condition, but are in no group.
+            condition(filter).filter(|value| !value.is_empty()).map(|value| groups.get(value))
+        });
+        let rarest = groups.min_by_key(|rows| rows.map(BTreeMap::len));
+        let from = (order.join(SEPARATOR).into(), 0);
+        let rows = rarest.unwrap_or(Some(&self.sorted)).map(|rows| rows.range(from..));
+        rows.unwrap_or_default().map(|(_, row)| &**row)
+    }
+
+    /// Returns the rows that have a value for a filter, in order.
+    pub fn rows_with(
+        &self,
+        filter: &str,
+        value: &str,
+    ) -> impl ExactSizeIterator<Item = &R> + use<'_, R> {
+        let group = self.groups.get(filter).and_then(|groups| groups.get(value));
+        group.map(BTreeMap::values).unwrap_or_default().map(Arc::as_ref)
+    }
+
+    /// Returns the rows that have each of some words, in order. The words must be in lower case.
+    pub fn search(&self, words: &[String]) -> Vec<&R> {
+        let has_all = |text: &str| words.iter().all(|word| text.contains(word.as_str()));
+        let Some(candidates) = self.trigrams.candidates(words) else {
+            let both = self.rows().zip(self.texts.values());
+            return both.filter(|(_, text)| has_all(text)).map(|(row, _)| row).collect();
+        };
+        let found =
+            candidates.iter().filter(|at| self.texts.get(at).is_some_and(|text| has_all(text)));
+        let found = BTreeSet::from_iter(found).into_iter();
+        found.filter_map(|at| self.sorted.get(at)).map(Arc::as_ref).collect()
+    }
+
+    /// Returns the values of a filter in order, each with its number of rows.
+    pub fn counts(&self, filter: &str) -> Vec<(&str, usize)> {
+        let groups = self.groups.get(filter).into_iter().flatten();
+        groups.map(|(value, rows)| (value.as_str(), rows.len())).collect()
+    }
+
+    fn new() -> Self {
+        let groups =
+            R::FILTERS.iter().chain(R::HIDDEN_FILTERS).map(|filter| (*filter, BTreeMap::new()));
+        let (sorted, texts, trigrams, positions) = Default::default();
+        Self { sorted, texts, trigrams, groups: groups.collect(), positions }
+    }
+
+    fn add(&mut self, doc: DocId, rows: Vec<R>) {
+        let mut positions = Vec::with_capacity(rows.len());
+        for (number, row) in rows.into_iter().map(Arc::new).enumerate() {
+            let position: Position = (row.order().join(SEPARATOR).into(), number);
+            for (filter, groups) in &mut self.groups {
+                for value in row.values(filter) {
+                    let group = groups.entry(value.to_owned()).or_default();
+                    group.insert(position.clone(), Arc::clone(&row));
+                }
+            }
+            let text = row.searched().join(" ").to_lowercase();
+            self.trigrams.insert(&position, &[&text]);
+            self.texts.insert(position.clone(), text.into());
+            self.sorted.insert(position.clone(), row);
+            positions.push(position);
+        }
+        if !positions.is_empty() {
+            self.positions.insert(doc, positions.into());
+        }
+    }
+
+    fn remove(&mut self, doc: DocId) {
+        for position in self.positions.remove(&doc).unwrap_or_default() {
+            self.trigrams.remove(&position, &[&self.texts.remove(&position).unwrap_or_default()]);
+            let Some(row) = self.sorted.remove(&position) else { continue };
+            for (filter, groups) in &mut self.groups {
+                for value in row.values(filter) {
+                    let Some(group) = groups.get_mut(value) else { continue };
+                    group.remove(&position);
+                    if group.is_empty() {
+                        groups.remove(value);
+                    }
+                }
+            }
+        }
+    }
+}
+
+/// A list of names.
+impl Listed for String {
+    fn texts(&self) -> Vec<&str> {
+        vec![self]
+    }
+}

@@ -1,0 +1,51 @@
+//! The backups of a space.
+
+pub mod files;
+
+use knot_api::{SpaceBackup, SpaceBackups, counted, size};
+use knot_backups::volumes::catalogue;
+use knot_core::{
+    model::{self, BackupProgress, Snapshot},
+    replica::Doc,
+};
+use knot_server_rules::spaces::backups;
+use knot_server_state::{
+    access::{
+        Caller,
+        permissions::{self, SpaceAction},
+    },
+    app::App,
+};
+
+/// Returns the backups of a space as a caller may see them.
+pub fn show(app: &App, caller: &Caller, space: &Doc<model::Space>) -> SpaceBackups {
+    // Problems contain the names of files, and the output of commands.
+    let may_enter = permissions::may(caller, space, SpaceAction::Enter);
+    let backup = |snapshot: Snapshot| SpaceBackup {
+        size: snapshot.bytes(),
+        complete: snapshot.is_complete(),
+        id: snapshot.reference.id,
+        repository: snapshot.reference.repository,
+        time: snapshot.time.to_string(),
+        reason: snapshot.reason.to_string(),
+        files: snapshot.files,
+        added: snapshot.added,
+        problems: if may_enter { snapshot.problems } else { Vec::new() },
+    };
+    let (replica, subject) = (&app.replica, model::SpaceBackups::subject(space.id()));
+    let disabled = backups::why_disabled(app, space);
+    // Read first, so that the rest includes the result of a request that this counts as served.
+    let requested =
+        disabled.is_none() && space.backup_request > catalogue::served(replica, space.id());
+    let record = replica.record::<model::SpaceBackups>(subject, space.placement.server);
+    let progress = replica.presence(subject).pop();
+    SpaceBackups {
+        backups: catalogue::of_space(replica, space.id()).into_iter().map(backup).collect(),
+        disabled,
+        requested,
+        progress: progress.map(|(_, BackupProgress { files, bytes })| {
+            format!("{} checked, {} read", counted(files, "file"), size(bytes))
+        }),
+        failure: record.and_then(|record| Some(record.failure?.cause)),
+    }
+}

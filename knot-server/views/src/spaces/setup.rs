@@ -1,0 +1,62 @@
+//! Builds the API's view of a space's repository and of its set-up, from the home's record.
+
+use knot_api::{Omission, Setup, SetupStep, SpaceRepository};
+use knot_core::{
+    agent::workspace::Step,
+    model::{ObservedState, Space, SpaceStatus, WorkspaceStatus},
+};
+use knot_server_rules::secrets::consent;
+
+/// Returns the repository of a space, if it has one.
+pub(super) fn repository(space: &Space, status: Option<&SpaceStatus>) -> Option<SpaceRepository> {
+    let repository = space.repository.clone()?;
+    let nothing = WorkspaceStatus::default();
+    let workspace = status.and_then(|status| status.workspace.as_deref()).unwrap_or(&nothing);
+    let reported = &workspace.reported;
+    let head = reported.head.as_ref().or(workspace.head.as_ref()).cloned().unwrap_or_default();
+    let ports = workspace.ports.iter().map(|(port, label)| (port.to_string(), label.clone()));
+    Some(SpaceRepository {
+        url: repository.url,
+        reference: repository.reference,
+        config: repository.config.or_else(|| workspace.config.clone()),
+        branch: head.branch,
+        commit: head.commit,
+        // It becomes a part of the editors' links, right after the host.
+        folder: Some(reported.folder.clone()).filter(|folder| folder.starts_with('/')),
+        user: Some(reported.user.clone()).filter(|user| !user.is_empty()),
+        rebuild_available: reported.changed
+            && status.is_some_and(|status| status.generation > space.rebuild),
+        missing_secrets: workspace.missing_secrets.clone(),
+        ports: ports.collect(),
+        consent: consent::holds(space),
+    })
+}
+
+/// Returns the set-up of the newest generation, if it had one.
+pub(super) fn setup(status: &SpaceStatus) -> Option<Setup> {
+    let workspace = status.workspace.as_deref()?;
+    let is_alive = status.is_usable()
+        || matches!(status.state, ObservedState::Provisioning | ObservedState::Starting);
+    let shown = |step: &Step, log: &str| SetupStep {
+        name: step.name.clone(),
+        millis: step.millis,
+        running: is_alive && step.millis.is_none() && !step.failed,
+        failed: step.failed,
+        log: log.to_owned(),
+    };
+    // The home saves the image after the agent's commands.
+    let (last, first): (Vec<_>, Vec<_>) =
+        workspace.steps.iter().partition(|step| step.name == "save");
+    let mut steps: Vec<_> = first.into_iter().map(|step| shown(step, "provision")).collect();
+    steps.extend(workspace.reported.steps.iter().map(|step| shown(step, "container")));
+    steps.extend(last.into_iter().map(|step| shown(step, "provision")));
+    let omissions = workspace.omissions.iter().cloned();
+    Some(Setup {
+        steps,
+        omissions: omissions
+            .map(|one| Omission { source: one.source, what: one.what, why: one.why })
+            .collect(),
+        problems: workspace.all_problems().cloned().collect(),
+        services: workspace.services.clone(),
+    })
+}
