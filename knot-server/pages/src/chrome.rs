@@ -9,9 +9,7 @@ use knot_server_state::{
     app::{App, Reachability, cluster},
     auth::roles::{Permission, role_names},
 };
-use knot_server_views::spaces::SpaceViews;
-
-use super::effective_state;
+use knot_server_views::{spaces::SpaceViews, status::effective_state};
 
 /// The frame of a page.
 #[derive(Clone, Debug)]

@@ -83,7 +83,6 @@ pub use space::{
     StartProgress, Tab,
 };
 pub use space_row::{Gauge, Load, SpaceRights, SpaceRow};
-pub(crate) use space_row::{effective_state, state_label};
 pub(crate) use spaces::PAGE_LEN;
 pub use spaces::{Column, Outage, SpaceCounts, SpaceQuery, SpacesPage};
 pub use ssh_target::SshTarget;

@@ -53,8 +53,12 @@ impl Listing {
         }
         let search = given("q");
         let words = Search::new(&search);
-        rows.retain(|row| search.is_empty() || words.finds(&row.searched()));
-        let filter = |&name| Filter { name, chosen: given(name), choices: choices(rows, name) };
+        rows.retain(|row| row.has(words.words()));
+        let filter = |&name| Filter {
+            name,
+            chosen: given(name),
+            choices: most_frequent(counts(rows, name)),
+        };
         let (filters, matching) = (T::FILTERS.iter().map(filter).collect(), rows.len());
         let skipped = skipped_pages(query, matching);
         rows.drain(..skipped * PAGE_SIZE);
@@ -129,12 +133,13 @@ fn skipped_pages(query: &ListingQuery, matching: usize) -> usize {
     page.min(matching.div_ceil(PAGE_SIZE)).saturating_sub(1)
 }
 
-fn choices(rows: &[impl Listed], filter: &str) -> Vec<(String, usize)> {
+/// Like [`Table::counts`], for some rows.
+pub(super) fn counts<'a>(rows: &'a [impl Listed], filter: &str) -> Vec<(&'a str, usize)> {
     let mut counts = BTreeMap::<_, usize>::new();
     for value in rows.iter().flat_map(|row| row.values(filter)) {
         *counts.entry(value).or_default() += 1;
     }
-    most_frequent(Vec::from_iter(counts))
+    Vec::from_iter(counts)
 }
 
 fn most_frequent(mut counts: Vec<(&str, usize)>) -> Vec<(String, usize)> {

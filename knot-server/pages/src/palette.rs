@@ -16,8 +16,6 @@ use serde::Deserialize;
 
 use super::{Search, SpaceRow, visitor::Visitor};
 
-pub(super) use self::ranking::SharedRanking;
-
 /// `/search`: a fragment that the palette shows.
 #[derive(Template)]
 #[template(path = "palette.html")]
@@ -67,7 +65,6 @@ pub(super) struct PaletteQuery {
 pub(super) async fn options(
     State(app): State<App>,
     Extension(feed): Extension<Feed>,
-    Extension(ranking): Extension<SharedRanking>,
     Visitor { caller, .. }: Visitor,
     QueryParams(PaletteQuery { q }): QueryParams<PaletteQuery>,
 ) -> Response {
@@ -76,7 +73,8 @@ pub(super) async fn options(
     let text = if verb.is_some() { rest } else { &q }.trim();
     let search = Search::new(text);
 
-    let found = ranking.search(&app, &feed, &caller, text, |best| {
+    let found = feed.spaces(&app, |table| {
+        let best = ranking::best(table, &caller, text);
         let rows = best.take(MAX_CANDIDATES).map(|space| space.row(&app, &caller));
         let rows = rows.filter(|row| verb.is_none_or(|verb| row.offers().contains(&verb)));
         rows.take(MAX_OPTIONS).collect()

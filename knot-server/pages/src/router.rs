@@ -1,7 +1,7 @@
 //! The routes of the pages and their static files.
 
 use axum::{
-    Extension, Router,
+    Router,
     extract::{Request, State},
     middleware::{self, Next},
     response::Response,
@@ -23,8 +23,8 @@ use super::{
 /// Returns the routes of the pages and their static files.
 pub fn router(app: &App) -> Router<App> {
     Router::new()
-        .route("/", get(spaces::page).layer(Extension(spaces::Selections::default())))
-        .route("/search", get(palette::options).layer(Extension(palette::SharedRanking::default())))
+        .route("/", get(spaces::page))
+        .route("/search", get(palette::options))
         .route("/sign-in", get(sign_in))
         .route("/sign-in/code", get(sign_in_code))
         .route("/sign-in/command", get(command_sign_in::page))

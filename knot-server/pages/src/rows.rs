@@ -22,7 +22,7 @@ use super::{Gauge, Load, SpaceRights, SpaceRow, SshTarget};
 /// A space as one user sees it in a list.
 #[derive(Clone)]
 pub(super) struct ListedSpace {
-    item: Arc<SpaceItem>,
+    item: SpaceItem,
     /// The narrowest scope that contains it.
     pub(super) scope: Scope,
 }
@@ -36,17 +36,12 @@ impl Deref for ListedSpace {
 }
 
 impl ListedSpace {
-    pub(super) fn new(caller: &Caller, item: Arc<SpaceItem>) -> Self {
-        let scope = match caller.user {
-            user if item.doc.owner() == user => Scope::Mine,
-            user if item.doc.is_shared_with(user) => Scope::Shared,
-            _ => Scope::All,
-        };
-        Self { item, scope }
+    pub(super) fn new(caller: &Caller, item: SpaceItem) -> Self {
+        Self { scope: Scope::of(caller, &item.doc), item }
     }
 
     pub(super) fn row(&self, app: &App, caller: &Caller) -> SpaceRow {
-        let SpaceItem { doc, view, .. } = &*self.item;
+        let SpaceItem { doc, view, .. } = &self.item;
         let may = rights(caller, doc);
         let template = app.replica.get(doc.template);
         let template = template.as_deref();
@@ -119,4 +114,15 @@ pub enum Scope {
     /// All that the user may see.
     #[default]
     All,
+}
+
+impl Scope {
+    /// Returns the narrowest scope that contains a space.
+    pub(super) fn of(caller: &Caller, space: &Space) -> Self {
+        match caller.user {
+            user if space.owner() == user => Self::Mine,
+            user if space.is_shared_with(user) => Self::Shared,
+            _ => Self::All,
+        }
+    }
 }

@@ -283,9 +283,8 @@ impl FromRequestParts<App> for SpaceVisit {
         match path.and_then(|PathParam(path)| lookup.find(caller, &path.space, Purpose::Reading)) {
             Ok(space) => {
                 let view = Arc::new(SpaceViews::new(app, &lookup).show(&space));
-                let row =
-                    ListedSpace::new(caller, Arc::new(SpaceItem::new(app, space.clone(), view)))
-                        .row(app, caller);
+                let row = ListedSpace::new(caller, SpaceItem::new(app, space.clone(), view))
+                    .row(app, caller);
                 Ok(Self { visitor, space, row, setup: SetupView::default() })
             }
             Err(problem) => Err(visitor.show_problem(problem)),

@@ -3,7 +3,7 @@
 use std::{ops::Deref, sync::Arc};
 
 use knot_api::{Desired, Observed, Space, size};
-use knot_server_views::status::Status;
+use knot_server_views::status::{Status, effective_state};
 
 use super::SshTarget;
 
@@ -32,20 +32,6 @@ impl Deref for SpaceRow {
     fn deref(&self) -> &Space {
         &self.view
     }
-}
-
-/// Returns the state that matters to users. A space still works without its home if its agent is
-/// connected to another server.
-pub(crate) fn effective_state(space: &Space) -> Observed {
-    match space.observed {
-        Observed::Unreachable if space.route.is_some() => Observed::Running,
-        observed => observed,
-    }
-}
-
-/// Returns the word for the state of a space.
-pub(crate) fn state_label(space: &Space) -> &'static str {
-    Status::of_space(effective_state(space)).label
 }
 
 impl SpaceRow {

@@ -29,7 +29,6 @@ use super::{Chrome, SpaceRow, TemplateChoice, new_space::choices, rows::Scope, v
 
 pub(crate) use query::PAGE_LEN;
 pub use query::{Column, SpaceQuery};
-pub(super) use select::Selections;
 
 /// With at most this number of spaces, the page also offers templates.
 const FEW_SPACES: usize = 6;
@@ -129,7 +128,6 @@ const SHOWN: &str = "knot-shown";
 pub(super) async fn page(
     State(app): State<App>,
     Extension(feed): Extension<Feed>,
-    Extension(selections): Extension<Selections>,
     visitor: Visitor,
     headers: HeaderMap,
     query: Result<QueryParams<SpaceQuery>, Problem>,
@@ -140,7 +138,8 @@ pub(super) async fn page(
     };
     let Visitor { caller, chrome } = visitor;
     let shown = headers.get(SHOWN).and_then(|value| value.to_str().ok()).unwrap_or_default();
-    let (rows, counts) = selections.select(&app, &feed, &caller, &mut query, shown).await;
+    let (rows, counts) =
+        feed.spaces(&app, |table| select::select(table, &caller, &mut query, shown)).await;
     let lookup = Lookup::new(&app);
     let token = recent(&app.replica, |id| {
         lookup.space(id).is_some_and(|space| permissions::may_see(&caller, &space))

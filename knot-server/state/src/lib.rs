@@ -14,4 +14,4 @@ pub mod listen;
 pub mod names;
 pub mod problem;
 pub mod table;
-pub mod trigrams;
+mod trigrams;

@@ -43,6 +43,20 @@ pub trait Listed {
         texts.extend(Self::FILTERS.iter().flat_map(|filter| self.values(filter)));
         texts
     }
+
+    /// Returns whether the search finds each of some words. They must be in lower case.
+    fn has(&self, words: &[String]) -> bool {
+        words.is_empty() || has_all(&searched_text(self), words)
+    }
+}
+
+/// Returns what a search reads of a row, joined and in lower case.
+fn searched_text(row: &(impl Listed + ?Sized)) -> String {
+    row.searched().join(" ").to_lowercase()
+}
+
+fn has_all(text: &str, words: &[String]) -> bool {
+    words.iter().all(|word| text.contains(word.as_str()))
 }
 
 impl<R: Listed> Listed for &R {
@@ -58,12 +72,19 @@ impl<R: Listed> Listed for &R {
 }
 
 /// A row of a [`Table`]. It is the same for all users.
-pub trait Row: Listed + Sized + Send + Sync + 'static {
-    /// The kinds of everything that rows show. They may also show which servers are reachable.
-    const KINDS: &[Kind];
+pub trait Row: Listed {
     /// Further filters, which pages do not offer. One that has the name of a field in the API must have
     /// that field's values.
     const HIDDEN_FILTERS: &[&str] = &[];
+
+    /// Returns the row's sort keys. They include the id of the document.
+    fn order(&self) -> Vec<&str>;
+}
+
+/// A row whose table follows the replica by itself; see [`Table::read`].
+pub trait Followed: Row + Sized + Send + Sync + 'static {
+    /// The kinds of everything that rows show. They may also show which servers are reachable.
+    const KINDS: &[Kind];
 
     /// Returns all documents that can have rows.
     fn documents(app: &App) -> Vec<DocId>;
@@ -73,9 +94,6 @@ pub trait Row: Listed + Sized + Send + Sync + 'static {
 
     /// Returns the documents whose rows a change can affect.
     fn affected(app: &App, table: &Table<Self>, changed: Changed) -> Stale;
-
-    /// Returns the row's sort keys. They include the id of the document.
-    fn order(&self) -> Vec<&str>;
 }
 
 /// The joined texts of [`Row::order`], and the row's number among those of its document.
@@ -99,14 +117,18 @@ struct Kept<R> {
     reachability: watch::Receiver<u64>,
 }
 
-impl<R: Row> Table<R> {
+impl<R: Followed> Table<R> {
     /// Brings the server's table up to date, and reads it.
     pub fn read<T>(app: &App, read: impl FnOnce(&Self) -> T) -> T {
         let shared = app.replica.shared(|| {
             // Rows may read the tally, so its watch must learn of a change first.
             Tally::read(&app.replica, |_| ());
             let tracker = Tracker::new(app.replica.watch(R::KINDS));
-            Mutex::new(Kept { table: Self::new(), tracker, reachability: app.cluster.changes() })
+            Mutex::new(Kept {
+                table: Self::default(),
+                tracker,
+                reachability: app.cluster.changes(),
+            })
         });
         let Kept { table, tracker, reachability } = &mut *shared.lock();
         if reachability.has_changed().unwrap_or(false) {
@@ -117,17 +139,38 @@ impl<R: Row> Table<R> {
         {
             Stale::Some(documents) => Vec::from_iter(documents),
             Stale::All => {
-                *table = Self::new();
+                *table = Self::default();
                 R::documents(app)
             }
         };
         for doc in stale {
             let (rows, expiry) = R::build(app, doc);
             tracker.set_expiry(doc, expiry);
-            table.remove(doc);
-            table.add(doc, rows);
+            table.put(doc, rows.into_iter().map(Arc::new));
         }
         read(table)
+    }
+}
+
+impl<R: Row> Default for Table<R> {
+    fn default() -> Self {
+        let groups =
+            R::FILTERS.iter().chain(R::HIDDEN_FILTERS).map(|filter| (*filter, BTreeMap::new()));
+        let (sorted, texts, trigrams, positions) = Default::default();
+        Self { sorted, texts, trigrams, groups: groups.collect(), positions }
+    }
+}
+
+impl<R: Row> Table<R> {
+    /// Replaces the rows of a document.
+    pub fn put(&mut self, doc: DocId, rows: impl IntoIterator<Item = Arc<R>>) {
+        self.remove(doc);
+        self.add(doc, rows.into_iter().collect());
+    }
+
+    /// Returns the first row of a document.
+    pub fn get(&self, doc: DocId) -> Option<&R> {
+        self.sorted.get(self.positions.get(&doc)?.first()?).map(Arc::as_ref)
     }
 
     /// Returns all rows, in order.
@@ -164,13 +207,13 @@ impl<R: Row> Table<R> {
 
     /// Returns the rows that have each of some words, in order. The words must be in lower case.
     pub fn search(&self, words: &[String]) -> Vec<&R> {
-        let has_all = |text: &str| words.iter().all(|word| text.contains(word.as_str()));
         let Some(candidates) = self.trigrams.candidates(words) else {
             let both = self.rows().zip(self.texts.values());
-            return both.filter(|(_, text)| has_all(text)).map(|(row, _)| row).collect();
+            return both.filter(|(_, text)| has_all(text, words)).map(|(row, _)| row).collect();
         };
-        let found =
-            candidates.iter().filter(|at| self.texts.get(at).is_some_and(|text| has_all(text)));
+        let found = candidates
+            .iter()
+            .filter(|at| self.texts.get(at).is_some_and(|text| has_all(text, words)));
         let found = BTreeSet::from_iter(found).into_iter();
         found.filter_map(|at| self.sorted.get(at)).map(Arc::as_ref).collect()
     }
@@ -181,16 +224,9 @@ impl<R: Row> Table<R> {
         groups.map(|(value, rows)| (value.as_str(), rows.len())).collect()
     }
 
-    fn new() -> Self {
-        let groups =
-            R::FILTERS.iter().chain(R::HIDDEN_FILTERS).map(|filter| (*filter, BTreeMap::new()));
-        let (sorted, texts, trigrams, positions) = Default::default();
-        Self { sorted, texts, trigrams, groups: groups.collect(), positions }
-    }
-
-    fn add(&mut self, doc: DocId, rows: Vec<R>) {
+    fn add(&mut self, doc: DocId, rows: Vec<Arc<R>>) {
         let mut positions = Vec::with_capacity(rows.len());
-        for (number, row) in rows.into_iter().map(Arc::new).enumerate() {
+        for (number, row) in rows.into_iter().enumerate() {
             let position: Position = (row.order().join(SEPARATOR).into(), number);
             for (filter, groups) in &mut self.groups {
                 for value in row.values(filter) {
@@ -198,7 +234,7 @@ impl<R: Row> Table<R> {
                     group.insert(position.clone(), Arc::clone(&row));
                 }
             }
-            let text = row.searched().join(" ").to_lowercase();
+            let text = searched_text(&*row);
             self.trigrams.insert(&position, &[&text]);
             self.texts.insert(position.clone(), text.into());
             self.sorted.insert(position.clone(), row);

@@ -20,7 +20,7 @@ pub(crate) fn of(texts: &[impl AsRef<str>]) -> Vec<Trigram> {
 }
 
 /// The keys of the items with each trigram; `None` once it was in too many.
-pub struct Trigrams<K>(HashMap<Trigram, Option<Vec<K>>>);
+pub(crate) struct Trigrams<K>(HashMap<Trigram, Option<Vec<K>>>);
 
 impl<K> Default for Trigrams<K> {
     fn default() -> Self {
@@ -30,7 +30,7 @@ impl<K> Default for Trigrams<K> {
 
 impl<K: Clone + PartialEq> Trigrams<K> {
     /// Adds an item that the index does not have.
-    pub fn insert(&mut self, key: &K, texts: &[&str]) {
+    pub(crate) fn insert(&mut self, key: &K, texts: &[&str]) {
         for trigram in of(texts) {
             match self.0.entry(trigram).or_insert_with(|| Some(Vec::new())) {
                 Some(keys) if keys.len() < MAX_ITEMS => keys.push(key.clone()),
@@ -40,7 +40,7 @@ impl<K: Clone + PartialEq> Trigrams<K> {
     }
 
     /// Removes an item that was inserted with these texts.
-    pub fn remove(&mut self, key: &K, texts: &[&str]) {
+    pub(crate) fn remove(&mut self, key: &K, texts: &[&str]) {
         for trigram in of(texts) {
             let Some(Some(keys)) = self.0.get_mut(&trigram) else { continue };
             keys.retain(|other| other != key);
@@ -52,7 +52,7 @@ impl<K: Clone + PartialEq> Trigrams<K> {
 
     /// Returns a few keys in any order, among them those of all items that contain each word. Returns
     /// `None` if the words are too short or too common for that.
-    pub fn candidates(&self, words: &[String]) -> Option<&[K]> {
+    pub(crate) fn candidates(&self, words: &[String]) -> Option<&[K]> {
         let keys = |trigram| self.0.get(&trigram).map_or(Some(&[][..]), Option::as_deref);
         of(words).into_iter().filter_map(keys).min_by_key(|keys| keys.len())
     }

@@ -2,7 +2,7 @@
 //!
 //! Spaces, templates and servers look the same to every user. So a server keeps one [`Board`] with
 //! all of them, and each stream selects what its caller may see. After a change, only the items
-//! that show something of the changed documents are rebuilt; [`Causes`] finds these spaces.
+//! that show something of the changed documents are rebuilt; `Causes` finds these spaces.
 
 mod causes;
 pub mod item;
@@ -32,6 +32,7 @@ use knot_server_state::{
     app::{App, cluster},
     auth::roles::Permission,
     names::stem,
+    table::Table,
 };
 use serde::Serialize;
 use tokio::sync::{Mutex, watch};
@@ -47,8 +48,11 @@ const MAX_CHANGES: usize = 4_096;
 /// An item that events are about.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Subject {
+    /// A space.
     Space(Uuid),
+    /// A template.
     Template(Uuid),
+    /// A server.
     Server(Uuid),
 }
 
@@ -65,33 +69,10 @@ impl Feed {
         read(board)
     }
 
-    /// Returns the board's version, and what has changed for the caller since an earlier one.
-    pub async fn spaces_since(
-        &self,
-        app: &App,
-        caller: &Caller,
-        version: Option<u64>,
-    ) -> (u64, SpaceChanges) {
-        let read = |board: &Board| {
-            let Some(changed) = version.and_then(|version| board.changed_since(version)) else {
-                return (board.version, SpaceChanges::All(board.spaces(app, caller)));
-            };
-            let space = |subject| {
-                let Subject::Space(id) = subject else { return None };
-                Some((Id::from_uuid(id), board.get(subject, caller).and_then(Item::space).cloned()))
-            };
-            (board.version, SpaceChanges::Some(changed.into_iter().filter_map(space).collect()))
-        };
-        self.read(app, read).await
+    /// Like [`Feed::read`], for the table of all spaces.
+    pub async fn spaces<T>(&self, app: &App, read: impl FnOnce(&Table<SpaceItem>) -> T) -> T {
+        self.read(app, |board| read(board.table.get_or_init(|| board.new_table()))).await
     }
-}
-
-/// The changes of the spaces that a caller may see.
-pub enum SpaceChanges {
-    /// These replace all spaces.
-    All(Vec<Arc<SpaceItem>>),
-    /// These spaces have changed. `None` means that one is gone, or the caller may not see it.
-    Some(Vec<(Id<Space>, Option<Arc<SpaceItem>>)>),
 }
 
 /// All items, as events show them.
@@ -100,6 +81,8 @@ pub struct Board {
     reachability: watch::Receiver<u64>,
     validated: watch::Receiver<u64>,
     items: BTreeMap<Subject, Item>,
+    /// The spaces among the items. The first list that needs it builds it.
+    table: OnceCell<Table<SpaceItem>>,
     /// The names of users, to notice when one changes. Most edits of a user do not.
     users: BTreeMap<Id<User>, String>,
     /// What servers have published about themselves, to notice when that changes.
@@ -183,6 +166,7 @@ impl Board {
             reachability: app.cluster.changes(),
             validated: app.validations.validated(),
             items: BTreeMap::new(),
+            table: OnceCell::new(),
             users: BTreeMap::new(),
             homes: BTreeMap::new(),
             deleting: BTreeSet::new(),
@@ -219,9 +203,12 @@ impl Board {
         self.items.range(Subject::Template(Uuid::nil())..)
     }
 
-    fn spaces(&self, app: &App, caller: &Caller) -> Vec<Arc<SpaceItem>> {
-        let candidates = self.candidates(app, caller).into_iter();
-        candidates.filter_map(|subject| self.get(subject, caller)?.space().cloned()).collect()
+    fn new_table(&self) -> Table<SpaceItem> {
+        let mut table = Table::default();
+        for space in self.items.values().filter_map(Item::space) {
+            table.put(space.doc.id().into(), [Arc::clone(space)]);
+        }
+        table
     }
 
     fn space(&self, id: Uuid) -> Option<&Arc<SpaceItem>> {
@@ -411,6 +398,10 @@ impl Board {
             (Some(before), Some(now)) => before.is_like(now),
             (before, now) => before.is_none() && now.is_none(),
         };
+        if let (Subject::Space(id), Some(table)) = (subject, self.table.get_mut()) {
+            let space = item.as_ref().and_then(Item::space).cloned();
+            table.put(Id::<Space>::from_uuid(id).into(), space);
+        }
         match item {
             Some(item) => self.items.insert(subject, item),
             None => self.items.remove(&subject),

@@ -1,6 +1,6 @@
 //! States of spaces, servers and volumes, as pages show them: with a colour, an icon and a word.
 
-use knot_api::Observed;
+use knot_api::{Observed, Space};
 use knot_server_monitoring::health::{Disk, Fault, ServerOverview};
 
 /// A state for users.
@@ -8,7 +8,9 @@ use knot_server_monitoring::health::{Disk, Fault, ServerOverview};
 pub struct Status {
     /// The value of `data-status`, from which the style sheet takes the colour.
     pub tone: &'static str,
+    /// The name of its icon.
     pub icon: &'static str,
+    /// The word for it.
     pub label: &'static str,
 }
 
@@ -76,4 +78,18 @@ impl Status {
     pub fn passes(&self) -> bool {
         self.icon == "starting"
     }
+}
+
+/// Returns the state that matters to users. A space still works without its home if its agent is
+/// connected to another server.
+pub fn effective_state(space: &Space) -> Observed {
+    match space.observed {
+        Observed::Unreachable if space.route.is_some() => Observed::Running,
+        observed => observed,
+    }
+}
+
+/// Returns the word for the state of a space.
+pub fn state_label(space: &Space) -> &'static str {
+    Status::of_space(effective_state(space)).label
 }

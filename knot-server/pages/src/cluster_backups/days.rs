@@ -8,14 +8,15 @@ use knot_core::{
     clock::Timestamp,
     id::Id,
     model::{Snapshot, Space, SpaceBackups},
-    replica::{Replica, Watch},
+    replica::Replica,
 };
+use knot_reconciler::stale::{Stale, Tracker};
 use parking_lot::Mutex;
 
 use super::{PointKind, PointRow};
 
+#[derive(Default)]
 struct Days {
-    watch: Watch,
     /// The snapshots that drills have restored.
     tested: BTreeSet<String>,
     /// Each space's sum for each day, with the time of that day's last backup.
@@ -41,12 +42,21 @@ struct Sum {
 pub(super) fn rows(replica: &Replica) -> Vec<PointRow> {
     let drills = Drills::of_cluster(replica).into_iter();
     let tested: BTreeSet<_> = drills.filter_map(|drill| drill.outcome.ok()?.snapshot).collect();
-    let shared = replica.shared(|| Mutex::new(None::<Days>));
-    let mut days = shared.lock();
-    days.take_if(|days| days.tested != tested);
-    let days = days.get_or_insert_with(|| Days::new(replica, tested));
-    while let Some(changed) = days.watch.try_next() {
-        let space = Id::from_uuid(changed.subject().uuid);
+    let shared = replica.shared(|| {
+        Mutex::new((Tracker::new(replica.watch(&[SpaceBackups::KIND])), Days::default()))
+    });
+    let (tracker, days) = &mut *shared.lock();
+    if days.tested != tested {
+        tracker.expire_all();
+    }
+    let stale: BTreeSet<_> = match tracker.take_changed() {
+        Stale::Some(records) => records.iter().map(|record| Id::from_uuid(record.uuid)).collect(),
+        Stale::All => {
+            *days = Days { tested, ..Days::default() };
+            catalogue::spaces(replica).into_iter().collect()
+        }
+    };
+    for space in stale {
         days.remove(space);
         days.add(space, catalogue::of_id(replica, space));
     }
@@ -55,15 +65,6 @@ pub(super) fn rows(replica: &Replica) -> Vec<PointRow> {
 }
 
 impl Days {
-    fn new(replica: &Replica, tested: BTreeSet<String>) -> Self {
-        let watch = replica.watch(&[SpaceBackups::KIND]);
-        let mut days = Self { watch, tested, by_space: HashMap::new(), by_day: BTreeMap::new() };
-        for space in BTreeSet::from_iter(catalogue::spaces(replica)) {
-            days.add(space, catalogue::of_id(replica, space));
-        }
-        days
-    }
-
     fn add(&mut self, space: Id<Space>, mut snapshots: Vec<Snapshot>) {
         snapshots.sort_by_key(|snapshot| snapshot.time);
         let is_tested = |one: &&Snapshot| self.tested.contains(&one.reference.to_string());

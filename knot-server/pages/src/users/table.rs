@@ -10,7 +10,7 @@ use knot_core::{
 use knot_reconciler::stale::{AT_ONCE, Stale};
 use knot_server_state::{
     app::App,
-    table::{Listed, Row, Table},
+    table::{Followed, Listed, Row, Table},
 };
 
 use super::{UserRow, user_row};
@@ -33,6 +33,12 @@ impl Listed for UserRow {
 }
 
 impl Row for UserRow {
+    fn order(&self) -> Vec<&str> {
+        vec![&self.name, &self.id]
+    }
+}
+
+impl Followed for UserRow {
     const KINDS: &[Kind] = &[
         DefaultLimits::KIND,
         Group::KIND,
@@ -69,9 +75,5 @@ impl Row for UserRow {
             (User::KIND, _) => Stale::of([subject]),
             _ => Stale::All,
         }
-    }
-
-    fn order(&self) -> Vec<&str> {
-        vec![&self.name, &self.id]
     }
 }

@@ -12,7 +12,7 @@ use knot_reconciler::stale::Stale;
 use knot_server_state::{
     app::App,
     names::deletions::Deletions,
-    table::{Listed, Row, Table},
+    table::{Followed, Listed, Row, Table},
 };
 
 const OWNER_ID: &str = "owner-id";
@@ -72,8 +72,15 @@ impl Listed for DeletedRow {
 }
 
 impl Row for DeletedRow {
-    const KINDS: &[Kind] = &[Space::KIND, Template::KIND, User::KIND];
     const HIDDEN_FILTERS: &[&str] = &[OWNER_ID];
+
+    fn order(&self) -> Vec<&str> {
+        vec![&self.shown.deleted, &self.shown.id]
+    }
+}
+
+impl Followed for DeletedRow {
+    const KINDS: &[Kind] = &[Space::KIND, Template::KIND, User::KIND];
 
     fn documents(app: &App) -> Vec<DocId> {
         let tombstones = Self::KINDS.iter().flat_map(|kind| app.replica.tombstones(*kind));
@@ -99,10 +106,6 @@ impl Row for DeletedRow {
         let owned =
             (doc.kind == User::KIND).then(|| Self::of_owner(table, Id::from_uuid(doc.uuid)));
         Stale::of(owned.into_iter().flatten().map(|row| row.doc).chain(undeleted).chain([doc]))
-    }
-
-    fn order(&self) -> Vec<&str> {
-        vec![&self.shown.deleted, &self.shown.id]
     }
 }
 

@@ -65,6 +65,11 @@ impl Tracker {
         }
     }
 
+    /// Like [`Tracker::take`], for results that depend only on their own document and its records.
+    pub fn take_changed(&mut self) -> Stale {
+        self.take(AT_ONCE, |changed| Stale::of([changed.subject()]))
+    }
+
     /// Returns what has become stale since the last call. `affected` tells that for one change.
     pub fn take(&mut self, now: Timestamp, affected: impl Fn(Changed) -> Stale) -> Stale {
         let expired = self.by_expiry.iter().take_while(|(expiry, _)| *expiry <= now);

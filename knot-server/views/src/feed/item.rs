@@ -9,35 +9,84 @@ use knot_core::{
     net::AgentPresence,
     replica::Doc,
 };
-use knot_server_state::app::App;
+use knot_server_state::{
+    access::{Caller, may_see},
+    app::App,
+    auth::roles::Permission,
+    table::{Listed, Row, Table},
+};
+
+use crate::status::state_label;
 
 /// The precision of a space's last use, in milliseconds. Spaces that are in use keep their order.
 const USE_PRECISION: i64 = 10_000;
 
+/// The filter for the ids of the owner, and of the users that a space is shared with.
+const USER: &str = "user";
+
 /// A space with what lists filter and sort by.
+#[derive(Clone)]
 pub struct SpaceItem {
     /// The document, as it was read for the view. It decides who may see the view.
     pub doc: Doc<Space>,
+    /// The space as the API shows it.
     pub view: Arc<knot_api::Space>,
     /// Its last use, if that differs from the start of its state.
     used: Option<String>,
+    /// The ids of the users that it is shared with.
+    shared_with: Vec<String>,
 }
 
 impl SpaceItem {
+    /// Adds the last use to a space and its view.
     pub fn new(app: &App, doc: Doc<Space>, view: Arc<knot_api::Space>) -> Self {
         let used = last_use(app, &doc, &view).map(|time| time.to_string());
-        Self { doc, view, used }
+        let shared_with = doc.shared_with().map(|user| user.to_string()).collect();
+        Self { doc, view, used, shared_with }
     }
 
     /// Returns when the space was last used, in RFC 3339 format.
     pub fn used(&self) -> &str {
         self.used.as_ref().or(self.view.since.as_ref()).unwrap_or(&self.view.created)
     }
+}
 
-    /// Returns the texts that a search looks at.
-    pub fn texts(&self) -> [&str; 3] {
-        [&self.view.name, &self.view.owner, &self.view.template]
+impl Listed for SpaceItem {
+    fn texts(&self) -> Vec<&str> {
+        vec![&self.view.name, &self.view.owner, &self.view.template]
     }
+
+    fn values(&self, filter: &str) -> Vec<&str> {
+        match filter {
+            "status" => vec![state_label(&self.view)],
+            "template" => vec![&self.view.template],
+            "server" => vec![&self.view.home],
+            _ => self.shared_with.iter().chain([&self.view.owner_id]).map(String::as_str).collect(),
+        }
+    }
+}
+
+impl Row for SpaceItem {
+    // Searches read no hidden filter.
+    const HIDDEN_FILTERS: &[&str] = &["status", "template", "server", USER];
+
+    fn order(&self) -> Vec<&str> {
+        vec![&self.view.name, &self.view.id]
+    }
+}
+
+/// Returns the spaces that a caller may see and that have each of some words, by name. The words must be in lower case.
+pub fn visible<'a>(
+    table: &'a Table<SpaceItem>,
+    caller: &Caller,
+    words: &[String],
+) -> Vec<&'a SpaceItem> {
+    if caller.may(Permission::SeeSpaces) {
+        return if words.is_empty() { table.rows().collect() } else { table.search(words) };
+    }
+    let mut own = Vec::from_iter(table.rows_with(USER, &caller.user.to_string()));
+    own.retain(|space| may_see(caller, &space.doc) && space.has(words));
+    own
 }
 
 fn last_use(app: &App, space: &Doc<Space>, view: &knot_api::Space) -> Option<Timestamp> {

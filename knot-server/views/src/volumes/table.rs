@@ -15,7 +15,7 @@ use knot_server_http::http::list::text_key;
 use knot_server_state::{
     access::Lookup,
     app::App,
-    table::{Listed, Row, Table},
+    table::{Followed, Listed, Row, Table},
 };
 
 use super::show_all;
@@ -49,8 +49,18 @@ impl Listed for ListedVolume {
 }
 
 impl Row for ListedVolume {
-    const KINDS: &[Kind] = &[Server::KIND, Space::KIND, Template::KIND, User::KIND, Volume::KIND];
     const HIDDEN_FILTERS: &[&str] = &["name", "space", "state"];
+
+    fn order(&self) -> Vec<&str> {
+        let Self(volume) = self;
+        [&volume.space, &volume.name, &volume.id, &volume.engine_id]
+            .map(|text| text_key(text))
+            .into()
+    }
+}
+
+impl Followed for ListedVolume {
+    const KINDS: &[Kind] = &[Server::KIND, Space::KIND, Template::KIND, User::KIND, Volume::KIND];
 
     fn documents(app: &App) -> Vec<DocId> {
         app.replica.list::<Volume>().iter().map(|volume| volume.id().into()).collect()
@@ -89,12 +99,5 @@ impl Row for ListedVolume {
         };
         let of_spaces = spaces.iter().flat_map(|space| volumes_of(replica, space.id()));
         Stale::of(of_spaces.chain(volumes).map(|volume| volume.id()))
-    }
-
-    fn order(&self) -> Vec<&str> {
-        let Self(volume) = self;
-        [&volume.space, &volume.name, &volume.id, &volume.engine_id]
-            .map(|text| text_key(text))
-            .into()
     }
 }

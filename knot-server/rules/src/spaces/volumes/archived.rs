@@ -10,7 +10,7 @@ use knot_core::{
 use knot_reconciler::stale::Stale;
 use knot_server_state::{
     app::App,
-    table::{Listed, Row, Table},
+    table::{Followed, Listed, Row, Table},
 };
 
 use super::records;
@@ -36,6 +36,12 @@ impl Listed for Archived {
 }
 
 impl Row for Archived {
+    fn order(&self) -> Vec<&str> {
+        vec![&self.engine_id, &self.volume]
+    }
+}
+
+impl Followed for Archived {
     const KINDS: &[Kind] = &[Server::KIND, Volume::KIND];
 
     fn documents(app: &App) -> Vec<DocId> {
@@ -57,9 +63,5 @@ impl Row for Archived {
             (_, Changed::Record(_)) => Stale::NONE,
             _ => Stale::All,
         }
-    }
-
-    fn order(&self) -> Vec<&str> {
-        vec![&self.engine_id, &self.volume]
     }
 }
