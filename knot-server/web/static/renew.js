@@ -57,7 +57,12 @@ async function fetchPage() {
   if (response.status === 404 && document.querySelector("#space")) return new Promise(() => location.replace("/"));
   if (!response.ok) return;
   const page = new DOMParser().parseFromString(await response.text(), "text/html");
-  if (search !== location.search) return;
+  if (search !== location.search) {
+    // This response is for another address. Without a further event, the page would stay as it is.
+    for (const element of forced) saved.add(element);
+    refresh().catch(() => {});
+    return;
+  }
   rendered = search;
   morph(page, forced);
 }

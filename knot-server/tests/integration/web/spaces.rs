@@ -180,6 +180,16 @@ async fn one_click_leads_to_a_shell_and_the_links_for_editors_lead_to_the_same_s
     knot(&cluster, 1, "space exec shell -- touch mark");
     browser.open(&format!("{}/spaces/shell", cluster.url(1))).await;
     browser.loaded("#ssh").await;
+    // The page of a new space changes its own address, maybe during its only refresh.
+    let moves = "dispatchEvent(new Event('pagehide'));
+        import(new URL('renew.js', document.querySelector('[src$=\"/page.js\"]').src)).then(async ({ refresh }) => {
+            await refresh();
+            document.addEventListener('renewed', () => (globalThis.renewed = true));
+            refresh();
+            history.replaceState(null, '', '?moved');
+        })";
+    browser.value(moves).await;
+    browser.until("globalThis.renewed").await;
     let link = |scheme| format!("document.querySelector('#space [href^={scheme}]').href");
     for destination in [
         "document.querySelector('#ssh code').innerText.slice('ssh '.length)".to_owned(),
