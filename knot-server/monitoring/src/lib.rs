@@ -1,4 +1,4 @@
-//! What a server reports about itself and its cluster: health, metrics, traces, the activity log and notifications.
+//! The reports of a server about itself and its cluster: health, metrics, traces, the activity log and notifications.
 
 #![forbid(unsafe_code)]
 

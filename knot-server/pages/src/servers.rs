@@ -79,7 +79,7 @@ struct Cell {
     y: usize,
 }
 
-/// What the page shows of a zone.
+/// The values that the page shows for a zone.
 trait ShownZone {
     fn is_online(&self) -> bool;
     /// Returns whether all its servers are offline, unless all were drained.
@@ -96,7 +96,7 @@ impl ShownZone for Zone<'_> {
     }
 }
 
-/// What pages show of a server.
+/// The values that pages show for a server.
 trait ShownServer {
     fn has_named_zone(&self) -> bool;
     /// Returns a square for each space, or for each few if there are many.
@@ -153,7 +153,7 @@ fn tone(state: ObservedState) -> (u8, &'static str) {
     }
 }
 
-/// What pages show of a finding.
+/// The values that pages show for a finding.
 pub(super) trait ShownFinding {
     /// Returns the name of both its colour and its icon.
     fn tone(&self) -> &'static str;

@@ -1,4 +1,4 @@
-//! The levels at which local spaces are isolated.
+//! The isolation levels of local spaces.
 
 use std::fmt;
 
