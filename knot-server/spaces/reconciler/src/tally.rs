@@ -10,18 +10,14 @@ use knot_core::{
     id::{Id, ServerId},
     model::{DesiredState, ObservedState, Space, SpaceStatus, Template, User},
     net::AgentPresence,
-    replica::{Doc, Replica},
+    replica::{Changed, Doc, Replica, Watch},
     schema::Entity as _,
     version::Protocols,
 };
 use parking_lot::Mutex;
 use uuid::Uuid;
 
-use crate::{
-    drivers::Platform,
-    indexes::Among,
-    stale::{Stale, Tracker},
-};
+use crate::{drivers::Platform, indexes::Among};
 
 /// What spaces that are counted together have in common.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -62,6 +58,7 @@ pub struct Owned {
 /// The counts of all live spaces of a replica.
 #[derive(Debug)]
 pub struct Tally {
+    watch: Watch,
     spaces: HashMap<Uuid, Counted>,
     classes: BTreeMap<Arc<Class>, usize>,
     placed: BTreeMap<(ServerId, Id<Template>), usize>,
@@ -86,21 +83,14 @@ impl Tally {
     /// Brings the counts of a replica up to date, and reads them. They include every write that has
     /// returned. `read` must not call this function.
     pub fn read<T>(replica: &Replica, read: impl FnOnce(&Self) -> T) -> T {
-        let shared = replica.shared(|| {
-            let watch = replica.watch(&[Space::KIND]).ignoring(&Space::REMARKS);
-            Mutex::new((Tracker::new(watch), Self::new()))
-        });
-        let (tracker, tally) = &mut *shared.lock();
-        match tracker.take_changed() {
-            Stale::Some(spaces) => {
-                for id in spaces.iter().map(|space| Id::from_uuid(space.uuid)) {
-                    tally.remove(id);
-                    replica.get(id).iter().for_each(|space| tally.add(replica, space));
-                }
-            }
-            Stale::All => {
-                *tally = Self::new();
-                replica.list().iter().for_each(|space| tally.add(replica, space));
+        let shared = replica.shared(|| Mutex::new(None::<Self>));
+        let mut tally = shared.lock();
+        let tally = tally.get_or_insert_with(|| Self::new(replica));
+        while let Some(changed) = tally.watch.try_next() {
+            let id = Id::from_uuid(changed.subject().uuid);
+            tally.remove(id);
+            if let Some(space) = replica.get(id) {
+                tally.add(replica, &space, matches!(changed, Changed::Document(_)));
             }
         }
         tally.duplicates.retain(|(owner, name)| is_duplicate(replica, *owner, name));
@@ -142,8 +132,9 @@ impl Tally {
         self.duplicates.iter()
     }
 
-    fn new() -> Self {
-        Self {
+    fn new(replica: &Replica) -> Self {
+        let mut tally = Self {
+            watch: replica.watch(&[Space::KIND]).ignoring(&Space::REMARKS),
             spaces: HashMap::new(),
             classes: BTreeMap::new(),
             placed: BTreeMap::new(),
@@ -152,16 +143,18 @@ impl Tally {
             by_state: BTreeMap::new(),
             unusual: BTreeSet::new(),
             duplicates: BTreeSet::new(),
-        }
+        };
+        replica.list().iter().for_each(|space| tally.add(replica, space, true));
+        tally
     }
 
-    fn add(&mut self, replica: &Replica, space: &Doc<Space>) {
+    fn add(&mut self, replica: &Replica, space: &Doc<Space>, may_be_renamed: bool) {
         let (home, owner, template) = (space.placement.server, space.owner(), space.template);
         let status: SpaceStatus = replica.record(space.id(), home).unwrap_or_default();
         if is_unusual(replica, space, &status) {
             self.unusual.insert(space.id());
         }
-        if is_duplicate(replica, owner, &space.name) {
+        if may_be_renamed && is_duplicate(replica, owner, &space.name) {
             self.duplicates.insert((owner, space.name.clone()));
         }
         let SpaceStatus { state, driver, config_hash, disk, .. } = status;
