@@ -42,9 +42,10 @@ fn owner_deleted_against_create() {
 
     cluster.heal();
     for n in 0..3 {
+        // It is listed with the id of its owner, who has no name any longer. The deletion comes from
+        // alpha and the stop from beta, so gamma can learn of them in either order.
+        cluster.wait_for(n, id, "owner", created["owner_id"].as_str().unwrap());
         let space = cluster.wait_for(n, id, "observed", "stopped");
-        // It is listed with the id of its owner, who has no name any longer.
-        assert_eq!(space["owner"], space["owner_id"]);
         assert!(space["cause"].as_str().unwrap().contains("owner"), "{space}");
     }
     assert_eq!(std::fs::read_to_string(home.join("work")).unwrap(), "unfinished");
