@@ -10,8 +10,8 @@ pub mod idempotency;
 pub mod json;
 pub mod list;
 pub(crate) mod prefer;
-pub mod serve;
+mod serve;
 pub mod session;
 pub mod trace;
 
-pub use serve::serve;
+pub use serve::{serve, serve_with};

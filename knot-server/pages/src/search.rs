@@ -1,5 +1,7 @@
 //! The words that users type into search fields.
 
+use knot_server_state::table::has_words;
+
 /// Further words are ignored, since each is compared with every item.
 const MAX_WORDS: usize = 8;
 
@@ -18,11 +20,6 @@ impl Search {
 
     /// Returns whether each word occurs in one of the texts.
     pub(crate) fn finds(&self, texts: &[&str]) -> bool {
-        // Most texts are names, which need no copy.
-        let contains = |text: &str, word: &str| match text.contains(char::is_uppercase) {
-            true => text.to_lowercase().contains(word),
-            false => text.contains(word),
-        };
-        self.0.iter().all(|word| texts.iter().any(|text| contains(text, word)))
+        has_words(texts, &self.0)
     }
 }

@@ -6,7 +6,7 @@ use std::{net::SocketAddr, os::fd::AsFd as _, time::Duration};
 
 use axum::Router;
 use knot_server_handlers::api;
-use knot_server_http::http::serve;
+use knot_server_http::http::serve_with;
 use knot_server_monitoring::health::Health;
 use knot_server_operations::{
     config::Config,
@@ -112,7 +112,7 @@ impl Listeners {
     ) -> impl Future<Output = ()> + use<> {
         let router = https::strict_transport_security(router, self.tls.as_ref());
         let (tls, proxies) = (self.tls.clone(), self.proxies.clone());
-        serve::serve_with(listener, tls, proxies, self.health.clone(), router, stop.clone())
+        serve_with(listener, tls, proxies, self.health.clone(), router, stop.clone())
     }
 
     /// Closes the listeners, and waits until their requests have ended or timed out.

@@ -46,8 +46,13 @@ pub trait Listed {
 
     /// Returns whether the search finds each of some words. They must be in lower case.
     fn has(&self, words: &[String]) -> bool {
-        words.is_empty() || has_all(&searched_text(self), words)
+        words.is_empty() || has_words(&self.searched(), words)
     }
+}
+
+/// Returns whether each word occurs in one of the texts. The words must be in lower case.
+pub fn has_words(texts: &[&str], words: &[String]) -> bool {
+    has_all(&texts.join(" ").to_lowercase(), words)
 }
 
 /// Returns what a search reads of a row, joined and in lower case.
