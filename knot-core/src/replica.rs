@@ -3,12 +3,14 @@
 //! Reads come from memory and show committed data only. An edit returns once it is durable on this
 //! server; it never waits for others. Updates from peers are also stored before readers see them.
 
+mod ages;
 mod authored;
 mod batch;
 mod blocking;
 mod catch_up;
 mod changes;
 mod core;
+mod deleted;
 mod durable;
 mod error;
 mod export;
@@ -31,11 +33,13 @@ mod service;
 mod shared;
 mod shared_view;
 mod statistics;
+mod steady;
 mod token;
 mod typed;
 mod undelete;
 mod wait;
 mod watch;
+mod witness;
 mod writes;
 
 #[cfg(feature = "sim")]
@@ -51,6 +55,7 @@ pub use authored::{ChangeKind, ServerChange, ServerChanges};
 pub use batch::Batch;
 pub use catch_up::Missing;
 pub use changes::{Changes, Event};
+pub use deleted::Incomplete;
 pub use error::{CommitError, EditError};
 pub use export::{Advance, Cut, Delta};
 pub use history::{HistoryError, difference};
@@ -85,7 +90,6 @@ pub use crate::compat::replica::*;
 use crate::{
     clock::Timestamp,
     id::{Author, ChangeHash, DocId, Id, Kind, ServerId},
-    record::Tombstone,
     schema::{Edit, Entity, Fields, Scalar, Schema},
     sync::{Fingerprint, Updates},
 };
@@ -223,22 +227,6 @@ impl Replica {
         Doc::new(id, entry)
     }
 
-    /// Returns the last state of a deleted document.
-    ///
-    /// It is readable for 30 days from when this server learned of the deletion.
-    pub fn deleted<E: Entity>(&self, id: Id<E>) -> Option<Doc<E>> {
-        let entry = self.shown.read(|index| Some(index.deleted.get(&id.into())?.0.clone()))?;
-        Doc::new(id, entry)
-    }
-
-    /// Returns the last states of all deleted documents of a type, by id; see [`Replica::deleted`].
-    pub fn all_deleted<E: Entity>(&self) -> Vec<Doc<E>> {
-        self.shown.read(|index| {
-            let deleted = index.deleted.range(ids::<E>());
-            deleted.filter_map(|(id, (entry, _))| doc((id, entry))).collect()
-        })
-    }
-
     /// Returns all live documents of a type, by id.
     pub fn list<E: Entity>(&self) -> Vec<Doc<E>> {
         self.shown.read(|index| index.documents.range(ids::<E>()).filter_map(doc).collect())
@@ -254,38 +242,6 @@ impl Replica {
                 .iter()
                 .for_each(|(doc, entry)| visit(*doc, &entry.view.to_arc().fields));
         });
-    }
-
-    /// Returns the tombstone of a deleted document.
-    pub fn tombstone<E: Entity>(&self, id: Id<E>) -> Option<Tombstone> {
-        self.shown.read(|index| index.tombstones.get(&id.into()).copied())
-    }
-
-    /// Returns when this server learned that a document was deleted, by its own clock.
-    ///
-    /// Unlike [`Tombstone::deleted_at`], this does not depend on the clock of the server that
-    /// deleted the document. Returns `None` if the document was not deleted, or if that was long
-    /// ago.
-    pub fn deletion_learned<E: Entity>(&self, id: Id<E>) -> Option<Timestamp> {
-        self.shown.read(|index| index.deletion_learned(&id.into()))
-    }
-
-    /// Returns when this server may purge the content of a deleted document, if it still has it. Watches do
-    /// not report purges.
-    pub fn purge_time<E: Entity>(&self, id: Id<E>) -> Option<Timestamp> {
-        self.shown.read(|index| Some(index.deleted.get(&id.into())?.1.plus(core::RETENTION)))
-    }
-
-    /// Returns all tombstones of a kind.
-    pub fn tombstones(&self, kind: Kind) -> Vec<Tombstone> {
-        self.shown.read(|index| {
-            index
-                .tombstones
-                .values()
-                .filter(|tombstone| tombstone.doc.kind == kind)
-                .copied()
-                .collect()
-        })
     }
 
     /// Creates a document with a new id.

@@ -72,7 +72,7 @@ pub struct Transaction {
     /// Documents whose stored changes are replaced by fewer, larger rows.
     pub compactions: Vec<(DocId, Compaction)>,
     /// New tombstones, with the time when this server learned of each deletion. The document's
-    /// state becomes its deleted content.
+    /// state becomes its deleted content. A tombstone comes again with each later state.
     pub tombstones: Vec<(Tombstone, Timestamp)>,
     /// New records, and newer versions of existing ones.
     pub records: Vec<Record>,

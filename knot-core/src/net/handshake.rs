@@ -77,6 +77,7 @@ pub(super) async fn start_link(
     if let Err(error) = reject_second_run(shared, &established.hello).await {
         return error.close(&connection);
     }
+    shared.replica.compare_clock(id, established.hello.now);
     let (hello, lost) = (established.hello.clone(), CancellationToken::new());
     let link = Link { hello, connection: connection.clone(), dialler, lost };
     if shared.links.insert(link) == Err(Duplicate) {

@@ -270,6 +270,7 @@ async fn compare_clocks(connection: &Connection, peer: ServerId, shared: &Shared
         sleep(CLOCK_INTERVAL).await;
         if let Ok(Standing { now, .. }) = peer::request(connection, &Open::Standing).await {
             shared.links.set_clock(peer, now);
+            shared.replica.compare_clock(peer, now);
         }
     }
 }

@@ -47,7 +47,7 @@ pub(super) struct Hello {
     /// Keys of the receiver that the sender accepts. During a rotation, they show whether the new
     /// key is known.
     pub(super) accepts: Vec<KeyFingerprint>,
-    /// The sender's clock, to report clock skew. It decides nothing.
+    /// The sender's clock, to notice clock skew.
     pub(super) now: Timestamp,
     #[serde(default = "before_protocols")]
     pub(super) protocol: Protocols,

@@ -7,6 +7,7 @@
 mod acks;
 mod batch;
 mod chunks;
+mod deleted;
 mod document_cache;
 mod effects;
 mod gossip;
@@ -35,6 +36,8 @@ pub use acks::DurableError;
 pub(crate) use acks::DurableReply;
 use batch::Batch;
 pub(crate) use batch::{EditFn, Reply, Write, WritesReply};
+pub(super) use deleted::RETENTION;
+use deleted::Unsettled;
 use document_cache::{DocumentCache, Item};
 pub(crate) use effects::Effects;
 pub(crate) use input::Input;
@@ -51,6 +54,7 @@ use super::{
     CommitError,
     index::{Entry, Index},
     memo,
+    steady::Reading,
     watch::Changed,
 };
 use crate::{
@@ -97,19 +101,17 @@ pub(crate) struct Core {
     first_run: u64,
     /// The number of this server's last record or presence in this run.
     number: u64,
-    /// The wall-clock time of the last tick.
+    /// The clocks at the last tick.
+    last_tick: Reading,
+    /// The steady time of the last tick.
     wall: Timestamp,
+    unsettled: Unsettled,
     /// When the core last looked for deleted documents to purge.
     swept: Duration,
     lull: Lull,
     /// When a document was last checked for damage, and which one.
     scrubbed: (Duration, Option<DocId>),
 }
-
-/// How long the content of a deleted document stays readable.
-pub(super) const RETENTION: Duration = Duration::from_secs(30 * 86_400);
-/// How often to purge the content of deleted documents.
-const SWEEP_INTERVAL: Duration = Duration::from_secs(60);
 
 impl Core {
     /// Opens a store. Reads views, heads, tombstones and records, but no changes.
@@ -136,6 +138,8 @@ impl Core {
         let shown = Arc::<Shown>::default();
         let (memos, left) = memo::Rows::open(&mut *store);
         *shown.memos.lock() = left;
+        let last_tick = Reading { wall, elapsed: Duration::ZERO };
+        shown.clock.lock().now(last_tick);
         let mut rng = StdRng::from_seed(seed);
         let gossip = Plumtree::new(rng.random());
         let mut core = Self {
@@ -160,7 +164,9 @@ impl Core {
             run: contents.run,
             first_run: 0,
             number: 0,
+            last_tick,
             wall,
+            unsettled: Unsettled::default(),
             swept: Duration::ZERO,
             lull: Lull::default(),
             scrubbed: (Duration::ZERO, None),
@@ -210,6 +216,12 @@ impl Core {
                 index.note_deletion(doc, wall);
             }
         }
+        for doc in index.witnessed().into_iter().chain(Vec::from_iter(index.deleted.keys().copied())) {
+            index.agree_on_tombstone(doc);
+            if index.takes_changes(doc, wall) {
+                core.unsettled.note(doc);
+            }
+        }
         core.write(|shown| *shown = index);
         // Saves the next start from rebuilding these views.
         let rebuilt = Transaction { documents: rebuilt, ..Transaction::default() };
@@ -243,6 +255,7 @@ impl Core {
         let mut effects = Effects::default();
         let mut batch = Batch::default();
         batch.tombstones = std::mem::take(&mut self.in_doubt);
+        self.settle_deleted(now, &mut batch, &mut effects);
         self.show_unread(&mut batch);
         let only_time = inputs.iter().all(|input| matches!(input, Input::Tick(_)));
         let idle = self.lull.note(now, only_time);
@@ -287,6 +300,7 @@ impl Core {
             self.rewrite_chunks(&mut batch);
         }
         self.show_damaged(&mut batch);
+        self.witness_deletions(&mut batch);
         self.sweep(now, &mut batch);
         let missing = std::mem::take(&mut batch.missing);
         self.commit(now, batch, &mut effects);
@@ -326,15 +340,6 @@ impl Core {
         if let Err(error) = self.store.maintain() {
             self.outage.note(&error);
         }
-    }
-
-    /// Purges the content of documents whose retention has ended.
-    fn sweep(&mut self, now: Duration, batch: &mut Batch) {
-        if now < self.swept + SWEEP_INTERVAL {
-            return;
-        }
-        self.swept = now;
-        batch.purges = self.read(|index| index.deleted_before(self.wall.minus(RETENTION)));
     }
 
     fn handle(&mut self, now: Duration, input: Input, effects: &mut Effects) {
@@ -387,7 +392,8 @@ impl Core {
                 self.sync_input(now, SyncInput::Message(peer, message), effects);
             }
             Input::Tick(wall) => {
-                self.wall = wall;
+                self.last_tick = Reading { wall, elapsed: now };
+                self.wall = self.shown.clock.lock().now(self.last_tick);
                 self.shown.marks.release();
                 let outputs = self.gossip.tick(now);
                 self.gossip_outputs(now, outputs, effects);

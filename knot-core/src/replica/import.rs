@@ -45,6 +45,7 @@ pub enum ImportError {
 /// A part of the other database.
 enum ImportItem {
     Document { doc: DocId, updates: Updates, damaged: bool },
+    DeletedContent(Updates),
     Rest(Updates),
 }
 
@@ -73,6 +74,10 @@ impl Replica {
                     self.merge(updates).await?;
                     imported.deleted += new;
                 }
+                ImportItem::DeletedContent(updates) => match self.merge(updates).await {
+                    Err(EditError::Invalid(_)) => imported.damaged += 1,
+                    merged => merged?,
+                },
                 ImportItem::Document { doc, updates, damaged } => {
                     let before = self.heads_of(doc);
                     let damaged = match self.merge(updates).await {
@@ -121,7 +126,7 @@ impl Replica {
     }
 
     /// Merges changes, tombstones and records in one commit, as if a peer had sent them. Ignores the
-    /// changes of deleted documents. A change whose dependencies are missing waits for them in
+    /// changes of purged documents. A change whose dependencies are missing waits for them in
     /// memory; [`Replica::holds`] tells whether it is stored.
     ///
     /// # Errors
@@ -141,17 +146,21 @@ fn read(
     items: &mpsc::Sender<ImportItem>,
 ) -> Result<(), StoreError> {
     store.migrate(schema)?;
-    let Contents { documents, tombstones, records, .. } = store.open()?;
+    let Contents { documents, deleted_documents, tombstones, records, .. } = store.open()?;
     let rest = Updates { tombstones, records, ..Updates::default() };
     if items.blocking_send(ImportItem::Rest(rest)).is_err() {
         return Ok(());
     }
-    for document in documents {
-        let doc = document.doc;
+    let deleted = deleted_documents.iter().map(|deleted| (deleted.document.doc, false));
+    for (doc, is_live) in documents.iter().map(|document| (document.doc, true)).chain(deleted) {
         let stored = store.load(doc, true)?;
         let (changes, damaged) = changes(&stored);
         let updates = Updates { changes: vec![DocChanges { doc, changes }], ..Updates::default() };
-        if items.blocking_send(ImportItem::Document { doc, updates, damaged }).is_err() {
+        let item = match is_live {
+            true => ImportItem::Document { doc, updates, damaged },
+            false => ImportItem::DeletedContent(updates),
+        };
+        if items.blocking_send(item).is_err() {
             break;
         }
     }

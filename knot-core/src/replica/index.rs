@@ -6,7 +6,14 @@ use std::{
     sync::{Arc, OnceLock},
 };
 
-use super::{recent::Recent, shared_view::SharedView};
+use uuid::Uuid;
+
+use super::{
+    core::RETENTION,
+    recent::Recent,
+    shared_view::SharedView,
+    witness::{self, Witness},
+};
 use crate::{
     clock::Timestamp,
     id::{ChangeHash, DocId, Kind, ServerId},
@@ -83,12 +90,17 @@ pub(super) struct Index {
     /// The last states of deleted documents until they are purged, with the time of deletion.
     pub(super) deleted: BTreeMap<DocId, (Entry, Timestamp)>,
     by_deletion_time: BTreeSet<(Timestamp, DocId)>,
+    /// The time of the last deletion whose content has expired early.
+    expired_early: Option<Timestamp>,
+    /// Deleted documents that have all changes which their witnesses name, though not as their heads.
+    pub(super) verified: BTreeSet<DocId>,
     pub(super) tombstones: BTreeMap<DocId, Tombstone>,
     /// When this server learned of deletions of documents that it never held.
     learned_deletions: HashMap<DocId, Timestamp>,
     /// The keys of `learned_deletions`, oldest first.
     learned_order: VecDeque<DocId>,
-    /// The number of deletions since the start, and the last ones, newest last.
+    /// The number of deletions and of changes to deleted content since the start, and the last ones,
+    /// newest last.
     pub(super) deletions: u64,
     pub(super) last_deleted: VecDeque<DocId>,
     pub(super) records: Records,
@@ -111,15 +123,77 @@ impl Index {
     /// Deletes a document. Its last state stays readable for a while.
     pub(super) fn delete(&mut self, tombstone: Tombstone, now: Timestamp) {
         self.tombstones.insert(tombstone.doc, tombstone);
-        self.deletions += 1;
-        if self.last_deleted.len() == MAX_LAST_DELETED {
-            self.last_deleted.pop_front();
-        }
-        self.last_deleted.push_back(tombstone.doc);
+        self.count_deletion(tombstone.doc);
         if let Some(entry) = self.documents.remove(&tombstone.doc) {
             self.add_deleted(tombstone.doc, entry, now);
         } else {
             self.note_deletion(tombstone.doc, now);
+        }
+    }
+
+    fn count_deletion(&mut self, doc: DocId) {
+        self.deletions += 1;
+        if self.last_deleted.len() == MAX_LAST_DELETED {
+            self.last_deleted.pop_front();
+        }
+        self.last_deleted.push_back(doc);
+    }
+
+    /// Shows the new state of a live or deleted document.
+    pub(super) fn put(&mut self, doc: DocId, entry: Entry, now: Timestamp) {
+        if !self.tombstones.contains_key(&doc) {
+            self.documents.insert(doc, entry);
+            return;
+        }
+        self.count_deletion(doc);
+        self.add_deleted(doc, entry.packed(), self.deletion_learned(&doc).unwrap_or(now));
+    }
+
+    /// Returns a live document, or the content of a deleted one.
+    pub(super) fn held(&self, doc: DocId) -> Option<&Entry> {
+        self.documents.get(&doc).or_else(|| Some(&self.deleted.get(&doc)?.0))
+    }
+
+    /// Returns whether these changes are among the heads of a live or deleted document.
+    pub(super) fn has_heads(&self, doc: DocId, heads: &[ChangeHash]) -> bool {
+        let held = self.held(doc).map(|entry| &*entry.heads).unwrap_or_default();
+        heads.iter().all(|head| held.contains(head))
+    }
+
+    /// Returns whether this server stores changes of a document. It refuses them if it may have purged
+    /// the document: peers would otherwise return it to each other for ever.
+    pub(super) fn takes_changes(&self, doc: DocId, now: Timestamp) -> bool {
+        let Some(Tombstone { deleted_at, .. }) = self.tombstones.get(&doc) else { return true };
+        self.deleted.contains_key(&doc)
+            || (now < deleted_at.plus(RETENTION) && self.expired_early < Some(*deleted_at))
+    }
+
+    /// Returns the records of the witnesses of a deleted document.
+    pub(super) fn witness_records(&self, doc: DocId) -> impl Iterator<Item = &Record> {
+        let subject = Witness::subject(doc);
+        let [first, last] = [Uuid::nil(), Uuid::max()].map(|end| (subject, ServerId(end)));
+        self.records.range(first..=last).map(|(_, record)| record)
+    }
+
+    /// Returns the witnesses of a deleted document, by their servers.
+    pub(super) fn witnesses(&self, doc: DocId) -> BTreeMap<ServerId, Witness> {
+        let records = self.witness_records(doc);
+        records.filter_map(|record| Some((record.server, Witness::of(record)?))).collect()
+    }
+
+    /// Returns the documents that have a witness.
+    pub(super) fn witnessed(&self) -> Vec<DocId> {
+        let ends = [Uuid::nil(), Uuid::max()];
+        let [first, last] = ends.map(|uuid| (DocId { kind: witness::KIND, uuid }, ServerId(uuid)));
+        self.records.range(first..=last).filter_map(|(_, one)| Some(Witness::of(one)?.doc)).collect()
+    }
+
+    /// If several servers have deleted a document, shows the same tombstone as all others: the earliest.
+    pub(super) fn agree_on_tombstone(&mut self, doc: DocId) {
+        let all = self.witnesses(doc).into_values().filter_map(|witness| witness.tombstone());
+        let earliest = all.min_by_key(|tombstone| tombstone.deleted_at);
+        if let Some((shown, earliest)) = self.tombstones.get_mut(&doc).zip(earliest) {
+            *shown = earliest;
         }
     }
 
@@ -145,9 +219,11 @@ impl Index {
         self.deleted.insert(doc, (entry, since));
         self.by_deletion_time.insert((since, doc));
         if self.by_deletion_time.len() > MAX_DELETED_DOCUMENTS
-            && let Some((_, oldest)) = self.by_deletion_time.pop_first()
+            && let Some((since, oldest)) = self.by_deletion_time.pop_first()
         {
             self.deleted.remove(&oldest);
+            self.verified.remove(&oldest);
+            self.expired_early = Some(since);
         }
     }
 
@@ -159,6 +235,7 @@ impl Index {
 
     /// Removes the content of a deleted document.
     pub(super) fn purge(&mut self, doc: &DocId) {
+        self.verified.remove(doc);
         if let Some((_, since)) = self.deleted.remove(doc) {
             self.by_deletion_time.remove(&(since, *doc));
         }
@@ -167,8 +244,6 @@ impl Index {
 
 #[cfg(test)]
 mod tests {
-    use uuid::Uuid;
-
     use super::*;
     use crate::id::Author;
 

@@ -33,8 +33,8 @@ impl Recent {
 }
 
 impl Replica {
-    /// Returns the documents of a type that were deleted since `mark`, and advances it. With `None`, or
-    /// after very many deletions, returns all deleted ones.
+    /// Returns the documents of a type that were deleted since `mark`, or whose deleted content has
+    /// changed, and advances it. With `None`, or after very many deletions, returns all deleted ones.
     ///
     /// Unlike a watch, this includes every deletion that an earlier read has shown.
     pub fn deleted_since<E: Entity>(&self, mark: &mut Option<u64>) -> Vec<Id<E>> {

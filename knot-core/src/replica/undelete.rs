@@ -1,15 +1,18 @@
 //! Undelete: copies the readable content of a deleted document to a new one.
 
-use std::{collections::BTreeMap, mem};
+use std::{collections::BTreeMap, mem, time::Duration};
 
 use uuid::Uuid;
 
-use super::{Batch, Committed, Doc, EditError, Replica, batch::fields_fn};
+use super::{Batch, Committed, Doc, EditError, Incomplete, Replica, batch::fields_fn};
 use crate::{
     doc::{MAX_EDIT, MAX_PUTS},
     id::{Author, ChangeHash, DocId, Id},
     schema::{Entity, Field, Fields, Scalar, counter::with_totals},
 };
+
+/// How long to wait for the last changes of a deleted document.
+const WAIT: Duration = Duration::from_secs(2);
 
 /// An error that prevented an undelete. No document was created.
 #[derive(Debug, thiserror::Error)]
@@ -21,6 +24,9 @@ pub enum UndeleteError {
     /// The document was deleted, and its content has been purged.
     #[error("cannot undelete `{0}`: this server no longer has its content")]
     NothingLeft(DocId),
+    /// This server may lack changes of the document. Try again later, or on another server.
+    #[error("cannot undelete `{0}` yet")]
+    Incomplete(DocId, #[source] Incomplete),
     /// The new document could not be written.
     #[error(transparent)]
     Edit(#[from] EditError),
@@ -50,8 +56,8 @@ impl Replica {
     /// another copy.
     ///
     /// # Errors
-    /// Fails if the document was not deleted, if its content has been purged, or if the copy cannot
-    /// be written.
+    /// Fails if the document was not deleted, if its content has been purged or is
+    /// [incomplete](Replica::last_state), or if the copy cannot be written.
     pub async fn undelete<E: Entity>(
         &self,
         id: Id<E>,
@@ -71,6 +77,8 @@ impl Replica {
         doc: DocId,
         author: Author,
     ) -> Result<(DocId, Vec<ChangeHash>), UndeleteError> {
+        let complete = self.wait_for_last_state(doc, WAIT).await;
+        complete.map_err(|why| UndeleteError::Incomplete(doc, why))?;
         let (is_deleted, content) = self.shown.read(|index| {
             let fields = index.deleted.get(&doc).map(|(entry, _)| with_totals(&entry.view.fields));
             (index.tombstones.contains_key(&doc), fields)

@@ -56,10 +56,7 @@ impl Loaded {
         doc: DocId,
         disk: &Disk,
     ) -> Result<(), Failure> {
-        let shown = core.document(doc);
-        if core.has_tombstone(doc) && shown.is_none() {
-            return Ok(());
-        }
+        let shown = core.document(doc).or_else(|| core.deleted(doc));
         // With and without the cold layers.
         for all_layers in [true, false] {
             let stored = disk.clone().load(doc, all_layers);
@@ -102,7 +99,7 @@ impl Loaded {
         disk: &Disk,
     ) -> Result<(), Failure> {
         let shown = core.snapshot();
-        for doc in shown.documents.keys() {
+        for doc in shown.documents.keys().chain(shown.deleted.keys()) {
             self.check_document(core, schema, *doc, disk)?;
         }
         let restarted = Core::open(
@@ -115,7 +112,9 @@ impl Loaded {
         )
         .map_err(|error| Failure::new(error.to_string()))?
         .snapshot();
-        if shown.documents != restarted.documents || shown.tombstones != restarted.tombstones {
+        if (&shown.documents, &shown.deleted, &shown.tombstones)
+            != (&restarted.documents, &restarted.deleted, &restarted.tombstones)
+        {
             let message = format!("shows {shown:#?}, but after a restart {restarted:#?}");
             return Err(Failure::new(message));
         }

@@ -112,8 +112,7 @@ impl Oracle {
     pub(super) fn acknowledged(&mut self, number: RequestNumber) -> Result<(), Failure> {
         let Some(edit) = self.requests.get_mut(&number) else { return Ok(()) };
         edit.acknowledged = true;
-        let is_deleted = |doc| self.holdings.iter().any(|disk| disk.tombstones.contains(&doc));
-        if edit.seen.is_none() && !edit.idle && !is_deleted(edit.doc) {
+        if edit.seen.is_none() && !edit.idle {
             return Err(Failure::new(format!("edit {number} was acknowledged but is on no disk")));
         }
         Ok(())
@@ -177,6 +176,8 @@ impl Oracle {
         for (Tombstone { doc, .. }, _) in &transaction.tombstones {
             holdings.tombstones.insert(*doc);
             self.deleted_on.entry(*doc).or_default().insert(at);
+        }
+        for doc in &transaction.purges {
             holdings.edits.remove(doc);
             holdings.hashes.remove(doc);
         }
@@ -196,9 +197,9 @@ impl Oracle {
             |doc: &DocId| holdings.get(at).is_some_and(|disk| disk.tombstones.contains(doc));
         let has_begun = |part: &Part| matches!(part, Part::Edit(number) if requests.get(number).is_some_and(|one| one.seen.is_some()));
         let is_done = |part: &Part| match part {
-            Part::Edit(number) => requests
-                .get(number)
-                .is_some_and(|edit| edit.seen.is_some() || edit.idle || is_deleted(&edit.doc)),
+            Part::Edit(number) => {
+                requests.get(number).is_some_and(|edit| edit.seen.is_some() || edit.idle)
+            }
             Part::Delete(doc) => is_deleted(doc),
         };
         let mut begun = batches.extract_if(.., |parts| parts.iter().any(has_begun));
@@ -306,12 +307,8 @@ impl Oracle {
         if let Some(doc) = documents.keys().find(|doc| tombstones.contains(doc)) {
             return Err(Failure::new(format!("{doc} has a tombstone but is still shown")));
         }
-        self.check_edits(tombstones)?;
-        for (doc, (_, view)) in documents.iter().filter(|(doc, _)| !self.foreign.contains(doc)) {
-            self.check_view(*doc, view).map_err(|message| {
-                Failure::new(format!("{doc}: {message}, but the view is {view:?}"))
-            })?;
-        }
+        self.check_edits(|doc| !tombstones.contains(doc))?;
+        self.check_views(documents)?;
         for (key, allowed) in &self.published {
             let value = records.get(key).and_then(|record| record.value.clone());
             if !allowed.contains(&value) {
@@ -323,11 +320,24 @@ impl Oracle {
         Ok(())
     }
 
-    /// Checks that all disks hold the same edits, and that no acknowledged edit of a live document
-    /// is lost.
-    fn check_edits(&self, tombstones: &BTreeSet<DocId>) -> Result<(), Failure> {
-        for (number, edit) in self.requests.iter().filter(|(_, one)| !tombstones.contains(&one.doc))
-        {
+    /// Checks the content of deleted documents by the same rules as that of live ones.
+    pub(super) fn check_deleted(&self, deleted: Shown<'_>) -> Result<(), Failure> {
+        self.check_edits(|doc| deleted.contains_key(doc))?;
+        self.check_views(deleted)
+    }
+
+    fn check_views(&self, documents: Shown<'_>) -> Result<(), Failure> {
+        for (doc, (_, view)) in documents.iter().filter(|(doc, _)| !self.foreign.contains(doc)) {
+            self.check_view(*doc, view).map_err(|message| {
+                Failure::new(format!("{doc}: {message}, but the view is {view:?}"))
+            })?;
+        }
+        Ok(())
+    }
+
+    /// Checks that all disks hold the same edits of some documents, and that no acknowledged one is lost.
+    fn check_edits(&self, is_checked: impl Fn(&DocId) -> bool) -> Result<(), Failure> {
+        for (number, edit) in self.requests.iter().filter(|(_, one)| is_checked(&one.doc)) {
             let doc = edit.doc;
             let holds =
                 |disk: &Holdings| disk.edits.get(&doc).is_some_and(|held| held.contains(number));

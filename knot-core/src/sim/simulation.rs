@@ -107,6 +107,8 @@ struct Server {
 
 /// Servers with virtual clocks, disks and links. Everything that happens follows from a seed.
 pub struct Simulation {
+    /// Whether any clock has ever been wrong.
+    had_wrong_clock: bool,
     rng: StdRng,
     now: Duration,
     events: BTreeMap<(Duration, u64), Event>,
@@ -167,6 +169,7 @@ impl Simulation {
             now: Duration::ZERO,
             events: BTreeMap::new(),
             planned: 0,
+            had_wrong_clock: false,
             servers: Vec::new(),
             layering,
             links: Links::new(network),
@@ -308,6 +311,7 @@ impl Simulation {
     pub fn set_clock(&mut self, at: usize, skew: i64) {
         if let Some(server) = self.servers.get_mut(at) {
             server.skew = skew;
+            self.had_wrong_clock |= skew != 0;
         }
     }
 

@@ -8,7 +8,6 @@ pub mod users;
 use std::collections::BTreeSet;
 
 use knot_core::{
-    clock::Timestamp,
     id::Id,
     names::{LookupError, Named, Names, Purpose, Status, check_name},
     replica::{Doc, Replica},
@@ -49,9 +48,9 @@ pub(crate) fn of<E: Entity, S: Ord + Clone>(
         let (scope, name) = scope_and_name(doc);
         Named { id: doc.id().uuid(), scope, name: name.to_owned(), status: life }
     };
-    let since = Timestamp::now().0 - NAME_RETENTION_MILLIS;
+    let since = deletions::recent(replica);
     let mut deleted = replica.all_deleted::<E>();
-    deleted.retain(|doc| replica.deletion_learned(doc.id()).is_some_and(|at| at.0 >= since));
+    deleted.retain(|doc| replica.deleted_at_latest(doc.id()).is_some_and(|at| at >= since));
     // To users, an undeleted document is the same one.
     let undeleted: Vec<_> = live.iter().chain(&deleted).filter_map(Doc::predecessor).collect();
     deleted.retain(|doc| !undeleted.contains(&doc.id()));

@@ -16,10 +16,10 @@ use foldhash::HashMap;
 use super::{CommitError, Core, Effects, into_messages, wire_size};
 use crate::{
     clock::Timestamp,
-    doc::{Compaction, Document, Held, StoredChange, Touched, validate},
+    doc::{Compaction, Document, Held, Touched, validate},
     id::{Author, ChangeHash, DocId, ServerId},
     record::{Record, Tombstone},
-    replica::{CausalityToken, EditError, Memo, index::Entry, watch::PlainEdits},
+    replica::{CausalityToken, EditError, Memo, index::{Entry, Index}, watch::PlainEdits},
     schema::{Fields, Puts, Schema, Writer},
     store::Transaction,
     sync::{DocChanges, ItemKey, Message, Updates, Want, plumtree::UpdateId},
@@ -36,6 +36,7 @@ pub(crate) type Reply = Box<dyn FnOnce(Result<Vec<ChangeHash>, EditError>) + Sen
 #[derive(Default)]
 pub(super) struct Batch {
     pub(super) changes: Vec<(DocId, Held)>,
+    /// The new states of documents, live or deleted.
     pub(super) entries: BTreeMap<DocId, Entry>,
     pub(super) plain_edits: PlainEdits,
     pub(super) tombstones: BTreeMap<DocId, Tombstone>,
@@ -45,7 +46,7 @@ pub(super) struct Batch {
     pub(super) records: BTreeMap<(DocId, ServerId), (Record, Option<ServerId>)>,
     /// Changes and tombstones that originated on this server.
     pub(super) own_changes: Vec<(DocId, Bytes)>,
-    own_tombstones: Vec<Tombstone>,
+    pub(super) own_tombstones: Vec<Tombstone>,
     /// Peers that sent changes with missing dependencies, each with the document.
     pub(super) missing: BTreeSet<(ServerId, DocId)>,
     /// For each pushed update, the peer that sent it first, and its number of hops.
@@ -68,7 +69,8 @@ impl Batch {
     /// Adds a memo about the writes since [`Batch::own_counts`] returned `before`, if there are any.
     pub(super) fn add_memo(&mut self, memo: Memo, before: (usize, usize)) {
         let mut writes = CausalityToken::new();
-        for (doc, _) in self.own_changes.iter().skip(before.0) {
+        let edited = self.own_changes.iter().skip(before.0).map(|(doc, _)| doc);
+        for doc in edited.filter(|doc| !self.tombstones.contains_key(doc)) {
             self.entries.get(doc).iter().for_each(|entry| writes.add(*doc, &entry.heads));
         }
         for tombstone in self.own_tombstones.iter().skip(before.1) {
@@ -98,19 +100,20 @@ impl Batch {
         }
     }
 
-    pub(super) fn transaction(&self, schema: &Schema, now: Timestamp) -> Transaction {
-        let is_live = |doc: &DocId| !self.tombstones.contains_key(doc);
-        let changes = self.changes.iter().filter(|(doc, _)| is_live(doc));
-        let compactions = self.compactions.iter().filter(|(doc, _)| is_live(doc));
+    pub(super) fn transaction(&self, schema: &Schema, index: &Index, now: Timestamp) -> Transaction {
+        // With the tombstone, a store takes the new state for deleted content.
+        let earlier = self.entries.keys().filter(|doc| !self.tombstones.contains_key(doc));
+        let earlier = earlier.filter_map(|doc| index.tombstones.get(doc));
+        let with_time = |one: &Tombstone| (*one, index.deletion_learned(&one.doc).unwrap_or(now));
         Transaction {
-            changes: changes.map(|(doc, held)| (*doc, StoredChange::from(held))).collect(),
+            changes: self.changes.iter().map(|(doc, held)| (*doc, held.into())).collect(),
             documents: self
                 .entries
                 .iter()
                 .map(|(doc, entry)| entry.to_stored(*doc, schema))
                 .collect(),
-            compactions: compactions.map(|(doc, compaction)| (*doc, compaction.clone())).collect(),
-            tombstones: self.tombstones.values().map(|tombstone| (*tombstone, now)).collect(),
+            compactions: self.compactions.iter().map(|(doc, one)| (*doc, one.clone())).collect(),
+            tombstones: self.tombstones.values().chain(earlier).map(with_time).collect(),
             records: self.records.values().map(|(record, _)| record.clone()).collect(),
             purges: self.purges.clone(),
         }
@@ -118,8 +121,7 @@ impl Batch {
 
     /// Returns the updates that originated on this server, split into messages.
     pub(super) fn own_updates(&self) -> Vec<Updates> {
-        let live = self.own_changes.iter().filter(|(doc, _)| !self.tombstones.contains_key(doc));
-        let changes = live.map(|(doc, bytes)| {
+        let changes = self.own_changes.iter().map(|(doc, bytes)| {
             let changes = vec![DocChanges { doc: *doc, changes: vec![bytes.clone()] }];
             (bytes.len() + 64, Updates { changes, ..Updates::default() })
         });
@@ -235,7 +237,7 @@ impl Core {
         }
         let tombstone = Tombstone { doc, deleted_by: by, deleted_at: at };
         batch.own_tombstones.push(tombstone);
-        delete_document(batch, tombstone);
+        batch.tombstones.insert(doc, tombstone);
         Ok(Vec::new())
     }
 
@@ -260,7 +262,7 @@ impl Core {
     ) {
         for tombstone in updates.tombstones {
             if !self.is_deleted(batch, tombstone.doc) {
-                delete_document(batch, tombstone);
+                batch.tombstones.insert(tombstone.doc, tombstone);
             }
         }
         for record in updates.records {
@@ -287,7 +289,7 @@ impl Core {
         doc: DocId,
         mut changes: Vec<validate::ValidChange>,
     ) {
-        if self.is_deleted(batch, doc) {
+        if !self.takes_changes(batch, doc) {
             return;
         }
         changes.extend(self.pending.take(doc));
@@ -380,10 +382,15 @@ impl Core {
             || self.read(|index| index.tombstones.contains_key(&doc))
     }
 
-    /// Returns the document as the batch has changed it so far.
+    /// Returns whether this server stores changes of a document; see [`Index::takes_changes`].
+    pub(super) fn takes_changes(&self, batch: &Batch, doc: DocId) -> bool {
+        batch.entries.contains_key(&doc) || self.read(|index| index.takes_changes(doc, self.wall))
+    }
+
+    /// Returns a live or deleted document as the batch has changed it so far.
     pub(super) fn entry(&self, batch: &Batch, doc: DocId) -> Option<Entry> {
         let in_batch = batch.entries.get(&doc).cloned();
-        in_batch.or_else(|| self.read(|index| index.documents.get(&doc).cloned()))
+        in_batch.or_else(|| self.read(|index| index.held(doc).cloned()))
     }
 }
 
@@ -400,9 +407,4 @@ fn panicked(payload: Box<dyn Any + Send>) -> EditError {
     let text = payload.downcast_ref::<&str>().copied();
     let text = text.or_else(|| payload.downcast_ref::<String>().map(String::as_str));
     EditError::Panicked(text.unwrap_or("no message").to_owned())
-}
-
-fn delete_document(batch: &mut Batch, tombstone: Tombstone) {
-    batch.outdate(tombstone.doc, None);
-    batch.tombstones.insert(tombstone.doc, tombstone);
 }

@@ -12,7 +12,7 @@ use crate::{
         validate::ValidChange,
     },
     id::{ChangeHash, DocId, ServerId},
-    record::Record,
+    record::{Record, Tombstone},
     store::{Error as StoreError, Store},
     sync::{DocChanges, ItemKey, Message, Updates, Want},
 };
@@ -239,14 +239,18 @@ impl Core {
     }
 
     fn heads_shown(&self, doc: DocId) -> Option<Arc<[ChangeHash]>> {
-        self.read(|index| Some(Arc::clone(&index.documents.get(&doc)?.heads)))
+        self.read(|index| Some(Arc::clone(&index.held(doc)?.heads)))
     }
 
     /// Returns whether this server holds all of these changes, or the document was deleted.
     pub(super) fn holds(&mut self, doc: DocId, heads: &[ChangeHash]) -> bool {
-        if heads.is_empty() || self.read(|index| index.tombstones.contains_key(&doc)) {
-            return true;
-        }
+        heads.is_empty()
+            || self.read(|index| index.tombstones.contains_key(&doc))
+            || self.holds_changes(doc, heads)
+    }
+
+    /// Returns whether this server holds all of these changes of a live or deleted document.
+    pub(super) fn holds_changes(&mut self, doc: DocId, heads: &[ChangeHash]) -> bool {
         let Some(shown) = self.heads_shown(doc) else { return false };
         if heads.iter().all(|head| shown.contains(head)) {
             return true;
@@ -304,23 +308,26 @@ impl Core {
             }
             None => return Vec::new(),
         };
-        if let Some(tombstone) = self.read(|index| index.tombstones.get(&doc).copied()) {
-            return vec![(96, Updates { tombstones: vec![tombstone], ..Updates::default() })];
+        let (deletion, is_held) = self.read(|index| {
+            let is_held = index.held(doc).is_some();
+            let with_witnesses = |tombstone: &Tombstone| {
+                let records = index.witness_records(doc).filter(|_| is_held).cloned().collect();
+                Updates { tombstones: vec![*tombstone], records, ..Updates::default() }
+            };
+            (index.tombstones.get(&doc).map(with_witnesses), is_held)
+        });
+        // The tombstone comes first, so that the document does not appear to be alive meanwhile.
+        let mut parts = Vec::from_iter(deletion.map(|updates| (wire_size(&updates), updates)));
+        match is_held.then(|| self.changes_since(doc, &want.have)) {
+            Some(Ok(changes)) => parts.extend(changes.into_iter().map(|bytes| {
+                let size = bytes.len() + 64;
+                let changes = vec![DocChanges { doc, changes: vec![bytes] }];
+                (size, Updates { changes, ..Updates::default() })
+            })),
+            Some(Err(error)) => self.outage.note(&error),
+            None => {}
         }
-        match self.changes_since(doc, &want.have) {
-            Ok(changes) => {
-                let parts = changes.into_iter().map(|bytes| {
-                    let size = bytes.len() + 64;
-                    let changes = vec![DocChanges { doc, changes: vec![bytes] }];
-                    (size, Updates { changes, ..Updates::default() })
-                });
-                parts.collect()
-            }
-            Err(error) => {
-                self.outage.note(&error);
-                Vec::new()
-            }
-        }
+        parts
     }
 
     /// Returns the held changes of a document that a peer with the changes `have` lacks.

@@ -139,8 +139,7 @@ impl Batch {
     /// Calls `visit` for everything new in the batch, with its id and a function that builds the
     /// update.
     fn each_new(&self, mut visit: impl FnMut(UpdateId, &dyn Fn() -> SizedUpdates)) {
-        let live = self.changes.iter().filter(|(doc, _)| !self.tombstones.contains_key(doc));
-        for (doc, held) in live {
+        for (doc, held) in &self.changes {
             visit(change_id(ItemKey::document(*doc), &held.bytes), &|| {
                 let changes = vec![DocChanges { doc: *doc, changes: vec![held.bytes.clone()] }];
                 (held.bytes.len() + 64, Updates { changes, ..Updates::default() })

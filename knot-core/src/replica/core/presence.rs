@@ -24,6 +24,7 @@ impl Core {
         }
         self.ack_peer_up(peer, effects);
         self.searches.peer_up();
+        self.unsettled.peer_up();
     }
 
     /// Handles the end of a link. The peer's presence is no longer valid.

@@ -3,12 +3,18 @@
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
 use super::{Batch, Changed, CommitError, Core, Effects, Item, SyncInput};
-use crate::sync::{Message, heads_digest, record_digest, tombstone_digest};
+use crate::{
+    replica::witness::Witness,
+    sync::{Message, heads_digest, record_digest, tombstone_digest},
+};
 
 impl Core {
     /// Commits a batch and publishes it, or discards it if the commit fails.
-    pub(super) fn commit(&mut self, now: Duration, batch: Batch, effects: &mut Effects) {
-        let transaction = batch.transaction(&self.schema, self.wall);
+    pub(super) fn commit(&mut self, now: Duration, mut batch: Batch, effects: &mut Effects) {
+        let mut plain_edits = std::mem::take(&mut batch.plain_edits);
+        plain_edits.retain(|doc, _| !self.is_deleted(&batch, *doc));
+        batch.plain_edits = plain_edits;
+        let transaction = self.read(|index| batch.transaction(&self.schema, index, self.wall));
         self.memos.stage(&mut *self.store, &batch.memos);
         let result = if transaction.is_empty() { Ok(()) } else { self.store.commit(&transaction) };
         match result {
@@ -32,11 +38,18 @@ impl Core {
     /// Shows a committed batch to readers and watches, and sends its updates to peers.
     pub(super) fn publish(&mut self, now: Duration, batch: &Batch, effects: &mut Effects) {
         let mut changed = BTreeSet::new();
+        let (deleted, live): (Vec<_>, Vec<_>) =
+            batch.entries.iter().partition(|(doc, _)| self.is_deleted(batch, **doc));
+        let witnessed = batch.records.values().filter_map(|(record, _)| Witness::of(record));
+        let unsettled: Vec<_> = (witnessed.map(|witness| witness.doc))
+            .chain(deleted.iter().map(|(doc, _)| **doc))
+            .chain(batch.tombstones.keys().copied())
+            .collect();
         self.write(|index| {
             for doc in &batch.purges {
                 index.purge(doc);
             }
-            for doc in batch.tombstones.keys().chain(batch.entries.keys()) {
+            for doc in batch.tombstones.keys().chain(live.iter().map(|(doc, _)| *doc)) {
                 index.recent.note(now, *doc);
             }
             for tombstone in batch.tombstones.values() {
@@ -44,12 +57,12 @@ impl Core {
                 changed.insert(Changed::Document(tombstone.doc));
             }
             for (doc, entry) in &batch.entries {
-                index.documents.insert(*doc, entry.clone());
+                index.put(*doc, entry.clone(), self.wall);
                 changed.insert(Changed::Document(*doc));
             }
             self.shown.marks.add(&batch.tombstones.keys().chain(batch.entries.keys()).copied());
             if let Some((doc, _)) = batch.own_changes.last()
-                && let Some(entry) = batch.entries.get(doc)
+                && let Some(entry) = index.documents.get(doc)
             {
                 index.last_edit = Some((*doc, Arc::clone(&entry.heads)));
             }
@@ -57,14 +70,25 @@ impl Core {
                 index.records.insert((record.subject, record.server), record.clone());
                 changed.insert(Changed::Record(record.subject));
             }
+            for doc in &unsettled {
+                index.verified.remove(doc);
+                let before = index.tombstones.get(doc).copied();
+                index.agree_on_tombstone(*doc);
+                if index.tombstones.get(doc) != before.as_ref() {
+                    changed.insert(Changed::Document(*doc));
+                }
+            }
         });
+        unsettled.into_iter().for_each(|doc| self.unsettled.note(doc));
         for tombstone in batch.tombstones.values() {
             self.put_item(Item::Document(tombstone.doc), tombstone_digest());
-            self.cache.evict(tombstone.doc);
-            self.views.forget(tombstone.doc);
-            self.pending.remove(tombstone.doc);
         }
-        for (doc, entry) in &batch.entries {
+        for doc in batch.tombstones.keys().chain(&batch.purges) {
+            self.cache.evict(*doc);
+            self.views.forget(*doc);
+        }
+        batch.purges.iter().for_each(|doc| self.pending.remove(*doc));
+        for (doc, entry) in live {
             self.put_item(Item::Document(*doc), heads_digest(&entry.heads));
         }
         for (record, _) in batch.records.values() {

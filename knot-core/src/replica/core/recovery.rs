@@ -64,7 +64,7 @@ impl Core {
             let Ok(entry) = self.reread(doc) else { return };
             self.unread.remove(&doc);
             let shown = self.entry(batch, doc).map(|shown| shown.heads).unwrap_or_default();
-            if shown != entry.heads && !self.is_deleted(batch, doc) {
+            if shown != entry.heads && self.takes_changes(batch, doc) {
                 batch.outdate(doc, None);
                 batch.entries.insert(doc, entry);
             }
@@ -77,7 +77,7 @@ impl Core {
         for doc in self.cache.take_damaged() {
             // A peer may hold a change of this writer that is lost here.
             self.writer = None;
-            if batch.tombstones.contains_key(&doc) {
+            if self.is_deleted(batch, doc) && self.entry(batch, doc).is_none() {
                 continue;
             }
             self.views.forget(doc);

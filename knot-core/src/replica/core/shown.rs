@@ -13,6 +13,7 @@ use crate::{
         Memo,
         index::Index,
         marks::AllMarks,
+        steady::SteadyClock,
         watch::{Watch, Watches},
     },
     sync::Fingerprint,
@@ -25,6 +26,7 @@ pub(crate) struct Shown {
     /// The documents that each index has yet to read again.
     pub(in crate::replica) marks: AllMarks,
     pub(in crate::replica) watches: Watches,
+    pub(in crate::replica) clock: Mutex<SteadyClock>,
     pub(super) root: RwLock<Fingerprint>,
     /// See [`Replica::set_rebuilding`](crate::replica::Replica::set_rebuilding).
     pub(in crate::replica) rebuilding: AtomicBool,

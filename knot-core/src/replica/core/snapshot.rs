@@ -1,6 +1,9 @@
 //! Snapshots of a core, which the simulator checks.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
 
 use super::{Core, Index};
 use crate::{
@@ -14,6 +17,7 @@ use crate::{
 #[derive(Debug, PartialEq)]
 pub(crate) struct CoreSnapshot {
     pub(crate) documents: BTreeMap<DocId, (Vec<ChangeHash>, View)>,
+    pub(crate) deleted: BTreeMap<DocId, (Vec<ChangeHash>, View)>,
     pub(crate) tombstones: BTreeSet<DocId>,
     pub(crate) records: BTreeMap<(DocId, ServerId), Record>,
     pub(crate) root: Fingerprint,
@@ -27,6 +31,11 @@ impl Core {
                 .documents
                 .iter()
                 .map(|(doc, entry)| (*doc, (entry.heads.to_vec(), (*entry.view).clone())))
+                .collect(),
+            deleted: index
+                .deleted
+                .iter()
+                .map(|(doc, (entry, _))| (*doc, (entry.heads.to_vec(), (*entry.view).clone())))
                 .collect(),
             tombstones: index.tombstones.keys().copied().collect(),
             records: index.records.clone(),
@@ -42,9 +51,19 @@ impl Core {
         })
     }
 
-    /// Returns whether a document was deleted, as far as this core knows.
-    pub(crate) fn has_tombstone(&self, doc: DocId) -> bool {
-        self.read(|index| index.tombstones.contains_key(&doc))
+    /// Returns the heads and view of a deleted document.
+    pub(crate) fn deleted(&self, doc: DocId) -> Option<(Vec<ChangeHash>, View)> {
+        self.read(|index| {
+            let (entry, _) = index.deleted.get(&doc)?;
+            Some((entry.heads.to_vec(), (*entry.view).clone()))
+        })
+    }
+
+    /// Returns the heads of all deleted documents.
+    pub(crate) fn deleted_heads(&self) -> BTreeMap<DocId, Arc<[ChangeHash]>> {
+        self.read(|index| {
+            index.deleted.iter().map(|(doc, (entry, _))| (*doc, Arc::clone(&entry.heads))).collect()
+        })
     }
 
     /// Returns the fingerprint of everything held.

@@ -41,7 +41,8 @@ impl Simulation {
                 equal_since.get_or_insert(self.now);
             } else if equal_since.take().is_none() && self.now > began + CONVERGENCE_TIMEOUT {
                 let roots: Vec<_> = self.cores().map(|(at, core)| (at, core.root())).collect();
-                let message = format!("the replicas did not become equal: {roots:?}");
+                let deleted: Vec<_> = self.cores().map(|(_, core)| core.deleted_heads()).collect();
+                let message = format!("the replicas did not become equal: {roots:?}, {deleted:?}");
                 return Err(Failure::new(message).at(self.now));
             }
         }
@@ -66,11 +67,26 @@ impl Simulation {
         let linked = self.pairs().iter().all(|pair| self.links.is_alive(*pair));
         let mut roots = self.cores().map(|(_, core)| core.root());
         let first = roots.next();
-        idle && linked && roots.all(|root| Some(root) == first)
+        idle && linked && roots.all(|root| Some(root) == first) && self.has_equal_deleted_content()
+    }
+
+    /// Returns whether all servers have the same changes of deleted documents. The roots leave these out.
+    fn has_equal_deleted_content(&self) -> bool {
+        let all: Vec<_> = self.cores().map(|(_, core)| core.deleted_heads()).collect();
+        all.iter().flatten().all(|(doc, heads)| {
+            all.iter().all(|other| other.get(doc).map_or(self.had_wrong_clock, |one| one == heads))
+        })
     }
 
     fn check_final(&mut self) -> Result<(), Failure> {
-        let snapshots: Vec<_> = self.cores().map(|(at, core)| (at, core.snapshot())).collect();
+        let mut snapshots: Vec<_> = self.cores().map(|(at, core)| (at, core.snapshot())).collect();
+        if self.had_wrong_clock {
+            // A server does not fetch a deleted document that it takes for one which it has purged.
+            let all: Vec<_> = self.cores().map(|(_, core)| core.deleted_heads()).collect();
+            for (_, snapshot) in &mut snapshots {
+                snapshot.deleted.retain(|doc, _| all.iter().all(|heads| heads.contains_key(doc)));
+            }
+        }
         let mut snapshots = snapshots.into_iter();
         let Some((_, first)) = snapshots.next() else { return Ok(()) };
         for (at, snapshot) in snapshots {
@@ -88,7 +104,8 @@ impl Simulation {
         {
             fresh_replica::check(core, &server.schema, server.id, &server.disk)?;
         }
-        self.oracle.check_final(&first.documents, &first.tombstones, &first.records)
+        self.oracle.check_final(&first.documents, &first.tombstones, &first.records)?;
+        self.oracle.check_deleted(&first.deleted)
     }
 
     fn cores(&self) -> impl Iterator<Item = (usize, &Core)> {

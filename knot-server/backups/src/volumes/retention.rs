@@ -146,6 +146,16 @@ pub fn mark(
     is_kept: impl Fn(&SnapshotRef) -> bool,
     now: Timestamp,
 ) -> Vec<SnapshotRef> {
+    mark_with(snapshots, is_kept, now, |since, age| since.plus(age) <= now)
+}
+
+/// Like [`mark`], with a judge of ages such as [`has_passed`](knot_core::replica::Replica::has_passed).
+pub fn mark_with(
+    snapshots: &mut [Snapshot],
+    is_kept: impl Fn(&SnapshotRef) -> bool,
+    now: Timestamp,
+    has_passed: impl Fn(Timestamp, Duration) -> bool,
+) -> Vec<SnapshotRef> {
     for one in snapshots.iter_mut() {
         one.marked = (!is_kept(&one.reference)).then(|| one.marked.unwrap_or(now).min(now));
     }
@@ -153,7 +163,7 @@ pub fn mark(
     for day in snapshots.chunk_by(|a, b| Rule::Days.period(a.time) == Rule::Days.period(b.time)) {
         for (one, since) in day.iter().filter_map(|one| Some((one, one.marked?))) {
             let is_replaced = one.reason == BackupReason::Changed && day.last() != Some(one);
-            if is_replaced || waiting >= MAX_MARKED || since.plus(GRACE) <= now {
+            if is_replaced || waiting >= MAX_MARKED || has_passed(since, GRACE) {
                 due.push(one.reference.clone());
             } else {
                 waiting += 1;

@@ -1,12 +1,14 @@
 //! The rules for undeleting spaces, templates and users. A caller may undelete what the caller could have
 //! deleted. Each request can be repeated through any server.
 
+use std::time::Duration;
+
 use knot_api::{ActivityEntry, ActivityOutcome, Deleted, Undeleted};
 use knot_core::{
     clock::Timestamp,
-    id::{ChangeHash, DocId, Id},
+    id::{ChangeHash, DocId, Id, ServerId},
     model::{Space, SpaceBackups, Template, User},
-    replica::{Batch, CausalityToken, Doc},
+    replica::{Batch, CausalityToken, Doc, Incomplete},
     schema::Entity as _,
 };
 use knot_server_state::{
@@ -33,11 +35,15 @@ use crate::spaces::{
     quota::{self, Change},
 };
 
+/// How long to wait for the last changes of a deleted document.
+const WAIT: Duration = Duration::from_secs(2);
+
 /// The copy of a deleted document, and a token for everything that was written.
 pub type Done = (Undeleted, CausalityToken);
 
 /// Undeletes a space, once its home has stopped it and backed it up.
 pub async fn undelete_space(app: &App, caller: &Caller, key: &str) -> Result<Done, Problem> {
+    Bin::new(app, caller).wait_for::<Space>(key).await;
     let _guard = app.names.lock().await;
     let bin = Bin::new(app, caller);
     let old = bin.find::<Space>(key)?;
@@ -79,6 +85,7 @@ pub async fn undelete_user(app: &App, caller: &Caller, key: &str) -> Result<Done
 }
 
 async fn undelete<E: Resource>(app: &App, caller: &Caller, key: &str) -> Result<Done, Problem> {
+    Bin::new(app, caller).wait_for::<E>(key).await;
     let _guard = app.names.lock().await;
     let bin = Bin::new(app, caller);
     let old = bin.find::<E>(key)?;
@@ -216,9 +223,40 @@ impl<'a> Bin<'a> {
         lifecycle::awaits_removal(self.app, space) && !needs_volumes_now()
     }
 
+    /// Waits a moment if changes of the document that a key means may be on their way.
+    async fn wait_for<E: Resource>(&self, key: &str) {
+        let id = key.parse::<Id<E>>().ok();
+        if let Some(id) = id.or_else(|| Some(self.candidate(key).ok()?.id())) {
+            self.app.replica.wait_for_last_state(id.into(), WAIT).await.ok();
+        }
+    }
+
+    /// Returns the last state of the document that a key means. An earlier one may name an earlier owner,
+    /// or rights that have been removed.
+    fn find<E: Resource>(&self, key: &str) -> Result<Doc<E>, Problem> {
+        let id = self.candidate::<E>(key)?.id();
+        let last = self.app.replica.last_state(id).map_err(|why| self.incomplete(key, &why))?;
+        last.filter(|doc| E::may_undelete(self, doc)).ok_or_else(|| not_found::<E>(key))
+    }
+
+    fn incomplete(&self, key: &str, why: &Incomplete) -> Problem {
+        let detail = match why {
+            Incomplete::Unconfirmed(servers) => {
+                let name = |server: &ServerId| self.app.replica.name_of(server.document());
+                let names = Vec::from_iter(servers.iter().filter_map(name)).join(", ");
+                format!(
+                    "an earlier release has deleted it, and only {names} may have its last state: ask \
+                     an admin to start, upgrade or remove each of these servers"
+                )
+            }
+            why => format!("{why}: try again, or use another server"),
+        };
+        Problem::behind(format!("cannot undelete `{key:.80}` yet: {detail}"))
+    }
+
     /// Returns the document with this id, or the last deleted one with this name. The caller's own spaces
     /// come first.
-    fn find<E: Resource>(&self, key: &str) -> Result<Doc<E>, Problem> {
+    fn candidate<E: Resource>(&self, key: &str) -> Result<Doc<E>, Problem> {
         let replica = &self.app.replica;
         let mut found =
             Deletions::<E>::read(replica, |all| all.named_since(replica, key, Timestamp(i64::MIN)));

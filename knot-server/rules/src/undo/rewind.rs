@@ -141,8 +141,13 @@ impl Rewind<'_> {
     async fn undelete<E: Undeletable>(&mut self) {
         for (old, then) in self.deleted_since::<E>(Outcome::Failed).await {
             // The document may have been undeleted since, and even deleted again.
-            let Some(last) = self.replica.deleted(self.successors.latest(old.id())) else {
-                continue;
+            let last = match self.replica.last_state(self.successors.latest(old.id())) {
+                Ok(Some(last)) => last,
+                Ok(None) => continue,
+                Err(why) => {
+                    self.note(Outcome::Failed, old.id(), &format!("deleted, and {why}"));
+                    continue;
+                }
             };
             let mut fields = self.successors.follow(last.fields());
             if last.id() == old.id() {

@@ -17,6 +17,11 @@ use knot_core::{
 
 use super::schedule::{Edge, Schedule};
 
+/// How often to ask whether the age of a space has become certain.
+const RECHECK_INTERVAL: Duration = Duration::from_secs(5);
+/// A stored time may be this far ahead of the clock. A later one is from a wrong clock.
+pub(crate) const MAX_LEAD: Duration = Duration::from_secs(10 * 60);
+
 /// Everything that the decision depends on.
 #[derive(Clone, Debug)]
 pub struct Inputs<'a> {
@@ -52,6 +57,11 @@ pub enum Action {
 
 /// Decides what to do now.
 pub fn decide(inputs: &Inputs<'_>) -> Action {
+    decide_with(inputs, true)
+}
+
+/// Like [`decide`]. The maximum uptime ends a space only if its age `is_certain`.
+pub(crate) fn decide_with(inputs: &Inputs<'_>, is_certain: bool) -> Action {
     let Inputs { space, status, template, now, .. } = *inputs;
     if inputs.ownerless && space.desired == DesiredState::Running {
         let reason = "stopped because its owner was deleted: give it to another user";
@@ -68,11 +78,12 @@ pub fn decide(inputs: &Inputs<'_>) -> Action {
     if space.desired == DesiredState::Running && is_up(status) {
         if let Some(limit) = template.max_uptime.filter(|limit| *limit > 0) {
             let until = status.started.plus(Duration::from_secs(limit));
-            if until <= now {
+            if until <= now && is_certain {
                 let reason =
                     format!("stopped after {}, its maximum uptime", format_duration(limit));
                 return Action::Stop(reason, mark);
             }
+            let until = if until <= now { now.plus(RECHECK_INTERVAL) } else { until };
             next = Some(next.map_or(until, |next| next.min(until)));
         }
         if let (Some(limit), Some(report)) =
@@ -102,7 +113,9 @@ fn follow_schedule(
     };
     let rule = schedule.text().to_owned();
     let processed_until = match &status.schedule {
-        Some(mark) if mark.rule == rule => mark.processed_until,
+        Some(mark) if mark.rule == rule && mark.processed_until <= now.plus(MAX_LEAD) => {
+            mark.processed_until
+        }
         _ => return Some(Action::Mark(Some(ScheduleCursor { rule, processed_until: now }))),
     };
     let edge = last.filter(|edge| edge.at > processed_until)?;

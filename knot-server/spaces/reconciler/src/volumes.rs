@@ -14,7 +14,6 @@ use std::{
 };
 
 use knot_core::{
-    clock::Timestamp,
     id::{Author, Id, ServerId},
     model::{ObservedState, Server, Space, SpaceStatus, Template, Tree, Volume, VolumeStatus},
     replica::{Doc, EditError},
@@ -371,7 +370,8 @@ async fn clean_up_deleted_spaces(context: &Context) -> Result<(), EditError> {
         if context.replica.tombstone(volume.space).is_none() {
             continue;
         }
-        let space = context.replica.deleted(volume.space);
+        // An earlier state may name an earlier home, or earlier volumes.
+        let Ok(space) = context.replica.last_state(volume.space) else { continue };
         let last = space.as_ref().map(|space| space.placement.server);
         // If nothing is left of the space, the server that the volume names is responsible.
         if last.unwrap_or(ServerId(volume.server.uuid())) != context.me {
@@ -422,7 +422,7 @@ fn has_retention_ended(context: &Context, space: Id<Space>) -> bool {
         Some(SpaceStatus { state: ObservedState::Gone, since, .. }) => since,
         _ => context.replica.deletion_learned(space).unwrap_or_default(),
     };
-    since.plus(context.options.volume_retention) <= Timestamp::now()
+    context.replica.has_passed(since, context.options.volume_retention)
 }
 
 /// Reports the volumes on this server's engines that have no document.

@@ -40,6 +40,7 @@ use super::{
     drivers::{Instance, Platform},
     failure::Failure,
     plan::Step,
+    policy::MAX_LEAD,
     resolved_template::variables_token,
 };
 
@@ -84,7 +85,7 @@ impl Worker {
         let memory = Memory {
             seen_running: None,
             waiting_since: None,
-            watched_since: Timestamp::now(),
+            watched_since: context.replica.now(),
             archived: None,
         };
         Self {
@@ -146,6 +147,7 @@ impl Worker {
                 "recording an automatic start or stop failed"
             }
             Action::RaiseTerm => "taking over from another copy failed",
+            Action::CorrectTimes => "correcting the times of a wrong clock failed",
             Action::ClearNotice => "clearing a notice failed",
             Action::RecordSharedJob(_) => "recording a shared job failed",
             Action::RecordDisk(_) => "recording the disk usage failed",
@@ -167,13 +169,18 @@ impl Worker {
     }
 
     async fn carry_out(&mut self, action: Action, seen: Observation) -> Result<Next, EditError> {
-        let Observation { space, status, instances, home, .. } = seen;
+        let Observation { space, status, instances, home, now, .. } = seen;
         match action {
             Action::SetDesired(desired, reason, schedule) => {
                 self.set_desired(desired, reason, schedule, status).await?;
             }
             Action::MarkSchedule(schedule) => {
                 self.write(SpaceStatus { schedule, ..status }).await?;
+            }
+            Action::CorrectTimes => {
+                let SpaceStatus { started, retry, .. } = status;
+                let (started, retry) = (started.min(now), retry.min(Some(now)));
+                self.write(SpaceStatus { started, retry, ..status }).await?;
             }
             Action::ClearNotice => self.write(SpaceStatus { notice: None, ..status }).await?,
             Action::RecordSharedJob(notice) => {
@@ -233,7 +240,7 @@ impl Worker {
             }
             Step::SetState(state) => self.become_state(state, status).await?,
             Step::Health(result) => {
-                let since = Timestamp::now();
+                let since = self.context.replica.now();
                 let health =
                     result.map(|(healthy, message)| SpaceHealth { healthy, since, message });
                 self.write(SpaceStatus { health, ..status }).await?;
@@ -368,7 +375,8 @@ impl Worker {
         tracing::info!(space = %self.space, state = %status.state, generation = %status.generation);
         let before = self.status();
         let same = (before.state, before.generation) == (status.state, status.generation);
-        let since = if same { before.since } else { Timestamp::now() };
+        let now = self.context.replica.now();
+        let since = if same && before.since <= now.plus(MAX_LEAD) { before.since } else { now };
         let index = self
             .context
             .engines

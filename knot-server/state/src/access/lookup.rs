@@ -96,14 +96,14 @@ impl<'a> Lookup<'a> {
                     }
                     found => found,
                 };
-                let found = match (found, purpose) {
-                    (Ok(id), Purpose::Writing) => spaces::rule_out_nameless(replica, key, id),
-                    (found, _) => found,
-                };
-                found.map_err(|error| match error {
+                let id = found.map_err(|error| match error {
                     LookupError::NotFound(_) => self.not_found(caller, key),
                     error => lookup_problem("space", &error),
-                })?
+                })?;
+                if purpose == Purpose::Writing {
+                    spaces::rule_out_nameless(replica, key, id)?;
+                }
+                id
             }
         };
         let space =

@@ -5,7 +5,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use knot_core::{
     clock::Timestamp,
     id::Id,
-    names::LookupError,
     replica::{Doc, Index, Replica},
     schema::Entity,
 };
@@ -14,16 +13,14 @@ use uuid::Uuid;
 
 use super::NAME_RETENTION_MILLIS;
 
-/// Maximum number of deleted documents that an error names.
-const MAX_NAMED: usize = 8;
-
 /// The deleted documents of a type whose content is not purged yet.
 pub struct Deletions<E> {
     /// See [`Replica::deleted_since`].
     mark: Option<u64>,
     by_name: BTreeSet<(String, Timestamp, Uuid)>,
-    /// The names, by when this server learned of the deletion.
+    /// The names, by the latest time at which the deletion may have happened.
     by_time: BTreeMap<(Timestamp, Uuid), String>,
+    times: BTreeMap<Uuid, Timestamp>,
     /// Documents whose content this server never had. They may have had any name.
     nameless: BTreeMap<Uuid, Timestamp>,
     /// Documents that were undeleted and deleted again, by the ids that they had before.
@@ -43,22 +40,22 @@ impl<E: Entity> Deletions<E> {
         while let Some(oldest) =
             deletions.by_time.first_entry().filter(|one| is_purged(one.key().1))
         {
-            let ((learned, id), name) = oldest.remove_entry();
-            deletions.by_name.remove(&(name, learned, id));
+            let id = oldest.key().1;
+            deletions.forget(id);
         }
-        deletions.nameless.retain(|_, learned| *learned >= recent());
+        deletions.nameless.retain(|_, deleted| *deleted >= recent(replica));
         read(deletions)
     }
 
     /// Returns the recently deleted documents with a stored name, except those that were undeleted: to
     /// users, the copy is the same document.
     pub(crate) fn named(&self, replica: &Replica, name: &str) -> Vec<Doc<E>> {
-        let mut named = self.named_since(replica, name, recent());
+        let mut named = self.named_since(replica, name, recent(replica));
         named.retain(|doc| !self.is_undeleted(replica, doc.id()));
         named
     }
 
-    /// Returns the documents with a stored name whose deletion this server has learned of since a time.
+    /// Returns the documents with a stored name that may have been deleted since a time.
     pub fn named_since(&self, replica: &Replica, name: &str, since: Timestamp) -> Vec<Doc<E>> {
         let later = self.by_name.range((name.to_owned(), since, Uuid::nil())..);
         let named = later.take_while(|(other, ..)| other == name);
@@ -70,39 +67,45 @@ impl<E: Entity> Deletions<E> {
         self.successors.contains_key(&id) || undeleted::<E>(replica).key(id).count() > 0
     }
 
-    /// Returns `id`, or an error if documents with unknown names were deleted: `name` may have referred
-    /// to one of them. The user must then identify the document by its id.
-    pub(crate) fn rule_out_nameless(&self, name: &str, id: Uuid) -> Result<Uuid, LookupError> {
-        if self.nameless.is_empty() {
-            return Ok(id);
-        }
-        let ids = self.nameless.keys().copied().take(MAX_NAMED).chain([id]).collect();
-        Err(LookupError::Ambiguous { name: name.to_owned(), ids })
+    /// Returns whether documents with unknown names were deleted recently. Any name may have referred to
+    /// one of them.
+    pub(crate) fn has_nameless(&self) -> bool {
+        !self.nameless.is_empty()
     }
 
     fn new() -> Self {
-        let (by_name, by_time, nameless, successors) = Default::default();
-        Self { mark: None, by_name, by_time, nameless, successors }
+        let (by_name, by_time, times, nameless, successors) = Default::default();
+        Self { mark: None, by_name, by_time, times, nameless, successors }
+    }
+
+    fn forget(&mut self, id: Uuid) {
+        self.nameless.remove(&id);
+        if let Some(time) = self.times.remove(&id)
+            && let Some(name) = self.by_time.remove(&(time, id))
+        {
+            self.by_name.remove(&(name, time, id));
+        }
     }
 
     fn refresh(&mut self, replica: &Replica, id: Id<E>) {
         let uuid = id.uuid();
-        // By this server's clock: that of the server which deleted it may be hours off.
-        let Some(learned) = replica.deletion_learned(id) else { return };
+        self.forget(uuid);
+        let Some(time) = replica.deleted_at_latest(id) else { return };
         let Some(doc) = replica.deleted(id) else {
-            self.nameless.insert(uuid, learned);
+            self.nameless.insert(uuid, time);
             return;
         };
         let name = replica.name_of(id.into()).unwrap_or_default();
         self.successors.extend(doc.predecessor().map(|old| (old, id)));
-        self.by_time.insert((learned, uuid), name.clone());
-        self.by_name.insert((name, learned, uuid));
+        self.times.insert(uuid, time);
+        self.by_time.insert((time, uuid), name.clone());
+        self.by_name.insert((name, time, uuid));
     }
 }
 
 /// Returns the time from which deletions count as recent.
-pub(super) fn recent() -> Timestamp {
-    Timestamp(Timestamp::now().0.saturating_sub(NAME_RETENTION_MILLIS))
+pub(super) fn recent(replica: &Replica) -> Timestamp {
+    Timestamp(replica.now().0.saturating_sub(NAME_RETENTION_MILLIS))
 }
 
 /// Returns the old and the new id of each undeleted document, even if it was deleted again.

@@ -10,6 +10,7 @@ use knot_reconciler::indexes::{Among, with_alt_name};
 use uuid::Uuid;
 
 use super::deletions::Deletions;
+use crate::problem::{Code, Problem};
 
 /// Returns the display name of a space; the stored one if the space is deleted.
 pub(crate) fn display_name(replica: &Replica, space: &Doc<Space>) -> String {
@@ -62,11 +63,15 @@ fn around(
     super::around(replica, name, purpose, live, scope)
 }
 
-/// Returns `id`, or an error if `name` may have referred to a deleted space that this server never had.
-pub(crate) fn rule_out_nameless(
-    replica: &Replica,
-    name: &str,
-    id: Uuid,
-) -> Result<Uuid, LookupError> {
-    Deletions::<Space>::read(replica, |deletions| deletions.rule_out_nameless(name, id))
+/// Returns an error if `name`, which now refers to `id`, may have referred to a deleted space that this
+/// server never had.
+pub(crate) fn rule_out_nameless(replica: &Replica, name: &str, id: Uuid) -> Result<(), Problem> {
+    if !Deletions::<Space>::read(replica, Deletions::has_nameless) {
+        return Ok(());
+    }
+    let detail = format!(
+        "`{name}` may also mean a space that was deleted in the last minutes: if you mean the one that \
+         exists, use its id {id}"
+    );
+    Err(Problem::new(Code::AmbiguousName, detail))
 }

@@ -55,7 +55,8 @@ pub(super) async fn run(
         return Ok(Outcome { listings: Some(listings), added: 0 });
     }
     let (progress, listings) = Default::default();
-    let backup = Backup { context, facts, reason, began: Timestamp::now(), progress, listings };
+    let began = context.replica.now();
+    let backup = Backup { context, facts, reason, began, progress, listings };
     let result = tokio::select! {
         result = backup.run() => result,
         result = backup.publish_progress() => result,
@@ -207,7 +208,8 @@ impl Backup<'_> {
         if self.reason == BackupReason::Requested {
             record.served = self.facts.space.backup_request;
         }
-        record.failure = cause.map(|cause| BackupFailure { time: Timestamp::now(), cause });
+        let time = self.context.replica.now();
+        record.failure = cause.map(|cause| BackupFailure { time, cause });
         if record.failure.is_some() {
             return;
         }

@@ -7,7 +7,6 @@ use knot_backups::{
     volumes::{catalogue, lineage, retention},
 };
 use knot_core::{
-    clock::Timestamp,
     id::Id,
     model::{Snapshot, SnapshotRef, Source, Space, SpaceBackups},
     replica::Replica,
@@ -73,7 +72,8 @@ pub(super) async fn apply(
         let kept = kept(&context.replica, space, &record.snapshots, named);
         let is_kept =
             |one: &_| named.contains(one) || kept.as_ref().is_none_or(|all| all.contains(one));
-        retention::mark(&mut record.snapshots, is_kept, Timestamp::now())
+        let has_passed = |since, age| context.replica.has_passed(since, age);
+        retention::mark_with(&mut record.snapshots, is_kept, context.replica.now(), has_passed)
     });
     let due = due.await?;
     let mut removed = BTreeSet::new();
@@ -119,7 +119,6 @@ fn kept(
 
 fn is_recently_deleted(replica: &Replica, space: Id<Space>) -> bool {
     replica.tombstone(space).is_some_and(|tombstone| {
-        Timestamp::now() <= tombstone.deleted_at.plus(KEEP_DELETED)
-            || replica.deleted(space).is_some()
+        !replica.has_passed(tombstone.deleted_at, KEEP_DELETED) || replica.deleted(space).is_some()
     })
 }

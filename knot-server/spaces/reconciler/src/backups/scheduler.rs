@@ -70,8 +70,8 @@ pub(crate) async fn schedule(context: Arc<Context>) {
 /// Returns a message for users if the files of a deleted space must remain for a backup.
 pub(crate) fn delays_removal(context: &Context, space: Id<Space>) -> Option<String> {
     let facts = Facts::read(&Coverage::read(&context.replica), space, context.me)?;
-    let now = Timestamp::now();
-    facts.automatic(now).filter(|_| now < facts.status.since.plus(MAX_REMOVAL_DELAY))?;
+    let is_over = context.replica.has_passed(facts.status.since, MAX_REMOVAL_DELAY);
+    facts.automatic(context.replica.now()).filter(|_| !is_over)?;
     Some(match facts.record.failure {
         Some(failure) => {
             format!("the files wait up to a day for their last backup: {}", failure.cause)
@@ -143,7 +143,7 @@ impl Queue {
 
     /// Updates the times of changed spaces, and starts the jobs that have been due the longest.
     fn advance(&mut self, context: &Arc<Context>) {
-        let (coverage, now) = (Coverage::read(&context.replica), Timestamp::now());
+        let (coverage, now) = (Coverage::read(&context.replica), context.replica.now());
         if std::mem::take(&mut self.all_changed) && coverage.is_on {
             self.changed.extend(catalogue::spaces(&context.replica));
         }

@@ -176,3 +176,25 @@ fn a_space_stops_when_its_owner_is_deleted() {
     space.desired = DesiredState::Stopped;
     assert_eq!(decide(&space), Action::Wait(None));
 }
+
+#[test]
+fn a_schedule_works_again_after_a_clock_was_ahead() {
+    let mut home = Home::new(office(false));
+    home.at(40 * 24);
+    home.start(9);
+    assert_eq!(home.at(9), Some(18));
+    home.at(18);
+    assert_eq!(home.done, [(18, "stop")]);
+}
+
+#[test]
+fn the_maximum_uptime_waits_until_the_age_is_certain() {
+    let mut home = Home::new(Template { max_uptime: Some(3_600), ..Template::default() });
+    home.start(0);
+    let Home { space, status, template, .. } = &home;
+    let (template, now) = (Some(template), Timestamp(MONDAY + 2 * HOUR));
+    let inputs =
+        Inputs { space, status, template, zone: "UTC", ownerless: false, report: None, now };
+    assert_eq!(decide_with(&inputs, false), Action::Wait(Some(now.plus(RECHECK_INTERVAL))));
+    assert!(matches!(decide_with(&inputs, true), Action::Stop(..)));
+}

@@ -34,6 +34,8 @@ pub(super) struct Observation<S = Doc<Space>, T = Doc<Template>> {
     pub(super) me: ServerId,
     /// The time on this server's clock.
     pub(super) now: Timestamp,
+    /// Whether the space has certainly run for its template's maximum uptime.
+    pub(super) is_past_uptime: bool,
     /// How up to date this server's database is.
     pub(super) freshness: Freshness,
     /// Whether this server must wait for a peer before it acts as a stand-in.
@@ -119,6 +121,8 @@ pub(super) enum Action {
     SetDesired(DesiredState, String, Option<ScheduleCursor>),
     /// Record up to when the schedule was processed.
     MarkSchedule(Option<ScheduleCursor>),
+    /// Replace the times in this server's record that lie in the future.
+    CorrectTimes,
     /// Remove the notice from this server's record.
     ClearNotice,
     /// Record as the home what the space's job on a shared engine requires: its index, this notice,
@@ -172,6 +176,9 @@ pub(super) fn decide(
     let inputs = seen.plan_inputs(&instances);
     let stale = plan::waits_for_data(&inputs);
     let record = |action| Decision { action, waiting_since: seen.memory.waiting_since, stale };
+    if seen.has_future_times() {
+        return record(Action::CorrectTimes);
+    }
     let next_automatic = match seen.automatic_action() {
         policy::Action::Wait(until) => until,
         policy::Action::Mark(schedule) => return record(Action::MarkSchedule(schedule)),
@@ -254,7 +261,7 @@ impl<S: Deref<Target = Space>, T: Deref<Target = Template>> Observation<S, T> {
         let Some(space) = self.own_space().filter(may_act) else {
             return policy::Action::Wait(None);
         };
-        policy::decide(&policy::Inputs {
+        let inputs = policy::Inputs {
             space,
             status: &self.status,
             template: self.template.as_deref(),
@@ -262,7 +269,15 @@ impl<S: Deref<Target = Space>, T: Deref<Target = Template>> Observation<S, T> {
             ownerless: self.ownerless,
             report: self.report.as_ref(),
             now: self.now,
-        })
+        };
+        policy::decide_with(&inputs, self.is_past_uptime)
+    }
+
+    /// Returns whether the record has times in the future. Deadlines would wait for them.
+    fn has_future_times(&self) -> bool {
+        let SpaceStatus { since, started, retry, .. } = self.status;
+        self.freshness.may_act()
+            && since.max(started).max(retry.unwrap_or_default()) > self.now.plus(policy::MAX_LEAD)
     }
 
     /// Returns how to correct the notice in this server's record, and what else the job on a shared

@@ -5,7 +5,6 @@ use std::time::Duration;
 
 use knot_core::{
     agent::stop_limit,
-    clock::Timestamp,
     model::{Notice, NoticeKind, ObservedState, Space, SpaceStatus},
     replica::{Doc, EditError},
 };
@@ -111,7 +110,7 @@ impl Worker {
         let template = space.and_then(|space| self.context.replica.get(space.template));
         let max_restarts = template.and_then(|template| template.health_restarts).unwrap_or(0);
         let (retry, retry_message) =
-            restart::next_retry(&cause, &status, max_restarts, Timestamp::now());
+            restart::next_retry(&cause, &status, max_restarts, self.context.replica.now());
         let restart_reason = match retry {
             Some(_) if cause.is_crash() => Some(reason.clone()),
             _ => status.restart_reason.clone(),

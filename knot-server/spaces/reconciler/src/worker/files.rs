@@ -46,7 +46,7 @@ impl Worker {
                 }
             }
             FilesStep::MarkStopped => {
-                let stopped = Some((placement, Timestamp::now()));
+                let stopped = Some((placement, context.replica.now()));
                 transfer::update(context, space, |status| status.files.stopped_for = stopped)
                     .await?;
                 tracing::info!(%space, "space stopped for its move");

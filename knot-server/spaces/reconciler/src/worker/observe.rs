@@ -1,9 +1,8 @@
 //! Observes a space for the worker. Nothing here changes a document, a record or an engine.
 
-use std::sync::Arc;
+use std::{sync::Arc, time::Duration};
 
 use knot_core::{
-    clock::Timestamp,
     model::{ObservedState, Space, SpaceStatus},
     replica::{Doc, UnreadableRecord},
 };
@@ -32,7 +31,7 @@ impl Worker {
         let status = record.ok().flatten().unwrap_or_default();
         let template = own_space.and_then(|space| replica.get(space.template));
         let report = context.net.agents().report(self.space, status.generation);
-        let now = Timestamp::now();
+        let now = replica.now();
         let job = engines.job(self.space.uuid());
         let managed_elsewhere = self.is_managed_elsewhere(space.as_deref(), job.as_ref()).await;
         let owner = own_space.and_then(|space| replica.get(space.owner()));
@@ -56,6 +55,8 @@ impl Worker {
             me,
             target: self.observe_target(own_space, now),
             now,
+            is_past_uptime: (template.as_ref().and_then(|template| template.max_uptime))
+                .is_some_and(|limit| replica.has_passed(status.started, Duration::from_secs(limit))),
             freshness,
             awaits_peer: context.freshness.awaits_peer(replica),
             memory: self.memory,

@@ -3,7 +3,6 @@
 use std::{sync::Arc, time::Duration};
 
 use knot_core::{
-    clock::Timestamp,
     model::{ObservedState, SpaceStatus},
     replica::EditError,
 };
@@ -82,7 +81,7 @@ impl Worker {
         self.write(SpaceStatus {
             state,
             cause,
-            retry: delay.map(|delay| Timestamp::now().plus(delay)),
+            retry: delay.map(|delay| self.context.replica.now().plus(delay)),
             restart_reason: Some(reason),
             left_running: false,
             health: None,

@@ -78,7 +78,7 @@ impl Worker {
             workspace: workspace::carried(&before, generation),
             state: ObservedState::Provisioning,
             generation,
-            started: Timestamp::now(),
+            started: self.context.replica.now(),
             restarts: if is_retry { before.restarts.saturating_add(1) } else { 0 },
             restart_reason: before.restart_reason.filter(|_| is_retry),
             startup_timeout: template.as_ref().ok().and_then(|template| template.startup_timeout),
@@ -130,7 +130,7 @@ impl Worker {
                 // An engine that is restarting must not leave the space failed. The plan waits for it.
                 let on = platform(&status.driver);
                 let is_engine_down = !self.context.engines.responds(on);
-                let retry = (is_retry && is_engine_down).then(Timestamp::now);
+                let retry = (is_retry && is_engine_down).then(|| self.context.replica.now());
                 let failed =
                     SpaceStatus { state: ObservedState::Failed, cause: Some(why), retry, ..status };
                 self.write(failed).await

@@ -89,7 +89,8 @@ pub(crate) async fn sweep(context: Arc<Context>) {
             let engines = context.engines.drivers().filter_map(|(_, driver)| driver.images());
             for images in Vec::from_iter(engines) {
                 if context.freshness.now().may_act() {
-                    remove(images, |own| unused(own, has_left, Timestamp::now())).await;
+                    let expired = context.replica.certainly_before(MAX_CACHE_AGE);
+                    remove(images, |own| unused(own, has_left, expired)).await;
                 }
             }
         }
@@ -105,11 +106,12 @@ async fn remove(images: &dyn Images, choose: impl FnOnce(Vec<OwnImage>) -> Vec<O
     }
 }
 
-/// Returns the images of spaces that have left, and then the oldest results of builds.
+/// Returns the images of spaces that have left, and then the oldest results of builds: those from before
+/// `expired`, and any beyond the limit.
 fn unused(
     mut own: Vec<OwnImage>,
     has_left: impl Fn(Id<Space>) -> bool,
-    now: Timestamp,
+    expired: Option<Timestamp>,
 ) -> Vec<OwnImage> {
     own.sort_by_key(|image| image.created);
     let (cached, mut others): (Vec<_>, Vec<_>) =
@@ -117,7 +119,7 @@ fn unused(
     others.retain(|image| space_of(image).is_some_and(&has_left));
     let excess = cached.len().saturating_sub(MAX_CACHED);
     let is_old = |(index, image): &(usize, OwnImage)| {
-        *index < excess || image.created.plus(MAX_CACHE_AGE) < now
+        *index < excess || Some(image.created) < expired
     };
     others.extend(cached.into_iter().enumerate().filter(is_old).map(|(_, image)| image));
     others
@@ -137,7 +139,6 @@ mod tests {
     #[test]
     fn the_images_of_spaces_that_left_and_the_oldest_results_are_unused() {
         let [here, left] = [1, 2].map(|n| Id::from_uuid(Uuid::from_u128(n)));
-        let now = Timestamp(0).plus(MAX_CACHE_AGE);
         let image = |short: String, created| OwnImage { short, created: Timestamp(created) };
         let cached = |n: i64| image(format!("{CACHE}{n}"), n);
         let spaces =
@@ -146,7 +147,7 @@ mod tests {
             unused(
                 caches.rev().map(cached).chain(spaces.clone()).collect(),
                 |space| space == left,
-                now,
+                Some(Timestamp(0)),
             )
         };
         assert_eq!(unused(-1..3), [&spaces[1..], &[cached(-1)]].concat());

@@ -34,6 +34,7 @@ fn running() -> Seen {
         now: Timestamp(0),
         freshness: Freshness::Current,
         awaits_peer: false,
+        is_past_uptime: true,
         unreadable: false,
         target: plan::Target::default(),
         memory: Memory {
