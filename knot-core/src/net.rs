@@ -44,7 +44,7 @@ pub use helpers::ExpectedHelper;
 pub use knot_protocol::net::{
     Authority, KeyFingerprint, KeyPair, dial_socket, keys, liveness, tls, udp,
 };
-pub use links::{LinkStatistics, MAX_CLOCK_SKEW_MS, PeerLinks, PeerStatus, Traffic};
+pub use links::{LinkStatistics, MAX_CLOCK_SKEW_MS, PeerLinks, PeerStatus, SecondRun, Traffic};
 pub use maintenance::RotationError;
 pub use observer_grants::{ObserverGrants, ObserverInvitation};
 pub use observers::{

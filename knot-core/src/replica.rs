@@ -25,6 +25,7 @@ mod memo;
 #[cfg(feature = "net")]
 mod observed;
 mod pacing;
+mod precondition;
 mod propose;
 mod recent;
 mod records;
@@ -65,6 +66,7 @@ pub use inventory::InventoryItem;
 pub use memo::{Memo, StoredMemo};
 #[cfg(feature = "net")]
 pub(crate) use observed::Observed;
+pub use precondition::Precondition;
 pub use records::UnreadableRecord;
 pub use seen::{Absence, Seen, Sight};
 pub use service::{Link, Outbox, ReplicaTask, Service};
@@ -412,6 +414,10 @@ impl Replica {
         if edits && self.is_removed() {
             return Err(EditError::Removed);
         }
+        let input = match precondition::for_write(|doc| input.writes(doc)).filter(|_| edits) {
+            Some(precondition) => Input::Provided(Box::new(input), precondition),
+            None => input,
+        };
         let input = match memo::for_write() {
             Some(memo) => Input::WithMemo(Box::new(input), memo),
             None => input,

@@ -174,6 +174,7 @@ pub async fn run(config: &Config, stop: &Stop) -> Result<End, Error> {
     let socket = net::bind(config.quic_listen)?;
     let network = net::Service::start(Arc::clone(&identity), replica.clone(), socket)?;
     let node = Node::new(config, identity, &database, replica, network.net(), health)?;
+    node.activity.recover(&node.replica).await?;
     let _removal = AbortOnDropHandle::new(removal_marker::watch(&config.data, &node.net));
     let _monitor = monitor::start(node.clone()).await;
     let _exporter = AbortOnDropHandle::new(tokio::spawn(exporter::run(node.clone())));
@@ -202,7 +203,6 @@ impl Node {
         let (freshness, log) =
             (DataFreshness::new(&config.data), config.data.join(activity::DATABASE));
         let activity = activity::Log::open(&log, identity.server, &config.name)?;
-        activity.recover(&replica)?;
         Ok(Self {
             config: Arc::new(config.clone()),
             store: database.state.clone(),

@@ -34,8 +34,7 @@ pub fn router(app: App) -> Router {
 /// Returns the routes without their deprecated names.
 pub(crate) fn current(app: App) -> Router {
     let (compressor, feed) = (compression::Compressor::default(), Feed::default());
-    let conditions = etag::Conditions::new(app.clone());
-    let shared = Shared { app: app.clone(), compressor, conditions, feed };
+    let shared = Shared { app: app.clone(), compressor, feed };
     Router::new()
         .route("/health", get(health::health))
         .route("/sign-in/link", get(sign_in::link))
@@ -54,17 +53,16 @@ pub(crate) fn current(app: App) -> Router {
 struct Shared {
     app: App,
     compressor: compression::Compressor,
-    conditions: etag::Conditions,
     feed: Feed,
 }
 
 /// Passes a request through the steps around its handler. They are listed from the innermost one.
 async fn handle(State(shared): State<Arc<Shared>>, mut request: Request, next: Next) -> Response {
-    let Shared { app, compressor, conditions, feed } = &*shared;
+    let Shared { app, compressor, feed } = &*shared;
     request.extensions_mut().insert(feed.clone());
     DefaultBodyLimit::max(body::MAX_BODY_SIZE).apply(&mut request);
     let next = |request| next.run(request);
-    let next = |request| etag::check(conditions, request, next);
+    let next = |request| etag::check(app, request, next);
     let next = |request| causality::track(app, request, next);
     let next = |request| compression::compress(compressor, request, next);
     let next = |request| copies::wait(app, request, next);

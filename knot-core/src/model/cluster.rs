@@ -267,6 +267,9 @@ pub struct Outage {
     pub effect: String,
     /// The cause, and what to do.
     pub remedy: String,
+    /// Whether everything works for now.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_warning: bool,
 }
 
 /// Decodes a value, so that one from a newer version does not make the whole record unreadable.

@@ -4,6 +4,7 @@ mod consent;
 mod copies;
 mod files;
 mod status;
+mod takeover;
 mod volume;
 mod workspace;
 
@@ -143,14 +144,14 @@ impl FromStr for Placement {
 
 by_text!([] Placement);
 
-/// The owner of a space. Only an accepted transfer raises the term. Of concurrent ownerships, the
-/// larger one wins.
+/// The owner of a space. An accepted transfer raises the term, and so does a takeover of the owner's
+/// account. Of concurrent ownerships, the larger one wins.
 ///
 /// Shares and public ports name the ownership under which they were granted. So a transfer also ends
 /// those that are granted at the same time on another server.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Ownership {
-    /// The number of transfers.
+    /// The term.
     pub term: u64,
     /// The owner.
     pub user: Id<User>,
@@ -250,7 +251,7 @@ by_text!([] Move);
 
 crate::entity! {
     /// A development environment of one user.
-    pub struct Space("space", 9) {
+    pub struct Space("space", 10) {
         /// The name, unique among the owner's spaces unless two partitions created the same one.
         name: Field<String>,
         /// A description for users.
@@ -319,6 +320,11 @@ crate::entity! {
         rebuild: Field<Generation> [LargestWins],
         /// The owner's consent that the space may use the owner's secrets. See [`Space::valid_consent`].
         consent: Field<Option<Consent>> [RemovalWins],
+        /// The number of each owner's [takeovers](struct@User) when that ownership began.
+        takeovers_seen: Map<Id<User>, u64> [LargestWins],
+        /// The newest generation whose start has failed for missing volumes, and that users have
+        /// allowed to be followed by a start with empty ones.
+        empty_after: Field<Generation> [LargestWins],
     }
 }
 

@@ -28,7 +28,7 @@ use crate::{
 
 crate::entity! {
     /// A user account.
-    pub struct User("user", 10) {
+    pub struct User("user", 11) {
         /// The name for signing in.
         name: Field<String>,
         /// The identity provider that the account belongs to; `None` if admins manage it.
@@ -77,8 +77,15 @@ crate::entity! {
         git_name: Field<String>,
         /// The author's address in commits; empty for the default of [`User::author_email`].
         git_email: Field<String>,
-        /// The address of the repository with the user's dotfiles; empty for none.
+        /// The address of the repository with the user's dotfiles; empty for none. After a takeover,
+        /// only [`User::valid_dotfiles`] counts.
         dotfiles: Field<String>,
+        /// The marks of those `resets` that an admin has made, because a thief may have the account.
+        takeovers: Set<String>,
+        /// The address of the dotfiles, by the basis of the `takeovers` under which it was set.
+        dotfiles_after: Map<Basis, String>,
+        /// Whether the provider has left out the user's groups at the last sign-in, as too many.
+        groups_unknown: Field<bool>,
     }
 }
 
@@ -93,6 +100,28 @@ impl User {
     pub fn author_email(&self) -> String {
         let known = [&self.git_email, &self.email].into_iter().find(|one| !one.trim().is_empty());
         known.cloned().unwrap_or_else(|| format!("{}@knot.invalid", self.name))
+    }
+
+    /// Returns how often an admin has taken the account back from a possible thief.
+    pub fn takeover_count(&self) -> u64 {
+        self.takeovers.len() as u64
+    }
+
+    /// Returns the address of the user's dotfiles, unless it was set before the last takeover.
+    pub fn valid_dotfiles(&self) -> Option<&str> {
+        let url = match self.takeovers.is_empty() {
+            true => &self.dotfiles,
+            false => self.dotfiles_after.get(&Basis::of(&self.takeovers))?,
+        };
+        Some(url.as_str()).filter(|url| !url.is_empty())
+    }
+
+    /// Sets the address of a user's dotfiles; empty for none.
+    pub fn set_dotfiles(edit: &mut Edit<'_, Self>, url: String) {
+        if !edit.takeovers.is_empty() {
+            edit.put(Self::dotfiles_after, &Basis::of(&edit.takeovers), url.clone());
+        }
+        edit.set(Self::dotfiles, url);
     }
 
     /// Returns the basis that valid credentials of the user have.

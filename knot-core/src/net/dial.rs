@@ -179,7 +179,10 @@ async fn dial(
     id: ServerId,
     address: &str,
 ) -> Result<(Connection, peer::Established), DialError> {
-    let connection = locate::connect(shared, address, Some(id), peer::ALPN).await?;
+    let connected = locate::connect(shared, address, Some(id), peer::ALPN).await;
+    // A peer that is gone rejects nothing.
+    shared.refused_by.send_if_modified(|peers| connected.is_err() && peers.remove(&id));
+    let connection = connected?;
     match peer::connect_handshake(&connection, hello(shared, id)).await {
         Ok(established) if established.hello.server == id => Ok((connection, established)),
         Ok(established) => Err(peer::Error::WrongServer(established.hello.server).into()),

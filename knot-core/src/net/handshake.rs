@@ -7,14 +7,14 @@
 //! timed out. A run that dials again during a pause keeps its old connection if that still works,
 //! because sessions use it.
 
-use std::time::Duration;
+use std::{net::SocketAddr, time::Duration};
 
 use quinn::Connection;
 use tokio_util::sync::CancellationToken;
 
 use super::{
     link,
-    links::{Duplicate, Link},
+    links::{Duplicate, Link, SecondRun},
     liveness, maintenance,
     peer::{self, CLOSE_DUPLICATE, CLOSE_REFUSED, Hello},
     replaced,
@@ -52,7 +52,7 @@ pub(super) async fn accept_peer(shared: &Shared, connection: Connection, id: Ser
         if hello.server != id {
             return Err(peer::Error::WrongServer(hello.server));
         }
-        reject_second_run(shared, hello).await?;
+        reject_second_run(shared, hello, &connection).await?;
         reject_second_connection(shared, hello).await
     };
     match peer::accept_handshake(&connection, hello(shared, id), check_hello).await {
@@ -74,7 +74,7 @@ pub(super) async fn start_link(
 ) {
     let Some(established) = replaced::admit(shared, &connection, established).await else { return };
     let id = established.hello.server;
-    if let Err(error) = reject_second_run(shared, &established.hello).await {
+    if let Err(error) = reject_second_run(shared, &established.hello, &connection).await {
         return error.close(&connection);
     }
     shared.replica.compare_clock(id, established.hello.now);
@@ -124,7 +124,7 @@ pub(super) fn handle_refusal(shared: &Shared, peer: ServerId, connection: &Conne
 
 /// Rejects a run of a server if another run is linked and responds. If that does not respond,
 /// closes its link.
-async fn reject_second_run(shared: &Shared, hello: &Hello) -> Result<(), peer::Error> {
+async fn reject_second_run(shared: &Shared, hello: &Hello, connection: &Connection) -> Result<(), peer::Error> {
     let is_other_run =
         |link: &Link| link.hello.restore == hello.restore && link.hello.process != hello.process;
     let Some(other) = shared.links.kept(hello.server).filter(is_other_run) else { return Ok(()) };
@@ -136,9 +136,13 @@ async fn reject_second_run(shared: &Shared, hello: &Hello) -> Result<(), peer::E
     let id = hello.server;
     let known = shared.replica.get(Id::<Server>::from_uuid(id.0));
     let server = known.map_or_else(|| id.to_string(), |known| format!("{} ({id})", known.name));
-    if shared.links.record_refused_run(hello) {
+    let [linked, rejected] = [&other.connection, connection].map(|connection| {
+        let address = connection.remote_address();
+        SocketAddr::new(address.ip().to_canonical(), address.port())
+    });
+    if shared.links.record_refused_run(SecondRun { server: id, linked, rejected }, hello.process) {
         tracing::error!(
-            peer = %id, server, run = hello.run,
+            peer = %id, server, run = hello.run, %linked, %rejected,
             "rejected a second live run of a server: its data directory was copied, and both \
              copies run. Stop one of the two"
         );

@@ -3,11 +3,15 @@
 //! A connection is a link only while the peer answers. A silent connection stays in the table,
 //! because its streams continue if the network returns.
 
-use std::{collections::BTreeMap, sync::Arc, time::Duration};
+use std::{collections::BTreeMap, net::SocketAddr, sync::Arc, time::Duration};
 
 use parking_lot::Mutex;
 use quinn::Connection;
-use tokio::sync::{Notify, watch};
+use serde::{Deserialize, Serialize};
+use tokio::{
+    sync::{Notify, watch},
+    time::Instant,
+};
 use tokio_util::sync::CancellationToken;
 use uuid::Uuid;
 
@@ -91,9 +95,24 @@ pub struct PeerLinks {
     statuses: Arc<watch::Sender<BTreeMap<ServerId, PeerStatus>>>,
     /// Per peer, so that a change wakes only the tasks that wait for that peer, in order.
     waiters: Arc<Mutex<BTreeMap<ServerId, Arc<Notify>>>>,
-    /// Process id of the last rejected second run, for each server.
-    refused_runs: Arc<Mutex<BTreeMap<ServerId, Uuid>>>,
+    /// The last rejected second run of each server, with its process id and the time.
+    refused_runs: Arc<Mutex<BTreeMap<ServerId, (SecondRun, Uuid, Instant)>>>,
 }
+
+/// A server that runs twice, because its data directory was copied.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct SecondRun {
+    /// The server.
+    pub server: ServerId,
+    /// The address of the run that is linked.
+    pub linked: SocketAddr,
+    /// The address of the run that was rejected.
+    pub rejected: SocketAddr,
+}
+
+/// How long a rejected run counts as running. It dials again every few seconds.
+const SECOND_RUN_LIFETIME: Duration = Duration::from_secs(30);
 
 /// There already is a link to this peer that both sides keep.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -174,9 +193,19 @@ impl PeerLinks {
 
     /// Records a rejected run of a server. Returns whether the previous rejected run was a
     /// different one.
-    pub(super) fn record_refused_run(&self, hello: &Hello) -> bool {
-        let mut refused_runs = self.refused_runs.lock();
-        refused_runs.insert(hello.server, hello.process) != Some(hello.process)
+    pub(super) fn record_refused_run(&self, run: SecondRun, process: Uuid) -> bool {
+        let before = self.refused_runs.lock().insert(run.server, (run, process, Instant::now()));
+        before.is_none_or(|(_, earlier, _)| earlier != process)
+    }
+
+    /// Returns the servers of which this one has just rejected a run, because another one is linked.
+    pub fn second_runs(&self) -> Vec<SecondRun> {
+        let refused: Vec<_> = self.refused_runs.lock().values().copied().collect();
+        let current = refused.into_iter().filter(|(run, process, at)| {
+            at.elapsed() < SECOND_RUN_LIFETIME
+                && self.kept(run.server).is_some_and(|link| link.hello.process != *process)
+        });
+        current.map(|(run, ..)| run).collect()
     }
 
     /// Makes a connection the link to its peer, unless there is a link that takes precedence or

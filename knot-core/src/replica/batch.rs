@@ -171,6 +171,8 @@ impl Replica {
     /// Fails if a write or a commit fails. Earlier commits remain.
     pub async fn commit_large(&self, batch: Batch) -> Result<Writes, EditError> {
         batch.kinds.iter().try_for_each(|kind| self.check_kind(*kind))?;
+        // The document may be in a later part.
+        super::precondition::for_write(|doc| batch.documents().contains(&doc));
         let (author, mut all) = (batch.author, Writes::default());
         for writes in batch.into_parts(MAX_LARGE_BATCH) {
             let (reply, response) = oneshot::channel();

@@ -51,7 +51,7 @@ pub(crate) use shown::Shown;
 use views::Views;
 
 use super::{
-    CommitError,
+    CommitError, EditError, Precondition,
     index::{Entry, Index},
     memo,
     steady::Reading,
@@ -261,10 +261,19 @@ impl Core {
         let idle = self.lull.note(now, only_time);
         let mut others = Vec::new();
         for input in inputs {
+            let before = batch.own_counts();
             let (input, memo) = match input {
-                Input::WithMemo(input, memo) => (*input, Some((memo, batch.own_counts()))),
+                Input::WithMemo(input, memo) => (*input, Some(memo)),
                 input => (input, None),
             };
+            let (input, precondition) = match input {
+                Input::Provided(input, precondition) => (*input, Some(precondition)),
+                input => (input, None),
+            };
+            if let Some(Err(error)) = precondition.as_ref().map(|one| self.check(&batch, one)) {
+                input.refuse(error);
+                continue;
+            }
             match input {
                 Input::Edit { doc, must_exist, author, time, edit, reply } => {
                     let outcome = self.edit(&mut batch, doc, must_exist, author, time, edit);
@@ -292,9 +301,10 @@ impl Core {
                 }
                 other => others.push(other),
             }
-            if let Some((memo, before)) = memo {
+            if let Some(memo) = memo {
                 batch.add_memo(memo, before);
             }
+            precondition.filter(|_| batch.own_counts() != before).inspect(Precondition::spend);
         }
         if idle {
             self.rewrite_chunks(&mut batch);
@@ -316,6 +326,13 @@ impl Core {
         self.scrub(now, idle, &mut effects);
         effects.wake = self.gossip.wake();
         effects
+    }
+
+    /// Compares a precondition with the document as earlier inputs of the batch have left it.
+    fn check(&self, batch: &Batch, precondition: &Precondition) -> Result<(), EditError> {
+        let doc = precondition.doc();
+        let entry = self.entry(batch, doc).filter(|_| !self.is_deleted(batch, doc));
+        precondition.check(entry.as_ref().map(|entry| &*entry.heads))
     }
 
     /// Brings the cache within its limit, and packs the views of the documents that leave it.
@@ -404,6 +421,7 @@ impl Core {
             | Input::Delete { .. }
             | Input::Batch { .. }
             | Input::WithMemo(..)
+            | Input::Provided(..)
             | Input::PublishRecord { .. }
             | Input::Import { .. } => {}
         }

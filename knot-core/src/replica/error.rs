@@ -67,6 +67,9 @@ pub enum EditError {
     /// A [`Batch`](super::Batch) has this many documents, which are too many.
     #[error("batch too large: it has {0} documents, and the limit is {MAX_DOCUMENTS}; split it")]
     TooManyDocuments(usize),
+    /// A [`Precondition`](super::Precondition) on this document does not hold.
+    #[error("document `{0}` is not the one to change, or has changed since: read it again")]
+    Outdated(DocId),
     /// The edit could not be committed.
     #[error(transparent)]
     Commit(#[from] CommitError),

@@ -261,6 +261,7 @@ impl Runner {
                     | Input::Delete { .. }
                     | Input::Batch { .. }
                     | Input::WithMemo(..)
+                    | Input::Provided(..)
                     | Input::PublishRecord { .. }
             )
         };

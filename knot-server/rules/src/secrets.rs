@@ -16,7 +16,7 @@ use knot_input::repository::{self, Prefix, Url};
 use knot_reconciler::secrets::{Holder, MAX_VARIABLES_SIZE, in_scope, is_void};
 use knot_server_state::{
     access::{
-        Caller,
+        Caller, check_acts_in_spaces,
         lookup::{find_template_of, own_account},
         permissions::{self, Action},
     },
@@ -69,6 +69,7 @@ impl<'a> Vault<'a> {
 
     fn add_to(self, wanted: AddSecret, batch: &mut Batch) -> Result<Id<Secret>, Problem> {
         let Self { app, caller, holder, basis } = self;
+        self.check_use("add a secret")?;
         let kind = SecretKind::from_name(wanted.kind.as_str()).ok_or_else(Problem::internal)?;
         let name = values::name(kind, &wanted.name)?;
         let login = values::login(kind, &wanted.user.unwrap_or_default())?;
@@ -113,6 +114,7 @@ impl<'a> Vault<'a> {
     /// Changes the user name, the value or the scope of a secret.
     pub async fn edit(self, key: &str, wanted: EditSecret) -> Result<Doc<Secret>, Problem> {
         let Self { app, caller, .. } = self;
+        self.check_use("change a secret")?;
         let secret = self.find(key)?;
         let id = secret.id();
         let kind = secret.secret_kind.filter(|_| !is_void(&app.replica, &secret));
@@ -150,6 +152,14 @@ impl<'a> Vault<'a> {
         self.app.replica.delete(id, self.caller.author()).await?;
         tracing::info!(secret = %id, user = %self.caller.user, "secret deleted");
         Ok(id)
+    }
+
+    /// A variable such as `BASH_ENV` runs code in the user's spaces, and a scope decides who gets a value.
+    fn check_use(self, what: &str) -> Result<(), Problem> {
+        match self.holder {
+            Holder::User(_) => check_acts_in_spaces(self.app, self.caller, what),
+            Holder::Template(_) => Ok(()),
+        }
     }
 
     fn find(self, key: &str) -> Result<Doc<Secret>, Problem> {

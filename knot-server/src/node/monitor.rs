@@ -2,11 +2,11 @@
 
 use std::time::Duration;
 
-use knot_core::id::ServerId;
+use knot_core::{id::ServerId, net::SecondRun};
 use knot_reconciler::freshness::Freshness;
 use knot_server_http::html::assets;
 use knot_server_monitoring::health::{
-    Contact, CpuHistory, Debounce, Disk, Fault, Overview, Readiness, ServerOverview, Vitals,
+    Contact, CpuHistory, Debounce, Disk, Fault, Overview, Readiness, ServerOverview, Vitals, publish_second_runs,
 };
 use knot_server_operations::data::StoreState;
 use tokio::time::{Instant, timeout};
@@ -26,13 +26,14 @@ struct Monitor {
     disk: Debounce,
     cpu: CpuHistory,
     published: Option<(Vitals, Instant)>,
+    second_runs: Vec<SecondRun>,
 }
 
 /// Runs the checks once, and then until the result is dropped.
 pub(super) async fn start(node: Node) -> AbortOnDropHandle<()> {
     let mut phases = node.drain.phase.subscribe();
-    let (store, disk, cpu) = Default::default();
-    let mut monitor = Monitor { node, began: Instant::now(), store, disk, cpu, published: None };
+    let (store, disk, cpu, second_runs) = Default::default();
+    let mut monitor = Monitor { node, began: Instant::now(), store, disk, cpu, published: None, second_runs };
     monitor.check().await;
     AbortOnDropHandle::new(tokio::spawn(async move {
         loop {
@@ -60,6 +61,11 @@ impl Monitor {
             Vitals { disk, cpu, unapplied, ..vitals.clone() }.publish(replica).await.ok();
             self.published = Some((vitals, Instant::now()));
         }
+        let second_runs = net.links().second_runs();
+        if second_runs != self.second_runs && publish_second_runs(replica, &second_runs).await.is_ok()
+        {
+            self.second_runs = second_runs;
+        }
     }
 
     /// Returns the vitals whose changes peers must learn at once.
@@ -72,6 +78,7 @@ impl Monitor {
             }
         };
         let now = self.began.elapsed();
+        let duplicate = !net.refused_by().borrow().is_empty();
         let checks = [
             (Fault::Draining, *drain.phase.borrow() != Phase::Serving),
             (Fault::Rebuilding, replica.is_rebuilding() && !replica.is_mirror()),
@@ -80,6 +87,8 @@ impl Monitor {
             (Fault::StoreFailing, self.store.fails(!store_error.is_empty(), now)),
             (Fault::Removed, *net.removed().borrow() && !self.node.is_replaced()),
             (Fault::Replaced, self.node.is_replaced()),
+            // `Fault` is exhaustive, so it cannot get a variant for this.
+            (Fault::Unknown, duplicate && net.links().linked().is_empty()),
         ];
         Vitals {
             faults: checks
@@ -89,7 +98,7 @@ impl Monitor {
             store_error,
             assets: assets::asset_set().to_owned(),
             incomplete: freshness.now() == Freshness::Incomplete,
-            duplicate: !net.refused_by().borrow().is_empty(),
+            duplicate,
             ..Vitals::default()
         }
     }

@@ -18,7 +18,6 @@ mod link;
 pub mod openid;
 mod password;
 pub mod ports;
-pub mod roles;
 mod session;
 mod token;
 mod totp;
@@ -37,6 +36,7 @@ use sha2::{Digest as _, Sha256};
 
 use self::roles::{ALL_SCOPES, Permission};
 
+pub use knot_reconciler::roles;
 pub use browser::{mark_browser, marked_user};
 pub(crate) use claims::Claims;
 pub use client_address::{Network, ParseNetworkError, client_address};

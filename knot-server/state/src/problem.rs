@@ -287,6 +287,7 @@ impl From<EditError> for Problem {
             EditError::Unknown(_) | EditError::Deleted(_) => {
                 Self::new(Code::NotFound, "it was deleted in the meantime, so it cannot be changed")
             }
+            EditError::Outdated(_) => Self::new(Code::Clash, error.to_string()),
             EditError::Refused(why) => Self::new(Code::MalformedRequest, why),
             EditError::Edit(error @ knot_core::doc::EditError::TooLarge { .. }) => {
                 Self::new(Code::TooLarge, error.to_string())

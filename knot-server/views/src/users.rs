@@ -29,6 +29,6 @@ pub fn to_api(app: &App, user: &Doc<model::User>) -> User {
         invited: knot_server_rules::accounts::users::is_invited(&app.replica, user),
         git_name: user.author_name(),
         git_email: user.author_email(),
-        dotfiles: Some(user.dotfiles.clone()).filter(|url| !url.is_empty()),
+        dotfiles: user.valid_dotfiles().map(str::to_owned),
     }
 }

@@ -7,7 +7,7 @@ use crate::{
     clock::Timestamp,
     doc::Stored,
     id::{Author, ChangeHash, DocId, ServerId},
-    replica::Memo,
+    replica::{EditError, Memo, Precondition},
     store::Error as StoreError,
     sync::{DocHeads, Message, Updates},
 };
@@ -29,6 +29,8 @@ pub(crate) enum Input {
     Batch { writes: Vec<Write>, author: Author, time: Timestamp, reply: WritesReply },
     /// Carries out a write, and stores a memo with it.
     WithMemo(Box<Input>, Memo),
+    /// Carries out an edit, a deletion or a batch only if a precondition holds.
+    Provided(Box<Input>, Precondition),
     /// Publishes this server's record about a subject.
     PublishRecord { subject: DocId, value: Option<bytes::Bytes>, reply: Reply },
     /// Publishes this server's presence about a subject, without storing it.
@@ -60,4 +62,24 @@ pub(crate) enum Input {
     Missed(ServerId),
     /// Time has passed. Carries the current wall-clock time.
     Tick(Timestamp),
+}
+
+impl Input {
+    /// Returns whether this is an edit, a deletion or a batch that names a document.
+    pub(crate) fn writes(&self, document: DocId) -> bool {
+        match self {
+            Self::Edit { doc, .. } | Self::Delete { doc, .. } => *doc == document,
+            Self::Batch { writes, .. } => writes.iter().any(|write| write.doc() == document),
+            _ => false,
+        }
+    }
+
+    /// Answers an edit, a deletion or a batch with an error.
+    pub(super) fn refuse(self, error: EditError) {
+        match self {
+            Self::Edit { reply, .. } | Self::Delete { reply, .. } => reply(Err(error)),
+            Self::Batch { reply, .. } => reply(Err(error)),
+            _ => {}
+        }
+    }
 }

@@ -8,11 +8,9 @@
 //!
 //! Two servers can accept edits of the same version at the same time. These edits merge.
 
-use std::time::Duration;
-
 use axum::{
     Json,
-    body::{Body, Bytes, to_bytes},
+    body::{Body, to_bytes},
     extract::{FromRequestParts as _, Request},
     http::{HeaderValue, Method, StatusCode, header},
     response::{IntoResponse as _, Response},
@@ -21,45 +19,24 @@ use base64::{Engine as _, prelude::BASE64_URL_SAFE_NO_PAD};
 use knot_core::{
     id::{ChangeHash, DocId, Id},
     model::{Secret, Server, Space, Template, User, Variable, Volume},
-    replica::{CausalityToken, Replica},
+    replica::{CausalityToken, Precondition, Replica},
     schema::Entity,
 };
 use knot_server_state::{
     access::Caller,
-    app::{
-        App, causality,
-        locks::{Keyed, while_holding},
-    },
+    app::{App, causality},
     problem::{Code, Problem},
 };
 use ring::digest::{SHA256, digest};
 use serde::Deserialize;
 use uuid::{Uuid, fmt::Hyphenated};
 
-use super::{body::MAX_BODY_SIZE, causality::Shown};
+use super::causality::Shown;
 use crate::steps::Next;
-
-/// How long a client may take to send the body of a conditional edit.
-const READ_TIMEOUT: Duration = Duration::from_secs(30);
-
-/// Checks the conditions of requests.
-pub struct Conditions {
-    app: App,
-    /// Held from the comparison of versions until the edit is done. So of two edits of one version,
-    /// this server accepts only the first.
-    edits: Keyed<Option<DocId>>,
-}
-
-impl Conditions {
-    /// Creates the state of a router for conditional requests.
-    pub fn new(app: App) -> Self {
-        Self { app, edits: Keyed::default() }
-    }
-}
 
 /// Checks the conditions in the headers of a request to the API, and adds an ETag to each JSON response that shows
 /// resources.
-pub async fn check(conditions: &Conditions, request: Request, next: impl Next) -> Response {
+pub async fn check(app: &App, request: Request, next: impl Next) -> Response {
     if !request.uri().path().starts_with("/api/v1/") {
         return next.run(request).await;
     }
@@ -67,14 +44,13 @@ pub async fn check(conditions: &Conditions, request: Request, next: impl Next) -
     let known = request.headers().get(header::IF_NONE_MATCH).cloned();
     let expected = request.headers().get(header::IF_MATCH).filter(|_| !method.is_safe()).cloned();
     let response = match expected {
-        // Some of these requests take long, and others would have to wait for the lock.
         Some(_) if method == Method::POST => {
             let detail = "`if-match` works only with PATCH, PUT and DELETE: leave it out";
             Problem::new(Code::MalformedRequest, detail).into_response()
         }
         Some(expected) => {
             // Boxed, so that other requests need no room for it.
-            Box::pin(conditions.edit(&expected, request, next))
+            Box::pin(edit(app, &expected, request, next))
                 .await
                 .unwrap_or_else(|rejection| rejection)
         }
@@ -88,47 +64,33 @@ pub async fn check(conditions: &Conditions, request: Request, next: impl Next) -
     }
 }
 
-impl Conditions {
-    /// Carries out a request if its resource still has the version of an ETag.
-    async fn edit(
-        &self,
-        etag: &HeaderValue,
-        request: Request,
-        next: impl Next,
-    ) -> Result<Response, Response> {
-        let version = parse(etag).ok_or_else(|| {
-            let detail = "invalid `if-match`: expected the ETag of an earlier response that shows \
-                          this resource alone";
-            Problem::new(Code::MalformedRequest, detail).into_response()
-        })?;
-        let (mut parts, body) = request.into_parts();
-        // All waiting is done before the lock, and only for callers who are signed in. Otherwise,
-        // slow or hostile clients could delay the edits of others.
-        Caller::from_request_parts(&mut parts, &self.app).await?;
-        let body = read(body).await.map_err(Problem::into_response)?;
-        causality::require(&self.app, &version).await.map_err(Problem::into_response)?;
-        let doc = version.entries().next().map(|(doc, _)| doc);
-        let guard = self.edits.lock(doc).await;
-        if !is_current(&self.app.replica, &version) {
-            return Err(edited());
-        }
-        let edit = next.run(Request::from_parts(parts, Body::from(body)));
-        Ok(while_holding(&self.app.replica, guard, edit).await)
-    }
-}
-
-async fn read(body: Body) -> Result<Bytes, Problem> {
-    let read = tokio::time::timeout(READ_TIMEOUT, to_bytes(body, MAX_BODY_SIZE)).await;
-    let read = read.map_err(|_| {
-        let detail =
-            format!("the body did not arrive within {} s: try again", READ_TIMEOUT.as_secs());
-        Problem::new(Code::RequestTimeout, detail)
+/// Carries out a request if it changes the resource of an ETag, and that still has the ETag's version.
+async fn edit(
+    app: &App,
+    etag: &HeaderValue,
+    request: Request,
+    next: impl Next,
+) -> Result<Response, Response> {
+    let version = parse(etag).unwrap_or_default();
+    let (doc, heads) = version.entries().next().ok_or_else(|| {
+        let detail = "invalid `if-match`: expected the ETag of an earlier response that shows this \
+                      resource alone";
+        Problem::new(Code::MalformedRequest, detail).into_response()
     })?;
-    read.map_err(|_| {
-        let detail =
-            format!("the body is incomplete or too large: send at most {MAX_BODY_SIZE} bytes");
-        Problem::new(Code::TooLarge, detail)
-    })
+    let (mut parts, body) = request.into_parts();
+    Caller::from_request_parts(&mut parts, app).await?;
+    causality::require(app, &version).await.map_err(Problem::into_response)?;
+    if !is_current(&app.replica, &version) {
+        return Err(edited());
+    }
+    let precondition = Precondition::new(doc, heads);
+    let response = precondition.scope(next.run(Request::from_parts(parts, body))).await;
+    // A request that has nothing to change writes nothing.
+    let shows_other = |shown: &Shown| shown.token.entries().all(|(other, _)| other != doc);
+    let is_about_other = !precondition.is_concerned()
+        && response.status().is_success()
+        && response.extensions().get().is_some_and(shows_other);
+    if precondition.has_failed() || is_about_other { Err(edited()) } else { Ok(response) }
 }
 
 /// Returns the response to an edit of an older version.
@@ -140,8 +102,8 @@ fn edited() -> Response {
         status: status.as_u16(),
         code: "changed_meanwhile".to_owned(),
         detail:
-            "it was changed or deleted after you read it, so nothing was saved: read it again, \
-                 and repeat your change"
+            "it was changed or deleted after you read it, or the ETag is that of another resource, so \
+             nothing was saved: read it again, and repeat your change"
                 .to_owned(),
     };
     let headers =

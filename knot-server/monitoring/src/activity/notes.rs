@@ -64,7 +64,11 @@ pub fn add_owner(replica: &Replica, entry: &mut ActivityEntry) {
     let Some(space) = id.and_then(|id| replica.get(id).or_else(|| replica.deleted(id))) else {
         return;
     };
-    let owner = space.owner();
+    add_user(replica, entry, space.owner());
+}
+
+/// Adds a user to the objects of an entry, unless the entry names the user.
+pub(super) fn add_user(replica: &Replica, entry: &mut ActivityEntry, owner: Id<User>) {
     let id = owner.to_string();
     if entry.user.iter().chain(&entry.objects).all(|object| object.id != id) {
         let name = replica.name_of(owner.into()).unwrap_or_default();

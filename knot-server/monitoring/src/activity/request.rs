@@ -11,10 +11,10 @@ use std::{
 
 use knot_api::{ActivityEntry, ActivityObject, ActivityOutcome};
 use knot_core::{
-    id::{ChangeHash, DocId},
-    model::User,
-    replica::{Memo, Replica, StoredMemo},
-    schema::Entity as _,
+    id::{ChangeHash, DocId, Id},
+    model::{Space, User},
+    replica::{CausalityToken, Memo, Replica, StoredMemo},
+    schema::{Entity as _, Scalar},
 };
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
@@ -69,9 +69,22 @@ impl Request {
         notes: Notes,
         outcome: ActivityOutcome,
     ) -> ActivityEntry {
+        self.entry_in(replica, notes, outcome, &Past::default())
+    }
+
+    fn entry_in(
+        &self,
+        replica: &Replica,
+        notes: Notes,
+        outcome: ActivityOutcome,
+        past: &Past,
+    ) -> ActivityEntry {
         let Notes { mut user, credential, shown, entered } = notes;
         let signs_in = is_sign_in(&self.action);
-        let object = |(doc, heads)| object(replica, doc, heads, self.writes && !signs_in);
+        let object = |(doc, heads)| {
+            let now = object(replica, doc, heads, self.writes && !signs_in);
+            ActivityObject { name: past.names.get(&doc).cloned().unwrap_or(now.name), ..now }
+        };
         let mut objects: Vec<_> = shown.entries().map(object).chain(entered).collect();
         if user.is_none() && signs_in {
             user = objects.iter().find(|object| object.kind == User::KIND.as_str()).cloned();
@@ -100,8 +113,36 @@ impl Request {
             request: self.id.clone(),
             ..ActivityEntry::default()
         };
-        add_owner(replica, &mut entry);
+        match past.owner {
+            Some(owner) => notes::add_user(replica, &mut entry, owner),
+            None => add_owner(replica, &mut entry),
+        }
         entry
+    }
+}
+
+/// The parts of an entry that may have changed since its request.
+#[derive(Default)]
+struct Past {
+    names: BTreeMap<DocId, String>,
+    /// The owner of the first space.
+    owner: Option<Id<User>>,
+}
+
+impl Past {
+    /// Reads the documents as these writes have left them. A deleted one has not changed since.
+    async fn after(replica: &Replica, writes: &CausalityToken) -> Self {
+        let mut past = Self::default();
+        for (doc, heads) in writes.entries().take(MAX_OBJECTS) {
+            let Ok(view) = replica.view_at(doc, heads).await else { continue };
+            if let Some(Scalar::Text(name)) = view.fields.get("name") {
+                past.names.insert(doc, name.clone());
+            }
+            if doc.kind == Space::KIND {
+                past.owner.get_or_insert_with(|| Space::read(&view.fields).owner());
+            }
+        }
+        past
     }
 }
 
@@ -126,7 +167,7 @@ impl Log {
 
     /// Queues the entries that earlier runs have left only as memos.
     #[doc(hidden)]
-    pub fn recover(&self, replica: &Replica) -> Result<(), Error> {
+    pub async fn recover(&self, replica: &Replica) -> Result<(), Error> {
         let mut written = BTreeMap::new();
         for memo in replica.take_memos() {
             let Some(StoredMemo { time, text, writes, .. }) = memo.stored() else { continue };
@@ -134,22 +175,22 @@ impl Log {
                 tracing::error!(%time, "cannot read the memo about a request, so it has no entry");
                 continue;
             };
-            let notes = Notes { user: Some(user), shown: writes, ..Notes::default() };
-            let entry = request.entry(replica, notes, ActivityOutcome::Done);
-            let entry = self.as_own(ActivityEntry { credential, ..entry });
             let written = match written.entry(time) {
                 Entry::Occupied(known) => known.into_mut(),
                 Entry::Vacant(unknown) => unknown.insert(self.0.store.lock().at(time)?),
             };
-            let is_same = |other: &ActivityEntry| {
-                (&other.server.id, &other.request) == (&entry.server.id, &entry.request)
-            };
+            let is_same =
+                |other: &ActivityEntry| other.server.id == self.0.server.id && other.request == request.id;
             // A proxy can give several requests the same id.
             if let Some(index) = written.iter().position(is_same) {
                 written.swap_remove(index);
-            } else {
-                self.queue(Body::new(time, &entry), Some(memo));
+                continue;
             }
+            let past = Past::after(replica, &writes).await;
+            let notes = Notes { user: Some(user), shown: writes, ..Notes::default() };
+            let entry = request.entry_in(replica, notes, ActivityOutcome::Done, &past);
+            let entry = self.as_own(ActivityEntry { credential, ..entry });
+            self.queue(Body::new(time, &entry), Some(memo));
         }
         Ok(())
     }

@@ -1,7 +1,11 @@
 //! One thing that is wrong in a cluster, and how severe it is.
 
+use std::collections::BTreeSet;
+
 use serde::Serialize;
 
+/// Maximum number of names in a sentence.
+const MAX_NAMES: usize = 5;
 /// The prefix of the keys of zones for whose spaces the other zones have no room.
 pub(super) const CAPACITY: &str = "capacity/";
 /// The prefix of the keys of unreachable servers.
@@ -75,4 +79,12 @@ pub(super) fn warning(
     remedy: impl Into<String>,
 ) -> Finding {
     Finding { severity: Severity::Warning, ..problem(key, what, effect, remedy) }
+}
+
+pub(super) fn some_of(names: &BTreeSet<String>) -> String {
+    let listed = names.iter().take(MAX_NAMES).cloned().collect::<Vec<_>>().join(", ");
+    match names.len().saturating_sub(MAX_NAMES) {
+        0 => listed,
+        more => format!("{listed} and {more} more"),
+    }
 }

@@ -7,16 +7,20 @@ use knot_core::model::NetworkStatus;
 
 use super::{
     Contact, Fault, Overview, ServerOverview, Vitals,
-    finding::{CAPACITY, Finding, OFFLINE, problem, warning},
+    finding::{CAPACITY, Finding, OFFLINE, problem, some_of, warning},
 };
-
-/// Maximum number of names in a sentence.
-const MAX_NAMES: usize = 5;
 
 impl Overview {
     /// Returns everything that is wrong, problems first.
     pub fn findings(&self) -> Vec<Finding> {
         let mut findings: Vec<_> = self.servers.iter().flat_map(ServerOverview::findings).collect();
+        // The peers of a rejected copy are not offline, and must not be removed.
+        let is_rejected = |server: &ServerOverview| {
+            server.contact == Contact::This && server.vitals.as_ref().is_some_and(|one| one.duplicate)
+        };
+        if self.servers.iter().any(is_rejected) {
+            findings.retain(|finding| !finding.is_offline_server());
+        }
         findings.extend(self.of_nodes());
         findings.extend(self.of_names());
         findings.extend(self.zones().into_iter().filter_map(|zone| {
@@ -94,15 +98,16 @@ impl ServerOverview {
         findings.extend(self.of_network(&network));
         findings.extend(self.of_spaces());
         findings.extend(self.status.outages.iter().map(|outage| {
-            problem(&outage.key, outage.what.clone(), &outage.effect, &outage.remedy)
+            let finding = if outage.is_warning { warning } else { problem };
+            finding(&outage.key, outage.what.clone(), &outage.effect, &outage.remedy)
         }));
         findings
     }
 
     fn of_vitals(&self, vitals: &Vitals) -> Vec<Finding> {
         let name = &self.name;
-        let mut findings: Vec<_> =
-            vitals.faults.iter().map(|one| self.of_fault(*one, vitals)).collect();
+        let faults = vitals.faults.iter().filter(|one| !(vitals.duplicate && **one == Fault::Unknown));
+        let mut findings: Vec<_> = faults.map(|one| self.of_fault(*one, vitals)).collect();
         if let Some(disk) = vitals.disk.filter(|disk| disk.is_nearly_full() && !disk.is_full()) {
             findings.push(warning(
                 self.key("disk-low"),
@@ -257,14 +262,6 @@ fn offline_remedy(name: &str, NetworkStatus { address, is_unaware, .. }: &Networ
          address with `knot-server connect HOST:PORT`. If it will not return, use \
          `knot space recover --from {name}` for its spaces, and `knot-server remove {name}`."
     )
-}
-
-fn some_of(names: &BTreeSet<String>) -> String {
-    let listed = names.iter().take(MAX_NAMES).cloned().collect::<Vec<_>>().join(", ");
-    match names.len().saturating_sub(MAX_NAMES) {
-        0 => listed,
-        more => format!("{listed} and {more} more"),
-    }
 }
 
 #[cfg(test)]

@@ -3,15 +3,17 @@
 //! A server publishes a record when the outcome of using a service changes. So every server can report
 //! the failure, also after a restart.
 
-use std::time::Duration;
+use std::{collections::BTreeSet, time::Duration};
 
 use knot_core::{
     id::{DocId, Id, Kind, ServerId},
-    model::{Notifications, Outage, Provider, Server},
-    replica::Replica,
+    model::{Notifications, Outage, Provider, Server, User},
+    replica::{Doc, Replica},
 };
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
+
+use super::finding::some_of;
 
 /// How long to wait for a database that may be failing. The next outcome tries again.
 const PUBLISH_TIMEOUT: Duration = Duration::from_secs(3);
@@ -163,6 +165,7 @@ impl Service {
             what,
             effect: effect.to_owned(),
             remedy,
+            is_warning: false,
         })
     }
 
@@ -178,6 +181,32 @@ impl Service {
     fn subject(&self) -> DocId {
         DocId { kind: const { Kind::new("outage") }, uuid: hash(&[&self.key()]) }
     }
+}
+
+/// Warns of the users whose groups their provider did not send at their last sign-in.
+pub(super) fn of_unknown_groups(replica: &Replica) -> Vec<Outage> {
+    let index =
+        replica.shared_index(|user: &Doc<User>| user.provider.filter(|_| user.groups_unknown));
+    let mut providers = replica.list::<Provider>();
+    providers.retain(|provider| !provider.groups_claim.is_empty());
+    let outage = |provider: Doc<Provider>| {
+        let users = index.key(provider.id()).take(usize::MAX).docs;
+        let names: BTreeSet<_> = users.iter().map(|user| user.name.clone()).collect();
+        (!names.is_empty()).then(|| Outage {
+            key: format!("groups/{}", provider.name),
+            what: format!(
+                "The groups of these users cannot be refreshed from {}: {}.",
+                provider.name,
+                some_of(&names)
+            ),
+            effect: "They keep their earlier groups, also those that they have left.".to_owned(),
+            remedy: "They have too many groups for a token. Let the provider send only the groups \
+                     that knot uses."
+                .to_owned(),
+            is_warning: true,
+        })
+    };
+    providers.into_iter().filter_map(outage).collect()
 }
 
 fn hash(parts: &[&str]) -> Uuid {

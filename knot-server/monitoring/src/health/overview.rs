@@ -18,7 +18,7 @@ use knot_reconciler::{
 };
 use serde::{Deserialize, Serialize};
 
-use super::{AddressState, BackupHealth, Disk, Fault, Service, Vitals, was_drained};
+use super::{AddressState, BackupHealth, Disk, Fault, Service, Vitals, outages, second_runs, was_drained};
 
 /// The members of a cluster.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -151,6 +151,14 @@ impl Overview {
                 server.status.outages.extend(service.outage(replica, *id, &prefix));
             }
         }
+        for (id, run) in second_runs::rejected(replica) {
+            servers.entry(id).and_modify(|server| {
+                server.status.outages.push(second_runs::outage(&server.name, run));
+            });
+        }
+        servers.entry(replica.me()).and_modify(|server| {
+            server.status.outages.extend(outages::of_unknown_groups(replica));
+        });
         let mut servers: Vec<_> = servers.into_values().collect();
         servers.sort_by(|a, b| (&a.zone, &a.name).cmp(&(&b.zone, &b.name)));
         Self { servers, backups: BackupHealth::collect(replica, Timestamp::now()).map(Box::new) }

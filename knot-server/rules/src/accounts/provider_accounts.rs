@@ -156,6 +156,14 @@ pub(super) async fn sign_in(
     if let Some(groups) = &identity.groups {
         update_groups(app, provider, id, groups).await?;
     }
+    let is_unknown = identity.groups.is_none() && !provider.groups_claim.is_empty();
+    if app.replica.get(id).is_some_and(|user| user.groups_unknown != is_unknown) {
+        let edit = app.replica.edit(id, Author::Server(app.replica.me()), move |edit| {
+            edit.set(User::groups_unknown, is_unknown);
+            Ok(())
+        });
+        edit.await?;
+    }
     app.replica.get(id).ok_or_else(Problem::internal)
 }
 

@@ -6,15 +6,16 @@ use base64::{Engine as _, prelude::BASE64_URL_SAFE_NO_PAD};
 use knot_api::EditMe;
 use knot_core::{
     id::{Author, Id},
-    model::{Basis, Passkey, User, UserKey},
+    model::{Basis, Passkey, Space, User, UserKey},
     replica::{Batch, Committed, Doc, EditError, Replica},
     schema::Edit,
 };
 use knot_input::repository::Url;
+use knot_reconciler::indexes::Among;
 use knot_server_state::{
     access::{
-        Caller,
-        lookup::find_user,
+        Caller, check_acts_in_spaces,
+        lookup::{find_user, own_account},
         permissions::{self, Action},
         rights,
     },
@@ -131,9 +132,9 @@ pub async fn make_admin(
         Ok(())
     });
     if let Some(password) = password {
-        batch.edit(user, |edit| Reset::with_password(password).apply(edit));
+        Reset::with_password(password).take_over(replica, user, &mut batch);
     }
-    replica.commit(batch).await?;
+    replica.commit_large(batch).await?;
     Ok(user)
 }
 
@@ -172,6 +173,33 @@ impl Reset {
         BASE64_URL_SAFE_NO_PAD.encode(hash.get(..12).unwrap_or_default())
     }
 
+    /// Lets a batch carry out the reset, and end all else that a thief of the account may have set up.
+    fn take_over(self, replica: &Replica, id: Id<User>, batch: &mut Batch) {
+        let mark = self.mark.clone();
+        let could_sign_in = |user: &Doc<User>| {
+            !(user.passwords.is_empty() && user.keys.is_empty() && user.passkeys.is_empty())
+                || user.provider.is_some()
+        };
+        batch.edit(id, |edit| self.apply(edit));
+        let Some(user) = replica.get(id).filter(could_sign_in) else { return };
+        let count = user.takeover_count() + u64::from(!user.takeovers.contains(&mark));
+        batch.edit(id, move |edit| {
+            if !edit.takeovers.contains(&mark) {
+                edit.insert(User::takeovers, &mark);
+                edit.set_sparse(User::dotfiles, String::new());
+            }
+            Ok(())
+        });
+        for space in Among::Owner(id).list(replica) {
+            batch.edit(space.id(), move |edit| {
+                if edit.owner() == id {
+                    Space::take_back(edit, count);
+                }
+                Ok(())
+            });
+        }
+    }
+
     fn apply(self, edit: &mut Edit<'_, User>) -> Result<(), EditError> {
         let (before, after) = (edit.basis(), Basis::with(&edit.resets, &self.mark));
         if let Some(basis) = self.only_from {
@@ -207,7 +235,8 @@ impl Reset {
     }
 }
 
-/// Resets a user's credentials.
+/// Resets a user's credentials. That also ends the user's dotfiles, and the shares, offers, public ports
+/// and consents of the user's spaces.
 ///
 /// # Errors
 /// The user does not exist or could not be written, or was reset in the meantime.
@@ -217,7 +246,9 @@ pub async fn reset(
     reset: Reset,
     author: Author,
 ) -> Result<Committed<User>, EditError> {
-    replica.edit(user, author, |edit| reset.apply(edit)).await
+    let mut batch = Batch::new(author);
+    reset.take_over(replica, user, &mut batch);
+    replica.commit_large(batch).await?.get(user).ok_or(EditError::Unknown(user.into()))
 }
 
 /// Like [`reset`], for users who choose their own password. Their secrets stay valid.
@@ -430,14 +461,21 @@ pub async fn edit_own(app: &App, caller: &Caller, wanted: EditMe) -> Result<(), 
         }
         values.push((User::git_email, email.to_owned()));
     }
+    let mut dotfiles = None;
     if let Some(text) = wanted.dotfiles.as_deref().map(str::trim) {
         let url = (!text.is_empty()).then(|| Url::parse(text)).transpose();
         let url = url.map_err(|why| invalid("dotfiles", why.to_string()))?;
-        values.push((User::dotfiles, url.map(|url| url.to_string()).unwrap_or_default()));
+        let url = url.map(|url| url.to_string()).unwrap_or_default();
+        // The page sends all its fields.
+        if own_account(app, caller)?.valid_dotfiles().unwrap_or_default() != url {
+            check_acts_in_spaces(app, caller, "change your dotfiles")?;
+        }
+        dotfiles = Some(url);
     }
-    if !values.is_empty() {
+    if !values.is_empty() || dotfiles.is_some() {
         let edit = app.replica.edit(caller.user, caller.author(), move |edit| {
             values.into_iter().for_each(|(field, value)| edit.set(field, value));
+            dotfiles.into_iter().for_each(|url| User::set_dotfiles(edit, url));
             Ok(())
         });
         edit.await?;

@@ -74,6 +74,8 @@ pub async fn create(
         app.cluster.fetch_space(id).await;
     }
     let claims = claim_name(app, caller, key, namesake, &mut wanted.name).await;
+    caller.check_unchanged(app)?;
+    let takeovers = app.replica.get(caller.user).map_or(0, |user| user.takeover_count());
     if let Some(id) = key
         && let Some(space) = created_before(app, caller, id)?
     {
@@ -121,7 +123,7 @@ pub async fn create(
     batch.put::<Space, _>(id, move |edit| {
         let ownership = Ownership { term: 1, user: owner };
         edit.set(Space::name, wanted.name);
-        edit.set(Space::ownership, ownership);
+        Space::begin_ownership(edit, ownership, takeovers);
         // The files of a snapshot may come from another user, so the owner must agree first.
         if files.is_none() {
             let reference = repository.as_ref().and_then(|one| one.reference.as_deref());

@@ -9,7 +9,10 @@ use knot_core::{
     replica::{Batch, Committed, Doc, EditError},
     schema::Edit,
 };
-use knot_reconciler::indexes::{Among, volumes_naming};
+use knot_reconciler::{
+    indexes::{Among, volumes_naming},
+    rights::may_use_template,
+};
 use knot_server_state::{
     access::{
         Caller, Lookup,
@@ -74,20 +77,22 @@ pub async fn withdraw(
 pub async fn accept(app: &App, caller: &Caller, key: &str) -> Result<Doc<Space>, Problem> {
     permissions::check(caller, Action::CreateSpace)?;
     let _guard = app.names.lock().await;
+    caller.check_unchanged(app)?;
     let space = find(app, caller, key, &[OfferState::Open, OfferState::Accepted])?;
     names::check_certain("space", key)?;
     // Otherwise, an earlier attempt of the same request has succeeded.
     if space.is_offered_to(caller.user) {
         let user = app.replica.get(caller.user).ok_or_else(Problem::internal)?;
         check_names(&Lookup::new(app), &space, &user)?;
+        check_login(app, caller, &space)?;
         let change = Change::Accept(&space);
         let _quota = quota::admit(app, caller.author(), caller.user, change).await?;
-        let to = caller.user;
+        let (to, takeovers) = (caller.user, user.takeover_count());
         let edit = app.replica.edit(space.id(), caller.author(), move |edit| {
             if !edit.is_offered_to(to) {
                 return Err(EditError::Refused("the offer has just ended".to_owned()));
             }
-            begin_ownership(edit, to);
+            begin_ownership(edit, to, takeovers);
             Ok(())
         });
         edit.await.map_err(|error| match error {
@@ -156,9 +161,23 @@ fn check_names(lookup: &Lookup<'_>, space: &Doc<Space>, owner: &Doc<User>) -> Re
     }
 }
 
-fn begin_ownership(edit: &mut Edit<'_, Space>, user: Id<User>) {
+/// Returns an error if a space could not start for the caller, who may not use its template's login.
+fn check_login(app: &App, caller: &Caller, space: &Space) -> Result<(), Problem> {
+    let Some(template) = app.replica.get(space.template) else { return Ok(()) };
+    if template.registry_password.is_none() || may_use_template(&app.replica, caller.user, &template) {
+        return Ok(());
+    }
+    let detail = format!(
+        "{} needs a private image, and you may not use its template: ask an admin for one of the \
+         template's groups",
+        space.name
+    );
+    Err(Problem::new(Code::Forbidden, detail))
+}
+
+fn begin_ownership(edit: &mut Edit<'_, Space>, user: Id<User>, takeovers: u64) {
     let term = edit.ownership.term.saturating_add(1);
-    edit.set(Space::ownership, Ownership { term, user });
+    Space::begin_ownership(edit, Ownership { term, user }, takeovers);
 }
 
 /// What a user owns.
@@ -197,12 +216,12 @@ impl Belongings {
         }
         let lookup = Lookup::new(app);
         self.spaces.iter().try_for_each(|space| check_names(&lookup, space, to))?;
-        let (from, to) = (from.id(), to.id());
+        let (from, takeovers, to) = (from.id(), to.takeover_count(), to.id());
         for space in self.spaces {
             batch.edit(space.id(), move |edit| {
                 // Unless another user has accepted it in the meantime.
                 if edit.owner() == from {
-                    begin_ownership(edit, to);
+                    begin_ownership(edit, to, takeovers);
                 }
                 Ok(())
             });

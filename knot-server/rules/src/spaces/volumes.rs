@@ -50,6 +50,7 @@ pub async fn create(
     names::check(&wanted.name).map_err(|problem| problem.of_field("name"))?;
     let claims =
         app.names.claim(|| [Claim::VolumeName(caller.user, wanted.name.clone())].into()).await;
+    caller.check_unchanged(app)?;
     if !named(app, caller, &wanted.name).is_empty() {
         return Err(Problem::new(
             Code::NameTaken,

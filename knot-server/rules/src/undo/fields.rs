@@ -52,7 +52,7 @@ fn rule(kind: Kind, key: &str, extent: Extent) -> Rule {
         ("secret", "basis")
         | ("user", "totp" | "ended_sessions" | "external_id" | "external_name")
         | ("space", "desired_after" | "template_heads" | "variables_seen") => Rule::Keep,
-        ("user", "disabled" | "resets" | "sign_outs")
+        ("user", "disabled" | "resets" | "sign_outs" | "takeovers")
         | ("role", "second_factor")
         | ("provider", "former_users")
         | ("server" | "session-key", "retired" | "compromised")

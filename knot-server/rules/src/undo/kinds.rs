@@ -34,6 +34,7 @@ const SPACE_FIELDS: &[&str] = &[
     "port_access",
     "repository",
     "shares",
+    "takeovers_seen",
     "template",
 ];
 

@@ -25,6 +25,7 @@ const REFERENCES: &[&str] = &[
     "port_access",
     "shares",
     "space",
+    "takeovers_seen",
     "template",
     "templates",
 ];

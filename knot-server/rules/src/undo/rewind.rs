@@ -314,6 +314,7 @@ fn is_internal(key: &str) -> bool {
         field_of(key),
         "backup_request"
             | "desired_after"
+            | "empty_after"
             | "ended_sessions"
             | "rebuild"
             | "restart"

@@ -3,6 +3,7 @@
 //! The home passes on variables at a start, and keeps registry logins to itself. Tokens and
 //! signatures are [requested](answer) one at a time, from any server.
 
+mod repairs;
 mod requests;
 mod scope;
 
@@ -10,15 +11,14 @@ use std::{collections::BTreeMap, fmt};
 
 use knot_core::{
     agent::workspace::GitSettings,
-    id::{Author, Id},
     model::{Secret, SecretKind, Space, Template, User},
-    replica::{Changed, Doc, Replica},
-    schema::Entity as _,
+    replica::Doc,
     secrets::{Keyring, Plaintext},
 };
 
 pub(crate) use self::requests::serve_builder;
 pub use self::{
+    repairs::remove_ended_consents,
     requests::{RequestRate, answer, serve},
     scope::{Holder, Reach, in_scope, is_void},
 };
@@ -78,7 +78,7 @@ pub fn grants(keyring: &Keyring, space: &Doc<Space>, template: &Template) -> Gra
     }
     let owner = replica.get(space.owner());
     let owner: Option<&User> = owner.as_deref();
-    grants.dotfiles = owner.map(|owner| owner.dotfiles.clone()).filter(|url| !url.is_empty());
+    grants.dotfiles = owner.and_then(User::valid_dotfiles).map(str::to_owned);
     grants.git = GitSettings {
         name: owner.map(User::author_name).unwrap_or_default(),
         email: owner.map(User::author_email).unwrap_or_default(),
@@ -90,38 +90,18 @@ pub fn grants(keyring: &Keyring, space: &Doc<Space>, template: &Template) -> Gra
     grants
 }
 
+/// Returns the values of all secrets that programs in a space can get, now or with its owner's consent.
+pub(crate) fn values(keyring: &Keyring, space: &Space) -> Vec<String> {
+    let secrets = scope::of_space(keyring.replica(), space).into_iter();
+    let given = secrets
+        .filter(|one| matches!(one.secret_kind, Some(SecretKind::Token | SecretKind::Variable)));
+    given.filter_map(|secret| Some(open(keyring, &secret)?.expose_text()?.to_owned())).collect()
+}
+
 /// Opens the value of a secret, and logs a failure.
 fn open(keyring: &Keyring, secret: &Doc<Secret>) -> Option<Plaintext> {
     let opened = keyring.open(Secret::location(secret.id()), &secret.value);
     opened
         .inspect_err(|error| tracing::warn!(secret = %secret.id(), %error, "cannot use a secret"))
         .ok()
-}
-
-/// Removes each consent that a share has ended, for as long as the future is polled.
-///
-/// Older servers share a space without removing its consent. The consent must not return when the
-/// share ends, because the guest may have left a program behind.
-pub async fn remove_ended_consents(replica: Replica) {
-    let is_space = |changed| matches!(changed, Changed::Document(doc) if doc.kind == Space::KIND);
-    let mut changes = replica.watch_where(is_space).ignoring(&Space::REMARKS).relaxed();
-    let has_ended = |space: &Space| {
-        space.consent.as_ref().is_some_and(|consent| consent.ownership == space.ownership)
-            && space.valid_consent().is_none()
-    };
-    loop {
-        let id = Id::<Space>::from_uuid(changes.next().await.subject().uuid);
-        if !replica.get(id).is_some_and(|space| has_ended(&space)) {
-            continue;
-        }
-        let edit = replica.edit(id, Author::Server(replica.me()), move |edit| {
-            if has_ended(edit) {
-                edit.set(Space::consent, None);
-            }
-            Ok(())
-        });
-        if let Err(error) = edit.await {
-            tracing::warn!(space = %id, %error, "cannot remove the consent of a shared space");
-        }
-    }
 }

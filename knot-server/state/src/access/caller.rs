@@ -7,9 +7,10 @@ use knot_core::{
     clock::Timestamp,
     id::{Author, Id},
     model::{DataKey, Group, SessionKey, Token, User},
-    replica::{Absence, Doc, Replica},
+    replica::Absence,
     schema::Entity as _,
 };
+use knot_reconciler::rights::{Rights, rights};
 use knot_server_monitoring::activity::notes::note_user;
 use tokio::time::timeout;
 
@@ -17,7 +18,7 @@ use crate::{
     app::App,
     auth::{
         self, Claims, Credential, Rejection, cookies,
-        roles::{Permission, Permissions, of_role, requires_second_factor},
+        roles::{Permission, Permissions},
     },
     lag,
     problem::{Code, Problem},
@@ -140,7 +141,7 @@ impl Caller {
             user: user.id(),
             name: user.name.clone(),
             permissions: permissions.limited_to(allowed),
-            withheld: rights.with_second_factor.without(permissions),
+            withheld: rights.permissions(true).without(permissions),
             groups: Arc::new(rights.groups),
             credential,
             claims,
@@ -173,6 +174,14 @@ impl Caller {
     /// Long-lived connections check it repeatedly.
     pub fn now(&self, app: &App) -> Option<Self> {
         Self::with_claims(app, self.credential, self.claims).ok()
+    }
+
+    /// Returns an error if the caller's account was deleted, disabled or reset since the request began.
+    /// A request checks this after it has waited for a lock.
+    #[doc(hidden)]
+    pub fn check_unchanged(&self, app: &App) -> Result<(), Problem> {
+        let detail = "your account was changed during this request: sign in again";
+        self.now(app).map(drop).ok_or_else(|| Problem::new(Code::Unauthenticated, detail))
     }
 }
 
@@ -231,60 +240,10 @@ fn unchecked(app: &App) -> Problem {
     Problem::behind(format!("this server cannot check your sign-in: {why}"))
 }
 
-/// Returns what a user may do according to the roles of the user and of the user's groups, and
-/// these groups. Roles that require a second factor are included.
-pub fn rights(replica: &Replica, user: &Doc<User>) -> (Permissions, BTreeSet<Id<Group>>) {
-    let rights = Rights::of(replica, user);
-    (rights.with_second_factor, rights.groups)
-}
-
-/// Returns the groups that a user is a member of.
-pub fn groups_of(replica: &Replica, user: Id<User>) -> Vec<Doc<Group>> {
-    let by_member = replica.shared_index(|group: &Doc<Group>| group.members.clone());
-    by_member.key(user).take(usize::MAX).docs
-}
-
-/// The permissions from the roles of a user and of the user's groups.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Rights {
-    /// Permissions from the roles that require no second factor.
-    always: Permissions,
-    /// Permissions from all roles.
-    with_second_factor: Permissions,
-    groups: BTreeSet<Id<Group>>,
-}
-
-impl Rights {
-    /// Returns what a user's roles and groups grant.
-    pub fn of(replica: &Replica, user: &Doc<User>) -> Self {
-        let account = Permissions::from_iter([Permission::Account]);
-        let groups = BTreeSet::new();
-        let mut rights = Self { always: account, with_second_factor: account, groups };
-        rights.add(replica, &user.roles);
-        for group in groups_of(replica, user.id()) {
-            rights.groups.insert(group.id());
-            rights.add(replica, &group.roles);
-        }
-        rights
-    }
-
-    fn add(&mut self, replica: &Replica, roles: &BTreeSet<String>) {
-        for role in roles {
-            let granted = of_role(replica, role);
-            self.with_second_factor = self.with_second_factor.and(granted);
-            if !requires_second_factor(replica, role) {
-                self.always = self.always.and(granted);
-            }
-        }
-    }
-
-    /// Returns what the user may do with a credential that has a second factor, or has none.
-    pub fn permissions(&self, second_factor: bool) -> Permissions {
-        if second_factor { self.with_second_factor } else { self.always }
-    }
-
-    /// Returns whether a second factor gives the user more permissions.
-    pub fn need_second_factor(&self) -> bool {
-        self.always != self.with_second_factor
-    }
+/// Returns an error if a caller may not use the spaces that the caller's user may use. Check this before
+/// changing anything that runs in them. `what` completes "you may not …".
+pub fn check_acts_in_spaces(app: &App, caller: &Caller, what: &str) -> Result<(), Problem> {
+    let user = app.replica.get(caller.user).ok_or_else(Problem::internal)?;
+    let own_spaces = Permissions::from_iter([Permission::OwnSpaces]);
+    super::permissions::check_all(caller, rights(&app.replica, &user).0.limited_to(own_spaces), what)
 }

@@ -223,9 +223,7 @@ pub fn offer_state(space: &Space, user: Id<User>) -> Option<OfferState> {
 
 /// Returns whether a caller may see a template and create spaces from it.
 pub fn may_use_template(caller: &Caller, template: &Template) -> bool {
-    caller.may(Permission::Templates)
-        || template.everybody == Some(true)
-        || !template.groups.is_disjoint(&caller.groups)
+    knot_reconciler::rights::admits(template, caller.permissions, &caller.groups)
 }
 
 /// Returns whether a caller may change templates.

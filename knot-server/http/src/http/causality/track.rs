@@ -24,10 +24,7 @@ use knot_server_state::{
     problem::Code,
 };
 
-use super::{
-    Shown,
-    cookies::{SEEN, WRITTEN},
-};
+use super::{Shown, cookies::TokenCookie};
 use crate::{
     http::prefer::{PREFERENCE_APPLIED, preference},
     steps::Next,
@@ -77,11 +74,12 @@ pub async fn track(app: &App, request: Request, next: impl Next) -> Response {
     let headers = request.headers();
     let prefers_available = preference(headers, PREFER_AVAILABLE).is_some();
     let has_header = headers.contains_key(CAUSALITY_HEADER);
-    let stored = [WRITTEN, SEEN].map(|cookie| cookie.read(headers, app.https));
-    let has_cookie = stored.iter().any(Option::is_some);
+    let cookies = headers.contains_key(header::COOKIE).then(TokenCookie::all).into_iter().flatten();
+    let (cookies, stored): (Vec<_>, Vec<_>) =
+        cookies.filter_map(|cookie| Some((cookie, cookie.read(headers, app.https)?))).unzip();
     let client = Client::of(&request, prefers_available, app.https);
     let sight = if request.method().is_safe() { Sight::Read } else { Sight::Written };
-    let (mut seen, tolerance) = match merge(stored.into_iter().flatten(), headers) {
+    let (mut seen, tolerance) = match merge(stored.into_iter(), headers) {
         Ok(seen) if client == Client::Strict => (seen, Tolerance::Strict),
         Ok(seen) => (seen, Tolerance::Available),
         Err(ParseTokenError) => (Seen::default(), Tolerance::Invalid),
@@ -123,17 +121,27 @@ pub async fn track(app: &App, request: Request, next: impl Next) -> Response {
     {
         headers.insert(CAUSALITY_HEADER, value);
     }
-    let has_changed = has_cookie && reports_loss && !lag.missing.is_empty();
-    let is_for_browser = is_new && shown.is_some_and(|shown| shown.to_browser);
-    if (has_changed || is_for_browser)
-        && let Some(cookie) = SEEN.set(&seen, app.https)
-    {
-        headers.append(header::SET_COOKIE, cookie);
-    }
+    let has_changed = !cookies.is_empty() && reports_loss && !lag.missing.is_empty();
     let has_lost = has_changed && lag.missing.iter().any(|one| one.absence == Absence::Lost);
-    if (has_lost || (is_for_browser && sight == Sight::Written))
-        && let Some(cookie) = WRITTEN.set(&seen.written(), app.https)
-    {
+    let for_browser = shown.filter(|shown| is_new && shown.to_browser);
+    let mut set = Vec::new();
+    if has_changed || for_browser.is_some() {
+        set.extend(TokenCookie::Seen.set(&seen, app.https));
+    }
+    if has_lost {
+        let singles = cookies.iter().filter(|cookie| matches!(cookie, TokenCookie::Single(_)));
+        set.extend(singles.filter_map(|cookie| cookie.clear(app.https)));
+    }
+    let written = for_browser.filter(|_| sight == Sight::Written);
+    if has_lost || written.is_some() {
+        set.extend(TokenCookie::Written.set(&seen.written(), app.https));
+    }
+    if let Some(written) = written {
+        let mut single = Seen::default();
+        single.add(&written.token, sight, app.replica.me(), Timestamp::now());
+        set.extend(TokenCookie::next_single(app).set(&single, app.https));
+    }
+    for cookie in set {
         headers.append(header::SET_COOKIE, cookie);
     }
     response

@@ -9,6 +9,8 @@ use knot_core::{
 };
 use knot_input::repository::{self, Prefix, Url};
 
+use crate::rights::may_use_template;
+
 /// The user or the template that a secret belongs to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Holder {
@@ -76,7 +78,7 @@ pub fn is_void(replica: &Replica, secret: &Secret) -> bool {
 }
 
 /// Returns the secrets whose scope covers a space of this user, template and repository, whatever its
-/// consent is. The user's own come first, and then those with the longest prefix.
+/// consent is. Only users of a template get its deploy keys. The user's own come first, and then those with the longest prefix.
 pub fn in_scope(
     replica: &Replica,
     user: Id<User>,
@@ -88,7 +90,9 @@ pub fn in_scope(
     }
     let fit = |secret: &Secret| url.and_then(|url| specificity(secret, url));
     let mut secrets = Holder::User(user).secrets(replica);
-    secrets.extend(Holder::Template(template).secrets(replica));
+    if replica.get(template).is_some_and(|template| may_use_template(replica, user, &template)) {
+        secrets.extend(Holder::Template(template).secrets(replica));
+    }
     secrets.retain(|secret| {
         let covers = secret.repositories.contains("*")
             || secret.templates.contains(&template)
@@ -102,7 +106,12 @@ pub fn in_scope(
 
 /// Like [`in_scope`], for a space that exists.
 pub(super) fn of_space(replica: &Replica, space: &Space) -> Vec<Doc<Secret>> {
-    in_scope(replica, space.owner(), space.template, url_of(space).as_ref())
+    let mut secrets = in_scope(replica, space.owner(), space.template, url_of(space).as_ref());
+    // Its consent is about to end.
+    if replica.get(space.owner()).is_some_and(|owner| space.predates(owner.takeover_count())) {
+        secrets.retain(|secret| secret.owner.is_none());
+    }
+    secrets
 }
 
 /// Returns the address of a space's repository.

@@ -17,7 +17,7 @@ pub struct Identity {
     pub display_name: String,
     /// The user's email address; may be empty.
     pub email: String,
-    /// The user's groups; `None` if sign-ins do not change groups.
+    /// The user's groups; `None` if sign-ins do not change groups, or if the list is too long for a token.
     pub groups: Option<BTreeSet<String>>,
 }
 
@@ -44,7 +44,7 @@ pub(super) fn identity(
     let name = Some(text("preferred_username")).filter(|name| !name.is_empty());
     let groups = match registration.groups_claim.as_str() {
         "" => None,
-        claim => Some(groups(claims, claim, unread)?),
+        claim => groups(claims, claim, unread)?,
     };
     let name = name.unwrap_or_else(|| email.clone());
     Ok(Identity { external_id, name, display_name: text("name"), email, groups })
@@ -72,25 +72,25 @@ fn check_verified(
     }
 }
 
-/// Returns a user's groups. Providers omit the claim for a user in no group.
+/// Returns a user's groups, unless the list is too long for a token. Providers omit the claim for a user in no group.
 fn groups(
     claims: &Map<String, Value>,
     claim: &str,
     unread: Option<&OpenIdError>,
-) -> Result<BTreeSet<String>, OpenIdError> {
+) -> Result<Option<BTreeSet<String>>, OpenIdError> {
     // The standard's way and Entra ID's way to say that the list is too long for a token.
     let is_elsewhere = claims.get("_claim_names").is_some_and(|names| names.get(claim).is_some())
         || (claim == "groups" && claims.get("hasgroups").is_some_and(|has| *has != false));
-    match claims.get(claim) {
+    Ok(Some(match claims.get(claim) {
         Some(Value::Array(groups)) => {
-            Ok(groups.iter().filter_map(Value::as_str).map(str::to_owned).collect())
+            groups.iter().filter_map(Value::as_str).map(str::to_owned).collect()
         }
         // ZITADEL maps each role to the organisations that grant it.
-        Some(Value::Object(roles)) => Ok(roles.keys().cloned().collect()),
-        Some(Value::String(group)) => Ok([group.clone()].into()),
-        _ if is_elsewhere => Err(OpenIdError::TooManyGroups),
-        _ => unread.cloned().map_or_else(|| Ok(BTreeSet::new()), Err),
-    }
+        Some(Value::Object(roles)) => roles.keys().cloned().collect(),
+        Some(Value::String(group)) => [group.clone()].into(),
+        _ if is_elsewhere => return Ok(None),
+        _ => unread.cloned().map_or_else(|| Ok(BTreeSet::new()), Err)?,
+    }))
 }
 
 #[cfg(test)]
@@ -134,7 +134,7 @@ mod tests {
         assert_eq!(groups(json!({"oid": "7", "groups": ["staff", "ops"]})), Ok(2));
         assert_eq!(groups(json!({"oid": "7", "_claim_names": {"address": "src1"}})), Ok(0));
         let too_many = json!({"oid": "7", "_claim_names": {"groups": "src1"}});
-        assert_eq!(groups(too_many), Err(OpenIdError::TooManyGroups));
+        assert_eq!(read(too_many).unwrap().groups, None);
     }
 
     #[test]

@@ -103,8 +103,9 @@ impl Permissions {
         Self(self.0 | other.0)
     }
 
+    #[doc(hidden)]
     #[must_use]
-    pub(crate) fn limited_to(self, other: Self) -> Self {
+    pub fn limited_to(self, other: Self) -> Self {
         Self(self.0 & other.0)
     }
 

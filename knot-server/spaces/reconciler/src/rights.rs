@@ -1,0 +1,86 @@
+//! What a user's roles and groups grant now. Requests check it, and so does each use of a secret.
+
+use std::collections::BTreeSet;
+
+use knot_core::{
+    id::Id,
+    model::{Group, Template, User},
+    replica::{Doc, Replica},
+};
+
+use crate::roles::{Permission, Permissions, of_role, requires_second_factor};
+
+/// Returns whether a user may use a template now, and with it the template's secrets.
+pub fn may_use_template(replica: &Replica, user: Id<User>, template: &Template) -> bool {
+    template.everybody == Some(true)
+        || replica.get(user).is_some_and(|user| {
+            let (permissions, groups) = rights(replica, &user);
+            admits(template, permissions, &groups)
+        })
+}
+
+/// Returns whether a template is for users with these permissions and groups.
+pub fn admits(template: &Template, permissions: Permissions, groups: &BTreeSet<Id<Group>>) -> bool {
+    permissions.contains(Permission::Templates)
+        || template.everybody == Some(true)
+        || !template.groups.is_disjoint(groups)
+}
+
+/// Returns what a user may do according to the roles of the user and of the user's groups, and
+/// these groups. Roles that require a second factor are included.
+pub fn rights(replica: &Replica, user: &Doc<User>) -> (Permissions, BTreeSet<Id<Group>>) {
+    let rights = Rights::of(replica, user);
+    (rights.with_second_factor, rights.groups)
+}
+
+/// Returns the groups that a user is a member of.
+pub fn groups_of(replica: &Replica, user: Id<User>) -> Vec<Doc<Group>> {
+    let by_member = replica.shared_index(|group: &Doc<Group>| group.members.clone());
+    by_member.key(user).take(usize::MAX).docs
+}
+
+/// The permissions from the roles of a user and of the user's groups.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Rights {
+    /// Permissions from the roles that require no second factor.
+    always: Permissions,
+    /// Permissions from all roles.
+    with_second_factor: Permissions,
+    #[doc(hidden)]
+    pub groups: BTreeSet<Id<Group>>,
+}
+
+impl Rights {
+    /// Returns what a user's roles and groups grant.
+    pub fn of(replica: &Replica, user: &Doc<User>) -> Self {
+        let account = Permissions::from_iter([Permission::Account]);
+        let groups = BTreeSet::new();
+        let mut rights = Self { always: account, with_second_factor: account, groups };
+        rights.add(replica, &user.roles);
+        for group in groups_of(replica, user.id()) {
+            rights.groups.insert(group.id());
+            rights.add(replica, &group.roles);
+        }
+        rights
+    }
+
+    fn add(&mut self, replica: &Replica, roles: &BTreeSet<String>) {
+        for role in roles {
+            let granted = of_role(replica, role);
+            self.with_second_factor = self.with_second_factor.and(granted);
+            if !requires_second_factor(replica, role) {
+                self.always = self.always.and(granted);
+            }
+        }
+    }
+
+    /// Returns what the user may do with a credential that has a second factor, or has none.
+    pub fn permissions(&self, second_factor: bool) -> Permissions {
+        if second_factor { self.with_second_factor } else { self.always }
+    }
+
+    /// Returns whether a second factor gives the user more permissions.
+    pub fn need_second_factor(&self) -> bool {
+        self.always != self.with_second_factor
+    }
+}
