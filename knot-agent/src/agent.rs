@@ -4,7 +4,7 @@ use std::{
     collections::HashMap,
     convert::Infallible,
     future::pending,
-    io,
+    io::{self, Write as _},
     net::IpAddr,
     pin::pin,
     sync::Arc,
@@ -13,6 +13,7 @@ use std::{
 
 use knot_protocol::agent::{
     CommandSpec, Hello, Launch, MonitorConfig, Report, SHUTDOWN_LIMIT, ServerAddress, Startup,
+    Usage,
 };
 use knot_protocol::version::Protocols;
 use rand::RngExt as _;
@@ -30,6 +31,7 @@ use crate::{
     activity::Activity,
     builder,
     children::Children,
+    disk::DiskScan,
     enrol,
     forwards::{Forwards, ServerLinks},
     helper,
@@ -50,6 +52,8 @@ use crate::{
 
 /// How long sessions and the log may take to receive the last output when the agent stops.
 const LAST_OUTPUT_TIMEOUT: Duration = Duration::from_millis(1_500);
+/// How long a stop may measure the size of the files.
+const LAST_SCAN_TIMEOUT: Duration = Duration::from_millis(500);
 /// How long the agent waits for its connections to close when it stops.
 const CLOSE_TIMEOUT: Duration = Duration::from_millis(500);
 /// How long other servers may take to learn of a new key. Until then, failed links are expected.
@@ -124,6 +128,10 @@ pub async fn run(mut settings: Settings) -> Result<(), Error> {
         tracing::warn!(%error, "login shells may lose PATH");
     }
     let home = monitor::scanned(context.home());
+    let checkout = workspace.as_ref().and_then(Workspace::checkout);
+    let directories =
+        checkout.filter(|path| !path.starts_with(&home)).into_iter().chain([home.clone()]);
+    let disk = DiskScan { directories: directories.collect(), volumes: trees.paths() };
     let progress = Progress::default();
     let startup = progress.script.subscribe();
     let script_output = Tail::default();
@@ -172,7 +180,7 @@ pub async fn run(mut settings: Settings) -> Result<(), Error> {
         health: launch.health_command.clone(),
         main_failure: progress.command_failure.subscribe(),
         workspace: workspace.as_ref().map_or_else(|| watch::channel(None).1, Workspace::reports),
-        checkout: workspace.as_ref().and_then(Workspace::checkout),
+        disk: disk.clone(),
     };
     let monitor = Monitor { activity, config, startup, report_updates, shell: shell.clone(), home };
 
@@ -197,7 +205,7 @@ pub async fn run(mut settings: Settings) -> Result<(), Error> {
         sessions.announce_stop();
         stop::end_processes(launch.grace(), &shell, || sessions.close_terminals()).await;
         let logged = children.outputs().flush(LAST_OUTPUT_TIMEOUT);
-        tokio::join!(sessions.end(LAST_OUTPUT_TIMEOUT), logged);
+        tokio::join!(sessions.end(LAST_OUTPUT_TIMEOUT), logged, log_disk_usage(disk));
     };
     let result = tokio::select! {
         () = lifetime => Ok(()),
@@ -211,6 +219,16 @@ pub async fn run(mut settings: Settings) -> Result<(), Error> {
     endpoint.close(quinn::VarInt::from_u32(0), b"the space is stopping");
     let _ = timeout(CLOSE_TIMEOUT, endpoint.wait_idle()).await;
     result
+}
+
+/// Tells the home the size of the files that the space leaves, if it can be measured quickly.
+async fn log_disk_usage(disk: DiskScan) {
+    let deadline = Instant::now() + LAST_SCAN_TIMEOUT;
+    let logged = task::spawn_blocking(move || {
+        let size = Some(disk.run(Some(deadline))).filter(|size| size.is_complete)?;
+        io::stderr().write_all(Usage::disk_line(size.bytes).as_bytes()).ok()
+    });
+    let _ = timeout(LAST_OUTPUT_TIMEOUT, logged).await;
 }
 
 /// Keeps the connections that [`Links`] asks for.

@@ -131,10 +131,10 @@ impl Builder {
         let root = self.path.clone();
         match request {
             Request::Clone => {
-                let _for_clone = self.credentials.as_ref().map(Credentials::cloning);
+                let privilege = self.credentials.as_ref().map(Credentials::cloning);
                 let problem = match checkout::is_complete(&root) {
                     true => None,
-                    false => checkout::clone(&runner, &self.wanted, &root).await?,
+                    false => checkout::clone(&runner, &self.wanted, &root, privilege).await?,
                 };
                 Ok(Reply::Cloned { head: checkout::head(&root).unwrap_or_default(), problem })
             }

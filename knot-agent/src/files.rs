@@ -44,6 +44,10 @@ impl Trees {
         Self { paths, writable }
     }
 
+    pub(crate) fn paths(&self) -> Vec<PathBuf> {
+        self.paths.values().cloned().collect()
+    }
+
     /// Answers one request.
     pub(crate) async fn serve(
         &self,

@@ -41,12 +41,15 @@ pub mod checks;
 pub mod children;
 mod compat;
 mod credentials;
+mod disk;
 pub mod dns;
 pub mod enrol;
 pub mod files;
 pub mod forwards;
 pub mod git_credential;
 pub mod helper;
+#[doc(hidden)]
+pub mod hosts;
 pub mod interpreter;
 pub mod launch;
 pub mod link;

@@ -8,7 +8,8 @@ use std::{
 };
 
 use knot_agent::{
-    addresses, agent, git_credential, launch, launch::Settings, ownership, session_leader, sessions,
+    addresses, agent, git_credential, hosts, launch, launch::Settings, ownership, session_leader,
+    sessions,
 };
 use tracing_subscriber::{
     filter::{LevelFilter, Targets},
@@ -42,6 +43,7 @@ fn main() -> ExitCode {
         Some(first) if first == sessions::SFTP_ARGUMENT => return sessions::serve_sftp(),
         Some(first) if first == git_credential::ARGUMENT => return git_credential::run(arguments),
         Some(first) if first == addresses::STORE => return addresses::store(arguments),
+        Some(first) if first == hosts::SET_HOSTS => return hosts::set(arguments),
         Some(first) if first == ownership::SHOW_USER => return ownership::show_user(arguments),
         Some(first) if first == ownership::GIVE_VOLUMES => {
             return ownership::give_volumes(arguments);

@@ -16,10 +16,11 @@ use crate::{
     account::Account,
     activity::Activity,
     checks::{Check, HealthChecks},
+    disk::DiskScan,
     probe,
     program::{self, Environment},
     script::Shell,
-    usage::{self, Sample},
+    usage::Sample,
 };
 
 /// How often to measure CPU and memory.
@@ -55,14 +56,15 @@ pub(crate) struct Commands {
     pub(crate) main_failure: watch::Receiver<Option<String>>,
     /// The state of the workspace, if the space has one.
     pub(crate) workspace: watch::Receiver<Option<Box<WorkspaceReport>>>,
-    /// The checkout, whose disk usage is reported too.
-    pub(crate) checkout: Option<PathBuf>,
+    /// The files whose size is reported.
+    pub(crate) disk: DiskScan,
 }
 
 impl Commands {
-    fn none() -> Self {
+    fn none(home: PathBuf) -> Self {
         let (main_failure, workspace) = (watch::channel(None).1, watch::channel(None).1);
-        Self { health: None, main_failure, workspace, checkout: None }
+        let disk = DiskScan { directories: vec![home], volumes: Vec::new() };
+        Self { health: None, main_failure, workspace, disk }
     }
 
     /// Returns the check to run. One that got its expressions after this start waits for the next.
@@ -89,14 +91,15 @@ pub(crate) fn scanned(home: PathBuf) -> PathBuf {
 impl Monitor {
     /// Watches a space without a main command, and reports for as long as the future is polled.
     pub async fn run(self) -> Infallible {
-        self.run_with(Commands::none()).await
+        let commands = Commands::none(self.home.clone());
+        self.run_with(commands).await
     }
 
     /// Watches and reports for as long as the future is polled.
     pub(crate) async fn run_with(mut self, mut commands: Commands) -> Infallible {
         let mut state = State::new(Instant::now());
         let mut checks: JoinSet<(Check, Result<String, String>)> = JoinSet::new();
-        let mut disk_scans: JoinSet<Option<u64>> = JoinSet::new();
+        let mut disk_scans: JoinSet<u64> = JoinSet::new();
         let mut samples: JoinSet<io::Result<Sample>> = JoinSet::new();
         // The first report may stand for up to [`REPORT_PERIOD`], so it must include a measurement.
         samples.spawn_blocking(Sample::take);
@@ -123,11 +126,8 @@ impl Monitor {
             }
             if state.disk_scan_due.is_some_and(|due| due <= now) {
                 state.disk_scan_due = None;
-                let home = self.home.clone();
-                let checkout = commands.checkout.clone().filter(|path| !path.starts_with(&home));
-                disk_scans.spawn_blocking(move || {
-                    checkout.iter().chain([&home]).map(|path| usage::disk_usage(path)).sum()
-                });
+                let disk = commands.disk.clone();
+                disk_scans.spawn_blocking(move || disk.run(None).bytes);
             }
             let has_failed = *commands.main_failure.borrow() != state.report.command_failure;
             let has_progressed = *commands.workspace.borrow() != state.report.workspace;
@@ -152,7 +152,7 @@ impl Monitor {
                     }
                 }
                 Some(bytes) = disk_scans.join_next() => {
-                    state.report.usage.disk = bytes.ok().flatten();
+                    state.report.usage.disk = bytes.ok();
                     state.disk_scan_due = Some(Instant::now() + DISK_SCAN_INTERVAL);
                 }
             }
@@ -264,7 +264,7 @@ mod tests {
                 commands.health_check(&MonitorConfig { health, ..MonitorConfig::default() });
             check.map(|check| check.probe.to_string())
         };
-        let mut commands = Commands::none();
+        let mut commands = Commands::none(PathBuf::new());
         assert_eq!(probe(&commands, "exec:ls ${{ .var.a }}"), None);
         commands.health = Some("ls a".to_owned());
         assert_eq!(probe(&commands, "exec:ls ${{ .var.a }}").unwrap(), "exec:ls a");

@@ -5,13 +5,16 @@ use std::{
     env,
     ffi::{OsStr, OsString},
     fs, io,
-    os::unix::fs::{PermissionsExt as _, lchown},
+    os::unix::fs::{MetadataExt as _, PermissionsExt as _, lchown},
     path::{Path, PathBuf},
     sync::{Arc, OnceLock},
 };
 
 use knot_protocol::agent::{Command, CommandSpec, profile::PATH_VARIABLE};
-use rustix::fs::{Access, access};
+use rustix::{
+    fs::{Access, access},
+    io::Errno,
+};
 
 use crate::{
     account::Account,
@@ -156,6 +159,31 @@ impl CommandContext {
         home(&self.environment, &self.account())
     }
 
+    /// Returns the lines for users whose commands cannot begin in their home directory or their checkout.
+    pub(crate) fn closed_directories(&self) -> String {
+        let (home, own) = (self.home(), rustix::process::geteuid().as_raw());
+        let line = |(kind, path): (&str, &PathBuf)| {
+            let remedy = match fs::metadata(path).map(|directory| directory.uid()) {
+                Ok(owner) if owner != own => format!(
+                    "it belongs to user {owner}, but this image has user {own}: ask for the earlier \
+                     image, or get the files with `knot backup get`"
+                ),
+                _ => "change its mode with `chmod u+rwx`".to_owned(),
+            };
+            format!(
+                "Could not chdir to {kind} {}: Permission denied\nknot: {remedy}\n",
+                path.display()
+            )
+        };
+        let folder = self.folder.iter().map(|folder| ("directory", folder));
+        [("home directory", &home)]
+            .into_iter()
+            .chain(folder)
+            .filter(|(_, path)| is_closed(path))
+            .map(line)
+            .collect()
+    }
+
     /// Resolves a command against the file system of the space.
     ///
     /// # Errors
@@ -175,12 +203,14 @@ impl CommandContext {
         let environment = self.environment(spec, &account);
         // Programs like `rsync` and `scp` expect what `sshd` does.
         let is_ssh = spec.terminal.is_none() && spec.environment.contains_key("SSH_CONNECTION");
-        let folder = self.folder.as_deref().filter(|folder| !is_ssh && folder.is_dir());
-        let wanted = spec.directory.as_deref().or(folder.and_then(Path::to_str));
-        let directory = directory(wanted, &environment)?;
-        if access(&directory, Access::EXEC_OK).is_err() {
-            return Err(Error::ClosedDirectory(directory.display().to_string()));
-        }
+        let directory = match &spec.directory {
+            Some(named) => named_directory(named)?,
+            None => {
+                let home = environment.get(OsStr::new("HOME")).map(PathBuf::from);
+                let mut usual = self.folder.clone().filter(|_| !is_ssh).into_iter().chain(home);
+                usual.find(|path| path.is_dir() && !is_closed(path)).unwrap_or_else(|| "/".into())
+            }
+        };
         if let (Command::Program(_), Some((first, arguments))) =
             (&spec.command, words.split_first())
         {
@@ -275,17 +305,18 @@ pub fn is_executable(file: &Path) -> bool {
     fs::metadata(file).is_ok_and(|file| file.is_file() && file.permissions().mode() & 0o111 != 0)
 }
 
-fn directory(wanted: Option<&str>, environment: &Environment) -> Result<PathBuf, Error> {
-    if let Some(wanted) = wanted {
-        let directory = Path::new("/").join(wanted);
-        return if directory.is_dir() {
-            Ok(directory)
-        } else {
-            Err(Error::NoDirectory(wanted.to_owned()))
-        };
+fn named_directory(named: &str) -> Result<PathBuf, Error> {
+    match Path::new("/").join(named) {
+        directory if !directory.is_dir() => Err(Error::NoDirectory(named.to_owned())),
+        directory if is_closed(&directory) => {
+            Err(Error::ClosedDirectory(directory.display().to_string()))
+        }
+        directory => Ok(directory),
     }
-    let home = environment.get(OsStr::new("HOME")).map(PathBuf::from);
-    Ok(home.filter(|home| home.is_dir()).unwrap_or_else(|| PathBuf::from("/")))
+}
+
+fn is_closed(directory: &Path) -> bool {
+    access(directory, Access::EXEC_OK) == Err(Errno::ACCESS)
 }
 
 fn find(name: &str, environment: &Environment, directory: &Path) -> Result<PathBuf, Error> {

@@ -178,10 +178,12 @@ impl Shared {
     /// Returns what a user who enters the space now must know about its start.
     fn notice(&self, has_terminal: bool) -> Option<String> {
         let script = || self.notice.get()?.text();
-        match self.reception.get() {
+        let of_start = match self.reception.get() {
             Some(reception) => reception.notice(has_terminal, script),
             None => script(),
-        }
+        };
+        let all = self.context.closed_directories() + &of_start.unwrap_or_default();
+        Some(all).filter(|all| !all.is_empty())
     }
 
     async fn serve(

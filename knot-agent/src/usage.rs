@@ -5,15 +5,12 @@
 
 use std::{
     fs, io,
-    os::unix::fs::MetadataExt as _,
-    path::{Path, PathBuf},
+    path::Path,
     time::{Duration, Instant},
 };
 
-use crate::processes;
+use crate::{disk::DiskScan, processes};
 
-/// Maximum number of files that a disk usage scan counts.
-const MAX_FILES: usize = 200_000;
 /// Where a container sees its own control group (version 2).
 const CGROUP: &str = "/sys/fs/cgroup";
 
@@ -71,30 +68,11 @@ fn process_tree_usage() -> io::Result<(Duration, u64)> {
     Ok((Duration::from_millis(millis), pages.saturating_mul(page)))
 }
 
-/// Returns the disk usage of a directory in bytes; `None` if it has too many files.
-///
-/// Follows symbolic links directly below the directory, because they lead to volumes, but no
-/// others.
+/// Returns the disk usage of a directory in bytes, with the directories that links directly below it lead to.
 pub fn disk_usage(directory: &Path) -> Option<u64> {
-    let (mut bytes, mut remaining) = (0_u64, MAX_FILES);
-    let mut directories: Vec<(PathBuf, bool)> = vec![(directory.to_owned(), true)];
-    while let Some((directory, top)) = directories.pop() {
-        // Directories that this user cannot read are not counted.
-        for entry in fs::read_dir(&directory).into_iter().flatten().flatten() {
-            remaining = remaining.checked_sub(1)?;
-            let path = entry.path();
-            let Ok(mut metadata) = fs::symlink_metadata(&path) else { continue };
-            if top && metadata.is_symlink() {
-                let Ok(target) = fs::metadata(&path) else { continue };
-                metadata = target;
-            }
-            bytes = bytes.saturating_add(metadata.blocks().saturating_mul(512));
-            if metadata.is_dir() {
-                directories.push((path, false));
-            }
-        }
-    }
-    Some(bytes)
+    let entries = fs::read_dir(directory).into_iter().flatten().flatten();
+    let volumes = entries.map(|entry| entry.path()).filter(|path| path.is_symlink()).collect();
+    Some(DiskScan { directories: vec![directory.to_owned()], volumes }.run(None).bytes)
 }
 
 #[cfg(test)]

@@ -4,6 +4,7 @@
 //! A step that fails becomes a problem in the report. It never fails the start, because users need a
 //! terminal to mend the cause.
 
+mod binds;
 pub(crate) mod checkout;
 mod dotfiles;
 mod environment;
@@ -165,9 +166,9 @@ impl Workspace {
         if !wanted.may_clone || checkout::is_complete(path) {
             return;
         }
-        let _for_clone = self.credentials.as_ref().map(Credentials::cloning);
+        let privilege = self.credentials.as_ref().map(Credentials::cloning);
         let runner = self.journal.begin("clone", &self.shell);
-        let cloned = self.as_use(checkout::clone(&runner, wanted, path)).await;
+        let cloned = self.as_use(checkout::clone(&runner, wanted, path, privilege)).await;
         self.journal.end("clone", cloned.is_ok());
         if let Ok(Some(problem)) | Err(problem) = cloned {
             self.journal.problem(problem);

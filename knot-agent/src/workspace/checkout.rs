@@ -43,12 +43,16 @@ pub(crate) fn is_complete(path: &Path) -> bool {
 }
 
 /// Clones into a directory without a checkout. Returns why submodules are missing, if they are.
+///
+/// `privilege` is dropped before the submodules: a stranger may have added one, and the signature of an SSH
+/// key opens every repository of its user.
 pub(crate) async fn clone(
     runner: &Runner,
     wanted: &Checkout,
     path: &Path,
+    privilege: impl Sized,
 ) -> Result<Option<String>, String> {
-    clone_within(runner, wanted, path, LIMIT).await
+    clone_within(runner, wanted, path, privilege, LIMIT).await
 }
 
 /// Like [`clone`], with a time limit for each command of git.
@@ -56,6 +60,7 @@ pub(super) async fn clone_within(
     runner: &Runner,
     wanted: &Checkout,
     path: &Path,
+    privilege: impl Sized,
     limit: Duration,
 ) -> Result<Option<String>, String> {
     let (url, shown) = (&wanted.url, path.display());
@@ -70,7 +75,7 @@ pub(super) async fn clone_within(
     let mut problem = None;
     if !complete.is_dir() {
         create(&runner.shell.context, path, &unfinished).map_err(failed)?;
-        match (Git { runner, wanted, limit }).clone_into(&partial).await {
+        match (Git { runner, wanted, limit }).clone_into(&partial, privilege).await {
             Ok(submodules) => problem = submodules,
             Err(error) => {
                 let _ = fs::remove_dir_all(&unfinished);
@@ -111,7 +116,11 @@ struct Git<'a> {
 }
 
 impl Git<'_> {
-    async fn clone_into(&self, path: &Path) -> Result<Option<String>, Error> {
+    async fn clone_into(
+        &self,
+        path: &Path,
+        privilege: impl Sized,
+    ) -> Result<Option<String>, Error> {
         let (url, target) = (self.wanted.url.as_str(), path.to_string_lossy());
         let outside = path.parent().unwrap_or(path);
         match Reference::of(self.wanted.reference.as_deref()) {
@@ -129,6 +138,7 @@ impl Git<'_> {
                 }
             }
         }
+        drop(privilege);
         Ok(self.add_submodules(path).await.err().map(|error| {
             format!("submodules are missing: git {error}; then run `git submodule update --init --recursive`")
         }))

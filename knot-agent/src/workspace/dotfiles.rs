@@ -43,7 +43,9 @@ pub(super) async fn install(runner: &Runner, url: &str) -> Result<(), String> {
     let path = context.home().join(DIRECTORY);
     if !checkout::is_complete(&path) {
         let wanted = Checkout { url: url.to_owned(), ..Checkout::default() };
-        if let Some(problem) = checkout::clone_within(runner, &wanted, &path, CLONE_LIMIT).await? {
+        if let Some(problem) =
+            checkout::clone_within(runner, &wanted, &path, (), CLONE_LIMIT).await?
+        {
             runner.say(&problem).await;
         }
     }

@@ -1,12 +1,18 @@
 //! Waits for the services of a space, which its home starts after the space itself.
 
-use std::{fs, net::Ipv4Addr, time::Duration};
+use std::{
+    fs,
+    net::{IpAddr, Ipv4Addr},
+    time::Duration,
+};
 
 use knot_protocol::agent::workspace::{SERVICES_PATH, ServicePorts};
 use tokio::{
     net::TcpStream,
     time::{sleep, timeout},
 };
+
+use crate::hosts;
 
 /// How long the home may take. It has shorter limits of its own, and reports what has failed.
 const HOME_LIMIT: Duration = Duration::from_secs(3_600);
@@ -35,8 +41,9 @@ pub(super) async fn started() -> ServicePorts {
 /// while they still initialise their files.
 pub(super) async fn listening(services: &ServicePorts) {
     let listening = async {
-        for ports in services.values().filter(|ports| !ports.is_empty()) {
-            while !accepts(ports).await {
+        for (name, ports) in services.iter().filter(|(_, ports)| !ports.is_empty()) {
+            let address = hosts::address_of(name).unwrap_or(Ipv4Addr::LOCALHOST.into());
+            while !accepts(address, ports).await {
                 sleep(POLL_INTERVAL).await;
             }
         }
@@ -48,9 +55,9 @@ pub(super) async fn listening(services: &ServicePorts) {
     }
 }
 
-async fn accepts(ports: &[u16]) -> bool {
+async fn accepts(address: IpAddr, ports: &[u16]) -> bool {
     for port in ports {
-        if TcpStream::connect((Ipv4Addr::LOCALHOST, *port)).await.is_ok() {
+        if TcpStream::connect((address, *port)).await.is_ok() {
             return true;
         }
     }

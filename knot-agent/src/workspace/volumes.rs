@@ -4,13 +4,13 @@
 use std::{
     collections::BTreeSet,
     fs, io,
-    os::unix::fs::{MetadataExt as _, lchown, symlink},
+    os::unix::fs::{MetadataExt as _, lchown},
     path::{Path, PathBuf},
 };
 
 use knot_protocol::agent::workspace::DevContainer;
 
-use super::checkout;
+use super::binds::Binds;
 use crate::program::CommandContext;
 
 /// Prepares all volumes and binds. Returns the problems.
@@ -29,7 +29,10 @@ pub(super) fn prepare(
     for path in others.chain([checkout]) {
         let Some(before) = owner(path) else { continue };
         let is_empty = fs::read_dir(path).is_ok_and(|mut entries| entries.next().is_none());
-        let is_users = path == checkout || path == home || Some(before) == previous;
+        let is_users = path == checkout
+            || path == home
+            || Some(path) == checkout.parent()
+            || Some(before) == previous;
         let mut given = Ok(());
         if before.0 != user.0 && (is_users || (is_empty && before.0 == 0)) {
             given = give_tree(path, before, user, &mounts);
@@ -44,11 +47,10 @@ pub(super) fn prepare(
             problems.push(format!("cannot give {} to the user: {error}", path.display()));
         }
     }
-    for (target, source) in &container.binds {
-        if let Err(error) = bind(checkout, source, Path::new(target), context) {
-            problems.push(format!("cannot provide {source} at {target}: {error}"));
-        }
-    }
+    let volumes = container.owned.iter().filter_map(|path| Path::new(path).canonicalize().ok());
+    let volumes = volumes.collect();
+    let binds = Binds { checkout, volumes: &volumes, mounts: &mounts, context };
+    problems.extend(binds.provide_all(&container.binds));
     problems
 }
 
@@ -85,25 +87,6 @@ fn mount_points(table: &str) -> BTreeSet<PathBuf> {
         escapes.iter().fold(path.to_owned(), |path, (code, plain)| path.replace(code, plain))
     };
     table.lines().filter_map(|line| line.split(' ').nth(4)).map(unescape).map(Into::into).collect()
-}
-
-/// Copies a file of the checkout, or links a directory. Only the engine could mount them.
-fn bind(checkout: &Path, source: &str, target: &Path, context: &CommandContext) -> io::Result<()> {
-    let source = checkout::inside(checkout, source)?;
-    if target.canonicalize().is_ok_and(|target| target == source) {
-        return Ok(());
-    }
-    if let Some(parent) = target.parent() {
-        fs::create_dir_all(parent)?;
-    }
-    if source.is_dir() {
-        // Fails below if the directory has files.
-        let _ = fs::remove_dir(target);
-        symlink(source, target)?;
-    } else {
-        fs::copy(source, target)?;
-    }
-    context.give(target)
 }
 
 #[cfg(test)]

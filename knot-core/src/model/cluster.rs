@@ -161,6 +161,9 @@ pub struct ServerStatus {
     /// and name on the engine. At most 64.
     #[serde(default)]
     pub orphan_volumes: BTreeSet<(String, String)>,
+    /// The names of the spaces whose volumes have disappeared from the server's engines. At most 64.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub missing_volumes: BTreeSet<String>,
     /// Whether the data directory was restored and the server has not caught up with another one
     /// since. Until then, it does not touch any engine.
     #[serde(default)]

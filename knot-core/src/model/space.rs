@@ -322,8 +322,7 @@ crate::entity! {
         consent: Field<Option<Consent>> [RemovalWins],
         /// The number of each owner's [takeovers](struct@User) when that ownership began.
         takeovers_seen: Map<Id<User>, u64> [LargestWins],
-        /// The newest generation whose start has failed for missing volumes, and that users have
-        /// allowed to be followed by a start with empty ones.
+        /// The generation after which users have allowed one start to replace missing volumes by empty ones.
         empty_after: Field<Generation> [LargestWins],
     }
 }

@@ -124,7 +124,11 @@ pub(super) fn handle_refusal(shared: &Shared, peer: ServerId, connection: &Conne
 
 /// Rejects a run of a server if another run is linked and responds. If that does not respond,
 /// closes its link.
-async fn reject_second_run(shared: &Shared, hello: &Hello, connection: &Connection) -> Result<(), peer::Error> {
+async fn reject_second_run(
+    shared: &Shared,
+    hello: &Hello,
+    connection: &Connection,
+) -> Result<(), peer::Error> {
     let is_other_run =
         |link: &Link| link.hello.restore == hello.restore && link.hello.process != hello.process;
     let Some(other) = shared.links.kept(hello.server).filter(is_other_run) else { return Ok(()) };

@@ -216,7 +216,9 @@ impl Core {
                 index.note_deletion(doc, wall);
             }
         }
-        for doc in index.witnessed().into_iter().chain(Vec::from_iter(index.deleted.keys().copied())) {
+        for doc in
+            index.witnessed().into_iter().chain(Vec::from_iter(index.deleted.keys().copied()))
+        {
             index.agree_on_tombstone(doc);
             if index.takes_changes(doc, wall) {
                 core.unsettled.note(doc);

@@ -185,7 +185,10 @@ impl Index {
     pub(super) fn witnessed(&self) -> Vec<DocId> {
         let ends = [Uuid::nil(), Uuid::max()];
         let [first, last] = ends.map(|uuid| (DocId { kind: witness::KIND, uuid }, ServerId(uuid)));
-        self.records.range(first..=last).filter_map(|(_, one)| Some(Witness::of(one)?.doc)).collect()
+        self.records
+            .range(first..=last)
+            .filter_map(|(_, one)| Some(Witness::of(one)?.doc))
+            .collect()
     }
 
     /// If several servers have deleted a document, shows the same tombstone as all others: the earliest.

@@ -69,7 +69,11 @@ impl SteadyClock {
     }
 
     /// Returns the latest time of which it is certain that at least `age` has passed since.
-    pub(crate) fn certainly_before(&mut self, reading: Reading, age: Duration) -> Option<Timestamp> {
+    pub(crate) fn certainly_before(
+        &mut self,
+        reading: Reading,
+        age: Duration,
+    ) -> Option<Timestamp> {
         let now = self.now(reading).min(reading.wall);
         let steady_for = reading.elapsed.saturating_sub(self.corrected.unwrap_or_default());
         if steady_for >= age {

@@ -32,7 +32,10 @@ impl Witness {
     /// Returns the subject of the records about a document.
     pub(super) fn subject(doc: DocId) -> DocId {
         let hash = digest::of_parts([doc.kind.as_str().as_bytes(), doc.uuid.as_bytes()]);
-        DocId { kind: KIND, uuid: Uuid::from_bytes(hash.first_chunk().copied().unwrap_or_default()) }
+        DocId {
+            kind: KIND,
+            uuid: Uuid::from_bytes(hash.first_chunk().copied().unwrap_or_default()),
+        }
     }
 
     /// Returns the witness in a record, if it is one.

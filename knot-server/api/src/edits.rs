@@ -121,6 +121,9 @@ pub struct CheckTemplate {
     /// The template's `heads` at that time.
     #[serde(default)]
     pub heads: Vec<String>,
+    /// Whether the file is about to be applied. It then replaces the template with its name, if there is one.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub apply: bool,
 }
 
 /// What saving a template file would cause.
@@ -136,6 +139,9 @@ pub struct TemplateCheck {
     pub missing_engine: Option<String>,
     /// The fields that were changed since the heads, by the name of their author.
     pub meanwhile: BTreeMap<String, Vec<String>>,
+    /// Sentences about existing spaces that could no longer start, or would lose a volume.
+    #[serde(default)]
+    pub warnings: Vec<String>,
 }
 
 /// An error in a template file.

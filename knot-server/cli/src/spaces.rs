@@ -66,7 +66,10 @@ pub(crate) async fn run(context: &Context, command: Command) -> Result<u8, Failu
         Command::DismissCopy { name } => other_copy::dismiss(context, &name).await,
         Command::Ls => list(context).await,
         Command::Show { name } => show(context, &name).await,
-        Command::Start(change) => change_state(context, "start", &[], Goal::Running, &change).await,
+        Command::Start { change, with_empty_volumes } => {
+            let query = Vec::from_iter(with_empty_volumes.then_some(("empty_volumes", "true")));
+            change_state(context, "start", &query, Goal::Running, &change).await
+        }
         Command::Stop(change) => change_state(context, "stop", &[], Goal::Stopped, &change).await,
         Command::Restart(change) => {
             change_state(context, "restart", &[], Goal::Restarted, &change).await

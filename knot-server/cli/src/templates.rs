@@ -1,6 +1,7 @@
 //! `knot template`: manages templates, from which spaces are created.
 
 mod edit;
+mod effects;
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -18,8 +19,8 @@ use super::text::{Cell, Colour, bytes, clean, conflicts, details, table};
 use super::time::age;
 use super::update;
 use knot_api::{
-    AppliedTemplate, ApplyOutcome, FieldDifference, RetireTemplate, RevertTemplate, Starter,
-    Template, TemplateDifference, TemplateRevisions, Templates, short,
+    AppliedTemplate, ApplyOutcome, CheckTemplate, FieldDifference, RetireTemplate, RevertTemplate,
+    Starter, Template, TemplateDifference, TemplateRevisions, Templates, short,
 };
 
 #[derive(Debug, Subcommand)]
@@ -28,6 +29,9 @@ pub(crate) enum Command {
     Apply {
         /// Template file; - reads stdin
         file: PathBuf,
+        /// Only print what the file would do to existing spaces
+        #[arg(long)]
+        check: bool,
     },
     /// Edit a template's file, and merge the result with the edits of other users
     Edit(edit::Edit),
@@ -108,7 +112,7 @@ pub(crate) enum Command {
 /// Runs a subcommand.
 pub(crate) async fn run(context: &Context, command: Command) -> Result<(), Failure> {
     match command {
-        Command::Apply { file } => apply(context, &file).await,
+        Command::Apply { file, check } => apply(context, &file, check).await,
         Command::Edit(arguments) => edit::edit(context, arguments).await,
         Command::Resolve(arguments) => edit::resolve(context, arguments).await,
         Command::Starter { name: Some(name) } => starter(context, &name),
@@ -221,9 +225,15 @@ async fn retire(context: &Context, name: &str, retired: bool) -> Result<(), Fail
     })
 }
 
-async fn apply(context: &Context, file: &Path) -> Result<(), Failure> {
+async fn apply(context: &Context, file: &Path, only_check: bool) -> Result<(), Failure> {
     let client = context.client()?;
     let text = input::read(file)?;
+    let request =
+        CheckTemplate { file: text.clone(), template: None, heads: Vec::new(), apply: true };
+    if only_check {
+        return effects::print(context, &effects::check(&client, &request).await?);
+    }
+    effects::warn(&client, &request).await;
     let response: ApiResponse<AppliedTemplate> =
         client.send(Method::PUT, &["templates"], Body::<()>::Yaml(text)).await?;
     print_outcome(context, &response)

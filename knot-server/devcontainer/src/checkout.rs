@@ -10,12 +10,17 @@ use std::{
 
 use knot_input::text;
 
-use crate::report::{Error, quote};
+use crate::{
+    report::{Error, quote},
+    shell::Budget,
+};
 
 /// The directory above the checkout.
 pub(crate) const PARENT: &str = "/workspaces";
 /// Maximum number of files that a configuration may name.
 const MAX_FILES: usize = 96;
+/// Maximum length of a path, in bytes.
+pub(crate) const MAX_PATH: usize = 1024;
 
 /// The contents of files by their paths in the checkout; `None` for a file that does not exist.
 pub type Files = BTreeMap<String, Option<Vec<u8>>>;
@@ -47,12 +52,22 @@ impl Place {
 
     /// Returns the path in the checkout for one that is relative to `directory`, or why there is none.
     pub(crate) fn resolve(&self, directory: &str, path: &str) -> Result<String, String> {
+        check_length(path)?;
         let is_elsewhere =
             path.starts_with('~') || path.contains("://") || path.starts_with("git@");
         let inside = self.inside(&join(directory, &path.replace('\\', "/")));
-        inside.filter(|_| !is_elsewhere).ok_or_else(|| {
+        let inside = inside.filter(|_| !is_elsewhere).ok_or_else(|| {
             format!("`{}` is outside the repository: expected a path in it", quote(path))
-        })
+        })?;
+        check_length(&inside).map(|()| inside)
+    }
+}
+
+/// Checks that a path or a name is short enough to be copied into each setting that depends on it.
+pub(crate) fn check_length(text: &str) -> Result<(), String> {
+    match text.len() <= MAX_PATH {
+        true => Ok(()),
+        false => Err(format!("`{}` is too long: expected at most {MAX_PATH} bytes", quote(text))),
     }
 }
 
@@ -81,13 +96,15 @@ pub(crate) fn below<'a>(path: &'a str, directory: &str) -> Option<&'a str> {
 /// The files that the caller has read. Any other file counts as missing, and is noted as needed.
 pub(crate) struct Checkout<'a> {
     pub(crate) place: &'a Place,
+    /// The limit of all that these files produce. Each reading of a file counts.
+    pub(crate) budget: Budget,
     files: &'a Files,
     needed: RefCell<BTreeSet<String>>,
 }
 
 impl<'a> Checkout<'a> {
     pub(crate) fn new(place: &'a Place, files: &'a Files) -> Self {
-        Self { place, files, needed: RefCell::default() }
+        Self { place, budget: Budget::default(), files, needed: RefCell::default() }
     }
 
     /// Returns the text of a file, if it exists.
@@ -96,6 +113,7 @@ impl<'a> Checkout<'a> {
         match self.files.get(path) {
             _ if path.is_empty() => Ok(None),
             Some(Some(content)) => {
+                self.budget.spend(content.len()).map_err(|why| Error::new(path, &why))?;
                 text::decode(content).map(Some).map_err(|why| Error::new(path, &why.to_string()))
             }
             Some(None) => Ok(None),

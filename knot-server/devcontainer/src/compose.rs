@@ -3,7 +3,7 @@
 mod files;
 mod service;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 use self::files::Model;
 use crate::{
@@ -50,10 +50,10 @@ pub(crate) fn read(
     let main =
         main.ok_or_else(|| failure("`service` is missing: name the service that the space is"))?;
     let profiles = variables.get("COMPOSE_PROFILES").map_or("", String::as_str);
+    let profiles: BTreeSet<_> = profiles.split(',').map(str::trim).collect();
     let is_active = |definition: &Node| {
         let own = definition.get("profiles").items();
-        let is_listed =
-            |name| profiles.split(',').any(|active| [name, "*"].contains(&active.trim()));
+        let is_listed = |name| profiles.contains(name) || profiles.contains("*");
         own.is_empty() || own.iter().filter_map(Node::text).any(is_listed)
     };
     let listed = properties.get("runServices");
@@ -191,21 +191,16 @@ fn add_links(model: &Model, running: &[&str], project: &mut Project) {
     }
 }
 
-/// Lists the ports that several services declare.
+/// Lists the ports that both the space and a service declare. Two services get a network each.
 fn list_shared_ports(project: &Project, omissions: &mut Omissions) {
-    let mut owners = BTreeMap::new();
-    for container in project.stored.main.iter().chain(&project.stored.services) {
-        for port in container.layer.ports.keys() {
-            if let Some(owner) = owners.insert(port, &container.name) {
-                let why = format!(
-                    "the service {owner} has this port too, and all services share one network; change one port"
-                );
-                omissions.add(
-                    &container.layer.source,
-                    &format!("{}: port {port}", container.name),
-                    &why,
-                );
-            }
+    let Some(main) = &project.stored.main else { return };
+    for service in &project.stored.services {
+        for port in service.layer.ports.keys().filter(|port| main.layer.ports.contains_key(port)) {
+            let why = format!(
+                "the service {} has this port too, and the space shares its network; change one port",
+                main.name
+            );
+            omissions.add(&service.layer.source, &format!("{}: port {port}", service.name), &why);
         }
     }
 }

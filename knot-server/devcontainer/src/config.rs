@@ -102,10 +102,10 @@ impl Config {
     }
 
     fn project(&self, checkout: &Checkout<'_>) -> Result<Project, Error> {
-        let (path, place, budget) = (self.path.as_str(), checkout.place, Budget::default());
-        let given = self.folder(place, &budget);
+        let (path, place, budget) = (self.path.as_str(), checkout.place, &checkout.budget);
+        let given = self.folder(place, budget);
         let folder = given.clone().unwrap_or_else(|| place.root());
-        let scope = Scope::early(place, &folder, &budget);
+        let scope = Scope::early(place, &folder, budget);
         let early = scope.substitute_all(&self.properties);
         let mut project = Project {
             place: place.clone(),
@@ -128,7 +128,7 @@ impl Config {
         stored.layers = vec![file, arguments];
         let unused: &[&str] = if early.get("dockerComposeFile").is_null() {
             stored.workspace = self.workspace(&early, place, omissions);
-            project.base = self.base(&early, checkout, &budget, omissions)?;
+            project.base = self.base(&early, checkout, budget, omissions)?;
             &["service", "runServices"]
         } else {
             compose::read(&early, checkout, scope, &mut project, omissions)?;

@@ -153,6 +153,22 @@ pub(crate) struct Container {
     pub(crate) health: Health,
     /// Its host names.
     pub(crate) aliases: Vec<String>,
+    /// What the checkout had at the sources of its writable binds, when the space was built.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub(crate) sources: BTreeMap<String, BindSource>,
+}
+
+/// The content of a path in the checkout that a service mounts.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+#[non_exhaustive]
+pub enum BindSource {
+    /// Nothing, or a directory without files. It is meant for what the service writes.
+    Empty,
+    /// A directory with files.
+    Directory,
+    /// A file.
+    File,
 }
 
 /// A command that still has Compose's variables.

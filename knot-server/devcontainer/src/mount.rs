@@ -3,15 +3,13 @@
 use serde::{Deserialize, Serialize};
 
 use crate::{
-    checkout::{PARENT, Place, below, join},
+    checkout::{MAX_PATH, PARENT, Place, below, check_length, join},
     node::Node,
     report::quote,
 };
 
 /// Maximum length of the name of a volume.
 const MAX_NAME: usize = 63;
-/// Maximum length of a path, in bytes.
-const MAX_PATH: usize = 1024;
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Mount {
@@ -111,6 +109,7 @@ impl Spelling {
         directory: &str,
     ) -> Result<Mount, String> {
         let source = self.source.as_str();
+        check_length(source)?;
         let is_path = source.starts_with(['.', '~']) || source.contains(['/', '\\']);
         let content = match (self.kind.as_str(), is_path) {
             ("volume", _) | ("", false) if place.id.is_empty() => Content::Volume(source.into()),

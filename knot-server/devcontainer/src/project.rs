@@ -1,6 +1,6 @@
 //! A configuration with all the files that it names.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
@@ -8,8 +8,8 @@ use crate::{
     checkout::Place,
     dockerfile::Build,
     image::{ImageConfig, ImageName},
-    layer::{Container, Layer, properties},
-    mount::Mount,
+    layer::{BindSource, Container, Layer, properties},
+    mount::{Content, Mount},
     node::Node,
     report::Omissions,
     shell::Budget,
@@ -65,11 +65,32 @@ pub(crate) struct Stored {
 }
 
 impl Project {
+    /// Returns the paths in the checkout that services mount, and may write to.
+    pub fn writable_sources(&self) -> BTreeSet<String> {
+        self.stored.services.iter().flat_map(writable_sources).cloned().collect()
+    }
+
+    /// Records what the checkout has at one of the [`Project::writable_sources`].
+    pub fn note_source(&mut self, path: &str, content: BindSource) {
+        for service in &mut self.stored.services {
+            if writable_sources(service).any(|source| source == path) {
+                service.sources.insert(path.to_owned(), content);
+            }
+        }
+    }
+
     /// Returns the layers of an image's metadata.
     pub(crate) fn layers_of(&self, image: &ImageConfig, omissions: &mut Omissions) -> Vec<Layer> {
         let budget = Budget::default();
         properties::of_image(image, Scope::early(&self.place, &self.folder, &budget), omissions)
     }
+}
+
+fn writable_sources(service: &Container) -> impl Iterator<Item = &String> {
+    service.layer.mounts.iter().filter_map(|mount| match &mount.content {
+        Content::Part(path) if !mount.read_only => Some(path),
+        _ => None,
+    })
 }
 
 impl Stored {

@@ -8,6 +8,8 @@ use crate::report::quote;
 const MAX_DEPTH: usize = 16;
 /// Maximum number of bytes that variables and other references may add in one operation.
 const MAX_EXPANSION: usize = 8 << 20;
+/// How many bytes that are only looked at count as one that is kept.
+pub(crate) const COPIES_PER_BYTE: usize = 16;
 
 /// The cause of the failure once a [`Budget`] is spent.
 pub(crate) const TOO_LARGE: &str = "variables and references expand to too much text: use fewer";
@@ -47,8 +49,16 @@ pub(crate) fn expand(
     lookup: Lookup<'_>,
     budget: &Budget,
 ) -> Result<String, String> {
+    // A look-up copies the value, even if the text only asks whether it is set.
+    let is_refused = Cell::new(false);
+    let lookup = &|name: &str| {
+        is_refused.set(budget.is_spent());
+        let value = if is_refused.get() { None } else { lookup(name) };
+        value.inspect(|value| drop(budget.spend(value.len() / COPIES_PER_BYTE)))
+    };
     let mut expander = Expander { rest: text.chars().peekable(), dialect, lookup, budget };
-    expander.until(None, 0, true)
+    let expanded = expander.until(None, 0, true);
+    if is_refused.get() { Err(TOO_LARGE.to_owned()) } else { expanded }
 }
 
 struct Expander<'a> {

@@ -126,6 +126,7 @@ impl<'a> Scope<'a> {
             }
             Late::Compose(text) => self.interpolate(text).map(Some),
             Late::Inherited(name) => {
+                self.budget.spend(0)?;
                 let value = self.of_compose(name);
                 self.budget.spend(value.as_ref().map_or(0, String::len)).map(|()| value)
             }

@@ -11,9 +11,9 @@ mod engines;
 mod finding;
 mod findings;
 mod outages;
-mod second_runs;
 mod overview;
 mod readiness;
+mod second_runs;
 mod vitals;
 
 use std::time::Duration;
@@ -26,9 +26,9 @@ pub use checklist::{SetUp, Step};
 pub use cpu::CpuHistory;
 pub use finding::{Finding, Severity};
 pub use outages::Service;
-pub use second_runs::publish_second_runs;
 pub use overview::{Contact, Overview, ServerOverview, Zone};
 pub use readiness::{Check, Debounce, Fault, Health, Readiness};
+pub use second_runs::publish_second_runs;
 pub use vitals::{Disk, Vitals, set_drained, was_drained};
 
 /// Formats a time to the minute, such as `2026-11-22 14:25 UTC`.

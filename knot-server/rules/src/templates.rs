@@ -2,6 +2,7 @@
 
 pub mod check;
 pub mod edit;
+mod effects;
 pub mod policy;
 pub mod revisions;
 pub mod texts;

@@ -6,7 +6,8 @@ use knot_core::{id::ServerId, net::SecondRun};
 use knot_reconciler::freshness::Freshness;
 use knot_server_http::html::assets;
 use knot_server_monitoring::health::{
-    Contact, CpuHistory, Debounce, Disk, Fault, Overview, Readiness, ServerOverview, Vitals, publish_second_runs,
+    Contact, CpuHistory, Debounce, Disk, Fault, Overview, Readiness, ServerOverview, Vitals,
+    publish_second_runs,
 };
 use knot_server_operations::data::StoreState;
 use tokio::time::{Instant, timeout};
@@ -33,7 +34,8 @@ struct Monitor {
 pub(super) async fn start(node: Node) -> AbortOnDropHandle<()> {
     let mut phases = node.drain.phase.subscribe();
     let (store, disk, cpu, second_runs) = Default::default();
-    let mut monitor = Monitor { node, began: Instant::now(), store, disk, cpu, published: None, second_runs };
+    let mut monitor =
+        Monitor { node, began: Instant::now(), store, disk, cpu, published: None, second_runs };
     monitor.check().await;
     AbortOnDropHandle::new(tokio::spawn(async move {
         loop {
@@ -62,7 +64,8 @@ impl Monitor {
             self.published = Some((vitals, Instant::now()));
         }
         let second_runs = net.links().second_runs();
-        if second_runs != self.second_runs && publish_second_runs(replica, &second_runs).await.is_ok()
+        if second_runs != self.second_runs
+            && publish_second_runs(replica, &second_runs).await.is_ok()
         {
             self.second_runs = second_runs;
         }

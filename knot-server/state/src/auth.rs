@@ -36,12 +36,12 @@ use sha2::{Digest as _, Sha256};
 
 use self::roles::{ALL_SCOPES, Permission};
 
-pub use knot_reconciler::roles;
 pub use browser::{mark_browser, marked_user};
 pub(crate) use claims::Claims;
 pub use client_address::{Network, ParseNetworkError, client_address};
 pub use factors::Factors;
 pub use keys::{Keys, NoKey};
+pub use knot_reconciler::roles;
 pub use limit::Attempt;
 pub(crate) use limit::Limiter;
 pub use link::{Invitation, invitation, read_invitation, read_link, sign_in_link};

@@ -72,7 +72,7 @@ async function check() {
   return checked.error;
 }
 
-function showEffects({ error, after_restart: fields, outdated, missing_engine: engine, meanwhile }) {
+function showEffects({ error, after_restart: fields, outdated, missing_engine: engine, meanwhile, warnings = [] }) {
   const list = (names) => new Intl.ListFormat("en-GB").format(names.map((name) => `\`${name}\``));
   const effects = {
     invalid: error && String(error.line),
@@ -80,6 +80,7 @@ function showEffects({ error, after_restart: fields, outdated, missing_engine: e
     immediate: !error && isEdited() && fields.length === 0,
     nextStart: outdated === 0 && list(fields),
     restart: outdated > 0 && list(fields),
+    spaces: warnings.join(" "),
     engine: engine && list([engine]),
     meanwhile: Object.entries(meanwhile).map(([author, changed]) => `${author} changed ${list(changed)}.`).join(" "),
   };

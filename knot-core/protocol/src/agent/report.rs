@@ -57,9 +57,36 @@ pub struct Usage {
     pub millicpus: u64,
     /// Memory usage in bytes.
     pub memory: u64,
-    /// Size in bytes of the files in the home directory and in volumes below it. `None` if there
-    /// are too many files to count.
+    /// Size in bytes of the files in the home directory and in volumes below it. `None` until it
+    /// is measured.
     pub disk: Option<u64>,
+}
+
+/// The beginning of the line in which a stopping agent logs the size of its space's files.
+const DISK_LINE: &str = "\nknot-agent: bytes on disk at the stop: ";
+
+impl Usage {
+    /// Returns the last output of an agent whose space has files of this size. Its links are closed by then.
+    #[doc(hidden)]
+    pub fn disk_line(bytes: u64) -> String {
+        format!("{DISK_LINE}{bytes}\n")
+    }
+
+    /// Removes a [`Usage::disk_line`] from the end of a space's output, and returns its number.
+    #[doc(hidden)]
+    pub fn split_off_disk(mut output: Vec<u8>) -> (Vec<u8>, Option<u64>) {
+        let find = |output: &[u8]| {
+            let at =
+                output.windows(DISK_LINE.len()).rposition(|part| part == DISK_LINE.as_bytes())?;
+            let rest = output.get(at + DISK_LINE.len()..)?;
+            let end = rest.iter().position(|byte| *byte == b'\n')?;
+            let bytes = str::from_utf8(rest.get(..end)?).ok()?.parse().ok()?;
+            Some((at..=at + DISK_LINE.len() + end, bytes))
+        };
+        let (line, bytes) = find(&output).unzip();
+        line.into_iter().for_each(|line| drop(output.drain(line)));
+        (output, bytes)
+    }
 }
 
 impl Report {

@@ -10,6 +10,8 @@ use serde::{Deserialize, Serialize};
 pub const SETTINGS_PATH: &str = "/.knot-settings";
 /// File with [`ServicePorts`], which the home writes once the services have started. The agent removes it.
 pub const SERVICES_PATH: &str = "/.knot-services";
+/// The argument with which the agent's program changes `/etc/hosts`. An address and its names follow.
+pub const SET_HOSTS: &str = "--set-hosts";
 /// Maximum number of steps in a report.
 pub const MAX_STEPS: usize = 48;
 /// Maximum number of problems in a report.

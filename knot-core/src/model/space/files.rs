@@ -8,6 +8,7 @@ use uuid::Uuid;
 use super::{Placement, Space, Volume};
 use crate::{
     clock::Timestamp,
+    generation::Generation,
     id::{Id, ServerId},
     model::SnapshotRef,
     schema::{Edit, by_text},
@@ -155,6 +156,15 @@ pub struct FilesStatus {
     /// The move for which this server has stopped the space, and when, by its own clock. The files
     /// do not change until that move is over.
     pub stopped_for: Option<(Placement, Timestamp)>,
+    /// The space's `volumes_reset_at` when it last ran here with a home directory, on platform `local`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub home_of: Option<Placement>,
+    /// The generation whose start may replace missing volumes by empty ones.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub empty_for: Option<Generation>,
+    /// The names of the volumes that have disappeared from this server's engine.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub missing: Vec<String>,
 }
 
 impl FilesStatus {

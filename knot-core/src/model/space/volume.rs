@@ -47,7 +47,7 @@ crate::entity! {
     ///
     /// A volume that a template declares gets its id from the space and the name, see
     /// [`Volume::id_of`]. Other volumes have random ids.
-    pub struct Volume("volume", 6) {
+    pub struct Volume("volume", 7) {
         /// The name.
         name: Field<String>,
         /// The space that the volume belongs to; nil for none.
@@ -58,7 +58,7 @@ crate::entity! {
         platform: Field<String>,
         /// The server whose engine has the volume; nil if it has not been created yet.
         server: Field<Id<Server>>,
-        /// The mount point in the space, if no template declares the volume.
+        /// The mount point in the space, if a user has attached the volume.
         path: Field<String>,
         /// The id on the engine, if it cannot be derived from the document.
         engine: Field<Option<Uuid>>,
@@ -75,6 +75,10 @@ crate::entity! {
         keep: Field<bool>,
         /// Whether the volume holds only what can be fetched again. It is neither backed up nor moved.
         cache: Field<bool>,
+        /// Whether the template has declared the volume, but no longer did at the last start.
+        dropped: Field<bool>,
+        /// The mount point, if the volume is for a `VOLUME` of the space's own image.
+        image_path: Field<String>,
     }
 }
 
@@ -103,6 +107,11 @@ impl Volume {
             self.reattach.filter(|reattach| reattach.volumes_reset_at == volumes_reset_at);
         reattach
             .map_or_else(|| Self::engine_id_of(id, volumes_reset_at), |reattach| reattach.engine)
+    }
+
+    /// Returns whether the space mounts the volume because a user has attached it.
+    pub fn is_attached(&self, id: Id<Self>) -> bool {
+        !self.is_declared(id) || (self.dropped && !self.path.is_empty())
     }
 
     /// Returns whether a template declares the volume. Users create all others.

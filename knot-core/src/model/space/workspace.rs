@@ -70,6 +70,9 @@ pub struct WorkspaceStatus {
     pub missing_secrets: Vec<String>,
     /// The names of the services.
     pub services: Vec<String>,
+    /// The further host names of services, by the name of the service.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub aliases: BTreeMap<String, Vec<String>>,
     /// The mount points of the volumes that the template does not declare, by volume name.
     pub volumes: BTreeMap<String, String>,
     /// The volumes that only services use, by name.

@@ -19,7 +19,11 @@ use crate::{
     doc::{Compaction, Document, Held, Touched, validate},
     id::{Author, ChangeHash, DocId, ServerId},
     record::{Record, Tombstone},
-    replica::{CausalityToken, EditError, Memo, index::{Entry, Index}, watch::PlainEdits},
+    replica::{
+        CausalityToken, EditError, Memo,
+        index::{Entry, Index},
+        watch::PlainEdits,
+    },
     schema::{Fields, Puts, Schema, Writer},
     store::Transaction,
     sync::{DocChanges, ItemKey, Message, Updates, Want, plumtree::UpdateId},
@@ -100,7 +104,12 @@ impl Batch {
         }
     }
 
-    pub(super) fn transaction(&self, schema: &Schema, index: &Index, now: Timestamp) -> Transaction {
+    pub(super) fn transaction(
+        &self,
+        schema: &Schema,
+        index: &Index,
+        now: Timestamp,
+    ) -> Transaction {
         // With the tombstone, a store takes the new state for deleted content.
         let earlier = self.entries.keys().filter(|doc| !self.tombstones.contains_key(doc));
         let earlier = earlier.filter_map(|doc| index.tombstones.get(doc));

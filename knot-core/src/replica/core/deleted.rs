@@ -66,13 +66,19 @@ impl Core {
     pub(super) fn witness_deletions(&mut self, batch: &mut Batch) {
         for tombstone in batch.own_tombstones.clone() {
             let (doc, deletion) = (tombstone.doc, (tombstone.deleted_by, tombstone.deleted_at));
-            let heads = self.entry(batch, doc).map(|entry| entry.heads.to_vec()).unwrap_or_default();
+            let heads =
+                self.entry(batch, doc).map(|entry| entry.heads.to_vec()).unwrap_or_default();
             self.witness(batch, &Witness { doc, heads, deletion: Some(deletion) });
         }
     }
 
     /// Looks at the unsettled documents that are due. The batch must not have changes yet.
-    pub(super) fn settle_deleted(&mut self, now: Duration, batch: &mut Batch, effects: &mut Effects) {
+    pub(super) fn settle_deleted(
+        &mut self,
+        now: Duration,
+        batch: &mut Batch,
+        effects: &mut Effects,
+    ) {
         for _ in 0..MAX_LOOKS {
             let Some((doc, looks)) = self.unsettled.take_due(now) else { return };
             if !self.settle(doc, looks, batch, effects) {
@@ -154,7 +160,8 @@ impl Core {
             return;
         }
         self.swept = now;
-        let Some(before) = self.shown.clock.lock().certainly_before(self.last_tick, RETENTION) else {
+        let Some(before) = self.shown.clock.lock().certainly_before(self.last_tick, RETENTION)
+        else {
             return;
         };
         batch.purges = self.read(|index| index.deleted_before(before));

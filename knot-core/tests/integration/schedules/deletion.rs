@@ -9,8 +9,8 @@ use knot_core::{
 };
 
 use crate::schedules::fixture::{
-    DAY, SECOND, Thing, assert_deleted_everywhere, check_everywhere, id, perform, set_name, set_note,
-    simulation,
+    DAY, SECOND, Thing, assert_deleted_everywhere, check_everywhere, id, perform, set_name,
+    set_note, simulation,
 };
 
 #[test]
@@ -170,7 +170,8 @@ fn the_content_below_a_tombstone_of_an_earlier_release_replicates() {
     sim.partition(&[]);
     perform(&mut sim, 0, set_name(1, "after"));
     let deleted_by = Author::User(uuid::Uuid::nil());
-    let tombstones = vec![Tombstone { doc: id(1).into(), deleted_by, deleted_at: Default::default() }];
+    let tombstones =
+        vec![Tombstone { doc: id(1).into(), deleted_by, deleted_at: Default::default() }];
     let deletion = Message::Updates(Updates { tombstones, ..Updates::default() });
     sim.inject(1, 0, deletion.clone());
     sim.inject(0, 1, deletion);

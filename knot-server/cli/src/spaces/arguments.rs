@@ -65,7 +65,13 @@ pub(crate) enum Command {
         name: String,
     },
     /// Start a space
-    Start(Change),
+    Start {
+        #[command(flatten)]
+        change: Change,
+        /// Replace volumes that have disappeared by empty ones, instead of restoring them
+        #[arg(long)]
+        with_empty_volumes: bool,
+    },
     /// Stop a space
     Stop(Change),
     /// Restart a space, with the newest revision of its template

@@ -10,13 +10,13 @@ use std::{
 
 use clap::{Args, ValueEnum};
 use knot_api::{
-    AppliedTemplate, Choice, Chosen, Clash, EditBasis, EditTemplate, Resolution, Template,
-    TemplateDifference, TextPart, short,
+    AppliedTemplate, CheckTemplate, Choice, Chosen, Clash, EditBasis, EditTemplate, Resolution,
+    Template, TemplateDifference, TextPart, short,
 };
 use reqwest::Method;
 use serde_json::json;
 
-use super::print_outcome;
+use super::{effects, print_outcome};
 use crate::{
     client::{ApiResponse, Body, Client, cause},
     context::{Context, variable},
@@ -158,6 +158,12 @@ async fn save(
     mut request: EditTemplate,
     mut keep: Option<Side>,
 ) -> Result<ApiResponse<AppliedTemplate>, Failure> {
+    let (file, heads) = (request.file.clone(), request.basis.heads.clone());
+    effects::warn(
+        client,
+        &CheckTemplate { file, template: Some(name.to_owned()), heads, apply: false },
+    )
+    .await;
     loop {
         let sent = client.send(Method::PATCH, &["templates", name], Body::Json(&request)).await;
         let clashes = sent.as_ref().err().map(Failure::clashes).unwrap_or_default();

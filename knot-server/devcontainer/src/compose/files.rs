@@ -6,10 +6,11 @@
 use std::{collections::BTreeMap, rc::Rc};
 
 use crate::{
-    checkout::{Checkout, join},
+    checkout::{Checkout, check_length, join},
     mount::Spelling,
-    node::Node,
+    node::{Node, OVERHEAD},
     report::{Error, Omissions, UNSUPPORTED, quote},
+    shell::COPIES_PER_BYTE,
     variables::Scope,
     yaml,
 };
@@ -71,7 +72,6 @@ impl Loader<'_> {
             return Ok(Rc::clone(parsed));
         }
         let text = self.checkout.required(source, path)?;
-        self.scope.budget.spend(text.len()).map_err(|why| Error::new(path, &why))?;
         let documents = Rc::new(yaml::parse(path, &text)?);
         self.scope
             .budget
@@ -91,6 +91,8 @@ impl Loader<'_> {
         let (place, failure) = (self.checkout.place, |why: String| Error::new(path, &why));
         for document in self.parse(source, path)?.iter() {
             self.documents += 1;
+            // A file that is included again is interpolated again.
+            self.scope.budget.spend(document.weight() / COPIES_PER_BYTE).map_err(failure)?;
             if self.documents > MAX_DOCUMENTS {
                 return Err(failure(format!(
                     "too many Compose files, or they include each other: expected at most {MAX_DOCUMENTS}"
@@ -102,6 +104,7 @@ impl Loader<'_> {
                 let paths = if include.is_map() { include.get("path") } else { include };
                 let mut own =
                     include.get("project_directory").word().map(|own| join(directory, own));
+                own.as_deref().map_or(Ok(()), check_length).map_err(failure)?;
                 for included in paths.items().iter().filter_map(Node::text) {
                     let included = place.resolve(directory, included).map_err(failure)?;
                     let own = own.get_or_insert_with(|| place.directory_of(&included));
@@ -121,6 +124,10 @@ impl Loader<'_> {
                     "volumes" | "networks" | "secrets" | "configs" => {
                         let mut section = self.interpolate(value).map_err(failure)?;
                         if let Node::Map(entries) = &mut section {
+                            self.scope
+                                .budget
+                                .spend(entries.len() * directory.len())
+                                .map_err(failure)?;
                             entries
                                 .iter_mut()
                                 .for_each(|(_, entry)| make_absolute(entry, "file", directory));
@@ -138,6 +145,7 @@ impl Loader<'_> {
 
     fn add_services(&mut self, path: &str, document: &Node, directory: &str) -> Result<(), Error> {
         for (name, written) in document.get("services").entries() {
+            check_length(name).map_err(|why| Error::new(path, &format!("service {why}")))?;
             if matches!(written, Node::Override(_)) {
                 self.model.services.remove(name);
             }
@@ -246,6 +254,9 @@ impl Loader<'_> {
             _ => self.interpolate(value)?,
         };
         let items = value.items().iter();
+        if ["env_file", "volumes"].contains(&key) {
+            self.scope.budget.spend(items.len() * (directory.len() + 4 * OVERHEAD))?;
+        }
         Ok(match key {
             "depends_on" | "networks" if !value.is_map() => {
                 map(items.filter_map(|name| Some((name.text()?, Node::Map(Vec::new())))).collect())

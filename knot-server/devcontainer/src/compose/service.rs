@@ -14,6 +14,7 @@ use crate::{
     node::Node,
     project::Base,
     report::{Error, Omissions, UNSUPPORTED, quote},
+    shell::COPIES_PER_BYTE,
     variables::{Late, Scope},
 };
 
@@ -166,6 +167,7 @@ impl Translator<'_> {
     fn entry(&mut self, key: &str, name: &str, value: &Node) -> Result<(), String> {
         let container = &mut self.container;
         let declared = self.model.resources.get(key);
+        self.scope.budget.spend(declared.entries().len() / COPIES_PER_BYTE)?;
         match key {
             "environment" => container.layer.environment.push((
                 name.to_owned(),
@@ -195,8 +197,9 @@ impl Translator<'_> {
                     .extend(aliases.filter(|alias| is_host_name(alias)).map(str::to_owned));
                 let network = declared.get(name);
                 if is_external(network) {
-                    let request =
-                        Request::Network(network.get("name").word().unwrap_or(name).to_owned());
+                    let engine_name = network.get("name").word().unwrap_or(name);
+                    self.scope.budget.spend(engine_name.len())?;
+                    let request = Request::Network(engine_name.to_owned());
                     container
                         .layer
                         .request(&format!("{}: networks: {name}", container.name), request);
@@ -283,7 +286,10 @@ impl Translator<'_> {
             "security_opt" => layer.request(what, Request::SecurityOption),
             "devices" => layer.request_device(what, text()?),
             _ => {
-                let file = self.model.resources.get(key).get(text()?).get("file").word();
+                let declared = self.model.resources.get(key);
+                self.scope.budget.spend(declared.entries().len() / COPIES_PER_BYTE)?;
+                let file = declared.get(text()?).get("file").word();
+                self.scope.budget.spend(file.map_or(0, str::len))?;
                 let source = file
                     .ok_or("knot supports only those that name a `file` in the repository")?
                     .to_owned();
@@ -337,7 +343,11 @@ impl Translator<'_> {
             .resolve(directory, build.get("dockerfile").word().unwrap_or("Dockerfile"))
             .map_err(failure)?;
         let inherit = |(name, value): &(String, Node)| match self.scope.compose.get(name) {
-            Some(inherited) if value.is_null() => (name.clone(), Node::Text(inherited.clone())),
+            Some(inherited)
+                if value.is_null() && self.scope.budget.spend(inherited.len()).is_ok() =>
+            {
+                (name.clone(), Node::Text(inherited.clone()))
+            }
             _ => (name.clone(), value.clone()),
         };
         let arguments = &Node::Map(build.get("args").entries().iter().map(inherit).collect());

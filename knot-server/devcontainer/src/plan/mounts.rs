@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::access::Ceiling;
 use crate::{
     checkout::{Place, below, join},
-    layer::{Container, Layer},
+    layer::{BindSource, Container, Layer},
     mount::{self, Content, Mount, volume_name},
     project::Stored,
     report::Omissions,
@@ -17,6 +17,8 @@ const MAX_VOLUMES: usize = 16;
 const MAX_MOUNTS: usize = 64;
 /// The name of the volume with the checkout.
 const CHECKOUT: &str = "checkout";
+/// The name of the volume for a bind of the directory above the checkout.
+const ABOVE_CHECKOUT: &str = "above-checkout";
 
 /// A volume at its mount point.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -74,7 +76,18 @@ impl<'a> Mounts<'a> {
             let result = match content {
                 Content::Checkout | Content::Parent if mount.what.is_empty() => Ok(()),
                 Content::Checkout if *target == checkout => Ok(()),
-                Content::Parent if *target == join(&checkout, "..") => Ok(()),
+                Content::Parent if *target == join(&checkout, "..") && self.is_taken(target) => {
+                    Ok(())
+                }
+                // Users keep worktrees and further clones there.
+                Content::Parent if *target == join(&checkout, "..") => {
+                    let content = Content::Volume(ABOVE_CHECKOUT.to_owned());
+                    self.add(
+                        owner,
+                        &Mount { content, read_only: false, ..mount.clone() },
+                        &mut mounted,
+                    )
+                }
                 Content::Part(path) if *target == join(&checkout, path) => Ok(()),
                 Content::Checkout | Content::Parent => {
                     Err(format!("the space has the checkout only at {checkout}"))
@@ -134,14 +147,40 @@ impl<'a> Mounts<'a> {
                 Content::Part(_) if !mount.read_only && holds_data(&mount.target) => {
                     let volume =
                         Mount { content: Content::Volume(String::new()), ..(*mount).clone() };
-                    let why = "the service keeps these files in a volume of the space, and not in the checkout";
-                    self.add(&service.name, &volume, &mut mounted).and(Err(why.to_owned()))
+                    self.add(&service.name, &volume, &mut mounted).and(Err(IN_VOLUME.to_owned()))
                 }
+                Content::Part(path) => match self.in_checkout(mount, &all) {
+                    Some(there) if there == *path => Ok(()),
+                    Some(_) => Err("a copy there would change a file of the checkout".to_owned()),
+                    None if mount.read_only => self.add(&service.name, mount, &mut mounted),
+                    None => match service.sources.get(path) {
+                        Some(BindSource::Empty) => {
+                            let content = Content::Volume(format!("./{path}"));
+                            let volume = Mount { content, ..(*mount).clone() };
+                            self.add(&service.name, &volume, &mut mounted)
+                                .and(Err(IN_VOLUME.to_owned()))
+                        }
+                        Some(BindSource::Directory) => self
+                            .add(&service.name, mount, &mut mounted)
+                            .and(Err(ONLY_A_COPY.to_owned())),
+                        _ => self.add(&service.name, mount, &mut mounted),
+                    },
+                },
                 _ => self.add(&service.name, mount, &mut mounted),
             };
             result.unwrap_or_else(|why| omissions.add(source, &mount.what, &why));
         }
         mounted
+    }
+
+    /// Returns the path in the checkout that a target is, if the container has the checkout around it.
+    fn in_checkout(&self, inner: &Mount, all: &[(&str, &Mount)]) -> Option<String> {
+        let around = all.iter().filter(|(_, one)| one.target != inner.target);
+        let around = around.filter(|(_, one)| below(&inner.target, &one.target).is_some());
+        let (_, nearest) = around.max_by_key(|(_, one)| one.target.len())?;
+        let is_checkout = matches!(nearest.content, Content::Checkout | Content::Parent);
+        let checkout = self.checkout_in(nearest, None).ok().filter(|_| is_checkout)?;
+        below(&inner.target, &checkout).map(str::to_owned)
     }
 
     /// Adds a mount other than the checkout. An error says what the container does not get.
@@ -240,6 +279,9 @@ impl<'a> Mounts<'a> {
     }
 }
 
+const IN_VOLUME: &str =
+    "the service keeps these files in a volume of the space, and not in the checkout";
+const ONLY_A_COPY: &str = "the service gets a copy at each start, so a stop loses its changes there; use a volume to keep them";
 const WRITABLE: &str = "the volume is mounted, but not read-only";
 
 /// Returns the last mount for each target, in their order.

@@ -136,6 +136,9 @@ pub(super) struct StartQuery {
     /// `start_on_connect`, and a failed one only if it cannot be entered.
     #[serde(default)]
     connecting: bool,
+    /// Whether to replace volumes that have disappeared by empty ones, instead of restoring them.
+    #[serde(default)]
+    empty_volumes: bool,
 }
 
 /// Starts a space. If its last start failed, starts it again.
@@ -147,9 +150,12 @@ pub(super) async fn start(
     State(app): State<App>,
     caller: Caller,
     PathParam(key): PathParam,
-    QueryParams(StartQuery { connecting }): QueryParams<StartQuery>,
+    QueryParams(StartQuery { connecting, empty_volumes }): QueryParams<StartQuery>,
 ) -> SpaceResult {
-    let committed = start::start(&app, &caller, &key, connecting).await?;
+    let committed = match empty_volumes {
+        true => start::start_empty(&app, &caller, &key).await?,
+        false => start::start(&app, &caller, &key, connecting).await?,
+    };
     respond(&app, &caller, StatusCode::OK, &committed)
 }
 

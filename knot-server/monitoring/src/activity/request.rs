@@ -179,8 +179,9 @@ impl Log {
                 Entry::Occupied(known) => known.into_mut(),
                 Entry::Vacant(unknown) => unknown.insert(self.0.store.lock().at(time)?),
             };
-            let is_same =
-                |other: &ActivityEntry| other.server.id == self.0.server.id && other.request == request.id;
+            let is_same = |other: &ActivityEntry| {
+                other.server.id == self.0.server.id && other.request == request.id
+            };
             // A proxy can give several requests the same id.
             if let Some(index) = written.iter().position(is_same) {
                 written.swap_remove(index);

@@ -16,7 +16,8 @@ impl Overview {
         let mut findings: Vec<_> = self.servers.iter().flat_map(ServerOverview::findings).collect();
         // The peers of a rejected copy are not offline, and must not be removed.
         let is_rejected = |server: &ServerOverview| {
-            server.contact == Contact::This && server.vitals.as_ref().is_some_and(|one| one.duplicate)
+            server.contact == Contact::This
+                && server.vitals.as_ref().is_some_and(|one| one.duplicate)
         };
         if self.servers.iter().any(is_rejected) {
             findings.retain(|finding| !finding.is_offline_server());
@@ -106,7 +107,8 @@ impl ServerOverview {
 
     fn of_vitals(&self, vitals: &Vitals) -> Vec<Finding> {
         let name = &self.name;
-        let faults = vitals.faults.iter().filter(|one| !(vitals.duplicate && **one == Fault::Unknown));
+        let faults =
+            vitals.faults.iter().filter(|one| !(vitals.duplicate && **one == Fault::Unknown));
         let mut findings: Vec<_> = faults.map(|one| self.of_fault(*one, vitals)).collect();
         if let Some(disk) = vitals.disk.filter(|disk| disk.is_nearly_full() && !disk.is_full()) {
             findings.push(warning(
@@ -215,6 +217,17 @@ impl ServerOverview {
                 format!("It leaves {} alone.", counted(status.stale_spaces.len(), "space")),
                 "Connect it to another server, or upgrade it. If it is the last one, run \
                  `knot-server trust-data`.",
+            ));
+        }
+        if !status.missing_volumes.is_empty() {
+            findings.push(problem(
+                self.key("missing-volumes"),
+                format!(
+                    "Volumes of spaces on {name} have disappeared: {}.",
+                    some_of(&status.missing_volumes)
+                ),
+                "The next start restores them from a backup, or fails.",
+                "Bring them back, or start these spaces. Never prune volumes on an engine of knot.",
             ));
         }
         if !status.orphan_volumes.is_empty() {

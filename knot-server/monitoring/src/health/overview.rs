@@ -18,7 +18,9 @@ use knot_reconciler::{
 };
 use serde::{Deserialize, Serialize};
 
-use super::{AddressState, BackupHealth, Disk, Fault, Service, Vitals, outages, second_runs, was_drained};
+use super::{
+    AddressState, BackupHealth, Disk, Fault, Service, Vitals, outages, second_runs, was_drained,
+};
 
 /// The members of a cluster.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

@@ -164,7 +164,9 @@ fn check_names(lookup: &Lookup<'_>, space: &Doc<Space>, owner: &Doc<User>) -> Re
 /// Returns an error if a space could not start for the caller, who may not use its template's login.
 fn check_login(app: &App, caller: &Caller, space: &Space) -> Result<(), Problem> {
     let Some(template) = app.replica.get(space.template) else { return Ok(()) };
-    if template.registry_password.is_none() || may_use_template(&app.replica, caller.user, &template) {
+    if template.registry_password.is_none()
+        || may_use_template(&app.replica, caller.user, &template)
+    {
         return Ok(());
     }
     let detail = format!(

@@ -58,7 +58,12 @@ pub(crate) async fn admit(
     }
     let guard = app.quotas.lock(user).await;
     let quota = Quota::of(app, user);
-    let wanted = change.adds(&app.replica);
+    let mut wanted = change.adds(&app.replica);
+    // The owner must be able to get in and delete files.
+    if matches!(change, Change::Start { .. }) && quota.used(Resource::Running) == Amount::Number(0)
+    {
+        wanted.remove(&Resource::Disk);
+    }
     match quota.exceeded_by(&wanted) {
         None => Ok(Some(guard)),
         Some(resource) => {
@@ -148,7 +153,9 @@ impl Quota {
             (Resource::Cpus, _) => ("CPUs", "stop another space"),
             (Resource::Memory, Amount::Unlimited) => ("memory", "use a template that sets one"),
             (Resource::Memory, _) => ("memory", "stop another space"),
-            (Resource::Disk, _) => ("disk usage", "delete a space, or files in a running one"),
+            (Resource::Disk, _) => {
+                ("disk usage", "delete a space or files; one space can always run for that")
+            }
         };
         let limit = text(resource, limit);
         let needs = match (resource, wanted) {

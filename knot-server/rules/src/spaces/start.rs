@@ -2,11 +2,14 @@
 //! home acts on it.
 
 use knot_core::{
-    id::{Author, ChangeHash, Id},
+    id::{Author, ChangeHash, Id, ServerId},
     model::{DesiredState, ObservedState, Repository, Space, SpaceStatus, Template},
     replica::{Committed, Doc},
 };
-use knot_reconciler::resolved_template;
+use knot_reconciler::{
+    current::{NoValidRevision, current},
+    resolved_template,
+};
 use knot_server_state::{
     access::{
         Caller, check_isolation, lookup::Lookup, permissions::SpaceAction, starts_on_connect,
@@ -50,6 +53,8 @@ enum Write {
     /// Like `IfChanged`, and the ended generation's image must not be used again. Holds the repository
     /// if the user has chosen its configuration.
     Rebuild(Option<Repository>),
+    /// Like `Always`, and the start may replace missing volumes by empty ones.
+    AllowEmpty,
 }
 
 /// Requests that a space runs, and first ends the generation in `ended`. Does not check
@@ -64,6 +69,10 @@ async fn set_running(
     let template: Doc<Template> =
         app.replica.get(space.template).ok_or_else(|| template_deleted(&space.name))?;
     check_dependencies(app, space)?;
+    if ended.as_ref().is_some_and(SpaceStatus::is_usable) {
+        check_can_start(app, space, &template, space.placement.server).await?;
+    }
+    let last = app.replica.record::<SpaceStatus>(space.id(), space.placement.server);
     let change = Change::Start { space: space.id(), template: &template };
     let quota = quota::admit(app, author, space.owner(), change).await?;
     let heads = template_heads(&template);
@@ -71,8 +80,11 @@ async fn set_running(
     let request = order::request(space.id(), DesiredState::Running);
     let edited = app.replica.edit(space.id(), author, move |edit| {
         request(edit);
-        if write == Write::Always {
+        if matches!(write, Write::Always | Write::AllowEmpty) {
             edit.force();
+        }
+        if let Some(last) = last.filter(|_| write == Write::AllowEmpty) {
+            edit.set(Space::empty_after, last.generation.max(edit.empty_after));
         }
         edit.set(Space::template_heads, heads);
         edit.set(Space::variables_seen, variables);
@@ -89,6 +101,28 @@ async fn set_running(
         Ok(())
     });
     Ok(while_holding(&app.replica, quota, edited).await?)
+}
+
+/// Returns an error if a space could not start on a server. Check this before stopping a space that works.
+pub(super) async fn check_can_start(
+    app: &App,
+    space: &Doc<Space>,
+    template: &Doc<Template>,
+    home: ServerId,
+) -> Result<(), Problem> {
+    let why = match current(&app.replica, template).await {
+        Ok(now) => resolved_template::obstacle(app.keys.keyring(), space, &now.template, home),
+        Err(NoValidRevision::NeverValid(violation)) => Some(violation),
+        Err(NoValidRevision::History(_)) => None,
+    };
+    let Some(why) = why else { return Ok(()) };
+    let is_parameter = why.field.starts_with("parameters/");
+    let code = if is_parameter { Code::InvalidParameter } else { Code::InvalidTemplate };
+    let name = Lookup::new(app).space_name(space);
+    Err(Problem::new(
+        code,
+        format!("{name} keeps running, because it could not start again: {why}"),
+    ))
 }
 
 /// Returns an error if a dependency of a space is stopped. A dependency that is starting is enough:
@@ -158,6 +192,21 @@ pub async fn start(
     check_isolation(app, caller, space.template, space.placement.server)?;
     let write = if connecting { Write::IfChanged } else { Write::Always };
     set_running(app, caller.author(), &space, ended, write).await
+}
+
+/// Starts a space, with empty volumes in place of those that have disappeared.
+pub async fn start_empty(
+    app: &App,
+    caller: &Caller,
+    key: &str,
+) -> Result<Committed<Space>, Problem> {
+    let space = to_change(app, caller, key, SpaceAction::Volumes)?;
+    let space = to_change(app, caller, &space.id().to_string(), SpaceAction::Run)?;
+    check_isolation(app, caller, space.template, space.placement.server)?;
+    // The permission must not wait for a later start.
+    let (failed, runs) = (failed_status(app, &space), space.desired == DesiredState::Running);
+    let write = if runs && failed.is_none() { Write::Always } else { Write::AllowEmpty };
+    set_running(app, caller.author(), &space, failed, write).await
 }
 
 /// Restarts a space, whether it is running or not.

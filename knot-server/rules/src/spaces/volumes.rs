@@ -120,8 +120,14 @@ pub async fn edit(
 pub async fn delete(app: &App, caller: &Caller, key: &str) -> Result<Id<Volume>, Problem> {
     let volume = find(app, caller, key)?;
     names::check_certain("volume", key)?;
+    if volume.dropped && volume.path.is_empty() && app.replica.get(volume.space).is_some() {
+        let engine = expected_engine_id(app, &volume);
+        change(app, caller, &volume, move |edit| edit.insert(Volume::discard, &engine)).await?;
+        tracing::info!(volume = %volume.id(), user = %caller.user, "dropped volume deleted");
+        return Ok(volume.id());
+    }
     if app.replica.get(volume.space).is_some() {
-        let reason = match is_declared(&volume) {
+        let reason = match !volume.is_attached(volume.id()) {
             true => "is deleted with its space: delete the space",
             false => "is attached: detach it, or delete the space",
         };

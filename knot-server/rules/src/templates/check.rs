@@ -56,12 +56,19 @@ async fn effects(
     let missing_engine =
         Some(parsed.template.platform.clone()).filter(|name| !has_engine(app, name));
     let mut checked = TemplateCheck { missing_engine, ..TemplateCheck::default() };
-    let Some(key) = request.template else {
+    let is_taken = name_taken(app, &parsed.template.name).is_some();
+    let by_name = (request.apply && is_taken).then(|| parsed.template.name.clone());
+    let Some(key) = request.template.or(by_name) else {
         parsed.check(name_taken(app, &parsed.template.name).into_iter().collect())?;
         return Ok(checked);
     };
     let template = find_template_of(app, caller, &key, Purpose::Reading)?;
-    let basis = EditBasis { heads: request.heads, ..EditBasis::default() };
+    let heads = if request.apply {
+        template.heads().iter().map(ToString::to_string).collect()
+    } else {
+        request.heads
+    };
+    let basis = EditBasis { heads, ..EditBasis::default() };
     let base = Base::read(app, &template, basis).await?;
     let template = app.replica.get(template.id()).unwrap_or(template);
     for (key, change) in base.overtaken(app, &template).await? {
@@ -69,7 +76,9 @@ async fn effects(
     }
     let changes = changes(app, &template, &base, parsed)?;
     checked.after_restart = after_restart(&template, &changes);
-    let hash = merged::<Template>(template.fields(), changes).config_hash();
+    let after = merged::<Template>(template.fields(), changes);
+    checked.warnings = super::effects::on_spaces(app, &template, &after).await;
+    let hash = after.config_hash();
     checked.outdated = Tally::read(&app.replica, |tally| {
         let own = tally.classes().filter(|(class, _)| class.template == template.id());
         let outdated =

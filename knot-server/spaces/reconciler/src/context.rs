@@ -1,10 +1,10 @@
 //! The handles that all background tasks of this crate share.
 
-use std::sync::Arc;
+use std::{collections::BTreeMap, sync::Arc};
 
 use knot_backups::volumes::Repositories;
-use knot_core::{id::ServerId, net::Net, replica::Replica};
-use tokio::sync::{Mutex, Semaphore};
+use knot_core::{id::{Id, ServerId}, model::Space, net::Net, replica::Replica};
+use tokio::sync::{Mutex, Semaphore, watch};
 use tokio_util::sync::CancellationToken;
 
 use super::{
@@ -35,5 +35,7 @@ pub(super) struct Context {
     pub(super) moves: Semaphore,
     /// Held while the record of a volume, or of a space's backups, is changed.
     pub(super) volumes: Mutex<()>,
+    /// The names of the volumes that have disappeared from this server's engines, by space.
+    pub(super) lost: watch::Sender<BTreeMap<Id<Space>, Vec<String>>>,
     pub(super) stop: CancellationToken,
 }

@@ -40,6 +40,8 @@ pub use knot_templates::{ParsePlatformError, Platform};
 
 /// Maximum number of bytes that [`Driver::logs`] returns.
 pub const MAX_LOG: usize = 1 << 20;
+/// The rate up to which a step may write to its log.
+const LINES_PER_MILLISECOND: u32 = 50;
 
 /// Starts and stops the instances of one server on an engine.
 pub trait Driver: Send + Sync {
@@ -373,5 +375,18 @@ impl Progress {
     #[doc(hidden)]
     pub fn line(&self, text: impl AsRef<str>) {
         (self.0)(text.as_ref());
+    }
+
+    /// Passes on a program's output as one text, and slows down a program that never stops writing. Only
+    /// the steps of a workspace accept that.
+    #[doc(hidden)]
+    pub async fn flood(&self, lines: &[String]) {
+        if !lines.is_empty() {
+            self.line(lines.join("\n"));
+        }
+        match u32::try_from(lines.len()).unwrap_or(u32::MAX) / LINES_PER_MILLISECOND {
+            0 => tokio::task::yield_now().await,
+            millis => tokio::time::sleep(Duration::from_millis(millis.into())).await,
+        }
     }
 }

@@ -42,8 +42,14 @@ pub(crate) struct Files {
 
 /// Opens the current files of a space on its home. The space may be running, stopped or deleted.
 pub(crate) async fn open(context: &Context, id: Id<Space>) -> Result<Files, Failure> {
-    let storage = Storage::of(context, id).await?;
-    let trees = storage.current().await?;
+    let (files, lost) = open_remaining(context, id).await?;
+    lost.into_iter().next().map_or(Ok(files), |problem| Err(Failure(problem)))
+}
+
+/// Like [`open`], but leaves out the volumes that have disappeared, and returns a problem for each.
+pub(crate) async fn open_remaining(context: &Context, id: Id<Space>) -> Result<(Files, Vec<String>), Failure> {
+    let storage = Storage::holding(context, id).await?;
+    let (trees, lost) = storage.current().await?;
     // A start records its state before it interrupts helpers, so one of the two sees the other.
     let reservation = context.helpers.reserve(Some(id));
     let status: SpaceStatus = context.replica.record(id, context.me).unwrap_or_default();
@@ -58,7 +64,7 @@ pub(crate) async fn open(context: &Context, id: Id<Space>) -> Result<Files, Fail
     };
     let has_services = status.workspace.is_some_and(|workspace| !workspace.services.is_empty());
     let services = (has_services && !is_idle).then(|| Arc::clone(&storage.driver));
-    Ok(Files { services, ..Files::new(&storage, reservation, trees, mounted).await? })
+    Ok((Files { services, ..Files::new(&storage, reservation, trees, mounted).await? }, lost))
 }
 
 /// Returns the volumes and home directories of a space that this server has archived.

@@ -20,6 +20,7 @@ use super::{
     context::Context,
     failure::Failure,
     logs::Kind,
+    masks,
     transfer::{self, CopyRequest},
     usage::{Sample, usage_now},
 };
@@ -199,7 +200,7 @@ impl HomeQueryServer {
         let mut written = self.0.logs.watch();
         let mut changes = self.0.replica.watch(&[Space::KIND]);
         let waits = follow && generation.n > 0 && generation == newest;
-        let mut log = match self.0.logs.read(space, generation, kind) {
+        let mut log = match self.stored(space, generation, kind) {
             Ok(log) => log,
             Err(_) if waits && self.is_starting(space, generation) => Vec::new(),
             Err(_) => {
@@ -216,7 +217,7 @@ impl HomeQueryServer {
                 changed = written.changed() => changed.map_err(io::Error::other)?,
                 _ = changes.next() => {}
             }
-            let more = self.0.logs.read(space, generation, kind).unwrap_or_default();
+            let more = self.stored(space, generation, kind).unwrap_or_default();
             to.write_all(new_part(&log, &more)).await?;
             to.flush().await?;
             log = more;
@@ -237,7 +238,15 @@ impl HomeQueryServer {
         let (platform, instance) =
             found.into_iter().find(|(_, instance)| instance.labels.generation == generation)?;
         let driver = self.0.engines.driver(platform)?;
-        driver.logs(&instance, MAX_FETCHED_OUTPUT).await.ok()
+        let output = driver.logs(&instance, MAX_FETCHED_OUTPUT).await.ok()?;
+        let (output, _) = agent::Usage::split_off_disk(output);
+        Some(masks::of(&self.0, Id::from_uuid(space), generation).bytes(output))
+    }
+
+    /// Reads a stored log. Older releases masked nothing.
+    fn stored(&self, space: Uuid, generation: Generation, kind: Kind) -> io::Result<Vec<u8>> {
+        let log = self.0.logs.read(space, generation, kind)?;
+        Ok(masks::of(&self.0, Id::from_uuid(space), generation).bytes(log))
     }
 
     async fn follow_output(
@@ -252,7 +261,7 @@ impl HomeQueryServer {
         while self.0.stop.run_until_cancelled(ticks.tick()).await.is_some() {
             let Some(output) = self.output(space, generation).await else {
                 // The stored log has the last lines, from the stop.
-                let stored = self.0.logs.read(space, generation, Kind::Container);
+                let stored = self.stored(space, generation, Kind::Container);
                 to.write_all(new_part(&sent, &stored.unwrap_or_default())).await?;
                 return to.flush().await;
             };

@@ -13,7 +13,7 @@ use std::{
     sync::Arc,
 };
 
-use knot_core::generation::Generation;
+use knot_core::{generation::Generation, secrets::Sealed};
 use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
 use uuid::Uuid;
@@ -65,6 +65,8 @@ impl Logs {
             for kind in [Kind::Provision, Kind::Container] {
                 self.log(space, old, kind).clear();
             }
+            let secrets = self.secrets_file(space, old);
+            warn_on_error(&secrets, fs::remove_file(&secrets));
         }
         self.log(space, generation, kind)
     }
@@ -106,6 +108,22 @@ impl Logs {
         warn_on_error(&directory, fs::remove_dir_all(&directory));
     }
 
+    /// Stores the values to mask in the logs of a generation. They are removed with these logs.
+    pub(crate) fn store_secrets(&self, space: Uuid, generation: Generation, sealed: &Sealed) {
+        let file = self.secrets_file(space, generation);
+        warn_on_error(&file, fs::remove_file(&file));
+        let stored = create_parent(&file).and_then(|()| append(&file, sealed.to_string().as_bytes()));
+        warn_on_error(&file, stored);
+    }
+
+    pub(crate) fn secrets(&self, space: Uuid, generation: Generation) -> Option<Sealed> {
+        fs::read_to_string(self.secrets_file(space, generation)).ok()?.parse().ok()
+    }
+
+    fn secrets_file(&self, space: Uuid, generation: Generation) -> PathBuf {
+        self.directory.join(space.to_string()).join(format!("{generation}.secrets"))
+    }
+
     fn log(&self, space: Uuid, generation: Generation, kind: Kind) -> Log {
         let name = format!("{generation}.{}", extension(kind));
         let base = self.directory.join(space.to_string()).join(name);
@@ -126,9 +144,7 @@ impl Log {
     }
 
     fn try_write(&self, bytes: &[u8]) -> io::Result<()> {
-        if let Some(directory) = self.base.parent() {
-            fs::DirBuilder::new().recursive(true).mode(0o700).create(directory)?;
-        }
+        create_parent(&self.base)?;
         let room = MAX_PART_SIZE.saturating_sub(length(&self.base));
         let (first, rest) = split(bytes, room);
         append(&self.base, first)?;
@@ -181,6 +197,11 @@ fn extension(kind: Kind) -> &'static str {
         Kind::Provision => "provision",
         Kind::Container => "container",
     }
+}
+
+fn create_parent(file: &Path) -> io::Result<()> {
+    let create = |directory| fs::DirBuilder::new().recursive(true).mode(0o700).create(directory);
+    file.parent().map_or(Ok(()), create)
 }
 
 fn length(path: &Path) -> u64 {

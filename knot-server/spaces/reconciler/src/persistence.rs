@@ -27,8 +27,10 @@ pub fn persistent_paths(replica: &Replica, space: &Doc<Space>) -> Option<Vec<Str
         |path: &String| render::text("volumes", path, &names).unwrap_or_else(|_| path.clone());
     let mut paths: Vec<_> = declared.map(filled).collect();
     for volume in volumes_of(replica, space.id()) {
-        if !volume.is_declared(volume.id()) {
+        if volume.is_attached(volume.id()) {
             paths.push(volume.path.clone());
+        } else if !volume.dropped && !volume.image_path.is_empty() {
+            paths.push(volume.image_path.clone());
         }
     }
     let status: Option<SpaceStatus> = replica.record(space.id(), space.placement.server);

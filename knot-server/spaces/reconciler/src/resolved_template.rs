@@ -16,7 +16,7 @@ use knot_templates::{
     validity,
 };
 
-use super::{drivers::RegistryAuth, host_policy};
+use super::{drivers::RegistryAuth, host_policy, rights::may_use_template};
 
 /// Maximum number of variables that a start waits for.
 const MAX_AWAITED_VARIABLES: usize = knot_core::replica::MAX_DOCUMENTS;
@@ -34,6 +34,8 @@ pub struct ResolvedTemplate {
     pub registry: Option<RegistryAuth>,
     /// The command of a health check with expressions, once they are filled in.
     pub health_command: Option<String>,
+    /// The secret variables that were left empty, because the space's owner may not use the template.
+    pub withheld: Vec<String>,
 }
 
 impl ResolvedTemplate {
@@ -45,16 +47,8 @@ impl ResolvedTemplate {
             template,
             registry: None,
             health_command: None,
+            withheld: Vec::new(),
         }
-    }
-
-    /// Returns the template without its scripts, command and health check. A helper runs none of
-    /// them, so a value that they refuse does not keep users from their files.
-    pub(crate) fn without_programs(mut self) -> Self {
-        let Template { startup_script, shutdown_script, health, command, .. } = &mut self.template;
-        [startup_script, shutdown_script, health].into_iter().for_each(String::clear);
-        command.clear();
-        self
     }
 
     /// Returns the config hash of a start from this template.
@@ -81,7 +75,84 @@ pub fn resolve(
     chosen: &ResolvedTemplate,
     generation: Generation,
 ) -> Result<ResolvedTemplate, Violation> {
-    let template = &chosen.template;
+    fill(keyring, space, chosen, Purpose::Start { generation, home: keyring.replica().me() })
+}
+
+/// Returns why a space could not start from a template on a server, as far as documents tell.
+#[doc(hidden)]
+pub fn obstacle(
+    keyring: &Keyring,
+    space: &Doc<Space>,
+    template: &Template,
+    home: ServerId,
+) -> Option<Violation> {
+    let chosen = ResolvedTemplate::new(space.template, template.clone());
+    let generation = Generation { term: space.placement.term, n: u64::MAX };
+    match fill(keyring, space, &chosen, Purpose::Start { generation, home }) {
+        Ok(filled) => {
+            let policy = host_policy::current(keyring.replica());
+            host_policy::violations(&policy, &filled).into_iter().next()
+        }
+        Err(violation) => Some(violation),
+    }
+}
+
+/// Fills in what a helper needs. It runs no program of the template or the image, so neither a value that
+/// these refuse nor a lost right keeps users from their files.
+pub(crate) fn resolve_for_helper(
+    keyring: &Keyring,
+    space: &Doc<Space>,
+    chosen: &ResolvedTemplate,
+) -> Result<ResolvedTemplate, Violation> {
+    let mut bare = chosen.clone();
+    let template = &mut bare.template;
+    let Template { startup_script, shutdown_script, health, .. } = template;
+    [startup_script, shutdown_script, health].into_iter().for_each(String::clear);
+    let Template { environment, mounts, services, .. } = template;
+    [environment, mounts, services].into_iter().for_each(BTreeMap::clear);
+    template.command.clear();
+    template.volumes.iter_mut().for_each(|(name, path)| *path = format!("/volumes/{name}"));
+    fill(keyring, space, &bare, Purpose::Helper)
+}
+
+/// Returns the secret values that a start from this template gives to a space's programs.
+pub(crate) fn secret_values(
+    keyring: &Keyring,
+    space: &Doc<Space>,
+    template: &Template,
+) -> Vec<String> {
+    let (replica, mut names) = (keyring.replica(), Names::default());
+    if may_use_template(replica, space.owner(), template) {
+        variables(keyring, &render::variables(template), &zone(replica, replica.me()), &mut names);
+    }
+    parameters(keyring, space, template, Purpose::Helper, &mut names).ok();
+    names.secrets().map(str::to_owned).collect()
+}
+
+/// The instance that a template is filled in for.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Purpose {
+    Start { generation: Generation, home: ServerId },
+    Helper,
+}
+
+fn fill(
+    keyring: &Keyring,
+    space: &Doc<Space>,
+    chosen: &ResolvedTemplate,
+    purpose: Purpose,
+) -> Result<ResolvedTemplate, Violation> {
+    let (replica, template) = (keyring.replica(), &chosen.template);
+    let (generation, home) = match purpose {
+        Purpose::Start { generation, home } => (generation, home),
+        Purpose::Helper => (Generation::default(), replica.me()),
+    };
+    let has_right = purpose == Purpose::Helper || may_use_template(replica, space.owner(), template);
+    if !has_right && template.registry_password.is_some() {
+        let message = "the image is private, and the space's owner may not use the template: ask an \
+                       admin for one of its groups, or get the files with `knot backup get`";
+        return Err(Violation { field: "registry_password".to_owned(), message: message.to_owned() });
+    }
     let password = password(keyring, chosen)?;
     let mut used = render::variables(template);
     if let Some(password) = &password {
@@ -89,13 +160,12 @@ pub fn resolve(
         let variables = named.filter_map(|name| name.strip_prefix("var.").map(str::to_owned));
         used.extend(variables.map(|name| (name, "registry_password".to_owned())));
     }
-    let replica = keyring.replica();
-    let mut names = context_values(replica, space, chosen, replica.me());
+    let mut names = context_values(replica, space, chosen, home);
     names.insert("space.first_boot", Named::boolean(generation.n <= 1));
-    let home = replica.get(Id::<Server>::from_uuid(replica.me().0));
-    let zone = home.map(|server| server.zone.clone()).unwrap_or_default();
-    variables(keyring, &used, &zone, &mut names);
-    parameters(keyring, space, template, &mut names)?;
+    let mut withheld = variables(keyring, &used, &zone(replica, home), &mut names);
+    withheld.retain(|_| !has_right);
+    withheld.iter().for_each(|name| names.insert(format!("var.{name}"), Named::secret("")));
+    parameters(keyring, space, template, purpose, &mut names)?;
     let filled = render::render(template, &names)?;
     let registry = password.map(|password| {
         let password = render::text("registry_password", &password, &names)?;
@@ -106,8 +176,13 @@ pub fn resolve(
         template: filled,
         registry: registry.transpose()?,
         health_command,
+        withheld,
         ..chosen.clone()
     })
+}
+
+fn zone(replica: &Replica, server: ServerId) -> String {
+    replica.get(server.document()).map(|server| server.zone.clone()).unwrap_or_default()
 }
 
 /// Returns a causality token for what a start reads in addition to the template: the variables that
@@ -228,7 +303,9 @@ fn context_values(
     names
 }
 
-fn variables(keyring: &Keyring, used: &BTreeMap<String, String>, zone: &str, names: &mut Names) {
+/// Adds the values of variables, and returns the names of the secret ones.
+fn variables(keyring: &Keyring, used: &BTreeMap<String, String>, zone: &str, names: &mut Names) -> Vec<String> {
+    let mut secret = Vec::new();
     let all = if used.is_empty() { Vec::new() } else { keyring.replica().list::<Variable>() };
     for name in used.keys() {
         let key = format!("var.{name}");
@@ -246,6 +323,7 @@ fn variables(keyring: &Keyring, used: &BTreeMap<String, String>, zone: &str, nam
         match &variable.secret {
             None => names.insert(key, Named::text(variable.value.clone())),
             Some(sealed) => {
+                secret.push(name.clone());
                 let location = SecretLocation { doc: variable.id().into(), field: "secret" };
                 match open(keyring, location, sealed) {
                     Ok(value) => names.insert(key, Named::secret(value)),
@@ -256,6 +334,7 @@ fn variables(keyring: &Keyring, used: &BTreeMap<String, String>, zone: &str, nam
             }
         }
     }
+    secret
 }
 
 /// Adds the values of all parameters: those that were set, or the defaults.
@@ -263,6 +342,7 @@ fn parameters(
     keyring: &Keyring,
     space: &Doc<Space>,
     template: &Template,
+    purpose: Purpose,
     names: &mut Names,
 ) -> Result<(), Violation> {
     for (name, parameter) in template.declared() {
@@ -280,8 +360,14 @@ fn parameters(
             },
             None => parameter.default.clone(),
         };
+        let is_strict = purpose != Purpose::Helper;
+        // A value that the template no longer accepts still names the image that the engine has. But it
+        // must not get into a job.
+        let is_harmless = |value: &String| template.job.is_empty() || accepts(&parameter, value).is_ok();
+        let stand_in = || parameter.default.clone().or_else(|| parameter.choices.first().cloned());
+        let value = if is_strict { value } else { value.filter(is_harmless).or_else(stand_in) };
         let Some(value) = value else {
-            if parameter.required {
+            if parameter.required && is_strict {
                 return Err(violation(format!(
                     "parameter {name} has no value: set one with `knot space parameters`"
                 )));
@@ -289,8 +375,11 @@ fn parameters(
             names.insert(format!("param.{name}"), default_value(&parameter));
             continue;
         };
-        accepts(&parameter, &value)
-            .map_err(|why| violation(format!("invalid value for parameter {name}: {why}")))?;
+        if is_strict && let Err(why) = accepts(&parameter, &value) {
+            return Err(violation(format!(
+                "invalid value for parameter {name}: {why}; set another with `knot space parameters`"
+            )));
+        }
         let named = match parameter.kind {
             ParameterKind::Bool => Named::boolean(value == "true"),
             _ if secret || given.is_some_and(|given| given.parse::<Sealed>().is_ok()) => {

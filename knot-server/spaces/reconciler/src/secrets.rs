@@ -90,12 +90,15 @@ pub fn grants(keyring: &Keyring, space: &Doc<Space>, template: &Template) -> Gra
     grants
 }
 
-/// Returns the values of all secrets that programs in a space can get, now or with its owner's consent.
-pub(crate) fn values(keyring: &Keyring, space: &Space) -> Vec<String> {
-    let secrets = scope::of_space(keyring.replica(), space).into_iter();
-    let given = secrets
-        .filter(|one| matches!(one.secret_kind, Some(SecretKind::Token | SecretKind::Variable)));
-    given.filter_map(|secret| Some(open(keyring, &secret)?.expose_text()?.to_owned())).collect()
+/// Returns the values of the secrets of a kind that a space may use now.
+pub(crate) fn granted_values(keyring: &Keyring, space: &Space, kind: SecretKind) -> Vec<String> {
+    let mut secrets = scope::of_space(keyring.replica(), space);
+    secrets.retain(|secret| {
+        let reach = Reach::of(space, secret);
+        secret.secret_kind == Some(kind)
+            && (reach == Reach::Always || (reach, kind) == (Reach::ForClone, SecretKind::Token))
+    });
+    secrets.iter().filter_map(|one| Some(open(keyring, one)?.expose_text()?.to_owned())).collect()
 }
 
 /// Opens the value of a secret, and logs a failure.

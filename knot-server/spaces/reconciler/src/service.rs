@@ -49,6 +49,8 @@ const MAX_CONCURRENT_STARTS: usize = 8;
 const MAX_CONCURRENT_REVIVALS: usize = 4;
 /// Maximum number of spaces whose files are restored at the same time, and of those that move here.
 const MAX_CONCURRENT_TRANSFERS: usize = 4;
+/// Maximum number of spaces with missing volumes that this server's record names.
+const MAX_NAMED_SPACES: usize = 64;
 /// How often to check that this server's record is published. A commit may have failed.
 const REPUBLISH_INTERVAL: Duration = Duration::from_secs(60);
 
@@ -86,6 +88,7 @@ impl Service {
             restores: Semaphore::new(MAX_CONCURRENT_TRANSFERS),
             moves: Semaphore::new(MAX_CONCURRENT_TRANSFERS),
             volumes: Mutex::default(),
+            lost: Default::default(),
             stop: CancellationToken::new(),
         });
         let mut tasks = JoinSet::new();
@@ -142,6 +145,7 @@ async fn manage(context: Arc<Context>) {
     let mut links = context.net.links().watch();
     let mut snapshots = context.engines.watch();
     let mut freshness = context.freshness.watch();
+    let (mut lost, mut lost_before) = (context.lost.subscribe(), BTreeMap::new());
     let mut previous = EngineSnapshot::default();
     let mut workers: HashMap<Uuid, Arc<Notify>> = HashMap::new();
     let mut tasks: JoinSet<Uuid> = JoinSet::new();
@@ -175,6 +179,12 @@ async fn manage(context: Arc<Context>) {
                     wake(&context, &mut workers, &mut tasks, space);
                 }
                 previous = snapshot;
+            }
+            Ok(()) = lost.changed() => {
+                let earlier = std::mem::replace(&mut lost_before, lost.borrow_and_update().clone());
+                for space in earlier.keys().chain(lost_before.keys()) {
+                    wake(&context, &mut workers, &mut tasks, space.uuid());
+                }
             }
             Ok(()) = freshness.changed() => workers.values().for_each(|worker| worker.notify_one()),
             Some(ended) = tasks.join_next() => {
@@ -275,7 +285,11 @@ async fn publish_status(context: Arc<Context>) {
     let this_server = Id::<Server>::from_uuid(context.me.0);
     let mut snapshots = context.engines.watch();
     let mut freshness = context.freshness.watch();
+    let mut lost = context.lost.subscribe();
     loop {
+        let spaces = Vec::from_iter(lost.borrow_and_update().keys().take(MAX_NAMED_SPACES).copied());
+        let names = spaces.into_iter().filter_map(|space| context.replica.name_of(space.into()));
+        let missing_volumes = names.collect();
         let restored = !freshness.borrow_and_update().may_act();
         let local = context.engines.driver(Platform::Local);
         let status = {
@@ -289,6 +303,7 @@ async fn publish_status(context: Arc<Context>) {
                 engines: by_name(&snapshot.identities),
                 engine_hosts: by_name(&snapshot.hosts),
                 orphan_volumes: snapshot.orphan_volumes.clone(),
+                missing_volumes,
                 engine_faults: snapshot.faults.messages(),
                 nodes: snapshot.nodes.values().flatten().cloned().collect(),
                 restored,
@@ -311,6 +326,7 @@ async fn publish_status(context: Arc<Context>) {
             () = context.stop.cancelled() => return,
             Ok(()) = snapshots.changed() => {}
             Ok(()) = freshness.changed() => {}
+            Ok(()) = lost.changed() => {}
             () = tokio::time::sleep(REPUBLISH_INTERVAL) => {}
         }
     }

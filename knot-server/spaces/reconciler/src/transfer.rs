@@ -5,6 +5,7 @@
 //! call the functions that change its record.
 
 mod copy;
+mod missing;
 mod other_copy;
 mod progress;
 mod restore;
@@ -18,9 +19,13 @@ use knot_core::{
 pub use self::copy::CopyRequest;
 pub(crate) use self::{
     copy::{receive, serve},
+    missing::restore_missing,
     restore::restore,
 };
 use crate::{context::Context, failure::Failure, files::Storage, volumes};
+
+/// The length of a notice from which a further message replaces it, in bytes.
+const MAX_NOTICE_LEN: usize = 2_000;
 
 /// Changes this server's record of a space.
 pub(crate) async fn update(
@@ -31,6 +36,21 @@ pub(crate) async fn update(
     let mut status = status(context, space);
     change(&mut status);
     context.replica.publish_record(space, &status).await
+}
+
+/// Adds a message to the notice that users see until they stop the space.
+pub(crate) async fn tell(context: &Context, space: Id<Space>, message: String) -> Result<(), EditError> {
+    tracing::warn!(%space, message);
+    let add = |status: &mut SpaceStatus| {
+        let earlier = status.notice.take().filter(|notice| notice.kind == NoticeKind::Outcome);
+        let message = match earlier.map(|notice| notice.message) {
+            Some(earlier) if earlier.contains(&message) => earlier,
+            Some(earlier) if earlier.len() < MAX_NOTICE_LEN => format!("{earlier}; {message}"),
+            _ => message,
+        };
+        status.notice = Some(Notice::new(NoticeKind::Outcome, message));
+    };
+    update(context, space, add).await
 }
 
 fn status(context: &Context, space: Id<Space>) -> SpaceStatus {

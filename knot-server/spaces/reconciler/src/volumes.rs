@@ -5,6 +5,8 @@
 //! server that a user chose. Archived volumes stay until a user discards them.
 
 mod copies;
+pub(crate) mod missing;
+mod mount;
 mod trees;
 
 use std::{
@@ -15,20 +17,20 @@ use std::{
 
 use knot_core::{
     id::{Author, Id, ServerId},
-    model::{ObservedState, Server, Space, SpaceStatus, Template, Tree, Volume, VolumeStatus},
+    model::{ObservedState, Server, Space, SpaceStatus, Volume, VolumeStatus},
     replica::{Doc, EditError},
     schema::Entity as _,
 };
 use uuid::Uuid;
 
-pub(super) use self::trees::{
-    attach_copy, declare, forget, incoming, is_recorded, mark_as_cache, spec_of,
+pub(super) use self::{
+    mount::{mark_dropped, mount},
+    trees::{attach_copy, declare, forget, incoming, is_recorded, mark_as_cache, note_image_path, replace, spec_of},
 };
 use super::{
     context::Context,
-    drivers::{Driver, FoundVolume, InstanceSpec, Mount, Platform, VolumeSpec},
+    drivers::{Driver, FoundVolume, Platform, VolumeSpec},
     engines,
-    failure::Failure,
     indexes::volumes_of,
 };
 use knot_core::with_causes;
@@ -46,66 +48,6 @@ pub fn engine_id(id: Id<Volume>, volume: &Volume, space: Option<&Space>) -> Uuid
         Some(space) if volume.is_declared(id) => volume.engine_id_since(id, space.volumes_reset_at),
         _ => id.uuid(),
     })
-}
-
-/// Adds to `spec` the volumes of a space that starts here, and creates those that do not exist yet. They
-/// are declared by the template, or attached by users.
-pub(super) async fn mount(
-    context: &Context,
-    space: &Doc<Space>,
-    template: &Template,
-    driver: &dyn Driver,
-    spec: &mut InstanceSpec,
-) -> Result<(), Failure> {
-    for (name, path) in &template.volumes {
-        let id = Volume::id_of(space.id(), name);
-        let volume = context.replica.get(id).as_deref().cloned().unwrap_or_default();
-        let engine = volume.engine_id_since(id, space.volumes_reset_at);
-        let volume = spec_of(context, space.id(), template, &Tree::Volume(name.clone()), engine);
-        spec.mounts.push(Mount { volume, path: path.clone() });
-    }
-    let mut others = volumes_of(&context.replica, space.id());
-    others.retain(|volume| !volume.is_declared(volume.id()));
-    for volume in &others {
-        let (path, volume) = (volume.path.clone(), attached(context, volume, template)?);
-        spec.mounts.push(Mount { volume, path });
-    }
-    driver.provide_volumes(spec).await?;
-    let mut mounts = spec.mounts.iter();
-    for mount in mounts.by_ref().take(template.volumes.len()) {
-        declare(context, space, template, &mount.volume).await?;
-    }
-    for (mount, volume) in mounts.zip(&others) {
-        record_volume(context, volume.id(), &mount.volume).await?;
-    }
-    Ok(())
-}
-
-/// Returns the specification of a volume that a user has attached. Fails if the volume is on
-/// another server or platform.
-fn attached(
-    context: &Context,
-    volume: &Doc<Volume>,
-    template: &Template,
-) -> Result<VolumeSpec, Failure> {
-    let name = &volume.name;
-    let server = ServerId(volume.server.uuid());
-    if server != context.me
-        && !engines::share_engine(&context.replica, &volume.platform, server, context.me)
-    {
-        let server = context.replica.get(volume.server);
-        let server = server.map_or_else(|| volume.server.to_string(), |server| server.name.clone());
-        return Err(Failure(format!(
-            "the attached volume {name} is on server {server}: detach it, or move the space there"
-        )));
-    }
-    if volume.platform != template.platform {
-        return Err(Failure(format!(
-            "the attached volume {name} is for platform {}, but the template uses {}: detach it",
-            volume.platform, template.platform
-        )));
-    }
-    Ok(spec(volume, engine_id(volume.id(), volume, None)))
 }
 
 fn spec(volume: &Volume, id: Uuid) -> VolumeSpec {
@@ -177,6 +119,8 @@ pub(super) async fn reconcile(context: Arc<Context>) {
             remove_deleted(&context).await?;
             clean_up_deleted_spaces(&context).await?;
             report_orphans(&context, &volumes);
+            let lost = missing::lost(&context);
+            context.lost.send_if_modified(|known| std::mem::replace(known, lost) != *known);
             Ok::<_, EditError>(())
         };
         if let Some(Err(error)) = context.stop.run_until_cancelled(refresh).await {
@@ -233,6 +177,10 @@ async fn apply_documents(
         if !context.freshness.of(volume.space).may_act() {
             continue;
         }
+        if volume.dropped && volume.discard.contains(&spec.id.to_string()) {
+            remove_dropped(context, id, spec.id, &**driver).await?;
+            continue;
+        }
         if volume.server.uuid() != context.me.0 {
             if volume.is_declared(id) {
                 copies::follow_home(context, &volume, spec.id).await?;
@@ -246,7 +194,6 @@ async fn apply_documents(
         let there = known.engine_id.as_ref() == Some(&engine);
         let listed = engine_volumes.lists(platform, spec.id);
         if there && listed == Some(false) && engine_volumes.known.contains(&engine) {
-            // The next start of the space would create an empty volume. The record warns its users.
             let mark_lost = |status: &mut VolumeStatus| {
                 status.cause = Some("the volume no longer exists on its engine".to_owned());
                 status.lost = true;
@@ -316,6 +263,23 @@ async fn discard(
         }
     }
     Ok(())
+}
+
+/// Removes a volume that its template has dropped, and its owner has deleted. The document stays, because the
+/// template may declare the name again.
+async fn remove_dropped(
+    context: &Context,
+    id: Id<Volume>,
+    engine: Uuid,
+    driver: &dyn Driver,
+) -> Result<(), EditError> {
+    if status(context, id).engine_id != Some(engine.to_string()) {
+        return Ok(());
+    }
+    match driver.remove_volume(engine).await {
+        Ok(()) => change(context, id, clear_status).await,
+        Err(error) => fail(context, id, &error).await,
+    }
 }
 
 /// Passes the volumes of deleted spaces to the undeleted spaces that reattach them. The old documents

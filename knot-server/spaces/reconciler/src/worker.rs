@@ -124,6 +124,7 @@ impl Worker {
 
     /// Takes one step. Returns when the next one is due.
     async fn step(&mut self) -> Next {
+        self.record_missing_volumes().await;
         let mut seen = self.observe().await;
         let checks = [self.follow_agent(&mut seen).await, self.follow_services(&mut seen).await];
         let next_check = checks.into_iter().flatten().min();

@@ -6,6 +6,7 @@
 mod builder;
 mod construct;
 mod dockerfile;
+mod image_volumes;
 mod images;
 mod install;
 mod journal;
@@ -20,7 +21,7 @@ use futures_util::FutureExt as _;
 use knot_core::{
     agent::workspace::{Checkout, Workspace},
     generation::Generation,
-    model::{ObservedState, Omission, Repository, Space, SpaceStatus, Template, WorkspaceStatus},
+    model::{EngineAccess, ObservedState, Omission, Repository, Space, SpaceStatus, Template, WorkspaceStatus},
     replica::Doc,
 };
 use knot_devcontainer::Place;
@@ -39,6 +40,7 @@ use crate::{
     context::Context,
     drivers::{Driver, Images, InstanceSpec, Platform},
     failure::Failure,
+    host_policy,
     resolved_template::ResolvedTemplate,
     secrets::{self, Grants},
 };
@@ -156,7 +158,14 @@ impl<'a> Setup<'a> {
         if let Some(cause) = crash {
             return self.retreat(&format!("the last start failed: {cause}"));
         }
-        let previous = Saved::find(images, self.space).await;
+        let policy = host_policy::current(&self.context.replica);
+        let previous = Saved::find(images, self.space).await.filter(|(saved, _)| {
+            saved.access.iter().all(|access| {
+                access.parse().is_ok_and(|access| {
+                    policy.grants(&access) && (access != EngineAccess::Build || self.allows_builds())
+                })
+            })
+        });
         let previous = match previous {
             Some((saved, image)) if saved.is_current(self.space, self.template) => {
                 return Origin::Repository { saved, image, is_new: false };
@@ -231,6 +240,12 @@ impl<'a> Setup<'a> {
         self.driver
             .images()
             .filter(|_| self.template.devcontainer && self.space.repository.is_some())
+    }
+
+    /// Returns whether the engine's builder stays within the template: it knows no runtime, and has all
+    /// default capabilities.
+    fn allows_builds(&self) -> bool {
+        self.template.runtime.is_empty() && !self.template.capabilities.iter().any(|name| name.starts_with('-'))
     }
 
     fn place(&self) -> Place {

@@ -245,5 +245,9 @@ fn unchecked(app: &App) -> Problem {
 pub fn check_acts_in_spaces(app: &App, caller: &Caller, what: &str) -> Result<(), Problem> {
     let user = app.replica.get(caller.user).ok_or_else(Problem::internal)?;
     let own_spaces = Permissions::from_iter([Permission::OwnSpaces]);
-    super::permissions::check_all(caller, rights(&app.replica, &user).0.limited_to(own_spaces), what)
+    super::permissions::check_all(
+        caller,
+        rights(&app.replica, &user).0.limited_to(own_spaces),
+        what,
+    )
 }

@@ -125,7 +125,8 @@ pub async fn end_session_as(
     now: Timestamp,
 ) -> Result<(), EditError> {
     // A session that is forgotten too early becomes valid again.
-    let expired_before = replica.certainly_before(ENDED_RETENTION).min(Some(now.minus(ENDED_RETENTION)));
+    let expired_before =
+        replica.certainly_before(ENDED_RETENTION).min(Some(now.minus(ENDED_RETENTION)));
     let edit = replica.edit(user, author, move |edit| {
         let expired = |until: &Timestamp| Some(*until) < expired_before;
         let old: Vec<_> = edit.ended_sessions.iter().filter(|(_, until)| expired(until)).collect();

@@ -36,7 +36,8 @@ pub fn stored_spelling(replica: &Replica, name: &str) -> Option<String> {
     let spelling =
         users.first().filter(|first| users.iter().all(|user| user.name == first.name))?;
     // A repeated request to delete `anna` must not delete `ANNA`.
-    let deleted = Deletions::<User>::read(replica, |all| all.named_since(replica, name, recent(replica)));
+    let deleted =
+        Deletions::<User>::read(replica, |all| all.named_since(replica, name, recent(replica)));
     deleted.is_empty().then(|| spelling.name.clone())
 }
 

@@ -178,8 +178,15 @@ fn is_known(kind: &str, field: &str) -> bool {
         ],
         "secret" => &["basis"],
         "token" => &["basis", "created", "hash", "user"],
-        "user" => &["dotfiles_after", "ended_sessions", "groups_unknown", "resets", "sign_outs", "takeovers"],
-        "volume" => &["discard", "engine", "reattach"],
+        "user" => &[
+            "dotfiles_after",
+            "ended_sessions",
+            "groups_unknown",
+            "resets",
+            "sign_outs",
+            "takeovers",
+        ],
+        "volume" => &["discard", "dropped", "engine", "reattach"],
         _ => &[],
     };
     !internal.contains(&field)

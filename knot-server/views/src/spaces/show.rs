@@ -67,6 +67,15 @@ pub(super) struct SpaceContext<'a> {
     pub(super) other_copies: Vec<OtherCopy>,
 }
 
+fn missing_volumes(status: &SpaceStatus) -> Option<String> {
+    let missing = Some(&status.files.missing).filter(|names| !names.is_empty())?;
+    Some(format!(
+        "these volumes have disappeared from the engine: {}; the next start restores them if a backup \
+         has them",
+        missing.join(", ")
+    ))
+}
+
 /// Returns a space in the API's form.
 pub(super) fn show(context: SpaceContext<'_>) -> Space {
     let SpaceContext {
@@ -102,6 +111,7 @@ pub(super) fn show(context: SpaceContext<'_>) -> Space {
                 .cause
                 .clone()
                 .or(context.progress)
+                .or_else(|| missing_volumes(status))
                 .or_else(|| status.notice.as_ref().map(|notice| notice.message.clone()));
             let message = with_remarks(message, status, context.route.is_some());
             (Some(status.since), message)

@@ -15,7 +15,7 @@ use knot_server_state::{
     problem::{Code, Problem},
 };
 
-use super::{change, find, in_use, is_declared};
+use super::{change, expected_engine_id, find, in_use, is_declared};
 use crate::spaces::repository::implied_volumes;
 
 /// Attaches a volume to a space of the same owner.
@@ -27,7 +27,15 @@ pub async fn attach(
 ) -> Result<Committed<Volume>, Problem> {
     let volume = find(app, caller, key)?;
     let space = Lookup::new(app).find_for(caller, &space, SpaceAction::Volumes)?;
-    if is_declared(&volume) || !volume.space.uuid().is_nil() {
+    let is_dropped = is_declared(&volume) && volume.dropped && volume.path.is_empty();
+    if is_dropped && volume.discard.contains(&expected_engine_id(app, &volume)) {
+        return Err(in_use(format!("{} was deleted", volume.name)));
+    } else if is_dropped && volume.space != space.id() {
+        return Err(in_use(format!(
+            "{} belongs to another space: attach it to that one",
+            volume.name
+        )));
+    } else if !is_dropped && !volume.space.uuid().is_nil() {
         return Err(in_use(format!("{} belongs to a space: detach it first", volume.name)));
     }
     if volume_owner(app, &volume) != space.owner() {
@@ -108,7 +116,9 @@ async fn mounted_at(app: &App, space: &Doc<Space>, path: &str) -> Option<String>
 /// Detaches a volume from its space.
 pub async fn detach(app: &App, caller: &Caller, key: &str) -> Result<Committed<Volume>, Problem> {
     let volume = find(app, caller, key)?;
-    if is_declared(&volume) {
+    if is_declared(&volume) && volume.dropped {
+        return change(app, caller, &volume, |edit| edit.set(Volume::path, String::new())).await;
+    } else if is_declared(&volume) {
         return Err(in_use(format!(
             "{} belongs to its space's template or repository: it is deleted with the space",
             volume.name

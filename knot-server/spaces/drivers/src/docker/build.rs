@@ -14,7 +14,7 @@ use knot_reconciler::drivers::{BuildSpec, MilliCpus, Progress};
 use super::{
     OPERATION_TIMEOUT, RESPONSE_TIMEOUT,
     failure::{is_status, with_timeout},
-    flavour::Client,
+    flavour::{Client, Flavour},
     protocol::{self, EngineResult},
 };
 
@@ -56,13 +56,18 @@ pub(super) async fn run(
         let quota = i32::try_from(milli).unwrap_or(i32::MAX).saturating_mul(CPU_PERIOD / 1_000);
         options = options.cpuperiod(CPU_PERIOD).cpuquota(quota);
     }
-    let (version, memory) = (client.about.api, spec.like.memory);
+    // bollard's own fields end at 2 GiB.
+    let memory = spec.like.memory.map(|bytes| format!("&memory={bytes}&memswap={bytes}"));
+    // Podman ignores the name in `networkmode`, and would use the host's network.
+    let namespace = (client.flavour == Flavour::Podman && network != "host").then(|| {
+        let json = serde_json::json!([{"Name": "network", "Path": network}]).to_string();
+        json.bytes().fold("&nsoptions=".to_owned(), |query, byte| format!("{query}%{byte:02X}"))
+    });
+    let (version, further) =
+        (client.about.api, String::from_iter(memory.into_iter().chain(namespace)));
     let api = client.api.clone().with_timeout(UPLOAD_TIMEOUT).with_request_modifier(
         move |mut request| {
-            // bollard's own fields end at 2 GiB.
-            let limited =
-                memory.map(|bytes| format!("{}&memory={bytes}&memswap={bytes}", request.uri()));
-            if let Some(Ok(uri)) = limited.map(|uri| uri.parse()) {
+            if let Ok(uri) = format!("{}{further}", request.uri()).parse() {
                 *request.uri_mut() = uri;
             }
             protocol::correct(request, version)
@@ -81,10 +86,9 @@ pub(super) async fn run(
             }
             Err(other) => return Err(other),
         };
-        for line in lines.push(text.as_bytes()) {
-            layers.note(&line);
-            progress.line(line);
-        }
+        let lines = lines.push(text.as_bytes());
+        lines.iter().for_each(|line| layers.note(line));
+        progress.flood(&lines).await;
     }
     Ok(())
 }

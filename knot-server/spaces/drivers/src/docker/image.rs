@@ -14,9 +14,10 @@ use tokio::time::{Instant, timeout_at};
 use super::{
     RESPONSE_TIMEOUT,
     failure::{engine_message, is_status, with_timeout},
-    flavour::Client,
+    flavour::{Client, Flavour},
     protocol::EngineResult,
     pull::Pull,
+    pulled,
 };
 
 /// How long an engine may report no progress while it fetches an image.
@@ -82,7 +83,12 @@ pub(super) async fn ensure(
         false => client.flavour.engine("look for the image", failure).into(),
     };
     let present = match inspect(client, &name).await {
-        Ok(image) if policy == PullPolicy::Always && can_move(&name, &image.origins) => image,
+        Ok(image) if policy == PullPolicy::Always && can_move(&name, &image.origins) => {
+            match pulled::is_from_registry(client, &name, &image.id).await {
+                true => image,
+                false => return Ok(image),
+            }
+        }
         Err(failure) if is_status(&failure, 404) => {
             if policy == PullPolicy::Never {
                 return Err(unavailable("the template has `pull: never`".to_owned()));
@@ -172,12 +178,7 @@ pub(super) async fn fetch(
     progress: &Progress,
 ) -> EngineResult<()> {
     let options = CreateImageOptionsBuilder::new().from_image(&full_name(&spec.image)).build();
-    let credentials = spec.registry.as_ref().map(|registry| DockerCredentials {
-        username: Some(registry.user.clone()),
-        password: Some(registry.password.clone()),
-        ..DockerCredentials::default()
-    });
-    let mut steps = Box::pin(client.api.create_image(Some(options), None, credentials));
+    let mut steps = Box::pin(client.api.create_image(Some(options), None, credentials(spec)));
     let mut pull = Pull::new(client.flavour);
     let mut deadline = Instant::now() + patience;
     while let Some(step) =
@@ -198,7 +199,26 @@ pub(super) async fn fetch(
     if let Some(line) = pull.end() {
         progress.line(line);
     }
+    pulled::note(client, &full_name(&spec.image)).await;
     Ok(())
+}
+
+/// Asks the registry whether a login may read an image that is named by its digest. If Docker has such an
+/// image, it reports a successful pull without asking.
+pub(super) async fn check_right(client: &Client, spec: &InstanceSpec) -> EngineResult<()> {
+    if client.flavour != Flavour::Docker || !spec.image.contains('@') {
+        return Ok(());
+    }
+    let asked = client.api.inspect_registry_image(&spec.image, credentials(spec));
+    with_timeout(STALL_TIMEOUT, asked).await.map(drop)
+}
+
+fn credentials(spec: &InstanceSpec) -> Option<DockerCredentials> {
+    spec.registry.as_ref().map(|registry| DockerCredentials {
+        username: Some(registry.user.clone()),
+        password: Some(registry.password.clone()),
+        ..DockerCredentials::default()
+    })
 }
 
 #[cfg(test)]

@@ -114,7 +114,11 @@ impl Images for Docker {
                 ..Default::default()
             };
             progress.line(format!("fetching the image {name}"));
-            let Err(failure) = image::fetch(&client, &spec, STALL_TIMEOUT, progress).await else {
+            let fetched = async {
+                image::check_right(&client, &spec).await?;
+                image::fetch(&client, &spec, STALL_TIMEOUT, progress).await
+            };
+            let Err(failure) = fetched.await else {
                 return require(&client, name).await;
             };
             let (cause, remedy) = match failure {
@@ -232,6 +236,11 @@ fn refusal(message: &str) -> Failure {
     Failure::DockerStreamError { error: message.to_owned() }
 }
 
+/// Returns the TCP ports among those that an image declares.
+pub(super) fn tcp_ports(exposed: Option<Vec<String>>) -> Vec<u16> {
+    exposed.iter().flatten().filter_map(|port| port.trim_end_matches("/tcp").parse().ok()).collect()
+}
+
 fn details(image: ImageInspect) -> ImageDetails {
     let config = image.config.unwrap_or_default();
     let mut labels = config.labels.unwrap_or_default();
@@ -249,6 +258,8 @@ fn details(image: ImageInspect) -> ImageDetails {
     details.directory = config.working_dir.unwrap_or_default();
     details.metadata = labels.remove("devcontainer.metadata");
     details.description = labels.remove(DESCRIPTION);
+    details.volumes = config.volumes.unwrap_or_default();
+    details.ports = tcp_ports(config.exposed_ports);
     details.has_triggers = config.on_build.is_some_and(|triggers| !triggers.is_empty());
     details
 }

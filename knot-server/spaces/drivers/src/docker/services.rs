@@ -4,8 +4,7 @@
 
 use std::{
     collections::{HashMap, HashSet},
-    io,
-    path::Path,
+    net::{IpAddr, Ipv4Addr},
     sync::Arc,
     time::Duration,
 };
@@ -22,7 +21,7 @@ use futures_util::{
     StreamExt as _,
     future::{BoxFuture, try_join_all},
 };
-use knot_core::agent::workspace::{SERVICES_PATH, ServicePorts};
+use knot_core::agent::workspace::{SERVICES_PATH, SET_HOSTS, ServicePorts};
 use knot_reconciler::drivers::{
     Check, Error, FailedService, Instance, MilliCpus, Progress, Readiness, Service, ServiceSpec,
     Services, StartError, State, instance::CLUSTER,
@@ -35,8 +34,10 @@ use uuid::Uuid;
 
 use super::{
     Docker, OPERATION_TIMEOUT, RESPONSE_TIMEOUT,
-    archive::{self, Access, Entry, Kind},
+    agent::AGENT_PATH,
+    archive::{self, Access, Entry},
     container::{bounded_log, no_health_check},
+    copies::Copy,
     failure::with_timeout,
     find::state,
     flavour::Client,
@@ -55,8 +56,6 @@ const CONTAINER: &str = "knot.service.container";
 const HOME: &str = "knot.service.home";
 /// The beginning of a service's name. An image can bring labels, but no name.
 const PREFIX: &str = "knot_service_";
-/// Maximum size of the archive of a file or directory that a service gets from the checkout, in bytes.
-const MAX_COPY: usize = 32 << 20;
 /// How long one health check may take.
 const CHECK_TIMEOUT: Duration = Duration::from_secs(30);
 /// How often to ask whether it has ended.
@@ -70,6 +69,12 @@ const MAX_FREEZE: Duration = Duration::from_secs(60);
 /// killed server.
 #[derive(Clone, Default)]
 pub(super) struct Frozen(Arc<Mutex<HashSet<String>>>);
+
+/// The place of a container in a network of the engine.
+struct Address {
+    network: String,
+    ip: IpAddr,
+}
 
 impl Docker {
     /// Stops and removes the services of an instance.
@@ -115,6 +120,7 @@ impl Docker {
         &self,
         instance: &Instance,
         spec: &ServiceSpec,
+        apart: Option<Address>,
         progress: &Progress,
     ) -> Result<Service, StartError> {
         spec.container.check()?;
@@ -136,22 +142,27 @@ impl Docker {
         let short = instance.id.0.get(..12).unwrap_or(&instance.id.0);
         let options =
             CreateContainerOptionsBuilder::new().name(&format!("{PREFIX}{}_{short}", spec.name));
-        let created =
-            client.api.create_container(Some(options.build()), self.body(instance, spec, image));
+        let copies = Copy::all(&client, &instance.id.0, spec).await.map_err(failed)?;
+        let mut body = self.body(instance, spec, image);
+        let host = body.host_config.get_or_insert_default();
+        host.mounts.get_or_insert_default().extend(copies.iter().filter_map(Copy::cover));
+        if let Some(Address { network, ip }) = apart {
+            let line = |(name, address): (&String, &IpAddr)| {
+                format!("{name}:{}", if address.is_loopback() { ip } else { *address })
+            };
+            let own = format!("{}:127.0.0.1", spec.name);
+            host.extra_hosts = Some(spec.container.hosts.iter().map(line).chain([own]).collect());
+            host.network_mode = Some(network);
+        }
+        let created = client.api.create_container(Some(options.build()), body);
         let created = with_timeout(OPERATION_TIMEOUT, created).await;
         let id = created.map_err(|failure| self.flavour.create(failure))?.id;
-        for (target, source) in &spec.copies {
-            if !copy(&client, &instance.id.0, source, &id, target).await.map_err(failed)? {
-                let limit = MAX_COPY >> 20;
-                progress.line(format!(
-                    "{source} is missing or larger than {limit} MiB: {target} stays empty"
-                ));
-            }
+        for copy in copies {
+            copy.carry_out(&client, &instance.id.0, &id, progress).await.map_err(failed)?;
         }
         let started = with_timeout(OPERATION_TIMEOUT, client.api.start_container(&id, None)).await;
         started.map_err(|failure| self.flavour.engine("start the service", failure))?;
-        let ports = config.exposed_ports.into_iter().flatten();
-        let ports = ports.filter_map(|port| port.trim_end_matches("/tcp").parse().ok()).collect();
+        let ports = images::tcp_ports(config.exposed_ports);
         let check = match &spec.check {
             Check::Command(words) => words.clone(),
             Check::OfImage => {
@@ -159,6 +170,17 @@ impl Docker {
             }
         };
         Ok(Service { id, ports, check })
+    }
+
+    /// Returns the address of a running container, unless it uses the host's network.
+    async fn address_of(&self, id: &str) -> Result<Option<Address>, Error> {
+        let found = self.ask("read a container's address", |client| async move {
+            lenient::inspect(&client, id).await
+        });
+        let networks = found.await?.and_then(|container| container.network_settings?.networks);
+        Ok(networks.into_iter().flatten().find_map(|(network, settings)| {
+            Some(Address { network, ip: settings.ip_address?.parse().ok()? })
+        }))
     }
 
     fn body(&self, instance: &Instance, spec: &ServiceSpec, image: String) -> ContainerCreateBody {
@@ -222,7 +244,42 @@ impl Services for Docker {
         spec: &'a ServiceSpec,
         progress: &'a Progress,
     ) -> BoxFuture<'a, Result<Service, StartError>> {
-        Box::pin(self.bring_up_service(instance, spec, progress))
+        Box::pin(self.bring_up_service(instance, spec, None, progress))
+    }
+
+    fn start_service_apart<'a>(
+        &'a self,
+        instance: &'a Instance,
+        spec: &'a ServiceSpec,
+        progress: &'a Progress,
+    ) -> BoxFuture<'a, Result<(Service, IpAddr), StartError>> {
+        Box::pin(async move {
+            let none = |cause: &str| StartError::Network { cause: cause.to_owned() };
+            let of_space = self.address_of(&instance.id.0).await?.ok_or_else(|| {
+                none("another service has the same port, and the space has no network of its own")
+            })?;
+            let service = self.bring_up_service(instance, spec, Some(of_space), progress).await?;
+            let own = self.address_of(&service.id).await?;
+            Ok((service, own.map_or(Ipv4Addr::BROADCAST.into(), |own| own.ip)))
+        })
+    }
+
+    fn set_hosts<'a>(
+        &'a self,
+        instance: &'a Instance,
+        names: &'a [String],
+        address: IpAddr,
+    ) -> BoxFuture<'a, Result<(), Error>> {
+        Box::pin(self.ask("change the names of a service", move |client| async move {
+            let words = [AGENT_PATH.to_owned(), SET_HOSTS.to_owned(), address.to_string()];
+            let command = [&words[..], names].concat();
+            match with_timeout(RESPONSE_TIMEOUT, run(&client, &instance.id.0, &command, Some("0")))
+                .await?
+            {
+                Some(0) => Ok(()),
+                _ => Err(std::io::Error::other("the agent cannot write /etc/hosts").into()),
+            }
+        }))
     }
 
     fn check_service<'a>(
@@ -236,10 +293,14 @@ impl Services for Docker {
                 None => Readiness::Ended(1),
                 Some(_) if service.check.is_empty() => Readiness::Ready,
                 // An error means that the service has just ended. The next check shows that.
-                Some(_) => match timeout(CHECK_TIMEOUT, run(&client, service)).await {
-                    Ok(Ok(Some(0))) => Readiness::Ready,
-                    _ => Readiness::NotYet,
-                },
+                Some(_) => {
+                    match timeout(CHECK_TIMEOUT, run(&client, &service.id, &service.check, None))
+                        .await
+                    {
+                        Ok(Ok(Some(0))) => Readiness::Ready,
+                        _ => Readiness::NotYet,
+                    }
+                }
             })
         }))
     }
@@ -345,12 +406,22 @@ fn program_of(test: Vec<String>) -> Vec<String> {
     }
 }
 
-/// Runs the health check of a service, and returns its exit status.
-async fn run(client: &Client, service: &Service) -> EngineResult<Option<i64>> {
-    let (cmd, attached) = (Some(service.check.clone()), Some(true));
-    let config =
-        ExecConfig { cmd, attach_stdout: attached, attach_stderr: attached, ..Default::default() };
-    let id = client.api.create_exec(&service.id, config).await?.id;
+/// Runs a program in a container, and returns its exit status.
+async fn run(
+    client: &Client,
+    container: &str,
+    command: &[String],
+    user: Option<&str>,
+) -> EngineResult<Option<i64>> {
+    let (cmd, user, attached) = (Some(command.to_vec()), user.map(str::to_owned), Some(true));
+    let config = ExecConfig {
+        cmd,
+        user,
+        attach_stdout: attached,
+        attach_stderr: attached,
+        ..Default::default()
+    };
+    let id = client.api.create_exec(container, config).await?.id;
     // Podman 4 never notices the end of a command that is not attached.
     if let StartExecResults::Attached { mut output, .. } = client.api.start_exec(&id, None).await? {
         while let Some(Ok(_)) = output.next().await {}
@@ -362,44 +433,4 @@ async fn run(client: &Client, service: &Service) -> EngineResult<Option<i64>> {
         }
         sleep(CHECK_POLL_INTERVAL).await;
     }
-}
-
-/// Copies a file or a directory from one container to another. Returns `false` if it cannot be read.
-async fn copy(
-    client: &Client,
-    from: &str,
-    source: &str,
-    to: &str,
-    target: &str,
-) -> EngineResult<bool> {
-    let source = match archive::kind(client, from, source).await? {
-        Kind::Link(real) => real,
-        _ => source.to_owned(),
-    };
-    let Some(original) = archive::download(client, from, &source, MAX_COPY).await? else {
-        return Ok(false);
-    };
-    archive::upload(client, to, "/", rename(&original, target)?).await.map(|()| true)
-}
-
-/// Gives the top entry of an archive another path. Only files, directories and symbolic links remain.
-fn rename(archive: &[u8], target: &str) -> io::Result<Vec<u8>> {
-    let mut renamed = tar::Builder::new(Vec::new());
-    for entry in tar::Archive::new(archive).entries()? {
-        let entry = entry?;
-        let inner: std::path::PathBuf = entry.path()?.iter().skip(1).collect();
-        let path: std::path::PathBuf = Path::new(target).iter().skip(1).chain(&inner).collect();
-        let (mut header, link) =
-            (entry.header().clone(), entry.link_name()?.map(|link| link.into_owned()));
-        match (header.entry_type(), link) {
-            (tar::EntryType::Symlink, Some(link)) => {
-                renamed.append_link(&mut header, path, link)?
-            }
-            (tar::EntryType::Regular | tar::EntryType::Directory, _) => {
-                renamed.append_data(&mut header, path, entry)?;
-            }
-            _ => {}
-        }
-    }
-    renamed.into_inner()
 }

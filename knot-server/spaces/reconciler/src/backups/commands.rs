@@ -13,7 +13,7 @@ use tokio::{
 };
 
 use super::{due::Facts, record};
-use crate::{context::Context, failure::Failure};
+use crate::{context::Context, failure::Failure, masks};
 
 /// How long a command may run.
 const COMMAND_TIMEOUT: Duration = Duration::from_secs(60 * 60);
@@ -80,6 +80,7 @@ async fn run(
             format!("did not end within {} min", COMMAND_TIMEOUT.as_secs() / 60)
         }
     };
+    let stderr = masks::of(context, facts.id, facts.status.generation).bytes(stderr);
     let stderr = String::from_utf8_lossy(&stderr).replace(char::is_control, " ");
     let problem = format!("the command `{name}` {how}: {stderr}");
     Ok(Some(problem.trim_end_matches([':', ' ']).to_owned()))

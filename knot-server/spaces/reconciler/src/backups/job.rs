@@ -145,26 +145,29 @@ impl Backup<'_> {
         // First, so that no paused database waits for the store or for pruning.
         let writer = self.context.backups.writer().await?;
         if !self.is_live() {
-            return self.read(writer).await;
+            return self.read(writer, problems).await;
         }
         problems.extend(commands::before(self.context, self.facts).await?);
-        let draft = self.read(writer).await;
+        let draft = self.read(writer, problems).await;
         let after = commands::after(self.context, self.facts).await;
         problems.extend(after.unwrap_or_else(|Failure(why)| Some(why)));
         draft
     }
 
     /// Stores the files in the repository. Returns `None` if the space has no tree.
-    async fn read(&self, writer: Writer) -> Result<Option<Draft>, Failure> {
+    async fn read(&self, writer: Writer, problems: &mut Vec<String>) -> Result<Option<Draft>, Failure> {
         let Self { context, facts, progress, listings, .. } = self;
-        let files =
+        let (files, lost) =
             match facts.record.queued.first().filter(|_| self.reason == BackupReason::Archived) {
-                Some((_, names)) => archives::open(context, facts.id, names).await?,
-                None => files::open(context, facts.id).await?,
+                Some((_, names)) => (archives::open(context, facts.id, names).await?, Vec::new()),
+                None => files::open_remaining(context, facts.id).await?,
             };
         if files.trees().is_empty() {
-            return Ok(None);
+            // A deletion must not wait for files that are gone.
+            let problem = lost.into_iter().next().filter(|_| self.reason != BackupReason::Deleted);
+            return problem.map_or(Ok(None), |problem| Err(Failure(problem)));
         }
+        problems.extend(lost);
         // If the clock was set back, a changed file can have the times of the previous snapshot.
         let previous = facts.record.snapshots.last().filter(|one| one.time <= self.began);
         let source = Counted { files: &files, progress, listings };
@@ -178,7 +181,7 @@ impl Backup<'_> {
     async fn commit(
         &self,
         draft: Result<Option<Draft>, Failure>,
-        problems: Vec<String>,
+        mut problems: Vec<String>,
     ) -> Result<Option<Snapshot>, Failure> {
         let Some(draft) = draft? else { return Ok(None) };
         let Self { facts, reason, began: time, .. } = *self;
@@ -188,6 +191,10 @@ impl Backup<'_> {
             }
             _ => (last_use(&facts.status), facts.space.volumes_reset_at),
         };
+        let good = facts.record.snapshots.iter().rfind(|one| one.is_complete() && one.files_of == files_of);
+        if let Some(good) = good.filter(|good| good.files > 0 && self.progress.lock().files == 0) {
+            problems.push(format!("the space has no files, but had {} at {}", good.files, good.time));
+        }
         let snapshot = Snapshot {
             space: facts.id,
             time,

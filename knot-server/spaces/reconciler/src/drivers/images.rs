@@ -114,6 +114,10 @@ pub struct ImageDetails {
     pub description: Option<String>,
     /// Whether it has `ONBUILD` instructions.
     pub has_triggers: bool,
+    /// The paths of its `VOLUME` instructions.
+    pub volumes: Vec<String>,
+    /// The TCP ports of its `EXPOSE` instructions.
+    pub ports: Vec<u16>,
 }
 
 /// An image with a short name.

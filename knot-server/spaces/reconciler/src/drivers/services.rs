@@ -1,6 +1,6 @@
 //! Operations on services: containers that share the network of an instance.
 
-use std::collections::BTreeMap;
+use std::{collections::BTreeMap, net::IpAddr};
 
 use futures_util::future::BoxFuture;
 use knot_core::agent::workspace::ServicePorts;
@@ -21,6 +21,34 @@ pub trait Services: Send + Sync {
         spec: &'a ServiceSpec,
         progress: &'a Progress,
     ) -> BoxFuture<'a, Result<Service, StartError>>;
+
+    /// Starts a service with an address of its own, and returns that too. To the service, the loopback
+    /// addresses in its `hosts` stand for the instance.
+    ///
+    /// # Errors
+    /// As [`Driver::start`](super::Driver::start).
+    fn start_service_apart<'a>(
+        &'a self,
+        _instance: &'a Instance,
+        _spec: &'a ServiceSpec,
+        _progress: &'a Progress,
+    ) -> BoxFuture<'a, Result<(Service, IpAddr), StartError>> {
+        let cause = "another service has the same port; change one of them".to_owned();
+        Box::pin(async { Err(StartError::Network { cause }) })
+    }
+
+    /// Gives host names another address, in a running instance and the services that share its network.
+    ///
+    /// # Errors
+    /// The engine fails.
+    fn set_hosts<'a>(
+        &'a self,
+        _instance: &'a Instance,
+        _names: &'a [String],
+        _address: IpAddr,
+    ) -> BoxFuture<'a, Result<(), Error>> {
+        Box::pin(async { Ok(()) })
+    }
 
     /// Runs the health check of a service once.
     ///

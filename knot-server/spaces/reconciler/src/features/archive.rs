@@ -1,8 +1,10 @@
 //! Reads the archive of a Feature in memory. No file of it reaches the server's disk.
 
 use std::{
+    ffi::OsStr,
     io::{self, Read},
-    path::Component,
+    os::unix::ffi::OsStrExt as _,
+    path::{Component, Path},
 };
 
 use bytes::Bytes;
@@ -16,6 +18,8 @@ use crate::failure::Failure;
 const MAX_UNPACKED: u64 = 256 << 20;
 /// Maximum number of files in an archive.
 const MAX_FILES: usize = 20_000;
+/// Maximum size of a long name or of an extended header, in bytes.
+const MAX_HEADER: u64 = 64 << 10;
 const METADATA: &str = "devcontainer-feature.json";
 const SCRIPT: &str = "install.sh";
 
@@ -55,17 +59,27 @@ pub(crate) fn unpack(archive: Bytes) -> Result<Package, Failure> {
 
 /// Returns the metadata, and whether the script exists.
 fn find(plain: &mut dyn Read) -> io::Result<(Option<Vec<u8>>, bool)> {
-    let (mut metadata, mut has_script) = (None, false);
-    for (count, entry) in tar::Archive::new(plain).entries()?.enumerate() {
+    let (mut metadata, mut has_script, mut long_path) = (None, false, None);
+    let mut archive = tar::Archive::new(plain);
+    // Otherwise the library reads a long name before anything can check its size.
+    for (count, entry) in archive.entries()?.raw(true).enumerate() {
         if count == MAX_FILES {
             return Err(io::Error::other(format!("expected at most {MAX_FILES} files")));
         }
-        let entry = entry?;
-        let path = entry.path()?.into_owned();
+        let mut entry = entry?;
+        let kind = entry.header().entry_type();
+        let is_extension = kind.is_gnu_longname()
+            || kind.is_gnu_longlink()
+            || kind.is_pax_local_extensions()
+            || kind.is_pax_global_extensions();
+        if is_extension {
+            long_path = path_in(&mut entry)?.or(long_path);
+            continue;
+        }
+        let path = long_path.take().unwrap_or_else(|| entry.path_bytes().into_owned());
         let is = |name: &str| {
-            path.components()
-                .filter(|part| *part != Component::CurDir)
-                .eq([Component::Normal(name.as_ref())])
+            let parts = Path::new(OsStr::from_bytes(&path)).components();
+            parts.filter(|part| *part != Component::CurDir).eq([Component::Normal(name.as_ref())])
         };
         has_script |= is(SCRIPT);
         if is(METADATA) {
@@ -73,4 +87,22 @@ fn find(plain: &mut dyn Read) -> io::Result<(Option<Vec<u8>>, bool)> {
         }
     }
     Ok((metadata, has_script))
+}
+
+/// Returns the path that an extended header gives to the next file, if it does.
+fn path_in(header: &mut tar::Entry<'_, impl Read>) -> io::Result<Option<Vec<u8>>> {
+    if header.size() > MAX_HEADER {
+        let limit = MAX_HEADER >> 10;
+        return Err(io::Error::other(format!("expected names and headers of at most {limit} KiB")));
+    }
+    let mut bytes = Vec::new();
+    header.read_to_end(&mut bytes)?;
+    Ok(match header.header().entry_type() {
+        tar::EntryType::GNULongName => bytes.split(|byte| *byte == 0).next().map(Vec::from),
+        tar::EntryType::XHeader => {
+            let mut fields = tar::PaxExtensions::new(&bytes).map_while(Result::ok);
+            fields.find(|field| field.key_bytes() == b"path").map(|path| path.value_bytes().into())
+        }
+        _ => None,
+    })
 }

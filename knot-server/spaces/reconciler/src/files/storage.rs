@@ -4,7 +4,6 @@ use std::{collections::BTreeMap, sync::Arc};
 
 use knot_core::{
     agent::files::HOME,
-    generation::Generation,
     id::Id,
     model::{PullPolicy, Space, SpaceStatus, Tree, Volume},
     replica::Doc,
@@ -18,7 +17,7 @@ use crate::{
     failure::Failure,
     helpers::{Helper, Reservation},
     host_policy,
-    resolved_template::{ResolvedTemplate, resolve},
+    resolved_template::{ResolvedTemplate, resolve_for_helper},
     volumes,
 };
 
@@ -59,6 +58,17 @@ pub(crate) struct Archived {
 impl<'a> Storage<'a> {
     /// Finds the engine of a space. The space and its template may be deleted.
     pub(crate) async fn of(context: &'a Context, id: Id<Space>) -> Result<Self, Failure> {
+        Self::on(context, id, None).await
+    }
+
+    /// Finds the engine that has the files of a space. Its template may name another platform by now.
+    pub(super) async fn holding(context: &'a Context, id: Id<Space>) -> Result<Self, Failure> {
+        let mut volumes = crate::indexes::volumes_of(&context.replica, id);
+        volumes.retain(|volume| volume.is_declared(volume.id()) && !volume.dropped);
+        Self::on(context, id, volumes.first().map(|volume| volume.platform.clone())).await
+    }
+
+    async fn on(context: &'a Context, id: Id<Space>, platform: Option<String>) -> Result<Self, Failure> {
         let replica = &context.replica;
         let missing = |what| Failure(format!("the {what} no longer exists"));
         let space =
@@ -67,22 +77,22 @@ impl<'a> Storage<'a> {
             Some(template) => current(replica, &template).await?.template,
             None => (*replica.deleted(space.template).ok_or_else(|| missing("template"))?).clone(),
         };
-        let platform = template.platform.parse()?;
+        let platform = platform.as_ref().unwrap_or(&template.platform).parse()?;
         let driver = context.engines.driver(platform).cloned();
         let driver = driver.ok_or_else(|| {
             Failure(format!("the server has no engine for platform `{platform}`"))
         })?;
         Ok(Self {
             context,
-            template: ResolvedTemplate::new(space.template, template).without_programs(),
+            template: ResolvedTemplate::new(space.template, template),
             space,
             driver,
         })
     }
 
-    /// Returns the trees that the space uses now. Fails if one of them is lost: a helper would
-    /// create it again, empty.
-    pub(super) async fn current(&self) -> Result<BTreeMap<Tree, Location>, Failure> {
+    /// Returns the trees that the space uses now, and a problem for each one that is lost. A helper would
+    /// create that one again, empty.
+    pub(super) async fn current(&self) -> Result<(BTreeMap<Tree, Location>, Vec<String>), Failure> {
         let Self { context, space, .. } = self;
         let is_home =
             space.placement.server == context.me && context.freshness.of(space.id()).may_act();
@@ -91,20 +101,17 @@ impl<'a> Storage<'a> {
         }
         let mut trees =
             BTreeMap::from_iter(self.home().await?.map(|home| (Tree::Home, Location::Home(home))));
-        let listed = self.driver.list_volumes().await?;
+        let (listed, mut lost) = (self.driver.list_volumes().await?, Vec::new());
         for (tree, volume) in self.volumes() {
             let id = volumes::engine_id(volume.id(), &volume, Some(space));
             let is_recorded = volumes::is_recorded(context, volume.id(), id);
             if listed.as_ref().map_or(is_recorded, |all| all.iter().any(|found| found.id == id)) {
                 trees.insert(tree.clone(), self.locate(&tree, id));
             } else if is_recorded {
-                return Err(Failure(format!(
-                    "volume {} is not on the engine of the space's home",
-                    volume.name
-                )));
+                lost.push(format!("volume {} is not on the engine of the space's home", volume.name));
             }
         }
-        Ok(trees)
+        Ok((trees, lost))
     }
 
     /// Returns the home directory, unless it is from before the last volume reset.
@@ -143,7 +150,7 @@ impl<'a> Storage<'a> {
 
     fn volumes(&self) -> Vec<(Tree, Doc<Volume>)> {
         let mut volumes = crate::indexes::volumes_of(&self.context.replica, self.space.id());
-        volumes.retain(|volume| volume.platform == self.template.platform && !volume.cache);
+        volumes.retain(|volume| volume.platform == self.driver.platform().as_str() && !volume.cache);
         volumes.into_iter().map(|volume| (volume.tree(volume.id()), volume)).collect()
     }
 
@@ -192,7 +199,7 @@ impl<'a> Storage<'a> {
     fn spec(&self, trees: &[&Location]) -> Result<InstanceSpec, Failure> {
         let Self { context, space, .. } = self;
         let template =
-            resolve(context.net.keyring(), space, &self.template, Generation::default())?;
+            resolve_for_helper(context.net.keyring(), space, &self.template)?;
         let policy = host_policy::current(&context.replica);
         // Of all that the policy limits, a helper uses only the network and the job.
         if !(template.network.is_empty() && template.job.is_empty())

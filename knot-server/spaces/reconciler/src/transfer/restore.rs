@@ -57,8 +57,20 @@ async fn restore_snapshot(transfer: &Transfer<'_>, snapshot: &SnapshotRef) -> Re
             "the backup has a home directory, but platform `{platform}` has none"
         )));
     }
+    write_patiently(transfer, &reader, &trees).await?;
+    transfer.set_stage(Stage::Ready).await?;
+    install(context, space, placement).await
+}
+
+/// Fills the new volumes of these trees, and starts again if the connection to the helper fails.
+pub(super) async fn write_patiently(
+    transfer: &Transfer<'_>,
+    reader: &Reader,
+    trees: &[Tree],
+) -> Result<(), Failure> {
+    let space = transfer.space;
     for attempt in 1.. {
-        match transfer.report(write_all(transfer, &reader, &trees)).await {
+        match transfer.report(write_all(transfer, reader, trees)).await {
             Ok(()) => break,
             Err(WriteError::Interrupted(why)) if attempt < MAX_ATTEMPTS => {
                 tracing::warn!(%space, why, "restoring files was interrupted");
@@ -68,8 +80,7 @@ async fn restore_snapshot(transfer: &Transfer<'_>, snapshot: &SnapshotRef) -> Re
             }
         }
     }
-    transfer.set_stage(Stage::Ready).await?;
-    install(context, space, placement).await
+    Ok(())
 }
 
 /// Opens a snapshot, or its substitute if retention has removed it. A notice then tells the users.

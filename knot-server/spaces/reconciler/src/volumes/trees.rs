@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use knot_core::{
     id::{Author, Id},
-    model::{Placement, Space, Template, Tree, Volume, VolumeStatus},
+    model::{Placement, Reattach, Space, Template, Tree, Volume, VolumeStatus},
     replica::{Doc, EditError},
 };
 use uuid::Uuid;
@@ -56,6 +56,7 @@ pub(crate) async fn declare(
     let (id, platform, size) = (Volume::id_of(space, &name), template.platform.clone(), spec.size);
     // The template decides this for a new volume only. Later, it is up to the user.
     let keep = context.replica.get(id).is_none() && template.volume_keeps.contains(&name);
+    let engine = spec.id.to_string();
     let put = context.replica.put(id, Author::Server(me), move |edit| {
         edit.set(Volume::name, name);
         edit.set(Volume::space, space);
@@ -64,6 +65,13 @@ pub(crate) async fn declare(
         edit.set(Volume::server, Id::from_uuid(me.0));
         if edit.size != size {
             edit.set(Volume::size, size);
+        }
+        if edit.dropped {
+            edit.set(Volume::dropped, false);
+            edit.set_sparse(Volume::path, String::new());
+        }
+        if edit.discard.contains(&engine) {
+            edit.remove(Volume::discard, &engine);
         }
         if keep {
             edit.set(Volume::keep, true);
@@ -90,6 +98,20 @@ pub(crate) async fn mark_as_cache(
     edit.await.map(drop)
 }
 
+/// Records the mount point of a declared volume that the space's image has asked for.
+pub(crate) async fn note_image_path(
+    context: &Context,
+    space: Id<Space>,
+    name: &str,
+    path: String,
+) -> Result<(), EditError> {
+    let edit = context.replica.edit(Volume::id_of(space, name), Author::Server(context.me), |edit| {
+        edit.set(Volume::image_path, path);
+        Ok(())
+    });
+    edit.await.map(drop)
+}
+
 /// Replaces a volume that a user has attached by its copy on this server.
 pub(crate) async fn attach_copy(
     context: &Context,
@@ -104,6 +126,28 @@ pub(crate) async fn attach_copy(
     });
     edit.await?;
     record_volume(context, id, copy).await
+}
+
+/// Puts a volume with restored files in the place of one that has disappeared.
+pub(crate) async fn replace(
+    context: &Context,
+    space: &Space,
+    id: Id<Volume>,
+    restored: &VolumeSpec,
+) -> Result<(), EditError> {
+    let (me, engine, volumes_reset_at) = (context.me, restored.id, space.volumes_reset_at);
+    let edit = context.replica.edit(id, Author::Server(me), move |edit| {
+        edit.set(Volume::server, Id::from_uuid(me.0));
+        match edit.is_declared(id) {
+            true => edit.set(Volume::reattach, Some(Reattach { engine, volumes_reset_at })),
+            false => edit.set(Volume::engine, Some(engine)),
+        }
+        Ok(())
+    });
+    let lost = super::status(context, id).engine_id;
+    edit.await?;
+    record_volume(context, id, restored).await?;
+    change(context, id, |status| status.archived.retain(|name| Some(name) != lost.as_ref())).await
 }
 
 /// Removes all engine ids that are not `listed` from this server's record of a volume.

@@ -153,10 +153,15 @@ pub(super) enum Action {
 }
 
 /// The home records the size of a space's files again once it has changed by this number of bytes.
-const MIN_DISK_CHANGE: u64 = 64 << 20;
+const MIN_DISK_CHANGE: u64 = 1 << 20;
 /// For large spaces, the change must be at least a tenth of the recorded size. Every server
 /// receives the record, so it must not follow each file.
 const DISK_CHANGE_DIVISOR: u64 = 10;
+
+/// Returns whether the size of a space's files has changed enough for a new record.
+pub(super) fn is_worth_recording(recorded: u64, measured: u64) -> bool {
+    recorded.abs_diff(measured) >= MIN_DISK_CHANGE.max(recorded / DISK_CHANGE_DIVISOR)
+}
 
 /// Returns whether a server has files of a space that it may have to archive, or is about to get some.
 pub(crate) fn has_files(me: ServerId, space: &Space, status: &SpaceStatus) -> bool {
@@ -334,11 +339,13 @@ impl<S: Deref<Target = Space>, T: Deref<Target = Template>> Observation<S, T> {
     fn disk_action(&self) -> Option<Action> {
         let image = self.status.workspace.as_ref().map_or(0, |workspace| workspace.image_size);
         let measured = self.report.as_ref()?.usage.disk?.saturating_add(image);
-        let recorded = self.status.disk;
-        let threshold = MIN_DISK_CHANGE.max(recorded / DISK_CHANGE_DIVISOR);
+        // The measurement at the stop is newer than the last report.
+        let has_stopped =
+            matches!(self.status.state, ObservedState::Stopping | ObservedState::Stopped);
         let is_due = self.freshness.may_act()
             && self.own_space().is_some()
-            && recorded.abs_diff(measured) >= threshold;
+            && !has_stopped
+            && is_worth_recording(self.status.disk, measured);
         is_due.then_some(Action::RecordDisk(measured))
     }
 

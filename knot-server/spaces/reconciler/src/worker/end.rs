@@ -4,18 +4,19 @@
 use std::time::Duration;
 
 use knot_core::{
-    agent::stop_limit,
+    agent::{Usage, stop_limit},
     model::{Notice, NoticeKind, ObservedState, Space, SpaceStatus},
     replica::{Doc, EditError},
 };
 use tokio::time::timeout;
 
-use super::{Next, RETRY_DELAY, Worker, platform};
+use super::{Next, RETRY_DELAY, Worker, decide::is_worth_recording, platform};
 use crate::{
     backups,
     drivers::{Driver, Instance, Platform},
     failure::Failure,
     logs::Kind,
+    masks,
     plan::{self, Cause},
     restart, volumes, workspace,
 };
@@ -54,7 +55,13 @@ impl Worker {
             Ok(output) => output,
             Err(failure) => return StopOutcome { last_line: None, result: Err(failure) },
         };
-        let last_line = self.store_output(instance, &output);
+        let mask = masks::of(&self.context, self.space, instance.labels.generation);
+        let (output, disk) = Usage::split_off_disk(output);
+        let last_line = self.store_output(instance, &mask.bytes(output));
+        if let Some(bytes) = disk {
+            // If this fails, so does the next record.
+            self.record_disk(bytes).await.ok();
+        }
         self.context.engines.set_instance(driver.platform(), instance, false);
         StopOutcome { last_line, result: Ok(()) }
     }
@@ -71,6 +78,16 @@ impl Worker {
             timeout(limit, driver.stop_and_read(instance, grace, MAX_STORED_OUTPUT)).await;
         let late = |_| Failure(format!("no result from the engine within {} s", limit.as_secs()));
         Ok(stopped.map_err(late)??)
+    }
+
+    async fn record_disk(&self, bytes: u64) -> Result<(), EditError> {
+        let status = self.status();
+        let image = status.workspace.as_ref().map_or(0, |workspace| workspace.image_size);
+        let disk = bytes.saturating_add(image);
+        match is_worth_recording(status.disk, disk) {
+            true => self.write(SpaceStatus { disk, ..status }).await,
+            false => Ok(()),
+        }
     }
 
     /// Stores the output of a container, and returns its last line.

@@ -29,6 +29,16 @@ impl Worker {
         Target { incoming: files.incoming, heard, reachable }
     }
 
+    /// Tells users of volumes that have disappeared. A failed commit is repeated at the next step.
+    pub(super) async fn record_missing_volumes(&self) {
+        let (context, space) = (&*self.context, self.space);
+        let missing = context.lost.borrow().get(&space).cloned().unwrap_or_default();
+        let Some(status) = context.replica.record::<SpaceStatus>(space, context.me) else { return };
+        if status.files.missing != missing && context.freshness.of(space).may_act() {
+            transfer::update(context, space, |status| status.files.missing = missing).await.ok();
+        }
+    }
+
     pub(super) async fn step_files(
         &self,
         placement: Placement,

@@ -1,14 +1,16 @@
 //! Observes a space for the worker. Nothing here changes a document, a record or an engine.
 
-use std::{sync::Arc, time::Duration};
+use std::{cell::LazyCell, sync::Arc, time::Duration};
 
 use knot_core::{
+    agent::Report,
+    generation::Generation,
     model::{ObservedState, Space, SpaceStatus},
     replica::{Doc, UnreadableRecord},
 };
 
 use super::{Worker, decide::Observation, platform};
-use crate::freshness::Freshness;
+use crate::{freshness::Freshness, mask, masks};
 
 impl Worker {
     /// Collects everything that the next decision depends on.
@@ -30,7 +32,7 @@ impl Worker {
             unreadable || space.as_ref().is_some_and(|space| space.is_unknown(Space::desired));
         let status = record.ok().flatten().unwrap_or_default();
         let template = own_space.and_then(|space| replica.get(space.template));
-        let report = context.net.agents().report(self.space, status.generation);
+        let report = self.masked_report(status.generation);
         let now = replica.now();
         let job = engines.job(self.space.uuid());
         let managed_elsewhere = self.is_managed_elsewhere(space.as_deref(), job.as_ref()).await;
@@ -77,6 +79,15 @@ impl Worker {
             status,
             job,
         }
+    }
+
+    fn masked_report(&self, generation: Generation) -> Option<Report> {
+        let mut report = self.context.net.agents().report(self.space, generation)?;
+        let mask = LazyCell::new(|| masks::of(&self.context, self.space, generation));
+        for quote in mask::quotes(&mut report) {
+            *quote = mask.text(quote);
+        }
+        Some(report)
     }
 
     /// Returns the names of the dependencies that do not run.

@@ -25,6 +25,7 @@ use crate::{
     failure::Failure,
     host_policy,
     logs::Kind,
+    masks,
     plan::copying_move,
     port_variables,
     resolved_template::{ResolvedTemplate, resolve},
@@ -97,6 +98,10 @@ impl Worker {
             ..SpaceStatus::default()
         };
         self.write(status.clone()).await?;
+        if space.empty_after == before.generation && before.generation.n > 0 {
+            let allow = |status: &mut SpaceStatus| status.files.empty_for = Some(generation);
+            transfer::update(&self.context, self.space, allow).await?;
+        }
         self.context.helpers.interrupt(self.space).await;
         let started = match template {
             Ok(template) => {
@@ -107,7 +112,14 @@ impl Worker {
         if let (false, Some(on)) = (matches!(started, Ok(Some(_))), platform(&status.driver)) {
             self.context.engines.refresh_after_start(on, self.space.uuid()).await;
         }
-        let status = SpaceStatus { workspace: self.status().workspace, ..status };
+        let SpaceStatus { workspace, notice, files, .. } = self.status();
+        let status = SpaceStatus { workspace, notice, ..status };
+        if let Ok(Some((platform, _))) = &started {
+            let home_of = (*platform == Platform::Local).then_some(space.volumes_reset_at);
+            if home_of != files.home_of {
+                transfer::update(&self.context, self.space, |status| status.files.home_of = home_of).await?;
+            }
+        }
         match started {
             Ok(Some((platform, instance))) => {
                 self.context.engines.set_instance(platform, &instance, true);
@@ -116,7 +128,7 @@ impl Worker {
                      `knot space agent-command` prints; if it runs already, check that no firewall \
                      blocks UDP from its machine to the servers";
                 let notice = is_manual.then(|| Notice::new(NoticeKind::Waiting, message));
-                let notice = notice.or(self.status().notice);
+                let notice = notice.or(status.notice.clone());
                 let startup_timeout = startup_timeout(&status);
                 let state = ObservedState::Starting;
                 self.write(SpaceStatus { state, notice, startup_timeout, ..status }).await
@@ -124,6 +136,7 @@ impl Worker {
             // The start was cancelled. The refresh above has found what it left behind.
             Ok(None) => Ok(()),
             Err(Failure(why)) => {
+                let why = masks::of(&self.context, self.space, generation).text(&why);
                 tracing::warn!(space = %self.space, %generation, why, "start failed");
                 let log = self.context.logs.open(self.space.uuid(), generation, Kind::Provision);
                 log.line(&format!("{} ERROR {why}", Timestamp::now()));
@@ -200,8 +213,10 @@ impl Worker {
     ) -> Result<Option<(Platform, Instance)>, Failure> {
         let started = async {
             transfer::restore(&self.context, space).await?;
+            masks::remember(&self.context, space, template, generation);
             let (template, spec) = &self.resolve(space, template, generation, key).await?;
             let driver = self.driver(&template.platform)?;
+            transfer::restore_missing(&self.context, space, &**driver).await?;
             let setup = Setup::new(&self.context, space, template, driver, spec.clone());
             let started = self.provision(&setup, &**driver, crash).await;
             let workspace = setup.status();
@@ -258,13 +273,13 @@ impl Worker {
         let (_permit, limit) =
             (self.context.starts.acquire().await?, self.context.options.start_deadline);
         let started = async {
-            let layout = setup.lay_out(origin).await?;
-            let (id, generation) = (self.space, layout.spec.launch.generation);
+            let (id, generation) = (self.space, self.status().generation);
             let log = self.context.logs.open(id.uuid(), generation, Kind::Provision);
             let progress = Progress::new(move |line| {
                 tracing::info!(space = %id, %generation, line);
                 log.line(&format!("{}  INFO {line}", Timestamp::now()));
             });
+            let layout = setup.lay_out(origin, &progress).await?;
             let instance = self.launch(driver, &layout.spec, &progress).await;
             Ok(instance.map(|instance| (layout, instance)))
         };
@@ -300,6 +315,13 @@ impl Worker {
         let policy = host_policy::current(&self.context.replica);
         if let Some(denied) = host_policy::violations(&policy, &template).into_iter().next() {
             return Err(denied.into());
+        }
+        if !template.withheld.is_empty() {
+            let message = format!(
+                "its owner may not use its template, so these secret variables are empty: {}",
+                template.withheld.join(", ")
+            );
+            transfer::tell(&self.context, self.space, message).await?;
         }
         let launch = Launch {
             space: self.space.uuid(),

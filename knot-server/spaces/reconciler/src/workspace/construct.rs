@@ -1,12 +1,17 @@
 //! The steps from a repository to the image in which its creation commands run.
 
-use std::collections::BTreeMap;
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
 
 use knot_core::{
     agent::{builder::Request, workspace::digest},
     model::{EngineAccess, Omission, PullPolicy, Repository, Template},
 };
 use knot_devcontainer::{Base, Config, Files, ImageConfig, ImageName, Project, Reading, Recipe};
+use parking_lot::Mutex;
+use tokio::task::spawn_blocking;
 
 use super::{Origin, Setup, Watched, builder::Builder, images, saved::Saved};
 use crate::{
@@ -25,6 +30,8 @@ pub(super) struct Construction<'a> {
     /// The builder with the checkout.
     pub(super) builder: &'a Builder,
     pub(super) repository: &'a Repository,
+    /// The elements of the host policy that were granted so far.
+    access: Mutex<BTreeSet<String>>,
 }
 
 impl Setup<'_> {
@@ -41,7 +48,7 @@ impl Setup<'_> {
             Ok(builder) => builder,
             Err(failure) => return step.with(Err(failure)),
         };
-        let construction = Construction { setup: self, images, builder: &builder, repository };
+        let construction = Construction { setup: self, images, builder: &builder, repository, access: Mutex::default() };
         let work = async {
             let cloned = builder.clone_repository(&step.progress).await;
             let (head, problem) = step.with(cloned)?;
@@ -109,6 +116,9 @@ impl Construction<'_> {
         };
         let services = self.service_images(&project, &path, &mut omissions).await;
         project.services.retain(|name, _| services.contains_key(name));
+        for path in project.writable_sources() {
+            project.note_source(&path, self.builder.look_at(&path).await);
+        }
         let ImageDetails {
             id, user, environment, entrypoint, command, directory, metadata, ..
         } = base;
@@ -127,6 +137,7 @@ impl Construction<'_> {
             template_image,
             home: None,
             omissions,
+            access: std::mem::take(&mut self.access.lock()),
         };
         saved.home = images.home_directory(&image, &setup.plan(&saved).remote_user).await?;
         saved.description()?;
@@ -153,9 +164,13 @@ impl Construction<'_> {
                 .map_err(|Failure(why)| Failure(format!("initializeCommand failed: {why}")));
             step.with(ran)?;
         }
-        let mut files = Files::new();
+        let (mut files, inputs) = (Files::new(), Arc::new((config, place)));
         loop {
-            let needed = match config.read(&place, &files)? {
+            let (inputs, reading) = (Arc::clone(&inputs), files);
+            let read = spawn_blocking(move || (inputs.0.read(&inputs.1, &reading), reading));
+            let reading;
+            (reading, files) = read.await?;
+            let needed = match reading? {
                 Reading::Done(project) => return Ok(Some((path, *project))),
                 Reading::Needs(needed) => needed,
             };
@@ -191,7 +206,7 @@ impl Construction<'_> {
                 "the checkout has no file {path}: create it, or choose another with --config"
             ))
         })?;
-        Ok(Some((path.clone(), Config::parse(&path, &content)?)))
+        Ok(Some((path.clone(), spawn_blocking(move || Config::parse(&path, &content)).await??)))
     }
 
     async fn read_file(
@@ -243,9 +258,11 @@ impl Construction<'_> {
             Base::Build(build) => (&build.source, &build.images[..], true),
         };
         let registries = bases.iter().map(|image| EngineAccess::Registry(image.host.clone()));
-        if let Some(why) =
-            self.denial(is_build.then_some(EngineAccess::Build).into_iter().chain(registries))
-        {
+        let wanted = is_build.then_some(EngineAccess::Build).into_iter().chain(registries);
+        let beyond = "the template drops capabilities or chooses a runtime, and a build would ignore that; \
+                      name an image, or use another template";
+        let beyond = (is_build && !self.setup.allows_builds()).then(|| beyond.to_owned());
+        if let Some(why) = beyond.or_else(|| self.denial(wanted)) {
             let what = match service {
                 "" => format!("{name}, in whose place the space runs the template's image"),
                 _ => format!("service {service}, from {name}"),
@@ -285,11 +302,14 @@ impl Construction<'_> {
     /// Returns what an admin must do, if the host policy does not grant all of this.
     pub(super) fn denial(&self, wanted: impl IntoIterator<Item = EngineAccess>) -> Option<String> {
         let policy = host_policy::current(&self.setup.context.replica);
-        let denied = wanted.into_iter().filter(|access| !policy.grants(access));
+        let (granted, denied): (Vec<_>, Vec<_>) = wanted.into_iter().partition(|access| policy.grants(access));
+        if denied.is_empty() {
+            self.access.lock().extend(granted.iter().map(ToString::to_string));
+        }
         // Admins paste the command into their shell.
         let quoted =
             |access: EngineAccess| Some(shlex::try_quote(&access.to_string()).ok()?.into_owned());
-        let mut elements: Vec<_> = denied.filter_map(quoted).collect();
+        let mut elements: Vec<_> = denied.into_iter().filter_map(quoted).collect();
         elements.dedup();
         (!elements.is_empty()).then(|| {
             format!(

@@ -1,5 +1,7 @@
 //! The steps, problems and omissions of a start, in the home's record and in the log of the provisioning.
 
+use std::sync::{Arc, OnceLock};
+
 use knot_core::{
     agent::workspace::{MAX_PROBLEM_LEN, MAX_PROBLEMS, MAX_STEPS, Step, line},
     clock::Timestamp,
@@ -15,7 +17,8 @@ use crate::{
     drivers::Progress,
     failure::Failure,
     logs::{Kind, Log},
-    transfer,
+    mask::Mask,
+    masks, transfer,
 };
 
 /// Maximum number of omissions in the record. The log has all.
@@ -30,6 +33,7 @@ pub(super) struct Journal<'a> {
     generation: Generation,
     /// `None` if the space has nothing to record.
     status: Option<Mutex<WorkspaceStatus>>,
+    mask: OnceLock<Arc<Mask>>,
 }
 
 /// A step that runs. If it is dropped, it has failed.
@@ -53,7 +57,7 @@ impl<'a> Journal<'a> {
             let record: Option<SpaceStatus> = context.replica.record(space, context.me);
             Mutex::new(*record.and_then(|record| record.workspace).unwrap_or_default())
         };
-        Self { context, space, generation, status: is_recorded.then(read) }
+        Self { context, space, generation, status: is_recorded.then(read), mask: OnceLock::new() }
     }
 
     pub(super) fn read<T: Default>(&self, read: impl FnOnce(&WorkspaceStatus) -> T) -> T {
@@ -94,15 +98,25 @@ impl<'a> Journal<'a> {
         Running { journal: self, name, began: Instant::now(), has_succeeded: false, progress }
     }
 
-    /// Returns what writes to the log of a step.
+    /// Returns what writes to the log of a step. It also accepts several lines at once.
     pub(super) fn progress(&self, name: &str) -> Progress {
-        let (log, prefix) = (self.log(), Step::prefix(name));
-        Progress::new(move |text| log.line(&format!("{}  INFO {prefix}{text}", Timestamp::now())))
+        let (log, prefix, mask) = (self.log(), Step::prefix(name), Arc::clone(self.mask()));
+        Progress::new(move |text| {
+            let (text, start) = (mask.text(text), format!("{}  INFO {prefix}", Timestamp::now()));
+            let lines: String = text.split('
+').flat_map(|line| [&start, line, "
+"]).collect();
+            log.write(lines.as_bytes());
+        })
+    }
+
+    fn mask(&self) -> &Arc<Mask> {
+        self.mask.get_or_init(|| masks::of(self.context, self.space, self.generation).into())
     }
 
     /// Records a failure that does not end the start.
     pub(super) fn problem(&self, problem: String) {
-        let problem = line(&problem, MAX_PROBLEM_LEN);
+        let problem = line(&self.mask().text(&problem), MAX_PROBLEM_LEN);
         self.log().line(&format!("{} ERROR {problem}", Timestamp::now()));
         self.update(|status| {
             if status.problems.len() < MAX_PROBLEMS {
@@ -113,7 +127,7 @@ impl<'a> Journal<'a> {
 
     pub(super) fn omit(&self, omissions: impl IntoIterator<Item = Omission>) {
         for Omission { source, what, why } in omissions {
-            let [source, what, why] = [source, what, why].map(|part| line(&part, MAX_OMISSION_LEN));
+            let [source, what, why] = [source, what, why].map(|part| line(&self.mask().text(&part), MAX_OMISSION_LEN));
             self.log()
                 .line(&format!("{}  WARN left out {what}, from {source}: {why}", Timestamp::now()));
             self.update(|status| {

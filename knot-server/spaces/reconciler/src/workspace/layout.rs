@@ -12,15 +12,15 @@ use knot_core::{
 use knot_devcontainer::{Ceiling, Plan};
 
 use super::{
-    Origin, Setup, Watched, limits,
+    Origin, Setup, Watched, image_volumes, limits,
     saved::Saved,
-    services::{Startup, Wanted},
+    services::{NOWHERE, Startup, Wanted},
 };
 use crate::{
     drivers::{InstanceSpec, Progress},
     failure::Failure,
     indexes::volumes_of,
-    volumes,
+    transfer, volumes,
 };
 
 /// The name of the volume with the home directory of a development container's user.
@@ -49,7 +49,7 @@ struct Draft {
 
 impl Setup<'_> {
     /// Creates the volumes of the space, and returns what to start.
-    pub(crate) async fn lay_out(&self, origin: &Origin) -> Result<Layout, Failure> {
+    pub(crate) async fn lay_out(&self, origin: &Origin, progress: &Progress) -> Result<Layout, Failure> {
         let mut draft = Draft {
             spec: self.plain.clone(),
             volumes: self.template.volumes.clone(),
@@ -69,6 +69,8 @@ impl Setup<'_> {
             }
         };
         draft.spec.environment.extend(self.grants.variables.clone());
+        let of_image = self.add_image_volumes(&mut draft, progress).await?;
+        self.examine_services(&mut draft.services, &mut draft.caches).await;
         self.add_volumes(&mut draft);
         let Draft { mut spec, volumes, caches, mut services, container, checkout } = draft;
         let has_commands = !self.template.startup_script.is_empty()
@@ -84,10 +86,24 @@ impl Setup<'_> {
         spec.launch.workspace = Some(Box::new(workspace));
         spec.hosts
             .extend(services.iter().map(|one| (one.spec.name.clone(), Ipv4Addr::LOCALHOST.into())));
+        for service in services.iter().filter(|service| service.is_apart) {
+            spec.hosts.extend(service.names().into_iter().map(|name| (name, NOWHERE)));
+        }
         let template = Template { volumes, ..self.template.template.clone() };
         volumes::mount(self.context, self.space, &template, &**self.driver, &mut spec).await?;
+        for name in volumes::mark_dropped(self.context, self.space, &template).await? {
+            let space = &self.space.name;
+            let message = format!(
+                "the volume {name} is no longer mounted, so its files are hidden: run \
+                 `knot volume attach {space}:{name} {space} PATH`, or `knot volume delete {space}:{name}`"
+            );
+            transfer::tell(self.context, self.space.id(), message).await?;
+        }
         for name in &caches {
             volumes::mark_as_cache(self.context, self.space.id(), name).await?;
+        }
+        for (name, path) in of_image {
+            volumes::note_image_path(self.context, self.space.id(), &name, path).await?;
         }
         services.iter_mut().for_each(|service| service.mount(&spec.mounts));
         // Only root can read the files of a service. Otherwise a helper backs them up.
@@ -96,9 +112,44 @@ impl Setup<'_> {
         }
         let dependencies =
             services.iter().map(|one| (one.spec.name.clone(), one.depends_on.clone())).collect();
+        let apart = services.iter().filter(|one| one.is_apart).map(|one| one.spec.name.clone()).collect();
         let mut services: Vec<_> = services.into_iter().map(|service| service.spec).collect();
         limits::divide(&mut spec, &mut services);
-        Ok(Layout { spec, services: Startup { services, dependencies, has_commands } })
+        let hosts = spec.hosts.clone();
+        Ok(Layout { spec, services: Startup { services, dependencies, has_commands, apart, hosts } })
+    }
+
+    /// Provides the space's image, and adds a volume for each of its `VOLUME`s. Returns their paths by name.
+    async fn add_image_volumes(
+        &self,
+        draft: &mut Draft,
+        progress: &Progress,
+    ) -> Result<BTreeMap<String, String>, Failure> {
+        let Some(images) = self.driver.images() else { return Ok(BTreeMap::new()) };
+        let image = match images.provide(&draft.spec, progress).await {
+            // The start fails in the same way, and then falls back to the template's image.
+            Err(_) if draft.spec.pull == Some(PullPolicy::Never) => return Ok(BTreeMap::new()),
+            image => image?,
+        };
+        draft.spec.pull = Some(PullPolicy::Never);
+        let attached = volumes_of(&self.context.replica, self.space.id());
+        let is_taken = |path: &str| {
+            let bound = draft.spec.bind_mounts.iter().map(|mount| &mount.path);
+            let checkout = self.space.repository.as_ref().map(|_| &draft.checkout);
+            let others = attached.iter().map(|volume| &volume.path).chain(checkout);
+            draft.volumes.values().chain(bound).chain(others).any(|taken| taken == path)
+        };
+        let volumes = image_volumes::of("", &image.volumes, is_taken);
+        if volumes.len() > image_volumes::MAX_VOLUMES {
+            let most = image_volumes::MAX_VOLUMES;
+            let message = format!("its image has more than {most} volumes, so a stop empties some of them");
+            transfer::tell(self.context, self.space.id(), message).await?;
+        }
+        let volumes = BTreeMap::from_iter(volumes.into_iter().take(image_volumes::MAX_VOLUMES));
+        let caches = volumes.iter().filter(|(_, path)| image_volumes::is_cache(path));
+        draft.caches.extend(caches.map(|(name, _)| name.clone()));
+        draft.volumes.extend(volumes.clone());
+        Ok(volumes)
     }
 
     /// Returns what the repository gets under this template.
@@ -110,7 +161,7 @@ impl Setup<'_> {
         taken.remove(Repository::VOLUME);
         let attached = volumes_of(&self.context.replica, self.space.id()).into_iter();
         let attached = attached
-            .filter(|volume| !volume.is_declared(volume.id()))
+            .filter(|volume| volume.is_attached(volume.id()))
             .map(|volume| volume.path.clone());
         let ceiling = Ceiling {
             environment: plain.environment.clone(),
@@ -181,9 +232,7 @@ impl Setup<'_> {
         let is_free = |home: &&String| {
             let bound = spec.bind_mounts.iter().map(|mount| &mount.path);
             let mut taken = draft.volumes.values().chain(bound).chain([&plan.checkout]);
-            let is_system =
-                ["/.knot", "/dev", "/proc", "/sys"].iter().any(|top| home.starts_with(top));
-            is_path(home) && !is_system && !taken.any(|path| path == *home)
+            is_path(home) && !image_volumes::is_system(home) && !taken.any(|path| path == *home)
         };
         if let Some(home) = saved.home.as_ref().filter(is_free) {
             draft.volumes.insert(HOME_VOLUME.to_owned(), home.clone());
@@ -191,7 +240,7 @@ impl Setup<'_> {
         let services = plan.services.into_iter();
         draft
             .services
-            .extend(services.map(|service| self.repository_service(service, &plan.checkout)));
+            .extend(services.map(|service| self.repository_service(service, &plan.checkout, saved)));
         draft.checkout = plan.checkout;
         let hook = |knot_devcontainer::Hook { stage: at, name, programs }| Hook {
             stage: stage(at),
@@ -256,7 +305,7 @@ impl Setup<'_> {
                 .collect();
             let earlier = volumes_of(&self.context.replica, self.space.id()).into_iter();
             let earlier = earlier.filter(|one| {
-                one.is_declared(one.id()) && !one.cache && one.platform == self.template.platform
+                one.is_declared(one.id()) && !one.cache && !one.dropped && one.platform == self.template.platform
             });
             others.extend(earlier.map(|volume| volume.name.clone()));
         }
@@ -268,6 +317,8 @@ impl Setup<'_> {
         }
         self.journal.update(|status| {
             status.services = services.iter().map(|service| service.spec.name.clone()).collect();
+            let named = services.iter().filter(|service| !service.aliases.is_empty());
+            status.aliases = named.map(|one| (one.spec.name.clone(), one.aliases.clone())).collect();
             status.service_volumes = service_volumes;
             status.volumes = volumes.clone();
             status.volumes.retain(|name, path| self.template.volumes.get(name) != Some(path));

@@ -1,5 +1,7 @@
 //! The description of a space's image. It is a label of the image, so that one operation stores both.
 
+use std::collections::BTreeSet;
+
 use knot_core::{
     generation::Generation,
     model::{Omission, Placement, Space, Template},
@@ -31,6 +33,9 @@ pub(crate) struct Saved {
     pub(super) home: Option<String>,
     /// What the build has left out.
     pub(super) omissions: Vec<Omission>,
+    /// The elements of the host policy that the build has used. Each start checks them again.
+    #[serde(default)]
+    pub(super) access: BTreeSet<String>,
 }
 
 impl Saved {

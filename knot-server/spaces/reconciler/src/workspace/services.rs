@@ -1,6 +1,10 @@
 //! Starts the services of a space, each after those that it depends on.
 
-use std::{collections::BTreeMap, time::Duration};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    net::{IpAddr, Ipv4Addr},
+    time::Duration,
+};
 
 use knot_core::{
     agent::{
@@ -8,12 +12,12 @@ use knot_core::{
         workspace::{MAX_PROBLEMS, ServicePorts},
     },
     id::Id,
-    model::{self, PullPolicy, WorkspaceStatus},
+    model::{self, Omission, PullPolicy, WorkspaceStatus},
 };
 use knot_devcontainer::Health;
 use tokio::time::{sleep, timeout};
 
-use super::{Setup, images, journal::Journal};
+use super::{Setup, image_volumes, images, journal::Journal, saved::Saved};
 use crate::{
     context::Context,
     drivers::{
@@ -25,6 +29,12 @@ use crate::{
 
 /// The name of the step.
 const STEP: &str = "services";
+/// The address of a service that does not run. A connection to it fails at once.
+pub(super) const NOWHERE: IpAddr = IpAddr::V4(Ipv4Addr::BROADCAST);
+/// Maximum number of further names of a service that follow its address.
+const MAX_ALIASES: usize = 16;
+/// The beginning of the cause for a service that still runs.
+const UNHEALTHY: &str = "did not pass its health check";
 /// How long a service may take to pass its health check.
 const HEALTH_DEADLINE: Duration = Duration::from_secs(5 * 60);
 /// The time between two checks.
@@ -38,6 +48,10 @@ pub(crate) struct Startup {
     pub(super) dependencies: BTreeMap<String, Vec<String>>,
     /// Whether a command of the space may need its services.
     pub(super) has_commands: bool,
+    /// The names of the services that get an address of their own.
+    pub(super) apart: BTreeSet<String>,
+    /// The host names of the space.
+    pub(super) hosts: BTreeMap<String, IpAddr>,
 }
 
 /// A service whose volumes have only names yet.
@@ -46,9 +60,33 @@ pub(super) struct Wanted {
     /// Volume names by mount point.
     pub(super) volumes: BTreeMap<String, String>,
     pub(super) depends_on: Vec<String>,
+    /// Its further host names.
+    pub(super) aliases: Vec<String>,
+    /// The ports that its Compose file declares.
+    ports: BTreeSet<u16>,
+    /// Whether a repository asks for it.
+    is_of_repository: bool,
+    /// Whether it gets an address of its own, because an earlier service has one of its ports.
+    pub(super) is_apart: bool,
 }
 
 impl Wanted {
+    /// Returns all its host names.
+    pub(super) fn names(&self) -> Vec<String> {
+        [&[self.spec.name.clone()][..], &self.aliases].concat()
+    }
+
+    /// Returns whether its settings may give it other ports than those of its image.
+    fn may_choose_ports(&self) -> bool {
+        let ServiceSpec { container, entrypoint, command, .. } = &self.spec;
+        let words = entrypoint.iter().chain(command).flatten().flat_map(|line| line.split(' '));
+        let is_about_ports = |word: &str| {
+            let mut parts = word.split(|c: char| !c.is_ascii_alphabetic());
+            word == "-p" || parts.any(|part| ["port", "pgport"].contains(&&*part.to_ascii_lowercase()))
+        };
+        container.environment.keys().map(String::as_str).chain(words).any(is_about_ports)
+    }
+
     /// Takes the service's volumes from those of the space.
     pub(super) fn mount(&mut self, of_space: &[Mount]) {
         let mount = |(path, name): (&String, &String)| {
@@ -114,6 +152,10 @@ impl Setup<'_> {
         Wanted {
             volumes: volumes.collect(),
             depends_on,
+            aliases: Vec::new(),
+            ports: BTreeSet::new(),
+            is_of_repository: false,
+            is_apart: false,
             spec: ServiceSpec {
                 name,
                 container,
@@ -130,6 +172,7 @@ impl Setup<'_> {
         &self,
         service: knot_devcontainer::Service,
         checkout: &str,
+        saved: &Saved,
     ) -> Wanted {
         let knot_devcontainer::Service {
             name,
@@ -158,7 +201,14 @@ impl Setup<'_> {
             .into_iter()
             .map(|(target, source)| (target, format!("{checkout}/{source}")));
         let copies = copies.collect();
+        let (mut aliases, ports) = saved.recipe.addresses_of(&name);
+        aliases.retain(|alias| *alias != name);
+        aliases.truncate(MAX_ALIASES);
         Wanted {
+            aliases,
+            ports: ports.into_iter().collect(),
+            is_of_repository: true,
+            is_apart: false,
             spec: ServiceSpec {
                 name,
                 container,
@@ -171,6 +221,38 @@ impl Setup<'_> {
             },
             volumes: service.volumes.into_iter().map(|volume| (volume.path, volume.name)).collect(),
             depends_on: service.depends_on,
+        }
+    }
+
+    /// Provides the images of services, and gives each service the volumes and the network that its image needs.
+    pub(super) async fn examine_services(&self, services: &mut [Wanted], caches: &mut BTreeSet<String>) {
+        let Some(images) = self.driver.images().filter(|_| !services.is_empty()) else { return };
+        let (progress, mut shared_ports) = (self.journal.progress(STEP), BTreeSet::new());
+        for service in services {
+            // The start of the service reports a failure.
+            let Ok(image) = images.provide(&service.spec.container, &progress).await else { continue };
+            service.spec.container.pull = Some(PullPolicy::Never);
+            let name = service.spec.name.clone();
+            let volumes = image_volumes::of(&name, &image.volumes, |path| service.volumes.contains_key(path));
+            let is_cut = volumes.len() > image_volumes::MAX_VOLUMES;
+            for (volume, path) in volumes.into_iter().take(image_volumes::MAX_VOLUMES) {
+                caches.extend(image_volumes::is_cache(&path).then(|| volume.clone()));
+                if !service.spec.copies.contains_key(&path) {
+                    service.volumes.insert(path, volume);
+                }
+            }
+            if is_cut || (service.is_of_repository && service.volumes.is_empty()) {
+                self.journal.omit([Omission {
+                    source: format!("service {name}"),
+                    what: "keeping its files over a stop".to_owned(),
+                    why: "a stop keeps only volumes; if the service has data, give it one".to_owned(),
+                }]);
+            }
+            if !service.may_choose_ports() {
+                service.ports.extend(image.ports);
+            }
+            service.is_apart = !shared_ports.is_disjoint(&service.ports);
+            shared_ports.extend(service.ports.iter().filter(|_| !service.is_apart));
         }
     }
 
@@ -192,6 +274,9 @@ impl Setup<'_> {
         let step = self.journal.begin(STEP).await;
         let mut starter = Starter {
             setup: self,
+            instance,
+            startup,
+            hosts: startup.hosts.clone(),
             engine,
             progress: &step.progress,
             unchecked: Vec::new(),
@@ -204,7 +289,7 @@ impl Setup<'_> {
                     awaited.is_some_and(|awaited| awaited.iter().any(|one| one == name))
                 })
                 .await;
-            starter.start(instance, spec).await;
+            starter.start(spec).await;
         }
         starter.wait_for(|_| startup.has_commands).await;
         let Starter { ports, .. } = starter;
@@ -221,6 +306,10 @@ impl Setup<'_> {
 
 struct Starter<'a> {
     setup: &'a Setup<'a>,
+    instance: &'a Instance,
+    startup: &'a Startup,
+    /// The host names of the space, as they are now.
+    hosts: BTreeMap<String, IpAddr>,
     engine: &'a dyn Services,
     progress: &'a Progress,
     /// The services that have started, and that nothing has waited for yet.
@@ -230,19 +319,33 @@ struct Starter<'a> {
 }
 
 impl Starter<'_> {
-    async fn start(&mut self, instance: &Instance, spec: &ServiceSpec) {
+    async fn start(&mut self, spec: &ServiceSpec) {
         let (name, limit) = (&spec.name, self.setup.context.options.start_deadline);
         self.progress.line(format!("starting {name}"));
-        match timeout(limit, self.engine.start_service(instance, spec, self.progress)).await {
+        let why = match timeout(limit, self.launch(spec)).await {
             Ok(Ok(service)) => {
                 self.ports.insert(name.clone(), service.ports.clone());
-                self.unchecked.push((name.clone(), service));
+                return self.unchecked.push((name.clone(), service));
             }
-            Ok(Err(error)) => {
-                self.fail(name, &format!("could not start: {}", knot_core::with_causes(&error)))
-            }
-            Err(_) => self.fail(name, &format!("did not start within {} s", limit.as_secs())),
+            Ok(Err(Failure(why))) => format!("could not start: {why}"),
+            Err(_) => format!("did not start within {} s", limit.as_secs()),
+        };
+        self.fail(name, &why).await;
+    }
+
+    async fn launch(&mut self, spec: &ServiceSpec) -> Result<Service, Failure> {
+        let Self { engine, instance, progress, .. } = *self;
+        if !self.startup.apart.contains(&spec.name) {
+            return Ok(engine.start_service(instance, spec, progress).await?);
         }
+        let (mut spec, names) = (spec.clone(), names_of(&self.setup.journal, &spec.name));
+        spec.container.hosts.clone_from(&self.hosts);
+        spec.container.hosts.retain(|name, _| !names.contains(name));
+        let (service, address) = engine.start_service_apart(instance, &spec, progress).await?;
+        engine.set_hosts(instance, &names, address).await?;
+        progress.line(format!("{} has the address {address}: another service has its port", spec.name));
+        self.hosts.extend(names.into_iter().map(|name| (name, address)));
+        Ok(service)
     }
 
     /// Waits until the chosen services are healthy, or have failed.
@@ -262,12 +365,12 @@ impl Starter<'_> {
                 }
                 Ok(Readiness::Ended(status)) => format!("exited with status {status}"),
                 _ => format!(
-                    "did not pass its health check within {} min",
+                    "{UNHEALTHY} within {} min",
                     HEALTH_DEADLINE.as_secs() / 60
                 ),
             };
             let output = log_output(self.engine, &name, &service.id, self.progress).await;
-            self.fail(&name, &format!("{why}{output}"));
+            self.fail(&name, &format!("{why}{output}")).await;
         }
     }
 
@@ -280,8 +383,12 @@ impl Starter<'_> {
         }
     }
 
-    fn fail(&mut self, name: &str, why: &str) {
+    async fn fail(&mut self, name: &str, why: &str) {
         self.ports.remove(name);
+        // One that is only slow may still become healthy.
+        if !why.starts_with(UNHEALTHY) {
+            withdraw_names(&self.setup.journal, self.engine, self.instance, name).await;
+        }
         self.setup.journal.problem(problem(name, why));
     }
 }
@@ -308,10 +415,23 @@ pub(crate) async fn record_failed_services(
                 || status.problems.iter().any(|one| one.starts_with(&subject))
         };
         if !journal.read(is_known) {
+            withdraw_names(&journal, engine, instance, &name).await;
             let output = log_output(engine, &name, &id, &journal.progress(STEP)).await;
             journal.problem(problem(&name, &format!("{ended}{output}")));
             journal.publish().await;
         }
+    }
+}
+
+fn names_of(journal: &Journal<'_>, service: &str) -> Vec<String> {
+    let aliases = journal.read(|status| status.aliases.get(service).cloned().unwrap_or_default());
+    [service.to_owned()].into_iter().chain(aliases).collect()
+}
+
+/// Makes the names of a failed service reach nothing. Another service may listen on its port.
+async fn withdraw_names(journal: &Journal<'_>, engine: &dyn Services, instance: &Instance, service: &str) {
+    if let Err(error) = engine.set_hosts(instance, &names_of(journal, service), NOWHERE).await {
+        journal.progress(STEP).line(format!("the name {service} may reach another service: {error}"));
     }
 }
 

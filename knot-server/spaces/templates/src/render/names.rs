@@ -88,6 +88,12 @@ impl Names {
         self.missing.insert(name.into(), why.into());
     }
 
+    /// Returns the values that must never be shown.
+    #[doc(hidden)]
+    pub fn secrets(&self) -> impl Iterator<Item = &str> {
+        self.named.values().filter(|named| named.secret).map(|named| named.value.as_str())
+    }
+
     pub(super) fn get(&self, name: &str) -> Option<&Named> {
         self.named.get(name)
     }

@@ -1,0 +1,102 @@
+//! Measures the size of a space's files, as `du` does.
+
+use std::{
+    collections::BTreeSet,
+    fs::{self, Metadata},
+    os::unix::fs::MetadataExt as _,
+    path::PathBuf,
+    time::Instant,
+};
+
+/// Maximum number of files that one scan counts.
+const MAX_FILES: usize = 5_000_000;
+
+/// The places whose files count.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct DiskScan {
+    /// The directories. None is in another one.
+    pub(crate) directories: Vec<PathBuf>,
+    /// The volumes. A symbolic link is followed only to one of them, and only once.
+    pub(crate) volumes: Vec<PathBuf>,
+}
+
+/// The result of a scan.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Size {
+    pub(crate) bytes: u64,
+    /// Whether all files were counted. Otherwise the size is a lower bound.
+    pub(crate) is_complete: bool,
+}
+
+impl DiskScan {
+    /// Counts until the deadline. Reads many files, so call it on a blocking thread.
+    pub(crate) fn run(&self, deadline: Option<Instant>) -> Size {
+        let identity = |file: &Metadata| (file.dev(), file.ino());
+        let roots = self.volumes.iter().chain(&self.directories);
+        let roots: BTreeSet<_> =
+            roots.filter_map(|path| Some(identity(&path.metadata().ok()?))).collect();
+        let tops =
+            self.directories.iter().filter_map(|path| Some(identity(&path.metadata().ok()?)));
+        let mut entered: BTreeSet<_> = tops.collect();
+        let (mut bytes, mut count, mut directories) = (0_u64, 0, self.directories.clone());
+        while let Some(directory) = directories.pop() {
+            // Directories that this user cannot read are not counted.
+            for entry in fs::read_dir(directory).into_iter().flatten().flatten() {
+                count += 1;
+                if count > MAX_FILES || deadline.is_some_and(|end| Instant::now() >= end) {
+                    return Size { bytes, is_complete: false };
+                }
+                let Ok(mut file) = entry.metadata() else { continue };
+                if file.is_symlink() {
+                    let target = entry.path().metadata().ok();
+                    file =
+                        target.filter(|target| roots.contains(&identity(target))).unwrap_or(file);
+                }
+                if roots.contains(&identity(&file)) && !entered.insert(identity(&file)) {
+                    continue;
+                }
+                // Each name of a file counts for its share.
+                let names = if file.is_dir() { 1 } else { file.nlink().max(1) };
+                bytes = bytes.saturating_add(file.blocks().saturating_mul(512) / names);
+                directories.extend(file.is_dir().then(|| entry.path()));
+            }
+        }
+        Size { bytes, is_complete: true }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::{os::unix::fs::symlink, process::Command};
+
+    use super::*;
+
+    #[test]
+    fn the_size_is_that_of_du() {
+        let root = tempfile::tempdir().unwrap();
+        let [home, volume, other] = ["home", "volume", "other"].map(|name| root.path().join(name));
+        for directory in [&home.join("store"), &home.join("a"), &volume, &other] {
+            fs::create_dir_all(directory).unwrap();
+            fs::write(directory.join("file"), vec![1; 1 << 20]).unwrap();
+        }
+        for name in ["a/second", "third"] {
+            fs::hard_link(home.join("store/file"), home.join(name)).unwrap();
+        }
+        for (target, link) in [(&home.join("a"), "current"), (&other, "other"), (&home, "a/loop")] {
+            symlink(target, home.join(link)).unwrap();
+        }
+        for link in ["volume", "a/volume"] {
+            symlink(&volume, home.join(link)).unwrap();
+        }
+        let du = Command::new("du").args(["-csk"]).args([&home, &volume]).output().unwrap().stdout;
+        let total = String::from_utf8(du).unwrap().lines().last().unwrap().replace("total", "");
+        let scan = DiskScan { directories: vec![home], volumes: vec![volume] };
+        let size = scan.run(None);
+        assert!(size.is_complete);
+        assert!(
+            (size.bytes >> 10).abs_diff(total.trim().parse().unwrap()) <= 16,
+            "{size:?} {total}"
+        );
+        assert!(!scan.run(Some(Instant::now())).is_complete);
+    }
+}

@@ -1,0 +1,67 @@
+//! The names of services in `/etc/hosts`. The home changes them while the space runs.
+
+use std::{
+    ffi::OsString,
+    fs,
+    io::{self, Write as _},
+    net::IpAddr,
+    process::ExitCode,
+};
+
+pub use knot_protocol::agent::workspace::SET_HOSTS;
+
+const FILE: &str = "/etc/hosts";
+
+/// Gives the names in the arguments the address that comes first in them.
+pub fn set(arguments: impl Iterator<Item = OsString>) -> ExitCode {
+    let arguments: Vec<_> = arguments.filter_map(|one| one.into_string().ok()).collect();
+    let Some((address, names)) = arguments.split_first() else { return ExitCode::FAILURE };
+    // The file is a mount point, so it cannot be replaced. Readers must never find it empty.
+    let written = fs::read_to_string(FILE).and_then(|before| {
+        let after = with_address(&before, address, names);
+        let mut file = fs::File::options().write(true).open(FILE)?;
+        file.write_all(after.as_bytes())?;
+        file.set_len(after.len() as u64)
+    });
+    written.map_or_else(
+        |error| {
+            writeln!(io::stderr(), "knot-agent: cannot change {FILE}: {error}").ok();
+            ExitCode::FAILURE
+        },
+        |()| ExitCode::SUCCESS,
+    )
+}
+
+/// Returns the address that a name has in the file.
+pub(crate) fn address_of(name: &str) -> Option<IpAddr> {
+    let hosts = fs::read_to_string(FILE).ok()?;
+    let line = hosts.lines().find(|line| line.split_whitespace().skip(1).any(|one| one == name))?;
+    line.split_whitespace().next()?.parse().ok()
+}
+
+fn with_address(hosts: &str, address: &str, names: &[String]) -> String {
+    let mut after = String::new();
+    for line in hosts.lines() {
+        let words: Vec<_> = line.split_whitespace().collect();
+        let kept: Vec<_> =
+            words.iter().copied().filter(|word| !names.iter().any(|name| name == word)).collect();
+        match kept.len() {
+            all if all == words.len() => after.extend([line, "\n"]),
+            0 | 1 => {}
+            _ => after.extend([&kept.join(" "), "\n"]),
+        }
+    }
+    after + &format!("{address}\t{}\n", names.join(" "))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_the_named_hosts_move() {
+        let before = "127.0.0.1\tlocalhost\n127.0.0.1\tdb\n127.0.0.1 testdb cache\n";
+        let after = with_address(before, "10.0.0.2", &["db".to_owned(), "testdb".to_owned()]);
+        assert_eq!(after, "127.0.0.1\tlocalhost\n127.0.0.1 cache\n10.0.0.2\tdb testdb\n");
+    }
+}

@@ -1,0 +1,241 @@
+//! Provides the files of the checkout that a repository wants mounted elsewhere. Only the engine could
+//! mount them.
+//!
+//! A mount hides its target, and destroys nothing. So a file that outlasts a stop is never overwritten: in
+//! a volume it steps aside for a link, and returns once the repository no longer asks for the mount.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    fs,
+    io::{self, Write as _},
+    os::unix::fs::symlink,
+    path::{Path, PathBuf},
+};
+
+use super::checkout;
+use crate::program::CommandContext;
+
+/// The file at the top of a volume that lists the links in it.
+const RECORD: &str = ".knot-binds";
+/// The end of the name of a file that has stepped aside.
+const ASIDE: &str = ".before-bind";
+/// Maximum number of such files for one target.
+const MAX_ASIDE: usize = 100;
+
+/// The file system of a space.
+pub(super) struct Binds<'a> {
+    pub(super) checkout: &'a Path,
+    /// The mount points of the volumes that belong to the user.
+    pub(super) volumes: &'a BTreeSet<PathBuf>,
+    /// All mount points.
+    pub(super) mounts: &'a BTreeSet<PathBuf>,
+    pub(super) context: &'a CommandContext,
+}
+
+/// The storage that a path is in.
+enum Ground<'a> {
+    /// The container, whose files end with a stop.
+    Image,
+    /// The user's volume with this mount point.
+    Volume(&'a Path),
+    /// The checkout, or a mount that others may use too.
+    Untouchable,
+}
+
+impl Binds<'_> {
+    /// Provides paths of the checkout, by target. Returns the problems.
+    pub(super) fn provide_all(&self, binds: &BTreeMap<String, String>) -> Vec<String> {
+        let (mut problems, mut links) = (Vec::new(), BTreeSet::new());
+        for (target, source) in binds {
+            match self.provide(source, Path::new(target), &mut links) {
+                Ok(remark) => problems.extend(remark),
+                Err(error) => {
+                    problems.push(format!("cannot provide {source} at {target}: {error}"))
+                }
+            }
+        }
+        for volume in self.volumes {
+            if let Err(error) = self.tidy_up(volume, &links) {
+                problems.push(format!(
+                    "cannot end the earlier mounts in {}: {error}",
+                    volume.display()
+                ));
+            }
+        }
+        problems
+    }
+
+    /// Adds a target in a volume to `links`. Returns what the user must know.
+    fn provide(
+        &self,
+        source: &str,
+        target: &Path,
+        links: &mut BTreeSet<PathBuf>,
+    ) -> io::Result<Option<String>> {
+        let source = checkout::inside(self.checkout, source)?;
+        target.parent().map_or(Ok(()), fs::create_dir_all)?;
+        let target = real_path(target)?;
+        let (ground, mut remark) = (self.ground(&target), None);
+        if let Ground::Volume(_) = ground {
+            links.insert(target.clone());
+        }
+        if target.canonicalize().is_ok_and(|target| target == source) {
+            return Ok(None);
+        }
+        // Fails if the directory has files.
+        let _ = fs::remove_dir(&target);
+        let exists = target.symlink_metadata().is_ok();
+        match ground {
+            Ground::Image if !source.is_dir() => {
+                // A copy would follow a link, perhaps into a volume.
+                exists.then(|| fs::remove_file(&target)).transpose()?;
+                fs::copy(source, &target)?;
+                return self.context.give(&target).map(|()| None);
+            }
+            _ if !exists => {}
+            // Earlier releases have left a copy.
+            _ if is_copy(&target, &source) && matches!(ground, Ground::Untouchable) => {
+                return Ok(None);
+            }
+            Ground::Untouchable => {
+                let why =
+                    "that would change a file which must stay; move it away, and restart the space";
+                return Err(io::Error::other(why));
+            }
+            Ground::Image | Ground::Volume(_) => remark = step_aside(&target)?,
+        }
+        symlink(source, &target)?;
+        self.context.give(&target).map(|()| remark)
+    }
+
+    fn ground(&self, path: &Path) -> Ground<'_> {
+        let checkout = self.checkout.canonicalize().unwrap_or_default();
+        let mount = path.ancestors().find(|above| self.mounts.contains(*above));
+        match mount.filter(|mount| mount.parent().is_some()) {
+            Some(mount) if mount == path || mount == checkout => Ground::Untouchable,
+            Some(mount) => {
+                self.volumes.get(mount).map_or(Ground::Untouchable, |top| Ground::Volume(top))
+            }
+            None if path.starts_with(checkout) => Ground::Untouchable,
+            None => Ground::Image,
+        }
+    }
+
+    /// Ends the links in a volume that are no longer wanted, and records the others.
+    fn tidy_up(&self, volume: &Path, links: &BTreeSet<PathBuf>) -> io::Result<()> {
+        let is_here =
+            |path: &Path| matches!(self.ground(path), Ground::Volume(top) if top == volume);
+        let lines = links.iter().filter(|link| is_here(link));
+        let wanted: String =
+            lines.filter_map(|link| Some(link.to_str()?.to_owned() + "\n")).collect();
+        let before = checkout::read(volume, RECORD).ok().flatten().unwrap_or_default();
+        if before == wanted.as_bytes() {
+            return Ok(());
+        }
+        // The user can write the record, and the agent is root.
+        let before = String::from_utf8_lossy(&before);
+        for link in before.lines().filter_map(|line| real_path(Path::new(line)).ok()) {
+            let is_ours =
+                fs::read_link(&link).is_ok_and(|source| source.starts_with(self.checkout));
+            if is_ours && is_here(&link) && !links.contains(&link) {
+                fs::remove_file(&link)?;
+                let original = aside(&link, 1);
+                original.symlink_metadata().map_or(Ok(()), |_| fs::rename(&original, &link))?;
+            }
+        }
+        let record = volume.join(RECORD);
+        let _ = fs::remove_file(&record);
+        if !wanted.is_empty() {
+            fs::File::create_new(&record)?.write_all(wanted.as_bytes())?;
+            self.context.give(&record)?;
+        }
+        Ok(())
+    }
+}
+
+/// Returns a path without links, except for its last part.
+fn real_path(path: &Path) -> io::Result<PathBuf> {
+    let (parent, name) = path.parent().zip(path.file_name()).ok_or(io::ErrorKind::InvalidInput)?;
+    Ok(parent.canonicalize()?.join(name))
+}
+
+fn is_copy(file: &Path, original: &Path) -> bool {
+    let content = |path: &Path| checkout::read(path.parent()?, path.file_name()?.to_str()?).ok()?;
+    content(file).is_some_and(|copy| Some(copy) == content(original))
+}
+
+fn aside(path: &Path, number: usize) -> PathBuf {
+    let mut name = path.as_os_str().to_owned();
+    name.push(if number == 1 { ASIDE.to_owned() } else { format!("{ASIDE}-{number}") });
+    name.into()
+}
+
+/// Renames a file or a directory. Returns a remark if it had replaced an earlier link.
+fn step_aside(path: &Path) -> io::Result<Option<String>> {
+    let number = (1..=MAX_ASIDE).find(|number| aside(path, *number).symlink_metadata().is_err());
+    let number =
+        number.ok_or_else(|| io::Error::other(format!("remove the files *{ASIDE}-* there")))?;
+    let new = aside(path, number);
+    fs::rename(path, &new)?;
+    let (path, new) = (path.display(), new.display());
+    Ok((number > 1)
+        .then(|| format!("the repository mounts a file at {path}, so yours is now {new}")))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_bind_destroys_no_file_that_outlasts_a_stop() {
+        let root = tempfile::tempdir().unwrap();
+        let path = |name: &str| root.path().canonicalize().unwrap().join(name);
+        for (file, content) in [
+            ("app/mine", "bound"),
+            ("app/tracked", "tracked"),
+            ("home/.bashrc", "own"),
+            ("home/dotfile", "dotfile"),
+            ("home/.config/kept", "kept"),
+            ("app/config/a", "a"),
+            ("etc/plain", "image"),
+        ] {
+            fs::create_dir_all(path(file).parent().unwrap()).unwrap();
+            fs::write(path(file), content).unwrap();
+        }
+        symlink(path("home/dotfile"), path("etc/linked")).unwrap();
+        let (volumes, context) =
+            ([path("app"), path("home")].into(), CommandContext::new(String::new(), [].into()));
+        let binds = Binds {
+            checkout: &path("app"),
+            volumes: &volumes,
+            mounts: &volumes,
+            context: &context,
+        };
+        let targets =
+            ["app/tracked", "home/.bashrc", "etc/linked", "etc/plain"].map(|to| (to, "mine"));
+        let all = targets.into_iter().chain([("home/.config", "config")]);
+        let all = all.map(|(to, from)| (path(to).display().to_string(), from.to_owned())).collect();
+        let content = |name| fs::read_to_string(path(name)).unwrap();
+        for _ in 0..2 {
+            let [problem] = binds.provide_all(&all).try_into().unwrap();
+            assert!(problem.contains("app/tracked: that would change a file"), "{problem}");
+            assert_eq!(["home/.bashrc", "etc/linked", "etc/plain"].map(content), ["bound"; 3]);
+            assert_eq!(
+                ["app/tracked", "home/dotfile", "home/.config/a"].map(content),
+                ["tracked", "dotfile", "a"]
+            );
+        }
+
+        // As `sed -i` does.
+        fs::remove_file(path("home/.bashrc")).unwrap();
+        fs::write(path("home/.bashrc"), "edited").unwrap();
+        assert!(
+            binds.provide_all(&all).iter().any(|remark| remark.ends_with(".bashrc.before-bind-2"))
+        );
+        assert_eq!(content("home/.bashrc.before-bind-2"), "edited");
+
+        assert_eq!(binds.provide_all(&BTreeMap::new()), [""; 0]);
+        assert_eq!(["home/.bashrc", "home/.config/kept"].map(content), ["own", "kept"]);
+        assert!(!path("home").join(RECORD).exists());
+    }
+}

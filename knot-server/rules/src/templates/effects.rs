@@ -1,0 +1,88 @@
+//! Says what a change of a template does to the spaces that exist.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use knot_api::counted;
+use knot_core::{
+    model::{Space, Template},
+    replica::Doc,
+};
+use knot_reconciler::{
+    indexes::{Among, volumes_of},
+    resolved_template::obstacle,
+};
+use knot_server_state::app::App;
+
+/// Maximum number of spaces that are examined.
+const MAX_EXAMINED: usize = 2_000;
+/// Maximum number of spaces that a sentence names.
+const MAX_NAMED: usize = 5;
+
+/// Returns a sentence for each reason why spaces could no longer start, and for each volume that they lose.
+pub(super) async fn on_spaces(app: &App, before: &Doc<Template>, after: &Template) -> Vec<String> {
+    if before.config_hash() == after.config_hash()
+        && before.groups == after.groups
+        && before.everybody == after.everybody
+    {
+        return Vec::new();
+    }
+    let all = Among::Template(before.id()).by_name(&app.replica);
+    let (mut blocked, mut dropped) = (Named::new(), Named::new());
+    let gone: BTreeSet<_> =
+        volume_names(before).difference(&volume_names(after)).cloned().collect();
+    for space in all.take(MAX_EXAMINED).iter() {
+        let mut volumes = volumes_of(&app.replica, space.id());
+        volumes.retain(|one| one.is_declared(one.id()) && !one.dropped && !one.cache);
+        let why = match volumes.iter().find(|one| one.platform != after.platform) {
+            Some(volume) if before.platform != after.platform => {
+                Some(format!("the files are on platform {}", volume.platform))
+            }
+            _ => new_obstacle(app, space, before, after),
+        };
+        why.into_iter().for_each(|why| blocked.entry(why).or_default().push(space.name.clone()));
+        for volume in volumes.iter().filter(|one| gone.contains(&one.name)) {
+            dropped.entry(volume.name.clone()).or_default().push(space.name.clone());
+        }
+        tokio::task::consume_budget().await;
+    }
+    let blocked = blocked
+        .iter()
+        .map(|(why, spaces)| format!("{} can no longer start: {why}.", some_of(spaces)));
+    let dropped = dropped.iter().map(|(name, spaces)| {
+        format!(
+            "The volume {name} is dropped from {}. Its files are hidden from the next start on, until \
+             the owner attaches it.",
+            some_of(spaces)
+        )
+    });
+    let rest = (all.count() > MAX_EXAMINED)
+        .then(|| format!("Only the first {MAX_EXAMINED} spaces were examined."));
+    blocked.chain(dropped).chain(rest).collect()
+}
+
+/// The names of spaces, by what happens to them.
+type Named = BTreeMap<String, Vec<String>>;
+
+fn new_obstacle(
+    app: &App,
+    space: &Doc<Space>,
+    before: &Template,
+    after: &Template,
+) -> Option<String> {
+    let obstacle = |template| obstacle(app.keys.keyring(), space, template, space.placement.server);
+    obstacle(after).filter(|_| obstacle(before).is_none()).map(|why| why.to_string())
+}
+
+fn volume_names(template: &Template) -> BTreeSet<String> {
+    let of_services = template.declared_services().into_iter().flat_map(|(name, service)| {
+        let volumes = service.volumes.into_keys();
+        volumes.map(move |volume| knot_core::model::Service::volume_name(&name, &volume))
+    });
+    template.volumes.keys().cloned().chain(of_services).collect()
+}
+
+fn some_of(spaces: &[String]) -> String {
+    let more = if spaces.len() > MAX_NAMED { ", …" } else { "" };
+    let named = spaces.get(..MAX_NAMED).unwrap_or(spaces).join(", ");
+    format!("{} ({named}{more})", counted(spaces.len(), "space"))
+}

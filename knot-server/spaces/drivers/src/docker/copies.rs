@@ -1,0 +1,108 @@
+//! Copies files of the checkout into a service, in place of a bind. A copy never destroys a file in a volume.
+
+use std::{io, path::Path};
+
+use bollard::models::{Mount, MountType, MountVolumeOptions};
+use knot_reconciler::drivers::{Progress, ServiceSpec};
+
+use super::{
+    archive::{self, Kind},
+    flavour::Client,
+    protocol::EngineResult,
+};
+
+/// Maximum size of the archive of a file or directory, in bytes.
+const MAX_COPY: usize = 32 << 20;
+/// The end of the name under which a volume keeps the file that a copy replaces.
+const ASIDE: &str = ".before-bind";
+
+/// One copy from an instance to a service.
+pub(super) struct Copy {
+    source: String,
+    target: String,
+    is_directory: bool,
+    is_in_volume: bool,
+}
+
+impl Copy {
+    /// Returns the copies that a service gets from the container of its instance.
+    pub(super) async fn all(
+        client: &Client,
+        from: &str,
+        spec: &ServiceSpec,
+    ) -> EngineResult<Vec<Self>> {
+        let mut all = Vec::new();
+        for (target, source) in spec.copies.clone() {
+            let (source, kind) = match archive::kind(client, from, &source).await? {
+                Kind::Link(real) => (real.clone(), archive::kind(client, from, &real).await?),
+                kind => (source, kind),
+            };
+            let mut mounts = spec.container.mounts.iter();
+            let is_in_volume = mounts.any(|mount| Path::new(&target).starts_with(&mount.path));
+            all.push(Self { source, target, is_directory: kind == Kind::Directory, is_in_volume });
+        }
+        Ok(all)
+    }
+
+    /// Returns the mount that hides a volume's directory from the copy. It ends with the container.
+    pub(super) fn cover(&self) -> Option<Mount> {
+        (self.is_directory && self.is_in_volume).then(|| Mount {
+            typ: Some(MountType::VOLUME),
+            target: Some(self.target.clone()),
+            volume_options: Some(MountVolumeOptions { no_copy: Some(true), ..Default::default() }),
+            ..Mount::default()
+        })
+    }
+
+    pub(super) async fn carry_out(
+        &self,
+        client: &Client,
+        from: &str,
+        to: &str,
+        progress: &Progress,
+    ) -> EngineResult<()> {
+        let Self { source, target, .. } = self;
+        let Some(original) = archive::download(client, from, source, MAX_COPY).await? else {
+            let limit = MAX_COPY >> 20;
+            progress.line(format!(
+                "{source} is missing or larger than {limit} MiB: {target} stays empty"
+            ));
+            return Ok(());
+        };
+        let aside = format!("{target}{ASIDE}");
+        if self.is_in_volume
+            && !self.is_directory
+            && archive::kind(client, to, target).await? != Kind::Missing
+            && archive::kind(client, to, &aside).await? == Kind::Missing
+        {
+            let too_large =
+                || io::Error::other(format!("{target} is in a volume, and too large to keep"));
+            let replaced =
+                archive::download(client, to, target, MAX_COPY).await?.ok_or_else(too_large)?;
+            archive::upload(client, to, "/", rename(&replaced, &aside)?).await?;
+        }
+        archive::upload(client, to, "/", rename(&original, target)?).await
+    }
+}
+
+/// Gives the top entry of an archive another path. Only files, directories and symbolic links remain.
+fn rename(archive: &[u8], target: &str) -> io::Result<Vec<u8>> {
+    let mut renamed = tar::Builder::new(Vec::new());
+    for entry in tar::Archive::new(archive).entries()? {
+        let entry = entry?;
+        let inner: std::path::PathBuf = entry.path()?.iter().skip(1).collect();
+        let path: std::path::PathBuf = Path::new(target).iter().skip(1).chain(&inner).collect();
+        let (mut header, link) =
+            (entry.header().clone(), entry.link_name()?.map(|link| link.into_owned()));
+        match (header.entry_type(), link) {
+            (tar::EntryType::Symlink, Some(link)) => {
+                renamed.append_link(&mut header, path, link)?
+            }
+            (tar::EntryType::Regular | tar::EntryType::Directory, _) => {
+                renamed.append_data(&mut header, path, entry)?;
+            }
+            _ => {}
+        }
+    }
+    renamed.into_inner()
+}

@@ -1,0 +1,51 @@
+//! Remembers which images knot has pulled, on an engine that cannot tell.
+//!
+//! Docker's containerd image store gives a digest to every tagged image, also to one that was built on the
+//! machine. So a pull leaves a second tag there, which names the first.
+
+use bollard::query_parameters::TagImageOptionsBuilder;
+use sha2::{Digest as _, Sha256};
+
+use super::{
+    OPERATION_TIMEOUT, RESPONSE_TIMEOUT,
+    failure::with_timeout,
+    flavour::{Client, Flavour},
+};
+
+const REPOSITORY: &str = "localhost/knot/pulled";
+
+/// Returns whether the image with a name, an id and a digest came from the registry in that name.
+pub(super) async fn is_from_registry(client: &Client, name: &str, id: &str) -> bool {
+    if !digests_prove_nothing(client).await {
+        return true;
+    }
+    let mark = format!("{REPOSITORY}:{}", tag(name));
+    let marked = with_timeout(RESPONSE_TIMEOUT, client.api.inspect_image(&mark)).await;
+    marked.is_ok_and(|image| image.id.as_deref() == Some(id))
+}
+
+/// Notes that an image was just pulled. After a failure, it is not updated.
+pub(super) async fn note(client: &Client, name: &str) {
+    if name.contains('@') || !digests_prove_nothing(client).await {
+        return;
+    }
+    let options = TagImageOptionsBuilder::new().repo(REPOSITORY).tag(&tag(name)).build();
+    if let Err(failure) =
+        with_timeout(OPERATION_TIMEOUT, client.api.tag_image(name, Some(options))).await
+    {
+        tracing::warn!(image = name, %failure, "marking an image as pulled failed");
+    }
+}
+
+async fn digests_prove_nothing(client: &Client) -> bool {
+    if client.flavour != Flavour::Docker {
+        return false;
+    }
+    let Ok(engine) = with_timeout(RESPONSE_TIMEOUT, client.api.info()).await else { return true };
+    let mut words = engine.driver_status.iter().flatten().flatten();
+    words.any(|word| word.starts_with("io.containerd.snapshotter"))
+}
+
+fn tag(name: &str) -> String {
+    Sha256::digest(name).iter().take(16).map(|byte| format!("{byte:02x}")).collect()
+}

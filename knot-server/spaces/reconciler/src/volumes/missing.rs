@@ -1,0 +1,114 @@
+//! Finds the volumes that have held files of a space, and that its engine does not have.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use knot_core::{
+    id::{Id, ServerId},
+    model::{Space, SpaceStatus, Tree, Volume},
+    replica::Doc,
+};
+use uuid::Uuid;
+
+use super::{engine_id, status, trees::is_recorded};
+use crate::{
+    context::Context,
+    drivers::{Driver, HomeDirectory, Platform},
+    engines::share_engine,
+    failure::Failure,
+    indexes::volumes_of,
+};
+
+/// A tree that a start cannot find.
+pub(crate) struct Missing {
+    pub(crate) tree: Tree,
+    /// The name for users, such as `volume home`.
+    pub(crate) name: String,
+    /// The id on the engine; `None` for a home directory.
+    pub(crate) id: Option<Uuid>,
+    /// The platform that has it, if the template has changed to another one.
+    pub(crate) other_platform: Option<String>,
+}
+
+impl Missing {
+    /// Returns why the space does not start, and what to do.
+    pub(super) fn refusal(&self, space: &Space) -> Failure {
+        let (name, space) = (&self.name, &space.name);
+        let empty = format!("start without its files: `knot space start {space} --with-empty-volumes`");
+        Failure(match &self.other_platform {
+            Some(platform) => format!(
+                "{name} is on platform {platform}, which the template no longer uses: change the \
+                 template back, run `knot backup restore {space}`, or {empty}"
+            ),
+            None => format!(
+                "{name} has disappeared from the engine, and no backup has it: bring it back, or {empty}"
+            ),
+        })
+    }
+}
+
+/// Returns what is missing for a start on the engine of `driver`. Caches do not count.
+pub(crate) async fn find(
+    context: &Context,
+    space: &Doc<Space>,
+    driver: &dyn Driver,
+) -> Result<Vec<Missing>, Failure> {
+    let mut known = volumes_of(&context.replica, space.id());
+    known.retain(|volume| has_existed(context, space, volume));
+    let listed = if known.is_empty() { None } else { driver.list_volumes().await? };
+    let listed: Option<BTreeSet<_>> = listed.map(|all| all.iter().map(|found| found.id).collect());
+    let mut missing = Vec::from_iter(find_home(context, space, driver).await?);
+    for volume in known {
+        let id = engine_id(volume.id(), &volume, Some(space));
+        let other_platform = Some(volume.platform.clone()).filter(|on| on != driver.platform().as_str());
+        if other_platform.is_some() || listed.as_ref().is_some_and(|all| !all.contains(&id)) {
+            let (tree, name) = (volume.tree(volume.id()), format!("volume {}", volume.name));
+            missing.push(Missing { tree, name, id: Some(id), other_platform });
+        }
+    }
+    Ok(missing)
+}
+
+fn has_existed(context: &Context, space: &Space, volume: &Doc<Volume>) -> bool {
+    let (id, server) = (volume.id(), ServerId(volume.server.uuid()));
+    // An attached volume stays on its engine when the space leaves.
+    let is_due_here = volume.is_declared(id)
+        || server == context.me
+        || share_engine(&context.replica, &volume.platform, server, context.me);
+    let is_reattached = volume.reattach.is_some_and(|one| one.volumes_reset_at == space.volumes_reset_at);
+    !volume.cache
+        && is_due_here
+        && ((is_reattached && !volume.dropped)
+            || is_recorded(context, id, engine_id(id, volume, Some(space))))
+}
+
+async fn find_home(
+    context: &Context,
+    space: &Doc<Space>,
+    driver: &dyn Driver,
+) -> Result<Option<Missing>, Failure> {
+    let record: SpaceStatus = context.replica.record(space.id(), context.me).unwrap_or_default();
+    let id = space.id().uuid();
+    if record.files.home_of != Some(space.volumes_reset_at)
+        || driver.homes(id).await?.contains(&HomeDirectory::Current(id))
+    {
+        return Ok(None);
+    }
+    let other_platform = (driver.platform() != Platform::Local).then(|| Platform::Local.to_string());
+    let name = "the home directory".to_owned();
+    Ok(Some(Missing { tree: Tree::Home, name, id: None, other_platform }))
+}
+
+/// Returns the names of the volumes of this server's spaces that its records mark as lost.
+pub(super) fn lost(context: &Context) -> BTreeMap<Id<Space>, Vec<String>> {
+    let mut lost = BTreeMap::<_, Vec<_>>::new();
+    for volume in context.replica.list::<Volume>() {
+        let is_own = |space: Doc<Space>| space.placement.server == context.me;
+        if !volume.cache
+            && status(context, volume.id()).lost
+            && context.replica.get(volume.space).is_some_and(is_own)
+        {
+            lost.entry(volume.space).or_default().push(volume.name.clone());
+        }
+    }
+    lost
+}

@@ -1,0 +1,120 @@
+//! The one way in which a start gets its volumes. It never replaces one that has existed by an empty one,
+//! unless users have asked for that.
+
+use knot_core::{
+    id::{Author, ServerId},
+    model::{Space, SpaceStatus, Template, Tree, Volume},
+    replica::{Doc, EditError},
+};
+
+use super::{
+    engine_id,
+    missing::{self, Missing},
+    record_volume, spec, status,
+    trees::{declare, spec_of},
+};
+use crate::{
+    context::Context,
+    drivers::{Driver, InstanceSpec, Mount, VolumeSpec},
+    engines,
+    failure::Failure,
+    indexes::volumes_of,
+};
+
+/// Adds to `spec` the volumes of a space that starts here, and creates those that have never existed. They
+/// are declared by the template, or attached by users.
+pub(crate) async fn mount(
+    context: &Context,
+    space: &Doc<Space>,
+    template: &Template,
+    driver: &dyn Driver,
+    spec: &mut InstanceSpec,
+) -> Result<(), Failure> {
+    for (name, path) in &template.volumes {
+        let id = Volume::id_of(space.id(), name);
+        let volume = context.replica.get(id).as_deref().cloned().unwrap_or_default();
+        let engine = volume.engine_id_since(id, space.volumes_reset_at);
+        let volume = spec_of(context, space.id(), template, &Tree::Volume(name.clone()), engine);
+        spec.mounts.push(Mount { volume, path: path.clone() });
+    }
+    let mut others = volumes_of(&context.replica, space.id());
+    let is_back = |one: &Volume| one.dropped && template.volumes.contains_key(&one.name);
+    others.retain(|volume| volume.is_attached(volume.id()) && !is_back(volume));
+    for volume in &others {
+        let (path, volume) = (volume.path.clone(), attached(context, space, volume, template)?);
+        spec.mounts.push(Mount { volume, path });
+    }
+    let record: SpaceStatus = context.replica.record(space.id(), context.me).unwrap_or_default();
+    if record.files.empty_for != Some(record.generation) {
+        let is_needed = |one: &Missing| {
+            one.id.is_none_or(|id| spec.mounts.iter().any(|mount| mount.volume.id == id))
+        };
+        let missing = missing::find(context, space, driver).await?;
+        missing.iter().find(|one| is_needed(one)).map_or(Ok(()), |one| Err(one.refusal(space)))?;
+    }
+    driver.provide_volumes(spec).await?;
+    let mut mounts = spec.mounts.iter();
+    for mount in mounts.by_ref().take(template.volumes.len()) {
+        declare(context, space, template, &mount.volume).await?;
+    }
+    for (mount, volume) in mounts.zip(&others) {
+        record_volume(context, volume.id(), &mount.volume).await?;
+    }
+    Ok(())
+}
+
+/// Returns the specification of a volume that a user has attached. Fails if the volume is on
+/// another server or platform.
+fn attached(
+    context: &Context,
+    space: &Space,
+    volume: &Doc<Volume>,
+    template: &Template,
+) -> Result<VolumeSpec, Failure> {
+    let name = &volume.name;
+    let server = ServerId(volume.server.uuid());
+    if server != context.me
+        && !engines::share_engine(&context.replica, &volume.platform, server, context.me)
+    {
+        let server = context.replica.get(volume.server);
+        let server = server.map_or_else(|| volume.server.to_string(), |server| server.name.clone());
+        return Err(Failure(format!(
+            "the attached volume {name} is on server {server}: detach it, or move the space there"
+        )));
+    }
+    if volume.platform != template.platform {
+        return Err(Failure(format!(
+            "the attached volume {name} is for platform {}, but the template uses {}: detach it",
+            volume.platform, template.platform
+        )));
+    }
+    Ok(spec(volume, engine_id(volume.id(), volume, Some(space))))
+}
+
+/// Marks the volumes that an earlier start has declared and this `template` does not. Returns the names of
+/// those that have files, and that the space does not mount.
+pub(crate) async fn mark_dropped(
+    context: &Context,
+    space: &Doc<Space>,
+    template: &Template,
+) -> Result<Vec<String>, EditError> {
+    let mut hidden = Vec::new();
+    for volume in volumes_of(&context.replica, space.id()) {
+        let id = volume.id();
+        if !volume.is_declared(id) || template.volumes.contains_key(&volume.name) {
+            continue;
+        }
+        if !volume.dropped {
+            let edit = context.replica.edit(id, Author::Server(context.me), |edit| {
+                edit.set(Volume::dropped, true);
+                Ok(())
+            });
+            edit.await?;
+        }
+        let exists = status(context, id).engine_id.is_some();
+        if exists && volume.path.is_empty() && !volume.cache {
+            hidden.push(volume.name.clone());
+        }
+    }
+    Ok(hidden)
+}
