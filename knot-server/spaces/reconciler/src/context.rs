@@ -3,7 +3,12 @@
 use std::{collections::BTreeMap, sync::Arc};
 
 use knot_backups::volumes::Repositories;
-use knot_core::{id::{Id, ServerId}, model::Space, net::Net, replica::Replica};
+use knot_core::{
+    id::{Id, ServerId},
+    model::Space,
+    net::Net,
+    replica::Replica,
+};
 use tokio::sync::{Mutex, Semaphore, watch};
 use tokio_util::sync::CancellationToken;
 

@@ -47,7 +47,10 @@ pub(crate) async fn open(context: &Context, id: Id<Space>) -> Result<Files, Fail
 }
 
 /// Like [`open`], but leaves out the volumes that have disappeared, and returns a problem for each.
-pub(crate) async fn open_remaining(context: &Context, id: Id<Space>) -> Result<(Files, Vec<String>), Failure> {
+pub(crate) async fn open_remaining(
+    context: &Context,
+    id: Id<Space>,
+) -> Result<(Files, Vec<String>), Failure> {
     let storage = Storage::holding(context, id).await?;
     let (trees, lost) = storage.current().await?;
     // A start records its state before it interrupts helpers, so one of the two sees the other.

@@ -112,7 +112,8 @@ impl Logs {
     pub(crate) fn store_secrets(&self, space: Uuid, generation: Generation, sealed: &Sealed) {
         let file = self.secrets_file(space, generation);
         warn_on_error(&file, fs::remove_file(&file));
-        let stored = create_parent(&file).and_then(|()| append(&file, sealed.to_string().as_bytes()));
+        let stored =
+            create_parent(&file).and_then(|()| append(&file, sealed.to_string().as_bytes()));
         warn_on_error(&file, stored);
     }
 

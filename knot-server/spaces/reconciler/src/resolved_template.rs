@@ -147,11 +147,15 @@ fn fill(
         Purpose::Start { generation, home } => (generation, home),
         Purpose::Helper => (Generation::default(), replica.me()),
     };
-    let has_right = purpose == Purpose::Helper || may_use_template(replica, space.owner(), template);
+    let has_right =
+        purpose == Purpose::Helper || may_use_template(replica, space.owner(), template);
     if !has_right && template.registry_password.is_some() {
         let message = "the image is private, and the space's owner may not use the template: ask an \
                        admin for one of its groups, or get the files with `knot backup get`";
-        return Err(Violation { field: "registry_password".to_owned(), message: message.to_owned() });
+        return Err(Violation {
+            field: "registry_password".to_owned(),
+            message: message.to_owned(),
+        });
     }
     let password = password(keyring, chosen)?;
     let mut used = render::variables(template);
@@ -304,7 +308,12 @@ fn context_values(
 }
 
 /// Adds the values of variables, and returns the names of the secret ones.
-fn variables(keyring: &Keyring, used: &BTreeMap<String, String>, zone: &str, names: &mut Names) -> Vec<String> {
+fn variables(
+    keyring: &Keyring,
+    used: &BTreeMap<String, String>,
+    zone: &str,
+    names: &mut Names,
+) -> Vec<String> {
     let mut secret = Vec::new();
     let all = if used.is_empty() { Vec::new() } else { keyring.replica().list::<Variable>() };
     for name in used.keys() {
@@ -363,7 +372,8 @@ fn parameters(
         let is_strict = purpose != Purpose::Helper;
         // A value that the template no longer accepts still names the image that the engine has. But it
         // must not get into a job.
-        let is_harmless = |value: &String| template.job.is_empty() || accepts(&parameter, value).is_ok();
+        let is_harmless =
+            |value: &String| template.job.is_empty() || accepts(&parameter, value).is_ok();
         let stand_in = || parameter.default.clone().or_else(|| parameter.choices.first().cloned());
         let value = if is_strict { value } else { value.filter(is_harmless).or_else(stand_in) };
         let Some(value) = value else {

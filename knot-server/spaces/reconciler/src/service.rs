@@ -287,7 +287,8 @@ async fn publish_status(context: Arc<Context>) {
     let mut freshness = context.freshness.watch();
     let mut lost = context.lost.subscribe();
     loop {
-        let spaces = Vec::from_iter(lost.borrow_and_update().keys().take(MAX_NAMED_SPACES).copied());
+        let spaces =
+            Vec::from_iter(lost.borrow_and_update().keys().take(MAX_NAMED_SPACES).copied());
         let names = spaces.into_iter().filter_map(|space| context.replica.name_of(space.into()));
         let missing_volumes = names.collect();
         let restored = !freshness.borrow_and_update().may_act();

@@ -39,7 +39,11 @@ pub(crate) async fn update(
 }
 
 /// Adds a message to the notice that users see until they stop the space.
-pub(crate) async fn tell(context: &Context, space: Id<Space>, message: String) -> Result<(), EditError> {
+pub(crate) async fn tell(
+    context: &Context,
+    space: Id<Space>,
+    message: String,
+) -> Result<(), EditError> {
     tracing::warn!(%space, message);
     let add = |status: &mut SpaceStatus| {
         let earlier = status.notice.take().filter(|notice| notice.kind == NoticeKind::Outcome);

@@ -25,7 +25,10 @@ use uuid::Uuid;
 
 pub(super) use self::{
     mount::{mark_dropped, mount},
-    trees::{attach_copy, declare, forget, incoming, is_recorded, mark_as_cache, note_image_path, replace, spec_of},
+    trees::{
+        attach_copy, declare, forget, incoming, is_recorded, mark_as_cache, note_image_path,
+        replace, spec_of,
+    },
 };
 use super::{
     context::Context,

@@ -21,7 +21,10 @@ use futures_util::FutureExt as _;
 use knot_core::{
     agent::workspace::{Checkout, Workspace},
     generation::Generation,
-    model::{EngineAccess, ObservedState, Omission, Repository, Space, SpaceStatus, Template, WorkspaceStatus},
+    model::{
+        EngineAccess, ObservedState, Omission, Repository, Space, SpaceStatus, Template,
+        WorkspaceStatus,
+    },
     replica::Doc,
 };
 use knot_devcontainer::Place;
@@ -162,7 +165,8 @@ impl<'a> Setup<'a> {
         let previous = Saved::find(images, self.space).await.filter(|(saved, _)| {
             saved.access.iter().all(|access| {
                 access.parse().is_ok_and(|access| {
-                    policy.grants(&access) && (access != EngineAccess::Build || self.allows_builds())
+                    policy.grants(&access)
+                        && (access != EngineAccess::Build || self.allows_builds())
                 })
             })
         });
@@ -245,7 +249,8 @@ impl<'a> Setup<'a> {
     /// Returns whether the engine's builder stays within the template: it knows no runtime, and has all
     /// default capabilities.
     fn allows_builds(&self) -> bool {
-        self.template.runtime.is_empty() && !self.template.capabilities.iter().any(|name| name.starts_with('-'))
+        self.template.runtime.is_empty()
+            && !self.template.capabilities.iter().any(|name| name.starts_with('-'))
     }
 
     fn place(&self) -> Place {

@@ -155,7 +155,11 @@ impl Backup<'_> {
     }
 
     /// Stores the files in the repository. Returns `None` if the space has no tree.
-    async fn read(&self, writer: Writer, problems: &mut Vec<String>) -> Result<Option<Draft>, Failure> {
+    async fn read(
+        &self,
+        writer: Writer,
+        problems: &mut Vec<String>,
+    ) -> Result<Option<Draft>, Failure> {
         let Self { context, facts, progress, listings, .. } = self;
         let (files, lost) =
             match facts.record.queued.first().filter(|_| self.reason == BackupReason::Archived) {
@@ -191,9 +195,14 @@ impl Backup<'_> {
             }
             _ => (last_use(&facts.status), facts.space.volumes_reset_at),
         };
-        let good = facts.record.snapshots.iter().rfind(|one| one.is_complete() && one.files_of == files_of);
+        let good = facts
+            .record
+            .snapshots
+            .iter()
+            .rfind(|one| one.is_complete() && one.files_of == files_of);
         if let Some(good) = good.filter(|good| good.files > 0 && self.progress.lock().files == 0) {
-            problems.push(format!("the space has no files, but had {} at {}", good.files, good.time));
+            problems
+                .push(format!("the space has no files, but had {} at {}", good.files, good.time));
         }
         let snapshot = Snapshot {
             space: facts.id,

@@ -68,7 +68,11 @@ impl<'a> Storage<'a> {
         Self::on(context, id, volumes.first().map(|volume| volume.platform.clone())).await
     }
 
-    async fn on(context: &'a Context, id: Id<Space>, platform: Option<String>) -> Result<Self, Failure> {
+    async fn on(
+        context: &'a Context,
+        id: Id<Space>,
+        platform: Option<String>,
+    ) -> Result<Self, Failure> {
         let replica = &context.replica;
         let missing = |what| Failure(format!("the {what} no longer exists"));
         let space =
@@ -108,7 +112,10 @@ impl<'a> Storage<'a> {
             if listed.as_ref().map_or(is_recorded, |all| all.iter().any(|found| found.id == id)) {
                 trees.insert(tree.clone(), self.locate(&tree, id));
             } else if is_recorded {
-                lost.push(format!("volume {} is not on the engine of the space's home", volume.name));
+                lost.push(format!(
+                    "volume {} is not on the engine of the space's home",
+                    volume.name
+                ));
             }
         }
         Ok((trees, lost))
@@ -150,7 +157,8 @@ impl<'a> Storage<'a> {
 
     fn volumes(&self) -> Vec<(Tree, Doc<Volume>)> {
         let mut volumes = crate::indexes::volumes_of(&self.context.replica, self.space.id());
-        volumes.retain(|volume| volume.platform == self.driver.platform().as_str() && !volume.cache);
+        volumes
+            .retain(|volume| volume.platform == self.driver.platform().as_str() && !volume.cache);
         volumes.into_iter().map(|volume| (volume.tree(volume.id()), volume)).collect()
     }
 
@@ -198,8 +206,7 @@ impl<'a> Storage<'a> {
     /// Returns the specification of an instance that has the template's image and these trees.
     fn spec(&self, trees: &[&Location]) -> Result<InstanceSpec, Failure> {
         let Self { context, space, .. } = self;
-        let template =
-            resolve_for_helper(context.net.keyring(), space, &self.template)?;
+        let template = resolve_for_helper(context.net.keyring(), space, &self.template)?;
         let policy = host_policy::current(&context.replica);
         // Of all that the policy limits, a helper uses only the network and the job.
         if !(template.network.is_empty() && template.job.is_empty())

@@ -42,7 +42,8 @@ pub(crate) async fn restore_missing(
             ))
         })?;
         let time = snapshot.time;
-        let message = format!("{name} had disappeared, and has the files of the backup from {time}");
+        let message =
+            format!("{name} had disappeared, and has the files of the backup from {time}");
         tell(context, space.id(), message).await?;
     }
     Ok(())
@@ -70,7 +71,8 @@ async fn restore(
     // No move has this placement. The plan discards its volume if the restore is interrupted.
     let placement = Placement { term: 0, server: ServerId(Uuid::new_v4()) };
     let reader = context.backups.patient().open(&snapshot.reference).await?;
-    write_patiently(&Transfer::new(context, id, placement), &reader, std::slice::from_ref(tree)).await?;
+    write_patiently(&Transfer::new(context, id, placement), &reader, std::slice::from_ref(tree))
+        .await?;
     context.helpers.interrupt(id).await;
     let Storage { template, driver, .. } = Storage::of(context, id).await?;
     let volume = volumes::incoming(context, id, &template, tree, placement);

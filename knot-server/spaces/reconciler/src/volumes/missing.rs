@@ -33,7 +33,8 @@ impl Missing {
     /// Returns why the space does not start, and what to do.
     pub(super) fn refusal(&self, space: &Space) -> Failure {
         let (name, space) = (&self.name, &space.name);
-        let empty = format!("start without its files: `knot space start {space} --with-empty-volumes`");
+        let empty =
+            format!("start without its files: `knot space start {space} --with-empty-volumes`");
         Failure(match &self.other_platform {
             Some(platform) => format!(
                 "{name} is on platform {platform}, which the template no longer uses: change the \
@@ -59,7 +60,8 @@ pub(crate) async fn find(
     let mut missing = Vec::from_iter(find_home(context, space, driver).await?);
     for volume in known {
         let id = engine_id(volume.id(), &volume, Some(space));
-        let other_platform = Some(volume.platform.clone()).filter(|on| on != driver.platform().as_str());
+        let other_platform =
+            Some(volume.platform.clone()).filter(|on| on != driver.platform().as_str());
         if other_platform.is_some() || listed.as_ref().is_some_and(|all| !all.contains(&id)) {
             let (tree, name) = (volume.tree(volume.id()), format!("volume {}", volume.name));
             missing.push(Missing { tree, name, id: Some(id), other_platform });
@@ -74,7 +76,8 @@ fn has_existed(context: &Context, space: &Space, volume: &Doc<Volume>) -> bool {
     let is_due_here = volume.is_declared(id)
         || server == context.me
         || share_engine(&context.replica, &volume.platform, server, context.me);
-    let is_reattached = volume.reattach.is_some_and(|one| one.volumes_reset_at == space.volumes_reset_at);
+    let is_reattached =
+        volume.reattach.is_some_and(|one| one.volumes_reset_at == space.volumes_reset_at);
     !volume.cache
         && is_due_here
         && ((is_reattached && !volume.dropped)
@@ -93,7 +96,8 @@ async fn find_home(
     {
         return Ok(None);
     }
-    let other_platform = (driver.platform() != Platform::Local).then(|| Platform::Local.to_string());
+    let other_platform =
+        (driver.platform() != Platform::Local).then(|| Platform::Local.to_string());
     let name = "the home directory".to_owned();
     Ok(Some(Missing { tree: Tree::Home, name, id: None, other_platform }))
 }

@@ -105,10 +105,11 @@ pub(crate) async fn note_image_path(
     name: &str,
     path: String,
 ) -> Result<(), EditError> {
-    let edit = context.replica.edit(Volume::id_of(space, name), Author::Server(context.me), |edit| {
-        edit.set(Volume::image_path, path);
-        Ok(())
-    });
+    let edit =
+        context.replica.edit(Volume::id_of(space, name), Author::Server(context.me), |edit| {
+            edit.set(Volume::image_path, path);
+            Ok(())
+        });
     edit.await.map(drop)
 }
 

@@ -58,7 +58,9 @@ impl Worker {
             target: self.observe_target(own_space, now),
             now,
             is_past_uptime: (template.as_ref().and_then(|template| template.max_uptime))
-                .is_some_and(|limit| replica.has_passed(status.started, Duration::from_secs(limit))),
+                .is_some_and(|limit| {
+                    replica.has_passed(status.started, Duration::from_secs(limit))
+                }),
             freshness,
             awaits_peer: context.freshness.awaits_peer(replica),
             memory: self.memory,

@@ -117,7 +117,10 @@ impl Worker {
         if let Ok(Some((platform, _))) = &started {
             let home_of = (*platform == Platform::Local).then_some(space.volumes_reset_at);
             if home_of != files.home_of {
-                transfer::update(&self.context, self.space, |status| status.files.home_of = home_of).await?;
+                transfer::update(&self.context, self.space, |status| {
+                    status.files.home_of = home_of
+                })
+                .await?;
             }
         }
         match started {

@@ -48,7 +48,13 @@ impl Setup<'_> {
             Ok(builder) => builder,
             Err(failure) => return step.with(Err(failure)),
         };
-        let construction = Construction { setup: self, images, builder: &builder, repository, access: Mutex::default() };
+        let construction = Construction {
+            setup: self,
+            images,
+            builder: &builder,
+            repository,
+            access: Mutex::default(),
+        };
         let work = async {
             let cloned = builder.clone_repository(&step.progress).await;
             let (head, problem) = step.with(cloned)?;
@@ -302,7 +308,8 @@ impl Construction<'_> {
     /// Returns what an admin must do, if the host policy does not grant all of this.
     pub(super) fn denial(&self, wanted: impl IntoIterator<Item = EngineAccess>) -> Option<String> {
         let policy = host_policy::current(&self.setup.context.replica);
-        let (granted, denied): (Vec<_>, Vec<_>) = wanted.into_iter().partition(|access| policy.grants(access));
+        let (granted, denied): (Vec<_>, Vec<_>) =
+            wanted.into_iter().partition(|access| policy.grants(access));
         if denied.is_empty() {
             self.access.lock().extend(granted.iter().map(ToString::to_string));
         }

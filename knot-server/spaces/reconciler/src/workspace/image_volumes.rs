@@ -24,7 +24,9 @@ pub(super) fn of(
 
 /// Returns whether nothing of a space can be mounted at a path.
 pub(super) fn is_system(path: &str) -> bool {
-    ["/.knot", "/dev", "/proc", "/sys"].iter().any(|top| std::path::Path::new(path).starts_with(top))
+    ["/.knot", "/dev", "/proc", "/sys"]
+        .iter()
+        .any(|top| std::path::Path::new(path).starts_with(top))
 }
 
 /// Returns whether a path is the storage of Docker inside a space.
@@ -36,9 +38,14 @@ pub(super) fn is_cache(path: &str) -> bool {
 fn name(service: &str, path: &str) -> String {
     let hash = Sha256::digest(format!("{service}\0{path}"));
     let digits: String = hash.iter().take(4).map(|byte| format!("{byte:02x}")).collect();
-    let words = [service, path].into_iter().flat_map(|part| part.split(|c: char| !c.is_ascii_alphanumeric()));
+    let words = [service, path]
+        .into_iter()
+        .flat_map(|part| part.split(|c: char| !c.is_ascii_alphanumeric()));
     let hint: String = words.filter(|word| !word.is_empty()).flat_map(|word| ["-", word]).collect();
-    format!("image{}-{digits}", format!("{hint:.MAX_HINT_LEN$}").trim_end_matches('-').to_ascii_lowercase())
+    format!(
+        "image{}-{digits}",
+        format!("{hint:.MAX_HINT_LEN$}").trim_end_matches('-').to_ascii_lowercase()
+    )
 }
 
 #[cfg(test)]
@@ -48,9 +55,13 @@ mod tests {
     #[test]
     fn each_free_path_gets_a_valid_name_of_its_own() {
         let long = format!("/{}", "Long_".repeat(30));
-        let paths = ["/var/lib/db/", "data", "/a-b", "/a/b", "/sys/fs/cgroup", "/", "/taken", &long];
+        let paths =
+            ["/var/lib/db/", "data", "/a-b", "/a/b", "/sys/fs/cgroup", "/", "/taken", &long];
         let volumes = of("db", &paths.map(str::to_owned), |path| path == "/taken");
-        assert_eq!(Vec::from_iter(volumes.values()), ["/a-b", "/a/b", "/data", &long, "/var/lib/db"]);
+        assert_eq!(
+            Vec::from_iter(volumes.values()),
+            ["/a-b", "/a/b", "/data", &long, "/var/lib/db"]
+        );
         assert!(volumes.keys().all(|name| name.len() <= 63));
         assert!(name("db", "/var/lib/db").starts_with("image-db-var-lib-db-"));
         assert_ne!(name("db", "/data"), name("", "/db/data"));

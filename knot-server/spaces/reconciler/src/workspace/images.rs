@@ -118,9 +118,8 @@ fn unused(
         own.into_iter().partition(|one| one.short.starts_with(CACHE));
     others.retain(|image| space_of(image).is_some_and(&has_left));
     let excess = cached.len().saturating_sub(MAX_CACHED);
-    let is_old = |(index, image): &(usize, OwnImage)| {
-        *index < excess || Some(image.created) < expired
-    };
+    let is_old =
+        |(index, image): &(usize, OwnImage)| *index < excess || Some(image.created) < expired;
     others.extend(cached.into_iter().enumerate().filter(is_old).map(|(_, image)| image));
     others
 }

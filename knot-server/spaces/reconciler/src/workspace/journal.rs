@@ -103,9 +103,7 @@ impl<'a> Journal<'a> {
         let (log, prefix, mask) = (self.log(), Step::prefix(name), Arc::clone(self.mask()));
         Progress::new(move |text| {
             let (text, start) = (mask.text(text), format!("{}  INFO {prefix}", Timestamp::now()));
-            let lines: String = text.split('
-').flat_map(|line| [&start, line, "
-"]).collect();
+            let lines: String = text.split('\n').flat_map(|line| [&start, line, "\n"]).collect();
             log.write(lines.as_bytes());
         })
     }
@@ -127,7 +125,8 @@ impl<'a> Journal<'a> {
 
     pub(super) fn omit(&self, omissions: impl IntoIterator<Item = Omission>) {
         for Omission { source, what, why } in omissions {
-            let [source, what, why] = [source, what, why].map(|part| line(&self.mask().text(&part), MAX_OMISSION_LEN));
+            let [source, what, why] =
+                [source, what, why].map(|part| line(&self.mask().text(&part), MAX_OMISSION_LEN));
             self.log()
                 .line(&format!("{}  WARN left out {what}, from {source}: {why}", Timestamp::now()));
             self.update(|status| {

@@ -49,7 +49,11 @@ struct Draft {
 
 impl Setup<'_> {
     /// Creates the volumes of the space, and returns what to start.
-    pub(crate) async fn lay_out(&self, origin: &Origin, progress: &Progress) -> Result<Layout, Failure> {
+    pub(crate) async fn lay_out(
+        &self,
+        origin: &Origin,
+        progress: &Progress,
+    ) -> Result<Layout, Failure> {
         let mut draft = Draft {
             spec: self.plain.clone(),
             volumes: self.template.volumes.clone(),
@@ -112,11 +116,15 @@ impl Setup<'_> {
         }
         let dependencies =
             services.iter().map(|one| (one.spec.name.clone(), one.depends_on.clone())).collect();
-        let apart = services.iter().filter(|one| one.is_apart).map(|one| one.spec.name.clone()).collect();
+        let apart =
+            services.iter().filter(|one| one.is_apart).map(|one| one.spec.name.clone()).collect();
         let mut services: Vec<_> = services.into_iter().map(|service| service.spec).collect();
         limits::divide(&mut spec, &mut services);
         let hosts = spec.hosts.clone();
-        Ok(Layout { spec, services: Startup { services, dependencies, has_commands, apart, hosts } })
+        Ok(Layout {
+            spec,
+            services: Startup { services, dependencies, has_commands, apart, hosts },
+        })
     }
 
     /// Provides the space's image, and adds a volume for each of its `VOLUME`s. Returns their paths by name.
@@ -142,7 +150,8 @@ impl Setup<'_> {
         let volumes = image_volumes::of("", &image.volumes, is_taken);
         if volumes.len() > image_volumes::MAX_VOLUMES {
             let most = image_volumes::MAX_VOLUMES;
-            let message = format!("its image has more than {most} volumes, so a stop empties some of them");
+            let message =
+                format!("its image has more than {most} volumes, so a stop empties some of them");
             transfer::tell(self.context, self.space.id(), message).await?;
         }
         let volumes = BTreeMap::from_iter(volumes.into_iter().take(image_volumes::MAX_VOLUMES));
@@ -238,9 +247,9 @@ impl Setup<'_> {
             draft.volumes.insert(HOME_VOLUME.to_owned(), home.clone());
         }
         let services = plan.services.into_iter();
-        draft
-            .services
-            .extend(services.map(|service| self.repository_service(service, &plan.checkout, saved)));
+        draft.services.extend(
+            services.map(|service| self.repository_service(service, &plan.checkout, saved)),
+        );
         draft.checkout = plan.checkout;
         let hook = |knot_devcontainer::Hook { stage: at, name, programs }| Hook {
             stage: stage(at),
@@ -305,7 +314,10 @@ impl Setup<'_> {
                 .collect();
             let earlier = volumes_of(&self.context.replica, self.space.id()).into_iter();
             let earlier = earlier.filter(|one| {
-                one.is_declared(one.id()) && !one.cache && !one.dropped && one.platform == self.template.platform
+                one.is_declared(one.id())
+                    && !one.cache
+                    && !one.dropped
+                    && one.platform == self.template.platform
             });
             others.extend(earlier.map(|volume| volume.name.clone()));
         }
@@ -318,7 +330,8 @@ impl Setup<'_> {
         self.journal.update(|status| {
             status.services = services.iter().map(|service| service.spec.name.clone()).collect();
             let named = services.iter().filter(|service| !service.aliases.is_empty());
-            status.aliases = named.map(|one| (one.spec.name.clone(), one.aliases.clone())).collect();
+            status.aliases =
+                named.map(|one| (one.spec.name.clone(), one.aliases.clone())).collect();
             status.service_volumes = service_volumes;
             status.volumes = volumes.clone();
             status.volumes.retain(|name, path| self.template.volumes.get(name) != Some(path));

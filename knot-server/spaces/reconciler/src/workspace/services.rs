@@ -82,7 +82,8 @@ impl Wanted {
         let words = entrypoint.iter().chain(command).flatten().flat_map(|line| line.split(' '));
         let is_about_ports = |word: &str| {
             let mut parts = word.split(|c: char| !c.is_ascii_alphabetic());
-            word == "-p" || parts.any(|part| ["port", "pgport"].contains(&&*part.to_ascii_lowercase()))
+            word == "-p"
+                || parts.any(|part| ["port", "pgport"].contains(&&*part.to_ascii_lowercase()))
         };
         container.environment.keys().map(String::as_str).chain(words).any(is_about_ports)
     }
@@ -225,15 +226,22 @@ impl Setup<'_> {
     }
 
     /// Provides the images of services, and gives each service the volumes and the network that its image needs.
-    pub(super) async fn examine_services(&self, services: &mut [Wanted], caches: &mut BTreeSet<String>) {
+    pub(super) async fn examine_services(
+        &self,
+        services: &mut [Wanted],
+        caches: &mut BTreeSet<String>,
+    ) {
         let Some(images) = self.driver.images().filter(|_| !services.is_empty()) else { return };
         let (progress, mut shared_ports) = (self.journal.progress(STEP), BTreeSet::new());
         for service in services {
             // The start of the service reports a failure.
-            let Ok(image) = images.provide(&service.spec.container, &progress).await else { continue };
+            let Ok(image) = images.provide(&service.spec.container, &progress).await else {
+                continue;
+            };
             service.spec.container.pull = Some(PullPolicy::Never);
             let name = service.spec.name.clone();
-            let volumes = image_volumes::of(&name, &image.volumes, |path| service.volumes.contains_key(path));
+            let volumes =
+                image_volumes::of(&name, &image.volumes, |path| service.volumes.contains_key(path));
             let is_cut = volumes.len() > image_volumes::MAX_VOLUMES;
             for (volume, path) in volumes.into_iter().take(image_volumes::MAX_VOLUMES) {
                 caches.extend(image_volumes::is_cache(&path).then(|| volume.clone()));
@@ -245,7 +253,8 @@ impl Setup<'_> {
                 self.journal.omit([Omission {
                     source: format!("service {name}"),
                     what: "keeping its files over a stop".to_owned(),
-                    why: "a stop keeps only volumes; if the service has data, give it one".to_owned(),
+                    why: "a stop keeps only volumes; if the service has data, give it one"
+                        .to_owned(),
                 }]);
             }
             if !service.may_choose_ports() {
@@ -343,7 +352,8 @@ impl Starter<'_> {
         spec.container.hosts.retain(|name, _| !names.contains(name));
         let (service, address) = engine.start_service_apart(instance, &spec, progress).await?;
         engine.set_hosts(instance, &names, address).await?;
-        progress.line(format!("{} has the address {address}: another service has its port", spec.name));
+        progress
+            .line(format!("{} has the address {address}: another service has its port", spec.name));
         self.hosts.extend(names.into_iter().map(|name| (name, address)));
         Ok(service)
     }
@@ -364,10 +374,7 @@ impl Starter<'_> {
                     continue;
                 }
                 Ok(Readiness::Ended(status)) => format!("exited with status {status}"),
-                _ => format!(
-                    "{UNHEALTHY} within {} min",
-                    HEALTH_DEADLINE.as_secs() / 60
-                ),
+                _ => format!("{UNHEALTHY} within {} min", HEALTH_DEADLINE.as_secs() / 60),
             };
             let output = log_output(self.engine, &name, &service.id, self.progress).await;
             self.fail(&name, &format!("{why}{output}")).await;
@@ -429,9 +436,16 @@ fn names_of(journal: &Journal<'_>, service: &str) -> Vec<String> {
 }
 
 /// Makes the names of a failed service reach nothing. Another service may listen on its port.
-async fn withdraw_names(journal: &Journal<'_>, engine: &dyn Services, instance: &Instance, service: &str) {
+async fn withdraw_names(
+    journal: &Journal<'_>,
+    engine: &dyn Services,
+    instance: &Instance,
+    service: &str,
+) {
     if let Err(error) = engine.set_hosts(instance, &names_of(journal, service), NOWHERE).await {
-        journal.progress(STEP).line(format!("the name {service} may reach another service: {error}"));
+        journal
+            .progress(STEP)
+            .line(format!("the name {service} may reach another service: {error}"));
     }
 }
 
