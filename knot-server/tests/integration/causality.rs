@@ -96,3 +96,21 @@ async fn partitioned() -> (Cluster, [Client; 2]) {
     cluster.partition().await;
     (cluster, admins)
 }
+
+#[tokio::test]
+async fn a_browser_remembers_both_of_two_writes_at_the_same_time() {
+    let mut cluster = Cluster::start().await;
+    let mut browser = cluster.a.sign_in_browser("root").await;
+    browser.create_template("rust").await;
+    for name in ["web", "db"] {
+        browser.create_space(name, "rust").await;
+    }
+    cluster.partition().await;
+    let at_a = browser.patch("/spaces/web", json!({"note": "at alpha"})).await;
+    let at_b = browser.through(&cluster.b).patch("/spaces/db", json!({"note": "at beta"})).await;
+    for response in [at_a, at_b] {
+        keep_cookies(&mut browser, &response);
+        response.ok();
+    }
+    assert_eq!(browser.through(&cluster.b).get("/spaces/web").await.mark(), "alpha unreachable");
+}

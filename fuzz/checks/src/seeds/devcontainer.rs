@@ -44,7 +44,12 @@ pub(super) fn configurations() -> Vec<Vec<u8>> {
 }
 
 pub(super) fn compose_files() -> Vec<Vec<u8>> {
+    let (long, many) = ("d".repeat(1_000), ["/v"; 2_000].join(","));
     inputs(&[
+        &[
+            &format!("include: [{{path: b.yml, project_directory: {long}}}]"),
+            &format!("services: {{app: {{image: i, volumes: [{many}], env_file: [{long}]}}}}"),
+        ],
         &[
             "x-a: &a {image: 'i:${A:-${B:+1}}'}\nservices:\n  app:\n    <<: *a\n    volumes: ['../..:/w', 'v:/v:ro']\n  db: *a",
         ],

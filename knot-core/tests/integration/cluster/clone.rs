@@ -30,6 +30,8 @@ async fn disk_clone() {
         assert!(node.net.links().is_linked(copied));
         assert!(b.net.links().is_linked(node.identity.server));
         assert!(!copy.net.links().is_linked(node.identity.server));
+        let [run] = node.net.links().second_runs()[..] else { panic!("no second run") };
+        assert!(run.server == copied && run.linked != run.rejected, "{run:?}");
     }
     assert!(b.net.refused_by().borrow().is_empty());
     let from_b = set_description(&b, template(), "from the first").await;

@@ -84,8 +84,8 @@ fn one_service_is_the_space_and_the_others_run_beside_it() {
         ["ACCEPT", "VERSION", "URL", "discovery.type"].map(|name| &db.environment[name]);
     assert_eq!(environment, ["Y", "16.10", "postgres://anna:default@db", "single-node"]);
     assert_eq!(
-        [&db.user, &db.volumes[0].name, &plan.volumes[0].name],
-        ["nobody", "repo-shared", "repo-shared"]
+        [&db.user, &db.volumes[0].name, &plan.volumes[0].name, &plan.volumes[1].name],
+        ["nobody", "repo-shared", "repo-shared", "repo-above-checkout"]
     );
     assert_eq!(
         pairs(&db.binds),
@@ -229,4 +229,15 @@ fn a_broken_service_is_listed_and_a_broken_space_is_an_error() {
     repository("", "services: {app: {image: $A}}")
         .with(".devcontainer/.env", doubling)
         .assert_fails("too much text");
+}
+
+#[test]
+fn small_files_cannot_produce_large_settings() {
+    for (length, volumes, why) in [(400_000, 20_000, "too long"), (900, 20_000, "too much text")] {
+        let directory = "d".repeat(length);
+        let include = format!("include: [{{path: b.yml, project_directory: {directory}}}]");
+        let list = vec!["/v"; volumes].join(",");
+        let included = format!("services: {{app: {{image: i, volumes: [{list}]}}}}");
+        repository("", &include).with(".devcontainer/b.yml", included).assert_fails(why);
+    }
 }

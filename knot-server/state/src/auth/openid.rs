@@ -74,7 +74,8 @@ pub enum OpenIdError {
          and sign in again"
     )]
     Unverified(String),
-    /// The provider left out the user's groups because of their number.
+    /// The provider left out the user's groups because of their number. No longer returned: such a user
+    /// signs in, and keeps the earlier groups.
     #[error(
         "the identity provider did not send your groups, because you have too many: ask an admin to \
          let it send only the groups that knot uses"

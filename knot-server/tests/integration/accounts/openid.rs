@@ -3,6 +3,7 @@
 mod dialects;
 pub(super) mod provider;
 
+use knot_server::health::{Contact, Overview};
 use serde_json::json;
 
 use self::provider::{Callback, Provider};
@@ -86,13 +87,16 @@ async fn each_sign_in_updates_the_groups_of_the_provider() {
     assert_eq!(anna.get("/me").await.ok()["groups"], json!(["ops"]));
     root.delete("/groups/ops/members/anna").await.problem("forbidden");
     // The claim is missing in all three sign-ins, but only the last one says that she has no group.
-    for (form, why) in
-        [("broken", "does not respond"), (r#"claims={"hasgroups":true}"#, "too many")]
-    {
-        assert_refused(provider.sign_in(&cluster.a, &format!("login=anna&{form}")).await, why);
-        assert_eq!(anna.get("/me").await.ok()["groups"], json!(["ops"]));
-    }
+    assert_refused(provider.sign_in(&cluster.a, "login=anna&broken").await, "does not respond");
+    provider.sign_in(&cluster.a, r#"login=anna&claims={"hasgroups":true}"#).await.unwrap();
+    assert_eq!(anna.get("/me").await.ok()["groups"], json!(["ops"]));
+    let is_warned = || {
+        let findings = Overview::collect(&cluster.a.replica, |_| Contact::This).findings();
+        findings.iter().any(|one| one.what.contains("cannot be refreshed from acme: anna"))
+    };
+    assert!(is_warned());
     provider.sign_in(&cluster.a, "login=anna").await.unwrap();
+    assert!(!is_warned());
     assert_eq!(anna.get("/me").await.ok()["groups"], json!([]));
     let log = root.get("/activity?user=acme").await.ok();
     let actions = log["entries"].as_array().unwrap().iter().map(|entry| &entry["action"]);

@@ -98,7 +98,7 @@ async fn a_limit_on_memory_requires_templates_that_limit_it() {
 }
 
 #[tokio::test]
-async fn a_space_starts_only_while_its_owners_files_are_within_the_limit() {
+async fn only_one_space_starts_while_its_owners_files_exceed_the_limit() {
     let server = start_server().await;
     let root = server.root().await;
     root.create_template("rust").await;
@@ -108,6 +108,7 @@ async fn a_space_starts_only_while_its_owners_files_are_within_the_limit() {
     anna.create_space("empty", "rust").await;
     let with_files = |disk| SpaceStatus { disk, ..SpaceStatus::default() };
     server.publish_status(&full, with_files(2 << 30)).await;
+    anna.post("/spaces/full/start", json!({})).await.ok();
     let detail = refused(&anna, "/spaces/empty/start").await;
     assert!(detail.contains("2 GiB in use (full 2 GiB)"), "{detail}");
     server.publish_status(&full, with_files(1 << 30)).await;

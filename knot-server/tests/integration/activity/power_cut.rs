@@ -86,6 +86,8 @@ fn acknowledged_writes_and_their_entries_survive_a_power_cut() {
         cluster.get(0, "/activity").ok();
         let edited = send(Method::PATCH, Some(json!({"note": "kept"}))).ok();
         assert!(cluster.delete_space(0, &gone).status.is_success());
+        let (path, renamed) = (format!("{path}-renamed"), format!("{name}-renamed"));
+        send(Method::PATCH, Some(json!({"name": renamed}))).ok();
         cluster.kill(0);
         fs::write(disk.data().join("unsynchronised"), "lost").unwrap();
         disk.cut_power();
@@ -97,7 +99,7 @@ fn acknowledged_writes_and_their_entries_survive_a_power_cut() {
         assert_eq!(cluster.get(0, &path).ok()["note"], "kept");
         assert!(cluster.get(0, &format!("/spaces/{gone}")).status.is_client_error());
         expected.extend(
-            [("create", name), ("create", &gone), ("change", name), ("delete", &gone)]
+            [("create", name), ("create", &gone), ("change", name), ("delete", &gone), ("change", &renamed)]
                 .map(|(verb, name)| format!("{verb}-space {name}")),
         );
         let activity = cluster.get(0, "/activity").ok();
@@ -111,7 +113,7 @@ fn acknowledged_writes_and_their_entries_survive_a_power_cut() {
             )
         };
         assert_eq!(entries.iter().rev().map(describe).collect::<Vec<_>>(), expected);
-        let (change, create) = (&entries[1], &entries[2]);
+        let (change, create) = (&entries[2], &entries[3]);
         assert_eq!(change["objects"][0]["change"], edited["heads"][0]);
         for field in ["user", "credential", "address", "server", "outcome"] {
             assert_eq!(change[field], create[field], "{field}");

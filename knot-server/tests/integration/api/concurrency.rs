@@ -76,3 +76,16 @@ async fn concurrent_dependencies_form_no_cycle() {
     let edited = join_all(edits.iter().map(|(path, edit)| root.patch(path, edit.clone()))).await;
     assert_eq!(successes(edited, "invalid_value"), RIVALS - 1);
 }
+
+#[tokio::test]
+async fn a_user_who_is_deleted_at_the_same_moment_gets_no_space() {
+    let server = start_server().await;
+    let root = server.root().await;
+    root.create_template("rust").await;
+    for name in ["anna", "bert", "carl", "dora", "emil"] {
+        let (user, path) = (server.create_user(name).await, format!("/users/{name}"));
+        let create = user.post("/spaces", json!({"name": "web", "template": "rust"}));
+        let (deleted, created) = tokio::join!(root.delete(&path), create);
+        assert_ne!(deleted.status.is_success(), created.status.is_success(), "{}", created.text);
+    }
+}

@@ -201,6 +201,35 @@ async fn of_two_edits_of_one_version_the_first_is_accepted() {
 }
 
 #[tokio::test]
+async fn a_conditional_edit_never_replaces_a_plain_one() {
+    let server = start_server().await;
+    let root = server.root().await;
+    root.create_template("rust").await;
+    root.create_space("web", "rust").await;
+    for round in 0..30 {
+        let (read, plain) = (etag(&root.get("/spaces/web").await), format!("plain {round}"));
+        let careful = root.request(Method::PATCH, "/spaces/web").header(header::IF_MATCH, read);
+        let careful = fetch(careful.json(&json!({"note": "careful"})));
+        tokio::join!(root.patch("/spaces/web", json!({"note": plain})), careful).0.ok();
+        assert_eq!(root.get("/spaces/web").await.ok()["note"], plain);
+    }
+}
+
+#[tokio::test]
+async fn the_etag_of_another_resource_matches_nothing() {
+    let server = start_server().await;
+    let root = server.root().await;
+    root.create_template("rust").await;
+    root.create_space("a", "rust").await;
+    root.create_space("b", "rust").await;
+    let (before, of_b) = (root.get("/spaces/a").await.ok(), etag(&root.get("/spaces/b").await));
+    for method in [Method::PATCH, Method::DELETE] {
+        send(&root, method, "/spaces/a", ("if-match", &of_b)).await.problem("changed_meanwhile");
+    }
+    assert_eq!(root.get("/spaces/a").await.ok(), before);
+}
+
+#[tokio::test]
 async fn a_server_without_the_version_of_an_etag_reports_that_it_is_behind() {
     let (alpha, beta) = (start_server().await, start_server().await);
     let root = alpha.root().await;

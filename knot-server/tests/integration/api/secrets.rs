@@ -1,6 +1,7 @@
 //! Secrets of users and templates: what the API accepts, and what a space then gets from a server.
 
 mod consent;
+mod rights;
 
 use knot_core::{
     agent::credentials::{Reply, Request, Wanted},
@@ -178,6 +179,8 @@ async fn a_reset_voids_secrets_but_a_new_password_does_not() {
     assert_eq!(anna.get("/me/secrets").await.ok()["secrets"][0]["void"], true);
     anna.patch("/me/secrets/forge", json!({"value": "x"})).await.problem("invalid_value");
     add_secrets(&anna, "new").await;
+    assert_eq!(both(&server, &app), [None, None], "a thief may have left a program in it");
+    anna.put("/spaces/app/consent", json!({})).await.ok();
     assert_eq!((both(&server, &app), server.replica.list::<Secret>().len()), (twice("new"), 2));
 
     root.delete("/users/anna?spaces_to=root").await.ok();

@@ -2,6 +2,7 @@
 
 mod engines;
 pub(crate) mod fixture;
+mod missing;
 
 use std::{fs, process::Command};
 

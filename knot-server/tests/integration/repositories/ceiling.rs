@@ -114,9 +114,13 @@ fn neighbours_image() {
 
     let build = json!({"build": {"dockerfile": "Dockerfile"}});
     let short = &id["sha256:".len()..][..12];
+    let pinned = scene.docker(&["inspect", "--format={{index .RepoDigests 0}}", &image]);
+    let pinned = pinned.trim();
     for (name, config, dockerfile) in [
         (saved.as_str(), json!({"image": saved}), String::new()),
         (short, json!({"image": short}), String::new()),
+        (pinned, json!({"image": pinned}), String::new()),
+        (pinned, build.clone(), format!("FROM {pinned}")),
         (&image, build.clone(), format!("ARG BASE={image}\nFROM $BASE")),
         (&saved, build, format!("FROM {}\nCOPY --from={saved} /unique /", scene.image)),
     ] {
@@ -251,4 +255,28 @@ fn docker_runs_inside_a_privileged_space() {
         scene.shell(&space, "docker run --rm --network=none inner /bin/busybox echo inside"),
         "inside\n"
     );
+}
+
+#[test]
+#[ignore = "slow"]
+fn each_start_checks_the_template_and_the_host_policy_again() {
+    let Some(scene) = Scene::shared() else { return };
+    let dockerfile = format!("FROM {}\nRUN touch /built\n", scene.image);
+    scene.commit(&json!({"build": {"dockerfile": "Dockerfile"}}), &[(DOCKERFILE, &dockerfile)]);
+    let space = scene.create_saved();
+    scene.shell(&space, "test -e /built");
+    let omissions_after_restart = || {
+        scene.knot(&format!("space restart {space}"));
+        scene.shell(&space, "test ! -e /built; test $IMAGE = template");
+        scene.space(&space)["setup"]["omissions"].clone()
+    };
+    scene.apply(&format!("{DEVCONTAINER}capabilities: [-MKNOD]\n")).unwrap();
+    assert_has(omissions_after_restart(), &["the template drops capabilities"]);
+
+    scene.write(&space, CONFIG, json!({"image": scene.image}));
+    scene.rebuild(&space);
+    scene.wait_until_saved(&space);
+    let access = format!("registry:{}", scene.registry.host());
+    scene.knot(&format!("host-policy deny {access}"));
+    assert_has(omissions_after_restart(), &[&access]);
 }

@@ -127,7 +127,7 @@ fn podman_runs_a_dockerfile_a_feature_and_a_service_from_a_private_registry() {
         &config,
         &[
             (COMPOSE, &compose("build: .", &scene.image)),
-            (DOCKERFILE, &format!("FROM {}\nCOPY data /\nRUN echo built >> /data\n", scene.image)),
+            (DOCKERFILE, &format!("FROM {}\nCOPY data /\nRUN echo built >> /data; ls /sys/class/net > /interfaces\n", scene.image)),
             (".devcontainer/data", "copied\n"),
         ],
     );
@@ -137,6 +137,7 @@ fn podman_runs_a_dockerfile_a_feature_and_a_service_from_a_private_registry() {
     scene.wait_for_step(&space, "services");
     let facts = format!("{HAS_TOOL}; id -un; cat /data /tmp/created; wget -qO- db:5432/README");
     assert_eq!(scene.shell(&space, &facts), "dev\ncopied\nbuilt\nhello\nhello\n");
+    assert_eq!(scene.shell(&space, "cat /interfaces"), scene.shell(&space, "ls /sys/class/net"));
     push(&scene, &space, "first");
     scene.knot(&format!("space delete {space}"));
 }

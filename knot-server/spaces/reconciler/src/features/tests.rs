@@ -193,6 +193,7 @@ fn archives_are_plain_or_compressed() {
         ),
         (tar(&[("devcontainer-feature.json", METADATA)]), "no install.sh"),
         (vec![b'x'; 2000], "not a valid tar archive"),
+        (tar(&[(&"long".repeat(20_000), "")]), "names and headers of at most 64 KiB"),
     ] {
         let failure = unpack(bytes.into()).err().unwrap().0;
         assert!(failure.contains(expected), "{failure}");

@@ -1,0 +1,67 @@
+//! Deleted spaces on servers that have missed their last changes.
+
+use knot_core::{id::Id, model::Space};
+use serde_json::json;
+
+use crate::api::fixture::{Cluster, Server, wait_until};
+
+async fn wait_for_last_state(server: &Server, space: &str) {
+    let id: Id<Space> = space.parse().unwrap();
+    wait_until(&server.replica, || matches!(server.replica.last_state(id), Ok(Some(_)))).await;
+}
+
+#[tokio::test]
+async fn a_server_that_was_away_undeletes_the_last_state_for_the_last_owner() {
+    let mut cluster = Cluster::start().await;
+    cluster.a.root().await.create_template("rust").await;
+    let (anna, bert) = (cluster.a.create_user("anna").await, cluster.a.create_user("bert").await);
+    let given = anna.create_space("given", "rust").await;
+    let shared = anna.create_space("shared", "rust").await;
+    let plain = anna.create_space("plain", "rust").await;
+    anna.post("/spaces/shared/shares", json!({"user": "bert"})).await.ok();
+
+    cluster.partition().await;
+    anna.post("/spaces/given/transfer", json!({"user": "bert"})).await.ok();
+    bert.post(&format!("/spaces/{given}/accept"), json!({})).await.ok();
+    anna.post("/spaces/shared/unshare", json!({"user": "bert"})).await.ok();
+    anna.patch("/spaces/plain", json!({"name": "renamed", "note": "kept"})).await.ok();
+    let new = anna.create_space("new", "rust").await;
+    for (owner, space) in [(&bert, &given), (&anna, &shared), (&anna, &plain), (&anna, &new)] {
+        owner.delete(&format!("/spaces/{space}")).await.ok();
+    }
+    cluster.heal().await;
+    for space in [&given, &shared, &plain, &new] {
+        wait_for_last_state(&cluster.b, space).await;
+    }
+    for user in [&anna, &bert] {
+        let [at_a, at_b] = cluster.clients(user).await;
+        assert_eq!(at_a.get("/deleted").await.ok(), at_b.get("/deleted").await.ok());
+    }
+
+    let (anna, bert) = (anna.through(&cluster.b), bert.through(&cluster.b));
+    let undelete = |space: &str| format!("/spaces/{space}/undelete");
+    anna.post(&undelete(&given), json!({})).await.problem("not_found");
+    for (owner, space) in [(&bert, &given), (&anna, &shared), (&anna, &plain), (&anna, &new)] {
+        owner.post(&undelete(space), json!({})).await.ok();
+    }
+    let of_bert = bert.get("/spaces").await.ok();
+    let names = of_bert["spaces"].as_array().unwrap().iter().map(|space| &space["name"]);
+    assert_eq!(Vec::from_iter(names), ["given"]);
+    assert_eq!(anna.get("/spaces/renamed").await.ok()["note"], "kept");
+}
+
+#[tokio::test]
+async fn a_new_server_changes_spaces_by_name_and_undeletes_earlier_ones() {
+    let cluster = Cluster::start().await;
+    let root = cluster.a.root().await;
+    root.create_template("rust").await;
+    let old = root.create_space("old", "rust").await;
+    root.create_space("work", "rust").await;
+    root.delete("/spaces/old").await.ok();
+
+    let (gamma, _link) = cluster.join("gamma").await;
+    wait_for_last_state(&gamma, &old).await;
+    let root = root.through(&gamma);
+    root.patch("/spaces/work", json!({"note": "by name"})).await.ok();
+    root.post("/spaces/old/undelete", json!({})).await.ok();
+}

@@ -1,0 +1,97 @@
+//! Volumes that disappear from their engine or their template, and templates that refuse a start.
+
+use std::fs;
+
+use knot_test_support::wait::eventually;
+
+use super::fixture::Site;
+
+const VOLUME: &str = "volumes: {data: /data}";
+
+fn apply(site: &Site, lines: &str) {
+    site.cluster.apply(0, &format!("name: box\nplatform: local\n{lines}\n"));
+}
+
+/// Removes all volumes, as a prune does with those of stopped spaces.
+fn prune(site: &Site) {
+    for volume in fs::read_dir(site.cluster.servers[0].data.join("volumes")).unwrap() {
+        fs::remove_dir_all(volume.unwrap().path()).unwrap();
+    }
+}
+
+#[test]
+#[ignore = "slow"]
+fn a_missing_volume_is_reported_and_restored() {
+    let site = Site::local(1, VOLUME);
+    site.shell("dev", "echo thesis > data/work");
+    site.knot("space stop dev");
+    site.wait_for_backup("stopped");
+    prune(&site);
+    eventually("the space and doctor to report it", || {
+        let report = site.cluster.servers[0].try_command(&["doctor"]).err()?;
+        let is_shown = site.knot("space show dev").contains("have disappeared from the engine");
+        (is_shown && report.contains("have disappeared: dev")).then_some(())
+    });
+    site.try_knot("backup now dev").ok();
+    assert_eq!(site.knot("backup get dev volumes/data/work -"), "thesis\n");
+    assert_eq!(site.shell("dev", "cat data/work"), "thesis\n");
+    assert!(site.knot("space show dev").contains("volume data had disappeared"));
+}
+
+#[test]
+#[ignore = "slow"]
+fn without_a_backup_a_space_starts_empty_only_once_and_on_request() {
+    let site = Site::local(1, &format!("{VOLUME}\nbackup: {{enabled: false}}"));
+    for _ in 0..2 {
+        site.shell("dev", "echo thesis > data/work");
+        site.knot("space stop dev");
+        prune(&site);
+        let refused = site.refused("space start dev");
+        assert!(refused.contains("knot space start dev --with-empty-volumes"), "{refused}");
+        site.knot("space start dev --with-empty-volumes");
+        assert_eq!(site.shell("dev", "ls data/"), "");
+    }
+}
+
+#[test]
+#[ignore = "slow"]
+fn an_empty_backup_does_not_displace_a_good_one() {
+    let site = Site::local(1, "");
+    site.shell("dev", "echo thesis > work");
+    site.knot("backup now dev");
+    site.shell("dev", "find . -mindepth 1 -delete");
+    assert!(site.refused("backup now dev").contains("the space has no files"));
+    assert_eq!(site.knot("backup get dev home/work -"), "thesis\n");
+}
+
+#[test]
+#[ignore = "slow"]
+fn a_space_that_cannot_start_is_backed_up() {
+    let site = Site::local(1, VOLUME);
+    site.shell("dev", "echo thesis > data/work");
+    apply(&site, &format!("{VOLUME}\nparameters: {{team: {{required: true}}}}"));
+    assert!(site.refused("space restart dev").contains("dev keeps running"));
+    site.shell("dev", "echo more >> data/work");
+    site.knot("space stop dev");
+    site.knot("backup now dev");
+    assert_eq!(site.knot("backup get dev volumes/data/work -"), "thesis\nmore\n");
+}
+
+#[test]
+#[ignore = "slow"]
+fn the_owner_can_attach_and_delete_a_dropped_volume() {
+    let site = Site::local(1, VOLUME);
+    site.shell("dev", "echo thesis > data/work");
+    apply(&site, "volumes: {other: /data}");
+    site.knot("space restart dev");
+    assert!(site.knot("space show dev").contains("knot volume attach dev:data dev PATH"));
+    site.knot("volume attach dev:data dev /old");
+    site.knot("space restart dev");
+    assert_eq!(site.shell("dev", "cat old/work"), "thesis\n");
+
+    site.knot("volume detach dev:data");
+    site.knot("space restart dev");
+    site.knot("volume delete dev:data");
+    let volumes = site.cluster.servers[0].data.join("volumes");
+    eventually("the volume to go", || (fs::read_dir(&volumes).unwrap().count() == 1).then_some(()));
+}
