@@ -99,8 +99,14 @@ fn acknowledged_writes_and_their_entries_survive_a_power_cut() {
         assert_eq!(cluster.get(0, &path).ok()["note"], "kept");
         assert!(cluster.get(0, &format!("/spaces/{gone}")).status.is_client_error());
         expected.extend(
-            [("create", name), ("create", &gone), ("change", name), ("delete", &gone), ("change", &renamed)]
-                .map(|(verb, name)| format!("{verb}-space {name}")),
+            [
+                ("create", name),
+                ("create", &gone),
+                ("change", name),
+                ("delete", &gone),
+                ("change", &renamed),
+            ]
+            .map(|(verb, name)| format!("{verb}-space {name}")),
         );
         let activity = cluster.get(0, "/activity").ok();
         let mut entries = activity["entries"].as_array().unwrap().clone();

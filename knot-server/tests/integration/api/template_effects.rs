@@ -27,7 +27,8 @@ async fn a_check_names_affected_spaces_and_a_restart_checks_before_it_stops() {
     let server = start_server().await;
     let root = server.root().await;
     root.apply(&file("old, new", "home")).await.ok();
-    let space = json!({"name": "dev", "template": "py", "parameters": {"py": "old"}, "start": true});
+    let space =
+        json!({"name": "dev", "template": "py", "parameters": {"py": "old"}, "start": true});
     let id = root.post("/spaces", space).await.ok()["id"].as_str().unwrap().to_owned();
     let generation = Generation { term: server.space(&id).placement.term, n: 1 };
     let running = SpaceStatus { state: ObservedState::Running, generation, ..Default::default() };

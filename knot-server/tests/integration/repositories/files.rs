@@ -16,8 +16,11 @@ fn a_bind_overwrites_no_file() {
         format!("type=bind,source=${{localWorkspaceFolder}}/.devcontainer/{name},target={target}")
     };
     let mounts = [bind("db.yml", "/workspaces/app/db.yml"), bind("bashrc", "/root/.bashrc")];
-    let files =
-        [(".devcontainer/db.yml", "bound\n"), (".devcontainer/bashrc", ""), ("db.yml", "tracked\n")];
+    let files = [
+        (".devcontainer/db.yml", "bound\n"),
+        (".devcontainer/bashrc", ""),
+        ("db.yml", "tracked\n"),
+    ];
     scene.commit(&json!({"image": scene.image, "mounts": mounts}), &files);
     let space = scene.create();
     assert_has(scene.wait_for_notice(&space), &["/workspaces/app/db.yml"]);
@@ -69,7 +72,8 @@ fn two_databases_on_one_port_keep_their_files_and_their_names() {
 #[ignore = "slow"]
 fn pruned_volumes_return_from_the_backup() {
     let Some(scene) = Scene::shared() else { return };
-    let image = scene.registry.push_image("kept", &[Layer::Base], json!({"Volumes": {"/kept": {}}}));
+    let image =
+        scene.registry.push_image("kept", &[Layer::Base], json!({"Volumes": {"/kept": {}}}));
     scene.commit(&json!({"image": image}), &[]);
     let space = scene.create_saved();
     scene.shell(&space, "echo work > uncommitted; echo row > /kept/table");
@@ -79,7 +83,9 @@ fn pruned_volumes_return_from_the_backup() {
     scene.knot(&format!("backup now {space}"));
     for volume in volumes.split_whitespace() {
         // The helper of the backup may still have it.
-        let remove = || try_docker(scene.site.engine().as_deref(), &["volume", "rm", "--force", volume]).ok();
+        let remove = || {
+            try_docker(scene.site.engine().as_deref(), &["volume", "rm", "--force", volume]).ok()
+        };
         eventually("the removal of a volume", remove);
     }
     assert_eq!(scene.shell(&space, "cat uncommitted /kept/table"), "work\nrow\n");
