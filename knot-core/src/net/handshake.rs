@@ -144,7 +144,7 @@ async fn reject_second_run(
         let address = connection.remote_address();
         SocketAddr::new(address.ip().to_canonical(), address.port())
     });
-    if shared.links.record_refused_run(SecondRun { server: id, linked, rejected }, hello.process) {
+    if shared.links.record_refused_run(hello, Some(SecondRun { server: id, linked, rejected })) {
         tracing::error!(
             peer = %id, server, run = hello.run, %linked, %rejected,
             "rejected a second live run of a server: its data directory was copied, and both \

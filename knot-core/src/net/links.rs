@@ -95,8 +95,8 @@ pub struct PeerLinks {
     statuses: Arc<watch::Sender<BTreeMap<ServerId, PeerStatus>>>,
     /// Per peer, so that a change wakes only the tasks that wait for that peer, in order.
     waiters: Arc<Mutex<BTreeMap<ServerId, Arc<Notify>>>>,
-    /// The last rejected second run of each server, with its process id and the time.
-    refused_runs: Arc<Mutex<BTreeMap<ServerId, (SecondRun, Uuid, Instant)>>>,
+    /// The last rejected run of each server.
+    refused_runs: Arc<Mutex<BTreeMap<ServerId, RefusedRun>>>,
 }
 
 /// A server that runs twice, because its data directory was copied.
@@ -109,6 +109,14 @@ pub struct SecondRun {
     pub linked: SocketAddr,
     /// The address of the run that was rejected.
     pub rejected: SocketAddr,
+}
+
+#[derive(Clone, Copy, Debug)]
+struct RefusedRun {
+    process: Uuid,
+    at: Instant,
+    /// `None` if the run was rejected for another reason.
+    second: Option<SecondRun>,
 }
 
 /// How long a rejected run counts as running. It dials again every few seconds.
@@ -193,19 +201,22 @@ impl PeerLinks {
 
     /// Records a rejected run of a server. Returns whether the previous rejected run was a
     /// different one.
-    pub(super) fn record_refused_run(&self, run: SecondRun, process: Uuid) -> bool {
-        let before = self.refused_runs.lock().insert(run.server, (run, process, Instant::now()));
-        before.is_none_or(|(_, earlier, _)| earlier != process)
+    pub(super) fn record_refused_run(&self, hello: &Hello, second: Option<SecondRun>) -> bool {
+        let run = RefusedRun { process: hello.process, at: Instant::now(), second };
+        let before = self.refused_runs.lock().insert(hello.server, run);
+        before.is_none_or(|before| before.process != hello.process)
     }
 
     /// Returns the servers of which this one has just rejected a run, because another one is linked.
     pub fn second_runs(&self) -> Vec<SecondRun> {
         let refused: Vec<_> = self.refused_runs.lock().values().copied().collect();
-        let current = refused.into_iter().filter(|(run, process, at)| {
-            at.elapsed() < SECOND_RUN_LIFETIME
-                && self.kept(run.server).is_some_and(|link| link.hello.process != *process)
-        });
-        current.map(|(run, ..)| run).collect()
+        let current = |RefusedRun { process, at, second }| {
+            second.filter(|run| {
+                at.elapsed() < SECOND_RUN_LIFETIME
+                    && self.kept(run.server).is_some_and(|link| link.hello.process != process)
+            })
+        };
+        refused.into_iter().filter_map(current).collect()
     }
 
     /// Makes a connection the link to its peer, unless there is a link that takes precedence or

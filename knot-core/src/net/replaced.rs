@@ -41,7 +41,7 @@ pub(super) async fn admit(
         shared.record_removal(ClusterStatus::Replaced);
         timeout(TERMS_TIMEOUT, receive_terms(shared, receive)).await.ok();
     } else if hello.restore < latest_restore(shared, hello.server) {
-        if shared.links.record_refused_run(hello) {
+        if shared.links.record_refused_run(hello, None) {
             tracing::warn!(peer = %hello.server, "rejected the old disk of a restored server");
         }
         timeout(TERMS_TIMEOUT, send_terms(shared, connection, send)).await.ok();

@@ -226,7 +226,7 @@ impl<'a> Bin<'a> {
     /// Waits a moment if changes of the document that a key means may be on their way.
     async fn wait_for<E: Resource>(&self, key: &str) {
         let id = key.parse::<Id<E>>().ok();
-        if let Some(id) = id.or_else(|| Some(self.candidate(key).ok()?.id())) {
+        if let Some(id) = id.or_else(|| Some(self.candidate::<E>(key).ok()?.id())) {
             self.app.replica.wait_for_last_state(id.into(), WAIT).await.ok();
         }
     }

@@ -186,7 +186,10 @@ fn fill(
 }
 
 fn zone(replica: &Replica, server: ServerId) -> String {
-    replica.get(server.document()).map(|server| server.zone.clone()).unwrap_or_default()
+    replica
+        .get(Id::<Server>::from_uuid(server.0))
+        .map(|server| server.zone.clone())
+        .unwrap_or_default()
 }
 
 /// Returns a causality token for what a start reads in addition to the template: the variables that
