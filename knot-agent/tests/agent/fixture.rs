@@ -27,6 +27,7 @@ use knot_protocol::{
 };
 use parking_lot::Mutex;
 use quinn::{Connection, Endpoint, RecvStream, SendStream, VarInt};
+use tempfile::TempDir;
 use tokio::{
     process::{Child, Command},
     sync::{mpsc, watch},
@@ -228,8 +229,8 @@ async fn welcome(
     }
 }
 
-/// An agent process. It is killed when dropped.
-pub(crate) struct Agent(pub(crate) Child);
+/// An agent process and its home directory. It is killed when dropped.
+pub(crate) struct Agent(pub(crate) Child, #[expect(dead_code, reason = "removed on drop")] TempDir);
 
 impl Agent {
     pub(crate) fn start(servers: &[&Server]) -> Self {
@@ -258,14 +259,18 @@ impl Agent {
             key: agent_key().to_base64(),
             ..launch
         };
+        // Login shells must not run the developer's profile: one that is killed in `pyenv init` leaves a
+        // lock, for which every later shell waits a minute.
+        let home = tempfile::tempdir().unwrap();
         let child = Command::new(env!("CARGO_BIN_EXE_knot-agent"))
+            .env("HOME", home.path())
             .env(LAUNCH_VARIABLE, serde_json::to_string(&launch).unwrap())
             .envs(environment.iter().copied())
             .stdin(Stdio::null())
             .stderr(log)
             .kill_on_drop(true)
             .spawn();
-        Self(child.unwrap())
+        Self(child.unwrap(), home)
     }
 
     pub(crate) fn signal(&self, signal: rustix::process::Signal) {
