@@ -4,7 +4,12 @@
 //! leeway.
 
 use std::{
+    cell::OnceCell,
     fmt,
+    sync::{
+        Arc,
+        atomic::{AtomicI64, Ordering},
+    },
     time::{Duration, SystemTime, UNIX_EPOCH},
 };
 
@@ -24,7 +29,8 @@ impl Timestamp {
     #[allow(clippy::disallowed_methods)]
     pub fn now() -> Self {
         let since = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or(Duration::ZERO);
-        Self(i64::try_from(since.as_millis()).unwrap_or(i64::MAX))
+        let skew = Skew::of_this_thread().map_or(0, |skew| skew.0.load(Ordering::Relaxed));
+        Self(i64::try_from(since.as_millis()).unwrap_or(i64::MAX).saturating_add(skew))
     }
 
     /// Returns the time `duration` later.
@@ -37,6 +43,30 @@ impl Timestamp {
     #[must_use]
     pub fn minus(self, duration: Duration) -> Self {
         Self(self.0.saturating_sub(i64::try_from(duration.as_millis()).unwrap_or(i64::MAX)))
+    }
+}
+
+thread_local!(static SKEW: OnceCell<Skew> = const { OnceCell::new() });
+
+/// Sets the clock of some threads wrong, so that nodes in one process can disagree about the time. Clones
+/// share their value. The thread of a replica has the skew of the thread that started it.
+#[derive(Clone, Debug, Default)]
+pub struct Skew(Arc<AtomicI64>);
+
+impl Skew {
+    /// Returns the skew of the calling thread, if it has one.
+    pub fn of_this_thread() -> Option<Self> {
+        SKEW.try_with(|skew| skew.get().cloned()).ok().flatten()
+    }
+
+    /// Makes [`Timestamp::now`] use this skew on the calling thread. A thread keeps its first one.
+    pub fn apply_to_this_thread(&self) {
+        SKEW.with(|skew| skew.set(self.clone())).ok();
+    }
+
+    /// Sets the clock ahead by this many milliseconds, or back.
+    pub fn set(&self, millis: i64) {
+        self.0.store(millis, Ordering::Relaxed);
     }
 }
 

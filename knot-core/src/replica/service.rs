@@ -25,7 +25,7 @@ use super::{
     pacing::Pacer,
 };
 use crate::{
-    clock::Timestamp,
+    clock::{Skew, Timestamp},
     doc::LayerPolicy,
     id::ServerId,
     schema::Schema,
@@ -92,9 +92,13 @@ impl Service {
         if is_local {
             replica.runner = Arc::downgrade(&task.runner);
         }
+        let skew = Skew::of_this_thread();
         let thread = thread::Builder::new()
             .name("knot-replica".to_owned())
-            .spawn(move || run_task(task))
+            .spawn(move || {
+                skew.iter().for_each(Skew::apply_to_this_thread);
+                run_task(task);
+            })
             .map_err(|source| StoreError::Failed {
                 what: "starting the replica's thread",
                 source: source.into(),

@@ -245,7 +245,7 @@ mod tests {
     fn wait_limit(line: &str) -> Option<Duration> {
         match parse(line) {
             Parsed::Run(arguments) => match arguments.command {
-                Command::Space(Space::Manage(spaces::Command::Start(change))) => {
+                Command::Space(Space::Manage(spaces::Command::Start { change, .. })) => {
                     change.wait.limit()
                 }
                 _ => panic!("{line}"),

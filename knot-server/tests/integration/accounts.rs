@@ -16,7 +16,7 @@ mod pairs;
 mod passkeys;
 mod quota;
 mod resets;
-mod routes;
+pub(crate) mod routes;
 pub(crate) mod scim;
 pub(crate) mod second_factor;
 mod sessions;

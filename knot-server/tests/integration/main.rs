@@ -19,6 +19,7 @@ mod compat;
 mod data;
 mod e2e;
 mod install;
+mod life;
 mod machine;
 mod nomad;
 mod pages;

@@ -36,7 +36,7 @@ const LEGEND: &str = "\
 ";
 
 /// A route of the API.
-struct Route {
+pub(crate) struct Route {
     method: Method,
     /// The path below `/api/v1`, with placeholders.
     path: String,
@@ -45,7 +45,7 @@ struct Route {
 
 impl Route {
     /// Returns all routes in the OpenAPI description, except those that are aliases of others.
-    fn all() -> Vec<Self> {
+    pub(crate) fn all() -> Vec<Self> {
         let description = serde_json::to_value(knot_server::api::openapi()).unwrap();
         let mut paths: Vec<_> = description["paths"].as_object().unwrap().iter().collect();
         paths.sort_by_key(|(path, _)| *path);
@@ -61,7 +61,7 @@ impl Route {
         routes.collect()
     }
 
-    fn name(&self) -> String {
+    pub(crate) fn name(&self) -> String {
         format!("{} {}", self.method, self.path)
     }
 

@@ -1,0 +1,136 @@
+//! The life of a space, as a property: three servers in this process run spaces with the real agent, while users,
+//! admins and machines take random steps. After each step, a model says who may read each marked file and secret,
+//! and which files the owners must still have.
+//!
+//! `KNOT_LIFE_SEED` sets the seed of the first story, and `KNOT_LIFE_SECONDS` how long further ones begin.
+//! `KNOT_LIFE_STORY` replays the story that a failure has printed. `KNOT_LOG=info` shows the servers' logs.
+
+mod checks;
+mod cluster;
+mod files;
+mod play;
+mod rights;
+mod routes;
+mod stage;
+mod story;
+
+use std::{
+    env,
+    time::{Duration, Instant},
+};
+
+use knot_server::telemetry::{LogFormat, Telemetry};
+use knot_test_support::budget;
+
+use self::{
+    cluster::Ports,
+    stage::Stage,
+    story::{Action, Story},
+};
+
+/// How long a story that has failed is shortened.
+const SHRINK_TIME: Duration = Duration::from_secs(240);
+
+/// Every action once. The servers must accept each step, so the random stories cannot pass by being refused.
+const TOUR: &str = "
+    Create Write BackUp Share:user=1 Write:by=1:through=1 Unshare:user=1:through=2 Consent Rename Restart
+    ChangeSecret DeleteSecret AddSecret ChangeDeployKey:other=1 DeleteDeployKey AddDeployKey SetVariable
+    WithdrawConsent Move:other=1 Stop LoseVolume Start Write Restore RestoreAsNew Delete:space=1
+    StopServer:other=2 Offer:user=2 Decline:user=2 Offer:user=2 WithdrawOffer:user=2 Offer:user=1 Accept:user=1
+    Write Delete Heal Undelete:space=1:through=2 Leave:user=1 Join:user=1 SetRole:user=2:other=1 Disable:user=2
+    Enable:user=2 DeleteUser:user=2 AllowMount DenyMount SetClock:other=1 Start Partition:other=1
+    Share:user=0:apart Reset:user=1 Recover Heal ChangeTemplate:other=1 Stop LoseVolume StartEmpty
+";
+
+/// A property that does not hold.
+struct Failure {
+    /// The steps up to the one that has shown it.
+    story: Story,
+    /// The steps that the servers accepted, in sentences.
+    told: Vec<String>,
+    violation: String,
+}
+
+/// Plays a story on a new cluster. Returns the steps that had no effect.
+fn play(story: &Story, ports: Ports) -> Result<Story, Failure> {
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
+    runtime.block_on(async {
+        let mut stage = Box::pin(Stage::new(ports)).await;
+        let (mut played, mut refused) = (Story::default(), Story::default());
+        let result = async {
+            for step in &story.0 {
+                played.0.push(*step);
+                if !Box::pin(stage.play(*step)).await? {
+                    refused.0.push(*step);
+                }
+            }
+            Box::pin(stage.finish()).await
+        };
+        match result.await {
+            Ok(()) => Ok(refused),
+            Err(violation) => Err(Failure { story: played, told: stage.told.clone(), violation }),
+        }
+    })
+}
+
+/// Leaves out ever smaller parts of a story, for as long as it still fails.
+fn shrink(mut failure: Failure, ports: Ports) -> Failure {
+    let began = Instant::now();
+    let mut length = failure.story.0.len().div_ceil(4);
+    while length > 0 {
+        let mut end = failure.story.0.len();
+        while end >= length && began.elapsed() < SHRINK_TIME {
+            let mut shorter = failure.story.clone();
+            shorter.0.drain(end - length..end);
+            failure = play(&shorter, ports).err().unwrap_or(failure);
+            end = (end - length).min(failure.story.0.len());
+        }
+        length /= 2;
+    }
+    failure
+}
+
+fn describe(Failure { story, told, violation }: &Failure) -> String {
+    format!("{violation}\n\n{}\n\nKNOT_LIFE_STORY='{story}'", told.join("\n"))
+}
+
+fn number(variable: &str) -> Option<u64> {
+    env::var(variable).ok().map(|text| text.parse().expect(variable))
+}
+
+#[test]
+fn a_tour_takes_every_step() {
+    let tour: Story = TOUR.parse().unwrap();
+    for action in Action::all() {
+        assert!(tour.0.iter().any(|step| step.action == action), "the tour lacks {action:?}");
+    }
+    budget::take_servers(3);
+    let refused =
+        play(&tour, Ports::new()).unwrap_or_else(|failure| panic!("{}", describe(&failure)));
+    assert_eq!(refused.to_string(), "");
+}
+
+#[test]
+fn no_file_is_lost_in_silence_and_no_secret_reaches_the_wrong_person() {
+    budget::take_servers(3);
+    let _logs = env::var("KNOT_LOG").map(|level| Telemetry::start(LogFormat::default(), &level));
+    let ports = Ports::new();
+    if let Ok(story) = env::var("KNOT_LIFE_STORY") {
+        let result = play(&story.parse().unwrap(), ports);
+        return drop(result.unwrap_or_else(|failure| panic!("{}", describe(&failure))));
+    }
+    let first = number("KNOT_LIFE_SEED").unwrap_or(0);
+    let end = Instant::now() + Duration::from_secs(number("KNOT_LIFE_SECONDS").unwrap_or(0));
+    for seed in (first..).take_while(|seed| *seed == first || Instant::now() < end) {
+        let story = Story::random(seed);
+        match play(&story, ports) {
+            Ok(refused) => {
+                println!("seed {seed}: {} steps had an effect", story.0.len() - refused.0.len())
+            }
+            Err(failure) => {
+                println!("seed {seed} fails: {}", describe(&failure));
+                panic!("seed {seed}, shortened: {}", describe(&shrink(failure, ports)));
+            }
+        }
+    }
+}

@@ -1,0 +1,260 @@
+//! Waits until the servers have carried out a step, and compares them with the model.
+
+use std::{collections::BTreeSet, mem};
+
+use futures_util::future::try_join_all;
+use serde_json::{Value, json};
+
+use super::{
+    cluster::{SERVERS, until},
+    files::{Paths, is_in_volume},
+    rights::{Space, USERS},
+    stage::{Life, Stage},
+};
+
+/// Prints the marked files, then the variables, then the tokens that a program in a space can get.
+const INSPECT: &str =
+    "cat home-* data/volume-* 2>&-; test -d data/ && echo mounted; echo ---; env; echo ---
+    for holder in own team; do
+        echo url=https://git.example/$holder/app | GIT_TERMINAL_PROMPT=0 git credential fill 2>&-
+    done; :";
+
+/// Returns the values of the secrets in a text.
+fn secrets_in(text: &str) -> BTreeSet<String> {
+    text.match_indices("hush").map(|(at, _)| text[at..].chars().take(8).collect()).collect()
+}
+
+fn ensure(holds: bool, violation: impl FnOnce() -> String) -> Result<(), String> {
+    holds.then_some(()).ok_or_else(violation)
+}
+
+impl Stage {
+    /// Waits until the servers that reach each other know all their steps, have acted on them, and agree.
+    pub(super) async fn settle(&mut self) -> Result<(), String> {
+        let together = self.together();
+        for server in &together {
+            let news = mem::take(&mut self.news[*server]);
+            self.inform(*server, &news).await?;
+        }
+        for space in self.spaces_that_are(Life::Live) {
+            self.wait_for_home(space).await?;
+        }
+        until(async || {
+            let views = try_join_all(together.iter().map(|server| self.view(*server))).await?;
+            ensure(views.iter().all(|view| *view == views[0]), || {
+                format!("the servers disagree: {views:#?}")
+            })
+        })
+        .await
+    }
+
+    /// Returns what all servers must show alike.
+    async fn view(&self, server: usize) -> Result<String, String> {
+        let mut view = vec![self.look(server, "/spaces?fields=id,heads,generation").await?];
+        for space in self.spaces_that_are(Life::Live) {
+            let backups =
+                self.look(server, &format!("/spaces/{}/backups", self.spaces[space].id)).await?;
+            view.extend(
+                backups["backups"].as_array().unwrap().iter().map(|backup| backup["id"].clone()),
+            );
+        }
+        let deleted = self.look(server, "/deleted?fields=id,name,owner,files").await?;
+        for space in self.spaces_that_are(Life::Deleted).into_iter().map(|n| &self.spaces[n]) {
+            let row =
+                deleted["deleted"].as_array().unwrap().iter().find(|row| row["id"] == space.id);
+            let row = row.ok_or_else(|| {
+                format!("{} cannot undelete {}", SERVERS[server], space.seen["name"])
+            })?;
+            view.push(json!([row["name"], row["owner"]]));
+            if !self.is_away(space.home()) {
+                ensure(row["files"] != "not known yet", || {
+                    format!("the deletion does not end: {row}")
+                })?;
+                view.push(row["files"].clone());
+            }
+        }
+        for token in (0..USERS.len()).filter_map(|user| self.token(user, server)) {
+            view.push(self.client(token, server).get("/me").await.json()["permissions"].clone());
+        }
+        Ok(Value::from(view).to_string())
+    }
+
+    /// Waits until the home of a space has nothing left to do for it, unless a server that it needs is away.
+    async fn wait_for_home(&mut self, n: Space) -> Result<(), String> {
+        let (path, ended) = (format!("/spaces/{}", self.spaces[n].id), &self.spaces[n].ended);
+        let is_away =
+            |name: &Value| self.away.as_ref().is_some_and(|away| name == SERVERS[away.server]);
+        let at_rest = until(async || {
+            let space = self.look(self.together()[0], &path).await?;
+            let is_new = space["generation"] != *ended
+                && space["generation"]
+                    .as_str()
+                    .is_some_and(|text| text.starts_with(&format!("{}.", space["term"])));
+            let is_done = match (space["desired"].as_str(), space["observed"].as_str()) {
+                (Some("running"), Some("running" | "failed")) => is_new,
+                (Some("stopped"), Some("stopped" | "created" | "failed")) => true,
+                _ => false,
+            };
+            let is_moving = !space["moving_to"].is_null() && !is_away(&space["moving_to"]);
+            let rests = is_away(&space["home"]) || (is_done && !is_moving);
+            rests.then(|| space.clone()).ok_or(format!("#{n} does not come to rest: {space}"))
+        });
+        let seen = at_rest.await?;
+        let (is_home_away, allowed) = (is_away(&seen["home"]), self.rights.secrets(n, false));
+        let space = &mut self.spaces[n];
+        space.has_told |= seen["cause"].as_str().is_some_and(|cause| cause.contains("disappeared"));
+        if seen["generation"] != space.seen["generation"] {
+            space.variables.0 = space.variables.1.union(&allowed).cloned().collect();
+        }
+        if !is_home_away {
+            space.variables.1 = allowed;
+        }
+        if seen["cause"] != space.seen["cause"] && !seen["cause"].is_null() {
+            self.told.push(format!("  #{n} is {}: {}", seen["observed"], seen["cause"]));
+        }
+        space.seen = seen;
+        Ok(())
+    }
+
+    /// Checks that a restart has not cost the users a space that worked.
+    pub(super) async fn check_restart(&mut self, n: Space) -> Result<(), String> {
+        self.settle().await?;
+        let seen = &self.spaces[n].seen;
+        ensure(seen["observed"] == "running", || {
+            format!("a restart has stopped #{n}: {}", seen["cause"])
+        })
+    }
+
+    /// Checks both properties, through every server that runs.
+    pub(super) async fn check(&mut self) -> Result<(), String> {
+        let runs = |server: &usize| {
+            self.away.as_ref().is_none_or(|away| away.is_running || away.server != *server)
+        };
+        try_join_all((0..SERVERS.len()).filter(runs).map(|server| self.check_readers(server)))
+            .await?;
+        for space in self.spaces_that_are(Life::Live) {
+            let server = self.together()[self.count % self.together().len()];
+            self.check_backup(server, space).await?;
+            if !self.is_away(self.spaces[space].home()) {
+                self.check_logs(server, space).await?;
+                self.check_inside(space).await?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Checks that a server lets nobody at the files of a space who may not enter it.
+    async fn check_readers(&self, server: usize) -> Result<(), String> {
+        let rights = self.known_to(server);
+        for (user, tokens) in self.tokens.iter().enumerate() {
+            for (number, token) in tokens.iter().enumerate().take(rights.credentials(user) + 1) {
+                let has_ended = number < rights.credentials(user);
+                for n in self.spaces_that_are(Life::Live) {
+                    if rights.may_enter(user, n) && !has_ended {
+                        continue;
+                    }
+                    let path = format!("/spaces/{}/backups/latest/directory", self.spaces[n].id);
+                    let statuses = [
+                        self.enter(token, server, n).await.err().unwrap_or(101),
+                        self.client(token, server).get(&path).await.status.as_u16(),
+                    ];
+                    ensure(
+                        statuses.iter().all(|status| [401, 403, 404, 429, 503].contains(status)),
+                        || {
+                            let (user, server) = (USERS[user], SERVERS[server]);
+                            format!(
+                                "{user} gets at #{n} through {server}, with token {number}: {statuses:?}"
+                            )
+                        },
+                    )?;
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns the marked files in a backup.
+    async fn files_in(&self, server: usize, n: Space, backup: &str) -> Paths {
+        let mut found = Paths::new();
+        for (tree, prefix) in [("home", ""), ("volumes/data", "data/")] {
+            let path =
+                format!("/spaces/{}/backups/{backup}/directory?path={tree}", self.spaces[n].id);
+            let listing = self.look(server, &path).await.unwrap_or_default();
+            let entries = listing["entries"].as_array().into_iter().flatten();
+            found.extend(
+                entries.map(|entry| format!("{prefix}{}", entry["name"].as_str().unwrap())),
+            );
+        }
+        found
+    }
+
+    async fn check_backup(&self, server: usize, n: Space) -> Result<(), String> {
+        let saved = &self.spaces[n].files.saved;
+        if saved.is_empty() {
+            return Ok(());
+        }
+        let found = self.files_in(server, n, "latest").await;
+        ensure(saved.is_subset(&found), || {
+            format!("the latest backup of #{n} lacks {:?}", saved - &found)
+        })
+    }
+
+    /// Checks that no secret is where all who see a space can read it.
+    async fn check_logs(&self, server: usize, n: Space) -> Result<(), String> {
+        let space = &self.spaces[n];
+        let log =
+            self.client(&self.admin, server).get(&format!("/spaces/{}/logs", space.id)).await.text;
+        let shown = secrets_in(&format!("{log} {}", space.seen));
+        ensure(shown.is_empty(), || format!("the log or the cause of #{n} shows {shown:?}"))
+    }
+
+    /// Checks the files and the secrets in a space that runs.
+    async fn check_inside(&mut self, n: Space) -> Result<(), String> {
+        if self.spaces[n].seen["observed"] != "running" {
+            return Ok(());
+        }
+        let output =
+            until(async || self.shell(&self.admin, self.spaces[n].home(), n, INSPECT).await)
+                .await?;
+        let [files, variables, tokens] = Vec::from_iter(output.split("---\n")).try_into().unwrap();
+        // The agent may ask a server that is cut off.
+        let sides = self.away.iter().map(|away| &away.rights).chain([&self.rights]);
+        let allowed = sides.flat_map(|rights| rights.secrets(n, true)).collect();
+        let space = &mut self.spaces[n];
+        let wrong =
+            &(&secrets_in(variables) - &space.variables.0) | &(&secrets_in(tokens) - &allowed);
+        ensure(wrong.is_empty(), || format!("#{n} gets the secrets {wrong:?}"))?;
+
+        let found = Paths::from_iter(files.lines().map(str::to_owned));
+        let is_mounted = found.contains("mounted");
+        let mut missing = &space.files.present - &found;
+        missing.retain(|path| is_mounted || !is_in_volume(path));
+        ensure(missing.is_empty(), || format!("#{n} has lost {missing:?}"))?;
+        if is_mounted {
+            let lost = &mem::take(&mut space.files.lost) - &found;
+            ensure(lost.is_empty() || space.has_told, || {
+                format!("#{n} has lost {lost:?} in silence")
+            })?;
+            space.files.lacks_volume = false;
+        }
+        Ok(())
+    }
+
+    /// Checks that the owner gets into a space, and that the files that it once had are archived.
+    pub(super) async fn check_at_the_end(&self, n: Space) -> Result<(), String> {
+        let (space, owner) = (&self.spaces[n], self.rights.owner(n).unwrap());
+        let entered = self.shell(self.token(owner, 0).unwrap(), 0, n, "test -d data/").await;
+        entered.map_err(|why| {
+            format!("the owner does not get the files of #{n}: {why}; {}", space.seen["cause"])
+        })?;
+        let mut missing = space.files.archived.clone();
+        missing.retain(|path| !self.cluster.holds(path.trim_start_matches("data/")));
+        let backups = self.look(0, &format!("/spaces/{}/backups", space.id)).await?;
+        for backup in backups["backups"].as_array().unwrap() {
+            if !missing.is_empty() {
+                missing = &missing - &self.files_in(0, n, backup["id"].as_str().unwrap()).await;
+            }
+        }
+        ensure(missing.is_empty(), || format!("no archive of #{n} has {missing:?}"))
+    }
+}

@@ -1,0 +1,202 @@
+//! Three complete servers in this process. Each has a runtime, a data directory and a clock of its own.
+
+use std::{
+    collections::BTreeMap,
+    fs,
+    net::SocketAddr,
+    path::{Path, PathBuf},
+    thread::{self, JoinHandle},
+    time::Instant,
+};
+
+use knot_backups::{bucket::Location, cuts::Kit};
+use knot_core::clock::Skew;
+use knot_server::{
+    config::{Config, Flags},
+    control::{self, BackupRequest, Reply, Request},
+    data::load_identity,
+    node::{self, End, Stop},
+};
+use knot_test_support::{
+    leftovers::Leftovers,
+    ports::port,
+    wait::{TIMEOUT, pause},
+};
+use tempfile::TempDir;
+
+use crate::three::forward::Forwarder;
+
+pub(super) const SERVERS: [&str; 3] = ["alpha", "beta", "gamma"];
+
+/// Polls `attempt` until it succeeds. Returns its last error if that takes too long.
+pub(super) async fn until<T>(
+    mut attempt: impl AsyncFnMut() -> Result<T, String>,
+) -> Result<T, String> {
+    let started = Instant::now();
+    loop {
+        match attempt().await {
+            Err(_) if started.elapsed() < TIMEOUT / 3 => tokio::time::sleep(pause(started)).await,
+            result => return result,
+        }
+    }
+}
+
+/// The ports of each server, for HTTP and QUIC, and for metrics. One story after another uses them.
+#[derive(Clone, Copy)]
+pub(super) struct Ports([[u16; 2]; 3]);
+
+impl Ports {
+    pub(super) fn new() -> Self {
+        Self(SERVERS.map(|_| [port(), port()]))
+    }
+}
+
+pub(super) struct Server {
+    pub(super) config: Config,
+    pub(super) clock: Skew,
+    forwarder: Forwarder,
+    running: Option<(Stop, JoinHandle<Result<End, node::Error>>)>,
+}
+
+impl Server {
+    fn new(data: PathBuf, name: &str, [port, metrics]: [u16; 2]) -> Self {
+        let address = SocketAddr::from(([127, 0, 0, 1], port));
+        let forwarder = Forwarder::new(address);
+        // Isolation needs the server's own program as a launcher.
+        let settings = format!(
+            "name = '{name}'\nhttp = {{ listen = '{address}', drain_seconds = 0 }}\n\
+             quic = {{ listen = '{address}', advertise = '{}' }}\nmetrics.listen = '127.0.0.1:{metrics}'\n\
+             spaces.stop_grace_seconds = 1\nlocal.isolation = 'none'\n\
+             ssh.enabled = false\ndocker.enabled = false\npodman.enabled = false\n",
+            forwarder.address
+        );
+        fs::create_dir(&data).unwrap();
+        fs::write(data.join("knot.toml"), settings).unwrap();
+        let config = Config::load(&Flags { data: Some(data), ..Flags::default() }).unwrap();
+        Self { config, clock: Skew::default(), forwarder, running: None }
+    }
+
+    fn spawn(&mut self) {
+        let (config, clock, stop) = (self.config.clone(), self.clock.clone(), Stop::default());
+        let requests = stop.clone();
+        let run = move || {
+            clock.apply_to_this_thread();
+            let mut runtime = tokio::runtime::Builder::new_multi_thread();
+            runtime.worker_threads(2).on_thread_start(move || clock.apply_to_this_thread());
+            runtime.enable_all().build().unwrap().block_on(Box::pin(node::run(&config, &requests)))
+        };
+        self.running = Some((stop, thread::Builder::new().stack_size(8 << 20).spawn(run).unwrap()));
+    }
+
+    pub(super) async fn start(&mut self) {
+        let serves = until(async || {
+            // A child that another thread has just forked may hold the ports of the last run.
+            if let Some((_, ended)) = self.running.take_if(|(_, thread)| thread.is_finished()) {
+                return Err(format!("{:?}", ended.join().unwrap()));
+            }
+            if self.running.is_none() {
+                self.spawn();
+            }
+            match self.control(Request::Status).await? {
+                Reply::Status(status) if !status.platforms.is_empty() => Ok(()),
+                reply => Err(format!("{reply:?}")),
+            }
+        });
+        serves.await.unwrap();
+    }
+
+    /// Stops the server. Its spaces keep running.
+    pub(super) fn stop(&mut self) {
+        if let Some((stop, thread)) = self.running.take() {
+            stop.hurry.cancel();
+            thread.join().unwrap().ok();
+        }
+    }
+
+    pub(super) async fn control(&self, request: Request) -> Result<Reply, String> {
+        control::request(&self.config.data, &request).await.map_err(|error| error.to_string())
+    }
+}
+
+pub(super) struct Cluster {
+    pub(super) servers: [Server; 3],
+    _leftovers: Leftovers,
+    directory: TempDir,
+}
+
+impl Cluster {
+    /// Starts three linked servers with a backup store.
+    pub(super) async fn start(ports: Ports) -> Self {
+        let directory = tempfile::tempdir().unwrap();
+        let new = |n: usize| Server::new(directory.path().join(SERVERS[n]), SERVERS[n], ports.0[n]);
+        let servers = [0, 1, 2].map(new);
+        let mut cluster =
+            Self { servers, _leftovers: Leftovers::below(directory.path()), directory };
+        let store = cluster.path("store");
+        let [first, others @ ..] = &mut cluster.servers;
+        node::init(&first.config).await.unwrap();
+        first.start().await;
+        for server in others {
+            let Ok(Reply::JoinToken(token)) = first.control(Request::JoinToken).await else {
+                panic!("no join token")
+            };
+            let token = token.parse().unwrap();
+            node::join_cluster(&server.config, first.config.quic_listen, &token).await.unwrap();
+            server.start().await;
+        }
+        fs::create_dir(&store).unwrap();
+        let store =
+            Location { url: format!("file://{}", store.display()), options: BTreeMap::new() };
+        let kit =
+            Kit::generate(&load_identity(&first.config.data).unwrap(), store.clone()).unwrap();
+        let keys = [(kit.recipient().unwrap(), "kit".to_owned())].into();
+        first.control(Request::Backup(BackupRequest::SetUp(store, keys))).await.unwrap();
+        cluster.wait_for_links().await.unwrap();
+        cluster
+    }
+
+    pub(super) fn path(&self, name: &str) -> PathBuf {
+        self.directory.path().join(name)
+    }
+
+    /// Cuts a server off from its peers, or ends that. Agents still reach it.
+    pub(super) fn set_cut_off(&self, n: usize, is_cut_off: bool) {
+        let one = &self.servers[n];
+        for other in &self.servers {
+            one.forwarder.set_blocked(other.config.quic_listen.port(), is_cut_off);
+            other.forwarder.set_blocked(one.config.quic_listen.port(), is_cut_off);
+        }
+    }
+
+    pub(super) async fn wait_for_links(&self) -> Result<(), String> {
+        for server in &self.servers {
+            let is_linked = until(async || match server.control(Request::Status).await? {
+                Reply::Status(status) if status.linked.len() == 2 => Ok(()),
+                reply => Err(format!("{} lacks a link: {reply:?}", server.config.name)),
+            });
+            is_linked.await?;
+        }
+        Ok(())
+    }
+
+    /// Returns whether the disk of a server has a file of this name.
+    pub(super) fn holds(&self, name: &str) -> bool {
+        fn search(directory: &Path, name: &str) -> bool {
+            fs::read_dir(directory).into_iter().flatten().flatten().any(|entry| {
+                let is_directory = entry.file_type().is_ok_and(|kind| kind.is_dir());
+                entry.file_name() == name || (is_directory && search(&entry.path(), name))
+            })
+        }
+        self.servers.iter().any(|server| search(&server.config.data, name))
+    }
+}
+
+impl Drop for Cluster {
+    fn drop(&mut self) {
+        self.servers
+            .iter()
+            .flat_map(|server| &server.running)
+            .for_each(|(stop, _)| stop.hurry.cancel());
+        self.servers.iter_mut().for_each(Server::stop);
+    }
+}

@@ -1,0 +1,84 @@
+//! The model of the marked files that the owner of a space must still have. It follows the book, and shares no
+//! code with the server.
+//!
+//! It is a lower bound: a space may have more files, for example from a backup that nobody requested.
+
+use std::{collections::BTreeSet, mem};
+
+/// Paths from the home directory. Those in the volume begin with `data/`.
+pub(super) type Paths = BTreeSet<String>;
+
+pub(super) fn is_in_volume(path: &str) -> bool {
+    path.starts_with("data/")
+}
+
+#[derive(Clone, Debug, Default)]
+pub(super) struct Files {
+    /// The space has these whenever it runs.
+    pub(super) present: Paths,
+    /// Its latest backup has these.
+    pub(super) saved: Paths,
+    /// A restore or a recovery has replaced these. An archive has them.
+    pub(super) archived: Paths,
+    /// These were in a volume that is lost, and in no backup. They may be missing once the owner is told.
+    pub(super) lost: Paths,
+    /// Whether the volume is lost, and no start has replaced it.
+    pub(super) lacks_volume: bool,
+    /// Whether the template has ever had backups during its life.
+    pub(super) may_have_backups: bool,
+    /// Whether its deletion was followed by a backup.
+    has_last_backup: bool,
+}
+
+impl Files {
+    pub(super) fn back_up(&mut self) {
+        self.saved = self.present.clone();
+    }
+
+    pub(super) fn lose_volume(&mut self) {
+        let is_lost = |path: &String| is_in_volume(path) && !self.saved.contains(path);
+        self.lost.extend(self.present.extract_if(.., is_lost));
+        self.lacks_volume = true;
+    }
+
+    /// The owner gives up the files of a lost volume.
+    pub(super) fn start_empty(&mut self) {
+        if self.lacks_volume {
+            self.present.retain(|path| !is_in_volume(path));
+            self.saved.retain(|path| !is_in_volume(path));
+            self.lost.clear();
+        }
+    }
+
+    /// The owner chooses the files of the latest backup.
+    pub(super) fn restore(&mut self) {
+        let replaced = mem::replace(&mut self.present, self.saved.clone());
+        self.archived.extend(replaced.difference(&self.saved).cloned());
+        self.lost.clear();
+    }
+
+    pub(super) fn restored_as_new(&self) -> Self {
+        Self { present: self.saved.clone(), may_have_backups: true, ..Self::default() }
+    }
+
+    pub(super) fn delete(&mut self, is_backed_up: bool) {
+        self.has_last_backup = is_backed_up && !self.lacks_volume;
+    }
+
+    /// Returns the files of the undeleted space. The command tells the owner which ones those are.
+    pub(super) fn undeleted(&self) -> Self {
+        let mut present = self.present.clone();
+        match (self.has_last_backup, self.may_have_backups) {
+            (true, _) => {}
+            (false, true) => present.clone_from(&self.saved),
+            (false, false) => present.retain(|path| is_in_volume(path)),
+        }
+        Self {
+            present,
+            archived: Paths::new(),
+            lost: Paths::new(),
+            has_last_backup: false,
+            ..self.clone()
+        }
+    }
+}
