@@ -113,7 +113,7 @@ fn a_tour_takes_every_step() {
 #[test]
 fn no_file_is_lost_in_silence_and_no_secret_reaches_the_wrong_person() {
     budget::take_servers(3);
-    let _logs = env::var("KNOT_LOG").map(|level| Telemetry::start(LogFormat::default(), &level));
+    let _logs = env::var("KNOT_LOG").map(|level| Telemetry::start(LogFormat::Text, &level));
     let ports = Ports::new();
     if let Ok(story) = env::var("KNOT_LIFE_STORY") {
         let result = play(&story.parse().unwrap(), ports);

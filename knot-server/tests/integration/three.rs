@@ -22,4 +22,5 @@ pub(crate) mod nomad;
 mod random;
 mod registry_images;
 mod schedules;
+mod second_run;
 mod team;

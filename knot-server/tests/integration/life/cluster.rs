@@ -13,7 +13,7 @@ use knot_backups::{bucket::Location, cuts::Kit};
 use knot_core::clock::Skew;
 use knot_server::{
     config::{Config, Flags},
-    control::{self, BackupRequest, Reply, Request},
+    control::{self, BackupRequest, DataRequest, Reply, Request},
     data::load_identity,
     node::{self, End, Stop},
 };
@@ -41,7 +41,7 @@ pub(super) async fn until<T>(
     }
 }
 
-/// The ports of each server, for HTTP and QUIC, and for metrics. One story after another uses them.
+/// The ports of each server, one for HTTP and QUIC, and one for metrics. One story after another uses them.
 #[derive(Clone, Copy)]
 pub(super) struct Ports([[u16; 2]; 3]);
 
@@ -145,12 +145,14 @@ impl Cluster {
             server.start().await;
         }
         fs::create_dir(&store).unwrap();
-        let store =
-            Location { url: format!("file://{}", store.display()), options: BTreeMap::new() };
+        let store = Location { url: store.to_str().unwrap().to_owned(), options: BTreeMap::new() };
         let kit =
             Kit::generate(&load_identity(&first.config.data).unwrap(), store.clone()).unwrap();
         let keys = [(kit.recipient().unwrap(), "kit".to_owned())].into();
-        first.control(Request::Backup(BackupRequest::SetUp(store, keys))).await.unwrap();
+        first
+            .control(Request::Data(DataRequest::Backups(BackupRequest::SetUp(store, keys))))
+            .await
+            .unwrap();
         cluster.wait_for_links().await.unwrap();
         cluster
     }

@@ -4,9 +4,13 @@ use knot_test_support::{debian::try_docker, images::Layer, wait::eventually};
 use serde_json::json;
 
 use super::{
-    scene::{COMPOSE, Scene, assert_has},
+    scene::{COMPOSE, DEVCONTAINER, Scene, assert_has},
     services::with_compose,
+    site::Site,
 };
+
+/// Makes `docker inspect` print the volumes that a container can write to.
+const MOUNTS: &str = "--format={{range .Mounts}}{{if .RW}}{{.Name}} {{end}}{{end}}";
 
 #[test]
 #[ignore = "slow"]
@@ -77,8 +81,7 @@ fn pruned_volumes_return_from_the_backup() {
     scene.commit(&json!({"image": image}), &[]);
     let space = scene.create_saved();
     scene.shell(&space, "echo work > uncommitted; echo row > /kept/table");
-    let mounts = "--format={{range .Mounts}}{{if .RW}}{{.Name}} {{end}}{{end}}";
-    let volumes = scene.docker(&["inspect", mounts, &scene.container(&space)]);
+    let volumes = scene.docker(&["inspect", MOUNTS, &scene.container(&space)]);
     scene.knot(&format!("space stop {space}"));
     scene.knot(&format!("backup now {space}"));
     for volume in volumes.split_whitespace() {
@@ -90,4 +93,40 @@ fn pruned_volumes_return_from_the_backup() {
     }
     assert_eq!(scene.shell(&space, "cat uncommitted /kept/table"), "work\nrow\n");
     assert_has(scene.knot(&format!("space show {space}")), &["volume checkout had disappeared"]);
+}
+
+#[test]
+#[ignore = "slow"]
+fn a_recovery_on_the_same_engine_restores_volumes_that_are_gone() {
+    let Some(mut scene) = Scene::new(Site::docker(2), DEVCONTAINER) else { return };
+    scene.commit(&json!({"image": scene.image}), &[]);
+    let space = scene.create_saved();
+    scene.shell(&space, "echo work > uncommitted");
+    scene.knot(&format!("backup now {space}"));
+    scene.through = 1;
+    eventually("beta to list the backup", || {
+        scene.knot(&format!("backup ls {space}")).contains("requested").then_some(())
+    });
+    scene.site_mut().cluster.kill(0);
+    let container = scene.container(&space);
+    let volumes = scene.docker(&["inspect", MOUNTS, &container]);
+    scene.docker(&["rm", "--force", &container]);
+    for volume in volumes.split_whitespace() {
+        scene.docker(&["volume", "rm", "--force", volume]);
+    }
+    scene.knot(&format!("space recover {space} --force"));
+    assert_eq!(scene.shell(&space, "cat uncommitted"), "work\n");
+}
+
+#[test]
+#[ignore = "slow"]
+fn a_user_gets_in_to_open_closed_directories() {
+    let Some(scene) = Scene::shared() else { return };
+    scene.commit(&json!({}), &[]);
+    let space = scene.create();
+    scene.wait_until_running(&space);
+    scene.shell(&space, "chmod 644 . ~");
+    assert_has(scene.terminal(&space, "true"), &["Could not chdir to home directory"]);
+    assert_eq!(scene.shell(&space, "pwd; chmod 755 ~ /workspaces/app"), "/\n");
+    assert_eq!(scene.shell(&space, "cat README"), "hello\n");
 }

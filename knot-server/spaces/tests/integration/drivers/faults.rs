@@ -211,3 +211,15 @@ fn manual_returns_the_agent_command_until_the_space_is_stopped() {
         assert_eq!(fixture.driver.agent_command(fixture.space).await.unwrap(), None);
     });
 }
+
+/// Builders pass on the output of a repository's commands in this way.
+#[tokio::test]
+async fn endless_output_is_written_by_the_chunk_and_leaves_the_thread_to_other_tasks() {
+    for lines in [1, 16_000] {
+        let (write, written) = std::sync::mpsc::channel();
+        let progress = Progress::new(move |text| write.send(text.lines().count()).unwrap());
+        let chunk = vec!["y".to_owned(); lines];
+        assert_eq!(futures_util::FutureExt::now_or_never(progress.flood(&chunk)), None);
+        assert_eq!(Vec::from_iter(written.try_iter()), [lines]);
+    }
+}

@@ -159,6 +159,12 @@ async fn a_moved_tag_is_fetched_by_policy(fixture: &Fixture) {
 
     let (_, lines) = run(fixture, &fixture.spec(7)).await;
     assert!(!lines.contains("newer"), "an image of this machine is looked up: {lines}");
+    // With the containerd image store, this one has a digest in the registry's repository too.
+    import(engine, fixture.platform, &image, layer()).await;
+    let built = engine.inspect_image(&image).await.unwrap().id.unwrap();
+    let (used, lines) = run(fixture, &spec(8, None)).await;
+    assert!(built.ends_with(&used), "the registry replaces an image of this machine: {lines}");
+    remove(fixture, &image).await;
 }
 
 /// Reaches the registry through a port that then accepts connections and never answers. Podman uses

@@ -95,3 +95,19 @@ fn the_owner_can_attach_and_delete_a_dropped_volume() {
     let volumes = site.cluster.servers[0].data.join("volumes");
     eventually("the volume to go", || (fs::read_dir(&volumes).unwrap().count() == 1).then_some(()));
 }
+
+#[test]
+#[ignore = "slow"]
+fn a_stop_measures_the_files_as_du_does() {
+    let site = Site::local(1, VOLUME);
+    site.knot("user limit admin --disk 50m");
+    let in_use_after = |script: &str| {
+        site.shell("dev", script);
+        site.knot("space stop dev");
+        site.knot("limits")
+    };
+    let shown = in_use_after("head -c 30M /dev/zero > a; ln a b; mkdir c; ln a c/; ln -s c d");
+    assert!(shown.contains("30 MiB"), "{shown}");
+    let shown = in_use_after("rm -r a b c d");
+    assert!(!shown.contains("30"), "{shown}");
+}
