@@ -37,7 +37,7 @@ const TOUR: &str = "
     ChangeSecret DeleteSecret AddSecret ChangeDeployKey:other=1 DeleteDeployKey AddDeployKey SetVariable
     WithdrawConsent Move:other=1 Stop LoseVolume Start Write Restore RestoreAsNew Delete:space=1
     StopServer:other=2 Offer:user=2 Decline:user=2 Offer:user=2 WithdrawOffer:user=2 Offer:user=1 Accept:user=1
-    Write Delete Heal Undelete:space=1:through=2 Leave:user=1 Join:user=1 SetRole:user=2:other=1 Disable:user=2
+    Write Delete Heal Undelete:through=2 Leave:user=1 Join:user=1 SetRole:user=2:other=1 Disable:user=2
     Enable:user=2 DeleteUser:user=2 AllowMount DenyMount SetClock:other=1 Start Partition:other=1
     Share:user=0:apart Reset:user=1 Recover Heal ChangeTemplate:other=1 Stop LoseVolume StartEmpty
 ";
@@ -60,10 +60,12 @@ fn play(story: &Story, ports: Ports) -> Result<Story, Failure> {
         let result = async {
             for step in &story.0 {
                 played.0.push(*step);
+                tracing::warn!(step = %Story(vec![*step]), last = stage.told.last());
                 if !Box::pin(stage.play(*step)).await? {
                     refused.0.push(*step);
                 }
             }
+            tracing::warn!(last = stage.told.last());
             Box::pin(stage.finish()).await
         };
         match result.await {

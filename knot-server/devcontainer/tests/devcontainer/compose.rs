@@ -85,7 +85,7 @@ fn one_service_is_the_space_and_the_others_run_beside_it() {
     assert_eq!(environment, ["Y", "16.10", "postgres://anna:default@db", "single-node"]);
     assert_eq!(
         [&db.user, &db.volumes[0].name, &plan.volumes[0].name, &plan.volumes[1].name],
-        ["nobody", "repo-shared", "repo-shared", "repo-above-checkout"]
+        ["nobody", "repo-shared", "repo-above-checkout", "repo-shared"]
     );
     assert_eq!(
         pairs(&db.binds),

@@ -149,7 +149,9 @@ async fn signing_out_removes_the_cookies() {
     let signed_out = fetch(browser.request(Method::POST, "/sign-out")).await;
     assert_eq!(signed_out.status, StatusCode::NO_CONTENT);
     let cookies = signed_out.headers.get_all(header::SET_COOKIE).iter();
-    assert!(cookies.filter(|value| value.to_str().unwrap().contains("Max-Age=0")).count() == 3);
+    let cleared = cookies.filter(|value| value.to_str().unwrap().contains("Max-Age=0"));
+    // The session, two causality tokens, and twelve for single writes.
+    assert_eq!(cleared.count(), 15);
     browser.get("/me").await.problem("unauthenticated");
 }
 

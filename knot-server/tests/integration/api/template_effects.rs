@@ -12,7 +12,7 @@ use crate::api::fixture::{Client, start_server};
 fn file(choices: &str, volume: &str) -> String {
     format!(
         "name: py\nplatform: docker\nimage: busybox\nvolumes: {{{volume}: /root}}\n\
-         parameters: {{py: {{choices: [{choices}]}}}}\n"
+         parameters: {{py: {{type: choice, choices: [{choices}]}}}}\n"
     )
 }
 

@@ -377,7 +377,9 @@ impl Stage {
         files: Files,
     ) -> Result<(), String> {
         let id = response["id"].as_str().unwrap().to_owned();
-        let seen = self.look(deed.server, &format!("/spaces/{id}")).await?;
+        let mut seen = self.look(deed.server, &format!("/spaces/{id}")).await?;
+        // It may have started already.
+        seen["generation"].take();
         self.told.push(format!(
             "  #{} is on {} {}",
             self.spaces.len(),

@@ -145,6 +145,8 @@ impl Stage {
             (Method::PUT, "/roles/developer", developer),
             (Method::PUT, "/roles/helper", helper),
             (Method::POST, "/groups", json!({"name": "team"})),
+            // A drill needs the server's own program.
+            (Method::PATCH, "/backups/schedule", json!({"drill_interval": 0})),
         ];
         for (user, name) in USERS.into_iter().enumerate() {
             requests.push((Method::POST, "/users", json!({"name": name, "roles": ["developer"]})));
@@ -155,13 +157,14 @@ impl Stage {
         }
         stage.renew_tokens().await;
         let mut steps = vec![Step::of(Action::SetVariable), Step::of(Action::ChangeTemplate)];
+        steps.extend((0..3).map(|user| Step { user, ..Step::of(Action::Join) }));
         for n in 0..2 {
-            steps.push(Step { user: n, ..Step::of(Action::Join) });
             steps.push(Step { other: n, ..Step::of(Action::AddDeployKey) });
             steps.extend((0..3).map(|user| Step { user, other: n, ..Step::of(Action::AddSecret) }));
         }
+        steps.push(Step { user: 2, ..Step::of(Action::Leave) });
         for step in steps {
-            assert!(Box::pin(stage.take(step)).await.unwrap(), "{:?}", stage.told);
+            assert!(Box::pin(stage.take(step)).await.unwrap(), "{:?}", stage.told.last());
         }
         stage.told.clear();
         stage.settle().await.unwrap();
@@ -243,7 +246,9 @@ impl Stage {
         path: &str,
         body: &Value,
     ) -> HttpResponse {
-        let response = fetch(self.client(token, server).request(method, path).json(body)).await;
+        let format = if path == "/templates" { "application/yaml" } else { "application/json" };
+        let request = self.client(token, server).request(method, path);
+        let response = fetch(request.header("content-type", format).json(body)).await;
         if response.status.is_success() {
             let (token, is_away) = (response.causality(), self.is_away(server));
             match &mut self.away {

@@ -45,7 +45,8 @@ async fn a_reset_ends_what_a_thief_has_set_up_on_either_side() {
     add_secrets(&anna, "new").await;
     let thief = thief.through(&cluster.b);
     thief.patch("/me", json!({"dotfiles": DOTFILES})).await.ok();
-    let unknown = create(&thief, "unknown", json!({"url": APP})).await;
+    let on_beta = json!({"name": "unknown", "template": "dev", "repository": {"url": APP}});
+    let unknown = thief.post("/spaces", on_beta).await.ok()["id"].as_str().unwrap().to_owned();
     for space in [&known, &unknown] {
         thief.post(&format!("/spaces/{space}/shares"), json!({"user": "bert"})).await.ok();
         thief.put(&format!("/spaces/{space}/consent"), json!({})).await.ok();
