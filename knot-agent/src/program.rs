@@ -159,9 +159,19 @@ impl CommandContext {
         home(&self.environment, &self.account())
     }
 
+    /// Returns whether commands certainly may not enter a directory, even if the agent may.
+    fn is_closed(&self, directory: &Path) -> bool {
+        let user = self.owner().map(|(uid, _)| uid).filter(|uid| *uid != 0);
+        let lacks_bits = |(uid, file): (u32, fs::Metadata)| {
+            file.mode() & if file.uid() == uid { 0o100 } else { 0o011 } == 0
+        };
+        is_closed(directory) || user.zip(fs::metadata(directory).ok()).is_some_and(lacks_bits)
+    }
+
     /// Returns the lines for users whose commands cannot begin in their home directory or their checkout.
     pub(crate) fn closed_directories(&self) -> String {
-        let (home, own) = (self.home(), rustix::process::geteuid().as_raw());
+        let home = self.home();
+        let own = self.owner().map_or_else(|| rustix::process::geteuid().as_raw(), |(uid, _)| uid);
         let line = |(kind, path): (&str, &PathBuf)| {
             let remedy = match fs::metadata(path).map(|directory| directory.uid()) {
                 Ok(owner) if owner != own => format!(
@@ -179,7 +189,7 @@ impl CommandContext {
         [("home directory", &home)]
             .into_iter()
             .chain(folder)
-            .filter(|(_, path)| is_closed(path))
+            .filter(|(_, path)| self.is_closed(path))
             .map(line)
             .collect()
     }
@@ -208,7 +218,9 @@ impl CommandContext {
             None => {
                 let home = environment.get(OsStr::new("HOME")).map(PathBuf::from);
                 let mut usual = self.folder.clone().filter(|_| !is_ssh).into_iter().chain(home);
-                usual.find(|path| path.is_dir() && !is_closed(path)).unwrap_or_else(|| "/".into())
+                usual
+                    .find(|path| path.is_dir() && !self.is_closed(path))
+                    .unwrap_or_else(|| "/".into())
             }
         };
         if let (Command::Program(_), Some((first, arguments))) =

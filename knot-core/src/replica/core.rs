@@ -36,7 +36,6 @@ pub use acks::DurableError;
 pub(crate) use acks::DurableReply;
 use batch::Batch;
 pub(crate) use batch::{EditFn, Reply, Write, WritesReply};
-pub(super) use deleted::RETENTION;
 use deleted::Unsettled;
 use document_cache::{DocumentCache, Item};
 pub(crate) use effects::Effects;

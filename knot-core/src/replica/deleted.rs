@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use super::{Doc, Replica, core::RETENTION, doc, ids};
+use super::{Doc, Replica, doc, ids, index::RETENTION};
 use crate::{
     clock::Timestamp,
     id::{DocId, Id, Kind, ServerId},

@@ -4,12 +4,12 @@ use std::{
     any::Any,
     collections::{BTreeMap, BTreeSet, HashMap, VecDeque},
     sync::{Arc, OnceLock},
+    time::Duration,
 };
 
 use uuid::Uuid;
 
 use super::{
-    core::RETENTION,
     recent::Recent,
     shared_view::SharedView,
     witness::{self, Witness},
@@ -22,6 +22,8 @@ use crate::{
     store::StoredDocument,
 };
 
+/// How long the content of a deleted document stays readable.
+pub(super) const RETENTION: Duration = Duration::from_secs(30 * 86_400);
 /// A live document as last committed.
 #[derive(Clone, Debug)]
 pub(crate) struct Entry {

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use crate::wires::Wires;
 use knot_core::{
+    clock::Skew,
     entity,
     id::{Author, ChangeHash, Id, ServerId},
     replica::{DurableError, MAX_DOCUMENTS, Replica, Service, UndeleteError},
@@ -157,11 +158,17 @@ async fn large_documents_are_undeleted_in_several_edits() {
 
 #[tokio::test]
 async fn undelete_fails_without_deleted_content() {
-    let (one_service, one) = start(Box::new(MemoryStore::new()));
+    let long_ago = std::thread::spawn(|| {
+        let skew = Skew::default();
+        skew.set(-31 * 86_400_000);
+        skew.apply_to_this_thread();
+        start(Box::new(MemoryStore::new()))
+    });
+    let (one_service, one) = long_ago.join().unwrap();
     let (two_service, two) = start(Box::new(MemoryStore::new()));
     let id = note(&one, "gone").await;
     let deleted = one.delete(id, author()).await.unwrap();
-    // The other replica only receives the tombstone.
+    // For the other replica, the content has expired.
     let wires = Wires::connect(&one, &two).await;
     two.wait_for(&deleted.token(), MINUTE).await.unwrap();
     one.durable_on(&deleted, 2, MINUTE).await.unwrap();

@@ -9,9 +9,10 @@ pub mod lookup;
 pub mod permissions;
 mod revocation;
 
-pub use caller::{Caller, check_acts_in_spaces, settled};
+pub use caller::{Caller, settled};
 pub use features::{Feature, TurnedOff, check_feature, starts_on_connect, template};
 pub use isolation::{check_author, check_isolation, isolation, may_enter};
 pub use knot_reconciler::rights::{Rights, groups_of, rights};
 pub use lookup::Lookup;
+pub use permissions::check_acts_in_spaces;
 pub use permissions::may_see;

@@ -52,12 +52,12 @@ pub trait Listed {
 
 /// Returns whether each word occurs in one of the texts. The words must be in lower case.
 pub fn has_words(texts: &[&str], words: &[String]) -> bool {
-    has_all(&texts.join(" ").to_lowercase(), words)
+    has_all(&searched_text(texts), words)
 }
 
-/// Returns what a search reads of a row, joined and in lower case.
-fn searched_text(row: &(impl Listed + ?Sized)) -> String {
-    row.searched().join(" ").to_lowercase()
+/// Returns texts as a search reads them: joined, and in lower case.
+fn searched_text(texts: &[&str]) -> String {
+    texts.join(" ").to_lowercase()
 }
 
 fn has_all(text: &str, words: &[String]) -> bool {
@@ -239,7 +239,7 @@ impl<R: Row> Table<R> {
                     group.insert(position.clone(), Arc::clone(&row));
                 }
             }
-            let text = searched_text(&*row);
+            let text = searched_text(&row.searched());
             self.trigrams.insert(&position, &[&text]);
             self.texts.insert(position.clone(), text.into());
             self.sorted.insert(position.clone(), row);

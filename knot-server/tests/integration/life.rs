@@ -39,38 +39,48 @@ const TOUR: &str = "
     StopServer:other=2 Offer:user=2 Decline:user=2 Offer:user=2 WithdrawOffer:user=2 Offer:user=1 Accept:user=1
     Write Delete Heal Undelete:through=2 Leave:user=1 Join:user=1 SetRole:user=2:other=1 Disable:user=2
     Enable:user=2 DeleteUser:user=2 AllowMount DenyMount SetClock:other=1 Start Partition:other=1
-    Share:user=0:apart Reset:user=1 Recover Heal ChangeTemplate:other=1 Stop LoseVolume StartEmpty
+    Share:user=0:apart Reset:user=1 Recover Heal ChangeTemplate:other=1 Stop LoseVolume:other=1 StartEmpty
 ";
 
 /// A property that does not hold.
 struct Failure {
-    /// The steps up to the one that has shown it.
+    /// The steps up to the one that has shown it, and those of them that had an effect.
     story: Story,
-    /// The steps that the servers accepted, in sentences.
+    effective: Story,
+    /// Whether it has shown only after all troubles had ended.
+    is_at_the_end: bool,
+    /// The steps in sentences.
     told: Vec<String>,
     violation: String,
 }
 
-/// Plays a story on a new cluster. Returns the steps that had no effect.
-fn play(story: &Story, ports: Ports) -> Result<Story, Failure> {
+/// Plays a story on a new cluster, with or without its end. Returns the steps that had an effect.
+fn play(story: &Story, ports: Ports, has_end: bool) -> Result<Story, Failure> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
     runtime.block_on(async {
         let mut stage = Box::pin(Stage::new(ports)).await;
-        let (mut played, mut refused) = (Story::default(), Story::default());
+        let (mut played, mut effective, mut is_at_the_end) = <(Story, Story, bool)>::default();
         let result = async {
             for step in &story.0 {
+                tracing::info!(step = %Story(vec![*step]));
                 played.0.push(*step);
-                tracing::warn!(step = %Story(vec![*step]), last = stage.told.last());
+                effective.0.push(*step);
                 if !Box::pin(stage.play(*step)).await? {
-                    refused.0.push(*step);
+                    effective.0.pop();
                 }
             }
-            tracing::warn!(last = stage.told.last());
-            Box::pin(stage.finish()).await
+            is_at_the_end = true;
+            if has_end { Box::pin(stage.finish()).await } else { Ok(()) }
         };
         match result.await {
-            Ok(()) => Ok(refused),
-            Err(violation) => Err(Failure { story: played, told: stage.told.clone(), violation }),
+            Ok(()) => Ok(effective),
+            Err(violation) => Err(Failure {
+                story: played,
+                effective,
+                is_at_the_end,
+                told: stage.told,
+                violation,
+            }),
         }
     })
 }
@@ -78,21 +88,21 @@ fn play(story: &Story, ports: Ports) -> Result<Story, Failure> {
 /// Leaves out ever smaller parts of a story, for as long as it still fails.
 fn shrink(mut failure: Failure, ports: Ports) -> Failure {
     let began = Instant::now();
-    let mut length = failure.story.0.len().div_ceil(4);
+    let mut length = failure.effective.0.len().div_ceil(3);
     while length > 0 {
-        let mut end = failure.story.0.len();
+        let mut end = failure.effective.0.len();
         while end >= length && began.elapsed() < SHRINK_TIME {
-            let mut shorter = failure.story.clone();
+            let mut shorter = failure.effective.clone();
             shorter.0.drain(end - length..end);
-            failure = play(&shorter, ports).err().unwrap_or(failure);
-            end = (end - length).min(failure.story.0.len());
+            failure = play(&shorter, ports, failure.is_at_the_end).err().unwrap_or(failure);
+            end = (end - length).min(failure.effective.0.len());
         }
         length /= 2;
     }
     failure
 }
 
-fn describe(Failure { story, told, violation }: &Failure) -> String {
+fn describe(Failure { story, told, violation, .. }: &Failure) -> String {
     format!("{violation}\n\n{}\n\nKNOT_LIFE_STORY='{story}'", told.join("\n"))
 }
 
@@ -107,9 +117,9 @@ fn a_tour_takes_every_step() {
         assert!(tour.0.iter().any(|step| step.action == action), "the tour lacks {action:?}");
     }
     budget::take_servers(3);
-    let refused =
-        play(&tour, Ports::new()).unwrap_or_else(|failure| panic!("{}", describe(&failure)));
-    assert_eq!(refused.to_string(), "");
+    let effective =
+        play(&tour, Ports::new(), true).unwrap_or_else(|failure| panic!("{}", describe(&failure)));
+    assert_eq!(effective.to_string(), tour.to_string());
 }
 
 #[test]
@@ -118,17 +128,15 @@ fn no_file_is_lost_in_silence_and_no_secret_reaches_the_wrong_person() {
     let _logs = env::var("KNOT_LOG").map(|level| Telemetry::start(LogFormat::Text, &level));
     let ports = Ports::new();
     if let Ok(story) = env::var("KNOT_LIFE_STORY") {
-        let result = play(&story.parse().unwrap(), ports);
+        let result = play(&story.parse().unwrap(), ports, true);
         return drop(result.unwrap_or_else(|failure| panic!("{}", describe(&failure))));
     }
     let first = number("KNOT_LIFE_SEED").unwrap_or(0);
     let end = Instant::now() + Duration::from_secs(number("KNOT_LIFE_SECONDS").unwrap_or(0));
     for seed in (first..).take_while(|seed| *seed == first || Instant::now() < end) {
         let story = Story::random(seed);
-        match play(&story, ports) {
-            Ok(refused) => {
-                println!("seed {seed}: {} steps had an effect", story.0.len() - refused.0.len())
-            }
+        match play(&story, ports, true) {
+            Ok(effective) => println!("seed {seed}: {} steps had an effect", effective.0.len()),
             Err(failure) => {
                 println!("seed {seed} fails: {}", describe(&failure));
                 panic!("seed {seed}, shortened: {}", describe(&shrink(failure, ports)));

@@ -156,7 +156,7 @@ pub struct FilesStatus {
     /// The move for which this server has stopped the space, and when, by its own clock. The files
     /// do not change until that move is over.
     pub stopped_for: Option<(Placement, Timestamp)>,
-    /// The space's `volumes_reset_at` when it last ran here with a home directory, on platform `local`.
+    /// The space's `volumes_reset_at` when it last had a home directory here, on platform `local`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub home_of: Option<Placement>,
     /// The generation whose start may replace missing volumes by empty ones.

@@ -12,13 +12,11 @@ use knot_protocol::backoff::Backoff;
 use super::{Batch, Changed, Core, Effects};
 use crate::{
     id::{ChangeHash, DocId, ServerId},
-    replica::witness::Witness,
+    replica::{index::RETENTION, witness::Witness},
     sync::{ItemKey, Message, Want},
     wire,
 };
 
-/// How long the content of a deleted document stays readable.
-pub(in crate::replica) const RETENTION: Duration = Duration::from_secs(30 * 86_400);
 /// How often to purge the content of deleted documents.
 const SWEEP_INTERVAL: Duration = Duration::from_secs(60);
 /// The pauses between the looks at a document that is not settled.

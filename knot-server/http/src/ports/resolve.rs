@@ -7,6 +7,7 @@ use knot_core::{
     names::Purpose,
     replica::{Doc, Replica},
 };
+use knot_reconciler::rights::grants_hold;
 use knot_server_state::{
     access::{self, Caller, Feature, Lookup, TurnedOff, may_enter},
     app::{
@@ -63,16 +64,16 @@ pub(crate) fn may_open(
     access: PortAccess,
 ) -> bool {
     match access {
-        PortAccess::Public => true,
-        PortAccess::SignedIn => caller.is_some(),
-        PortAccess::Owner => caller.is_some_and(|caller| may_enter(app, caller, space)),
+        PortAccess::Public if grants_hold(&app.replica, space) => true,
+        PortAccess::SignedIn if grants_hold(&app.replica, space) => caller.is_some(),
+        _ => caller.is_some_and(|caller| may_enter(app, caller, space)),
     }
 }
 
 /// Whether ports of one space may be forwarded to another: only if the owner of `from` may also use
 /// `to`.
-pub(crate) fn may_forward(from: &Space, to: &Space) -> bool {
-    from.owner() == to.owner() || to.is_shared_with(from.owner())
+pub(crate) fn may_forward(app: &App, from: &Space, to: &Space) -> bool {
+    from.owner() == to.owner() || (to.is_shared_with(from.owner()) && grants_hold(&app.replica, to))
 }
 
 impl Rules {

@@ -102,7 +102,7 @@ pub async fn forward(
     if wanted.port == 0 {
         return Err(Problem::new(Code::InvalidValue, "invalid port: expected 1 to 65535"));
     }
-    if !may_forward(&space, &other) {
+    if !may_forward(app, &space, &other) {
         let (name, other) = (lookup.space_name(&space), lookup.space_name(&other));
         return Err(Problem::new(
             Code::Forbidden,

@@ -99,7 +99,7 @@ async fn open(app: &App, call: &AgentStream, port: u16) -> Result<Connection, (R
     let to = to.ok_or_else(|| no("this port is not forwarded"))?;
     let other = app.replica.get(to.space).ok_or_else(|| no("the other space was deleted"))?;
     let name = Lookup::new(app).space_name(&other);
-    if !may_forward(&space, &other) {
+    if !may_forward(app, &space, &other) {
         let why = format!("{name} is no longer shared with this space's owner");
         return Err((Refusal::Failed, why));
     }
@@ -160,7 +160,7 @@ async fn forward_removed(
     loop {
         let (space, other) = (app.replica.get(from), app.replica.get(to.space));
         let still_forwarded = space.zip(other).is_some_and(|(space, other)| {
-            space.forwards.get(&port.to_string()) == Some(&to) && may_forward(&space, &other)
+            space.forwards.get(&port.to_string()) == Some(&to) && may_forward(app, &space, &other)
         });
         if !still_forwarded {
             return;

@@ -198,7 +198,9 @@ impl BackupHealth {
                 counted(self.spaces.len(), "space")
             ),
             format!("One is {name}: {why}."),
-            format!("Run `knot backup now {name}`."),
+            format!(
+                "Run `knot backup now {name}`. For a deleted space, its home tries again by itself."
+            ),
         ))
     }
 

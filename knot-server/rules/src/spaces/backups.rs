@@ -21,6 +21,7 @@ use knot_templates::template_file::notation::is_sealed;
 use super::{
     change,
     lifecycle::{self, Created},
+    start::check_can_restart,
     to_change,
 };
 
@@ -63,6 +64,7 @@ pub async fn restore(
     let snapshot = find(app, &space, backup)?.reference;
     let space = to_change(app, caller, key, SpaceAction::Volumes)?;
     check_home(app, &space)?;
+    check_can_restart(app, &space, space.placement.server).await?;
     // A space must not give up its files for a backup that does not open.
     open(app, caller, &snapshot).await?;
     change(app, caller, &space, |edit| Space::restore(edit, edit.placement.server, snapshot)).await

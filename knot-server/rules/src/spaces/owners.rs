@@ -11,7 +11,7 @@ use knot_core::{
 };
 use knot_reconciler::{
     indexes::{Among, volumes_naming},
-    rights::may_use_template,
+    rights::{grants_hold, may_use_template},
 };
 use knot_server_state::{
     access::{
@@ -131,6 +131,7 @@ fn find(
     let mut found = Among::OfferedTo(caller.user).list(&app.replica);
     found.retain(|space| {
         offer_state(space, caller.user).is_some_and(|state| states.contains(&state))
+            && grants_hold(&app.replica, space)
             && id.map_or_else(|| lookup.space_name(space) == key, |id| space.id() == id)
     });
     match (found.pop(), found.is_empty()) {

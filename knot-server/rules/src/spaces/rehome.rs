@@ -5,7 +5,7 @@
 
 use knot_api::{MoveSpace, NewVolumes};
 use knot_core::{
-    model::{Move, MovedVolumes, Space, SpaceStatus},
+    model::{Move, MovedVolumes, Space},
     replica::Committed,
 };
 use knot_reconciler::engines::share_engine;
@@ -18,7 +18,7 @@ use knot_server_state::{
 use super::{
     change, place,
     recover::{already_there, stored_data},
-    start::{check_can_start, template_deleted},
+    start::{check_can_restart, template_deleted},
     to_change,
 };
 
@@ -36,9 +36,8 @@ pub async fn move_to(
         place::check_home(app, &server, &place::needs_of(&space, &template))?,
     );
     check_isolation(app, caller, space.template, to)?;
-    let status = app.replica.record::<SpaceStatus>(space.id(), home);
-    if to != home && status.is_some_and(|status| status.is_usable()) {
-        check_can_start(app, &space, &template, to).await?;
+    if to != home {
+        check_can_restart(app, &space, to).await?;
     }
     if space.pending_fill().is_some() && space.files_from_copy().is_some() {
         let detail = format!(

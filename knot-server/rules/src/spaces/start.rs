@@ -69,8 +69,8 @@ async fn set_running(
     let template: Doc<Template> =
         app.replica.get(space.template).ok_or_else(|| template_deleted(&space.name))?;
     check_dependencies(app, space)?;
-    if ended.as_ref().is_some_and(SpaceStatus::is_usable) {
-        check_can_start(app, space, &template, space.placement.server).await?;
+    if ended.is_some() {
+        check_can_restart(app, space, space.placement.server).await?;
     }
     let last = app.replica.record::<SpaceStatus>(space.id(), space.placement.server);
     let change = Change::Start { space: space.id(), template: &template };
@@ -103,14 +103,19 @@ async fn set_running(
     Ok(while_holding(&app.replica, quota, edited).await?)
 }
 
-/// Returns an error if a space could not start on a server. Check this before stopping a space that works.
-pub(super) async fn check_can_start(
+/// Returns an error if a space works now, and could not start again on a server. Every request that stops a space
+/// in order to start it checks this first.
+pub(super) async fn check_can_restart(
     app: &App,
     space: &Doc<Space>,
-    template: &Doc<Template>,
     home: ServerId,
 ) -> Result<(), Problem> {
-    let why = match current(&app.replica, template).await {
+    let status = app.replica.record::<SpaceStatus>(space.id(), space.placement.server);
+    if !status.is_some_and(|status| status.is_usable()) {
+        return Ok(());
+    }
+    let template = app.replica.get(space.template).ok_or_else(|| template_deleted(&space.name))?;
+    let why = match current(&app.replica, &template).await {
         Ok(now) => resolved_template::obstacle(app.keys.keyring(), space, &now.template, home),
         Err(NoValidRevision::NeverValid(violation)) => Some(violation),
         Err(NoValidRevision::History(_)) => None,

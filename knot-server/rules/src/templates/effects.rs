@@ -33,12 +33,7 @@ pub(super) async fn on_spaces(app: &App, before: &Doc<Template>, after: &Templat
     for space in all.take(MAX_EXAMINED).iter() {
         let mut volumes = volumes_of(&app.replica, space.id());
         volumes.retain(|one| one.is_declared(one.id()) && !one.dropped && !one.cache);
-        let why = match volumes.iter().find(|one| one.platform != after.platform) {
-            Some(volume) if before.platform != after.platform => {
-                Some(format!("the files are on platform {}", volume.platform))
-            }
-            _ => new_obstacle(app, space, before, after),
-        };
+        let why = new_obstacle(app, space, before, after);
         why.into_iter().for_each(|why| blocked.entry(why).or_default().push(space.name.clone()));
         for volume in volumes.iter().filter(|one| gone.contains(&one.name)) {
             dropped.entry(volume.name.clone()).or_default().push(space.name.clone());

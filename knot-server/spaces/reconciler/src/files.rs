@@ -28,6 +28,9 @@ use crate::{
     volumes,
 };
 
+/// Ends the failure of [`open`] for a tree that has disappeared. Waiting does not help then.
+pub(crate) const START_FIRST: &str = ": start the space first, which restores missing files";
+
 /// Open trees of a space. Read or write one of them at a time.
 pub(crate) struct Files {
     space: Id<Space>,
@@ -43,7 +46,9 @@ pub(crate) struct Files {
 /// Opens the current files of a space on its home. The space may be running, stopped or deleted.
 pub(crate) async fn open(context: &Context, id: Id<Space>) -> Result<Files, Failure> {
     let (files, lost) = open_remaining(context, id).await?;
-    lost.into_iter().next().map_or(Ok(files), |problem| Err(Failure(problem)))
+    lost.into_iter()
+        .next()
+        .map_or(Ok(files), |problem| Err(Failure(format!("{problem}{START_FIRST}"))))
 }
 
 /// Like [`open`], but leaves out the volumes that have disappeared, and returns a problem for each.

@@ -6,7 +6,10 @@ use std::{collections::BTreeMap, ops::Deref};
 use knot_core::{
     generation::Generation,
     id::{Id, ServerId},
-    model::{HostPolicy, Parameter, ParameterKind, Server, Space, Template, User, Variable},
+    model::{
+        HostPolicy, Parameter, ParameterKind, Server, ServerStatus, Space, SpaceStatus, Template,
+        User, Variable,
+    },
     replica::{CausalityToken, Doc, Replica},
     secrets::{Keyring, Sealed, SecretLocation},
 };
@@ -16,7 +19,7 @@ use knot_templates::{
     validity,
 };
 
-use super::{drivers::RegistryAuth, host_policy, rights::may_use_template};
+use super::{drivers::RegistryAuth, host_policy, indexes::volumes_of, rights::may_use_template};
 
 /// Maximum number of variables that a start waits for.
 const MAX_AWAITED_VARIABLES: usize = knot_core::replica::MAX_DOCUMENTS;
@@ -86,6 +89,9 @@ pub fn obstacle(
     template: &Template,
     home: ServerId,
 ) -> Option<Violation> {
+    if let Some(message) = platform_obstacle(keyring.replica(), space, &template.platform, home) {
+        return Some(Violation { field: "platform".to_owned(), message });
+    }
     let chosen = ResolvedTemplate::new(space.template, template.clone());
     let generation = Generation { term: space.placement.term, n: u64::MAX };
     match fill(keyring, space, &chosen, Purpose::Start { generation, home }) {
@@ -95,6 +101,27 @@ pub fn obstacle(
         }
         Err(violation) => Some(violation),
     }
+}
+
+/// Returns why a space that has run on another platform could not start on this one.
+fn platform_obstacle(
+    replica: &Replica,
+    space: &Doc<Space>,
+    platform: &String,
+    home: ServerId,
+) -> Option<String> {
+    let status: SpaceStatus =
+        replica.record(space.id(), space.placement.server).unwrap_or_default();
+    let volumes = volumes_of(replica, space.id());
+    let used = volumes.iter().filter(|one| one.is_declared(one.id()) && !one.dropped && !one.cache);
+    let of_home = status.files.home_of.map(|_| &status.driver);
+    if let Some(other) = used.map(|one| &one.platform).chain(of_home).find(|on| *on != platform) {
+        return Some(format!("the files are on platform {other}"));
+    }
+    let server: ServerStatus = replica.record(Id::<Server>::from_uuid(home.0), home)?;
+    let is_new = !status.driver.is_empty() && status.driver != *platform;
+    (is_new && !server.platforms.contains(platform))
+        .then(|| format!("the home has no engine for {platform}"))
 }
 
 /// Fills in what a helper needs. It runs no program of the template or the image, so neither a value that

@@ -4,11 +4,17 @@ use std::collections::BTreeSet;
 
 use knot_core::{
     id::Id,
-    model::{Group, Template, User},
+    model::{Group, Space, Template, User},
     replica::{Doc, Replica},
 };
 
 use crate::roles::{Permission, Permissions, of_role, requires_second_factor};
+
+/// Returns whether the shares, offers, public ports and consent of a space count. They end with a reset of its
+/// owner, before any server has [written that](crate::secrets::remove_ended_consents).
+pub fn grants_hold(replica: &Replica, space: &Space) -> bool {
+    replica.get(space.owner()).is_none_or(|owner| !space.predates(owner.takeover_count()))
+}
 
 /// Returns whether a user may use a template now, and with it the template's secrets.
 pub fn may_use_template(replica: &Replica, user: Id<User>, template: &Template) -> bool {

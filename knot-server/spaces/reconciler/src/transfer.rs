@@ -106,6 +106,9 @@ pub(crate) async fn install(
             Tree::Attached(_) => driver.remove_volume(spec.id).await?,
         }
     }
+    if incoming.trees.contains(&Tree::Home) {
+        update(context, id, |status| status.files.home_of = Some(placement)).await?;
+    }
     let filled = context.replica.edit(id, Author::Server(context.me), move |edit| {
         edit.set(Space::filled, placement.max(edit.filled));
         Ok(())

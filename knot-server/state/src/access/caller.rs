@@ -7,10 +7,10 @@ use knot_core::{
     clock::Timestamp,
     id::{Author, Id},
     model::{DataKey, Group, SessionKey, Token, User},
-    replica::Absence,
+    replica::{Absence, Replica},
     schema::Entity as _,
 };
-use knot_reconciler::rights::{Rights, rights};
+use knot_reconciler::rights::Rights;
 use knot_server_monitoring::activity::notes::note_user;
 use tokio::time::timeout;
 
@@ -43,6 +43,8 @@ pub struct Caller {
     pub credential: Credential,
     /// What the credential says about itself, if it is an API token.
     pub claims: Option<Claims>,
+    /// Has the accounts of those who have shared spaces with the user.
+    pub(super) replica: Replica,
 }
 
 /// How long a request waits for data that its credential is based on.
@@ -143,6 +145,7 @@ impl Caller {
             permissions: permissions.limited_to(allowed),
             withheld: rights.permissions(true).without(permissions),
             groups: Arc::new(rights.groups),
+            replica: app.replica.clone(),
             credential,
             claims,
             unconfirmed,
@@ -238,16 +241,4 @@ fn unchecked(app: &App) -> Problem {
          again if that does not help"
     };
     Problem::behind(format!("this server cannot check your sign-in: {why}"))
-}
-
-/// Returns an error if a caller may not use the spaces that the caller's user may use. Check this before
-/// changing anything that runs in them. `what` completes "you may not …".
-pub fn check_acts_in_spaces(app: &App, caller: &Caller, what: &str) -> Result<(), Problem> {
-    let user = app.replica.get(caller.user).ok_or_else(Problem::internal)?;
-    let own_spaces = Permissions::from_iter([Permission::OwnSpaces]);
-    super::permissions::check_all(
-        caller,
-        rights(&app.replica, &user).0.limited_to(own_spaces),
-        what,
-    )
 }

@@ -7,9 +7,11 @@ use knot_core::{
     id::Id,
     model::{Space, Template, User},
 };
+use knot_reconciler::rights::{grants_hold, rights};
 
 use super::caller::Caller;
 use crate::{
+    app::App,
     auth::roles::{Permission, Permissions},
     problem::{Code, Problem},
 };
@@ -169,7 +171,9 @@ fn owns(caller: &Caller, space: &Space) -> bool {
 }
 
 fn shares(caller: &Caller, space: &Space) -> bool {
-    space.is_shared_with(caller.user) && caller.may(Permission::OwnSpaces)
+    space.is_shared_with(caller.user)
+        && caller.may(Permission::OwnSpaces)
+        && grants_hold(&caller.replica, space)
 }
 
 /// Returns an error if a caller may not perform an action on a space. `name` is the space's display
@@ -219,6 +223,14 @@ pub fn offer_state(space: &Space, user: Id<User>) -> Option<OfferState> {
     let accepted_by =
         (made_under.term.saturating_add(1) == space.ownership.term).then(|| space.owner())?;
     Some(if accepted_by == user { OfferState::Accepted } else { OfferState::Lost })
+}
+
+/// Returns an error if a caller may not use the spaces that the caller's user may use. Check this before
+/// changing anything that runs in them. `what` completes "you may not …".
+pub fn check_acts_in_spaces(app: &App, caller: &Caller, what: &str) -> Result<(), Problem> {
+    let user = app.replica.get(caller.user).ok_or_else(Problem::internal)?;
+    let own_spaces = Permissions::from_iter([Permission::OwnSpaces]);
+    check_all(caller, rights(&app.replica, &user).0.limited_to(own_spaces), what)
 }
 
 /// Returns whether a caller may see a template and create spaces from it.
@@ -272,7 +284,12 @@ pub fn check_all(caller: &Caller, permissions: Permissions, what: &str) -> Resul
 mod tests {
     use std::sync::Arc;
 
-    use knot_core::model::{Basis, Ownership};
+    use knot_core::{
+        id::ServerId,
+        model::{Basis, Ownership, schema},
+        replica::Service,
+        store::memory::MemoryStore,
+    };
     use uuid::Uuid;
 
     use super::*;
@@ -280,7 +297,9 @@ mod tests {
 
     fn caller(permissions: &[Permission]) -> Caller {
         let (user, token) = (Id::default(), Id::default());
+        let store = Box::new(MemoryStore::new());
         Caller {
+            replica: Service::start(ServerId(Uuid::nil()), schema(), store).unwrap().1,
             user,
             name: "anna".to_owned(),
             permissions: permissions.iter().copied().collect(),

@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 
 use super::{
     cluster::{SERVERS, until},
-    files::{Paths, is_in_volume},
+    files::{Paths, Tree},
     rights::{Space, USERS},
     stage::{Life, Stage},
 };
@@ -116,12 +116,12 @@ impl Stage {
         Ok(())
     }
 
-    /// Checks that a restart has not cost the users a space that worked.
+    /// Checks that a restart, a restore or a move has not cost the users a space that worked.
     pub(super) async fn check_restart(&mut self, n: Space) -> Result<(), String> {
         self.settle().await?;
         let seen = &self.spaces[n].seen;
         ensure(seen["observed"] == "running", || {
-            format!("a restart has stopped #{n}: {}", seen["cause"])
+            format!("the step has stopped #{n}: {}", seen["cause"])
         })
     }
 
@@ -226,17 +226,15 @@ impl Stage {
         ensure(wrong.is_empty(), || format!("#{n} gets the secrets {wrong:?}"))?;
 
         let found = Paths::from_iter(files.lines().map(str::to_owned));
-        let is_mounted = found.contains("mounted");
+        let is_mounted = |tree| tree == Tree::Home || found.contains("mounted");
         let mut missing = &space.files.present - &found;
-        missing.retain(|path| is_mounted || !is_in_volume(path));
+        missing.retain(|path| is_mounted(Tree::of(path)));
         ensure(missing.is_empty(), || format!("#{n} has lost {missing:?}"))?;
-        if is_mounted {
-            let lost = &mem::take(&mut space.files.lost) - &found;
-            ensure(lost.is_empty() || space.has_told, || {
-                format!("#{n} has lost {lost:?} in silence")
-            })?;
-            space.files.lacks_volume = false;
-        }
+        let lost =
+            &space.files.lost.extract_if(.., |path| is_mounted(Tree::of(path))).collect::<Paths>()
+                - &found;
+        ensure(lost.is_empty() || space.has_told, || format!("#{n} has lost {lost:?} in silence"))?;
+        space.files.lacks.retain(|tree| !is_mounted(*tree));
         Ok(())
     }
 

@@ -8,8 +8,16 @@ use std::{collections::BTreeSet, mem};
 /// Paths from the home directory. Those in the volume begin with `data/`.
 pub(super) type Paths = BTreeSet<String>;
 
-pub(super) fn is_in_volume(path: &str) -> bool {
-    path.starts_with("data/")
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Tree {
+    Volume,
+    Home,
+}
+
+impl Tree {
+    pub(super) fn of(path: &str) -> Self {
+        if path.starts_with("data/") { Self::Volume } else { Self::Home }
+    }
 }
 
 #[derive(Clone, Debug, Default)]
@@ -20,10 +28,10 @@ pub(super) struct Files {
     pub(super) saved: Paths,
     /// A restore or a recovery has replaced these. An archive has them.
     pub(super) archived: Paths,
-    /// These were in a volume that is lost, and in no backup. They may be missing once the owner is told.
+    /// These were in a tree that is lost, and in no backup. They may be missing once the owner is told.
     pub(super) lost: Paths,
-    /// Whether the volume is lost, and no start has replaced it.
-    pub(super) lacks_volume: bool,
+    /// The trees that are lost, and that no start has replaced.
+    pub(super) lacks: BTreeSet<Tree>,
     /// Whether the template has ever had backups during its life.
     pub(super) may_have_backups: bool,
     /// Whether its deletion was followed by a backup.
@@ -35,18 +43,16 @@ impl Files {
         self.saved = self.present.clone();
     }
 
-    pub(super) fn lose_volume(&mut self) {
-        let is_lost = |path: &String| is_in_volume(path) && !self.saved.contains(path);
+    pub(super) fn lose(&mut self, tree: Tree) {
+        let is_lost = |path: &String| Tree::of(path) == tree && !self.saved.contains(path);
         self.lost.extend(self.present.extract_if(.., is_lost));
-        self.lacks_volume = true;
+        self.lacks.insert(tree);
     }
 
-    /// The owner gives up the files of a lost volume.
+    /// The owner gives up the files of the lost trees.
     pub(super) fn start_empty(&mut self) {
-        if self.lacks_volume {
-            self.present.retain(|path| !is_in_volume(path));
-            self.saved.retain(|path| !is_in_volume(path));
-            self.lost.clear();
+        for paths in [&mut self.present, &mut self.saved, &mut self.lost] {
+            paths.retain(|path| !self.lacks.contains(&Tree::of(path)));
         }
     }
 
@@ -62,7 +68,7 @@ impl Files {
     }
 
     pub(super) fn delete(&mut self, is_backed_up: bool) {
-        self.has_last_backup = is_backed_up && !self.lacks_volume;
+        self.has_last_backup = is_backed_up && self.lacks.is_empty();
     }
 
     /// Returns the files of the undeleted space. The command tells the owner which ones those are.
@@ -71,7 +77,7 @@ impl Files {
         match (self.has_last_backup, self.may_have_backups) {
             (true, _) => {}
             (false, true) => present.clone_from(&self.saved),
-            (false, false) => present.retain(|path| is_in_volume(path)),
+            (false, false) => present.retain(|path| Tree::of(path) == Tree::Volume),
         }
         Self {
             present,

@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 
 use super::{
     cluster::{SERVERS, until},
-    files::Files,
+    files::{Files, Tree},
     rights::{self, Role, Slot, USERS, User},
     stage::{Away, Life, Space, Stage, Template},
     story::{Action, Step},
@@ -99,7 +99,7 @@ impl Stage {
         for (n, space) in self.spaces_that_are(Life::Live).into_iter().enumerate() {
             self.must(Step { space: n, ..Step::of(Action::Restart) }).await?;
             if self.spaces[space].seen["observed"] == "failed"
-                && self.spaces[space].files.lacks_volume
+                && !self.spaces[space].files.lacks.is_empty()
             {
                 self.must(Step { space: n, ..Step::of(Action::StartEmpty) }).await?;
             }
@@ -119,7 +119,9 @@ impl Stage {
         self.count += 1;
         let has_effect = match deed.action {
             Action::Write => self.write(deed).await?,
-            Action::LoseVolume => self.lose_volume(deed.space).await?,
+            Action::LoseVolume => {
+                self.lose(deed.space, [Tree::Volume, Tree::Home][deed.other % 2]).await?
+            }
             Action::StopServer | Action::Partition => self.leave(deed),
             Action::Heal => self.heal().await?,
             Action::SetClock => self.set_clock(deed.other),
@@ -344,12 +346,7 @@ impl Stage {
                     space.files.start_empty();
                 }
             }
-            Action::Restart => {
-                space.ended = generation;
-                if state == "running" && !is_home_away {
-                    self.check_restart(deed.space).await?;
-                }
-            }
+            Action::Restart => space.ended = generation,
             Action::Restore | Action::Recover => space.files.restore(),
             Action::RestoreAsNew => {
                 let files = space.files.restored_as_new();
@@ -366,6 +363,10 @@ impl Stage {
             }
             Action::BackUp => self.back_up(deed).await?,
             _ => {}
+        }
+        let restarts = [Action::Restart, Action::Restore, Action::Move].contains(&deed.action);
+        if restarts && state == "running" && !is_home_away {
+            self.check_restart(deed.space).await?;
         }
         Ok(())
     }
@@ -403,7 +404,7 @@ impl Stage {
         let list = ended.await?;
         let files = &mut self.spaces[deed.space].files;
         match list["failure"].as_str() {
-            _ if files.lacks_volume => {}
+            _ if !files.lacks.is_empty() => {}
             Some(failure) => return Err(format!("the backup of #{} fails: {failure}", deed.space)),
             None => files.back_up(),
         }
@@ -429,25 +430,25 @@ impl Stage {
         Ok(true)
     }
 
-    /// Removes the volume of a stopped space from its engine, as a prune does.
-    async fn lose_volume(&mut self, n: rights::Space) -> Result<bool, String> {
+    /// Removes a tree of a stopped space from its engine, as a prune does.
+    async fn lose(&mut self, n: rights::Space, tree: Tree) -> Result<bool, String> {
         let (home, id) = (self.spaces[n].home(), self.spaces[n].id.clone());
         let all = self.look(home, "/volumes").await?;
         let is_current = |volume: &&Value| volume["space_id"] == id && volume["state"] == "present";
         let volume = all["volumes"].as_array().unwrap().iter().find(is_current);
+        // Until a restore has created the volume, the home directory is the one to archive.
         let Some(volume) = volume.filter(|_| self.spaces[n].seen["observed"] == "stopped") else {
             return Ok(false);
         };
-        let path = self.cluster.servers[home]
-            .config
-            .data
-            .join("volumes")
-            .join(volume["engine_id"].as_str().unwrap());
+        let path = self.cluster.servers[home].config.data.join(match tree {
+            Tree::Volume => format!("volumes/{}", volume["engine_id"].as_str().unwrap()),
+            Tree::Home => format!("spaces/{id}/home"),
+        });
         if fs::rename(path, self.cluster.path(&format!("pruned-{}", self.count))).is_err() {
             return Ok(false);
         }
-        self.told.push(format!("{} loses the volume of #{n}", SERVERS[home]));
-        self.spaces[n].files.lose_volume();
+        self.told.push(format!("{} loses the {tree:?} of #{n}", SERVERS[home]));
+        self.spaces[n].files.lose(tree);
         self.spaces[n].has_told = false;
         Ok(true)
     }

@@ -91,6 +91,7 @@ fn pruned_volumes_return_from_the_backup() {
         };
         eventually("the removal of a volume", remove);
     }
+    scene.knot(&format!("space start {space}"));
     assert_eq!(scene.shell(&space, "cat uncommitted /kept/table"), "work\nrow\n");
     assert_has(scene.knot(&format!("space show {space}")), &["volume checkout had disappeared"]);
 }

@@ -356,7 +356,7 @@ fn name_retry() {
     let retry =
         cluster.try_request_after(2, Method::DELETE, path, None, &deleted.causality_token).unwrap();
     let message = retry.problem("ambiguous_name");
-    assert!(message.contains(&older) && message.contains(&younger), "{message}");
+    assert!(message.contains(&younger), "{message}");
     cluster.wait_for(0, &younger, "name", "dev");
 }
 

@@ -80,7 +80,8 @@ fn earliest_trouble(facts: &Facts, now: Timestamp) -> Option<Timestamp> {
 fn why(replica: &Replica, facts: &Facts, now: Timestamp) -> Option<String> {
     if let Some((due, _)) = facts.automatic(now) {
         if let Some(failure) = &facts.record.failure {
-            return Some(format!("the last backup failed: {}", failure.cause));
+            let which = if facts.is_deleted { "backup after its deletion" } else { "last backup" };
+            return Some(format!("the {which} failed: {}", failure.cause));
         }
         let running = replica.presence::<BackupProgress>(SpaceBackups::subject(facts.id));
         if due.plus(MAX_WAIT) < now && running.is_empty() {

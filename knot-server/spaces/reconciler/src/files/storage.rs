@@ -5,7 +5,7 @@ use std::{collections::BTreeMap, sync::Arc};
 use knot_core::{
     agent::files::HOME,
     id::Id,
-    model::{PullPolicy, Space, SpaceStatus, Tree, Volume},
+    model::{ObservedState, PullPolicy, Space, SpaceStatus, Tree, Volume},
     replica::Doc,
 };
 use uuid::Uuid;
@@ -106,6 +106,13 @@ impl<'a> Storage<'a> {
         let mut trees =
             BTreeMap::from_iter(self.home().await?.map(|home| (Tree::Home, Location::Home(home))));
         let (listed, mut lost) = (self.driver.list_volumes().await?, Vec::new());
+        let status: SpaceStatus =
+            context.replica.record(space.id(), context.me).unwrap_or_default();
+        let had_home = status.files.home_of == Some(space.volumes_reset_at)
+            && status.state != ObservedState::Gone;
+        if had_home && trees.is_empty() {
+            lost.push("the home directory is not on the engine of the space's home".to_owned());
+        }
         for (tree, volume) in self.volumes() {
             let id = volumes::engine_id(volume.id(), &volume, Some(space));
             let is_recorded = volumes::is_recorded(context, volume.id(), id);

@@ -9,7 +9,7 @@ use knot_core::{
 };
 use knot_input::repository::{self, Prefix, Url};
 
-use crate::rights::may_use_template;
+use crate::rights::{grants_hold, may_use_template};
 
 /// The user or the template that a secret belongs to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -107,8 +107,7 @@ pub fn in_scope(
 /// Like [`in_scope`], for a space that exists.
 pub(super) fn of_space(replica: &Replica, space: &Space) -> Vec<Doc<Secret>> {
     let mut secrets = in_scope(replica, space.owner(), space.template, url_of(space).as_ref());
-    // Its consent is about to end.
-    if replica.get(space.owner()).is_some_and(|owner| space.predates(owner.takeover_count())) {
+    if !grants_hold(replica, space) {
         secrets.retain(|secret| secret.owner.is_none());
     }
     secrets

@@ -162,7 +162,7 @@ impl Receiver<'_> {
                 Err(WriteError::Interrupted(why)) => why,
             };
             let failing = first_failure.get_or_insert_with(Instant::now).elapsed();
-            if failing > MOVE_DEADLINE {
+            if failing > MOVE_DEADLINE || why.ends_with(files::START_FIRST) {
                 return Err(Failure(why));
             }
             tracing::info!(space = %self.transfer.space, why, "copying files was interrupted");

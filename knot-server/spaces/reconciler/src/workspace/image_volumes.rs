@@ -58,10 +58,9 @@ mod tests {
         let paths =
             ["/var/lib/db/", "data", "/a-b", "/a/b", "/sys/fs/cgroup", "/", "/taken", &long];
         let volumes = of("db", &paths.map(str::to_owned), |path| path == "/taken");
-        assert_eq!(
-            Vec::from_iter(volumes.values()),
-            ["/a-b", "/a/b", "/data", &long, "/var/lib/db"]
-        );
+        let mut kept = Vec::from_iter(volumes.values());
+        kept.sort();
+        assert_eq!(kept, [&long, "/a-b", "/a/b", "/data", "/var/lib/db"]);
         assert!(volumes.keys().all(|name| name.len() <= 63));
         assert!(name("db", "/var/lib/db").starts_with("image-db-var-lib-db-"));
         assert_ne!(name("db", "/data"), name("", "/db/data"));

@@ -34,6 +34,7 @@ fn a_missing_volume_is_reported_and_restored() {
     });
     site.try_knot("backup now dev").ok();
     assert_eq!(site.knot("backup get dev volumes/data/work -"), "thesis\n");
+    site.knot("space start dev");
     assert_eq!(site.shell("dev", "cat data/work"), "thesis\n");
     assert!(site.knot("space show dev").contains("volume data had disappeared"));
 }
@@ -102,6 +103,7 @@ fn a_stop_measures_the_files_as_du_does() {
     let site = Site::local(1, VOLUME);
     site.knot("user limit admin --disk 50m");
     let in_use_after = |script: &str| {
+        site.knot("space start dev");
         site.shell("dev", script);
         site.knot("space stop dev");
         site.knot("limits")

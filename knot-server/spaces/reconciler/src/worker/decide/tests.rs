@@ -181,9 +181,9 @@ fn the_home_records_only_larger_changes_of_the_disk_usage() {
     let idle = || Action::Plan(Step::Idle);
     for (recorded, measured, expected) in [
         (0, None, idle()),
-        (0, Some(63 * MIB), idle()),
-        (0, Some(64 * MIB), Action::RecordDisk(64 * MIB)),
-        (64 * MIB, Some(0), Action::RecordDisk(0)),
+        (0, Some(MIB - 1), idle()),
+        (0, Some(MIB), Action::RecordDisk(MIB)),
+        (MIB, Some(0), Action::RecordDisk(0)),
         (10_000 * MIB, Some(10_999 * MIB), idle()),
         (10_000 * MIB, Some(9_000 * MIB), Action::RecordDisk(9_000 * MIB)),
     ] {
