@@ -137,6 +137,10 @@ impl Story {
         let mut actions = ACTIONS.to_vec();
         actions.retain(|(action, ..)| [Write, Start, Heal].contains(action) || random.random());
         let mut steps = vec![Step::of(Create), Step::of(Write)];
+        // Backups make up for many a loss.
+        if random.random_bool(0.25) {
+            steps.insert(0, Step { other: 1, ..Step::of(Action::ChangeTemplate) });
+        }
         while steps.len() < LENGTH {
             let action = actions.choose_weighted(&mut random, |(_, weight, _)| *weight).unwrap().0;
             let step = Step {
