@@ -6,7 +6,7 @@ use base64::{Engine as _, prelude::BASE64_URL_SAFE_NO_PAD};
 use knot_api::EditMe;
 use knot_core::{
     id::{Author, Id},
-    model::{Basis, Passkey, Space, User, UserKey},
+    model::{Basis, Passkey, Space, Token, User, UserKey},
     replica::{Batch, Committed, Doc, EditError, Replica},
     schema::Edit,
 };
@@ -176,12 +176,16 @@ impl Reset {
     /// Lets a batch carry out the reset, and end all else that a thief of the account may have set up.
     fn take_over(self, replica: &Replica, id: Id<User>, batch: &mut Batch) {
         let mark = self.mark.clone();
-        let could_sign_in = |user: &Doc<User>| {
+        let spaces = Among::Owner(id).list(replica);
+        // An invitation is a reset too, but of an account that nobody can have used.
+        let may_be_used = |user: &Doc<User>| {
             !(user.passwords.is_empty() && user.keys.is_empty() && user.passkeys.is_empty())
                 || user.provider.is_some()
+                || !spaces.is_empty()
+                || replica.shared_index(|token: &Doc<Token>| [token.user]).key(id).count() > 0
         };
         batch.edit(id, |edit| self.apply(edit));
-        let Some(user) = replica.get(id).filter(could_sign_in) else { return };
+        let Some(user) = replica.get(id).filter(may_be_used) else { return };
         let count = user.takeover_count() + u64::from(!user.takeovers.contains(&mark));
         batch.edit(id, move |edit| {
             if !edit.takeovers.contains(&mark) {
@@ -190,7 +194,7 @@ impl Reset {
             }
             Ok(())
         });
-        for space in Among::Owner(id).list(replica) {
+        for space in spaces {
             batch.edit(space.id(), move |edit| {
                 if edit.owner() == id {
                     Space::take_back(edit, count);
