@@ -143,7 +143,10 @@ pub(crate) async fn run(context: &Context, command: Command) -> Result<(), Failu
                 true => "password, sessions and API tokens",
                 false => "password, sessions, API tokens and SSH keys",
             };
-            let done = format!("{}'s {void} are no longer valid", clean(&name));
+            let done = format!(
+                "{}'s {void} are no longer valid, nor are the user's secrets, dotfiles, shares, offers and public ports",
+                clean(&name)
+            );
             let path = ["users", name.as_str(), "reset"];
             let request = ResetUser { keep_keys, keep_second_factor };
             print_link(context, &client, &path, &request, &done).await

@@ -39,6 +39,12 @@ pub(super) async fn share(
 ) -> Result<(), Failure> {
     let client = context.client()?;
     let space = post(&client, &name, action, &ForUser { user }).await?;
+    if action == "shares" && space.value.enterable {
+        let name = clean(&space.value.name);
+        eprintln!(
+            "Note: {name} is running, and keeps any secret variables of its owner until it stops"
+        );
+    }
     context.output.show(&space.raw, |_| {
         let users = match space.value.shares.join(", ") {
             none if none.is_empty() => "no other users".to_owned(),

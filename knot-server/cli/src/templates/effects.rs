@@ -32,7 +32,8 @@ pub(super) fn print(
         return Err(Failure::operation(clean(message)));
     }
     context.output.show(&checked.raw, |_| match checked.value.warnings.as_slice() {
-        [] => "The file is valid, and all spaces keep their volumes and can start\n".to_owned(),
+        [] => "The file is valid. It drops no volume, and keeps no further space from starting\n"
+            .to_owned(),
         warnings => warnings.iter().map(|warning| clean(warning) + "\n").collect(),
     })
 }

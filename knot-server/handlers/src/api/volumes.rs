@@ -10,10 +10,7 @@ use knot_core::{
     replica::Committed,
 };
 use knot_server_http::http::{
-    body::Body,
-    causality::{WithToken, tombstone_token},
-    extract::PathParam,
-    list::ListQuery,
+    body::Body, causality::WithToken, extract::PathParam, list::ListQuery,
 };
 use knot_server_rules::spaces::volumes;
 use knot_server_state::{
@@ -89,8 +86,8 @@ pub(super) async fn delete(
     caller: Caller,
     PathParam(key): PathParam,
 ) -> Result<WithToken<StatusCode>, Problem> {
-    let volume = volumes::delete(&app, &caller, &key).await?;
-    Ok(caller.answer(StatusCode::NO_CONTENT, &tombstone_token(volume.into())))
+    let token = volumes::delete(&app, &caller, &key).await?;
+    Ok(caller.answer(StatusCode::NO_CONTENT, &token))
 }
 
 /// Deletes an archived volume, which was left behind when its space moved or was recovered.

@@ -9,7 +9,7 @@ use knot_api::{CreateVolume, EditVolume};
 use knot_core::{
     id::{Id, ServerId},
     model::{Server, ServerStatus, Volume, VolumeStatus},
-    replica::{Committed, Doc},
+    replica::{CausalityToken, Committed, Doc},
     schema::Edit,
 };
 use knot_reconciler::{
@@ -116,26 +116,29 @@ pub async fn edit(
     .await
 }
 
-/// Deletes a volume that belongs to no space.
-pub async fn delete(app: &App, caller: &Caller, key: &str) -> Result<Id<Volume>, Problem> {
+/// Deletes a volume that belongs to no space, or the files of a dropped one. Returns a token for that.
+pub async fn delete(app: &App, caller: &Caller, key: &str) -> Result<CausalityToken, Problem> {
     let volume = find(app, caller, key)?;
     names::check_certain("volume", key)?;
     if volume.dropped && volume.path.is_empty() && app.replica.get(volume.space).is_some() {
         let engine = expected_engine_id(app, &volume);
-        change(app, caller, &volume, move |edit| edit.insert(Volume::discard, &engine)).await?;
+        let discard =
+            change(app, caller, &volume, move |edit| edit.insert(Volume::discard, &engine)).await?;
         tracing::info!(volume = %volume.id(), user = %caller.user, "dropped volume deleted");
-        return Ok(volume.id());
+        return Ok(discard.token());
     }
     if app.replica.get(volume.space).is_some() {
         let reason = match !volume.is_attached(volume.id()) {
-            true => "is deleted with its space: delete the space",
+            true => {
+                "is in use by its space: if the template has dropped it, restart the space first"
+            }
             false => "is attached: detach it, or delete the space",
         };
         return Err(in_use(format!("{} {reason}", volume.name)));
     }
-    app.replica.delete(volume.id(), caller.author()).await?;
+    let deleted = app.replica.delete(volume.id(), caller.author()).await?;
     tracing::info!(volume = %volume.id(), user = %caller.user, "volume deleted");
-    Ok(volume.id())
+    Ok(deleted.token())
 }
 
 /// Deletes an archived volume, by its name on the engine.

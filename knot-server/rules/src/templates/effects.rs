@@ -65,7 +65,8 @@ fn new_obstacle(
     after: &Template,
 ) -> Option<String> {
     let obstacle = |template| obstacle(app.keys.keyring(), space, template, space.placement.server);
-    obstacle(after).filter(|_| obstacle(before).is_none()).map(|why| why.to_string())
+    let why = obstacle(after)?.to_string();
+    obstacle(before).is_none_or(|earlier| earlier.to_string() != why).then_some(why)
 }
 
 fn volume_names(template: &Template) -> BTreeSet<String> {

@@ -53,7 +53,7 @@ impl Files {
         }
     }
 
-    pub(super) fn add_to(self, plan: &mut Plan<Space>) {
+    pub(super) fn add_to(self, replica: &Replica, plan: &mut Plan<Space>) {
         plan.notes.push(format!("The space is stopped. Files: {self}."));
         match self {
             Self::Backup(snapshot) => {
@@ -63,7 +63,16 @@ impl Files {
                 set(&mut plan.fields, Space::fill, Fill { placement, source });
             }
             Self::Volumes { volumes, .. } => {
-                volumes.iter().for_each(|volume| reattach(plan, volume))
+                volumes.iter().for_each(|volume| reattach(plan, volume));
+                let mut removed = replica.all_deleted::<Volume>();
+                removed.retain(|one| {
+                    one.id() == Volume::id_of(plan.old.id(), &one.name) && !one.cache
+                });
+                plan.notes.extend(
+                    removed.iter().map(|one| {
+                        format!("The volume {} was removed, and starts empty.", one.name)
+                    }),
+                );
             }
             Self::None => {}
         }
@@ -86,12 +95,13 @@ impl fmt::Display for Files {
     }
 }
 
-/// Returns the declared volumes of a space that still exist, and that no other space uses.
+/// Returns the declared volumes of a space that knot has not removed, and that no other space uses. The next start
+/// restores one that has disappeared, or fails.
 fn volumes(replica: &Replica, space: &Doc<Space>) -> Vec<Doc<Volume>> {
     let exists = |volume: &Doc<Volume>| {
         let status = replica.record::<VolumeStatus>(volume.id(), ServerId(volume.server.uuid()));
         let engine = engine_id(volume.id(), volume, Some(space)).to_string();
-        status.is_some_and(|status| !status.lost && status.engine_id == Some(engine))
+        status.is_some_and(|status| status.engine_id == Some(engine))
             && replica.get(volume.server).is_some()
     };
     let mut volumes = released_volumes(replica, space);

@@ -51,7 +51,7 @@ impl Undeletable for Space {
             plan.fields.remove(&format!("alt_names/{name}"));
             plan.notes.push(format!("Another space has taken the alternative name {name}."));
         }
-        Files::of(replica, &plan.old).add_to(plan);
+        Files::of(replica, &plan.old).add_to(replica, plan);
         Ok(())
     }
 }

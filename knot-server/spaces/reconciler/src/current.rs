@@ -52,6 +52,20 @@ pub async fn current(replica: &Replica, doc: &Doc<Template>) -> Result<Current, 
     let Some(first) = broken.first().cloned() else {
         return Ok(Current { template: (**doc).clone(), invalid: None });
     };
+    match last_valid(replica, doc, |_| true).await? {
+        Some((template, fallback)) => {
+            Ok(Current { template, invalid: Some(Invalid { violations: broken, fallback }) })
+        }
+        None => Err(NoValidRevision::NeverValid(first)),
+    }
+}
+
+/// Returns the valid state after the highest-ranked change for which `suits` holds, with that change.
+pub(crate) async fn last_valid(
+    replica: &Replica,
+    doc: &Doc<Template>,
+    suits: impl Fn(&Template) -> bool + Send + 'static,
+) -> Result<Option<(Template, ChangeHash)>, HistoryError> {
     let history = replica.history(doc.id()).await?;
     // Replaying a long history blocks the thread for milliseconds.
     let found = tokio::task::spawn_blocking(move || {
@@ -59,14 +73,9 @@ pub async fn current(replica: &Replica, doc: &Doc<Template>) -> Result<Current, 
         history.ranked().into_iter().take(MAX_SEARCHED_CHANGES).find_map(|hash| {
             let view = history.at(&[hash], Template::KIND, &schema).ok()?;
             let template = Template::read(&view.fields);
-            validity::violations(&template).is_empty().then_some((template, hash))
+            (suits(&template) && validity::violations(&template).is_empty())
+                .then_some((template, hash))
         })
     });
-    match found.await {
-        Ok(Some((template, fallback))) => {
-            Ok(Current { template, invalid: Some(Invalid { violations: broken, fallback }) })
-        }
-        Ok(None) => Err(NoValidRevision::NeverValid(first)),
-        Err(_) => Err(NoValidRevision::History(HistoryError::Stopped)),
-    }
+    found.await.map_err(|_| HistoryError::Stopped)
 }

@@ -19,7 +19,12 @@ use knot_templates::{
     validity,
 };
 
-use super::{drivers::RegistryAuth, host_policy, indexes::volumes_of, rights::may_use_template};
+use super::{
+    drivers::{Platform, RegistryAuth},
+    host_policy,
+    indexes::volumes_of,
+    rights::may_use_template,
+};
 
 /// Maximum number of variables that a start waits for.
 const MAX_AWAITED_VARIABLES: usize = knot_core::replica::MAX_DOCUMENTS;
@@ -107,19 +112,21 @@ pub fn obstacle(
 fn platform_obstacle(
     replica: &Replica,
     space: &Doc<Space>,
-    platform: &String,
+    platform: &str,
     home: ServerId,
 ) -> Option<String> {
     let status: SpaceStatus =
         replica.record(space.id(), space.placement.server).unwrap_or_default();
     let volumes = volumes_of(replica, space.id());
     let used = volumes.iter().filter(|one| one.is_declared(one.id()) && !one.dropped && !one.cache);
-    let of_home = status.files.home_of.map(|_| &status.driver);
-    if let Some(other) = used.map(|one| &one.platform).chain(of_home).find(|on| *on != platform) {
+    let of_home = status.files.home_of.map(|_| Platform::Local.as_str());
+    if let Some(other) =
+        used.map(|one| one.platform.as_str()).chain(of_home).find(|on| *on != platform)
+    {
         return Some(format!("the files are on platform {other}"));
     }
     let server: ServerStatus = replica.record(Id::<Server>::from_uuid(home.0), home)?;
-    let is_new = !status.driver.is_empty() && status.driver != *platform;
+    let is_new = !status.driver.is_empty() && status.driver != platform;
     (is_new && !server.platforms.contains(platform))
         .then(|| format!("the home has no engine for {platform}"))
 }

@@ -57,6 +57,24 @@ pub(crate) async fn tell(
     update(context, space, add).await
 }
 
+/// Removes the messages with these words from the notice.
+pub(crate) async fn take_back(
+    context: &Context,
+    space: Id<Space>,
+    words: &str,
+) -> Result<(), EditError> {
+    let Some(mut notice) = status(context, space).notice.filter(|one| one.message.contains(words))
+    else {
+        return Ok(());
+    };
+    notice.message =
+        Vec::from_iter(notice.message.split("; ").filter(|one| !one.contains(words))).join("; ");
+    update(context, space, |status| {
+        status.notice = Some(notice).filter(|one| !one.message.is_empty())
+    })
+    .await
+}
+
 fn status(context: &Context, space: Id<Space>) -> SpaceStatus {
     context.replica.record(space, context.me).unwrap_or_default()
 }

@@ -73,18 +73,17 @@ impl Files {
 
     /// Returns the files of the undeleted space. The command tells the owner which ones those are.
     pub(super) fn undeleted(&self) -> Self {
-        let mut present = self.present.clone();
-        match (self.has_last_backup, self.may_have_backups) {
-            (true, _) => {}
-            (false, true) => present.clone_from(&self.saved),
-            (false, false) => present.retain(|path| Tree::of(path) == Tree::Volume),
+        let mut files = Self { archived: Paths::new(), has_last_backup: false, ..self.clone() };
+        if self.may_have_backups {
+            files.lost.clear();
+            if !self.has_last_backup {
+                files.present.clone_from(&self.saved);
+            }
+        } else {
+            for paths in [&mut files.present, &mut files.lost] {
+                paths.retain(|path| Tree::of(path) == Tree::Volume);
+            }
         }
-        Self {
-            present,
-            archived: Paths::new(),
-            lost: Paths::new(),
-            has_last_backup: false,
-            ..self.clone()
-        }
+        files
     }
 }

@@ -36,7 +36,11 @@ pub async fn attach(
             volume.name
         )));
     } else if !is_dropped && !volume.space.uuid().is_nil() {
-        return Err(in_use(format!("{} belongs to a space: detach it first", volume.name)));
+        let remedy = match volume.is_attached(volume.id()) {
+            true => "detach it first",
+            false => "if the template has dropped it, restart the space first",
+        };
+        return Err(in_use(format!("{} belongs to a space: {remedy}", volume.name)));
     }
     if volume_owner(app, &volume) != space.owner() {
         return Err(Problem::new(

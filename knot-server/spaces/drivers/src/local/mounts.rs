@@ -3,19 +3,27 @@
 //! Users of a space can create links anywhere in its home. So a path below the home is opened one
 //! directory at a time, without following links. Nothing outside the home is written.
 
-use std::{os::fd::OwnedFd, path::Path};
+use std::{
+    collections::VecDeque,
+    ffi::OsStr,
+    os::{fd::OwnedFd, unix::ffi::OsStrExt as _},
+    path::{Path, PathBuf},
+};
 
 use knot_reconciler::drivers::{Mount, StartError};
 use rustix::{
     fs::{
-        AtFlags, CWD, Mode, OFlags, fchown, fstat, mkdirat, openat, readlinkat, symlinkat, unlinkat,
+        AtFlags, CWD, Dir, FileType, Mode, OFlags, fchown, fstat, mkdirat, openat, readlinkat,
+        symlinkat, unlinkat,
     },
-    io::Errno,
+    io::{Errno, fcntl_dupfd_cloexec},
     process::{Gid, Uid, getuid},
 };
 
 use super::{failed, volumes};
 
+/// The maximum number of entries in which a start looks for old links, from the top of the home down.
+const MAX_SEARCHED: usize = 2_000;
 const DIRECTORY_FLAGS: OFlags =
     OFlags::DIRECTORY.union(OFlags::NOFOLLOW).union(OFlags::CLOEXEC).union(OFlags::RDONLY);
 
@@ -34,12 +42,44 @@ pub(super) fn check(mounts: &[Mount]) -> Result<(), StartError> {
     Ok(())
 }
 
-/// Creates a link to each volume at its mount path below the home.
+/// Creates a link to each volume at its mount path below the home, and removes those to other volumes.
 pub(super) fn link(data: &Path, home: &Path, mounts: &[Mount]) -> Result<(), StartError> {
+    let mounted = Vec::from_iter(mounts.iter().map(|mount| volumes::data(data, mount.volume.id)));
+    if let Ok(home) = openat(CWD, home, DIRECTORY_FLAGS, Mode::empty()) {
+        unlink_others(&home, &mounted);
+    }
     for mount in mounts {
         link_volume(data, home, mount)?;
     }
     Ok(())
+}
+
+/// Removes the links to volumes that the space no longer has. Without isolation, its programs would go on writing
+/// there, where no backup looks. A home that was moved or restored has no list of its links, so this searches.
+fn unlink_others(home: &OwnedFd, mounted: &[PathBuf]) {
+    let (mut directories, mut budget) = (VecDeque::from([PathBuf::new()]), MAX_SEARCHED);
+    while let Some(path) = directories.pop_front().filter(|_| budget > 0) {
+        let open = |parent: OwnedFd, part| openat(parent, part, DIRECTORY_FLAGS, Mode::empty());
+        let opened = fcntl_dupfd_cloexec(home, 0).and_then(|home| path.iter().try_fold(home, open));
+        let Ok((entries, directory)) = opened.and_then(|one| Ok((Dir::read_from(&one)?, one)))
+        else {
+            continue;
+        };
+        for entry in entries.map_while(Result::ok).take(budget) {
+            budget -= 1;
+            let name = OsStr::from_bytes(entry.file_name().to_bytes());
+            if entry.file_type() == FileType::Directory && name != "." && name != ".." {
+                directories.push_back(path.join(name));
+            } else if entry.file_type() == FileType::Symlink
+                && let Ok(target) = readlinkat(&directory, name, Vec::new())
+                && let Ok(target) = target.to_str()
+                && volumes::is_data(target)
+                && !mounted.iter().any(|volume| volume == Path::new(target))
+            {
+                unlinkat(&directory, name, AtFlags::empty()).ok();
+            }
+        }
+    }
 }
 
 fn link_volume(data: &Path, home: &Path, mount: &Mount) -> Result<(), StartError> {
@@ -127,6 +167,7 @@ mod tests {
         };
         link(directory.path(), &home, &[other]).unwrap();
         assert!(fs::read(home.join("empty/file")).is_err(), "another volume is there now");
+        assert!(home.join("deep/er").is_dir() && !home.join("deep/er/work").is_symlink());
     }
 
     #[test]

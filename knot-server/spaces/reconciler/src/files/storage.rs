@@ -12,8 +12,8 @@ use uuid::Uuid;
 
 use crate::{
     context::Context,
-    current::current,
-    drivers::{Driver, HomeDirectory, InstanceSpec, MilliCpus, Mount, VolumeSpec},
+    current::{current, last_valid},
+    drivers::{Driver, HomeDirectory, InstanceSpec, MilliCpus, Mount, Platform, VolumeSpec},
     failure::Failure,
     helpers::{Helper, Reservation},
     host_policy,
@@ -65,7 +65,10 @@ impl<'a> Storage<'a> {
     pub(super) async fn holding(context: &'a Context, id: Id<Space>) -> Result<Self, Failure> {
         let mut volumes = crate::indexes::volumes_of(&context.replica, id);
         volumes.retain(|volume| volume.is_declared(volume.id()) && !volume.dropped);
-        Self::on(context, id, volumes.first().map(|volume| volume.platform.clone())).await
+        let status: SpaceStatus = context.replica.record(id, context.me).unwrap_or_default();
+        let of_home = status.files.home_of.map(|_| Platform::Local.to_string());
+        Self::on(context, id, volumes.first().map(|volume| volume.platform.clone()).or(of_home))
+            .await
     }
 
     async fn on(
@@ -78,7 +81,18 @@ impl<'a> Storage<'a> {
         let space =
             replica.get(id).or_else(|| replica.deleted(id)).ok_or_else(|| missing("space"))?;
         let template = match replica.get(space.template) {
-            Some(template) => current(replica, &template).await?.template,
+            Some(doc) => {
+                let now = current(replica, &doc).await?.template;
+                match platform.clone().filter(|platform| *platform != now.platform) {
+                    // A helper needs the image and the network of that platform.
+                    Some(earlier) => {
+                        let found =
+                            last_valid(replica, &doc, move |one| one.platform == earlier).await?;
+                        found.map_or(now, |(template, _)| template)
+                    }
+                    None => now,
+                }
+            }
             None => (*replica.deleted(space.template).ok_or_else(|| missing("template"))?).clone(),
         };
         let platform = platform.as_ref().unwrap_or(&template.platform).parse()?;

@@ -23,6 +23,8 @@ use crate::{
     transfer, volumes,
 };
 
+/// The words in the notice about a dropped volume. Each start finds out anew whether they hold.
+const HIDDEN: &str = "is no longer mounted, so its files are hidden";
 /// The name of the volume with the home directory of a development container's user.
 const HOME_VOLUME: &str = "user-home";
 /// The directory with the volumes that a space has, but that nothing mounts elsewhere in it.
@@ -95,10 +97,11 @@ impl Setup<'_> {
         }
         let template = Template { volumes, ..self.template.template.clone() };
         volumes::mount(self.context, self.space, &template, &**self.driver, &mut spec).await?;
+        transfer::take_back(self.context, self.space.id(), HIDDEN).await?;
         for name in volumes::mark_dropped(self.context, self.space, &template).await? {
             let space = &self.space.name;
             let message = format!(
-                "the volume {name} is no longer mounted, so its files are hidden: run \
+                "the volume {name} {HIDDEN}: run \
                  `knot volume attach {space}:{name} {space} PATH`, or `knot volume delete {space}:{name}`"
             );
             transfer::tell(self.context, self.space.id(), message).await?;

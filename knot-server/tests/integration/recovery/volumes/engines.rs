@@ -35,6 +35,9 @@ fn back_up_and_restore(site: &Site, volume: impl Fn() -> String) {
     site.wait_for_backup("stopped");
     site.knot("backup get dev volumes/data/note taken");
     assert_eq!(fs::read_to_string(site.path("taken")).unwrap(), "last");
+    // The files stay on their platform.
+    site.cluster.apply(0, "name: box\nplatform: local\n");
+    site.knot("backup now dev");
     site.knot("space delete dev");
 }
 

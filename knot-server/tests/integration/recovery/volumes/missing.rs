@@ -3,8 +3,10 @@
 use std::fs;
 
 use knot_test_support::wait::eventually;
+use reqwest::Method;
 
 use super::fixture::Site;
+use crate::api::fixture::fetch;
 
 const VOLUME: &str = "volumes: {data: /data}";
 
@@ -56,6 +58,19 @@ fn without_a_backup_a_space_starts_empty_only_once_and_on_request() {
 
 #[test]
 #[ignore = "slow"]
+fn an_undeleted_space_misses_its_volume_too() {
+    let site = Site::local(1, "volumes: {data: /data, other: /other}\nbackup: {enabled: false}");
+    site.knot("space stop dev");
+    let volumes = fs::read_dir(site.cluster.servers[0].data.join("volumes"));
+    fs::remove_dir_all(volumes.unwrap().next().unwrap().unwrap().path()).unwrap();
+    eventually("knot to notice", || site.knot("volume ls").contains("missing").then_some(()));
+    site.knot("space delete dev");
+    site.knot("undelete space dev");
+    assert!(site.refused("space start dev").contains("has disappeared"));
+}
+
+#[test]
+#[ignore = "slow"]
 fn an_empty_backup_does_not_displace_a_good_one() {
     let site = Site::local(1, "");
     site.shell("dev", "echo thesis > work");
@@ -89,10 +104,15 @@ fn the_owner_can_attach_and_delete_a_dropped_volume() {
     site.knot("volume attach dev:data dev /old");
     site.knot("space restart dev");
     assert_eq!(site.shell("dev", "cat old/work"), "thesis\n");
+    assert!(!site.knot("space show dev").contains("hidden"));
 
     site.knot("volume detach dev:data");
     site.knot("space restart dev");
-    site.knot("volume delete dev:data");
+    let deleted = site.cluster.try_request(0, Method::DELETE, "/volumes/dev:data", None).unwrap();
+    let get = site.cluster.admin(0).request(Method::GET, "/me");
+    let after =
+        site.cluster.block_on(fetch(get.header("knot-causality-token", deleted.causality_token)));
+    assert!(after.status.is_success() && !after.headers.contains_key("knot-behind"));
     let volumes = site.cluster.servers[0].data.join("volumes");
     eventually("the volume to go", || (fs::read_dir(&volumes).unwrap().count() == 1).then_some(()));
 }
