@@ -127,7 +127,7 @@ fn platform_obstacle(
     }
     let server: ServerStatus = replica.record(Id::<Server>::from_uuid(home.0), home)?;
     let is_new = !status.driver.is_empty() && status.driver != platform;
-    (is_new && !server.platforms.contains(platform))
+    (is_new && !server.platforms.iter().any(|one| one == platform))
         .then(|| format!("the home has no engine for {platform}"))
 }
 
