@@ -45,6 +45,8 @@ impl TestCluster {
 #[ignore = "slow"]
 fn old_disk_returns() {
     let mut cluster = TestCluster::backed_up(2);
+    // On a busy machine, a backup of changes would save the newer file.
+    cluster.apply(0, "name: shell\nplatform: local\nbackup: {interval: 1d}\n");
     let id = cluster.saved_space(0);
     cluster.in_web(0, "echo newer > notes.txt");
     let refused = cluster.spare(0).restore(&cluster.kit(), &[]).unwrap_err();
