@@ -6,7 +6,7 @@ use knot_api::{CreateSpace, NewRepository};
 use knot_backups::volumes::{self, Reader, catalogue};
 use knot_core::{
     id::Id,
-    model::{self, Snapshot, SnapshotRef, Space, User},
+    model::{self, DesiredState, Snapshot, SnapshotRef, Space, User},
     replica::{Committed, Doc},
     secrets::SecretLocation,
 };
@@ -38,6 +38,13 @@ pub async fn request(
 ) -> Result<Committed<Space>, Problem> {
     if let Some(why) = why_disabled(app, space) {
         return Err(Problem::new(Code::NotSupported, why));
+    }
+    if space.pending_fill().is_some() && space.desired == DesiredState::Stopped {
+        let detail = format!(
+            "{} gets its files only at its next start: until then, there is nothing to back up",
+            space.name
+        );
+        return Err(Problem::new(Code::NotRunning, detail));
     }
     check_home(app, space)?;
     let served = catalogue::served(&app.replica, space.id());

@@ -132,7 +132,9 @@ pub(super) struct Story(pub(super) Vec<Step>);
 impl Story {
     /// Each story leaves out half of the actions, so that the others meet more often.
     pub(super) fn random(seed: u64) -> Self {
-        use Action::{Accept, Create, Heal, LoseVolume, Offer, Start, Stop, Write};
+        use Action::{
+            Accept, Create, Delete, Heal, LoseVolume, Offer, Rename, Start, Stop, StopServer, Write,
+        };
         let mut random = Xoshiro256PlusPlus::seed_from_u64(seed);
         let mut actions = ACTIONS.to_vec();
         actions.retain(|(action, ..)| [Write, Start, Heal].contains(action) || random.random());
@@ -152,10 +154,13 @@ impl Story {
                 through: random.random_range(0..6),
                 apart: action.merges() && random.random(),
             };
-            // These two rarely have an effect without the step before them.
+            // Chance alone would seldom put these steps together.
             match action {
                 LoseVolume => steps.push(Step { action: Stop, ..step }),
                 Accept if random.random() => steps.push(Step { action: Offer, ..step }),
+                Delete if step.user == 0 => {
+                    steps.extend([StopServer, Rename].map(|action| Step { action, ..step }))
+                }
                 _ => {}
             }
             steps.push(step);
