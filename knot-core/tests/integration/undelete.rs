@@ -4,14 +4,14 @@
 
 use std::time::Duration;
 
-use crate::wires::Wires;
 use knot_core::{
-    clock::Skew,
+    clock::Timestamp,
     entity,
     id::{Author, ChangeHash, Id, ServerId},
+    record::Tombstone,
     replica::{DurableError, MAX_DOCUMENTS, Replica, Service, UndeleteError},
     schema::{Edit, Schema},
-    store::{Store, memory::MemoryStore, sqlite::SqliteStore},
+    store::{Store, Transaction, memory::MemoryStore, sqlite::SqliteStore},
 };
 use uuid::Uuid;
 
@@ -158,23 +158,17 @@ async fn large_documents_are_undeleted_in_several_edits() {
 
 #[tokio::test]
 async fn undelete_fails_without_deleted_content() {
-    let long_ago = std::thread::spawn(|| {
-        let skew = Skew::default();
-        skew.set(-31 * 86_400_000);
-        skew.apply_to_this_thread();
-        start(Box::new(MemoryStore::new()))
-    });
-    let (one_service, one) = long_ago.join().unwrap();
-    let (two_service, two) = start(Box::new(MemoryStore::new()));
-    let id = note(&one, "gone").await;
-    let deleted = one.delete(id, author()).await.unwrap();
-    // For the other replica, the content has expired.
-    let wires = Wires::connect(&one, &two).await;
-    two.wait_for(&deleted.token(), MINUTE).await.unwrap();
-    one.durable_on(&deleted, 2, MINUTE).await.unwrap();
-    let refused = two.undelete(id, author()).await.unwrap_err();
+    let id = Id::<Note>::from_uuid(Uuid::now_v7());
+    let tombstone = Tombstone { doc: id.into(), deleted_by: author(), deleted_at: Timestamp(0) };
+    let mut store = MemoryStore::new();
+    store
+        .commit(&Transaction {
+            tombstones: vec![(tombstone, Timestamp(0))],
+            ..Transaction::default()
+        })
+        .unwrap();
+    let (service, replica) = start(Box::new(store));
+    let refused = replica.undelete(id, author()).await.unwrap_err();
     assert!(matches!(refused, UndeleteError::NothingLeft(_)), "{refused}");
-    wires.cut().await;
-    one_service.stop().await;
-    two_service.stop().await;
+    service.stop().await;
 }
