@@ -119,7 +119,7 @@ async fn a_templates_volume_cannot_be_detached_from_its_space() {
     patch(&anna, "/volumes/web:data", json!({"size": 5})).await.problem("not_supported");
     let rejected = anna.delete("/volumes/web:data").await.problem("volume_in_use");
     let detail = rejected["detail"].as_str().unwrap();
-    assert!(detail.contains("delete the space") && !detail.contains("detach"), "{detail}");
+    assert!(detail.contains("in use by its space") && !detail.contains("detach"), "{detail}");
     anna.post("/volumes/web:data/detach", json!(null)).await.problem("volume_in_use");
     // An archived volume is listed and discarded by its engine id.
     let archived = ["old".to_owned()].into();
