@@ -28,7 +28,7 @@ pub(super) struct Files {
     pub(super) saved: Paths,
     /// A restore or a recovery has replaced these. An archive has them.
     pub(super) archived: Paths,
-    /// These were in a tree that is lost, and in no backup. They may be missing once the owner is told.
+    /// These were in a tree that is lost, and in no backup. They may be missing once knot has told the owner.
     pub(super) lost: Paths,
     /// The trees that are lost, and that no start has replaced.
     pub(super) lacks: BTreeSet<Tree>,

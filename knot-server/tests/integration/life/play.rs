@@ -161,7 +161,7 @@ impl Stage {
         let makes_sense = match action {
             Create | RestoreAsNew => self.spaces_that_are(Life::Live).len() < MAX_SPACES,
             Write | BackUp | LoseVolume => !self.is_away(self.spaces[deed.space].home()),
-            // The other side would go on changing the deleted account.
+            // The other side would continue to change the deleted account.
             DeleteUser => self.away.is_none(),
             _ => true,
         };

@@ -54,7 +54,7 @@ pub(super) fn link(data: &Path, home: &Path, mounts: &[Mount]) -> Result<(), Sta
     Ok(())
 }
 
-/// Removes the links to volumes that the space no longer has. Without isolation, its programs would go on writing
+/// Removes the links to volumes that the space no longer has. Without isolation, its programs would still write
 /// there, where no backup looks. A home that was moved or restored has no list of its links, so this searches.
 fn unlink_others(home: &OwnedFd, mounted: &[PathBuf]) {
     let (mut directories, mut budget) = (VecDeque::from([PathBuf::new()]), MAX_SEARCHED);

@@ -23,7 +23,7 @@ use crate::{
     transfer, volumes,
 };
 
-/// The words in the notice about a dropped volume. Each start finds out anew whether they hold.
+/// The words in the notice about a dropped volume. Each start checks again whether they hold.
 const HIDDEN: &str = "is no longer mounted, so its files are hidden";
 /// The name of the volume with the home directory of a development container's user.
 const HOME_VOLUME: &str = "user-home";
