@@ -13,6 +13,7 @@ mod rights;
 mod routes;
 mod stage;
 mod story;
+mod troubles;
 
 use std::{
     env,

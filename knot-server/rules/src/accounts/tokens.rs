@@ -7,7 +7,7 @@ use knot_core::{
     clock::Timestamp,
     id::{Author, Id},
     model::{Token, User},
-    replica::{Committed, Doc, EditError},
+    replica::{Committed, Doc, EditError, Replica},
 };
 use knot_server_state::{
     access::{Caller, lookup::own_account},
@@ -86,11 +86,15 @@ pub async fn for_sign_in(
     }
 }
 
+/// Returns all API tokens of a user, also those that have ended.
+pub(super) fn stored(replica: &Replica, user: Id<User>) -> Vec<Doc<Token>> {
+    replica.shared_index(|token: &Doc<Token>| [token.user]).key(user).take(usize::MAX).docs
+}
+
 /// Returns the valid API tokens of a user, newest first.
 pub fn valid(app: &App, user: &Doc<User>) -> Vec<Doc<Token>> {
     let (now, basis) = (Timestamp::now(), user.basis());
-    let by_user = app.replica.shared_index(|token: &Doc<Token>| [token.user]);
-    let mut tokens = by_user.key(user.id()).take(usize::MAX).docs;
+    let mut tokens = stored(&app.replica, user.id());
     tokens.retain(|token| {
         let expired = token.expires.is_some_and(|at| at <= now);
         token.basis == basis && !expired

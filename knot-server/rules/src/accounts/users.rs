@@ -6,7 +6,7 @@ use base64::{Engine as _, prelude::BASE64_URL_SAFE_NO_PAD};
 use knot_api::EditMe;
 use knot_core::{
     id::{Author, Id},
-    model::{Basis, Passkey, Space, Token, User, UserKey},
+    model::{Basis, Passkey, Space, User, UserKey},
     replica::{Batch, Committed, Doc, EditError, Replica},
     schema::Edit,
 };
@@ -179,10 +179,13 @@ impl Reset {
         let spaces = Among::Owner(id).list(replica);
         // An invitation is a reset too, but of an account that nobody can have used.
         let may_be_used = |user: &Doc<User>| {
-            !(user.passwords.is_empty() && user.keys.is_empty() && user.passkeys.is_empty())
-                || user.provider.is_some()
-                || !spaces.is_empty()
-                || replica.shared_index(|token: &Doc<Token>| [token.user]).key(id).count() > 0
+            let has_no_credential = user.passwords.is_empty()
+                && user.keys.is_empty()
+                && user.passkeys.is_empty()
+                && user.provider.is_none();
+            !(has_no_credential
+                && spaces.is_empty()
+                && super::tokens::stored(replica, id).is_empty())
         };
         batch.edit(id, |edit| self.apply(edit));
         let Some(user) = replica.get(id).filter(may_be_used) else { return };

@@ -103,8 +103,8 @@ async fn set_running(
     Ok(while_holding(&app.replica, quota, edited).await?)
 }
 
-/// Returns an error if a space works now, and could not start again on a server. Every request that stops a space
-/// in order to start it checks this first.
+/// Returns an error if a space works now, and could not start again on a server. A restart, a restore and a move
+/// check this before they stop it. A recovery does not: it must get the files back, whatever the template says.
 pub(super) async fn check_can_restart(
     app: &App,
     space: &Doc<Space>,

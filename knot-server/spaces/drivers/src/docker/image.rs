@@ -84,10 +84,11 @@ pub(super) async fn ensure(
     };
     let present = match inspect(client, &name).await {
         Ok(image) if policy == PullPolicy::Always && can_move(&name, &image.origins) => {
-            match pulled::is_from_registry(client, &name, &image.id).await {
-                true => image,
-                false => return Ok(image),
+            if !pulled::is_from_registry(client, &name, &image.id).await {
+                progress.line(format!("the image {name} is not updated: knot has not fetched it"));
+                return Ok(image);
             }
+            image
         }
         Err(failure) if is_status(&failure, 404) => {
             if policy == PullPolicy::Never {

@@ -1,7 +1,7 @@
 //! Remembers which images knot has pulled, on an engine that cannot tell.
 //!
-//! Docker's containerd image store gives a digest to every tagged image, also to one that was built on the
-//! machine. So a pull leaves a second tag there, which names the first.
+//! Podman and Docker's containerd image store give a digest to every tagged image, also to one that was built on
+//! the machine. So a pull leaves a second tag there, which names the first.
 
 use bollard::query_parameters::TagImageOptionsBuilder;
 use sha2::{Digest as _, Sha256};
@@ -39,7 +39,7 @@ pub(super) async fn note(client: &Client, name: &str) {
 
 async fn digests_prove_nothing(client: &Client) -> bool {
     if client.flavour != Flavour::Docker {
-        return false;
+        return true;
     }
     let Ok(engine) = with_timeout(RESPONSE_TIMEOUT, client.api.info()).await else { return true };
     let mut words = engine.driver_status.iter().flatten().flatten();

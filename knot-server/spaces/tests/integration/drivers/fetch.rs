@@ -159,11 +159,7 @@ async fn a_moved_tag_is_fetched_by_policy(fixture: &Fixture) {
 
     let (_, lines) = run(fixture, &fixture.spec(7)).await;
     assert!(!lines.contains("newer"), "an image of this machine is looked up: {lines}");
-    // Podman's images are told apart by their names alone.
-    if fixture.platform == Platform::Podman {
-        return;
-    }
-    // With the containerd image store, this one has a digest in the registry's repository too.
+    // On Podman and with the containerd image store, this one has a digest in the registry's repository too.
     import(engine, fixture.platform, &image, layer()).await;
     let built = engine.inspect_image(&image).await.unwrap().id.unwrap();
     let (used, lines) = run(fixture, &spec(8, None)).await;
