@@ -92,7 +92,11 @@ impl Facts {
             _ => Some((since, BackupReason::Stopped)),
         };
         let archived = record.queued.first().map(|_| (since, BackupReason::Archived));
-        let retry = record.failure.as_ref().map(|last| after(last.time, RETRY_DELAY.min(interval)));
+        // A deletion does not wait because of a failure that came before it.
+        let is_new_deletion = |last| self.is_deleted && last < status.since && status.since <= now;
+        let failed = record.failure.as_ref().map(|last| last.time);
+        let retry = failed.filter(|last| !is_new_deletion(*last));
+        let retry = retry.map(|last| after(last, RETRY_DELAY.min(interval)));
         let all = current.into_iter().chain(archived);
         all.map(|(time, reason)| (retry.unwrap_or(time), reason)).min()
     }
@@ -183,6 +187,16 @@ mod tests {
             Template { backup_before: "dump".to_owned(), ..Template::default() },
         ] {
             assert!(!Facts { template, ..running.clone() }.is_watched());
+        }
+    }
+
+    #[test]
+    fn a_deletion_waits_only_after_its_own_backup_has_failed() {
+        let mut facts = facts(ObservedState::Deleting, DesiredState::Stopped);
+        facts.is_deleted = true;
+        for (time, due) in [(Timestamp(NOW.0 - 1), NOW), (NOW, NOW.plus(RETRY_DELAY))] {
+            facts.record.failure = Some(BackupFailure { time, cause: String::new() });
+            assert_eq!(facts.next(NOW), Some((due, Job::BackUp(BackupReason::Deleted))));
         }
     }
 
