@@ -100,9 +100,13 @@ impl fmt::Display for Files {
 fn volumes(replica: &Replica, space: &Doc<Space>) -> Vec<Doc<Volume>> {
     let exists = |volume: &Doc<Volume>| {
         let status = replica.record::<VolumeStatus>(volume.id(), ServerId(volume.server.uuid()));
-        let engine = engine_id(volume.id(), volume, Some(space)).to_string();
-        status.is_some_and(|status| status.engine_id == Some(engine))
-            && replica.get(volume.server).is_some()
+        let engine = engine_id(volume.id(), volume, Some(space));
+        let is_known = match status.and_then(|status| status.engine_id) {
+            Some(known) => known == engine.to_string(),
+            // The server has yet to learn of an earlier undelete.
+            None => !volume.dropped && volume.reattach.is_some_and(|one| one.engine == engine),
+        };
+        is_known && replica.get(volume.server).is_some()
     };
     let mut volumes = released_volumes(replica, space);
     volumes.extend(volumes_of(replica, space.id()));

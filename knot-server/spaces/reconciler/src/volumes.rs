@@ -11,6 +11,7 @@ mod trees;
 
 use std::{
     collections::{BTreeMap, BTreeSet},
+    iter::successors,
     sync::Arc,
     time::Duration,
 };
@@ -44,6 +45,8 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(10);
 const DEBOUNCE: Duration = Duration::from_millis(200);
 /// Maximum number of orphaned volumes to report.
 const MAX_ORPHAN_VOLUMES: usize = 64;
+/// Maximum number of earlier ids of an undeleted space under which to look for its volumes.
+const MAX_UNDELETES: usize = 64;
 
 /// Returns the id under which the engine knows a volume.
 pub fn engine_id(id: Id<Volume>, volume: &Volume, space: Option<&Space>) -> Uuid {
@@ -291,16 +294,23 @@ async fn pass_to_undeleted(context: &Context) -> Result<(), EditError> {
     let replica = &context.replica;
     for new in replica.list::<Volume>() {
         let Some(reattach) = new.reattach else { continue };
-        let Some(deleted) = replica.get(new.space).and_then(|space| space.predecessor()) else {
+        // While this server was away, the space may have been deleted and undeleted several times.
+        let before =
+            |id: &Id<Space>| replica.get(*id).or_else(|| replica.deleted(*id))?.predecessor();
+        let earlier = successors(before(&new.space), before).take(MAX_UNDELETES);
+        let earlier = Vec::from_iter(earlier.map(|space| Volume::id_of(space, &new.name)));
+        let engine = Some(reattach.engine.to_string());
+        let Some(old) = earlier.iter().find(|old| status(context, **old).engine_id == engine)
+        else {
             continue;
         };
-        let old = Volume::id_of(deleted, &new.name);
-        let held = status(context, old);
-        if held.engine_id == Some(reattach.engine.to_string()) {
-            change(context, new.id(), |status| *status = held).await?;
-            replica.delete(old, Author::Server(context.me)).await?;
-            change(context, old, |status| *status = VolumeStatus::default()).await?;
+        let held = status(context, *old);
+        change(context, new.id(), |status| *status = held).await?;
+        let between = earlier.iter().take_while(|id| *id != old);
+        for id in between.filter(|id| replica.get(**id).is_some()).chain([old]) {
+            replica.delete(*id, Author::Server(context.me)).await?;
         }
+        change(context, *old, |status| *status = VolumeStatus::default()).await?;
     }
     Ok(())
 }

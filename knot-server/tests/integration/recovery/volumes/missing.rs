@@ -71,6 +71,28 @@ fn an_undeleted_space_misses_its_volume_too() {
 
 #[test]
 #[ignore = "slow"]
+fn a_volume_outlasts_two_undeletes_while_its_server_is_away() {
+    let mut site = Site::local(2, &format!("{VOLUME}\nbackup: {{enabled: false}}"));
+    site.shell("dev", "echo thesis > data/work");
+    site.knot("space stop dev");
+    site.through = 1;
+    eventually("beta to know", || site.knot("volume ls").contains("data").then_some(()));
+    site.knot("space stop dev");
+    site.cluster.kill(0);
+    for _ in 0..2 {
+        site.knot("space delete dev --no-wait");
+        let undeleted = eventually("an undelete", || site.try_knot("undelete space dev").ok());
+        assert!(undeleted.contains("Files: volumes"), "{undeleted}");
+    }
+    site.cluster.run(0);
+    eventually("a start", || site.try_knot("space start dev").ok());
+    assert_eq!(site.shell("dev", "cat data/work"), "thesis\n");
+    let is_passed_on = || site.knot("volume ls").matches("/data").count() == 1;
+    eventually("the old documents to go", || is_passed_on().then_some(()));
+}
+
+#[test]
+#[ignore = "slow"]
 fn an_empty_backup_does_not_displace_a_good_one() {
     let site = Site::local(1, "");
     site.shell("dev", "echo thesis > work");
