@@ -21,7 +21,7 @@ async fn execute(node: &Node, line: &str) -> Answer {
     let flags = node.all::<Flag>();
     match line.split_whitespace().collect::<Vec<_>>()[..] {
         ["list"] => return Ok(list(&flags)),
-        ["invite"] => return Ok(node.invite().await?.to_string()),
+        ["invite"] => return Ok(node.invite_reusable().await?.to_string()),
         ["invite", "observers"] => {
             return Ok(node.invite_observer().of::<Flag>().await?.to_string());
         }
@@ -63,7 +63,8 @@ pub(crate) async fn main() -> Result<(), Box<dyn std::error::Error>> {
     }
     let node = match var("JOIN") {
         Ok(ticket) => node.join(ticket).await?,
-        Err(_) => node.create().await?,
+        Err(_) if std::env::args().any(|word| word == "init") => node.create().await?,
+        Err(_) => node.open().await?,
     };
     for line in stdin().lines() {
         let answer = execute(&node, &line?).await;

@@ -1,27 +1,26 @@
 //! The documents of one type, read by key or id and edited as plain structs.
 
+mod conflicts;
 mod documents;
 mod edits;
 mod outcome;
 mod updates;
+mod write;
 
-use std::{ops::Deref, sync::Arc};
+use std::ops::Deref;
 
 pub use documents::{At, Documents};
 pub use edits::Edits;
 pub use outcome::{Outcome, Saved};
-use parking_lot::Mutex;
-pub use updates::{Update, Updates};
+pub use updates::{Update, UpdateStream, Updates};
+use write::{Purpose, Target};
 
 use crate::{
     error::Error,
     id::{Author, Id},
-    replica::{Batch, Committed, EditError, Replica, keys},
-    schema::{Edit, Editable, Elements, Entity, Field, Scalar},
+    replica::{Batch, Committed, Doc, Precondition, Replica},
+    schema::{Editable, Elements, Entity, Resettable, Scalar},
 };
-
-/// How often `upsert` starts over because the document was deleted at the same moment.
-const MAX_UPSERT_ATTEMPTS: usize = 64;
 
 /// The documents of type `E`, with edits. It dereferences to [`Documents`], which reads them.
 ///
@@ -49,20 +48,6 @@ impl<E> Deref for Collection<E> {
     }
 }
 
-/// The document that an edit writes.
-enum Target<E> {
-    New,
-    Key(String),
-    Existing(At<E>),
-}
-
-/// The caller's closure until it runs, and then its result.
-struct Call<F, O: Outcome> {
-    change: Option<F>,
-    result: Option<Result<O::Value, O::Error>>,
-    refusal: Option<Error>,
-}
-
 impl<E: Editable> Collection<E> {
     /// Returns the same collection, with another author for the history than this node.
     #[must_use]
@@ -78,7 +63,7 @@ impl<E: Editable> Collection<E> {
         &self,
         change: impl FnOnce(&mut E) -> O + Send + 'static,
     ) -> Result<Saved<E, O::Value>, O::Error> {
-        self.write(Target::New, None, change).await
+        self.write(Target::New, Purpose::Edit, change).await
     }
 
     /// Edits the document with a natural key, and creates it first if there is none.
@@ -93,7 +78,7 @@ impl<E: Editable> Collection<E> {
         key: impl Into<String>,
         change: impl FnOnce(&mut E) -> O + Send + 'static,
     ) -> Result<Saved<E, O::Value>, O::Error> {
-        self.write(Target::Key(key.into()), None, change).await
+        self.write(Target::Key(key.into()), Purpose::Edit, change).await
     }
 
     /// Edits an existing document.
@@ -105,21 +90,56 @@ impl<E: Editable> Collection<E> {
         at: impl Into<At<E>>,
         change: impl FnOnce(&mut E) -> O + Send + 'static,
     ) -> Result<Saved<E, O::Value>, O::Error> {
-        self.write(Target::Existing(at.into()), None, change).await
+        self.write(Target::Existing(at.into()), Purpose::Edit, change).await
     }
 
-    /// Like [`Collection::edit`], and resolves the conflict of one key, even if the closure keeps its
-    /// value. [`Doc::conflicts`](crate::replica::Doc::conflicts) names such keys.
+    /// Like [`Collection::edit`], but only if this node still has the state that you have read. Another node can
+    /// still edit the document at the same time.
     ///
     /// # Errors
-    /// The key has no conflict, or the edit fails.
-    pub async fn resolve<O: Outcome>(
+    /// The document has changed since ([`EditError::Outdated`](crate::replica::EditError::Outdated)), or the
+    /// edit fails.
+    pub async fn edit_if_unchanged<O: Outcome>(
         &self,
-        at: impl Into<At<E>>,
-        key: impl Into<String>,
+        seen: &Doc<E>,
         change: impl FnOnce(&mut E) -> O + Send + 'static,
     ) -> Result<Saved<E, O::Value>, O::Error> {
-        self.write(Target::Existing(at.into()), Some(key.into()), change).await
+        unchanged(seen).scope(self.edit(seen, change)).await
+    }
+
+    /// Creates the document with a natural key, unless this node has it. Every node can do that at each start:
+    /// seeds with equal values are one and the same change, also with counters and lists. So a late one undoes no
+    /// edit.
+    ///
+    /// The history shows a seed without an author and a time.
+    ///
+    /// # Errors
+    /// The change cannot be stored.
+    pub async fn seed(
+        &self,
+        key: impl Into<String>,
+        fill: impl FnOnce(&mut E) + Send + 'static,
+    ) -> Result<Saved<E>, Error> {
+        self.write(Target::Key(key.into()), Purpose::Seed, fill).await
+    }
+
+    /// Gives a field, a counter or a list a value, whatever is stored there; see [`Edit::reset`]. Every node can
+    /// do that at once.
+    ///
+    /// [`Edit::reset`]: crate::schema::Edit::reset
+    ///
+    /// # Errors
+    /// There is no such document, or the change cannot be stored.
+    pub async fn reset<S: Resettable<E, Value: Send + 'static> + Send + 'static>(
+        &self,
+        at: impl Into<At<E>>,
+        field: S,
+        value: S::Value,
+    ) -> Result<Committed<E>, Error> {
+        let at = at.into();
+        let reset =
+            self.replica().edit(self.find(&at)?, self.author, |edit| Ok(edit.reset(field, value)?));
+        reset.await.map_err(|error| at.explain(error))
     }
 
     /// Removes an element from a set or a map, even if it has not arrived on this node. In a
@@ -141,7 +161,8 @@ impl<E: Editable> Collection<E> {
         revoke.await.map_err(|error| at.explain(error))
     }
 
-    /// Deletes a document permanently. The deletion beats all concurrent edits of the document.
+    /// Deletes a document permanently. The deletion beats all concurrent edits of the document. The content stays
+    /// on every node for the type's [retention](Entity::RETENTION).
     ///
     /// # Errors
     /// There is no such document, or the deletion cannot be stored.
@@ -153,104 +174,36 @@ impl<E: Editable> Collection<E> {
         self.replica().commit_large(batch).await?.get(id).ok_or_else(|| at.not_found())
     }
 
-    /// Returns the concurrent values of a text, merged by line; see [`Replica::propose`]. To accept
-    /// the result, write it with [`Collection::resolve`].
+    /// Like [`Collection::delete`], but only if this node still has the state that you have read.
     ///
     /// # Errors
-    /// There is no such document, or its history cannot be read.
-    pub async fn propose(
-        &self,
-        at: impl Into<At<E>>,
-        field: Field<E, String>,
-    ) -> Result<Option<String>, Error> {
-        let id = self.find(&at.into())?;
-        Ok(self.replica().propose(id, field).await?)
+    /// The document has changed since, or the deletion fails.
+    pub async fn delete_if_unchanged(&self, seen: &Doc<E>) -> Result<Committed<E>, Error> {
+        unchanged(seen).scope(self.delete(seen)).await
+    }
+
+    /// Deletes a document, and removes its content and history from every node and observer that learns of this;
+    /// see [`Replica::erase`]. The document can have been deleted already. For a natural key, this erases all
+    /// documents of the key that this node knows of.
+    ///
+    /// # Errors
+    /// This node has never known such a document, or the erasure cannot be stored.
+    pub async fn erase(&self, at: impl Into<At<E>>) -> Result<Committed<E>, Error> {
+        let (at, mut batch) = (at.into(), Batch::new(self.author));
+        self.replica().check_declared::<E>()?;
+        let all = self.to_erase(&at);
+        let last = *all.last().ok_or_else(|| at.not_found())?;
+        all.into_iter().for_each(|id| batch.erase(id));
+        let writes = self.replica().commit_large(batch).await.map_err(|error| at.explain(error))?;
+        writes.get(last).ok_or_else(|| at.not_found())
     }
 
     fn find(&self, at: &At<E>) -> Result<Id<E>, Error> {
         self.replica().check_declared::<E>()?;
         self.shown(at).map(|doc| doc.id()).ok_or_else(|| at.not_found())
     }
-
-    async fn write<O, F>(
-        &self,
-        target: Target<E>,
-        conflict: Option<String>,
-        change: F,
-    ) -> Result<Saved<E, O::Value>, O::Error>
-    where
-        O: Outcome,
-        F: FnOnce(&mut E) -> O + Send + 'static,
-    {
-        let call = Call::<F, O> { change: Some(change), result: None, refusal: None };
-        let call = Arc::new(Mutex::new(call));
-        let edit = |key: Option<String>| {
-            let (call, conflict) = (Arc::clone(&call), conflict.clone());
-            move |edit: &mut Edit<'_, E>| call.lock().run(edit, key, conflict)
-        };
-        let (replica, author) = (self.replica(), self.author);
-        let written = match &target {
-            Target::New => replica.create(author, edit(None)).await.map_err(Error::from),
-            Target::Existing(at) => {
-                let id = self.find(at)?;
-                replica.edit(id, author, edit(None)).await.map_err(|error| at.explain(error))
-            }
-            Target::Key(key) => {
-                let mut attempts = 1..MAX_UPSERT_ATTEMPTS;
-                loop {
-                    let id = replica.id_for_key(key);
-                    match replica.put(id, author, edit(Some(key.clone()))).await {
-                        // The closure has not run.
-                        Err(EditError::Deleted(_)) if attempts.next().is_some() => {}
-                        written => break written.map_err(Error::from),
-                    }
-                }
-            }
-        };
-        let mut call = call.lock();
-        match (call.result.take(), written) {
-            (Some(Err(error)), _) => Err(error),
-            (_, Err(error)) => Err(call.refusal.take().unwrap_or(error).into()),
-            (Some(Ok(value)), Ok(committed)) => Ok(Saved::new(value, committed)),
-            (None, Ok(_)) => Err(Error::from(refused()).into()),
-        }
-    }
 }
 
-impl<F, O: Outcome> Call<F, O> {
-    /// Runs the closure, also writes the natural `key`, and resolves the `conflict`.
-    fn run<E: Editable>(
-        &mut self,
-        edit: &mut Edit<'_, E>,
-        key: Option<String>,
-        conflict: Option<String>,
-    ) -> Result<(), EditError>
-    where
-        F: FnOnce(&mut E) -> O,
-    {
-        if let Some(key) = key {
-            edit.set_key(keys::KEY.to_owned(), Scalar::Text(key));
-        }
-        if let Some(conflict) = conflict {
-            if !edit.key_has_conflict(&conflict) {
-                self.refusal = Some(Error::NoConflict(conflict));
-                return Err(refused());
-            }
-            let current = edit.stored(&conflict).cloned().unwrap_or(Scalar::Null);
-            edit.set_key(conflict, current);
-        }
-        let change = self.change.take().ok_or_else(refused)?;
-        let mut result = None;
-        let stored = edit.update(|doc| result = Some(change(doc).into_result()));
-        self.result = result;
-        match self.result {
-            Some(Ok(_)) => Ok(stored?),
-            _ => Err(refused()),
-        }
-    }
-}
-
-/// Returns the error that ends an edit whose real error is in its [`Call`].
-fn refused() -> EditError {
-    EditError::Refused("the edit was refused".to_owned())
+fn unchanged<E: Entity>(seen: &Doc<E>) -> Precondition {
+    Precondition::new(seen.id().into(), seen.heads())
 }

@@ -23,11 +23,14 @@ mod commit_message;
 pub mod history;
 mod layer;
 mod operation;
+pub(crate) mod ordinary;
 mod plain_change;
 mod read;
 mod scalar;
+mod seed;
 mod shorten;
 mod snapshot;
+mod split;
 mod stored;
 pub mod validate;
 
@@ -41,6 +44,7 @@ use bytes::Bytes;
 pub use commit_message::MAX_BELOW;
 use layer::{HoldOptions, Layer};
 pub(crate) use snapshot::snapshot;
+pub(crate) use split::split_removals;
 pub use stored::{Chunk, Compaction, Stored, StoredChange};
 use validate::ValidChange;
 

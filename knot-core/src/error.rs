@@ -25,6 +25,9 @@ pub enum Error {
     /// The key has no conflict that could be resolved. Nothing was written.
     #[error("`{0}` has no conflict: read the document again")]
     NoConflict(String),
+    /// The key has a concurrent value that the caller has not read. Nothing was written.
+    #[error("`{0}` has got another concurrent value: read the document again, and decide again")]
+    UnseenValue(String),
     /// The edit failed.
     #[error(transparent)]
     Edit(#[from] EditError),
@@ -84,8 +87,15 @@ pub enum Error {
     #[error("no member responds at {0}: check that one runs there, and that UDP is not blocked")]
     Unreachable(String),
     /// The id is not that of another member or of an invitation.
-    #[error("cannot remove {0}: expected another member, or an unused invitation")]
+    #[error("cannot remove {0}: expected another member, or a ticket that is still valid")]
     NotRemovable(ServerId),
+    /// The node has not caught up with another member, for this reason.
+    #[cfg(feature = "net")]
+    #[error("this node has not caught up: {0}")]
+    NotCurrent(crate::net::contact::Status),
+    /// A backup needs an empty directory.
+    #[error("cannot write a backup to {0}: it is not empty; use a new directory")]
+    NotEmpty(PathBuf),
     /// An observer could not be started, or did not catch up.
     #[error(transparent)]
     Observer(Box<dyn StdError + Send + Sync>),

@@ -1,28 +1,40 @@
 //! Leaderless replication of typed documents. Any server can edit any document at any time, and all
 //! servers converge once they can reach each other.
 //!
-//! Start with the [tutorial]. Most programs need only the [`prelude`]: [`entity!`] declares a type,
-//! a `Node` opens the database and the network, and a [`Collection`](collection::Collection) reads
-//! and edits documents.
+//! # For your program
 //!
-//! Below them, a [`Replica`](replica::Replica) is one server's database. An edit returns once it is
-//! durable on this server; it never waits for others. Changes by other servers arrive in the
-//! background and appear in reads and watches.
+//! Start with the [tutorial]. Most programs need only the [`prelude`].
 //!
-//! Documents are flat, declared with [`entity!`], and merged field by field. If servers write a
-//! field concurrently, all of them read the same value and show the others as a conflict until a
+//! | To | Use |
+//! |---|---|
+//! | Declare types | [`entity!`], [`nested!`], [`field_enum!`]; the fields are in [`schema`] |
+//! | Open the database and the network | `Node`; for a program that only reads, `observer` |
+//! | Read, edit, watch and erase documents | [`Collection`](collection::Collection) |
+//! | Exchange files with other automerge programs | [`interchange`] |
+//! | Test your invariants under faults | `sim` |
+//! | Bring your own store or transport; read history | [`replica`], [`store`] |
+//!
+//! An edit returns once it is durable on this server; it never waits for others. Documents merge field by field. If
+//! servers write a field concurrently, all of them read the same value and show the others as a conflict until a
 //! later write resolves it. Deletion is permanent. Each change records its author and time.
+//!
+//! # knot's own model
+//!
+//! knot's servers run development environments on this crate. Their types are public too, and **your program needs
+//! none of them:** [`model`] (spaces, templates and users), [`agent`], [`generation`], [`secrets`], and the agents in
+//! `net`.
+//!
+//! # Design
 //!
 //! This crate does *not* depend on:
 //!
 //! - **Agreement.** Nothing waits for a majority, a leader or another server. So there are no locks
 //!   and no unique names; [`names`] handles names that clash.
 //! - **Clocks.** Timestamps are for display. They decide no order, winner or deletion.
-//! - **Transport.** A link accepts frames and sends them to an [`Outbox`](replica::Outbox). [`net`]
+//! - **Transport.** A link accepts frames and sends them to an [`Outbox`](replica::Outbox). `net`
 //!   provides QUIC with mutual TLS; using it is optional.
 //! - **Storage.** Implement [`Store`](store::Store), or use the SQLite or in-memory store.
-//! - **Document types.** knot's own are in [`model`]; other programs declare theirs. Documents of
-//!   unknown kinds and unknown fields are stored and forwarded.
+//! - **Document types.** Documents of unknown kinds and unknown fields are stored and forwarded.
 //!
 //! # Features
 //!
@@ -48,6 +60,7 @@ pub mod doc;
 mod error;
 pub mod file;
 pub mod id;
+pub mod interchange;
 pub mod lines;
 pub mod membership;
 pub mod model;

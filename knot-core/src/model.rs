@@ -110,6 +110,7 @@ macro_rules! string_enum {
             }
         }
 
+        #[diagnostic::do_not_recommend]
         impl $crate::schema::FieldValue for $name {
             fn to_scalar(&self) -> $crate::schema::Scalar {
                 $crate::schema::Scalar::Text(self.as_str().to_owned())

@@ -4,6 +4,7 @@ mod addresses;
 mod agents;
 mod app_streams;
 mod catch_up;
+pub(crate) mod contact;
 mod dial;
 mod enrol;
 mod error;
@@ -24,12 +25,14 @@ mod own_keys;
 mod peer;
 pub mod removed_servers;
 mod replaced;
+mod reusable_token;
 mod routes;
 mod server_config;
 mod service;
 mod shared;
 mod socket;
 pub mod sole_survivor;
+mod strangers;
 mod swim;
 
 #[doc(hidden)]

@@ -1,8 +1,11 @@
 //! A member of a cluster, with its directory, database and network, opened in one call.
 
+mod backup;
 mod builder;
 mod directory;
+mod joining;
 mod observers;
+mod status;
 mod ticket;
 mod upkeep;
 
@@ -11,15 +14,26 @@ use std::{path::PathBuf, sync::Arc, time::Duration};
 pub use builder::NodeBuilder;
 use directory::Directory;
 pub use ticket::Ticket;
-use tokio::{runtime::Handle, task::JoinSet};
+use tokio::{
+    runtime::Handle,
+    sync::Mutex,
+    task::JoinSet,
+    time::{Instant, sleep},
+};
 
+pub use crate::net::contact::Status;
 use crate::{
     collection::{Collection, Edits},
     error::Error,
     id::{Author, Id, ServerId},
     model::Server,
-    net::{self, Net, identity::Identity, join},
-    replica::{self, Committed, EditError, Replica, Writes},
+    net::{
+        self, Net,
+        identity::Identity,
+        join::{self, JoinToken, ReusableToken},
+        known_peers,
+    },
+    replica::{self, DurableError, EditError, Replica, Writes, Written},
     schema::{Entity, Schema},
 };
 
@@ -27,13 +41,18 @@ use crate::{
 const INVITATION_TIMEOUT: Duration = Duration::from_secs(2);
 /// Maximum number of addresses in a ticket.
 const MAX_ADDRESSES: usize = 5;
+/// Keeps deadlines within the range of the clock.
+const LONGEST_WAIT: Duration = Duration::from_secs(365 * 86_400);
+/// How often to look for links that are still missing.
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// Returns the types that every node declares.
 fn own_schema() -> Schema {
-    Schema::new().with::<Server>().with::<net::ObserverGrant>()
+    Schema::new().with::<Server>().with::<net::ObserverGrant>().with::<ReusableToken>()
 }
 
-/// A running member of a cluster. Dropping it stops it in the background; [`Node::stop`] waits.
+/// A running member of a cluster. Clones share it. Dropping the last one stops it in the background;
+/// [`Node::stop`] waits.
 ///
 /// ```
 /// use knot_core::prelude::*;
@@ -52,14 +71,18 @@ fn own_schema() -> Schema {
 /// # Ok(())
 /// # }
 /// ```
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub struct Node {
     identity: Arc<Identity>,
     replica: Replica,
     net: Net,
     address: String,
-    running: Option<Running>,
+    running: Arc<Owner>,
 }
+
+/// Stops a node when its last handle is dropped.
+#[derive(Debug)]
+struct Owner(Mutex<Option<Running>>);
 
 /// Everything that ends with a node.
 #[derive(Debug)]
@@ -140,18 +163,41 @@ impl Node {
     /// # Errors
     /// The invitation cannot be stored.
     pub async fn invite(&self) -> Result<Ticket, Error> {
-        let invite = join::invite(&self.replica, &self.identity, String::new(), self.author());
+        self.ticket(join::invite(&self.replica, &self.identity, String::new(), self.author())).await
+    }
+
+    /// Returns a ticket with which any number of nodes can join, until it is [removed](Node::remove). Keep it as
+    /// secret as the members' disks.
+    ///
+    /// A node that joins with it removes the member that it was before it lost its disk: the one with the same
+    /// [name](NodeBuilder::name), or without names the one with the same fixed address. It is refused while that
+    /// member runs.
+    ///
+    /// # Errors
+    /// The invitation cannot be stored.
+    pub async fn invite_reusable(&self) -> Result<Ticket, Error> {
+        self.ticket(join::invite_reusable(&self.replica, &self.identity, self.author())).await
+    }
+
+    async fn ticket(
+        &self,
+        invite: impl Future<Output = Result<JoinToken, EditError>>,
+    ) -> Result<Ticket, Error> {
         let (token, writes) = Writes::of(invite).await;
         let token = token?;
         self.net.accept_invitation(&token);
         self.replica.copies(&writes, self.net.links().linked().len() + 1, INVITATION_TIMEOUT).await;
-        Ok(Ticket::new(token, self.addresses()))
+        let mut members = known_peers::current(&self.replica);
+        members.sort_by_key(|one| (one.id != self.id(), !self.net.links().is_reachable(one.id)));
+        members.truncate(MAX_ADDRESSES);
+        Ok(Ticket::new(token, members))
     }
 
-    /// Returns the ids of the tickets that have not been used.
+    /// Returns the ids of the tickets that are still valid.
     pub fn invitations(&self) -> Vec<ServerId> {
         let unused = self.replica.list::<Server>().into_iter().filter(|one| one.key.is_none());
-        unused.map(|invitation| ServerId(invitation.id().uuid())).collect()
+        let reusable = self.replica.list::<ReusableToken>().into_iter().map(|one| one.id().uuid());
+        unused.map(|invitation| invitation.id().uuid()).chain(reusable).map(ServerId).collect()
     }
 
     /// Returns all members, including this one.
@@ -165,7 +211,7 @@ impl Node {
         members.collect()
     }
 
-    /// Removes another member permanently, or revokes an unused ticket. Each member rejects its key
+    /// Removes another member permanently, or revokes a ticket. Each member rejects its key
     /// as soon as it learns of this. Edits that only the removed member holds are lost.
     ///
     /// # Errors
@@ -174,9 +220,17 @@ impl Node {
         if id == self.id() {
             return Err(Error::NotRemovable(id));
         }
-        match self.replica.delete(Id::<Server>::from_uuid(id.0), self.author()).await {
+        let (server, ticket) =
+            (Id::<Server>::from_uuid(id.0), Id::<ReusableToken>::from_uuid(id.0));
+        let deleted = match self.replica.delete(server, self.author()).await {
+            Err(EditError::Unknown(_)) => {
+                self.replica.delete(ticket, self.author()).await.map(drop)
+            }
+            deleted => deleted.map(drop),
+        };
+        match deleted {
             Err(EditError::Unknown(_)) => Err(Error::NotRemovable(id)),
-            deleted => Ok(deleted.map(drop)?),
+            deleted => Ok(deleted?),
         }
     }
 
@@ -194,22 +248,34 @@ impl Node {
         self.net.connect(address).await.map_err(|error| Error::Network(error.into()))
     }
 
-    /// Waits until `members` members have an edit on their disks, including this one.
+    /// Waits until `members` members have an edit or a batch on their disks, including this one. That includes
+    /// waiting for links, as after a start.
     ///
     /// # Errors
-    /// Too few members are linked, or the time is up. The edit remains valid, and still spreads.
-    pub async fn durable_on<E: Entity>(
+    /// The cluster has too few members, or the time is up: the edit remains valid, and still spreads. Or another
+    /// node has deleted the document without having seen the edit.
+    pub async fn durable_on<E>(
         &self,
-        edit: &Committed<E>,
+        edit: &impl Written<E>,
         members: usize,
         bound: Duration,
     ) -> Result<(), Error> {
-        Ok(self.replica.durable_on(edit, members, bound).await?)
+        let (writes, deadline) = (edit.writes(), Instant::now() + bound.min(LONGEST_WAIT));
+        loop {
+            let may_link = Instant::now() < deadline && !self.is_removed();
+            match self.replica.all_kept_on(&writes, members, deadline).await {
+                Err(DurableError::TooFew { .. }) if may_link && self.members().len() >= members => {
+                }
+                outcome => return Ok(outcome?),
+            }
+            sleep(POLL_INTERVAL).await;
+        }
     }
 
-    /// Closes all connections and the database, and releases the directory. Later edits fail.
-    pub async fn stop(mut self) {
-        if let Some(running) = self.running.take() {
+    /// Closes all connections and the database, and releases the directory. Later edits fail, also through clones.
+    pub async fn stop(self) {
+        let mut owned = self.running.0.lock().await;
+        if let Some(running) = owned.take() {
             running.stop().await;
         }
     }
@@ -217,20 +283,11 @@ impl Node {
     fn author(&self) -> Author {
         Author::Server(self.id())
     }
-
-    /// Returns the addresses for a ticket: this node's own, then those of reachable members.
-    pub(crate) fn addresses(&self) -> Vec<String> {
-        let mut others = self.members();
-        others.retain(|member| member.id != self.id());
-        others.sort_by_key(|member| !member.is_reachable);
-        let others = others.into_iter().map(|member| member.address);
-        std::iter::once(self.address.clone()).chain(others).take(MAX_ADDRESSES).collect()
-    }
 }
 
-impl Drop for Node {
+impl Drop for Owner {
     fn drop(&mut self) {
-        if let (Some(running), Ok(runtime)) = (self.running.take(), Handle::try_current()) {
+        if let (Some(running), Ok(runtime)) = (self.0.get_mut().take(), Handle::try_current()) {
             runtime.spawn(running.stop());
         }
     }

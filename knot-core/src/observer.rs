@@ -3,7 +3,7 @@
 //! An observer is not a member. It dials one member at a time, and receives the current state of
 //! documents and their records, but no history. It holds no key of the cluster, cannot write, and
 //! never counts as a copy of an edit. It stores what it has received, so it starts without the
-//! cluster. It never shows an older state than it has shown before.
+//! cluster. It shows an older state than before only if the edits are lost with a removed member.
 //!
 //! ```
 //! use knot_core::prelude::*;
@@ -19,7 +19,7 @@
 //! let ticket = node.invite_observer().of::<Flag>().await?;
 //!
 //! // In another program:
-//! let observer = Observer::at(cache).with::<Flag>().join(&ticket.to_string()).await?;
+//! let observer = Observer::at(cache).with::<Flag>().join(&ticket).await?;
 //! assert!(observer.all::<Flag>().get("dark").is_some_and(|flag| flag.on));
 //! assert!(observer.status().is_connected());
 //!

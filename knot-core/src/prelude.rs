@@ -6,6 +6,7 @@ pub use crate::{
     error::Error,
     field_enum,
     id::Id,
+    nested,
     replica::{Doc, Index},
     schema::{Items, Serde},
 };

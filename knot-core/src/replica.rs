@@ -12,6 +12,8 @@ mod changes;
 mod core;
 mod deleted;
 mod durable;
+mod erase;
+pub(crate) mod erasure;
 mod error;
 mod export;
 mod history;
@@ -64,6 +66,8 @@ pub use import::{ImportError, Imported};
 pub use indexes::{Cursor, Index, Page, Query};
 pub use inventory::InventoryItem;
 pub use memo::{Memo, StoredMemo};
+#[cfg(feature = "sim")]
+pub(crate) use observed::Comparison;
 #[cfg(feature = "net")]
 pub(crate) use observed::Observed;
 pub use precondition::Precondition;
@@ -80,7 +84,7 @@ pub use typed::Doc;
 pub use undelete::UndeleteError;
 pub use wait::Behind;
 pub use watch::{Changed, Watch};
-pub use writes::Writes;
+pub use writes::{Writes, Written};
 
 #[cfg(feature = "sim")]
 pub(crate) use self::core::{Core, EditFn, Effects, Input as CoreInput, Reply, Shown, Write};
@@ -193,6 +197,11 @@ impl Replica {
         })
     }
 
+    /// Like [`Replica::list`], with the earlier documents of natural keys.
+    pub(crate) fn list_with_superseded<E: Entity>(&self) -> Vec<Doc<E>> {
+        self.shown.read(|index| index.documents.range(ids::<E>()).filter_map(doc).collect())
+    }
+
     /// Returns the views of all live documents.
     pub(crate) fn views(&self) -> BTreeMap<DocId, Arc<View>> {
         self.shown.read(|index| {
@@ -229,9 +238,23 @@ impl Replica {
         Doc::new(id, entry)
     }
 
-    /// Returns all live documents of a type, by id.
+    /// Returns all live documents of a type, by id. Of those with one natural key, it returns only the latest:
+    /// the others were deleted, even if their tombstones have not arrived.
     pub fn list<E: Entity>(&self) -> Vec<Doc<E>> {
-        self.shown.read(|index| index.documents.range(ids::<E>()).filter_map(doc).collect())
+        self.shown.read(|index| {
+            let all = index.documents.range(ids::<E>());
+            all.filter(|(doc, _)| !keys::is_superseded(index, **doc)).filter_map(doc).collect()
+        })
+    }
+
+    /// Returns whether `E` is the type with which this replica has declared its kind.
+    pub fn declares<E: Entity>(&self) -> bool {
+        self.schema.declares::<E>()
+    }
+
+    /// Waits until the replica has stopped.
+    pub(crate) async fn stopped(&self) {
+        self.shown.stopped.cancelled().await;
     }
 
     /// Calls `visit` with the fields of every live document, including kinds unknown to the schema.

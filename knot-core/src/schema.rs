@@ -4,7 +4,7 @@
 //! to read documents into, and a typed descriptor for each field to write with. A field is a
 //! [`Field`] (one key), a [`Set`] (keys `name/<element>`, true or null), a [`Map`] (keys
 //! `name/<key>`), a [`Counter`] (keys `name+/<writer>`) or a [`List`] (keys `name/<id>` and
-//! `name@/<id>`).
+//! `name@/<id>`). The members of a [`Nested`] struct are such fields, named `name.member`.
 //!
 //! Keys that a type does not declare stay in the document: they are fields of a later version.
 //!
@@ -13,12 +13,17 @@
 pub(crate) mod counter;
 mod edit;
 mod entity;
+mod enums;
 mod fraction;
 mod intents;
+pub(crate) mod layout;
 pub(crate) mod list;
+mod nested;
 mod ordinary;
+mod plain;
 mod position;
 mod resolve;
+mod serde_value;
 mod shape;
 mod value;
 mod view;
@@ -29,6 +34,7 @@ use std::{
     collections::{BTreeMap, BTreeSet},
     fmt,
     marker::PhantomData,
+    time::Duration,
 };
 
 pub use counter::Counter;
@@ -36,9 +42,12 @@ pub use edit::Edit;
 pub(crate) use edit::Puts;
 #[cfg(feature = "sim")]
 pub(crate) use intents::{Intents, Wanted};
+pub use layout::Portable;
 pub use list::{ItemId, Items, List};
-pub use ordinary::Serde;
-pub use shape::{Editable, Elements, Shape, Unstorable};
+pub use nested::{Member, Members, Nested};
+pub use plain::Plain;
+pub use serde_value::Serde;
+pub use shape::{Editable, Elements, Resettable, Shape, Unstorable};
 pub(crate) use value::by_text;
 pub use value::{FieldValue, Fields, MapKey, Scalar};
 pub use view::{Conflict, ConflictingValue, View};
@@ -48,11 +57,18 @@ pub(crate) use writer::Writer;
 pub use crate::compat::schema::*;
 use crate::id::{DocId, Id, Kind};
 
-/// The functions that the macros call at compile time.
+/// The functions and types that the macros use.
 #[doc(hidden)]
 pub mod checks {
-    pub use super::entity::{allows, count, is_valid_key, version_of};
+    pub use super::{
+        entity::{allows, count, is_valid_key, version_of},
+        layout::{Layout, Part},
+        nested::{JoinedKeys, Outer},
+    };
 }
+
+/// How long the content of a deleted document stays readable, unless its type says otherwise.
+pub const DEFAULT_RETENTION: Duration = Duration::from_secs(30 * 86_400);
 
 /// Marks the stored views of kinds with merge rules. Views without it are rebuilt, because they may
 /// lack conflicts in fields where removals win.
@@ -82,6 +98,9 @@ pub trait Entity: Clone + fmt::Debug + Send + Sync + Sized + 'static {
     /// The declaration of each field, as text. Tests can find out from it whether a change lacks a new
     /// version.
     const FIELDS: &'static [&'static str];
+    /// How long the content and history of a deleted document stay readable. With zero, each deletion
+    /// [erases](crate::replica::Replica::erase) them.
+    const RETENTION: Duration = DEFAULT_RETENTION;
     /// Returns the fields whose rule is not [`MergeRule::Register`].
     fn rules() -> Vec<(&'static str, MergeRule)>;
     /// Reads the declared fields. A field that is missing or has another type gets its default.
@@ -161,6 +180,7 @@ struct KindSchema {
     version: u32,
     fields: &'static [&'static str],
     rules: Vec<(&'static str, MergeRule)>,
+    retention: Duration,
 }
 
 impl Schema {
@@ -173,8 +193,10 @@ impl Schema {
     /// that kind is `server`, whose documents define the members.
     #[must_use]
     pub fn with<E: Entity>(mut self) -> Self {
-        let entity = Some(TypeId::of::<E>());
-        let kind = KindSchema { entity, version: E::VERSION, fields: E::FIELDS, rules: E::rules() };
+        let (entity, rules) = (Some(TypeId::of::<E>()), E::rules());
+        let version = E::VERSION ^ nested::version_of(&rules);
+        let kind =
+            KindSchema { entity, version, fields: E::FIELDS, rules, retention: E::RETENTION };
         if self.kinds.insert(E::KIND, kind).is_some_and(|earlier| earlier.entity != entity) {
             self.redeclared.insert(E::KIND);
         }
@@ -183,7 +205,13 @@ impl Schema {
 
     /// Creates a schema that only knows how to merge the fields of one kind.
     pub(crate) fn of_rules(kind: Kind, rules: Vec<(&'static str, MergeRule)>) -> Self {
-        let schema = KindSchema { entity: None, version: 0, fields: &[], rules };
+        let schema = KindSchema {
+            entity: None,
+            version: 0,
+            fields: &[],
+            rules,
+            retention: DEFAULT_RETENTION,
+        };
         Self { kinds: [(kind, schema)].into(), ..Self::default() }
     }
 
@@ -205,8 +233,22 @@ impl Schema {
         self.redeclared.iter().copied()
     }
 
+    /// Returns the kinds with another [retention](Entity::RETENTION) than the default.
+    pub(crate) fn retentions(&self) -> BTreeMap<Kind, Duration> {
+        let all = self.kinds.iter().map(|(kind, schema)| (*kind, schema.retention));
+        all.filter(|(_, retention)| *retention != DEFAULT_RETENTION).collect()
+    }
+
+    /// Returns whether this schema merges each kind by all rules of another one.
+    #[cfg(feature = "sim")]
+    pub(crate) fn has_rules_of(&self, other: &Self) -> bool {
+        let has = |(kind, other): (&Kind, &KindSchema)| {
+            other.rules.iter().all(|(field, rule)| self.rule(*kind, field) == *rule)
+        };
+        other.kinds.iter().all(has)
+    }
+
     /// Returns whether `E` is the type of its kind.
-    #[cfg(feature = "net")]
     pub(crate) fn declares<E: Entity>(&self) -> bool {
         self.kinds.get(&E::KIND).is_some_and(|kind| kind.entity == Some(TypeId::of::<E>()))
     }

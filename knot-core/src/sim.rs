@@ -18,6 +18,8 @@ mod fresh_replica;
 mod indexes;
 mod invariants;
 mod network;
+mod observer;
+mod operation;
 mod oracle;
 pub mod quic;
 mod schedule;
@@ -31,11 +33,12 @@ use std::{fmt, time::Duration};
 
 #[doc(hidden)]
 pub use crate::compat::sim::*;
-pub use action::{Action, Operation};
+pub use action::Action;
 pub use closures::Test;
 pub use disk::Fault;
 pub use indexes::Indexed;
 pub use network::{Delivery, Network, Traffic};
+pub use operation::Operation;
 pub use schedule::{Report, Schedule, Step, run, schedule};
 pub use search::{Counterexample, Search, SearchStats, check};
 pub use simulation::{Backup, Outcome, RequestId, Simulation};

@@ -76,7 +76,8 @@ pub struct Transaction {
     pub tombstones: Vec<(Tombstone, Timestamp)>,
     /// New records, and newer versions of existing ones.
     pub records: Vec<Record>,
-    /// Deleted documents whose content is removed. Their tombstones stay.
+    /// Deleted documents whose content is removed. Their tombstones stay. The store should also overwrite the
+    /// bytes, in its logs too.
     pub purges: Vec<DocId>,
 }
 
@@ -213,6 +214,10 @@ pub trait Store: Send {
     /// From now on, the store may delete the memos whose numbers are below `keep_from`.
     fn stage_memos(&mut self, _new: Vec<MemoRow>, _keep_from: u64) {}
 
+    /// Announces that the next [`Store::commit`] purges erased content. The store should soon remove every copy of
+    /// its bytes, even if that is expensive.
+    fn stage_erasure(&mut self) {}
+
     /// Does maintenance that is not urgent. Called when the replica is idle; may be killed at any
     /// moment.
     fn maintain(&mut self) -> Result<(), Error>;
@@ -265,6 +270,10 @@ impl<S: Store + ?Sized> Store for Box<S> {
 
     fn stage_memos(&mut self, new: Vec<MemoRow>, keep_from: u64) {
         (**self).stage_memos(new, keep_from);
+    }
+
+    fn stage_erasure(&mut self) {
+        (**self).stage_erasure();
     }
 
     fn maintain(&mut self) -> Result<(), Error> {

@@ -7,6 +7,7 @@
 
 mod decoder;
 mod item;
+pub mod versions;
 
 use std::io;
 

@@ -99,11 +99,26 @@ impl<E: Entity> Documents<E> {
         self.replica.get(id).filter(|_| !self.replica.is_superseded(id.into()))
     }
 
+    /// Returns the documents that an erasure covers, oldest first.
+    pub(crate) fn to_erase(&self, at: &At<E>) -> Vec<Id<E>> {
+        let mut all = match at {
+            At::Key(key) => self.replica.unerased_with_key(key),
+            At::Id(id) => {
+                self.replica.live_in_family(*id).into_iter().filter(|old| old < id).collect()
+            }
+        };
+        let last = match at {
+            // A repeated erasure succeeds.
+            At::Key(key) => self.replica.last_deleted_with_key(key).filter(|_| all.is_empty()),
+            At::Id(id) => Some(*id),
+        };
+        all.extend(last);
+        all
+    }
+
     /// Returns all documents, by id. That order is the same on every node, but not that of the keys.
     pub fn list(&self) -> Vec<Doc<E>> {
-        let mut all = self.replica.list::<E>();
-        all.retain(|doc| !self.replica.is_superseded(doc.id().into()));
-        all
+        self.replica.list()
     }
 
     /// Returns an index of the documents, sorted by the keys that `keys` derives from each of them;

@@ -1,13 +1,13 @@
 //! Batches of edits on plain structs.
 
-use std::fmt;
+use std::{collections::BTreeSet, fmt};
 
 use super::{At, Documents, Outcome};
 use crate::{
     error::Error,
     id::{Author, DocId, Id},
     replica::{Batch, EditError, Replica, Writes, keys},
-    schema::{Edit, Editable, Entity, Scalar},
+    schema::{Edit, Editable, Entity, Resettable, Scalar},
 };
 
 /// The writes of one call of [`Replica::batch`]. Its methods are those of a
@@ -21,6 +21,8 @@ pub struct Edits<'a> {
     batch: Batch,
     /// Existing documents that the writes name, with the error if one of them is missing.
     named: Vec<(DocId, Error)>,
+    /// The documents that earlier writes of the batch delete.
+    deleted: BTreeSet<DocId>,
 }
 
 impl Replica {
@@ -48,7 +50,7 @@ impl Replica {
     /// There are too many documents, one of the writes fails, or the batch cannot be stored.
     pub async fn batch(&self, fill: impl FnOnce(&mut Edits<'_>)) -> Result<Writes, Error> {
         let batch = Batch::new(Author::Server(self.me()));
-        let mut edits = Edits { replica: self, batch, named: Vec::new() };
+        let mut edits = Edits { replica: self, batch, named: Vec::new(), deleted: BTreeSet::new() };
         fill(&mut edits);
         let Edits { batch, named, .. } = edits;
         self.commit(batch).await.map_err(|error| match error {
@@ -72,14 +74,14 @@ impl Edits<'_> {
 
     /// Edits the document with a natural key, and creates it first if there is none. Returns its id.
     ///
-    /// The batch fails if it has deleted the key before, or if a deletion overtakes it.
+    /// After a deletion in this batch, the key gets a new document. The batch fails if another deletion overtakes it.
     pub fn upsert<E: Editable, O: Outcome<Error: fmt::Display>>(
         &mut self,
         key: impl Into<String>,
         change: impl FnOnce(&mut E) -> O + Send + 'static,
     ) -> Id<E> {
         let key = key.into();
-        let id = self.replica.id_for_key::<E>(&key);
+        let id = self.id_for_key::<E>(&key);
         self.batch.put(id, |edit| {
             edit.set_key(keys::KEY.to_owned(), Scalar::Text(key));
             apply(edit, change)
@@ -97,17 +99,49 @@ impl Edits<'_> {
         self.batch.edit(id, |edit| apply(edit, change));
     }
 
+    /// Gives a field, a counter or a list a value; see [`Edit::reset`].
+    pub fn reset<E: Editable, S: Resettable<E, Value: Send + 'static> + Send + 'static>(
+        &mut self,
+        at: impl Into<At<E>>,
+        field: S,
+        value: S::Value,
+    ) {
+        let id = self.find(&at.into());
+        self.batch.edit(id, |edit| Ok(edit.reset(field, value)?));
+    }
+
     /// Deletes a document permanently.
     pub fn delete<E: Entity>(&mut self, at: impl Into<At<E>>) {
         let id = self.find(&at.into());
+        self.deleted.insert(id.into());
         delete_with_superseded(self.replica, id, &mut self.batch);
     }
 
+    /// Deletes a document, and [erases](super::Collection::erase) its content and history.
+    pub fn erase<E: Entity>(&mut self, at: impl Into<At<E>>) {
+        let at = at.into();
+        let mut all = Documents::new(self.replica.clone()).to_erase(&at);
+        if all.is_empty() {
+            all.push(self.find(&at));
+        }
+        for id in all {
+            self.deleted.insert(id.into());
+            self.batch.erase(id);
+        }
+    }
+
+    /// Returns the id that a key has after the earlier writes of the batch.
+    fn id_for_key<E: Entity>(&self, key: &str) -> Id<E> {
+        let next = |id: &Id<E>| Some(Id::from_uuid(keys::next(id.uuid())));
+        let first = self.replica.id_for_key(key);
+        let mut ids = std::iter::successors(Some(first), next).take(self.deleted.len() + 1);
+        ids.find(|id| !self.deleted.contains(&(*id).into())).unwrap_or(first)
+    }
+
     fn find<E: Entity>(&mut self, at: &At<E>) -> Id<E> {
-        let id = match (Documents::new(self.replica.clone()).shown(at), at) {
-            (Some(doc), _) => doc.id(),
-            (None, At::Key(key)) => self.replica.id_for_key(key),
-            (None, At::Id(id)) => *id,
+        let id = match at {
+            At::Key(key) => self.id_for_key(key),
+            At::Id(id) => *id,
         };
         self.named.push((id.into(), at.not_found()));
         id

@@ -5,7 +5,11 @@ use std::{
     ops::Deref,
 };
 
-use crate::{error::Error, replica::Committed};
+use crate::{
+    error::Error,
+    replica::{Committed, Writes, Written},
+    schema::Entity,
+};
 
 /// A return value of an edit's closure: nothing, a plain value, or a `Result` with your own types.
 /// After an `Err`, nothing is written.
@@ -74,5 +78,11 @@ impl<E, T> Deref for Saved<E, T> {
 
     fn deref(&self) -> &Committed<E> {
         &self.committed
+    }
+}
+
+impl<E: Entity, T> Written<E> for Saved<E, T> {
+    fn writes(&self) -> Writes {
+        self.committed.writes()
     }
 }

@@ -1,7 +1,13 @@
 //! The stream of changes to the documents of one type.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::{
+    collections::{BTreeMap, VecDeque},
+    fmt,
+    pin::Pin,
+    task::{Context, Poll, ready},
+};
 
+use futures_core::Stream;
 use uuid::Uuid;
 
 use crate::{
@@ -41,7 +47,44 @@ impl<E: Entity> Updates<E> {
         Self { replica, watch, reported: BTreeMap::new(), initial, ready: VecDeque::new() }
     }
 
-    /// Waits for the next update. Cancel-safe.
+    /// Returns the documents that existed when the watch began, unless it has reported them already. After this
+    /// call, it reports only changes.
+    pub fn existing(&mut self) -> Vec<Doc<E>> {
+        while let Some(id) = self.initial.pop_front() {
+            self.compare(id);
+        }
+        let mut existing = Vec::new();
+        self.ready.retain(|update| match update {
+            Update::Changed(doc) => {
+                existing.push(doc.clone());
+                false
+            }
+            Update::Deleted(_) => true,
+        });
+        existing
+    }
+
+    /// Like [`Updates::next`], but returns `None` after the last update of a node or an observer that has
+    /// stopped. Cancel-safe.
+    pub async fn recv(&mut self) -> Option<Update<E>> {
+        let replica = self.replica.clone();
+        tokio::select! {
+            biased;
+            update = self.next() => Some(update),
+            () = replica.stopped() => None,
+        }
+    }
+
+    /// Converts the watch to a `Stream`, which ends like [`Updates::recv`].
+    pub fn into_stream(self) -> UpdateStream<E> {
+        UpdateStream(Box::pin(self.into_next()))
+    }
+
+    async fn into_next(mut self) -> (Option<Update<E>>, Self) {
+        (self.recv().await, self)
+    }
+
+    /// Waits for the next update, also after a stop. Cancel-safe.
     pub async fn next(&mut self) -> Update<E> {
         loop {
             if let Some(update) = self.ready.pop_front() {
@@ -69,5 +112,26 @@ impl<E: Entity> Updates<E> {
                 self.ready.push_back(Update::Changed(doc));
             }
         }
+    }
+}
+
+/// [`Updates`] as a `Stream`.
+pub struct UpdateStream<E>(Next<E>);
+
+type Next<E> = Pin<Box<dyn Future<Output = (Option<Update<E>>, Updates<E>)> + Send>>;
+
+impl<E> fmt::Debug for UpdateStream<E> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("UpdateStream").finish_non_exhaustive()
+    }
+}
+
+impl<E: Entity> Stream for UpdateStream<E> {
+    type Item = Update<E>;
+
+    fn poll_next(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<Update<E>>> {
+        let (update, updates) = ready!(self.0.as_mut().poll(context));
+        *self = updates.into_stream();
+        Poll::Ready(update)
     }
 }

@@ -75,6 +75,7 @@ impl fmt::Display for RestoreNumber {
     }
 }
 
+#[diagnostic::do_not_recommend]
 impl FieldValue for RestoreNumber {
     fn to_scalar(&self) -> Scalar {
         self.0.to_scalar()

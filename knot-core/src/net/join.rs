@@ -4,39 +4,39 @@
 //! the secret that this key is derived from, and the fingerprint of the cluster CA. So the TLS
 //! handshake authenticates both the joining server and the server that it contacts.
 
+mod admit;
 mod applicant;
 mod resumable;
+mod reusable;
 
 use std::{fmt, io, net::SocketAddr, path::PathBuf, str::FromStr, sync::Arc, time::Duration};
 
+pub(crate) use super::reusable_token::ReusableToken;
+pub(super) use admit::admit;
 use applicant::Applicant;
 use base64::{Engine as _, prelude::BASE64_URL_SAFE_NO_PAD};
-use quinn::Connection;
-pub(crate) use resumable::PENDING;
 pub use resumable::join_into;
+pub(crate) use resumable::{PENDING, join_replacing};
+pub(crate) use reusable::{Replaces, invite_reusable};
 use serde::{Deserialize, Serialize};
-use tokio::time::timeout;
 use uuid::Uuid;
 
 use super::{
-    addresses::server_addresses,
     error,
     identity::{self, Identity, Secret},
     keys::{self, KeyFingerprint, KeyPair},
-    known_peers::{self, KnownPeer},
-    peer::CLOSE_REFUSED,
-    shared::Shared,
+    known_peers::KnownPeer,
     tls,
 };
 #[doc(hidden)]
 pub use crate::compat::join::*;
 use crate::{
     agent::ServerAddress,
-    id::{Author, Id, ServerId},
-    model::{DataKey, Server},
-    replica::{CausalityToken, Committed, DurableError, EditError, Replica},
+    id::{Author, DocId, Id},
+    model::Server,
+    replica::{CausalityToken, EditError, Replica},
     secrets::{SealingKey, SealingKeyPair},
-    wire::{self, MAX_PEER_FRAME, MAX_UNAUTHENTICATED_FRAME},
+    wire::{self, MAX_UNAUTHENTICATED_FRAME},
 };
 
 /// ALPN protocol name of the connection on which a server joins.
@@ -46,9 +46,6 @@ pub const ALPN: &[u8] = b"knot-join/1";
 const TOKEN_PREFIX: &str = "knot1.";
 /// Time limit for each step of a join.
 const STEP_TIMEOUT: Duration = Duration::from_secs(10);
-/// How long to wait until a second server holds the new server's document. After that, the new
-/// server itself must fetch it.
-const REPLICATION_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Join token: lets one server join a cluster, once. It is a secret.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -56,12 +53,23 @@ pub struct JoinToken {
     authority: [u8; 32],
     server: Uuid,
     secret: Secret,
+    /// If set, `server` is the id of a [`ReusableToken`].
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) is_reusable: bool,
 }
 
 impl JoinToken {
     /// Returns the id of the `Server` document that the token's holder may fill in.
     pub fn server(&self) -> Id<Server> {
         Id::from_uuid(self.server)
+    }
+
+    /// Returns the document whose deletion revokes the token.
+    pub(super) fn document(&self) -> DocId {
+        match self.is_reusable {
+            true => Id::<ReusableToken>::from_uuid(self.server).into(),
+            false => self.server().into(),
+        }
     }
 
     /// Returns whether the token is for the cluster of a server.
@@ -119,6 +127,9 @@ struct Request {
     key: KeyFingerprint,
     sealing: SealingKey,
     server_info: ServerInfo,
+    /// Set with a reusable token.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    replaces: Option<Replaces>,
 }
 
 #[derive(Serialize, Deserialize)]
@@ -226,7 +237,7 @@ pub async fn invite(
         })
         .await?;
     let authority = tls::fingerprint(identity.authority.certificate());
-    Ok(JoinToken { authority, server: created.id.uuid(), secret })
+    Ok(JoinToken { authority, server: created.id.uuid(), secret, is_reusable: false })
 }
 
 /// Joins the cluster that issued the token, through the server at `address`.
@@ -242,112 +253,10 @@ pub async fn join(
     server_info: ServerInfo,
 ) -> Result<Joined, Error> {
     let (key, sealing) = (Arc::new(KeyPair::generate()?), Arc::new(SealingKeyPair::generate()));
-    let mut applicant = Applicant { token, server_info, key, sealing, may_be_member: false };
+    let replaces = Replaces::Name;
+    let mut applicant =
+        Applicant { token, server_info, replaces, key, sealing, may_be_member: false };
     Ok(applicant.ask(address, STEP_TIMEOUT).await?.0)
-}
-
-/// Serves a joining server: one request, one reply.
-pub(super) async fn admit(shared: &Shared, connection: &Connection, id: ServerId) {
-    let served = async {
-        let (mut send, mut receive) = connection.accept_bi().await.ok()?;
-        let request: Request =
-            wire::read_frame(&mut receive, MAX_UNAUTHENTICATED_FRAME).await.ok()??;
-        let reply = match complete_invitation(shared, id, request).await {
-            Ok(admission) => Reply::Admitted(Box::new(admission)),
-            Err(message) => Reply::Refused(message),
-        };
-        wire::write_frame(&mut send, &reply, MAX_PEER_FRAME).await.ok()?;
-        send.finish().ok()?;
-        connection.closed().await;
-        Some(())
-    };
-    if timeout(STEP_TIMEOUT, served).await.is_err() {
-        connection.close(CLOSE_REFUSED, b"too slow");
-    }
-}
-
-async fn complete_invitation(
-    shared: &Shared,
-    id: ServerId,
-    request: Request,
-) -> Result<Admission, String> {
-    let Request { key, sealing, server_info } = request;
-    let replica = &shared.replica;
-    let name_taken = replica
-        .list::<Server>()
-        .into_iter()
-        .filter(|server| server.id().uuid() != id.0)
-        .any(|server| server.key.is_some() && server.name == server_info.name);
-    if name_taken {
-        return Err(format!(
-            "a server named {} is already a member: choose another name",
-            server_info.name
-        ));
-    }
-    let author = Author::Server(shared.identity.server);
-    let id = Id::<Server>::from_uuid(id.0);
-    let name = server_info.name.clone();
-    let committed = replica
-        .edit(id, author, move |server| {
-            // A repeated request changes nothing.
-            if server.key == Some(key) {
-                return Ok(());
-            }
-            if server.key.is_some() {
-                return Err(EditError::Refused(
-                    "another server has already joined with this token".to_owned(),
-                ));
-            }
-            server.set(Server::key, Some(key));
-            server.put(Server::sealing, &key, sealing);
-            server.set(Server::name, server_info.name);
-            server.set(Server::zone, server_info.zone);
-            server.set(Server::quic, server_info.quic);
-            server.set(Server::http, server_info.http);
-            Ok(())
-        })
-        .await
-        .map_err(|error| error.to_string())?;
-    tracing::info!(server = name, id = %id, "server joined");
-    let shared_keys = shared.keyring.wrap_for_members(author).await;
-    let mut token = shared_keys.map_err(|error| error.to_string())?;
-    wait_for_second_copy(replica, &committed, &token).await;
-    token.extend(&committed.token());
-    let me = shared.identity.server.0;
-    let own_address = server_addresses(replica).await.into_iter().find(|server| server.id == me);
-    let identity: &Arc<Identity> = &shared.identity;
-    Ok(Admission {
-        cluster: identity.cluster,
-        authority_key: identity.authority.key().to_base64(),
-        authority_certificate: identity.authority.certificate().to_vec(),
-        first_peer: own_address.ok_or("the address of the contacted server does not resolve")?,
-        token,
-        members: known_peers::current(replica),
-    })
-}
-
-/// Waits until a second server holds the new server's document and data keys, if another one is
-/// connected. Then the new server stays a member even if this server's disk fails at once. If no
-/// other server is connected, the new server itself becomes the second: it waits for these
-/// documents before it completes the join.
-async fn wait_for_second_copy(
-    replica: &Replica,
-    server: &Committed<Server>,
-    keys: &CausalityToken,
-) {
-    let held = async {
-        replica.durable_on(server, 2, REPLICATION_TIMEOUT).await?;
-        for (doc, heads) in keys.entries() {
-            let key = Committed { id: Id::<DataKey>::from_uuid(doc.uuid), heads: heads.to_vec() };
-            replica.durable_on(&key, 2, REPLICATION_TIMEOUT).await?;
-        }
-        Ok::<_, DurableError>(())
-    };
-    match timeout(REPLICATION_TIMEOUT, held).await {
-        Ok(Ok(()) | Err(DurableError::TooFew { .. })) => {}
-        Ok(Err(error)) => tracing::warn!(%error, "no second server holds the new server yet"),
-        Err(_) => tracing::warn!("no second server holds the new data keys yet"),
-    }
 }
 
 #[cfg(test)]
@@ -356,7 +265,12 @@ mod tests {
 
     #[test]
     fn join_tokens_round_trip_through_text() {
-        let token = JoinToken { authority: [1; 32], server: Uuid::max(), secret: Secret([2; 32]) };
+        let token = JoinToken {
+            authority: [1; 32],
+            server: Uuid::max(),
+            secret: Secret([2; 32]),
+            is_reusable: false,
+        };
         let text = token.to_string();
         assert_eq!(format!(" {text}\n").parse(), Ok(token));
         for text in ["", "knot1.", "knot1.!!!", &text[1..], &text[..text.len() - 4]] {

@@ -8,7 +8,10 @@ use quinn::Connection;
 use tokio::sync::oneshot;
 use uuid::Uuid;
 
-use super::{enrol, keys::KeyFingerprint, observers::ObserverGrant, tls::KeyStatus};
+use super::{
+    enrol, keys::KeyFingerprint, observers::ObserverGrant, reusable_token::ReusableToken,
+    tls::KeyStatus,
+};
 use crate::{
     generation::Generation,
     id::{DocId, Id, ServerId},
@@ -24,6 +27,8 @@ pub(super) enum Role {
     Peer(ServerId),
     /// Holder of an unused invitation. It may fill in this `Server` document.
     Invitee(ServerId),
+    /// Holder of a reusable token. It may create a `Server` document.
+    Applicant,
     /// Holder of the one-time secret that the agent of a space's running generation was started
     /// with. It may register the agent's own key.
     EnrollingAgent(Uuid),
@@ -108,6 +113,9 @@ impl KeyRegistry {
         for grant in replica.list::<ObserverGrant>().into_iter().chain(replica.all_deleted()) {
             self.follow(replica, grant.id().into());
         }
+        for token in replica.list::<ReusableToken>() {
+            self.follow(replica, token.id().into());
+        }
         for server in replica.list::<Server>() {
             self.follow(replica, server.id().into());
         }
@@ -149,6 +157,9 @@ impl KeyRegistry {
             self.revoke(replica.deleted(id).map(keys).unwrap_or_default(), KeyStatus::Removed);
             let accepted = replica.get(id).map(keys).unwrap_or_default();
             accepted.into_iter().map(|key| (key, Role::Observer(id))).collect()
+        } else if subject.kind == ReusableToken::KIND {
+            let token = replica.get(Id::<ReusableToken>::from_uuid(subject.uuid));
+            Vec::from_iter(token.and_then(|token| Some((token.key?, Role::Applicant))))
         } else if subject.kind == Space::KIND || subject.kind == enrol::KIND {
             let id = Id::<Space>::from_uuid(subject.uuid);
             return self.set(id.into(), agent_roles(replica, id));

@@ -9,6 +9,7 @@ use super::{
     own_keys::Credentials,
     peer,
     shared::Shared,
+    strangers::Strangers,
     tls::{self, KeyVerifier},
 };
 use crate::agent;
@@ -18,7 +19,7 @@ pub(super) fn present_current_key(shared: &Shared) {
     let Some(credentials) = shared.own_keys.update_presented(&shared.peers()) else {
         return;
     };
-    match server_config(&shared.key_registry, credentials) {
+    match server_config(&shared.key_registry, &shared.strangers, credentials) {
         Ok(config) => shared.endpoint.set_server_config(Some(config)),
         Err(error) => tracing::error!(%error, "failed to present this server's new key"),
     }
@@ -27,6 +28,7 @@ pub(super) fn present_current_key(shared: &Shared) {
 /// Returns the configuration that presents these credentials and verifies keys with the registry.
 pub(super) fn server_config(
     key_registry: &Arc<KeyRegistry>,
+    strangers: &Arc<Strangers>,
     credentials: Credentials,
 ) -> Result<quinn::ServerConfig, tls::Error> {
     let key_registry = Arc::clone(key_registry);
@@ -40,6 +42,8 @@ pub(super) fn server_config(
         observers::ALPN,
         peer::PROBE_ALPN,
     ];
-    tls::server_config(&credentials.key, credentials.chain, verifier, &protocols)
+    let strangers = Arc::clone(strangers);
+    let report = Arc::new(move |key| strangers.note_unknown(key));
+    tls::server_config_reporting(&credentials.key, credentials.chain, verifier, &protocols, report)
         .map(knot_protocol::net::packets::accepting)
 }

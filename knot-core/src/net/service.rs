@@ -28,7 +28,7 @@ use super::{
     handshake::accept_peer,
     helpers::ExpectedHelper,
     identity::Identity,
-    join::{self, JoinToken},
+    join::{self, JoinToken, ReusableToken},
     key_registry::{KeyRegistry, Role},
     keys::KeyFingerprint,
     links::PeerLinks,
@@ -41,7 +41,7 @@ use super::{
     routes::RoutedStream,
     server_config::server_config,
     shared::{ClusterStatus, Shared, Terms},
-    socket::Socket,
+    socket::{self, Socket},
     swim::{self, Swim, SwimTask},
     tls::key_of,
     udp,
@@ -137,7 +137,8 @@ impl Service {
         }
         let key_registry = Arc::new(KeyRegistry::default());
         let own_keys = Arc::new(OwnKeys::new(&identity)?);
-        let config = server_config(&key_registry, own_keys.for_peer(identity.server))?;
+        let strangers = Arc::default();
+        let config = server_config(&key_registry, &strangers, own_keys.for_peer(identity.server))?;
         let (seed, release) = (socket.seed(), CancellationToken::new());
         let endpoint = socket.endpoint_until(Some(config), release.clone())?;
         let links = PeerLinks::new();
@@ -159,6 +160,7 @@ impl Service {
             own_keys,
             keyring,
             key_registry,
+            strangers,
             links,
             agents,
             observers,
@@ -206,6 +208,7 @@ impl Service {
         timeout(CLOSE_TIMEOUT, shared.endpoint.wait_idle()).await.ok();
         shared.release.cancel();
         self.tasks.shutdown().await;
+        socket::close(&shared.endpoint);
     }
 }
 
@@ -321,7 +324,7 @@ impl Net {
     /// Accepts the holder of an invitation at once. Otherwise, the server would accept the token
     /// only when it has processed the new document, a moment later.
     pub fn accept_invitation(&self, token: &JoinToken) {
-        self.shared.key_registry.follow(&self.shared.replica, token.server().into());
+        self.shared.key_registry.follow(&self.shared.replica, token.document());
     }
 
     /// Dials a peer whose document has not arrived yet, and keeps the link: the first peer after a
@@ -391,6 +394,7 @@ async fn identify(shared: &Shared, incoming: Incoming) -> Option<(Connection, Ro
         }
         Err(error) => {
             tracing::info!(%from, %error, "connection rejected");
+            shared.strangers.note_failure(&error);
             None
         }
     }
@@ -424,8 +428,9 @@ async fn serve(shared: &Shared, connection: Connection, role: Role, protocol: &[
         }
         // A new member asks again with its own key if the reply to its join was lost.
         Role::Invitee(id) | Role::Peer(id) if protocol == join::ALPN => {
-            join::admit(shared, &connection, id).await;
+            join::admit(shared, &connection, Some(id)).await;
         }
+        Role::Applicant if protocol == join::ALPN => join::admit(shared, &connection, None).await,
         _ => connection.close(CLOSE_REFUSED, b"this key is not accepted for this protocol"),
     }
 }
@@ -437,7 +442,7 @@ async fn follow(
     addresses: watch::Sender<Vec<ServerAddress>>,
     accepts_agents: bool,
 ) {
-    let mut kinds = vec![Server::KIND, ObserverGrant::KIND];
+    let mut kinds = vec![Server::KIND, ObserverGrant::KIND, ReusableToken::KIND];
     if accepts_agents {
         kinds.extend([Space::KIND, enrol::KIND]);
     }

@@ -20,6 +20,7 @@ use super::{
     links::PeerLinks,
     observers::Observers,
     own_keys::OwnKeys,
+    strangers::Strangers,
     swim::Swim,
 };
 use crate::{
@@ -61,6 +62,7 @@ pub(super) struct Shared {
     pub(super) own_keys: Arc<OwnKeys>,
     pub(super) keyring: Keyring,
     pub(super) key_registry: Arc<KeyRegistry>,
+    pub(super) strangers: Arc<Strangers>,
     pub(super) links: PeerLinks,
     pub(super) agents: Agents,
     pub(super) observers: Observers,

@@ -1,15 +1,19 @@
 //! The transport below a server's network: a UDP socket, or another carrier of datagrams.
 
 use std::{
-    io,
+    io::{self, IoSliceMut},
     net::{SocketAddr, UdpSocket},
     pin::Pin,
     sync::Arc,
+    task::{Context, Poll},
     time::Instant,
 };
 
 use knot_protocol::net::packets;
-use quinn::{AsyncTimer, AsyncUdpSocket, Endpoint, Runtime, TokioRuntime};
+use quinn::{
+    AsyncTimer, AsyncUdpSocket, Endpoint, Runtime, TokioRuntime, UdpPoller,
+    udp::{RecvMeta, Transmit},
+};
 use tokio_util::sync::CancellationToken;
 
 use super::{error::Error, tls};
@@ -69,6 +73,48 @@ impl Socket {
             }
         };
         result.map_err(|source| Error::Listen { address: address.unwrap_or(unknown), source })
+    }
+}
+
+/// Takes its socket from an endpoint that has stopped, so that remaining handles do not keep the port.
+pub(super) fn close(endpoint: &Endpoint) {
+    let Ok(address) = endpoint.local_addr() else { return };
+    // quinn keeps the previous socket too.
+    for _ in 0..2 {
+        endpoint.rebind_abstract(Arc::new(Closed(address))).ok();
+    }
+}
+
+/// The address of a socket that was closed.
+#[derive(Clone, Copy, Debug)]
+struct Closed(SocketAddr);
+
+impl AsyncUdpSocket for Closed {
+    fn create_io_poller(self: Arc<Self>) -> Pin<Box<dyn UdpPoller>> {
+        Box::pin(*self)
+    }
+
+    fn try_send(&self, _: &Transmit<'_>) -> io::Result<()> {
+        Err(io::ErrorKind::NotConnected.into())
+    }
+
+    fn poll_recv(
+        &self,
+        _: &mut Context<'_>,
+        _: &mut [IoSliceMut<'_>],
+        _: &mut [RecvMeta],
+    ) -> Poll<io::Result<usize>> {
+        Poll::Pending
+    }
+
+    fn local_addr(&self) -> io::Result<SocketAddr> {
+        Ok(self.0)
+    }
+}
+
+impl UdpPoller for Closed {
+    fn poll_writable(self: Pin<&mut Self>, _: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Poll::Ready(Ok(()))
     }
 }
 

@@ -12,8 +12,9 @@ use std::{
 use tokio::task::JoinSet;
 
 use super::{
-    Node, Running,
-    directory::{Directory, failed, of_identity, once_released},
+    Node, Owner, Running,
+    directory::{Directory, failed, once_released},
+    joining::Joining,
     ticket::Ticket,
     upkeep::{self, Announcement},
 };
@@ -24,7 +25,7 @@ use crate::{
     net::{
         self, ClusterStatus,
         identity::Identity,
-        join::{self, ServerInfo},
+        join::{Replaces, ServerInfo},
         known_peers::{self, KnownPeer},
     },
     replica::{self, Replica},
@@ -44,6 +45,8 @@ pub struct NodeBuilder {
     listen: String,
     advertise: Option<String>,
     name: Option<String>,
+    /// Addresses at which other members may be.
+    peers: Vec<String>,
 }
 
 /// A locked directory and a bound socket. Both come first, so that a failure costs no ticket.
@@ -56,7 +59,14 @@ struct Place {
 
 impl NodeBuilder {
     pub(super) fn new(directory: PathBuf, schema: Schema) -> Self {
-        Self { directory, schema, listen: String::new(), advertise: None, name: None }
+        Self {
+            directory,
+            schema,
+            listen: String::new(),
+            advertise: None,
+            name: None,
+            peers: Vec::new(),
+        }
     }
 
     /// Declares a document type. The kind `server` and those that begin with `knot-` are reserved.
@@ -90,7 +100,17 @@ impl NodeBuilder {
         self
     }
 
+    /// Adds an address at which another member may be: `HOST:PORT`. The node asks there if it joins, or if it
+    /// reaches no member.
+    pub fn peer(mut self, address: impl Display) -> Self {
+        self.peers.push(address.to_string());
+        self
+    }
+
     /// Opens the member in the directory. If there is none, creates a new cluster first.
+    ///
+    /// **Call this only on request,** never at each start: after the loss of the disk, it would create a second
+    /// cluster. [`Node::status`] then says so.
     ///
     /// # Errors
     /// The directory or the address cannot be used.
@@ -105,29 +125,40 @@ impl NodeBuilder {
     /// Opens the member in the directory. If there is none, joins the cluster of the ticket first,
     /// and waits for its documents. After a failure or a crash, the same ticket works again.
     ///
+    /// With a [reusable ticket](Node::invite_reusable), a node can call this at each start. A member that
+    /// reaches none of the members that it knows also trusts those that the ticket names.
+    ///
     /// # Errors
     /// The ticket is invalid, used or for another cluster than the directory, no member responds, or
     /// the directory or the address cannot be used.
-    pub async fn join(self, ticket: impl Display) -> Result<Node, Error> {
+    pub async fn join(mut self, ticket: impl Display) -> Result<Node, Error> {
         let ticket: Ticket = ticket.to_string().parse()?;
+        self.peers.retain(|address| !ticket.addresses().contains(address));
+        self.peers.extend_from_slice(ticket.addresses());
         let mut place = self.prepare().await?;
         match &place.identity {
             Some(identity) if ticket.token().is_issued_by(identity) => {}
             Some(_) => return Err(Error::OtherCluster(self.directory)),
             None => {
-                let info = ServerInfo {
-                    name: self.name.clone().unwrap_or_else(|| ticket.id().to_string()),
-                    zone: String::new(),
-                    quic: place.address.clone(),
-                    http: String::new(),
-                };
-                let addresses = ticket.resolve().await;
-                let joined =
-                    join::join_into(&self.directory, &addresses, ticket.token(), info).await;
-                place.identity = Some(joined.map_err(|error| of_join(error, &ticket))?.identity);
+                place.identity = Some(self.joining(&place, &ticket).run(&self.peers).await?);
+                return self.start(place, Vec::new()).await;
             }
         }
-        self.start(place, ticket.addresses().to_vec()).await
+        self.start(place, ticket.members().to_vec()).await
+    }
+
+    fn joining<'a>(&self, place: &'a Place, ticket: &'a Ticket) -> Joining<'a> {
+        let by_id = || (!ticket.token().is_reusable).then(|| ticket.id().to_string());
+        let info = ServerInfo {
+            name: self.name.clone().or_else(by_id).unwrap_or_default(),
+            zone: String::new(),
+            quic: place.address.clone(),
+            http: String::new(),
+        };
+        let has_own_port = self.advertise.is_some() || !self.listen.ends_with(":0");
+        let replaces =
+            if self.name.is_none() && has_own_port { Replaces::Address } else { Replaces::Name };
+        Joining { directory: place.directory.path(), socket: &place.socket, ticket, info, replaces }
     }
 
     /// Opens the member in the directory. Never creates a cluster.
@@ -180,8 +211,8 @@ impl NodeBuilder {
         Ok(listen)
     }
 
-    /// Starts the member. `hints` are further addresses at which other members may be.
-    async fn start(self, place: Place, hints: Vec<String>) -> Result<Node, Error> {
+    /// Starts the member. `vouched` are the members that its ticket names.
+    async fn start(self, place: Place, vouched: Vec<KnownPeer>) -> Result<Node, Error> {
         let Place { directory, identity, socket, address } = place;
         let identity = Arc::new(identity.ok_or(Error::NoMember(self.directory))?);
         let (me, path, schema) = (identity.server, directory.database(), self.schema);
@@ -217,8 +248,9 @@ impl NodeBuilder {
             replica.clone(),
             net.clone(),
         ));
-        tasks.spawn(upkeep::try_addresses(net.clone(), hints));
-        let running = Some(Running { tasks, network, database, directory });
+        tasks.spawn(upkeep::try_addresses(net.clone(), self.peers));
+        tasks.spawn(upkeep::try_members(replica.clone(), net.clone(), vouched));
+        let running = Arc::new(Owner(Some(Running { tasks, network, database, directory }).into()));
         let node = Node { identity, replica, net, address, running };
         let has_arrived = || upkeep::is_known(&node.replica, me) || node.is_removed();
         if !has_arrived() {
@@ -289,16 +321,4 @@ async fn bind(listen: SocketAddr, last: Option<SocketAddr>) -> Result<UdpSocket,
 
 fn network(error: impl std::error::Error + Send + Sync + 'static) -> Error {
     Error::Network(error.into())
-}
-
-fn of_join(error: join::Error, ticket: &Ticket) -> Error {
-    match error {
-        join::Error::NoResponse(_) | join::Error::NoAddress => {
-            Error::Unreachable(ticket.addresses().join(", "))
-        }
-        join::Error::NotAccepted { .. } => Error::TicketRejected,
-        join::Error::File { path, source } => Error::File { path, source },
-        join::Error::Identity(error) => of_identity(error),
-        error => network(error),
-    }
 }

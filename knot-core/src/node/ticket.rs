@@ -1,6 +1,6 @@
 //! Tickets: a join token with the addresses at which it can be used.
 
-use std::{fmt, net::SocketAddr, str::FromStr};
+use std::{fmt, str::FromStr};
 
 use base64::{Engine as _, prelude::BASE64_URL_SAFE_NO_PAD};
 use serde::{Deserialize, Serialize};
@@ -8,26 +8,30 @@ use serde::{Deserialize, Serialize};
 use crate::{
     error::Error,
     id::ServerId,
-    net::join::JoinToken,
+    net::{join::JoinToken, known_peers::KnownPeer},
     wire::{self, MAX_UNAUTHENTICATED_FRAME},
 };
 
 /// Prefix of every ticket.
 const PREFIX: &str = "member1.";
 
-/// Lets one node join a cluster. It is a secret: `Display` prints it, but `Debug` does not.
+/// Lets one node join a cluster, or any number of them if it is [reusable](super::Node::invite_reusable). It is a secret: `Display` prints it, but `Debug` does not.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Ticket {
     token: JoinToken,
     addresses: Vec<String>,
+    /// Members with their keys, for a node that has a directory and knows none of them.
+    #[serde(default)]
+    members: Vec<KnownPeer>,
 }
 
 impl Ticket {
-    pub(super) fn new(token: JoinToken, addresses: Vec<String>) -> Self {
-        Self { token, addresses }
+    pub(super) fn new(token: JoinToken, members: Vec<KnownPeer>) -> Self {
+        Self { token, addresses: members.iter().map(|one| one.address.clone()).collect(), members }
     }
 
-    /// Returns the id that the new member will have. Removing it revokes the ticket.
+    /// Returns the id by which [`Node::remove`](super::Node::remove) revokes the ticket. Unless the ticket is
+    /// reusable, the new member will have it.
     pub fn id(&self) -> ServerId {
         ServerId(self.token.server().uuid())
     }
@@ -41,14 +45,8 @@ impl Ticket {
         &self.token
     }
 
-    /// Returns the addresses that resolve.
-    pub(super) async fn resolve(&self) -> Vec<SocketAddr> {
-        let mut resolved = Vec::new();
-        for address in &self.addresses {
-            resolved
-                .extend(tokio::net::lookup_host(address).await.ok().and_then(|mut all| all.next()));
-        }
-        resolved
+    pub(super) fn members(&self) -> &[KnownPeer] {
+        &self.members
     }
 }
 

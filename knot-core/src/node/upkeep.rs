@@ -9,7 +9,11 @@ use crate::{
     file,
     id::{Author, Id, ServerId},
     model::Server,
-    net::{KeyFingerprint, Net, known_peers, liveness::CONNECT_TIMEOUT},
+    net::{
+        KeyFingerprint, Net,
+        known_peers::{self, KnownPeer},
+        liveness::CONNECT_TIMEOUT,
+    },
     replica::{EditError, Replica},
     schema::Entity as _,
 };
@@ -103,7 +107,7 @@ pub(super) async fn first_synchronisation(replica: &Replica, net: &Net, bound: D
     }
 }
 
-/// Tries the addresses of a ticket, if no member responds at the addresses that the node knows.
+/// Tries further addresses, if no member responds at the addresses that the node knows.
 pub(super) async fn try_addresses(net: Net, addresses: Vec<String>) {
     sleep(CONNECT_TIMEOUT).await;
     for address in addresses {
@@ -111,6 +115,17 @@ pub(super) async fn try_addresses(net: Net, addresses: Vec<String>) {
             && let Err(error) = net.connect(&address).await
         {
             tracing::debug!(address, %error, "no member at an address of the ticket");
+        }
+    }
+}
+
+/// Trusts the members of a ticket that the database does not know, once no other member can tell it of them.
+pub(super) async fn try_members(replica: Replica, net: Net, mut members: Vec<KnownPeer>) {
+    while !members.is_empty() {
+        sleep(CONNECT_TIMEOUT).await;
+        members.retain(|member| !is_known(&replica, member.id));
+        if net.links().linked().is_empty() || net.unknown_callers() > 0 {
+            members.drain(..).for_each(|one| net.introduce_at(one.id, one.address, &one.keys));
         }
     }
 }

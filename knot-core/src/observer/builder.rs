@@ -2,6 +2,7 @@
 
 use std::{
     collections::BTreeMap,
+    fmt::Display,
     net::SocketAddr,
     path::{Path, PathBuf},
     sync::Arc,
@@ -86,8 +87,8 @@ impl ObserverBuilder {
     /// # Errors
     /// The ticket is invalid or for another cluster, the directory cannot be used, or the observer
     /// needs data and no member serves it.
-    pub async fn join(self, ticket: &str) -> Result<Observer, Error> {
-        let ticket = ticket.parse()?;
+    pub async fn join(self, ticket: impl Display) -> Result<Observer, Error> {
+        let ticket = ticket.to_string().parse()?;
         self.start(Some(ticket)).await
     }
 

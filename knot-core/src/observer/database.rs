@@ -1,7 +1,7 @@
 //! An observer's SQLite database: one row for each item, and one for its ticket and the members.
 
 use std::{
-    collections::BTreeMap,
+    collections::{BTreeMap, BTreeSet},
     error::Error as StdError,
     fs::{self, File},
     path::{Path, PathBuf},
@@ -14,8 +14,10 @@ use sha2::{Digest as _, Sha256};
 
 use super::status::Error;
 use crate::{
-    id::Kind,
+    id::{Kind, ServerId},
     net::ObserverTicket,
+    record::Record,
+    store::sqlite::Rewrite,
     sync::observing::{Item, Key, Members, Rules},
     wire,
 };
@@ -29,10 +31,12 @@ const SETUP: &str = "
     PRAGMA fullfsync = ON;
     PRAGMA cache_size = -512;
     PRAGMA secure_delete = ON;
+    PRAGMA temp_store = MEMORY;
     BEGIN EXCLUSIVE;
     CREATE TABLE IF NOT EXISTS items (key BLOB PRIMARY KEY, body BLOB NOT NULL, sum BLOB NOT NULL);
     CREATE TABLE IF NOT EXISTS state (row INTEGER PRIMARY KEY, body BLOB NOT NULL, sum BLOB NOT NULL);
     COMMIT;
+    PRAGMA wal_checkpoint(TRUNCATE);
 ";
 
 type Failure = Box<dyn StdError + Send + Sync>;
@@ -47,12 +51,22 @@ pub(super) struct State {
     pub(super) members: Members,
     /// The kinds that the observer has received completely, with the rules that merged their views.
     pub(super) complete: BTreeMap<Kind, Rules>,
+    /// The members that have sent the items: the last one that lacked none of them, and all since.
+    #[serde(default)]
+    pub(super) sources: BTreeSet<ServerId>,
 }
 
 #[derive(Debug)]
 pub(super) struct Database {
     path: PathBuf,
     connection: Connection,
+    rewrite: Rewrite,
+}
+
+impl Drop for Database {
+    fn drop(&mut self) {
+        self.rewrite.run(&self.connection, true);
+    }
 }
 
 impl Database {
@@ -64,7 +78,7 @@ impl Database {
     /// Opens or creates the database in a directory, and locks it.
     pub(super) fn open(directory: &Path) -> Result<Self, Error> {
         let path = directory.join(FILE_NAME);
-        let connect = || -> Result<Connection, Failure> {
+        let connect = || -> Result<Self, Failure> {
             if !path.exists() {
                 fs::create_dir_all(directory)?;
                 let mut options = File::options();
@@ -76,10 +90,10 @@ impl Database {
             let connection = Connection::open(&path)?;
             connection.busy_timeout(Duration::ZERO)?;
             connection.execute_batch(SETUP)?;
-            Ok(connection)
+            Ok(Self { path: path.clone(), rewrite: Rewrite::read(&connection)?, connection })
         };
         match connect() {
-            Ok(connection) => Ok(Self { path, connection }),
+            Ok(database) => Ok(database),
             Err(source) => match source.downcast_ref().and_then(rusqlite::Error::sqlite_error_code)
             {
                 Some(ErrorCode::DatabaseBusy | ErrorCode::DatabaseLocked) => {
@@ -139,7 +153,21 @@ impl Database {
                 let replace = "REPLACE INTO state (row, body, sum) VALUES (1, ?1, ?2)";
                 tx.execute(replace, params![body, checksum(&body)])?;
             }
-            Ok(tx.commit()?)
+            // An observer cannot tell an erasure from a deletion.
+            let removes = |item: &Item| {
+                matches!(item, Item::Deleted(_) | Item::Record(Record { value: None, .. }))
+            };
+            let erases = !forgotten.is_empty() || items.iter().any(removes);
+            if erases {
+                self.rewrite.request(&tx)?;
+            }
+            tx.commit()?;
+            self.rewrite.run(&self.connection, false);
+            if erases {
+                // The log still has the content.
+                self.connection.execute_batch("PRAGMA wal_checkpoint(TRUNCATE)")?;
+            }
+            Ok(())
         };
         write().map_err(|source| self.failed(source))
     }

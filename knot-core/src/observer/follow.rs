@@ -51,22 +51,38 @@ pub(super) struct Follower {
     pub(super) rng: StdRng,
 }
 
+/// How far the comparison with one member has come.
+#[derive(Default)]
+struct Visit {
+    current_since: Option<Instant>,
+    /// The number of items that the member lacks, if it has counted them.
+    awaited: Option<u64>,
+}
+
 impl Follower {
     /// Follows the cluster until the ticket is revoked. Cancel-safe.
     pub(super) async fn run(&mut self) {
-        let (mut backoff, mut left) = (BACKOFF, None);
+        let (mut backoff, mut left, mut survivor) = (BACKOFF, None, None::<String>);
         'rounds: loop {
-            let mut outcome = None;
-            for address in self.addresses(left.take()).await {
-                let mut current_since = None;
-                let Err(refusal) = self.visit(&address, &mut current_since).await;
+            self.holdings.lock().await.accept_older(survivor.is_some());
+            let addresses = match survivor.take() {
+                Some(address) => vec![address],
+                None => self.addresses(left.take()).await,
+            };
+            let (mut outcome, mut behind) = (None, Vec::new());
+            for address in addresses {
+                let mut visit = Visit::default();
+                let Err(refusal) = self.visit(&address, &mut visit).await;
+                if refusal == Refusal::Behind {
+                    behind.push((visit.awaited.unwrap_or(u64::MAX), address.clone()));
+                }
                 let status = match refusal {
                     Refusal::Revoked => return self.report(Status::Revoked),
                     Refusal::Behind => Status::ClusterBehind,
                     Refusal::Denied(reason) => Status::Refused(format!("{address}: {reason}")),
                     Refusal::Unavailable(why) => Status::Disconnected(format!("{address}: {why}")),
                 };
-                if let Some(since) = current_since {
+                if let Some(since) = visit.current_since {
                     self.report(status);
                     if since.elapsed() > STABLE {
                         backoff.reset();
@@ -81,7 +97,14 @@ impl Follower {
                     _ => 0,
                 });
             }
-            outcome.into_iter().for_each(|status| self.report(status));
+            // No member that responds has these changes, and the one that had them was removed.
+            if self.holdings.lock().await.has_removed_source() {
+                survivor = behind.into_iter().min().map(|(_, address)| address);
+            }
+            outcome
+                .filter(|_| survivor.is_none())
+                .into_iter()
+                .for_each(|status| self.report(status));
             self.pause(&mut backoff).await;
         }
     }
@@ -123,15 +146,11 @@ impl Follower {
     }
 
     /// Follows the member at an address for as long as possible.
-    async fn visit(
-        &self,
-        address: &str,
-        current_since: &mut Option<Instant>,
-    ) -> Result<Infallible, Refusal> {
+    async fn visit(&self, address: &str, visit: &mut Visit) -> Result<Infallible, Refusal> {
         let connection = self.connect(address).await?;
         let Err(refusal) = tokio::select! {
             biased;
-            ended = self.receive(&connection, current_since) => ended,
+            ended = self.receive(&connection, visit) => ended,
             () = liveness::silence(&connection) => Err(no_reply()),
         };
         let refusal = connection.close_reason().map_or(refusal, Refusal::from);
@@ -161,7 +180,7 @@ impl Follower {
     async fn receive(
         &self,
         connection: &Connection,
-        current_since: &mut Option<Instant>,
+        visit: &mut Visit,
     ) -> Result<Infallible, Refusal> {
         let (mut send, receive) = connection.open_bi().await?;
         let hello = Hello { kinds: self.holdings.lock().await.declared().clone() };
@@ -174,7 +193,7 @@ impl Follower {
             let deadline = behind_until.unwrap_or_else(|| Instant::now() + COMPARISON_TIMEOUT);
             tokio::select! {
                 biased;
-                () = sleep_until(deadline), if current_since.is_none() => {
+                () = sleep_until(deadline), if visit.current_since.is_none() => {
                     return Err(behind_until.map_or_else(no_reply, |_| Refusal::Behind));
                 }
                 _ = queued.recv_many(&mut batch, MAX_QUEUED_UPDATES) => {}
@@ -187,7 +206,7 @@ impl Follower {
                 Update::Compared { awaited } => Some(*awaited),
                 _ => None,
             });
-            self.apply(updates).await?;
+            self.apply(connection, updates).await?;
             let member = self.member(connection).await?;
             let all_behind = *self.status.borrow() == Status::ClusterBehind;
             if wants_page {
@@ -196,9 +215,10 @@ impl Follower {
                 let written = wire::write_frame(&mut send, &page, MAX_OBSERVER_FRAME).await;
                 written.map_err(unavailable)?;
             }
+            visit.awaited = awaited.or(visit.awaited);
             match awaited {
                 Some(0) => {
-                    current_since.get_or_insert_with(Instant::now);
+                    visit.current_since.get_or_insert_with(Instant::now);
                     self.report(Status::Current(member));
                 }
                 Some(_) if all_behind => {
@@ -211,15 +231,23 @@ impl Follower {
                 None if wants_page && !all_behind => self.report(Status::Connecting),
                 None => {}
             }
+            if let Some(until) = &mut behind_until
+                && self.holdings.lock().await.has_removed_source()
+            {
+                *until = (Instant::now() + BEHIND_TIMEOUT).min(*until);
+            }
         }
     }
 
     /// Applies updates. Once that has begun, it finishes even if the caller is cancelled.
-    async fn apply(&self, updates: Vec<Update>) -> Result<(), Refusal> {
+    async fn apply(&self, connection: &Connection, updates: Vec<Update>) -> Result<(), Refusal> {
+        let from = tls::key_of(connection).unwrap_or_default();
         let mut holdings = Arc::clone(&self.holdings).lock_owned().await;
         let applied = match holdings.is_stored() {
-            true => spawn_blocking(move || holdings.apply(updates)).await.map_err(unavailable)?,
-            false => holdings.apply(updates),
+            true => {
+                spawn_blocking(move || holdings.apply(from, updates)).await.map_err(unavailable)?
+            }
+            false => holdings.apply(from, updates),
         };
         applied.map_err(unavailable)
     }

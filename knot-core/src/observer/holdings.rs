@@ -11,6 +11,7 @@ use super::{
     status::Error,
 };
 use crate::{
+    KeyFingerprint,
     id::Kind,
     net::ObserverTicket,
     replica::{Observed, Replica},
@@ -34,6 +35,8 @@ pub(super) struct Holdings {
     declared: BTreeMap<Kind, Rules>,
     /// While the observer starts over: the items that the current member has not sent.
     unconfirmed: Option<BTreeSet<Key>>,
+    /// Whether starting over also forgets the removed members and keys, as after a restore of the cluster.
+    forgets_members: bool,
 }
 
 impl Holdings {
@@ -56,6 +59,10 @@ impl Holdings {
                 state.complete.insert(*kind, rules.clone());
             }
         }
+        if state.sources.is_empty() {
+            // Releases before 0.2.0 have not noted them.
+            state.sources.extend(state.members.addresses.keys());
+        }
         let observed = Observed::new(schema);
         if let Some(database) = &mut database {
             let mut items = Vec::new();
@@ -76,7 +83,7 @@ impl Holdings {
                 database.commit(&[], &[], Some(&state))?;
             }
         }
-        Ok(Self { observed, database, state, declared, unconfirmed: None })
+        Ok(Self { observed, database, state, declared, unconfirmed: None, forgets_members: false })
     }
 
     pub(super) fn replica(&self) -> &Replica {
@@ -107,7 +114,19 @@ impl Holdings {
 
     /// Lets the next comparison replace everything with what the member has.
     pub(super) fn start_over(&mut self) {
-        self.unconfirmed = Some(BTreeSet::new());
+        (self.unconfirmed, self.forgets_members) = (Some(BTreeSet::new()), true);
+    }
+
+    /// Returns whether some items may have come from a member that was removed since. Its edits count as lost.
+    pub(super) fn has_removed_source(&self) -> bool {
+        !self.state.sources.is_disjoint(&self.state.members.removed)
+    }
+
+    /// Sets whether the next comparison replaces all items, unless the observer starts over anyway.
+    pub(super) fn accept_older(&mut self, accepts: bool) {
+        if !self.forgets_members {
+            self.unconfirmed = accepts.then(BTreeSet::new);
+        }
     }
 
     /// Returns the page after a key.
@@ -138,14 +157,19 @@ impl Holdings {
         Page { held, is_last }
     }
 
-    /// Stores updates in one commit, and then shows them. After an error, none of them is shown.
-    pub(super) fn apply(&mut self, updates: Vec<Update>) -> Result<(), Error> {
+    /// Stores updates from the holder of a key in one commit, and then shows them. After an error, none of them is
+    /// shown.
+    pub(super) fn apply(
+        &mut self,
+        from: KeyFingerprint,
+        updates: Vec<Update>,
+    ) -> Result<(), Error> {
         let (mut items, mut state, mut is_compared) = (Vec::new(), None, false);
         for update in updates {
             match update {
                 Update::Members { members } => {
                     let state = state.get_or_insert_with(|| self.state.clone());
-                    if self.unconfirmed.is_some() {
+                    if self.forgets_members {
                         state.members = Members::default();
                     }
                     state.members.merge(members);
@@ -165,6 +189,14 @@ impl Holdings {
                 Update::Item { .. } | Update::NextPage {} | Update::Compared { .. } => {}
             }
         }
+        let known = state.as_ref().unwrap_or(&self.state);
+        if let Some(&member) = known.members.keys.get(&from)
+            && (is_compared || !(items.is_empty() || known.sources.contains(&member)))
+        {
+            let sources = &mut state.get_or_insert_with(|| self.state.clone()).sources;
+            sources.retain(|_| !is_compared);
+            sources.insert(member);
+        }
         let forgotten = self.unconfirmed.iter().filter(|_| is_compared);
         let forgotten: Vec<Key> = forgotten.flatten().copied().collect();
         let state = state.filter(|state| *state != self.state);
@@ -174,7 +206,9 @@ impl Holdings {
             database.commit(&items, &forgotten, state.as_ref())?;
         }
         self.observed.show(items, &forgotten);
-        self.unconfirmed.take_if(|_| is_compared);
+        if is_compared {
+            (self.unconfirmed, self.forgets_members) = (None, false);
+        }
         if let Some(state) = state {
             self.state = state;
         }
@@ -210,8 +244,8 @@ fn with_ticket(stored: Option<State>, ticket: Option<ObserverTicket>) -> Result<
         Some(stored) if stored.members != Members::default() => Err(Error::OtherCluster),
         // No member has ever served this directory, so it belongs to no cluster.
         _ => {
-            let (members, complete) = Default::default();
-            Ok(State { ticket, is_new_ticket: true, members, complete })
+            let (members, complete, sources) = Default::default();
+            Ok(State { ticket, is_new_ticket: true, members, complete, sources })
         }
     }
 }

@@ -19,8 +19,8 @@ pub enum Status {
     /// documents, and tries another member unless this one catches up within seconds.
     MemberBehind(ServerId),
     /// Every member that responds lacks changes that the observer has seen. The affected documents
-    /// stay as they are, until a member with these changes returns or you call
-    /// [`start_over`](super::Observer::start_over).
+    /// stay as they are, until a member with these changes returns, the member that has sent them is removed, or you
+    /// call [`start_over`](super::Observer::start_over).
     ClusterBehind,
     /// No member serves the observer at the moment, for this reason. The observer keeps trying.
     Disconnected(String),
@@ -45,8 +45,9 @@ impl fmt::Display for Status {
             Self::Current(member) => write!(f, "connected to member {member}"),
             Self::MemberBehind(member) => write!(f, "waiting for member {member} to catch up"),
             Self::ClusterBehind => f.write_str(
-                "no reachable member has all changes that this observer has seen; if the cluster \
-                 was restored from a backup, call `start_over` or delete the observer's directory",
+                "no reachable member has all changes that this observer has seen; if a member \
+                 is lost, remove it; if the cluster was restored from a backup, call `start_over` or \
+                 delete the observer's directory",
             ),
             Self::Disconnected(reason) => write!(f, "not connected to {reason}"),
             Self::Refused(reason) => write!(f, "refused by {reason}"),

@@ -127,6 +127,11 @@ impl Batch {
         self.writes.push(Write::Delete(id.into()));
     }
 
+    /// Adds an [erasure](Replica::erase). The document must exist, or have been deleted already.
+    pub fn erase<E: Entity>(&mut self, id: Id<E>) {
+        self.writes.push(Write::Erase(id.into()));
+    }
+
     fn documents(&self) -> BTreeSet<DocId> {
         self.writes.iter().map(Write::doc).collect()
     }

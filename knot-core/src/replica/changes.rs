@@ -180,6 +180,17 @@ impl<E: Entity> Changes<E> {
         elsewhere.map(|(uuid, _)| Id::from_uuid(*uuid))
     }
 
+    /// Gives up the [awaited](Changes::awaited) states, and reports these documents as this replica holds them. Call
+    /// it if the member that had those states was removed.
+    pub fn stop_awaiting(&mut self) {
+        for (uuid, known) in &mut self.known {
+            if let Known::Elsewhere(heads) = known {
+                *known = Known::Live(Arc::clone(heads));
+                self.watch.add(Changed::Document(DocId { kind: E::KIND, uuid: *uuid }));
+            }
+        }
+    }
+
     /// Returns whether this replica holds the state of a document that the watcher knows.
     async fn catch_up(&mut self, uuid: Uuid) -> bool {
         let Some(Known::Elsewhere(heads)) = self.known.get(&uuid) else { return true };

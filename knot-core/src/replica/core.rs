@@ -10,6 +10,7 @@ mod chunks;
 mod deleted;
 mod document_cache;
 mod effects;
+mod erase;
 mod gossip;
 mod input;
 mod loaded;
@@ -47,6 +48,7 @@ use rand::{Rng as _, RngExt as _, SeedableRng as _, rngs::StdRng};
 use searches::Searches;
 pub(crate) use searches::{Progress, Sought};
 pub(crate) use shown::Shown;
+use tokio_util::sync::DropGuard;
 use views::Views;
 
 use super::{
@@ -86,6 +88,8 @@ pub(crate) struct Core {
     memos: memo::Rows,
     /// Tombstones that a failed commit may have written. The next commit includes them again.
     in_doubt: BTreeMap<DocId, Tombstone>,
+    /// Documents that the next commit erases, if they are deleted.
+    erasing: BTreeSet<DocId>,
     /// Documents that may have more changes in the store than readers see.
     unread: BTreeSet<DocId>,
     /// Documents whose chunks are rewritten when the replica is idle.
@@ -110,6 +114,8 @@ pub(crate) struct Core {
     lull: Lull,
     /// When a document was last checked for damage, and which one.
     scrubbed: (Duration, Option<DocId>),
+    /// Ends the streams of readers.
+    _running: DropGuard,
 }
 
 impl Core {
@@ -142,6 +148,7 @@ impl Core {
         let mut rng = StdRng::from_seed(seed);
         let gossip = Plumtree::new(rng.random());
         let mut core = Self {
+            _running: shown.stopped.clone().drop_guard(),
             me,
             schema,
             shown,
@@ -155,6 +162,7 @@ impl Core {
             searches: Searches::default(),
             memos,
             in_doubt: BTreeMap::new(),
+            erasing: BTreeSet::new(),
             unread: BTreeSet::new(),
             unchunked: BTreeSet::new(),
             outage: Outage::default(),
@@ -170,7 +178,7 @@ impl Core {
             lull: Lull::default(),
             scrubbed: (Duration::ZERO, None),
         };
-        let mut index = Index::default();
+        let mut index = Index::new(&core.schema);
         contents.recent.iter().for_each(|doc| index.recent.note(Duration::ZERO, *doc));
         for tombstone in contents.tombstones {
             index.tombstones.insert(tombstone.doc, tombstone);
@@ -223,6 +231,7 @@ impl Core {
                 core.unsettled.note(doc);
             }
         }
+        core.erasing.extend(index.deleted.keys().filter(|doc| index.has_erasure(**doc)));
         core.write(|shown| *shown = index);
         // Saves the next start from rebuilding these views.
         let rebuilt = Transaction { documents: rebuilt, ..Transaction::default() };
@@ -313,6 +322,7 @@ impl Core {
         self.show_damaged(&mut batch);
         self.witness_deletions(&mut batch);
         self.sweep(now, &mut batch);
+        self.purge_erased(&mut batch);
         let missing = std::mem::take(&mut batch.missing);
         self.commit(now, batch, &mut effects);
         self.ask_for_missing(missing, &mut effects);

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use super::{Doc, Replica, doc, ids, index::RETENTION};
+use super::{Doc, Replica, doc, ids};
 use crate::{
     clock::Timestamp,
     id::{DocId, Id, Kind, ServerId},
@@ -28,7 +28,7 @@ impl Replica {
     /// Returns the content of a deleted document, as far as this server has received it. Use
     /// [`Replica::last_state`] for a decision that grants access or destroys something.
     ///
-    /// It is readable for 30 days from when this server learned of the deletion.
+    /// It is readable for the type's [retention](Entity::RETENTION), from when this server learned of the deletion.
     pub fn deleted<E: Entity>(&self, id: Id<E>) -> Option<Doc<E>> {
         let entry = self.shown.read(|index| Some(index.deleted.get(&id.into())?.0.clone()))?;
         Doc::new(id, entry)
@@ -89,6 +89,35 @@ impl Replica {
         if silent.is_empty() { Ok(()) } else { Err(Incomplete::Unconfirmed(silent)) }
     }
 
+    /// Returns whether a document was deleted, and nothing shows that its deleter had received these changes.
+    #[cfg(feature = "net")]
+    pub(crate) async fn is_deleted_without(
+        &self,
+        doc: DocId,
+        heads: &[crate::id::ChangeHash],
+        bound: Duration,
+    ) -> bool {
+        use crate::{doc::validate, id::ChangeHash};
+        let is_deleted = self.shown.read(|index| index.tombstones.contains_key(&doc));
+        if !is_deleted || heads == [ChangeHash::TOMBSTONE] {
+            return false;
+        }
+        self.wait_for_last_state(doc, bound).await.ok();
+        let (witnesses, has_content) =
+            self.shown.read(|index| (index.witnesses(doc), index.held(doc).is_some()));
+        let deleters = witnesses.into_values().filter(|witness| witness.deletion.is_some());
+        let seen: Vec<_> = deleters.flat_map(|witness| witness.heads).collect();
+        if heads.iter().all(|head| seen.contains(head)) {
+            return false;
+        }
+        let after = super::Advance { doc, from: seen.into(), to: heads.into() };
+        let Some(unseen) = self.export(&[after]).await.ok().filter(|_| has_content) else {
+            return true;
+        };
+        let mut unseen = unseen.iter().flat_map(|one| &one.changes).flat_map(validate::change);
+        unseen.any(|change| heads.contains(&change.hash))
+    }
+
     /// Returns the tombstone of a deleted document.
     pub fn tombstone<E: Entity>(&self, id: Id<E>) -> Option<Tombstone> {
         self.shown.read(|index| index.tombstones.get(&id.into()).copied())
@@ -122,6 +151,7 @@ impl Replica {
     /// Returns when this server may purge the content of a deleted document, if it still has it. Watches do
     /// not report purges.
     pub fn purge_time<E: Entity>(&self, id: Id<E>) -> Option<Timestamp> {
-        self.shown.read(|index| Some(index.deleted.get(&id.into())?.1.plus(RETENTION)))
+        self.shown
+            .read(|index| Some(index.deleted.get(&id.into())?.1.plus(index.retention(E::KIND))))
     }
 }

@@ -79,8 +79,8 @@ fn paired<'a, T: PartialEq, K: Ord>(
 }
 
 impl<E: Entity> Doc<E> {
-    /// Returns the current [values](Doc::fields) as an automerge file, without history or conflicts.
-    /// Strings are scalars, which JavaScript calls `ImmutableString`.
+    /// Returns the current [keys and scalars](Doc::fields) as a flat automerge file, without history or
+    /// conflicts. [`interchange::export`](crate::interchange::export) returns maps, lists, texts and counters.
     ///
     /// # Errors
     /// automerge has rejected a value.
@@ -110,7 +110,7 @@ impl Replica {
     /// wait while the store reads them, so ask for a few at a time.
     ///
     /// Other programs read these changes wrongly once a document has several layers. Give them
-    /// [`Doc::to_automerge`] instead.
+    /// an [export](crate::interchange::export) instead.
     ///
     /// # Errors
     /// The store cannot be read, or the replica has been stopped.

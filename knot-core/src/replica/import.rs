@@ -129,6 +129,9 @@ impl Replica {
     /// changes of purged documents. A change whose dependencies are missing waits for them in
     /// memory; [`Replica::holds`] tells whether it is stored.
     ///
+    /// This is for changes from [`Replica::export`]. Documents of other automerge programs need an
+    /// [import](crate::interchange::import).
+    ///
     /// # Errors
     /// The commit failed, or a change is [invalid](EditError::Invalid).
     pub async fn merge(&self, updates: Updates) -> Result<(), EditError> {

@@ -10,6 +10,7 @@ use std::{
 use uuid::Uuid;
 
 use super::{
+    erasure,
     recent::Recent,
     shared_view::SharedView,
     witness::{self, Witness},
@@ -18,12 +19,10 @@ use crate::{
     clock::Timestamp,
     id::{ChangeHash, DocId, Kind, ServerId},
     record::{Record, Tombstone},
-    schema::{Entity, Schema, View},
+    schema::{DEFAULT_RETENTION, Entity, Schema, View},
     store::StoredDocument,
 };
 
-/// How long the content of a deleted document stays readable.
-pub(super) const RETENTION: Duration = Duration::from_secs(30 * 86_400);
 /// A live document as last committed.
 #[derive(Clone, Debug)]
 pub(crate) struct Entry {
@@ -112,9 +111,43 @@ pub(super) struct Index {
     /// The last edit that was made on this server.
     pub(super) last_edit: Option<(DocId, Arc<[ChangeHash]>)>,
     pub(super) recent: Recent,
+    /// The kinds that do not have the default retention.
+    retentions: BTreeMap<Kind, Duration>,
 }
 
 impl Index {
+    pub(super) fn new(schema: &Schema) -> Self {
+        Self { retentions: schema.retentions(), ..Self::default() }
+    }
+
+    /// Returns how long the content of deleted documents of a kind stays readable.
+    pub(super) fn retention(&self, kind: Kind) -> Duration {
+        self.retentions.get(&kind).copied().unwrap_or(DEFAULT_RETENTION)
+    }
+
+    /// Returns whether some server has published that a document is erased.
+    pub(super) fn has_erasure(&self, doc: DocId) -> bool {
+        // Most replicas have none, and save the hash.
+        self.records_of(erasure::KIND).next().is_some()
+            && self.records_about(erasure::subject(doc)).next().is_some()
+    }
+
+    /// Returns whether nothing may stay of a document once it is deleted.
+    pub(super) fn must_erase(&self, doc: DocId) -> bool {
+        self.retention(doc.kind).is_zero() || self.has_erasure(doc)
+    }
+
+    fn records_about(&self, subject: DocId) -> impl Iterator<Item = &Record> {
+        let [first, last] = [Uuid::nil(), Uuid::max()].map(|end| (subject, ServerId(end)));
+        self.records.range(first..=last).map(|(_, record)| record)
+    }
+
+    fn records_of(&self, kind: Kind) -> impl Iterator<Item = &Record> {
+        let ends = [Uuid::nil(), Uuid::max()];
+        let [first, last] = ends.map(|uuid| (DocId { kind, uuid }, ServerId(uuid)));
+        self.records.range(first..=last).map(|(_, record)| record)
+    }
+
     /// Returns whether the deleted documents are within their limit.
     #[cfg(feature = "sim")]
     pub(super) fn is_bounded(&self) -> bool {
@@ -133,7 +166,7 @@ impl Index {
         }
     }
 
-    fn count_deletion(&mut self, doc: DocId) {
+    pub(super) fn count_deletion(&mut self, doc: DocId) {
         self.deletions += 1;
         if self.last_deleted.len() == MAX_LAST_DELETED {
             self.last_deleted.pop_front();
@@ -167,14 +200,14 @@ impl Index {
     pub(super) fn takes_changes(&self, doc: DocId, now: Timestamp) -> bool {
         let Some(Tombstone { deleted_at, .. }) = self.tombstones.get(&doc) else { return true };
         self.deleted.contains_key(&doc)
-            || (now < deleted_at.plus(RETENTION) && self.expired_early < Some(*deleted_at))
+            || (now < deleted_at.plus(self.retention(doc.kind))
+                && self.expired_early < Some(*deleted_at)
+                && !self.must_erase(doc))
     }
 
     /// Returns the records of the witnesses of a deleted document.
     pub(super) fn witness_records(&self, doc: DocId) -> impl Iterator<Item = &Record> {
-        let subject = Witness::subject(doc);
-        let [first, last] = [Uuid::nil(), Uuid::max()].map(|end| (subject, ServerId(end)));
-        self.records.range(first..=last).map(|(_, record)| record)
+        self.records_about(Witness::subject(doc))
     }
 
     /// Returns the witnesses of a deleted document, by their servers.
@@ -185,12 +218,7 @@ impl Index {
 
     /// Returns the documents that have a witness.
     pub(super) fn witnessed(&self) -> Vec<DocId> {
-        let ends = [Uuid::nil(), Uuid::max()];
-        let [first, last] = ends.map(|uuid| (DocId { kind: witness::KIND, uuid }, ServerId(uuid)));
-        self.records
-            .range(first..=last)
-            .filter_map(|(_, one)| Some(Witness::of(one)?.doc))
-            .collect()
+        self.records_of(witness::KIND).filter_map(|one| Some(Witness::of(one)?.doc)).collect()
     }
 
     /// If several servers have deleted a document, shows the same tombstone as all others: the earliest.
@@ -232,10 +260,15 @@ impl Index {
         }
     }
 
-    /// Returns the documents deleted before `time` whose content is still readable.
-    pub(super) fn deleted_before(&self, time: Timestamp) -> Vec<DocId> {
-        let expired = self.by_deletion_time.iter().take_while(|(since, _)| *since < time);
-        expired.map(|(_, doc)| *doc).collect()
+    /// Returns the deleted documents whose retention has ended. `before` returns the latest time since which a
+    /// period has certainly passed.
+    pub(super) fn expired(&self, before: impl Fn(Duration) -> Option<Timestamp>) -> Vec<DocId> {
+        let periods = self.retentions.values().chain([&DEFAULT_RETENTION]);
+        let ends = BTreeMap::from_iter(periods.map(|period| (*period, before(*period))));
+        let latest = ends.values().copied().max().flatten();
+        let old = self.by_deletion_time.iter().take_while(|(since, _)| Some(*since) < latest);
+        let end = |doc: &DocId| ends.get(&self.retention(doc.kind)).copied().flatten();
+        old.filter(|(since, doc)| Some(*since) < end(doc)).map(|(_, doc)| *doc).collect()
     }
 
     /// Removes the content of a deleted document.

@@ -4,7 +4,7 @@
 //! deletions, and all ids of one key are adjacent. A replica that lacks a tombstone can hold several
 //! live documents of a key; the one with the highest number supersedes the others.
 
-use std::ops::RangeInclusive;
+use std::{collections::BTreeSet, ops::RangeInclusive};
 
 use uuid::Uuid;
 
@@ -22,6 +22,11 @@ const NUMBER: u128 = u32::MAX as u128;
 pub(crate) fn family(uuid: Uuid) -> RangeInclusive<Uuid> {
     let bits = if is_derived(uuid) { NUMBER } else { 0 };
     Uuid::from_u128(uuid.as_u128() & !bits)..=Uuid::from_u128(uuid.as_u128() | bits)
+}
+
+/// Returns the id that a key has after the deletion of this one.
+pub(crate) fn next(uuid: Uuid) -> Uuid {
+    Uuid::from_u128(uuid.as_u128().saturating_add(1)).min(*family(uuid).end())
 }
 
 fn is_derived(uuid: Uuid) -> bool {
@@ -59,7 +64,7 @@ impl<E: Entity> Doc<E> {
     /// Returns the key with which `upsert` has created the document, if it did.
     pub fn natural_key(&self) -> Option<&str> {
         match self.fields().get(KEY) {
-            // An undeleted copy has the field, but another id.
+            // An undeleted copy has the field, but another id if the key was taken.
             Some(Scalar::Text(key)) if is_derived(self.id().uuid()) => Some(key),
             _ => None,
         }
@@ -69,13 +74,40 @@ impl<E: Entity> Doc<E> {
 impl Replica {
     /// Returns the id of the current document of a key, or the id with which it would be created.
     pub(crate) fn id_for_key<E: Entity>(&self, key: &str) -> Id<E> {
+        Id::from_uuid(self.current_in_family(first::<E>(key)))
+    }
+
+    /// Returns the id that the undeleted copy of a document gets, if its natural key is free.
+    pub(super) fn free_in_family(&self, doc: DocId) -> Option<Uuid> {
+        let uuid =
+            Some(doc).filter(|doc| is_derived(doc.uuid)).map(|doc| self.current_in_family(doc))?;
+        self.shown.read(|index| index.held(DocId { uuid, ..doc }).is_none()).then_some(uuid)
+    }
+
+    /// Returns the live and deleted documents of a key that have not been erased, oldest first.
+    pub(crate) fn unerased_with_key<E: Entity>(&self, key: &str) -> Vec<Id<E>> {
         let first = first::<E>(key);
+        self.shown.read(|index| {
+            let deleted = index.tombstones.range(family_of(first)).map(|(doc, _)| *doc);
+            let all = deleted.filter(|doc| !index.has_erasure(*doc)).chain(live(index, first));
+            all.map(|doc| doc.uuid)
+                .collect::<BTreeSet<_>>()
+                .into_iter()
+                .map(Id::from_uuid)
+                .collect()
+        })
+    }
+
+    /// Returns the latest deleted document of a key.
+    pub(crate) fn last_deleted_with_key<E: Entity>(&self, key: &str) -> Option<Id<E>> {
+        let deleted = self.shown.read(|index| last_deleted(index, first::<E>(key)))?;
+        Some(Id::from_uuid(deleted.uuid))
+    }
+
+    fn current_in_family(&self, first: DocId) -> Uuid {
         let (live, deleted) =
             self.shown.read(|index| (live(index, first).next_back(), last_deleted(index, first)));
-        let after_deleted =
-            deleted.map(|doc| Uuid::from_u128(doc.uuid.as_u128().saturating_add(1)));
-        let latest = live.map(|doc| doc.uuid).max(after_deleted).unwrap_or(first.uuid);
-        Id::from_uuid(latest.min(*family(first.uuid).end()))
+        live.map(|doc| doc.uuid).max(deleted.map(|doc| next(doc.uuid))).unwrap_or(first.uuid)
     }
 
     /// Returns the live documents of a key, oldest first. All but the last are superseded.

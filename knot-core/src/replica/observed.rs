@@ -16,13 +16,20 @@ use super::{
 };
 use crate::{
     clock::Timestamp,
-    id::{DocId, Kind, ServerId},
+    id::{ChangeHash, DocId, Kind, ServerId},
     schema::Schema,
     sync::observing::{Item, Key, Version},
 };
 
 const FIRST_SERVER: ServerId = ServerId(Uuid::nil());
 const LAST_SERVER: ServerId = ServerId(Uuid::max());
+
+/// How a replica's version of an item relates to an observer's.
+pub(crate) enum Comparison<'a> {
+    Decided(Ordering),
+    /// The replica is ahead if it holds these changes, and otherwise behind.
+    GreaterIfHeld(DocId, &'a [ChangeHash]),
+}
 
 impl Replica {
     /// Returns how often damage has made this replica show an older state of a document.
@@ -102,18 +109,28 @@ impl Replica {
     /// Compares this replica's version of an item with an observer's. `Less` means that this replica
     /// lacks some of what the observer has seen, and `Greater` that the observer needs the item.
     pub(crate) async fn compare(&self, key: Key, observed: &Version) -> Ordering {
-        let Some(own) = self.version(key) else { return Ordering::Less };
-        match (key, &own, observed) {
+        match self.compare_versions(key, observed) {
+            Comparison::Decided(order) => order,
+            Comparison::GreaterIfHeld(doc, heads) => {
+                let is_held = self.holds(doc, heads).await.unwrap_or(false);
+                if is_held { Ordering::Greater } else { Ordering::Less }
+            }
+        }
+    }
+
+    /// Does the part of [`Replica::compare`] that needs no history.
+    pub(crate) fn compare_versions<'a>(&self, key: Key, observed: &'a Version) -> Comparison<'a> {
+        let Some(own) = self.version(key) else { return Comparison::Decided(Ordering::Less) };
+        Comparison::Decided(match (key, &own, observed) {
             _ if own == *observed => Ordering::Equal,
             (_, Version::Record(run, n), Version::Record(their_run, their_n)) => {
                 (run, n).cmp(&(their_run, their_n))
             }
             (Key::Document(doc), _, Version::Heads(heads) | Version::Outdated(heads)) => {
-                let is_held = self.holds(doc, heads).await.unwrap_or(false);
-                if is_held { Ordering::Greater } else { Ordering::Less }
+                return Comparison::GreaterIfHeld(doc, heads);
             }
             _ => Ordering::Less,
-        }
+        })
     }
 }
 
@@ -163,7 +180,10 @@ impl Observed {
                         let entry = Entry::new(doc.kind, &self.0.schema, heads, view).packed();
                         index.documents.insert(doc, entry);
                     }
-                    Item::Deleted(tombstone) => index.delete(tombstone, now),
+                    Item::Deleted(tombstone) => {
+                        index.delete(tombstone, now);
+                        index.purge(&tombstone.doc);
+                    }
                     Item::Record(record) => {
                         index.records.insert((record.subject, record.server), record);
                     }
@@ -176,6 +196,12 @@ impl Observed {
                 }
             }
         });
+    }
+}
+
+impl Drop for Observed {
+    fn drop(&mut self) {
+        self.0.shown.stopped.cancel();
     }
 }
 

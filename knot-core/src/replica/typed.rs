@@ -47,10 +47,13 @@ impl<E: Entity> Doc<E> {
         conflicts.map(|(key, conflict)| (key.as_str(), conflict))
     }
 
-    /// Returns whether a field has a value that this version does not know. It reads as its default.
+    /// Returns whether a field has a value that this version does not know. It reads as its default, or
+    /// as the variant for unknown ones.
     pub fn is_unknown<T: FieldValue>(&self, field: Field<E, T>) -> bool {
         let view = self.entry.view.to_arc();
-        view.fields.get(field.key()).is_some_and(|value| T::from_scalar(value).is_none())
+        view.fields.get(field.key()).is_some_and(|value| {
+            T::from_scalar(value).is_none_or(|value| value.stands_for_unknown())
+        })
     }
 
     /// Returns whether this server holds changes that its version could not apply.

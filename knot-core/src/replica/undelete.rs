@@ -4,7 +4,7 @@ use std::{collections::BTreeMap, mem, time::Duration};
 
 use uuid::Uuid;
 
-use super::{Batch, Committed, Doc, EditError, Incomplete, Replica, batch::fields_fn};
+use super::{Batch, Committed, Doc, EditError, Incomplete, Replica, batch::fields_fn, keys::KEY};
 use crate::{
     doc::{MAX_EDIT, MAX_PUTS},
     id::{Author, ChangeHash, DocId, Id},
@@ -52,8 +52,8 @@ impl Replica {
     /// Copies the last state of a deleted document to a new document with a new id.
     ///
     /// The old id stays deleted, and its history is not copied: the new document begins with a
-    /// change by `author`. Counters keep their counts, and lists their items. Each call creates
-    /// another copy.
+    /// change by `author`. Counters keep their counts, and lists their items. The copy gets the natural
+    /// key, unless another document has it by now. Each call creates another copy.
     ///
     /// # Errors
     /// Fails if the document was not deleted, if its content has been purged or is
@@ -87,7 +87,8 @@ impl Replica {
             return Err(UndeleteError::NotDeleted(doc));
         }
         let fields = content.ok_or(UndeleteError::NothingLeft(doc))?;
-        let new = DocId { kind: doc.kind, uuid: Uuid::now_v7() };
+        let by_key = fields.get(KEY).and_then(|_| self.free_in_family(doc));
+        let new = DocId { kind: doc.kind, uuid: by_key.unwrap_or_else(Uuid::now_v7) };
         let mut batch = Batch::new(author);
         split(fields).into_iter().for_each(|puts| batch.put_fields(new, |_| puts));
         let token = self.commit(batch).await?.token();

@@ -54,11 +54,45 @@ impl Writes {
         token
     }
 
+    fn edits(&self) -> Vec<DocHeads> {
+        self.0.iter().map(|(doc, heads)| DocHeads { doc: *doc, heads: heads.clone() }).collect()
+    }
+
     /// Adds a write to those of the current task, if it collects them.
     pub(super) fn add_to_current(doc: DocId, heads: &[ChangeHash]) {
         let _ = CURRENT.try_with(|writes| writes.borrow_mut().add(doc, heads));
     }
 }
+
+/// The result of an edit, a deletion or a batch. `E` is the type of a single document.
+pub trait Written<E> {
+    /// Returns the documents that it has written.
+    fn writes(&self) -> Writes;
+}
+
+impl Written<()> for Writes {
+    fn writes(&self) -> Writes {
+        self.clone()
+    }
+}
+
+impl<E: Entity> Written<E> for Committed<E> {
+    fn writes(&self) -> Writes {
+        Writes([(self.id.into(), self.heads.clone())].into())
+    }
+}
+
+macro_rules! pointers {
+    ($($pointer:ty),+) => {$(
+        impl<E, W: Written<E>> Written<E> for $pointer {
+            fn writes(&self) -> Writes {
+                W::writes(self)
+            }
+        }
+    )+};
+}
+
+pointers!(&W, &mut W, Box<W>, std::sync::Arc<W>, std::rc::Rc<W>);
 
 /// A write that has not been committed yet.
 pub(super) enum PendingWrite {
@@ -92,8 +126,7 @@ impl Replica {
     /// confirmed it.
     pub async fn copies(&self, writes: &Writes, servers: usize, bound: Duration) -> usize {
         let deadline = Instant::now() + bound;
-        let all = writes.0.iter().map(|(doc, heads)| DocHeads { doc: *doc, heads: heads.clone() });
-        let all: Vec<_> = all.collect();
+        let all = writes.edits();
         let mut copies = servers;
         for (number, batch) in all.chunks(BATCH_LEN).enumerate() {
             if number > 0 && Instant::now() >= deadline {
@@ -111,6 +144,29 @@ impl Replica {
             }
         }
         copies.max(1)
+    }
+
+    /// Like [`Replica::durable_on`], for all of the writes. Also fails if a deletion has beaten one of them.
+    #[cfg(feature = "net")]
+    pub(crate) async fn all_kept_on(
+        &self,
+        writes: &Writes,
+        servers: usize,
+        deadline: Instant,
+    ) -> Result<(), DurableError> {
+        for batch in writes.edits().chunks(BATCH_LEN) {
+            let held = self.batch_durable_on(batch, servers, deadline).await?;
+            if held < servers {
+                return Err(DurableError::NotYet { wanted: servers, held });
+            }
+        }
+        for (doc, heads) in &writes.0 {
+            let bound = deadline.saturating_duration_since(Instant::now());
+            if self.is_deleted_without(*doc, heads, bound).await {
+                return Err(DurableError::Deleted);
+            }
+        }
+        Ok(())
     }
 
     /// Returns on how many servers each edit is at the deadline, or `servers` as soon as all are.

@@ -3,14 +3,14 @@
 use std::marker::PhantomData;
 
 use super::{
-    Edit, Entity, Fields, MergeRule, Scalar, Shape, Unstorable, Writer, value::entries,
-    writer::ID_LEN,
+    Edit, Entity, Fields, MergeRule, Resettable, Scalar, Shape, Unstorable, Writer, value::entries,
 };
 
 /// A field that counts. Concurrent additions all count: 5 on one server and 5 on another make 10.
 ///
-/// The member of the struct is an `i64`. An edit stores the difference that it has made, so
-/// assigning 0 subtracts the count that this server has seen, and keeps concurrent additions.
+/// The member of the struct is an `i64`. An edit stores the difference that it has made, **also for an
+/// assignment:** if three servers each assign 10 to a counter at 0, it counts 30. To give it a value, use
+/// [`seed`](crate::collection::Collection::seed) or [`reset`](crate::collection::Collection::reset).
 ///
 /// ```
 /// use knot_core::{id::ServerId, prelude::*, replica::Service, schema::Schema};
@@ -40,7 +40,7 @@ use super::{
 /// - [`revert`](crate::replica::Replica::revert) leaves counters as they are. Earlier releases do not
 ///   know that, so do not revert such a document with one of them.
 pub struct Counter<E> {
-    name: &'static str,
+    pub(super) name: &'static str,
     entity: PhantomData<fn() -> E>,
 }
 
@@ -65,7 +65,22 @@ impl<E: Entity> Shape<E> for Counter<E> {
     }
 
     fn write(&self, before: &i64, after: &i64, edit: &mut Edit<'_, E>) -> Result<(), Unstorable> {
-        edit.add_to(self.name, i128::from(*after) - i128::from(*before));
+        if before != after {
+            // At its limit, `before` may not be the true count.
+            let is_at_limit = matches!(*before, i64::MIN | i64::MAX);
+            let before = if is_at_limit { sum(edit.fields(), self.name) } else { (*before).into() };
+            edit.add_to(self.name, i128::from(*after) - before);
+        }
+        Ok(())
+    }
+}
+
+impl<E: Entity> Resettable<E> for Counter<E> {
+    type Value = i64;
+
+    fn reset(&self, count: i64, edit: &mut Edit<'_, E>) -> Result<(), Unstorable> {
+        edit.intents.additions.remove(self.name);
+        edit.intents.counts.insert(self.name, count);
         Ok(())
     }
 }
@@ -118,13 +133,23 @@ pub(super) fn add(
     Ok((key, Scalar::Int(total)))
 }
 
+/// Returns the key and the total that give a counter this count. All resets write the same key, so only one of
+/// several concurrent ones counts.
+pub(crate) fn reset(
+    fields: &Fields,
+    name: &str,
+    count: i64,
+) -> Result<(String, Scalar), Unstorable> {
+    add(fields, name, i128::from(count) - sum(fields, name), &Writer::shared())
+}
+
 /// Returns the fields for a copy of a document. Each counter has a single key, which no writer owns.
 pub(crate) fn with_totals(fields: &Fields) -> Fields {
     let mut copy = Fields::new();
     for (key, value) in fields {
         match counter_of(key) {
             Some(name) => {
-                let key = format!("{name}+/{:0ID_LEN$}", 0);
+                let key = format!("{name}+/{}", Writer::shared().id());
                 copy.entry(key).or_insert_with(|| Scalar::Int(count(fields, name)));
             }
             None => drop(copy.insert(key.clone(), value.clone())),

@@ -7,7 +7,8 @@ use std::{
 };
 
 use super::{
-    Entity, Field, FieldValue, Fields, Map, MapKey, Scalar, Set, View, Writer, intents::Intents,
+    Conflict, Entity, Field, FieldValue, Fields, Map, MapKey, Scalar, Set, View, Writer,
+    intents::Intents,
 };
 
 static NO_FIELDS: Fields = Fields::new();
@@ -58,9 +59,15 @@ impl<'a, E: Entity> Edit<'a, E> {
         self.puts.insert(key, value);
     }
 
-    /// Returns whether a key has several concurrent values before the edit.
-    pub(crate) fn key_has_conflict(&self, key: &str) -> bool {
-        self.view.is_some_and(|view| view.conflicts.contains_key(key))
+    /// Makes the edit a seed: the same first change on every server. Returns `false` if the document exists.
+    pub(crate) fn make_seed(&mut self) -> bool {
+        self.intents.is_seed = self.view.is_none();
+        self.intents.is_seed
+    }
+
+    /// Returns the concurrent values of a key before the edit.
+    pub(crate) fn conflict(&self, key: &str) -> Option<&'a Conflict> {
+        self.view?.conflicts.get(key)
     }
 
     pub(crate) fn into_puts(self) -> Puts {
@@ -88,7 +95,7 @@ impl<'a, E: Entity> Edit<'a, E> {
 
     /// Returns whether a field has several concurrent values before the edit.
     pub fn has_conflict<T>(&self, field: Field<E, T>) -> bool {
-        self.key_has_conflict(field.name)
+        self.conflict(field.name).is_some()
     }
 
     /// Sets a key, such as one that [`Edit::preview`] has returned. Does not check the value's type.
@@ -96,9 +103,15 @@ impl<'a, E: Entity> Edit<'a, E> {
         self.puts.insert(key, value);
     }
 
-    /// Sets a field.
+    /// Sets a field, also if this version cannot read its stored value.
     pub fn set<T: FieldValue>(&mut self, field: Field<E, T>, value: T) {
-        self.puts.insert(field.name.to_owned(), value.to_scalar());
+        self.set_value(field.name.to_owned(), &value);
+    }
+
+    fn set_value<T: FieldValue>(&mut self, key: String, value: &T) {
+        let stored = if T::HAS_MEMBERS { self.stored(&key) } else { None };
+        let with_unknown = stored.and_then(|stored| value.to_scalar_over(stored));
+        self.puts.insert(key, with_unknown.unwrap_or_else(|| value.to_scalar()));
     }
 
     /// Sets a field, unless it was never written and `value` is the default.
@@ -132,9 +145,9 @@ impl<'a, E: Entity> Edit<'a, E> {
         self.puts.insert(format!("{}/{}", set.name, element.to_key()), Scalar::Null);
     }
 
-    /// Sets an entry of a map.
+    /// Sets an entry of a map. `None` removes it.
     pub fn put<K: MapKey, T: FieldValue>(&mut self, map: Map<E, K, T>, key: &K, value: T) {
-        self.puts.insert(format!("{}/{}", map.name, key.to_key()), value.to_scalar());
+        self.set_value(format!("{}/{}", map.name, key.to_key()), &value);
     }
 
     /// Removes an entry from a map. Does nothing if the map does not have it; see [`Edit::revoke`].
@@ -156,7 +169,7 @@ impl<'a, E: Entity> Edit<'a, E> {
             self.puts.insert(format!("{}/{}", map.name, key.to_key()), Scalar::Null);
         }
         for (key, value) in desired {
-            self.puts.insert(format!("{}/{}", map.name, key.to_key()), value.to_scalar());
+            self.set_value(format!("{}/{}", map.name, key.to_key()), value);
         }
     }
 }

@@ -15,6 +15,7 @@ use super::{MergeRule, Shape};
 ///         /// Hours by day of the year.
 ///         hours: Map<u16, f64>,
 ///     }
+///     retention = std::time::Duration::from_secs(3_600);
 /// }
 /// let task = Task { summary: "write".to_owned(), ..Task::default() };
 /// assert!(task.hours.is_empty());
@@ -22,12 +23,14 @@ use super::{MergeRule, Shape};
 ///
 /// The string is the [kind](crate::id::Kind) of the documents. A version can follow it, as in
 /// `Task("task", 2)`, which you must increase with every change. Without one, a hash of the
-/// declaration serves as the version.
+/// declaration serves as the version. The optional last line says how long
+/// [deleted content stays](crate::schema::Entity::RETENTION).
 ///
 /// The macro creates a plain struct with a member for each field (`T`, `BTreeSet<K>`,
-/// `BTreeMap<K, T>`, `i64` for a [`Counter`](crate::schema::Counter), or `Items<T>` for a
-/// [`List`](crate::schema::List)), and an associated constant of the same name, which the setters of
-/// [`Edit`](crate::schema::Edit) accept. A [`MergeRule`] in brackets can follow each field.
+/// `BTreeMap<K, T>`, `i64` for a [`Counter`](crate::schema::Counter), `Items<T>` for a
+/// [`List`](crate::schema::List), or `T` for a [`Nested<T>`](crate::schema::Nested)), and an associated
+/// constant of the same name, which the setters of [`Edit`](crate::schema::Edit) accept. A [`MergeRule`] in
+/// brackets can follow each field.
 ///
 /// A declaration that cannot work does not compile: an invalid kind or key, two fields with one
 /// key, a type that cannot be stored, or a rule that does not fit its field.
@@ -41,45 +44,18 @@ macro_rules! entity {
                 $field:ident $(as $key:literal)? : $shape:ident $(<$($part:ty),+>)? $([$rule:ident])?
             ),+ $(,)?
         }
+        $(retention = $retention:expr $(;)?)?
     ) => {
-        $(#[$doc])*
-        #[derive(Clone, Debug, Default, PartialEq)]
-        $vis struct $name {
-            $( $(#[$field_doc])* $vis $field: $crate::entity!(@type $shape $(<$($part),+>)?), )+
-        }
-
-        #[allow(non_upper_case_globals)]
-        impl $name {
-            $(
-                $(#[$field_doc])*
-                $vis const $field: $crate::schema::$shape<$name $($(, $part)+)?> =
-                    $crate::schema::$shape::new($crate::entity!(@key $field $($key)?));
-            )+
+        $crate::entity! {
+            @struct $(#[$doc])* $vis $name {
+                $( $(#[$field_doc])* $field $(as $key)? : $shape $(<$($part),+>)? $([$rule])? ),+
+            }
         }
 
         const _: () = {
-            use $crate::schema::checks;
             assert!($crate::id::Kind::is_valid($kind), "{}", concat!(
                 "invalid kind `", $kind, "`: expected 1 to 16 lower-case letters, digits and dashes"
             ));
-            let keys = [$( $crate::entity!(@key $field $($key)?) ),+];
-            $(
-                let key = $crate::entity!(@key $field $($key)?);
-                assert!(checks::is_valid_key(key), "{}", concat!(
-                    "invalid key for field `", stringify!($field),
-                    "`: a key is not empty, has no `/`, `+` or `@`, and does not begin with `#`"
-                ));
-                assert!(checks::count(&keys, key) == 1, "{}", concat!(
-                    "field `", stringify!($field), "` has the same key as another field"
-                ));
-                $(
-                    let rule = $crate::schema::MergeRule::$rule;
-                    assert!(checks::allows::<$name, _>(&$name::$field, rule), "{}", concat!(
-                        "`[", stringify!($rule), "]` does not fit field `", stringify!($field),
-                        "`: its type has no stored order, or merges by a rule of its own"
-                    ));
-                )?
-            )+
         };
 
         impl $crate::schema::Entity for $name {
@@ -87,13 +63,15 @@ macro_rules! entity {
             const VERSION: u32 = $crate::entity!(@version $name $($version)?);
             const FIELDS: &'static [&'static str] =
                 &[$( stringify!($field $(as $key)?: $shape $(<$($part),+>)? $([$rule])?), )+];
+            $( const RETENTION: ::std::time::Duration = $retention; )?
 
             #[allow(unused_mut, clippy::vec_init_then_push)]
             fn rules() -> ::std::vec::Vec<(&'static str, $crate::schema::MergeRule)> {
                 let mut rules = ::std::vec::Vec::new();
                 $(
                     $crate::entity!(
-                        @rules rules, $crate::entity!(@key $field $($key)?), $shape $($rule)?
+                        @rules rules, [], $crate::entity!(@key $field $($key)?),
+                        [$($($part),+)?], $shape $($rule)?
                     );
                 )+
                 rules
@@ -114,27 +92,95 @@ macro_rules! entity {
                 ::std::result::Result::Ok(())
             }
         }
+
+        impl $crate::schema::Portable for $name {
+            #[inline]
+            fn layout() -> ::std::vec::Vec<$crate::schema::checks::Layout> {
+                ::std::vec![$( $crate::schema::checks::Part::layout(&Self::$field) ),+]
+            }
+        }
+    };
+
+    (
+        @struct $(#[$doc:meta])* $vis:vis $name:ident {
+            $(
+                $(#[$field_doc:meta])*
+                $field:ident $(as $key:literal)? : $shape:ident $(<$($part:ty),+>)? $([$rule:ident])?
+            ),+
+        }
+    ) => {
+        $(#[$doc])*
+        #[derive(Clone, Debug, Default, PartialEq)]
+        $vis struct $name {
+            $( $(#[$field_doc])* $vis $field: $crate::entity!(@type $shape $(<$($part),+>)?), )+
+        }
+
+        #[allow(non_upper_case_globals)]
+        impl $name {
+            $(
+                $(#[$field_doc])*
+                $vis const $field: $crate::schema::$shape<$name $($(, $part)+)?> =
+                    $crate::schema::$shape::new($crate::entity!(@key $field $($key)?));
+            )+
+        }
+
+        const _: () = {
+            use $crate::schema::checks;
+            let keys = [$( $crate::entity!(@key $field $($key)?) ),+];
+            $(
+                let key = $crate::entity!(@key $field $($key)?);
+                assert!(checks::is_valid_key(key), "{}", concat!(
+                    "invalid key for field `", stringify!($field),
+                    "`: a key is not empty, has no `/`, `+` or `@`, and does not begin with `#`"
+                ));
+                assert!(checks::count(&keys, key) == 1, "{}", concat!(
+                    "field `", stringify!($field), "` has the same key as another field"
+                ));
+                #[allow(unused_variables)]
+                let field = $crate::schema::$shape::<checks::Outer $($(, $part)+)?>::new(key);
+                $(
+                    let rule = $crate::schema::MergeRule::$rule;
+                    assert!(checks::allows::<checks::Outer, _>(&field, rule), "{}", concat!(
+                        "`[", stringify!($rule), "]` does not fit field `", stringify!($field),
+                        "`: its type has no stored order, or merges by a rule of its own"
+                    ));
+                )?
+            )+
+        };
     };
 
     (@type Field<$type:ty>) => { $type };
     (@type Set<$key:ty>) => { ::std::collections::BTreeSet<$key> };
     (@type Map<$key:ty, $type:ty>) => { ::std::collections::BTreeMap<$key, $type> };
+    (@type Nested<$type:ty>) => { $type };
     (@type Counter) => { i64 };
     (@type List<$type:ty>) => { $crate::schema::Items<$type> };
     (@type $($other:tt)+) => {
         compile_error!(concat!(
             "`", stringify!($($other)+), "` is not a field type: wrap a value as in `Field<bool>`, ",
-            "or use `Set<K>`, `Map<K, T>`, `List<T>` or `Counter`"
+            "or use `Set<K>`, `Map<K, T>`, `List<T>`, `Nested<T>` or `Counter`"
         ))
     };
 
-    (@rules $rules:ident, $key:expr, $shape:ident $rule:ident) => {
-        $rules.push(($key, $crate::schema::MergeRule::$rule))
+    (@rules $rules:ident, $prefix:tt, $key:expr, $parts:tt, $shape:ident $rule:ident) => {
+        $rules.push(($crate::entity!(@below $prefix, $key), $crate::schema::MergeRule::$rule))
     };
-    (@rules $rules:ident, $key:expr, List) => {
-        $rules.extend([$key, concat!($key, "@")].map(|key| (key, $crate::schema::MergeRule::RemovalWins)))
+    (@rules $rules:ident, $prefix:tt, $key:expr, $parts:tt, List) => {
+        $rules.extend(
+            [$crate::entity!(@below $prefix, $key), $crate::entity!(@below $prefix, concat!($key, "@"))]
+                .map(|key| (key, $crate::schema::MergeRule::RemovalWins))
+        )
     };
-    (@rules $rules:ident, $key:expr, $shape:ident) => {};
+    (@rules $rules:ident, $prefix:tt, $key:expr, [$type:ty], Nested) => {
+        $rules.extend(<$type as $crate::schema::Members>::rules($crate::entity!(@below $prefix, $key)))
+    };
+    (@rules $rules:ident, $prefix:tt, $key:expr, $parts:tt, $shape:ident) => {};
+
+    (@below [], $key:expr) => { $key };
+    (@below [$prefix:ident], $key:expr) => {{
+        static KEYS: $crate::schema::checks::JoinedKeys = $crate::schema::checks::JoinedKeys::new();
+        KEYS.join($prefix, $key)
+    }};
 
     (@key $field:ident) => { stringify!($field) };
     (@key $field:ident $key:literal) => { $key };

@@ -12,6 +12,12 @@ pub(crate) struct Intents {
     pub(crate) additions: BTreeMap<&'static str, i128>,
     /// All items of each changed list, in their new order.
     pub(crate) lists: BTreeMap<&'static str, Vec<Wanted>>,
+    /// The count of each counter that is reset, before the additions.
+    pub(crate) counts: BTreeMap<&'static str, i64>,
+    /// The values of each list that is reset.
+    pub(crate) new_lists: BTreeMap<&'static str, Vec<Scalar>>,
+    /// Whether the edit creates its document with a change that is the same on every server.
+    pub(crate) is_seed: bool,
 }
 
 /// An item of a list after an edit.
@@ -26,6 +32,9 @@ pub(crate) struct Wanted {
 
 impl Intents {
     pub(crate) fn is_empty(&self) -> bool {
-        self.lists.is_empty() && self.additions.values().all(|amount| *amount == 0)
+        self.lists.is_empty()
+            && self.counts.is_empty()
+            && self.new_lists.is_empty()
+            && self.additions.values().all(|amount| *amount == 0)
     }
 }

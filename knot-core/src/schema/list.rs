@@ -5,15 +5,17 @@
 mod arrange;
 mod items;
 
-use std::{collections::BTreeMap, marker::PhantomData};
+use std::marker::PhantomData;
 
 pub(super) use arrange::arrange;
+pub(crate) use arrange::reset;
 use items::Slot;
 pub use items::{ItemId, Items};
 
 use super::{
-    Edit, Entity, FieldValue, Fields, MergeRule, Scalar, Shape, Unstorable, intents::Wanted,
-    value::entries,
+    Edit, Entity, FieldValue, Fields, MergeRule, Resettable, Scalar, Shape, Unstorable,
+    intents::Wanted,
+    value::{UNREADABLE, edited, entries},
 };
 
 /// A field that holds an ordered list, in which items can be edited and moved.
@@ -50,13 +52,16 @@ use super::{
 ///
 /// # Limits
 ///
-/// - Lists are for hundreds of items. One edit can insert or remove at most 1,000, and removed items
+/// - If three servers each insert `a` into an empty list, it has three items. To give it the same items on
+///   every server, use [`seed`](crate::collection::Collection::seed) or
+///   [`reset`](crate::collection::Collection::reset).
+/// - Lists are for hundreds of items. One edit can insert at most 1,000, and removed items
 ///   leave their keys in the history. Store more items as documents, and sort them with an index.
 /// - Positions are never renumbered. After about 5,000 insertions that each halve the same gap, the
 ///   next one there fails. Insertions at either end, or next to one item, never reach that limit.
 /// - In a `List<Option<T>>`, `None` beats a concurrent value, as a removal does.
 pub struct List<E, T> {
-    name: &'static str,
+    pub(super) name: &'static str,
     types: PhantomData<fn() -> (E, T)>,
 }
 
@@ -94,26 +99,29 @@ impl<E, T: FieldValue> List<E, T> {
     /// Compares two states of the list. Returns `None` if there is nothing to write.
     fn wanted(
         &self,
+        fields: &Fields,
         before: &Items<T>,
         after: &Items<T>,
     ) -> Result<Option<Vec<Wanted>>, Unstorable> {
-        let mut known: BTreeMap<_, _> =
-            before.slots().filter_map(|(slot, value)| Some((slot.id.as_ref()?, value))).collect();
-        let want = |(slot, value): (&Slot, &T)| {
-            // An item from another document, or from an earlier state, is new here.
-            let old = slot.id.as_ref().and_then(|id| known.remove_entry(id));
-            let value = Some(value.to_scalar())
-                .filter(|value| old.is_none_or(|(_, old)| old.to_scalar() != *value));
-            match &value {
-                Some(new) if *new != Scalar::Null && T::from_scalar(new).is_none() => {
-                    Err(Unstorable::new(self.name, "its type could not read this value again"))
-                }
-                _ => Ok(Wanted { id: old.map(|(id, _)| id.to_string()), value, moved: slot.moved }),
-            }
+        let (origins, removed) = after.origins(before, T::to_scalar);
+        let stored = |id: &ItemId| fields.get(&value_key(self.name, &id.to_string()));
+        let refused = |why| Unstorable::new(self.name, why);
+        // The new list may have been computed from a default that stood for such a value.
+        let mut replaced = removed.into_iter().filter(|_| after.is_assigned()).filter_map(stored);
+        if replaced.any(|value| T::from_scalar(value).is_none()) {
+            return Err(refused(UNREADABLE));
+        }
+        let want = |((slot, value), old): ((&Slot, &T), Option<(&ItemId, &T)>)| {
+            let is_new = old.is_none_or(|(_, old)| old.to_scalar() != value.to_scalar());
+            let value = is_new.then(|| edited(value, old.and_then(|(id, _)| stored(id))));
+            let value = value.transpose().map_err(refused)?;
+            Ok(Wanted { id: old.map(|(id, _)| id.to_string()), value, moved: slot.moved })
         };
-        let wanted: Vec<_> = after.slots().map(want).collect::<Result<_, _>>()?;
-        let is_same = before.slots().map(|(slot, _)| slot).eq(after.slots().map(|(slot, _)| slot))
-            && wanted.iter().all(|item| item.value.is_none());
+        let ids = origins.iter().map(|old| old.map(|(id, _)| id));
+        let has_same_items = before.slots().map(|(slot, _)| slot.id.as_ref()).eq(ids);
+        let wanted: Vec<_> = after.slots().zip(origins).map(want).collect::<Result<_, _>>()?;
+        let is_same =
+            has_same_items && wanted.iter().all(|item| item.value.is_none() && !item.moved);
         Ok((!is_same).then_some(wanted))
     }
 }
@@ -132,12 +140,24 @@ impl<E: Entity, T: FieldValue> Shape<E> for List<E, T> {
         after: &Items<T>,
         edit: &mut Edit<'_, E>,
     ) -> Result<(), Unstorable> {
-        let Some(wanted) = self.wanted(before, after)? else { return Ok(()) };
+        let Some(wanted) = self.wanted(edit.fields(), before, after)? else { return Ok(()) };
         if edit.intents.lists.contains_key(self.name) {
             let reason = "this edit has changed the list already; make all changes in one `update`";
             return Err(Unstorable::new(self.name, reason));
         }
         edit.intents.lists.insert(self.name, wanted);
+        Ok(())
+    }
+}
+
+impl<E: Entity, T: FieldValue> Resettable<E> for List<E, T> {
+    type Value = Vec<T>;
+
+    fn reset(&self, values: Vec<T>, edit: &mut Edit<'_, E>) -> Result<(), Unstorable> {
+        let values: Result<_, _> = values.iter().map(|value| edited(value, None)).collect();
+        let values = values.map_err(|why| Unstorable::new(self.name, why))?;
+        edit.intents.lists.remove(self.name);
+        edit.intents.new_lists.insert(self.name, values);
         Ok(())
     }
 }
@@ -158,7 +178,7 @@ impl<E: Entity> Edit<'_, E> {
             None => list.read(fields),
         };
         let result = change(&mut items);
-        match list.wanted(&list.read(fields), &items)? {
+        match list.wanted(fields, &list.read(fields), &items)? {
             Some(wanted) => self.intents.lists.insert(list.name, wanted),
             None => self.intents.lists.remove(list.name),
         };

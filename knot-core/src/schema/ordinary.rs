@@ -1,20 +1,19 @@
-//! Numbers, bytes, enums and serde types as values and keys.
+//! Numbers, bytes, addresses and times as values and keys.
 //!
 //! Whatever is not a boolean or a signed 64-bit integer is stored as a string, because every version
 //! keeps and copies strings.
 
 use std::{
-    ops::{Deref, DerefMut},
-    time::Duration,
+    net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr},
+    time::{Duration, SystemTime, UNIX_EPOCH},
 };
 
 use base64::{Engine as _, prelude::BASE64_STANDARD_NO_PAD};
 use bytes::Bytes;
-use serde::{Serialize, de::DeserializeOwned};
 use uuid::Uuid;
 
-use super::{FieldValue, MapKey, Scalar, by_text};
-use crate::{clock::Timestamp, id::ServerId, wire};
+use super::{FieldValue, MapKey, Plain, Scalar, by_text};
+use crate::{clock::Timestamp, id::ServerId};
 
 /// Numbers beyond 64 signed bits are zero-padded strings, which sort above all other numbers.
 macro_rules! integers {
@@ -35,8 +34,28 @@ macro_rules! integers {
                     _ => None,
                 }
             }
+
+            fn to_plain(scalar: &Scalar) -> Option<Plain> {
+                Some(plain_integer(scalar))
+            }
+
+            fn from_plain(plain: &Plain) -> Option<Scalar> {
+                integer_of(plain)
+            }
         }
     )+};
+}
+
+fn plain_integer(scalar: &Scalar) -> Plain {
+    let large = u64::from_scalar(scalar).filter(|value| i64::try_from(*value).is_err());
+    large.map_or_else(|| scalar.into(), Plain::Unsigned)
+}
+
+fn integer_of(plain: &Plain) -> Option<Scalar> {
+    match plain {
+        Plain::Unsigned(value) => Some(value.to_scalar()),
+        plain => plain.to_scalar(),
+    }
 }
 
 integers!(i8, i16, i32, i64, i128, isize, u8, u16, u32, u64, u128, usize);
@@ -54,6 +73,19 @@ macro_rules! floats {
             fn from_scalar(scalar: &Scalar) -> Option<Self> {
                 match scalar {
                     Scalar::Text(text) => text.parse().ok(),
+                    _ => None,
+                }
+            }
+
+            fn to_plain(scalar: &Scalar) -> Option<Plain> {
+                f64::from_scalar(scalar).map(Plain::Float)
+            }
+
+            fn from_plain(plain: &Plain) -> Option<Scalar> {
+                match plain {
+                    Plain::Float(value) => Some(value.to_scalar()),
+                    Plain::Int(value) => Some(Scalar::Text(value.to_string())),
+                    Plain::Unsigned(value) => Some(Scalar::Text(value.to_string())),
                     _ => None,
                 }
             }
@@ -78,93 +110,94 @@ impl FieldValue for Duration {
     }
 }
 
-fn encode(bytes: &[u8]) -> Scalar {
+/// Addresses have no default, so a field holds an option of one.
+macro_rules! addresses {
+    ($($type:ty),+) => {$(
+        impl FieldValue for Option<$type> {
+            const IS_ORDERED: bool = false;
+
+            fn to_scalar(&self) -> Scalar {
+                self.map(|address| address.to_string()).to_scalar()
+            }
+
+            fn from_scalar(scalar: &Scalar) -> Option<Self> {
+                Option::<String>::from_scalar(scalar)?.map(|text| text.parse()).transpose().ok()
+            }
+        }
+    )+};
+}
+
+addresses!(IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr);
+
+const NANOS_PER_MILLI: i128 = 1_000_000;
+
+/// Stored in nanoseconds since 1970. Other programs get whole milliseconds.
+impl FieldValue for Option<SystemTime> {
+    fn to_scalar(&self) -> Scalar {
+        let nanos = |time: SystemTime| match time.duration_since(UNIX_EPOCH) {
+            Ok(after) => after.as_nanos().cast_signed(),
+            Err(before) => -before.duration().as_nanos().cast_signed(),
+        };
+        self.map(nanos).to_scalar()
+    }
+
+    fn from_scalar(scalar: &Scalar) -> Option<Self> {
+        let Some(nanos) = Option::<i128>::from_scalar(scalar)? else { return Some(None) };
+        let apart = Duration::from_scalar(&nanos.unsigned_abs().to_scalar())?;
+        let add = if nanos < 0 { SystemTime::checked_sub } else { SystemTime::checked_add };
+        add(&UNIX_EPOCH, apart).map(Some)
+    }
+
+    fn to_plain(scalar: &Scalar) -> Option<Plain> {
+        let millis = i128::from_scalar(scalar)?.div_euclid(NANOS_PER_MILLI);
+        Some(Plain::Time(Timestamp(millis.try_into().ok()?)))
+    }
+
+    fn from_plain(plain: &Plain) -> Option<Scalar> {
+        match plain {
+            Plain::Time(time) => Some((i128::from(time.0) * NANOS_PER_MILLI).to_scalar()),
+            plain => (*plain == Plain::Null).then_some(Scalar::Null),
+        }
+    }
+}
+
+pub(super) fn encode(bytes: &[u8]) -> Scalar {
     Scalar::Text(BASE64_STANDARD_NO_PAD.encode(bytes))
 }
 
-fn decode(scalar: &Scalar) -> Option<Vec<u8>> {
+pub(super) fn decode(scalar: &Scalar) -> Option<Vec<u8>> {
     let Scalar::Text(text) = scalar else { return None };
     BASE64_STANDARD_NO_PAD.decode(text).ok()
 }
 
-impl FieldValue for Vec<u8> {
-    const IS_ORDERED: bool = false;
+/// Bytes are stored in base64, which is a third longer.
+macro_rules! bytes {
+    ($([$($generics:tt)*] $type:ty),+) => {$(
+        impl<$($generics)*> FieldValue for $type where Self: Default {
+            const IS_ORDERED: bool = false;
 
-    fn to_scalar(&self) -> Scalar {
-        encode(self)
-    }
+            fn to_scalar(&self) -> Scalar {
+                encode(self)
+            }
 
-    fn from_scalar(scalar: &Scalar) -> Option<Self> {
-        decode(scalar)
-    }
+            #[allow(clippy::unnecessary_fallible_conversions, clippy::useless_conversion)]
+            fn from_scalar(scalar: &Scalar) -> Option<Self> {
+                decode(scalar)?.try_into().ok()
+            }
+
+            fn to_plain(scalar: &Scalar) -> Option<Plain> {
+                decode(scalar).map(Plain::Bytes)
+            }
+
+            fn from_plain(plain: &Plain) -> Option<Scalar> {
+                let Plain::Bytes(bytes) = plain else { return None };
+                Some(encode(bytes))
+            }
+        }
+    )+};
 }
 
-impl FieldValue for Bytes {
-    const IS_ORDERED: bool = false;
-
-    fn to_scalar(&self) -> Scalar {
-        encode(self)
-    }
-
-    fn from_scalar(scalar: &Scalar) -> Option<Self> {
-        decode(scalar).map(Self::from)
-    }
-}
-
-impl<const N: usize> FieldValue for [u8; N]
-where
-    Self: Default,
-{
-    const IS_ORDERED: bool = false;
-
-    fn to_scalar(&self) -> Scalar {
-        encode(self)
-    }
-
-    fn from_scalar(scalar: &Scalar) -> Option<Self> {
-        decode(scalar)?.try_into().ok()
-    }
-}
-
-/// Any serde type as one value, as in `Field<Serde<Vec<Rule>>>`. It dereferences to the value.
-///
-/// Two concurrent edits of the value conflict, even if they change different parts of it. It is
-/// stored as CBOR, in base64.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct Serde<T>(pub T);
-
-impl<T: Serialize + DeserializeOwned + Default> FieldValue for Serde<T> {
-    const IS_ORDERED: bool = false;
-
-    /// If the value cannot be serialized, returns a scalar that no type can read.
-    fn to_scalar(&self) -> Scalar {
-        encode(&wire::encode(&self.0).unwrap_or_default())
-    }
-
-    fn from_scalar(scalar: &Scalar) -> Option<Self> {
-        wire::decode(&decode(scalar)?).ok().map(Self)
-    }
-}
-
-impl<T> From<T> for Serde<T> {
-    fn from(value: T) -> Self {
-        Self(value)
-    }
-}
-
-impl<T> Deref for Serde<T> {
-    type Target = T;
-
-    fn deref(&self) -> &T {
-        &self.0
-    }
-}
-
-impl<T> DerefMut for Serde<T> {
-    fn deref_mut(&mut self) -> &mut T {
-        &mut self.0
-    }
-}
+bytes!([] Vec<u8>, [] Bytes, [const N: usize] [u8; N]);
 
 macro_rules! keys {
     ($($type:ty),+) => {$(
@@ -181,7 +214,7 @@ macro_rules! keys {
 }
 
 keys!(i8, i16, i32, i64, i128, isize, u8, u16, u32, u64, u128, usize);
-keys!(bool, char, Uuid, ServerId, std::net::IpAddr, std::net::SocketAddr);
+keys!(bool, char, Uuid, ServerId, IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr);
 
 impl MapKey for Timestamp {
     fn to_key(&self) -> String {
@@ -191,94 +224,6 @@ impl MapKey for Timestamp {
     fn from_key(key: &str) -> Option<Self> {
         i64::from_key(key).map(Self)
     }
-}
-
-/// Declares an enum that can be a value of a field, an element of a set or a key of a map.
-///
-/// ```
-/// knot_core::field_enum! {
-///     /// How far a feature is.
-///     pub enum Stage {
-///         /// Only for its developers.
-///         #[default]
-///         Draft,
-///         /// For everybody. The variant was renamed, and keeps its stored name.
-///         Released as "Live",
-///     }
-/// }
-/// assert_eq!("Live".parse(), Ok(Stage::Released));
-/// assert_eq!(Stage::default().to_string(), "Draft");
-/// ```
-///
-/// A variant is stored by its name. A version that does not know a name reads the default, and keeps
-/// the stored value. For variants with data, use [`Serde`].
-#[macro_export]
-macro_rules! field_enum {
-    (
-        $(#[$doc:meta])*
-        $vis:vis enum $name:ident {
-            $( $(#[$variant_doc:meta])* $variant:ident $(as $word:literal)? ),+ $(,)?
-        }
-    ) => {
-        $(#[$doc])*
-        #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
-        $vis enum $name { $( $(#[$variant_doc])* $variant ),+ }
-
-        const _: () = {
-            let words = [$( $crate::entity!(@key $variant $($word)?) ),+];
-            $(
-                let word = $crate::entity!(@key $variant $($word)?);
-                assert!($crate::schema::checks::count(&words, word) == 1, "{}", concat!(
-                    "variant `", stringify!($variant), "` has the same name as another variant"
-                ));
-            )+
-        };
-
-        impl ::std::fmt::Display for $name {
-            fn fmt(&self, f: &mut ::std::fmt::Formatter<'_>) -> ::std::fmt::Result {
-                f.pad(match self { $( Self::$variant => $crate::entity!(@key $variant $($word)?) ),+ })
-            }
-        }
-
-        impl ::std::str::FromStr for $name {
-            type Err = $crate::id::ParseError;
-
-            fn from_str(text: &str) -> ::std::result::Result<Self, $crate::id::ParseError> {
-                $(
-                    if text == $crate::entity!(@key $variant $($word)?) {
-                        return ::std::result::Result::Ok(Self::$variant);
-                    }
-                )+
-                let expected = concat!("one of", $( " `", $crate::entity!(@key $variant $($word)?), "`" ),+);
-                ::std::result::Result::Err($crate::id::ParseError::new(text, expected))
-            }
-        }
-
-        impl $crate::schema::MapKey for $name {
-            fn to_key(&self) -> ::std::string::String {
-                ::std::string::ToString::to_string(self)
-            }
-
-            fn from_key(key: &str) -> ::std::option::Option<Self> {
-                key.parse().ok()
-            }
-        }
-
-        impl $crate::schema::FieldValue for $name {
-            const IS_ORDERED: bool = false;
-
-            fn to_scalar(&self) -> $crate::schema::Scalar {
-                $crate::schema::Scalar::Text(::std::string::ToString::to_string(self))
-            }
-
-            fn from_scalar(scalar: &$crate::schema::Scalar) -> ::std::option::Option<Self> {
-                match scalar {
-                    $crate::schema::Scalar::Text(text) => text.parse().ok(),
-                    _ => ::std::option::Option::None,
-                }
-            }
-        }
-    };
 }
 
 #[cfg(test)]
@@ -298,6 +243,12 @@ mod tests {
             assert_eq!((round_trip(&huge), round_trip(&bits), round_trip(&time)), (huge, bits, time));
             let float = f64::from_bits(bits);
             assert!(round_trip(&float).to_bits() == bits || float.is_nan());
+        }
+
+        #[test]
+        fn addresses_and_times_read_back_exactly(ip: Option<IpAddr>, port: u16, time: Option<SystemTime>) {
+            let socket = ip.map(|ip| SocketAddr::new(ip, port));
+            assert_eq!((round_trip(&ip), round_trip(&socket), round_trip(&time)), (ip, socket, time));
         }
 
         #[test]

@@ -2,7 +2,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::{Edit, Entity, Field, FieldValue, Fields, Map, MapKey, MergeRule, Scalar, Set};
+use super::{
+    Edit, Entity, Field, FieldValue, Fields, Map, MapKey, MergeRule, Scalar, Set,
+    value::{edited, empty_entry},
+};
 
 const ALL_RULES: &[MergeRule] =
     &[MergeRule::Register, MergeRule::RemovalWins, MergeRule::LargestWins];
@@ -56,11 +59,11 @@ impl<E: Editable> Edit<'_, E> {
     /// Lets `change` modify a copy of the document as it was before the edit, and writes the
     /// differences. Returns the result of `change`.
     ///
-    /// Values that this version cannot read stay as they are. Assigning the current value writes
-    /// nothing, and so resolves no conflict.
+    /// Values that this version cannot read appear as defaults, and stay as they are. Assigning the current
+    /// value writes nothing, and so resolves no conflict.
     ///
     /// # Errors
-    /// A new value cannot be stored.
+    /// A new value cannot be stored, or `change` has modified a value that this version cannot read.
     pub fn update<R>(&mut self, change: impl FnOnce(&mut E) -> R) -> Result<R, Unstorable> {
         let before = self.current();
         let mut after = before.clone();
@@ -79,7 +82,14 @@ impl<E: Entity, T: FieldValue + PartialEq> Shape<E> for Field<E, T> {
     }
 
     fn write(&self, before: &T, after: &T, edit: &mut Edit<'_, E>) -> Result<(), Unstorable> {
-        write_value(|| self.name.to_owned(), Some(before), after, edit)
+        if is_changed(before, after) {
+            let value = edited(after, edit.stored(self.name));
+            edit.set_key(
+                self.name.to_owned(),
+                value.map_err(|why| Unstorable::new(self.name, why))?,
+            );
+        }
+        Ok(())
     }
 }
 
@@ -98,7 +108,10 @@ impl<E: Entity, K: MapKey> Shape<E> for Set<E, K> {
         edit: &mut Edit<'_, E>,
     ) -> Result<(), Unstorable> {
         before.difference(after).for_each(|element| edit.remove(*self, element));
-        after.difference(before).for_each(|element| edit.insert(*self, element));
+        for element in after.difference(before) {
+            check_key(self, element)?;
+            edit.insert(*self, element);
+        }
         Ok(())
     }
 }
@@ -120,8 +133,17 @@ impl<E: Entity, K: MapKey, T: FieldValue + PartialEq> Shape<E> for Map<E, K, T> 
         for key in before.keys().filter(|key| !after.contains_key(key)) {
             edit.set_key(self.key_of(key), Scalar::Null);
         }
-        let write = |(key, value)| write_value(|| self.key_of(key), before.get(key), value, edit);
-        after.iter().try_for_each(write)
+        for (key, value) in after {
+            if before.get(key).is_some_and(|before| !is_changed(before, value)) {
+                continue;
+            }
+            let (stored_key, empty) = (check_key(self, key)?, empty_entry::<T>());
+            let stored = edit.stored(&stored_key);
+            let stored = stored.filter(|stored| **stored != empty || !before.contains_key(key));
+            let value = edited(value, stored).map_err(|why| Unstorable::new(&stored_key, why))?;
+            edit.set_key(stored_key, if value == Scalar::Null { empty } else { value });
+        }
+        Ok(())
     }
 }
 
@@ -157,23 +179,54 @@ impl<E: Entity> Edit<'_, E> {
     }
 }
 
-fn write_value<E: Entity, T: FieldValue + PartialEq>(
-    key: impl FnOnce() -> String,
-    before: Option<&T>,
-    after: &T,
-    edit: &mut Edit<'_, E>,
-) -> Result<(), Unstorable> {
-    if before == Some(after) {
-        return Ok(());
+/// A field that [`Edit::reset`] can give a value: a [`Field`], a [`Counter`](super::Counter) or a
+/// [`List`](super::List).
+pub trait Resettable<E> {
+    /// The value of the field, the count, or the values of the items.
+    type Value;
+    /// Gives the field this value.
+    ///
+    /// # Errors
+    /// The value cannot be stored.
+    fn reset(&self, value: Self::Value, edit: &mut Edit<'_, E>) -> Result<(), Unstorable>;
+}
+
+impl<E: Entity, T: FieldValue> Resettable<E> for Field<E, T> {
+    type Value = T;
+
+    fn reset(&self, value: T, edit: &mut Edit<'_, E>) -> Result<(), Unstorable> {
+        let value = edited(&value, None).map_err(|why| Unstorable::new(self.name, why))?;
+        edit.force_key(self.name.to_owned(), value);
+        Ok(())
     }
-    let value = after.to_scalar();
+}
+
+impl<E: Entity> Edit<'_, E> {
+    /// Gives a field, a counter or a list a value, whatever is stored there. If several servers do that at once
+    /// with equal values, the result is that of one of them.
+    ///
+    /// Additions and items that this server has not received yet are kept.
+    ///
+    /// # Errors
+    /// The value cannot be stored.
+    pub fn reset<S: Resettable<E>>(&mut self, field: S, value: S::Value) -> Result<(), Unstorable> {
+        field.reset(value, self)
+    }
+}
+
+fn is_changed<T: FieldValue + PartialEq>(before: &T, after: &T) -> bool {
     // NaN is not equal to itself.
-    if before.is_some_and(|before| before.to_scalar() == value) {
-        return Ok(());
+    before != after && before.to_scalar() != after.to_scalar()
+}
+
+/// Returns the key under which an element is stored, if its type can read it again.
+fn check_key<E, S: Elements<E, Key: MapKey>>(
+    field: &S,
+    element: &S::Key,
+) -> Result<String, Unstorable> {
+    let key = field.key_of(element);
+    match S::Key::from_key(&element.to_key()) {
+        Some(_) => Ok(key),
+        None => Err(Unstorable::new(key, "its type could not read this key again")),
     }
-    if value != Scalar::Null && T::from_scalar(&value).is_none() {
-        return Err(Unstorable::new(key(), "its type could not read this value again"));
-    }
-    edit.set_key(key(), value);
-    Ok(())
 }

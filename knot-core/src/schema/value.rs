@@ -9,7 +9,7 @@ use knot_protocol::net::KeyFingerprint;
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
-use super::{Field, Map, Set};
+use super::{Field, Map, Plain, Set};
 use crate::{clock::Timestamp, generation::Generation, id::Id};
 
 /// The value of one key.
@@ -31,17 +31,68 @@ pub type Fields = BTreeMap<String, Scalar>;
 /// A Rust type that is stored as one scalar.
 #[diagnostic::on_unimplemented(
     message = "`{Self}` cannot be stored in a field",
-    note = "wrap a serde type as in `Field<Serde<{Self}>>`, or declare an enum with `field_enum!`"
+    note = "declare a struct with `nested!`, and an enum with `field_enum!`",
+    note = "an address or a time has no default, and needs an option: `Field<Option<SocketAddr>>`",
+    note = "any other serde type with a default fits into `Field<Serde<T>>`"
 )]
 pub trait FieldValue: Default {
     /// Whether the scalars sort like the values, as `[LargestWins]` requires.
     const IS_ORDERED: bool = true;
+    /// Whether a value has members, which [`FieldValue::to_scalar_over`] may have to keep.
+    const HAS_MEMBERS: bool = false;
 
     /// Encodes the value. Returns null if reading null gives the same value.
     fn to_scalar(&self) -> Scalar;
     /// Decodes a scalar. Returns `None` if the scalar has another type or breaks the rules of this
     /// type.
     fn from_scalar(scalar: &Scalar) -> Option<Self>;
+
+    /// Encodes the value in place of a stored one, and keeps the members that only another version knows.
+    /// Returns `None` if that is impossible.
+    fn to_scalar_over(&self, _stored: &Scalar) -> Option<Scalar> {
+        Some(self.to_scalar())
+    }
+
+    /// Returns whether the value only stands for one that this version does not know.
+    fn stands_for_unknown(&self) -> bool {
+        false
+    }
+
+    /// Converts a scalar of this type for [other programs](crate::interchange).
+    fn to_plain(scalar: &Scalar) -> Option<Plain> {
+        Some(scalar.into())
+    }
+
+    /// Reverses [`FieldValue::to_plain`]. [`FieldValue::from_scalar`] then checks the result.
+    fn from_plain(plain: &Plain) -> Option<Scalar> {
+        plain.to_scalar()
+    }
+}
+
+/// Returns the scalar that replaces a stored one after an edit of the value, or why there is none.
+pub(super) fn edited<T: FieldValue>(
+    value: &T,
+    stored: Option<&Scalar>,
+) -> Result<Scalar, &'static str> {
+    let scalar = match stored {
+        _ if value.stands_for_unknown() => Err("this variant only stands for unknown ones"),
+        Some(stored) if T::from_scalar(stored).is_none() => Err(UNREADABLE),
+        Some(stored) => value.to_scalar_over(stored).ok_or(
+            "it has members of another version that this edit would lose; change one item at a time",
+        ),
+        None => Ok(value.to_scalar()),
+    }?;
+    let is_readable = scalar == Scalar::Null || T::from_scalar(&scalar).is_some();
+    is_readable.then_some(scalar).ok_or("its type could not read this value again")
+}
+
+pub(super) const UNREADABLE: &str = "this version cannot read its stored value; edit it with the version that wrote it, or `reset` it";
+
+/// Returns the scalar for an entry of a map whose value is null, such as `None`. Null itself would remove the
+/// entry.
+pub(super) fn empty_entry<T: FieldValue>() -> Scalar {
+    let is_taken = T::from_scalar(&Scalar::Bool(false)).is_some();
+    if is_taken { Scalar::Int(0) } else { Scalar::Bool(false) }
 }
 
 /// A Rust type that can be an element of a [`Set`] or a key of a [`Map`].
@@ -84,6 +135,7 @@ impl FieldValue for bool {
 
 impl<T: FieldValue> FieldValue for Option<T> {
     const IS_ORDERED: bool = T::IS_ORDERED;
+    const HAS_MEMBERS: bool = T::HAS_MEMBERS;
 
     fn to_scalar(&self) -> Scalar {
         self.as_ref().map_or(Scalar::Null, T::to_scalar)
@@ -94,6 +146,22 @@ impl<T: FieldValue> FieldValue for Option<T> {
             Scalar::Null => Some(None),
             scalar => T::from_scalar(scalar).map(Some),
         }
+    }
+
+    fn to_scalar_over(&self, stored: &Scalar) -> Option<Scalar> {
+        self.as_ref().map_or(Some(Scalar::Null), |value| value.to_scalar_over(stored))
+    }
+
+    fn stands_for_unknown(&self) -> bool {
+        self.as_ref().is_some_and(T::stands_for_unknown)
+    }
+
+    fn to_plain(scalar: &Scalar) -> Option<Plain> {
+        T::to_plain(scalar)
+    }
+
+    fn from_plain(plain: &Plain) -> Option<Scalar> {
+        if *plain == Plain::Null { Some(Scalar::Null) } else { T::from_plain(plain) }
     }
 }
 
@@ -128,12 +196,23 @@ impl FieldValue for Vec<String> {
         }
         item.is_empty().then_some(items)
     }
+
+    fn to_plain(scalar: &Scalar) -> Option<Plain> {
+        Some(Plain::List(Self::from_scalar(scalar)?.into_iter().map(Plain::Text).collect()))
+    }
+
+    fn from_plain(plain: &Plain) -> Option<Scalar> {
+        let Plain::List(items) = plain else { return None };
+        let texts = items.iter().map(|item| String::from_scalar(&item.to_scalar()?));
+        Some(texts.collect::<Option<Self>>()?.to_scalar())
+    }
 }
 
 /// Implements [`FieldValue`] by `Display` and `FromStr`. A string that does not parse reads as
 /// absent.
 macro_rules! by_text {
     ($([$($generic:ident)?] $type:ty),+) => {$(
+        #[diagnostic::do_not_recommend]
         impl<$($generic)?> $crate::schema::FieldValue for $type {
             fn to_scalar(&self) -> $crate::schema::Scalar {
                 $crate::schema::Scalar::Text(self.to_string())
@@ -154,6 +233,7 @@ pub(crate) use by_text;
 by_text!([] Uuid, [] KeyFingerprint, [E] Id<E>);
 
 /// Zero-padded, so that strings sort in the order of the generations.
+#[diagnostic::do_not_recommend]
 impl FieldValue for Generation {
     fn to_scalar(&self) -> Scalar {
         Scalar::Text(format!("{:020}.{:020}", self.term, self.n))
@@ -177,6 +257,15 @@ impl FieldValue for Timestamp {
             Scalar::Int(millis) => Some(Self(*millis)),
             _ => None,
         }
+    }
+
+    fn to_plain(scalar: &Scalar) -> Option<Plain> {
+        Some(Plain::Time(Self::from_scalar(scalar)?))
+    }
+
+    fn from_plain(plain: &Plain) -> Option<Scalar> {
+        let Plain::Time(time) = plain else { return None };
+        Some(time.to_scalar())
     }
 }
 
@@ -230,8 +319,10 @@ impl<E, K: MapKey> Set<E, K> {
 impl<E, K: MapKey, T: FieldValue> Map<E, K, T> {
     /// Returns the entries that are readable.
     pub fn read(&self, fields: &Fields) -> BTreeMap<K, T> {
+        let empty = |value| T::from_scalar(&Scalar::Null).filter(|_| value == &empty_entry::<T>());
+        let read = |value| T::from_scalar(value).or_else(|| empty(value));
         entries(fields, self.name)
-            .filter_map(|(key, value)| Some((K::from_key(key)?, T::from_scalar(value)?)))
+            .filter_map(|(key, value)| Some((K::from_key(key)?, read(value)?)))
             .collect()
     }
 }
@@ -246,6 +337,30 @@ pub(super) fn entries<'a>(
         .map_while(move |(key, value)| Some((key.strip_prefix(name)?, value)))
         .skip_while(|(rest, _)| *rest < "/")
         .map_while(|(rest, value)| Some((rest.strip_prefix('/')?, value)))
+}
+
+impl Plain {
+    /// Returns the scalar of the same type, if there is one.
+    pub(crate) fn to_scalar(&self) -> Option<Scalar> {
+        match self {
+            Self::Null => Some(Scalar::Null),
+            Self::Bool(value) => Some(Scalar::Bool(*value)),
+            Self::Int(value) => Some(Scalar::Int(*value)),
+            Self::Text(text) => Some(Scalar::Text(text.clone())),
+            _ => None,
+        }
+    }
+}
+
+impl From<&Scalar> for Plain {
+    fn from(scalar: &Scalar) -> Self {
+        match scalar {
+            Scalar::Null => Self::Null,
+            Scalar::Bool(value) => Self::Bool(*value),
+            Scalar::Int(value) => Self::Int(*value),
+            Scalar::Text(text) => Self::Text(text.clone()),
+        }
+    }
 }
 
 #[cfg(test)]

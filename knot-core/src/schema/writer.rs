@@ -3,7 +3,7 @@
 use super::fraction::{DIGITS, Fraction};
 
 /// Length of a writer's id. It has 65 random bits.
-pub(super) const ID_LEN: usize = 11;
+const ID_LEN: usize = 11;
 
 /// A writer must know everything that it has ever written. So a server takes a new one at each
 /// start, after a failed commit, and after it has found damage.
@@ -18,6 +18,11 @@ impl Writer {
         let digit = |byte: u8| DIGITS.get(usize::from(byte) % DIGITS.len()).copied();
         let id = random.into_iter().take(ID_LEN).filter_map(digit).map(char::from).collect();
         Self { id, last_item: None }
+    }
+
+    /// Returns the writer that belongs to no server. It writes seeds, resets of counters, and undeleted counts.
+    pub(super) fn shared() -> Self {
+        Self::new([0; 16])
     }
 
     pub(super) fn id(&self) -> &str {

@@ -140,6 +140,7 @@ impl FromStr for Sealed {
     }
 }
 
+#[diagnostic::do_not_recommend]
 impl FieldValue for Sealed {
     fn to_scalar(&self) -> Scalar {
         if self.is_empty() { Scalar::Null } else { Scalar::Text(self.to_string()) }

@@ -101,6 +101,7 @@ impl MapKey for SealingKey {
     }
 }
 
+#[diagnostic::do_not_recommend]
 impl FieldValue for SealingKey {
     fn to_scalar(&self) -> Scalar {
         Scalar::Text(self.to_string())
@@ -204,6 +205,7 @@ impl Wrapped {
     }
 }
 
+#[diagnostic::do_not_recommend]
 impl FieldValue for Wrapped {
     fn to_scalar(&self) -> Scalar {
         Scalar::Text(self.0.clone())

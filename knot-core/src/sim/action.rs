@@ -1,113 +1,39 @@
-//! Operations that simulated clients perform on servers.
+//! Actions that simulated clients perform on servers.
 
-use std::fmt;
-
-use bytes::Bytes;
-use proptest::strategy::BoxedStrategy;
-use serde::Serialize;
-
-use super::Indexed;
-use crate::{
-    id::{DocId, Id},
-    replica::{EditError, EditFn, Replica, Write, edit_fn, keys},
-    schema::{Edit, Editable, Entity, Scalar, Schema},
-    wire,
+use std::{
+    any::type_name,
+    collections::BTreeSet,
+    fmt,
+    hash::{BuildHasher as _, RandomState},
+    mem::discriminant,
 };
 
-/// Operations on your own document types, and what must hold of these documents.
-///
-/// ```
-/// use knot_core::{entity, id::Id, replica::Replica, schema::Schema, sim};
-/// use proptest::prelude::*;
-///
-/// entity! {
-///     /// A staircase that is only ever climbed.
-///     pub struct Stairs("stairs", 1) {
-///         /// The highest step reached. The largest concurrent value wins.
-///         step: Field<u64> [LargestWins],
-///         /// Whether the staircase was ever used.
-///         used: Field<bool>,
-///     }
-/// }
-///
-/// #[derive(Clone, Debug)]
-/// struct Climb;
-///
-/// fn stairs() -> Id<Stairs> {
-///     Id::from_natural_key(&[b"the stairs"])
-/// }
-///
-/// impl sim::Operation for Climb {
-///     fn schema() -> Schema {
-///         Schema::new().with::<Stairs>()
-///     }
-///     fn strategy() -> BoxedStrategy<Self> {
-///         Just(Climb).boxed()
-///     }
-///     fn action(&self) -> sim::Action {
-///         sim::Action::put(stairs(), |stairs| {
-///             stairs.set(Stairs::step, stairs.step + 1);
-///             stairs.set(Stairs::used, true);
-///             Ok(())
-///         })
-///     }
-///     fn check_always(replica: &Replica) -> Result<(), String> {
-///         match replica.get(stairs()) {
-///             Some(stairs) if stairs.step > 0 && !stairs.used => Err("half an edit".to_owned()),
-///             _ => Ok(()),
-///         }
-///     }
-///     fn check_converged(replicas: &[Replica]) -> Result<(), String> {
-///         let steps = replicas.iter().map(|replica| replica.get(stairs()).map_or(0, |s| s.step));
-///         let (min, max) = (steps.clone().min(), steps.max());
-///         if min == max { Ok(()) } else { Err(format!("{min:?} and {max:?}")) }
-///     }
-/// }
-///
-/// sim::check::<Climb>(10).unwrap();
-/// ```
-pub trait Operation: Clone + fmt::Debug + 'static {
-    /// Returns the schema of the document types that the operations use.
-    fn schema() -> Schema;
-    /// Returns a strategy for operations. Few documents and few values cause the most conflicts.
-    fn strategy() -> BoxedStrategy<Self>;
-    /// Returns the action that the operation performs on a server.
-    fn action(&self) -> Action;
+use bytes::Bytes;
+use serde::Serialize;
 
-    /// Returns the types for which each server keeps an index, which must equal a scan at any time.
-    fn indexed() -> Vec<Indexed> {
-        Vec::new()
-    }
-
-    /// Checks what must hold of a server's replica at any time. An error ends the schedule.
-    ///
-    /// It is called after each step of a server, so it must be quick.
-    fn check_always(replica: &Replica) -> Result<(), String> {
-        #[expect(deprecated, reason = "older implementations define this one")]
-        Self::always(replica)
-    }
-
-    /// Checks what must hold of all replicas after they have converged.
-    ///
-    /// The simulation has already checked that they are equal, that they show what was written, and
-    /// that nothing was lost.
-    fn check_converged(replicas: &[Replica]) -> Result<(), String> {
-        #[expect(deprecated, reason = "older implementations define this one")]
-        Self::settled(replicas)
-    }
-
-    knot_protocol::old_names! {
-        "check_always" fn always(_: &Replica) -> Result<(), String> { Ok(()) }
-        "check_converged" fn settled(_: &[Replica]) -> Result<(), String> { Ok(()) }
-    }
-}
+use crate::{
+    collection::{At, Documents},
+    id::{DocId, Id},
+    replica::{EditError, EditFn, MAX_DOCUMENTS, Replica, Write, creating, edit_fn, keys},
+    schema::{Edit, Editable, Entity, Resettable, Scalar},
+    wire,
+};
 
 /// An action on one server.
 pub struct Action(pub(super) ActionKind);
 
 pub(super) enum ActionKind {
-    Edit { doc: DocId, must_exist: bool, edit: EditFn },
+    Edit {
+        doc: DocId,
+        must_exist: bool,
+        edit: EditFn,
+    },
     Delete(DocId),
+    Erase(DocId),
+    /// Restarts the server with the other version of the types.
+    SwitchVersion,
+    /// Fails for this reason.
+    Refused(&'static str),
     PublishRecord(DocId, Option<Bytes>),
     Batch(Vec<Action>),
     Reading(Box<dyn FnOnce(&Replica) -> Action + Send>),
@@ -119,6 +45,9 @@ impl fmt::Debug for Action {
             ActionKind::Edit { doc, must_exist: true, .. } => write!(f, "edit {doc}"),
             ActionKind::Edit { doc, must_exist: false, .. } => write!(f, "put {doc}"),
             ActionKind::Delete(doc) => write!(f, "delete {doc}"),
+            ActionKind::Erase(doc) => write!(f, "erase {doc}"),
+            ActionKind::SwitchVersion => f.write_str("switch the version"),
+            ActionKind::Refused(reason) => write!(f, "refused: {reason}"),
             ActionKind::PublishRecord(subject, _) => write!(f, "publish record {subject}"),
             ActionKind::Batch(actions) => write!(f, "batch {actions:?}"),
             ActionKind::Reading(_) => f.write_str("read, then act"),
@@ -133,7 +62,7 @@ impl Action {
         E: Entity + Default,
         F: FnOnce(&mut Edit<'_, E>) -> Result<(), EditError> + Send + 'static,
     {
-        Self(ActionKind::Edit { doc: id.into(), must_exist: false, edit: edit_fn(edit) })
+        Self(ActionKind::Edit { doc: id.into(), must_exist: false, edit: creating(edit_fn(edit)) })
     }
 
     /// Edits an existing document: [`edit`](crate::replica::Replica::edit).
@@ -145,33 +74,87 @@ impl Action {
         Self(ActionKind::Edit { doc: id.into(), must_exist: true, edit: edit_fn(edit) })
     }
 
-    /// Edits a document as a plain struct, or creates it if it does not exist.
+    /// Edits a document as a plain struct, or creates it if it does not exist. If `change` returns an `Err`, nothing
+    /// is written.
     pub fn update<E: Editable, R>(
         id: Id<E>,
         change: impl FnOnce(&mut E) -> R + Send + 'static,
     ) -> Self {
-        Self::put(id, |edit| Ok(edit.update(change).map(drop)?))
+        Self::put(id, |edit| apply(edit, change))
     }
 
     /// Edits or creates the document with a natural key:
-    /// [`upsert`](crate::collection::Collection::upsert). What `change` returns is ignored.
+    /// [`upsert`](crate::collection::Collection::upsert). If `change` returns an `Err`, nothing is written.
     pub fn upsert<E: Editable, R>(
         key: impl Into<String>,
         change: impl FnOnce(&mut E) -> R + Send + 'static,
     ) -> Self {
         let key = key.into();
-        Self::reading(|replica| {
-            Self::put(replica.id_for_key::<E>(&key), |edit| {
+        Self::on(At::<E>::Key(key.clone()), |id| {
+            Self::put(id, |edit| {
                 edit.set_key(keys::KEY.to_owned(), Scalar::Text(key));
-                Ok(edit.update(change).map(drop)?)
+                apply(edit, change)
             })
+        })
+    }
+
+    /// Creates a document unless the server has it: [`seed`](crate::collection::Collection::seed).
+    pub fn seed<E: Editable>(
+        at: impl Into<At<E>>,
+        fill: impl FnOnce(&mut E) + Send + 'static,
+    ) -> Self {
+        let at = at.into();
+        Self::on(at.clone(), |id| {
+            Self::put(id, |edit| {
+                if !edit.make_seed() {
+                    return Ok(());
+                }
+                if let At::Key(key) = at {
+                    edit.set_key(keys::KEY.to_owned(), Scalar::Text(key));
+                }
+                apply(edit, fill)
+            })
+        })
+    }
+
+    /// Gives a field, a counter or a list a value: [`reset`](crate::collection::Collection::reset).
+    pub fn reset<E: Editable, S: Resettable<E, Value: Send + 'static> + Send + 'static>(
+        at: impl Into<At<E>>,
+        field: S,
+        value: S::Value,
+    ) -> Self {
+        Self::on(at.into(), |id| Self::edit(id, |edit| Ok(edit.reset(field, value)?)))
+    }
+
+    /// Erases a document, or all documents of a key: [`erase`](crate::collection::Collection::erase).
+    pub fn erase<E: Entity>(at: impl Into<At<E>>) -> Self {
+        let at = at.into();
+        Self::typed::<E>(move |replica| {
+            let all = Documents::new(replica.clone()).to_erase(&at).into_iter();
+            Self::batch(all.map(|id| Self(ActionKind::Erase(id.into()))))
+        })
+    }
+
+    /// Acts on the document that a server finds for a key or an id.
+    fn on<E: Entity>(at: At<E>, act: impl FnOnce(Id<E>) -> Self + Send + 'static) -> Self {
+        Self::typed::<E>(|replica| match at {
+            At::Key(key) => act(replica.id_for_key(&key)),
+            At::Id(id) => act(id),
+        })
+    }
+
+    /// Like [`Action::reading`], on a server whose program has the type `E`.
+    fn typed<E: Entity>(choose: impl FnOnce(&Replica) -> Self + Send + 'static) -> Self {
+        Self::reading(|replica| match replica.declares::<E>() {
+            true => choose(replica),
+            false => Self(ActionKind::Refused("this server does not declare the type")),
         })
     }
 
     /// Deletes the document with a natural key: [`delete`](crate::collection::Collection::delete).
     pub fn delete_key<E: Entity>(key: impl Into<String>) -> Self {
         let key = key.into();
-        Self::reading(move |replica| {
+        Self::typed::<E>(move |replica| {
             Self::batch(replica.live_with_key::<E>(&key).into_iter().map(Self::delete))
         })
     }
@@ -201,8 +184,34 @@ impl Action {
     }
 }
 
+/// Runs the closure of an edit on a plain struct.
+fn apply<E: Editable, R>(
+    edit: &mut Edit<'_, E>,
+    change: impl FnOnce(&mut E) -> R,
+) -> Result<(), EditError> {
+    match edit.update(|doc| is_err(&change(doc)))? {
+        true => Err(EditError::Refused("the closure has returned an error".to_owned())),
+        false => Ok(()),
+    }
+}
+
+/// Returns whether a value of any type is an `Err`. The closures of actions have always been free to return
+/// anything, so no trait can tell.
+fn is_err<R>(value: &R) -> bool {
+    let outer = |name: &'static str| name.split('<').next();
+    let hasher = RandomState::new();
+    outer(type_name::<R>()) == outer(type_name::<Result<(), ()>>())
+        && hasher.hash_one(discriminant(value)) == hasher.hash_one(discriminant(&Err::<(), ()>(())))
+}
+
 /// Returns the writes of a batch.
-pub(super) fn flatten(actions: Vec<Action>, replica: &Replica) -> Result<Vec<Write>, &'static str> {
+pub(super) fn writes(actions: Vec<Action>, replica: &Replica) -> Result<Vec<Write>, &'static str> {
+    let writes = flatten(actions, replica)?;
+    let is_too_large = BTreeSet::from_iter(writes.iter().map(Write::doc)).len() > MAX_DOCUMENTS;
+    if is_too_large { Err("the batch has too many documents") } else { Ok(writes) }
+}
+
+fn flatten(actions: Vec<Action>, replica: &Replica) -> Result<Vec<Write>, &'static str> {
     let mut writes = Vec::new();
     for action in actions {
         writes.extend(match action.0 {
@@ -210,10 +219,26 @@ pub(super) fn flatten(actions: Vec<Action>, replica: &Replica) -> Result<Vec<Wri
                 vec![Write::Edit { doc, must_exist, edit }]
             }
             ActionKind::Delete(doc) => vec![Write::Delete(doc)],
+            ActionKind::Erase(doc) => vec![Write::Erase(doc)],
+            ActionKind::Refused(reason) => return Err(reason),
+            ActionKind::SwitchVersion => return Err("a batch cannot restart its server"),
             ActionKind::Batch(actions) => flatten(actions, replica)?,
             ActionKind::Reading(choose) => flatten(vec![choose(replica)], replica)?,
             ActionKind::PublishRecord(..) => return Err("a batch cannot publish a record"),
         });
     }
     Ok(writes)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_an_err_is_one_whatever_its_layout() {
+        assert!(is_err(&Err::<u8, _>("no".to_owned())) && is_err(&Err::<Box<u8>, _>(())));
+        assert!(is_err(&Err::<std::convert::Infallible, _>(1)));
+        assert!(!is_err(&Ok::<_, ()>(Box::new(1))) && !is_err(&Ok::<_, String>(1)));
+        assert!(!is_err(&Some(Err::<(), ()>(()))) && !is_err(&true) && !is_err(&()));
+    }
 }

@@ -9,6 +9,7 @@ use proptest::{
 
 use super::{
     Action, Counterexample, Indexed, Search, SearchStats,
+    action::ActionKind,
     workload::{Check, Workload},
 };
 use crate::{
@@ -42,6 +43,9 @@ const LONG_EVERY: u64 = 10;
 #[derive(Clone, Default)]
 pub struct Test {
     schema: Schema,
+    /// The types before [`Test::upgrade`], if it was called.
+    earlier: Option<Schema>,
+    observers: usize,
     types: Vec<Type>,
     /// The variants of each operation.
     operations: Vec<Vec<Named>>,
@@ -85,6 +89,30 @@ impl Test {
     /// Declares a document type.
     #[must_use]
     pub fn with<E: Entity>(mut self) -> Self {
+        self.earlier = self.earlier.map(Schema::with::<E>);
+        self.declare::<E>()
+    }
+
+    /// Declares the next version of a type, or a type that only the next version of your program has.
+    ///
+    /// Servers and observers with even numbers begin with the earlier version. Servers restart with the other
+    /// version at random, and all have the later one in the end. An operation on a natural key has no effect on a
+    /// server that lacks its type; [`Replica::declares`] tells which one a server has.
+    #[must_use]
+    pub fn upgrade<E: Entity>(mut self) -> Self {
+        self.earlier.get_or_insert_with(|| self.schema.clone());
+        self.declare::<E>()
+    }
+
+    /// Adds observers of all types. They move between the servers, skip states, and receive documents in any
+    /// order. The invariants of [`Test::always`] must hold on them too.
+    #[must_use]
+    pub fn observers(mut self, count: usize) -> Self {
+        self.observers = count;
+        self
+    }
+
+    fn declare<E: Entity>(mut self) -> Self {
         let describe = |replica: &Replica| -> String {
             replica.list::<E>().iter().map(|doc| format!("\n     {doc:?}")).collect()
         };
@@ -121,7 +149,7 @@ impl Test {
         self
     }
 
-    /// Adds an invariant that must hold on each server at any time.
+    /// Adds an invariant that must hold on each server and observer at any time.
     #[must_use]
     pub fn always(
         mut self,
@@ -157,23 +185,33 @@ impl Test {
     /// # Errors
     /// Returns the first schedule that failed, after shrinking it.
     pub fn search(&self, search: &Search) -> Result<SearchStats, Box<Counterexample>> {
-        let operations = self.operations.clone();
+        let mut operations = self.operations.clone();
         if self.types.is_empty() || operations.is_empty() || operations.iter().any(Vec::is_empty) {
             let reason = "the test cannot run: it needs a type, an operation, and an argument for \
                           each of `operations`";
             let (reason, schedule) = (reason.to_owned(), String::new());
             return Err(Box::new(Counterexample { seed: 0, reason, schedule }));
         }
+        let switch = Arc::new(|| Action(ActionKind::SwitchVersion));
+        let switch = vec![Named("restart with the other version".into(), switch)];
+        operations.extend(self.earlier.is_some().then_some(switch));
         let finally = self.check(&self.finally);
         let workload = Workload::<Named> {
             schema: self.schema.clone(),
+            earlier: self.earlier.clone(),
+            observers: self.observers,
             strategy: Box::new(move || Union::new(operations.iter().cloned().map(select)).boxed()),
             action: |Named(_, action)| action(),
             indexed: self.types.iter().map(|one| one.indexed).collect(),
             always: self.check(&self.always),
             converged: Box::new(move |replicas| replicas.iter().try_for_each(&*finally)),
         };
-        search.first_failure(&workload, |_| ())
+        search.first_failure(&workload, |_| ()).map_err(|mut failed| {
+            if self.earlier.is_some() {
+                failed.schedule.insert_str(0, "Even numbers begin with the earlier version. ");
+            }
+            failed
+        })
     }
 
     /// Returns a check of all these invariants, whose error shows the documents.

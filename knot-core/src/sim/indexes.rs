@@ -25,7 +25,7 @@ fn index_equals_scan<E: Entity>(replica: &Replica) -> IndexCheck {
     let keys = |doc: &Doc<E>| -> Vec<Scalar> { doc.fields().values().cloned().collect() };
     let (index, replica) = (replica.index(keys), replica.clone());
     Box::new(move || {
-        let documents = replica.list::<E>();
+        let documents = replica.list_with_superseded::<E>();
         let mut scanned: Vec<_> = documents
             .iter()
             .flat_map(|doc| doc.fields().values().map(|key| (key, doc.id().uuid(), doc.heads())))

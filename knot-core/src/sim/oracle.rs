@@ -5,7 +5,9 @@
 //! the document on that disk. This determines which writes were knowingly overwritten, and so what
 //! every replica must show in the end.
 
+mod counters;
 mod edit;
+mod erasures;
 mod lists;
 mod messages;
 mod values;
@@ -20,6 +22,7 @@ use crate::{
     doc::validate::{self, ValidChange},
     id::{ChangeHash, DocId, ServerId},
     record::{Record, Tombstone},
+    replica::erasure::erased_by,
     schema::{Schema, View},
     store::Transaction,
 };
@@ -32,6 +35,7 @@ pub(super) type RequestNumber = usize;
 pub(super) enum Part {
     Edit(RequestNumber),
     Delete(DocId),
+    Erase(DocId),
 }
 
 /// The contents of one disk.
@@ -40,6 +44,7 @@ pub(super) struct Holdings {
     edits: BTreeMap<DocId, BTreeSet<RequestNumber>>,
     hashes: BTreeMap<DocId, BTreeSet<ChangeHash>>,
     tombstones: BTreeSet<DocId>,
+    erasures: BTreeSet<DocId>,
     records: BTreeMap<(DocId, ServerId), Option<Bytes>>,
 }
 
@@ -54,6 +59,8 @@ pub(super) struct Oracle {
     batches: Vec<Vec<Part>>,
     holdings: Vec<Holdings>,
     deletes: BTreeSet<DocId>,
+    /// The documents that any disk has ever had an erasure of.
+    erased: BTreeSet<DocId>,
     /// Every record that was ever durable on any server.
     durable_records: BTreeMap<(DocId, ServerId, u64, u64), BTreeSet<Option<Bytes>>>,
     /// The values that each server's record about a subject may have in the end.
@@ -79,6 +86,7 @@ impl Oracle {
             batches: Vec::new(),
             holdings: vec![Holdings::default(); servers],
             deletes: BTreeSet::new(),
+            erased: BTreeSet::new(),
             durable_records: BTreeMap::new(),
             published: BTreeMap::new(),
             deleted_on: BTreeMap::new(),
@@ -101,6 +109,9 @@ impl Oracle {
 
     /// Records what an edit writes, just before the server makes it.
     pub(super) fn edited(&mut self, number: RequestNumber, edit: RequestedEdit) {
+        if edit.intents.is_seed {
+            self.by_time.entry((edit.doc, 0)).or_default().push(number);
+        }
         self.requests.insert(number, edit);
     }
 
@@ -184,6 +195,8 @@ impl Oracle {
         for record in &transaction.records {
             let Record { subject, server, run, n, value } = record;
             holdings.records.insert((*subject, *server), value.clone());
+            holdings.erasures.extend(erased_by(record));
+            self.erased.extend(erased_by(record));
             let known = self.durable_records.entry((*subject, *server, *run, *n)).or_default();
             known.insert(value.clone());
         }
@@ -200,7 +213,7 @@ impl Oracle {
             Part::Edit(number) => {
                 requests.get(number).is_some_and(|edit| edit.seen.is_some() || edit.idle)
             }
-            Part::Delete(doc) => is_deleted(doc),
+            Part::Delete(doc) | Part::Erase(doc) => is_deleted(doc),
         };
         let mut begun = batches.extract_if(.., |parts| parts.iter().any(has_begun));
         match begun.find(|parts| !parts.iter().all(is_done)) {
@@ -307,11 +320,13 @@ impl Oracle {
         if let Some(doc) = documents.keys().find(|doc| tombstones.contains(doc)) {
             return Err(Failure::new(format!("{doc} has a tombstone but is still shown")));
         }
+        self.check_erasures()?;
         self.check_edits(|doc| !tombstones.contains(doc))?;
         self.check_views(documents)?;
         for (key, allowed) in &self.published {
             let value = records.get(key).and_then(|record| record.value.clone());
-            if !allowed.contains(&value) {
+            let is_withdrawn = value.is_none() && self.erased.contains(&key.0);
+            if !allowed.contains(&value) && !is_withdrawn {
                 let message =
                     format!("{key:?}: shows {value:?}, but the server published {allowed:?}");
                 return Err(Failure::new(message));

@@ -66,7 +66,7 @@ use uuid::{Builder, Uuid};
 
 use super::{
     Action, Failure,
-    action::{ActionKind, flatten},
+    action::{self, ActionKind},
     disk::Disk,
 };
 #[doc(hidden)]
@@ -273,6 +273,11 @@ impl Cluster {
         let time = Timestamp(BEGIN.saturating_add(since));
         let done = match action.0 {
             ActionKind::Reading(choose) => return Box::pin(self.ask(at, choose(replica))).await,
+            ActionKind::Erase(_) => return Box::pin(self.ask(at, Action::batch([action]))).await,
+            ActionKind::Refused(reason) => Err(EditError::Refused(reason.to_owned())),
+            ActionKind::SwitchVersion => {
+                Err(EditError::Refused("this cluster has one version".to_owned()))
+            }
             ActionKind::Edit { doc, must_exist, edit } => {
                 replica
                     .ask(|reply| Input::Edit { doc, must_exist, author, time, edit, reply })
@@ -285,8 +290,8 @@ impl Cluster {
                 replica.ask(|reply| Input::PublishRecord { subject, value, reply }).await
             }
             ActionKind::Batch(actions) => {
-                let writes =
-                    flatten(actions, replica).map_err(|why| EditError::Refused(why.into()))?;
+                let writes = action::writes(actions, replica)
+                    .map_err(|why| EditError::Refused(why.into()))?;
                 let input = |reply: Reply| {
                     let reply = Box::new(move |done: Result<_, _>| reply(done.map(|_| Vec::new())));
                     Input::Batch { writes, author, time, reply }

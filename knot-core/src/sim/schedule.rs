@@ -169,6 +169,11 @@ pub(super) fn play<O>(schedule: &Schedule<O>, workload: &Workload<O>) -> Result<
     simulation.set_always(Arc::clone(&workload.always));
     workload.indexed.iter().for_each(|indexed| simulation.check_index(*indexed));
     simulation.set_direct(schedule.direct);
+    workload.earlier.iter().try_for_each(|earlier| simulation.mix_versions(earlier.clone()))?;
+    for number in 0..workload.observers {
+        let earlier = workload.earlier.as_ref().filter(|_| number % 2 == 0);
+        simulation.add_observer(earlier.unwrap_or(&workload.schema).clone());
+    }
     let mut backups = vec![None; count];
     for step in &schedule.steps {
         match step {

@@ -2,8 +2,10 @@
 
 mod events;
 mod faults;
+mod observers;
 mod requests;
 mod settle;
+mod versions;
 mod watcher;
 
 use std::{
@@ -22,6 +24,7 @@ use super::{
     disk::Disk,
     invariants::Loaded,
     network::{InFlight, Links, Network, Pair, Traffic},
+    observer::Observer,
     oracle::{Holdings, Oracle, Part, RequestNumber, RequestedEdit},
     workload::Check,
 };
@@ -75,6 +78,7 @@ enum Event {
     Step { at: usize, incarnation: u64 },
     Probe { at: usize, incarnation: u64 },
     Answer { at: usize, to: usize },
+    Observe(usize),
     Connect(Pair),
     LearnUp { at: usize, peer: usize, epoch: u64 },
     LearnDown { at: usize, peer: usize, epoch: u64 },
@@ -109,6 +113,11 @@ struct Server {
 pub struct Simulation {
     /// Whether any clock has ever been wrong.
     had_wrong_clock: bool,
+    /// Whether any disk has ever been replaced by a copy.
+    had_restore: bool,
+    /// The earlier and the later version of the types, if servers switch between two.
+    versions: Option<[Arc<Schema>; 2]>,
+    observers: Vec<Observer>,
     rng: StdRng,
     now: Duration,
     events: BTreeMap<(Duration, u64), Event>,
@@ -170,6 +179,9 @@ impl Simulation {
             events: BTreeMap::new(),
             planned: 0,
             had_wrong_clock: false,
+            had_restore: false,
+            versions: None,
+            observers: Vec::new(),
             servers: Vec::new(),
             layering,
             links: Links::new(network),

@@ -15,6 +15,9 @@ type CheckAll = Box<dyn Fn(&[Replica]) -> Result<(), String> + Sync>;
 /// The parts of an [`Operation`], as values.
 pub(super) struct Workload<O> {
     pub(super) schema: Schema,
+    /// An earlier version of the types, which some servers and observers run.
+    pub(super) earlier: Option<Schema>,
+    pub(super) observers: usize,
     pub(super) strategy: Box<dyn Fn() -> BoxedStrategy<O> + Sync>,
     pub(super) action: fn(&O) -> Action,
     pub(super) indexed: Vec<Indexed>,
@@ -26,6 +29,8 @@ impl<O: Operation> Workload<O> {
     pub(super) fn declared() -> Self {
         Self {
             schema: O::schema(),
+            earlier: None,
+            observers: 0,
             strategy: Box::new(O::strategy),
             action: O::action,
             indexed: O::indexed(),

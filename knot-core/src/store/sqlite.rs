@@ -11,6 +11,7 @@ mod memos;
 mod migrate;
 mod pages;
 mod read;
+mod rewrite;
 mod salvage;
 mod tail;
 mod wal;
@@ -22,6 +23,7 @@ use std::{
 };
 
 use memos::Memos;
+pub(crate) use rewrite::Rewrite;
 use rusqlite::{Connection, ErrorCode, TransactionBehavior, config::DbConfig};
 pub use salvage::{IncompleteDocument, Salvaged, salvage};
 use tail::Tail;
@@ -125,6 +127,11 @@ pub struct SqliteStore {
     commits: u64,
     /// Whether the last write failed.
     failing: bool,
+    /// Whether the log or the database file may still have bytes of purged documents or withdrawn records.
+    has_remains: bool,
+    /// Whether the next commit erases content.
+    erases: bool,
+    rewrite: Rewrite,
 }
 
 impl SqliteStore {
@@ -139,6 +146,8 @@ impl SqliteStore {
         let (connection, log) = (connect(path)?, wal::path_of(path));
         wal::check(&log)?;
         let (tail, memos) = Default::default();
+        // A crash may have come between a purge and its checkpoint.
+        let has_remains = std::fs::metadata(&log).is_ok_and(|log| log.len() > 0);
         let mut store = Self {
             connection,
             outdated: None,
@@ -148,6 +157,9 @@ impl SqliteStore {
             memos,
             commits: 0,
             failing: false,
+            has_remains,
+            erases: false,
+            rewrite: Rewrite::default(),
         };
         match format_of(&store.connection)? {
             FORMAT => {}
@@ -159,6 +171,7 @@ impl SqliteStore {
             found => return Err(Error::TooNew { found, known: FORMAT }),
         }
         store.tail = Tail::read(&store.connection).map_err(failed("reading the newest changes"))?;
+        store.rewrite = Rewrite::read(&store.connection).map_err(failed("reading the tables"))?;
         checkpoint_on_close(&store.connection, true)?;
         Ok(store)
     }
@@ -189,10 +202,12 @@ impl SqliteStore {
     }
 
     /// Moves the write-ahead log into the database file.
-    fn checkpoint(&self) -> Result<(), Error> {
+    fn checkpoint(&mut self) -> Result<(), Error> {
         self.connection
             .query_row("PRAGMA wal_checkpoint(TRUNCATE)", [], |_| Ok(()))
-            .map_err(failed("writing a checkpoint"))
+            .map_err(failed("writing a checkpoint"))?;
+        self.has_remains = false;
+        Ok(())
     }
 
     fn log_is_longer_than(&self, bytes: u64) -> bool {
@@ -213,9 +228,12 @@ impl SqliteStore {
             Tail::append(&tx, &changes)?;
         }
         write::other_parts(&tx, transaction)?;
+        if self.erases {
+            self.rewrite.request(&tx)?;
+        }
         let memos = self.memos.write(&tx)?;
         tx.commit()?;
-        (self.failing, self.memos) = (false, memos);
+        (self.failing, self.erases, self.memos) = (false, false, memos);
         self.tail.committed(transaction, changes, merge_tail);
         Ok(())
     }
@@ -277,16 +295,21 @@ impl Store for SqliteStore {
     fn commit(&mut self, transaction: &Transaction) -> Result<(), Error> {
         self.ensure_migrated()?;
         self.resolve_in_doubt()?;
-        let merge_tail = self.tail.must_merge(transaction);
+        let (merge_tail, purges) =
+            (self.tail.must_merge(transaction), !transaction.purges.is_empty());
+        self.has_remains |=
+            purges || transaction.records.iter().any(|record| record.value.is_none());
         self.write(transaction, merge_tail)
             .map_err(|source| self.write_failed("committing", source))?;
         self.commits += 1;
+        self.rewrite.run(&self.connection, false);
         if self.commits.is_multiple_of(PAD_INTERVAL) {
             // Without the padding, commits are only slower.
             self.padded = wal::pad(&self.log, self.padded).unwrap_or(self.padded);
         }
-        if self.commits.is_multiple_of(1_024)
-            && self.log_is_longer_than(FORCED_CHECKPOINT_SIZE)
+        let is_long =
+            self.commits.is_multiple_of(1_024) && self.log_is_longer_than(FORCED_CHECKPOINT_SIZE);
+        if (purges || is_long)
             && let Err(error) = self.checkpoint()
         {
             // The transaction is durable even if the checkpoint fails.
@@ -303,6 +326,10 @@ impl Store for SqliteStore {
         self.memos.stage(new, keep_from);
     }
 
+    fn stage_erasure(&mut self) {
+        self.erases = true;
+    }
+
     fn maintain(&mut self) -> Result<(), Error> {
         self.ensure_migrated()?;
         self.resolve_in_doubt()?;
@@ -310,7 +337,9 @@ impl Store for SqliteStore {
             self.write(&Transaction::default(), true)
                 .map_err(|source| self.write_failed("merging the newest changes", source))?;
         }
-        if self.log_is_longer_than(IDLE_CHECKPOINT_SIZE) { self.checkpoint() } else { Ok(()) }
+        self.rewrite.run(&self.connection, true);
+        let is_due = self.has_remains || self.log_is_longer_than(IDLE_CHECKPOINT_SIZE);
+        if is_due { self.checkpoint() } else { Ok(()) }
     }
 
     fn check(&mut self) -> Result<(), Error> {

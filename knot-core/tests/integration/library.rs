@@ -3,10 +3,17 @@
 mod batches;
 mod declarations;
 mod edits;
+mod erasure;
 mod faults;
 pub(crate) mod fixture;
+mod interchange;
 mod joins;
 mod keys;
+mod machines;
 mod nodes;
 mod programs;
+mod queue;
 pub(crate) mod relay;
+mod together;
+mod versions;
+mod waits;

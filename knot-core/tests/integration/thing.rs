@@ -3,6 +3,7 @@
 use knot_core::{
     entity,
     id::Id,
+    nested,
     schema::{Items, Schema},
     sim::{Action, Indexed, Operation},
 };
@@ -11,6 +12,18 @@ use uuid::Uuid;
 
 /// In a search with short schedules, one in this many is a long one.
 pub(crate) const LONG_EVERY: u64 = 100;
+
+nested! {
+    /// A struct inside the document.
+    pub struct Part {
+        /// A register.
+        size: Field<u8>,
+        /// A set in which a removal wins.
+        tags: Set<u8> [RemovalWins],
+        /// A counter.
+        runs: Counter,
+    }
+}
 
 entity! {
     /// A document with a field of every kind.
@@ -31,6 +44,8 @@ entity! {
         uses: Counter,
         /// An ordered list.
         steps: List<u8>,
+        /// A nested struct.
+        part: Nested<Part>,
     }
 }
 
@@ -51,6 +66,12 @@ pub(crate) enum Op {
     Add(u8, i8),
     Reset(u8),
     Steps(u8, ListOp),
+    Member(u8, u8),
+    Seed(u8, u8),
+    ResetCount(u8, u8),
+    ResetSteps(u8, u8),
+    AssignSteps(u8),
+    Erase(u8),
     Batch(Vec<Op>),
     Touch(u8),
     Delete(u8),
@@ -102,7 +123,7 @@ fn id(doc: u8) -> Id<Thing> {
 impl Op {
     /// Draws all arguments at once, which is several times as fast as a strategy for each variant.
     fn single() -> impl Strategy<Value = Self> {
-        (0..54_u8, 0..20_u8, 0..2_u8, 0..4_u8, ListOp::strategy()).prop_map(
+        (0..70_u8, 0..20_u8, 0..2_u8, 0..4_u8, ListOp::strategy()).prop_map(
             |(kind, doc, key, n, list)| {
                 let doc = match doc {
                     0..15 => 0,
@@ -127,6 +148,12 @@ impl Op {
                     35..50 => Self::Steps(doc, list),
                     50 => Self::Touch(doc),
                     51 => Self::Delete(doc),
+                    52..55 => Self::Member(doc, n),
+                    55..60 => Self::Seed(doc, n / 3),
+                    60..63 => Self::ResetCount(doc, n / 2),
+                    63..66 => Self::ResetSteps(doc, n),
+                    66 => Self::AssignSteps(doc),
+                    67 => Self::Erase(doc),
                     _ => Self::Observe(doc, 4 * key + n),
                 }
             },
@@ -200,6 +227,22 @@ impl Operation for Op {
             Self::Steps(doc, op) => {
                 Action::update(id(doc), move |thing| op.apply(&mut thing.steps))
             }
+            Self::Member(doc, n) => Action::update(id(doc), move |thing| {
+                if !thing.part.tags.remove(&(n % 2)) {
+                    thing.part.tags.insert(n % 2);
+                }
+                (thing.part.size, thing.part.runs) = (n, thing.part.runs + 1);
+            }),
+            Self::Seed(doc, n) => Action::seed(id(doc), move |thing: &mut Thing| {
+                (thing.name, thing.uses) = ("seed".to_owned(), 10 + i64::from(n));
+                thing.steps.extend(0..2 + n);
+            }),
+            Self::ResetCount(doc, n) => Action::reset(id(doc), Thing::uses, n.into()),
+            Self::ResetSteps(doc, n) => Action::reset(id(doc), Thing::steps, (0..n).collect()),
+            Self::AssignSteps(doc) => Action::update(id(doc), |thing| {
+                thing.steps = thing.steps.iter().rev().map(|step| step % 3).collect();
+            }),
+            Self::Erase(doc) => Action::erase(id(doc)),
             Self::Batch(operations) => Action::batch(operations.iter().map(Self::action)),
             Self::Touch(doc) => Action::put(id(doc), |thing| {
                 let name = thing.name.clone();

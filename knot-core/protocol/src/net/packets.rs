@@ -16,7 +16,7 @@ use quinn::{
     AsyncUdpSocket, ClientConfig, Endpoint, EndpointConfig, Runtime, ServerConfig, UdpPoller,
     udp::{RecvMeta, Transmit},
 };
-use rustix::net::sockopt::socket_recv_buffer_size;
+use socket2::SockRef;
 
 use super::tls::{self, MAX_CLIENT_STREAMS, MAX_SERVER_STREAMS};
 
@@ -55,7 +55,7 @@ pub fn udp_endpoint(
     socket: UdpSocket,
     runtime: Arc<dyn Runtime>,
 ) -> io::Result<Endpoint> {
-    let packet_size = packet_size_for(socket_recv_buffer_size(&socket)?);
+    let packet_size = packet_size_for(SockRef::from(&socket).recv_buffer_size()?);
     let socket = runtime.wrap_udp_socket(socket)?;
     Splitting { socket, packet_size }.endpoint(config, accepting, runtime)
 }
@@ -143,7 +143,6 @@ impl AsyncUdpSocket for Splitting {
 #[cfg(test)]
 mod tests {
     use quinn::TokioRuntime;
-    use rustix::net::sockopt::set_socket_recv_buffer_size;
 
     use super::*;
     use crate::net::{
@@ -187,7 +186,7 @@ mod tests {
     async fn a_transfer_over_loopback_keeps_its_long_packets() {
         let to = socket();
         // The system decides how large the buffer is.
-        let is_large = socket_recv_buffer_size(&to).unwrap() >= 2 << 20;
+        let is_large = SockRef::from(&to).recv_buffer_size().unwrap() >= 2 << 20;
         let size = transfer(to, 16).await;
         assert!(size > if is_large { 58_500 } else { 15_000 }, "{size} bytes");
     }
@@ -195,7 +194,7 @@ mod tests {
     #[tokio::test]
     async fn a_small_buffer_gets_shorter_packets() {
         let to = socket();
-        set_socket_recv_buffer_size(&to, 208 << 10).unwrap();
+        SockRef::from(&to).set_recv_buffer_size(208 << 10).unwrap();
         let size = transfer(to, 4).await;
         assert!(size <= MODEST_PACKET_SIZE, "{size} bytes");
     }

@@ -109,9 +109,27 @@ pub fn server_config(
     key_verifier: KeyVerifier,
     protocols: &[&[u8]],
 ) -> Result<quinn::ServerConfig, Error> {
+    server_config_reporting(key, chain, key_verifier, protocols, Arc::new(|_| ()))
+}
+
+/// Receives an unknown key, which was rejected although the cluster CA has signed it.
+pub type UnknownKeyReport = Arc<dyn Fn(KeyFingerprint) + Send + Sync>;
+
+/// Like [`server_config`], and reports unknown keys that the last certificate of `chain` has signed.
+pub fn server_config_reporting(
+    key: &KeyPair,
+    chain: Vec<CertificateDer<'static>>,
+    key_verifier: KeyVerifier,
+    protocols: &[&[u8]],
+    report: UnknownKeyReport,
+) -> Result<quinn::ServerConfig, Error> {
     let provider = provider();
-    let verifier =
-        Verifier { accept: Accept::Known(key_verifier), algorithms: algorithms(&provider) };
+    let unknown = chain.last().map(|authority| Reporter(fingerprint(authority), report));
+    let verifier = Verifier {
+        accept: Accept::Known(key_verifier),
+        algorithms: algorithms(&provider),
+        unknown,
+    };
     let mut tls = rustls::ServerConfig::builder_with_provider(provider)
         .with_protocol_versions(&[&rustls::version::TLS13])?
         .with_client_cert_verifier(Arc::new(verifier))
@@ -135,7 +153,7 @@ pub fn client_config(
     protocol: &[u8],
 ) -> Result<quinn::ClientConfig, Error> {
     let provider = provider();
-    let verifier = Verifier { accept, algorithms: algorithms(&provider) };
+    let verifier = Verifier { accept, algorithms: algorithms(&provider), unknown: None };
     let mut tls = rustls::ClientConfig::builder_with_provider(provider)
         .with_protocol_versions(&[&rustls::version::TLS13])?
         .dangerous()
@@ -221,6 +239,16 @@ fn algorithms(provider: &CryptoProvider) -> WebPkiSupportedAlgorithms {
 struct Verifier {
     accept: Accept,
     algorithms: WebPkiSupportedAlgorithms,
+    unknown: Option<Reporter>,
+}
+
+/// The fingerprint of a CA, and the receiver of the unknown keys that it has signed.
+struct Reporter([u8; 32], UnknownKeyReport);
+
+impl fmt::Debug for Reporter {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("Reporter")
+    }
 }
 
 impl Verifier {
@@ -235,29 +263,43 @@ impl Verifier {
                     .map_err(|_| CertificateError::BadEncoding)?;
                 match key_verifier(&key) {
                     KeyStatus::Accepted => Ok(()),
-                    KeyStatus::Unknown => Err(CertificateError::UnknownIssuer.into()),
+                    KeyStatus::Unknown => {
+                        if let Some(Reporter(authority, report)) = &self.unknown
+                            && self.verify_signed(authority, certificate, intermediates).is_ok()
+                        {
+                            report(key);
+                        }
+                        Err(CertificateError::UnknownIssuer.into())
+                    }
                     KeyStatus::Removed => Err(CertificateError::Revoked.into()),
                     KeyStatus::Superseded => {
                         Err(CertificateError::ApplicationVerificationFailure.into())
                     }
                 }
             }
-            Accept::SignedBy(expected) => {
-                let authority = intermediates
-                    .iter()
-                    .find(|authority| fingerprint(authority) == *expected)
-                    .ok_or(CertificateError::UnknownIssuer)?;
-                let mut roots = RootCertStore::empty();
-                roots.add(authority.clone().into_owned())?;
-                verify_server_cert_signed_by_trust_anchor(
-                    &ParsedCertificate::try_from(certificate)?,
-                    &roots,
-                    &[],
-                    VALIDATION_TIME,
-                    self.algorithms.all,
-                )
-            }
+            Accept::SignedBy(expected) => self.verify_signed(expected, certificate, intermediates),
         }
+    }
+
+    fn verify_signed(
+        &self,
+        expected: &[u8; 32],
+        certificate: &CertificateDer<'_>,
+        intermediates: &[CertificateDer<'_>],
+    ) -> Result<(), TlsError> {
+        let authority = intermediates
+            .iter()
+            .find(|authority| fingerprint(authority) == *expected)
+            .ok_or(CertificateError::UnknownIssuer)?;
+        let mut roots = RootCertStore::empty();
+        roots.add(authority.clone().into_owned())?;
+        verify_server_cert_signed_by_trust_anchor(
+            &ParsedCertificate::try_from(certificate)?,
+            &roots,
+            &[],
+            VALIDATION_TIME,
+            self.algorithms.all,
+        )
     }
 }
 

@@ -5,7 +5,7 @@ use std::{
     net::{Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket},
 };
 
-use rustix::net::{self, AddressFamily, SocketFlags, SocketType, sockopt};
+use socket2::{Domain, Socket, Type};
 
 /// Size in bytes to request for each of the socket's two kernel buffers. Linux allocates 208 KiB by
 /// default. Traffic at full speed overflows that, and QUIC then takes the loss for congestion.
@@ -16,15 +16,14 @@ const BUFFER_SIZE: usize = 4 << 20;
 /// # Errors
 /// The address cannot be bound.
 pub fn udp(address: SocketAddr) -> io::Result<UdpSocket> {
-    let family = if address.is_ipv6() { AddressFamily::INET6 } else { AddressFamily::INET };
-    let socket = net::socket_with(family, SocketType::DGRAM, SocketFlags::CLOEXEC, None)?;
+    let socket = Socket::new(Domain::for_address(address), Type::DGRAM, None)?;
     if address.is_ipv6() {
-        sockopt::set_ipv6_v6only(&socket, false)?;
+        socket.set_only_v6(false)?;
     }
-    // The system may silently allocate less, limited by `net.core.rmem_max` and `wmem_max`.
-    sockopt::set_socket_recv_buffer_size(&socket, BUFFER_SIZE)?;
-    sockopt::set_socket_send_buffer_size(&socket, BUFFER_SIZE)?;
-    net::bind(&socket, &address)?;
+    // Linux silently allocates less than this, up to `net.core.rmem_max` and `wmem_max`. Other systems refuse.
+    socket.set_recv_buffer_size(BUFFER_SIZE).ok();
+    socket.set_send_buffer_size(BUFFER_SIZE).ok();
+    socket.bind(&address.into())?;
     Ok(socket.into())
 }
 

@@ -10,7 +10,10 @@ use quinn::Connection;
 use rustls::pki_types::CertificateDer;
 use tokio::time::timeout;
 
-use super::{ALPN, Admission, Error, JoinToken, Joined, Reply, Request, STEP_TIMEOUT, ServerInfo};
+use super::{
+    ALPN, Admission, Error, JoinToken, Joined, Replaces, Reply, Request, STEP_TIMEOUT, ServerInfo,
+    reusable,
+};
 use crate::{
     id::ServerId,
     net::{
@@ -29,6 +32,8 @@ use crate::{
 pub(super) struct Applicant<'a> {
     pub(super) token: &'a JoinToken,
     pub(super) server_info: ServerInfo,
+    /// Counts only with a reusable token.
+    pub(super) replaces: Replaces,
     pub(super) key: Arc<KeyPair>,
     pub(super) sealing: Arc<SealingKeyPair>,
     /// Whether a member may have accepted these keys, although no admission has arrived.
@@ -55,7 +60,10 @@ impl Applicant<'_> {
         let certificate = CertificateDer::from(admission.authority_certificate);
         let identity = Identity {
             cluster,
-            server: ServerId(self.token.server),
+            server: match self.token.is_reusable {
+                true => reusable::server_id(self.key.public()),
+                false => ServerId(self.token.server),
+            },
             key: Arc::clone(&self.key),
             next: None,
             sealing: Arc::clone(&self.sealing),
@@ -94,7 +102,8 @@ impl Applicant<'_> {
             Err(_) => return Err(Error::NoResponse(address)),
         };
         let (key, sealing) = (self.key.public(), self.sealing.public());
-        let request = Request { key, sealing, server_info: self.server_info.clone() };
+        let replaces = self.token.is_reusable.then_some(self.replaces);
+        let request = Request { key, sealing, server_info: self.server_info.clone(), replaces };
         let reply = timeout(STEP_TIMEOUT, send_request(&connection, &request)).await;
         let closed = connection.close_reason();
         // TLS rejects a key before the member reads the request.

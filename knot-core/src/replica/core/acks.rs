@@ -14,7 +14,7 @@ use std::{
 use super::{Core, Effects};
 use crate::{
     id::{ChangeHash, DocId, ServerId},
-    sync::{DocHeads, Message},
+    sync::{DocHeads, Message, Updates},
 };
 
 /// The maximum number of edits to wait for at a time.
@@ -30,7 +30,7 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// An error that leaves it unconfirmed whether enough servers hold an edit.
 ///
-/// **The edit remains valid**: it is durable on this server and will still reach the others.
+/// Unless the document was deleted, **the edit remains valid**: it is durable on this server and will still reach the others.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum DurableError {
@@ -56,6 +56,9 @@ pub enum DurableError {
     /// The replica was stopped while waiting.
     #[error("committed, but not confirmed by other servers: this server is stopping")]
     Stopped,
+    /// Another server has deleted the document, and its deletion beats the edit. Only a `Node` reports this.
+    #[error("committed, but no server keeps it: the document was deleted at the same time")]
+    Deleted,
 }
 
 /// Receives `Ok` once enough servers hold an edit, or the reason why they do not.
@@ -215,7 +218,22 @@ impl Core {
                 self.acks.defer(now, peer, edit);
             }
         }
-        send_acks(peer, held, effects);
+        self.send_acks(peer, held, effects);
+    }
+
+    /// Acknowledges edits. The tombstone of a deleted document goes first, so that the peer does not take its edit
+    /// for kept.
+    fn send_acks(&self, peer: ServerId, edits: Vec<DocHeads>, effects: &mut Effects) {
+        for edit in edits.iter().filter(|edit| edit.heads != [ChangeHash::TOMBSTONE]) {
+            let deletion = self.read(|index| {
+                let tombstones = vec![*index.tombstones.get(&edit.doc)?];
+                let records = index.witness_records(edit.doc).cloned().collect();
+                Some(Updates { tombstones, records, ..Updates::default() })
+            });
+            effects.sends.extend(deletion.map(|updates| (vec![peer], Message::Updates(updates))));
+        }
+        let messages = split(edits.into_iter()).into_iter();
+        effects.sends.extend(messages.map(|edits| (vec![peer], Message::Ack(edits))));
     }
 
     /// Counts a peer's acknowledgements.
@@ -265,7 +283,7 @@ impl Core {
             if !unanswered.is_empty() {
                 self.acks.deferred.insert(doc, unanswered);
             }
-            held.into_iter().for_each(|(peer, held)| send_acks(peer, held, effects));
+            held.into_iter().for_each(|(peer, held)| self.send_acks(peer, held, effects));
         }
     }
 
@@ -309,11 +327,6 @@ impl Core {
 fn request_acks(peer: ServerId, edits: impl Iterator<Item = DocHeads>, effects: &mut Effects) {
     let messages = split(edits).into_iter().map(|edits| (vec![peer], Message::AckRequest(edits)));
     effects.sends.extend(messages);
-}
-
-fn send_acks(peer: ServerId, edits: Vec<DocHeads>, effects: &mut Effects) {
-    let messages = split(edits.into_iter()).into_iter();
-    effects.sends.extend(messages.map(|edits| (vec![peer], Message::Ack(edits))));
 }
 
 /// Splits edits into messages of at most [`MAX_HEADS`] hashes, far below the frame limit.

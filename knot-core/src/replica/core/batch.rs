@@ -16,7 +16,7 @@ use foldhash::HashMap;
 use super::{CommitError, Core, Effects, into_messages, wire_size};
 use crate::{
     clock::Timestamp,
-    doc::{Compaction, Document, Held, Touched, validate},
+    doc::{Compaction, Document, Held, Touched, split_removals, validate},
     id::{Author, ChangeHash, DocId, ServerId},
     record::{Record, Tombstone},
     replica::{
@@ -46,6 +46,8 @@ pub(super) struct Batch {
     pub(super) tombstones: BTreeMap<DocId, Tombstone>,
     pub(super) compactions: BTreeMap<DocId, Compaction>,
     pub(super) purges: Vec<DocId>,
+    /// The documents to erase.
+    pub(super) erasures: Vec<DocId>,
     /// Records, each with the peer that sent it, or `None` if this server published it.
     pub(super) records: BTreeMap<(DocId, ServerId), (Record, Option<ServerId>)>,
     /// Changes and tombstones that originated on this server.
@@ -146,6 +148,15 @@ impl Batch {
         into_messages(changes.chain(tombstones).chain(records))
     }
 
+    /// Drops the changes of purged documents after the commit, so that no peer gets them.
+    pub(super) fn withhold_purged(&mut self) {
+        let purged = BTreeSet::from_iter(&self.purges);
+        if !purged.is_empty() {
+            self.changes.retain(|(doc, _)| !purged.contains(doc));
+            self.own_changes.retain(|(doc, _)| !purged.contains(doc));
+        }
+    }
+
     /// Adds a compaction, to be applied after the changes of this batch.
     pub(super) fn compact(&mut self, doc: DocId, compaction: Compaction) {
         if compaction.is_empty() {
@@ -193,13 +204,35 @@ impl Core {
         let restored =
             self.cache.restore_history_if(is_needed, &mut *self.store, doc, &batch.changes);
         restored.map_err(|error| EditError::Commit(error.into()))?;
+        let is_seed = puts.intents.is_seed;
         let puts = self.resolve(doc, entry.as_ref(), puts)?;
+        let origin = if is_seed { None } else { Some((author, time)) };
+        let (mut entry, mut heads) = (entry, Vec::new());
+        for part in split_removals(puts) {
+            let entry = entry.take().or_else(|| self.entry(batch, doc));
+            heads = self.change(batch, doc, entry, part, origin)?;
+        }
+        Ok(heads)
+    }
+
+    /// Adds one change to a batch, unless it has no effect. A seed has no author and no time.
+    fn change(
+        &mut self,
+        batch: &mut Batch,
+        doc: DocId,
+        entry: Option<Entry>,
+        puts: Puts,
+        origin: Option<(Author, Timestamp)>,
+    ) -> Result<Vec<ChangeHash>, EditError> {
         let touched = Touched::Keys(puts.values.keys().map(|key| key.as_str().into()).collect());
         let shown = entry.as_ref().map(|entry| &*entry.heads);
         let Self { cache, store, rng, schema, views, unchunked, .. } = self;
         let document =
             cache.get(&mut **store, doc, shown).map_err(|error| EditError::Commit(error.into()))?;
-        let held = document.write(puts, author, time, || Self::random(rng))?;
+        let held = match origin {
+            Some((author, time)) => document.write(puts, author, time, || Self::random(rng))?,
+            None => document.seed(&puts)?,
+        };
         let Some(held) = held else { return Ok(document.heads()) };
         batch.outdate(doc, entry.is_some().then_some(&touched));
         batch.entries.insert(doc, views.next(doc, entry, document, touched, schema));

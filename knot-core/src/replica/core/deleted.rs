@@ -12,7 +12,7 @@ use knot_protocol::backoff::Backoff;
 use super::{Batch, Changed, Core, Effects};
 use crate::{
     id::{ChangeHash, DocId, ServerId},
-    replica::{index::RETENTION, witness::Witness},
+    replica::witness::Witness,
     sync::{ItemKey, Message, Want},
     wire,
 };
@@ -158,11 +158,8 @@ impl Core {
             return;
         }
         self.swept = now;
-        let Some(before) = self.shown.clock.lock().certainly_before(self.last_tick, RETENTION)
-        else {
-            return;
-        };
-        batch.purges = self.read(|index| index.deleted_before(before));
+        let before = |age| self.shown.clock.lock().certainly_before(self.last_tick, age);
+        batch.purges = self.read(|index| index.expired(before));
         batch.purges.retain(|doc| !batch.entries.contains_key(doc));
     }
 }

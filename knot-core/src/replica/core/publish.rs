@@ -20,6 +20,7 @@ impl Core {
         match result {
             Ok(()) => {
                 self.memos.committed(&batch.memos);
+                batch.withhold_purged();
                 self.publish(now, &batch, effects);
                 for doc in batch.entries.keys().chain(batch.compactions.keys()) {
                     self.cache.shorten(*doc);
@@ -46,9 +47,6 @@ impl Core {
             .chain(batch.tombstones.keys().copied())
             .collect();
         self.write(|index| {
-            for doc in &batch.purges {
-                index.purge(doc);
-            }
             for doc in batch.tombstones.keys().chain(live.iter().map(|(doc, _)| *doc)) {
                 index.recent.note(now, *doc);
             }
@@ -69,6 +67,13 @@ impl Core {
             for (record, _) in batch.records.values() {
                 index.records.insert((record.subject, record.server), record.clone());
                 changed.insert(Changed::Record(record.subject));
+            }
+            for doc in &batch.purges {
+                index.purge(doc);
+            }
+            for doc in &batch.erasures {
+                index.count_deletion(*doc);
+                changed.insert(Changed::Document(*doc));
             }
             for doc in &unsettled {
                 index.verified.remove(doc);

@@ -54,6 +54,7 @@ impl Core {
                 }
             }
         }
+        self.recover_purges(batch, &mut found);
         self.publish(now, &found, effects);
     }
 

@@ -6,6 +6,7 @@ use std::{
 };
 
 use parking_lot::{Mutex, RwLock};
+use tokio_util::sync::CancellationToken;
 
 use crate::{
     id::{Kind, ServerId},
@@ -44,6 +45,8 @@ pub(crate) struct Shown {
     pub(in crate::replica) missed: RwLock<BTreeMap<ServerId, u64>>,
     /// See [`Replica::take_memos`](crate::replica::Replica::take_memos).
     pub(in crate::replica) memos: Mutex<Vec<Memo>>,
+    /// Cancelled once nothing here can change.
+    pub(in crate::replica) stopped: CancellationToken,
 }
 
 impl Shown {

@@ -66,6 +66,11 @@ impl Core {
         })
     }
 
+    /// Returns whether these changes are held, or the document was deleted.
+    pub(crate) fn has_changes(&mut self, doc: DocId, heads: &[ChangeHash]) -> bool {
+        self.holds(doc, heads)
+    }
+
     /// Returns the fingerprint of everything held.
     pub(crate) fn root(&self) -> Fingerprint {
         self.anti_entropy.root()

@@ -3,7 +3,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::{position_key, positions, value_key};
-use crate::schema::{Fields, Scalar, Unstorable, Writer, intents::Wanted, position::Position};
+use crate::{
+    digest,
+    schema::{Fields, Scalar, Unstorable, Writer, intents::Wanted, position::Position},
+    wire,
+};
 
 /// Maximum length of a position, in bytes.
 const MAX_POSITION_LEN: usize = 1_024;
@@ -57,6 +61,22 @@ pub(in crate::schema) fn arrange(
         left = Some(position);
     }
     Ok(puts)
+}
+
+/// Returns the keys and values that replace all items. The new ids and positions follow from the values, so
+/// servers that reset a list to equal values write the same items.
+pub(crate) fn reset(
+    fields: &Fields,
+    name: &str,
+    values: Vec<Scalar>,
+) -> Result<Vec<(String, Scalar)>, Unstorable> {
+    let hash = digest::of(&wire::encode(&values).unwrap_or_default());
+    let mut writer = Writer::new(hash.first_chunk().copied().unwrap_or_default());
+    let wanted =
+        values.into_iter().map(|value| Wanted { id: None, value: Some(value), moved: false });
+    // An item that stays is removed first, and then written again.
+    let puts = arrange(fields, name, wanted.collect(), &mut writer)?;
+    Ok(BTreeMap::from_iter(puts).into_iter().collect())
 }
 
 /// Returns the indexes of a longest subsequence that ascends.

@@ -1,13 +1,14 @@
 //! The items of a list, as the member of a struct.
 
 use std::{
+    collections::{BTreeMap, VecDeque},
     fmt, mem,
     ops::{Deref, Index, IndexMut},
     slice::{self, SliceIndex},
     vec,
 };
 
-use serde::{Serialize, Serializer};
+use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 /// The id of an item of a list. Unlike its index, it is the same on all servers, and never changes.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -36,17 +37,56 @@ pub(super) struct Slot {
 /// The items of a [`List`](crate::schema::List). It dereferences to a slice of their values.
 ///
 /// Unlike a `Vec`, it knows which item is which. So an edit writes only what you have inserted,
-/// changed, moved or removed. If you assign a new list, all earlier items count as removed.
+/// changed, moved or removed. If you assign a new list, equal values remain the same items, and the others
+/// count as removed and inserted.
 #[derive(Clone)]
 pub struct Items<T> {
     values: Vec<T>,
     slots: Vec<Slot>,
+    /// Whether the list was built from values, and so knows nothing of the earlier items.
+    is_assigned: bool,
 }
+
+/// For each item of a list, the id and the value that it had before an edit, unless it is new.
+type Origins<'a, T> = Vec<Option<(&'a ItemId, &'a T)>>;
 
 impl<T> Items<T> {
     pub(super) fn of(items: impl Iterator<Item = (Slot, T)>) -> Self {
         let (slots, values) = items.unzip();
-        Self { values, slots }
+        Self { values, slots, is_assigned: false }
+    }
+
+    pub(super) fn is_assigned(&self) -> bool {
+        self.is_assigned
+    }
+
+    /// Finds each item in an earlier state of the list: by its id, or else by the `key` of its value. Also
+    /// returns the earlier items that are gone.
+    pub(super) fn origins<'a, K: Ord>(
+        &self,
+        before: &'a Self,
+        key: fn(&T) -> K,
+    ) -> (Origins<'a, T>, Vec<&'a ItemId>) {
+        let all = || before.slots().filter_map(|(slot, value)| Some((slot.id.as_ref()?, value)));
+        let mut unused = BTreeMap::from_iter(all());
+        let by_id = |slot: &Slot| unused.remove_entry(slot.id.as_ref()?);
+        let mut origins = Vec::from_iter(self.slots.iter().map(by_id));
+        let mut by_value = BTreeMap::<K, VecDeque<_>>::new();
+        for (id, value) in all().filter(|(id, _)| unused.contains_key(id)) {
+            by_value.entry(key(value)).or_default().push_back((id, value));
+        }
+        for ((slot, value), origin) in self.slots().zip(&mut origins) {
+            // An id that is unknown here comes from another document, or from an earlier state.
+            if origin.is_none() && (self.is_assigned || slot.id.is_some()) {
+                *origin = by_value.get_mut(&key(value)).and_then(VecDeque::pop_front);
+            }
+        }
+        (origins, by_value.into_values().flatten().map(|(id, _)| id).collect())
+    }
+
+    /// Replaces the items with some of them.
+    fn refill(&mut self, items: impl Iterator<Item = (Slot, T)>) {
+        (self.slots, self.values) = items.unzip();
     }
 
     pub(super) fn slots(&self) -> impl Iterator<Item = (&Slot, &T)> {
@@ -97,7 +137,8 @@ impl<T> Items<T> {
 
     /// Removes the items for which `keep` returns `false`.
     pub fn retain(&mut self, mut keep: impl FnMut(&T) -> bool) {
-        *self = Self::of(self.take().filter(|(_, value)| keep(value)));
+        let kept = self.take().filter(|(_, value)| keep(value));
+        self.refill(kept);
     }
 
     /// Removes all items.
@@ -109,7 +150,7 @@ impl<T> Items<T> {
     pub fn sort_by_key<K: Ord>(&mut self, mut key: impl FnMut(&T) -> K) {
         let mut items: Vec<_> = self.take().collect();
         items.sort_by_cached_key(|(_, value)| key(value));
-        *self = Self::of(items.into_iter());
+        self.refill(items.into_iter());
     }
 
     /// Returns the value of an item, to change it.
@@ -135,7 +176,7 @@ impl<T> Items<T> {
 
 impl<T> Default for Items<T> {
     fn default() -> Self {
-        Self { values: Vec::new(), slots: Vec::new() }
+        Self { values: Vec::new(), slots: Vec::new(), is_assigned: false }
     }
 }
 
@@ -169,7 +210,8 @@ impl<T> Extend<T> for Items<T> {
 
 impl<T> FromIterator<T> for Items<T> {
     fn from_iter<I: IntoIterator<Item = T>>(values: I) -> Self {
-        Self::of(values.into_iter().map(|value| (Slot::default(), value)))
+        let items = Self::of(values.into_iter().map(|value| (Slot::default(), value)));
+        Self { is_assigned: true, ..items }
     }
 }
 
@@ -226,5 +268,12 @@ impl<T: fmt::Debug> fmt::Debug for Items<T> {
 impl<T: Serialize> Serialize for Items<T> {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         self.values.serialize(serializer)
+    }
+}
+
+/// Deserialises a sequence of values, as a new list.
+impl<'de, T: Deserialize<'de>> Deserialize<'de> for Items<T> {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        Vec::deserialize(deserializer).map(Self::from)
     }
 }

@@ -5,8 +5,15 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::{RequestNumber, lists::ListEdit};
 use crate::{
     id::DocId,
-    schema::{Fields, Intents, Puts, Scalar, View, counter, list},
+    schema::{Fields, Intents, Puts, Scalar, View, Writer, counter, list},
 };
+
+/// Edits of one document.
+pub(super) type Edits<'a> = [(RequestNumber, &'a RequestedEdit)];
+
+pub(super) fn has_seen(edit: &RequestedEdit, other: RequestNumber) -> bool {
+    edit.seen.as_ref().is_some_and(|seen| seen.contains(&other))
+}
 
 /// An edit that a server has processed.
 #[derive(Debug)]
@@ -16,6 +23,8 @@ pub(in crate::sim) struct RequestedEdit {
     pub(super) puts: BTreeMap<String, Scalar>,
     pub(super) forced: BTreeSet<String>,
     pub(super) intents: Intents,
+    /// For a seed, the values that tell it from other seeds of the document.
+    seeded: Option<Fields>,
     /// The counters and lists whose keys the client has set directly. Their meaning is unknown.
     pub(super) bypassed: BTreeSet<String>,
     /// The ids and positions of the items of each changed list, before the edit.
@@ -37,11 +46,14 @@ pub(in crate::sim) struct RequestedEdit {
 impl RequestedEdit {
     /// Records an edit of a document with this view, just before the server makes it.
     pub(in crate::sim) fn new(doc: DocId, puts: Puts, view: Option<&View>) -> Self {
+        let resolve = || puts.clone().resolve(&Fields::new(), &mut Writer::new([0; 16])).ok();
+        let seeded = puts.intents.is_seed.then(resolve).flatten().map(|seed| seed.values);
         let Puts { values, forced, intents } = puts;
         let (empty, none) = (View::default(), Vec::new());
         let View { fields, conflicts, .. } = view.unwrap_or(&empty);
-        let before: BTreeMap<_, _> =
-            intents.lists.keys().map(|name| (*name, owned_positions(fields, name))).collect();
+        let before: BTreeMap<_, _> = (intents.lists.keys().chain(intents.new_lists.keys()))
+            .map(|name| (*name, owned_positions(fields, name)))
+            .collect();
         let is_set = |(key, value): (&String, &Scalar)| {
             fields.get(key).unwrap_or(&Scalar::Null) == value && !conflicts.contains_key(key)
         };
@@ -51,11 +63,23 @@ impl RequestedEdit {
                 && wanted.iter().all(|item| item.value.is_none())
         });
         let counts_stay = intents.additions.values().all(|amount| *amount == 0);
+        let resets_nothing = intents.counts.is_empty()
+            && intents
+                .new_lists
+                .iter()
+                .all(|(name, values)| values.is_empty() && before.get(name) == Some(&none));
+        let changes_nothing = forced.is_empty()
+            && values.iter().all(is_set)
+            && lists_stay
+            && counts_stay
+            && resets_nothing;
         let field =
             |key: &String| Some(counter::counter_of(key).or(list::list_of(key))?.to_owned());
         Self {
             doc,
-            idle: forced.is_empty() && values.iter().all(is_set) && lists_stay && counts_stay,
+            // The change of a seed may stand for the same request to another server.
+            idle: changes_nothing || intents.is_seed,
+            seeded,
             bypassed: values.keys().filter_map(field).collect(),
             puts: values,
             forced,
@@ -71,22 +95,44 @@ impl RequestedEdit {
 
     /// Returns whether a change with these values can come from this edit.
     pub(super) fn explains(&self, written: &Fields) -> bool {
+        if let Some(seeded) = &self.seeded {
+            let is_written = |(key, value): (&String, &Scalar)| {
+                written.get(key).unwrap_or(&Scalar::Null) == value
+            };
+            return seeded.iter().all(is_written)
+                && written
+                    .iter()
+                    .all(|(key, value)| *value == Scalar::Null || seeded.contains_key(key));
+        }
         written.iter().all(|(key, value)| {
             let name = key.split(['+', '@', '/']).next().unwrap_or_default();
             self.puts.get(key) == Some(value)
                 || self.intents.additions.contains_key(name)
                 || self.intents.lists.contains_key(name)
+                || self.intents.counts.contains_key(name)
+                || self.intents.new_lists.contains_key(name)
         })
     }
 
     /// Adds the keys of counters and lists. The change has only the say that the client left to the
     /// server: writers, ids and positions.
     pub(super) fn learn(&mut self, written: &Fields) -> Result<(), String> {
-        let is_total = |(key, _): &(&String, &Scalar)| {
-            counter::counter_of(key).is_some_and(|name| self.intents.additions.contains_key(name))
-        };
-        let totals = written.iter().filter(is_total);
-        self.puts.extend(totals.map(|(key, total)| (key.clone(), total.clone())));
+        let mut of_resets = Fields::new();
+        for (key, total) in written {
+            let name = counter::counter_of(key).unwrap_or_default();
+            if self.intents.counts.contains_key(name) {
+                of_resets.insert(key.clone(), total.clone());
+            } else if self.intents.additions.contains_key(name) {
+                self.puts.insert(key.clone(), total.clone());
+            }
+        }
+        for (name, values) in &self.intents.new_lists {
+            let before = self.before.remove(name).unwrap_or_default();
+            let edit = ListEdit::learn_reset(name, &before, values, written, &mut of_resets);
+            self.lists.insert(name, edit.map_err(|why| format!("list `{name}`: {why}"))?);
+        }
+        self.forced.extend(of_resets.keys().cloned());
+        self.puts.extend(of_resets);
         for (name, wanted) in &self.intents.lists {
             let before = self.before.remove(name).unwrap_or_default();
             let edit = ListEdit::learn(name, &before, wanted, written, &mut self.puts);

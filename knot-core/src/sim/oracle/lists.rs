@@ -24,6 +24,8 @@ pub(super) struct ListEdit {
     /// The items that the client wanted, in their order.
     items: Vec<Placed>,
     removed: Vec<String>,
+    /// The values, if the edit has reset the list.
+    reset: Option<Vec<Scalar>>,
 }
 
 impl ListEdit {
@@ -62,7 +64,37 @@ impl ListEdit {
                 [position_key(name, id), value_key(name, id)].map(|key| (key, Scalar::Null)),
             );
         }
-        Ok(Self { items, removed: old.into_keys().map(str::to_owned).collect() })
+        Ok(Self { items, removed: old.into_keys().map(str::to_owned).collect(), reset: None })
+    }
+
+    /// Like [`ListEdit::learn`], for a reset. Its change must place one item for each value.
+    pub(super) fn learn_reset(
+        name: &str,
+        before: &[(String, String)],
+        values: &[Scalar],
+        written: &Fields,
+        puts: &mut Fields,
+    ) -> Result<Self, String> {
+        let placed = positions(written, name);
+        if placed.len() != values.len() {
+            return Err(format!("a reset to {} items has placed {}", values.len(), placed.len()));
+        }
+        let mut removed = Vec::from_iter(before.iter().map(|(id, _)| id.clone()));
+        removed.retain(|old| placed.iter().all(|(id, _)| id != old));
+        let keys = |id: &str| [position_key(name, id), value_key(name, id)];
+        puts.extend(removed.iter().flat_map(|id| keys(id)).map(|key| (key, Scalar::Null)));
+        let mut items = Vec::new();
+        for ((id, position), value) in placed.into_iter().zip(values) {
+            puts.extend(
+                keys(id).into_iter().zip([Scalar::Text(position.to_owned()), value.clone()]),
+            );
+            items.push(Placed { id: id.to_owned(), position: position.to_owned(), is_new: true });
+        }
+        Ok(Self { items, removed, reset: Some(values.to_vec()) })
+    }
+
+    fn ids(&self) -> impl Iterator<Item = &String> {
+        self.items.iter().map(|item| &item.id)
     }
 
     /// Returns each run of items that the edit has placed, with the positions on both sides of it.
@@ -78,16 +110,30 @@ impl ListEdit {
     }
 }
 
-/// Checks a list against all its edits. `concurrent` tells for two of them, by index, whether neither
-/// has seen the other.
+/// Checks a list against all its edits. `saw` tells for two of them, by index, whether the first has seen the
+/// second.
 pub(super) fn check(
     name: &str,
     fields: &Fields,
     edits: &[&ListEdit],
-    concurrent: impl Fn(usize, usize) -> bool,
+    saw: impl Fn(usize, usize) -> bool,
 ) -> Result<(), String> {
     let shown = positions(fields, name);
-    let removed: BTreeSet<_> = edits.iter().flat_map(|edit| &edit.removed).collect();
+    let resets = || edits.iter().enumerate().filter(|(_, edit)| edit.reset.is_some());
+    for (_, one) in resets() {
+        if resets().any(|(_, other)| one.reset == other.reset && !one.ids().eq(other.ids())) {
+            return Err(format!("list `{name}` has got different items from equal resets"));
+        }
+    }
+    // Only a reset that has seen a removal brings the item back.
+    let returns = |at: usize, id: &String| {
+        resets().any(|(later, reset)| saw(later, at) && reset.ids().any(|other| other == id))
+    };
+    let removals =
+        edits.iter().enumerate().flat_map(|(at, edit)| edit.removed.iter().map(move |id| (at, id)));
+    let removed: BTreeSet<_> =
+        removals.filter(|(at, id)| !returns(*at, id)).map(|(_, id)| id).collect();
+    let concurrent = |one, other| !saw(one, other) && !saw(other, one);
     let all = edits.iter().flat_map(|edit| &edit.items).map(|item| &item.id);
     let expected: BTreeSet<_> =
         all.filter(|id| !removed.contains(id)).map(String::as_str).collect();
@@ -109,6 +155,9 @@ pub(super) fn check(
             let (own, others) = (indexes(run), runs.entry(gap).or_default());
             let overlaps =
                 |other: &[usize]| own.first() < other.last() && other.first() < own.last();
+            // Resets and seeds can place the same items.
+            let overlaps =
+                |other: &[usize]| overlaps(other) && !own.iter().any(|at| other.contains(at));
             if others.iter().any(|(other, run)| overlaps(run) && concurrent(at, *other)) {
                 return Err(format!("list `{name}` interleaves two runs of items at one place"));
             }

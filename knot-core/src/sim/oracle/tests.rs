@@ -55,10 +55,20 @@ impl Pair {
         change: fn(&mut Thing),
         fault: BreakWrite,
     ) -> Result<(), Failure> {
+        self.write(at, |edit| edit.update(change).unwrap(), fault)
+    }
+
+    fn write(
+        &mut self,
+        at: usize,
+        write: impl FnOnce(&mut Edit<'_, Thing>),
+        fault: BreakWrite,
+    ) -> Result<(), Failure> {
         let (view, number) = (self.view(at), self.changes.len());
         let cell = std::sync::OnceLock::new();
-        let mut edit = Edit::<Thing>::new(&cell, Some(&view));
-        edit.update(change).unwrap();
+        let mut edit =
+            Edit::<Thing>::new(&cell, Some(&view).filter(|view| !view.fields.is_empty()));
+        write(&mut edit);
         let puts: Puts = edit.into_puts();
         let time = Timestamp(self.oracle.requested(&[(number, DOC)], 0));
         self.oracle.edited(number, RequestedEdit::new(DOC, puts.clone(), Some(&view)));
@@ -73,6 +83,15 @@ impl Pair {
     fn store(&mut self, at: usize, change: StoredChange) -> Result<(), Failure> {
         let changes = vec![(DOC, change)];
         self.oracle.durable(at, &Transaction { changes, ..Transaction::default() })
+    }
+
+    fn verdict(&mut self, read: BreakRead) -> Result<(), Failure> {
+        self.synchronise()?;
+        let mut view = self.view(0);
+        assert_eq!(view, self.view(1));
+        read(&mut view);
+        let shown = [(DOC, (self.documents[0].heads(), view))].into();
+        self.oracle.check_final(&shown, &BTreeSet::new(), &BTreeMap::new())
     }
 
     fn synchronise(&mut self) -> Result<(), Failure> {
@@ -95,12 +114,7 @@ fn judge(edits: [fn(&mut Thing); 2], write: BreakWrite, read: BreakRead) -> Resu
     pair.synchronise()?;
     pair.edit(0, edits[0], write)?;
     pair.edit(1, edits[1], write)?;
-    pair.synchronise()?;
-    let mut view = pair.view(0);
-    assert_eq!(view, pair.view(1));
-    read(&mut view);
-    let shown = [(DOC, (pair.documents[0].heads(), view))].into();
-    pair.oracle.check_final(&shown, &BTreeSet::new(), &BTreeMap::new())
+    pair.verdict(read)
 }
 
 /// Checks that the oracle accepts the edits as knot merges them, and objects to the fault.
@@ -193,4 +207,98 @@ fn a_batch_that_is_stored_in_part() {
     pair.oracle.batched(vec![Part::Edit(0), Part::Delete(other)]);
     let failure = pair.edit(0, |thing| thing.uses += 1, |_, _| ()).unwrap_err();
     assert!(failure.to_string().contains("only a part"), "{failure}");
+}
+
+/// Lets both servers write at once, after an optional first edit. Checks that the oracle objects only to the fault.
+#[track_caller]
+fn notices_of_both(
+    first: Option<fn(&mut Thing)>,
+    write: fn(&mut Edit<'_, Thing>),
+    fault: BreakWrite,
+    objection: &str,
+) {
+    let judge = |fault: BreakWrite| {
+        let mut pair = Pair::new();
+        first.map_or(Ok(()), |first| pair.edit(0, first, |_, _| ()))?;
+        pair.synchronise()?;
+        pair.write(0, write, fault)?;
+        pair.write(1, write, fault)?;
+        pair.verdict(|_| ())
+    };
+    assert_eq!(judge(|_, _| ()), Ok(()));
+    let failure = judge(fault).unwrap_err().to_string();
+    assert!(failure.contains(objection), "{failure}");
+}
+
+/// Gives each server keys of its own.
+fn separate(puts: &mut Fields, at: usize) {
+    let rename =
+        |(key, value)| (if value == Scalar::Null { key } else { format!("{key}{at}") }, value);
+    *puts = std::mem::take(puts).into_iter().map(rename).collect();
+}
+
+#[test]
+fn resets_of_a_counter_that_add_up() {
+    let reset = |edit: &mut Edit<'_, Thing>| edit.reset(Thing::uses, 0).unwrap();
+    notices_of_both(
+        Some(|t| t.uses += 30),
+        reset,
+        separate,
+        "is -30, and its last resets leave one of {0}",
+    );
+}
+
+#[test]
+fn resets_of_a_list_that_add_up() {
+    let reset = |edit: &mut Edit<'_, Thing>| edit.reset(Thing::steps, vec!["x".into()]).unwrap();
+    notices_of_both(
+        Some(|t| t.steps.push("a".into())),
+        reset,
+        separate,
+        "different items from equal resets",
+    );
+}
+
+#[test]
+fn a_reset_that_leaves_an_old_item() {
+    let reset = |edit: &mut Edit<'_, Thing>| edit.reset(Thing::steps, vec!["x".into()]).unwrap();
+    let keep = |puts: &mut Fields, _| puts.retain(|_, value| *value != Scalar::Null);
+    notices_of_both(Some(|t| t.steps.push("a".into())), reset, keep, "must have the items");
+}
+
+#[test]
+fn seeds_that_add_up() {
+    let seed = |edit: &mut Edit<'_, Thing>| {
+        assert!(edit.make_seed());
+        edit.add(Thing::uses, 10);
+    };
+    notices_of_both(None, seed, separate, "is 20, and its last resets leave one of {10}");
+}
+
+#[test]
+fn an_erasure_that_leaves_changes_on_a_disk() {
+    let by = ServerId(Uuid::nil());
+    let subject = DocId { kind: Kind::new("knot-erased"), uuid: Uuid::nil() };
+    let value = Some(crate::wire::encode(&DOC).unwrap().into());
+    let tombstone =
+        Tombstone { doc: DOC, deleted_by: Author::Server(by), deleted_at: Timestamp(0) };
+    let erasure = |purges| Transaction {
+        tombstones: vec![(tombstone, Timestamp(0))],
+        records: vec![Record { subject, server: by, run: 1, n: 1, value: value.clone() }],
+        purges,
+        ..Transaction::default()
+    };
+    let judge = |purges: [Vec<DocId>; 2]| {
+        let mut pair = Pair::new();
+        pair.edit(0, |thing| thing.uses += 1, |_, _| ())?;
+        pair.synchronise()?;
+        for (at, purges) in purges.into_iter().enumerate() {
+            pair.oracle.durable(at, &erasure(purges))?;
+        }
+        pair.oracle.erased(0, DOC)?;
+        pair.oracle.check_final(&BTreeMap::new(), &[DOC].into(), &BTreeMap::new())
+    };
+    assert_eq!(judge([vec![DOC], vec![DOC]]), Ok(()));
+    assert!(judge([vec![], vec![DOC]]).unwrap_err().to_string().contains("too early"));
+    assert!(judge([vec![DOC], vec![]]).unwrap_err().to_string().contains("disk of server 1"));
 }

@@ -2,14 +2,15 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::{Oracle, RequestNumber, RequestedEdit, lists};
+use super::{
+    Oracle, RequestNumber, RequestedEdit, counters,
+    edit::{Edits, has_seen},
+    lists,
+};
 use crate::{
     id::DocId,
-    schema::{MergeRule, Scalar, View, counter},
+    schema::{MergeRule, Scalar, View},
 };
-
-/// Edits of one document.
-type Edits<'a> = [(RequestNumber, &'a RequestedEdit)];
 
 impl Oracle {
     fn edits(&self, held: &BTreeSet<RequestNumber>) -> Vec<(RequestNumber, &RequestedEdit)> {
@@ -34,30 +35,26 @@ impl Oracle {
         let held = self.holdings.first().and_then(|disk| disk.edits.get(&doc));
         let edits = held.map(|held| self.edits(held)).unwrap_or_default();
         let bypassed = |name: &str| edits.iter().any(|(_, edit)| edit.bypassed.contains(name));
-        let mut sums = BTreeMap::<&str, i128>::new();
+        let mut counted = BTreeSet::<&str>::new();
         let mut changed = BTreeMap::<&str, Vec<_>>::new();
         for (number, edit) in &edits {
-            for (name, amount) in &edit.intents.additions {
-                *sums.entry(name).or_default() += amount;
-            }
+            counted.extend(edit.intents.additions.keys().chain(edit.intents.counts.keys()));
             for (name, list) in &edit.lists {
                 changed.entry(name).or_default().push((*number, *edit, list));
             }
         }
-        for (name, sum) in sums.into_iter().filter(|(name, _)| !bypassed(name)) {
-            let count = counter::count(&view.fields, name);
-            if i128::from(count) != sum.clamp(i64::MIN.into(), i64::MAX.into()) {
-                return Err(format!("counter `{name}` is {count}, and its additions sum to {sum}"));
-            }
+        for name in counted.into_iter().filter(|name| !bypassed(name)) {
+            counters::check(name, &view.fields, &edits)?;
         }
         for (name, changed) in changed.into_iter().filter(|(name, _)| !bypassed(name)) {
-            let concurrent = |one: usize, other: usize| {
-                changed.get(one).zip(changed.get(other)).is_some_and(|(one, other)| {
-                    !has_seen(one.1, other.0) && !has_seen(other.1, one.0)
-                })
+            let saw = |one: usize, other: usize| {
+                changed
+                    .get(one)
+                    .zip(changed.get(other))
+                    .is_some_and(|(one, other)| has_seen(one.1, other.0))
             };
             let list_edits: Vec<_> = changed.iter().map(|(_, _, list)| *list).collect();
-            lists::check(name, &view.fields, &list_edits, concurrent)?;
+            lists::check(name, &view.fields, &list_edits, saw)?;
         }
         self.check_keys(doc, &edits, view)
     }
@@ -96,8 +93,4 @@ fn maximal<'a>(edits: &Edits<'a>, key: &str) -> Vec<&'a Scalar> {
     let writes: Vec<_> = edits.iter().filter_map(write).collect();
     let is_seen = |number| writes.iter().any(|(_, other, _)| has_seen(other, number));
     writes.iter().filter(|(number, ..)| !is_seen(*number)).map(|(.., value)| *value).collect()
-}
-
-fn has_seen(edit: &RequestedEdit, other: RequestNumber) -> bool {
-    edit.seen.as_ref().is_some_and(|seen| seen.contains(&other))
 }

@@ -40,6 +40,7 @@ impl Simulation {
             Event::Probe { at, incarnation } if self.is_current(at, incarnation) => {
                 self.probe(at, incarnation)?
             }
+            Event::Observe(observer) => self.observe(observer)?,
             Event::Answer { at, to } => self.send_root(at, to)?,
             Event::Connect(pair) => self.connect(pair),
             Event::LearnUp { at, peer, epoch } => self.learn_up(at, peer, epoch),
@@ -179,6 +180,7 @@ impl Simulation {
                     match part {
                         Part::Edit(number) => self.oracle.acknowledged(number)?,
                         Part::Delete(doc) => self.oracle.deleted(doc),
+                        Part::Erase(doc) => self.oracle.erased(at, doc)?,
                     }
                 }
                 if let Some(doc) = deleting {

@@ -132,6 +132,7 @@ impl Simulation {
         self.crash(at);
         let Some(server) = self.servers.get(at) else { return Ok(()) };
         server.disk.replace(backup.image);
+        self.had_restore = true;
         self.oracle.replaced(at, server.id, backup.holdings);
         self.start(at)
     }

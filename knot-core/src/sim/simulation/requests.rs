@@ -9,7 +9,7 @@ use crate::{
     replica::{CoreInput as Input, EditError, EditFn, Replica, Write},
     sim::{
         Action,
-        action::{ActionKind, flatten},
+        action::{self, ActionKind},
         oracle::{Part, RequestNumber, RequestedEdit},
     },
 };
@@ -43,7 +43,10 @@ impl Simulation {
     fn request(&mut self, at: usize, action: Action, wait: Option<(usize, Duration)>) -> RequestId {
         self.last_request += 1;
         let number = self.last_request;
-        if let Some(replica) = self.replica(at) {
+        if matches!(action.0, ActionKind::SwitchVersion) {
+            let switched = self.switch_version(at).map_err(|failure| failure.to_string());
+            self.outcomes.insert(number, switched.map_or_else(Outcome::Failed, |()| Outcome::Done));
+        } else if let Some(replica) = self.replica(at) {
             let outcome = match self.input(at, number, &replica, action, wait) {
                 Ok(input) => {
                     self.enqueue(at, input);
@@ -75,6 +78,11 @@ impl Simulation {
             ActionKind::Reading(choose) => {
                 return self.input(at, number, replica, choose(replica), wait);
             }
+            ActionKind::Erase(_) => {
+                return self.input(at, number, replica, Action::batch([action]), wait);
+            }
+            ActionKind::Refused(reason) => return Err(reason),
+            ActionKind::SwitchVersion => return Err("a restart cannot follow a read"),
             ActionKind::Edit { doc, must_exist, edit } => {
                 server.durable.extend(durable(doc));
                 let time = Timestamp(self.oracle.requested(&[(number, doc)], now));
@@ -93,7 +101,7 @@ impl Simulation {
             }
             ActionKind::Batch(actions) => {
                 let (mut writes, mut parts, mut edits) = (Vec::new(), Vec::new(), Vec::new());
-                for write in flatten(actions, replica)? {
+                for write in action::writes(actions, replica)? {
                     writes.push(match write {
                         Write::Edit { doc, must_exist, edit } => {
                             self.last_request += 1;
@@ -104,6 +112,10 @@ impl Simulation {
                         }
                         Write::Delete(doc) => {
                             parts.push(Part::Delete(doc));
+                            write
+                        }
+                        Write::Erase(doc) => {
+                            parts.push(Part::Erase(doc));
                             write
                         }
                     });

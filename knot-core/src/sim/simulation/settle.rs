@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use super::Simulation;
 use crate::{
+    id::DocId,
     replica::{Core, CoreInput as Input},
     sim::{Failure, fresh_replica},
 };
@@ -25,6 +26,19 @@ impl Simulation {
 
     /// Like [`Simulation::settle`], with another time for which the replicas must stay equal.
     pub(in crate::sim) fn settle_for(&mut self, stable: Duration) -> Result<Duration, Failure> {
+        let took = self.become_equal(stable)?;
+        // Two versions can merge a new field differently.
+        if self.finish_upgrade()? {
+            self.become_equal(stable)?;
+        }
+        for watcher in self.servers.iter_mut().filter_map(|server| server.watcher.as_mut()) {
+            watcher.check_final().map_err(|failure| failure.at(self.now))?;
+        }
+        let checked = self.check_final().and_then(|()| self.settle_observers());
+        checked.map(|()| took).map_err(|failure| failure.at(self.now))
+    }
+
+    fn become_equal(&mut self, stable: Duration) -> Result<Duration, Failure> {
         let began = self.now;
         self.links.set_lossless(true);
         self.heal();
@@ -47,10 +61,6 @@ impl Simulation {
             }
         }
         self.links.set_lossless(false);
-        for watcher in self.servers.iter_mut().filter_map(|server| server.watcher.as_mut()) {
-            watcher.check_final().map_err(|failure| failure.at(self.now))?;
-        }
-        self.check_final().map_err(|failure| failure.at(self.now))?;
         Ok(equal_since.unwrap_or(self.now).saturating_sub(began))
     }
 
@@ -74,18 +84,24 @@ impl Simulation {
     fn has_equal_deleted_content(&self) -> bool {
         let all: Vec<_> = self.cores().map(|(_, core)| core.deleted_heads()).collect();
         all.iter().flatten().all(|(doc, heads)| {
-            all.iter().all(|other| other.get(doc).map_or(self.had_wrong_clock, |one| one == heads))
+            all.iter()
+                .all(|other| other.get(doc).map_or_else(|| self.may_lack(*doc), |one| one == heads))
         })
+    }
+
+    /// Returns whether a server may lack the content of a deleted document that others have. It does not fetch one
+    /// that it takes for purged, and each server purges at its own time.
+    fn may_lack(&self, doc: DocId) -> bool {
+        self.had_wrong_clock
+            || self.servers.iter().any(|one| one.schema.retentions().contains_key(&doc.kind))
     }
 
     fn check_final(&mut self) -> Result<(), Failure> {
         let mut snapshots: Vec<_> = self.cores().map(|(at, core)| (at, core.snapshot())).collect();
-        if self.had_wrong_clock {
-            // A server does not fetch a deleted document that it takes for one which it has purged.
-            let all: Vec<_> = self.cores().map(|(_, core)| core.deleted_heads()).collect();
-            for (_, snapshot) in &mut snapshots {
-                snapshot.deleted.retain(|doc, _| all.iter().all(|heads| heads.contains_key(doc)));
-            }
+        let all: Vec<_> = self.cores().map(|(_, core)| core.deleted_heads()).collect();
+        let is_everywhere = |doc: &DocId| all.iter().all(|heads| heads.contains_key(doc));
+        for (_, snapshot) in &mut snapshots {
+            snapshot.deleted.retain(|doc, _| is_everywhere(doc) || !self.may_lack(*doc));
         }
         let mut snapshots = snapshots.into_iter();
         let Some((_, first)) = snapshots.next() else { return Ok(()) };

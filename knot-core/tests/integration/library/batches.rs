@@ -39,6 +39,7 @@ async fn a_batch_of_a_node_writes_everything_or_nothing() {
 }
 
 #[tokio::test]
+#[expect(deprecated, reason = "released programs call `resolve`")]
 async fn a_proposal_resolves_the_conflict_of_a_key() {
     let [one, other] = [(); 2].map(|()| replica(Schema::new().with::<Note>()));
     let write = async |notes: Collection<Note>, text: &'static str| {

@@ -115,6 +115,7 @@ async fn an_edit_returns_the_callers_own_result() {
 }
 
 #[tokio::test]
+#[expect(deprecated, reason = "released programs call `resolve`")]
 async fn only_resolve_ends_a_conflict_with_the_current_value() {
     let [left, right] = flag_replicas();
     left.all::<Flag>().upsert("dark", |flag| flag.percent = 10).await.unwrap();

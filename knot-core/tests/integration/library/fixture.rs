@@ -1,6 +1,9 @@
 //! A document type, replicas that exchange changes on request, and nodes on loopback.
 
-use std::path::Path;
+use std::{
+    fs,
+    path::{Path, PathBuf},
+};
 
 use knot_core::{
     id::ServerId,
@@ -41,6 +44,26 @@ pub(crate) async fn exchange(one: &Replica, other: &Replica) {
     one.wait_until_equal(other.me(), TIMEOUT).await.unwrap();
     until("the replicas are equal", || one.root() == other.root()).await;
     wires.cut().await;
+}
+
+/// Exchanges changes until all replicas are equal.
+pub(crate) async fn exchange_all(replicas: &[Replica]) {
+    for other in replicas[1..].iter().chain(&replicas[1..]) {
+        exchange(&replicas[0], other).await;
+    }
+}
+
+/// Returns the files below a directory that contain a text.
+pub(crate) fn files_with(directory: &Path, text: &str) -> Vec<PathBuf> {
+    let mut found = Vec::new();
+    for path in fs::read_dir(directory).unwrap().map(|entry| entry.unwrap().path()) {
+        if path.is_dir() {
+            found.extend(files_with(&path, text));
+        } else if String::from_utf8_lossy(&fs::read(&path).unwrap_or_default()).contains(text) {
+            found.push(path);
+        }
+    }
+    found
 }
 
 pub(crate) fn at(directory: impl AsRef<Path>) -> NodeBuilder {

@@ -48,9 +48,12 @@ struct Process {
 
 impl Process {
     fn start(directory: PathBuf, variables: Vec<(&'static str, String)>) -> Self {
+        // To the test harness, `init` is the name of a test that does not exist.
+        let init = (!directory.exists()).then_some("init");
         fs::create_dir_all(&directory).unwrap();
         let mut child = Command::new(env::current_exe().unwrap())
             .args(["--exact", "library::programs::process", "--ignored", "--nocapture", "--quiet"])
+            .args(init)
             .current_dir(&directory)
             .env_clear()
             .env("TOKIO_WORKER_THREADS", "2")

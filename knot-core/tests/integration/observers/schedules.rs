@@ -244,6 +244,40 @@ fn cluster_restored_behind_its_observer() {
 }
 
 #[test]
+fn an_observer_continues_once_the_member_with_its_last_edits_is_removed() {
+    quic::run(async {
+        let (mut site, directory) = (Site::new(3).await, tempdir().unwrap());
+        site.set(0, "dark", 1).await;
+        let ticket = site.invite().await;
+        site.partition(&[&[0, OBSERVER], &[1, 2]]);
+        site.set(0, "dark", 2).await;
+        site.set(0, "lost", 1).await;
+        site.observe(directory.path(), &ticket).await.stop().await;
+        let known = site.flags(0).list().into_iter().map(|flag| (flag.id(), flag.heads().to_vec()));
+        let mut changes = site.0.replica(1).unwrap().watch_since(known);
+        site.0.stop(0).await;
+        site.0.network().heal();
+
+        let observer = site.observe(directory.path(), &ticket).await;
+        site.set(1, "dark", 3).await;
+        reaches(&observer, |status| *status == Status::ClusterBehind).await;
+        assert_eq!(levels(&observer), expected(&[("dark", 2), ("lost", 1)]));
+        let lost = Id::<knot_core::model::Server>::from_uuid(site.0.id(0).unwrap().0);
+        site.0.replica(2).unwrap().all().delete(lost).await.unwrap();
+        shows(&observer, &[("dark", 3)]).await;
+        observer.wait_until_current(PATIENCE).await.unwrap();
+        site.set(2, "dark", 4).await;
+        shows(&observer, &[("dark", 4)]).await;
+
+        assert!(timeout(PATIENCE, changes.next()).await.is_err());
+        changes.stop_awaiting();
+        assert!(
+            matches!(changes.next().await, knot_core::replica::Event::Changed(flag) if flag.level == 4)
+        );
+    });
+}
+
+#[test]
 fn an_observer_learns_of_members_and_leaves_a_removed_one() {
     quic::run(async {
         let (mut site, directory) = (Site::new(3).await, tempdir().unwrap());

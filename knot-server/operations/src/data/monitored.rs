@@ -120,6 +120,10 @@ impl Store for Monitored {
         self.store.stage_memos(new, keep_from);
     }
 
+    fn stage_erasure(&mut self) {
+        self.store.stage_erasure();
+    }
+
     fn maintain(&mut self) -> Result<(), Error> {
         self.observe(|store| store.maintain())
     }

@@ -15,12 +15,13 @@ use crate::{
 pub(crate) enum Write {
     Edit { doc: DocId, must_exist: bool, edit: EditFn },
     Delete(DocId),
+    Erase(DocId),
 }
 
 impl Write {
     pub(crate) fn doc(&self) -> DocId {
         match self {
-            Self::Edit { doc, .. } | Self::Delete(doc) => *doc,
+            Self::Edit { doc, .. } | Self::Delete(doc) | Self::Erase(doc) => *doc,
         }
     }
 }
@@ -36,6 +37,7 @@ struct Checkpoint {
     changes: usize,
     own_changes: usize,
     own_tombstones: usize,
+    erasures: usize,
     documents: BTreeMap<DocId, Before>,
 }
 
@@ -66,6 +68,10 @@ impl Core {
             Write::Delete(doc) => {
                 self.delete(batch, doc, author, time).map(|_| (doc, vec![ChangeHash::TOMBSTONE]))
             }
+            Write::Erase(doc) => {
+                batch.erasures.push(doc);
+                self.delete(batch, doc, author, time).map(|_| (doc, vec![ChangeHash::TOMBSTONE]))
+            }
         };
         let (written, outcome) = match writes.into_iter().map(apply).collect() {
             Ok(written) => (written, Ok(Vec::new())),
@@ -94,18 +100,20 @@ impl Core {
             changes: batch.changes.len(),
             own_changes: batch.own_changes.len(),
             own_tombstones: batch.own_tombstones.len(),
+            erasures: batch.erasures.len(),
             documents,
         }
     }
 
     fn roll_back(&mut self, batch: &mut Batch, checkpoint: Checkpoint) {
-        let Checkpoint { changes, own_changes, own_tombstones, documents } = checkpoint;
+        let Checkpoint { changes, own_changes, own_tombstones, erasures, documents } = checkpoint;
         // The cache has applied these changes, and the next edit would depend on them.
         for (doc, _) in batch.changes.drain(changes..) {
             self.cache.evict(doc);
         }
         batch.own_changes.truncate(own_changes);
         batch.own_tombstones.truncate(own_tombstones);
+        batch.erasures.truncate(erasures);
         for (doc, Before { entry, tombstone, compaction, document }) in documents {
             restore(&mut batch.entries, doc, entry);
             restore(&mut batch.tombstones, doc, tombstone);

@@ -1,0 +1,61 @@
+//! Whether a server is in touch with its cluster, and why not.
+
+use std::fmt;
+
+use super::{Net, strangers::Caller, tls::KeyStatus};
+
+/// A node's contact with its cluster. In each state but [`Status::Removed`], it accepts edits.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Status {
+    /// The node is linked to at least one other member.
+    Linked,
+    /// The node knows no other member.
+    OnlyMember,
+    /// No other member responds.
+    Unreachable,
+    /// Members that this node does not know keep calling it. It cannot tell them from removed ones, so it sends
+    /// them nothing. Start it with a ticket from one of them.
+    UnknownMembers,
+    /// The node is the only member, and callers keep expecting another node at its address. Perhaps it has lost
+    /// its disk, and has created a second cluster.
+    OtherCluster,
+    /// The node was removed.
+    Removed,
+}
+
+impl fmt::Display for Status {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            Self::Linked => "it is linked to its cluster",
+            Self::OnlyMember => "it is the only member of its cluster",
+            Self::Unreachable => "no other member responds; check that one runs, and that UDP is not blocked",
+            Self::UnknownMembers => {
+                "unknown members of its cluster are calling; if it was restored from an old copy or was \
+                 away for long, start it with `join` and a new ticket"
+            }
+            Self::OtherCluster => {
+                "members of another cluster are calling at its address; if it has created a second \
+                 cluster by accident, move its directory away and join theirs"
+            }
+            Self::Removed => "it was removed from its cluster; join again, with an empty directory",
+        })
+    }
+}
+
+impl Net {
+    /// Returns the number of servers that keep calling with a certificate of this cluster, and whose keys this
+    /// server does not know. They have joined while it was away or after its backup, or were removed long ago.
+    pub fn unknown_callers(&self) -> usize {
+        let is_unknown = |caller: &Caller| match caller {
+            Caller::Unknown(key) => self.shared.key_registry.status(key) == KeyStatus::Unknown,
+            Caller::Rejecting => false,
+        };
+        self.shared.strangers.persistent().into_iter().filter(is_unknown).count()
+    }
+
+    /// Returns whether callers keep expecting another server at this one's address.
+    pub(crate) fn is_mistaken_for_another(&self) -> bool {
+        self.shared.strangers.persistent().contains(&Caller::Rejecting)
+    }
+}

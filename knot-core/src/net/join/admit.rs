@@ -1,0 +1,141 @@
+//! The side of a member: writes the document of a joining server, and sends it what it needs to start.
+
+use std::{sync::Arc, time::Duration};
+
+use quinn::Connection;
+use tokio::time::timeout;
+
+use super::{Admission, Reply, Request, STEP_TIMEOUT, reusable};
+use crate::{
+    id::{Author, Id, ServerId},
+    model::{DataKey, Server},
+    net::{
+        addresses::server_addresses, identity::Identity, known_peers, peer::CLOSE_REFUSED,
+        shared::Shared,
+    },
+    replica::{Batch, CausalityToken, Committed, DurableError, EditError, Replica},
+    wire::{self, MAX_PEER_FRAME, MAX_UNAUTHENTICATED_FRAME},
+};
+
+/// How long to wait until a second server holds the new server's document. After that, the new
+/// server itself must fetch it.
+const REPLICATION_TIMEOUT: Duration = Duration::from_secs(3);
+
+/// Serves a joining server: one request, one reply. The holder of a reusable token has no id yet.
+pub(in crate::net) async fn admit(shared: &Shared, connection: &Connection, id: Option<ServerId>) {
+    if *shared.removed.borrow() {
+        return connection.close(CLOSE_REFUSED, b"this server is no longer a member");
+    }
+    let served = async {
+        let (mut send, mut receive) = connection.accept_bi().await.ok()?;
+        let request: Request =
+            wire::read_frame(&mut receive, MAX_UNAUTHENTICATED_FRAME).await.ok()??;
+        let reply = match complete_invitation(shared, id, request).await {
+            Ok(admission) => Reply::Admitted(Box::new(admission)),
+            Err(message) => Reply::Refused(message),
+        };
+        wire::write_frame(&mut send, &reply, MAX_PEER_FRAME).await.ok()?;
+        send.finish().ok()?;
+        connection.closed().await;
+        Some(())
+    };
+    if timeout(STEP_TIMEOUT, served).await.is_err() {
+        connection.close(CLOSE_REFUSED, b"too slow");
+    }
+}
+
+async fn complete_invitation(
+    shared: &Shared,
+    invited: Option<ServerId>,
+    request: Request,
+) -> Result<Admission, String> {
+    let Request { key, sealing, mut server_info, replaces } = request;
+    let id = invited.unwrap_or_else(|| reusable::server_id(key));
+    let replaced = match (invited, replaces) {
+        (Some(_), _) => Vec::new(),
+        (None, Some(replaces)) => reusable::replaced(shared, id, &server_info, replaces).await?,
+        (None, None) => {
+            return Err("this version cannot use a reusable token: upgrade it".to_owned());
+        }
+    };
+    if invited.is_none() && server_info.name.is_empty() {
+        server_info.name = id.to_string();
+    }
+    let replica = &shared.replica;
+    let name_taken = replica
+        .list::<Server>()
+        .into_iter()
+        .filter(|server| server.id().uuid() != id.0 && !replaced.contains(&server.id()))
+        .any(|server| server.key.is_some() && server.name == server_info.name);
+    if name_taken {
+        return Err(format!(
+            "a server named {} is already a member: choose another name",
+            server_info.name
+        ));
+    }
+    let author = Author::Server(shared.identity.server);
+    let id = Id::<Server>::from_uuid(id.0);
+    let name = server_info.name.clone();
+    let mut batch = Batch::new(author);
+    replaced.iter().for_each(|old| batch.delete(*old));
+    batch.put(id, move |server| {
+        // A repeated request changes nothing.
+        if server.key == Some(key) {
+            return Ok(());
+        }
+        if server.key.is_some() {
+            return Err(EditError::Refused(
+                "another server has already joined with this token".to_owned(),
+            ));
+        }
+        server.set(Server::key, Some(key));
+        server.put(Server::sealing, &key, sealing);
+        server.set(Server::name, server_info.name);
+        server.set(Server::zone, server_info.zone);
+        server.set(Server::quic, server_info.quic);
+        server.set(Server::http, server_info.http);
+        Ok(())
+    });
+    let writes = replica.commit(batch).await.map_err(|error| error.to_string())?;
+    let committed = writes.get(id).ok_or("the server's document was not written")?;
+    tracing::info!(server = name, id = %id, ?replaced, "server joined");
+    let shared_keys = shared.keyring.wrap_for_members(author).await;
+    let mut token = shared_keys.map_err(|error| error.to_string())?;
+    wait_for_second_copy(replica, &committed, &token).await;
+    token.extend(&committed.token());
+    let me = shared.identity.server.0;
+    let own_address = server_addresses(replica).await.into_iter().find(|server| server.id == me);
+    let identity: &Arc<Identity> = &shared.identity;
+    Ok(Admission {
+        cluster: identity.cluster,
+        authority_key: identity.authority.key().to_base64(),
+        authority_certificate: identity.authority.certificate().to_vec(),
+        first_peer: own_address.ok_or("the address of the contacted server does not resolve")?,
+        token,
+        members: known_peers::current(replica),
+    })
+}
+
+/// Waits until a second server holds the new server's document and data keys, if another one is
+/// connected. Then the new server stays a member even if this server's disk fails at once. If no
+/// other server is connected, the new server itself becomes the second: it waits for these
+/// documents before it completes the join.
+async fn wait_for_second_copy(
+    replica: &Replica,
+    server: &Committed<Server>,
+    keys: &CausalityToken,
+) {
+    let held = async {
+        replica.durable_on(server, 2, REPLICATION_TIMEOUT).await?;
+        for (doc, heads) in keys.entries() {
+            let key = Committed { id: Id::<DataKey>::from_uuid(doc.uuid), heads: heads.to_vec() };
+            replica.durable_on(&key, 2, REPLICATION_TIMEOUT).await?;
+        }
+        Ok::<_, DurableError>(())
+    };
+    match timeout(REPLICATION_TIMEOUT, held).await {
+        Ok(Ok(()) | Err(DurableError::TooFew { .. })) => {}
+        Ok(Err(error)) => tracing::warn!(%error, "no second server holds the new server yet"),
+        Err(_) => tracing::warn!("no second server holds the new data keys yet"),
+    }
+}

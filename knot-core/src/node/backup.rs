@@ -1,0 +1,67 @@
+//! Copies a running node into a directory.
+
+use std::{fs, path::Path};
+
+use super::{
+    Node,
+    directory::{Directory, failed, of_identity},
+};
+use crate::{
+    error::Error,
+    file,
+    net::known_peers,
+    replica::{self, Cut, Delta, Replica},
+    store::sqlite::SqliteStore,
+    sync::Updates,
+};
+
+/// The number of documents in one commit of the copy. Edits wait while the store reads them.
+const DOCUMENTS_PER_STEP: usize = 64;
+/// The number of tombstones or records in one commit of the copy.
+const ITEMS_PER_STEP: usize = 4_096;
+
+impl Node {
+    /// Copies this node into a new or empty directory, while edits continue. The copy has every edit that this node
+    /// held when the call began, and the node's keys. To restore the node, put the copy in place of its directory.
+    /// Never run both.
+    ///
+    /// # Errors
+    /// The directory is not empty or cannot be written, or the node stops. An incomplete copy does not open.
+    pub async fn backup(&self, directory: impl AsRef<Path>) -> Result<(), Error> {
+        let path = directory.as_ref();
+        if fs::read_dir(path).is_ok_and(|mut entries| entries.next().is_some()) {
+            return Err(Error::NotEmpty(path.to_owned()));
+        }
+        let directory = Directory::lock(path.to_owned()).await?;
+        let (me, schema, database) =
+            (self.id(), self.replica.schema().clone(), directory.database());
+        let open =
+            move || replica::Service::start(me, schema, Box::new(SqliteStore::open(&database)?));
+        let opened = tokio::task::spawn_blocking(open).await;
+        let (service, copy) = opened.map_err(|error| failed(path)(error.into()))??;
+        copy.make_mirror();
+        let copied = copy_all(&self.replica, &copy).await;
+        service.stop().await;
+        copied?;
+        known_peers::save(path, &known_peers::current(&self.replica)).map_err(failed(path))?;
+        if self.is_removed() {
+            file::replace(&directory.removal_marker(), &[]).map_err(failed(path))?;
+        }
+        // Last, because a database without an identity does not open.
+        self.identity.save(path).map_err(of_identity)
+    }
+}
+
+async fn copy_all(from: &Replica, to: &Replica) -> Result<(), Error> {
+    let Delta { documents, tombstones, records } = from.cut().since(&Cut::default());
+    for part in records.chunks(ITEMS_PER_STEP) {
+        to.merge(Updates { records: part.to_vec(), ..Updates::default() }).await?;
+    }
+    for part in tombstones.chunks(ITEMS_PER_STEP) {
+        to.merge(Updates { tombstones: part.to_vec(), ..Updates::default() }).await?;
+    }
+    for part in documents.chunks(DOCUMENTS_PER_STEP) {
+        to.merge(Updates { changes: from.export(part).await?, ..Updates::default() }).await?;
+    }
+    Ok(())
+}

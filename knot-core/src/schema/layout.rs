@@ -1,0 +1,113 @@
+//! A declaration as data, from which [`crate::interchange`] converts documents.
+
+use super::{
+    Counter, Entity, Field, FieldValue, List, Map, MapKey, Plain, Scalar, Set, value::empty_entry,
+};
+
+/// A document type that can be [exported and imported](crate::interchange). [`entity!`](crate::entity)
+/// implements it.
+pub trait Portable: Entity {
+    /// Describes the fields.
+    #[doc(hidden)]
+    fn layout() -> Vec<Layout>;
+}
+
+/// A field, by its key within its struct.
+#[derive(Debug)]
+pub struct Layout {
+    pub(crate) key: &'static str,
+    pub(crate) form: Form,
+}
+
+#[derive(Debug)]
+pub(crate) enum Form {
+    Field(Codec),
+    Set(KeyCodec),
+    Map(KeyCodec, Codec),
+    Counter,
+    List(Codec),
+    Nested(Vec<Layout>),
+}
+
+/// Returns an element or a key as its type writes it, if the type can read it.
+pub(crate) type KeyCodec = fn(&str) -> Option<String>;
+
+/// Converts the values of one type.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Codec {
+    /// Takes null for a missing value. A value that the type cannot read stays as it is.
+    pub(crate) export: fn(&Scalar) -> Plain,
+    /// Returns `None` if the type cannot hold the value.
+    pub(crate) import: fn(&Plain) -> Option<Scalar>,
+}
+
+impl Codec {
+    /// For a field that no declaration describes.
+    pub(crate) const UNKNOWN: Self = Self { export: |scalar| scalar.into(), import: |_| None };
+
+    fn of<T: FieldValue>() -> Self {
+        Self { export: export::<T>, import: import::<T> }
+    }
+
+    fn of_entries<T: FieldValue>() -> Self {
+        let export = |scalar: &Scalar| match T::from_scalar(&Scalar::Null) {
+            Some(_) if *scalar == empty_entry::<T>() => export::<T>(&Scalar::Null),
+            _ => export::<T>(scalar),
+        };
+        let import = |plain: &Plain| match import::<T>(plain)? {
+            Scalar::Null => Some(empty_entry::<T>()),
+            scalar => Some(scalar),
+        };
+        Self { export, import }
+    }
+}
+
+fn export<T: FieldValue>(scalar: &Scalar) -> Plain {
+    let scalar = if *scalar == Scalar::Null { &T::default().to_scalar() } else { scalar };
+    T::from_scalar(scalar).and_then(|_| T::to_plain(scalar)).unwrap_or_else(|| scalar.into())
+}
+
+fn import<T: FieldValue>(plain: &Plain) -> Option<Scalar> {
+    let value = T::from_scalar(&T::from_plain(plain)?)?;
+    (!value.stands_for_unknown()).then(|| value.to_scalar())
+}
+
+fn key<K: MapKey>(text: &str) -> Option<String> {
+    K::from_key(text).map(|key| key.to_key())
+}
+
+/// The descriptor of a field, which can describe it as data.
+pub trait Part {
+    /// Describes the field.
+    fn layout(&self) -> Layout;
+}
+
+impl<E, T: FieldValue> Part for Field<E, T> {
+    fn layout(&self) -> Layout {
+        Layout { key: self.name, form: Form::Field(Codec::of::<T>()) }
+    }
+}
+
+impl<E, K: MapKey> Part for Set<E, K> {
+    fn layout(&self) -> Layout {
+        Layout { key: self.name, form: Form::Set(key::<K>) }
+    }
+}
+
+impl<E, K: MapKey, T: FieldValue> Part for Map<E, K, T> {
+    fn layout(&self) -> Layout {
+        Layout { key: self.name, form: Form::Map(key::<K>, Codec::of_entries::<T>()) }
+    }
+}
+
+impl<E> Part for Counter<E> {
+    fn layout(&self) -> Layout {
+        Layout { key: self.name, form: Form::Counter }
+    }
+}
+
+impl<E, T: FieldValue> Part for List<E, T> {
+    fn layout(&self) -> Layout {
+        Layout { key: self.name, form: Form::List(Codec::of::<T>()) }
+    }
+}

@@ -1,0 +1,232 @@
+//! Nested structs: each member is a field of the document, under the key `name.member`.
+
+use std::{marker::PhantomData, sync::OnceLock};
+
+use super::{
+    Counter, Edit, Entity, Field, Fields, List, Map, MergeRule, Set, Shape, Unstorable, entity,
+    layout::{Form, Layout, Part},
+};
+
+/// Declares a struct that documents can contain, as `Nested<T>`. It has the same fields as an
+/// [`entity!`](crate::entity), further nested structs included.
+///
+/// ```
+/// use knot_core::prelude::*;
+///
+/// nested! { struct Limits { retries: Field<u8>, hosts: Set<String> [RemovalWins] } }
+/// entity! { struct Job("job") { limits: Nested<Limits> } }
+///
+/// async fn restrict(jobs: &Collection<Job>) -> Result<(), Error> {
+///     jobs.edit("backup", |job| job.limits.retries = 2).await?;
+///     jobs.revoke("backup", Job::limits.member(Limits::hosts), "old-host").await?;
+///     Ok(())
+/// }
+/// ```
+///
+/// Each member merges by itself, and a later version can add and drop members.
+#[macro_export]
+macro_rules! nested {
+    (
+        $(#[$doc:meta])*
+        $vis:vis struct $name:ident {
+            $(
+                $(#[$field_doc:meta])*
+                $field:ident $(as $key:literal)? : $shape:ident $(<$($part:ty),+>)? $([$rule:ident])?
+            ),+ $(,)?
+        }
+    ) => {
+        $crate::entity! {
+            @struct $(#[$doc])* $vis $name {
+                $( $(#[$field_doc])* $field $(as $key)? : $shape $(<$($part),+>)? $([$rule])? ),+
+            }
+        }
+
+        impl $crate::schema::Members for $name {
+            #[allow(unused_mut, unused_variables, clippy::vec_init_then_push)]
+            fn rules(prefix: &'static str) -> ::std::vec::Vec<(&'static str, $crate::schema::MergeRule)> {
+                let mut rules = ::std::vec::Vec::new();
+                $(
+                    $crate::entity!(
+                        @rules rules, [prefix], $crate::entity!(@key $field $($key)?),
+                        [$($($part),+)?], $shape $($rule)?
+                    );
+                )+
+                rules
+            }
+
+            fn read(prefix: &'static str, fields: &$crate::schema::Fields) -> Self {
+                Self { $(
+                    $field: $crate::schema::Shape::read(
+                        &$crate::schema::$shape::<$crate::schema::checks::Outer $($(, $part)+)?>::new(
+                            $crate::entity!(@below [prefix], $crate::entity!(@key $field $($key)?))
+                        ),
+                        fields,
+                    ),
+                )+ }
+            }
+
+            fn write<OuterEntity: $crate::schema::Entity>(
+                &self,
+                prefix: &'static str,
+                after: &Self,
+                edit: &mut $crate::schema::Edit<'_, OuterEntity>,
+            ) -> ::std::result::Result<(), $crate::schema::Unstorable> {
+                $(
+                    let key = $crate::entity!(@below [prefix], $crate::entity!(@key $field $($key)?));
+                    let field = $crate::schema::$shape::<OuterEntity $($(, $part)+)?>::new(key);
+                    $crate::schema::Shape::write(&field, &self.$field, &after.$field, edit)?;
+                )+
+                ::std::result::Result::Ok(())
+            }
+
+            fn layout() -> ::std::vec::Vec<$crate::schema::checks::Layout> {
+                ::std::vec![$( $crate::schema::checks::Part::layout(&Self::$field) ),+]
+            }
+        }
+    };
+
+    ($($other:tt)*) => {
+        compile_error!(
+            "expected one declaration, as in `struct Limits { retries: Field<u8> }`, \
+             with at least one field and without `pub` before fields"
+        );
+    };
+}
+
+/// A struct whose members are fields of a document. [`nested!`](crate::nested) implements it.
+#[diagnostic::on_unimplemented(
+    message = "`{Self}` cannot be nested",
+    note = "declare it with `nested!`, or store it as one value: `Field<Serde<{Self}>>`"
+)]
+pub trait Members: Sized {
+    /// Returns the keys of the members whose rule is not [`MergeRule::Register`].
+    #[doc(hidden)]
+    fn rules(prefix: &'static str) -> Vec<(&'static str, MergeRule)>;
+    /// Reads the struct that is stored under a key.
+    #[doc(hidden)]
+    fn read(prefix: &'static str, fields: &Fields) -> Self;
+    /// Writes the differences between this value and `after`.
+    #[doc(hidden)]
+    fn write<E: Entity>(
+        &self,
+        prefix: &'static str,
+        after: &Self,
+        edit: &mut Edit<'_, E>,
+    ) -> Result<(), Unstorable>;
+    /// Describes the members, by their own keys.
+    #[doc(hidden)]
+    fn layout() -> Vec<Layout>;
+}
+
+/// A field that holds a struct from [`nested!`](crate::nested).
+pub struct Nested<E, T> {
+    pub(super) name: &'static str,
+    types: PhantomData<fn() -> (E, T)>,
+}
+
+impl<E, T> Nested<E, T> {
+    /// Describes the nested struct `name`.
+    pub const fn new(name: &'static str) -> Self {
+        Self { name, types: PhantomData }
+    }
+
+    /// Describes a member as a field of the document, as in `Job::limits.member(Limits::hosts)`.
+    pub fn member<M: Member<T>>(&self, member: M) -> M::Of<E> {
+        static KEYS: JoinedKeys = JoinedKeys::new();
+        M::under(KEYS.join(self.name, member.key()))
+    }
+}
+
+impl<E: Entity, T: Members> Shape<E> for Nested<E, T> {
+    type Value = T;
+    const RULES: &'static [MergeRule] = &[];
+
+    fn read(&self, fields: &Fields) -> T {
+        T::read(self.name, fields)
+    }
+
+    fn write(&self, before: &T, after: &T, edit: &mut Edit<'_, E>) -> Result<(), Unstorable> {
+        before.write(self.name, after, edit)
+    }
+}
+
+/// The descriptor of a member of the struct `S`.
+pub trait Member<S> {
+    /// The same descriptor for a field of the document `E`.
+    type Of<E>;
+    /// Returns the member's own key.
+    fn key(&self) -> &'static str;
+    /// Describes the field with this key.
+    fn under<E>(key: &'static str) -> Self::Of<E>;
+}
+
+macro_rules! members {
+    ($($shape:ident<$($part:ident),*>),+) => {$(
+        impl<S, $($part),*> Member<S> for $shape<S, $($part),*> {
+            type Of<E> = $shape<E, $($part),*>;
+
+            fn key(&self) -> &'static str {
+                self.name
+            }
+
+            fn under<E>(key: &'static str) -> Self::Of<E> {
+                $shape::new(key)
+            }
+        }
+    )+};
+}
+
+members!(Field<T>, Set<K>, Map<K, T>, Counter<>, List<T>, Nested<T>);
+
+crate::entity! {
+    /// Stands for the document around a nested struct, where its type does not matter.
+    pub struct Outer("knot-outer") {
+        /// A declaration needs a field.
+        unused: Field<bool>,
+    }
+}
+
+/// Keys of members, each joined once with the key of its struct. The declarations bound their number.
+#[derive(Debug, Default)]
+pub struct JoinedKeys(OnceLock<Box<Joined>>);
+
+#[derive(Debug)]
+struct Joined {
+    parts: [&'static str; 2],
+    key: String,
+    next: JoinedKeys,
+}
+
+impl JoinedKeys {
+    /// Creates an empty list.
+    pub const fn new() -> Self {
+        Self(OnceLock::new())
+    }
+
+    /// Returns `prefix.member`.
+    pub fn join(&'static self, prefix: &'static str, member: &'static str) -> &'static str {
+        let (mut keys, parts) = (self, [prefix, member]);
+        let new = || Box::new(Joined { parts, key: parts.join("."), next: Self::new() });
+        loop {
+            let joined = keys.0.get_or_init(new);
+            if joined.parts == parts {
+                return &joined.key;
+            }
+            keys = &joined.next;
+        }
+    }
+}
+
+/// Returns a hash of the rules of nested members, or 0 without any. The version of the outer type does not
+/// cover their declarations.
+pub(super) fn version_of(rules: &[(&str, MergeRule)]) -> u32 {
+    let nested = rules.iter().filter(|(key, _)| key.contains('.'));
+    let hash = |(key, rule): &(&str, MergeRule)| entity::version_of(&[key, &format!("{rule:?}")]);
+    nested.map(hash).fold(0, |all, one| all ^ (one >> 2))
+}
+
+impl<E, T: Members> Part for Nested<E, T> {
+    fn layout(&self) -> Layout {
+        Layout { key: self.name, form: Form::Nested(T::layout()) }
+    }
+}

@@ -1,0 +1,96 @@
+//! Convergence tests that are declared with a trait.
+
+use std::fmt;
+
+use proptest::strategy::BoxedStrategy;
+
+use super::{Action, Indexed};
+use crate::{replica::Replica, schema::Schema};
+
+/// Operations on your own document types, and what must hold of these documents.
+///
+/// ```
+/// use knot_core::{entity, id::Id, replica::Replica, schema::Schema, sim};
+/// use proptest::prelude::*;
+///
+/// entity! {
+///     /// A staircase that is only ever climbed.
+///     pub struct Stairs("stairs", 1) {
+///         /// The highest step reached. The largest concurrent value wins.
+///         step: Field<u64> [LargestWins],
+///         /// Whether the staircase was ever used.
+///         used: Field<bool>,
+///     }
+/// }
+///
+/// #[derive(Clone, Debug)]
+/// struct Climb;
+///
+/// fn stairs() -> Id<Stairs> {
+///     Id::from_natural_key(&[b"the stairs"])
+/// }
+///
+/// impl sim::Operation for Climb {
+///     fn schema() -> Schema {
+///         Schema::new().with::<Stairs>()
+///     }
+///     fn strategy() -> BoxedStrategy<Self> {
+///         Just(Climb).boxed()
+///     }
+///     fn action(&self) -> sim::Action {
+///         sim::Action::put(stairs(), |stairs| {
+///             stairs.set(Stairs::step, stairs.step + 1);
+///             stairs.set(Stairs::used, true);
+///             Ok(())
+///         })
+///     }
+///     fn check_always(replica: &Replica) -> Result<(), String> {
+///         match replica.get(stairs()) {
+///             Some(stairs) if stairs.step > 0 && !stairs.used => Err("half an edit".to_owned()),
+///             _ => Ok(()),
+///         }
+///     }
+///     fn check_converged(replicas: &[Replica]) -> Result<(), String> {
+///         let steps = replicas.iter().map(|replica| replica.get(stairs()).map_or(0, |s| s.step));
+///         let (min, max) = (steps.clone().min(), steps.max());
+///         if min == max { Ok(()) } else { Err(format!("{min:?} and {max:?}")) }
+///     }
+/// }
+///
+/// sim::check::<Climb>(10).unwrap();
+/// ```
+pub trait Operation: Clone + fmt::Debug + 'static {
+    /// Returns the schema of the document types that the operations use.
+    fn schema() -> Schema;
+    /// Returns a strategy for operations. Few documents and few values cause the most conflicts.
+    fn strategy() -> BoxedStrategy<Self>;
+    /// Returns the action that the operation performs on a server.
+    fn action(&self) -> Action;
+
+    /// Returns the types for which each server keeps an index, which must equal a scan at any time.
+    fn indexed() -> Vec<Indexed> {
+        Vec::new()
+    }
+
+    /// Checks what must hold of a server's replica at any time. An error ends the schedule.
+    ///
+    /// It is called after each step of a server, so it must be quick.
+    fn check_always(replica: &Replica) -> Result<(), String> {
+        #[expect(deprecated, reason = "older implementations define this one")]
+        Self::always(replica)
+    }
+
+    /// Checks what must hold of all replicas after they have converged.
+    ///
+    /// The simulation has already checked that they are equal, that they show what was written, and
+    /// that nothing was lost.
+    fn check_converged(replicas: &[Replica]) -> Result<(), String> {
+        #[expect(deprecated, reason = "older implementations define this one")]
+        Self::settled(replicas)
+    }
+
+    knot_protocol::old_names! {
+        "check_always" fn always(_: &Replica) -> Result<(), String> { Ok(()) }
+        "check_converged" fn settled(_: &[Replica]) -> Result<(), String> { Ok(()) }
+    }
+}

@@ -1,0 +1,61 @@
+//! Rewrites a database after an erasure.
+//!
+//! `secure_delete` overwrites a deleted row. But SQLite moves rows between pages, and can leave copies in the unused
+//! parts of the old ones. Only `VACUUM` removes those.
+
+use std::time::{Duration, Instant};
+
+use rusqlite::Connection;
+
+/// How many times longer than a rewrite the pause after it is.
+const PAUSE_FACTOR: u32 = 20;
+/// The duration up to which a rewrite needs no pause in an idle database.
+const BRIEF: Duration = Duration::from_millis(250);
+/// The pause after a rewrite that has failed, for example on a full disk.
+const RETRY_PAUSE: Duration = Duration::from_secs(60);
+
+/// Whether a database needs a rewrite, and when it may have one.
+#[derive(Debug, Default)]
+pub(crate) struct Rewrite {
+    is_due: bool,
+    pause_until: Option<Instant>,
+    was_long: bool,
+}
+
+impl Rewrite {
+    pub(crate) fn read(connection: &Connection) -> rusqlite::Result<Self> {
+        Ok(Self { is_due: connection.table_exists(None, "erased")?, ..Self::default() })
+    }
+
+    /// Marks the database, in the transaction that erases. The mark is an empty table.
+    pub(crate) fn request(&mut self, transaction: &Connection) -> rusqlite::Result<()> {
+        self.is_due = true;
+        transaction.execute_batch("CREATE TABLE IF NOT EXISTS erased (unused)")
+    }
+
+    /// Rewrites the database and empties its log, if that is due and the pause is over.
+    pub(crate) fn run(&mut self, connection: &Connection, is_idle: bool) {
+        if !self.is_due {
+            return;
+        }
+        let began = Instant::now();
+        if self.pause_until.is_some_and(|end| began < end) && (self.was_long || !is_idle) {
+            return;
+        }
+        // The mark stays until the old pages are gone from both files.
+        let rewritten = connection
+            .execute_batch("VACUUM; PRAGMA wal_checkpoint(TRUNCATE); DROP TABLE IF EXISTS erased");
+        let took = began.elapsed();
+        self.is_due = rewritten.is_err();
+        self.was_long = self.is_due || took > BRIEF;
+        let pause = if self.is_due { RETRY_PAUSE } else { Duration::ZERO };
+        self.pause_until = Some(Instant::now() + pause.max(took * PAUSE_FACTOR));
+        if let Err(error) = rewritten {
+            tracing::warn!(
+                %error,
+                "cannot rewrite the database, so it may keep copies of erased content: it needs \
+                 free disk space of its own size"
+            );
+        }
+    }
+}
