@@ -14,6 +14,7 @@ mod outages;
 mod overview;
 mod readiness;
 mod second_runs;
+mod unknown_callers;
 mod vitals;
 
 use std::time::Duration;
@@ -29,6 +30,7 @@ pub use outages::Service;
 pub use overview::{Contact, Overview, ServerOverview, Zone};
 pub use readiness::{Check, Debounce, Fault, Health, Readiness};
 pub use second_runs::publish_second_runs;
+pub use unknown_callers::publish_unknown_callers;
 pub use vitals::{Disk, Vitals, set_drained, was_drained};
 
 /// Formats a time to the minute, such as `2026-11-22 14:25 UTC`.

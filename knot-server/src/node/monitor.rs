@@ -7,7 +7,7 @@ use knot_reconciler::freshness::Freshness;
 use knot_server_http::html::assets;
 use knot_server_monitoring::health::{
     Contact, CpuHistory, Debounce, Disk, Fault, Overview, Readiness, ServerOverview, Vitals,
-    publish_second_runs,
+    publish_second_runs, publish_unknown_callers,
 };
 use knot_server_operations::data::StoreState;
 use tokio::time::{Instant, timeout};
@@ -28,14 +28,23 @@ struct Monitor {
     cpu: CpuHistory,
     published: Option<(Vitals, Instant)>,
     second_runs: Vec<SecondRun>,
+    has_unknown_callers: bool,
 }
 
 /// Runs the checks once, and then until the result is dropped.
 pub(super) async fn start(node: Node) -> AbortOnDropHandle<()> {
     let mut phases = node.drain.phase.subscribe();
-    let (store, disk, cpu, second_runs) = Default::default();
-    let mut monitor =
-        Monitor { node, began: Instant::now(), store, disk, cpu, published: None, second_runs };
+    let (store, disk, cpu, second_runs, has_unknown_callers) = Default::default();
+    let mut monitor = Monitor {
+        node,
+        began: Instant::now(),
+        store,
+        disk,
+        cpu,
+        published: None,
+        second_runs,
+        has_unknown_callers,
+    };
     monitor.check().await;
     AbortOnDropHandle::new(tokio::spawn(async move {
         loop {
@@ -68,6 +77,12 @@ impl Monitor {
             && publish_second_runs(replica, &second_runs).await.is_ok()
         {
             self.second_runs = second_runs;
+        }
+        let are_calling = net.unknown_callers() > 0;
+        if are_calling != self.has_unknown_callers
+            && publish_unknown_callers(replica, are_calling).await.is_ok()
+        {
+            self.has_unknown_callers = are_calling;
         }
     }
 

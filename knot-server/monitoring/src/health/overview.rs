@@ -19,7 +19,8 @@ use knot_reconciler::{
 use serde::{Deserialize, Serialize};
 
 use super::{
-    AddressState, BackupHealth, Disk, Fault, Service, Vitals, outages, second_runs, was_drained,
+    AddressState, BackupHealth, Disk, Fault, Service, Vitals, outages, second_runs,
+    unknown_callers, was_drained,
 };
 
 /// The members of a cluster.
@@ -156,6 +157,11 @@ impl Overview {
         for (id, run) in second_runs::rejected(replica) {
             servers.entry(id).and_modify(|server| {
                 server.status.outages.push(second_runs::outage(&server.name, run));
+            });
+        }
+        for id in unknown_callers::called(replica) {
+            servers.entry(id).and_modify(|server| {
+                server.status.outages.push(unknown_callers::outage(&server.name))
             });
         }
         servers.entry(replica.me()).and_modify(|server| {
