@@ -33,7 +33,7 @@ const DOCUMENTS: u128 = 64;
 const WRITERS: u128 = 64;
 
 pub(crate) const SERVER: ServerId = ServerId(Uuid::from_u128(1));
-const AUTHOR: Author = Author::Server(SERVER);
+pub(crate) const AUTHOR: Author = Author::Server(SERVER);
 
 pub(crate) async fn measure() -> BenchResult<()> {
     let directory = tempfile::tempdir()?;

@@ -33,6 +33,7 @@ mod local;
 mod loss;
 mod many;
 mod moves;
+mod nested;
 mod observers;
 mod outages;
 mod partitions;
@@ -45,6 +46,7 @@ mod spaces;
 mod ssh;
 mod stores;
 mod terminals;
+mod tombstones;
 mod usage;
 mod volumes;
 
@@ -61,6 +63,8 @@ const PARTS: &[&str] = &[
     "keys",
     "catch-up",
     "many",
+    "tombstones",
+    "nested",
     "indexes",
     "observers",
     "spaces",
@@ -148,6 +152,8 @@ async fn main() -> BenchResult<()> {
             "keys" => keys::measure().await?,
             "catch-up" => catch_up::measure().await?,
             "many" => many::measure().await?,
+            "tombstones" => tombstones::measure().await?,
+            "nested" => nested::measure().await?,
             "indexes" => indexes::measure().await?,
             "observers" => observers::measure(observers::COUNT).await?,
             "spaces" => spaces::measure().await?,

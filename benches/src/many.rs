@@ -30,13 +30,7 @@ pub(crate) async fn measure() -> BenchResult<()> {
         service.stop().await;
         SqliteStore::open(&path)?.maintain()?;
         drop(replica);
-        // Measure in a new process, without the memory that creating the documents has left behind.
-        let status = std::process::Command::new(std::env::current_exe()?)
-            .args(["start", &path.display().to_string()])
-            .status()?;
-        if !status.success() {
-            return Err("the measured process failed".into());
-        }
+        start_apart(&path)?;
         println!(
             "{:58} {:.0} per second",
             format!("  {count} durable creations, 64 concurrent writers"),
@@ -44,6 +38,13 @@ pub(crate) async fn measure() -> BenchResult<()> {
         );
     }
     Ok(())
+}
+
+/// Measures a start in a new process, without the memory that creating the documents has left behind.
+pub(crate) fn start_apart(path: &std::path::Path) -> BenchResult<()> {
+    let status =
+        std::process::Command::new(std::env::current_exe()?).arg("start").arg(path).status()?;
+    if status.success() { Ok(()) } else { Err("the measured process failed".into()) }
 }
 
 /// Starts a replica on an existing database, and prints the time and the memory. Runs in a separate
