@@ -88,6 +88,11 @@ pub(crate) enum Command {
         #[arg(long, value_name = "USER")]
         spaces_to: Option<String>,
     },
+    /// Erase a deleted user's account, secrets and tokens from all servers; you cannot undo this
+    Erase {
+        /// Name or id of the deleted user
+        name: String,
+    },
 }
 
 #[derive(Debug, Args)]
@@ -159,6 +164,15 @@ pub(crate) async fn run(context: &Context, command: Command) -> Result<(), Failu
         }
         Command::Delete { name, spaces_to } => {
             delete(context, &client, &name, spaces_to.as_deref()).await
+        }
+        Command::Erase { name } => {
+            client.execute(Method::POST, &["users", &name, "erase"], EMPTY).await?;
+            context.output.show(&json!({ "name": name, "state": "erased" }), |_| {
+                format!(
+                    "Erased {}. Backups and the activity log keep what they have.\n",
+                    clean(&name)
+                )
+            })
         }
     }
 }

@@ -200,6 +200,7 @@ fn described() -> (Router<App>, utoipa::openapi::OpenApi) {
         .routes(routes!(undelete::space))
         .routes(routes!(undelete::template))
         .routes(routes!(undelete::user))
+        .routes(routes!(users::delete::erase))
         .routes(routes!(variables::list))
         .routes(routes!(variables::set, variables::delete))
         .routes(routes!(groups::list, groups::create))

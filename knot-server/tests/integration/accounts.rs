@@ -7,6 +7,7 @@
 mod authenticator;
 mod command;
 mod connections;
+mod erasure;
 mod grants;
 mod groups;
 mod links;

@@ -239,6 +239,26 @@ impl<'a> Bin<'a> {
         last.filter(|doc| E::may_undelete(self, doc)).ok_or_else(|| not_found::<E>(key))
     }
 
+    /// Returns the deleted user that a key means, if the caller could undelete the user.
+    pub(super) fn user_to_erase(&self, key: &str) -> Result<Id<User>, Problem> {
+        let id = self.candidate::<User>(key).map(|user| user.id()).map_err(|_| {
+            let detail = format!(
+                "there is no deleted user `{key:.80}` that you can erase: delete the user first; \
+                 `knot undelete` lists deleted users"
+            );
+            Problem::new(Code::NotFound, detail)
+        })?;
+        // An earlier state of the user may lack rights that the caller does not have.
+        match self.app.replica.last_state(id) {
+            Err(why) if !self.caller.permissions.includes(Permissions::all()) => {
+                Err(Problem::behind(format!(
+                    "cannot erase `{key:.80}` yet: {why}; try again, or ask an admin"
+                )))
+            }
+            _ => Ok(id),
+        }
+    }
+
     fn incomplete(&self, key: &str, why: &Incomplete) -> Problem {
         let detail = match why {
             Incomplete::Unconfirmed(servers) => {

@@ -55,7 +55,7 @@ pub(crate) struct Server {
     pub(crate) stop: CancellationToken,
     pub(crate) serve_task: tokio::task::JoinHandle<()>,
     _service: Service,
-    _directory: tempfile::TempDir,
+    pub(crate) directory: tempfile::TempDir,
 }
 
 /// Starts a server called `alpha` with the platforms `local` and `docker`, and an admin called
@@ -132,17 +132,7 @@ pub(crate) async fn start_server_on(
     });
     let stop = CancellationToken::new();
     let serve_task = tokio::spawn(serve(listener, router(app.clone()), stop.clone()));
-    Server {
-        app,
-        replica,
-        address,
-        peers,
-        agents,
-        stop,
-        serve_task,
-        _service: service,
-        _directory: directory,
-    }
+    Server { app, replica, address, peers, agents, stop, serve_task, _service: service, directory }
 }
 
 /// Creates this server's data key and session key. All servers of a test use the same sealing key,

@@ -4,10 +4,14 @@ use super::story::Action;
 use crate::accounts::routes::Route;
 
 /// The routes without a step, by reason. A path that ends in `*` stands for all that begin with it.
-const WITHOUT_STEP: [(&str, &[&str]); 9] = [
+const WITHOUT_STEP: [(&str, &[&str]); 10] = [
     (
         "the stage sends it, at the start or within another step",
         &["POST /groups", "POST /users", "POST /users/{user}/undelete", "PUT /roles/{role}"],
+    ),
+    (
+        "it concerns a deleted user, who has no right and no space left: `accounts::erasure` tests it",
+        &["POST /users/{user}/erase"],
     ),
     ("it changes nothing", &["POST /template-checks", "POST /channels/{channel}/test"]),
     (

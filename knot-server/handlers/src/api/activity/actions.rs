@@ -116,6 +116,7 @@ const ACTIONS: &[(&str, &str)] = &[
     ("PATCH /users/{user}", "change-user"),
     ("POST /users/{user}/disable", "disable-user"),
     ("POST /users/{user}/enable", "enable-user"),
+    ("POST /users/{user}/erase", "erase-user"),
     ("DELETE /users/{user}/keys/{fingerprint}", "remove-key"),
     ("DELETE /users/{user}/passkeys/{id}", "remove-passkey"),
     ("PATCH /users/{user}/limits", "set-user-limits"),
