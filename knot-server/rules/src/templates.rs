@@ -2,7 +2,7 @@
 
 pub mod check;
 pub mod edit;
-mod effects;
+pub(crate) mod effects;
 pub mod policy;
 pub mod revisions;
 pub mod texts;

@@ -18,7 +18,7 @@ use knot_server_state::{
 use super::{
     change, place,
     recover::{already_there, stored_data},
-    start::{check_can_restart, template_deleted},
+    start::{check_can_restart, check_has_volumes, template_deleted},
     to_change,
 };
 
@@ -38,6 +38,9 @@ pub async fn move_to(
     check_isolation(app, caller, space.template, to)?;
     if to != home {
         check_can_restart(app, &space, to).await?;
+        if volumes.is_none() {
+            check_has_volumes(app, &space, &template)?;
+        }
     }
     if space.pending_fill().is_some() && space.files_from_copy().is_some() {
         let detail = format!(

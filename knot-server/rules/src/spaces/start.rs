@@ -1,13 +1,17 @@
 //! Requests that spaces start or stop: checks whether they can, and writes their desired state. The space's
 //! home acts on it.
 
+use knot_backups::volumes::catalogue;
 use knot_core::{
     id::{Author, ChangeHash, Id, ServerId},
-    model::{DesiredState, ObservedState, Repository, Space, SpaceStatus, Template},
+    model::{
+        DesiredState, ObservedState, Repository, Space, SpaceStatus, Template, Volume, VolumeStatus,
+    },
     replica::{Committed, Doc},
 };
 use knot_reconciler::{
     current::{NoValidRevision, current},
+    indexes::volumes_of,
     resolved_template,
 };
 use knot_server_state::{
@@ -23,6 +27,7 @@ use super::{
     quota::{self, Change},
     repository, to_change,
 };
+use crate::templates::effects::volume_names;
 
 /// Requests that a space starts, if the caller may start it.
 pub async fn request(app: &App, caller: &Caller, space: Id<Space>) -> Result<(), Problem> {
@@ -71,6 +76,7 @@ async fn set_running(
     check_dependencies(app, space)?;
     if ended.is_some() {
         check_can_restart(app, space, space.placement.server).await?;
+        check_has_volumes(app, space, &template)?;
     }
     let last = app.replica.record::<SpaceStatus>(space.id(), space.placement.server);
     let change = Change::Start { space: space.id(), template: &template };
@@ -127,6 +133,41 @@ pub(super) async fn check_can_restart(
     Err(Problem::new(
         code,
         format!("{name} keeps running, because it could not start again: {why}"),
+    ))
+}
+
+/// Returns an error if a space works now, and its next start needs a volume that has disappeared without a backup.
+pub(super) fn check_has_volumes(
+    app: &App,
+    space: &Doc<Space>,
+    template: &Template,
+) -> Result<(), Problem> {
+    let (replica, home) = (&app.replica, space.placement.server);
+    if !replica.record::<SpaceStatus>(space.id(), home).is_some_and(|status| status.is_usable()) {
+        return Ok(());
+    }
+    let is_gone = |volume: &Doc<Volume>| {
+        let (id, root) = (volume.id(), volume.tree(volume.id()).to_string());
+        let backups = || {
+            catalogue::latest(replica, space.id())
+                .into_iter()
+                .chain(catalogue::of_space(replica, space.id()))
+        };
+        replica.record::<VolumeStatus>(id, home).is_some_and(|status| status.lost)
+            && !volume.cache
+            && (!volume.dropped || volume_names(template).contains(&volume.name))
+            && !backups().any(|backup| backup.roots.contains_key(&root))
+    };
+    let Some(volume) = volumes_of(replica, space.id()).into_iter().find(is_gone) else {
+        return Ok(());
+    };
+    let (name, volume) = (Lookup::new(app).space_name(space), &volume.name);
+    Err(Problem::new(
+        Code::VolumesNotMovable,
+        format!(
+            "{name} keeps running, because it could not start again: volume {volume} has disappeared from the \
+             engine, and no backup has it; stop the space, and start it with `--with-empty-volumes`"
+        ),
     ))
 }
 

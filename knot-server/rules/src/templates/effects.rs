@@ -69,7 +69,8 @@ fn new_obstacle(
     obstacle(before).is_none_or(|earlier| earlier.to_string() != why).then_some(why)
 }
 
-fn volume_names(template: &Template) -> BTreeSet<String> {
+/// Returns the names of the volumes that a template and its services declare.
+pub(crate) fn volume_names(template: &Template) -> BTreeSet<String> {
     let of_services = template.declared_services().into_iter().flat_map(|(name, service)| {
         let volumes = service.volumes.into_keys();
         volumes.map(move |volume| knot_core::model::Service::volume_name(&name, &volume))

@@ -58,6 +58,23 @@ fn without_a_backup_a_space_starts_empty_only_once_and_on_request() {
 
 #[test]
 #[ignore = "slow"]
+fn a_restart_that_needs_a_missing_volume_leaves_the_space_running() {
+    let site = Site::local(1, &format!("{VOLUME}\nbackup: {{enabled: false}}"));
+    site.knot("space stop dev");
+    prune(&site);
+    apply(&site, "backup: {enabled: false}");
+    site.knot("space start dev");
+    eventually("knot to notice", || {
+        site.knot("space show dev").contains("disappeared").then_some(())
+    });
+    site.knot("space restart dev");
+    apply(&site, &format!("{VOLUME}\nbackup: {{enabled: false}}"));
+    assert!(site.refused("space restart dev").contains("dev keeps running"));
+    assert_eq!(site.shell("dev", "echo here"), "here\n");
+}
+
+#[test]
+#[ignore = "slow"]
 fn an_undeleted_space_misses_its_volume_too() {
     let site = Site::local(1, "volumes: {data: /data, other: /other}\nbackup: {enabled: false}");
     site.knot("space stop dev");
