@@ -2,6 +2,7 @@
 
 mod creates;
 mod details;
+mod erasure;
 mod every_page;
 mod failover;
 mod hosts;
