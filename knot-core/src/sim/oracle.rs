@@ -43,6 +43,8 @@ pub(super) enum Part {
 pub(super) struct Holdings {
     edits: BTreeMap<DocId, BTreeSet<RequestNumber>>,
     hashes: BTreeMap<DocId, BTreeSet<ChangeHash>>,
+    /// The changes that were durable until a purge.
+    purged: BTreeSet<ChangeHash>,
     tombstones: BTreeSet<DocId>,
     erasures: BTreeSet<DocId>,
     records: BTreeMap<(DocId, ServerId), Option<Bytes>>,
@@ -190,7 +192,7 @@ impl Oracle {
         }
         for doc in &transaction.purges {
             holdings.edits.remove(doc);
-            holdings.hashes.remove(doc);
+            holdings.purged.extend(holdings.hashes.remove(doc).unwrap_or_default());
         }
         for record in &transaction.records {
             let Record { subject, server, run, n, value } = record;
@@ -208,7 +210,12 @@ impl Oracle {
         let Self { batches, requests, holdings, .. } = self;
         let is_deleted =
             |doc: &DocId| holdings.get(at).is_some_and(|disk| disk.tombstones.contains(doc));
-        let has_begun = |part: &Part| matches!(part, Part::Edit(number) if requests.get(number).is_some_and(|one| one.seen.is_some()));
+        // The change of a seed may be that of an equal request.
+        let is_stored = |edit: &RequestedEdit| edit.seen.is_some() && !edit.intents.is_seed;
+        let has_begun = |part: &Part| match part {
+            Part::Edit(number) => requests.get(number).is_some_and(is_stored),
+            Part::Delete(_) | Part::Erase(_) => false,
+        };
         let is_done = |part: &Part| match part {
             Part::Edit(number) => {
                 requests.get(number).is_some_and(|edit| edit.seen.is_some() || edit.idle)

@@ -42,7 +42,9 @@ impl Oracle {
                 Ok(())
             }
             Message::Pull { wants, .. } | Message::Graft(wants) => {
-                let held = |hash| holdings.hashes.values().any(|hashes| hashes.contains(hash));
+                // A request can be made in the step that purges its document.
+                let all = || holdings.hashes.values().chain([&holdings.purged]);
+                let held = |hash| all().any(|hashes| hashes.contains(hash));
                 match wants.iter().flat_map(|want| &want.have).find(|hash| !held(hash)) {
                     Some(hash) => early(format!("change hash {hash:?}")),
                     None => Ok(()),
