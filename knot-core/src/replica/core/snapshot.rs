@@ -66,6 +66,17 @@ impl Core {
         })
     }
 
+    /// Returns whether the retention of a document has passed since the time in its tombstone.
+    pub(crate) fn is_past_retention(&self, doc: DocId) -> bool {
+        self.read(|index| {
+            let end = index
+                .tombstones
+                .get(&doc)
+                .map(|one| one.deleted_at.plus(index.retention(doc.kind)));
+            end.is_some_and(|end| end <= self.wall)
+        })
+    }
+
     /// Returns whether these changes are held, or the document was deleted.
     pub(crate) fn has_changes(&mut self, doc: DocId, heads: &[ChangeHash]) -> bool {
         self.holds(doc, heads)

@@ -93,6 +93,7 @@ impl Simulation {
     /// that it takes for purged, and each server purges at its own time.
     fn may_lack(&self, doc: DocId) -> bool {
         self.had_wrong_clock
+            || self.cores().any(|(_, core)| core.is_past_retention(doc))
             || self.servers.iter().any(|one| one.schema.retentions().contains_key(&doc.kind))
     }
 
