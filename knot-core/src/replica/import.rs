@@ -1,9 +1,11 @@
 //! Imports the data of another database of the same cluster, such as a replaced data directory,
 //! that of a removed server, or an old copy.
 
+use std::collections::BTreeSet;
+
 use tokio::sync::{mpsc, oneshot};
 
-use super::{EditError, Entry, Replica, core::Input};
+use super::{Advance, EditError, Entry, Replica, core::Input};
 use crate::{
     doc::{LayerPolicy, Stored},
     id::{Author, ChangeHash, DocId},
@@ -79,14 +81,14 @@ impl Replica {
                     merged => merged?,
                 },
                 ImportItem::Document { doc, updates, damaged } => {
-                    let before = self.heads_of(doc);
+                    let (before, offered) = (self.heads_of(doc), updates.changes.clone());
                     let damaged = match self.merge(updates).await {
                         Err(EditError::Invalid(_)) => true,
                         merged => merged.map(|()| damaged)?,
                     };
                     imported.documents += 1;
                     imported.damaged += usize::from(damaged);
-                    imported.changed += usize::from(before != self.heads_of(doc));
+                    imported.changed += usize::from(self.has_gained(doc, before, &offered).await);
                 }
             }
         }
@@ -119,6 +121,23 @@ impl Replica {
             Ok(fields.into())
         });
         self.ask_edit(doc, false, author, edit).await.map(drop)
+    }
+
+    /// Returns whether a document has gained one of the `offered` changes since it had the heads `before`. It may
+    /// have gained others at the same time.
+    async fn has_gained(
+        &self,
+        doc: DocId,
+        before: Option<Vec<ChangeHash>>,
+        offered: &[DocChanges],
+    ) -> bool {
+        let (from, to) = match (before, self.heads_of(doc)) {
+            (Some(from), Some(to)) if from != to => (from.into(), to.into()),
+            (from, to) => return from != to,
+        };
+        let Ok(gained) = self.export(&[Advance { doc, from, to }]).await else { return true };
+        let gained = BTreeSet::from_iter(gained.iter().flat_map(|one| &one.changes));
+        offered.iter().flat_map(|one| &one.changes).any(|change| gained.contains(change))
     }
 
     fn heads_of(&self, doc: DocId) -> Option<Vec<ChangeHash>> {
