@@ -123,7 +123,7 @@ impl<E: Editable> Collection<E> {
         self.write(Target::Key(key.into()), Purpose::Seed, fill).await
     }
 
-    /// Gives a field, a counter or a list a value, whatever is stored there; see [`Edit::reset`]. Every node can
+    /// Gives a field, a counter or a list a value, even over an unreadable one; see [`Edit::reset`]. Every node can
     /// do that at once.
     ///
     /// [`Edit::reset`]: crate::schema::Edit::reset

@@ -45,7 +45,7 @@ pub struct NodeBuilder {
     listen: String,
     advertise: Option<String>,
     name: Option<String>,
-    /// Addresses at which other members may be.
+    /// Possible addresses of other members.
     peers: Vec<String>,
 }
 
@@ -100,7 +100,7 @@ impl NodeBuilder {
         self
     }
 
-    /// Adds an address at which another member may be: `HOST:PORT`. The node asks there if it joins, or if it
+    /// Adds a possible address of another member: `HOST:PORT`. The node asks there if it joins, or if it
     /// reaches no member.
     pub fn peer(mut self, address: impl Display) -> Self {
         self.peers.push(address.to_string());

@@ -30,7 +30,7 @@ impl Ticket {
         Self { token, addresses: members.iter().map(|one| one.address.clone()).collect(), members }
     }
 
-    /// Returns the id by which [`Node::remove`](super::Node::remove) revokes the ticket. Unless the ticket is
+    /// Returns the id to pass to [`Node::remove`](super::Node::remove) to revoke the ticket. Unless the ticket is
     /// reusable, the new member will have it.
     pub fn id(&self) -> ServerId {
         ServerId(self.token.server().uuid())

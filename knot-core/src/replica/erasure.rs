@@ -1,7 +1,7 @@
 //! Erasure: a deletion that also removes the content and the history of a document, on every server.
 //!
 //! A server that erases a document publishes a record about it, which is never withdrawn. A server with the
-//! tombstone and such a record purges the content, and takes no more changes of the document. Releases before
+//! tombstone and such a record purges the content, and refuses further changes of the document. Releases before
 //! 0.2.0 only store and forward the record, and act on it after their upgrade.
 
 use super::witness::Witness;

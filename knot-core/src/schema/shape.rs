@@ -202,7 +202,7 @@ impl<E: Entity, T: FieldValue> Resettable<E> for Field<E, T> {
 }
 
 impl<E: Entity> Edit<'_, E> {
-    /// Gives a field, a counter or a list a value, whatever is stored there. If several servers do that at once
+    /// Gives a field, a counter or a list a value, even over an unreadable one. If several servers do that at once
     /// with equal values, the result is that of one of them.
     ///
     /// Additions and items that this server has not received yet are kept.

@@ -21,7 +21,7 @@ pub(super) struct Observer {
 pub(super) struct Differences {
     /// The member's items that the observer needs.
     pub(super) news: Vec<Item>,
-    /// The items of which the observer has a version that the member lacks.
+    /// The items whose version on the observer is unknown to the member.
     pub(super) awaited: Vec<Key>,
 }
 
