@@ -1,6 +1,7 @@
 //! Tests of high availability with real servers: damaged databases, full disks, frozen servers, drains,
 //! load balancers, other databases and versions, and monitoring.
 
+mod absent;
 mod alternating;
 pub(crate) mod balancers;
 mod drain;

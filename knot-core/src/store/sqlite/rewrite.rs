@@ -9,6 +9,8 @@ use rusqlite::Connection;
 
 /// How many times longer than a rewrite the pause after it is.
 const PAUSE_FACTOR: u32 = 20;
+/// The bytes that the slowest disk rewrites in a millisecond. A slower rewrite has met a stall.
+const SLOWEST_RATE: u64 = 5_000;
 /// The duration up to which a rewrite needs no pause in an idle database.
 const BRIEF: Duration = Duration::from_millis(250);
 /// The pause after a rewrite that has failed, for example on a full disk.
@@ -45,7 +47,7 @@ impl Rewrite {
         // The mark stays until the old pages are gone from both files.
         let rewritten = connection
             .execute_batch("VACUUM; PRAGMA wal_checkpoint(TRUNCATE); DROP TABLE IF EXISTS erased");
-        let took = began.elapsed();
+        let took = without_stall(began.elapsed(), size(connection).unwrap_or(u64::MAX));
         self.is_due = rewritten.is_err();
         self.was_long = self.is_due || took > BRIEF;
         let pause = if self.is_due { RETRY_PAUSE } else { Duration::ZERO };
@@ -57,5 +59,28 @@ impl Rewrite {
                  free disk space of its own size"
             );
         }
+    }
+}
+
+fn size(connection: &Connection) -> Option<u64> {
+    let query = "SELECT page_count * page_size FROM pragma_page_count, pragma_page_size";
+    connection.query_row(query, [], |row| row.get::<_, i64>(0)).ok()?.try_into().ok()
+}
+
+/// Limits the duration of a rewrite to what the size explains. A stall must not delay the next erasure.
+fn without_stall(took: Duration, size: u64) -> Duration {
+    took.min(BRIEF.max(Duration::from_millis(size / SLOWEST_RATE)))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_the_size_of_a_database_makes_a_rewrite_long() {
+        let (connection, minute) = (Connection::open_in_memory().unwrap(), Duration::from_secs(60));
+        connection.execute_batch("CREATE TABLE a AS SELECT zeroblob(100000)").unwrap();
+        assert_eq!(without_stall(minute, size(&connection).unwrap()), BRIEF);
+        assert_eq!(without_stall(minute, 1 << 30), minute);
     }
 }

@@ -83,7 +83,7 @@ async fn no_copy_of_a_row_stays_in_a_busy_database() {
             next += 8;
             for _ in 0..24 {
                 let person = live[rng.random_range(0..live.len())];
-                let name = format!("<{person}>").repeat(rng.random_range(1..60));
+                let name = format!("<person {person}>").repeat(rng.random_range(1..25));
                 batch.upsert(person.to_string(), |person: &mut Person| person.name = name);
             }
         });
@@ -97,7 +97,9 @@ async fn no_copy_of_a_row_stays_in_a_busy_database() {
     let found = || {
         let bytes = ["db", "db-wal"].map(|file| fs::read(directory.path().join(file)).unwrap());
         let text = String::from_utf8_lossy(&bytes.concat()).into_owned();
-        BTreeSet::from_iter(text.split('<').filter_map(|rest| rest.split_once('>')?.0.parse().ok()))
+        // Random bytes can contain a shorter mark.
+        let marks = text.split("<person ").filter_map(|rest| rest.split_once('>')?.0.parse().ok());
+        BTreeSet::from_iter(marks)
     };
     until("no erased row is left", || found().is_disjoint(&erased)).await;
     assert!(found().len() > 400);

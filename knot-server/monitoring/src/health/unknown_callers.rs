@@ -32,8 +32,8 @@ pub(super) fn outage(name: &str) -> Outage {
         ),
         effect: "They get no data from it. If they are members, it misses their edits.".to_owned(),
         remedy: format!(
-            "If {name} is an old copy or was away for long, join it again with an empty directory, and \
-             merge the old one with `knot-server import`. Otherwise stop the removed server that calls."
+            "Start a member that {name} knows. If none is left, join {name} again with an empty directory, and \
+             merge the old one with `knot-server import`. If the callers were removed, stop them."
         ),
         is_warning: false,
     }

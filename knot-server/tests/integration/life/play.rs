@@ -93,11 +93,15 @@ impl Stage {
             self.must(Step::of(Action::Undelete)).await?;
         }
         for (n, space) in self.spaces_that_are(Life::Live).into_iter().enumerate() {
-            self.must(Step { space: n, ..Step::of(Action::Restart) }).await?;
-            if self.spaces[space].seen["observed"] == "failed"
-                && !self.spaces[space].files.lacks.is_empty()
-            {
-                self.must(Step { space: n, ..Step::of(Action::StartEmpty) }).await?;
+            let step = |action| Step { space: n, ..Step::of(action) };
+            let has_restarted = Box::pin(self.play(step(Action::Restart))).await?;
+            let lacks_files = !self.spaces[space].files.lacks.is_empty();
+            if !has_restarted {
+                // Only a lost volume justifies the refusal, which names these steps.
+                self.must(step(if lacks_files { Action::Stop } else { Action::Restart })).await?;
+            }
+            if lacks_files && (!has_restarted || self.spaces[space].seen["observed"] == "failed") {
+                self.must(step(Action::StartEmpty)).await?;
             }
             self.check_at_the_end(space).await?;
         }

@@ -11,6 +11,9 @@ async fn a_deleted_user_is_erased_after_a_question() {
     cluster.knot(1, &["user", "delete", "anna"]);
     browser.sign_in(&cluster, &format!("{}/deleted", cluster.url(1))).await;
     browser.loaded("[data-ask=ask-erase] button").await;
+    browser.set_colours("dark").await;
+    browser.set_width(390).await;
+    browser.screenshot("deleted-dark-phone.png").await;
     browser.click("[data-ask=ask-erase] button").await;
     browser.loaded("#ask-erase[open]").await;
     browser.screenshot("erase.png").await;
