@@ -105,8 +105,8 @@ impl Replica {
         self.wait_for_last_state(doc, bound).await.ok();
         let (witnesses, has_content) =
             self.shown.read(|index| (index.witnesses(doc), index.held(doc).is_some()));
-        let deleters = witnesses.into_values().filter(|witness| witness.deletion.is_some());
-        let seen: Vec<_> = deleters.flat_map(|witness| witness.heads).collect();
+        let seen = witnesses.values().filter_map(super::witness::Witness::seen_by_deletion);
+        let seen: Vec<_> = seen.flatten().copied().collect();
         if heads.iter().all(|head| seen.contains(head)) {
             return false;
         }

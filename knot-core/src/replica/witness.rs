@@ -26,6 +26,9 @@ pub(super) struct Witness {
     pub(super) heads: Vec<ChangeHash>,
     /// The author and the time of the deletion, if this server has carried it out.
     pub(super) deletion: Option<(Author, Timestamp)>,
+    /// The heads when this server deleted the document, if `heads` names changes that arrived later.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) earlier: Option<Vec<ChangeHash>>,
 }
 
 impl Witness {
@@ -42,6 +45,11 @@ impl Witness {
     pub(super) fn of(record: &Record) -> Option<Self> {
         let value = record.value.as_ref().filter(|_| record.subject.kind == KIND)?;
         wire::decode(value).ok()
+    }
+
+    /// Returns the heads that this server had when it deleted the document, if it did.
+    pub(super) fn seen_by_deletion(&self) -> Option<&[ChangeHash]> {
+        self.deletion.map(|_| self.earlier.as_deref().unwrap_or(&self.heads))
     }
 
     pub(super) fn tombstone(&self) -> Option<Tombstone> {

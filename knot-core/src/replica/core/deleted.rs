@@ -66,7 +66,7 @@ impl Core {
             let (doc, deletion) = (tombstone.doc, (tombstone.deleted_by, tombstone.deleted_at));
             let heads =
                 self.entry(batch, doc).map(|entry| entry.heads.to_vec()).unwrap_or_default();
-            self.witness(batch, &Witness { doc, heads, deletion: Some(deletion) });
+            self.witness(batch, &Witness { doc, heads, deletion: Some(deletion), earlier: None });
         }
     }
 
@@ -111,7 +111,8 @@ impl Core {
         let is_due = looks >= PATIENCE || (has_all && has_deleter);
         if has_peer && is_due && !self.shown.mirror.load(Relaxed) {
             let deletion = own.and_then(|own| own.deletion);
-            self.witness(batch, &Witness { doc, heads, deletion });
+            let earlier = own.and_then(Witness::seen_by_deletion).map(Vec::from);
+            self.witness(batch, &Witness { doc, heads, deletion, earlier });
         }
         false
     }

@@ -53,6 +53,12 @@ async fn an_edit_that_an_unknown_deletion_beats_is_not_durable() {
     first.all::<Flag>().edit("job", |flag| flag.on = true).await.unwrap();
     first.all::<Flag>().delete("job").await.unwrap();
     second.durable_on(&seen, 2, TIMEOUT).await.unwrap();
+
+    // By now, the deleter has received the first edit and has announced that it holds it.
+    let last = first.all::<Flag>().upsert("last", |flag| flag.on = true).await.unwrap();
+    second.replica().wait_for(&last.token(), TIMEOUT).await.unwrap();
+    let outcome = second.durable_on::<Flag>(&beaten, 2, TIMEOUT).await;
+    assert!(matches!(outcome, Err(Error::Durable(DurableError::Deleted))), "{outcome:?}");
 }
 
 #[tokio::test]
