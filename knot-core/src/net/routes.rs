@@ -3,7 +3,7 @@
 use std::io;
 
 use bytes::Bytes;
-use quinn::{RecvStream, SendStream};
+use quinn::{RecvStream, SendStream, WriteError};
 use tokio_util::sync::CancellationToken;
 
 use super::{
@@ -106,10 +106,16 @@ async fn open_for(
 }
 
 /// Copies data between two streams. The end of one direction leaves the other open. An error ends
-/// both.
+/// both, unless `other` has only stopped reading: its reply may still be on the way.
 pub(super) async fn splice(one: (SendStream, RecvStream), other: (SendStream, RecvStream)) {
     let ((mut to_one, mut from_one), (mut to_other, mut from_other)) = (one, other);
-    let forth = forward(&mut from_one, &mut to_other);
+    let forth = async {
+        let forwarded = forward(&mut from_one, &mut to_other).await;
+        match forwarded.as_ref().err().and_then(|error| error.get_ref()?.downcast_ref()) {
+            Some(WriteError::Stopped(code)) => from_one.stop(*code).or(Ok(())),
+            _ => forwarded,
+        }
+    };
     let back = forward(&mut from_other, &mut to_one);
     tokio::try_join!(forth, back).ok();
 }

@@ -182,6 +182,26 @@ async fn an_agent_registers_its_key_through_any_server_and_connects() {
 }
 
 #[tokio::test]
+async fn a_relay_passes_on_the_reply_of_an_agent_that_has_stopped_reading() {
+    let [home, other] = cluster().await;
+    let (space, key) = (SpaceFixture::at(&home).await, KeyPair::generate().unwrap());
+    space.enrol(&home, &key).await;
+    let link = space.connect(&home, &key).await;
+    wait_for_route(&other, &space, AgentRoute::Relayed(vec![home.identity.server])).await;
+    let session = async {
+        let (mut input, mut output) = other.net.agents().open(space.id.uuid()).await.unwrap();
+        input.write_all(b"command").await.unwrap();
+        let (mut reply, _) = link.connection.accept_bi().await.unwrap();
+        while input.write_all(&[0; 4_096]).await.is_ok() {}
+        reply.write_all(b"exit status").await.unwrap();
+        reply.finish().unwrap();
+        output.read_to_end(64).await.unwrap()
+    };
+    let received = tokio::time::timeout(crate::cluster::fixture::TIMEOUT, session).await;
+    assert_eq!(received.unwrap(), b"exit status");
+}
+
+#[tokio::test]
 async fn copied_secrets_and_foreign_keys_are_rejected() {
     let [home, other] = cluster().await;
     let mut space = SpaceFixture::at(&home).await;
