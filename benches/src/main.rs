@@ -8,6 +8,7 @@
 //! `starts` runs only the beginning of `spaces`: the time until a command has run in a new space.
 //! `api`, `growth`, `repositories`, `routes` and `running` take less than a minute each if `quick` follows.
 //! `volumes [MEGABYTES FILES]` measures backups of a space; it needs 13 GB of disk by default.
+//! `systems [MEGABYTES FILES]` stops, starts, backs up and copies a space with `persist: all`.
 //! `restores [FILES]` restores a space with small files from a distant store; it needs `.ci/tools`.
 //!
 //! Compare the ratios, not the absolute figures, which mostly describe the machine: the disk's
@@ -45,6 +46,7 @@ mod sockets;
 mod spaces;
 mod ssh;
 mod stores;
+mod systems;
 mod terminals;
 mod tombstones;
 mod usage;
@@ -123,6 +125,10 @@ async fn main() -> BenchResult<()> {
         [part] if part == "starts" => return spaces::starts().map(drop),
         [part] if part == "restores" => return restores::measure(restores::FILES),
         [part, files] if part == "restores" => return restores::measure(files.parse()?),
+        [part] if part == "systems" => return systems::measure(systems::DEFAULT).await,
+        [part, size, files] if part == "systems" => {
+            return systems::measure((size.parse()?, files.parse()?)).await;
+        }
         [part] if part == "volumes" => return volumes::measure(volumes::DEFAULT).await,
         [part, size, files] if part == "volumes" => {
             return volumes::measure((size.parse()?, files.parse()?)).await;

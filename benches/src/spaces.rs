@@ -218,10 +218,10 @@ impl Cluster {
 }
 
 /// A Docker image that contains only busybox.
-struct Image(String);
+pub(crate) struct Image(pub(crate) String);
 
 impl Image {
-    fn build() -> BenchResult<Option<Self>> {
+    pub(crate) fn build() -> BenchResult<Option<Self>> {
         let missing = |what: &str| {
             println!("SKIPPED docker: {what}");
             Ok(None)

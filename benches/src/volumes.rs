@@ -23,13 +23,13 @@ pub(crate) const DEFAULT: (usize, usize) = (10_000, 100_000);
 const CHANGE_EVERY: usize = 100;
 const FILES_PER_DIRECTORY: usize = 100;
 /// How old a file must be for agents to trust its times.
-const SETTLE_TIME: Duration = Duration::from_secs(3);
+pub(crate) const SETTLE_TIME: Duration = Duration::from_secs(3);
 
 /// The files that are backed up.
-struct Files {
-    root: PathBuf,
-    count: usize,
-    size: usize,
+pub(crate) struct Files {
+    pub(crate) root: PathBuf,
+    pub(crate) count: usize,
+    pub(crate) size: usize,
 }
 
 pub(crate) async fn measure((total, count): (usize, usize)) -> BenchResult<()> {
@@ -78,7 +78,7 @@ pub(crate) fn create_root(cluster: &Cluster) -> BenchResult<PathBuf> {
 
 impl Files {
     /// Gives every `step`-th file new content.
-    async fn write(&self, step: usize) -> BenchResult<()> {
+    pub(crate) async fn write(&self, step: usize) -> BenchResult<()> {
         let mut content: Vec<u8> = "a line of text\n".bytes().cycle().take(self.size).collect();
         for n in (0..self.count).step_by(step) {
             content.chunks_mut(4 << 10).step_by(4).for_each(rand::fill);

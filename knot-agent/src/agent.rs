@@ -119,6 +119,7 @@ pub async fn run(mut settings: Settings) -> Result<(), Error> {
     let workspace = launch.workspace.take().map(|settings| {
         let (name, environment) = (&launch.name, environment.clone());
         Workspace::new(*settings, name, environment, &children, &activity, &server_links)
+            .in_system(launch.keeps_system)
     });
     let context = match &workspace {
         Some(workspace) => workspace.context().clone(),
@@ -131,7 +132,14 @@ pub async fn run(mut settings: Settings) -> Result<(), Error> {
     let checkout = workspace.as_ref().and_then(Workspace::checkout);
     let directories =
         checkout.filter(|path| !path.starts_with(&home)).into_iter().chain([home.clone()]);
-    let disk = DiskScan { directories: directories.collect(), volumes: trees.paths() };
+    let disk = match launch.keeps_system {
+        true => DiskScan::of_system(trees.paths()),
+        false => DiskScan {
+            directories: directories.collect(),
+            volumes: trees.paths(),
+            has_system: false,
+        },
+    };
     let progress = Progress::default();
     let startup = progress.script.subscribe();
     let script_output = Tail::default();
@@ -225,8 +233,11 @@ pub async fn run(mut settings: Settings) -> Result<(), Error> {
 async fn log_disk_usage(disk: DiskScan) {
     let deadline = Instant::now() + LAST_SCAN_TIMEOUT;
     let logged = task::spawn_blocking(move || {
-        let size = Some(disk.run(Some(deadline))).filter(|size| size.is_complete)?;
-        io::stderr().write_all(Usage::disk_line(size.bytes).as_bytes()).ok()
+        let (all, changes) =
+            Some(disk.measure(Some(deadline))).filter(|(all, _)| all.is_complete)?;
+        let lines =
+            changes.map(Usage::changes_line).unwrap_or_default() + &Usage::disk_line(all.bytes);
+        io::stderr().write_all(lines.as_bytes()).ok()
     });
     let _ = timeout(LAST_OUTPUT_TIMEOUT, logged).await;
 }

@@ -4,7 +4,7 @@ use std::{
     collections::BTreeSet,
     fs::{self, Metadata},
     os::unix::fs::MetadataExt as _,
-    path::PathBuf,
+    path::{Path, PathBuf},
     time::Instant,
 };
 
@@ -18,6 +18,8 @@ pub(crate) struct DiskScan {
     pub(crate) directories: Vec<PathBuf>,
     /// The volumes. A symbolic link is followed only to one of them, and only once.
     pub(crate) volumes: Vec<PathBuf>,
+    /// Whether the changes of the container's system count. All directories must then be mounts.
+    pub(crate) has_system: bool,
 }
 
 /// The result of a scan.
@@ -29,6 +31,27 @@ pub(crate) struct Size {
 }
 
 impl DiskScan {
+    /// Returns the scan of a system and of its volumes.
+    pub(crate) fn of_system(mut volumes: Vec<PathBuf>) -> Self {
+        volumes.sort();
+        let mut directories = volumes.clone();
+        directories.dedup_by(|inner, outer| inner.starts_with(outer));
+        Self { directories, volumes, has_system: true }
+    }
+
+    /// Returns the size of all files, and the part of it that is changes of a system.
+    pub(crate) fn measure(&self, deadline: Option<Instant>) -> (Size, Option<u64>) {
+        let mut all = self.run(deadline);
+        let changes = self.has_system.then(|| crate::system::size(Path::new("/"), deadline));
+        if let Some((bytes, is_complete)) = changes {
+            all = Size {
+                bytes: all.bytes.saturating_add(bytes),
+                is_complete: all.is_complete && is_complete,
+            };
+        }
+        (all, changes.map(|(bytes, _)| bytes))
+    }
+
     /// Counts until the deadline. Reads many files, so call it on a blocking thread.
     pub(crate) fn run(&self, deadline: Option<Instant>) -> Size {
         let identity = |file: &Metadata| (file.dev(), file.ino());
@@ -90,7 +113,7 @@ mod tests {
         }
         let du = Command::new("du").args(["-csk"]).args([&home, &volume]).output().unwrap().stdout;
         let total = String::from_utf8(du).unwrap().lines().last().unwrap().replace("total", "");
-        let scan = DiskScan { directories: vec![home], volumes: vec![volume] };
+        let scan = DiskScan { directories: vec![home], volumes: vec![volume], has_system: false };
         let size = scan.run(None);
         assert!(size.is_complete);
         assert!(

@@ -1,14 +1,4 @@
-//! Reads and writes the volumes and the home directory of a space as streams of files.
-//!
-//! The space has chosen every name and link in these trees. So each entry is opened relative to its
-//! directory, without following a link or entering another mount.
-
-mod directory;
-mod metadata;
-mod read;
-#[cfg(test)]
-mod tests;
-mod write;
+//! Serves the volumes, the system and the home directory of a space as streams of files.
 
 use std::{collections::BTreeMap, fs::File, io, path::PathBuf};
 
@@ -21,12 +11,18 @@ use knot_protocol::{
     wire::{self, MAX_AGENT_FRAME, read_frame, write_frame},
 };
 use quinn::{RecvStream, SendStream};
+use rustix::process::geteuid;
 use tokio::{
     io::{AsyncWriteExt as _, BufReader, BufWriter},
     runtime::Handle,
     task::spawn_blocking,
 };
 use uuid::Uuid;
+
+use crate::{
+    system,
+    tree::{directory, read, write},
+};
 
 /// Size of the buffer of a stream, in bytes. Many small files share one write.
 const BUFFER: usize = 128 << 10;
@@ -44,8 +40,9 @@ impl Trees {
         Self { paths, writable }
     }
 
+    /// Returns the paths of all trees except for a system.
     pub(crate) fn paths(&self) -> Vec<PathBuf> {
-        self.paths.values().cloned().collect()
+        self.paths.values().filter(|path| !system::is_root(path)).cloned().collect()
     }
 
     /// Answers one request.
@@ -58,10 +55,14 @@ impl Trees {
         let root = match request {
             Request::Trees => {
                 write_frame(&mut send, &Answer::Ready, MAX_AGENT_FRAME).await?;
-                let trees: Vec<_> = self.paths.keys().collect();
+                // Only root can read all of a system. Otherwise a helper does.
+                let is_readable = |tree: &&Uuid| !self.is_system(**tree) || geteuid().is_root();
+                let trees: Vec<_> = self.paths.keys().filter(is_readable).collect();
                 return write_frame(&mut send, &trees, MAX_AGENT_FRAME).await;
             }
-            Request::Write { .. } if !self.writable => Err(io::ErrorKind::ResourceBusy.into()),
+            Request::Write { tree } if !self.writable || self.is_system(tree) => {
+                Err(io::ErrorKind::ResourceBusy.into())
+            }
             Request::Read { tree } | Request::Write { tree } => self.open(tree),
         };
         let answer = match &root {
@@ -70,10 +71,14 @@ impl Trees {
         };
         write_frame(&mut send, &answer, MAX_AGENT_FRAME).await?;
         let receive = BufReader::with_capacity(BUFFER, receive);
-        if matches!(request, Request::Read { .. }) {
-            return Ok(send_tree(root?, send, receive).await?);
+        if let Request::Read { tree } = request {
+            return Ok(send_tree(root?, self.is_system(tree), send, receive).await?);
         }
         write_frame(&mut send, &receive_tree(root?, receive).await?, MAX_AGENT_FRAME).await
+    }
+
+    fn is_system(&self, tree: Uuid) -> bool {
+        self.paths.get(&tree).is_some_and(|path| system::is_root(path))
     }
 
     fn open(&self, tree: Uuid) -> io::Result<File> {
@@ -84,6 +89,7 @@ impl Trees {
 /// Sends a tree from another thread, which ends with the stream at the latest.
 async fn send_tree(
     root: File,
+    is_system: bool,
     send: SendStream,
     mut receive: BufReader<RecvStream>,
 ) -> io::Result<()> {
@@ -95,7 +101,10 @@ async fn send_tree(
                 .block_on(write_frame(&mut send, &item, MAX_AGENT_FRAME))
                 .map_err(io::Error::other)
         };
-        read::read(&root, known, Timestamp::now, &mut emit)?;
+        match is_system {
+            true => system::read(&root, known, &mut emit)?,
+            false => read::read(&root, known, Timestamp::now, &mut emit)?,
+        }
         runtime.block_on(send.flush())
     });
     sent.await?

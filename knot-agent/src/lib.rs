@@ -19,6 +19,7 @@
 //!   them, [`activity`] records when the space was last used, and [`usage`] measures resource
 //!   usage.
 //! - [`files`] reads and writes volumes, for backups and moves. A [`helper`] does nothing else.
+//! - `system` starts a container whose files outlast a stop, and finds its changes.
 //! - [`ownership`] gives new volumes to the image's user, before the space starts.
 //! - [`forwards`] connects ports of this space to other spaces.
 //! - `credentials` asks the servers for tokens and signatures, for `ssh` and for [`git_credential`].
@@ -72,6 +73,9 @@ pub mod session_leader;
 pub mod sessions;
 pub mod startup;
 pub mod stop;
+#[doc(hidden)]
+pub mod system;
+mod tree;
 pub mod usage;
 mod user;
 mod workspace;

@@ -16,7 +16,7 @@ use crate::{
     account::Account,
     activity::Activity,
     checks::{Check, HealthChecks},
-    disk::DiskScan,
+    disk::{DiskScan, Size},
     probe,
     program::{self, Environment},
     script::Shell,
@@ -63,7 +63,7 @@ pub(crate) struct Commands {
 impl Commands {
     fn none(home: PathBuf) -> Self {
         let (main_failure, workspace) = (watch::channel(None).1, watch::channel(None).1);
-        let disk = DiskScan { directories: vec![home], volumes: Vec::new() };
+        let disk = DiskScan { directories: vec![home], volumes: Vec::new(), has_system: false };
         Self { health: None, main_failure, workspace, disk }
     }
 
@@ -99,7 +99,7 @@ impl Monitor {
     pub(crate) async fn run_with(mut self, mut commands: Commands) -> Infallible {
         let mut state = State::new(Instant::now());
         let mut checks: JoinSet<(Check, Result<String, String>)> = JoinSet::new();
-        let mut disk_scans: JoinSet<u64> = JoinSet::new();
+        let mut disk_scans: JoinSet<(Size, Option<u64>)> = JoinSet::new();
         let mut samples: JoinSet<io::Result<Sample>> = JoinSet::new();
         // The first report may stand for up to [`REPORT_PERIOD`], so it must include a measurement.
         samples.spawn_blocking(Sample::take);
@@ -127,7 +127,7 @@ impl Monitor {
             if state.disk_scan_due.is_some_and(|due| due <= now) {
                 state.disk_scan_due = None;
                 let disk = commands.disk.clone();
-                disk_scans.spawn_blocking(move || disk.run(None).bytes);
+                disk_scans.spawn_blocking(move || disk.measure(None));
             }
             let has_failed = *commands.main_failure.borrow() != state.report.command_failure;
             let has_progressed = *commands.workspace.borrow() != state.report.workspace;
@@ -151,8 +151,10 @@ impl Monitor {
                         self.record_sample(&mut state, sample, now);
                     }
                 }
-                Some(bytes) = disk_scans.join_next() => {
-                    state.report.usage.disk = bytes.ok();
+                Some(sizes) = disk_scans.join_next() => {
+                    let (all, changes) = sizes.ok().unzip();
+                    state.report.usage.disk = all.map(|all| all.bytes);
+                    state.report.usage.changes = changes.flatten();
                     state.disk_scan_due = Some(Instant::now() + DISK_SCAN_INTERVAL);
                 }
             }

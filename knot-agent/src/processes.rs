@@ -49,7 +49,10 @@ pub fn of_space() -> io::Result<Vec<Entry>> {
         let Some(id) = name.to_str().and_then(|name| name.parse::<u32>().ok()) else { continue };
         // The process may have exited in the meantime.
         let line = fs::read(format!("/proc/{id}/stat")).unwrap_or_default();
-        all.extend(parse(&String::from_utf8_lossy(&line)));
+        let line = String::from_utf8_lossy(&line);
+        // A helper that reads the space's system is neither use of the space, nor part of its stop.
+        let is_helper = |one: &Entry| one.parent.is_none() && id != 1 && line.contains(" (agent) ");
+        all.extend(parse(&line).filter(|one| !is_helper(one)));
     }
     Ok(if is_init() { all } else { tree(rustix::process::getpid(), all) })
 }

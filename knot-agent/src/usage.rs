@@ -72,7 +72,11 @@ fn process_tree_usage() -> io::Result<(Duration, u64)> {
 pub fn disk_usage(directory: &Path) -> Option<u64> {
     let entries = fs::read_dir(directory).into_iter().flatten().flatten();
     let volumes = entries.map(|entry| entry.path()).filter(|path| path.is_symlink()).collect();
-    Some(DiskScan { directories: vec![directory.to_owned()], volumes }.run(None).bytes)
+    Some(
+        DiskScan { directories: vec![directory.to_owned()], volumes, has_system: false }
+            .run(None)
+            .bytes,
+    )
 }
 
 #[cfg(test)]

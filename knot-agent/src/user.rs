@@ -63,7 +63,11 @@ impl User {
 /// Becomes the user in [`IDS_VARIABLE`], if that is set, and gives it the terminal at stdin. The process
 /// must have only one thread.
 pub(crate) fn assume() -> io::Result<()> {
-    let Ok(ids) = env::var(IDS_VARIABLE) else { return Ok(()) };
+    env::var(IDS_VARIABLE).map_or(Ok(()), |ids| become_ids(&ids))
+}
+
+/// Like [`assume`], with a value of [`User::ids`].
+pub(crate) fn become_ids(ids: &str) -> io::Result<()> {
     let ids: Vec<u32> = ids.split(',').map_while(|id| id.parse().ok()).collect();
     let (&[uid, gid, ref groups @ ..], false) = (ids.as_slice(), ids.contains(&u32::MAX)) else {
         return Err(io::ErrorKind::InvalidInput.into());

@@ -52,6 +52,8 @@ pub(crate) struct Workspace {
     activity: Activity,
     journal: Journal,
     reception: Reception,
+    /// Whether the result of the creation commands outlasts a stop, and moves with the space.
+    keeps_system: bool,
     _customizations: Option<TemporaryFile>,
 }
 
@@ -106,8 +108,13 @@ impl Workspace {
             reception: Reception::new(space, &settings.notices, journal.subscribe()),
             journal,
             settings,
+            keeps_system: false,
             _customizations: customizations,
         }
+    }
+
+    pub(crate) fn in_system(self, keeps_system: bool) -> Self {
+        Self { keeps_system, ..self }
     }
 
     pub(crate) fn context(&self) -> &CommandContext {

@@ -35,11 +35,11 @@ pub use space::{
     Consent, DesiredState, FilesStatus, Fill, Forward, Incoming, Move, MovedVolumes, Notice,
     NoticeKind, ObservedState, Omission, Ownership, Placement, PortAccess, PortGrant, Reattach,
     Repository, RestoredCopy, ScheduleCursor, Source, Space, SpaceHealth, SpaceStatus, Stage,
-    StandInStatus, Tree, Volume, VolumeStatus, WorkspaceStatus,
+    StandInStatus, SystemVolume, SystemsStatus, Tree, Volume, VolumeStatus, WorkspaceStatus,
 };
 pub use template::{
-    BACKUP_RULES, Parameter, ParameterKind, ParsePartError, Port, Protocol, PullPolicy, Service,
-    Template, TimeRange, is_path,
+    BACKUP_RULES, Parameter, ParameterKind, ParsePartError, Persist, Port, Protocol, PullPolicy,
+    Service, Template, TimeRange, is_path,
 };
 pub use user::{
     Authority, Basis, Passkey, Restriction, SignIn, SignIns, Token, UsedOnce, User, UserKey,

@@ -1,12 +1,12 @@
 //! Runs entrypoints, lifecycle commands and the installation of dotfiles, in their order.
 
-use std::{convert::Infallible, future::pending, path::Path, time::Duration};
+use std::{convert::Infallible, fs, future::pending, path::Path, time::Duration};
 
 use knot_protocol::agent::workspace::{DevContainer, ServicePorts, Stage};
 use tokio::time::timeout;
 
 use super::{Workspace, checkout, dotfiles, environment, runner::Task, services};
-use crate::script::Error;
+use crate::{script::Error, system::CREATED_PATH};
 
 /// How long the creation commands may take, each.
 const CREATION_LIMIT: Duration = Duration::from_secs(3_600);
@@ -77,14 +77,21 @@ impl Workspace {
         // Only the first command waits for the ports.
         let mut ports_before =
             |stage| unconfirmed.take_if(|_| container.hooks.iter().any(|hook| hook.stage == stage));
+        // A system that has come from another home is new only to this one.
+        let is_new = container.is_new && !(self.keeps_system && Path::new(CREATED_PATH).exists());
         for stage in [Stage::OnCreate, Stage::UpdateContent, Stage::PostCreate] {
-            if container.is_new {
+            if is_new {
                 services::listening(&ports_before(stage).unwrap_or_default()).await;
                 self.as_use(self.run_stage(container, stage, CREATION_LIMIT)).await?;
             }
             self.reach(container, stage);
         }
-        self.install_dotfiles(container.is_new).await;
+        self.install_dotfiles(is_new).await;
+        if self.keeps_system
+            && let Err(error) = fs::write(CREATED_PATH, "")
+        {
+            tracing::warn!(%error, "another home will run the creation commands again");
+        }
         self.journal.update(|report| report.created = container.is_new);
         services::listening(&ports_before(Stage::PostStart).unwrap_or_default()).await;
         self.run_stage(container, Stage::PostStart, UNLIMITED).await?;

@@ -23,6 +23,7 @@ mod health;
 pub mod profile;
 mod report;
 mod session;
+pub mod system;
 mod terminals;
 pub mod workspace;
 
@@ -160,6 +161,9 @@ pub struct Launch {
     /// The checkout and the owner's settings, if the space has either.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub workspace: Option<Box<workspace::Workspace>>,
+    /// Whether the container is a [`system`].
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub keeps_system: bool,
 }
 
 impl Launch {

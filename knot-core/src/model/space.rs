@@ -4,6 +4,7 @@ mod consent;
 mod copies;
 mod files;
 mod status;
+mod systems;
 mod takeover;
 mod volume;
 mod workspace;
@@ -18,6 +19,7 @@ pub use self::{
     copies::RestoredCopy,
     files::{FilesStatus, Fill, Incoming, Source, Stage, Tree},
     status::{Notice, NoticeKind, ScheduleCursor, SpaceHealth, SpaceStatus, StandInStatus},
+    systems::{SystemVolume, SystemsStatus},
     volume::{Reattach, Volume, VolumeStatus},
     workspace::{Omission, Repository, WorkspaceStatus},
 };
@@ -251,7 +253,7 @@ by_text!([] Move);
 
 crate::entity! {
     /// A development environment of one user.
-    pub struct Space("space", 10) {
+    pub struct Space("space", 11) {
         /// The name, unique among the owner's spaces unless two partitions created the same one.
         name: Field<String>,
         /// A description for users.
@@ -324,6 +326,10 @@ crate::entity! {
         takeovers_seen: Map<Id<User>, u64> [LargestWins],
         /// The generation after which users have allowed one start to replace missing volumes by empty ones.
         empty_after: Field<Generation> [LargestWins],
+        /// The last value of `rebuild` for which a home has reset the space's systems.
+        rebuilt: Field<Generation> [LargestWins],
+        /// The space whose files this one began with. See [`Space::awaited_original`].
+        original: Field<Option<Id<Space>>>,
     }
 }
 

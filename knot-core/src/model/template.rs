@@ -10,7 +10,7 @@ use sha2::{Digest, Sha256};
 
 pub use self::{
     parameters::{Parameter, ParameterKind},
-    parts::{ParsePartError, Port, Protocol, PullPolicy, TimeRange},
+    parts::{ParsePartError, Persist, Port, Protocol, PullPolicy, TimeRange},
     services::Service,
 };
 use super::Group;
@@ -22,7 +22,7 @@ pub const BACKUP_RULES: [&str; 4] = ["last", "days", "weeks", "months"];
 crate::entity! {
     /// The configuration from which spaces are created. Each setting is a field of its own, so that
     /// concurrent edits merge.
-    pub struct Template("template", 10) {
+    pub struct Template("template", 11) {
         /// The name.
         name: Field<String>,
         /// A description for users.
@@ -157,6 +157,8 @@ crate::entity! {
         runtime: Field<String>,
         /// Whether the space has all rights of root on its host.
         privileged: Field<bool>,
+        /// The files that outlast a stop.
+        persist: Field<Persist>,
     }
 }
 
@@ -176,6 +178,7 @@ impl Template {
     pub const FEATURES: &[&str] = &[
         "devcontainer",
         "entrypoint",
+        "persist",
         "privileged",
         "pull",
         "repositories",
@@ -189,6 +192,7 @@ impl Template {
         let all = [
             ("devcontainer", self.devcontainer),
             ("entrypoint", self.entrypoint),
+            ("persist", self.persist == Persist::All),
             ("privileged", self.privileged),
             ("pull", self.pull == Some(PullPolicy::Never)),
             ("repositories", !self.repositories.is_empty()),
@@ -264,6 +268,7 @@ impl Template {
             ("repositories", !self.repositories.is_empty()),
             ("devcontainer", self.devcontainer),
             ("privileged", self.privileged),
+            ("persist", self.persist == Persist::All),
         ];
         switches.iter().filter(|(_, is_on)| *is_on).for_each(|(name, _)| hash.put(name, "true"));
         if let Some(pull) = self.pull {

@@ -174,10 +174,16 @@ pub struct Space {
     /// dismisses them. Left out if there are none.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub other_copies: Vec<OtherCopy>,
-    /// The paths whose files survive a stop, by its current template; `~` is the home directory.
+    /// The paths whose files survive a stop, by its current template; `~` is the home directory, and `/` all.
     /// Present only if the request has `paths=true`, and not on platform `manual`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub persistent_paths: Option<Vec<String>>,
+    /// Its files outside volumes. Left out unless they outlast a stop, or did so at its last start.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub system: Option<crate::SpaceSystem>,
+    /// Left out unless it is a copy that still lacks the files of its original.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub copying: Option<crate::Copying>,
     /// The repository that it is a checkout of. Left out if it has none.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub repository: Option<SpaceRepository>,
@@ -186,6 +192,14 @@ pub struct Space {
     pub setup: Option<Setup>,
     /// When it was created.
     pub created: String,
+}
+
+impl Space {
+    /// Returns whether a rebuild would bring a changed `devcontainer.json`, or a newer version of an image.
+    pub fn rebuild_available(&self) -> bool {
+        self.repository.as_ref().is_some_and(|repository| repository.rebuild_available)
+            || self.system.as_ref().is_some_and(|system| system.rebuild_available)
+    }
 }
 
 /// How a server reaches the agent of a space.

@@ -8,8 +8,10 @@ command: sh -c 'exec ~/.editor/node_modules/.bin/code-server --auth none --bind-
 ports:
   editor: 8080/http
   web: 3000/http
+# A stop keeps all files.
+persist: all
 volumes:
-  # Only files in volumes outlive a stop.
+  # Files in volumes also outlive a new image.
   home: /root
 memory: 4g
 startup_script: |
@@ -46,6 +48,6 @@ readme: |
   [code-server](https://github.com/coder/code-server).
 
   - Keep your work in `/root/project`, or in the checkout of your repository. Everything outside `/root` and the checkout
-    is reset when the space stops.
+    is reset by a new image.
   - Let your server listen on port 3000, then open **web**.
   - **Never make the port `editor` public:** it has no password, and includes a terminal.

@@ -3,13 +3,15 @@ description: A plain Debian shell
 icon: debian
 platform: docker
 image: debian:bookworm
+# A stop keeps all files.
+persist: all
 volumes:
-  # Only files in volumes outlive a stop.
+  # Files in volumes also outlive a new image.
   home: /root
 memory: 1g
 idle_timeout: 2h
 start_on_connect: true
 readme: |
-  Keep your work in `/root`: everything else is reset when the space stops.
+  A stop keeps all files. Keep your work in `/root`: a new image resets everything else.
 
-  - Install programs with `apt-get`. To have them after each start, add a `startup_script` to the template.
+  - Install programs with `apt-get`.

@@ -5,14 +5,16 @@ platform: docker
 image: python:3.13-bookworm
 ports:
   web: 8000/http
+# A stop keeps all files.
+persist: all
 volumes:
-  # Only files in volumes outlive a stop.
+  # Files in volumes also outlive a new image.
   home: /root
 memory: 2g
 idle_timeout: 2h
 start_on_connect: true
 readme: |
-  Keep your work in `/root`: everything else is reset when the space stops.
+  A stop keeps all files. Keep your work in `/root`: a new image resets everything else.
 
   - Install packages in a virtual environment: `python -m venv .venv`.
   - Let your server listen on port 8000, then open **web** on the page of the space.

@@ -5,8 +5,10 @@ platform: docker
 # Clones the repository, and runs those without a devcontainer.json.
 image: buildpack-deps:bookworm-scm
 any_port: true
+# A stop keeps all files.
+persist: all
 volumes:
-  # Only files in volumes outlive a stop. The checkout gets a volume of its own.
+  # Files in volumes also outlive a new image. The checkout gets a volume of its own.
   home: /root
 # Needs `knot host-policy allow sudo`.
 allow_sudo: true

@@ -7,14 +7,16 @@ environment:
   CARGO_HOME: /root/.cargo
 ports:
   web: 8080/http
+# A stop keeps all files.
+persist: all
 volumes:
-  # Only files in volumes outlive a stop.
+  # Files in volumes also outlive a new image.
   home: /root
 memory: 4g
 idle_timeout: 2h
 start_on_connect: true
 readme: |
-  Keep your work in `/root`: everything else is reset when the space stops.
+  A stop keeps all files. Keep your work in `/root`: a new image resets everything else.
 
   - Start a project with `cargo new`, or fetch one with `git clone`.
   - Let your server listen on port 8080, then open **web** on the page of the space.

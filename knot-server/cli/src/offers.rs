@@ -48,9 +48,13 @@ pub(crate) async fn run(context: &Context, command: Command) -> Result<(), Failu
                 client.send(Method::POST, &path, Body::Json(&request)).await?;
             context.output.show(&space.raw, |_| {
                 let (name, user) = (clean(&space.value.name), clean(&request.user));
+                let files = match space.value.system {
+                    Some(_) => "All its files go with it, wherever its programs have written them",
+                    None => "Its volumes go with it",
+                };
                 format!(
                     "Offered {name} to {user}, who now has to accept it: `knot space accept {name}`. \
-                     Its volumes go with it: until then, delete files and secrets that {user} must \
+                     {files}: until then, delete files and secrets that {user} must \
                      not have\n"
                 )
             })

@@ -26,7 +26,7 @@ use super::wait::{Expectation, Goal, outcome};
 use super::{diagnostics, logs};
 use knot_api::exec::Open;
 use knot_api::ports::Ports;
-use knot_api::{CreateSpace, Observed, SetParameters, Space, Spaces};
+use knot_api::{CopySpace, CreateSpace, Desired, Observed, SetParameters, Space, Spaces};
 
 /// Runs a subcommand. Returns the exit status of a command or terminal in a space, and 0 for all
 /// others.
@@ -53,6 +53,11 @@ pub(crate) async fn run(context: &Context, command: Command) -> Result<u8, Failu
                 repository,
             };
             create(context, request, key, &wait).await
+        }
+        Command::Copy { name, copy: new, no_start, key, wait } => {
+            let mut request = CopySpace::default();
+            (request.name, request.start) = (new, !no_start);
+            copy(context, &name, &request, key, &wait).await
         }
         Command::Parameters { name, set, unset } => parameters(context, &name, set, unset).await,
         Command::Edit(edit) => change::edit(context, edit).await,
@@ -141,6 +146,20 @@ async fn create(
         .await
 }
 
+async fn copy(
+    context: &Context,
+    name: &str,
+    request: &CopySpace,
+    key: Option<String>,
+    wait: &Wait,
+) -> Result<(), Failure> {
+    let client = context.client()?;
+    let progress = Progress::new(&request.name, context.shows_progress());
+    let space = create::space(&client, &["spaces", name, "copy"], request, key.as_deref()).await?;
+    let goal = if request.start { Goal::Running } else { Goal::Copied };
+    wait_and_print(context, &client, Expectation::new(goal, None), space, wait, progress).await
+}
+
 async fn change_state(
     context: &Context,
     action: &str,
@@ -186,9 +205,12 @@ pub(crate) async fn wait_and_print(
         return context.output.show(&accepted.raw, |_| {
             let space = &accepted.value;
             let (name, home) = (clean(&space.name), clean(&space.home));
+            let warning = reset_warning(space).filter(|_| space.desired == Desired::Running);
             format!(
-                "Request accepted; {name} is {} on {home}, and should be {}\n",
-                space.observed, space.desired
+                "Request accepted; {name} is {} on {home}, and should be {}{}\n",
+                space.observed,
+                space.desired,
+                warning.map(|warning| format!("; {}", clean(&warning))).unwrap_or_default()
             )
         });
     };
@@ -348,6 +370,10 @@ async fn show(context: &Context, name: &str) -> Result<(), Failure> {
             ("Moving to", space.moving_to.clone().unwrap_or_default().into()),
             ("Template", space.template.clone().into()),
             ("Update", Cell::coloured(update, Some(Colour::Busy))),
+            (
+                "Reset",
+                Cell::coloured(reset_warning(&space).unwrap_or_default(), Some(Colour::Busy)),
+            ),
             ("Survives a stop", persistent_paths(&space).into()),
             ("Generation", space.generation.clone().unwrap_or_default().into()),
             ("Config hash", space.config_hash.clone().unwrap_or_default().into()),
@@ -388,9 +414,17 @@ fn persistent_paths(space: &Space) -> String {
     let paths = match space.persistent_paths.as_deref() {
         None => return String::new(),
         Some([]) => "nothing: the space has no volume".to_owned(),
+        Some([all]) if all == "/" => {
+            let changes = space.system.clone().unwrap_or_default().changes_text();
+            format!("everything except /tmp, /run and /dev/shm; {changes}")
+        }
         Some(paths) => format!("only {}", paths.join(", ")),
     };
     if space.update_available { format!("{paths} (after the update)") } else { paths }
+}
+
+fn reset_warning(space: &Space) -> Option<String> {
+    space.system.as_ref()?.warning()
 }
 
 fn health(space: &Space) -> Cell {
@@ -418,9 +452,15 @@ fn notes(space: &Space) -> String {
         notes.push(format!("moving to {to}"));
     }
     if space.update_available {
-        notes.push("update available".to_owned());
+        let resets = space.system.iter().flat_map(|system| &system.resets);
+        notes.push(
+            ["update available".to_owned()]
+                .into_iter()
+                .chain(resets.map(|one| format!(", which resets {one}")))
+                .collect(),
+        );
     }
-    if space.repository.as_ref().is_some_and(|repository| repository.rebuild_available) {
+    if space.rebuild_available() {
         notes.push("rebuild available".to_owned());
     }
     notes.extend(space.other_copies.iter().map(|copy| format!("other copy on {}", copy.server)));

@@ -38,6 +38,8 @@ pub(crate) enum Goal {
     Moved { min_term: u64 },
     /// The space runs on its new home, if it should.
     Recovered,
+    /// The space has the files of its original.
+    Copied,
 }
 
 impl Goal {
@@ -49,6 +51,7 @@ impl Goal {
             Self::Gone => "deleted",
             Self::Moved { .. } => "moved",
             Self::Recovered => "recovered",
+            Self::Copied => "copied",
         }
     }
 }
@@ -102,6 +105,13 @@ impl Expectation {
             Goal::Gone => false,
             Goal::Moved { min_term } => return arrival(space, min_term),
             Goal::Recovered => return arrival(space, 0),
+            Goal::Copied => {
+                return match space.copying.as_ref().map(|copying| &copying.failure) {
+                    None => WaitStatus::Reached,
+                    Some(None) => WaitStatus::Waiting,
+                    Some(Some(why)) => WaitStatus::Failed(why.clone()),
+                };
+            }
         };
         if overruled {
             return WaitStatus::Overruled;
@@ -140,7 +150,9 @@ impl Expectation {
             (Observed::Unreachable, _) => {
                 format!("its home {} cannot be reached; waiting", space.home)
             }
-            (_, Some(cause)) if space.moving_to.is_some() => format!("{state}, {cause}"),
+            (_, Some(cause)) if space.moving_to.is_some() || space.copying.is_some() => {
+                format!("{state}, {cause}")
+            }
             (Observed::Created | Observed::Stopped | Observed::Failed | Observed::Running, _) => {
                 format!("{state}, waiting for {}", space.home)
             }
@@ -388,6 +400,8 @@ mod tests {
             empty_volumes: false,
             other_copies: Vec::new(),
             persistent_paths: None,
+            system: None,
+            copying: None,
             repository: None,
             setup: None,
             created: text("2026-11-22T14:39:05Z"),

@@ -218,6 +218,7 @@ fn described() -> (Router<App>, utoipa::openapi::OpenApi) {
         .routes(routes!(spaces::stop))
         .routes(routes!(spaces::restart))
         .routes(routes!(spaces::rebuild))
+        .routes(routes!(spaces::copy))
         .routes(routes!(spaces::backups::list, spaces::backups::request))
         .routes(routes!(spaces::backups::restore))
         .routes(routes!(spaces::backups::files::list))

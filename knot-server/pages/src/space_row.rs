@@ -75,9 +75,21 @@ impl SpaceRow {
         self.cause.as_ref().is_some_and(|cause| cause.contains(text))
     }
 
-    /// Returns whether the configuration in the checkout has changed since the space was built.
-    pub(super) fn needs_rebuild(&self) -> bool {
-        self.repository.as_ref().is_some_and(|repository| repository.rebuild_available)
+    /// Returns the reason for a rebuild, if one is available.
+    pub(super) fn rebuild_reason(&self) -> Option<&'static str> {
+        let has_changed =
+            self.repository.as_ref().is_some_and(|repository| repository.rebuild_available);
+        let reason = if has_changed {
+            "The configuration in the checkout has changed"
+        } else {
+            "Its image has a newer version"
+        };
+        self.rebuild_available().then_some(reason)
+    }
+
+    /// Returns the systems that the next start resets, in words.
+    pub(super) fn resets(&self) -> Option<String> {
+        Some(self.system.as_ref()?.resets.join(" and ")).filter(|resets| !resets.is_empty())
     }
 
     /// Returns what the user can do now, as the names in `data-needs`.
@@ -87,7 +99,7 @@ impl SpaceRow {
             ("start", self.offers_start()),
             ("stop", stop),
             ("restart", stop),
-            ("rebuild", self.may.run && self.repository.is_some()),
+            ("rebuild", self.may.run && (self.repository.is_some() || self.system.is_some())),
             ("update", stop && self.update_available),
             ("share", self.may.share),
             ("move", self.may.relocate),

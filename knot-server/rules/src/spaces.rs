@@ -2,6 +2,7 @@
 
 pub mod backups;
 pub mod copies;
+pub mod duplicate;
 pub mod edit;
 pub mod lifecycle;
 pub mod nodes;

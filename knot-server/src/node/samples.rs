@@ -2,7 +2,7 @@
 
 use knot_core::{
     id::Author,
-    model::Template,
+    model::{Persist, Template},
     replica::{EditError, Replica},
 };
 use knot_reconciler::drivers::Platform;
@@ -32,6 +32,8 @@ pub(super) async fn create_debian(replica: &Replica, author: Author) -> Result<(
         template.set(Template::any_port, true);
         template.set(Template::everybody, Some(true));
         template.put(Template::volumes, &"home".to_owned(), "/root".to_owned());
+        template.set(Template::persist, Persist::All);
+        template.insert(Template::needs, &"persist".to_owned());
         Ok(())
     });
     create.await.map(drop)

@@ -32,6 +32,7 @@ mod sharing;
 pub(crate) mod space_backups;
 mod spaces;
 mod spellings;
+mod systems;
 mod tables;
 mod template_effects;
 mod template_files;

@@ -36,7 +36,7 @@ const SHRINK_TIME: Duration = Duration::from_secs(240);
 const TOUR: &str = "
     Create Write BackUp Share:user=1 Write:by=1:through=1 Unshare:user=1:through=2 Consent Rename Restart
     ChangeSecret DeleteSecret AddSecret ChangeDeployKey:other=1 DeleteDeployKey AddDeployKey SetVariable
-    WithdrawConsent Move:other=1 Stop LoseVolume Start Write Restore RestoreAsNew Delete:space=1
+    WithdrawConsent Move:other=1 Stop LoseVolume Start Write Restore RestoreAsNew Copy Delete:space=1 Delete:space=1
     StopServer:other=2 Offer:user=2 Decline:user=2 Offer:user=2 WithdrawOffer:user=2 Offer:user=1 Accept:user=1
     Write Delete Heal Undelete:through=2 Leave:user=1 Join:user=1 SetRole:user=2:other=1 Disable:user=2
     Enable:user=2 DeleteUser:user=2 AllowMount DenyMount SetClock:other=1 Start Partition:other=1

@@ -5,6 +5,7 @@
 mod ceiling;
 mod checkouts;
 mod configuration;
+mod copies;
 mod crashes;
 mod features;
 mod files;
@@ -14,3 +15,4 @@ mod scene;
 mod secrets;
 mod services;
 mod site;
+mod systems;

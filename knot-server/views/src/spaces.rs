@@ -95,6 +95,12 @@ impl<'a> SpaceViews<'a> {
                 .collect(),
             moving: space.moving_to().map(|wanted| server_name(self.app, wanted.placement.server)),
             progress: progress(self.app, doc),
+            resets: status.as_ref().zip(template.as_ref()).map_or_else(
+                Vec::new,
+                |(status, template)| {
+                    knot_reconciler::resets(&self.app.replica, doc, status, template)
+                },
+            ),
             config_hash: template
                 .as_ref()
                 .and_then(|template| self.app.validations.of(template).config_hash.clone()),
@@ -183,6 +189,19 @@ fn stand_in(app: &App, space: Id<model::Space>, status: &SpaceStatus) -> Option<
 /// Describes the progress of a move or a restore, if there is one.
 fn progress(app: &App, space: &Doc<model::Space>) -> Option<String> {
     let status = |server| app.replica.record::<SpaceStatus>(space.id(), server).unwrap_or_default();
+    if space.awaited_original().is_some() {
+        let incoming = status(space.placement.server)
+            .files
+            .incoming(space.fill.placement)
+            .cloned()
+            .unwrap_or_default();
+        return Some(match incoming.stage {
+            Stage::Failed(cause) => {
+                format!("copying the files failed: {cause}; start the space to try again")
+            }
+            _ => format!("copying files, {} so far", size(incoming.bytes)),
+        });
+    }
     let origin = match space.pending_fill() {
         Some(Source::Snapshot(_)) => Some("a backup"),
         Some(Source::Copy) => space.files_from_copy().map(|_| "its other copy"),

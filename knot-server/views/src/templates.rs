@@ -79,6 +79,7 @@ pub fn show(app: &App, doc: &Doc<model::Template>, names: &Names<()>) -> Templat
             .collect(),
         runtime: non_empty(&doc.runtime),
         privileged: doc.privileged,
+        persists_all: doc.persist == model::Persist::All,
         parameters: doc.declared().into_iter().map(parameter).collect(),
         everybody: doc.everybody == Some(true),
         groups: group_names(app, doc).unwrap_or_default(),

@@ -60,10 +60,15 @@ pub struct Usage {
     /// Size in bytes of the files in the home directory and in volumes below it. `None` until it
     /// is measured.
     pub disk: Option<u64>,
+    /// The part of `disk` by which the space's [`system`](super::system) differs from its image, if it keeps one.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub changes: Option<u64>,
 }
 
 /// The beginning of the line in which a stopping agent logs the size of its space's files.
 const DISK_LINE: &str = "\nknot-agent: bytes on disk at the stop: ";
+/// Like [`DISK_LINE`], for the changes of its system.
+const CHANGES_LINE: &str = "\nknot-agent: bytes of changes at the stop: ";
 
 impl Usage {
     /// Returns the last output of an agent whose space has files of this size. Its links are closed by then.
@@ -74,19 +79,34 @@ impl Usage {
 
     /// Removes a [`Usage::disk_line`] from the end of a space's output, and returns its number.
     #[doc(hidden)]
-    pub fn split_off_disk(mut output: Vec<u8>) -> (Vec<u8>, Option<u64>) {
-        let find = |output: &[u8]| {
-            let at =
-                output.windows(DISK_LINE.len()).rposition(|part| part == DISK_LINE.as_bytes())?;
-            let rest = output.get(at + DISK_LINE.len()..)?;
-            let end = rest.iter().position(|byte| *byte == b'\n')?;
-            let bytes = str::from_utf8(rest.get(..end)?).ok()?.parse().ok()?;
-            Some((at..=at + DISK_LINE.len() + end, bytes))
-        };
-        let (line, bytes) = find(&output).unzip();
-        line.into_iter().for_each(|line| drop(output.drain(line)));
-        (output, bytes)
+    pub fn split_off_disk(output: Vec<u8>) -> (Vec<u8>, Option<u64>) {
+        split_off(output, DISK_LINE.as_bytes())
     }
+
+    /// Like [`Usage::disk_line`], for [`Usage::changes`].
+    #[doc(hidden)]
+    pub fn changes_line(bytes: u64) -> String {
+        format!("{CHANGES_LINE}{bytes}\n")
+    }
+
+    /// Like [`Usage::split_off_disk`], for a [`Usage::changes_line`].
+    #[doc(hidden)]
+    pub fn split_off_changes(output: Vec<u8>) -> (Vec<u8>, Option<u64>) {
+        split_off(output, CHANGES_LINE.as_bytes())
+    }
+}
+
+fn split_off(mut output: Vec<u8>, beginning: &[u8]) -> (Vec<u8>, Option<u64>) {
+    let find = |output: &[u8]| {
+        let at = output.windows(beginning.len()).rposition(|part| part == beginning)?;
+        let rest = output.get(at + beginning.len()..)?;
+        let end = rest.iter().position(|byte| *byte == b'\n')?;
+        let bytes = str::from_utf8(rest.get(..end)?).ok()?.parse().ok()?;
+        Some((at..=at + beginning.len() + end, bytes))
+    };
+    let (line, bytes) = find(&output).unzip();
+    line.into_iter().for_each(|line| drop(output.drain(line)));
+    (output, bytes)
 }
 
 impl Report {

@@ -5,7 +5,7 @@ use std::{collections::BTreeSet, fmt, str::FromStr};
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
-use super::{Placement, Space, Volume};
+use super::{Placement, Space, SystemsStatus, Volume};
 use crate::{
     clock::Timestamp,
     generation::Generation,
@@ -76,7 +76,7 @@ impl FromStr for Tree {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub enum Source {
     /// The copy that the home received while the space moved to it, or the archives that
-    /// [`Space::files_from_copy`] names.
+    /// [`Space::files_from_copy`] names, or the space that [`Space::awaited_original`] names.
     #[default]
     Copy,
     /// A backup, which may be that of another space.
@@ -127,6 +127,12 @@ impl Space {
         (*placement == self.volumes_reset_at && *placement > self.filled).then_some(source)
     }
 
+    /// Returns the space that this one is a copy of, as long as it lacks the files of that space.
+    pub fn awaited_original(&self) -> Option<Id<Self>> {
+        let is_first = self.filled == Placement::default() && self.files_from_copy().is_none();
+        self.original.filter(|_| is_first && self.pending_fill() == Some(&Source::Copy))
+    }
+
     /// Places a space on `home` under a new term, with the files of a snapshot.
     ///
     /// A running space stops. Before the next start, the home fills new volumes and a new home
@@ -165,6 +171,9 @@ pub struct FilesStatus {
     /// The names of the volumes that have disappeared from this server's engine.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub missing: Vec<String>,
+    /// The systems that the space has had here.
+    #[serde(skip_serializing_if = "SystemsStatus::is_empty")]
+    pub systems: SystemsStatus,
 }
 
 impl FilesStatus {

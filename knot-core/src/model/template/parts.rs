@@ -32,6 +32,18 @@ string_enum! {
     }
 }
 
+string_enum! {
+    /// The files of a space that outlast a stop.
+    #[non_exhaustive]
+    pub enum Persist {
+        /// Only those in volumes.
+        #[default]
+        Volumes = "volumes",
+        /// Also those of its system, and of the systems of its services.
+        All = "all",
+    }
+}
+
 /// A port that a program in a space listens on, such as `8080/http`. `8080/tcp/2222` is also
 /// published as port 2222 of the engine's host.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]

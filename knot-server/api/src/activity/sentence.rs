@@ -197,6 +197,7 @@ fn past(phrase: &str) -> String {
         "deny" => "denied".to_owned(),
         "give" => "gave".to_owned(),
         "lose" => "lost".to_owned(),
+        "copy" => "copied".to_owned(),
         "rebuild" => "rebuilt".to_owned(),
         "run" => "ran".to_owned(),
         "stop" => "stopped".to_owned(),

@@ -45,26 +45,41 @@ impl Writer {
             Some(previous) => Parent::open(repository, &previous.id).await,
             None => None,
         };
-        let (mut file, mut reading) = read_once(repository, source, parent).await?;
-        let growth =
-            |file: &SnapshotFile| file.summary.as_ref().map_or(0, |all| all.data_added_packed);
-        let mut added = growth(&file);
+        let (file, reading) = read_once(repository, source, parent).await?;
+        let mut draft = Draft { writer: self, added: growth(&file), file, reading };
         for _ in 1..MAX_READINGS {
-            if reading.unreliable.is_empty() || reading.interrupted {
-                break;
+            if draft.has_changing_files() {
+                draft = draft.read_again(source).await?;
             }
-            let parent = Parent::open(repository, &file.id.to_hex()).await;
-            (file, reading) = read_once(repository, source, parent).await?;
-            added += growth(&file);
         }
-        Ok(Draft { writer: self, file, reading, added })
+        Ok(draft)
     }
+}
+
+fn growth(file: &SnapshotFile) -> u64 {
+    file.summary.as_ref().map_or(0, |all| all.data_added_packed)
 }
 
 impl Draft {
     /// Returns whether the source failed before it had sent all files.
     pub fn is_interrupted(&self) -> bool {
         self.reading.interrupted
+    }
+
+    /// Returns whether the source has sent all files, but some changed while they were read.
+    pub fn has_changing_files(&self) -> bool {
+        !self.reading.unreliable.is_empty() && !self.reading.interrupted
+    }
+
+    /// Brings the draft up to date, by reading the files that have changed.
+    ///
+    /// # Errors
+    /// As for [`Writer::write`].
+    pub async fn read_again(self, source: &dyn Source) -> Result<Self, Error> {
+        let repository = &self.writer.repository;
+        let parent = Parent::open(repository, &self.file.id.to_hex()).await;
+        let (file, reading) = read_once(repository, source, parent).await?;
+        Ok(Self { added: self.added + growth(&file), file, reading, ..self })
     }
 
     /// Saves the snapshot, and returns `snapshot` with its address, sizes and further problems.

@@ -76,7 +76,23 @@ pub(crate) enum Command {
     Stop(Change),
     /// Restart a space, with the newest revision of its template
     Restart(Change),
-    /// Set a space up again from its devcontainer.json, and start it; its files stay
+    /// Copy a space with its files, and start the copy
+    #[command(mut_arg("timeout", transfer_timeout))]
+    Copy {
+        /// Name or id of the original
+        name: String,
+        /// Name of the copy
+        copy: String,
+        /// Do not start the copy: it is a point to return to
+        #[arg(long)]
+        no_start: bool,
+        /// Idempotency key, with which you can safely repeat the whole command [default: a new one]
+        #[arg(long, value_name = "KEY")]
+        key: Option<String>,
+        #[command(flatten)]
+        wait: Wait,
+    },
+    /// Set a space up again from its image or its devcontainer.json, and start it; its volumes stay
     Rebuild {
         #[command(flatten)]
         change: Change,

@@ -45,6 +45,9 @@ pub(super) async fn move_to(context: &Context, options: Move) -> Result<(), Fail
         (_, true) => format!(
             "{name} loses all files, unless {to} uses the same engine. {home} archives its {kept}."
         ),
+        _ if before.system.is_some() => {
+            format!("{name} moves to {to} with all its files. Its programs stop.")
+        }
         _ => format!(
             "{name} moves to {to} with its {kept}. Its programs stop, and any other files are lost."
         ),

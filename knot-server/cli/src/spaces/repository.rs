@@ -107,6 +107,10 @@ fn findings(space: &Space) -> Vec<(&'static str, String, Colour)> {
         all.extend(problems.map(|problem| ("Problem", problem.clone(), Colour::Bad)));
         all.extend(setup.omissions.iter().map(|one| ("Left out", one.to_string(), Colour::Busy)));
     }
+    if space.rebuild_available() {
+        let text = format!("available; run `knot space rebuild {}`", space.name);
+        all.push(("Rebuild", text, Colour::Busy));
+    }
     let Some(repository) = &space.repository else { return all };
     if !repository.missing_secrets.is_empty() {
         let text = format!("{}; see `knot secret --help`", repository.missing_secrets.join(", "));
@@ -115,10 +119,6 @@ fn findings(space: &Space) -> Vec<(&'static str, String, Colour)> {
     if !repository.consent {
         let text = "withheld until the owner agrees; see `knot space consent --help`".to_owned();
         all.push(("Secrets", text, Colour::Busy));
-    }
-    if repository.rebuild_available {
-        let text = format!("available; run `knot space rebuild {}`", space.name);
-        all.push(("Rebuild", text, Colour::Busy));
     }
     all
 }

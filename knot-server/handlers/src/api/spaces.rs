@@ -18,7 +18,7 @@ use axum::{
     http::{HeaderMap, StatusCode},
     response::Response,
 };
-use knot_api::{CreateSpace, Space, Spaces};
+use knot_api::{CopySpace, CreateSpace, Space, Spaces};
 use knot_core::{
     model,
     names::Purpose,
@@ -33,6 +33,7 @@ use knot_server_http::http::{
     list::ListQuery,
 };
 use knot_server_rules::spaces::{
+    duplicate,
     lifecycle::{self, Created},
     start,
 };
@@ -83,6 +84,33 @@ pub(super) async fn create(
 ) -> SpaceResult {
     let created =
         lifecycle::create(&app, &caller, idempotency_key(&headers)?, wanted, None).await?;
+    respond_created(&app, &caller, created)
+}
+
+/// Copies a space. Only its owner may.
+///
+/// The copy has the same home, template, parameters and repository, and the files of one moment. It has no shares,
+/// public ports or consent. The response comes at once: the copy has `copying` until it has the files.
+#[utoipa::path(
+    post, path = "/spaces/{space}/copy", tag = "spaces", request_body = CopySpace,
+    responses(
+        (status = 201, body = Space),
+        (status = 200, body = Space, description = "The copy already existed.")
+    ),
+    params(
+        ("space" = String, Path, description = "The original's name or id."),
+        ("idempotency-key" = Option<String>, Header,
+            description = "Makes the request safe to retry, through any server. For example a UUID.")
+    )
+)]
+pub(super) async fn copy(
+    State(app): State<App>,
+    caller: Caller,
+    PathParam(key): PathParam,
+    headers: HeaderMap,
+    Body(wanted): Body<CopySpace>,
+) -> SpaceResult {
+    let created = duplicate::copy(&app, &caller, &key, wanted, idempotency_key(&headers)?).await?;
     respond_created(&app, &caller, created)
 }
 

@@ -57,6 +57,7 @@ fn facts(app: &App, Tab { template, shown, .. }: &Tab) -> Vec<(&'static str, Str
         ("Repositories", shown.repositories.join(", ")),
         ("Dev containers", yes(shown.devcontainer)),
         ("Runtime", template.runtime.clone()),
+        ("Keeps all files", yes(shown.persists_all)),
         ("Privileged", yes(shown.privileged)),
         ("Stops", list(stops.into_iter().flatten())),
         ("For", shown.audience()),

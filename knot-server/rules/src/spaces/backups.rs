@@ -1,14 +1,12 @@
 //! The rules for the backups of a space: who may request, read and restore them.
 
-use std::{collections::BTreeMap, sync::Arc};
+use std::sync::Arc;
 
-use knot_api::{CreateSpace, NewRepository};
 use knot_backups::volumes::{self, Reader, catalogue};
 use knot_core::{
     id::Id,
-    model::{self, DesiredState, Snapshot, SnapshotRef, Space, User},
+    model::{DesiredState, Snapshot, SnapshotRef, Space, User},
     replica::{Committed, Doc},
-    secrets::SecretLocation,
 };
 use knot_reconciler::backups::Coverage;
 use knot_server_state::{
@@ -16,10 +14,9 @@ use knot_server_state::{
     app::{App, Reachability, cluster::server_name},
     problem::{Code, Problem},
 };
-use knot_templates::template_file::notation::is_sealed;
 
 use super::{
-    change,
+    change, duplicate,
     lifecycle::{self, Created},
     start::check_can_restart,
     to_change,
@@ -88,12 +85,7 @@ pub async fn restore_as(
 ) -> Result<Created, Problem> {
     let space = Lookup::new(app).find_to_enter(caller, key)?;
     let snapshot = find(app, &space, backup)?.reference;
-    let (template, parameters) = (space.template.to_string(), parameters(app, caller, &space));
-    let repository =
-        space.repository.clone().map(|model::Repository { url, reference, config }| {
-            NewRepository { url, reference, config, ..NewRepository::default() }
-        });
-    let new = CreateSpace { name, template, start: true, server: None, parameters, repository };
+    let new = duplicate::request_like(app, caller, &space, name);
     lifecycle::create(app, caller, idempotency_key, new, Some(snapshot)).await
 }
 
@@ -169,21 +161,4 @@ fn check_home(app: &App, space: &Space) -> Result<(), Problem> {
         server_name(app, space.placement.server)
     );
     Err(Problem::new(Code::HomeUnreachable, detail))
-}
-
-/// Returns the parameter values for a copy of a space. Only the owner's copy gets the secret ones.
-fn parameters(app: &App, caller: &Caller, space: &Doc<Space>) -> BTreeMap<String, String> {
-    let declared = app.replica.get(space.template).map(|template| template.declared());
-    let value = |name: &str| {
-        let stored = space.parameters.get(name)?;
-        if !is_sealed(stored) {
-            return Some(stored.clone());
-        }
-        let is_secret = declared.as_ref()?.get(name)?.kind == model::ParameterKind::Secret;
-        let sealed = stored.parse().ok().filter(|_| is_secret && space.owner() == caller.user)?;
-        let location =
-            SecretLocation { doc: space.id().into(), field: &format!("parameters/{name}") };
-        Some(app.keys.keyring().open(location, &sealed).ok()?.expose_text()?.to_owned())
-    };
-    declared.iter().flatten().filter_map(|(name, _)| Some((name.clone(), value(name)?))).collect()
 }

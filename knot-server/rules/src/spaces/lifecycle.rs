@@ -56,8 +56,26 @@ pub async fn create(
     app: &App,
     caller: &Caller,
     key: Option<&[u8]>,
-    mut wanted: CreateSpace,
+    wanted: CreateSpace,
     files: Option<model::SnapshotRef>,
+) -> Result<Created, Problem> {
+    create_with(app, caller, key, wanted, files.map(FirstFiles::Snapshot)).await
+}
+
+/// The files that a new space begins with.
+pub(super) enum FirstFiles {
+    Snapshot(model::SnapshotRef),
+    /// Those of a space on the same home.
+    Original(Id<Space>),
+}
+
+/// Like [`create`], with any files.
+pub(super) async fn create_with(
+    app: &App,
+    caller: &Caller,
+    key: Option<&[u8]>,
+    mut wanted: CreateSpace,
+    files: Option<FirstFiles>,
 ) -> Result<Created, Problem> {
     permissions::check(caller, Action::CreateSpace)?;
     let asked = wanted.repository.take();
@@ -124,7 +142,7 @@ pub async fn create(
         let ownership = Ownership { term: 1, user: owner };
         edit.set(Space::name, wanted.name);
         Space::begin_ownership(edit, ownership, takeovers);
-        // The files of a snapshot may come from another user, so the owner must agree first.
+        // Its first files may come from another user, so the owner must agree first.
         if files.is_none() {
             let reference = repository.as_ref().and_then(|one| one.reference.as_deref());
             secrets::consent::give_at_creation(edit, ownership, reference);
@@ -139,8 +157,15 @@ pub async fn create(
         if let Some(placement) = copy {
             Space::begin_copy(edit, placement);
         }
-        if let Some(snapshot) = files {
-            Space::replace_volumes(edit, placement, model::Source::Snapshot(snapshot));
+        match files {
+            Some(FirstFiles::Snapshot(snapshot)) => {
+                Space::replace_volumes(edit, placement, model::Source::Snapshot(snapshot))
+            }
+            Some(FirstFiles::Original(original)) => {
+                edit.set(Space::original, Some(original));
+                Space::replace_volumes(edit, placement, model::Source::Copy);
+            }
+            None => {}
         }
         if wanted.start {
             edit.set(Space::desired, DesiredState::Running);

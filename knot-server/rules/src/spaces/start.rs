@@ -5,7 +5,8 @@ use knot_backups::volumes::catalogue;
 use knot_core::{
     id::{Author, ChangeHash, Id, ServerId},
     model::{
-        DesiredState, ObservedState, Repository, Space, SpaceStatus, Template, Volume, VolumeStatus,
+        DesiredState, ObservedState, Persist, Repository, Space, SpaceStatus, Template, Volume,
+        VolumeStatus,
     },
     replica::{Committed, Doc},
 };
@@ -262,8 +263,8 @@ pub async fn restart(app: &App, caller: &Caller, key: &str) -> Result<Committed<
     run(app, caller, &space, status).await
 }
 
-/// Sets a space up again from its checkout, and starts it. `config` chooses another `devcontainer.json`;
-/// an empty one returns to the default.
+/// Sets a space up again from its checkout, resets its systems, and starts it. `config` chooses another
+/// `devcontainer.json`; an empty one returns to the default.
 ///
 /// The request names the generation that it ends, so two servers with the same request cause one rebuild.
 pub async fn rebuild(
@@ -274,15 +275,18 @@ pub async fn rebuild(
 ) -> Result<Committed<Space>, Problem> {
     let action = if config.is_some() { SpaceAction::Parameters } else { SpaceAction::Run };
     let space = to_change(app, caller, key, action)?;
-    let Some(current) = space.repository.clone() else {
+    let keeps_system =
+        app.replica.get(space.template).is_some_and(|template| template.persist == Persist::All);
+    if space.repository.is_none() && (config.is_some() || !keeps_system) {
         let name = Lookup::new(app).space_name(&space);
         let detail = format!(
             "{name} has no repository to rebuild it from: restart it with `knot space restart {name}`"
         );
         return Err(Problem::new(Code::NotSupported, detail));
-    };
+    }
     let config = config.map(repository::parse_config).transpose()?;
-    let write = Write::Rebuild(config.map(|config| Repository { config, ..current }));
+    let chosen = config.zip(space.repository.clone());
+    let write = Write::Rebuild(chosen.map(|(config, current)| Repository { config, ..current }));
     check_isolation(app, caller, space.template, space.placement.server)?;
     let status = app.replica.record(space.id(), space.placement.server);
     set_running(app, caller.author(), &space, status, write).await

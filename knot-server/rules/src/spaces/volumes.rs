@@ -8,7 +8,7 @@ pub mod reattach;
 use knot_api::{CreateVolume, EditVolume};
 use knot_core::{
     id::{Id, ServerId},
-    model::{Server, ServerStatus, Volume, VolumeStatus},
+    model::{Server, ServerStatus, SystemVolume, Volume, VolumeStatus},
     replica::{CausalityToken, Committed, Doc},
     schema::Edit,
 };
@@ -116,19 +116,30 @@ pub async fn edit(
     .await
 }
 
-/// Deletes a volume that belongs to no space, or the files of a dropped one. Returns a token for that.
+/// Deletes a volume that belongs to no space, the files of a dropped one, or the previous changes to a system.
+/// Returns a token for that.
 pub async fn delete(app: &App, caller: &Caller, key: &str) -> Result<CausalityToken, Problem> {
     let volume = find(app, caller, key)?;
     names::check_certain("volume", key)?;
-    if volume.dropped && volume.path.is_empty() && app.replica.get(volume.space).is_some() {
+    let is_previous = matches!(SystemVolume::parse(&volume.name), Some(SystemVolume::Previous(..)));
+    if (volume.dropped || is_previous)
+        && volume.path.is_empty()
+        && app.replica.get(volume.space).is_some()
+    {
         let engine = expected_engine_id(app, &volume);
-        let discard =
-            change(app, caller, &volume, move |edit| edit.insert(Volume::discard, &engine)).await?;
+        let discard = change(app, caller, &volume, move |edit| {
+            edit.set(Volume::dropped, true);
+            edit.insert(Volume::discard, &engine);
+        });
+        let discard = discard.await?;
         tracing::info!(volume = %volume.id(), user = %caller.user, "dropped volume deleted");
         return Ok(discard.token());
     }
     if app.replica.get(volume.space).is_some() {
         let reason = match !volume.is_attached(volume.id()) {
+            true if SystemVolume::parse(&volume.name).is_some() => {
+                "is a system of its space: `knot space rebuild` resets it"
+            }
             true => {
                 "is in use by its space: if the template has dropped it, restart the space first"
             }

@@ -9,6 +9,7 @@ use knot_core::{
 };
 use knot_reconciler::{
     indexes::{Among, volumes_of},
+    resets,
     resolved_template::obstacle,
 };
 use knot_server_state::app::App;
@@ -18,7 +19,8 @@ const MAX_EXAMINED: usize = 2_000;
 /// Maximum number of spaces that a sentence names.
 const MAX_NAMED: usize = 5;
 
-/// Returns a sentence for each reason why spaces could no longer start, and for each volume that they lose.
+/// Returns a sentence for each reason why spaces could no longer start, for each volume that they lose, and
+/// for each system that is reset.
 pub(super) async fn on_spaces(app: &App, before: &Doc<Template>, after: &Template) -> Vec<String> {
     if before.config_hash() == after.config_hash()
         && before.groups == after.groups
@@ -27,7 +29,7 @@ pub(super) async fn on_spaces(app: &App, before: &Doc<Template>, after: &Templat
         return Vec::new();
     }
     let all = Among::Template(before.id()).by_name(&app.replica);
-    let (mut blocked, mut dropped) = (Named::new(), Named::new());
+    let (mut blocked, mut dropped, mut reset) = (Named::new(), Named::new(), Named::new());
     let gone: BTreeSet<_> =
         volume_names(before).difference(&volume_names(after)).cloned().collect();
     for space in all.take(MAX_EXAMINED).iter() {
@@ -37,6 +39,10 @@ pub(super) async fn on_spaces(app: &App, before: &Doc<Template>, after: &Templat
         why.into_iter().for_each(|why| blocked.entry(why).or_default().push(space.name.clone()));
         for volume in volumes.iter().filter(|one| gone.contains(&one.name)) {
             dropped.entry(volume.name.clone()).or_default().push(space.name.clone());
+        }
+        let status = app.replica.record(space.id(), space.placement.server).unwrap_or_default();
+        for system in resets(&app.replica, space, &status, after) {
+            reset.entry(system).or_default().push(space.name.clone());
         }
         tokio::task::consume_budget().await;
     }
@@ -50,9 +56,12 @@ pub(super) async fn on_spaces(app: &App, before: &Doc<Template>, after: &Templat
             some_of(spaces)
         )
     });
+    let reset = reset.iter().map(|(system, spaces)| {
+        format!("The next start of {} resets {system}. Its changes stay readable in the space for 30 days.", some_of(spaces))
+    });
     let rest = (all.count() > MAX_EXAMINED)
         .then(|| format!("Only the first {MAX_EXAMINED} spaces were examined."));
-    blocked.chain(dropped).chain(rest).collect()
+    blocked.chain(dropped).chain(reset).chain(rest).collect()
 }
 
 /// The names of spaces, by what happens to them.

@@ -317,6 +317,7 @@ fn is_internal(key: &str) -> bool {
             | "empty_after"
             | "ended_sessions"
             | "rebuild"
+            | "rebuilt"
             | "restart"
             | "template_heads"
             | "variables_seen"

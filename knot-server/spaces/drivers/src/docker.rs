@@ -3,7 +3,7 @@
 //! The agent is the first process in a container. It comes from outside, so any image works. The
 //! driver creates the container, adds the agent and the directories of the image's user, and then
 //! starts it. If the server is killed in between, the next start of the same generation completes the
-//! container.
+//! container. A stop removes it, unless it is a `system`.
 
 mod agent;
 mod architecture;
@@ -22,6 +22,7 @@ mod lenient;
 mod names;
 mod network;
 mod ownership;
+mod pause;
 mod protocol;
 mod pull;
 mod pulled;
@@ -31,6 +32,7 @@ mod settings;
 pub mod start;
 mod stop;
 mod survey;
+mod system;
 mod unused;
 mod user;
 mod volume;
@@ -39,13 +41,15 @@ use std::{collections::VecDeque, sync::Arc, time::Duration};
 
 use bollard::query_parameters::LogsOptionsBuilder;
 use futures_util::{StreamExt, future::BoxFuture};
+use knot_core::agent::system::START_LINE;
 use knot_reconciler::drivers::{
     Driver, Engine, Error, FoundVolume, Images, Instance, InstanceSpec, Kept, Labels,
     LeftoversError, MAX_LOG, Owner, Platform, Progress, Services, StartError, StopError, Stopped,
-    VolumeError, VolumeSpec,
+    Systems, VolumeError, VolumeSpec,
 };
 use parking_lot::Mutex;
 use tokio::sync::OnceCell;
+use tokio_util::sync::CancellationToken;
 use uuid::Uuid;
 
 use self::{
@@ -81,7 +85,8 @@ pub struct Docker {
     shared_agent: SharedAgent,
     scratches: scratch::InUse,
     remembered: Remembered,
-    frozen: services::Frozen,
+    paused: pause::Paused,
+    systems: system::Memory,
     machine: OnceCell<Machine>,
     unused: Mutex<Unused>,
     /// How long to keep networks and agents that no container uses.
@@ -125,7 +130,8 @@ impl Docker {
             shared_agent: SharedAgent::default(),
             scratches: scratch::InUse::default(),
             remembered: Remembered::default(),
-            frozen: services::Frozen::default(),
+            paused: pause::Paused::default(),
+            systems: system::Memory::default(),
             machine: OnceCell::new(),
             unused: Mutex::default(),
             keep: Duration::ZERO,
@@ -203,7 +209,14 @@ impl Docker {
             last.extend(chunk.as_ref());
             last.drain(..last.len().saturating_sub(bytes));
         }
-        Ok(last.into())
+        let mut last = Vec::from(last);
+        // A system also has the output of its earlier starts.
+        if let Some(at) =
+            last.windows(START_LINE.len()).rposition(|line| line == START_LINE.as_bytes())
+        {
+            last.drain(..at + START_LINE.len());
+        }
+        Ok(last)
     }
 }
 
@@ -218,6 +231,20 @@ impl Driver for Docker {
 
     fn services(&self) -> Option<&dyn Services> {
         Some(self)
+    }
+
+    fn systems(&self) -> Option<&dyn Systems> {
+        Some(self)
+    }
+
+    fn can_pause(&self) -> bool {
+        true
+    }
+
+    fn pause(&self, space: Uuid, thaw: CancellationToken) -> BoxFuture<'_, Result<(), Error>> {
+        Box::pin(self.ask("pause the space", move |client| async move {
+            self.pause_space(&client, space, &thaw).await
+        }))
     }
 
     fn probe(&self) -> BoxFuture<'_, Result<Engine, Error>> {
@@ -275,7 +302,10 @@ impl Driver for Docker {
                 .client()
                 .await
                 .map_err(|failure| self.flavour.engine("create a volume", failure))?;
-            volume::ensure(&client, self.owner, volume).await
+            match self.is_container(&client, volume).await? {
+                true => Ok(()),
+                false => volume::ensure(&client, self.owner, volume).await,
+            }
         })
     }
 
@@ -285,13 +315,13 @@ impl Driver for Docker {
                 .client()
                 .await
                 .map_err(|failure| self.flavour.engine("remove a volume", failure))?;
-            volume::remove(&client, self.owner, volume).await
+            self.remove_volume_or_system(&client, volume).await
         })
     }
 
     fn list_volumes(&self) -> BoxFuture<'_, Result<Option<Vec<FoundVolume>>, Error>> {
         Box::pin(async {
-            let found = async { volume::list(&self.client().await?, self.owner.cluster).await };
+            let found = async { self.list_volumes_and_systems(&self.client().await?).await };
             found.await.map(Some).map_err(|failure| self.flavour.engine("list volumes", failure))
         })
     }

@@ -57,10 +57,11 @@ use futures_util::future::BoxFuture;
 use knot_core::model::LocalIsolation;
 use knot_reconciler::drivers::{
     Driver, Ended, Engine, Error, FoundVolume, HomeDirectory, Instance, InstanceSpec, Labels,
-    LeftoversError, MAX_LOG, Owner, Platform, Progress, StartError, State, StopError, Stopped,
-    VolumeError, VolumeSpec, error::EngineErrorExt as _, run::mark,
+    LeftoversError, MAX_LOG, MAX_PAUSE, Owner, Platform, Progress, StartError, State, StopError,
+    Stopped, VolumeError, VolumeSpec, error::EngineErrorExt as _, run::mark,
 };
 use parking_lot::Mutex;
+use tokio_util::sync::CancellationToken;
 use tracing::error;
 use uuid::Uuid;
 
@@ -289,6 +290,27 @@ impl Driver for Local {
 
     fn isolation(&self) -> LocalIsolation {
         self.inner.isolation.report()
+    }
+
+    fn can_pause(&self) -> bool {
+        true
+    }
+
+    fn pause(&self, space: Uuid, thaw: CancellationToken) -> BoxFuture<'_, Result<(), Error>> {
+        const ACTION: &str = "pause the space";
+        Box::pin(self.blocking(ACTION, move |inner| {
+            let Some(found) = inner.refresh(&inner.space(space)).map_err(failed(ACTION))? else {
+                return Ok(());
+            };
+            // The helper that reads the files has the same user.
+            let traits = Traits { mark: &mark(&found.labels), user: None };
+            let paused = process::pause(found.process.as_ref(), &traits).map_err(failed(ACTION))?;
+            tokio::spawn(async move {
+                let _ = tokio::time::timeout(MAX_PAUSE, thaw.cancelled()).await;
+                drop(paused);
+            });
+            Ok(())
+        }))
     }
 
     fn probe(&self) -> BoxFuture<'_, Result<Engine, Error>> {

@@ -16,12 +16,14 @@ pub mod instance;
 pub mod run;
 mod services;
 mod shared;
+mod systems;
 pub mod volumes;
 
 use std::{sync::Arc, time::Duration};
 
 use futures_util::future::BoxFuture;
 use knot_core::model::{EngineNode, LocalIsolation};
+use tokio_util::sync::CancellationToken;
 use uuid::Uuid;
 
 pub use self::{
@@ -30,16 +32,19 @@ pub use self::{
     instance::{Ended, Instance, InstanceId, Labels, Owner, State, Stopped},
     run::{
         BindMount, HomeDirectory, INSTANCE_VARIABLE, InstanceSpec, InvalidSpec, MilliCpus, Mount,
-        RegistryAuth, VolumeSpec,
+        RegistryAuth, SystemSpec, VolumeSpec,
     },
     services::{Check, FailedService, Readiness, Service, ServiceSpec, Services},
     shared::{DesiredChanges, Inventory, Job},
+    systems::{Fit, Systems},
     volumes::FoundVolume,
 };
 pub use knot_templates::{ParsePlatformError, Platform};
 
 /// Maximum number of bytes that [`Driver::logs`] returns.
 pub const MAX_LOG: usize = 1 << 20;
+/// How long a driver keeps programs paused.
+pub const MAX_PAUSE: Duration = Duration::from_secs(60);
 /// The rate up to which a step may write to its log.
 const LINES_PER_MILLISECOND: u32 = 50;
 
@@ -61,6 +66,25 @@ pub trait Driver: Send + Sync {
     /// Returns the operations on services, if the engine can run them.
     fn services(&self) -> Option<&dyn Services> {
         None
+    }
+
+    /// Returns the operations on systems, if the engine can keep them.
+    fn systems(&self) -> Option<&dyn Systems> {
+        None
+    }
+
+    /// Returns whether [`Driver::pause`] works, and a helper can read the volumes of a running instance.
+    fn can_pause(&self) -> bool {
+        false
+    }
+
+    /// Pauses all programs of a space and of its services, until `thaw` is cancelled or [`MAX_PAUSE`] has passed.
+    /// Then it also resumes those that a killed server has left paused.
+    ///
+    /// # Errors
+    /// The engine fails.
+    fn pause(&self, _space: Uuid, _thaw: CancellationToken) -> BoxFuture<'_, Result<(), Error>> {
+        Box::pin(async { Ok(()) })
     }
 
     /// Returns the engine's name and version, within half a minute.
@@ -94,7 +118,8 @@ pub trait Driver: Send + Sync {
     /// Stops and removes an instance: sends SIGTERM to its agent, and SIGKILL to everything in it
     /// after `grace`.
     ///
-    /// Idempotent: returns [`Stopped::Gone`] if the instance does not exist. Volumes are kept.
+    /// Idempotent: returns [`Stopped::Gone`] if the instance does not exist. Volumes and systems
+    /// are kept.
     ///
     /// # Errors
     /// [`StopError::Foreign`] if the instance with that id does not have exactly `instance.labels`.

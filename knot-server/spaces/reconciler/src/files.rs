@@ -5,6 +5,7 @@ mod stream;
 
 use std::{collections::BTreeMap, sync::Arc};
 
+use futures_util::future::join_all;
 use knot_core::{
     agent::files::{Request, Stamp},
     id::Id,
@@ -36,16 +37,23 @@ pub(crate) struct Files {
     space: Id<Space>,
     agents: Agents,
     trees: BTreeMap<Tree, Location>,
-    /// The trees that the space's own agent serves. The helper serves all others.
-    mounted: Vec<Uuid>,
-    helper: Option<Helper>,
+    /// The helpers, each with the ids of its trees. The space's own agent serves all others.
+    helpers: Vec<(Helper, Vec<Uuid>)>,
     /// The engine, if services may be running on it.
     services: Option<Arc<dyn Driver>>,
 }
 
 /// Opens the current files of a space on its home. The space may be running, stopped or deleted.
 pub(crate) async fn open(context: &Context, id: Id<Space>) -> Result<Files, Failure> {
-    let (files, lost) = open_remaining(context, id).await?;
+    complete(open_through(context, id, true).await?)
+}
+
+/// Like [`open`], but the files can be read while the space is paused.
+pub(crate) async fn open_beside(context: &Context, id: Id<Space>) -> Result<Files, Failure> {
+    complete(open_through(context, id, false).await?)
+}
+
+fn complete((files, lost): (Files, Vec<String>)) -> Result<Files, Failure> {
     lost.into_iter()
         .next()
         .map_or(Ok(files), |problem| Err(Failure(format!("{problem}{START_FIRST}"))))
@@ -56,6 +64,14 @@ pub(crate) async fn open_remaining(
     context: &Context,
     id: Id<Space>,
 ) -> Result<(Files, Vec<String>), Failure> {
+    open_through(context, id, true).await
+}
+
+async fn open_through(
+    context: &Context,
+    id: Id<Space>,
+    uses_agent: bool,
+) -> Result<(Files, Vec<String>), Failure> {
     let storage = Storage::holding(context, id).await?;
     let (trees, lost) = storage.current().await?;
     // A start records its state before it interrupts helpers, so one of the two sees the other.
@@ -64,6 +80,7 @@ pub(crate) async fn open_remaining(
     let instances = context.engines.instances_of(id.uuid(), Some(storage.driver.platform()));
     let is_idle = instances.is_some_and(|instances| instances.is_empty());
     let mounted = match status.state {
+        _ if status.is_usable() && !uses_agent => Vec::new(),
         _ if status.is_usable() => {
             stream::trees(context.net.agents().open(id.uuid()).await?).await?
         }
@@ -114,13 +131,23 @@ impl Files {
         trees: BTreeMap<Tree, Location>,
         mounted: Vec<Uuid>,
     ) -> Result<Self, Failure> {
-        let others: Vec<_> = trees.values().filter(|tree| !mounted.contains(&tree.id())).collect();
-        let helper = match others.is_empty() {
-            true => None,
-            false => Some(storage.start_helper(reservation, &others).await?),
-        };
+        let (mut volumes, mut helpers) = (Vec::new(), Vec::new());
+        // In their order, the space's own system runs before those of services, which need its network.
+        for location in trees.values().filter(|tree| !mounted.contains(&tree.id())) {
+            match storage.unpacked(location).await? {
+                Some(system) => helpers.push((
+                    storage.start_visitor(reservation.another(), system).await?,
+                    vec![system.id],
+                )),
+                None => volumes.push(location),
+            }
+        }
+        if !volumes.is_empty() {
+            let ids = volumes.iter().map(|volume| volume.id()).collect();
+            helpers.push((storage.start_helper(reservation, &volumes).await?, ids));
+        }
         let (space, agents) = (storage.space.id(), storage.context.net.agents().clone());
-        Ok(Self { space, agents, trees, mounted, helper, services: None })
+        Ok(Self { space, agents, trees, helpers, services: None })
     }
 
     /// Returns the trees, sorted.
@@ -154,11 +181,9 @@ impl Files {
         Ok(Writer::new(self.request(tree, |tree| Request::Write { tree }).await?))
     }
 
-    /// Waits until the helper is removed, if there is one.
+    /// Waits until the helpers are removed.
     pub(crate) async fn close(self) {
-        if let Some(helper) = self.helper {
-            helper.close().await;
-        }
+        join_all(self.helpers.into_iter().map(|(helper, _)| helper.close())).await;
     }
 
     async fn request(
@@ -168,8 +193,8 @@ impl Files {
     ) -> Result<(SendStream, RecvStream), Failure> {
         let id =
             self.trees.get(tree).ok_or_else(|| Failure(format!("the space has no {tree}")))?.id();
-        let streams = match self.helper.as_ref().filter(|_| !self.mounted.contains(&id)) {
-            Some(helper) => helper.connection.open_bi().await?,
+        let streams = match self.helpers.iter().find(|(_, trees)| trees.contains(&id)) {
+            Some((helper, _)) => helper.connection.open_bi().await?,
             None => self.agents.open(self.space.uuid()).await?,
         };
         stream::request(streams, request(id)).await

@@ -67,6 +67,16 @@ pub(crate) struct Reservation {
     active: Arc<Mutex<HashMap<Uuid, Active>>>,
 }
 
+impl Reservation {
+    /// Returns the right to start a further helper, which is interrupted with this one.
+    pub(crate) fn another(&self) -> Self {
+        let (id, removed) = (Uuid::new_v4(), CancellationToken::new());
+        let state = Active { stop: self.state.stop.child_token(), removed, ..self.state.clone() };
+        self.active.lock().insert(id, state.clone());
+        Self { id, state, active: Arc::clone(&self.active) }
+    }
+}
+
 impl Drop for Reservation {
     fn drop(&mut self) {
         self.active.lock().remove(&self.id);
@@ -134,8 +144,8 @@ impl Helpers {
     pub(crate) async fn interrupt(&self, space: Id<Space>) {
         let blocks = |helper: &&Active| helper.blocks == Some(space);
         let helpers: Vec<_> = self.active.lock().values().filter(blocks).cloned().collect();
+        helpers.iter().for_each(|helper| helper.stop.cancel());
         for helper in helpers {
-            helper.stop.cancel();
             helper.removed.cancelled().await;
         }
     }

@@ -39,6 +39,7 @@ mod service;
 pub mod stale;
 pub mod stand_in;
 mod survey;
+mod systems;
 pub mod tally;
 mod transfer;
 pub mod usage;
@@ -52,6 +53,7 @@ pub use engines::Engines;
 pub use persistence::persistent_paths;
 pub use service::Service;
 pub use survey::last_backup;
+pub use systems::resets;
 pub use transfer::CopyRequest;
 pub use volumes::engine_id;
 

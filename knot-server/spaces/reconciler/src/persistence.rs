@@ -1,7 +1,7 @@
 //! The paths of a space whose files survive a stop.
 
 use knot_core::{
-    model::{Space, SpaceStatus},
+    model::{Persist, Space, SpaceStatus},
     replica::{Doc, Replica},
 };
 use knot_templates::render;
@@ -9,7 +9,7 @@ use knot_templates::render;
 use crate::{drivers::Platform, indexes::volumes_of, resolved_template::public_values};
 
 /// Returns the sorted paths whose files survive a stop, by the current template and attached volumes.
-/// `~` is the home directory. Returns `None` if knot does not manage the space's files.
+/// `~` is the home directory, and `/` the whole system. Returns `None` if knot does not manage the space's files.
 ///
 /// A path keeps its expressions if they need a variable or a secret.
 pub fn persistent_paths(replica: &Replica, space: &Doc<Space>) -> Option<Vec<String>> {
@@ -19,6 +19,9 @@ pub fn persistent_paths(replica: &Replica, space: &Doc<Space>) -> Option<Vec<Str
         // Its volumes are in the home directory.
         Platform::Local => return Some(vec!["~".to_owned()]),
         Platform::Docker | Platform::Podman | Platform::Nomad => {}
+    }
+    if template.persist == Persist::All {
+        return Some(vec!["/".to_owned()]);
     }
     let names = public_values(replica, space, &template);
     let writable = template.mounts.iter().filter(|(_, source)| !source.ends_with(":ro"));

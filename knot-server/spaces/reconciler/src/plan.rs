@@ -176,7 +176,9 @@ pub fn next_step(inputs: &Inputs<'_>) -> Step {
     if is_stale(inputs, space) {
         return Step::Idle;
     }
-    if let Some(step) = files::install(inputs, space) {
+    if let Some(step) =
+        files::copy_original(inputs, space).or_else(|| files::install(inputs, space))
+    {
         return step;
     }
     if let Some(planned) = copying_move(space) {

@@ -1,4 +1,4 @@
-//! Fills new volumes with the files of a backup, of the space's previous home, or of another copy.
+//! Fills new volumes with the files of a backup, of the space's previous home, of another copy, or of its original.
 //!
 //! The volumes are named after a placement, so a transfer overwrites nothing and can be repeated.
 //! They become the space's volumes only when all files are on disk. Only the space's worker may
@@ -6,6 +6,7 @@
 
 mod copy;
 mod missing;
+mod original;
 mod other_copy;
 mod progress;
 mod restore;
@@ -20,6 +21,7 @@ pub use self::copy::CopyRequest;
 pub(crate) use self::{
     copy::{receive, serve},
     missing::restore_missing,
+    original::copy_original,
     restore::restore,
 };
 use crate::{context::Context, failure::Failure, files::Storage, volumes};

@@ -18,7 +18,7 @@ use std::{
 
 use knot_core::{
     id::{Author, Id, ServerId},
-    model::{ObservedState, Server, Space, SpaceStatus, Volume, VolumeStatus},
+    model::{ObservedState, Server, Space, SpaceStatus, SystemVolume, Volume, VolumeStatus},
     replica::{Doc, EditError},
     schema::Entity as _,
 };
@@ -27,13 +27,13 @@ use uuid::Uuid;
 pub(super) use self::{
     mount::{mark_dropped, mount},
     trees::{
-        attach_copy, declare, forget, incoming, is_recorded, mark_as_cache, note_image_path,
-        replace, spec_of,
+        attach_copy, declare, discard_declared, forget, incoming, is_recorded, mark_as_cache,
+        note_image_path, replace, spec_of,
     },
 };
 use super::{
     context::Context,
-    drivers::{Driver, FoundVolume, Platform, VolumeSpec},
+    drivers::{Driver, FoundVolume, Platform, VolumeError, VolumeSpec},
     engines,
     indexes::volumes_of,
 };
@@ -200,11 +200,7 @@ async fn apply_documents(
         let there = known.engine_id.as_ref() == Some(&engine);
         let listed = engine_volumes.lists(platform, spec.id);
         if there && listed == Some(false) && engine_volumes.known.contains(&engine) {
-            let mark_lost = |status: &mut VolumeStatus| {
-                status.cause = Some("the volume no longer exists on its engine".to_owned());
-                status.lost = true;
-            };
-            change(context, id, mark_lost).await?;
+            missing::mark_lost(context, id, spec.id).await?;
         } else if !there && !volume.is_declared(id) {
             if driver.defers_volume(&spec) && listed != Some(true) {
                 // The first start of its space creates the volume.
@@ -284,6 +280,10 @@ async fn remove_dropped(
     }
     match driver.remove_volume(engine).await {
         Ok(()) => change(context, id, clear_status).await,
+        Err(VolumeError::InUse { .. }) => {
+            let cause = "it is in use, and will be deleted when its space stops";
+            change(context, id, |status| status.cause = Some(cause.to_owned())).await
+        }
         Err(error) => fail(context, id, &error).await,
     }
 }
@@ -343,10 +343,14 @@ async fn remove_deleted(context: &Context) -> Result<(), EditError> {
 /// Handles the volumes of spaces that were deleted longer ago than the retention. Volumes that a
 /// user created or wants to keep are detached from the space; the others are removed.
 async fn clean_up_deleted_spaces(context: &Context) -> Result<(), EditError> {
-    for volume in context.replica.list::<Volume>() {
-        if context.replica.tombstone(volume.space).is_none() {
-            continue;
-        }
+    let mut volumes = context.replica.list::<Volume>();
+    volumes.retain(|volume| context.replica.tombstone(volume.space).is_some());
+    // Systems go first, and that of the space last of them: a stopped container holds on to what it uses.
+    volumes.sort_by_key(|volume| match SystemVolume::parse(&volume.name) {
+        Some(SystemVolume::Current(service)) => u8::from(service.is_empty()),
+        _ => 2,
+    });
+    for volume in volumes {
         // An earlier state may name an earlier home, or earlier volumes.
         let Ok(space) = context.replica.last_state(volume.space) else { continue };
         let last = space.as_ref().map(|space| space.placement.server);
@@ -464,11 +468,7 @@ fn clear_status(status: &mut VolumeStatus) {
     status.cause = None;
 }
 
-async fn fail(
-    context: &Context,
-    id: Id<Volume>,
-    error: &super::drivers::VolumeError,
-) -> Result<(), EditError> {
+async fn fail(context: &Context, id: Id<Volume>, error: &VolumeError) -> Result<(), EditError> {
     let why = with_causes(error);
     let record_cause = |status: &mut VolumeStatus| {
         if status.cause.as_ref() != Some(&why) {

@@ -170,7 +170,7 @@ impl Worker {
     }
 
     async fn carry_out(&mut self, action: Action, seen: Observation) -> Result<Next, EditError> {
-        let Observation { space, status, instances, home, now, .. } = seen;
+        let Observation { space, status, instances, home, now, report, .. } = seen;
         match action {
             Action::SetDesired(desired, reason, schedule) => {
                 self.set_desired(desired, reason, schedule, status).await?;
@@ -192,7 +192,10 @@ impl Worker {
                     self.raise_term(&space).await?;
                 }
             }
-            Action::RecordDisk(disk) => self.write(SpaceStatus { disk, ..status }).await?,
+            Action::RecordDisk(disk) => {
+                self.write(SpaceStatus { disk, ..status }).await?;
+                self.record_changes(report.and_then(|report| report.usage.changes)).await?;
+            }
             Action::RecordCommandFailure(why) => {
                 self.write(SpaceStatus { command_failure: Some(why), ..status }).await?;
             }

@@ -14,6 +14,7 @@ mod layout;
 mod limits;
 mod saved;
 mod services;
+mod systems;
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 

@@ -14,8 +14,9 @@ use crate::api::fixture::{Client, within};
 const METHODS: [Method; 5] =
     [Method::GET, Method::POST, Method::PUT, Method::PATCH, Method::DELETE];
 /// Routes that fail for admins too. This server has neither Nomad nor an SSH gateway, only an owner
-/// can consent, and the others need a browser: the modules `passkeys` and `openid` test them.
-const UNAVAILABLE: [&str; 9] = [
+/// can consent or copy, and the others need a browser: the modules `passkeys` and `openid` test them.
+const UNAVAILABLE: [&str; 10] = [
+    "POST /spaces/{space}/copy",
     "PUT /spaces/{space}/consent",
     "GET /nodes/{node}/recover",
     "POST /nodes/{node}/recover",

@@ -57,7 +57,7 @@ async fn losing_access_ends_a_followed_log() {
 #[tokio::test]
 async fn usage_covers_the_present_and_the_last_day() {
     let (server, root) = server_with_space().await;
-    let usage = Usage { millicpus: 250, memory: 1_024, disk: None };
+    let usage = Usage { millicpus: 250, memory: 1_024, ..Usage::default() };
     let day = vec![Sample { at: Timestamp(60_000), usage }];
     server.agents.set_reply(HomeReply::Usage(Some(usage), day), "");
     let response = root.get("/spaces/web/usage").await.ok();

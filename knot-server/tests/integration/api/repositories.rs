@@ -77,7 +77,7 @@ async fn page(browser: &Client, path: &str) -> String {
 }
 
 /// Makes a server report no features, as one of an earlier release does.
-async fn make_old(server: &Server) {
+pub(super) async fn make_old(server: &Server) {
     let status = ServerStatus { platforms: vec!["docker".to_owned()], ..ServerStatus::default() };
     let id = Id::<model::Server>::from_uuid(server.replica.me().0);
     server.replica.publish_record(id, &status).await.unwrap();

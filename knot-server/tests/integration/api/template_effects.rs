@@ -16,7 +16,7 @@ fn file(choices: &str, volume: &str) -> String {
     )
 }
 
-async fn warnings(author: &Client, file: String) -> Vec<String> {
+pub(super) async fn warnings(author: &Client, file: String) -> Vec<String> {
     let checked = author.post("/template-checks", json!({"file": file, "apply": true})).await.ok();
     assert!(checked["error"].is_null(), "{checked}");
     serde_json::from_value(checked["warnings"].clone()).unwrap()

@@ -67,6 +67,10 @@ impl Files {
         Self { present: self.saved.clone(), may_have_backups: true, ..Self::default() }
     }
 
+    pub(super) fn copied(&self) -> Self {
+        Self { present: self.present.clone(), ..Self::default() }
+    }
+
     pub(super) fn delete(&mut self, is_backed_up: bool) {
         self.has_last_backup = is_backed_up && self.lacks.is_empty();
     }

@@ -159,8 +159,14 @@ impl Stage {
         if [Create, Accept, Decline, AddSecret, ChangeSecret, DeleteSecret].contains(&action) {
             deed.by = Some(user);
         }
+        let has_room = self.spaces_that_are(Life::Live).len() < MAX_SPACES;
         let makes_sense = match action {
-            Create | RestoreAsNew => self.spaces_that_are(Life::Live).len() < MAX_SPACES,
+            Create | RestoreAsNew => has_room,
+            // Otherwise the copy would have the files of the moment when its home learns of it.
+            Action::Copy => {
+                has_room
+                    && self.is_away(self.spaces[deed.space].home()) == self.is_away(deed.server)
+            }
             Write | BackUp | LoseVolume => !self.is_away(self.spaces[deed.space].home()),
             // The other side would continue to change the deleted account.
             DeleteUser => self.away.is_none(),
@@ -188,6 +194,7 @@ impl Stage {
             AddSecret | ChangeSecret | DeleteSecret => true,
             Create => rights.may_create(user),
             RestoreAsNew => rights.may_create(user) && rights.may_enter(user, space),
+            Action::Copy => rights.may_create(user) && rights.owner(space) == Some(user),
             Write | Start | Stop | Restart | BackUp => rights.may_enter(user, space),
             Share | Unshare | Offer | WithdrawOffer | WithdrawConsent => {
                 rights.may_share(user, space)
@@ -210,6 +217,7 @@ impl Stage {
                 json!({"name": name, "template": "box", "server": server, "start": true})
             }
             Action::Rename | Action::RestoreAsNew => json!({"name": name}),
+            Action::Copy => json!({"name": name, "start": deed.other.is_multiple_of(2)}),
             Action::Move => json!({"server": server}),
             Action::Recover => json!({"server": server, "force": true}),
             Action::Share | Action::Unshare | Action::Offer => json!({"user": USERS[deed.user]}),
@@ -284,7 +292,7 @@ impl Stage {
         let live = self.spaces_that_are(Life::Live);
         let rights = self.known_to_mut(deed.server);
         match action {
-            Action::Create | Action::RestoreAsNew => {
+            Action::Create | Action::RestoreAsNew | Action::Copy => {
                 rights.give(new, deed.by.unwrap(), step);
                 rights.set_consent(new, action == Action::Create);
             }
@@ -353,12 +361,17 @@ impl Stage {
                 let files = space.files.restored_as_new();
                 self.add_space(deed, response, files).await?;
             }
+            Action::Copy => {
+                let files = space.files.copied();
+                self.add_space(deed, response, files).await?;
+                self.wait_for_copy(deed).await?;
+            }
             Action::Delete => {
                 space.life = Life::Deleted;
                 space.files.delete(has_backups && !is_home_away);
             }
             Action::Undelete => {
-                space.life = Life::Undeleted;
+                space.life = Life::Ended;
                 let files = space.files.undeleted();
                 self.add_space(deed, response, files).await?;
             }
@@ -390,6 +403,30 @@ impl Stage {
         ));
         let (ended, has_told, variables) = Default::default();
         self.spaces.push(Space { id, life: Life::Live, files, seen, ended, has_told, variables });
+        Ok(())
+    }
+
+    /// Waits until the newest space has the files of its original. Only a lost tree excuses a failure. The owner
+    /// has been told then, and deletes the copy.
+    async fn wait_for_copy(&mut self, deed: Deed) -> Result<(), String> {
+        let path = format!("/spaces/{}", self.spaces.last().unwrap().id);
+        let ended = until(async || {
+            let copy = self.look(deed.server, &path).await?;
+            let is_under_way = copy["copying"] == json!({"failure": null});
+            (!is_under_way)
+                .then(|| copy["copying"].clone())
+                .ok_or(format!("the copy does not end: {copy}"))
+        });
+        let failure = ended.await?;
+        if !failure.is_null() {
+            if self.spaces[deed.space].files.lacks.is_empty() {
+                return Err(format!("the copy of #{} fails: {failure}", deed.space));
+            }
+            self.change(&self.admin.clone(), deed.server, Method::DELETE, &path, &json!({}))
+                .await
+                .ok();
+            self.spaces.last_mut().unwrap().life = Life::Ended;
+        }
         Ok(())
     }
 

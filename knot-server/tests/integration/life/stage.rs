@@ -64,7 +64,8 @@ impl Template {
 pub(super) enum Life {
     Live,
     Deleted,
-    Undeleted,
+    /// It continues under another id, or was a copy that has failed.
+    Ended,
 }
 
 /// A space of the story.

@@ -33,6 +33,7 @@ actions! {
     BackUp 4 "POST /spaces/{space}/backups",
     Restore 2 "POST /spaces/{space}/backups/{backup}/restore",
     RestoreAsNew 2 "POST /spaces/{space}/backups/{backup}/restore",
+    Copy 3 "POST /spaces/{space}/copy",
     Share 4 "POST /spaces/{space}/shares",
     Unshare 3 "POST /spaces/{space}/unshare",
     Offer 3 "POST /spaces/{space}/transfer",

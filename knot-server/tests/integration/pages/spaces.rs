@@ -114,7 +114,7 @@ fn shared_spaces_can_be_started_and_stopped_but_not_managed() {
     ] {
         assert!(owned.contains(part) && !shared.contains(part), "{part}");
     }
-    assert!(shared.contains("data-offers=\"stop restart\""), "{shared}");
+    assert!(shared.contains("data-offers=\"stop restart rebuild\""), "{shared}");
 }
 
 #[test]

@@ -39,7 +39,7 @@ pub(super) struct Scene {
     pub(super) registry: Registry,
     /// An image for repositories, whose user is root. Like the template's, it has the variable `IMAGE`.
     pub(super) image: String,
-    template_image: String,
+    pub(super) template_image: String,
     /// The server that gets the requests.
     pub(super) through: usize,
     /// The API token of `knot`.

@@ -160,6 +160,13 @@ impl Site {
         labelled(self.engine().as_deref(), kind, &self.labels.lock()[0])
     }
 
+    /// Stops the engine of a machine, and starts it again.
+    pub(super) fn restart_engine(&mut self, n: usize) {
+        let daemon = self.daemons[n].as_mut().unwrap();
+        daemon.stop();
+        daemon.run();
+    }
+
     /// Kills the server of a machine, and deletes its data and its engine.
     pub(super) fn lose_disk(&mut self, n: usize) {
         self.cluster.kill(n);

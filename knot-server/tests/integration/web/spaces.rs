@@ -107,6 +107,22 @@ async fn a_space_can_be_undeleted_right_after_its_deletion() {
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "slow"]
+async fn a_space_is_copied_from_its_settings() {
+    let Some(mut browser) = Browser::start().await else { return };
+    let cluster = DevCluster::start(1);
+    knot(&cluster, 1, "space create web --template shell --start");
+    knot(&cluster, 1, "space exec web -- touch notes");
+    browser.sign_in(&cluster, &format!("{}/spaces/web/settings", cluster.url(1))).await;
+    browser.loaded("#copy-name").await;
+    browser.fill("#copy-name", "twin").await;
+    browser.click("#copy .actions button").await;
+    browser.until("document.title.includes('twin')").await;
+    knot(&cluster, 1, "space start twin");
+    knot(&cluster, 1, "space exec twin -- test -e notes");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn typed_text_survives_a_reload_another_edit_and_the_end_of_the_session() {
     let Some(mut browser) = Browser::start().await else { return };
     let cluster = DevCluster::start(1);

@@ -1,9 +1,9 @@
-//! Builds the API's view of a space's repository and of its set-up, from the home's record.
+//! Builds the API's view of a space's repository, its set-up and its files, from the home's record.
 
-use knot_api::{Omission, Setup, SetupStep, SpaceRepository};
+use knot_api::{Copying, Omission, Setup, SetupStep, SpaceRepository, SpaceSystem};
 use knot_core::{
     agent::workspace::Step,
-    model::{ObservedState, Space, SpaceStatus, WorkspaceStatus},
+    model::{ObservedState, Persist, Space, SpaceStatus, Stage, Template, WorkspaceStatus},
 };
 use knot_server_rules::secrets::consent;
 
@@ -59,4 +59,30 @@ pub(super) fn setup(status: &SpaceStatus) -> Option<Setup> {
         problems: workspace.all_problems().cloned().collect(),
         services: workspace.services.clone(),
     })
+}
+
+/// Returns the system of a space, if it keeps one or has kept one.
+pub(super) fn system(
+    template: Option<&Template>,
+    status: Option<&SpaceStatus>,
+    resets: Vec<String>,
+) -> Option<SpaceSystem> {
+    let keeps_all = template.is_some_and(|template| template.persist == Persist::All);
+    let mut system = (keeps_all || !resets.is_empty()).then(SpaceSystem::default)?;
+    system.resets = resets;
+    if let Some(status) = status {
+        (system.changes, system.rebuild_available) =
+            (status.files.systems.changes, status.files.systems.has_newer_image);
+    }
+    Some(system)
+}
+
+/// Returns the state of a copy that lacks its files.
+pub(super) fn copying(space: &Space, status: Option<&SpaceStatus>) -> Option<Copying> {
+    let mut copying = space.awaited_original().map(|_| Copying::default())?;
+    let incoming = status.and_then(|status| status.files.incoming(space.fill.placement));
+    if let Some(Stage::Failed(cause)) = incoming.map(|incoming| &incoming.stage) {
+        copying.failure = Some(cause.clone());
+    }
+    Some(copying)
 }

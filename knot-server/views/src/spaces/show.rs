@@ -2,6 +2,7 @@
 
 use knot_api::{Conflict, Desired, Health, Observed, OtherCopy, Route, Space, ports::Forward};
 use knot_core::{
+    clock::Timestamp,
     generation::Generation,
     id::{ChangeHash, Id, ServerId},
     model::{self, NodeTrouble, ServerStatus, SpaceStatus, StandInStatus, Template},
@@ -65,6 +66,8 @@ pub(super) struct SpaceContext<'a> {
     pub(super) stand_in: Option<StandInStatus>,
     pub(super) conflicts: Vec<Conflict>,
     pub(super) other_copies: Vec<OtherCopy>,
+    /// The systems that the next start resets.
+    pub(super) resets: Vec<String>,
 }
 
 fn missing_volumes(status: &SpaceStatus) -> Option<String> {
@@ -114,7 +117,9 @@ pub(super) fn show(context: SpaceContext<'_>) -> Space {
                 .or_else(|| missing_volumes(status))
                 .or_else(|| status.notice.as_ref().map(|notice| notice.message.clone()));
             let message = with_remarks(message, status, context.route.is_some());
-            (Some(status.since), message)
+            // A space that has only received files has not changed its state yet.
+            let is_first = status.since == Timestamp::default();
+            (Some(if is_first { space.created } else { status.since }), message)
         }
     };
     let reachable = reachability == Reachability::Reachable;
@@ -189,6 +194,8 @@ pub(super) fn show(context: SpaceContext<'_>) -> Space {
         },
         other_copies: context.other_copies,
         persistent_paths: None,
+        system: setup::system(template.map(|(template, _)| template), status, context.resets),
+        copying: setup::copying(space, status),
         repository: setup::repository(space, status),
         setup: status.and_then(setup::setup),
         created: space.created.to_string(),
@@ -284,7 +291,6 @@ fn observed(state: model::ObservedState) -> Observed {
 
 #[cfg(test)]
 mod tests {
-    use knot_core::clock::Timestamp;
 
     use super::*;
 
@@ -324,6 +330,7 @@ mod tests {
 
     fn shown(fixture: &Fixture) -> Space {
         show(SpaceContext {
+            resets: Vec::new(),
             id: Id::default(),
             space: &fixture.space,
             heads: &[],

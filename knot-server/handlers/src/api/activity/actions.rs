@@ -86,6 +86,7 @@ const ACTIONS: &[(&str, &str)] = &[
     ("DELETE /spaces/{space}/ports/{port}", "unshare-port"),
     ("PUT /spaces/{space}/ports/{port}", "share-port"),
     ("POST /spaces/{space}/rebuild", "rebuild-space"),
+    ("POST /spaces/{space}/copy", "copy-space"),
     ("POST /spaces/{space}/recover", "recover-space"),
     ("POST /spaces/{space}/restart", "restart-space"),
     ("POST /spaces/{space}/restore-copy", "restore-copy"),

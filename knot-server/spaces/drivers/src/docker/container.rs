@@ -37,6 +37,8 @@ pub(super) struct Blueprint<'a> {
     pub(super) ownership: &'a Ownership,
     /// The memory of the engine's machine in bytes, if it is known.
     pub(super) machine_memory: Option<u64>,
+    /// The container whose system a helper reads.
+    pub(super) visited: Option<&'a str>,
 }
 
 /// Label with the description of a container that will be saved, and so of its image.
@@ -79,7 +81,10 @@ pub(super) async fn create(
     }
 }
 
-fn body(flavour: Flavour, blueprint: &Blueprint<'_>) -> Result<ContainerCreateBody, StartError> {
+pub(super) fn body(
+    flavour: Flavour,
+    blueprint: &Blueprint<'_>,
+) -> Result<ContainerCreateBody, StartError> {
     let Blueprint { spec, labels, image, network, ownership, .. } = *blueprint;
     let environment =
         Settings::new(flavour, spec, labels, image, network.host, ownership)?.variables();
@@ -107,7 +112,8 @@ fn body(flavour: Flavour, blueprint: &Blueprint<'_>) -> Result<ContainerCreateBo
 }
 
 fn host_config(blueprint: &Blueprint<'_>) -> HostConfig {
-    let Blueprint { spec, labels, network, agent, ownership, machine_memory, .. } = *blueprint;
+    let Blueprint { spec, labels, network, agent, ownership, machine_memory, visited, .. } =
+        *blueprint;
     let signed = |bytes| i64::try_from(bytes).unwrap_or(i64::MAX);
     let memory = spec.memory.map(signed);
     let volumes = spec.mounts.iter().map(|mount| Mount {
@@ -123,11 +129,14 @@ fn host_config(blueprint: &Blueprint<'_>) -> HostConfig {
         read_only: Some(bind_mount.read_only),
         ..Mount::default()
     });
-    let (dropped, added): (Vec<_>, Vec<_>) =
+    let (dropped, mut added): (Vec<_>, Vec<_>) =
         spec.capabilities.iter().cloned().partition(|capability| capability.starts_with('-'));
+    // With it, the helper can open the root of any process. Without it, none of them can look into the helper.
+    added.extend(visited.map(|_| "SYS_PTRACE".to_owned()));
     let dropped = dropped.iter().map(|capability| capability.trim_start_matches('-').to_owned());
     HostConfig {
         network_mode: Some(network.mode.clone()),
+        pid_mode: visited.map(|container| format!("container:{container}")),
         pids_limit: Some(i64::try_from(spec.process_limit()).unwrap_or(i64::MAX)),
         security_opt: (!spec.allow_sudo).then(|| vec!["no-new-privileges".to_owned()]),
         memory,

@@ -22,6 +22,11 @@ pub(super) fn is_status(failure: &Failure, status: u16) -> bool {
     matches!(failure, Failure::DockerResponseServerError { status_code, .. } if *status_code == status)
 }
 
+/// Returns a failure of an engine that responds.
+pub(super) fn refusal(message: &str) -> Failure {
+    Failure::DockerStreamError { error: message.to_owned() }
+}
+
 /// Returns whether a new container's name is taken. Podman may say so only in the message.
 pub(super) fn is_name_taken(failure: &Failure) -> bool {
     is_status(failure, 409) || engine_message(failure).contains("that name is already in use")

@@ -14,7 +14,7 @@ use super::{
     failure::engine_message,
     flavour::Client,
     lenient::{inspect, list},
-    names::is_name_of,
+    names::{current_labels, is_name_of},
     protocol::EngineResult,
 };
 
@@ -28,9 +28,8 @@ pub(super) async fn find(client: &Client, filters: [String; 2]) -> EngineResult<
             continue;
         };
         // Containers inherit the labels of their image, and a repository can choose those.
-        if !summary.names.iter().flatten().any(|name| is_name_of(&labels, name)) {
-            continue;
-        }
+        let name = summary.names.iter().flatten().find(|name| is_name_of(&labels, name));
+        let Some(labels) = name.and_then(|name| current_labels(labels, name)) else { continue };
         let state = match state_in_list(&summary) {
             Some(state) => state,
             None => match inspect(client, &id).await {
@@ -53,6 +52,7 @@ pub(super) async fn find(client: &Client, filters: [String; 2]) -> EngineResult<
 
 pub(super) fn instance(id: &str, details: ContainerInspectResponse) -> Option<Instance> {
     let labels = Labels::from_map(&details.config?.labels?)?;
+    let labels = current_labels(labels, details.name.as_deref().unwrap_or_default())?;
     let id = InstanceId(details.id.unwrap_or_else(|| id.to_owned()));
     Some(Instance { id, labels, state: state(details.state?) })
 }

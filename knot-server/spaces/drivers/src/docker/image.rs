@@ -26,6 +26,7 @@ pub(super) const STALL_TIMEOUT: Duration = Duration::from_secs(120);
 const REGISTRY_TIMEOUT: Duration = Duration::from_secs(4);
 
 /// The settings of an image that a start needs.
+#[derive(Clone)]
 pub(super) struct Image {
     pub(super) id: String,
     /// Its `USER`; empty for root.
@@ -37,7 +38,9 @@ pub(super) struct Image {
     entrypoint: Vec<String>,
     command: Vec<String>,
     /// The repositories that it came from, each with a digest.
-    origins: Vec<String>,
+    pub(super) origins: Vec<String>,
+    /// The hashes of its layers.
+    pub(super) layers: Vec<String>,
 }
 
 impl Image {
@@ -53,6 +56,7 @@ impl Image {
             entrypoint: config.entrypoint.unwrap_or_default(),
             command: config.cmd.unwrap_or_default(),
             origins: details.repo_digests.unwrap_or_default(),
+            layers: details.root_fs.and_then(|root| root.layers).unwrap_or_default(),
         }
     }
 

@@ -23,7 +23,7 @@ use super::{
     Docker, OPERATION_TIMEOUT, RESPONSE_TIMEOUT,
     build::{self, remove_unnamed},
     container::DESCRIPTION,
-    failure::{engine_message, is_status, with_timeout},
+    failure::{engine_message, is_status, refusal, with_timeout},
     find::find,
     flavour::Client,
     image::{self, STALL_TIMEOUT},
@@ -35,7 +35,7 @@ use super::{
 /// The variable that engines add if an image lacks it.
 const DEFAULT_PATH: &str = "PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin";
 /// How long an engine may take to save a container.
-const SAVE_TIMEOUT: Duration = Duration::from_secs(30 * 60);
+pub(super) const SAVE_TIMEOUT: Duration = Duration::from_secs(30 * 60);
 
 impl Docker {
     /// Does something with the engine. `action` describes it in errors.
@@ -230,10 +230,6 @@ async fn remove_replaced(client: &Client, image: Option<ImageInspect>) {
     if let Some(id) = image.and_then(|image| image.id) {
         remove_unnamed(client, &id).await;
     }
-}
-
-fn refusal(message: &str) -> Failure {
-    Failure::DockerStreamError { error: message.to_owned() }
 }
 
 /// Returns the TCP ports among those that an image declares.

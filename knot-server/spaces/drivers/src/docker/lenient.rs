@@ -60,6 +60,7 @@ fn summary(container: &Value) -> Value {
     json!({
         "Id": container.get("Id"),
         "Names": container.get("Names"),
+        "ImageID": container.get("ImageID"),
         "Labels": container.get("Labels"),
         "Mounts": mounts(container),
         "State": status(container.get("State")),
@@ -72,6 +73,7 @@ fn details(container: &Value) -> Option<Value> {
     let otherwise = if is_running { "running" } else { "exited" };
     Some(json!({
         "Id": container.get("Id"),
+        "Name": container.get("Name"),
         "Image": container.get("Image"),
         "Config": {"Labels": container.pointer("/Config/Labels")},
         "Mounts": mounts(container),

@@ -1,6 +1,83 @@
 //! The names of containers.
 
+use std::fmt;
+
+use knot_core::generation::Generation;
 use knot_reconciler::drivers::{InstanceSpec, Labels};
+use uuid::Uuid;
+
+/// Stands before the id in the name of a system.
+const SYSTEM: &str = ".system.";
+
+/// The name of a system's container. Unlike labels, a name can change, so it says who uses the system.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) struct SystemName {
+    /// The part for operators.
+    pub(super) head: String,
+    pub(super) id: Uuid,
+    /// Rises when a container replaces another one. While both exist, the older one counts.
+    pub(super) serial: u64,
+    pub(super) claim: Claim,
+}
+
+/// The user of a system.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) enum Claim {
+    Nobody,
+    Service,
+    /// An instance, with its config hash.
+    Instance(Generation, String),
+}
+
+impl SystemName {
+    /// Reads the name of a container. Users choose no dot in a name that begins with `knot-`.
+    pub(super) fn parse(name: &str) -> Option<Self> {
+        let name = name.trim_start_matches('/');
+        let (head, rest) = name.split_once(SYSTEM).filter(|_| name.starts_with("knot-"))?;
+        let parts: Vec<_> = rest.splitn(5, '.').collect();
+        let (id, serial, claim) = match parts.as_slice() {
+            [id, serial] => (id, serial, Claim::Nobody),
+            [id, serial, "service"] => (id, serial, Claim::Service),
+            [id, serial, term, n, hash] => {
+                let generation = Generation { term: term.parse().ok()?, n: n.parse().ok()? };
+                (id, serial, Claim::Instance(generation, (*hash).to_owned()))
+            }
+            _ => return None,
+        };
+        Some(Self {
+            head: head.to_owned(),
+            id: id.parse().ok()?,
+            serial: serial.parse().ok()?,
+            claim,
+        })
+    }
+
+    pub(super) fn among(names: Option<&Vec<String>>) -> Option<Self> {
+        names?.iter().find_map(|name| Self::parse(name))
+    }
+}
+
+impl fmt::Display for SystemName {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}{SYSTEM}{}.{}", self.head, self.id.simple(), self.serial)?;
+        match &self.claim {
+            Claim::Nobody => Ok(()),
+            Claim::Service => f.write_str(".service"),
+            Claim::Instance(Generation { term, n }, hash) => write!(f, ".{term}.{n}.{hash}"),
+        }
+    }
+}
+
+/// Returns the labels that count for a container with this name; `None` for a system without an instance.
+pub(super) fn current_labels(labels: Labels, name: &str) -> Option<Labels> {
+    match SystemName::parse(name).map(|name| name.claim) {
+        None => Some(labels),
+        Some(Claim::Instance(generation, config_hash)) => {
+            Some(Labels { generation, config_hash, ..labels })
+        }
+        Some(Claim::Nobody | Claim::Service) => None,
+    }
+}
 
 pub(super) fn name(spec: &InstanceSpec, labels: &Labels) -> String {
     format!("knot-{}{}", spec.slug(40), end_of_name(labels))
@@ -8,10 +85,29 @@ pub(super) fn name(spec: &InstanceSpec, labels: &Labels) -> String {
 
 /// Returns whether knot can have given this name to the container of an instance.
 pub(super) fn is_name_of(labels: &Labels, name: &str) -> bool {
-    name.trim_start_matches('/').starts_with("knot-") && name.ends_with(&end_of_name(labels))
+    let is_ordinary =
+        name.trim_start_matches('/').starts_with("knot-") && name.ends_with(&end_of_name(labels));
+    is_ordinary || SystemName::parse(name).is_some()
 }
 
 fn end_of_name(Labels { space, generation, .. }: &Labels) -> String {
     let space = space.simple().to_string();
     format!("-{}-{}-{}", space.get(24..).unwrap_or(&space), generation.term, generation.n)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_the_names_of_systems_are_read() {
+        let instance = Claim::Instance(Generation { term: 2, n: 7 }, "a.b".to_owned());
+        for claim in [Claim::Nobody, Claim::Service, instance] {
+            let name =
+                SystemName { head: "knot-dev".to_owned(), id: Uuid::new_v4(), serial: 3, claim };
+            assert_eq!(SystemName::parse(&format!("/{name}")).as_ref(), Some(&name));
+            assert_eq!(SystemName::parse(&format!("knot_service_{name}_0123456789ab")), None);
+        }
+        assert_eq!(SystemName::parse("knot-system-1234abcd-1-1"), None);
+    }
 }

@@ -158,7 +158,7 @@ impl UserNetwork {
     }
 }
 
-async fn inspect(client: &Client, name: &str) -> EngineResult<Option<NetworkInspect>> {
+pub(super) async fn inspect(client: &Client, name: &str) -> EngineResult<Option<NetworkInspect>> {
     match with_timeout(RESPONSE_TIMEOUT, client.api.inspect_network(name, None)).await {
         Ok(network) => Ok(Some(network)),
         Err(failure) if is_status(&failure, 404) => Ok(None),

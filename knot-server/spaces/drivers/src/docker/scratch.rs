@@ -1,5 +1,5 @@
-//! Scratch containers, which never run. Only through a container does an engine give access to the
-//! files of an image or a volume.
+//! Scratch containers, which run no program of their image. Only through a container does an engine give access
+//! to the files of an image or a volume.
 
 use std::{collections::HashSet, sync::Arc};
 
@@ -47,29 +47,24 @@ impl Scratch {
         image: &str,
         volumes: &[String],
     ) -> EngineResult<Self> {
+        let mounts = volumes.iter().map(|volume| (volume.clone(), Self::path_of(volume)));
+        Self::of(client, owner, in_use, bare(image, &["/.knot/nothing"], mounts.collect())).await
+    }
+
+    /// Creates a container with any settings.
+    pub(super) async fn of(
+        client: &Client,
+        owner: Owner,
+        in_use: &InUse,
+        mut body: ContainerCreateBody,
+    ) -> EngineResult<Self> {
         let name = format!("{PREFIX}{}", Uuid::new_v4().simple());
         in_use.0.lock().insert(name.clone());
         let scratch = Self { name, in_use: in_use.clone() };
-        let mount = |volume: &String| Mount {
-            typ: Some(MountType::VOLUME),
-            source: Some(volume.clone()),
-            target: Some(Self::path_of(volume)),
-            volume_options: Some(MountVolumeOptions { no_copy: Some(true), ..Default::default() }),
-            ..Mount::default()
-        };
         let labels = [(CLUSTER, owner.cluster), (SCRATCH, owner.home)];
-        let body = ContainerCreateBody {
-            image: Some(image.to_owned()),
-            entrypoint: Some(vec!["/.knot/nothing".to_owned()]),
-            user: Some("0:0".to_owned()),
-            labels: Some(labels.map(|(key, id)| (key.to_owned(), id.to_string())).into()),
-            host_config: Some(HostConfig {
-                network_mode: Some("none".to_owned()),
-                mounts: Some(volumes.iter().map(mount).collect()),
-                ..HostConfig::default()
-            }),
-            ..ContainerCreateBody::default()
-        };
+        body.labels
+            .get_or_insert_default()
+            .extend(labels.map(|(key, id)| (key.to_owned(), id.to_string())));
         let options = CreateContainerOptionsBuilder::new().name(&scratch.name).build();
         with_timeout(OPERATION_TIMEOUT, client.api.create_container(Some(options), body)).await?;
         Ok(scratch)
@@ -90,5 +85,33 @@ impl Scratch {
 impl Drop for Scratch {
     fn drop(&mut self) {
         self.in_use.0.lock().remove(&self.name);
+    }
+}
+
+/// Returns the settings of a container without a network, which runs a command as root. Each of its volumes has a
+/// name and a mount point.
+pub(super) fn bare(
+    image: &str,
+    command: &[&str],
+    volumes: Vec<(String, String)>,
+) -> ContainerCreateBody {
+    let mount = |(volume, path)| Mount {
+        typ: Some(MountType::VOLUME),
+        source: Some(volume),
+        target: Some(path),
+        volume_options: Some(MountVolumeOptions { no_copy: Some(true), ..Default::default() }),
+        ..Mount::default()
+    };
+    ContainerCreateBody {
+        image: Some(image.to_owned()),
+        entrypoint: Some(command.iter().map(|word| (*word).to_owned()).collect()),
+        user: Some("0:0".to_owned()),
+        working_dir: Some("/".to_owned()),
+        host_config: Some(HostConfig {
+            network_mode: Some("none".to_owned()),
+            mounts: Some(volumes.into_iter().map(mount).collect()),
+            ..HostConfig::default()
+        }),
+        ..ContainerCreateBody::default()
     }
 }

@@ -3,9 +3,8 @@
 //! A user's spaces share a network, so aliases on it could not tell two services `db` apart.
 
 use std::{
-    collections::{HashMap, HashSet},
+    collections::HashMap,
     net::{IpAddr, Ipv4Addr},
-    sync::Arc,
     time::Duration,
 };
 
@@ -26,7 +25,6 @@ use knot_reconciler::drivers::{
     Check, Error, FailedService, Instance, MilliCpus, Progress, Readiness, Service, ServiceSpec,
     Services, StartError, State, instance::CLUSTER,
 };
-use parking_lot::Mutex;
 use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
 use tracing::warn;
@@ -42,6 +40,7 @@ use super::{
     find::state,
     flavour::Client,
     image, images, lenient,
+    names::{Claim, SystemName},
     protocol::EngineResult,
     stop, volume,
 };
@@ -51,7 +50,7 @@ const NAME: &str = "knot.service";
 /// Label of a service, with the id of its space.
 const SPACE: &str = "knot.service.space";
 /// Label of a service, with the id of the container whose network it shares.
-const CONTAINER: &str = "knot.service.container";
+pub(super) const CONTAINER: &str = "knot.service.container";
 /// Label of a service, with the id of the server that created it.
 const HOME: &str = "knot.service.home";
 /// The beginning of a service's name. An image can bring labels, but no name.
@@ -62,13 +61,6 @@ const CHECK_TIMEOUT: Duration = Duration::from_secs(30);
 const CHECK_POLL_INTERVAL: Duration = Duration::from_millis(25);
 /// How much of a service's output is read, in bytes.
 const MAX_OUTPUT: usize = 16 << 10;
-/// How long services may be paused.
-const MAX_FREEZE: Duration = Duration::from_secs(60);
-
-/// The ids of the services that this driver has paused. Its other paused services are left over from a
-/// killed server.
-#[derive(Clone, Default)]
-pub(super) struct Frozen(Arc<Mutex<HashSet<String>>>);
 
 /// The place of a container in a network of the engine.
 struct Address {
@@ -88,7 +80,7 @@ impl Docker {
         let stops =
             services.iter().filter_map(|service| service.id.as_deref()).map(|id| async move {
                 stop::stop(client, id, grace).await?;
-                stop::remove(client, id).await
+                stop::dismiss(client, id).await
             });
         try_join_all(stops).await.map(drop)
     }
@@ -104,8 +96,8 @@ impl Docker {
                 .as_ref()
                 .is_some_and(|status| status.to_lowercase().contains("paused"));
             let cleaned = if !all.iter().any(|one| one.id.as_ref() == label(service, CONTAINER)) {
-                stop::remove(client, id).await
-            } else if is_paused && !self.frozen.0.lock().contains(id) {
+                stop::dismiss(client, id).await
+            } else if is_paused && !self.paused.contains(id) {
                 with_timeout(OPERATION_TIMEOUT, client.api.unpause_container(id)).await
             } else {
                 Ok(())
@@ -127,16 +119,21 @@ impl Docker {
         let failed = |failure| self.flavour.engine("prepare the service", failure);
         let client = self.client().await.map_err(failed)?;
         // The service of a container that has vanished may still use the volumes.
-        for old in
-            list(&client, format!("{SPACE}={}", instance.labels.space)).await.map_err(failed)?
-        {
+        for old in of_space(&client, instance.labels.space).await.map_err(failed)? {
             if let Some(id) =
                 old.id.as_ref().filter(|_| label(&old, CONTAINER) != Some(&instance.id.0))
             {
-                stop::remove(&client, id).await.map_err(failed)?;
+                stop::dismiss(&client, id).await.map_err(failed)?;
             }
         }
-        let image = image::ensure(&client, &spec.container, progress).await?.id;
+        let image = image::ensure(&client, &spec.container, progress).await?;
+        let system = match &spec.container.system {
+            Some(system) => {
+                Some(self.open_system(&client, &spec.container, system, &image, progress).await?)
+            }
+            None => None,
+        };
+        let image = system.as_ref().map_or(image.id, |system| system.base.id.clone());
         let config = images::inspect(&client, &image).await.map_err(failed)?;
         let config = config.and_then(|image| image.config).unwrap_or_default();
         let short = instance.id.0.get(..12).unwrap_or(&instance.id.0);
@@ -154,14 +151,30 @@ impl Docker {
             host.extra_hosts = Some(spec.container.hosts.iter().map(line).chain([own]).collect());
             host.network_mode = Some(network);
         }
-        let created = client.api.create_container(Some(options.build()), body);
-        let created = with_timeout(OPERATION_TIMEOUT, created).await;
-        let id = created.map_err(|failure| self.flavour.create(failure))?.id;
-        for copy in copies {
-            copy.carry_out(&client, &instance.id.0, &id, progress).await.map_err(failed)?;
+        let id = match system {
+            Some(system) => {
+                self.prepare_service_system(&client, system, spec, body, progress).await?
+            }
+            None => {
+                let created = client.api.create_container(Some(options.build()), body);
+                let created = with_timeout(OPERATION_TIMEOUT, created).await;
+                created.map_err(|failure| self.flavour.create(failure))?.id
+            }
+        };
+        let started = async {
+            for copy in copies {
+                copy.carry_out(&client, &instance.id.0, &id, progress).await.map_err(failed)?;
+            }
+            let started =
+                with_timeout(OPERATION_TIMEOUT, client.api.start_container(&id, None)).await;
+            started.map_err(|failure| self.flavour.engine("start the service", failure))
+        };
+        if let Err(error) = started.await {
+            if spec.container.system.is_some() {
+                self.take_back_boot(&client, &id).await;
+            }
+            return Err(error.into());
         }
-        let started = with_timeout(OPERATION_TIMEOUT, client.api.start_container(&id, None)).await;
-        started.map_err(|failure| self.flavour.engine("start the service", failure))?;
         let ports = images::tcp_ports(config.exposed_ports);
         let check = match &spec.check {
             Check::Command(words) => words.clone(),
@@ -272,8 +285,11 @@ impl Services for Docker {
     ) -> BoxFuture<'a, Result<(), Error>> {
         Box::pin(self.ask("change the names of a service", move |client| async move {
             let words = [AGENT_PATH.to_owned(), SET_HOSTS.to_owned(), address.to_string()];
-            let command = [&words[..], names].concat();
-            match with_timeout(RESPONSE_TIMEOUT, run(&client, &instance.id.0, &command, Some("0")))
+            let (command, as_root) = (
+                [&words[..], names].concat(),
+                ExecConfig { user: Some("0".to_owned()), ..Default::default() },
+            );
+            match with_timeout(RESPONSE_TIMEOUT, run(&client, &instance.id.0, &command, as_root))
                 .await?
             {
                 Some(0) => Ok(()),
@@ -294,7 +310,8 @@ impl Services for Docker {
                 Some(_) if service.check.is_empty() => Readiness::Ready,
                 // An error means that the service has just ended. The next check shows that.
                 Some(_) => {
-                    match timeout(CHECK_TIMEOUT, run(&client, &service.id, &service.check, None))
+                    let like = self.systems.like_service(&service.id);
+                    match timeout(CHECK_TIMEOUT, run(&client, &service.id, &service.check, like))
                         .await
                     {
                         Ok(Ok(Some(0))) => Readiness::Ready,
@@ -357,28 +374,22 @@ impl Services for Docker {
         thaw: CancellationToken,
     ) -> BoxFuture<'_, Result<(), Error>> {
         Box::pin(self.ask("pause a service", move |client| async move {
-            let volume = Some(volume::name(self.owner, volume));
-            for service in list(&client, format!("{SPACE}={space}")).await? {
-                let uses_it = service.mounts.iter().flatten().any(|mount| mount.name == volume);
-                let Some(id) = service.id.filter(|_| uses_it) else { continue };
-                self.frozen.0.lock().insert(id.clone());
-                let (paused, is_paused) = tokio::sync::oneshot::channel();
-                let (client, frozen, thaw) = (client.clone(), self.frozen.clone(), thaw.clone());
-                // A task of its own resumes the service, also if this call is dropped.
-                tokio::spawn(async move {
-                    // A service that has ended cannot be paused, and need not be.
-                    let _ = with_timeout(OPERATION_TIMEOUT, client.api.pause_container(&id)).await;
-                    let _ = paused.send(());
-                    let _ = timeout(MAX_FREEZE, thaw.cancelled()).await;
-                    let _ =
-                        with_timeout(OPERATION_TIMEOUT, client.api.unpause_container(&id)).await;
-                    frozen.0.lock().remove(&id);
-                });
-                let _ = is_paused.await;
+            let name = Some(volume::name(self.owner, volume));
+            for service in of_space(&client, space).await? {
+                let uses_it = service.mounts.iter().flatten().any(|mount| mount.name == name)
+                    || SystemName::among(service.names.as_ref())
+                        .is_some_and(|system| system.id == volume);
+                if let Some(id) = service.id.filter(|_| uses_it) {
+                    self.paused.hold(&client, id, &thaw).await;
+                }
             }
             Ok(())
         }))
     }
+}
+
+pub(super) async fn of_space(client: &Client, space: Uuid) -> EngineResult<Vec<ContainerSummary>> {
+    list(client, format!("{SPACE}={space}")).await
 }
 
 async fn list(client: &Client, filter: String) -> EngineResult<Vec<ContainerSummary>> {
@@ -389,6 +400,8 @@ async fn list(client: &Client, filter: String) -> EngineResult<Vec<ContainerSumm
 
 fn is_service(container: &ContainerSummary) -> bool {
     container.names.iter().flatten().any(|name| name.trim_start_matches('/').starts_with(PREFIX))
+        || SystemName::among(container.names.as_ref())
+            .is_some_and(|name| name.claim == Claim::Service)
 }
 
 fn label<'a>(container: &'a ContainerSummary, name: &str) -> Option<&'a String> {
@@ -411,16 +424,10 @@ async fn run(
     client: &Client,
     container: &str,
     command: &[String],
-    user: Option<&str>,
+    like: ExecConfig,
 ) -> EngineResult<Option<i64>> {
-    let (cmd, user, attached) = (Some(command.to_vec()), user.map(str::to_owned), Some(true));
-    let config = ExecConfig {
-        cmd,
-        user,
-        attach_stdout: attached,
-        attach_stderr: attached,
-        ..Default::default()
-    };
+    let (cmd, attached) = (Some(command.to_vec()), Some(true));
+    let config = ExecConfig { cmd, attach_stdout: attached, attach_stderr: attached, ..like };
     let id = client.api.create_exec(container, config).await?.id;
     // Podman 4 never notices the end of a command that is not attached.
     if let StartExecResults::Attached { mut output, .. } = client.api.start_exec(&id, None).await? {

@@ -53,7 +53,8 @@ impl Settings {
         let is_long = variables.values().any(|value| value.len() > MAX_VALUE_LEN);
         Ok(Self {
             variables,
-            is_file: spec.description.is_some() || (is_long && spec.runs_as_root()),
+            is_file: (spec.description.is_some() && spec.system.is_none())
+                || (is_long && spec.runs_as_root()),
         })
     }
 

@@ -82,17 +82,28 @@ impl Docker {
         mismatch.as_ref().map(Mismatch::check_system).transpose()?;
         let filters = Labels::filters_by_space(labels.owner.cluster, labels.space);
         let found = check(labels, find(client, filters).await.map_err(failed)?)?;
+        // Held until the helper runs.
+        let mut visit = None;
         let unstarted = match found {
             Some(running) if running.state == State::Running => {
                 progress.line("the container is already running");
                 return Ok(running);
+            }
+            _ if spec.system.is_some() && !spec.launch.helper => {
+                return self.start_in_system(client, spec, labels, progress).await;
             }
             Some(created) => {
                 progress.line("the container exists, but was never started");
                 self.ensure_volumes(client, spec).await?;
                 self.adopt(client, spec, created.id, progress).await?
             }
-            None => self.create(client, spec, labels, progress).await?,
+            None => {
+                if let Some(system) = &spec.system {
+                    visit = Some(self.wake(client, system.volume.id).await?);
+                }
+                let visited = visit.as_ref().map(|visit| visit.container.as_str());
+                self.create(client, spec, labels, visited, progress).await?
+            }
         };
         progress.line("the container was created");
         let mut started = self.finish(client, spec, &unstarted, progress).await;
@@ -113,6 +124,7 @@ impl Docker {
         client: &Client,
         spec: &InstanceSpec,
         labels: &Labels,
+        visited: Option<&str>,
         progress: &Progress,
     ) -> Result<Unstarted, StartError> {
         let image = image::ensure(client, spec, progress).await?;
@@ -140,6 +152,7 @@ impl Docker {
             agent: &agent,
             ownership: &ownership,
             machine_memory: machine.memory,
+            visited,
         };
         match container::create(client, &blueprint).await? {
             Created::New(id) => {
@@ -174,7 +187,7 @@ impl Docker {
         Ok(Unstarted { id, image: image.id, agent: Source::of(&details), ownership, settings })
     }
 
-    async fn ownership_or_none(
+    pub(super) async fn ownership_or_none(
         &self,
         client: &Client,
         spec: &InstanceSpec,
@@ -186,7 +199,7 @@ impl Docker {
 
     /// Lets a start continue if the engine refuses a request about the owners of directories. Otherwise
     /// the content of a volume could lock its owner out.
-    fn tolerate<T: Default>(
+    pub(super) fn tolerate<T: Default>(
         &self,
         result: EngineResult<T>,
         progress: &Progress,
@@ -204,11 +217,11 @@ impl Docker {
         })
     }
 
-    fn removed(&self) -> Error {
+    pub(super) fn removed(&self) -> Error {
         self.flavour.unknown("start the container", "it was removed at once".to_owned())
     }
 
-    async fn ensure_volumes(
+    pub(super) async fn ensure_volumes(
         &self,
         client: &Client,
         spec: &InstanceSpec,
@@ -261,6 +274,18 @@ impl Docker {
             })?;
             self.tolerate(ownership.apply(client, id).await, progress)
         };
+        self.start_after(client, spec, id, complete, progress).await
+    }
+
+    /// Starts the container of an instance once it is complete, unless another server is faster.
+    pub(super) async fn start_after(
+        &self,
+        client: &Client,
+        spec: &InstanceSpec,
+        id: &str,
+        complete: impl Future<Output = Result<(), Error>>,
+        progress: &Progress,
+    ) -> Result<Instance, StartError> {
         let separate = async {
             // At each start, because reloading a firewall can delete all tables.
             if spec.network.is_none() {

@@ -2,7 +2,9 @@
 
 use std::time::Duration;
 
-use bollard::query_parameters::{RemoveContainerOptionsBuilder, StopContainerOptionsBuilder};
+use bollard::query_parameters::{
+    RemoveContainerOptionsBuilder, RenameContainerOptionsBuilder, StopContainerOptionsBuilder,
+};
 use knot_reconciler::drivers::{Ended, Instance, State, StopError, Stopped};
 use tracing::warn;
 
@@ -12,6 +14,7 @@ use super::{
     find::{self, state},
     flavour::Client,
     lenient::inspect,
+    names::{Claim, SystemName},
     protocol::EngineResult,
 };
 
@@ -35,7 +38,16 @@ impl Docker {
             self.remove_unused_for(self.keep).await;
             return Ok((Stopped::Gone, Vec::new()));
         };
+        let is_system = details.name.as_deref().and_then(SystemName::parse).is_some();
         let found = find::instance(id, details);
+        // The container of a system outlasts its instances.
+        if is_system
+            && found
+                .as_ref()
+                .is_none_or(|found| found.labels.generation != instance.labels.generation)
+        {
+            return Ok((Stopped::Gone, Vec::new()));
+        }
         instance.expect(found.as_ref().map(|found| &found.labels))?;
         self.stop_services(&client, instance, grace).await.map_err(failed)?;
         let stopped = match found.map(|found| found.state) {
@@ -43,13 +55,19 @@ impl Docker {
                 stop(&client, id, grace.min(MAX_GRACE)).await.map_err(failed)?
             }
             Some(State::Created) | None => Stopped::NeverStarted,
-            Some(State::Ended(ended)) => Stopped::Ended(ended),
+            Some(State::Ended(ended)) => {
+                self.systems.distrust_agent(id);
+                Stopped::Ended(ended)
+            }
         };
         let output = match bytes {
             0 => Vec::new(),
             _ => self.read_log(id, bytes).await.unwrap_or_default(),
         };
-        remove(&client, id).await.map_err(failed)?;
+        match is_system {
+            true => dismiss(&client, id).await.map_err(failed)?,
+            false => remove(&client, id).await.map_err(failed)?,
+        }
         drop(guard);
         self.remove_unused_for(self.keep).await;
         Ok((stopped, output))
@@ -89,6 +107,26 @@ pub(super) async fn stop(client: &Client, id: &str, grace: Duration) -> EngineRe
 
 async fn current_state(client: &Client, id: &str) -> EngineResult<Option<State>> {
     Ok(inspect(client, id).await?.and_then(|details| details.state).map(state))
+}
+
+/// Kills a container, and removes it. A system only loses its claim.
+pub(super) async fn dismiss(client: &Client, id: &str) -> EngineResult<()> {
+    let Some(details) = inspect(client, id).await? else { return Ok(()) };
+    let Some(name) = details.name.as_deref().and_then(SystemName::parse) else {
+        return remove(client, id).await;
+    };
+    if details.state.map(state) == Some(State::Running) {
+        stop(client, id, Duration::ZERO).await?;
+    }
+    match name.claim {
+        Claim::Nobody => Ok(()),
+        _ => rename(client, id, &SystemName { claim: Claim::Nobody, ..name }).await,
+    }
+}
+
+pub(super) async fn rename(client: &Client, id: &str, name: &SystemName) -> EngineResult<()> {
+    let options = RenameContainerOptionsBuilder::new().name(&name.to_string()).build();
+    with_timeout(OPERATION_TIMEOUT, client.api.rename_container(id, options)).await
 }
 
 /// Removes a container and its anonymous volumes, but no named ones.

@@ -175,6 +175,36 @@ pub(super) async fn end(
     survivors(processes, traits)
 }
 
+/// Processes that continue when this is dropped.
+pub(super) struct Paused(Vec<Process>);
+
+impl Drop for Paused {
+    fn drop(&mut self) {
+        // Children first, or a shell would find its job suspended.
+        for opened in self.0.iter().rev().filter_map(|process| process.open().ok().flatten()) {
+            opened.signal(Signal::CONT).ok();
+        }
+    }
+}
+
+/// Suspends `main` and all related processes.
+pub(super) fn pause(main: Option<&Process>, traits: &Traits<'_>) -> io::Result<Paused> {
+    let (mut paused, mut known) = (Paused(Vec::new()), BTreeSet::from_iter(main.cloned()));
+    for _ in 0..MAX_KILL_ROUNDS {
+        known = related_processes(known, traits)?;
+        let mut new = Vec::from_iter(known.iter().filter(|one| !paused.0.contains(one)).cloned());
+        if new.is_empty() {
+            return Ok(paused);
+        }
+        new.sort_by_key(|process| (process.began, process.id));
+        for process in new {
+            process.open()?.map(|opened| opened.signal(Signal::STOP)).transpose()?;
+            paused.0.push(process);
+        }
+    }
+    Err(io::Error::other("it keeps starting processes; stop the space"))
+}
+
 fn survivors(processes: BTreeSet<Process>, traits: &Traits<'_>) -> io::Result<Vec<u32>> {
     Ok(related_processes(processes, traits)?.iter().map(Process::id).collect())
 }

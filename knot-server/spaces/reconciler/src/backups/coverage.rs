@@ -1,7 +1,7 @@
 //! Decides which spaces are backed up.
 
 use knot_core::{
-    model::{BackupSettings, Space, Template},
+    model::{BackupSettings, Persist, Space, Template},
     replica::{Doc, Replica},
 };
 
@@ -49,7 +49,11 @@ impl<'a> Coverage<'a> {
         let has_files = match template.platform.parse() {
             Ok(Platform::Local) => true,
             Ok(Platform::Manual) | Err(_) => false,
-            Ok(_) => !template.volumes.is_empty() || !volumes_of(replica, space.id()).is_empty(),
+            Ok(_) => {
+                template.persist == Persist::All
+                    || !template.volumes.is_empty()
+                    || !volumes_of(replica, space.id()).is_empty()
+            }
         };
         if has_files { Ok(template) } else { Err(NotCovered::NoFiles) }
     }

@@ -9,6 +9,7 @@ use knot_core::{
 };
 use parking_lot::Mutex;
 use tokio::time::{sleep, timeout};
+use tokio_util::sync::CancellationToken;
 
 use super::{
     archives, commands,
@@ -18,12 +19,20 @@ use super::{
     record, retention,
     source::Counted,
 };
-use crate::{context::Context, failure::Failure, files};
+use crate::{
+    context::Context,
+    failure::Failure,
+    files::{self, Storage},
+};
 
 /// How long reading the files of a space may take.
 const DEADLINE: Duration = Duration::from_secs(12 * 60 * 60);
 /// How often progress is published.
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(1);
+/// How long a backup may pause a space.
+const MAX_PAUSE: Duration = Duration::from_secs(10);
+/// Of the backups of changes, only the first one in each period of this length pauses a space.
+const PAUSE_PERIOD_MS: i64 = 15 * 60 * 1_000;
 
 /// The result of a job, as far as no record has it.
 #[derive(Default)]
@@ -179,7 +188,46 @@ impl Backup<'_> {
             timeout(DEADLINE, writer.write(&source, previous.map(|one| &one.reference))).await;
         files.close().await;
         let hours = DEADLINE.as_secs() / 3_600;
-        Ok(Some(draft.map_err(|_| Failure(format!("the backup took more than {hours} hours")))??))
+        let too_long = |_| Failure(format!("the backup took more than {hours} hours"));
+        let draft = draft.map_err(too_long)??;
+        if !draft.has_changing_files() || !self.may_pause() {
+            return Ok(Some(draft));
+        }
+        Ok(Some(timeout(DEADLINE, self.read_paused(draft)).await.map_err(too_long)??))
+    }
+
+    /// Returns whether the space may be paused for this backup. One busy database would otherwise keep a whole
+    /// system from being backed up.
+    fn may_pause(&self) -> bool {
+        let period = |time: Timestamp| time.0 / PAUSE_PERIOD_MS;
+        let last = self.facts.record.snapshots.last();
+        self.is_live()
+            && !self.facts.status.files.systems.keys.is_empty()
+            && (self.reason != BackupReason::Changed
+                || last.is_none_or(|last| period(last.time) != period(self.began)))
+    }
+
+    /// Reads the files that keep changing while the space is paused. Without a helper, the draft stays as it is.
+    async fn read_paused(&self, draft: Draft) -> Result<Draft, Failure> {
+        let Self { context, facts, progress, listings, .. } = self;
+        let driver = Storage::of(context, facts.id).await?.driver;
+        let Ok(files) = files::open_beside(context, facts.id).await else { return Ok(draft) };
+        let (thaw, source) =
+            (CancellationToken::new(), Counted { files: &files, progress, listings });
+        let paused = thaw.clone().drop_guard();
+        if let Err(error) = driver.pause(facts.id.uuid(), thaw).await {
+            tracing::warn!(space = %facts.id, %error, "pausing a space for its backup failed");
+        }
+        let mut reading = Box::pin(draft.read_again(&source));
+        let in_time = timeout(MAX_PAUSE, &mut reading).await;
+        drop(paused);
+        let draft = match in_time {
+            Ok(draft) => draft,
+            Err(_) => (&mut reading).await,
+        };
+        drop(reading);
+        files.close().await;
+        Ok(draft?)
     }
 
     async fn commit(

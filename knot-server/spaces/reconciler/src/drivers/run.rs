@@ -7,7 +7,7 @@ use std::{
 };
 
 use knot_core::{
-    agent::{COMMAND_VARIABLE, LAUNCH_VARIABLE, Launch, TREES_VARIABLE},
+    agent::{COMMAND_VARIABLE, LAUNCH_VARIABLE, Launch, TREES_VARIABLE, system::VISITED_ROOT},
     id::ChangeHash,
     model::{Port, PullPolicy},
 };
@@ -88,6 +88,8 @@ pub struct InstanceSpec {
     /// If the instance will be saved as an image, the [description](super::ImageDetails::description) of
     /// that image. The engine then learns none of the instance's variables.
     pub description: Option<String>,
+    /// The system in which the instance runs. A helper runs beside it, and reads it.
+    pub system: Option<SystemSpec>,
 }
 
 /// A home directory that a platform keeps in addition to volumes.
@@ -145,6 +147,20 @@ pub struct VolumeSpec {
     /// What provides the volume, if not the platform's default: `host`, or `csi:` and a plugin's
     /// id.
     pub kind: Option<String>,
+}
+
+/// The system of an instance or a service.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct SystemSpec {
+    /// The volume that stands for it.
+    pub volume: VolumeSpec,
+    /// The [key](knot_core::agent::system::Origin::key) of the image.
+    pub key: String,
+    /// Whether no other engine can get the image.
+    pub is_whole: bool,
+    /// Whether an earlier version of the image may be fetched.
+    pub may_fetch: bool,
 }
 
 /// Thousandths of a CPU.
@@ -254,9 +270,11 @@ impl InstanceSpec {
         all.insert(LAUNCH_VARIABLE.to_owned(), serde_json::to_string(&self.launch)?);
         all.insert(COMMAND_VARIABLE.to_owned(), serde_json::to_string(&self.command)?);
         all.insert(INSTANCE_VARIABLE.to_owned(), mark(&self.labels(owner)));
-        if !self.mounts.is_empty() {
-            let trees: BTreeMap<_, _> =
-                self.mounts.iter().map(|mount| (mount.volume.id, &mount.path)).collect();
+        let root = if self.launch.helper { VISITED_ROOT } else { "/" };
+        let volumes = self.mounts.iter().map(|mount| (mount.volume.id, mount.path.as_str()));
+        let trees: BTreeMap<_, _> =
+            volumes.chain(self.system.as_ref().map(|system| (system.volume.id, root))).collect();
+        if !trees.is_empty() {
             all.insert(TREES_VARIABLE.to_owned(), serde_json::to_string(&trees)?);
         }
         Ok(all)

@@ -5,7 +5,7 @@ use std::{collections::BTreeMap, sync::Arc};
 use knot_core::{
     agent::files::HOME,
     id::Id,
-    model::{ObservedState, PullPolicy, Space, SpaceStatus, Tree, Volume},
+    model::{ObservedState, PullPolicy, Space, SpaceStatus, SystemVolume, Tree, Volume},
     replica::Doc,
 };
 use uuid::Uuid;
@@ -13,7 +13,9 @@ use uuid::Uuid;
 use crate::{
     context::Context,
     current::{current, last_valid},
-    drivers::{Driver, HomeDirectory, InstanceSpec, MilliCpus, Mount, Platform, VolumeSpec},
+    drivers::{
+        Driver, HomeDirectory, InstanceSpec, MilliCpus, Mount, Platform, SystemSpec, VolumeSpec,
+    },
     failure::Failure,
     helpers::{Helper, Reservation},
     host_policy,
@@ -129,14 +131,16 @@ impl<'a> Storage<'a> {
         }
         for (tree, volume) in self.volumes() {
             let id = volumes::engine_id(volume.id(), &volume, Some(space));
+            // Its owner has deleted it, but the space may still use it.
+            if volume.dropped && volume.discard.contains(&id.to_string()) {
+                continue;
+            }
             let is_recorded = volumes::is_recorded(context, volume.id(), id);
             if listed.as_ref().map_or(is_recorded, |all| all.iter().any(|found| found.id == id)) {
                 trees.insert(tree.clone(), self.locate(&tree, id));
             } else if is_recorded {
-                lost.push(format!(
-                    "volume {} is not on the engine of the space's home",
-                    volume.name
-                ));
+                let name = volumes::missing::describe(&volume.name);
+                lost.push(format!("{name} is not on the engine of the space's home"));
             }
         }
         Ok((trees, lost))
@@ -221,6 +225,29 @@ impl<'a> Storage<'a> {
         trees: &[&Location],
     ) -> Result<Helper, Failure> {
         let (context, spec) = (self.context, self.spec(trees)?);
+        context.helpers.start(reservation, &context.net, Arc::clone(&self.driver), spec).await
+    }
+
+    /// Returns the volume of a tree if that is a system in a container.
+    pub(super) async fn unpacked<'t>(
+        &self,
+        tree: &'t Location,
+    ) -> Result<Option<&'t VolumeSpec>, Failure> {
+        let (Location::Volume(volume), Some(systems)) = (tree, self.driver.systems()) else {
+            return Ok(None);
+        };
+        let is_system = matches!(SystemVolume::parse(&volume.name), Some(SystemVolume::Current(_)));
+        Ok((is_system && systems.is_unpacked(volume.id).await?).then_some(volume))
+    }
+
+    /// Starts a helper that reads a system in its container.
+    pub(super) async fn start_visitor(
+        &self,
+        reservation: Reservation,
+        system: &VolumeSpec,
+    ) -> Result<Helper, Failure> {
+        let system = Some(SystemSpec { volume: system.clone(), ..SystemSpec::default() });
+        let (context, spec) = (self.context, InstanceSpec { system, ..self.spec(&[])? });
         context.helpers.start(reservation, &context.net, Arc::clone(&self.driver), spec).await
     }
 

@@ -29,7 +29,7 @@ pub struct Target {
 /// A step for the set of volumes that is named after a placement.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum FilesStep {
-    /// As the target, copy the files from the home.
+    /// As the target, copy the files from the home. As the home of a new copy, from its original.
     Receive,
     /// As the home, record that the space has stopped for the move.
     MarkStopped,
@@ -61,6 +61,14 @@ pub(super) fn receive(inputs: &Inputs<'_>, space: &Space) -> Option<Step> {
     let is_due =
         placement.server == inputs.me && !matches!(stage, Some(Stage::Ready | Stage::Failed(_)));
     is_due.then_some(Step::Files(placement, FilesStep::Receive))
+}
+
+/// Returns the home's step for a copy that lacks the files of its original. After a failure, only a start tries again.
+pub(super) fn copy_original(inputs: &Inputs<'_>, space: &Space) -> Option<Step> {
+    let placement = space.awaited_original().map(|_| space.fill.placement)?;
+    let stage = inputs.status.files.incoming(placement).map(|incoming| &incoming.stage);
+    matches!(stage, None | Some(Stage::Copying))
+        .then_some(Step::Files(placement, FilesStep::Receive))
 }
 
 /// Returns the home's step if it has all files that the space's new volumes need.

@@ -17,7 +17,7 @@ use knot_core::{
 use quinn::{RecvStream, SendStream};
 use serde::{Deserialize, Serialize};
 use tokio::{
-    io::{AsyncRead, AsyncWriteExt as _, BufReader, BufWriter},
+    io::{AsyncWriteExt as _, BufReader, BufWriter},
     time::{Instant, sleep, timeout},
 };
 
@@ -25,7 +25,7 @@ use super::progress::Transfer;
 use crate::{
     context::Context,
     failure::Failure,
-    files::{self, BUFFER, Files, Reader, WriteError, Writer, buffered, shorten},
+    files::{self, BUFFER, Files, Reader, WriteError, buffered, shorten},
     plan::{MOVE_DEADLINE, STOP_DEADLINE, copying_move},
 };
 
@@ -180,8 +180,10 @@ impl Receiver<'_> {
             // An interrupted stream may have replaced any file, so its stamps are not put back.
             let known = self.known.remove(&tree).unwrap_or_default();
             let reader = Reader::start(&mut send, &mut receive, &known).await?;
-            let written = self.copy(&tree, reader, files.write(&tree).await?, last).await?;
-            self.known.insert(tree, written);
+            let mut writer = files.write(&tree).await?;
+            let sent = self.transfer.pass_on(&tree, reader, &mut writer, last).await?;
+            self.transfer.note(&tree, writer.finish().await?);
+            self.known.insert(tree, sent.stamps);
         }
         self.files = Some(files);
         Ok(())
@@ -198,39 +200,5 @@ impl Receiver<'_> {
         let mut receive = buffered(receive);
         let trees: Result<_, String> = files::receive(&mut receive).await?;
         Ok((send, receive, trees.map_err(Failure)?))
-    }
-
-    /// Copies one tree. Returns the stamps of the files that are intact.
-    async fn copy(
-        &self,
-        tree: &Tree,
-        mut reader: Reader<impl AsyncRead + Unpin>,
-        mut writer: Writer,
-        last: bool,
-    ) -> Result<Vec<Stamp>, WriteError> {
-        let (mut stamps, mut stamped) = (Vec::new(), None);
-        while let Some(item) = reader.next().await? {
-            match &item {
-                Item::Entry(entry) | Item::Unchanged(entry) => {
-                    if let Some(stamp) = entry.stamp() {
-                        stamps.push(stamp);
-                        stamped = Some(entry.path.clone());
-                    }
-                }
-                Item::Problem(problem) if last => {
-                    let file = shorten(&format!("{tree}{problem}"));
-                    return Err(WriteError::Failed(format!(
-                        "cannot read {file}; make it readable or remove it"
-                    )));
-                }
-                Item::Problem(problem) if stamped.as_ref() == Some(&problem.path) => {
-                    stamps.pop();
-                }
-                _ => self.transfer.count(&item),
-            }
-            writer.send(&item).await?;
-        }
-        self.transfer.note(tree, writer.finish().await?);
-        Ok(stamps)
     }
 }

@@ -26,7 +26,11 @@ pub(crate) async fn restore_missing(
 ) -> Result<(), Failure> {
     let record = status(context, space.id());
     for missing in volumes::missing::find(context, space, driver).await? {
-        let Missing { tree, name, other_platform, .. } = missing;
+        let Missing { tree, name, id, other_platform } = missing;
+        // At once, because a restart relies on the mark to refuse before it stops the space.
+        if let Some(engine) = id.filter(|_| other_platform.is_none()) {
+            volumes::missing::mark_lost(context, tree.volume(space.id()), engine).await?;
+        }
         if record.files.empty_for == Some(record.generation) {
             tell(context, space.id(), format!("{name} was missing, and starts empty")).await?;
             continue;

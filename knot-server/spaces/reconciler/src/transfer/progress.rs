@@ -3,20 +3,23 @@
 use std::{convert::Infallible, time::Duration};
 
 use knot_core::{
-    agent::files::{Item, Problem},
+    agent::files::{Entry, Item, Kind, Problem, Stamp},
     clock::Timestamp,
     id::Id,
     model::{Incoming, Placement, Space, Stage, Tree},
     replica::EditError,
 };
 use parking_lot::Mutex;
-use tokio::time::{Instant, sleep};
+use tokio::{
+    io::AsyncRead,
+    time::{Instant, sleep},
+};
 
 use super::{record, status};
 use crate::{
     context::Context,
     failure::Failure,
-    files::{self, Files, Storage, shorten},
+    files::{self, Files, Reader, Storage, WriteError, Writer, shorten},
 };
 
 /// How often to publish the number of bytes while it changes.
@@ -30,6 +33,15 @@ pub(super) struct Transfer<'a> {
     pub(super) space: Id<Space>,
     pub(super) placement: Placement,
     incoming: Mutex<Incoming>,
+}
+
+/// The result of one round for one tree.
+#[derive(Default)]
+pub(super) struct Sent {
+    /// The stamps of the files that are intact.
+    pub(super) stamps: Vec<Stamp>,
+    /// Whether a file has changed since the previous round.
+    pub(super) has_news: bool,
 }
 
 impl<'a> Transfer<'a> {
@@ -56,6 +68,43 @@ impl<'a> Transfer<'a> {
         if let Item::Data(data) = item {
             self.incoming.lock().bytes += data.len() as u64;
         }
+    }
+
+    /// Passes the items of a tree on. If this is the `last` round, a file that cannot be read is a failure.
+    pub(super) async fn pass_on(
+        &self,
+        tree: &Tree,
+        mut reader: Reader<impl AsyncRead + Unpin>,
+        writer: &mut Writer,
+        last: bool,
+    ) -> Result<Sent, WriteError> {
+        let (mut sent, mut stamped) = (Sent::default(), None);
+        while let Some(item) = reader.next().await? {
+            sent.has_news |= matches!(
+                &item,
+                Item::Problem(_) | Item::Entry(Entry { kind: Kind::File { .. }, .. })
+            );
+            match &item {
+                Item::Entry(entry) | Item::Unchanged(entry) => {
+                    if let Some(stamp) = entry.stamp() {
+                        sent.stamps.push(stamp);
+                        stamped = Some(entry.path.clone());
+                    }
+                }
+                Item::Problem(problem) if last => {
+                    let file = shorten(&format!("{tree}{problem}"));
+                    return Err(WriteError::Failed(format!(
+                        "cannot read {file}; make it readable or remove it"
+                    )));
+                }
+                Item::Problem(problem) if stamped.as_ref() == Some(&problem.path) => {
+                    sent.stamps.pop();
+                }
+                _ => self.count(&item),
+            }
+            writer.send(&item).await?;
+        }
+        Ok(sent)
     }
 
     /// Notes the files whose metadata could not be set.

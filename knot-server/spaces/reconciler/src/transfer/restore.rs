@@ -10,7 +10,7 @@ use knot_core::{
 };
 use tokio::sync::mpsc;
 
-use super::{belongs_to, install, other_copy, progress::Transfer, update};
+use super::{belongs_to, copy_original, install, other_copy, progress::Transfer, update};
 use crate::{
     context::Context,
     drivers::Platform,
@@ -25,6 +25,14 @@ const QUEUE_CAPACITY: usize = 64;
 
 /// Gives a space the files that its document names, if it still lacks them.
 pub(crate) async fn restore(context: &Context, space: &Doc<Space>) -> Result<(), Failure> {
+    if space.awaited_original().is_some() {
+        return match copy_original(context, space).await? {
+            Stage::Failed(why) => Err(Failure(format!(
+                "copying the files failed: {why}; start the space again, or delete it"
+            ))),
+            _ => install(context, space.id(), space.fill.placement).await,
+        };
+    }
     let restored = match space.pending_fill() {
         None => return Ok(()),
         Some(Source::Copy) => match space.files_from_copy() {

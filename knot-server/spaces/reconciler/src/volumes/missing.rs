@@ -4,12 +4,12 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use knot_core::{
     id::{Id, ServerId},
-    model::{Space, SpaceStatus, Tree, Volume},
-    replica::Doc,
+    model::{Space, SpaceStatus, SystemVolume, Tree, Volume, VolumeStatus},
+    replica::{Doc, EditError},
 };
 use uuid::Uuid;
 
-use super::{engine_id, status, trees::is_recorded};
+use super::{change, engine_id, status, trees::is_recorded};
 use crate::{
     context::Context,
     drivers::{Driver, HomeDirectory, Platform},
@@ -63,14 +63,15 @@ pub(crate) async fn find(
         let other_platform =
             Some(volume.platform.clone()).filter(|on| on != driver.platform().as_str());
         if other_platform.is_some() || listed.as_ref().is_some_and(|all| !all.contains(&id)) {
-            let (tree, name) = (volume.tree(volume.id()), format!("volume {}", volume.name));
+            let (tree, name) = (volume.tree(volume.id()), describe(&volume.name));
             missing.push(Missing { tree, name, id: Some(id), other_platform });
         }
     }
     Ok(missing)
 }
 
-fn has_existed(context: &Context, space: &Space, volume: &Doc<Volume>) -> bool {
+/// Returns whether a volume has held files that a start on this server needs.
+pub(crate) fn has_existed(context: &Context, space: &Space, volume: &Doc<Volume>) -> bool {
     let (id, server) = (volume.id(), ServerId(volume.server.uuid()));
     // An attached volume stays on its engine when the space leaves.
     let is_due_here = volume.is_declared(id)
@@ -100,6 +101,26 @@ async fn find_home(
         (driver.platform() != Platform::Local).then(|| Platform::Local.to_string());
     let name = "the home directory".to_owned();
     Ok(Some(Missing { tree: Tree::Home, name, id: None, other_platform }))
+}
+
+/// Records that a volume is not on this server's engine, if the record says that it is.
+pub(crate) async fn mark_lost(
+    context: &Context,
+    id: Id<Volume>,
+    engine: Uuid,
+) -> Result<(), EditError> {
+    let mark = |status: &mut VolumeStatus| {
+        if status.engine_id == Some(engine.to_string()) {
+            status.cause = Some("the volume no longer exists on its engine".to_owned());
+            status.lost = true;
+        }
+    };
+    change(context, id, mark).await
+}
+
+/// Returns the name of a volume for users.
+pub(crate) fn describe(name: &str) -> String {
+    SystemVolume::parse(name).map_or_else(|| format!("volume {name}"), SystemVolume::describe)
 }
 
 /// Returns the names of the volumes of this server's spaces that its records mark as lost.

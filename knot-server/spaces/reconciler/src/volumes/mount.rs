@@ -3,7 +3,7 @@
 
 use knot_core::{
     id::{Author, ServerId},
-    model::{Space, SpaceStatus, Template, Tree, Volume},
+    model::{Space, SpaceStatus, SystemVolume, Template, Tree, Volume, VolumeStatus},
     replica::{Doc, EditError},
 };
 
@@ -101,7 +101,8 @@ pub(crate) async fn mark_dropped(
     let mut hidden = Vec::new();
     for volume in volumes_of(&context.replica, space.id()) {
         let id = volume.id();
-        if !volume.is_declared(id) || template.volumes.contains_key(&volume.name) {
+        let is_system = SystemVolume::parse(&volume.name).is_some();
+        if !volume.is_declared(id) || is_system || template.volumes.contains_key(&volume.name) {
             continue;
         }
         if !volume.dropped {
@@ -111,7 +112,8 @@ pub(crate) async fn mark_dropped(
             });
             edit.await?;
         }
-        let exists = status(context, id).engine_id.is_some();
+        let VolumeStatus { engine_id, lost, .. } = status(context, id);
+        let exists = engine_id.is_some() && !lost;
         if exists && volume.path.is_empty() && !volume.cache {
             hidden.push(volume.name.clone());
         }

@@ -82,6 +82,20 @@ pub(crate) async fn declare(
     record_volume(context, id, spec).await
 }
 
+/// Drops a declared volume, and has it removed from the engine.
+pub(crate) async fn discard_declared(
+    context: &Context,
+    id: Id<Volume>,
+    engine: Uuid,
+) -> Result<(), EditError> {
+    let edit = context.replica.edit(id, Author::Server(context.me), move |edit| {
+        edit.set(Volume::dropped, true);
+        edit.insert(Volume::discard, &engine.to_string());
+        Ok(())
+    });
+    edit.await.map(drop)
+}
+
 /// Excludes a declared volume from backups and moves.
 pub(crate) async fn mark_as_cache(
     context: &Context,

@@ -18,7 +18,7 @@ use crate::{
     logs::Kind,
     masks,
     plan::{self, Cause},
-    restart, volumes, workspace,
+    restart, transfer, volumes, workspace,
 };
 
 /// Maximum length of the last line of output that a cause quotes, in bytes.
@@ -57,10 +57,12 @@ impl Worker {
         };
         let mask = masks::of(&self.context, self.space, instance.labels.generation);
         let (output, disk) = Usage::split_off_disk(output);
+        let (output, changes) = Usage::split_off_changes(output);
         let last_line = self.store_output(instance, &mask.bytes(output));
         if let Some(bytes) = disk {
             // If this fails, so does the next record.
             self.record_disk(bytes).await.ok();
+            self.record_changes(changes).await.ok();
         }
         self.context.engines.set_instance(driver.platform(), instance, false);
         StopOutcome { last_line, result: Ok(()) }
@@ -88,6 +90,16 @@ impl Worker {
             true => self.write(SpaceStatus { disk, ..status }).await,
             false => Ok(()),
         }
+    }
+
+    /// Records the size of the changes to the space's system, if the agent has measured it.
+    pub(super) async fn record_changes(&self, bytes: Option<u64>) -> Result<(), EditError> {
+        let recorded = self.status().files.systems.changes;
+        let Some(bytes) = bytes.filter(|bytes| is_worth_recording(recorded, *bytes)) else {
+            return Ok(());
+        };
+        transfer::update(&self.context, self.space, |status| status.files.systems.changes = bytes)
+            .await
     }
 
     /// Stores the output of a container, and returns its last line.

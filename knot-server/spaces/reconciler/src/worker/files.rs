@@ -45,7 +45,18 @@ impl Worker {
         step: FilesStep,
     ) -> Result<Next, EditError> {
         let (context, space) = (&*self.context, self.space);
+        let awaiting = || {
+            let own =
+                context.replica.get(space).filter(|space| space.placement.server == context.me);
+            own.filter(|space| {
+                space.awaited_original().is_some() && space.fill.placement == placement
+            })
+        };
         match step {
+            FilesStep::Receive if let Some(copy) = awaiting() => tokio::select! {
+                copied = transfer::copy_original(context, &copy) => drop(copied?),
+                () = self.wait_while(|| awaiting().is_some()) => {}
+            },
             FilesStep::Receive => {
                 let requested =
                     || context.replica.get(space).and_then(|space| copying_move(&space));

@@ -341,6 +341,7 @@ impl Worker {
             stop_grace: Some(self.context.options.stop_grace.as_secs()),
             builder: false,
             workspace: None,
+            keeps_system: false,
         };
         let spec = InstanceSpec {
             launch,
@@ -379,6 +380,7 @@ impl Worker {
             runtime: Some(template.runtime.clone()).filter(|runtime| !runtime.is_empty()),
             privileged: template.privileged,
             description: None,
+            system: None,
         };
         Ok((template, spec))
     }

@@ -7,7 +7,7 @@ use std::{
 
 use knot_core::{
     agent::workspace::{DevContainer, Hook, Stage, line},
-    model::{Omission, PullPolicy, Repository, Template, is_path},
+    model::{Omission, PullPolicy, Repository, SystemVolume, Template, is_path},
 };
 use knot_devcontainer::{Ceiling, Plan};
 
@@ -78,7 +78,9 @@ impl Setup<'_> {
         let of_image = self.add_image_volumes(&mut draft, progress).await?;
         self.examine_services(&mut draft.services, &mut draft.caches).await;
         self.add_volumes(&mut draft);
-        let Draft { mut spec, volumes, caches, mut services, container, checkout } = draft;
+        let Draft { mut spec, mut volumes, caches, mut services, container, checkout } = draft;
+        let systems = self.add_systems(origin, &mut spec, &mut services, progress).await?;
+        volumes.extend(systems.volumes);
         let has_commands = !self.template.startup_script.is_empty()
             || !self.template.command.is_empty()
             || container.as_ref().is_some_and(|one| {
@@ -89,6 +91,7 @@ impl Setup<'_> {
         workspace.container = container;
         workspace.has_services = !services.is_empty();
         workspace.notices = self.journal.read(|status| status.problems.clone());
+        workspace.notices.extend(systems.notices);
         spec.launch.workspace = Some(Box::new(workspace));
         spec.hosts
             .extend(services.iter().map(|one| (one.spec.name.clone(), Ipv4Addr::LOCALHOST.into())));
@@ -113,6 +116,9 @@ impl Setup<'_> {
             volumes::note_image_path(self.context, self.space.id(), &name, path).await?;
         }
         services.iter_mut().for_each(|service| service.mount(&spec.mounts));
+        spec.mounts.retain(|mount| {
+            !matches!(SystemVolume::parse(&mount.volume.name), Some(SystemVolume::Current(_)))
+        });
         // Only root can read the files of a service. Otherwise a helper backs them up.
         if !spec.runs_as_root() {
             spec.mounts.retain(|mount| !mount.path.starts_with(OTHER_VOLUMES));
@@ -320,6 +326,7 @@ impl Setup<'_> {
                 one.is_declared(one.id())
                     && !one.cache
                     && !one.dropped
+                    && SystemVolume::parse(&one.name).is_none()
                     && one.platform == self.template.platform
             });
             others.extend(earlier.map(|volume| volume.name.clone()));

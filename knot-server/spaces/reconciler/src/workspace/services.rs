@@ -12,7 +12,7 @@ use knot_core::{
         workspace::{MAX_PROBLEMS, ServicePorts},
     },
     id::Id,
-    model::{self, Omission, PullPolicy, WorkspaceStatus},
+    model::{self, Omission, Persist, PullPolicy, WorkspaceStatus},
 };
 use knot_devcontainer::Health;
 use tokio::time::{sleep, timeout};
@@ -65,7 +65,7 @@ pub(super) struct Wanted {
     /// The ports that its Compose file declares.
     ports: BTreeSet<u16>,
     /// Whether a repository asks for it.
-    is_of_repository: bool,
+    pub(super) is_of_repository: bool,
     /// Whether it gets an address of its own, because an earlier service has one of its ports.
     pub(super) is_apart: bool,
 }
@@ -249,7 +249,11 @@ impl Setup<'_> {
                     service.volumes.insert(path, volume);
                 }
             }
-            if is_cut || (service.is_of_repository && service.volumes.is_empty()) {
+            let keeps_nothing = service.volumes.is_empty() && !self.keeps_services();
+            if is_cut
+                || (keeps_nothing
+                    && (service.is_of_repository || self.template.persist == Persist::All))
+            {
                 self.journal.omit([Omission {
                     source: format!("service {name}"),
                     what: "keeping its files over a stop".to_owned(),

@@ -1,6 +1,6 @@
 //! Rules for the fields that say how an image becomes a container.
 
-use knot_core::model::{EngineAccess, PullPolicy};
+use knot_core::model::{EngineAccess, Persist, PullPolicy};
 
 use super::Validator;
 use crate::Platform;
@@ -15,6 +15,7 @@ impl Validator<'_> {
         let fields = [
             ("runtime", !template.runtime.is_empty()),
             ("privileged", template.privileged),
+            ("persist", template.persist == Persist::All),
             ("services", !template.declared_services().is_empty()),
         ];
         for (field, is_set) in fields {

@@ -37,6 +37,7 @@ pub(super) struct InvalidValue(pub(super) String, pub(super) String);
 /// one, and the password is returned separately.
 pub(super) fn template(form: Form) -> Result<(Template, Option<Password>), InvalidValue> {
     let pull = form.pull.as_deref().map(words::pull_policy).transpose();
+    let persist = form.persist.as_deref().map(words::persist).transpose();
     let capabilities = form.capabilities.iter().map(|name| keyword::capability(name));
     let mounts =
         form.mounts.iter().map(|(at, source)| (path::normal(at), path::mount_source(source)));
@@ -63,6 +64,9 @@ pub(super) fn template(form: Form) -> Result<(Template, Option<Password>), Inval
         devices: set(form.devices.iter().map(|device| path::normal(device)), "devices")?,
         runtime: form.runtime.unwrap_or_default(),
         privileged: form.privileged,
+        persist: persist
+            .map_err(|why| InvalidValue("persist".to_owned(), why))?
+            .unwrap_or_default(),
         repositories: prefixes(&form.repositories)?,
         devcontainer: form.devcontainer,
         known_hosts: form.known_hosts.unwrap_or_default(),
@@ -197,6 +201,7 @@ pub(super) fn form(template: &Template, groups: Option<Vec<String>>) -> Form {
         devices: list(&template.devices),
         runtime: non_empty(&template.runtime),
         privileged: template.privileged,
+        persist: (template.persist != Default::default()).then(|| template.persist.to_string()),
         services: template
             .declared_services()
             .into_iter()

@@ -77,6 +77,10 @@ pub(crate) struct Form {
     #[schema(value_type = BTreeMap<String, VolumeForm>)]
     #[serde(deserialize_with = "lists::volumes")]
     pub(super) volumes: BTreeMap<String, Volume>,
+    /// The files that outlast a stop: those in `volumes`, or `all`, also of services. A new image then resets the
+    /// others. `all` is only for `docker` and `podman`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) persist: Option<String>,
     /// The engine's network to attach to; the host policy must allow it. By default, Docker and Podman give each user
     /// a network, which only the user's spaces can reach. Supports expressions.
     #[serde(skip_serializing_if = "Option::is_none")]

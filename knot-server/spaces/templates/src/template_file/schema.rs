@@ -1,6 +1,6 @@
 //! The published schema of template files (JSON Schema 2020-12), generated from [`Form`].
 
-use knot_core::model::PullPolicy;
+use knot_core::model::{Persist, PullPolicy};
 use serde_json::{Map, Value, json};
 use utoipa::{PartialSchema as _, ToSchema as _};
 
@@ -28,6 +28,10 @@ pub fn schema(icons: &[&str]) -> Value {
         let policies = [PullPolicy::Always, PullPolicy::Missing, PullPolicy::Never];
         pull.insert("type".to_owned(), json!("string"));
         pull.insert("enum".to_owned(), json!(policies));
+    }
+    if let Some(Value::Object(persist)) = schema.pointer_mut("/properties/persist") {
+        persist.insert("type".to_owned(), json!("string"));
+        persist.insert("enum".to_owned(), json!([Persist::All, Persist::Volumes]));
     }
     if let Some(Value::Object(icon)) = schema.pointer_mut("/properties/icon") {
         icon.insert("examples".to_owned(), json!(icons));

@@ -1,6 +1,6 @@
 //! The keywords of template files, in any letter case and as other programs name them.
 
-use knot_core::model::{ParameterKind, Port, PullPolicy};
+use knot_core::model::{ParameterKind, Persist, Port, PullPolicy};
 use knot_input::keyword;
 
 /// Parses the value of `pull`.
@@ -8,6 +8,12 @@ pub(super) fn pull_policy(word: &str) -> Result<PullPolicy, String> {
     let name = keyword::find(word, ["if-not-present"]).map_or(word, |_| "missing");
     PullPolicy::from_name(&keyword::normal(name))
         .ok_or_else(|| format!("invalid policy `{word}`: expected always, missing or never"))
+}
+
+/// Parses the value of `persist`.
+pub(super) fn persist(word: &str) -> Result<Persist, String> {
+    Persist::from_name(&keyword::normal(word))
+        .ok_or_else(|| format!("invalid value `{word}`: expected all or volumes"))
 }
 
 /// Parses the `type` of a parameter.

@@ -287,6 +287,7 @@ impl Requests {
 
             "POST /spaces" => json!({"name": name, "template": "open"}),
             "POST /servers/{server}/recover" => json!({"force": true}),
+            "POST /spaces/{space}/copy" => json!({"name": name}),
             "POST /spaces/{space}/move" => json!({"server": "beta"}),
             "POST /spaces/{space}/recover" => json!({"server": "beta", "force": true}),
             "POST /spaces/{space}/restore-copy" => {

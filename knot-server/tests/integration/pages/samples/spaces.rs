@@ -112,6 +112,12 @@ pub(crate) fn volumes() -> Vec<VolumeRow> {
     ]
 }
 
+fn system() -> knot_api::SpaceSystem {
+    let mut system = knot_api::SpaceSystem::default();
+    (system.changes, system.resets) = (3 << 29, vec![HOSTILE.to_owned()]);
+    system
+}
+
 fn ports() -> Ports {
     let port = |number, access, url: Option<&str>| Port {
         number,
@@ -149,6 +155,8 @@ pub(crate) fn details(observed: Observed, tab: Tab) -> SpacePage {
         alt_names: [(text(), 80)].into(),
         moving_to: Some(text()),
         persistent_paths: Some(vec![text()]),
+        system: Some(system()),
+        copying: None,
         home_reachable: observed != Observed::Unreachable,
         ..space(Desired::Running, observed)
     });

@@ -24,34 +24,61 @@ const RECENT_SECONDS: i64 = 2;
 const MAX_BUFFERED: u64 = 1 << 20;
 /// How often such a file is read.
 const MAX_READINGS: usize = 3;
+/// The cause of the problem for a device file.
+pub(crate) const DEVICE: &str = "device files are not copied";
 
 /// Passes the stream of a tree to `emit`. Fails if `emit` does, or if the root cannot be read.
-pub(super) fn read(
+pub(crate) fn read(
     root: &File,
-    mut known: Vec<Stamp>,
+    known: Vec<Stamp>,
     now: fn() -> Timestamp,
     emit: &mut dyn FnMut(Item) -> io::Result<()>,
 ) -> io::Result<()> {
-    known.sort_unstable();
-    let mut walk = Walk { known, now, emit };
+    let mut walk = Walk::new(known, now, emit);
     walk.directory(root, &Bytes::new(), 0)?;
     (walk.emit)(Item::End)
 }
 
-struct Walk<'a> {
+/// Emits the items of entries.
+pub(crate) struct Walk<'a> {
     known: Vec<Stamp>,
     now: fn() -> Timestamp,
     /// Once this has failed, it fails for all further items. That ends the walk.
-    emit: &'a mut dyn FnMut(Item) -> io::Result<()>,
+    pub(crate) emit: &'a mut dyn FnMut(Item) -> io::Result<()>,
 }
 
-impl Walk<'_> {
+/// Returns the path of an entry in a directory.
+pub(crate) fn join(directory: &[u8], name: &[u8]) -> Bytes {
+    let separator: &[u8] = if directory.is_empty() { b"" } else { b"/" };
+    [directory, separator, name].concat().into()
+}
+
+/// Returns the entry of an open file or directory.
+pub(crate) fn describe(file: &File, path: &Bytes, now: fn() -> Timestamp) -> io::Result<Entry> {
+    let found = file.metadata()?;
+    let kind = if found.is_dir() { Kind::Directory } else { Kind::File { size: found.len() } };
+    Ok(Entry { attributes: metadata::attributes(file)?, ..entry(path, kind, &found, now) })
+}
+
+impl<'a> Walk<'a> {
+    pub(crate) fn new(
+        mut known: Vec<Stamp>,
+        now: fn() -> Timestamp,
+        emit: &'a mut dyn FnMut(Item) -> io::Result<()>,
+    ) -> Self {
+        known.sort_unstable();
+        Self { known, now, emit }
+    }
+
+    /// Returns whether the receiver has the content of a file.
+    pub(crate) fn is_known(&self, entry: &Entry) -> bool {
+        entry.stamp().is_some_and(|stamp| self.known.binary_search(&stamp).is_ok())
+    }
+
     fn directory(&mut self, directory: &File, path: &Bytes, depth: usize) -> io::Result<()> {
-        let entry = self.entry(path, Kind::Directory, &directory.metadata()?);
-        (self.emit)(Item::Entry(Entry { attributes: metadata::attributes(directory)?, ..entry }))?;
+        (self.emit)(Item::Entry(describe(directory, path, self.now)?))?;
         for name in directory::names(directory)? {
-            let separator: &[u8] = if depth == 0 { b"" } else { b"/" };
-            let path = Bytes::from([path, separator, &name].concat());
+            let path = join(path, &name);
             match self.visit(directory, &name, &path, depth + 1) {
                 Ok(()) => {}
                 // The entry was removed just now, or is another volume or a directory of the host.
@@ -66,7 +93,13 @@ impl Walk<'_> {
         Ok(())
     }
 
-    fn visit(&mut self, parent: &File, name: &[u8], path: &Bytes, depth: usize) -> io::Result<()> {
+    pub(crate) fn visit(
+        &mut self,
+        parent: &File,
+        name: &[u8],
+        path: &Bytes,
+        depth: usize,
+    ) -> io::Result<()> {
         if depth > MAX_DEPTH || path.len() > MAX_PATH {
             return Err(io::Error::other("the path is too long"));
         }
@@ -88,18 +121,17 @@ impl Walk<'_> {
             }
             kind if kind.is_fifo() => Kind::Fifo,
             kind if kind.is_socket() => return Ok(()),
-            _ => return Err(io::Error::other("device files are not copied")),
+            _ => return Err(io::Error::other(DEVICE)),
         };
-        let entry = self.entry(path, kind, &found);
-        (self.emit)(Item::Entry(entry))
+        (self.emit)(Item::Entry(entry(path, kind, &found, self.now)))
     }
 
-    fn file(&mut self, file: &File, path: &Bytes) -> io::Result<()> {
+    pub(crate) fn file(&mut self, file: &File, path: &Bytes) -> io::Result<()> {
         for reading in 1..=MAX_READINGS {
             let before = file.metadata()?;
-            let entry = self.entry(path, Kind::File { size: before.len() }, &before);
+            let entry = entry(path, Kind::File { size: before.len() }, &before, self.now);
             let entry = Entry { attributes: metadata::attributes(file)?, ..entry };
-            if entry.stamp().is_some_and(|stamp| self.known.binary_search(&stamp).is_ok()) {
+            if self.is_known(&entry) {
                 return (self.emit)(Item::Unchanged(entry));
             }
             if before.len() > MAX_BUFFERED || reading == MAX_READINGS {
@@ -117,29 +149,28 @@ impl Walk<'_> {
         }
         Ok(())
     }
+}
 
-    fn entry(&self, path: &Bytes, kind: Kind, found: &Metadata) -> Entry {
-        let time =
-            |seconds, nanoseconds: i64| FileTime(seconds, nanoseconds.try_into().unwrap_or(0));
-        let is_settled = found.ctime() < (self.now)().0 / 1_000 - RECENT_SECONDS;
-        Entry {
-            path: path.clone(),
-            kind,
-            mode: found.mode() & 0o7777,
-            user: found.uid(),
-            group: found.gid(),
-            modified: time(found.mtime(), found.mtime_nsec()),
-            changed: is_settled.then(|| time(found.ctime(), found.ctime_nsec())),
-            inode: found.ino(),
-            links: found.nlink(),
-            attributes: Vec::new(),
-        }
+pub(crate) fn entry(path: &Bytes, kind: Kind, found: &Metadata, now: fn() -> Timestamp) -> Entry {
+    let time = |seconds, nanoseconds: i64| FileTime(seconds, nanoseconds.try_into().unwrap_or(0));
+    let is_settled = found.ctime() < now().0 / 1_000 - RECENT_SECONDS;
+    Entry {
+        path: path.clone(),
+        kind,
+        mode: found.mode() & 0o7777,
+        user: found.uid(),
+        group: found.gid(),
+        modified: time(found.mtime(), found.mtime_nsec()),
+        changed: is_settled.then(|| time(found.ctime(), found.ctime_nsec())),
+        inode: found.ino(),
+        links: found.nlink(),
+        attributes: Vec::new(),
     }
 }
 
 /// Emits as many bytes as the file had `before`, even if it then fails because the file has changed
 /// or cannot be read.
-fn content(
+pub(crate) fn content(
     file: &File,
     before: &Metadata,
     emit: &mut dyn FnMut(Item) -> io::Result<()>,

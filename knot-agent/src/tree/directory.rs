@@ -9,12 +9,12 @@ use rustix::{
 };
 
 /// Opens the root of a tree. The server has chosen its path.
-pub(super) fn open_root(path: &Path) -> io::Result<File> {
+pub(crate) fn open_root(path: &Path) -> io::Result<File> {
     Ok(rustix::fs::open(path, OFlags::DIRECTORY | OFlags::CLOEXEC, Mode::empty())?.into())
 }
 
 /// Opens an entry. Fails for a symbolic link, and with [`Errno::XDEV`] for a mount point.
-pub(super) fn open(directory: &File, name: &[u8], flags: OFlags) -> Result<File, Errno> {
+pub(crate) fn open(directory: &File, name: &[u8], flags: OFlags) -> Result<File, Errno> {
     let mode = if flags.contains(OFlags::CREATE) { Mode::RUSR | Mode::WUSR } else { Mode::empty() };
     // Without `NONBLOCK`, a named pipe in place of a file would block the call.
     let flags = flags | OFlags::CLOEXEC | OFlags::NONBLOCK | OFlags::NOCTTY;
@@ -23,7 +23,7 @@ pub(super) fn open(directory: &File, name: &[u8], flags: OFlags) -> Result<File,
 }
 
 /// Returns the names in a directory.
-pub(super) fn names(directory: &File) -> io::Result<BTreeSet<Vec<u8>>> {
+pub(crate) fn names(directory: &File) -> io::Result<BTreeSet<Vec<u8>>> {
     let mut names = BTreeSet::new();
     for entry in Dir::read_from(directory)? {
         let name = entry?.file_name().to_bytes().to_vec();
@@ -39,7 +39,7 @@ pub(super) fn names(directory: &File) -> io::Result<BTreeSet<Vec<u8>>> {
 
 /// Opens a subdirectory, and lets its owner change it. Returns `None` for other types of entries.
 /// Nothing else may use the tree.
-pub(super) fn unlock(directory: &File, name: &[u8]) -> io::Result<Option<File>> {
+pub(crate) fn unlock(directory: &File, name: &[u8]) -> io::Result<Option<File>> {
     let stat = statat(directory, name, AtFlags::SYMLINK_NOFOLLOW)?;
     if FileType::from_raw_mode(stat.st_mode) != FileType::Directory {
         return Ok(None);
@@ -49,7 +49,7 @@ pub(super) fn unlock(directory: &File, name: &[u8]) -> io::Result<Option<File>> 
 }
 
 /// Removes an entry with everything in it.
-pub(super) fn remove(directory: &File, name: &[u8]) -> io::Result<()> {
+pub(crate) fn remove(directory: &File, name: &[u8]) -> io::Result<()> {
     let Some(inner) = unlock(directory, name)? else {
         return Ok(unlinkat(directory, name, AtFlags::empty())?);
     };

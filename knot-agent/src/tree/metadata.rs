@@ -30,7 +30,7 @@ fn attribute_names(file: &File) -> io::Result<Vec<Bytes>> {
 }
 
 /// Returns the extended attributes of a file or directory, sorted by name.
-pub(super) fn attributes(file: &File) -> io::Result<Vec<(Bytes, Bytes)>> {
+pub(crate) fn attributes(file: &File) -> io::Result<Vec<(Bytes, Bytes)>> {
     let (mut attributes, mut size) = (Vec::new(), 0);
     for name in attribute_names(file)? {
         let mut value = Vec::with_capacity(MAX_ATTRIBUTES);
@@ -45,7 +45,7 @@ pub(super) fn attributes(file: &File) -> io::Result<Vec<(Bytes, Bytes)>> {
 }
 
 /// Removes the extended attributes of a directory. New files would inherit its access control list.
-pub(super) fn clear_attributes(directory: &File) -> io::Result<()> {
+pub(crate) fn clear_attributes(directory: &File) -> io::Result<()> {
     for name in attribute_names(directory)? {
         // The attributes that the agent cannot remove are the host's own.
         fremovexattr(directory, &*name).ok();
@@ -54,7 +54,7 @@ pub(super) fn clear_attributes(directory: &File) -> io::Result<()> {
 }
 
 /// Gives an open file the metadata of `entry`. If one part fails, it still sets the others.
-pub(super) fn apply(file: &File, entry: &Entry) -> io::Result<()> {
+pub(crate) fn apply(file: &File, entry: &Entry) -> io::Result<()> {
     // A change of the owner clears set-user-id and capabilities, so it comes first.
     let mut result = set_owner(file, b"", entry);
     // An access control list (`system.`) can take away the right to set a `user.` attribute.
@@ -66,7 +66,7 @@ pub(super) fn apply(file: &File, entry: &Entry) -> io::Result<()> {
 }
 
 /// Gives a symbolic link the owner and the time of `entry`.
-pub(super) fn apply_to_link(directory: &File, name: &[u8], entry: &Entry) -> io::Result<()> {
+pub(crate) fn apply_to_link(directory: &File, name: &[u8], entry: &Entry) -> io::Result<()> {
     let timed = utimensat(directory, name, &times(entry), AtFlags::SYMLINK_NOFOLLOW);
     Ok(set_owner(directory, name, entry).and(timed)?)
 }

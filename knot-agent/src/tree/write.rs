@@ -23,7 +23,7 @@ const MAX_INEXACT: usize = 5;
 static ZEROS: [u8; MAX_DATA] = [0; MAX_DATA];
 
 /// Writes a stream below `root`, which nothing else may use, and waits until it is on disk.
-pub(super) fn write(root: File, items: impl Iterator<Item = Item>) -> Written {
+pub(crate) fn write(root: File, items: impl Iterator<Item = Item>) -> Written {
     let (directories, file, links, path, inexact) = Default::default();
     let mut writer = Writer { root, directories, file, links, path, inexact };
     match writer.write(items) {

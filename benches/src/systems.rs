@@ -1,0 +1,187 @@
+//! A space with `persist: all` and many changes, beside Docker, `restic` and `cp` on the same files.
+
+use std::{
+    fs,
+    path::Path,
+    process::Command,
+    time::{Duration, Instant},
+};
+
+use knot_core::clock::Timestamp;
+use tokio::time::sleep;
+
+use crate::{
+    BenchResult,
+    dev::{Cluster, program, run},
+    figures::{Times, format_ms, print_ratio},
+    spaces::Image,
+    volumes::{Files, SETTLE_TIME},
+};
+
+/// The default size in megabytes, and number of files.
+pub(crate) const DEFAULT: (usize, usize) = (1_000, 50_000);
+const ROUNDS: usize = 7;
+const BUSYBOX: &str = "/bin/busybox";
+
+/// A container of Docker alone, which is removed on drop.
+struct Peer(String);
+
+impl Drop for Peer {
+    fn drop(&mut self) {
+        docker(&["rm", "--force", &self.0]).ok();
+    }
+}
+
+fn docker(arguments: &[&str]) -> BenchResult<String> {
+    let output = Command::new("docker").args(arguments).output()?;
+    match output.status.success() {
+        true => Ok(String::from_utf8(output.stdout)?.trim().to_owned()),
+        false => Err(String::from_utf8_lossy(&output.stderr).into()),
+    }
+}
+
+fn timed(work: impl FnOnce() -> BenchResult<()>) -> BenchResult<Duration> {
+    let began = Instant::now();
+    work().map(|()| began.elapsed())
+}
+
+fn compare(label: &str, ours: &Times, peer: &str, theirs: &Times) {
+    ours.print(&format!("  {label}"));
+    theirs.print(&format!("  {peer}"));
+    print_ratio("    ratio of medians", ours.median(), theirs.median());
+}
+
+pub(crate) async fn measure((total, count): (usize, usize)) -> BenchResult<()> {
+    println!("A system with {total} MB of changes in {count} files");
+    let Some(image) = Image::build()? else { return Ok(()) };
+    let size = (total * 1_000_000).checked_div(count).ok_or("expected at least one file")?;
+    let (cluster, scratch) = (Cluster::start()?, tempfile::tempdir()?);
+    let template =
+        format!("platform: docker\nimage: {}\npersist: all\nbackup: {{interval: 1d}}\n", image.0);
+    cluster.apply("kept", &template)?;
+    cluster.start_space("bench", "kept")?;
+    let files = Files { root: scratch.path().join("changes"), count, size };
+    files.write(1).await?;
+    let idle = format!("trap exit TERM; {BUSYBOX} sleep 1d & wait");
+    let peer = Peer(docker(&["run", "--detach", &image.0, BUSYBOX, "sh", "-c", &idle])?);
+    let id = cluster
+        .get(0, "/spaces/bench")
+        .await?
+        .get("id")
+        .and_then(|id| id.as_str())
+        .map(str::to_owned);
+    let own = docker(&[
+        "ps",
+        "--quiet",
+        &format!("--filter=label=knot.space={}", id.unwrap_or_default()),
+    ])?;
+    for container in [&peer.0, &own] {
+        docker(&["cp", &files.root.to_string_lossy(), &format!("{container}:/changes")])?;
+    }
+    run(&mut Command::new("sync"))?;
+    let measured = async {
+        stop_and_start(&cluster, &peer)?;
+        copy(&cluster, &files.root, &own)?;
+        back_up(&cluster, &files.root, scratch.path()).await
+    };
+    let measured = measured.await;
+    for space in ["bench", "twin"] {
+        run(cluster.knot(0).args(["space", "delete", space])).ok();
+    }
+    measured
+}
+
+fn stop_and_start(cluster: &Cluster, Peer(peer): &Peer) -> BenchResult<()> {
+    let [mut stops, mut starts, mut peer_stops, mut peer_starts] = <[Times; 4]>::default();
+    let knot = |arguments: &[&str]| run(cluster.knot(0).arg("space").args(arguments));
+    for _ in 0..ROUNDS {
+        stops.push(timed(|| knot(&["stop", "bench"]))?);
+        starts.push(timed(|| {
+            knot(&["start", "bench"]).and_then(|()| knot(&["exec", "bench", "--", BUSYBOX, "true"]))
+        })?);
+        peer_stops.push(timed(|| docker(&["stop", peer]).map(drop))?);
+        peer_starts.push(timed(|| {
+            docker(&["start", peer])
+                .and_then(|_| docker(&["exec", peer, BUSYBOX, "true"]))
+                .map(drop)
+        })?);
+    }
+    compare("stop", &stops, "`docker stop`", &peer_stops);
+    compare("start, and run `true`", &starts, "`docker start` and `docker exec`", &peer_starts);
+    Ok(())
+}
+
+fn copy(cluster: &Cluster, files: &Path, container: &str) -> BenchResult<()> {
+    let theirs = timed(|| {
+        run(Command::new("cp").arg("-a").arg(files).arg(files.with_extension("copy")))?;
+        run(&mut Command::new("sync"))
+    })?;
+    let seconds = || Timestamp::now().0 / 1_000;
+    let since = format!("--since={}", seconds());
+    let ours =
+        timed(|| run(cluster.knot(0).args(["space", "copy", "bench", "twin", "--no-start"])))?;
+    let (until, of) =
+        (format!("--until={}", seconds() + 1), format!("--filter=container={container}"));
+    let events = docker(&[
+        "events",
+        &since,
+        &until,
+        &of,
+        "--filter=event=pause",
+        "--filter=event=unpause",
+        "--format={{.TimeNano}}",
+    ])?;
+    let times: Vec<u64> = events.lines().map(str::parse).collect::<Result<_, _>>()?;
+    let pause = times.chunks(2).filter_map(|pair| pair.last()?.checked_sub(*pair.first()?)).max();
+    let first_start = timed(|| run(cluster.knot(0).args(["space", "start", "twin"])))?;
+    run(cluster.knot(0).args(["space", "delete", "twin"]))?;
+    for (label, time) in [
+        ("  `cp -a` and `sync`", theirs),
+        ("  copy", ours),
+        (
+            "  longest pause of the original",
+            Duration::from_nanos(pause.ok_or("the original was not paused")?),
+        ),
+        ("  first start of the copy", first_start),
+    ] {
+        println!("{label:58} {}", format_ms(time));
+    }
+    print_ratio("    copy / `cp -a` and `sync`", ours, theirs);
+    print_ratio("    the same with the first start", ours + first_start, theirs);
+    Ok(())
+}
+
+async fn back_up(cluster: &Cluster, files: &Path, scratch: &Path) -> BenchResult<()> {
+    let restic = |verb: &str| {
+        let mut restic = Command::new("restic");
+        restic.env("RESTIC_PASSWORD", "bench").env("RESTIC_REPOSITORY", scratch.join("restic"));
+        restic.env("RESTIC_CACHE_DIR", scratch.join("cache")).arg(verb);
+        restic
+    };
+    run(&mut restic("init"))?;
+    fs::create_dir(scratch.join("store"))?;
+    let mut setup = Command::new(program("knot-server")?);
+    setup
+        .args(["backup", "setup"])
+        .arg(scratch.join("store"))
+        .arg("--kit")
+        .arg(scratch.join("kit"));
+    run(setup.args(["--data", cluster.field(0, "data")]))?;
+    let [mut ours, mut theirs] = <[Times; 2]>::default();
+    for round in 0..=ROUNDS {
+        fs::write(files.join("0/0"), round.to_string())?;
+        let write = format!("echo {round} > /changes/0/0");
+        run(cluster.knot(0).args(["space", "exec", "bench", "--", BUSYBOX, "sh", "-c", &write]))?;
+        sleep(SETTLE_TIME).await;
+        let own =
+            timed(|| run(cluster.knot(0).args(["backup", "now", "bench", "--timeout", "2h"])))?;
+        let other = timed(|| run(restic("backup").arg(files)))?;
+        // The first round reads all files.
+        if round > 0 {
+            ours.push(own);
+            theirs.push(other);
+        }
+    }
+    compare("backup after one file has changed", &ours, "`restic backup`", &theirs);
+    Ok(())
+}

@@ -1,0 +1,176 @@
+//! The first process of a system. It does what an engine does for a new container, and then becomes the program.
+
+use std::{
+    collections::BTreeMap,
+    convert::Infallible,
+    env,
+    fs::{self, File},
+    io,
+    os::unix::{fs::fchown, process::CommandExt as _},
+    path::Path,
+    process::{Command, ExitCode},
+    thread,
+    time::{Duration, Instant},
+};
+
+use knot_protocol::agent::system::{BOOT_PATH, Boot, NEW_PATH, START_LINE};
+use rustix::{
+    fs::OFlags,
+    stdio::{stderr, stdout},
+};
+
+use super::{TEMPORARY, baseline::Baseline, read_file, remove};
+use crate::{
+    account::Account,
+    tree::{directory, read::join},
+    user::{self, User},
+};
+
+/// The home directory that the driver gives to a user without one.
+const SPARE_HOME: &str = "/.knot/home";
+/// File with one byte that counts starts.
+const STARTS_PATH: &str = ".knot/starts";
+/// How long a waiting system stays for a helper that it has been told of.
+const ARRIVAL_TIMEOUT: Duration = Duration::from_secs(120);
+/// How long it stays after the last helper.
+const LINGER: Duration = Duration::from_millis(500);
+/// How often it looks for helpers.
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
+
+/// Carries out the [`Boot`] of this container.
+pub fn enter() -> ExitCode {
+    let entered = match take_boot() {
+        Some(Boot::Wait { status }) => prepare().map(|_| wait(status)),
+        Some(Boot::Run { command, user, directory, environment }) => {
+            eprint!("{START_LINE}");
+            run(&command, &user, &directory, &environment).map(|never| match never {})
+        }
+        _ => Err(io::Error::other("only knot can start this container: run `knot space start`")),
+    };
+    entered.unwrap_or_else(|error| {
+        eprintln!("knot-agent: {error}");
+        ExitCode::FAILURE
+    })
+}
+
+fn take_boot() -> Option<Boot> {
+    let json = fs::read(BOOT_PATH).ok()?;
+    fs::remove_file(BOOT_PATH).ok()?;
+    serde_json::from_slice(&json).ok()
+}
+
+/// Writes the baseline of a new system, and returns its root.
+fn prepare() -> io::Result<File> {
+    let root = directory::open_root(Path::new("/"))?;
+    // The mark goes first: a later baseline would hide changes.
+    if fs::remove_file(NEW_PATH).is_ok()
+        && let Err(error) = Baseline::write(&root)
+    {
+        eprintln!("knot-agent: files of the image will count as changes: {error}");
+    }
+    Ok(root)
+}
+
+/// Waits until helpers have come and gone. The driver announces each further one with a new file.
+fn wait(status: u8) -> ExitCode {
+    let is_other = |entry: fs::DirEntry| {
+        entry.file_name().to_str().and_then(|name| name.parse().ok()).is_some_and(|id: u32| id > 1)
+    };
+    let (mut end, mut had_helper) = (Instant::now() + ARRIVAL_TIMEOUT, false);
+    loop {
+        let has_helper = fs::read_dir("/proc").into_iter().flatten().flatten().any(is_other);
+        let now = Instant::now();
+        if take_boot().is_some() {
+            end = now + ARRIVAL_TIMEOUT;
+        } else if has_helper && !had_helper {
+            end = now;
+        } else if had_helper && !has_helper {
+            end = end.max(now + LINGER);
+        } else if !has_helper && now >= end {
+            return ExitCode::from(status);
+        }
+        had_helper = has_helper;
+        thread::park_timeout(POLL_INTERVAL);
+    }
+}
+
+fn run(
+    command: &[String],
+    name: &str,
+    directory: &str,
+    environment: &BTreeMap<String, String>,
+) -> io::Result<Infallible> {
+    let failed = |action: String| {
+        move |error: io::Error| {
+            io::Error::other(format!(
+                "cannot {action}: {error}; `knot space rebuild` resets the system"
+            ))
+        }
+    };
+    let root = prepare()?;
+    let baseline = Baseline::read(&root);
+    for path in TEMPORARY {
+        if let Err(error) = empty(&root, path, path, &baseline) {
+            eprintln!("knot-agent: cannot empty /{}: {error}", path.escape_ascii());
+        }
+    }
+    skip_process_ids(&root);
+    let become_user = || {
+        let user = User::find(name).ok_or_else(|| io::Error::other("/etc/passwd lacks it"))?;
+        if user != (User { uid: 0, gid: 0 }) {
+            // Programs open them again, as `/dev/stdout`. Some engines refuse this, and allow that.
+            fchown(stdout(), Some(user.uid), None).and(fchown(stderr(), Some(user.uid), None)).ok();
+            user::become_ids(&user.ids())?;
+        }
+        Ok(user)
+    };
+    let entered = fs::create_dir_all(directory).and_then(|()| env::set_current_dir(directory));
+    entered.map_err(failed(format!("enter {directory}")))?;
+    let user = become_user().map_err(failed(format!("become the user `{name}`")))?;
+    let has_spare_home = !Account::is_listed(user.uid) || user.account().home == "/";
+    let home = match has_spare_home && Path::new(SPARE_HOME).is_dir() {
+        true => SPARE_HOME.to_owned(),
+        false => user.account().home,
+    };
+    let (program, arguments) =
+        command.split_first().ok_or_else(|| io::Error::other("the image has no command"))?;
+    let error = Command::new(program).args(arguments).env("HOME", home).envs(environment).exec();
+    Err(failed(format!("run {program}"))(error))
+}
+
+/// Removes what the image did not have in a directory. Programs expect its own entries, such as `/run/postgresql`.
+pub(super) fn empty(
+    parent: &File,
+    name: &[u8],
+    path: &[u8],
+    baseline: &Baseline,
+) -> io::Result<()> {
+    // It may be a mount, a link or a file.
+    let Ok(directory) = directory::open(parent, name, OFlags::DIRECTORY) else { return Ok(()) };
+    let of_image = baseline.listing(path);
+    for name in directory::names(&directory)? {
+        match of_image.contains_key(&*name) {
+            true => empty(&directory, &name, &join(path, &name), baseline)?,
+            false => remove(&directory, &name)?,
+        }
+    }
+    Ok(())
+}
+
+/// Lets each start use other process ids than the previous one. A database refuses to start if the id in its
+/// stale lock file is in use, and containers would give out the same ids each time.
+fn skip_process_ids(root: &File) {
+    const STEP: usize = 200;
+    let starts =
+        read_file(root, STARTS_PATH.as_bytes(), 1).first().map_or(0, |before| (before % 4 + 1) % 4);
+    if remove(root, STARTS_PATH.as_bytes())
+        .and_then(|()| fs::write(Path::new("/").join(STARTS_PATH), [starts]))
+        .is_err()
+    {
+        return;
+    }
+    for _ in 0..usize::from(starts) * STEP {
+        // A thread takes an id too.
+        drop(thread::Builder::new().spawn(|| ()).map(thread::JoinHandle::join));
+    }
+}

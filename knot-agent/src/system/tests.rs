@@ -1,0 +1,136 @@
+//! Tests of systems, with a directory in place of a container's root.
+
+use std::{
+    collections::BTreeMap,
+    os::unix::fs::{MetadataExt as _, PermissionsExt as _, symlink},
+    path::PathBuf,
+};
+
+use proptest::prelude::*;
+use tempfile::TempDir;
+
+use super::*;
+
+fn open(path: &Path) -> File {
+    directory::open_root(path).unwrap()
+}
+
+/// Returns a system that has not started yet.
+fn image() -> TempDir {
+    let root = tempfile::tempdir().unwrap();
+    for path in ["a/a", "a/b/a", "a/b/b", "b/a", "c", "run/postgresql/keep", "tmp/keep"] {
+        let path = root.path().join(path);
+        fs::create_dir_all(path.parent().unwrap()).unwrap();
+        fs::write(path, "image").unwrap();
+    }
+    symlink("../a", root.path().join("b/b")).unwrap();
+    Baseline::write(&open(root.path())).unwrap();
+    root
+}
+
+fn packed(system: &Path) -> TempDir {
+    let tree = tempfile::tempdir().unwrap();
+    copy(open(tree.path()), |emit| read(&open(system), Vec::new(), emit)).unwrap();
+    tree
+}
+
+/// Returns the mode and the content of every entry outside the directory of knot.
+fn entries(root: &Path) -> BTreeMap<PathBuf, (u32, Vec<u8>)> {
+    let (mut all, mut directories) = (BTreeMap::new(), vec![root.to_owned()]);
+    while let Some(directory) = directories.pop() {
+        for path in fs::read_dir(directory).unwrap().map(|entry| entry.unwrap().path()) {
+            let found = path.symlink_metadata().unwrap();
+            let content = match fs::read_link(&path) {
+                Ok(target) => target.into_os_string().into_encoded_bytes(),
+                Err(_) => fs::read(&path).unwrap_or_default(),
+            };
+            if !path.ends_with(".knot") {
+                directories.extend(found.is_dir().then(|| path.clone()));
+                all.insert(path.strip_prefix(root).unwrap().to_owned(), (found.mode(), content));
+            }
+        }
+    }
+    all
+}
+
+fn names(root: &Path) -> Vec<String> {
+    entries(root).keys().map(|path| path.display().to_string()).collect()
+}
+
+/// Changes an entry in one of several ways, if it can.
+fn edit(root: &Path, way: u8, path: &str) -> io::Result<()> {
+    let path = root.join(path);
+    let clear = || fs::remove_dir_all(&path).or_else(|_| fs::remove_file(&path));
+    match way {
+        0 => clear(),
+        1 => fs::write(&path, "changed"),
+        2 => clear().and(fs::create_dir(&path)),
+        3 => clear().and(fs::write(&path, "")),
+        4 => clear().and(symlink("nowhere", &path)),
+        5 => fs::hard_link(root.join("c"), &path),
+        _ => fs::set_permissions(&path, fs::Permissions::from_mode(0o4750)),
+    }
+}
+
+proptest! {
+    #![proptest_config(ProptestConfig { cases: 48, ..ProptestConfig::default() })]
+
+    #[test]
+    fn a_tree_turns_the_image_into_the_system(
+        edits in prop::collection::vec((0..7_u8, "[a-d](/[a-c]){0,2}"), 0..12),
+        is_whole: bool,
+    ) {
+        let (system, other) = (image(), image());
+        for (way, path) in edits {
+            edit(system.path(), way, &path).ok();
+        }
+        if is_whole {
+            fs::write(system.path().join(".knot/origin"), r#"{"is_whole": true}"#).unwrap();
+            fs::write(other.path().join("a/of-another-build"), "").unwrap();
+        }
+        unpack::unpack(&open(packed(system.path()).path()), &open(other.path())).unwrap();
+        prop_assert_eq!(entries(other.path()), entries(system.path()));
+    }
+}
+
+#[test]
+fn a_tree_has_only_changes_and_the_way_to_them() {
+    let system = image();
+    assert_eq!(names(packed(system.path()).path()), [""; 0]);
+    assert_eq!(size(system.path(), None).0, 0);
+    fs::write(system.path().join("a/b/a"), vec![1; 1 << 20]).unwrap();
+    fs::remove_file(system.path().join("b/a")).unwrap();
+    fs::write(system.path().join("tmp/secret"), "").unwrap();
+    fs::write(system.path().join(".knot-boot"), "").unwrap();
+    let tree = packed(system.path());
+    assert_eq!(names(tree.path()), ["a", "a/b", "a/b/a", "b", "b/.knot-deleted"]);
+    assert_eq!(fs::read(tree.path().join("b/.knot-deleted")).unwrap(), b"a\0");
+    assert!(size(system.path(), None).0 >= 1 << 20);
+}
+
+#[test]
+fn a_damaged_baseline_hides_no_change() {
+    let system = image();
+    let path = system.path().join(".knot/baseline");
+    let baseline = fs::read(&path).unwrap();
+    fs::write(system.path().join("a/b/new"), "").unwrap();
+    for length in (0..baseline.len()).step_by(7) {
+        fs::write(&path, &baseline[..length]).unwrap();
+        let tree = names(packed(system.path()).path());
+        assert!(tree.contains(&"a/b/new".to_owned()), "{length}");
+        assert!(!tree.iter().any(|name| name.ends_with(".knot-deleted")), "{length}");
+    }
+}
+
+#[test]
+fn a_start_leaves_only_the_image_in_temporary_directories() {
+    let system = image();
+    let (before, root) = (entries(system.path()), open(system.path()));
+    fs::create_dir_all(system.path().join("tmp/build/deep")).unwrap();
+    fs::write(system.path().join("run/postgresql/lock"), "").unwrap();
+    symlink("../a", system.path().join("tmp/link")).unwrap();
+    for path in TEMPORARY {
+        enter::empty(&root, path, path, &Baseline::read(&root)).unwrap();
+    }
+    assert_eq!(entries(system.path()), before);
+}

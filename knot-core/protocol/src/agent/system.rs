@@ -1,0 +1,86 @@
+//! The system of a container: its files outside volumes, if they outlast a stop.
+//!
+//! Such a container runs the agent's program with [`ENTER`]. That reads a [`Boot`] from a file, and then
+//! becomes the agent or the service. So the container's own settings need no secret, and stay the same from one
+//! start to the next.
+//!
+//! As a tree of [`files`](super::files), a system has only the entries that differ from its image, and the
+//! directories above them. A directory that has lost entries has a file [`DELETED`].
+
+use std::collections::BTreeMap;
+
+use serde::{Deserialize, Serialize};
+
+/// The argument with which a system starts.
+pub const ENTER: &str = "--enter";
+/// The argument with which the agent's program carries out the [`Job`] that follows, as JSON.
+pub const JOB: &str = "--system-job";
+/// File with a [`Boot`] as JSON. The start removes it.
+pub const BOOT_PATH: &str = "/.knot-boot";
+/// File that marks a system which is still equal to its image. The start removes it.
+pub const NEW_PATH: &str = "/.knot-new";
+/// File with an [`Origin`] as JSON.
+pub const ORIGIN_PATH: &str = "/.knot/origin";
+/// Mount point of the volume with the system as a tree, during a [`Job`].
+pub const PACKED_PATH: &str = "/.knot-packed";
+/// Mount point of the volume that keeps the changes of a system before its reset, during a [`Job`].
+pub const ASIDE_PATH: &str = "/.knot-aside";
+/// The path of a system for a helper that shares its processes.
+pub const VISITED_ROOT: &str = "/proc/1/root";
+/// The name of the file with the names that a directory has lost. Each ends in a zero byte.
+pub const DELETED: &str = ".knot-deleted";
+/// The first output of each start. Engines keep the output of earlier ones.
+pub const START_LINE: &str = "knot-agent: the system starts\n";
+
+/// The purpose of one start of a system.
+#[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub enum Boot {
+    /// Become a program.
+    Run {
+        /// The program and its arguments.
+        command: Vec<String>,
+        /// The user, as in the `USER` of an image.
+        user: String,
+        /// The working directory.
+        directory: String,
+        /// Variables in addition to those of the image. They are secret.
+        environment: BTreeMap<String, String>,
+    },
+    /// Run nothing, so that helpers can read the files. Exit after the last one.
+    Wait {
+        /// The exit status.
+        status: u8,
+    },
+}
+
+/// Work on a system in a container that runs nothing else.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub enum Job {
+    /// Write the system to [`PACKED_PATH`].
+    Pack,
+    /// Lay [`PACKED_PATH`] over the image.
+    Unpack,
+    /// Write the system's changes to [`ASIDE_PATH`].
+    SetAside,
+    /// Write [`PACKED_PATH`] to [`ASIDE_PATH`].
+    SetPackedAside,
+}
+
+/// The image below a system. In a tree, the space may have forged it.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+#[non_exhaustive]
+pub struct Origin {
+    /// Identifies what the template asks for. It stays the same if a tag moves.
+    pub key: String,
+    /// Whether no other engine can get the image. The tree then has all files of the system.
+    pub is_whole: bool,
+    /// The engine's id of the image.
+    pub image: String,
+    /// A hash of the image's layers, which is the same on all engines.
+    pub layers: String,
+    /// The digests under which registries have the image.
+    pub digests: Vec<String>,
+}

@@ -1,0 +1,90 @@
+//! The systems of a space and of its services: their files outside volumes.
+//!
+//! To documents and backups, a system is a declared volume with a name that no template can give. So are the
+//! changes that a reset has set aside.
+
+use std::{collections::BTreeMap, fmt};
+
+use serde::{Deserialize, Serialize};
+
+use crate::clock::Timestamp;
+
+/// The meaning of such a name. An empty name of a service stands for the space itself.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum SystemVolume<'a> {
+    /// The system of a service.
+    Current(&'a str),
+    /// The changes that the system of a service had before a reset. Later ones have higher numbers.
+    Previous(u64, &'a str),
+}
+
+impl<'a> SystemVolume<'a> {
+    /// Reads the name of a declared volume; `None` for an ordinary one.
+    pub fn parse(name: &'a str) -> Option<Self> {
+        let split = |text: &'a str| text.split_once('-').unwrap_or((text, ""));
+        match split(name) {
+            (".system", service) => Some(Self::Current(service)),
+            (".previous", rest) => Some(Self::Previous(split(rest).0.parse().ok()?, split(rest).1)),
+            _ => None,
+        }
+    }
+
+    /// Returns the words for users, such as `the system of service db`.
+    pub fn describe(self) -> String {
+        match self {
+            Self::Current("") => "the system".to_owned(),
+            Self::Current(service) => format!("the system of service {service}"),
+            Self::Previous(_, service) => {
+                format!("the previous changes to {}", Self::Current(service).describe())
+            }
+        }
+    }
+}
+
+impl fmt::Display for SystemVolume<'_> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let service = match *self {
+            Self::Current(service) => f.write_str(".system").map(|()| service)?,
+            Self::Previous(number, service) => write!(f, ".previous-{number}").map(|()| service)?,
+        };
+        if service.is_empty() { Ok(()) } else { write!(f, "-{service}") }
+    }
+}
+
+/// The systems of a space, in its home's record.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+#[non_exhaustive]
+pub struct SystemsStatus {
+    /// The [key](crate::agent::system::Origin::key) of each system's image at the last start, by service.
+    pub keys: BTreeMap<String, String>,
+    /// When this home first had each volume with previous changes, by its name.
+    pub previous: BTreeMap<String, Timestamp>,
+    /// The size of the changes to the space's own system in bytes, as its agent last reported it.
+    pub changes: u64,
+    /// Whether the last start found that the tag of an image has moved.
+    pub has_newer_image: bool,
+}
+
+impl SystemsStatus {
+    /// Returns whether the space has had no system on this home.
+    pub fn is_empty(&self) -> bool {
+        *self == Self::default()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{SystemVolume::*, *};
+
+    #[test]
+    fn names_are_read_back() {
+        for one in [Current(""), Current("my-db"), Previous(1, ""), Previous(12, "3-db")] {
+            assert_eq!(SystemVolume::parse(&one.to_string()), Some(one));
+        }
+        for ordinary in ["system", ".systems", ".previous", ".previous-x", "home"] {
+            assert_eq!(SystemVolume::parse(ordinary), None);
+        }
+    }
+}

@@ -1,0 +1,269 @@
+//! Starts the container of a system: for an instance, for a service, or for a helper to read it.
+
+use std::collections::BTreeMap;
+
+use bollard::models::{ContainerCreateBody, ExecConfig};
+use knot_core::agent::{
+    ADDRESSES_PATH,
+    system::{BOOT_PATH, Boot, ORIGIN_PATH, Origin},
+    workspace::{SERVICES_PATH, SETTINGS_PATH},
+};
+use knot_reconciler::drivers::{
+    Error, Instance, InstanceSpec, Labels, Progress, ServiceSpec, StartError, State,
+};
+use tokio::sync::OwnedMutexGuard;
+use tracing::warn;
+use uuid::Uuid;
+
+use super::{MAX_REMEMBERED, kept::Kept, provide::Opened};
+use crate::docker::{
+    Docker, OPERATION_TIMEOUT,
+    agent::{AGENT_PATH, Source},
+    archive::{self, Access, Entry},
+    container::{self, Blueprint},
+    failure::{refusal, with_timeout},
+    find::state,
+    flavour::Client,
+    image::{self, Image},
+    lenient,
+    names::{Claim, SystemName},
+    network,
+    ownership::Ownership,
+    protocol::EngineResult,
+    settings::Settings,
+    stop,
+};
+
+/// A system that runs, so that a helper can read it. It stays so while this exists.
+pub(in crate::docker) struct Visit {
+    pub(in crate::docker) container: String,
+    _guard: OwnedMutexGuard<()>,
+}
+
+/// Returns the boot of a program with these variables, each `NAME=value`.
+fn run(
+    command: Vec<String>,
+    user: &str,
+    directory: &str,
+    variables: &[String],
+    image: &Image,
+) -> Boot {
+    let home = image.home.iter().map(|home| ("HOME", home.as_str()));
+    let pairs = home.chain(variables.iter().filter_map(|variable| variable.split_once('=')));
+    let environment: BTreeMap<_, _> =
+        pairs.map(|(name, value)| (name.to_owned(), value.to_owned())).collect();
+    Boot::Run { command, user: user.to_owned(), directory: directory.to_owned(), environment }
+}
+
+fn file<'a>(path: &'a str, mode: u32, content: &'a [u8]) -> Entry<'a> {
+    Entry {
+        path: path.trim_start_matches('/'),
+        access: Access { mode, ..Access::ROOT },
+        content: Some(content),
+    }
+}
+
+impl Docker {
+    /// Starts an instance in its system.
+    pub(in crate::docker) async fn start_in_system(
+        &self,
+        client: &Client,
+        spec: &InstanceSpec,
+        labels: &Labels,
+        progress: &Progress,
+    ) -> Result<Instance, StartError> {
+        let failed = self.failed("prepare the system");
+        let image = image::ensure(client, spec, progress).await?;
+        let wanted = spec.system.clone().unwrap_or_default();
+        let (system, volumes, network, machine) = tokio::join!(
+            self.open_system(client, spec, &wanted, &image, progress),
+            self.ensure_volumes(client, spec),
+            network::ensure(client, self.owner, spec),
+            self.machine(client),
+        );
+        let (system, (), network, none) = (system?, volumes?, network?, Ownership::default());
+        let blueprint = Blueprint {
+            spec,
+            labels,
+            image: &system.base,
+            network: &network,
+            agent: &Source::Own,
+            ownership: &none,
+            machine_memory: machine.memory,
+            visited: None,
+        };
+        let (body, head) =
+            (container::body(self.flavour, &blueprint)?, format!("knot-{}", spec.slug(40)));
+        let kept = self.provide(client, &system, body, &head, Some(spec), progress).await?;
+        progress.line("the container is ready");
+        let settings =
+            Settings::new(self.flavour, spec, labels, &system.base, network.host, &none)?;
+        let user = if spec.runs_as_root() { "" } else { &system.base.user };
+        let boot = run(
+            vec![AGENT_PATH.to_owned()],
+            user,
+            &system.base.directory,
+            &settings.variables(),
+            &system.base,
+        );
+        let claim = Claim::Instance(labels.generation, labels.config_hash.clone());
+        let id = &kept.container;
+        stop::rename(client, id, &SystemName { claim, ..kept.name.clone() })
+            .await
+            .map_err(failed)?;
+        let complete = async {
+            self.write_boot(client, id, &boot, &system.origin).await.map_err(failed)?;
+            settings.upload(client, id).await.map_err(failed)
+        };
+        let started = self.start_after(client, spec, id, complete, progress).await;
+        if started
+            .as_ref()
+            .is_err_and(|error| !matches!(error, StartError::Engine(Error::Unreachable { .. })))
+        {
+            self.take_back_boot(client, id).await;
+        }
+        started
+    }
+
+    /// Prepares the start of a service in its system, and returns the id of the container.
+    pub(in crate::docker) async fn prepare_service_system(
+        &self,
+        client: &Client,
+        system: Opened,
+        spec: &ServiceSpec,
+        body: ContainerCreateBody,
+        progress: &Progress,
+    ) -> Result<String, StartError> {
+        let (failed, base) = (self.failed("prepare the system"), &system.base);
+        let arguments = spec.command.clone().unwrap_or_default();
+        let command = match &spec.entrypoint {
+            Some(words) => {
+                words.iter().filter(|word| !word.is_empty()).cloned().chain(arguments).collect()
+            }
+            None => base.command_with(&arguments),
+        };
+        let or =
+            |own: &String, of_image: &String| if own.is_empty() { of_image } else { own }.clone();
+        let (user, directory) = (or(&spec.user, &base.user), or(&spec.directory, &base.directory));
+        let variables = body.env.clone().unwrap_or_default();
+        let boot = run(command, &user, &directory, &variables, base);
+        let head = format!("knot-service-{}", spec.name.replace('.', "-"));
+        let Kept { container, name, .. } =
+            self.provide(client, &system, body, &head, None, progress).await?;
+        stop::rename(client, &container, &SystemName { claim: Claim::Service, ..name })
+            .await
+            .map_err(failed)?;
+        self.write_boot(client, &container, &boot, &system.origin).await.map_err(failed)?;
+        let like = ExecConfig {
+            user: Some(user),
+            working_dir: Some(directory),
+            env: Some(variables),
+            ..ExecConfig::default()
+        };
+        let mut services = self.systems.services.lock();
+        if services.len() >= MAX_REMEMBERED {
+            services.clear();
+        }
+        services.insert(container.clone(), like);
+        Ok(container)
+    }
+
+    /// Writes the files that a start reads, with the agent unless the container has it.
+    async fn write_boot(
+        &self,
+        client: &Client,
+        container: &str,
+        boot: &Boot,
+        origin: &Origin,
+    ) -> EngineResult<()> {
+        let (boot, origin) = (serde_json::to_vec(boot)?, serde_json::to_vec(origin)?);
+        let has_agent = self.systems.have_agent.lock().contains(container);
+        let mut entries = vec![Entry { path: ".knot", access: Access::ROOT, content: None }];
+        entries.extend((!has_agent).then(|| file(AGENT_PATH, 0o755, self.agent_for(client))));
+        entries.extend([
+            file(ORIGIN_PATH, 0o644, &origin),
+            // An agent that is not root cannot remove those of the previous start.
+            file(SERVICES_PATH, 0o644, b""),
+            file(ADDRESSES_PATH, 0o644, b"{}"),
+            file(SETTINGS_PATH, 0o600, b""),
+            file(BOOT_PATH, 0o600, &boot),
+        ]);
+        archive::unpack(client, container, "/", &entries).await?;
+        let mut have_agent = self.systems.have_agent.lock();
+        if have_agent.len() >= MAX_REMEMBERED {
+            have_agent.clear();
+        }
+        have_agent.insert(container.to_owned());
+        Ok(())
+    }
+
+    /// Removes the secrets and the claim of a start that has failed. If this fails, the next start replaces both.
+    pub(in crate::docker) async fn take_back_boot(&self, client: &Client, container: &str) {
+        self.systems.distrust_agent(container);
+        let empty = [file(BOOT_PATH, 0o600, b""), file(SETTINGS_PATH, 0o600, b"")];
+        let emptied = archive::unpack(client, container, "/", &empty).await;
+        if let Err(failure) = emptied.and(stop::dismiss(client, container).await) {
+            warn!(container, %failure, "taking back the start of a system failed");
+        }
+    }
+
+    /// Makes sure that a system runs. One that is stopped runs none of its programs, and stops after its helpers.
+    pub(in crate::docker) async fn wake(
+        &self,
+        client: &Client,
+        system: Uuid,
+    ) -> Result<Visit, Error> {
+        let guard = self.systems.lock(system).await;
+        let woken = async {
+            let kept =
+                self.settle(client, system).await?.ok_or_else(|| refusal("it has no container"))?;
+            match self.let_wait(client, &kept).await {
+                Ok(()) => Ok(kept.container),
+                // Its network or a directory of the host may be gone.
+                Err(_) if kept.name.claim == Claim::Nobody && !kept.is_running => {
+                    let kept = self.detach(client, &kept).await?;
+                    self.let_wait(client, &kept).await.map(|()| kept.container)
+                }
+                Err(failure) => Err(failure),
+            }
+        };
+        Ok(Visit { container: woken.await.map_err(self.failed("open the system"))?, _guard: guard })
+    }
+
+    async fn let_wait(&self, client: &Client, kept: &Kept) -> EngineResult<()> {
+        let id = &kept.container;
+        if kept.is_running && kept.name.claim != Claim::Nobody {
+            return Ok(());
+        }
+        let details = lenient::inspect(client, id)
+            .await?
+            .ok_or_else(|| refusal("its container was removed"))?;
+        let runtime = details.host_config.and_then(|host| host.runtime).unwrap_or_default();
+        if !["", "runc", "crun", "oci", "io.containerd.runc.v2"].contains(&runtime.as_str()) {
+            return Err(refusal("no helper can share the processes of its runtime"));
+        }
+        // A service that has failed must still show that afterwards.
+        let status = match details.state.map(state) {
+            Some(State::Ended(ended)) => {
+                ended.status.and_then(|status| status.try_into().ok()).unwrap_or(1)
+            }
+            _ => 0,
+        };
+        let boot = Boot::Wait { status };
+        if kept.is_running {
+            archive::unpack(
+                client,
+                id,
+                "/",
+                &[file(BOOT_PATH, 0o600, &serde_json::to_vec(&boot)?)],
+            )
+            .await?;
+        } else {
+            // Nothing that the space has written may run now.
+            self.systems.distrust_agent(id);
+            self.write_boot(client, id, &boot, &kept.origin()).await?;
+        }
+        // An engine accepts this for a container that runs.
+        with_timeout(OPERATION_TIMEOUT, client.api.start_container(id, None)).await
+    }
+}

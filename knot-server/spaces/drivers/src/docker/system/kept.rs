@@ -1,0 +1,258 @@
+//! The containers of systems: finds, saves, replaces and removes them. Callers that change one hold its lock.
+
+use std::collections::HashMap;
+
+use bollard::{
+    models::{
+        ContainerConfig, ContainerCreateBody, ContainerSummary, ContainerSummaryStateEnum as State,
+    },
+    query_parameters::{CommitContainerOptionsBuilder, RemoveImageOptions, TagImageOptionsBuilder},
+};
+use futures_util::future::BoxFuture;
+use knot_core::agent::system::{ENTER, Origin};
+use knot_reconciler::drivers::instance::CLUSTER;
+use tracing::warn;
+use uuid::Uuid;
+
+use crate::docker::{
+    Docker, OPERATION_TIMEOUT,
+    agent::AGENT_PATH,
+    build::remove_unnamed,
+    container::{bounded_log, no_health_check},
+    failure::{is_status, refusal, with_timeout},
+    flavour::Client,
+    images::{self, SAVE_TIMEOUT},
+    lenient,
+    names::{Claim, SystemName},
+    protocol::EngineResult,
+    scratch::{SCRATCH, Scratch, bare},
+    services::CONTAINER,
+    stop,
+};
+
+/// Label with the id of the system.
+const SYSTEM: &str = "knot.system";
+/// Label with its [`Origin`], as JSON.
+const ORIGIN: &str = "knot.system.origin";
+/// Label with a hash of the container's settings.
+const SETTINGS: &str = "knot.system.settings";
+/// Stands in place of that hash if the container only holds the system. No program changes files in it.
+const DETACHED: &str = "detached";
+/// The repository of the images that hold systems.
+const REPOSITORY: &str = "localhost/knot/system";
+
+/// The container of a system.
+#[derive(Clone)]
+pub(super) struct Kept {
+    /// The engine's id.
+    pub(super) container: String,
+    pub(super) name: SystemName,
+    pub(super) is_running: bool,
+    /// The names of its volumes.
+    pub(super) volumes: Vec<String>,
+    /// The id of the image that it was created from.
+    image: String,
+    labels: HashMap<String, String>,
+}
+
+impl Kept {
+    /// Returns the containers of systems that match all label filters, in the order of their serial numbers.
+    pub(super) async fn all(client: &Client, filters: &[String]) -> EngineResult<Vec<Self>> {
+        let mut all: Vec<_> =
+            lenient::list(client, filters).await?.into_iter().filter_map(Self::of).collect();
+        all.sort_by_key(|one| one.name.serial);
+        Ok(all)
+    }
+
+    fn of(container: ContainerSummary) -> Option<Self> {
+        Some(Self {
+            name: SystemName::among(container.names.as_ref())?,
+            container: container.id?,
+            is_running: matches!(container.state, Some(State::RUNNING | State::PAUSED)),
+            volumes: container
+                .mounts
+                .into_iter()
+                .flatten()
+                .filter_map(|mount| mount.name)
+                .collect(),
+            image: container.image_id.unwrap_or_default(),
+            labels: container.labels.unwrap_or_default(),
+        })
+    }
+
+    pub(super) fn label(&self, name: &str) -> &str {
+        self.labels.get(name).map_or("", String::as_str)
+    }
+
+    pub(super) fn origin(&self) -> Origin {
+        serde_json::from_str(self.label(ORIGIN)).unwrap_or_default()
+    }
+
+    pub(super) fn settings(&self) -> &str {
+        self.label(SETTINGS)
+    }
+
+    /// Returns the server that has created the container.
+    pub(super) fn creator(&self) -> Uuid {
+        self.label(SCRATCH).parse().unwrap_or_default()
+    }
+}
+
+/// Adds the labels of a system to the settings of a container.
+pub(super) fn label(
+    body: &mut ContainerCreateBody,
+    system: Uuid,
+    origin: &Origin,
+    settings: &str,
+) -> EngineResult<()> {
+    let labels = [
+        (SYSTEM, system.to_string()),
+        (ORIGIN, serde_json::to_string(origin)?),
+        (SETTINGS, settings.to_owned()),
+    ];
+    body.labels.get_or_insert_default().extend(labels.map(|(key, value)| (key.to_owned(), value)));
+    Ok(())
+}
+
+impl Docker {
+    async fn containers_of(&self, client: &Client, system: Uuid) -> EngineResult<Vec<Kept>> {
+        let filters = [format!("{CLUSTER}={}", self.owner.cluster), format!("{SYSTEM}={system}")];
+        let mut all = Kept::all(client, &filters).await?;
+        all.retain(|one| one.name.id == system);
+        Ok(all)
+    }
+
+    /// Returns the container that has the files of a system.
+    pub(super) async fn kept(&self, client: &Client, system: Uuid) -> EngineResult<Option<Kept>> {
+        Ok(self.containers_of(client, system).await?.into_iter().next())
+    }
+
+    /// Returns the id of an image with all files of a system that does not run.
+    pub(super) async fn save_system(&self, client: &Client, kept: &Kept) -> EngineResult<String> {
+        match kept.settings() {
+            DETACHED => Ok(kept.image.clone()),
+            _ => commit_system(client, &kept.container, kept.name.id, &kept.origin()).await,
+        }
+    }
+
+    /// Makes a complete scratch container the one of a system, and removes the earlier one.
+    pub(super) async fn replace(
+        &self,
+        client: &Client,
+        new: Scratch,
+        head: &str,
+        system: Uuid,
+    ) -> EngineResult<Kept> {
+        let old = self.containers_of(client, system).await?;
+        let serial = old.last().map_or(1, |last| last.name.serial + 1);
+        let name = SystemName { head: head.to_owned(), id: system, serial, claim: Claim::Nobody };
+        stop::rename(client, &new.name, &name).await?;
+        self.remove_containers(client, &old).await?;
+        self.kept(client, system)
+            .await?
+            .ok_or_else(|| refusal("the system's container was removed at once"))
+    }
+
+    /// Removes containers of one system. The one that counts goes last.
+    async fn remove_containers(&self, client: &Client, all: &[Kept]) -> EngineResult<()> {
+        for one in all.iter().rev() {
+            // Podman keeps a container as long as a stopped one shares its network.
+            let filter = [format!("{CONTAINER}={}", one.container)];
+            for service in Kept::all(client, &filter).await? {
+                if service.name.id != one.name.id && service.settings() != DETACHED {
+                    self.detach_service(client, service.name.id).await?;
+                }
+            }
+            stop::remove(client, &one.container).await?;
+        }
+        Ok(())
+    }
+
+    /// Removes the containers that an interrupted replacement has left beside the one that counts.
+    pub(super) async fn settle(&self, client: &Client, system: Uuid) -> EngineResult<Option<Kept>> {
+        let mut all = self.containers_of(client, system).await?.into_iter();
+        let first = all.next();
+        self.remove_containers(client, all.as_slice()).await?;
+        Ok(first)
+    }
+
+    fn detach_service<'a>(
+        &'a self,
+        client: &'a Client,
+        system: Uuid,
+    ) -> BoxFuture<'a, EngineResult<()>> {
+        Box::pin(async move {
+            let _guard = self.systems.lock(system).await;
+            match self.kept(client, system).await? {
+                Some(kept) => self.detach(client, &kept).await.map(drop),
+                None => Ok(()),
+            }
+        })
+    }
+
+    /// Like [`Self::detach`], unless the system is in use. Takes its lock.
+    pub(super) async fn detach_unclaimed(&self, client: &Client, system: Uuid) -> EngineResult<()> {
+        let _guard = self.systems.lock(system).await;
+        match self.kept(client, system).await? {
+            Some(kept) if kept.name.claim == Claim::Nobody && !kept.is_running => {
+                self.detach(client, &kept).await.map(drop)
+            }
+            _ => Ok(()),
+        }
+    }
+
+    /// Moves a system into a container that needs no volume, network or device.
+    pub(super) async fn detach(&self, client: &Client, kept: &Kept) -> EngineResult<Kept> {
+        stop::dismiss(client, &kept.container).await?;
+        let mut body =
+            bare(&self.save_system(client, kept).await?, &[AGENT_PATH, ENTER], Vec::new());
+        body.healthcheck = Some(no_health_check());
+        body.host_config.get_or_insert_default().log_config = Some(bounded_log());
+        label(&mut body, kept.name.id, &kept.origin(), DETACHED)?;
+        let new = Scratch::of(client, self.owner, &self.scratches, body).await?;
+        self.replace(client, new, &kept.name.head, kept.name.id).await
+    }
+
+    /// Removes the containers of a system, and then its images.
+    pub(super) async fn remove_system(&self, client: &Client, system: Uuid) -> EngineResult<()> {
+        self.remove_containers(client, &self.containers_of(client, system).await?).await?;
+        for tag in tags(system) {
+            let name = format!("{REPOSITORY}:{tag}");
+            let removed = client.api.remove_image(&name, None::<RemoveImageOptions>, None);
+            if let Err(failure) = with_timeout(OPERATION_TIMEOUT, removed).await
+                && !is_status(&failure, 404)
+            {
+                warn!(image = name, %failure, "removing the image of a system failed");
+            }
+        }
+        Ok(())
+    }
+}
+
+/// Returns the tags of the image with a system's files, and of the image that it began with.
+fn tags(system: Uuid) -> [String; 2] {
+    [system.simple().to_string(), format!("{}-origin", system.simple())]
+}
+
+/// Saves a container as the image of a system, and returns the image's id.
+pub(super) async fn commit_system(
+    client: &Client,
+    container: &str,
+    system: Uuid,
+    origin: &Origin,
+) -> EngineResult<String> {
+    let [own, of_origin] = tags(system);
+    // Each start reads the settings of that image, and from now on no container keeps it.
+    let options = TagImageOptionsBuilder::new().repo(REPOSITORY).tag(&of_origin).build();
+    with_timeout(OPERATION_TIMEOUT, client.api.tag_image(&origin.image, Some(options))).await?;
+    let before = images::inspect(client, &format!("{REPOSITORY}:{own}")).await?;
+    let options = CommitContainerOptionsBuilder::new().container(container).pause(false);
+    let patient = client.api.clone().with_timeout(SAVE_TIMEOUT);
+    let saved = patient
+        .commit_container(options.repo(REPOSITORY).tag(&own).build(), ContainerConfig::default());
+    let saved = with_timeout(SAVE_TIMEOUT, saved).await?;
+    if let Some(id) = before.and_then(|image| image.id) {
+        remove_unnamed(client, &id).await;
+    }
+    Ok(saved.id)
+}

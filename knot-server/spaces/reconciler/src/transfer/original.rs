@@ -1,0 +1,205 @@
+//! Gives a new space the files that its original has at one moment. Both have the same home.
+//!
+//! As in a move, the first rounds run while programs use the files. Only the last one needs them to stand still.
+
+use std::{collections::BTreeMap, time::Duration};
+
+use knot_core::{
+    agent::files::Stamp,
+    id::Id,
+    model::{Space, SpaceStatus, Stage, Tree},
+    replica::{Doc, EditError},
+};
+use tokio::time::{Instant, sleep, timeout};
+use tokio_util::sync::{CancellationToken, DropGuard};
+
+use super::{progress::Transfer, status, update};
+use crate::{
+    context::Context,
+    drivers::{Driver, MAX_PAUSE},
+    failure::Failure,
+    files::{self, Files, Storage, WriteError, shorten},
+    plan::MOVE_DEADLINE,
+};
+
+/// After a round that is this short, the original is paused.
+const SHORT_ROUND: Duration = Duration::from_secs(2);
+/// Maximum number of rounds while the original runs.
+const MAX_ROUNDS: usize = 4;
+/// How long a copy may take. An agent could send files forever.
+const DEADLINE: Duration = Duration::from_secs(12 * 3_600);
+/// Delay before an interrupted copy begins again.
+const RETRY_DELAY: Duration = Duration::from_secs(1);
+/// How long a changed file counts as changed in each round.
+const SETTLING_TIME: Duration = Duration::from_secs(3);
+
+/// Fills the first volumes of a space, and records that they are ready or why they are not.
+pub(crate) async fn copy_original(
+    context: &Context,
+    space: &Doc<Space>,
+) -> Result<Stage, EditError> {
+    let transfer = Transfer::new(context, space.id(), space.fill.placement);
+    transfer.set_stage(Stage::Copying).await?;
+    // Boxed, because the futures of all workers would otherwise have room for it.
+    let copied =
+        transfer.report(Box::pin(timeout(DEADLINE, copy_patiently(&transfer, space)))).await;
+    let stage = match copied {
+        Ok(Ok(())) => Stage::Ready,
+        Ok(Err(Failure(why))) => Stage::Failed(shorten(&why)),
+        Err(_) => Stage::Failed("it took too long; remove files from the original".to_owned()),
+    };
+    transfer.set_stage(stage.clone()).await.map(|()| stage)
+}
+
+/// Repeats a copy that the original interrupts, for example by starting or stopping.
+async fn copy_patiently(transfer: &Transfer<'_>, space: &Space) -> Result<(), Failure> {
+    let (_permit, mut first_failure) = (transfer.context.moves.acquire().await?, None);
+    loop {
+        let original = check_original(transfer.context, space)?;
+        let why = match copy(transfer, original).await {
+            Ok(()) => return Ok(()),
+            Err(WriteError::Failed(why)) => return Err(Failure(why)),
+            Err(WriteError::Interrupted(why)) => why,
+        };
+        if first_failure.get_or_insert_with(Instant::now).elapsed() > MOVE_DEADLINE
+            || why.ends_with(files::START_FIRST)
+        {
+            return Err(Failure(why));
+        }
+        tracing::info!(space = %transfer.space, why, "copying the original was interrupted");
+        sleep(RETRY_DELAY).await;
+    }
+}
+
+/// Returns the original, if the owner of the copy may have its files now.
+fn check_original(context: &Context, space: &Space) -> Result<Id<Space>, Failure> {
+    let refuse = |why: &str| Err(Failure(format!("the original {why}")));
+    match space.original.and_then(|id| context.replica.get(id)) {
+        None => refuse("no longer exists"),
+        Some(original) if original.owner() != space.owner() => refuse("has another owner"),
+        Some(original) if original.placement.server != context.me => refuse("is on another server"),
+        Some(original) => Ok(original.id()),
+    }
+}
+
+async fn copy(transfer: &Transfer<'_>, original: Id<Space>) -> Result<(), WriteError> {
+    let context = transfer.context;
+    let driver = Storage::of(context, original).await?.driver;
+    let before = status(context, original);
+    let from = match driver.can_pause() {
+        true => {
+            // A server that was killed during a copy has left the original paused.
+            drop(pause(&*driver, original, &before).await?);
+            files::open_beside(context, original).await?
+        }
+        false => files::open(context, original).await?,
+    };
+    let mut trees = from.trees();
+    // An attached volume is not the space's own.
+    trees.retain(|tree| !matches!(tree, Tree::Attached(_)));
+    let to = transfer.open(&trees).await?;
+    let mut rounds = Rounds {
+        transfer,
+        from,
+        to,
+        known: trees.into_iter().map(|tree| (tree, Vec::new())).collect(),
+    };
+    match (before.is_usable(), driver.can_pause()) {
+        (false, _) => drop(rounds.round(true, None).await?),
+        (true, true) => rounds.end_paused(&*driver, original, &before).await?,
+        (true, false) => rounds.end_quiet().await?,
+    }
+    let now = status(context, original);
+    if now.generation != before.generation && before.is_usable() {
+        return Err(WriteError::Interrupted("the original was restarted".to_owned()));
+    }
+    tokio::join!(rounds.from.close(), rounds.to.close());
+    let noted = update(context, transfer.space, |status| status.files.systems = now.files.systems);
+    Ok(noted.await.map_err(Failure::from)?)
+}
+
+/// Pauses a space that runs, until the result is dropped.
+async fn pause(
+    driver: &dyn Driver,
+    space: Id<Space>,
+    status: &SpaceStatus,
+) -> Result<DropGuard, WriteError> {
+    let thaw = CancellationToken::new();
+    let guard = thaw.clone().drop_guard();
+    if status.is_usable() {
+        driver
+            .pause(space.uuid(), thaw)
+            .await
+            .map_err(|error| WriteError::Failed(knot_core::with_causes(&error)))?;
+    }
+    Ok(guard)
+}
+
+struct Rounds<'a> {
+    transfer: &'a Transfer<'a>,
+    from: Files,
+    to: Files,
+    /// The files that earlier rounds have written, for each tree.
+    known: BTreeMap<Tree, Vec<Stamp>>,
+}
+
+impl Rounds<'_> {
+    async fn end_paused(
+        &mut self,
+        driver: &dyn Driver,
+        original: Id<Space>,
+        status: &SpaceStatus,
+    ) -> Result<(), WriteError> {
+        let mut previous = Duration::MAX;
+        for _ in 0..MAX_ROUNDS {
+            let began = Instant::now();
+            self.round(false, None).await?;
+            let took = began.elapsed();
+            if took < SHORT_ROUND || took > previous / 2 {
+                break;
+            }
+            previous = took;
+        }
+        let began = Instant::now();
+        let paused = pause(driver, original, status).await?;
+        let (_, read) = self.round(true, Some(paused)).await?;
+        tracing::info!(space = %original, paused = ?(read - began), "space paused for a copy");
+        match read - began < MAX_PAUSE {
+            true => Ok(()),
+            false => Err(WriteError::Failed(
+                "the original changes too many files; stop it first".to_owned(),
+            )),
+        }
+    }
+
+    /// If a round finds no file changed, the files of the previous one are from one moment.
+    async fn end_quiet(&mut self) -> Result<(), WriteError> {
+        for _ in 0..MAX_ROUNDS {
+            if !self.round(false, None).await?.0 {
+                return Ok(());
+            }
+            sleep(SETTLING_TIME).await;
+        }
+        let why = "the original keeps changing its files, and its platform cannot pause it; stop it first";
+        Err(WriteError::Failed(why.to_owned()))
+    }
+
+    /// Copies all trees, and drops `paused` once they are read. Returns whether a file had changed, and that time.
+    async fn round(
+        &mut self,
+        last: bool,
+        mut paused: Option<DropGuard>,
+    ) -> Result<(bool, Instant), WriteError> {
+        let (mut has_news, mut read, mut left) = (false, Instant::now(), self.known.len());
+        for (tree, known) in &mut self.known {
+            let (reader, mut writer) =
+                (self.from.read(tree, known).await?, self.to.write(tree).await?);
+            let sent = self.transfer.pass_on(tree, reader, &mut writer, last).await?;
+            (*known, has_news, read, left) =
+                (sent.stamps, has_news || sent.has_news, Instant::now(), left - 1);
+            paused.take_if(|_| left == 0);
+            self.transfer.note(tree, writer.finish().await?);
+        }
+        Ok((has_news, read))
+    }
+}

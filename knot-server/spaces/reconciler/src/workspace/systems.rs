@@ -1,0 +1,274 @@
+//! Gives a space and its services their systems, and resets those that cannot go with this start's images.
+//!
+//! A reset destroys nothing: it first writes the changes into a volume, which the space then mounts.
+
+use std::{collections::BTreeMap, time::Duration};
+
+use knot_core::{
+    id::Author,
+    model::{Persist, PullPolicy, Space, SpaceStatus, SystemVolume, SystemsStatus, Tree, Volume},
+    replica::Doc,
+};
+
+use super::{Origin, Setup, services::Wanted};
+use crate::{
+    drivers::{Fit, InstanceSpec, Progress, StartError, SystemSpec, Systems, VolumeSpec},
+    failure::Failure,
+    indexes::volumes_of,
+    systems::{key_of, key_of_repository},
+    transfer, volumes,
+};
+
+/// The mount point of the space's newest previous changes.
+const PREVIOUS_PATH: &str = "/.previous";
+/// How long previous changes stay. The first start after that removes them.
+const RETENTION: Duration = Duration::from_secs(30 * 24 * 3_600);
+
+/// What the systems add to a layout.
+#[derive(Default)]
+pub(super) struct Additions {
+    /// Mount points by volume name. Those of systems only give them a volume, and are not used.
+    pub(super) volumes: BTreeMap<String, String>,
+    /// The sentences for users who open a terminal.
+    pub(super) notices: Vec<String>,
+}
+
+impl Setup<'_> {
+    /// Sets the system of each container that keeps one.
+    pub(super) async fn add_systems(
+        &self,
+        origin: &Origin,
+        spec: &mut InstanceSpec,
+        services: &mut [Wanted],
+        progress: &Progress,
+    ) -> Result<Additions, Failure> {
+        let Some(engine) = self.driver.systems() else { return Ok(Additions::default()) };
+        self.name_systems(origin, spec, services);
+        let known = self.system_volumes();
+        if spec.system.is_none() && known.is_empty() {
+            return Ok(Additions::default());
+        }
+        // The next start may have the repository's image again.
+        let is_makeshift = self.space.repository.is_some()
+            && self.journal.read(|status| !status.problems.is_empty());
+        let is_rebuild = self.space.rebuild > self.space.rebuilt && !is_makeshift;
+        let (mut record, mut additions) = (self.systems_record(), Additions::default());
+        record.has_newer_image = false;
+        let helper_image = spec.image.clone();
+        for volume in &known {
+            let Some(system @ SystemVolume::Current(service)) = SystemVolume::parse(&volume.name)
+            else {
+                continue;
+            };
+            let user = match service {
+                "" => Some(&mut *spec),
+                _ => services
+                    .iter_mut()
+                    .map(|one| &mut one.spec)
+                    .find(|one| one.name == service)
+                    .map(|one| &mut one.container),
+            };
+            let mut user = user.filter(|container| container.system.is_some());
+            let fit = match user.as_deref() {
+                Some(container) => match engine.examine(container, progress).await {
+                    // The start of this service reports that.
+                    Err(StartError::Image { .. }) if !service.is_empty() => continue,
+                    fit => Some(fit?),
+                },
+                None => None,
+            };
+            let why = match &fit {
+                _ if is_rebuild => "the space was rebuilt".to_owned(),
+                Some(Fit::OtherImage) => "its image has changed".to_owned(),
+                Some(Fit::ImageGone(cause)) => {
+                    format!("the version of its image is not available ({cause})")
+                }
+                None => "the space no longer keeps it".to_owned(),
+                Some(fit) => {
+                    record.has_newer_image |= *fit == Fit::Outdated;
+                    continue;
+                }
+            };
+            if is_makeshift {
+                if let Some(container) = user.take() {
+                    container.system = None;
+                    additions.notices.push(format!(
+                        "{} is safe, but not in use: a stop keeps only volumes",
+                        system.describe()
+                    ));
+                }
+                continue;
+            }
+            self.reset(engine, volume, &why, &helper_image, progress).await?;
+            record.keys.remove(service);
+            record.changes = if service.is_empty() { 0 } else { record.changes };
+            if fit.is_none() {
+                volumes::discard_declared(
+                    self.context,
+                    volume.id(),
+                    self.volume_named(&volume.name).id,
+                )
+                .await?;
+            }
+        }
+        if is_rebuild {
+            self.mark_rebuilt().await?;
+        }
+        spec.launch.keeps_system = spec.system.is_some();
+        let of_services = services.iter().map(|one| (one.spec.name.as_str(), &one.spec.container));
+        for (service, container) in [("", &*spec)].into_iter().chain(of_services) {
+            if let Some(SystemSpec { volume, key, .. }) = &container.system {
+                record.keys.insert(service.to_owned(), key.clone());
+                additions.volumes.insert(volume.name.clone(), format!("/{}", volume.name));
+            }
+        }
+        self.add_previous(&mut record, &mut additions).await?;
+        if record != self.systems_record() {
+            transfer::update(self.context, self.space.id(), |status| status.files.systems = record)
+                .await?;
+        }
+        Ok(additions)
+    }
+
+    fn name_systems(&self, origin: &Origin, spec: &mut InstanceSpec, services: &mut [Wanted]) {
+        if self.template.persist != Persist::All {
+            return;
+        }
+        let system = |service: &str, key: String, is_whole: bool| SystemSpec {
+            volume: self.volume_named(&SystemVolume::Current(service).to_string()),
+            key,
+            is_whole,
+            may_fetch: self.template.pull != Some(PullPolicy::Never) && !is_whole,
+        };
+        spec.system = Some(match origin {
+            Origin::Template { .. } => system("", key_of(&spec.image), false),
+            Origin::Repository { saved, .. } => {
+                system("", key_of_repository(saved.template_image.as_deref()), true)
+            }
+        });
+        for service in services.iter_mut().filter(|_| self.keeps_services()) {
+            let key = match service.is_of_repository {
+                true => key_of_repository(None),
+                false => key_of(&service.spec.container.image),
+            };
+            service.spec.container.system =
+                Some(system(&service.spec.name, key, service.is_of_repository));
+        }
+    }
+
+    /// Returns whether services keep their systems. No helper can read one that runs in another runtime.
+    pub(super) fn keeps_services(&self) -> bool {
+        self.template.persist == Persist::All && self.template.runtime.is_empty()
+    }
+
+    fn systems_record(&self) -> SystemsStatus {
+        let status = self.context.replica.record::<SpaceStatus>(self.space.id(), self.context.me);
+        status.unwrap_or_default().files.systems
+    }
+
+    fn volume_named(&self, name: &str) -> VolumeSpec {
+        let (space, id) = (self.space.id(), Volume::id_of(self.space.id(), name));
+        let known = self.context.replica.get(id).as_deref().cloned().unwrap_or_default();
+        let engine = known.engine_id_since(id, self.space.volumes_reset_at);
+        volumes::spec_of(self.context, space, self.template, &Tree::Volume(name.to_owned()), engine)
+    }
+
+    /// Returns the systems and previous changes that have held files since the space got its volumes.
+    fn system_volumes(&self) -> Vec<Doc<Volume>> {
+        let mut all = volumes_of(&self.context.replica, self.space.id());
+        all.retain(|volume| {
+            SystemVolume::parse(&volume.name).is_some()
+                && !volume.dropped
+                && volume.platform == self.template.platform
+                && volumes::missing::has_existed(self.context, self.space, volume)
+        });
+        // Services first, because each depends on the container of the space.
+        all.sort_by(|a, b| b.name.cmp(&a.name));
+        all
+    }
+
+    async fn reset(
+        &self,
+        engine: &dyn Systems,
+        volume: &Volume,
+        why: &str,
+        image: &str,
+        progress: &Progress,
+    ) -> Result<(), Failure> {
+        let Some(system @ SystemVolume::Current(service)) = SystemVolume::parse(&volume.name)
+        else {
+            return Ok(());
+        };
+        let all = volumes_of(&self.context.replica, self.space.id());
+        let last = all.iter().filter_map(|one| number_of(&one.name)).max().unwrap_or(0);
+        let previous = SystemVolume::Previous(last.saturating_add(1), service);
+        let (current, aside) =
+            (self.volume_named(&volume.name), self.volume_named(&previous.to_string()));
+        progress.line(format!("resetting {}, because {why}", system.describe()));
+        if !engine.set_aside(current.id, &aside, image).await? {
+            return Ok(());
+        }
+        volumes::declare(self.context, self.space, self.template, &aside).await?;
+        let path =
+            if service.is_empty() { PREVIOUS_PATH.to_owned() } else { format!("/{previous}") };
+        let message =
+            format!("{} was reset, because {why}: its changes are in {path}", system.describe());
+        transfer::tell(self.context, self.space.id(), message).await?;
+        Ok(engine.reset(&current).await?)
+    }
+
+    async fn mark_rebuilt(&self) -> Result<(), Failure> {
+        let (rebuild, by) = (self.space.rebuild, Author::Server(self.context.me));
+        let edit = self.context.replica.edit(self.space.id(), by, move |edit| {
+            edit.set(Space::rebuilt, rebuild.max(edit.rebuilt));
+            Ok(())
+        });
+        Ok(edit.await.map(drop)?)
+    }
+
+    /// Mounts the previous changes, and discards those that have expired.
+    async fn add_previous(
+        &self,
+        record: &mut SystemsStatus,
+        additions: &mut Additions,
+    ) -> Result<(), Failure> {
+        let (replica, since) = (&self.context.replica, std::mem::take(&mut record.previous));
+        let mut all = self.system_volumes();
+        all.retain(|volume| number_of(&volume.name).is_some());
+        all.sort_by_key(|volume| std::cmp::Reverse(number_of(&volume.name)));
+        for volume in all {
+            let (name, since) =
+                (&volume.name, since.get(&volume.name).copied().unwrap_or_else(|| replica.now()));
+            if replica.has_passed(since, RETENTION) {
+                volumes::discard_declared(self.context, volume.id(), self.volume_named(name).id)
+                    .await?;
+                continue;
+            }
+            let Some(previous @ SystemVolume::Previous(_, service)) = SystemVolume::parse(name)
+            else {
+                continue;
+            };
+            let is_newest =
+                service.is_empty() && !additions.volumes.values().any(|path| path == PREVIOUS_PATH);
+            let path = if is_newest { PREVIOUS_PATH.to_owned() } else { format!("/{name}") };
+            if is_newest || record.previous.is_empty() {
+                additions.notices.push(format!(
+                    "{path} has {} for 30 days after its reset; `knot volume delete {}:{name}` removes them at the next stop",
+                    previous.describe(),
+                    self.space.name
+                ));
+            }
+            record.previous.insert(name.clone(), since);
+            additions.volumes.insert(name.clone(), path);
+        }
+        Ok(())
+    }
+}
+
+/// Returns the number of a volume with previous changes.
+fn number_of(name: &str) -> Option<u64> {
+    match SystemVolume::parse(name)? {
+        SystemVolume::Previous(number, _) => Some(number),
+        _ => None,
+    }
+}
