@@ -32,6 +32,8 @@ use crate::program::Environment;
 const QUEUE_CAPACITY: usize = 256;
 /// Maximum number of simultaneous connections to each listener.
 const MAX_CONNECTIONS: usize = 64;
+/// How many other ports are tried. One that is free for TCP may be in use for UDP.
+const MAX_OTHER_PORTS: usize = 8;
 /// How long to wait after a socket has failed to accept or receive.
 const ERROR_BACKOFF: Duration = Duration::from_millis(100);
 
@@ -124,11 +126,14 @@ impl LogReceiver {
 }
 
 async fn listen(port: u16) -> io::Result<(UdpSocket, TcpListener)> {
-    match bind_both(port).await {
-        Ok(bound) => Ok(bound),
-        // The agent of another space has the port, if spaces share a network.
-        Err(_) => bind_both(0).await,
+    // The agent of another space has the port, if spaces share a network.
+    let mut bound = bind_both(port).await;
+    for _ in 0..MAX_OTHER_PORTS {
+        if bound.is_err() {
+            bound = bind_both(0).await;
+        }
     }
+    bound
 }
 
 async fn bind_both(port: u16) -> io::Result<(UdpSocket, TcpListener)> {

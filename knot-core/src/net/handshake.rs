@@ -110,8 +110,10 @@ pub(super) fn handle_refusal(shared: &Shared, peer: ServerId, connection: &Conne
     let Some(reason) = peer::duplicate_run_reason(connection) else { return };
     let mut first = false;
     shared.refused_by.send_if_modified(|peers| {
-        first = peers.is_empty();
-        peers.insert(peer)
+        // An attempt to dial may end after the peer was removed.
+        let is_member = shared.replica.tombstone(Id::<Server>::from_uuid(peer.0)).is_none();
+        first = is_member && peers.is_empty();
+        is_member && peers.insert(peer)
     });
     if first {
         tracing::error!(
