@@ -126,7 +126,14 @@ fn a_space_on_nomad_clones_pushes_and_lists_its_configuration_as_omitted() {
     omission(&scene.wait_until_running(&space), "devcontainer");
     assert_eq!(scene.shell(&space, "pwd; id -un; echo $IMAGE"), "/workspaces/app\ndev\ntemplate\n");
     push(&scene, &space, "first");
-    scene.knot(&format!("space delete {space}"));
+
+    // Nomad cannot pause a space, so the copy waits for a round in which nothing changes.
+    scene.shell(&space, "echo work > notes");
+    scene.knot(&format!("space copy {space} twin"));
+    assert_eq!(scene.shell("twin", "cat notes"), "work\n");
+    for space in [&space, "twin"] {
+        scene.knot(&format!("space delete {space}"));
+    }
 }
 
 #[test]
