@@ -24,7 +24,7 @@ pub(super) trait Visitor {
     fn enter(&mut self, directory: &File, path: &Bytes, is_changed: bool) -> io::Result<()>;
     /// Ends the directory that began last.
     fn leave(&mut self) {}
-    /// Receives a changed entry that is no directory.
+    /// Receives a changed entry that is not a directory.
     fn change(&mut self, parent: &File, name: &[u8], path: &Bytes, found: &Stat) -> io::Result<()>;
     /// Receives the content of a directory's file [`DELETED`].
     fn deletions(&mut self, _parent: &File, _path: &Bytes, _names: &[u8]) -> io::Result<()> {
@@ -60,7 +60,7 @@ impl Walk<'_> {
                 false if is_foreign(&path) => continue,
                 false => self.entry(directory, &name, &path, before.get(&*name).copied(), depth),
             };
-            // An entry that was removed just now is no problem, and neither is a mount.
+            // Skips mounts, and entries that were removed just now.
             if let Err(error) = visited
                 && !matches!(Errno::from_io_error(&error), Some(Errno::NOENT | Errno::XDEV))
             {

@@ -60,7 +60,7 @@ pub struct Usage {
     /// Size in bytes of the files in the home directory and in volumes below it. `None` until it
     /// is measured.
     pub disk: Option<u64>,
-    /// The part of `disk` by which the space's [`system`](super::system) differs from its image, if it keeps one.
+    /// The size of the changes to the space's [`system`](super::system), if it keeps one. `disk` includes it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub changes: Option<u64>,
 }

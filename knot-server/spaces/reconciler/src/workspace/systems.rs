@@ -24,7 +24,7 @@ const PREVIOUS_PATH: &str = "/.previous";
 /// How long previous changes stay. The first start after that removes them.
 const RETENTION: Duration = Duration::from_secs(30 * 24 * 3_600);
 
-/// What the systems add to a layout.
+/// The volumes and notices that systems add to a layout.
 #[derive(Default)]
 pub(super) struct Additions {
     /// Mount points by volume name. Those of systems only give them a volume, and are not used.
