@@ -82,6 +82,18 @@ pub enum Health {
     Command(Vec<String>),
 }
 
+/// When a command that has ended starts again.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Restart {
+    /// Never.
+    #[default]
+    No,
+    /// After an exit code other than 0, and at most this many times if there is a number.
+    OnFailure(Option<u32>),
+    /// After any exit code.
+    Always,
+}
+
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub(crate) struct Layer {
@@ -149,6 +161,9 @@ pub(crate) struct Container {
     pub(crate) command: Option<CommandLine>,
     /// The services that must be healthy first.
     pub(crate) depends_on: Vec<String>,
+    /// The services that must have ended with success first.
+    pub(crate) after: Vec<String>,
+    pub(crate) restart: Restart,
     /// The check. Its arguments still have Compose's variables.
     pub(crate) health: Health,
     /// Its host names.

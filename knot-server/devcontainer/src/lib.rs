@@ -33,7 +33,7 @@ pub use self::{
     dockerfile::Build,
     features::{Features, Install, Installs, Resolver, Source, Wanted},
     image::{ImageConfig, ImageName},
-    layer::{BindSource, Health, Stage},
+    layer::{BindSource, Health, Restart, Stage},
     plan::{Ceiling, Hook, Plan, Service, VolumeMount},
     project::{Base, Project},
     recipe::Recipe,

@@ -7,8 +7,8 @@ use crate::{
     env_file,
     image::ImageName,
     layer::{
-        CommandLine, Container, Health, Layer, Request, Resource, UNPUBLISHED, VOLUME_OPTIONS,
-        is_host_name,
+        CommandLine, Container, Health, Layer, Request, Resource, Restart, UNPUBLISHED,
+        VOLUME_OPTIONS, is_host_name,
     },
     mount::Spelling,
     node::Node,
@@ -19,7 +19,7 @@ use crate::{
 };
 
 /// The settings that are read elsewhere, or that mean nothing in a space.
-const ELSEWHERE: &str = "image build extends profiles links restart init stdin_open tty labels logging \
+const ELSEWHERE: &str = "image build extends profiles links init stdin_open tty labels logging \
     pull_policy stop_grace_period stop_signal attach annotations";
 
 /// Returns the services that must start before one.
@@ -63,6 +63,10 @@ pub(super) fn translate(
         if !ELSEWHERE.split(' ').any(|listed| listed == key) {
             translator.setting(key, value.plain());
         }
+    }
+    let policy = definition.get("deploy").get("restart_policy");
+    if policy.is_map() {
+        translator.setting("deploy.restart_policy", policy);
     }
     Ok((translator.base(definition)?, translator.container))
 }
@@ -143,6 +147,14 @@ impl Translator<'_> {
                         }
                     };
             }
+            "restart" => {
+                let (condition, attempts) = text()?.split_once(':').unzip();
+                self.container.restart = restart(condition.unwrap_or(text()?), attempts)?;
+            }
+            "deploy.restart_policy" => {
+                let condition = value.get("condition").text().unwrap_or_default();
+                self.container.restart = restart(condition, value.get("max_attempts").text())?;
+            }
             "user" => layer.set_user(text()?)?,
             "working_dir" => layer.directory = Some(join("", text()?)),
             "hostname" | "container_name" if is_host_name(text()?) => {
@@ -182,13 +194,9 @@ impl Translator<'_> {
             }
             "depends_on" => match value.get("condition").text() {
                 Some("service_healthy") => container.depends_on.push(name.to_owned()),
+                Some("service_completed_successfully") => container.after.push(name.to_owned()),
                 None | Some("service_started") => {}
-                Some(_) => {
-                    return Err(
-                        "knot starts that service first, but does not wait for it to finish"
-                            .to_owned(),
-                    );
-                }
+                Some(_) => return Err(UNSUPPORTED.to_owned()),
             },
             "networks" => {
                 let aliases = value.get("aliases").items().iter().filter_map(Node::text);
@@ -360,6 +368,17 @@ impl Translator<'_> {
             self.scope.budget,
             self.omissions,
         )?)))
+    }
+}
+
+/// Returns the policy for a condition of `restart` or `restart_policy`. 0 attempts mean no limit.
+fn restart(condition: &str, attempts: Option<&str>) -> Result<Restart, &'static str> {
+    let attempts = attempts.map(str::parse).transpose();
+    match (condition, attempts) {
+        ("" | "no" | "none", _) => Ok(Restart::No),
+        ("always" | "unless-stopped" | "any", _) => Ok(Restart::Always),
+        ("on-failure", Ok(attempts)) => Ok(Restart::OnFailure(attempts.filter(|n| *n > 0))),
+        _ => Err("invalid policy: expected no, always, unless-stopped or on-failure[:ATTEMPTS]"),
     }
 }
 

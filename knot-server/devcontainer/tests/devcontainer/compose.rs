@@ -1,6 +1,6 @@
 //! The translation of Compose files.
 
-use knot_devcontainer::{Base, Health, Plan, Recipe};
+use knot_devcontainer::{Base, Health, Plan, Recipe, Restart};
 
 use crate::fixture::{Repository, omitted, pairs};
 
@@ -187,6 +187,33 @@ fn services_run_if_they_are_chosen_or_needed() {
     let many: String = (0..10).map(|n| format!("\n  s{n}: {{image: i}}")).collect();
     let plan = repository("", &format!("services:\n  app: {{image: i}}{many}")).plan();
     assert_eq!((plan.services.len(), omitted(&plan)), (8, vec!["service s8", "service s9"]));
+}
+
+#[test]
+fn the_plan_has_the_order_and_the_restart_policies() {
+    let compose = "services:
+  app:
+    image: i
+    restart: unless-stopped
+    depends_on:
+      db: {condition: service_healthy}
+      broken: {condition: service_healthy}
+      seed: {condition: service_completed_successfully}
+  broken: {image: localhost/saved}
+  db: {image: i, restart: 'on-failure:3', volumes: ['./a:/a:ro', './b:/b']}
+  migrate: {image: i, deploy: {restart_policy: {condition: on-failure}}, restart: always}
+  seed: {image: i, restart: no, depends_on: {migrate: {condition: service_completed_successfully}}}";
+    let plan = repository("", compose).plan();
+    assert_eq!([&plan.depends_on, &plan.after], [&["db"], &["seed"]]);
+    assert_eq!(names(&plan), ["db", "migrate", "seed"]);
+    let [db, migrate, seed] = &plan.services[..] else { panic!() };
+    assert_eq!(
+        [plan.restart, db.restart, migrate.restart, seed.restart],
+        [Restart::Always, Restart::OnFailure(Some(3)), Restart::OnFailure(None), Restart::No]
+    );
+    assert_eq!(seed.after, ["migrate"]);
+    assert_eq!(Vec::from_iter(&db.read_only), ["/a"]);
+    assert_eq!(omitted(&plan), ["service broken"]);
 }
 
 #[test]
