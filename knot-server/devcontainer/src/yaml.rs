@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use serde_saphyr::granit_parser::{Event, Options, Parser, ScalarStyle, Tag};
+use knot_yaml::{Event, ScalarStyle, Tag};
 
 use crate::{
     node::{MAX_DEPTH, MAX_KEYS, Node},
@@ -36,14 +36,12 @@ struct Reader {
 
 /// Parses a file, and returns its documents.
 pub(crate) fn parse(file: &str, text: &str) -> Result<Vec<Node>, Error> {
-    let mut options = Options::default();
-    options.emit_comments = false;
+    if let Some(problem) = knot_yaml::problem(text) {
+        let line = usize::try_from(problem.position.0).unwrap_or_default();
+        return Err(Error::at(file, line, &problem.why));
+    }
     let mut reader = Reader::default();
-    for event in Parser::new_from_str_with_options(text, options) {
-        let (event, span) = event.map_err(|error| {
-            let why = format!("invalid YAML: {}; correct the file", error.info());
-            Error::syntax(file, text, error.marker().line(), &why)
-        })?;
+    for (event, span) in knot_yaml::events(text).map_while(Result::ok) {
         reader.handle(event).map_err(|why| Error::at(file, span.start.line(), &why))?;
     }
     Ok(reader.documents)

@@ -18,11 +18,11 @@ mod schedule;
 mod schema;
 mod services;
 mod structure;
-mod syntax;
 mod words;
 
 use knot_core::model::Template;
-use knot_input::{lookalike, text};
+use knot_input::text;
+use knot_yaml::Problem;
 use serde_saphyr::{Error, Location, Options};
 
 use self::{extensions::File, locations::Node};
@@ -57,13 +57,13 @@ pub struct ParsedFile {
 pub fn parse(text: &str) -> Result<ParsedFile, InvalidFile> {
     let text = text::normalise(text);
     let text = structure::only_template(&text).map_err(|(position, why)| match position {
-        Some(position) => problem_at(&text, position, &why),
+        Some(position) => located(&text, Problem::at(&text, position, &why)),
         None => InvalidFile::new(why),
     })?;
     let text = &compat::rename(&text);
     let File(form) = serde_saphyr::from_str_with_options(text, options()).map_err(|error| {
-        if let Some((position, why)) = syntax::error(text) {
-            return problem_at(text, position, &why);
+        if let Some(problem) = knot_yaml::problem(text) {
+            return located(text, problem);
         }
         let error = error.without_snippet();
         missing_field(error).unwrap_or_else(|| problem(text, error.location(), &plain(error)))
@@ -144,7 +144,7 @@ fn options() -> Options {
         leading_zero_numbers_as_strings: true,
         budget: serde_saphyr::budget! {
             max_total_scalar_bytes: MAX_EXPANDED_SIZE,
-            max_buffered_comment_events: syntax::MAX_COMMENTS,
+            max_buffered_comment_events: knot_yaml::MAX_COMMENTS,
         },
         alias_limits: serde_saphyr::alias_limits! { max_total_replayed_events: MAX_ALIASED_EVENTS },
     }
@@ -155,14 +155,7 @@ fn problem(text: &str, location: Option<Location>, why: &str) -> InvalidFile {
     let Some(location) = location.filter(|location| location.line() > 0) else {
         return InvalidFile::new(why);
     };
-    let (line, column) = (location.line(), location.column());
-    match syntax::continuation(text, (line, column)) {
-        Some(position) => {
-            let why = format!("this indented line continues the value in line {line}: {why}");
-            problem_at(text, position, &why)
-        }
-        None => problem_at(text, (line, column), why),
-    }
+    located(text, Problem::of_value(text, (location.line(), location.column()), why))
 }
 
 /// Returns the problem for a file that lacks a required field, which has no location.
@@ -176,16 +169,9 @@ fn missing_field(error: &Error) -> Option<InvalidFile> {
     Some(InvalidFile::new(why))
 }
 
-fn problem_at(text: &str, (line, column): syntax::Position, why: &str) -> InvalidFile {
-    let ((line, column), why) = match syntax::lookalike_near(text, line) {
-        Some((position, found)) => (position, format!("this line has {found}")),
-        None => {
-            let found = syntax::line(text, line).and_then(lookalike::in_line);
-            let found = found.filter(|found| !why.contains(found));
-            let more = found.map(|found| format!("; this line has {found}")).unwrap_or_default();
-            ((line, column), format!("{why}{more}"))
-        }
-    };
+/// Returns the error for a problem, with the field that it is in.
+fn located(text: &str, problem: Problem) -> InvalidFile {
+    let Problem { position: (line, column), why, .. } = problem;
     let field = field_at(text, line);
     let within = field.as_ref().map(|field| format!(", in `{field}`")).unwrap_or_default();
     let detail = format!("line {line}, column {column}{within}: {why}");

@@ -8,9 +8,7 @@ use std::{
     mem::take,
 };
 
-use serde_saphyr::granit_parser::{Event, ScalarStyle};
-
-use super::syntax::events;
+use knot_yaml::{Event, ScalarStyle, events};
 
 /// Comments by their place. Those above an entry are complete lines.
 pub(super) type Comments = BTreeMap<String, String>;

@@ -2,8 +2,8 @@
 
 use std::borrow::Cow;
 
+use knot_yaml::{Event, events};
 use serde_json::{Value, json};
-use serde_saphyr::granit_parser::{Event, Options, Parser};
 
 /// Old fields of a template, each with its replacement.
 const TEMPLATE: [(&str, &str); 2] = [("idle_stop", "idle_timeout"), ("links", "agent_links")];
@@ -21,9 +21,7 @@ enum Open<'a> {
 /// comments still find their place.
 pub(crate) fn rename(text: &str) -> String {
     let (mut renamed, mut copied, mut open) = (String::new(), 0, Vec::new());
-    let mut options = Options::default();
-    options.emit_comments = false;
-    for (event, span) in Parser::new_from_str_with_options(text, options).map_while(Result::ok) {
+    for (event, span) in events(text).map_while(Result::ok) {
         let node = match event {
             Event::MappingStart(..) => {
                 open.push(Open::Map(None));

@@ -2,9 +2,7 @@
 //! has exactly one template.
 
 use knot_input::text::MAX_SIZE;
-use serde_saphyr::granit_parser::{Event, Span, Tag};
-
-use super::syntax::{Position, events, position};
+use knot_yaml::{Event, Position, Span, Tag, events, position};
 
 /// Maximum depth of maps and lists. A template needs four levels, and merge keys some more.
 const MAX_DEPTH: usize = 32;

@@ -9,21 +9,21 @@ use serde_saphyr::granit_parser::{
 };
 
 /// A line and a column, both starting at 1.
-pub(super) type Position = (u64, u64);
+pub type Position = (u64, u64);
 
 /// Maximum number of comments in a row. The parser's default is too low for a long section whose
 /// lines are commented out.
-pub(super) const MAX_COMMENTS: usize = 10_000;
+pub const MAX_COMMENTS: usize = 10_000;
 
 /// Returns the events of a file, up to its first syntax error.
-pub(super) fn events(text: &str) -> impl Iterator<Item = Result<(Event<'_>, Span), ScanError>> {
+pub fn events(text: &str) -> impl Iterator<Item = Result<(Event<'_>, Span), ScanError>> {
     let mut options = Options::default();
     options.max_buffered_comment_events = MAX_COMMENTS;
     Parser::new_from_str_with_options(text, options)
 }
 
 /// Returns the first syntax error of a file.
-pub(super) fn error(text: &str) -> Option<(Position, String)> {
+pub(crate) fn error(text: &str) -> Option<(Position, String)> {
     let error = events(text).find_map(Result::err)?;
     if let Some(bracket) = unclosed(text, error.marker()) {
         let why = "invalid YAML: this bracket is not closed".to_owned();
@@ -78,7 +78,7 @@ fn unclosed(text: &str, error: &Marker) -> Option<Marker> {
 }
 
 /// Returns where the unquoted value at `start` continues, if it takes several lines.
-pub(super) fn continuation(text: &str, start: Position) -> Option<Position> {
+pub(crate) fn continuation(text: &str, start: Position) -> Option<Position> {
     let (_, span) = events(text).map_while(Result::ok).find(|(event, span)| {
         matches!(event, Event::Scalar(_, ScalarStyle::Plain, ..))
             && position(span.start.line(), span.start.col()) == Some(start)
@@ -89,13 +89,13 @@ pub(super) fn continuation(text: &str, start: Position) -> Option<Position> {
 }
 
 /// Returns the line with this number.
-pub(super) fn line(text: &str, number: u64) -> Option<&str> {
+pub(crate) fn line(text: &str, number: u64) -> Option<&str> {
     text.lines().nth(usize::try_from(number).ok()?.checked_sub(1)?)
 }
 
 /// Finds a lookalike of a space where YAML needs a real one, in the line of an error or next to it.
 /// YAML takes it for a letter, so the error itself would mislead.
-pub(super) fn lookalike_near(text: &str, number: u64) -> Option<(Position, String)> {
+pub(crate) fn lookalike_near(text: &str, number: u64) -> Option<(Position, String)> {
     [number, number + 1, number.saturating_sub(1)].into_iter().find_map(|number| {
         let line = line(text, number)?;
         let (column, space) =
@@ -108,6 +108,7 @@ pub(super) fn lookalike_near(text: &str, number: u64) -> Option<(Position, Strin
     })
 }
 
-pub(super) fn position(line: usize, offset: usize) -> Option<Position> {
+/// Returns the position for a line that starts at 1, and an offset in it that starts at 0.
+pub fn position(line: usize, offset: usize) -> Option<Position> {
     Some((line.try_into().ok()?, (offset + 1).try_into().ok()?))
 }
