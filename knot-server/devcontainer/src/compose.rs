@@ -1,11 +1,16 @@
 //! Translates Compose files: one service becomes the space, and the others run beside it.
 
 mod files;
+mod normal;
+mod references;
+mod schema;
 mod service;
+mod shape;
+mod values;
 
 use std::collections::BTreeSet;
 
-use self::files::Model;
+use self::files::{Defined, Model, explain_unset};
 use crate::{
     checkout::{Checkout, join},
     env_file,
@@ -13,13 +18,18 @@ use crate::{
     node::Node,
     project::Project,
     report::{Error, Omissions, quote},
+    shell::Budget,
+    unset::Unset,
     variables::{Late, Scope},
+    yaml,
 };
 
 /// Maximum number of services beside a space.
 const MAX_SERVICES: usize = 8;
 /// Maximum length of the name of a service.
 const MAX_NAME: usize = 63;
+/// The variable with the name of the project.
+const PROJECT_NAME: &str = "COMPOSE_PROJECT_NAME";
 
 /// Reads the Compose files that `properties` names into a project.
 pub(crate) fn read(
@@ -36,74 +46,43 @@ pub(crate) fn read(
     // Asks for all files at once.
     paths.iter().try_for_each(|path| checkout.optional(path).map(drop))?;
     let dotenv = place.resolve(&directory, ".env").map_err(|why| failure(&why))?;
-    let mut entries = [("PWD", place.root()), ("COMPOSE_PROJECT_NAME", place.name.clone())]
-        .map(|(name, value)| (name.to_owned(), Late::Literal(value)))
-        .to_vec();
-    entries.extend(env_file::compose(&dotenv, &checkout.optional(&dotenv)?.unwrap_or_default())?);
+    let entries = variables(&paths, &dotenv, checkout)?;
     // A value may need a secret. The plan lists it if that is missing.
-    let variables = scope.resolve_file(&entries, &mut |_, _| {});
+    let of_dotenv = Unset::default();
+    let variables = scope.noting(&of_dotenv).resolve_file(&entries, &mut |_, _| {});
+    let of_dotenv = of_dotenv.take();
     project.stored.compose_variables = entries;
     let scope = Scope { compose: &variables, ..scope };
-    let model = Model::read(&source, &paths, &directory, checkout, scope, omissions)?;
+    let model = Model::read(&source, &paths, &dotenv, checkout, scope, omissions)?;
 
     let main = properties.get("service").word();
     let main =
         main.ok_or_else(|| failure("`service` is missing: name the service that the space is"))?;
     let profiles = variables.get("COMPOSE_PROFILES").map_or("", String::as_str);
-    let profiles: BTreeSet<_> = profiles.split(',').map(str::trim).collect();
-    let is_active = |definition: &Node| {
-        let own = definition.get("profiles").items();
-        let is_listed = |name| profiles.contains(name) || profiles.contains("*");
-        own.is_empty() || own.iter().filter_map(Node::text).any(is_listed)
-    };
     let listed = properties.get("runServices");
-    let roots: Vec<_> = if listed.is_null() {
-        let active = model
-            .services
-            .iter()
-            .filter(|(_, service)| service.merged.as_ref().is_ok_and(is_active));
-        let broken = model.services.iter().filter(|(_, service)| service.merged.is_err());
-        active.chain(broken).map(|(name, _)| name.as_str()).collect()
-    } else {
-        listed.items().iter().filter_map(Node::text).collect()
-    };
-    let mut order = Order { model: &model, done: Vec::new(), open: BTreeSet::new() };
-    for name in [main].into_iter().chain(roots) {
-        match model.services.get_key_value(name) {
-            Some((name, _)) => order.visit(name)?,
-            None if model.services.is_empty() => {
-                return Err(failure(
-                    "the Compose files have no service: add one below `services:`",
-                ));
-            }
-            None if name == main => {
-                let known: Vec<_> = model.services.keys().map(String::as_str).collect();
-                let why = format!(
-                    "no Compose file has the service `{}`: expected one of {}",
-                    quote(main),
-                    known.join(", ")
-                );
-                return Err(failure(&why));
-            }
-            None => omissions.add(
-                &source,
-                &format!("runServices: {name}"),
-                "no Compose file has this service",
-            ),
-        }
-    }
+    let running = choose(&model, main, listed, profiles, (&source, scope.budget), omissions)?;
     let mut of_main = Ok(());
-    for (name, defined) in order.done.iter().filter_map(|name| model.services.get_key_value(*name))
-    {
-        let mut translate =
-            || service::translate(name, defined, &model, checkout, scope, omissions);
+    for (name, defined) in running.iter().filter_map(|name| model.services.get_key_value(*name)) {
+        let mut translate = || {
+            let role = (name.as_str(), name == main);
+            let translated = service::translate(role, defined, &model, checkout, scope, omissions);
+            if translated.is_ok() {
+                list_warnings(name, defined, &dotenv, omissions);
+            }
+            // The image may have failed for lack of a variable.
+            let unset = ["image", "build"].into_iter().filter_map(|key| defined.unset.get(key));
+            match unset.flatten().chain(&of_dotenv).next().filter(|_| defined.failure.is_none()) {
+                Some(name) => translated.map_err(|error| error.and(&explain_unset(name, &dotenv))),
+                None => translated,
+            }
+        };
         let why = if name == main {
             // Its error waits, so that one round asks for the files of all services.
             of_main = translate().map(|(base, container)| {
                 (project.base, project.stored.main) = (base, Some(container));
             });
             continue;
-        } else if defined.merged.as_ref().is_ok_and(service::is_scaled_to_zero) {
+        } else if service::is_scaled_to_zero(&defined.merged) {
             continue;
         } else if !is_host_name(name) || name.len() > MAX_NAME {
             format!("invalid name: expected at most {MAX_NAME} letters, digits, dots, dashes and _")
@@ -122,7 +101,8 @@ pub(crate) fn read(
         };
         omissions.add(&defined.source, &format!("service {name}"), &why);
     }
-    add_links(&model, &order.done, project);
+    add_links(&model, &running, project);
+    list_waits_for_space(main, project, omissions);
     list_shared_ports(project, omissions);
     of_main
 }
@@ -130,7 +110,8 @@ pub(crate) fn read(
 /// Returns the paths of the Compose files in the checkout.
 fn paths(source: &str, properties: &Node, checkout: &Checkout<'_>) -> Result<Vec<String>, Error> {
     let (place, failure) = (checkout.place, |why: String| Error::new(source, &why));
-    let written = properties.get("dockerComposeFile").texts();
+    let written = properties.get("dockerComposeFile");
+    let written = written.text().map(|path| vec![path.to_owned()]).or_else(|| written.texts());
     let mut written = written
         .ok_or_else(|| failure("dockerComposeFile: expected a path, or a list of paths".into()))?;
     // An empty list stands for the files that Compose finds by itself.
@@ -149,9 +130,87 @@ fn paths(source: &str, properties: &Node, checkout: &Checkout<'_>) -> Result<Vec
     written.iter().map(|path| place.resolve(&directory, path).map_err(failure)).collect()
 }
 
+/// Returns the variables that Compose sets by itself, and then the entries of `.env`.
+fn variables(
+    paths: &[String],
+    dotenv: &str,
+    checkout: &Checkout<'_>,
+) -> Result<Vec<(String, Late)>, Error> {
+    let mut name = Late::Literal(checkout.place.name.clone());
+    for path in paths {
+        let text = checkout.optional(path)?.unwrap_or_default();
+        if text.lines().any(|line| line.starts_with("name:")) {
+            let documents = yaml::parse(path, &text)?;
+            let own = documents.iter().filter_map(|document| document.get("name").word());
+            name = own.last().map_or(name, |own| Late::Compose(own.to_owned()));
+        }
+    }
+    let mut entries = vec![("PWD".to_owned(), Late::Literal(checkout.place.root()))];
+    let own = env_file::compose(dotenv, &checkout.optional(dotenv)?.unwrap_or_default())?;
+    // A name with variables can use those of the file.
+    let has_variables = matches!(&name, Late::Compose(name) if name.contains('$'));
+    let is_set = own.iter().any(|(name, _)| name == PROJECT_NAME);
+    entries.extend(own);
+    if !is_set {
+        entries.insert(if has_variables { entries.len() } else { 0 }, (PROJECT_NAME.into(), name));
+    }
+    Ok(entries)
+}
+
+/// Checks the services, and returns those that run in the order of their start. `listed` is the
+/// property `runServices` of the file `source`.
+fn choose<'a>(
+    model: &'a Model,
+    main: &str,
+    listed: &Node,
+    profiles: &str,
+    (source, budget): (&str, &Budget),
+    omissions: &mut Omissions,
+) -> Result<Vec<&'a str>, Error> {
+    let Some((main, _)) = model.services.get_key_value(main) else {
+        let known: Vec<_> = model.services.keys().map(String::as_str).collect();
+        let why = match known.join(", ") {
+            known if known.is_empty() => {
+                "the Compose files have no service: add one below `services:`".to_owned()
+            }
+            known => format!(
+                "no Compose file has the service `{}`: expected one of {known}",
+                quote(main)
+            ),
+        };
+        return Err(Error::new(source, &why));
+    };
+    let profiles: BTreeSet<_> = profiles.split(',').map(str::trim).collect();
+    let is_active = |(_, service): &(&String, &Defined)| {
+        let own = service.merged.get("profiles").items();
+        let is_listed = |name| profiles.contains(name) || profiles.contains("*");
+        own.is_empty() || own.iter().filter_map(Node::text).any(is_listed)
+    };
+    let active: Vec<_> = model.services.iter().filter(is_active).map(|(it, _)| &**it).collect();
+    let mut chosen = if listed.is_list() { Vec::new() } else { active.clone() };
+    for name in listed.items().iter().filter_map(Node::text) {
+        match model.services.get_key_value(name) {
+            Some((name, _)) => chosen.push(name),
+            None => {
+                let why = "no Compose file has this service";
+                omissions.add(source, &format!("runServices: {name}"), why);
+            }
+        }
+    }
+    let enabled = active.iter().chain(&chosen).copied().chain([main.as_str()]).collect();
+    let mut order = Order { model, enabled, done: Vec::new(), open: BTreeSet::new() };
+    [main.as_str()].into_iter().chain(chosen).try_for_each(|name| order.visit(name))?;
+    let running = order.done.clone();
+    // Compose refuses the mistakes of an active service even if it does not start.
+    active.into_iter().try_for_each(|name| order.visit(name))?;
+    references::check(model, &order.done, budget).map(|()| running)
+}
+
 /// Puts services behind those that they depend on.
 struct Order<'a> {
     model: &'a Model,
+    /// The services that are chosen or have an active profile.
+    enabled: BTreeSet<&'a str>,
     done: Vec<&'a str>,
     open: BTreeSet<&'a str>,
 }
@@ -167,20 +226,44 @@ impl<'a> Order<'a> {
                 format!("the service `{}` depends on itself: remove one dependency", quote(name));
             return Err(Error::new(&service.source, &why));
         }
-        service
-            .merged
-            .iter()
-            .flat_map(service::dependencies)
-            .try_for_each(|name| self.visit(name))?;
+        let declared = service.merged.get("depends_on").entries().iter();
+        let optional = declared.filter(|(_, how)| how.get("required").boolean() == Some(false));
+        let optional: BTreeSet<_> = optional.map(|(name, _)| name.as_str()).collect();
+        for other in service::dependencies(&|key| service.merged.get(key)) {
+            if self.enabled.contains(other) || !optional.contains(other) {
+                self.visit(other)?;
+            }
+        }
         self.done.push(name);
         Ok(())
     }
 }
 
+/// Lists what Compose warns of in a service.
+fn list_warnings(name: &str, defined: &Defined, dotenv: &str, omissions: &mut Omissions) {
+    for (key, variables) in &defined.unset {
+        for variable in variables {
+            let what = format!("{name}: {key}: ${{{variable}}}");
+            omissions.add(&defined.source, &what, &explain_unset(variable, dotenv));
+        }
+    }
+    omissions.extend(&defined.warnings);
+}
+
+/// Lists the services that wait until the space's own service is healthy or has ended.
+fn list_waits_for_space(main: &str, project: &Project, omissions: &mut Omissions) {
+    for service in &project.stored.services {
+        if service.depends_on.iter().chain(&service.after).any(|name| name == main) {
+            let why = "that service is the space, whose health and end no service waits for";
+            let what = format!("{}: depends_on: {main}", service.name);
+            omissions.add(&service.layer.source, &what, why);
+        }
+    }
+}
+
 /// Adds the names that `links` gives to other services.
 fn add_links(model: &Model, running: &[&str], project: &mut Project) {
-    let definitions =
-        running.iter().filter_map(|name| model.services.get(*name)?.merged.as_ref().ok());
+    let definitions = running.iter().filter_map(|name| Some(&model.services.get(*name)?.merged));
     let links = definitions.flat_map(|definition| definition.get("links").items());
     for (name, alias) in links.filter_map(|link| link.text()?.split_once(':')) {
         let mut all = project.stored.services.iter_mut().chain(&mut project.stored.main);

@@ -63,7 +63,10 @@ impl Config {
     /// # Errors
     /// The content is not a JSON object, or is too large.
     pub fn parse(path: &str, content: &[u8]) -> Result<Self, Error> {
-        Ok(Self { path: path.to_owned(), properties: modernised(json::object(path, content)?) })
+        Ok(Self {
+            path: path.to_owned(),
+            properties: modernised(json::configuration(path, content)?),
+        })
     }
 
     /// Returns the programs of `initializeCommand`, which run in parallel.
@@ -91,7 +94,10 @@ impl Config {
         let checkout = Checkout::new(place, files);
         let project = self.project(&checkout);
         match checkout.needed() {
-            needed if needed.is_empty() => Ok(Reading::Done(Box::new(project?))),
+            needed if needed.is_empty() => {
+                let explain = |error| properties::explain(error, &self.properties, place);
+                Ok(Reading::Done(Box::new(project.map_err(explain)?)))
+            }
             needed => Ok(Reading::Needs(needed)),
         }
     }
@@ -203,7 +209,7 @@ impl Config {
         }
         let known = ["dockerfile", "dockerFile", "context", "args", "target"];
         for (key, value) in build.entries() {
-            if !known.contains(&key.as_str()) && !value.items().is_empty() {
+            if !known.contains(&key.as_str()) && !value.is_empty() {
                 omissions.add(source, &value.describe(&format!("build.{key}")), UNSUPPORTED);
             }
         }
@@ -256,7 +262,9 @@ fn modernised(properties: Node) -> Node {
     let present = OLD.into_iter().filter(|key| !properties.get(key).is_null());
     let moved: Vec<_> = present
         .map(|key| match (key, properties.get(key), vscode.get(key)) {
-            ("extensions", old, new) => (key, Node::List([new.items(), old.items()].concat())),
+            ("extensions", old, new) => {
+                (key, Node::List([new.one_or_many(), old.one_or_many()].concat()))
+            }
             ("settings", old, new) => (key, Node::map([old.entries(), new.entries()].concat())),
             (_, old, new) => (key, if new.is_null() { old } else { new }.clone()),
         })

@@ -36,7 +36,7 @@ pub(crate) fn compose(file: &str, text: &str) -> Result<Vec<(String, Late)>, Err
         let start = exported.map_or(rest, |rest| rest.trim_start_matches([' ', '\t']));
         let (name, after) = start.split_at(start.find(['=', ':', '\n']).unwrap_or(start.len()));
         let name = name.trim_end();
-        if name.is_empty() || name.contains(char::is_whitespace) {
+        if name.is_empty() || !name.chars().all(|c| c.is_alphanumeric() || "_.-[]".contains(c)) {
             return Err(failure("expected NAME=value; begin a comment with #"));
         }
         let (value, after) = match after.strip_prefix(['=', ':']) {
@@ -74,6 +74,10 @@ fn value(text: &str) -> Option<(Late, &str)> {
                 ('"', 'n') => value.push('\n'),
                 ('"', 'r') => value.push('\r'),
                 ('"', 't') => value.push('\t'),
+                ('"', 'a') => value.push('\x07'),
+                ('"', 'b') => value.push('\x08'),
+                ('"', 'f') => value.push('\x0c'),
+                ('"', 'v') => value.push('\x0b'),
                 ('"', '\\') => value.push('\\'),
                 ('"', '$') => value.push_str("$$"),
                 (_, next) => value.extend(['\\', next]),

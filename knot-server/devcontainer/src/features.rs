@@ -151,7 +151,7 @@ impl Resolver {
 
     /// Queues the Features of `features` or `dependsOn`.
     fn request(&mut self, features: &Node, dependent: Option<usize>) {
-        if !features.is_map() && !features.items().is_empty() {
+        if !features.is_map() && !features.is_empty() {
             let why = "expected an object, with the id of each Feature as a key";
             self.omissions.add(&self.source(dependent), &features.describe("features"), why);
         }

@@ -1,40 +1,79 @@
 //! Reads JSON with comments, as editors accept it.
 
+use std::collections::BTreeMap;
+
 use jsonc_parser::{CollectOptions, ParseOptions, ast, common::Ranged as _};
 use knot_input::text;
 
 use crate::{
     node::{MAX_DEPTH, MAX_KEYS, Node},
-    report::Error,
+    report::{Error, quote},
 };
 
-/// Parses a file. One without a value gives `Null`.
+/// The properties that belong to editors. These read the last value of a repeated key.
+const OF_EDITORS: [&str; 2] = ["customizations", "settings"];
+
+/// What a repeated key means.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Repeated {
+    Fails,
+    LastWins,
+}
+
+/// Parses a file that a program has written. One without a value gives `Null`.
 pub(crate) fn parse(file: &str, text: &str) -> Result<Node, Error> {
-    // The reference implementation forgives missing commas too, so real files lack some.
+    parse_with(file, text, Repeated::LastWins)
+}
+
+/// Decodes and parses the metadata of a Feature, which its users cannot correct.
+pub(crate) fn object(file: &str, content: &[u8]) -> Result<Node, Error> {
+    object_with(file, content, Repeated::LastWins)
+}
+
+/// Decodes and parses a `devcontainer.json`. A repeated key is an error if a value would be lost.
+pub(crate) fn configuration(file: &str, content: &[u8]) -> Result<Node, Error> {
+    object_with(file, content, Repeated::Fails)
+}
+
+fn object_with(file: &str, content: &[u8], repeated: Repeated) -> Result<Node, Error> {
+    let text = text::decode(content).map_err(|error| Error::new(file, &error.to_string()))?;
+    let node = Some(parse_with(file, &text, repeated)?).filter(Node::is_map);
+    node.ok_or_else(|| Error::new(file, "expected a JSON object: put the properties in { }"))
+}
+
+fn parse_with(file: &str, text: &str, repeated: Repeated) -> Result<Node, Error> {
     let options = ParseOptions {
+        allow_comments: true,
+        allow_trailing_commas: true,
+        // The reference implementation forgives missing commas too, so real files lack some.
+        allow_missing_commas: true,
         allow_loose_object_property_names: false,
         allow_single_quoted_strings: false,
-        ..ParseOptions::default()
+        allow_hexadecimal_numbers: false,
+        allow_unary_plus_numbers: false,
+        allow_bare_decimal_point_numbers: false,
+        allow_non_finite_numbers: false,
+        allow_extended_string_escapes: false,
     };
     let parsed = jsonc_parser::parse_to_ast(text, &CollectOptions::default(), &options);
     let parsed = parsed.map_err(|error| {
         let (column, cause) = (error.column_display(), error.kind().to_string().to_lowercase());
-        let why = format!("invalid JSON in column {column}: {cause}; correct the file");
+        let remedy =
+            if cause.contains("escape") { r"write \\ for a backslash" } else { "correct the file" };
+        let why = format!("invalid JSON in column {column}: {cause}; {remedy}");
         Error::syntax(file, text, error.line_display(), &why)
     })?;
-    let node = parsed.value.map_or(Ok(Node::Null), |value| convert(value, 0));
+    let node = parsed.value.map_or(Ok(Node::Null), |value| convert(text, value, 0, repeated));
     node.map_err(|(offset, why)| Error::at(file, text::line_at(text, offset).0, &why))
 }
 
-/// Decodes and parses a file that must hold an object.
-pub(crate) fn object(file: &str, content: &[u8]) -> Result<Node, Error> {
-    let text = text::decode(content).map_err(|error| Error::new(file, &error.to_string()))?;
-    let node = Some(parse(file, &text)?).filter(Node::is_map);
-    node.ok_or_else(|| Error::new(file, "expected a JSON object: put the properties in { }"))
-}
-
 /// Converts a value, or returns the offset and the cause of an error.
-fn convert(value: ast::Value<'_>, depth: usize) -> Result<Node, (usize, String)> {
+fn convert(
+    text: &str,
+    value: ast::Value<'_>,
+    depth: usize,
+    repeated: Repeated,
+) -> Result<Node, (usize, String)> {
     let start = value.start();
     Ok(match value {
         _ if depth > MAX_DEPTH => {
@@ -48,16 +87,33 @@ fn convert(value: ast::Value<'_>, depth: usize) -> Result<Node, (usize, String)>
         }
         ast::Value::StringLit(literal) => Node::Text(literal.value.into_owned()),
         ast::Value::Array(array) => {
-            let items = array.elements.into_iter().map(|item| convert(item, depth + 1));
+            let items =
+                array.elements.into_iter().map(|item| convert(text, item, depth + 1, repeated));
             Node::List(items.collect::<Result<_, _>>()?)
         }
         ast::Value::Object(object) if object.properties.len() > MAX_KEYS => {
             return Err((start, format!("too many keys: expected at most {MAX_KEYS}")));
         }
         ast::Value::Object(object) => {
-            let mut entries = Vec::new();
+            let (mut entries, mut first) = (Vec::new(), BTreeMap::new());
             for property in object.properties {
-                entries.push((property.name.into_string(), convert(property.value, depth + 1)?));
+                let (start, key) = (property.start(), property.name.into_string());
+                let is_foreign = depth == 0 && OF_EDITORS.contains(&key.as_str());
+                let inside = if is_foreign { Repeated::LastWins } else { repeated };
+                let value = convert(text, property.value, depth + 1, inside)?;
+                let (index, offset) = *first.entry(key.clone()).or_insert((entries.len(), start));
+                // Comments have keys such as `//`.
+                if repeated == Repeated::Fails
+                    && !key.starts_with(['/', '#'])
+                    && entries.get(index).is_some_and(|(_, earlier)| *earlier != value)
+                {
+                    let (key, line) = (quote(&key), text::line_at(text, offset).0);
+                    let why = format!(
+                        "duplicate key `{key}`: line {line} has it too; join the two, or remove one"
+                    );
+                    return Err((start, why));
+                }
+                entries.push((key, value));
             }
             Node::map(entries)
         }

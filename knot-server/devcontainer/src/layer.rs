@@ -3,6 +3,7 @@
 //!
 //! Saved images have layers in a label, so never rename their fields.
 
+mod local;
 pub(crate) mod properties;
 pub(crate) mod run_args;
 
@@ -126,6 +127,9 @@ pub(crate) struct Layer {
     pub(crate) requests: Vec<(String, Request)>,
     pub(crate) customizations: serde_json::Value,
     pub(crate) secrets: Vec<String>,
+    /// The variables that `initializeCommand` uses without a default.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub(crate) initialize_uses: Vec<String>,
 }
 
 /// Something that only the template can grant.

@@ -24,7 +24,9 @@ mod project;
 mod recipe;
 mod report;
 mod shell;
+mod unset;
 mod variables;
+mod words;
 mod yaml;
 
 pub use self::{

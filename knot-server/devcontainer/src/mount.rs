@@ -21,6 +21,12 @@ pub(crate) struct Mount {
     pub(crate) read_only: bool,
 }
 
+impl Mount {
+    pub(crate) fn is_of_host(&self) -> bool {
+        matches!(self.content, Content::Host(_))
+    }
+}
+
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub(crate) enum Content {

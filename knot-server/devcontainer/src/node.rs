@@ -1,4 +1,4 @@
-//! The values of JSON and YAML files. Maps keep their order, and numbers their spelling.
+//! The values of JSON and YAML files. Maps keep their order, and numbers are text.
 
 use std::collections::BTreeMap;
 
@@ -61,11 +61,18 @@ impl Node {
         }
     }
 
-    /// Returns the items of a list. Any other value except `Null` counts as a list of one.
+    /// Returns the items of a list, and none for other values.
     pub(crate) fn items(&self) -> &[Self] {
         match self.plain() {
             Self::List(items) => items,
-            Self::Null => &[],
+            _ => &[],
+        }
+    }
+
+    /// Returns the items of a setting that may have one value instead of a list.
+    pub(crate) fn one_or_many(&self) -> &[Self] {
+        match self.plain() {
+            Self::List(_) | Self::Null => self.items(),
             node => std::slice::from_ref(node),
         }
     }
@@ -84,9 +91,10 @@ impl Node {
         self.text().filter(|text| !text.is_empty())
     }
 
-    /// Returns all [items](Self::items) as text, or `None` if one is not text.
+    /// Returns the items of a list as text, and none for `Null`. Any other value gives `None`.
     pub(crate) fn texts(&self) -> Option<Vec<String>> {
-        self.items().iter().map(|item| item.text().map(str::to_owned)).collect()
+        let items = (self.is_list() || self.is_null()).then(|| self.items())?;
+        items.iter().map(|item| item.text().map(str::to_owned)).collect()
     }
 
     pub(crate) fn boolean(&self) -> Option<bool> {
@@ -95,6 +103,20 @@ impl Node {
 
     pub(crate) fn is_null(&self) -> bool {
         matches!(self.plain(), Self::Null)
+    }
+
+    /// Returns whether the value is `Null` or an empty list.
+    pub(crate) fn is_empty(&self) -> bool {
+        self.one_or_many().is_empty()
+    }
+
+    /// Returns whether the value removes those of earlier files.
+    pub(crate) fn is_reset(&self) -> bool {
+        matches!(self, Self::Override(inner) if inner.is_null())
+    }
+
+    pub(crate) fn is_list(&self) -> bool {
+        matches!(self.plain(), Self::List(_))
     }
 
     pub(crate) fn is_map(&self) -> bool {

@@ -19,7 +19,9 @@ use crate::{
     recipe::Recipe,
     report::{Omission, Omissions},
     shell::{Budget, TOO_LARGE},
+    unset::Unset,
     variables::{Scope, Variables},
+    words::{Words, split},
 };
 
 /// Maximum number of hooks.
@@ -74,7 +76,7 @@ pub struct Plan {
     pub customizations: String,
     /// The ids of the extensions for VS Code.
     pub extensions: Vec<String>,
-    /// The variables that `secrets` recommends, and that the user lacks.
+    /// The secrets that the user lacks: `secrets` recommends them, or a variable is empty without them.
     pub missing_secrets: Vec<String>,
     /// The services, in the order of their start.
     pub services: Vec<Service>,
@@ -134,7 +136,9 @@ impl Recipe {
         let mut mounts = Mounts::new(place, ceiling);
         let workspace = mounts.of_space(project, layers, omissions);
 
+        let unset = Unset::default();
         let scope = Scope { local: variables, ..Scope::early(place, &workspace.folder, &budget) };
+        let scope = scope.noting(&unset);
         let compose = scope.resolve_file(&project.compose_variables, &mut |name, why| {
             omissions.add(".env", name, why)
         });
@@ -178,10 +182,6 @@ impl Recipe {
             .filter(|line| seen.insert(*line))
             .map(|line| scope.substitute(line))
             .collect();
-        let secrets: BTreeSet<_> = layers.iter().flat_map(|layer| &layer.secrets).collect();
-        let is_missing = |name: &&String| {
-            !variables.contains_key(*name) && !ceiling.environment.contains_key(*name)
-        };
         let (container_user, remote_user) = users(layers, &self.image.user);
         let (customizations, extensions) = editor::customizations(layers, omissions);
         let main = project.main.as_ref();
@@ -214,15 +214,13 @@ impl Recipe {
             hosts,
             customizations,
             extensions,
-            missing_secrets: secrets
-                .into_iter()
-                .filter(is_missing)
-                .take(MAX_NAMES)
-                .cloned()
-                .collect(),
+            missing_secrets: Vec::new(),
             services,
             omissions: Vec::new(),
         };
+        let (of_template, path) = (&ceiling.environment, &project.path);
+        let missing = environment::missing_secrets(layers, scope, of_template, path, omissions);
+        plan.missing_secrets = missing.into_iter().take(MAX_NAMES).collect();
         if budget.is_spent() {
             omissions.add(&project.path, "further variables", TOO_LARGE);
         }
@@ -244,16 +242,14 @@ impl Recipe {
         let Some(main) = main else {
             return [&self.image.entrypoint[..], &self.image.command].concat();
         };
-        match (words(main.entrypoint.as_ref(), scope), words(main.command.as_ref(), scope)) {
+        match command_lines(main, scope, omissions) {
             // Another entrypoint discards the image's command.
-            (Ok(Some(entrypoint)), Ok(command)) => {
-                [entrypoint, command.unwrap_or_default()].concat()
-            }
-            (Ok(None), Ok(command)) => {
+            Ok([Some(entrypoint), command]) => [entrypoint, command.unwrap_or_default()].concat(),
+            Ok([None, command]) => {
                 [&self.image.entrypoint[..], command.as_ref().unwrap_or(&self.image.command)]
                     .concat()
             }
-            (Err(why), _) | (_, Err(why)) => {
+            Err(why) => {
                 omissions.add(&main.layer.source, &format!("{}: command", main.name), &why);
                 Vec::new()
             }
@@ -275,15 +271,31 @@ fn awaited(
     (container.depends_on.iter().filter(runs).cloned().collect(), after)
 }
 
-fn words(line: Option<&CommandLine>, scope: Scope<'_>) -> Result<Option<Vec<String>>, String> {
-    let words = line.map(|line| match line {
-        CommandLine::Words(words) => words.iter().map(|word| scope.interpolate(word)).collect(),
-        CommandLine::Line(line) => {
-            let words = shlex::split(&scope.interpolate(line)?);
-            words.ok_or_else(|| "its command has a quote that is not closed: close it".to_owned())
-        }
-    });
-    words.transpose()
+/// Returns the words of a container's entrypoint and of its command.
+fn command_lines(
+    container: &Container,
+    scope: Scope<'_>,
+    omissions: &mut Omissions,
+) -> Result<[Option<Vec<String>>; 2], String> {
+    let mut words = |key: &str, line: &Option<CommandLine>| {
+        let words = line.as_ref().map(|line| match line {
+            CommandLine::Words(words) => words.iter().map(|word| scope.interpolate(word)).collect(),
+            CommandLine::Line(line) => {
+                let split = split(&scope.interpolate(line)?);
+                let Words { words, is_cut } =
+                    split.map_err(|why| format!("invalid {key}: {why}"))?;
+                if is_cut {
+                    let what = format!("{}: the end of {key}", container.name);
+                    let why =
+                        "as in Compose, it ends at the first ; & | < or >; put it into `sh -c '…'`";
+                    omissions.add(&container.layer.source, &what, why);
+                }
+                Ok::<_, String>(words)
+            }
+        });
+        words.transpose()
+    };
+    Ok([words("entrypoint", &container.entrypoint)?, words("command", &container.command)?])
 }
 
 fn translate(
@@ -292,8 +304,7 @@ fn translate(
     mounts: &mut Mounts<'_>,
     omissions: &mut Omissions,
 ) -> Result<Service, String> {
-    let (entrypoint, command) =
-        (words(service.entrypoint.as_ref(), scope)?, words(service.command.as_ref(), scope)?);
+    let [entrypoint, command] = command_lines(service, scope, omissions)?;
     let health = match &service.health {
         Health::Command(words) => Health::Command(
             words.iter().map(|word| scope.interpolate(word)).collect::<Result<_, _>>()?,

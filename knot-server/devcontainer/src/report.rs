@@ -24,6 +24,11 @@ impl Error {
         Self(format!("{}: {}", quote(file), one_line(why, MAX_REASON)))
     }
 
+    /// Returns the error with a further cause and its remedy.
+    pub(crate) fn and(self, why: &str) -> Self {
+        Self(format!("{self}; {}", one_line(why, MAX_REASON)))
+    }
+
     /// Returns the error for a line of a file, starting at 1.
     pub(crate) fn at(file: &str, line: usize, why: &str) -> Self {
         Self(format!("{}, line {line}: {}", quote(file), one_line(why, MAX_REASON)))

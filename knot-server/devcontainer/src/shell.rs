@@ -49,6 +49,17 @@ pub(crate) fn expand(
     lookup: Lookup<'_>,
     budget: &Budget,
 ) -> Result<String, String> {
+    expand_noting(text, dialect, lookup, &|_| {}, budget)
+}
+
+/// [Expands](expand) a text, and calls `unset` for each variable that is not set and has no default.
+pub(crate) fn expand_noting(
+    text: &str,
+    dialect: Dialect,
+    lookup: Lookup<'_>,
+    unset: &dyn Fn(&str),
+    budget: &Budget,
+) -> Result<String, String> {
     // A look-up copies the value, even if the text only asks whether it is set.
     let is_refused = Cell::new(false);
     let lookup = &|name: &str| {
@@ -56,7 +67,7 @@ pub(crate) fn expand(
         let value = if is_refused.get() { None } else { lookup(name) };
         value.inspect(|value| drop(budget.spend(value.len() / COPIES_PER_BYTE)))
     };
-    let mut expander = Expander { rest: text.chars().peekable(), dialect, lookup, budget };
+    let mut expander = Expander { rest: text.chars().peekable(), dialect, lookup, unset, budget };
     let expanded = expander.until(None, 0, true);
     if is_refused.get() { Err(TOO_LARGE.to_owned()) } else { expanded }
 }
@@ -65,6 +76,7 @@ struct Expander<'a> {
     rest: Peekable<Chars<'a>>,
     dialect: Dialect,
     lookup: Lookup<'a>,
+    unset: &'a dyn Fn(&str),
     budget: &'a Budget,
 }
 
@@ -117,9 +129,15 @@ impl Expander<'_> {
         }
         let is_name = |c: &char| c.is_ascii_alphanumeric() || *c == '_';
         let name: String = std::iter::from_fn(|| self.rest.next_if(is_name)).collect();
+        if self.dialect == Dialect::Compose && name.starts_with(|c: char| c.is_ascii_digit()) {
+            return Err("invalid variable: expected a name that begins with a letter".to_owned());
+        }
         let value = if used && !self.budget.is_spent() { (self.lookup)(&name) } else { None };
         self.budget.spend(value.as_ref().map_or(0, String::len))?;
         if !has_braces || (!name.is_empty() && self.rest.next_if_eq(&'}').is_some()) {
+            if used && value.is_none() {
+                (self.unset)(&name);
+            }
             return Ok(value.unwrap_or_default());
         }
         let empty_is_unset = self.rest.next_if_eq(&':').is_some();
@@ -138,7 +156,11 @@ impl Expander<'_> {
                 let message = quote(&self.until(Some('}'), depth + 1, false)?);
                 let message = if message.is_empty() { message } else { format!(" ({message})") };
                 let value = if used { value } else { Some(String::new()) };
-                value.ok_or_else(|| format!("the variable {name} is not set{message}: set it"))
+                let place = if self.dialect == Dialect::Compose { " in `.env`" } else { "" };
+                value.ok_or_else(|| {
+                    (self.unset)(&name);
+                    format!("the variable {name} is not set{message}: set it{place}")
+                })
             }
             _ => Err(format!(
                 "cannot expand `${{{name}…`: expected ${{NAME}}, ${{NAME:-default}}, \

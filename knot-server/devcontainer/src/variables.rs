@@ -11,6 +11,7 @@ use crate::{
     checkout::Place,
     node::Node,
     shell::{self, Budget, Dialect},
+    unset::Unset,
 };
 
 /// Maximum size of an environment variable, in bytes. Linux starts no program with a larger one.
@@ -47,6 +48,8 @@ pub(crate) struct Scope<'a> {
     pub(crate) container: Option<&'a Variables>,
     /// The values of a Compose file's variables, unless `local` has them.
     pub(crate) compose: &'a Variables,
+    /// The list that gets the variables which are not set and have no default.
+    pub(crate) unset: Option<&'a Unset>,
     pub(crate) budget: &'a Budget,
 }
 
@@ -54,7 +57,18 @@ impl<'a> Scope<'a> {
     /// Returns a scope without secrets.
     pub(crate) fn early(place: &'a Place, folder: &'a str, budget: &'a Budget) -> Self {
         const NONE: &Variables = &BTreeMap::new();
-        Self { place, folder, local: NONE, container: None, compose: NONE, budget }
+        Self { place, folder, local: NONE, container: None, compose: NONE, unset: None, budget }
+    }
+
+    /// Returns the scope with another list for the variables that are not set.
+    pub(crate) fn noting(self, unset: &'a Unset) -> Self {
+        Self { unset: Some(unset), ..self }
+    }
+
+    pub(crate) fn note_unset(&self, name: &str) {
+        if let Some(unset) = self.unset {
+            unset.note(name);
+        }
     }
 
     /// Replaces the variables of `devcontainer.json` in a text. Unknown names stay as they are.
@@ -93,7 +107,12 @@ impl<'a> Scope<'a> {
         let (name, default) = argument.split_once(':').unwrap_or((argument, ""));
         let read = |all: &Variables| all.get(name).map_or(default, String::as_str).to_owned();
         match kind {
-            "localEnv" | "env" => Some(read(self.local)),
+            "localEnv" | "env" => {
+                if !argument.contains(':') && !self.local.contains_key(name) {
+                    self.note_unset(name);
+                }
+                Some(read(self.local))
+            }
             "containerEnv" => self.container.map(read),
             "localWorkspaceFolder" => Some(self.place.root()),
             "localWorkspaceFolderBasename" => Some(self.place.name.clone()),
@@ -108,7 +127,21 @@ impl<'a> Scope<'a> {
 
     /// Replaces the variables of a Compose file in a text.
     pub(crate) fn interpolate(&self, text: &str) -> Result<String, String> {
-        shell::expand(text, Dialect::Compose, &|name| self.of_compose(name), self.budget)
+        self.expand(text, &|name| self.of_compose(name))
+    }
+
+    /// Replaces the variables of a Compose file in all strings of a value.
+    pub(crate) fn interpolate_all(&self, node: &Node) -> Result<Node, String> {
+        let mut failure = None;
+        let result = node.replaced(&mut |text| {
+            self.interpolate(text).map_err(|why| failure = Some(why)).unwrap_or_default()
+        });
+        failure.map_or(Ok(result), Err)
+    }
+
+    fn expand(&self, text: &str, lookup: shell::Lookup<'_>) -> Result<String, String> {
+        let unset = |name: &str| self.note_unset(name);
+        shell::expand_noting(text, Dialect::Compose, lookup, &unset, self.budget)
     }
 
     fn of_compose(&self, name: &str) -> Option<String> {
@@ -143,9 +176,7 @@ impl<'a> Scope<'a> {
         for (name, late) in entries {
             let lookup = |name: &str| self.of_compose(name).or_else(|| own.get(name).cloned());
             let value = match late {
-                Late::Compose(text) => {
-                    shell::expand(text, Dialect::Compose, &lookup, self.budget).map(Some)
-                }
+                Late::Compose(text) => self.expand(text, &lookup).map(Some),
                 other => self.resolve(other),
             };
             match value {

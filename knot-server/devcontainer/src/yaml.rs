@@ -61,6 +61,7 @@ impl Reader {
                     "" | "~" | "null" | "Null" | "NULL" if is_plain => Node::Null,
                     "true" | "True" | "TRUE" if is_plain => Node::Bool(true),
                     "false" | "False" | "FALSE" if is_plain => Node::Bool(false),
+                    _ if is_plain && let Some(number) = number(&text) => Node::Number(number),
                     _ => Node::Text(text.into_owned()),
                 };
                 (node, anchor, replacement(tag.as_deref()))
@@ -95,6 +96,11 @@ impl Reader {
             self.anchors.insert(anchor, node.clone());
         }
         match self.open.last_mut() {
+            Some(open) if !open.is_map && node.is_reset() => {}
+            Some(open) if open.is_map && open.items.len().is_multiple_of(2) => match node {
+                Node::Text(_) => open.items.push(node),
+                _ => return Err("a key is not a string: put it in quotes".to_owned()),
+            },
             Some(open) => open.items.push(node),
             None if node.is_null() => {}
             None => self.documents.push(node),
@@ -128,19 +134,49 @@ fn replacement(tag: Option<&Tag>) -> Option<Replacement> {
 
 /// Returns the map with these keys and values. Its own keys win over those that `<<` adds.
 fn map(items: Vec<Node>) -> Result<Node, String> {
-    let (mut entries, mut merged) = (Vec::new(), Vec::new());
+    let (mut entries, mut merged) = (Vec::new(), None);
     let mut items = items.into_iter();
-    while let (Some(key), Some(value)) = (items.next(), items.next()) {
-        match key.text() {
-            Some("<<") => merged.extend(value.items().iter().flat_map(Node::entries).cloned()),
-            Some(key) => entries.push((key.to_owned(), value)),
-            None => return Err("a key is not a string: put it in quotes".to_owned()),
+    while let (Some(Node::Text(key)), Some(value)) = (items.next(), items.next()) {
+        if key != "<<" {
+            entries.push((key, value));
+        } else if value.is_null() || !value.one_or_many().iter().all(Node::is_map) {
+            return Err(
+                "a `<<` above has no map: expected an alias, such as `<<: *name`".to_owned()
+            );
+        } else if merged.replace(value).is_some() {
+            return Err("a map above has `<<` twice: write `<<: [*one, *other]`".to_owned());
         }
     }
+    let merged = merged.iter().flat_map(Node::one_or_many).flat_map(Node::entries).cloned();
     let mut keys: BTreeSet<_> = entries.iter().map(|(key, _)| key.clone()).collect();
-    entries.extend(merged.into_iter().filter(|(key, _)| keys.insert(key.clone())));
+    entries.extend(merged.filter(|(key, _)| keys.insert(key.clone())));
     if entries.len() > MAX_KEYS {
         return Err(format!("too many keys: expected at most {MAX_KEYS}"));
     }
     Ok(Node::map(entries))
+}
+
+/// Returns the number that a plain scalar is, as Compose prints it: `010` is `8`, and `1.10` is `1.1`.
+fn number(text: &str) -> Option<String> {
+    if !text.starts_with(|c: char| c.is_ascii_digit() || "+-.".contains(c)) {
+        return None;
+    }
+    let plain = text.replace('_', "").to_ascii_lowercase();
+    let unsigned = plain.strip_prefix(['+', '-']).unwrap_or(&plain);
+    let prefixes = [("0x", 16), ("0o", 8), ("0b", 2), ("0", 8), ("", 10)];
+    let (digits, radix) = prefixes
+        .iter()
+        .find_map(|(prefix, radix)| Some((unsigned.strip_prefix(prefix)?, *radix)))?;
+    if let Ok(whole) = u64::from_str_radix(digits, radix)
+        && !digits.starts_with('+')
+    {
+        return Some(format!("{}{whole}", if plain.starts_with('-') { "-" } else { "" }));
+    }
+    let number = plain.parse::<f64>().ok().filter(|number| number.is_finite())?;
+    let scientific = format!("{number:e}");
+    let (digits, exponent) = scientific.split_once('e')?;
+    Some(match exponent.parse::<i32>().ok()? {
+        -4..6 => number.to_string(),
+        exponent => format!("{digits}e{exponent:+03}"),
+    })
 }

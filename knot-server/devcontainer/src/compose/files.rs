@@ -1,16 +1,21 @@
 //! Reads Compose files, and merges the definitions of each service.
-//!
-//! A merged definition has one form for each setting: maps instead of lists of `NAME=value`, volumes by
-//! target, and absolute paths. Only commands and the values of `environment` still have variables.
 
-use std::{collections::BTreeMap, rc::Rc};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    rc::Rc,
+};
 
+use super::{
+    normal::{self, make_absolute, merge, replacing},
+    schema,
+    shape::Checker,
+};
 use crate::{
     checkout::{Checkout, check_length, join},
-    mount::Spelling,
-    node::{Node, OVERHEAD},
+    node::Node,
     report::{Error, Omissions, UNSUPPORTED, quote},
-    shell::COPIES_PER_BYTE,
+    shell::{self, Budget, COPIES_PER_BYTE, Dialect},
+    unset::Unset,
     variables::Scope,
     yaml,
 };
@@ -22,6 +27,9 @@ const MAX_DOCUMENTS: usize = 32;
 /// Maximum length of a chain of `extends`.
 const MAX_EXTENDS: usize = 8;
 
+/// The variables that are not set and have no default, by the setting that uses them.
+pub(super) type Missed = BTreeMap<String, BTreeSet<String>>;
+
 /// The content of all files.
 #[derive(Default)]
 pub(super) struct Model {
@@ -30,40 +38,65 @@ pub(super) struct Model {
     pub(super) resources: Node,
 }
 
+#[derive(Default)]
 pub(super) struct Defined {
     /// The files that define the service.
     pub(super) source: String,
-    pub(super) merged: Result<Node, Error>,
+    /// Its settings, each in its [one form](normal).
+    pub(super) merged: Node,
+    /// Why it cannot run: a setting needs a variable that is not set.
+    pub(super) failure: Option<Error>,
+    pub(super) unset: Missed,
+    /// The warnings of Compose about it.
+    pub(super) warnings: Omissions,
+}
+
+/// A document, and the directory at which its relative paths start.
+#[derive(Clone, Copy)]
+struct Document<'a> {
+    path: &'a str,
+    root: &'a Node,
+    directory: &'a str,
 }
 
 struct Loader<'a> {
     checkout: &'a Checkout<'a>,
     scope: Scope<'a>,
+    /// The path of the `.env` that the variables are from.
+    dotenv: &'a str,
     parsed: BTreeMap<String, Rc<Vec<Node>>>,
     documents: usize,
+    /// The first error of a service. It waits, so that one round asks for the files of all services.
+    invalid: Option<Error>,
     model: Model,
 }
 
 impl Model {
-    /// Reads the files that `source` names. Their relative paths start at `directory`.
+    /// Reads the files that `source` names. Their relative paths start at the directory of `dotenv`.
     pub(super) fn read(
         source: &str,
         paths: &[String],
-        directory: &str,
+        dotenv: &str,
         checkout: &Checkout<'_>,
         scope: Scope<'_>,
         omissions: &mut Omissions,
     ) -> Result<Self, Error> {
-        let mut loader = Loader {
-            checkout,
-            scope,
-            parsed: BTreeMap::new(),
-            documents: 0,
-            model: Self::default(),
-        };
-        paths.iter().try_for_each(|path| loader.add_file(source, path, directory, omissions))?;
-        Ok(loader.model)
+        let (parsed, model) = (BTreeMap::new(), Self::default());
+        let mut loader =
+            Loader { checkout, scope, dotenv, parsed, documents: 0, invalid: None, model };
+        let directory = checkout.place.directory_of(dotenv);
+        paths.iter().try_for_each(|path| loader.add_file(source, path, &directory, omissions))?;
+        loader.invalid.map_or(Ok(loader.model), Err)
     }
+}
+
+/// Returns the cause and the remedy for a variable that no secret can fill.
+pub(super) fn explain_unset(name: &str, dotenv: &str) -> String {
+    format!(
+        "the variable {name} is not set, so it is empty; set it in `{}`, or give it a default, as in \
+         ${{{name}:-value}}",
+        quote(dotenv)
+    )
 }
 
 impl Loader<'_> {
@@ -71,12 +104,10 @@ impl Loader<'_> {
         if let Some(parsed) = self.parsed.get(path) {
             return Ok(Rc::clone(parsed));
         }
-        let text = self.checkout.required(source, path)?;
-        let documents = Rc::new(yaml::parse(path, &text)?);
-        self.scope
-            .budget
-            .spend(documents.iter().map(Node::weight).sum())
-            .map_err(|why| Error::new(path, &why))?;
+        let failure = |why: String| Error::new(path, &why);
+        let documents = Rc::new(yaml::parse(path, &self.checkout.required(source, path)?)?);
+        self.scope.budget.spend(documents.iter().map(Node::weight).sum()).map_err(failure)?;
+        documents.iter().try_for_each(check_variables).map_err(failure)?;
         self.parsed.insert(path.to_owned(), Rc::clone(&documents));
         Ok(documents)
     }
@@ -88,285 +119,195 @@ impl Loader<'_> {
         directory: &str,
         omissions: &mut Omissions,
     ) -> Result<(), Error> {
-        let (place, failure) = (self.checkout.place, |why: String| Error::new(path, &why));
-        for document in self.parse(source, path)?.iter() {
+        let failure = |why: String| Error::new(path, &why);
+        for root in self.parse(source, path)?.iter() {
             self.documents += 1;
             // A file that is included again is interpolated again.
-            self.scope.budget.spend(document.weight() / COPIES_PER_BYTE).map_err(failure)?;
+            self.scope.budget.spend(root.weight() / COPIES_PER_BYTE).map_err(failure)?;
             if self.documents > MAX_DOCUMENTS {
                 return Err(failure(format!(
                     "too many Compose files, or they include each other: expected at most {MAX_DOCUMENTS}"
                 )));
-            } else if !document.is_map() {
+            } else if !root.is_map() {
                 return Err(failure("expected a Compose file, with `services:`".to_owned()));
             }
-            for include in self.interpolate(document.get("include")).map_err(failure)?.items() {
-                let paths = if include.is_map() { include.get("path") } else { include };
-                let mut own =
-                    include.get("project_directory").word().map(|own| join(directory, own));
-                own.as_deref().map_or(Ok(()), check_length).map_err(failure)?;
-                for included in paths.items().iter().filter_map(Node::text) {
-                    let included = place.resolve(directory, included).map_err(failure)?;
-                    let own = own.get_or_insert_with(|| place.directory_of(&included));
-                    self.add_file(path, &included, own, omissions)?;
-                }
-                if !include.get("env_file").is_null() {
-                    omissions.add(
-                        path,
-                        "include: env_file",
-                        "all files use the `.env` beside the first one",
-                    );
-                }
-            }
-            for (key, value) in document.entries() {
+            let mut checker = Checker { scope: self.scope, warnings: Vec::new() };
+            let earlier = [&self.model.resources, &Node::Null];
+            checker.check("", root, &schema::DOCUMENT, earlier).map_err(failure)?;
+            checker.warnings.iter().for_each(|(what, why)| omissions.add(path, what, why));
+            let document = Document { path, root, directory };
+            self.add_includes(document, omissions)?;
+            for (key, _) in root.entries() {
                 match key.as_str() {
-                    "services" => self.add_services(path, document, directory)?,
+                    "services" => self.add_services(document)?,
                     "volumes" | "networks" | "secrets" | "configs" => {
-                        let mut section = self.interpolate(value).map_err(failure)?;
-                        if let Node::Map(entries) = &mut section {
-                            self.scope
-                                .budget
-                                .spend(entries.len() * directory.len())
-                                .map_err(failure)?;
-                            entries
-                                .iter_mut()
-                                .for_each(|(_, entry)| make_absolute(entry, "file", directory));
-                        }
-                        merge(&mut self.model.resources, Node::Map(vec![(key.clone(), section)]));
+                        self.add_resources(document, key, omissions)?;
                     }
-                    "version" | "name" | "include" => {}
-                    key if key.starts_with("x-") => {}
-                    key => omissions.add(path, key, UNSUPPORTED),
+                    "models" => omissions.add(path, key, UNSUPPORTED),
+                    _ => {}
                 }
             }
         }
         Ok(())
     }
 
-    fn add_services(&mut self, path: &str, document: &Node, directory: &str) -> Result<(), Error> {
-        for (name, written) in document.get("services").entries() {
-            check_length(name).map_err(|why| Error::new(path, &format!("service {why}")))?;
-            if matches!(written, Node::Override(_)) {
-                self.model.services.remove(name);
+    /// Returns a top-level section with its variables replaced.
+    fn section(
+        &self,
+        Document { path, root, .. }: Document<'_>,
+        key: &str,
+        omissions: &mut Omissions,
+    ) -> Result<Node, Error> {
+        let unset = Unset::default();
+        let section = self.scope.noting(&unset).interpolate_all(root.get(key));
+        for name in unset.take() {
+            omissions.add(path, &format!("{key}: ${{{name}}}"), &explain_unset(&name, self.dotenv));
+        }
+        section.map_err(|why| Error::new(path, &format!("{key}: {why}")))
+    }
+
+    fn add_includes(
+        &mut self,
+        document: Document<'_>,
+        omissions: &mut Omissions,
+    ) -> Result<(), Error> {
+        let Document { path, directory, .. } = document;
+        let (place, failure) = (self.checkout.place, |why: String| Error::new(path, &why));
+        for include in self.section(document, "include", omissions)?.items() {
+            let paths = if include.is_map() { include.get("path") } else { include };
+            let mut own = include.get("project_directory").word().map(|own| join(directory, own));
+            own.as_deref().map_or(Ok(()), check_length).map_err(failure)?;
+            for included in paths.one_or_many().iter().filter_map(Node::text) {
+                let included = place.resolve(directory, included).map_err(failure)?;
+                let own = own.get_or_insert_with(|| place.directory_of(&included));
+                self.add_file(path, &included, own, omissions)?;
             }
-            if *written == Node::Override(Box::default()) {
+            let why = format!("all files use `{}`; move the variables there", quote(self.dotenv));
+            if !include.get("env_file").is_null() {
+                omissions.add(path, "include: env_file", &why);
+            } else if let Some(dotenv) = own.and_then(|own| place.resolve(&own, ".env").ok())
+                && dotenv != self.dotenv
+                && self.checkout.optional(&dotenv)?.is_some()
+            {
+                omissions.add(path, &format!("include: {dotenv}"), &why);
+            }
+        }
+        Ok(())
+    }
+
+    fn add_resources(
+        &mut self,
+        document: Document<'_>,
+        key: &str,
+        omissions: &mut Omissions,
+    ) -> Result<(), Error> {
+        let mut section = self.section(document, key, omissions)?;
+        if let Node::Map(entries) = &mut section {
+            let spent = self.scope.budget.spend(entries.len() * document.directory.len());
+            spent.map_err(|why| Error::new(document.path, &why))?;
+            for (name, entry) in entries {
+                make_absolute(entry, "file", document.directory);
+                if !entry.get("external").get("name").is_null() {
+                    let why = "Compose warns of this spelling; write `name` and `external: true`";
+                    omissions.add(document.path, &format!("{key}.{name}.external.name"), why);
+                }
+            }
+        }
+        merge(&mut self.model.resources, Node::Map(vec![(key.to_owned(), section)]));
+        Ok(())
+    }
+
+    fn add_services(&mut self, document: Document<'_>) -> Result<(), Error> {
+        let path = document.path;
+        for (name, written) in document.root.get("services").entries() {
+            check_length(name).map_err(|why| Error::new(path, &format!("service {why}")))?;
+            let earlier = self.model.services.remove(name);
+            if written.is_reset() {
                 continue;
             }
-            let definition = self.definition(path, document, name, directory, 0);
-            let new = || Defined { source: String::new(), merged: Ok(Node::Null) };
-            let defined = self.model.services.entry(name.clone()).or_insert_with(new);
+            let is_replaced = matches!(written, Node::Override(_));
+            let mut defined = earlier.filter(|_| !is_replaced).unwrap_or_default();
             defined.source +=
                 &format!("{}{path}", if defined.source.is_empty() { "" } else { ", " });
-            match (&mut defined.merged, definition) {
-                (Ok(merged), Ok(definition)) => merge(merged, definition),
-                (merged @ Ok(_), failure) => *merged = failure,
-                (Err(_), _) => {}
+            match self.definition(document, name, &mut defined, 0) {
+                Ok(definition) => merge(&mut defined.merged, definition),
+                Err(error) => drop(self.invalid.get_or_insert(error)),
             }
+            self.model.services.insert(name.clone(), defined);
             if self.model.services.len() > MAX_DEFINED {
-                return Err(Error::new(
-                    path,
-                    &format!("too many services: expected at most {MAX_DEFINED}"),
-                ));
+                let why = format!("too many services: expected at most {MAX_DEFINED}");
+                return Err(Error::new(path, &why));
             }
         }
         Ok(())
     }
 
-    /// Returns what one document says about a service, with what that `extends`.
+    /// Returns what one document says about a service, with what that `extends`. `defined` is the
+    /// service that gets these settings.
     fn definition(
         &mut self,
-        path: &str,
-        document: &Node,
+        document: Document<'_>,
         name: &str,
-        directory: &str,
+        defined: &mut Defined,
         depth: usize,
     ) -> Result<Node, Error> {
+        let Document { path, root, directory } = document;
         let failure = |why: String| Error::new(path, &format!("service {}: {why}", quote(name)));
-        let written = document.get("services").get(name);
+        let written = root.get("services").get(name);
         self.scope.budget.spend(written.weight()).map_err(failure)?;
-        if !written.is_map() && (depth > 0 || !written.is_null()) {
-            return Err(failure("expected its settings, as lines of `name: value`".to_owned()));
+        if depth > 0 && written.is_null() {
+            let why = "`extends` names it, but this file does not have it; correct the name";
+            return Err(failure(why.to_owned()));
         } else if depth > MAX_EXTENDS {
-            return Err(failure(
-                "services extend each other in a circle: remove one `extends`".to_owned(),
-            ));
+            let why = "services extend each other in a circle: remove one `extends`";
+            return Err(failure(why.to_owned()));
         }
         let mut own = Vec::new();
         for (key, value) in written.entries() {
-            let normal = self
-                .normal(key, value.plain(), directory)
-                .map_err(|why| failure(format!("{key}: {why}")))?;
-            let replaces = matches!(value, Node::Override(_))
-                || ["command", "entrypoint"].contains(&key.as_str());
-            own.push((
-                key.clone(),
-                if replaces { Node::Override(Box::new(normal)) } else { normal },
-            ));
+            let unset = Unset::default();
+            let normal = normal::setting(key, value.plain(), directory, self.scope.noting(&unset));
+            let normal = normal.unwrap_or_else(|why| {
+                defined.failure.get_or_insert_with(|| failure(format!("{key}: {why}")));
+                Node::Null
+            });
+            for name in unset.take() {
+                self.scope.budget.spend(name.len()).map_err(failure)?;
+                defined.unset.entry(key.clone()).or_default().insert(name);
+            }
+            let replaces = matches!(value, Node::Override(_));
+            own.push((key.clone(), if replaces { replacing(normal) } else { normal }));
         }
         let own = Node::Map(own);
         let extends = own.get("extends");
-        let Some(base) = extends.word().or_else(|| extends.get("service").word()) else {
-            return Ok(own);
-        };
-        let mut merged = match extends.get("file").word() {
-            Some(file) => {
-                let file = self.checkout.place.resolve(directory, file).map_err(failure)?;
-                let (documents, directory) =
-                    (self.parse(path, &file)?, self.checkout.place.directory_of(&file));
-                self.definition(
-                    &file,
-                    documents.first().unwrap_or(&Node::Null),
-                    base,
-                    &directory,
-                    depth + 1,
-                )?
+        let base = extends.word().or_else(|| extends.get("service").word());
+        let mut merged = match (base, extends.get("file").word()) {
+            (None, _) => Node::Null,
+            (Some(base), None) => self.definition(document, base, defined, depth + 1)?,
+            (Some(base), Some(file)) => {
+                let place = self.checkout.place;
+                let file = &place.resolve(directory, file).map_err(failure)?;
+                let (documents, directory) = (self.parse(path, file)?, &place.directory_of(file));
+                let root = documents.first().unwrap_or(&Node::Null);
+                self.definition(Document { path: file, root, directory }, base, defined, depth + 1)?
             }
-            None => self.definition(path, document, base, directory, depth + 1)?,
         };
+        let mut checker = Checker { scope: self.scope, warnings: Vec::new() };
+        let (location, earlier) = (format!("services.{}", quote(name)), [&merged, &defined.merged]);
+        let checked = checker.check(&location, written, &schema::SERVICE, earlier);
+        checked.map_err(|why| Error::new(path, &why))?;
+        checker.warnings.iter().for_each(|(what, why)| defined.warnings.add(path, what, why));
         merge(&mut merged, own);
         Ok(merged)
     }
-
-    fn interpolate(&self, node: &Node) -> Result<Node, String> {
-        let mut failure = None;
-        let result = node.replaced(&mut |text| {
-            self.scope.interpolate(text).map_err(|why| failure = Some(why)).unwrap_or_default()
-        });
-        failure.map_or(Ok(result), Err)
-    }
-
-    /// Returns the one form of a setting.
-    fn normal(&self, key: &str, value: &Node, directory: &str) -> Result<Node, String> {
-        let text = |text: &str| Node::Text(text.to_owned());
-        let map = |entries: Vec<(&str, Node)>| {
-            Node::map(entries.into_iter().map(|(key, value)| (key.to_owned(), value)).collect())
-        };
-        let value = match key {
-            _ if value.is_null() || key.starts_with("x-") => return Ok(Node::Null),
-            "command" | "entrypoint" => return Ok(value.clone()),
-            "healthcheck" => {
-                let test = Some(value.get("test")).filter(|test| !test.is_null());
-                let mut entries = vec![("disable", self.interpolate(value.get("disable"))?)];
-                entries.extend(test.map(|test| ("test", Node::Override(Box::new(test.clone())))));
-                return Ok(map(entries));
-            }
-            "environment" => return self.environment(value),
-            _ => self.interpolate(value)?,
-        };
-        let items = value.items().iter();
-        if ["env_file", "volumes"].contains(&key) {
-            self.scope.budget.spend(items.len() * (directory.len() + 4 * OVERHEAD))?;
-        }
-        Ok(match key {
-            "depends_on" | "networks" if !value.is_map() => {
-                map(items.filter_map(|name| Some((name.text()?, Node::Map(Vec::new())))).collect())
-            }
-            "extra_hosts" if value.is_map() => {
-                let hosts = value
-                    .entries()
-                    .iter()
-                    .map(|(name, to)| format!("{name}={}", to.text().unwrap_or_default()));
-                Node::List(hosts.map(Node::Text).collect())
-            }
-            "env_file" => {
-                let files = items.map(|file| {
-                    let mut file = if file.is_map() {
-                        file.clone()
-                    } else {
-                        map(vec![("path", file.clone())])
-                    };
-                    make_absolute(&mut file, "path", directory);
-                    file
-                });
-                Node::List(files.collect())
-            }
-            "volumes" => {
-                let volumes = items.map(|volume| {
-                    let spelling =
-                        volume.text().map_or_else(|| Spelling::long(volume), Spelling::short);
-                    let entry =
-                        map(vec![("volume", volume.clone()), ("directory", text(directory))]);
-                    (join("", &spelling.target), Node::Override(Box::new(entry)))
-                });
-                Node::map(volumes.collect())
-            }
-            "build" => {
-                let mut build = if value.is_map() {
-                    value.clone()
-                } else {
-                    map(vec![("context", value.clone())])
-                };
-                let arguments = build.get("args");
-                if !arguments.is_map() && !arguments.is_null() {
-                    let pairs = arguments.items().iter().filter_map(Node::text);
-                    let pairs = pairs.map(|pair| {
-                        pair.split_once('=')
-                            .map_or((pair, Node::Null), |(name, value)| (name, text(value)))
-                    });
-                    let replacement = map(vec![("args", map(pairs.collect()))]);
-                    build = Node::map([build.entries(), replacement.entries()].concat());
-                }
-                make_absolute(&mut build, "context", directory);
-                merge(&mut build, map(vec![("x-directory", text(directory))]));
-                build
-            }
-            _ => value,
-        })
-    }
-
-    /// Returns `environment` as a map. Its values keep their variables, and inherited ones are `Null`.
-    fn environment(&self, value: &Node) -> Result<Node, String> {
-        if value.is_map() {
-            return Ok(value.clone());
-        }
-        let mut entries = Vec::new();
-        for entry in value.items() {
-            let entry =
-                entry.text().ok_or("expected NAME=value; put a value that has `: ` in quotes")?;
-            entries.push(match entry.split_once('=').filter(|(name, _)| !name.contains('$')) {
-                Some((name, value)) => (name.to_owned(), Node::Text(value.to_owned())),
-                None => {
-                    let entry = self.scope.interpolate(entry)?;
-                    let pair = entry.split_once('=').map(|(name, value)| {
-                        (name.to_owned(), Node::Text(value.replace('$', "$$")))
-                    });
-                    pair.unwrap_or((entry, Node::Null))
-                }
-            });
-        }
-        Ok(Node::map(entries))
-    }
 }
 
-/// Makes the path in a map's key absolute, unless it is not a local one.
-fn make_absolute(map: &mut Node, key: &str, directory: &str) {
-    if let Node::Map(entries) = map
-        && let Some((_, Node::Text(path))) = entries.iter_mut().find(|(name, _)| name == key)
-        && !path.starts_with('~')
-        && !path.contains(':')
-    {
-        *path = join(directory, &path.replace('\\', "/"));
-    }
-}
-
-/// Merges the value of a later file into that of an earlier one: maps by key, and lists by appending.
-fn merge(earlier: &mut Node, later: Node) {
-    if let Node::Override(inner) = earlier {
-        *earlier = std::mem::take(inner);
-    }
-    match (earlier, later) {
-        (Node::Map(earlier), Node::Map(later)) => {
-            let keys = earlier.iter().enumerate().map(|(index, (key, _))| (key.clone(), index));
-            let positions: BTreeMap<_, _> = keys.collect();
-            for (key, value) in later {
-                match positions.get(&key).and_then(|index| earlier.get_mut(*index)) {
-                    Some((_, earlier)) => merge(earlier, value),
-                    None => earlier.push((key, value)),
-                }
-            }
-        }
-        (Node::List(earlier), Node::List(later)) => earlier.extend(later),
-        (_, Node::Null) => {}
-        (earlier, later) => *earlier = later,
-    }
+/// Checks the syntax of the variables in all strings, also in those that a start expands.
+fn check_variables(node: &Node) -> Result<(), String> {
+    let Some(text) = node.text() else {
+        let values = node.entries().iter().map(|(_, value)| value);
+        return node.items().iter().chain(values).try_for_each(check_variables);
+    };
+    let lookup = |_: &str| Some("-".to_owned());
+    let expanded = shell::expand(text, Dialect::Compose, &lookup, &Budget::default());
+    expanded.map(drop).map_err(|why| format!("`{}`: {why}; write $$ for a $", quote(text)))
 }

@@ -1,6 +1,12 @@
 //! Translates the merged definition of one service.
 
-use super::files::{Defined, Model};
+use knot_input::lookalike;
+
+use super::{
+    files::{Defined, Model},
+    normal::spelling,
+    values,
+};
 use crate::{
     checkout::{Checkout, join},
     dockerfile::{Build, Settings},
@@ -18,17 +24,16 @@ use crate::{
     variables::{Late, Scope},
 };
 
-/// The settings that are read elsewhere, or that mean nothing in a space.
-const ELSEWHERE: &str = "image build extends profiles links init stdin_open tty labels logging \
-    pull_policy stop_grace_period stop_signal attach annotations";
+/// The settings that are read elsewhere, or that only describe a container or its log.
+const ELSEWHERE: &str = "image build extends profiles links labels annotations logging attach";
+/// The longest `start_period` or `timeout` of a health check that a start allows for, in seconds.
+const PATIENCE: [(&str, f64); 2] = [("start_period", 300.0), ("timeout", 30.0)];
 
-/// Returns the services that must start before one.
-pub(super) fn dependencies(definition: &Node) -> Vec<&str> {
-    let declared = definition.get("depends_on").entries().iter().filter(|(_, how)| !is_reset(how));
-    let linked =
-        definition.get("links").items().iter().filter_map(|link| link.text()?.split(':').next());
-    let shared =
-        definition.get("network_mode").text().and_then(|mode| mode.strip_prefix("service:"));
+/// Returns the services that must start before one. `get` returns its settings.
+pub(super) fn dependencies<'a>(get: &dyn Fn(&'static str) -> &'a Node) -> Vec<&'a str> {
+    let declared = get("depends_on").entries().iter().filter(|(_, how)| !how.is_reset());
+    let linked = get("links").items().iter().filter_map(|link| link.text()?.split(':').next());
+    let shared = get("network_mode").text().and_then(|mode| mode.strip_prefix("service:"));
     declared.map(|(name, _)| name.as_str()).chain(linked).chain(shared).collect()
 }
 
@@ -38,29 +43,25 @@ pub(super) fn is_scaled_to_zero(definition: &Node) -> bool {
         .any(|n| n.text() == Some("0"))
 }
 
-fn is_reset(node: &Node) -> bool {
-    matches!(node, Node::Override(inner) if inner.is_null())
-}
-
-/// Returns the image and the settings of a service.
+/// Returns the image and the settings of a service. It `is_space`, or runs next to the space.
 pub(super) fn translate(
-    name: &str,
+    (name, is_space): (&str, bool),
     defined: &Defined,
     model: &Model,
     checkout: &Checkout<'_>,
     scope: Scope<'_>,
     omissions: &mut Omissions,
 ) -> Result<(Option<Base>, Container), Error> {
-    let definition = defined.merged.as_ref().map_err(Error::clone)?;
+    let definition = defined.failure.clone().map_or(Ok(&defined.merged), Err)?;
     let mut container = Container {
         name: name.to_owned(),
         layer: Layer::new(&defined.source),
         ..Container::default()
     };
     container.aliases.extend(is_host_name(name).then(|| name.to_owned()));
-    let mut translator = Translator { container, model, checkout, scope, omissions };
+    let mut translator = Translator { container, is_space, model, checkout, scope, omissions };
     for (key, value) in definition.entries().iter().filter(|(_, value)| !value.is_null()) {
-        if !ELSEWHERE.split(' ').any(|listed| listed == key) {
+        if !key.starts_with("x-") && !ELSEWHERE.split(' ').any(|listed| listed == key) {
             translator.setting(key, value.plain());
         }
     }
@@ -68,11 +69,13 @@ pub(super) fn translate(
     if policy.is_map() {
         translator.setting("deploy.restart_policy", policy);
     }
+    translator.check_input(definition);
     Ok((translator.base(definition)?, translator.container))
 }
 
 struct Translator<'a> {
     container: Container,
+    is_space: bool,
     model: &'a Model,
     checkout: &'a Checkout<'a>,
     scope: Scope<'a>,
@@ -89,20 +92,38 @@ impl Translator<'_> {
         self.omissions.add(&self.container.layer.source, what, why);
     }
 
+    /// Lists a terminal or an open stdin. The space outlasts a command that ends without them.
+    fn check_input(&mut self, definition: &Node) {
+        let matters = !self.is_space || self.container.restart != Restart::No;
+        for key in ["tty", "stdin_open"] {
+            if matters && definition.get(key).boolean() == Some(true) {
+                let why = "the command gets no input, so a shell ends at once; to keep the \
+                           container, use `command: sleep infinity`";
+                self.omit(&self.what(key, definition.get(key)), why);
+            }
+        }
+    }
+
     fn setting(&mut self, key: &str, value: &Node) {
         match key {
-            "environment" | "depends_on" | "networks" | "volumes" | "deploy" if value.is_map() => {
-                for (name, entry) in value.entries().iter().filter(|(_, entry)| !is_reset(entry)) {
+            "environment" | "depends_on" | "networks" | "volumes" | "deploy" => {
+                for (name, entry) in value.entries().iter().filter(|(_, entry)| !entry.is_reset()) {
                     if let Err(why) = self.entry(key, name, entry.plain()) {
                         self.omit(&format!("{}: {key}: {name}", self.container.name), &why);
                     }
                 }
             }
-            "env_file" | "ports" | "expose" | "extra_hosts" | "cap_add" | "security_opt"
-            | "devices" | "secrets" | "configs" => {
+            "env_file" => {
+                for (path, file) in value.entries() {
+                    let what = format!("{}: {key}: {path}", self.container.name);
+                    self.env_file(file).unwrap_or_else(|why| self.omit(&what, &why));
+                }
+            }
+            "healthcheck" => self.health_check(value),
+            "ports" | "expose" | "extra_hosts" | "cap_add" | "security_opt" | "devices"
+            | "secrets" | "configs" => {
                 for item in value.items() {
-                    let what =
-                        self.what(key, if key == "env_file" { item.get("path") } else { item });
+                    let what = self.what(key, item);
                     self.item(key, &what, item).unwrap_or_else(|why| self.omit(&what, &why));
                 }
             }
@@ -115,38 +136,14 @@ impl Translator<'_> {
 
     fn single(&mut self, key: &str, what: &str, value: &Node) -> Result<(), String> {
         let text = || value.text().ok_or("expected a string");
-        let words = |node: &Node| node.texts().ok_or("expected a string, or a list of strings");
-        let line = || {
-            value.text().map_or_else(
-                || words(value).map(CommandLine::Words),
-                |line| Ok(CommandLine::Line(line.into())),
-            )
+        let line = || match value.text() {
+            Some(line) => CommandLine::Line(line.into()),
+            None => CommandLine::Words(value.texts().unwrap_or_default()),
         };
         let (aliases, layer) = (&mut self.container.aliases, &mut self.container.layer);
         match key {
-            "command" => self.container.command = Some(line()?),
-            "entrypoint" => self.container.entrypoint = Some(line()?),
-            "healthcheck" => {
-                let shell =
-                    |line: &str| Health::Command(vec!["/bin/sh".into(), "-c".into(), line.into()]);
-                self.container.health =
-                    match (value.get("test").text(), words(value.get("test"))?.split_first()) {
-                        _ if value.get("disable").boolean() == Some(true) => Health::None,
-                        (Some(line), _) => shell(line),
-                        (_, None) => Health::OfImage,
-                        (_, Some((kind, _))) if kind == "NONE" => Health::None,
-                        (_, Some((kind, rest @ [_, ..]))) if kind == "CMD" => {
-                            Health::Command(rest.to_vec())
-                        }
-                        (_, Some((kind, rest @ [_, ..]))) if kind == "CMD-SHELL" => {
-                            shell(&rest.join(" "))
-                        }
-                        _ => {
-                            return Err("expected a test that begins with CMD, CMD-SHELL or NONE"
-                                .to_owned());
-                        }
-                    };
-            }
+            "command" => self.container.command = Some(line()),
+            "entrypoint" => self.container.entrypoint = Some(line()),
             "restart" => {
                 let (condition, attempts) = text()?.split_once(':').unzip();
                 self.container.restart = restart(condition.unwrap_or(text()?), attempts)?;
@@ -154,6 +151,18 @@ impl Translator<'_> {
             "deploy.restart_policy" => {
                 let condition = value.get("condition").text().unwrap_or_default();
                 self.container.restart = restart(condition, value.get("max_attempts").text())?;
+            }
+            // The agent is the first process of a space, and stops the others.
+            "init" if self.is_space || value.boolean() == Some(false) => {}
+            "init" => return Err("the command is the first process of its container".to_owned()),
+            "tty" | "stdin_open" => {}
+            "stop_signal" if ["SIGTERM", "TERM"].contains(&text()?) => {}
+            "stop_signal" | "stop_grace_period" => {
+                return Err("knot chooses the signal and the time for a stop".to_owned());
+            }
+            "pull_policy" if ["missing", "if_not_present", "build"].contains(&text()?) => {}
+            "pull_policy" => {
+                return Err("knot pulls an image when it builds or rebuilds the space".to_owned());
             }
             "user" => layer.set_user(text()?)?,
             "working_dir" => layer.directory = Some(join("", text()?)),
@@ -175,6 +184,50 @@ impl Translator<'_> {
         Ok(())
     }
 
+    fn health_check(&mut self, check: &Node) {
+        let shell = |line: &str| Health::Command(vec!["/bin/sh".into(), "-c".into(), line.into()]);
+        let test = check.get("test");
+        let words = test.texts().unwrap_or_default();
+        self.container.health = match (test.text(), words.split_first()) {
+            _ if check.get("disable").boolean() == Some(true) => Health::None,
+            (Some(line), _) => shell(line),
+            (_, None) => Health::OfImage,
+            (_, Some((kind, _))) if kind == "NONE" => Health::None,
+            (_, Some((kind, rest @ [_, ..]))) if kind == "CMD" => Health::Command(rest.to_vec()),
+            (_, Some((kind, rest @ [_, ..]))) if kind == "CMD-SHELL" => shell(&rest.join(" ")),
+            _ => {
+                let why = "expected CMD or CMD-SHELL with a command, or NONE";
+                return self.omit(&self.what("healthcheck.test", test), why);
+            }
+        };
+        for (key, limit) in PATIENCE {
+            let time = check.get(key).text().and_then(values::seconds);
+            if !self.is_space && time.is_some_and(|time| time > limit) {
+                let what = self.what(&format!("healthcheck.{key}"), check.get(key));
+                self.omit(&what, &format!("knot waits at most {limit} seconds"));
+            }
+        }
+    }
+
+    fn env_file(&mut self, file: &Node) -> Result<(), String> {
+        let path = self.scope.place.resolve("", file.get("path").text().unwrap_or_default())?;
+        let Some(text) = self.checkout.optional(&path).map_err(|error| error.to_string())? else {
+            let path = quote(&path);
+            return match file.get("required").boolean() {
+                Some(false) => Ok(()),
+                _ => Err(format!(
+                    "the file `{path}` does not exist; create it, and rebuild the space"
+                )),
+            };
+        };
+        self.scope.budget.spend(text.len() * 8)?;
+        self.container.layer.files.extend(match file.get("format").text() {
+            Some("raw") => env_file::literal(&text),
+            _ => env_file::compose(&path, &text).map_err(|error| error.to_string())?,
+        });
+        Ok(())
+    }
+
     /// Reads an entry of the map `key`.
     fn entry(&mut self, key: &str, name: &str, value: &Node) -> Result<(), String> {
         let container = &mut self.container;
@@ -185,8 +238,7 @@ impl Translator<'_> {
                 name.to_owned(),
                 match value.text() {
                     Some(text) => Late::Compose(text.to_owned()),
-                    None if value.is_null() => Late::Inherited(name.to_owned()),
-                    None => return Err("expected a string".to_owned()),
+                    None => Late::Inherited(name.to_owned()),
                 },
             )),
             "depends_on" if !self.model.services.contains_key(name) => {
@@ -222,11 +274,10 @@ impl Translator<'_> {
                 }
             }
             "volumes" => {
-                let (volume, directory) =
-                    (value.get("volume"), value.get("directory").text().unwrap_or_default());
-                let spelling =
-                    volume.text().map_or_else(|| Spelling::long(volume), Spelling::short);
-                let (what, declared) = (self.what(key, volume), declared.get(&spelling.source));
+                let directory = value.get("directory").text().unwrap_or_default();
+                let (what, spelling) =
+                    (self.what(key, value.get("written")), spelling(value.get("volume")));
+                let declared = declared.get(&spelling.source);
                 self.container.layer.mount(
                     &what,
                     &spelling,
@@ -254,30 +305,6 @@ impl Translator<'_> {
         let (layer, place) = (&mut self.container.layer, self.scope.place);
         let text = || item.text().or_else(|| item.get("source").text()).ok_or("expected a string");
         match key {
-            "env_file" => {
-                let path = place.resolve("", item.get("path").text().ok_or("expected a path")?)?;
-                let entries =
-                    match self.checkout.optional(&path).map_err(|error| error.to_string())? {
-                        Some(text) => {
-                            self.scope.budget.spend(text.len() * 8)?;
-                            let is_raw = item.get("format").text() == Some("raw");
-                            let entries = if is_raw {
-                                Ok(env_file::literal(&text))
-                            } else {
-                                env_file::compose(&path, &text)
-                            };
-                            entries.map_err(|error| error.to_string())?
-                        }
-                        None if item.get("required").boolean() == Some(false) => Vec::new(),
-                        None => {
-                            return Err(format!(
-                                "the file `{}` does not exist; create it, and rebuild the space",
-                                quote(&path)
-                            ));
-                        }
-                    };
-                layer.files.extend(entries);
-            }
             "ports" if item.is_map() => {
                 let [port, protocol] = ["target", "protocol"].map(|key| item.get(key).text());
                 layer.add_ports(&format!(
@@ -322,7 +349,8 @@ impl Translator<'_> {
         let failure = |why: String| Error::new(&source, &format!("service {name}: {why}"));
         let build = definition.get("build");
         if build.is_null() {
-            let image = definition.get("image").text().map(ImageName::parse);
+            let parse = |name| ImageName::parse(name).map_err(|why| lookalike::explain(&why, name));
+            let image = definition.get("image").text().map(parse);
             return Ok(image.transpose().map_err(failure)?.map(Base::Image));
         }
         let known = [

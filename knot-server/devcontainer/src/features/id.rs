@@ -174,7 +174,8 @@ pub(super) fn options(node: &Node) -> Options {
 
 /// Returns the value of an option as text. A list is joined with commas.
 pub(super) fn option_value(node: &Node) -> Option<String> {
-    let text = || node.texts().map_or_else(|| node.to_json().to_string(), |items| items.join(","));
+    let list = || node.texts().map_or_else(|| node.to_json().to_string(), |items| items.join(","));
+    let text = || node.text().map_or_else(list, str::to_owned);
     (!node.is_null()).then(text)
 }
 

@@ -2,13 +2,14 @@
 
 use knot_input::keyword;
 
-use super::{Layer, Request, Resource, Stage, port_range, user};
+use super::{Layer, Request, Resource, Stage, local, port_range, user};
 use crate::{
+    checkout::Place,
     image::ImageConfig,
     json,
-    mount::Spelling,
+    mount::{Mount, Spelling},
     node::Node,
-    report::{Omissions, UNSUPPORTED, quote},
+    report::{Error, Omissions, UNSUPPORTED, quote},
     variables::{Late, Scope},
 };
 
@@ -23,6 +24,14 @@ const ELSEWHERE: &str = "name image build dockerFile context dockerComposeFile s
     shutdownAction updateRemoteUserUID otherPortsAttributes description";
 /// The properties that a Feature can set, apart from its commands.
 const OF_FEATURES: &str = "privileged capAdd securityOpt entrypoint mounts customizations";
+/// The properties that are lists.
+const LISTS: &str = "capAdd securityOpt mounts forwardPorts runServices overrideFeatureInstallOrder \
+    installsAfter legacyIds";
+/// The properties that say where the image comes from.
+const OF_BASE: &str = "image build dockerFile context dockerComposeFile service";
+/// The other properties whose variables are replaced without secrets, apart from mounts and `runArgs`.
+const STORED: &str = "runServices features overrideFeatureInstallOrder workspaceFolder workspaceMount \
+    containerUser remoteUser customizations portsAttributes";
 
 /// The kind of source. Each kind can set other properties.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -43,6 +52,17 @@ pub(crate) fn read(
     let mut reader = Reader { layer: Layer::new(source), scope, omissions };
     for (key, value) in object.entries() {
         let is_in = |list: &str| list.split(' ').any(|listed| listed == key);
+        if is_in(LISTS) && !value.is_list() && !value.is_null() {
+            reader.omissions.add(source, &value.describe(key), "expected a list: put it in [ ]");
+            continue;
+        } else if is_in(OF_BASE)
+            || is_in(STORED)
+            || (kind, key.as_str()) == (Kind::Feature, "containerEnv")
+        {
+            local::report(source, (key, value), false, scope.place, reader.omissions);
+        } else if kind == Kind::File && key == Stage::Initialize.name() {
+            reader.layer.initialize_uses.extend(local::names(key, value, scope.place));
+        }
         let applies = match kind {
             _ if value.is_null() || is_in(ELSEWHERE) => false,
             Kind::Feature => is_in(OF_FEATURES) || Stage::named(key).is_some(),
@@ -64,6 +84,15 @@ pub(crate) fn read(
     reader.layer
 }
 
+/// Adds a variable to an error, if the image of the configuration depends on one that is empty.
+pub(crate) fn explain(error: Error, object: &Node, place: &Place) -> Error {
+    let first = |key| Some((key, local::names(key, object.get(key), place).pop_first()?));
+    match OF_BASE.split(' ').find_map(first) {
+        Some((key, name)) => error.and(&format!("in `{key}`, {}", local::explain(&name))),
+        None => error,
+    }
+}
+
 /// Reads the label `devcontainer.metadata` of an image: a list of objects, or one object.
 pub(crate) fn of_image(
     image: &ImageConfig,
@@ -74,12 +103,12 @@ pub(crate) fn of_image(
     let text = knot_input::text::decode(image.metadata.as_deref().unwrap_or_default().as_bytes());
     let parsed = text.map_err(|why| why.to_string());
     let parsed = parsed.and_then(|text| json::parse(LABEL, &text).map_err(|why| why.to_string()));
-    let label = parsed.and_then(|label| match label.items() {
+    let label = parsed.and_then(|label| match label.one_or_many() {
         items if items.len() <= MAX_ENTRIES && items.iter().all(Node::is_map) => Ok(label),
         _ => Err(format!("expected an object, or a list of at most {MAX_ENTRIES} objects")),
     });
     let label = label.inspect_err(|why| omissions.add(&image.name, LABEL, why)).unwrap_or_default();
-    let layers = label.items().iter().map(|entry| Layer {
+    let layers = label.one_or_many().iter().map(|entry| Layer {
         origin: quote(entry.get("id").word().unwrap_or(&image.name)),
         ..read(&image.name, entry, Kind::Image, scope, omissions)
     });
@@ -150,11 +179,16 @@ impl Reader<'_> {
                 }
             }
             "capAdd" | "securityOpt" | "mounts" | "forwardPorts" | "appPort" => {
-                for item in value.items() {
-                    let what = item.describe(key);
+                // Only `appPort` gets here without a list.
+                for item in value.one_or_many() {
+                    let (what, mounts) = (item.describe(key), self.layer.mounts.len());
                     if let Err(why) = self.item(key, &what, &scope.substitute_all(item)) {
                         self.omissions.add(&self.layer.source, &what, &why);
                     }
+                    let Layer { source, mounts: all, .. } = &self.layer;
+                    let is_omitted =
+                        key == "mounts" && all.get(mounts).is_none_or(Mount::is_of_host);
+                    local::report(source, (key, item), is_omitted, scope.place, self.omissions);
                 }
             }
             _ => {

@@ -1,10 +1,10 @@
 //! Translates `runArgs`, the options of `docker run`. None of them reaches the engine.
 
-use super::{Layer, Request, Resource, UNPUBLISHED};
+use super::{Layer, Request, Resource, UNPUBLISHED, local};
 use crate::{
     checkout::Checkout,
     env_file,
-    mount::Spelling,
+    mount::{Mount, Spelling},
     node::Node,
     report::{Omissions, UNSUPPORTED},
     variables::{Late, Scope},
@@ -41,7 +41,7 @@ pub(crate) fn read(
         let what = format!("runArgs: {argument} {}", separate.unwrap_or_default());
         let (what, raw) = (what.trim_end(), value.or(separate).unwrap_or_default());
         let value = &scope.substitute(raw);
-        let mut result = Ok(());
+        let (mut result, mounts) = (Ok(()), layer.mounts.len());
         match option {
             _ if argument.is_empty() || is_in(HARMLESS) => {}
             // It maps the user of the local machine, and there is none.
@@ -86,6 +86,13 @@ pub(crate) fn read(
             "--gpus" => layer.request(what, Request::Gpu),
             "--network" | "--net" => layer.request(what, Request::Network(value.clone())),
             _ => result = Err(UNSUPPORTED.to_owned()),
+        }
+        if !is_in(HARMLESS) && !is_in("--env -e") {
+            let is_mount = is_in("--volume -v --mount");
+            let is_omitted = result.is_err()
+                || (is_mount && layer.mounts.get(mounts).is_none_or(Mount::is_of_host));
+            let setting = ("runArgs", &Node::Text(raw.to_owned()));
+            local::report(&file.source, setting, is_omitted, place, omissions);
         }
         if let Err(why) = result {
             omissions.add(&file.source, what, &why);

@@ -4,7 +4,7 @@ use knot_devcontainer::{Base, Health, Plan, Recipe, Restart};
 
 use crate::fixture::{Repository, omitted, pairs};
 
-fn repository(properties: &str, compose: &str) -> Repository {
+pub(crate) fn repository(properties: &str, compose: &str) -> Repository {
     Repository::new(format!(
         r#"{{"dockerComposeFile": "compose.yml", "service": "app", {properties}}}"#
     ))
@@ -41,7 +41,7 @@ services:
     container_name: database
     environment:
       discovery.type: single-node
-      VERSION: 16.10
+      VERSION: "16.10"
       ACCEPT: Y
       URL: postgres://${NAME}:${PASSWORD:-${NAME:+default}}@db
       TOKEN:
@@ -112,7 +112,7 @@ fn one_service_is_the_space_and_the_others_run_beside_it() {
             "app: volumes: /var/run/docker.sock:/var/run/docker.sock",
             "cache: ports: 127.0.0.1:16379:6379",
             "cache: volumes: ./redis:/data",
-            r#"db: ulimits: {"nofile":"1"}"#
+            r#"db: ulimits: {"nofile":1}"#
         ]
     );
 
@@ -142,7 +142,8 @@ services:
     volumes: ['.:/old', 'one:/cache']
     command: [one]
     ports: [1]
-    expose: [2]";
+    expose: [2]
+volumes: {one: , two: }";
     let later = "services:
   app:
     environment: {B: 2}

@@ -8,10 +8,12 @@
 )]
 
 mod compose;
+mod compose_oracle;
 mod dockerfiles;
 mod features;
 mod fixture;
 mod hostile;
 mod invariants;
+mod mistakes;
 mod oracle;
 mod properties;

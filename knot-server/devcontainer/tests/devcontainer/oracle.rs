@@ -23,7 +23,7 @@ use crate::{
     properties::{METADATA, SAMPLE},
 };
 
-const NAMESPACE: [&str; 3] = ["--user", "--map-root-user", "--net"];
+pub(crate) const NAMESPACE: [&str; 3] = ["--user", "--map-root-user", "--net"];
 
 struct Reference {
     node: PathBuf,

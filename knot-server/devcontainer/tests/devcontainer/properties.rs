@@ -4,11 +4,11 @@ use knot_devcontainer::{Base, Stage, choose};
 
 use crate::fixture::{Repository, omitted, pairs};
 
-/// Has comments, trailing commas, a repeated key, old names, variables, and each form of a command.
+/// Has comments, trailing commas, old names, variables, and each form of a command.
 pub(crate) const SAMPLE: &str = r#"// A comment with "quotes".
 {
   "$schema": "x", "name": "Größe // not a comment", /* a comment */
-  "image": "old", "image": "registry.example/base:1",
+  "image": "registry.example/base:1",
   "workspaceMount": "source=${localWorkspaceFolder}/,target=/src/${localWorkspaceFolderBasename}/,type=bind",
   "workspaceFolder": "/src/${localWorkspaceFolderBasename}/web",
   "extensions": ["a.old"], "settings": {"x": 1.5, "y": "old"},

@@ -1,0 +1,105 @@
+//! Checks the merged files as a whole: each name that a service uses exists, and no settings exclude
+//! each other.
+
+use std::collections::BTreeMap;
+
+use super::{
+    files::{Defined, Model},
+    normal::spelling,
+    service,
+};
+use crate::{
+    node::Node,
+    report::{Error, quote},
+    shell::{Budget, COPIES_PER_BYTE},
+};
+
+/// Checks the services with these names.
+pub(super) fn check(model: &Model, names: &[&str], budget: &Budget) -> Result<(), Error> {
+    let mut containers = BTreeMap::new();
+    for (name, defined) in names.iter().filter_map(|name| model.services.get_key_value(*name)) {
+        let failure =
+            |why: String| Error::new(&defined.source, &format!("service {}: {why}", quote(name)));
+        if defined.failure.is_none() {
+            check_names(model, defined, budget).map_err(failure)?;
+            check_settings(defined).map_err(|why| failure(why.to_owned()))?;
+        }
+        if let Some(container) = complete(defined, "container_name").word()
+            && let Some(other) = containers.insert(container, name)
+        {
+            let why = format!("the service {} has this `container_name` too; change one", other);
+            return Err(failure(why));
+        }
+    }
+    Ok(())
+}
+
+/// Returns a setting, or `Null` if it lacks a variable. Then `.env` is at fault, and not the file.
+fn complete<'a>(defined: &'a Defined, key: &str) -> &'a Node {
+    if defined.unset.contains_key(key) { &Node::Null } else { defined.merged.get(key) }
+}
+
+fn check_names(model: &Model, defined: &Defined, budget: &Budget) -> Result<(), String> {
+    let get = |key| complete(defined, key);
+    let lenders = get("volumes_from").items().iter().filter_map(Node::text);
+    let lenders = lenders.filter_map(|from| from.split(':').next()).filter(|it| *it != "container");
+    let dependencies = service::dependencies(&get);
+    if let Some(name) =
+        dependencies.into_iter().chain(lenders).find(|name| !model.services.contains_key(*name))
+    {
+        let name = quote(name);
+        return Err(format!("it depends on `{name}`, which no Compose file has; correct the name"));
+    }
+    let mut used: Vec<(&str, String)> = Vec::new();
+    for (_, entry) in get("volumes").entries() {
+        let mount = spelling(entry.get("volume"));
+        let is_path = mount.source.starts_with(['.', '/', '~', '\\']) || mount.source.contains(':');
+        match (mount.kind.as_str(), mount.source.len()) {
+            ("bind", 0) => return Err("a bind has no `source`; add one".to_owned()),
+            // Compose takes a single letter for a drive of Windows.
+            ("volume", 1..) | ("", 2..) if !is_path => used.push(("volumes", mount.source)),
+            _ => {}
+        }
+    }
+    let networks = get("networks").entries().iter().filter(|(_, how)| !how.is_reset());
+    let networks = networks.filter(|(name, _)| name != "default");
+    used.extend(networks.map(|(name, _)| ("networks", name.clone())));
+    for key in ["secrets", "configs"] {
+        let sources = get(key).items().iter();
+        let sources = sources.filter_map(|it| it.text().or_else(|| it.get("source").text()));
+        used.extend(sources.map(|name| (key, name.to_owned())));
+    }
+    for (section, name) in used {
+        let declared = model.resources.get(section).entries();
+        budget.spend(declared.len() / COPIES_PER_BYTE)?;
+        if !declared.iter().any(|(known, value)| *known == name && !value.is_reset()) {
+            let name = quote(&name);
+            return Err(format!("`{name}` is not declared; add it to the top-level `{section}`"));
+        }
+    }
+    Ok(())
+}
+
+fn check_settings(defined: &Defined) -> Result<(), &'static str> {
+    let get = |key| complete(defined, key);
+    let (build, test) = (get("build"), get("healthcheck").get("test"));
+    let (scale, replicas) = (get("scale").text(), get("deploy").get("replicas").text());
+    let has = |key| !defined.merged.get(key).is_null();
+    let is_test = |kind: &str| kind.contains('$') || ["CMD", "CMD-SHELL", "NONE"].contains(&kind);
+    let has_image = get("image").word().is_some() || defined.unset.contains_key("image");
+    if !has_image && !has("build") && !has("provider") {
+        Err("it has neither `image` nor `build`; add one")
+    } else if !build.get("dockerfile").is_null() && !build.get("dockerfile_inline").is_null() {
+        Err("it has both `dockerfile` and `dockerfile_inline`; remove one")
+    } else if get("network_mode").word().is_some() && !get("networks").entries().is_empty() {
+        Err("it has both `network_mode` and `networks`; remove one")
+    } else if scale.zip(replicas).is_some_and(|(scale, replicas)| scale != replicas) {
+        Err("`scale` and `deploy.replicas` differ; remove one")
+    } else if has("container_name") && !matches!(scale.or(replicas), None | Some("0" | "1")) {
+        Err("several containers cannot have one `container_name`; remove it")
+    } else if !test.items().first().and_then(Node::text).is_none_or(is_test) {
+        Err("healthcheck: expected a test that begins with CMD, CMD-SHELL or NONE")
+    } else {
+        Ok(())
+    }
+}
