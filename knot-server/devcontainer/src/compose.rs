@@ -141,8 +141,10 @@ fn variables(
         let text = checkout.optional(path)?.unwrap_or_default();
         if text.lines().any(|line| line.starts_with("name:")) {
             let documents = yaml::parse(path, &text)?;
-            let own = documents.iter().filter_map(|document| document.get("name").word());
-            name = own.last().map_or(name, |own| Late::Compose(own.to_owned()));
+            let spent = checkout.budget.spend(documents.iter().map(Node::weight).sum());
+            spent.map_err(|why| Error::new(path, &why))?;
+            let own = documents.iter().rev().find_map(|document| document.get("name").word());
+            name = own.map_or(name, |own| Late::Compose(own.to_owned()));
         }
     }
     let mut entries = vec![("PWD".to_owned(), Late::Literal(checkout.place.root()))];
@@ -167,7 +169,7 @@ fn choose<'a>(
     (source, budget): (&str, &Budget),
     omissions: &mut Omissions,
 ) -> Result<Vec<&'a str>, Error> {
-    let Some((main, _)) = model.services.get_key_value(main) else {
+    let Some((main, of_main)) = model.services.get_key_value(main) else {
         let known: Vec<_> = model.services.keys().map(String::as_str).collect();
         let why = match known.join(", ") {
             known if known.is_empty() => {
@@ -203,7 +205,7 @@ fn choose<'a>(
     let running = order.done.clone();
     // Compose refuses the mistakes of an active service even if it does not start.
     active.into_iter().try_for_each(|name| order.visit(name))?;
-    references::check(model, &order.done, budget).map(|()| running)
+    references::check(model, &order.done, &of_main.source, budget).map(|()| running)
 }
 
 /// Puts services behind those that they depend on.

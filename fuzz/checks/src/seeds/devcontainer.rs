@@ -64,13 +64,13 @@ pub(super) fn compose_files() -> Vec<Vec<u8>> {
         ],
         &[
             "include: [b.yml]\nservices: {app: {extends: {file: b.yml, service: db}}}",
-            "services: {db: {image: i, links: ['app:a']}}",
+            "services: {db: {image: i, restart: always}}",
         ],
         &[
-            "services:\n  app: {depends_on: {db: {condition: service_healthy}}}\n  db: {image: i, healthcheck: {test: [CMD, a]}}",
+            "services:\n  app: {image: i, depends_on: {db: {condition: service_healthy}}}\n  db: {image: i, healthcheck: {test: [CMD, a]}}",
         ],
         &[
-            "services: {app: {secrets: [a], networks: {n: {aliases: [b]}}, environment: [A=$S]}}\nsecrets: {a: {file: a}}",
+            "services: {app: {image: i, secrets: [a], networks: {default: {aliases: [b]}}, environment: [A=$S]}}\nsecrets: {a: {file: a}}",
         ],
     ])
 }

@@ -14,8 +14,14 @@ use crate::{
     shell::{Budget, COPIES_PER_BYTE},
 };
 
-/// Checks the services with these names.
-pub(super) fn check(model: &Model, names: &[&str], budget: &Budget) -> Result<(), Error> {
+/// Checks the services with these names, and the resources of the files `source`.
+pub(super) fn check(
+    model: &Model,
+    names: &[&str],
+    source: &str,
+    budget: &Budget,
+) -> Result<(), Error> {
+    check_resources(&model.resources).map_err(|why| Error::new(source, &why))?;
     let mut containers = BTreeMap::new();
     for (name, defined) in names.iter().filter_map(|name| model.services.get_key_value(*name)) {
         let failure =
@@ -27,9 +33,31 @@ pub(super) fn check(model: &Model, names: &[&str], budget: &Budget) -> Result<()
         if let Some(container) = complete(defined, "container_name").word()
             && let Some(other) = containers.insert(container, name)
         {
-            let why = format!("the service {} has this `container_name` too; change one", other);
+            let why = format!("the service {other} has this `container_name` too; change one");
             return Err(failure(why));
         }
+    }
+    Ok(())
+}
+
+/// Checks the top-level volumes, secrets and configs.
+fn check_resources(resources: &Node) -> Result<(), String> {
+    let all = |section| {
+        let entries = resources.get(section).entries().iter().filter(|(_, it)| !it.is_reset());
+        entries.map(move |(name, it)| (section, name, it))
+    };
+    for (section, name, resource) in ["volumes", "secrets", "configs"].into_iter().flat_map(all) {
+        let has = |keys: &str| keys.split(' ').any(|key| !resource.get(key).is_null());
+        let why = match (section, service::is_external(resource)) {
+            ("volumes", true) if has("driver driver_opts labels") => {
+                "an `external` volume has no settings except `name`; remove the others"
+            }
+            ("secrets" | "configs", false) if !has("file environment content driver") => {
+                "it has no source; add `file`"
+            }
+            _ => continue,
+        };
+        return Err(format!("{section}.{}: {why}", quote(name)));
     }
     Ok(())
 }

@@ -410,6 +410,6 @@ fn restart(condition: &str, attempts: Option<&str>) -> Result<Restart, &'static 
     }
 }
 
-fn is_external(resource: &Node) -> bool {
+pub(super) fn is_external(resource: &Node) -> bool {
     resource.get("external").boolean() == Some(true) || resource.get("external").is_map()
 }

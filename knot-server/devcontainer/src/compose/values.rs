@@ -44,9 +44,12 @@ pub(super) fn duration(text: &str) -> Checked {
 
 /// Returns the seconds of a duration such as `1m30s`.
 pub(super) fn seconds(text: &str) -> Option<f64> {
+    if text == "0" {
+        return Some(0.0);
+    }
     let is_number = |c: char| c.is_ascii_digit() || c == '.';
     let (mut rest, mut sum) = (text.trim_start_matches(['+', '-']), 0.0);
-    while text != "0" {
+    loop {
         let (number, after) = rest.split_at(rest.find(|c| !is_number(c))?);
         let (unit, after) = after.split_at(after.find(is_number).unwrap_or(after.len()));
         let unit = match unit {
@@ -62,10 +65,9 @@ pub(super) fn seconds(text: &str) -> Option<f64> {
         };
         (rest, sum) = (after, sum + number.parse::<f64>().ok()? * unit);
         if rest.is_empty() {
-            break;
+            return Some(sum);
         }
     }
-    Some(sum)
 }
 
 pub(super) fn pull_policy(text: &str) -> Checked {

@@ -57,12 +57,13 @@ proptest! {
             1 => (config["dockerComposeFile"], config["service"]) = ("compose.yml".into(), "app".into()),
             _ => {}
         }
+        let bind = |source: &str, target: &str| json!({"type": "bind", "source": source, "target": target});
         let service = |x: &str, y: &str| json!({
-            "image": "i", "volumes": [format!("{x}:{y}"), format!("..:{x}"), format!("../..:{y}")], "environment": {x: y, "F": "$S"}, "env_file": y, "command": [x],
+            "image": "i", "volumes": [bind(x, y), bind("..", x), bind("../..", y), format!("data:/a{x}")], "environment": {x: y, "F": "$S"}, "env_file": y, "command": [x],
         });
         let mut repository = Repository::new(config.to_string())
             .with(".devcontainer/Dockerfile", format!("FROM debian\nCOPY {} /", json!(g)))
-            .with(".devcontainer/compose.yml", json!({"services": {"app": service(h, f), "db": service(a, i)}}).to_string())
+            .with(".devcontainer/compose.yml", json!({"services": {"app": service(h, f), "db": service(a, i)}, "volumes": {"data": null}}).to_string())
             .secret("S", SECRET);
         repository.ceiling.taken.insert("/taken".into());
         if let Ok(project) = repository.project() {

@@ -116,15 +116,15 @@ fn environment() -> impl Strategy<Value = String> {
         text(&TEXT).prop_map(|text| json!(text).to_string()),
         select(&SCALARS).prop_map(str::to_owned)
     ];
-    let entry = (names(), prop::option::of(text(&TEXT)));
     let entry =
-        entry.prop_map(|(name, value)| value.map_or(name.into(), |it| format!("{name}={it}")));
+        |(name, value): (&str, Option<_>)| value.map_or(name.into(), |it| format!("{name}={it}"));
     prop_oneof![
         prop::collection::btree_map(names(), value, 0..4).prop_map(|all| {
             let entries: Vec<_> = all.iter().map(|(name, it)| format!("{name}: {it}")).collect();
             format!("{{{}}}", entries.join(", "))
         }),
-        prop::collection::vec(entry, 0..4).prop_map(|all| json!(all).to_string()),
+        prop::collection::btree_map(names(), prop::option::of(text(&TEXT)), 0..4)
+            .prop_map(move |all| json!(Vec::from_iter(all.into_iter().map(entry))).to_string()),
     ]
 }
 

@@ -217,6 +217,8 @@ fn mistakes_are_refused_as_compose_refuses_them() {
         "version: 3",
         "volumes:",
         "volumes: [a]",
+        "volumes: {a: {external: true, driver: b}}",
+        "secrets: {a: {}}",
     ];
     for rest in of_services.iter().map(String::as_str).chain(others) {
         assert!(
