@@ -17,8 +17,10 @@ pub fn install(environment: &mut Environment) -> Option<TemporaryFile> {
     let profile = fs::read_to_string(PROFILE).ok().filter(|text| text.contains("PATH="))?;
     // Without a PID namespace, `/etc` may be that of a machine which the space only visits.
     let is_stored = || {
-        Path::new(FILE).exists()
-            || (processes::is_init() && fs::write(FILE, format!("{SCRIPT}\n")).is_ok())
+        // A saved image can have the file of an earlier release.
+        let is_current = fs::read_to_string(FILE).is_ok_and(|text| text.trim_end() == SCRIPT);
+        (!is_current && processes::is_init() && fs::write(FILE, format!("{SCRIPT}\n")).is_ok())
+            || Path::new(FILE).exists()
     };
     if profile.contains("profile.d") && is_stored() {
         return None;
