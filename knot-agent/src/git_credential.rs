@@ -17,8 +17,6 @@ use knot_protocol::{
 /// The first argument that selects this mode. The agent's socket and git's operation follow.
 pub const ARGUMENT: &str = "git-credential";
 
-/// The user name that goes with a token if neither its secret nor the address has one.
-const DEFAULT_USER: &str = "x-access-token";
 /// How long the agent may take to reply. It waits for a server first.
 const REPLY_TIMEOUT: Duration = Duration::from_secs(90);
 /// Maximum size of git's description of a credential, in bytes.
@@ -36,9 +34,8 @@ pub fn run(mut arguments: impl Iterator<Item = OsString>) -> ExitCode {
     let Some(url) = address(&input) else { return ExitCode::SUCCESS };
     let message = match operation.to_str() {
         Some("get") => match ask(&socket, &url) {
-            Ok(Token { user, password, .. }) => {
-                let users = [user.as_str(), attribute(&input, "username").unwrap_or_default()];
-                let user = users.into_iter().find(|user| !user.is_empty()).unwrap_or(DEFAULT_USER);
+            Ok(token) => {
+                let (user, password) = (user_name(&input, &token), &token.password);
                 let _ = write!(io::stdout(), "username={user}\npassword={password}\n");
                 None
             }
@@ -48,10 +45,12 @@ pub fn run(mut arguments: impl Iterator<Item = OsString>) -> ExitCode {
         Some("erase") => {
             let is_rejected =
                 |token: &Token| attribute(&input, "password") == Some(&*token.password);
-            ask(&socket, &url).ok().filter(is_rejected).map(|Token { name, .. }| {
+            ask(&socket, &url).ok().filter(is_rejected).map(|token| {
+                let (user, name) = (user_name(&input, &token), &token.name);
                 format!(
-                    "the git host has rejected the token {name} for {url}: check that it is valid, and \
-                     replace it on the page Git and secrets, or with `knot secret edit {name} --value`"
+                    "the git host has rejected the token {name} with the user name `{user}` for {url}: \
+                     correct them on the page Git and secrets, or with `knot secret edit {name} --value` \
+                     or `--user NAME`"
                 )
             })
         }
@@ -61,6 +60,19 @@ pub fn run(mut arguments: impl Iterator<Item = OsString>) -> ExitCode {
         let _ = writeln!(io::stderr(), "knot: {message}");
     }
     ExitCode::SUCCESS
+}
+
+/// Returns the user name that goes with a token: its secret's, the address's, or the host's usual one.
+fn user_name<'a>(input: &'a str, token: &'a Token) -> &'a str {
+    let usual = match &*attribute(input, "host").unwrap_or_default().to_ascii_lowercase() {
+        // An access token belongs to no account, but Bitbucket's addresses always name one.
+        "bitbucket.org" if token.password.starts_with("ATCT") => return "x-token-auth",
+        "bitbucket.org" => "x-bitbucket-api-token-auth",
+        "gitlab.com" => "oauth2",
+        _ => "x-access-token",
+    };
+    let named = [token.user.as_str(), attribute(input, "username").unwrap_or_default()];
+    named.into_iter().find(|user| !user.is_empty()).unwrap_or(usual)
 }
 
 fn attribute<'a>(input: &'a str, name: &str) -> Option<&'a str> {
@@ -106,6 +118,22 @@ fn ask(socket: &OsStr, url: &str) -> Result<Token, String> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn each_host_gets_the_user_name_that_it_needs() {
+        for (input, user, password, expected) in [
+            ("host=github.com", "", "a", "x-access-token"),
+            ("host=gitlab.com", "", "a", "oauth2"),
+            ("host=gitlab.com", "deployer", "a", "deployer"),
+            ("host=Bitbucket.org", "", "ATATa", "x-bitbucket-api-token-auth"),
+            ("host=bitbucket.org", "dev", "ATATa", "dev"),
+            ("host=bitbucket.org", "dev", "ATCTa", "x-token-auth"),
+            ("host=git.example\nusername=dev", "", "ATCTa", "dev"),
+        ] {
+            let token = Token { name: String::new(), user: user.into(), password: password.into() };
+            assert_eq!(user_name(input, &token), expected, "{input}");
+        }
+    }
 
     #[test]
     fn the_address_is_the_one_that_git_connects_to() {

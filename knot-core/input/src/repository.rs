@@ -2,6 +2,8 @@
 //!
 //! All of these may come from a stranger's link. What is accepted here is safe as an argument of git.
 
+mod hosts;
+mod http_user;
 mod location;
 
 use std::fmt;
@@ -16,26 +18,30 @@ const MAX_NAME_LEN: usize = 100;
 /// The directories of refs in which git hosts publish pull requests.
 const PULL_REQUESTS: [&str; 3] = ["pull", "merge-requests", "pull-requests"];
 
-/// Git hosts on which the path of each repository has two segments.
-const FLAT_HOSTS: [&str; 3] = ["github.com", "bitbucket.org", "codeberg.org"];
-/// The third segments of their pages about files, branches and changes.
+/// The third segments of pages about files, branches and changes, on hosts whose repositories have two.
 const PAGES: [&str; 8] =
     ["tree", "blob", "src", "commit", "commits", "pull", "pulls", "pull-requests"];
 
 /// The address of a repository. `Display` writes the form that git gets and documents store.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Url(Location);
+#[derive(Clone, Debug, Eq)]
+pub struct Url(Location, Option<String>);
 
 impl Url {
     /// Parses `https://…`, `http://…`, `ssh://…` or `user@host:path`, also after `git clone`.
     ///
-    /// `HOST/PATH` means HTTPS. A user name in an HTTP address is dropped.
+    /// `HOST/PATH` means HTTPS. A user name in an HTTP address is not part of the result's text or of
+    /// comparisons; [`Url::http_user`] returns it.
     ///
     /// # Errors
     /// The text is not such an address, or contains a password. The message never quotes the text.
     pub fn parse(text: &str) -> Result<Self, Invalid> {
         let invalid = |why: &str| Invalid(format!("invalid repository address: {why}"));
-        let mut location = Location::parse(unwrapped(text)).map_err(|why| invalid(&why))?;
+        if ["gh repo clone ", "tea clone "].iter().any(|command| text.contains(command)) {
+            return Err(invalid(
+                "this command names no host; copy the HTTPS or SSH address instead",
+            ));
+        }
+        let (mut location, user) = Location::parse(unwrapped(text)).map_err(|why| invalid(&why))?;
         if location.scheme.is_none() {
             if !location.host.contains('.') {
                 return Err(invalid(location::EXPECTED));
@@ -46,7 +52,7 @@ impl Url {
             return Err(invalid("it has no path; expected https://HOST/TEAM/NAME"));
         }
         if let [_, _, page, ..] = location.keys.as_slice()
-            && FLAT_HOSTS.contains(&location.host.as_str())
+            && hosts::is_flat(&location.host)
             && PAGES.contains(&page.as_str())
         {
             return Err(invalid(&format!(
@@ -54,7 +60,12 @@ impl Url {
                  branch as the ref"
             )));
         }
-        Ok(Self(location))
+        Ok(Self(location, user))
+    }
+
+    /// Returns the user name that an HTTP address was parsed with. It is the default for a token's user.
+    pub fn http_user(&self) -> Option<&str> {
+        self.1.as_deref()
     }
 
     /// Returns the last segment without `.git`, as the name of a directory that is not hidden.
@@ -84,14 +95,22 @@ impl Url {
     }
 
     /// Returns whether both addresses have the same host, path and port. The default ports of all
-    /// schemes count as one, and `.git` is ignored.
+    /// schemes count as one, and `.git` is ignored. So is case, on public hosts that ignore it.
     pub fn same_repository(&self, other: &Self) -> bool {
-        (&self.0.host, self.0.port, &self.0.keys) == (&other.0.host, other.0.port, &other.0.keys)
+        let (own, other) = (&self.0, &other.0);
+        (&own.host, own.port, own.keys.len()) == (&other.host, other.port, other.keys.len())
+            && own.is_below(&other.keys)
     }
 
     /// Returns the prefix that covers this repository and the others in its directory.
     pub fn parent(&self) -> Prefix {
         Prefix(Some(self.0.parent()))
+    }
+}
+
+impl PartialEq for Url {
+    fn eq(&self, other: &Self) -> bool {
+        self.0 == other.0
     }
 }
 
@@ -118,10 +137,11 @@ impl Prefix {
         }
         let location = Location::parse(text.strip_suffix("/*").unwrap_or(text));
         let invalid = |why| Invalid(format!("invalid prefix of repositories: {why}"));
-        location.map(|location| Self(Some(location))).map_err(invalid)
+        location.map(|(location, _)| Self(Some(location))).map_err(invalid)
     }
 
-    /// Returns whether the repository is in this set. Paths are compared by whole segments.
+    /// Returns whether the repository is in this set. Paths are compared by whole segments, and
+    /// without regard to case on public hosts that ignore it, such as `github.com`.
     ///
     /// HTTPS and SSH stand for each other on their default ports. A prefix with neither a scheme nor
     /// a port covers all ports. Only a prefix with `http://` covers plain HTTP.
@@ -135,7 +155,7 @@ impl Prefix {
             && prefix.host == url.0.host
             && (!url.is_plain_http() || prefix.scheme == Some(Scheme::Http))
             && (!url.is_ssh() || prefix.user.is_none() || prefix.user == url.0.user)
-            && url.0.keys.starts_with(&prefix.keys)
+            && url.0.is_below(&prefix.keys)
     }
 
     /// Returns 0 for `*`, 1 for a host, and one more for each segment of the path.

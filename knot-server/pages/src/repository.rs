@@ -97,7 +97,7 @@ impl ChosenRepository {
     /// Returns a part of the form's id. Another repository gets a new form, without the token that was
     /// typed for this one.
     pub(super) fn key(&self) -> String {
-        digest(self.request().as_bytes())
+        digest((self.request() + self.source.url.http_user().unwrap_or_default()).as_bytes())
     }
 
     /// Returns whether git would get a credential for the clone.

@@ -2,6 +2,7 @@
 
 use std::fmt;
 
+use super::{hosts, http_user};
 use crate::{address, lookalike};
 
 /// The remedy for a text that is not an address.
@@ -10,8 +11,8 @@ const HAS_SECRET: &str = "it contains a password or a token, which knot would st
                           remove that part, and add the token as a secret";
 /// Maximum length of an address, in bytes.
 const MAX_LEN: usize = 500;
-/// Maximum length of a user name in an HTTP address. A longer one is probably a token.
-const MAX_HTTP_USER_LEN: usize = 19;
+/// The characters that Azure's names can have, and that a shell would act on. A path keeps them encoded.
+const ENCODED: &str = "()!&'";
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Scheme {
@@ -49,20 +50,26 @@ pub(super) struct Location {
 }
 
 impl Location {
-    /// Parses a location. The error gives the cause and the remedy, and never quotes the text.
-    pub(super) fn parse(text: &str) -> Result<Self, String> {
-        if text.len() > MAX_LEN {
+    /// Parses a location, and returns it with the user name of an HTTP address. The error gives the cause
+    /// and the remedy, and never quotes the text.
+    pub(super) fn parse(text: &str) -> Result<(Self, Option<String>), String> {
+        if text.len() > MAX_LEN || encode(text).len() > MAX_LEN {
             return Err(format!("it is longer than {MAX_LEN} characters"));
         }
         let (scheme, authority, path) = split(text)?;
+        let path = encode(path);
         let (user, host_and_port) = match authority.rsplit_once('@') {
-            Some((user, rest)) => (account(user, scheme)?, rest),
+            // GitLab's address for Kerberos has an empty name and an empty password.
+            Some((":", rest)) => (None, rest),
+            Some((user, _)) if user.contains(':') => return Err(HAS_SECRET.to_owned()),
+            Some((user, rest)) => (Some(user), rest),
             None => (None, authority),
         };
         if text.contains(['?', '#']) {
             return Err("it has a part after `?` or `#`; remove that part".to_owned());
         }
-        if let Some(c) = text.chars().find(|c| !is_plain(*c) && !"/%[]".contains(*c)) {
+        let mut characters = authority.chars().chain(path.chars());
+        if let Some(c) = characters.find(|c| !is_plain(*c) && !"/%[]".contains(*c)) {
             let why = format!("it contains the character `{}`; {EXPECTED}", c.escape_default());
             return Err(lookalike::explain(&why, &c.to_string()));
         }
@@ -73,18 +80,36 @@ impl Location {
         let has_port = address::host_port(host_and_port, 2).is_ok_and(|other| other == address);
         let segments: Vec<_> = path.split('/').filter(|segment| !segment.is_empty()).collect();
         let root = if path.starts_with('/') && !segments.is_empty() { "/" } else { "" };
+        let host = address.host.trim_end_matches('.').to_owned();
+        let keys = keys(&segments, scheme != Some(Scheme::Scp) || hosts::decodes_scp_paths(&host))?;
+        let (user, http_user) = match (user, scheme) {
+            (None, _) => (None, None),
+            (Some(user), Some(Scheme::Ssh | Scheme::Scp)) => (Some(account(user)?), None),
+            (Some(user), _) => {
+                let name = decode(user).filter(|name| http_user::is_name(name, &host, &keys));
+                (None, Some(name.ok_or(HAS_SECRET)?))
+            }
+        };
         let mut location = Self {
             scheme: None,
             user,
-            host: address.host.trim_end_matches('.').to_owned(),
+            host,
             port: has_port.then_some(address.port),
-            keys: keys(&segments, scheme)?,
+            keys,
             path: format!("{root}{}", segments.join("/")),
         };
         if let Some(scheme) = scheme {
             location.set_scheme(scheme);
         }
-        Ok(location)
+        Ok((location, http_user))
+    }
+
+    /// Returns whether the path begins with these segments, as its host compares them.
+    pub(super) fn is_below(&self, keys: &[String]) -> bool {
+        let ignores_case = hosts::ignores_case(&self.host);
+        let is_same =
+            |(a, b): (&String, &String)| a == b || (ignores_case && a.eq_ignore_ascii_case(b));
+        keys.len() <= self.keys.len() && self.keys.iter().zip(keys).all(is_same)
     }
 
     /// Sets the scheme, and drops the port if it is the scheme's default.
@@ -156,32 +181,25 @@ fn split(text: &str) -> Result<(Option<Scheme>, &str, &str), &'static str> {
     }
 }
 
-/// Checks the text before `@`, and returns it if git needs it.
-fn account(user: &str, scheme: Option<Scheme>) -> Result<Option<String>, &'static str> {
-    let consists_of = |others| {
-        user.starts_with(|c: char| c.is_ascii_alphanumeric() || c == '_')
-            && user.chars().all(|c| c.is_ascii_alphanumeric() || str::contains(others, c))
-    };
-    match scheme {
-        _ if user.contains(':') => Err(HAS_SECRET),
-        Some(Scheme::Ssh | Scheme::Scp) if consists_of("._-") => Ok(Some(user.to_owned())),
-        Some(Scheme::Ssh | Scheme::Scp) => Err(EXPECTED),
-        // Bitbucket and Azure put the user's name into the addresses that they offer.
-        _ if consists_of(".-") && user.len() <= MAX_HTTP_USER_LEN && !user.starts_with("glpat") => {
-            Ok(None)
-        }
-        _ => Err(HAS_SECRET),
-    }
+/// Checks the account of an SSH address.
+fn account(user: &str) -> Result<String, &'static str> {
+    let is_valid = user.starts_with(|c: char| c.is_ascii_alphanumeric() || c == '_')
+        && user.chars().all(|c| c.is_ascii_alphanumeric() || "._-".contains(c));
+    if is_valid { Ok(user.to_owned()) } else { Err(EXPECTED) }
 }
 
 /// Returns the segments of a path as they are compared. Refuses those that a host could resolve to
-/// another directory.
-fn keys(segments: &[&str], scheme: Option<Scheme>) -> Result<Vec<String>, &'static str> {
+/// another directory. `is_decoded` says whether git or the host decodes the path.
+fn keys(segments: &[&str], is_decoded: bool) -> Result<Vec<String>, &'static str> {
     let mut keys = Vec::new();
     for segment in segments {
-        // git decodes nothing in the form of scp.
-        let decoded = decode(segment).filter(|text| scheme != Some(Scheme::Scp) || text == segment);
-        let is_allowed = |c: char| is_plain(c) || c == ' ' || c.is_alphanumeric();
+        let decoded = decode(segment).filter(|text| is_decoded || text == segment);
+        let is_allowed = |c: char| {
+            is_plain(c)
+                || c.is_alphanumeric()
+                || " \u{2013}\u{2014}".contains(c)
+                || ENCODED.contains(c)
+        };
         let decoded = decoded.filter(|text| text.chars().all(is_allowed));
         let decoded = decoded.ok_or("its path has a character that is not allowed")?;
         let key = decoded.strip_suffix(".git").unwrap_or(&decoded);
@@ -201,6 +219,15 @@ fn keys(segments: &[&str], scheme: Option<Scheme>) -> Result<Vec<String>, &'stat
 
 fn is_plain(c: char) -> bool {
     c.is_ascii_alphanumeric() || "-._~+@=,:".contains(c)
+}
+
+/// Writes each character of [`ENCODED`] as `%XX`.
+fn encode(path: &str) -> String {
+    let encoded = |c: char| match ENCODED.contains(c) {
+        true => format!("%{:02X}", u32::from(c)),
+        false => c.to_string(),
+    };
+    path.chars().map(encoded).collect()
 }
 
 /// Decodes each `%XX`.

@@ -32,6 +32,121 @@ fn pasted_addresses_get_one_form() {
 }
 
 #[test]
+fn the_addresses_of_clone_buttons_are_stored_as_they_are() {
+    for text in [
+        "https://github.com/team/app.git",
+        "git@github.com:team/app.git",
+        "org-1234567@github.com:team/app.git",
+        "example@example.ghe.com:team/app.git",
+        "https://gitlab.com/group/sub-group/app.git",
+        "ssh://git@gitlab.example:2222/group/app.git",
+        "git@bitbucket.org:team/app.git",
+        "https://bitbucket.example/context/scm/~dev_example.org/app.git",
+        "ssh://git@bitbucket.example:7999/~dev/app.git",
+        "git@ssh.dev.azure.com:v3/example/Web%20Shop/app",
+        "https://example.visualstudio.com/DefaultCollection/Web%20Shop/_git/Gr%C3%B6%C3%9Fe",
+        "Example@vs-ssh.visualstudio.com:v3/Example/Web%20Shop/app",
+        "ssh://azure.example:2222/tfs/DefaultCollection/Web%20Shop/_git/app",
+        "https://gitea.example:3000/team/app.git",
+        "gitea@gitea.example:team/app.git",
+    ] {
+        for pasted in [text.to_owned(), format!("git clone {text}")] {
+            assert_eq!((url(&pasted).to_string().as_str(), url(&pasted).http_user()), (text, None));
+        }
+    }
+    assert_refused(Url::parse("gh repo clone team/app"), "copy the HTTPS or SSH address");
+}
+
+#[test]
+fn a_stored_address_has_no_shell_syntax() {
+    for (text, stored) in [
+        (
+            "https://dev.azure.com/a/Shop%20(EU)/_git/R&D",
+            "https://dev.azure.com/a/Shop%20%28EU%29/_git/R%26D",
+        ),
+        ("git@ssh.dev.azure.com:v3/a/Go!/it's", "git@ssh.dev.azure.com:v3/a/Go%21/it%27s"),
+        ("https://:@gitlab.example:8443/a.git", "https://gitlab.example:8443/a.git"),
+    ] {
+        assert_eq!(url(text).to_string(), stored);
+        assert_eq!(url(stored), url(text));
+    }
+    assert_refused(Url::parse("git@git.example:a(b)"), "not allowed");
+    assert_refused(Url::parse("git@ssh.dev.azure.com:v3/a/%2e%2e/b"), "`..`");
+}
+
+#[test]
+fn the_user_name_of_a_clone_button_is_kept_apart() {
+    for (user, rest) in [
+        ("dev_one", "bitbucket.org/team/app.git"),
+        ("dev2team-b2b_engineering-eu", "bitbucket.org/team/app.git"),
+        ("x-bitbucket-api-token-auth", "bitbucket.org/team/app.git"),
+        ("first-name.second-name2", "bitbucket.example/scm/team/app.git"),
+        ("FirstnameSecondname1990", "bitbucket.example/scm/team/app.git"),
+        ("first.second@example.org", "bitbucket.example/scm/team/app.git"),
+        ("example-engineering-eu", "dev.azure.com/example-engineering-eu/Shop/_git/app"),
+        ("B2B4EU-ExampleITServices", "dev.azure.com/B2B4EU-ExampleITServices/Shop/_git/app"),
+        ("B2B4EU-ExampleITServices", "b2b4eu-exampleitservices.visualstudio.com/Shop/_git/app"),
+    ] {
+        let parsed = url(&format!("git clone https://{}@{rest}", user.replace('@', "%40")));
+        assert_eq!(
+            (parsed.http_user(), parsed.to_string()),
+            (Some(user), format!("https://{rest}"))
+        );
+    }
+}
+
+#[test]
+fn a_token_in_the_place_of_the_user_name_is_refused() {
+    let repeated = |start: &str, part: &str, count| format!("{start}{}", part.repeat(count));
+    for token in [
+        repeated("ghp_", "a", 36),
+        repeated("github_pat_", "a", 22),
+        repeated("glpat-", "a", 20),
+        repeated("ATATT", "3xF", 20),
+        repeated("ATBB", "x", 32),
+        repeated("", "0f", 20),
+        repeated("", "q", 52),
+        repeated("", "a1b2c3d4-", 4),
+        "dev%3Apassword".to_owned(),
+        "dev:password".to_owned(),
+    ] {
+        for host in ["bitbucket.org", "dev.azure.com", "git.example"] {
+            let parsed = Url::parse(&format!("https://{token}@{host}/team/app"));
+            assert_refused(parsed, "add the token as a secret");
+        }
+    }
+    assert_refused(
+        Url::parse("https://xKq_fPZaQ-wzLmTVbyRt@git.example/a"),
+        "a password or a token",
+    );
+}
+
+#[test]
+fn case_counts_only_on_hosts_that_may_tell_it_apart() {
+    for (host, is_same) in [
+        ("github.com", true),
+        ("gitlab.com", true),
+        ("bitbucket.org", true),
+        ("ssh.dev.azure.com", true),
+        ("example.visualstudio.com", true),
+        ("git.example", false),
+        ("notgithub.com", false),
+        ("github.com.example", false),
+    ] {
+        let app = url(&format!("git@{host}:team/App.git"));
+        let prefix = Prefix::parse(&format!("{host}/Team")).unwrap();
+        assert_eq!(prefix.covers(&app), is_same, "{host}");
+        assert_eq!(
+            app.same_repository(&url(&format!("https://{host}/TEAM/app"))),
+            is_same,
+            "{host}"
+        );
+        assert!(!app.same_repository(&url(&format!("https://{host}/team"))));
+        assert_eq!(prefix.to_string(), format!("{host}/Team"));
+    }
+}
+
+#[test]
 fn hostile_addresses_are_refused() {
     for text in [
         "",

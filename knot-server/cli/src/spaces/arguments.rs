@@ -219,7 +219,7 @@ pub(crate) struct Repository {
     /// Read the git host's access token from stdin, and store it as your secret for this repository
     #[arg(long, requires = "repo")]
     pub(crate) token_stdin: bool,
-    /// User name that belongs to the token, if the git host needs one
+    /// User name that belongs to the token [default: the name in the address]
     #[arg(long, value_name = "NAME", requires = "token_stdin")]
     pub(crate) token_user: Option<String>,
 }

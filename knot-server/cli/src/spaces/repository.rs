@@ -25,8 +25,10 @@ pub(super) fn request(
     let Repository { repo, reference, config, token_stdin, token_user } = options;
     let Some(repo) = repo else { return Ok(None) };
     // An address with a password must not even be sent.
-    let url = Url::parse(&repo).map_err(Failure::usage)?.to_string();
+    let url = Url::parse(&repo).map_err(Failure::usage)?;
     let token = token_stdin.then(|| read_line("token")).transpose()?;
+    let token_user = token_user.or(url.http_user().filter(|_| token_stdin).map(str::to_owned));
+    let url = url.to_string();
     Ok(Some(NewRepository { url, reference, config, template: template.take(), token, token_user }))
 }
 
