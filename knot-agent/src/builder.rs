@@ -32,7 +32,7 @@ use crate::{
     program::{CommandContext, Environment},
     script::Shell,
     workspace::{
-        checkout,
+        checkout, extras, git,
         runner::{Output, Runner, Task},
     },
 };
@@ -57,7 +57,8 @@ pub(crate) async fn run(
     let path = PathBuf::from(&wanted.path);
     let credentials = wanted.may_clone.then(|| {
         let servers = Servers::Builder(connection.0.clone());
-        Credentials::install(&workspace.git, Some(&path), servers, None, &mut environment)
+        let owner = git::other_owner(&path);
+        Credentials::install(&workspace.git, Some(&path), servers, owner, &mut environment)
             .inspect_err(|error| tracing::warn!(%error, "git gets no credentials"))
     });
     let context = CommandContext::new(launch.name.clone(), environment);
@@ -132,11 +133,11 @@ impl Builder {
         match request {
             Request::Clone => {
                 let privilege = self.credentials.as_ref().map(Credentials::cloning);
-                let problem = match checkout::is_complete(&root) {
-                    true => None,
+                match checkout::is_complete(&root) {
+                    true => extras::fetch_missing(&runner, &self.wanted.url, &root).await,
                     false => checkout::clone(&runner, &self.wanted, &root, privilege).await?,
-                };
-                Ok(Reply::Cloned { head: checkout::head(&root).unwrap_or_default(), problem })
+                }
+                Ok(Reply::Cloned { head: checkout::head(&root).unwrap_or_default(), problem: None })
             }
             Request::FindConfigurations => Ok(Reply::Found(configurations(&root))),
             Request::Read { path } => {

@@ -8,6 +8,8 @@ mod binds;
 pub(crate) mod checkout;
 mod dotfiles;
 mod environment;
+pub(crate) mod extras;
+pub(crate) mod git;
 mod journal;
 mod lifecycle;
 pub(crate) mod runner;
@@ -171,14 +173,15 @@ impl Workspace {
     async fn clone_repository(&self) {
         let (Some(wanted), Some(path)) = (&self.settings.checkout, &self.checkout) else { return };
         if !wanted.may_clone || checkout::is_complete(path) {
-            return;
+            return self.complete_checkout(&wanted.url, path, false).await;
         }
         let privilege = self.credentials.as_ref().map(Credentials::cloning);
         let runner = self.journal.begin("clone", &self.shell);
         let cloned = self.as_use(checkout::clone(&runner, wanted, path, privilege)).await;
         self.journal.end("clone", cloned.is_ok());
-        if let Ok(Some(problem)) | Err(problem) = cloned {
-            self.journal.problem(problem);
+        match cloned {
+            Ok(()) => self.complete_checkout(&wanted.url, path, true).await,
+            Err(problem) => self.journal.problem(problem),
         }
     }
 

@@ -4,11 +4,9 @@
 //! `.git` last. So a directory with `.git` is complete, and an interrupted clone can be repeated.
 
 use std::{
-    collections::BTreeMap,
     fs::{self, File},
     io::{self, Read as _},
     path::Path,
-    time::Duration,
 };
 
 use knot_protocol::agent::{
@@ -17,7 +15,11 @@ use knot_protocol::agent::{
 };
 use rustix::fs::{Mode, OFlags};
 
-use super::runner::{Runner, Task};
+use super::{
+    extras::Extras,
+    git::{Git, LIMIT},
+    runner::Runner,
+};
 use crate::{process, program::CommandContext, script::Error};
 
 /// The directory of a clone in progress.
@@ -26,8 +28,6 @@ const UNFINISHED: &str = ".knot-clone";
 const PARTIAL: &str = "partial";
 /// The clone in it, once git has succeeded.
 const COMPLETE: &str = "complete";
-/// How long each command of git may take.
-const LIMIT: Duration = Duration::from_secs(3_600);
 /// How deep to look for files in a directory that may hold only mount points.
 const MAX_DEPTH: usize = 8;
 
@@ -42,27 +42,24 @@ pub(crate) fn is_complete(path: &Path) -> bool {
     is_complete
 }
 
-/// Clones into a directory without a checkout. Returns why submodules are missing, if they are.
-///
-/// `privilege` is dropped before the submodules: a stranger may have added one, and the signature of an SSH
-/// key opens every repository of its user.
+/// Clones into a directory without a checkout. `privilege` lasts for the repository itself, and not for
+/// all its [extras](Extras::fetch).
 pub(crate) async fn clone(
     runner: &Runner,
     wanted: &Checkout,
     path: &Path,
     privilege: impl Sized,
-) -> Result<Option<String>, String> {
-    clone_within(runner, wanted, path, privilege, LIMIT).await
+) -> Result<(), String> {
+    clone_with(&Git::new(runner, &wanted.url, LIMIT), wanted, path, privilege).await
 }
 
-/// Like [`clone`], with a time limit for each command of git.
-pub(super) async fn clone_within(
-    runner: &Runner,
+/// Like [`clone`], with the time limit of `git`.
+pub(super) async fn clone_with(
+    git: &Git,
     wanted: &Checkout,
     path: &Path,
     privilege: impl Sized,
-    limit: Duration,
-) -> Result<Option<String>, String> {
+) -> Result<(), String> {
     let (url, shown) = (&wanted.url, path.display());
     let failed = |error: io::Error| format!("cloning {url} into {shown} failed: {error}");
     let unfinished = path.join(UNFINISHED);
@@ -72,20 +69,16 @@ pub(super) async fn clone_within(
             "{url} was not cloned: {shown} has other files; move them away, and restart the space"
         ));
     }
-    let mut problem = None;
     if !complete.is_dir() {
-        create(&runner.shell.context, path, &unfinished).map_err(failed)?;
-        match (Git { runner, wanted, limit }).clone_into(&partial, privilege).await {
-            Ok(submodules) => problem = submodules,
-            Err(error) => {
-                let _ = fs::remove_dir_all(&unfinished);
-                return Err(explain(url, &error));
-            }
+        create(&git.runner.shell.context, path, &unfinished).map_err(failed)?;
+        if let Err(error) = clone_into(git, wanted, &partial).await {
+            let _ = fs::remove_dir_all(&unfinished);
+            return Err(explain(url, &error));
         }
+        Extras::fetch(git, &partial, privilege).await;
         fs::rename(&partial, &complete).map_err(failed)?;
     }
-    move_up(&complete, path).and_then(|()| fs::remove_dir_all(&unfinished)).map_err(failed)?;
-    Ok(problem)
+    move_up(&complete, path).and_then(|()| fs::remove_dir_all(&unfinished)).map_err(failed)
 }
 
 fn explain(url: &str, error: &Error) -> String {
@@ -109,70 +102,26 @@ fn explain(url: &str, error: &Error) -> String {
     }
 }
 
-struct Git<'a> {
-    runner: &'a Runner,
-    wanted: &'a Checkout,
-    limit: Duration,
-}
-
-impl Git<'_> {
-    async fn clone_into(
-        &self,
-        path: &Path,
-        privilege: impl Sized,
-    ) -> Result<Option<String>, Error> {
-        let (url, target) = (self.wanted.url.as_str(), path.to_string_lossy());
-        let outside = path.parent().unwrap_or(path);
-        match Reference::of(self.wanted.reference.as_deref()) {
-            Reference::Default => self.run(outside, &["clone", "--", url, &target]).await?,
-            Reference::Named(name) => {
-                let branch = format!("--branch={name}");
-                self.run(outside, &["clone", &branch, "--", url, &target]).await?;
-            }
-            Reference::Other(name) => {
-                self.run(outside, &["clone", "--no-checkout", "--", url, &target]).await?;
-                // A clone has only the commits of branches and tags.
-                if name.starts_with("refs/") || self.check_out(path, name).await.is_err() {
-                    self.run(path, &["fetch", "--", "origin", name]).await?;
-                    self.check_out(path, "FETCH_HEAD").await?;
-                }
-            }
+async fn clone_into(git: &Git, wanted: &Checkout, path: &Path) -> Result<(), Error> {
+    let (url, target) = (wanted.url.as_str(), path.to_string_lossy());
+    let outside = path.parent().unwrap_or(path);
+    let check_out = async |name: &str| {
+        git.run(path, &["-c", "advice.detachedHead=false", "checkout", name, "--"]).await
+    };
+    match Reference::of(wanted.reference.as_deref()) {
+        Reference::Default => git.run(outside, &["clone", "--", url, &target]).await,
+        Reference::Named(name) => {
+            git.run(outside, &["clone", &format!("--branch={name}"), "--", url, &target]).await
         }
-        drop(privilege);
-        Ok(self.add_submodules(path).await.err().map(|error| {
-            format!("submodules are missing: git {error}; then run `git submodule update --init --recursive`")
-        }))
-    }
-
-    /// Clones one submodule after the other, because git gives up all of them if one fails.
-    async fn add_submodules(&self, path: &Path) -> Result<(), Error> {
-        let Ok(Some(modules)) = read(path, ".gitmodules") else { return Ok(()) };
-        let update = ["--literal-pathspecs", "submodule", "update", "--init", "--recursive", "--"];
-        let mut result = Ok(());
-        for module in submodule_paths(&String::from_utf8_lossy(&modules)) {
-            // Entries of submodules that were removed long ago are common.
-            if path.join(module).is_dir() {
-                result = result.and(self.run(path, &[&update[..], &[module]].concat()).await);
+        Reference::Other(name) => {
+            git.run(outside, &["clone", "--no-checkout", "--", url, &target]).await?;
+            // A clone has only the commits of branches and tags.
+            if name.starts_with("refs/") || check_out(name).await.is_err() {
+                git.run(path, &["fetch", "--", "origin", name]).await?;
+                check_out("FETCH_HEAD").await?;
             }
+            Ok(())
         }
-        result
-    }
-
-    async fn check_out(&self, path: &Path, name: &str) -> Result<(), Error> {
-        self.run(path, &["-c", "advice.detachedHead=false", "checkout", name, "--"]).await
-    }
-
-    async fn run(&self, directory: &Path, arguments: &[&str]) -> Result<(), Error> {
-        let is_plain = self.wanted.url.starts_with("http://");
-        let protocols = if is_plain { "http:https:ssh" } else { "https:ssh" };
-        let environment = [("GIT_ALLOW_PROTOCOL", protocols), ("GIT_TERMINAL_PROMPT", "0")];
-        let environment =
-            BTreeMap::from(environment.map(|(name, value)| (name.to_owned(), value.to_owned())));
-        let words = ["git"].iter().chain(arguments).map(|word| (*word).to_owned());
-        let (programs, directory) = ([words.collect()], Some(directory));
-        let task =
-            Task { programs: &programs, environment: &environment, directory, limit: self.limit };
-        self.runner.run(task).await
     }
 }
 
@@ -195,13 +144,6 @@ impl<'a> Reference<'a> {
             None => Self::Named(name),
         }
     }
-}
-
-/// Returns the paths in the text of a file `.gitmodules`.
-fn submodule_paths(modules: &str) -> Vec<&str> {
-    let settings = modules.lines().filter_map(|line| line.split_once('='));
-    let paths = settings.filter(|(key, _)| key.trim().eq_ignore_ascii_case("path"));
-    paths.map(|(_, path)| path.trim().trim_matches('"')).collect()
 }
 
 /// Creates the target, and an empty directory for the clone in it.

@@ -11,6 +11,8 @@ use knot_protocol::agent::workspace::Checkout;
 
 use super::{
     checkout,
+    extras::Extras,
+    git::Git,
     runner::{Runner, Task},
 };
 use crate::program::CommandContext;
@@ -30,6 +32,8 @@ const SCRIPTS: [&str; 8] = [
 ];
 /// The entries that belong to the repository itself.
 const OWN: [&str; 3] = [".git", ".github", ".gitmodules"];
+/// The file that exists from the clone until the script has succeeded.
+const UNFINISHED: &str = ".git/knot-not-installed";
 /// The suffix of a file that a link has replaced.
 const REPLACED: &str = ".before-dotfiles";
 /// How long the clone may delay the space.
@@ -37,15 +41,19 @@ const CLONE_LIMIT: Duration = Duration::from_secs(120);
 /// How long the script may take.
 const SCRIPT_LIMIT: Duration = Duration::from_secs(15 * 60);
 
-/// Clones the dotfiles unless they exist, and runs their script. Without one, it links the dot files.
+/// Clones the dotfiles unless they exist, and runs their script until it has succeeded once: many scripts
+/// fail on their own results. Without a script, it links the dot files.
 pub(super) async fn install(runner: &Runner, url: &str) -> Result<(), String> {
     let context = &runner.shell.context;
     let path = context.home().join(DIRECTORY);
-    if !checkout::is_complete(&path) {
+    let (is_new, unfinished) = (!checkout::is_complete(&path), path.join(UNFINISHED));
+    if is_new {
         let wanted = Checkout { url: url.to_owned(), ..Checkout::default() };
-        if let Some(problem) =
-            checkout::clone_within(runner, &wanted, &path, (), CLONE_LIMIT).await?
-        {
+        let git = Git::new(runner, url, CLONE_LIMIT);
+        checkout::clone_with(&git, &wanted, &path, ()).await?;
+        // If this fails, only the repetition of a failed script is lost.
+        let _ = fs::File::create_new(&unfinished).and_then(|_| context.give(&unfinished));
+        for problem in Extras::read(&path).problems(&git, &path) {
             runner.say(&problem).await;
         }
     }
@@ -53,6 +61,10 @@ pub(super) async fn install(runner: &Runner, url: &str) -> Result<(), String> {
     else {
         return link(&path, context).map_err(|error| format!("linking them failed: {error}"));
     };
+    if !is_new && !unfinished.exists() {
+        runner.say(&format!("{} has run in this home directory before", script.display())).await;
+        return Ok(());
+    }
     if let Ok(file) = fs::metadata(&script) {
         // If this fails, so does the script, with the cause.
         let _ = fs::set_permissions(
@@ -64,7 +76,9 @@ pub(super) async fn install(runner: &Runner, url: &str) -> Result<(), String> {
     let programs =
         [["/bin/sh", "-c", r#""$0""#, &script.to_string_lossy()].map(str::to_owned).to_vec()];
     let task = Task { directory: Some(&path), ..Task::new(&programs, SCRIPT_LIMIT) };
-    runner.run(task).await.map_err(|error| format!("{} {error}", script.display()))
+    runner.run(task).await.map_err(|error| format!("{} {error}", script.display()))?;
+    let _ = fs::remove_file(unfinished);
+    Ok(())
 }
 
 /// Links each dot file into the home directory. A file that is in the way gets another name.

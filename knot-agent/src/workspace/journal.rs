@@ -43,6 +43,11 @@ impl Journal {
                 report.steps.push(Step { name: name.to_owned(), ..Step::default() });
             }
         });
+        Self::runner(name, shell)
+    }
+
+    /// Returns what runs commands under the name of a step, without listing that step.
+    pub(super) fn runner(name: &str, shell: &Shell) -> Runner {
         Runner { shell: shell.clone(), output: Output::Log(Step::prefix(name)) }
     }
 

@@ -7,6 +7,7 @@
     reason = "clippy recognises tests by their attribute, which shared helpers lack"
 )]
 
+mod checkouts;
 mod commands;
 mod connections;
 mod fixture;

@@ -75,7 +75,7 @@ pub enum Reply {
     Cloned {
         /// Its state.
         head: Head,
-        /// Why submodules are missing, if they are.
+        /// A problem that only the builder knows. The space itself reports missing submodules.
         problem: Option<String>,
     },
     /// These files exist.

@@ -177,6 +177,25 @@ fn a_failed_clone_gives_a_notice_and_a_terminal_and_is_repeated_at_the_next_star
 
 #[test]
 #[ignore = "slow"]
+fn a_rebuild_fetches_the_submodule_with_the_configuration() {
+    let Some(scene) = Scene::shared() else { return };
+    let config = serde_json::json!({"image": scene.image}).to_string();
+    let commit = scene.forge.commit("team/set-up", &[("devcontainer.json", &config)]);
+    let list = "[submodule \"set-up\"]\npath = .devcontainer\nurl = ../set-up\n";
+    let link = format!("Subproject commit {commit}");
+    scene.forge.commit(APP, &[(".gitmodules", list), (".devcontainer", &link)]);
+    scene.forge.protect("team", TOKEN);
+    scene.add_secret("token", &format!("{}-app", scene.name), TOKEN, &scene.forge.url(APP));
+    let space = scene.create();
+    assert_has(scene.wait_for_notice(&space), &["submodules are missing (.devcontainer)"]);
+
+    scene.add_token();
+    assert!(scene.rebuild(&space)["cause"].is_null());
+    assert_eq!(scene.shell(&space, "echo $IMAGE"), "repository\n");
+}
+
+#[test]
+#[ignore = "slow"]
 fn foreign_submodule() {
     let Some(scene) = local(1) else { return };
     let Some(elsewhere) = Forge::start(scene.site.address) else { return };

@@ -1,0 +1,231 @@
+//! Submodules, files in Git LFS and dotfiles over several starts, with the real git and `git-lfs`.
+
+mod builder;
+mod host;
+
+use std::{
+    env, fs,
+    os::unix::fs::{PermissionsExt as _, symlink},
+    path::PathBuf,
+};
+
+use knot_protocol::agent::{
+    Launch, Startup,
+    workspace::{Checkout, DevContainer, Stage, Workspace, WorkspaceReport},
+};
+use tempfile::TempDir;
+
+use self::host::{Host, sh};
+use crate::fixture::{Agent, Server};
+
+const POINTER: &str = "version https://git-lfs";
+
+/// The programs of an image.
+#[derive(Clone, Copy)]
+enum Image {
+    WithLfs,
+    WithoutLfs,
+}
+
+/// The files that a space keeps, and the host of its repository `app`.
+struct Space {
+    host: Host,
+    home: TempDir,
+    settings: Workspace,
+}
+
+fn program(name: &str) -> Option<PathBuf> {
+    let mut files =
+        ["/usr/local/bin", "/usr/bin", "/bin"].iter().map(|at| PathBuf::from(at).join(name));
+    files.find(|file| file.exists())
+}
+
+impl Space {
+    async fn new() -> Option<Self> {
+        if program("git").and(program("git-lfs")).is_none() {
+            assert!(env::var_os("CI").is_none(), "git or git-lfs is missing: CI must have them");
+            eprintln!("SKIPPED: git or git-lfs is missing");
+            return None;
+        }
+        let (host, home) = (Host::start().await, tempfile::tempdir().unwrap());
+        fs::set_permissions(home.path(), fs::Permissions::from_mode(0o755)).unwrap();
+        // `git submodule` is a script, which needs these.
+        fs::create_dir(home.path().join("bin")).unwrap();
+        for name in ["git", "sh", "sed", "basename", "uname"] {
+            symlink(program(name).unwrap(), home.path().join("bin").join(name)).unwrap();
+        }
+        let (url, path) = (host.url("app"), "app".to_owned());
+        let checkout = Some(Checkout { url, path, may_clone: true, reference: None });
+        Some(Self { host, home, settings: Workspace { checkout, ..Workspace::default() } })
+    }
+
+    fn agent(&self, launch: Launch, image: Image) -> Agent {
+        let home = self.home.path().to_str().unwrap();
+        let path = match image {
+            Image::WithLfs => "/usr/local/bin:/usr/bin:/bin".to_owned(),
+            Image::WithoutLfs => format!("{home}/bin"),
+        };
+        let variables = [
+            ("HOME", home),
+            ("PATH", &path),
+            ("GIT_CONFIG_SYSTEM", "/dev/null"),
+            ("no_proxy", "*"),
+        ];
+        Agent::with_settings(launch, &variables)
+    }
+
+    /// Runs an agent until the space is ready, and returns its report.
+    async fn start(&self, image: Image) -> WorkspaceReport {
+        let mut server = Server::start(1, "a");
+        let workspace = Some(Box::new(self.settings.clone()));
+        let launch =
+            Launch { servers: vec![server.address.clone()], workspace, ..Launch::default() };
+        let _agent = self.agent(launch, image);
+        let link = server.link().await;
+        *link
+            .report("the start", |report| report.startup != Startup::Running)
+            .await
+            .workspace
+            .unwrap()
+    }
+
+    /// Starts the space, and returns its problems.
+    async fn problems(&self, image: Image) -> String {
+        self.start(image).await.problems.join("\n")
+    }
+
+    /// Runs a script in the checkout.
+    #[track_caller]
+    fn sh(&self, script: &str) -> String {
+        sh(&self.home.path().join("app"), script)
+    }
+}
+
+#[track_caller]
+fn assert_has(text: &str, parts: &[&str]) {
+    assert!(parts.iter().all(|part| text.contains(part)), "expected {parts:?} in: {text}");
+}
+
+#[tokio::test]
+async fn large_files_are_fetched_once_also_in_nested_submodules() {
+    let Some(space) = Space::new().await else { return };
+    space.host.create("inner", "echo inner >c.bin");
+    space.host.create("library", "echo library >b.bin; submodule inner");
+    space.host.create("app", "echo app >a.bin; submodule library");
+    assert_eq!(space.problems(Image::WithLfs).await, "");
+    let all = "cat a.bin library/b.bin library/inner/c.bin; touch a.bin; git status --short";
+    assert_eq!(space.sh(all), "app\nlibrary\ninner\n");
+
+    let before = space.host.requests("/");
+    let report = space.start(Image::WithLfs).await;
+    assert_eq!((report.steps, report.problems, space.host.requests("/")), (vec![], vec![], before));
+}
+
+#[tokio::test]
+async fn pointers_are_reported_until_an_image_has_the_program_and_changes_stay() {
+    let Some(space) = Space::new().await else { return };
+    let files = r#"mkdir in
+        for name in a changed 'de, leted' removed in/removed; do echo "$name" >"$name.bin"; done"#;
+    space.host.create("app", files);
+    for _ in 0..2 {
+        assert_has(
+            &space.problems(Image::WithoutLfs).await,
+            &["a.bin", "only pointers", "add git-lfs"],
+        );
+    }
+    assert_has(&space.sh("cat a.bin"), &[POINTER]);
+
+    space.sh("echo mine >changed.bin; rm 'de, leted.bin'; git rm -q removed.bin");
+    assert_eq!(space.problems(Image::WithLfs).await, "");
+    assert_eq!(space.sh("cat *.bin in/*.bin"), "a\nmine\nin/removed\n");
+    assert_eq!(space.sh("git diff --cached --name-only"), "removed.bin\n");
+}
+
+#[tokio::test]
+async fn a_failed_fetch_of_large_files_keeps_the_clone_and_is_repeated() {
+    let Some(space) = Space::new().await else { return };
+    space.host.create("app", "echo app >a.bin");
+    let filter = "[filter \"lfs\"]\nclean = git-lfs clean -- %f\nprocess = git-lfs filter-process\nrequired\n";
+    fs::write(space.home.path().join(".gitconfig"), filter).unwrap();
+    space.host.hide(Some("/lfs/"));
+    assert_has(&space.problems(Image::WithLfs).await, &["only pointers", "`git lfs pull`"]);
+    space.host.hide(None);
+    assert_eq!(space.problems(Image::WithLfs).await, "");
+    assert_eq!(space.sh("cat a.bin"), "app\n");
+    assert_has(&space.problems(Image::WithoutLfs).await, &["a.bin", "do not commit them"]);
+}
+
+#[tokio::test]
+async fn what_the_repository_excludes_stays_a_pointer_without_a_notice() {
+    let Some(space) = Space::new().await else { return };
+    let files = "for name in a b c d; do echo $name >$name.bin; done
+                 git config --file .lfsconfig lfs.fetchexclude b.bin,c.bin";
+    space.host.create("app", files);
+    space.start(Image::WithoutLfs).await;
+    space.sh("rm d.bin");
+    assert_eq!(space.problems(Image::WithLfs).await, "");
+    assert_eq!(space.sh("cat a.bin; grep -l '^oid' *.bin; ls d.* || true"), "a\nb.bin\nc.bin\n");
+}
+
+#[tokio::test]
+async fn failed_submodules_are_fetched_later_unless_the_user_has_decided_otherwise() {
+    let Some(space) = Space::new().await else { return };
+    for name in ["private-kept", "private-changed", "private-dropped", "private-nested"] {
+        space.host.create(name, "echo theirs >file");
+    }
+    space.host.create("public", "submodule private-nested");
+    let modules =
+        "for name in private-kept private-changed private-dropped public; do submodule $name; done";
+    space.host.create("app", modules);
+    space.host.hide(Some("private"));
+    for _ in 0..2 {
+        let problems = space.problems(Image::WithoutLfs).await;
+        assert_has(&problems, &["submodules are missing (private-kept, ", "and 1 more", "rebuild"]);
+    }
+
+    space.sh("echo mine >private-changed/file; git submodule -q deinit private-dropped");
+    space.host.hide(None);
+    assert_eq!(space.problems(Image::WithoutLfs).await, "");
+    let files = "cat private-kept/file private-changed/file public/*/file; ls -A private-dropped";
+    assert_eq!(space.sh(files), "theirs\nmine\ntheirs\n");
+
+    space.sh("git submodule -q deinit private-kept");
+    assert_eq!(space.start(Image::WithoutLfs).await.steps, []);
+    assert_eq!(space.sh("ls -A private-kept"), "");
+}
+
+#[tokio::test]
+async fn root_fetches_as_the_owner_of_the_checkout() {
+    let Some(space) = Space::new().await else { return };
+    if !rustix::process::geteuid().is_root() {
+        return eprintln!("SKIPPED: only root can give a checkout away");
+    }
+    space.host.create("library", "echo library >b.bin");
+    space.host.create("app", "echo app >a.bin; submodule library");
+    space.host.hide(Some("library"));
+    space.start(Image::WithoutLfs).await;
+    space.sh("chown -R 4711:4712 .; chmod 711 ..");
+    space.host.hide(None);
+    assert_eq!(space.problems(Image::WithLfs).await, "");
+    assert_eq!(
+        space.sh("cat a.bin library/b.bin; find . ! -uid 4711 -o ! -gid 4712"),
+        "app\nlibrary\n"
+    );
+}
+
+#[tokio::test]
+async fn the_script_of_dotfiles_runs_until_it_has_succeeded_in_a_home() {
+    let Some(mut space) = Space::new().await else { return };
+    space.host.create("app", "touch README");
+    space.host.create("dotfiles", "echo 'echo run >>../app/log; test -e ../app/works' >install.sh");
+    space.settings.dotfiles = Some(space.host.url("dotfiles"));
+    // Each start is that of a new container, as after a rebuild.
+    let container = DevContainer { is_new: true, wait_for: Stage::PostStart, ..Default::default() };
+    space.settings.container = Some(container);
+    assert_has(&space.problems(Image::WithLfs).await, &["dotfiles were not installed"]);
+    space.sh("touch works");
+    for _ in 0..2 {
+        assert_eq!(space.problems(Image::WithLfs).await, "");
+    }
+    assert_eq!(space.sh("cat log"), "run\nrun\n");
+}
