@@ -15,7 +15,7 @@ use futures_util::{future::BoxFuture, stream::BoxStream};
 use knot_core::clock::Timestamp;
 use knot_reconciler::drivers::{
     BuildSpec, Error, ImageDetails, Images, InstanceSpec, Labels, OwnImage, Progress, RegistryAuth,
-    StartError, State,
+    StartError, State, error::is_rate_limit,
 };
 use uuid::Uuid;
 
@@ -125,6 +125,11 @@ impl Images for Docker {
                 Failure::RequestTimeoutError => {
                     ("its registry sent nothing".to_owned(), "try again later")
                 }
+                _ if is_rate_limit(&engine_message(&failure)) => (
+                    engine_message(&failure),
+                    "its registry limits requests: try again later, or add a login with \
+                     `knot secret add HOST --kind registry --user NAME --scope '*'`",
+                ),
                 _ if image::is_refusal(&engine_message(&failure)) => {
                     (engine_message(&failure), "check its name, and your login in `knot secret ls`")
                 }

@@ -25,6 +25,10 @@ const SUBNET_COUNT: u32 = 1_024;
 const SUBNET_SIZE: u32 = 64;
 /// The prefix of a subnet with [`SUBNET_SIZE`] addresses.
 const SUBNET_PREFIX: u32 = 26;
+/// The name of the default network. Podman's API accepts it for its own one.
+const DEFAULT_NETWORK: &str = "bridge";
+/// The option with a network's MTU. Podman accepts it too, but shows it as `mtu`.
+const MTU_OPTION: &str = "com.docker.network.driver.mtu";
 
 /// The network of a container.
 pub(super) struct Network {
@@ -81,7 +85,9 @@ pub(super) async fn ensure(
         if let Some(found) = inspect(client, &name).await.map_err(failed)? {
             return Ok(Network { mode: name, host: gateway_of(found) });
         }
-        let request = network.request(gateway);
+        // An engine applies its setting for the MTU only to its default network.
+        let mtu = inspect(client, DEFAULT_NETWORK).await.map_err(failed)?.and_then(mtu_of);
+        let request = network.request(gateway, mtu);
         match with_timeout(OPERATION_TIMEOUT, client.api.create_network(request)).await {
             Ok(_) => return Ok(Network { mode: name, host: Some(gateway.into()) }),
             Err(failure) if is_taken(&failure) || lost_an_interface(&failure) => {}
@@ -137,7 +143,7 @@ impl UserNetwork {
         })
     }
 
-    fn request(&self, gateway: Ipv4Addr) -> NetworkCreateRequest {
+    fn request(&self, gateway: Ipv4Addr, mtu: Option<u16>) -> NetworkCreateRequest {
         let subnet = Ipv4Addr::from_bits(gateway.to_bits() - 1);
         let config = IpamConfig {
             subnet: Some(format!("{subnet}/{SUBNET_PREFIX}")),
@@ -145,11 +151,13 @@ impl UserNetwork {
             ..IpamConfig::default()
         };
         let text = |key: &str, value: String| (key.to_owned(), value);
+        let interface = text("com.docker.network.bridge.name", self.interface());
+        let mtu = mtu.map(|mtu| text(MTU_OPTION, mtu.to_string()));
         NetworkCreateRequest {
             name: self.name(),
             driver: Some("bridge".to_owned()),
             ipam: Some(Ipam { config: Some(vec![config]), ..Ipam::default() }),
-            options: Some([text("com.docker.network.bridge.name", self.interface())].into()),
+            options: Some([interface].into_iter().chain(mtu).collect()),
             labels: Some(
                 [text(CLUSTER, self.cluster.to_string()), text(USER, self.user.to_string())].into(),
             ),
@@ -169,6 +177,11 @@ pub(super) async fn inspect(client: &Client, name: &str) -> EngineResult<Option<
 fn gateway_of(network: NetworkInspect) -> Option<IpAddr> {
     let config = network.ipam?.config?.into_iter().next()?;
     config.gateway?.parse().ok()
+}
+
+fn mtu_of(network: NetworkInspect) -> Option<u16> {
+    let options = network.options?;
+    options.get(MTU_OPTION).or(options.get("mtu"))?.parse().ok().filter(|mtu| *mtu > 0)
 }
 
 /// Returns whether another network has the name, the interface or the subnet.
@@ -201,9 +214,24 @@ mod tests {
         assert_eq!(gateways.iter().collect::<HashSet<_>>().len(), 1_024);
         let first = network(Flavour::Podman, 1_024).gateways().next().unwrap();
         assert_eq!(first, Ipv4Addr::new(198, 18, 0, 1));
-        let config = last.request(gateways[0]).ipam.unwrap().config.unwrap().remove(0);
+        let config = last.request(gateways[0], None).ipam.unwrap().config.unwrap().remove(0);
         assert_eq!(config.subnet.as_deref(), Some("198.19.255.192/26"));
         assert_eq!(1 << (32 - SUBNET_PREFIX), SUBNET_SIZE);
+    }
+
+    #[test]
+    fn the_network_of_a_user_gets_the_mtu_of_the_default_network() {
+        for (key, value, expected) in [
+            (MTU_OPTION, "1400", Some("1400")),
+            ("mtu", "1280", Some("1280")),
+            (MTU_OPTION, "0", None),
+            ("isolate", "true", None),
+        ] {
+            let options = Some([(key.to_owned(), value.to_owned())].into());
+            let mtu = mtu_of(NetworkInspect { options, ..NetworkInspect::default() });
+            let request = network(Flavour::Docker, 1).request(Ipv4Addr::new(198, 19, 0, 1), mtu);
+            assert_eq!(request.options.unwrap().get(MTU_OPTION).map(String::as_str), expected);
+        }
     }
 
     #[test]

@@ -86,8 +86,8 @@ pub enum StartError {
     Invalid(#[from] InvalidSpec),
     /// The image is not on the engine, and could not be fetched.
     #[error(
-        "the image {image} is not on this machine, and could not be fetched: {cause}; check its \
-         name, or load it by hand"
+        "the image {image} is not on this machine, and could not be fetched: {cause}; {}",
+        image_remedy(.cause)
     )]
     Image {
         /// The full name of the image.
@@ -198,6 +198,23 @@ pub enum StartError {
         /// The config hash of the existing instance.
         found: String,
     },
+}
+
+/// Returns whether an engine's message says that a registry has answered with status 429.
+pub fn is_rate_limit(cause: &str) -> bool {
+    let lower_case = cause.to_ascii_lowercase();
+    ["toomanyrequests", "too many requests", "rate limit"]
+        .iter()
+        .any(|words| lower_case.contains(words))
+}
+
+fn image_remedy(cause: &str) -> &'static str {
+    match is_rate_limit(cause) {
+        true => {
+            "its registry limits requests: try again later, or set `registry` in the template to a login"
+        }
+        false => "check its name, or load it by hand",
+    }
 }
 
 impl StartError {
@@ -330,4 +347,21 @@ pub enum LeftoversError {
     /// An instance of the space exists. Nothing was changed.
     #[error("{0} still exists: stop it first")]
     InUse(Box<Labels>),
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_rate_limit_does_not_blame_the_name_of_the_image() {
+        for (cause, remedy) in [
+            ("toomanyrequests: limit reached", "try again later"),
+            ("unexpected status: 429 Too Many Requests", "try again later"),
+            ("manifest for app:429 not found", "check its name"),
+        ] {
+            let error = StartError::Image { image: "app".to_owned(), cause: cause.to_owned() };
+            assert!(error.to_string().contains(remedy), "{error}");
+        }
+    }
 }

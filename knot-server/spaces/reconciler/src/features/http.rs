@@ -12,7 +12,11 @@ use knot_core::{
     model::{EngineAccess, HostPolicy},
     with_causes,
 };
-use reqwest::{Client, Response, Url, header, redirect};
+use reqwest::{
+    Client, Response, Url,
+    header::{self, HeaderMap},
+    redirect,
+};
 
 use crate::failure::Failure;
 
@@ -27,6 +31,12 @@ const MAX_HOSTS: usize = 32;
 const MAX_TOTAL: usize = 256 << 20;
 /// Maximum number of characters to quote from another system.
 const MAX_QUOTE: usize = 200;
+/// Maximum number of repetitions of one request.
+const MAX_RETRIES: u32 = 3;
+/// The wait before the first repetition, if the host names none. It doubles with each one.
+const FIRST_DELAY: Duration = Duration::from_secs(1);
+/// Maximum wait before a repetition. A host that asks for more gets none.
+const MAX_DELAY: Duration = Duration::from_secs(60);
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(20);
 /// How long a host may send nothing.
 const READ_TIMEOUT: Duration = Duration::from_secs(60);
@@ -45,8 +55,26 @@ impl Http {
     }
 
     /// Gets `first`, and follows its redirects. `allowed` has the host that the repository names.
-    /// Only the origin of `first` gets the header `authorization`.
+    /// Only the origin of `first` gets the header `authorization`. Repeats the request while the host is busy.
     pub(super) async fn get(
+        &mut self,
+        allowed: &Url,
+        first: &Url,
+        authorization: Option<&str>,
+    ) -> Result<Response, Failure> {
+        for retry in 0..MAX_RETRIES {
+            let response = self.follow(allowed, first, authorization).await?;
+            let is_busy = matches!(response.status().as_u16(), 429 | 502..=504);
+            let delay = asked_delay(response.headers()).unwrap_or(FIRST_DELAY * (1 << retry));
+            if !is_busy || delay > MAX_DELAY {
+                return Ok(response);
+            }
+            tokio::time::sleep(delay).await;
+        }
+        self.follow(allowed, first, authorization).await
+    }
+
+    async fn follow(
         &mut self,
         allowed: &Url,
         first: &Url,
@@ -86,6 +114,7 @@ impl Http {
                     "check the id, and for a private registry, add or renew your login with `knot secret`"
                 }
                 404 => "check the id and its version",
+                429 => "it limits requests: try again later, or add a login with `knot secret`",
                 _ => "try again later",
             };
             return Err(Failure(format!("{} answered {status}; {remedy}", host(&url))));
@@ -165,6 +194,17 @@ impl Http {
         self.clients.insert(key, client.clone());
         Ok(client)
     }
+}
+
+/// Returns the wait in `Retry-After`. A date there is compared with the host's own `Date`.
+fn asked_delay(headers: &HeaderMap) -> Option<Duration> {
+    let text = |name| headers.get(name)?.to_str().ok();
+    let time = |text| jiff::fmt::rfc2822::DateTimeParser::new().parse_timestamp(text).ok();
+    let asked = text(header::RETRY_AFTER)?.trim();
+    asked.parse().map(Duration::from_secs).ok().or_else(|| {
+        let wait = time(asked)?.duration_since(time(text(header::DATE)?)?);
+        Some(wait.try_into().unwrap_or_default())
+    })
 }
 
 /// Returns the host of a URL as the host policy spells it: with its port, unless that is the default.

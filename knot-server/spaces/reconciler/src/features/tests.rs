@@ -122,6 +122,32 @@ async fn a_login_gets_a_token_and_follows_no_redirect() {
 }
 
 #[tokio::test]
+async fn a_busy_registry_is_asked_again_within_bounds() {
+    const NOW: &str = "date: Thu, 01 Jan 2026 00:00:00 GMT\r\nretry-after: Thu, 01 Jan 2026";
+    for (status, refusals, requests, succeeds) in [
+        ("429 Busy\r\nretry-after: 0".to_owned(), 3, 4, true),
+        ("503 Busy\r\nretry-after: 0".to_owned(), 1, 2, true),
+        (format!("429 Busy\r\n{NOW} 00:00:00 GMT"), 1, 2, true),
+        ("429 Busy\r\nretry-after: 0".to_owned(), 9, 4, false),
+        ("429 Busy\r\nretry-after: 3600".to_owned(), 9, 1, false),
+        (format!("429 Busy\r\n{NOW} 01:00:00 GMT"), 9, 1, false),
+    ] {
+        let left = Mutex::new(vec![status.clone(); refusals]);
+        let registry = Server::start(move |_, head| {
+            let refusal = head.contains("/manifests/").then(|| left.lock().pop()).flatten();
+            refusal.map_or_else(|| content(head), bare)
+        })
+        .await;
+        match registry.fetch("1", HostPolicy::default()).await {
+            Ok(_) => assert!(succeeds, "{status}"),
+            Err(why) => assert!(!succeeds && why.contains("it limits requests"), "{why}"),
+        }
+        let asked = registry.requests.lock().concat();
+        assert_eq!(asked.matches("/manifests/").count(), requests, "{status}");
+    }
+}
+
+#[tokio::test]
 async fn redirects_and_realms_reach_no_private_address() {
     let inner = Server::start(|_, head| content(head)).await;
     let port = inner.host.rsplit(':').next().unwrap();
