@@ -189,7 +189,7 @@ fn restrict(
             Some((template, TemplateChoice { free_name: name.clone(), ..choice.clone() }))
         });
     *all = allowed.collect();
-    if all.is_empty() { Err(repository::no_template(&source.url)) } else { Ok(source) }
+    if all.is_empty() { Err(repository::no_template(caller, &source.url)) } else { Ok(source) }
 }
 
 /// Returns the templates that the caller can create spaces from, those that the caller uses most

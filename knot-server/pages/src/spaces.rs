@@ -1,5 +1,6 @@
 //! The list of spaces.
 
+mod checklist;
 mod query;
 mod select;
 
@@ -17,7 +18,6 @@ use knot_server_http::{
     html::html_with_value,
     http::{causality::recent, extract::QueryParams},
 };
-use knot_server_monitoring::health::SetUp;
 use knot_server_state::{
     access::{Lookup, permissions},
     app::App,
@@ -25,6 +25,7 @@ use knot_server_state::{
 };
 use knot_server_views::{feed::Feed, offers};
 
+use self::checklist::Checklist;
 use super::{Chrome, SpaceRow, TemplateChoice, new_space::choices, rows::Scope, visitor::Visitor};
 
 pub(crate) use query::PAGE_LEN;
@@ -152,10 +153,6 @@ pub(super) async fn page(
         templates: choices(&app, &caller).into_iter().map(|(_, choice)| choice).collect(),
         offers: offers::all(&app, &lookup, &caller),
     };
-    let steps = match permissions::check(&caller, permissions::Action::InviteServer) {
-        Ok(()) => SetUp::of(&app.replica, app.ports().is_some()).steps(),
-        Err(_) => Vec::new(),
-    };
-    let page = html_with_value(&page, "steps", &steps);
+    let page = html_with_value(&page, "checklist", &Checklist::new(&app, &caller));
     caller.answer(page, &token).into_response()
 }

@@ -2,7 +2,7 @@
 
 mod machine;
 
-use std::{collections::BTreeMap, fs};
+use std::{collections::BTreeMap, fs, process::Command};
 
 use knot_test_support::{
     engine::have,
@@ -85,6 +85,24 @@ fn the_first_machine_needs_five_commands_and_each_further_one_two() {
     assert_eq!(["knot1", "knot2", "knot3"].map(count), [5, 2, 2]);
 }
 
+#[test]
+fn the_recipe_keeps_an_installed_docker() {
+    let mut all = [steps(PAGE, "First server"), steps(PAGE, "More servers")].concat();
+    all.retain(|(_, command, _)| command.contains("apt-get"));
+    assert_eq!(all.len(), 3);
+    for (_, command, _) in all {
+        for (machine, more) in [("", " docker.io"), ("docker() { :; };", "")] {
+            let script =
+                format!("PATH=/nonexistent; sudo() {{ echo \"$@\"; }}; {machine} {command}");
+            let output = Command::new("sh").args(["-fc", &script]).output().unwrap();
+            assert_eq!(
+                String::from_utf8_lossy(&output.stdout),
+                format!("apt-get install --yes --no-remove ./knot_*.deb{more}\n")
+            );
+        }
+    }
+}
+
 #[tokio::test]
 #[ignore = "slow"]
 async fn three_empty_machines_become_a_cluster_with_a_user_in_a_space() {
@@ -112,7 +130,15 @@ async fn three_empty_machines_become_a_cluster_with_a_user_in_a_space() {
     browser.open(link).await;
     let list = text(&mut browser, "#checklist[open]").await;
     let left: Vec<_> = reader.printed.lines().filter_map(|line| line.strip_prefix("- ")).collect();
-    assert_eq!(left, ["Add a second and a third server", "Set up backups"]);
+    assert_eq!(
+        left,
+        [
+            "Add a second and a third server",
+            "Set up backups",
+            "Set up alarms",
+            "Allow repositories"
+        ]
+    );
     assert!(left.iter().all(|step| list.contains(step)), "{list}");
     browser.screenshot("install.checklist.png").await;
     reader.follow(PAGE, "More servers");
@@ -153,7 +179,15 @@ async fn three_empty_machines_become_a_cluster_with_a_user_in_a_space() {
 
     reader.printed.clear();
     reader.follow(PAGE, "What is left to do");
-    assert_eq!(reader.printed.matches("\n- ").count(), 1, "only backups are left");
+    assert_eq!(
+        reader.printed.matches("\n- ").count(),
+        3,
+        "backups, alarms and repositories are left"
+    );
+    for (server, lacks) in [("knot1", false), ("knot2", true), ("knot3", true)] {
+        let warning = format!("{server} has no docker engine");
+        assert_eq!(reader.printed.contains(&warning), lacks, "{}", reader.printed);
+    }
 }
 
 #[test]

@@ -1,5 +1,7 @@
 // The list of spaces: selection, bulk actions and keys. Tab visits only the current row; arrows move between rows.
 
+import { call } from "./api.js";
+import { actions } from "./forms.js";
 import { shortcuts } from "./keys.js";
 import { current, offers, press, setCurrent } from "./space-controls.js";
 
@@ -56,6 +58,13 @@ bar.addEventListener("click", ({ target }) => {
   if (!button || button.ariaDisabled) return;
   if (button.dataset.verb) press(button, targets(button));
   else select(rows(), false);
+});
+
+// The button of the list "Left to do". The template needs the policy, and granting an element twice does no harm.
+actions.set("allow-repositories", async (form, { policy, file }) => {
+  for (const element of policy) await call("PUT", `/api/v1/host-policy/${encodeURIComponent(element)}`);
+  await call("POST", "/api/v1/templates", file, { type: "application/yaml" });
+  return "/templates/repository";
 });
 
 shortcuts.set("j", () => move(1));

@@ -5,7 +5,7 @@ use knot_api::counted;
 use knot_core::{
     clock::Timestamp,
     id::ServerId,
-    model::{Server, ServerStatus, Template},
+    model::{Notifications, Server, ServerStatus, Template},
     replica::Replica,
 };
 use knot_reconciler::drivers::Platform;
@@ -15,6 +15,11 @@ use super::BackupHealth;
 
 /// Number of servers with which a cluster still has two after one has failed.
 const ENOUGH_SERVERS: usize = 3;
+/// The elements of the host policy with which most repositories work.
+pub const REPOSITORY_POLICY: [&str; 5] =
+    ["sudo", "build", "registry:docker.io", "registry:ghcr.io", "registry:mcr.microsoft.com"];
+/// The title of the step that grants them.
+pub const ALLOW_REPOSITORIES: &str = "Allow repositories";
 
 /// A step of the set-up that is left to do.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -37,7 +42,9 @@ pub struct SetUp {
     /// Whether this server gives ports of spaces a URL.
     has_ports: bool,
     has_backups: bool,
+    has_alarms: bool,
     has_open_template: bool,
+    allows_repositories: bool,
 }
 
 impl SetUp {
@@ -60,6 +67,12 @@ impl SetUp {
             has_engine,
             has_ports,
             has_backups: BackupHealth::of_cluster_data(replica, Timestamp::now()).is_some(),
+            has_alarms: replica
+                .get(Notifications::id())
+                .is_some_and(|one| !one.channels.is_empty()),
+            allows_repositories: templates
+                .iter()
+                .any(|template| !template.repositories.is_empty() && !template.retired),
             has_open_template: templates
                 .iter()
                 .any(|template| template.everybody == Some(true) && !template.retired),
@@ -75,6 +88,11 @@ impl SetUp {
                 [one] => one.clone(),
                 several => counted(several.len(), "server"),
             }
+        );
+        let repositories = format!(
+            "Users cannot create a space from a git repository. Run `knot host-policy allow {}`, and \
+             then `knot template starter repository | knot template apply -`.",
+            REPOSITORY_POLICY.join(" ")
         );
         let steps = [
             (!self.without_tls.is_empty(), "Turn on TLS", tls.as_str()),
@@ -107,11 +125,18 @@ impl SetUp {
                  FILE` on any server.",
             ),
             (
+                !self.has_alarms,
+                "Set up alarms",
+                "No admin learns of a failed server or backup. Run `knot channel set NAME webhook URL`, \
+                 or see `knot channel set --help` for email.",
+            ),
+            (
                 !self.has_open_template,
                 "Create a template for everybody",
                 "Invited users cannot create a space. Choose a starter on the page Templates, or run \
                  `knot template apply FILE` with a file that has no `groups`.",
             ),
+            (!self.allows_repositories, ALLOW_REPOSITORIES, repositories.as_str()),
         ];
         let left = steps.into_iter().filter(|(is_left, ..)| *is_left);
         left.map(|(_, title, advice)| Step { title: title.to_owned(), advice: advice.to_owned() })
@@ -131,7 +156,9 @@ mod tests {
             has_engine: true,
             has_ports: true,
             has_backups: true,
+            has_alarms: true,
             has_open_template: true,
+            allows_repositories: true,
         };
         assert_eq!(complete.steps(), []);
         for (set_up, word) in [
@@ -142,6 +169,8 @@ mod tests {
             (SetUp { has_ports: false, ..complete.clone() }, "domain"),
             (SetUp { has_backups: false, ..complete.clone() }, "backups"),
             (SetUp { has_open_template: false, ..complete.clone() }, "template"),
+            (SetUp { has_alarms: false, ..complete.clone() }, "alarms"),
+            (SetUp { allows_repositories: false, ..complete.clone() }, "repositories"),
         ] {
             let [step] = set_up.steps().try_into().unwrap();
             assert!(step.title.contains(word), "{step:?}");

@@ -3,12 +3,16 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use knot_api::counted;
-use knot_core::model::{EngineNode, NodeTrouble};
+use knot_core::model::{EngineNode, NodeTrouble, Outage, Template};
+use knot_reconciler::drivers::Platform;
 
 use super::{
     Overview, ServerOverview,
-    finding::{Finding, SILENT_NODE, problem, warning},
+    finding::{Finding, SILENT_NODE, problem, some_of, warning},
 };
+
+/// The part of a key that follows a server's prefix if the server lacks an engine. The platform follows.
+const LACKING: &str = "lacks-engine/";
 
 impl Overview {
     /// Returns the nodes with a trouble, each once, although all servers that share an engine see it.
@@ -51,6 +55,50 @@ impl Overview {
 }
 
 impl ServerOverview {
+    /// Returns the platforms of its container engines.
+    #[doc(hidden)]
+    pub fn engines(&self) -> Vec<&str> {
+        self.status.platforms.iter().map(String::as_str).filter(|name| is_engine(name)).collect()
+    }
+
+    /// Returns the platforms that templates need, and that it has no engine for.
+    #[doc(hidden)]
+    pub fn lacking_engines(&self) -> Vec<&str> {
+        let prefix = self.key_prefix() + LACKING;
+        self.status.outages.iter().filter_map(|outage| outage.key.strip_prefix(&prefix)).collect()
+    }
+
+    /// Warns of each engine that the templates of its zone need, unless its absence is a problem already.
+    pub(super) fn without_needed_engines(&self, templates: &[&Template]) -> Vec<Outage> {
+        let Self { name, zone, status, without_engine, .. } = self;
+        let mut needed = BTreeMap::<&str, BTreeSet<String>>::new();
+        for template in templates.iter().filter(|one| !one.retired && one.allows_zone(zone)) {
+            needed.entry(&template.platform).or_default().insert(template.name.clone());
+        }
+        // A server without a version has not reported its platforms yet.
+        needed.retain(|platform, _| {
+            is_engine(platform)
+                && !status.version.is_empty()
+                && !self.engines().contains(platform)
+                && !status.engine_faults.contains_key(*platform)
+                && !without_engine.contains_key(*platform)
+        });
+        let outage = |(platform, templates)| Outage {
+            key: format!("{}{LACKING}{platform}", self.key_prefix()),
+            what: format!("{name} has no {platform} engine."),
+            effect: format!(
+                "It cannot run or recover spaces of these templates: {}.",
+                some_of(&templates)
+            ),
+            remedy: format!(
+                "Install or start the engine; the server's settings for it are in the section \
+                 `[{platform}]`. Or restrict the templates with `zones`."
+            ),
+            is_warning: true,
+        };
+        needed.into_iter().map(outage).collect()
+    }
+
     pub(super) fn of_engines(&self) -> Vec<Finding> {
         let Self { name, status, without_engine, .. } = self;
         let platforms: BTreeSet<_> =
@@ -83,7 +131,41 @@ impl ServerOverview {
     }
 }
 
+fn is_engine(platform: &str) -> bool {
+    platform.parse().is_ok_and(Platform::runs_containers)
+}
+
 fn capitalised(text: &str) -> String {
     let mut characters = text.chars();
     characters.next().into_iter().flat_map(char::to_uppercase).chain(characters).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_server_is_named_if_it_lacks_an_engine_that_its_zone_needs() {
+        let template = |platform: &str| Template {
+            name: "team".to_owned(),
+            platform: platform.to_owned(),
+            ..Template::default()
+        };
+        let mut server = ServerOverview { name: "a".to_owned(), ..ServerOverview::default() };
+        assert_eq!(server.without_needed_engines(&[&template("podman")]), []);
+        server.status.version = "1".to_owned();
+        server.status.platforms = vec!["docker".to_owned(), "manual".to_owned()];
+        for unaffected in [
+            template("docker"),
+            template("local"),
+            Template { retired: true, ..template("podman") },
+            Template { zones: ["west".to_owned()].into(), ..template("podman") },
+        ] {
+            assert_eq!(server.without_needed_engines(&[&unaffected]), []);
+        }
+        server.status.outages = server.without_needed_engines(&[&template("podman")]);
+        assert_eq!((server.engines(), server.lacking_engines()), (vec!["docker"], vec!["podman"]));
+        let is_named = |finding: &Finding| finding.what == "a has no podman engine.";
+        assert!(!server.findings().into_iter().find(is_named).unwrap().is_alarm());
+    }
 }

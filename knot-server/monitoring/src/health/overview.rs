@@ -6,7 +6,10 @@ use knot_backups::cuts::status::{Published as _, Writing};
 use knot_core::{
     clock::Timestamp,
     id::{Id, ServerId},
-    model::{DesiredState, NetworkStatus, ObservedState, Server, ServerStatus, Space, SpaceStatus},
+    model::{
+        DesiredState, NetworkStatus, ObservedState, Server, ServerStatus, Space, SpaceStatus,
+        Template,
+    },
     net::AgentPresence,
     replica::{Doc, Replica},
     version::Protocols,
@@ -153,6 +156,12 @@ impl Overview {
                 };
                 server.status.outages.extend(service.outage(replica, *id, &prefix));
             }
+        }
+        let templates = replica.list::<Template>();
+        let templates: Vec<&Template> = templates.iter().map(|template| &**template).collect();
+        for server in servers.values_mut() {
+            let lacking = server.without_needed_engines(&templates);
+            server.status.outages.extend(lacking);
         }
         for (id, run) in second_runs::rejected(replica) {
             servers.entry(id).and_modify(|server| {

@@ -134,7 +134,7 @@ pub(super) async fn create_with(
     if let Some((NewRepository { token: Some(token), token_user, .. }, source)) =
         asked.as_ref().zip(source.as_ref())
     {
-        let user = token_user.as_deref().unwrap_or_default();
+        let user = token_user.as_deref().or(source.url.http_user()).unwrap_or_default();
         secrets::add_token(app, caller, &source.url, user, token, &mut batch)?;
     }
     let repository = source.as_ref().map(Source::stored);
@@ -227,11 +227,13 @@ fn template_for(
         )),
         ("", Some(Source { url, .. })) => {
             let best = repository::templates(app, caller, url).into_iter().next();
-            best.ok_or_else(|| repository::no_template(url))
+            best.ok_or_else(|| repository::no_template(caller, url))
         }
         _ => {
             let template = find_template_of(app, caller, key, Purpose::Using)?;
-            source.map_or(Ok(()), |source| repository::check_allowed(&template, &source.url))?;
+            source.map_or(Ok(()), |source| {
+                repository::check_allowed(caller, &template, &source.url)
+            })?;
             Ok(template)
         }
     }

@@ -95,16 +95,17 @@ pub fn templates(app: &App, caller: &Caller, url: &Url) -> Vec<Doc<Template>> {
 }
 
 /// Returns the problem for a repository that none of the caller's templates allows.
-pub fn no_template(url: &Url) -> Problem {
+pub fn no_template(caller: &Caller, url: &Url) -> Problem {
     let starter = match url.is_plain_http() {
         true => "; `*` does not cover plain HTTP",
         false => {
-            ", or to run `knot host-policy allow sudo` and then `knot template starter repository | \
+            ", or run `knot host-policy allow sudo` and then `knot template starter repository | \
              knot template apply -`"
         }
     };
+    let ask = ask_admin(caller);
     let detail = format!(
-        "no template that you can use allows the repository {url}: ask an admin to add `{}` to \
+        "no template that you can use allows the repository {url}: {ask}add `{}` to \
          `repositories` of a template{starter}",
         url.parent()
     );
@@ -112,17 +113,27 @@ pub fn no_template(url: &Url) -> Problem {
 }
 
 /// Returns an error unless a template allows a repository.
-pub(super) fn check_allowed(template: &Template, url: &Url) -> Result<(), Problem> {
+pub(super) fn check_allowed(
+    caller: &Caller,
+    template: &Template,
+    url: &Url,
+) -> Result<(), Problem> {
     if specificity(template, url).is_some() {
         return Ok(());
     }
     let detail = format!(
-        "the template {} does not allow the repository {url}: choose another template, or ask an admin \
-         to add `{}` to its `repositories`",
+        "the template {} does not allow the repository {url}: choose another template, or {}add `{}` \
+         to its `repositories`",
         template.name,
+        ask_admin(caller),
         url.parent()
     );
     Err(Problem::new(Code::InvalidValue, detail).of_field("repository/url"))
+}
+
+/// Returns the words before a change of a template, for a caller who may not make it.
+fn ask_admin(caller: &Caller) -> &'static str {
+    if permissions::may_write_templates(caller) { "" } else { "ask an admin to " }
 }
 
 /// Returns the repository's name as a valid name of a space, with room for a number.

@@ -8,6 +8,9 @@ use knot_templates::rules::Violation;
 
 use crate::drivers::Platform;
 
+/// The words before the command that allows something.
+const ASK_ADMIN: &str = "ask an admin to run";
+
 /// Returns the current policy, which allows nothing until an admin has changed it.
 pub fn current(replica: &Replica) -> HostPolicy {
     replica.get(HostPolicy::id()).as_deref().cloned().unwrap_or_default()
@@ -38,7 +41,17 @@ pub fn violations_when_saved(policy: &HostPolicy, template: &Template) -> Vec<Vi
     if plain.network.contains("${{") {
         plain.network.clear();
     }
-    violations(policy, &plain)
+    // The reader is an author, and often an admin.
+    let for_author = |Violation { field, message }| {
+        let message = match message.split_once(ASK_ADMIN) {
+            Some((why, command)) => {
+                format!("{why}run{command}, which needs the permission `host-policy`")
+            }
+            None => message,
+        };
+        Violation { field, message }
+    };
+    violations(policy, &plain).into_iter().map(for_author).collect()
 }
 
 /// Returns whether a template asks anything of the host.
@@ -87,11 +100,10 @@ fn denial(policy: &HostPolicy, wanted: &HostAccess) -> Option<String> {
         ));
     }
     if *wanted == HostAccess::Any {
-        return Some(
+        return Some(format!(
             "the host policy does not allow `privileged`, with which a space can take over its \
-             machine: ask an admin to run `knot host-policy allow any`"
-                .to_owned(),
-        );
+             machine: {ASK_ADMIN} `knot host-policy allow any`"
+        ));
     }
     Some(not_allowed(&wanted.to_string()))
 }
@@ -101,8 +113,7 @@ pub(crate) fn not_allowed(element: &str) -> String {
     // Users may have chosen a part of it, and admins paste the command into their shell.
     let quoted = shlex::try_quote(element).unwrap_or_default();
     format!(
-        "the host policy does not allow {element}: ask an admin to run `knot host-policy allow \
-         {quoted}`"
+        "the host policy does not allow {element}: {ASK_ADMIN} `knot host-policy allow {quoted}`"
     )
 }
 

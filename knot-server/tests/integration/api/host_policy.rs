@@ -14,7 +14,7 @@ async fn templates_may_ask_the_host_only_for_what_an_admin_allows() {
     {
         let problem = root.apply(file).await.problem("invalid_template");
         assert_eq!((&problem["line"], &problem["field"]), (&json!(line), &json!(field)));
-        let command = format!("`knot host-policy allow {element}`");
+        let command = format!(": run `knot host-policy allow {element}`");
         assert!(problem["detail"].as_str().unwrap().contains(&command), "{problem}");
         root.put(&format!("/host-policy/{path}"), json!(null)).await.ok();
     }

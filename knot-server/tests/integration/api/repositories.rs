@@ -90,6 +90,8 @@ async fn a_repository_chooses_the_name_and_the_template() {
     let refused = anna.post("/spaces", json!({"repository": {"url": APP}})).await;
     let detail = refused.problem("invalid_value")["detail"].clone();
     assert!(text(&detail).contains("add `https://git.example/team` to `repositories`"), "{detail}");
+    let own = root.post("/spaces", json!({"repository": {"url": APP}})).await.text;
+    assert!(text(&detail).contains("ask an admin") && !own.contains("ask an admin"), "{own}");
     allow(&root, "any", "*", "").await;
     allow(&root, "team", "Git.Example/team/", "").await;
     allow(&root, "hidden", APP, "groups: []").await;
@@ -114,6 +116,20 @@ async fn a_repository_chooses_the_name_and_the_template() {
     }
     let hidden = json!({"repository": {"url": APP, "template": "hidden"}});
     anna.post("/spaces", hidden).await.problem("not_found");
+}
+
+#[tokio::test]
+async fn the_user_name_of_an_address_goes_with_its_token() {
+    let server = start_server().await;
+    let root = server.root().await;
+    allow(&root, "team", "bitbucket.org/Team", "").await;
+    let url = "git clone https://dev_one@bitbucket.org/team/app.git";
+    for (named, expected) in [(None, "dev_one"), (Some("other"), "other")] {
+        let repository = json!({"url": url, "token": "s3cret", "token_user": named});
+        let space = root.post("/spaces", json!({"repository": repository})).await.ok();
+        assert_eq!(space["repository"]["url"], "https://bitbucket.org/team/app.git");
+        assert_eq!(root.get("/me/secrets").await.ok()["secrets"][0]["user"], expected);
+    }
 }
 
 #[tokio::test]

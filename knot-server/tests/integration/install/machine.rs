@@ -47,7 +47,7 @@ const APT_GET: &str = r#"
 ln -s "$SERVER" /usr/local/bin/knot-server
 mkdir -p /etc/systemd/system
 cp "$UNIT" /etc/systemd/system
-case "$NAME $*" in knot1*docker.io*) ;; *) exit ;; esac
+case "$NAME $*" in knot1*--no-remove*) ;; *) exit ;; esac
 dockerd --storage-driver vfs >"$ROOT/dockerd.log" 2>&1 </dev/null &
 until docker info >/dev/null 2>&1; do kill -0 $!; sleep 0.1; done
 mkdir -p image/bin image/etc image/root image/tmp

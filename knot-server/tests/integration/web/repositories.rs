@@ -94,6 +94,32 @@ async fn an_invited_user_follows_a_link_enters_a_token_and_rebuilds() {
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "slow"]
+async fn an_admin_allows_repositories_from_the_first_page() {
+    let Some(mut browser) = Browser::start().await else { return };
+    let server = start_server().await;
+    let root = server.root().await;
+    browser.sign_in_as(&server.url("/"), "root", PASSWORD).await;
+    browser.loaded("#allow-repositories").await;
+    browser.click("#allow-repositories button").await;
+    browser
+        .until("document.querySelector('#ask-repositories[open]')?.innerText.includes('sudo')")
+        .await;
+    assert_eq!(root.get("/host-policy").await.ok()["allowed"], json!([]));
+    browser.click("#ask-repositories [value=go]").await;
+    browser.until("location.pathname === '/templates/repository'").await;
+    let granted =
+        ["build", "registry:docker.io", "registry:ghcr.io", "registry:mcr.microsoft.com", "sudo"];
+    assert_eq!(root.get("/host-policy").await.ok()["allowed"], json!(granted));
+
+    browser.open(&server.url("/")).await;
+    browser.loaded("#checklist").await;
+    assert!(browser.value("document.querySelector('#allow-repositories')").await.is_null());
+    browser.open(&server.url("/spaces/new?repo=https://dev_one@bitbucket.org/team/app.git")).await;
+    browser.until("document.querySelector('#token-user')?.value === 'dev_one'").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn an_admin_allows_and_denies_an_element_of_the_host_policy() {
     let Some(mut browser) = Browser::start().await else { return };
     let server = start_server().await;
