@@ -7,6 +7,7 @@ use std::{
     fs,
     future::pending,
     io::{self, Read},
+    os::unix::fs::MetadataExt as _,
     path::{Path, PathBuf},
     pin::pin,
     time::Duration,
@@ -31,6 +32,7 @@ use crate::{
     helper,
     program::{CommandContext, Environment},
     script::Shell,
+    user::User,
     workspace::{
         checkout, extras, git,
         runner::{Output, Runner, Task},
@@ -160,6 +162,14 @@ impl Builder {
                 let (directory, limit) = (Some(Path::new(&directory)), Duration::MAX);
                 let task =
                     Task { programs: &programs, environment: &environment, directory, limit };
+                let owner = root
+                    .metadata()
+                    .ok()
+                    .filter(|_| directory.is_some_and(|one| one.starts_with(&root)));
+                let user = owner.map(|one| User { uid: one.uid(), gid: one.gid() });
+                let mut runner = runner;
+                runner.shell.context =
+                    runner.shell.context.with_user(user.filter(|user| user.uid != 0));
                 runner.run(task).await.map(|()| Reply::Done).map_err(|error| error.to_string())
             }
         }

@@ -5,11 +5,20 @@ use std::{
     fs::{self, Metadata},
     os::unix::fs::MetadataExt as _,
     path::{Path, PathBuf},
-    time::Instant,
+    time::{Duration, Instant},
 };
 
 /// Maximum number of files that one scan counts.
 const MAX_FILES: usize = 5_000_000;
+/// Maximum number of entries that a scan with a deadline counts in a system, and in its volumes. The time of a stop
+/// must not depend on the size of a system.
+const MAX_QUICK: usize = 2_000;
+/// The shortest pause between two scans.
+const MIN_PAUSE: Duration = Duration::from_secs(10);
+/// The longest one.
+const MAX_PAUSE: Duration = Duration::from_secs(10 * 60);
+/// How many times as long as a scan the pause after it is.
+const PAUSE_FACTOR: u32 = 100;
 
 /// The places whose files count.
 #[derive(Clone, Debug, Default)]
@@ -20,6 +29,48 @@ pub(crate) struct DiskScan {
     pub(crate) volumes: Vec<PathBuf>,
     /// Whether the changes of the container's system count. All directories must then be mounts.
     pub(crate) has_system: bool,
+}
+
+/// Decides when to scan. A scan runs every ten minutes, and sooner after a use of a space with a system.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Schedule {
+    /// The next scan begins at this time.
+    Due(Instant),
+    /// A scan has run since this time.
+    Running(Instant),
+    /// The last scan has run from the first time to the second.
+    Done(Instant, Instant),
+}
+
+impl Schedule {
+    /// Returns when the next scan begins. `used` is the time of the last use, if that brings a scan forward.
+    pub(crate) fn due(self, used: Option<Instant>) -> Option<Instant> {
+        match self {
+            Self::Due(due) => Some(due),
+            Self::Running(_) => None,
+            Self::Done(began, ended) if used.is_some_and(|used| used > began) => {
+                let pause = (ended - began).saturating_mul(PAUSE_FACTOR);
+                Some(ended + pause.clamp(MIN_PAUSE, MAX_PAUSE))
+            }
+            Self::Done(_, ended) => Some(ended + MAX_PAUSE),
+        }
+    }
+
+    /// Records the end of a scan.
+    pub(crate) fn end(&mut self, now: Instant) {
+        if let Self::Running(began) = *self {
+            *self = Self::Done(began, now);
+        }
+    }
+
+    /// Returns whether a scan has run after this time.
+    pub(crate) fn has_run_since(self, then: Instant) -> bool {
+        match self {
+            Self::Due(_) => false,
+            Self::Running(_) => true,
+            Self::Done(_, ended) => ended > then,
+        }
+    }
 }
 
 /// The result of a scan.
@@ -41,8 +92,9 @@ impl DiskScan {
 
     /// Returns the size of all files, and the part of it that is changes of a system.
     pub(crate) fn measure(&self, deadline: Option<Instant>) -> (Size, Option<u64>) {
-        let mut all = self.run(deadline);
-        let changes = self.has_system.then(|| crate::system::size(Path::new("/"), deadline));
+        let most = deadline.filter(|_| self.has_system).map(|_| MAX_QUICK);
+        let mut all = self.count(deadline, most.unwrap_or(MAX_FILES));
+        let changes = self.has_system.then(|| crate::system::size(Path::new("/"), most));
         if let Some((bytes, is_complete)) = changes {
             all = Size {
                 bytes: all.bytes.saturating_add(bytes),
@@ -54,6 +106,10 @@ impl DiskScan {
 
     /// Counts until the deadline. Reads many files, so call it on a blocking thread.
     pub(crate) fn run(&self, deadline: Option<Instant>) -> Size {
+        self.count(deadline, MAX_FILES)
+    }
+
+    fn count(&self, deadline: Option<Instant>, most: usize) -> Size {
         let identity = |file: &Metadata| (file.dev(), file.ino());
         let roots = self.volumes.iter().chain(&self.directories);
         let roots: BTreeSet<_> =
@@ -66,7 +122,7 @@ impl DiskScan {
             // Directories that this user cannot read are not counted.
             for entry in fs::read_dir(directory).into_iter().flatten().flatten() {
                 count += 1;
-                if count > MAX_FILES || deadline.is_some_and(|end| Instant::now() >= end) {
+                if count > most || deadline.is_some_and(|end| Instant::now() >= end) {
                     return Size { bytes, is_complete: false };
                 }
                 let Ok(mut file) = entry.metadata() else { continue };
@@ -93,6 +149,18 @@ mod tests {
     use std::{os::unix::fs::symlink, process::Command};
 
     use super::*;
+
+    #[test]
+    fn a_use_brings_the_next_scan_forward() {
+        let start = Instant::now();
+        let at = |seconds| start + Duration::from_secs(seconds);
+        let mut schedule = Schedule::Running(at(1));
+        assert_eq!(schedule.due(Some(at(2))), None);
+        schedule.end(at(3));
+        let due = [None, Some(at(0)), Some(at(2))].map(|used| schedule.due(used));
+        assert_eq!(due, [at(603), at(603), at(203)].map(Some));
+        assert_eq!(Schedule::Done(at(0), at(60)).due(Some(at(1))), Some(at(660)));
+    }
 
     #[test]
     fn the_size_is_that_of_du() {

@@ -21,6 +21,8 @@
 //! - [`files`] reads and writes volumes, for backups and moves. A [`helper`] does nothing else.
 //! - `system` starts a container whose files outlast a stop, and finds its changes.
 //! - [`ownership`] gives new volumes to the image's user, before the space starts.
+//! - `image_files` brings the files of a new image into the volumes that hide them.
+//! - `supervisor` starts a service again when it ends.
 //! - [`forwards`] connects ports of this space to other spaces.
 //! - `credentials` asks the servers for tokens and signatures, for `ssh` and for [`git_credential`].
 //! - [`log_receiver`] accepts log lines from programs in the space.
@@ -51,6 +53,8 @@ pub mod git_credential;
 pub mod helper;
 #[doc(hidden)]
 pub mod hosts;
+#[doc(hidden)]
+pub mod image_files;
 pub mod interpreter;
 pub mod launch;
 pub mod link;
@@ -73,6 +77,8 @@ pub mod session_leader;
 pub mod sessions;
 pub mod startup;
 pub mod stop;
+#[doc(hidden)]
+pub mod supervisor;
 #[doc(hidden)]
 pub mod system;
 mod tree;

@@ -8,8 +8,8 @@ use std::{
 };
 
 use knot_agent::{
-    addresses, agent, git_credential, hosts, launch, launch::Settings, ownership, session_leader,
-    sessions, system,
+    addresses, agent, git_credential, hosts, image_files, launch, launch::Settings, ownership,
+    session_leader, sessions, supervisor, system,
 };
 use tracing_subscriber::{
     filter::{LevelFilter, Targets},
@@ -46,6 +46,9 @@ fn main() -> ExitCode {
         Some(first) if first == hosts::SET_HOSTS => return hosts::set(arguments),
         Some(first) if first == system::ENTER => return system::enter(),
         Some(first) if first == system::JOB => return system::carry_out(arguments),
+        Some(first) if first == system::MEASURE => return system::measure(),
+        Some(first) if first == supervisor::SUPERVISE => return supervisor::run(arguments),
+        Some(first) if first == image_files::UPDATE_VOLUME => return image_files::run(arguments),
         Some(first) if first == ownership::SHOW_USER => return ownership::show_user(arguments),
         Some(first) if first == ownership::GIVE_VOLUMES => {
             return ownership::give_volumes(arguments);

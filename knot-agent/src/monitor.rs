@@ -16,7 +16,7 @@ use crate::{
     account::Account,
     activity::Activity,
     checks::{Check, HealthChecks},
-    disk::{DiskScan, Size},
+    disk::{DiskScan, Schedule, Size},
     probe,
     program::{self, Environment},
     script::Shell,
@@ -25,8 +25,6 @@ use crate::{
 
 /// How often to measure CPU and memory.
 const SAMPLE_INTERVAL: Duration = Duration::from_secs(5);
-/// How long to wait after one scan of the home directory before the next.
-const DISK_SCAN_INTERVAL: Duration = Duration::from_secs(10 * 60);
 /// CPU usage above which a space counts as used, in thousandths of a CPU.
 const BUSY_MILLICPUS: u64 = 100;
 
@@ -124,8 +122,11 @@ impl Monitor {
                 state.sample_due = None;
                 samples.spawn_blocking(Sample::take);
             }
-            if state.disk_scan_due.is_some_and(|due| due <= now) {
-                state.disk_scan_due = None;
+            // Samples wake this loop often enough.
+            let used = now.checked_sub(self.activity.idle(now));
+            let used = used.filter(|_| commands.disk.has_system);
+            if state.disk_scan.due(used).is_some_and(|due| due <= now) {
+                state.disk_scan = Schedule::Running(now);
                 let disk = commands.disk.clone();
                 disk_scans.spawn_blocking(move || disk.measure(None));
             }
@@ -155,7 +156,7 @@ impl Monitor {
                     let (all, changes) = sizes.ok().unzip();
                     state.report.usage.disk = all.map(|all| all.bytes);
                     state.report.usage.changes = changes.flatten();
-                    state.disk_scan_due = Some(Instant::now() + DISK_SCAN_INTERVAL);
+                    state.disk_scan.end(Instant::now());
                 }
             }
         }
@@ -167,7 +168,9 @@ impl Monitor {
             Err(error) => return tracing::debug!(%error, "cannot measure resource usage"),
         };
         let millicpus = state.sample.map_or(0, |earlier| sample.millicpus_since(&earlier));
-        if millicpus > BUSY_MILLICPUS {
+        // The scans of a large system would keep an idle space running.
+        let has_scanned = state.sample.is_some_and(|last| state.disk_scan.has_run_since(last.at));
+        if millicpus > BUSY_MILLICPUS && !has_scanned {
             self.activity.touch_at(now);
         }
         state.report.usage.millicpus = millicpus;
@@ -194,8 +197,7 @@ struct State {
     sample: Option<Sample>,
     /// When to measure next; `None` while a measurement runs.
     sample_due: Option<Instant>,
-    /// When to scan the disk next; `None` while a scan runs.
-    disk_scan_due: Option<Instant>,
+    disk_scan: Schedule,
     /// When the last report was published.
     reported_at: Instant,
 }
@@ -208,7 +210,7 @@ impl State {
             report,
             sample,
             sample_due: Some(now + SAMPLE_INTERVAL),
-            disk_scan_due: Some(now),
+            disk_scan: Schedule::Due(now),
             reported_at: now,
         }
     }
@@ -233,7 +235,7 @@ impl State {
     fn deadline(&self, monitor: &Monitor, config: &MonitorConfig, now: Instant) -> Instant {
         let report = self.reported_at + REPORT_PERIOD;
         let idle = self.idle_due(monitor, config, now);
-        let others = [self.checks.deadline(), idle, self.sample_due, self.disk_scan_due];
+        let others = [self.checks.deadline(), idle, self.sample_due];
         others.into_iter().flatten().fold(report, Instant::min)
     }
 }
@@ -284,12 +286,23 @@ mod tests {
     }
 
     #[test]
-    fn a_running_disk_scan_does_not_trigger_another() {
-        let ((monitor, _reports), start) = (fixture(), Instant::now());
-        let mut state = State::new(start);
-        state.disk_scan_due = None;
-        let now = start + 2 * DISK_SCAN_INTERVAL;
-        (state.reported_at, state.sample_due) = (now, Some(now + SAMPLE_INTERVAL));
-        assert_eq!(state.deadline(&monitor, &MonitorConfig::default(), now), now + SAMPLE_INTERVAL);
+    fn a_disk_scan_is_not_a_use() {
+        let ((monitor, _reports), first) = (fixture(), Sample::take().unwrap());
+        let mut state = State::new(first.at);
+        let mut idle_after = |seconds, disk_scan| {
+            let passed = Duration::from_secs(seconds);
+            let busy = Sample { at: first.at + passed, cpu: first.cpu + passed, ..first };
+            state.disk_scan = disk_scan;
+            monitor.record_sample(&mut state, Ok(busy), busy.at);
+            monitor.activity.idle(busy.at).as_secs()
+        };
+        let ended = Schedule::Done(first.at, first.at + Duration::from_secs(7));
+        let scans = [
+            (0, Schedule::Due(first.at)),
+            (5, Schedule::Running(first.at)),
+            (10, ended),
+            (15, ended),
+        ];
+        assert_eq!(scans.map(|(seconds, scan)| idle_after(seconds, scan)), [0, 5, 10, 0]);
     }
 }

@@ -15,14 +15,14 @@ use std::{
     env,
     ffi::OsString,
     fs::{self, File},
-    io::{self, Read as _},
+    io::{self, Read as _, Write as _},
     path::Path,
     process::ExitCode,
     sync::mpsc,
     thread,
 };
 
-pub use knot_protocol::agent::system::{ENTER, JOB};
+pub use knot_protocol::agent::system::{ENTER, JOB, MEASURE};
 use knot_protocol::{
     agent::{
         files::{Item, Written},
@@ -91,6 +91,12 @@ fn remove(parent: &File, name: &[u8]) -> io::Result<()> {
         Err(Errno::BUSY | Errno::NOTEMPTY) => Ok(()),
         removed => Ok(removed?),
     }
+}
+
+/// Prints the size of the changes of this container's system.
+pub fn measure() -> ExitCode {
+    let (bytes, _) = size(Path::new("/"), None);
+    writeln!(io::stdout(), "{bytes}").map_or(ExitCode::FAILURE, |()| ExitCode::SUCCESS)
 }
 
 /// Carries out the [`Job`] in the first argument.

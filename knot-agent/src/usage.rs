@@ -17,8 +17,8 @@ const CGROUP: &str = "/sys/fs/cgroup";
 /// CPU time and memory at one moment.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Sample {
-    at: Instant,
-    cpu: Duration,
+    pub(crate) at: Instant,
+    pub(crate) cpu: Duration,
     /// Memory in bytes.
     pub memory: u64,
 }

@@ -1,6 +1,6 @@
 //! Compares a system with its baseline, while programs may change it.
 
-use std::{fs::File, io, path::Path, time::Instant};
+use std::{fs::File, io, path::Path};
 
 use bytes::Bytes;
 use knot_protocol::agent::{
@@ -98,10 +98,10 @@ impl Walk<'_> {
     }
 }
 
-/// Measures the changed files of a system until the deadline, as far as this user can see them. Returns the
-/// bytes, and whether it has seen all files.
-pub(crate) fn size(root: &Path, deadline: Option<Instant>) -> (u64, bool) {
-    let mut sum = Sum { bytes: 0, deadline };
+/// Measures the changed files of a system, as far as this user can see them. Gives up after `most` directories
+/// and changes. Returns the bytes, and whether it has seen all files.
+pub(crate) fn size(root: &Path, most: Option<usize>) -> (u64, bool) {
+    let mut sum = Sum { bytes: 0, left: most.unwrap_or(usize::MAX) };
     let walked =
         directory::open_root(root).and_then(|root| walk(&root, &Baseline::read(&root), &mut sum));
     (sum.bytes, walked.is_ok())
@@ -109,29 +109,29 @@ pub(crate) fn size(root: &Path, deadline: Option<Instant>) -> (u64, bool) {
 
 struct Sum {
     bytes: u64,
-    deadline: Option<Instant>,
+    left: usize,
 }
 
 impl Sum {
-    fn check_time(&self) -> io::Result<()> {
-        let is_late = self.deadline.is_some_and(|end| Instant::now() >= end);
-        if is_late { Err(io::ErrorKind::TimedOut.into()) } else { Ok(()) }
+    fn count(&mut self) -> io::Result<()> {
+        self.left = self.left.checked_sub(1).ok_or(io::ErrorKind::QuotaExceeded)?;
+        Ok(())
     }
 }
 
 impl Visitor for Sum {
     fn enter(&mut self, _: &File, _: &Bytes, _: bool) -> io::Result<()> {
-        self.check_time()
+        self.count()
     }
 
     fn change(&mut self, _: &File, _: &[u8], _: &Bytes, found: &Stat) -> io::Result<()> {
         // Each name of a file counts for its share.
         let share = i128::from(found.st_blocks) * 512 / i128::from(found.st_nlink).max(1);
         self.bytes = self.bytes.saturating_add(share.try_into().unwrap_or(0));
-        self.check_time()
+        self.count()
     }
 
     fn problem(&mut self, _: Bytes, _: io::Error) -> io::Result<()> {
-        self.check_time()
+        self.count()
     }
 }

@@ -1,4 +1,4 @@
-//! Provides the files of the checkout that a repository wants mounted elsewhere. Only the engine could
+//! Provides the files of the checkout that a repository wants mounted elsewhere, as links. Only the engine could
 //! mount them.
 //!
 //! A mount hides its target, and destroys nothing. So a file that outlasts a stop is never overwritten: in
@@ -86,12 +86,6 @@ impl Binds<'_> {
         let _ = fs::remove_dir(&target);
         let exists = target.symlink_metadata().is_ok();
         match ground {
-            Ground::Image if !source.is_dir() => {
-                // A copy would follow a link, perhaps into a volume.
-                exists.then(|| fs::remove_file(&target)).transpose()?;
-                fs::copy(source, &target)?;
-                return self.context.give(&target).map(|()| None);
-            }
             _ if !exists => {}
             // Earlier releases have left a copy.
             _ if is_copy(&target, &source) && matches!(ground, Ground::Untouchable) => {
@@ -225,6 +219,9 @@ mod tests {
                 ["tracked", "dotfile", "a"]
             );
         }
+
+        fs::write(path("app/mine"), "changed").unwrap();
+        assert_eq!(["home/.bashrc", "etc/linked", "etc/plain"].map(content), ["changed"; 3]);
 
         // As `sed -i` does.
         fs::remove_file(path("home/.bashrc")).unwrap();

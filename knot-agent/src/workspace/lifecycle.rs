@@ -3,10 +3,10 @@
 use std::{convert::Infallible, fs, future::pending, path::Path, time::Duration};
 
 use knot_protocol::agent::workspace::{DevContainer, ServicePorts, Stage};
-use tokio::time::timeout;
+use tokio::time::{Instant, sleep, timeout};
 
 use super::{Workspace, checkout, dotfiles, environment, runner::Task, services};
-use crate::{script::Error, system::CREATED_PATH};
+use crate::{script::Error, supervisor::Restarts, system::CREATED_PATH};
 
 /// How long the creation commands may take, each.
 const CREATION_LIMIT: Duration = Duration::from_secs(3_600);
@@ -24,6 +24,10 @@ impl Workspace {
             return pending().await;
         };
         self.run_entrypoints(container).await;
+        self.reach(container, Stage::Initialize);
+        if container.has_dependencies {
+            self.as_use(services::dependencies()).await;
+        }
         let hooks = async {
             self.run_hooks(container).await;
             self.reception.set_ready();
@@ -41,7 +45,16 @@ impl Workspace {
         let directory = Some(Path::new(&container.directory)).filter(|path| path.is_dir());
         let runner = self.journal.begin("command", &self.container_shell);
         self.journal.end("command", true);
-        if let Err(error) = runner.run(Task { directory, ..Task::new(programs, UNLIMITED) }).await {
+        let mut restarts = Restarts::new(container.restart);
+        let last = loop {
+            let began = Instant::now();
+            let ran = runner.run(Task { directory, ..Task::new(programs, UNLIMITED) }).await;
+            match restarts.after(ran.is_err(), began.elapsed()) {
+                Some(pause) if !matches!(ran, Err(Error::Start(_))) => sleep(pause).await,
+                _ => break ran,
+            }
+        };
+        if let Err(error) = last {
             self.fail_as_container("command", &error);
         }
     }
@@ -65,7 +78,6 @@ impl Workspace {
 
     /// Returns `None` once a command has failed: all later ones are skipped.
     async fn run_hooks(&self, container: &DevContainer) -> Option<()> {
-        self.reach(container, Stage::Initialize);
         let probe = async {
             if let Some(flags) = &container.probe
                 && let Some(probed) = environment::probe(&self.shell, flags).await

@@ -6,7 +6,7 @@ use std::{
     time::Duration,
 };
 
-use knot_protocol::agent::workspace::{SERVICES_PATH, ServicePorts};
+use knot_protocol::agent::workspace::{DEPENDENCIES_PATH, SERVICES_PATH, ServicePorts};
 use tokio::{
     net::TcpStream,
     time::{sleep, timeout},
@@ -20,6 +20,19 @@ const HOME_LIMIT: Duration = Duration::from_secs(3_600);
 const PORTS_LIMIT: Duration = Duration::from_secs(30);
 /// How often to check.
 const POLL_INTERVAL: Duration = Duration::from_millis(25);
+
+/// Waits until the services that the container depends on are ready, or have failed.
+pub(super) async fn dependencies() {
+    let ready = async {
+        while !fs::metadata(DEPENDENCIES_PATH).is_ok_and(|file| file.len() > 0) {
+            sleep(POLL_INTERVAL).await;
+        }
+    };
+    if timeout(HOME_LIMIT, ready).await.is_ok() {
+        // The saved image must not have it.
+        let _ = fs::remove_file(DEPENDENCIES_PATH);
+    }
+}
 
 /// Waits until the home has started the services, and returns their ports.
 pub(super) async fn started() -> ServicePorts {

@@ -11,7 +11,7 @@ use std::{
 use knot_protocol::agent::workspace::DevContainer;
 
 use super::binds::Binds;
-use crate::program::CommandContext;
+use crate::{image_files, program::CommandContext};
 
 /// Prepares all volumes and binds. Returns the problems.
 pub(super) fn prepare(
@@ -20,6 +20,11 @@ pub(super) fn prepare(
     context: &CommandContext,
 ) -> Vec<String> {
     let mut problems = Vec::new();
+    for path in &container.filled {
+        if let Err(error) = image_files::note(Path::new(path)) {
+            tracing::warn!(path, %error, "a rebuild will not replace the image's files in a volume");
+        }
+    }
     let (home, user) = (context.home(), context.owner().unwrap_or_default());
     let owner = |path: &Path| fs::metadata(path).map(|file| (file.uid(), file.gid())).ok();
     let previous = owner(checkout).filter(|(uid, _)| *uid != 0 && user.0 != 0);

@@ -10,7 +10,8 @@ use crate::size;
 #[serde(default)]
 #[non_exhaustive]
 pub struct SpaceSystem {
-    /// The size of the files that differ from the image, in bytes. It is measured every ten minutes, and at a stop.
+    /// The size of the files that differ from the images of the space and its services, in bytes. It is measured
+    /// while the space runs, at least every ten minutes.
     pub changes: u64,
     /// Whether an image has a newer version, which only a rebuild brings.
     pub rebuild_available: bool,

@@ -28,7 +28,7 @@ pub type Files = BTreeMap<String, Option<Vec<u8>>>;
 /// The identity of a checkout.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Place {
-    /// The name of its directory.
+    /// The name of its directory. In this crate, the path of the opened folder may follow it.
     pub name: String,
     /// The value of `${devcontainerId}`.
     pub id: String,
@@ -37,7 +37,30 @@ pub struct Place {
 impl Place {
     /// Returns the absolute path of the checkout.
     pub(crate) fn root(&self) -> String {
-        format!("{PARENT}/{}", self.name)
+        format!("{PARENT}/{}", self.directory())
+    }
+
+    /// Returns the name of the checkout's directory.
+    pub(crate) fn directory(&self) -> &str {
+        self.name.split('/').next().unwrap_or_default()
+    }
+
+    /// Returns the place for a configuration. It opens the folder that has its `.devcontainer`.
+    pub(crate) fn opening(&self, config: &str) -> Self {
+        let folder = config.strip_suffix("/.devcontainer.json");
+        let folder = folder.or_else(|| Some(config.rsplit_once("/.devcontainer/")?.0));
+        let name = [self.directory()].into_iter().chain(folder).collect::<Vec<_>>().join("/");
+        Self { name, id: self.id.clone() }
+    }
+
+    /// Returns the absolute path of the opened folder.
+    pub(crate) fn opened(&self) -> String {
+        join(PARENT, &self.name)
+    }
+
+    /// Returns the name of the opened folder.
+    pub(crate) fn opened_name(&self) -> &str {
+        self.name.rsplit('/').next().unwrap_or_default()
     }
 
     /// Returns the absolute path of the directory that contains a file of the checkout.

@@ -124,7 +124,7 @@ fn paths(source: &str, properties: &Node, checkout: &Checkout<'_>) -> Result<Vec
             }
             _ => "docker-compose.yml:docker-compose.override.yml",
         };
-        written = names.split(':').map(|name| join(&place.root(), name)).collect();
+        written = names.split(':').map(|name| join(&place.opened(), name)).collect();
     }
     let directory = place.directory_of(source);
     written.iter().map(|path| place.resolve(&directory, path).map_err(failure)).collect()
@@ -136,7 +136,7 @@ fn variables(
     dotenv: &str,
     checkout: &Checkout<'_>,
 ) -> Result<Vec<(String, Late)>, Error> {
-    let mut name = Late::Literal(checkout.place.name.clone());
+    let mut name = Late::Literal(checkout.place.opened_name().to_owned());
     for path in paths {
         let text = checkout.optional(path)?.unwrap_or_default();
         if text.lines().any(|line| line.starts_with("name:")) {
@@ -147,7 +147,7 @@ fn variables(
             name = own.map_or(name, |own| Late::Compose(own.to_owned()));
         }
     }
-    let mut entries = vec![("PWD".to_owned(), Late::Literal(checkout.place.root()))];
+    let mut entries = vec![("PWD".to_owned(), Late::Literal(checkout.place.opened()))];
     let own = env_file::compose(dotenv, &checkout.optional(dotenv)?.unwrap_or_default())?;
     // A name with variables can use those of the file.
     let has_variables = matches!(&name, Late::Compose(name) if name.contains('$'));

@@ -21,13 +21,15 @@ use crate::{
     variables::{Scope, Variables},
 };
 
+/// The usual places of the file, in the order of their use.
+const DEFAULTS: [&str; 2] = [".devcontainer/devcontainer.json", ".devcontainer.json"];
+
 /// Returns the configuration to use: `wanted`, or else the first choice among the files that were `found`.
 ///
 /// # Errors
 /// There are several files, and none in a default place.
 pub fn choose(found: &[String], wanted: Option<&str>) -> Result<Option<String>, Error> {
-    let defaults = [".devcontainer/devcontainer.json", ".devcontainer.json"];
-    let default = defaults.into_iter().find(|default| found.iter().any(|path| path == default));
+    let default = DEFAULTS.into_iter().find(|default| found.iter().any(|path| path == default));
     match (wanted.or(default), found) {
         (Some(path), _) => Ok(Some(path.to_owned())),
         (None, [] | [_]) => Ok(found.first().cloned()),
@@ -39,6 +41,16 @@ pub fn choose(found: &[String], wanted: Option<&str>) -> Result<Option<String>, 
             Err(Error::new(".devcontainer", &why))
         }
     }
+}
+
+/// Returns the files that a chosen path can stand for, in the order of their use. Users may name a folder, to which
+/// `/devcontainer.json` is added.
+pub fn alternatives(path: &str) -> Vec<String> {
+    let folder = path.strip_suffix("/devcontainer.json");
+    let folder = folder.filter(|folder| !folder.split('/').any(|name| name == ".devcontainer"));
+    let inside =
+        folder.into_iter().flat_map(|folder| DEFAULTS.map(|file| format!("{folder}/{file}")));
+    [path.to_owned()].into_iter().chain(inside).collect()
 }
 
 /// A parsed `devcontainer.json`.
@@ -71,18 +83,23 @@ impl Config {
 
     /// Returns the programs of `initializeCommand`, which run in parallel.
     pub fn initialize(&self, place: &Place, variables: &Variables) -> Vec<Vec<String>> {
-        let budget = Budget::default();
-        let folder = self.folder(place, &budget).unwrap_or_else(|| place.root());
+        let (place, budget) = (&place.opening(&self.path), Budget::default());
+        let folder = self.folder(place, &budget).unwrap_or_else(|| place.opened());
         let scope = Scope { local: variables, ..Scope::early(place, &folder, &budget) };
         let command = scope.substitute_all(self.properties.get(Stage::Initialize.name()));
         properties::programs(&command).unwrap_or_default()
     }
 
+    /// Returns the directory in which `initializeCommand` runs.
+    pub fn local_folder(&self, place: &Place) -> String {
+        place.opening(&self.path).opened()
+    }
+
     /// Returns the properties as JSON: under their current names, and with the variables replaced that
     /// need neither secrets nor a container.
     pub fn to_json(&self, place: &Place) -> String {
-        let budget = Budget::default();
-        let folder = self.folder(place, &budget).unwrap_or_else(|| place.root());
+        let (place, budget) = (&place.opening(&self.path), Budget::default());
+        let folder = self.folder(place, &budget).unwrap_or_else(|| place.opened());
         Scope::early(place, &folder, &budget).substitute_all(&self.properties).to_json().to_string()
     }
 
@@ -91,6 +108,7 @@ impl Config {
     /// # Errors
     /// A file that the space needs is missing, invalid or not allowed.
     pub fn read(&self, place: &Place, files: &Files) -> Result<Reading, Error> {
+        let place = &place.opening(&self.path);
         let checkout = Checkout::new(place, files);
         let project = self.project(&checkout);
         match checkout.needed() {
@@ -104,13 +122,13 @@ impl Config {
 
     fn folder(&self, place: &Place, budget: &Budget) -> Option<String> {
         let written = self.properties.get("workspaceFolder").word()?;
-        Some(Scope::early(place, &place.root(), budget).substitute(written))
+        Some(Scope::early(place, &place.opened(), budget).substitute(written))
     }
 
     fn project(&self, checkout: &Checkout<'_>) -> Result<Project, Error> {
         let (path, place, budget) = (self.path.as_str(), checkout.place, &checkout.budget);
         let given = self.folder(place, budget);
-        let folder = given.clone().unwrap_or_else(|| place.root());
+        let folder = given.clone().unwrap_or_else(|| place.opened());
         let scope = Scope::early(place, &folder, budget);
         let early = scope.substitute_all(&self.properties);
         let mut project = Project {
@@ -123,7 +141,7 @@ impl Config {
         let lock = self.read_lock(checkout, &mut project);
         let (stored, omissions) = (&mut project.stored, &mut Omissions::default());
         stored.path = path.to_owned();
-        stored.folder = given.map(|folder| join(&place.root(), &folder));
+        stored.folder = given.map(|folder| join(&place.opened(), &folder));
         let initialize = self.properties.get(Stage::Initialize.name());
         if let Err(why) = properties::programs(initialize) {
             omissions.add(path, &initialize.describe(Stage::Initialize.name()), &why);
@@ -163,7 +181,7 @@ impl Config {
             return None;
         }
         let mut layer = Layer::new(&self.path);
-        layer.mount(&what, &Spelling::long(mount), (place, &place.root()), omissions);
+        layer.mount(&what, &Spelling::long(mount), (place, &place.opened()), omissions);
         let mount = layer.mounts.pop()?;
         // A volume for the workspace is meant to hold a clone.
         let is_volume = matches!(mount.content, Content::Volume(_));

@@ -10,6 +10,7 @@
 
 mod checkout;
 mod compose;
+mod conduct;
 mod config;
 mod dockerfile;
 mod env_file;
@@ -31,7 +32,8 @@ mod yaml;
 
 pub use self::{
     checkout::{Files, Place},
-    config::{Config, Reading, choose},
+    conduct::Conduct,
+    config::{Config, Reading, alternatives, choose},
     dockerfile::Build,
     features::{Features, Install, Installs, Resolver, Source, Wanted},
     image::{ImageConfig, ImageName},

@@ -14,7 +14,7 @@ use self::mounts::Mounts;
 pub use self::{access::Ceiling, mounts::VolumeMount};
 use crate::{
     checkout::Place,
-    layer::{CommandLine, Container, Health, Layer, Request, Restart, Stage},
+    layer::{CommandLine, Container, Health, Layer, Request, Stage},
     project::users,
     recipe::Recipe,
     report::{Omission, Omissions},
@@ -48,7 +48,7 @@ pub struct Plan {
     pub probe: Option<String>,
     /// The volumes, apart from the checkout.
     pub volumes: Vec<VolumeMount>,
-    /// The paths in the checkout to copy, by target.
+    /// The paths in the checkout to share, by target.
     pub binds: BTreeMap<String, String>,
     /// The entries to add to `/etc/hosts`.
     pub hosts: BTreeMap<String, IpAddr>,
@@ -60,12 +60,6 @@ pub struct Plan {
     pub command: Vec<String>,
     /// The working directory of the command; empty for `/`.
     pub directory: String,
-    /// When the command starts again.
-    pub restart: Restart,
-    /// The services that must be healthy before the command and the hooks run.
-    pub depends_on: Vec<String>,
-    /// The services that must have ended with success before the command and the hooks run.
-    pub after: Vec<String>,
     /// The lifecycle commands, in order.
     pub hooks: Vec<Hook>,
     /// The stage after which the space is running.
@@ -112,16 +106,10 @@ pub struct Service {
     pub directory: String,
     /// The volumes.
     pub volumes: Vec<VolumeMount>,
-    /// The paths in the checkout to copy, by target.
+    /// The paths in the checkout to share, by target.
     pub binds: BTreeMap<String, String>,
-    /// The targets of the `binds` that are read-only.
-    pub read_only: BTreeSet<String>,
     /// The services that must be healthy first.
     pub depends_on: Vec<String>,
-    /// The services that must have ended with success first.
-    pub after: Vec<String>,
-    /// When it starts again.
-    pub restart: Restart,
     /// How to find out whether it is ready.
     pub health: Health,
 }
@@ -130,7 +118,7 @@ impl Recipe {
     /// Returns what a space gets at this start. `variables` are the user's secrets in scope.
     pub fn plan(&self, place: &Place, variables: &Variables, ceiling: &Ceiling) -> Plan {
         let (project, budget) = (&self.project, Budget::default());
-        let omissions = &mut project.omissions.clone();
+        let (place, omissions) = (&place.opening(&project.path), &mut project.omissions.clone());
         let layers = &project.layers(&self.inherited);
         let last = || layers.iter().rev();
         let mut mounts = Mounts::new(place, ceiling);
@@ -159,8 +147,11 @@ impl Recipe {
             };
             match translated {
                 Ok(mut translated) => {
-                    (translated.depends_on, translated.after) =
-                        awaited(service, &services, ceiling);
+                    let runs = |name: &String| {
+                        ceiling.services.contains(name)
+                            || services.iter().any(|it| it.name == *name)
+                    };
+                    translated.depends_on.retain(runs);
                     access::check_service(&service.layer, ceiling, omissions);
                     services.push(translated);
                     running.push(service);
@@ -184,9 +175,6 @@ impl Recipe {
             .collect();
         let (container_user, remote_user) = users(layers, &self.image.user);
         let (customizations, extensions) = editor::customizations(layers, omissions);
-        let main = project.main.as_ref();
-        let (depends_on, after) =
-            main.map(|main| awaited(main, &services, ceiling)).unwrap_or_default();
         let mut plan = Plan {
             checkout: workspace.checkout,
             folder: workspace.folder.clone(),
@@ -205,9 +193,6 @@ impl Recipe {
                 .find_map(|layer| layer.directory.as_ref())
                 .unwrap_or(&self.image.directory)
                 .clone(),
-            restart: main.map(|main| main.restart).unwrap_or_default(),
-            depends_on,
-            after,
             hooks: hooks(layers, scope, omissions),
             wait_for: last().find_map(|layer| layer.wait_for).unwrap_or(Stage::UpdateContent),
             ports: access::ports(layers, &running, &hosts, ceiling, omissions),
@@ -257,20 +242,6 @@ impl Recipe {
     }
 }
 
-/// Returns the running services that must be healthy before a container starts, and those that must
-/// have ended.
-fn awaited(
-    container: &Container,
-    earlier: &[Service],
-    ceiling: &Ceiling,
-) -> (Vec<String>, Vec<String>) {
-    let is_own = |name: &&String| earlier.iter().any(|service| service.name == **name);
-    let runs = |name: &&String| is_own(name) || ceiling.services.contains(*name);
-    // A service of the template is not expected to end.
-    let after = container.after.iter().filter(is_own).cloned().collect();
-    (container.depends_on.iter().filter(runs).cloned().collect(), after)
-}
-
 /// Returns the words of a container's entrypoint and of its command.
 fn command_lines(
     container: &Container,
@@ -312,10 +283,6 @@ fn translate(
         other => other.clone(),
     };
     let mounted = mounts.of_service(service, omissions);
-    let is_read_only = |target: &&String| {
-        let last = service.layer.mounts.iter().rfind(|mount| mount.target == **target);
-        last.is_some_and(|mount| mount.read_only)
-    };
     Ok(Service {
         name: service.name.clone(),
         entrypoint,
@@ -329,11 +296,8 @@ fn translate(
         user: service.layer.container_user.clone().unwrap_or_default(),
         directory: service.layer.directory.clone().unwrap_or_default(),
         volumes: mounted.volumes,
-        read_only: mounted.binds.keys().filter(is_read_only).cloned().collect(),
         binds: mounted.binds,
-        depends_on: Vec::new(),
-        after: Vec::new(),
-        restart: service.restart,
+        depends_on: service.depends_on.clone(),
         health,
     })
 }

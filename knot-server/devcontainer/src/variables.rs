@@ -114,8 +114,8 @@ impl<'a> Scope<'a> {
                 Some(read(self.local))
             }
             "containerEnv" => self.container.map(read),
-            "localWorkspaceFolder" => Some(self.place.root()),
-            "localWorkspaceFolderBasename" => Some(self.place.name.clone()),
+            "localWorkspaceFolder" => Some(self.place.opened()),
+            "localWorkspaceFolderBasename" => Some(self.place.opened_name().to_owned()),
             "containerWorkspaceFolder" => Some(self.folder.to_owned()),
             "containerWorkspaceFolderBasename" => {
                 self.folder.trim_end_matches('/').rsplit('/').next().map(str::to_owned)

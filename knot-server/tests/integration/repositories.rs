@@ -4,12 +4,14 @@
 
 mod ceiling;
 mod checkouts;
+mod compose;
 mod configuration;
 mod copies;
 mod crashes;
 mod features;
 mod files;
 mod first_day;
+mod images;
 mod rebuilds;
 mod scene;
 mod secrets;

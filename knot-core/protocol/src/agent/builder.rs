@@ -40,7 +40,8 @@ pub enum Request {
         /// The absolute path.
         directory: String,
     },
-    /// Run programs in parallel, without input. The builder sends their [`Reply::Output`].
+    /// Run programs in parallel, without input. The builder sends their [`Reply::Output`]. In the checkout,
+    /// they run as its owner.
     Run {
         /// The programs with their arguments.
         programs: Vec<Vec<String>>,

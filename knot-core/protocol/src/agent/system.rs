@@ -15,6 +15,8 @@ use serde::{Deserialize, Serialize};
 pub const ENTER: &str = "--enter";
 /// The argument with which the agent's program carries out the [`Job`] that follows, as JSON.
 pub const JOB: &str = "--system-job";
+/// The argument with which the agent's program prints the size of the changes, in bytes.
+pub const MEASURE: &str = "--measure-system";
 /// File with a [`Boot`] as JSON. The start removes it.
 pub const BOOT_PATH: &str = "/.knot-boot";
 /// File that marks a system which is still equal to its image. The start removes it.

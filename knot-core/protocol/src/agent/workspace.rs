@@ -12,6 +12,21 @@ pub const SETTINGS_PATH: &str = "/.knot-settings";
 pub const SERVICES_PATH: &str = "/.knot-services";
 /// The argument with which the agent's program changes `/etc/hosts`. An address and its names follow.
 pub const SET_HOSTS: &str = "--set-hosts";
+/// File that the home fills once the services that the container depends on are ready. The agent removes it.
+pub const DEPENDENCIES_PATH: &str = "/.knot-dependencies";
+/// The argument with which the agent's program runs a service. A [`Restart`] as JSON and the command follow.
+pub const SUPERVISE: &str = "--supervise";
+/// The line that this program logs while its service keeps ending.
+pub const KEEPS_ENDING_LINE: &str = "knot-agent: the service keeps ending, and starts again\n";
+/// The line that revokes a [`KEEPS_ENDING_LINE`].
+pub const RECOVERED_LINE: &str = "knot-agent: the service has recovered\n";
+/// The argument with which the agent's program brings new files of an image into a volume that hides them. The
+/// directory in the image and the volume's mount point follow.
+pub const UPDATE_VOLUME: &str = "--update-volume";
+/// The beginning of each line in which that program names a file that both the user and the image have changed.
+pub const BOTH_CHANGED: &str = "you have changed ";
+/// The end of the name under which a volume gets the image's version of such a file.
+pub const FROM_IMAGE: &str = ".from-image";
 /// Maximum number of steps in a report.
 pub const MAX_STEPS: usize = 48;
 /// Maximum number of problems in a report.
@@ -90,6 +105,12 @@ pub struct DevContainer {
     pub command: Vec<String>,
     /// The working directory of `command`.
     pub directory: String,
+    /// When `command` starts again.
+    pub restart: Restart,
+    /// Whether `command` and the hooks wait for [`DEPENDENCIES_PATH`].
+    pub has_dependencies: bool,
+    /// The mount points of the new volumes that the engine has filled from the image.
+    pub filled: Vec<String>,
     /// The lifecycle commands, in their order.
     pub hooks: Vec<Hook>,
     /// The stage after which the space counts as running.
@@ -103,6 +124,19 @@ pub struct DevContainer {
     /// The [`digest`] of each file that the set-up came from, by its path in the checkout; `None` for a
     /// missing file.
     pub watched: BTreeMap<String, Option<String>>,
+}
+
+/// When a program that has ended starts again.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub enum Restart {
+    /// Never.
+    #[default]
+    Never,
+    /// After a failure, and at most this many times if there is a number.
+    OnFailure(Option<u32>),
+    /// After each end.
+    Always,
 }
 
 /// A point in the life of a development container.

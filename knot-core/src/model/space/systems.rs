@@ -63,6 +63,8 @@ pub struct SystemsStatus {
     pub previous: BTreeMap<String, Timestamp>,
     /// The size of the changes to the space's own system in bytes, as its agent last reported it.
     pub changes: u64,
+    /// The size of the changes to the systems of its services in bytes, as the home last measured it.
+    pub service_changes: u64,
     /// Whether the last start found that the tag of an image has moved.
     pub has_newer_image: bool,
 }

@@ -250,7 +250,7 @@ impl Reader<'_> {
     fn item(&mut self, key: &str, what: &str, item: &Node) -> Result<(), String> {
         let (layer, place) = (&mut self.layer, self.scope.place);
         if key == "mounts" {
-            layer.mount(what, &Spelling::long(item), (place, &place.root()), self.omissions);
+            layer.mount(what, &Spelling::long(item), (place, &place.opened()), self.omissions);
             return Ok(());
         }
         let text = item.text().ok_or("expected a string or a number")?;

@@ -31,7 +31,7 @@ pub(crate) fn read(
         omissions.add(&file.source, "runArgs", "expected a list of strings");
         return layer;
     };
-    let (place, root) = (scope.place, scope.place.root());
+    let (place, root) = (scope.place, scope.place.opened());
     let mut arguments = arguments.iter().map(|argument| argument.trim()).peekable();
     while let Some(argument) = arguments.next() {
         let (option, value) = split(argument);

@@ -92,15 +92,8 @@ impl<'a> Mounts<'a> {
                 Content::Checkout | Content::Parent => {
                     Err(format!("the space has the checkout only at {checkout}"))
                 }
-                Content::Part(_)
-                    if project
-                        .folder
-                        .as_ref()
-                        .is_some_and(|given| below(given, target).is_some()) =>
-                {
-                    Err(format!(
-                        "knot cannot mount a part of the checkout; the workspace is at {folder} instead"
-                    ))
+                Content::Part(_) if below(&checkout, target).is_some() => {
+                    Err(format!("the checkout is there; the workspace is at {folder}"))
                 }
                 Content::Host(path)
                     if self
@@ -143,7 +136,7 @@ impl<'a> Mounts<'a> {
                         if mount.read_only { Err(WRITABLE.to_owned()) } else { Ok(()) }
                     })
                 }
-                // A copy would lose the database at each stop.
+                // Backups pause a service only for its own volumes, and git must not see a database.
                 Content::Part(_) if !mount.read_only && holds_data(&mount.target) => {
                     let volume =
                         Mount { content: Content::Volume(String::new()), ..(*mount).clone() };
@@ -151,7 +144,7 @@ impl<'a> Mounts<'a> {
                 }
                 Content::Part(path) => match self.in_checkout(mount, &all) {
                     Some(there) if there == *path => Ok(()),
-                    Some(_) => Err("a copy there would change a file of the checkout".to_owned()),
+                    Some(_) => Err("the service has the checkout there".to_owned()),
                     None if mount.read_only => self.add(&service.name, mount, &mut mounted),
                     None => match service.sources.get(path) {
                         Some(BindSource::Empty) => {
@@ -160,9 +153,6 @@ impl<'a> Mounts<'a> {
                             self.add(&service.name, &volume, &mut mounted)
                                 .and(Err(IN_VOLUME.to_owned()))
                         }
-                        Some(BindSource::Directory) => self
-                            .add(&service.name, mount, &mut mounted)
-                            .and(Err(ONLY_A_COPY.to_owned())),
                         _ => self.add(&service.name, mount, &mut mounted),
                     },
                 },
@@ -221,9 +211,11 @@ impl<'a> Mounts<'a> {
         // The file may expect the directory to have another name than this repository.
         let name = rest.and_then(|rest| rest.split('/').next()).filter(|name| !name.is_empty());
         Ok(match mount.content {
-            Content::Parent => {
-                mount::target(&format!("{}/{}", mount.target, name.unwrap_or(&self.place.name)))?
-            }
+            Content::Parent => mount::target(&format!(
+                "{}/{}",
+                mount.target,
+                name.unwrap_or(self.place.directory())
+            ))?,
             _ => mount.target.clone(),
         })
     }
@@ -273,7 +265,10 @@ impl<'a> Mounts<'a> {
             (None, Some(folder)) => {
                 below(folder, &wanted).map_or(folder.to_owned(), |rest| join(&checkout, rest))
             }
-            (None, None) => checkout.clone(),
+            (None, None) => {
+                let opened = self.place.inside(&self.place.opened()).unwrap_or_default();
+                join(&checkout, &opened)
+            }
         };
         (checkout, folder)
     }
@@ -281,7 +276,6 @@ impl<'a> Mounts<'a> {
 
 const IN_VOLUME: &str =
     "the service keeps these files in a volume of the space, and not in the checkout";
-const ONLY_A_COPY: &str = "the service gets a copy at each start, so a stop loses its changes there; use a volume to keep them";
 const WRITABLE: &str = "the volume is mounted, but not read-only";
 
 /// Returns the last mount for each target, in their order.

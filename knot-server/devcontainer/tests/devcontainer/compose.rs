@@ -191,7 +191,7 @@ fn services_run_if_they_are_chosen_or_needed() {
 }
 
 #[test]
-fn the_plan_has_the_order_and_the_restart_policies() {
+fn the_recipe_has_the_order_and_the_restart_policies() {
     let compose = "services:
   app:
     image: i
@@ -204,16 +204,19 @@ fn the_plan_has_the_order_and_the_restart_policies() {
   db: {image: i, restart: 'on-failure:3', volumes: ['./a:/a:ro', './b:/b']}
   migrate: {image: i, deploy: {restart_policy: {condition: on-failure}}, restart: always}
   seed: {image: i, restart: no, depends_on: {migrate: {condition: service_completed_successfully}}}";
-    let plan = repository("", compose).plan();
-    assert_eq!([&plan.depends_on, &plan.after], [&["db"], &["seed"]]);
-    assert_eq!(names(&plan), ["db", "migrate", "seed"]);
-    let [db, migrate, seed] = &plan.services[..] else { panic!() };
+    let repository = repository("", compose);
+    let recipe: Recipe = serde_json::from_str(&repository.label().unwrap()).unwrap();
+    let [app, db, migrate, seed] =
+        [None, Some("db"), Some("migrate"), Some("seed")].map(|name| recipe.conduct_of(name));
+    assert!(app.healthy.contains(&"db".to_owned()) && app.completed == ["seed"]);
     assert_eq!(
-        [plan.restart, db.restart, migrate.restart, seed.restart],
+        [app.restart, db.restart, migrate.restart, seed.restart],
         [Restart::Always, Restart::OnFailure(Some(3)), Restart::OnFailure(None), Restart::No]
     );
-    assert_eq!(seed.after, ["migrate"]);
+    assert_eq!(seed.completed, ["migrate"]);
     assert_eq!(Vec::from_iter(&db.read_only), ["/a"]);
+    let plan = repository.plan();
+    assert_eq!(names(&plan), ["db", "migrate", "seed"]);
     assert_eq!(omitted(&plan), ["service broken"]);
 }
 

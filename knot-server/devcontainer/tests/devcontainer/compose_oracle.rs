@@ -82,7 +82,8 @@ impl Compose {
         let context = format!("\n{}# Compose\n{stderr}", files.collect::<String>());
         match (&config, repository.try_plan()) {
             (Some(config), Ok(plan)) => {
-                values::compare(config, &repository.project().unwrap(), &plan, &context);
+                let recipe = serde_json::from_str(&repository.label().unwrap()).unwrap();
+                values::compare(config, &repository.project().unwrap(), (&recipe, &plan), &context);
                 compare_warnings(&stderr, &plan, &context);
             }
             (Some(_), Err(error)) => panic!("only knot refuses it: {error}{context}"),

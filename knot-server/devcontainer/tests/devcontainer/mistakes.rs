@@ -181,5 +181,5 @@ fn the_recipe_of_an_earlier_release_gives_a_plan() {
     let recipe: Recipe = serde_json::from_value(stored).unwrap();
     let Repository { place, variables, ceiling, .. } = Repository::new("{}");
     let plan = recipe.plan(&place, &variables, &ceiling);
-    assert!(plan.services[0].after.is_empty() && plan.restart == Default::default());
+    assert_eq!((plan.services.len(), recipe.conduct_of(Some("db"))), (1, Default::default()));
 }

@@ -383,12 +383,29 @@ pub struct Engine {
 
 /// Receives the steps of a start, one line for each. Calls must return at once.
 #[derive(Clone)]
-pub struct Progress(Arc<dyn Fn(&str) + Send + Sync>);
+pub struct Progress {
+    lines: Receiver,
+    shortfalls: Receiver,
+}
+
+type Receiver = Arc<dyn Fn(&str) + Send + Sync>;
 
 impl Progress {
     /// Calls `receive` with each line, without a line end. Calls can come from any thread.
     pub fn new(receive: impl Fn(&str) + Send + Sync + 'static) -> Self {
-        Self(Arc::new(receive))
+        let lines: Receiver = Arc::new(receive);
+        Self { shortfalls: Arc::clone(&lines), lines }
+    }
+
+    /// Passes shortfalls to `receive`, and not as lines.
+    pub(crate) fn with_shortfalls(self, receive: impl Fn(&str) + Send + Sync + 'static) -> Self {
+        Self { shortfalls: Arc::new(receive), ..self }
+    }
+
+    /// Reports that a start provides less than it was asked for, with the cause and the remedy.
+    #[doc(hidden)]
+    pub fn shortfall(&self, text: &str) {
+        (self.shortfalls)(text);
     }
 
     /// Ignores all lines.
@@ -399,7 +416,7 @@ impl Progress {
 
     #[doc(hidden)]
     pub fn line(&self, text: impl AsRef<str>) {
-        (self.0)(text.as_ref());
+        (self.lines)(text.as_ref());
     }
 
     /// Passes on a program's output as one text, and slows down a program that never stops writing. Only

@@ -66,6 +66,7 @@ pub(super) struct Worker {
     workspace_reports: (Generation, u32),
     /// When to look for failed services next, and the number of checks so far.
     service_check: Option<(Instant, u64)>,
+    measurement: Option<workspace::Measurement>,
 }
 
 /// When a worker takes its next step.
@@ -99,6 +100,7 @@ impl Worker {
             agent: AgentWatch::default(),
             workspace_reports: (Generation::default(), 0),
             service_check: None,
+            measurement: None,
         }
     }
 

@@ -6,14 +6,17 @@
 mod builder;
 mod construct;
 mod dockerfile;
+mod image_files;
 mod image_volumes;
 mod images;
+mod initialize;
 mod install;
 mod journal;
 mod layout;
 mod limits;
 mod saved;
 mod services;
+mod starter;
 mod systems;
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
@@ -37,7 +40,7 @@ use self::{builder::Builder, journal::Journal, saved::Saved};
 pub(crate) use self::{
     images::{remove_images, save, sweep},
     layout::Layout,
-    services::record_failed_services,
+    starter::record_failed_services,
 };
 use crate::{
     builds::Turn,
@@ -173,6 +176,7 @@ impl<'a> Setup<'a> {
         });
         let previous = match previous {
             Some((saved, image)) if saved.is_current(self.space, self.template) => {
+                self.initialize_again(images, &saved).boxed().await;
                 return Origin::Repository { saved, image, is_new: false };
             }
             previous => previous,

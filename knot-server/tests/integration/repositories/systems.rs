@@ -313,7 +313,7 @@ fn services_keep_their_systems(scene: &Scene) {
     let apply = |lines: &str| {
         let service = format!(
             "services:\n  db:\n    image: {}\n    user: dev\n    environment: {{WORD: hush-72}}\n    \
-             command: [sh, -c, 'cd; echo $WORD >> starts; trap exit TERM; httpd -p 8000; sleep 999 & wait']\n    \
+             command: [sh, -c, 'cd; head -c 4000000 /dev/urandom > rows; echo $WORD >> starts; trap exit TERM; httpd -p 8000; sleep 999 & wait']\n    \
              health: wget -qO- 127.0.0.1:8000/starts | grep $WORD\nstartup_script: 'true'\n",
             scene.image
         );
@@ -327,6 +327,9 @@ fn services_keep_their_systems(scene: &Scene) {
     let space = running(scene);
     let (read, word) = ("id -un; cat ~/notes; wget -qO- db:8000/starts", "hush-72\n");
     scene.shell(&space, "echo work > ~/notes");
+    scene.wait_until(&space, "the service's changes to count", |shown| {
+        shown["system"]["changes"].as_u64() > Some(3 << 20)
+    });
     scene.knot(&format!("backup now {space}"));
     assert_has(
         scene.knot(&format!("backup files {space} volumes/.system-db/home/dev")),

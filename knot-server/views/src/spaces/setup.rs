@@ -71,8 +71,9 @@ pub(super) fn system(
     let mut system = (keeps_all || !resets.is_empty()).then(SpaceSystem::default)?;
     system.resets = resets;
     if let Some(status) = status {
-        (system.changes, system.rebuild_available) =
-            (status.files.systems.changes, status.files.systems.has_newer_image);
+        let systems = &status.files.systems;
+        system.changes = systems.changes.saturating_add(systems.service_changes);
+        system.rebuild_available = systems.has_newer_image;
     }
     Some(system)
 }

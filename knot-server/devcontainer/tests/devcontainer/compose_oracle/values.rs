@@ -2,19 +2,24 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use knot_devcontainer::{Base, Health, Plan, Project, Restart, VolumeMount};
+use knot_devcontainer::{Base, Health, Plan, Project, Recipe, Restart, VolumeMount};
 use serde_json::{Value, json};
 
-pub(super) fn compare(config: &Value, project: &Project, plan: &Plan, context: &str) {
+pub(super) fn compare(
+    config: &Value,
+    project: &Project,
+    (recipe, plan): (&Recipe, &Plan),
+    context: &str,
+) {
     let all = config["services"].as_object().unwrap();
     let names: BTreeSet<_> = plan.services.iter().map(|it| &*it.name).chain(["app"]).collect();
     assert_eq!(names, all.keys().map(String::as_str).collect(), "{:#?}{context}", plan.omissions);
 
-    let app = &all["app"];
+    let (app, conduct) = (&all["app"], recipe.conduct_of(None));
     let command = [items(&app["entrypoint"]), items(&app["command"])].concat();
     let actual = json!({
         "environment": plan.environment, "user": plan.container_user, "directory": plan.directory,
-        "restart": plan.restart, "awaited": [sorted(&plan.depends_on), sorted(&plan.after)],
+        "restart": conduct.restart, "awaited": [sorted(&conduct.healthy), sorted(&conduct.completed)],
     });
     assert_eq!((actual, json!(plan.command)), (shared(app, all), json!(command)), "{context}");
     compare_base(app, project.base.as_ref().unwrap(), context);
@@ -22,9 +27,10 @@ pub(super) fn compare(config: &Value, project: &Project, plan: &Plan, context: &
 
     for (index, service) in plan.services.iter().enumerate() {
         let (expected, context) = (&all[&service.name], &format!("{}{context}", service.name));
+        let conduct = recipe.conduct_of(Some(&service.name));
         let actual = json!({
             "environment": service.environment, "user": service.user, "directory": service.directory,
-            "restart": service.restart, "awaited": [sorted(&service.depends_on), sorted(&service.after)],
+            "restart": conduct.restart, "awaited": [sorted(&service.depends_on), sorted(&conduct.completed)],
         });
         assert_eq!(actual, shared(expected, all), "{context}");
         assert_eq!(json!(service.entrypoint), expected["entrypoint"], "{context}");
@@ -36,8 +42,12 @@ pub(super) fn compare(config: &Value, project: &Project, plan: &Plan, context: &
         compare_mounts(expected, &service.volumes, &service.binds, plan, context);
         for mount in items(&expected["volumes"]) {
             let target = text(&mount["target"]);
-            let is_read_only = service.binds.contains_key(target) && mount["read_only"] == true;
-            assert_eq!(service.read_only.contains(target), is_read_only, "{context}");
+            let is_read_only = mount["read_only"] == true;
+            assert!(
+                !service.binds.contains_key(target)
+                    || conduct.read_only.contains(target) == is_read_only,
+                "{context}"
+            );
         }
     }
     compare_addresses(all, plan, context);

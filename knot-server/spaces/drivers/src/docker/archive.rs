@@ -182,9 +182,38 @@ pub(super) async fn upload(
     path: &str,
     archive: Vec<u8>,
 ) -> EngineResult<()> {
+    send(client, container, path, archive, false).await
+}
+
+/// Creates symbolic links, each with its absolute path and its destination. They replace directories too.
+pub(super) async fn link(
+    client: &Client,
+    container: &str,
+    links: &[(&str, &str)],
+) -> EngineResult<()> {
+    let mut archive = tar::Builder::new(Vec::new());
+    for (path, destination) in links {
+        let mut header = tar::Header::new_gnu();
+        header.set_entry_type(tar::EntryType::Symlink);
+        header.set_uid(0);
+        header.set_gid(0);
+        header.set_mode(0o777);
+        header.set_size(0);
+        archive.append_link(&mut header, path.trim_start_matches('/'), destination)?;
+    }
+    send(client, container, "/", archive.into_inner()?, true).await
+}
+
+async fn send(
+    client: &Client,
+    container: &str,
+    path: &str,
+    archive: Vec<u8>,
+    replaces_directories: bool,
+) -> EngineResult<()> {
     // By default, Podman gives everything to the container's user.
     let options = UploadToContainerOptionsBuilder::new().path(path).copy_uidgid("false");
-    let options = options.no_overwrite_dir_non_dir("true").build();
+    let options = options.no_overwrite_dir_non_dir(&(!replaces_directories).to_string()).build();
     let body = bollard::body_full(archive.into());
     let request = client.api.upload_to_container(container, Some(options), body);
     with_timeout(OPERATION_TIMEOUT, request).await

@@ -1,9 +1,9 @@
-//! Copies files of the checkout into a service, in place of a bind. A copy never destroys a file in a volume.
+//! Copies files of the checkout into a service, if no [bind](super::binds) is possible. A copy never destroys a file in a volume.
 
 use std::{io, path::Path};
 
 use bollard::models::{Mount, MountType, MountVolumeOptions};
-use knot_reconciler::drivers::{Progress, ServiceSpec};
+use knot_reconciler::drivers::Progress;
 
 use super::{
     archive::{self, Kind},
@@ -15,35 +15,17 @@ use super::{
 const MAX_COPY: usize = 32 << 20;
 /// The end of the name under which a volume keeps the file that a copy replaces.
 const ASIDE: &str = ".before-bind";
+const REMEDY: &str = "Docker 26 and later share each path in the checkout";
 
 /// One copy from an instance to a service.
 pub(super) struct Copy {
-    source: String,
-    target: String,
-    is_directory: bool,
-    is_in_volume: bool,
+    pub(super) source: String,
+    pub(super) target: String,
+    pub(super) is_directory: bool,
+    pub(super) is_in_volume: bool,
 }
 
 impl Copy {
-    /// Returns the copies that a service gets from the container of its instance.
-    pub(super) async fn all(
-        client: &Client,
-        from: &str,
-        spec: &ServiceSpec,
-    ) -> EngineResult<Vec<Self>> {
-        let mut all = Vec::new();
-        for (target, source) in spec.copies.clone() {
-            let (source, kind) = match archive::kind(client, from, &source).await? {
-                Kind::Link(real) => (real.clone(), archive::kind(client, from, &real).await?),
-                kind => (source, kind),
-            };
-            let mut mounts = spec.container.mounts.iter();
-            let is_in_volume = mounts.any(|mount| Path::new(&target).starts_with(&mount.path));
-            all.push(Self { source, target, is_directory: kind == Kind::Directory, is_in_volume });
-        }
-        Ok(all)
-    }
-
     /// Returns the mount that hides a volume's directory from the copy. It ends with the container.
     pub(super) fn cover(&self) -> Option<Mount> {
         (self.is_directory && self.is_in_volume).then(|| Mount {
@@ -64,11 +46,16 @@ impl Copy {
         let Self { source, target, .. } = self;
         let Some(original) = archive::download(client, from, source, MAX_COPY).await? else {
             let limit = MAX_COPY >> 20;
-            progress.line(format!(
-                "{source} is missing or larger than {limit} MiB: {target} stays empty"
+            progress.shortfall(&format!(
+                "{target} lacks the files of {source}: this engine can only copy them, and at most {limit} MiB; \
+                 {REMEDY}"
             ));
             return Ok(());
         };
+        progress.shortfall(&format!(
+            "{target} is a copy of {source}, so edits arrive only at the next start, and the service's own are \
+             lost; {REMEDY}"
+        ));
         let aside = format!("{target}{ASIDE}");
         if self.is_in_volume
             && !self.is_directory

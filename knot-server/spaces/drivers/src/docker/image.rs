@@ -8,7 +8,7 @@ use bollard::{
 };
 use futures_util::StreamExt;
 use knot_core::model::PullPolicy;
-use knot_reconciler::drivers::{Error, InstanceSpec, Progress, StartError};
+use knot_reconciler::drivers::{Error, InstanceSpec, Progress, ServiceSpec, StartError};
 use tokio::time::{Instant, timeout_at};
 
 use super::{
@@ -41,6 +41,8 @@ pub(super) struct Image {
     pub(super) origins: Vec<String>,
     /// The hashes of its layers.
     pub(super) layers: Vec<String>,
+    /// The paths of its `VOLUME`s.
+    pub(super) volumes: Vec<String>,
 }
 
 impl Image {
@@ -55,8 +57,20 @@ impl Image {
             directory: directory.unwrap_or_else(|| "/".to_owned()),
             entrypoint: config.entrypoint.unwrap_or_default(),
             command: config.cmd.unwrap_or_default(),
+            volumes: config.volumes.unwrap_or_default(),
             origins: details.repo_digests.unwrap_or_default(),
             layers: details.root_fs.and_then(|root| root.layers).unwrap_or_default(),
+        }
+    }
+
+    /// Returns what a service runs.
+    pub(super) fn command_of(&self, spec: &ServiceSpec) -> Vec<String> {
+        let arguments = spec.command.clone().unwrap_or_default();
+        match &spec.entrypoint {
+            Some(words) => {
+                words.iter().filter(|word| !word.is_empty()).cloned().chain(arguments).collect()
+            }
+            None => self.command_with(&arguments),
         }
     }
 

@@ -41,6 +41,11 @@ impl About {
                 .any(|part| part.name.starts_with("Podman")),
         })
     }
+
+    /// Returns whether the engine can mount a part of a volume, as Docker can since version 26.
+    pub(super) fn mounts_parts(&self) -> bool {
+        !self.is_podman && self.api >= ApiVersion(1, 45)
+    }
 }
 
 impl ApiVersion {

@@ -3,29 +3,27 @@
 //! A user's spaces share a network, so aliases on it could not tell two services `db` apart.
 
 use std::{
-    collections::HashMap,
     net::{IpAddr, Ipv4Addr},
     time::Duration,
 };
 
 use bollard::{
-    exec::StartExecResults,
     models::{
-        ContainerCreateBody, ContainerSummary, ContainerSummaryStateEnum, ExecConfig, HostConfig,
-        Mount, MountType,
+        ContainerCreateBody, ContainerSummary, ContainerSummaryStateEnum, HostConfig, Mount,
+        MountType,
     },
     query_parameters::CreateContainerOptionsBuilder,
 };
-use futures_util::{
-    StreamExt as _,
-    future::{BoxFuture, try_join_all},
+use futures_util::future::{BoxFuture, try_join_all};
+use knot_core::agent::{
+    system::MEASURE,
+    workspace::{DEPENDENCIES_PATH, SERVICES_PATH, SET_HOSTS, ServicePorts},
 };
-use knot_core::agent::workspace::{SERVICES_PATH, SET_HOSTS, ServicePorts};
 use knot_reconciler::drivers::{
-    Check, Error, FailedService, Instance, MilliCpus, Progress, Readiness, Service, ServiceSpec,
-    Services, StartError, State, instance::CLUSTER,
+    Check, Ended, Error, FailedService, Instance, MilliCpus, Progress, Readiness, Service,
+    ServiceSpec, Services, StartError, State, instance::CLUSTER,
 };
-use tokio::time::{sleep, timeout};
+use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 use tracing::warn;
 use uuid::Uuid;
@@ -35,14 +33,17 @@ use super::{
     agent::AGENT_PATH,
     archive::{self, Access, Entry},
     container::{bounded_log, no_health_check},
-    copies::Copy,
+    exec::{as_root, run},
     failure::with_timeout,
     find::state,
     flavour::Client,
     image, images, lenient,
     names::{Claim, SystemName},
+    ownership::Ownership,
     protocol::EngineResult,
-    stop, volume,
+    stop,
+    supervision::{self, SUPERVISED},
+    volume,
 };
 
 /// Label of a service, with its name.
@@ -57,8 +58,8 @@ const HOME: &str = "knot.service.home";
 const PREFIX: &str = "knot_service_";
 /// How long one health check may take.
 const CHECK_TIMEOUT: Duration = Duration::from_secs(30);
-/// How often to ask whether it has ended.
-const CHECK_POLL_INTERVAL: Duration = Duration::from_millis(25);
+/// How long measuring the system of a service may take.
+const MEASURE_TIMEOUT: Duration = Duration::from_secs(5 * 60);
 /// How much of a service's output is read, in bytes.
 const MAX_OUTPUT: usize = 16 << 10;
 
@@ -133,16 +134,25 @@ impl Docker {
             }
             None => None,
         };
-        let image = system.as_ref().map_or(image.id, |system| system.base.id.clone());
-        let config = images::inspect(&client, &image).await.map_err(failed)?;
+        let image = system.as_ref().map_or(image, |system| system.base.clone());
+        let config = images::inspect(&client, &image.id).await.map_err(failed)?;
         let config = config.and_then(|image| image.config).unwrap_or_default();
         let short = instance.id.0.get(..12).unwrap_or(&instance.id.0);
         let options =
             CreateContainerOptionsBuilder::new().name(&format!("{PREFIX}{}_{short}", spec.name));
-        let copies = Copy::all(&client, &instance.id.0, spec).await.map_err(failed)?;
-        let mut body = self.body(instance, spec, image);
+        let mut body = self.body(instance, spec, image.id.clone());
+        // A system has the agent anyway, and gets its command at each start.
+        let supervisor = (supervision::is_wanted(spec) && system.is_none())
+            .then(|| self.agent_source(&spec.container, &Ownership::default()));
+        if supervisor.is_some() {
+            (body.entrypoint, body.cmd) =
+                (Some(supervision::command(spec, &image)), Some(Vec::new()));
+        }
         let host = body.host_config.get_or_insert_default();
-        host.mounts.get_or_insert_default().extend(copies.iter().filter_map(Copy::cover));
+        let mounts = host.mounts.get_or_insert_default();
+        let binds = self.prepare_binds(&client, &instance.id.0, spec, &image, mounts, progress);
+        let binds = binds.await.map_err(failed)?;
+        mounts.extend(supervisor.as_ref().and_then(|source| source.mount(self.owner)));
         if let Some(Address { network, ip }) = apart {
             let line = |(name, address): (&String, &IpAddr)| {
                 format!("{name}:{}", if address.is_loopback() { ip } else { *address })
@@ -162,9 +172,10 @@ impl Docker {
             }
         };
         let started = async {
-            for copy in copies {
-                copy.carry_out(&client, &instance.id.0, &id, progress).await.map_err(failed)?;
+            if let Some(source) = &supervisor {
+                self.install_agent(&client, &id, &image.id, source).await.map_err(failed)?;
             }
+            binds.complete(&client, &instance.id.0, &id, progress).await.map_err(failed)?;
             let started =
                 with_timeout(OPERATION_TIMEOUT, client.api.start_container(&id, None)).await;
             started.map_err(|failure| self.flavour.engine("start the service", failure))
@@ -206,6 +217,9 @@ impl Docker {
             (SPACE, instance.labels.space.to_string()),
             (CONTAINER, instance.id.to_string()),
         ];
+        let labels = labels
+            .into_iter()
+            .chain(supervision::is_wanted(spec).then(|| (SUPERVISED, String::new())));
         let mounts = container.mounts.iter().map(|mount| Mount {
             typ: Some(MountType::VOLUME),
             source: Some(volume::name(self.owner, mount.volume.id)),
@@ -228,7 +242,7 @@ impl Docker {
                     .map(|(name, value)| format!("{name}={value}"))
                     .collect(),
             ),
-            labels: Some(HashMap::from(labels.map(|(key, value)| (key.to_owned(), value)))),
+            labels: Some(labels.map(|(key, value)| (key.to_owned(), value)).collect()),
             healthcheck: Some(no_health_check()),
             host_config: Some(HostConfig {
                 network_mode: Some(format!("container:{}", instance.id)),
@@ -285,16 +299,10 @@ impl Services for Docker {
     ) -> BoxFuture<'a, Result<(), Error>> {
         Box::pin(self.ask("change the names of a service", move |client| async move {
             let words = [AGENT_PATH.to_owned(), SET_HOSTS.to_owned(), address.to_string()];
-            let (command, as_root) = (
-                [&words[..], names].concat(),
-                ExecConfig { user: Some("0".to_owned()), ..Default::default() },
-            );
-            match with_timeout(RESPONSE_TIMEOUT, run(&client, &instance.id.0, &command, as_root))
-                .await?
-            {
-                Some(0) => Ok(()),
-                _ => Err(std::io::Error::other("the agent cannot write /etc/hosts").into()),
-            }
+            let command = [&words[..], names].concat();
+            let ran =
+                with_timeout(RESPONSE_TIMEOUT, run(&client, &instance.id.0, &command, as_root()));
+            Ok(ran.await?.map(drop).map_err(std::io::Error::other)?)
         }))
     }
 
@@ -314,7 +322,7 @@ impl Services for Docker {
                     match timeout(CHECK_TIMEOUT, run(&client, &service.id, &service.check, like))
                         .await
                     {
-                        Ok(Ok(Some(0))) => Readiness::Ready,
+                        Ok(Ok(Ok(_))) => Readiness::Ready,
                         _ => Readiness::NotYet,
                     }
                 }
@@ -347,6 +355,54 @@ impl Services for Docker {
         }))
     }
 
+    fn restarting_services<'a>(
+        &'a self,
+        instance: &'a Instance,
+    ) -> BoxFuture<'a, Result<Vec<FailedService>, Error>> {
+        Box::pin(self.ask("list services", move |client| async move {
+            let mut restarting = Vec::new();
+            for service in running(&client, instance).await? {
+                if let (Some(id), Some(name), Some(_)) =
+                    (&service.id, label(&service, NAME), label(&service, SUPERVISED))
+                    && supervision::keeps_ending(&self.read_log(id, MAX_OUTPUT).await?)
+                {
+                    restarting.push(FailedService {
+                        name: name.clone(),
+                        id: id.clone(),
+                        ended: Ended::default(),
+                    });
+                }
+            }
+            Ok(restarting)
+        }))
+    }
+
+    fn measure_services<'a>(&'a self, instance: &'a Instance) -> BoxFuture<'a, Result<u64, Error>> {
+        Box::pin(self.ask("measure the systems of services", move |client| async move {
+            let (command, mut sum) = ([AGENT_PATH, MEASURE].map(str::to_owned), 0_u64);
+            for service in running(&client, instance).await? {
+                let (Some(id), Some(_)) = (&service.id, SystemName::among(service.names.as_ref()))
+                else {
+                    continue;
+                };
+                let output =
+                    with_timeout(MEASURE_TIMEOUT, run(&client, id, &command, as_root())).await?;
+                let bytes = output.ok().and_then(|output| output.trim().parse().ok());
+                sum = sum.saturating_add(bytes.unwrap_or(0));
+            }
+            Ok(sum)
+        }))
+    }
+
+    fn announce_dependencies<'a>(
+        &'a self,
+        instance: &'a Instance,
+    ) -> BoxFuture<'a, Result<(), Error>> {
+        Box::pin(self.ask("tell the space about its services", move |client| async move {
+            tell(&client, instance, DEPENDENCIES_PATH, b"ready").await
+        }))
+    }
+
     fn service_log<'a>(&'a self, id: &'a str) -> BoxFuture<'a, Result<Vec<u8>, Error>> {
         Box::pin(self.ask("read a service's output", move |_| self.read_log(id, MAX_OUTPUT)))
     }
@@ -357,13 +413,7 @@ impl Services for Docker {
         ports: &'a ServicePorts,
     ) -> BoxFuture<'a, Result<(), Error>> {
         Box::pin(self.ask("tell the space about its services", move |client| async move {
-            let (json, path) = (serde_json::to_vec(ports)?, SERVICES_PATH.trim_start_matches('/'));
-            let entry = Entry {
-                path,
-                access: Access { mode: 0o644, ..Access::ROOT },
-                content: Some(&json),
-            };
-            archive::unpack(&client, &instance.id.0, "/", &[entry]).await
+            tell(&client, instance, SERVICES_PATH, &serde_json::to_vec(ports)?).await
         }))
     }
 
@@ -392,6 +442,25 @@ pub(super) async fn of_space(client: &Client, space: Uuid) -> EngineResult<Vec<C
     list(client, format!("{SPACE}={space}")).await
 }
 
+async fn running(client: &Client, instance: &Instance) -> EngineResult<Vec<ContainerSummary>> {
+    let mut all = list(client, format!("{CONTAINER}={}", instance.id)).await?;
+    let states = [ContainerSummaryStateEnum::RUNNING, ContainerSummaryStateEnum::PAUSED];
+    all.retain(|service| service.state.is_some_and(|state| states.contains(&state)));
+    Ok(all)
+}
+
+/// Writes a file for the agent of an instance.
+async fn tell(
+    client: &Client,
+    instance: &Instance,
+    path: &str,
+    content: &[u8],
+) -> EngineResult<()> {
+    let access = Access { mode: 0o644, ..Access::ROOT };
+    let entry = Entry { path: path.trim_start_matches('/'), access, content: Some(content) };
+    archive::unpack(client, &instance.id.0, "/", &[entry]).await
+}
+
 async fn list(client: &Client, filter: String) -> EngineResult<Vec<ContainerSummary>> {
     let mut found = lenient::list(client, &[filter]).await?;
     found.retain(is_service);
@@ -416,28 +485,5 @@ fn program_of(test: Vec<String>) -> Vec<String> {
             vec!["/bin/sh".to_owned(), "-c".to_owned(), words.join(" ")]
         }
         _ => Vec::new(),
-    }
-}
-
-/// Runs a program in a container, and returns its exit status.
-async fn run(
-    client: &Client,
-    container: &str,
-    command: &[String],
-    like: ExecConfig,
-) -> EngineResult<Option<i64>> {
-    let (cmd, attached) = (Some(command.to_vec()), Some(true));
-    let config = ExecConfig { cmd, attach_stdout: attached, attach_stderr: attached, ..like };
-    let id = client.api.create_exec(container, config).await?.id;
-    // Podman 4 never notices the end of a command that is not attached.
-    if let StartExecResults::Attached { mut output, .. } = client.api.start_exec(&id, None).await? {
-        while let Some(Ok(_)) = output.next().await {}
-    }
-    loop {
-        let found = with_timeout(RESPONSE_TIMEOUT, client.api.inspect_exec(&id)).await?;
-        if found.running != Some(true) && found.exit_code.is_some() {
-            return Ok(found.exit_code);
-        }
-        sleep(CHECK_POLL_INTERVAL).await;
     }
 }

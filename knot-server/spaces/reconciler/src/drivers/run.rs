@@ -7,7 +7,10 @@ use std::{
 };
 
 use knot_core::{
-    agent::{COMMAND_VARIABLE, LAUNCH_VARIABLE, Launch, TREES_VARIABLE, system::VISITED_ROOT},
+    agent::{
+        COMMAND_VARIABLE, LAUNCH_VARIABLE, Launch, TREES_VARIABLE, system::VISITED_ROOT,
+        workspace::Restart,
+    },
     id::ChangeHash,
     model::{Port, PullPolicy},
 };
@@ -90,6 +93,12 @@ pub struct InstanceSpec {
     pub description: Option<String>,
     /// The system in which the instance runs. A helper runs beside it, and reads it.
     pub system: Option<SystemSpec>,
+    /// When the program of a service starts again.
+    pub restart: Restart,
+    /// For a service, the volume with the sources of its binds, and where its instance has that.
+    pub checkout: Option<Mount>,
+    /// The targets of the binds that a service may only read.
+    pub read_only: BTreeSet<String>,
 }
 
 /// A home directory that a platform keeps in addition to volumes.

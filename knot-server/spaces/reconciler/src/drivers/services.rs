@@ -66,6 +66,39 @@ pub trait Services: Send + Sync {
         instance: &'a Instance,
     ) -> BoxFuture<'a, Result<Vec<FailedService>, Error>>;
 
+    /// Returns the running services of an instance whose program keeps ending and starting again.
+    ///
+    /// # Errors
+    /// The engine fails.
+    fn restarting_services<'a>(
+        &'a self,
+        _instance: &'a Instance,
+    ) -> BoxFuture<'a, Result<Vec<FailedService>, Error>> {
+        Box::pin(async { Ok(Vec::new()) })
+    }
+
+    /// Returns the size of the changes to the systems of an instance's running services, in bytes.
+    ///
+    /// # Errors
+    /// The engine fails.
+    fn measure_services<'a>(
+        &'a self,
+        _instance: &'a Instance,
+    ) -> BoxFuture<'a, Result<u64, Error>> {
+        Box::pin(async { Ok(0) })
+    }
+
+    /// Tells the agent of an instance that the services which it depends on are ready.
+    ///
+    /// # Errors
+    /// The engine fails.
+    fn announce_dependencies<'a>(
+        &'a self,
+        _instance: &'a Instance,
+    ) -> BoxFuture<'a, Result<(), Error>> {
+        Box::pin(async { Ok(()) })
+    }
+
     /// Returns the last output of a service, by the id of its container.
     ///
     /// # Errors
@@ -110,7 +143,8 @@ pub struct ServiceSpec {
     pub user: String,
     /// The working directory; empty for that of the image.
     pub directory: String,
-    /// Absolute paths in the instance, by the paths that they are copied to.
+    /// Absolute paths in the instance, by the paths at which the service gets them. It gets copies of those
+    /// outside the `checkout` of its container.
     pub copies: BTreeMap<String, String>,
     /// The health check.
     pub check: Check,

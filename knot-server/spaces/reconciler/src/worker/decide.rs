@@ -163,6 +163,12 @@ pub(super) fn is_worth_recording(recorded: u64, measured: u64) -> bool {
     recorded.abs_diff(measured) >= MIN_DISK_CHANGE.max(recorded / DISK_CHANGE_DIVISOR)
 }
 
+/// Returns the size of a space's files. Its agent has `measured` all but the saved image and the services' systems.
+pub(super) fn disk_of(status: &SpaceStatus, measured: u64) -> u64 {
+    let image = status.workspace.as_ref().map_or(0, |workspace| workspace.image_size);
+    measured.saturating_add(image).saturating_add(status.files.systems.service_changes)
+}
+
 /// Returns whether a server has files of a space that it may have to archive, or is about to get some.
 pub(crate) fn has_files(me: ServerId, space: &Space, status: &SpaceStatus) -> bool {
     let is_target = space.moving_to().is_some_and(|planned| planned.placement.server == me);
@@ -337,8 +343,7 @@ impl<S: Deref<Target = Space>, T: Deref<Target = Template>> Observation<S, T> {
     /// Records the size of the space's files if it has changed much. Other servers check it before
     /// they let the owner start a space.
     fn disk_action(&self) -> Option<Action> {
-        let image = self.status.workspace.as_ref().map_or(0, |workspace| workspace.image_size);
-        let measured = self.report.as_ref()?.usage.disk?.saturating_add(image);
+        let measured = disk_of(&self.status, self.report.as_ref()?.usage.disk?);
         // The measurement at the stop is newer than the last report.
         let has_stopped =
             matches!(self.status.state, ObservedState::Stopping | ObservedState::Stopped);

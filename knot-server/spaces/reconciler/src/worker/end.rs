@@ -10,7 +10,11 @@ use knot_core::{
 };
 use tokio::time::timeout;
 
-use super::{Next, RETRY_DELAY, Worker, decide::is_worth_recording, platform};
+use super::{
+    Next, RETRY_DELAY, Worker,
+    decide::{disk_of, is_worth_recording},
+    platform,
+};
 use crate::{
     backups,
     drivers::{Driver, Instance, Platform},
@@ -84,8 +88,7 @@ impl Worker {
 
     async fn record_disk(&self, bytes: u64) -> Result<(), EditError> {
         let status = self.status();
-        let image = status.workspace.as_ref().map_or(0, |workspace| workspace.image_size);
-        let disk = bytes.saturating_add(image);
+        let disk = disk_of(&status, bytes);
         match is_worth_recording(status.disk, disk) {
             true => self.write(SpaceStatus { disk, ..status }).await,
             false => Ok(()),

@@ -379,8 +379,7 @@ impl Worker {
             hosts: BTreeMap::new(),
             runtime: Some(template.runtime.clone()).filter(|runtime| !runtime.is_empty()),
             privileged: template.privileged,
-            description: None,
-            system: None,
+            ..InstanceSpec::default()
         };
         Ok((template, spec))
     }

@@ -1,7 +1,7 @@
 //! Records what the agent reports about a workspace, saves the instance when that is due, and notices
 //! services that fail.
 
-use std::time::Duration;
+use std::{sync::Arc, time::Duration};
 
 use knot_core::{
     agent::workspace::WorkspaceReport,
@@ -9,9 +9,20 @@ use knot_core::{
     model::{ObservedState, SpaceStatus, WorkspaceStatus},
     replica::EditError,
 };
-use tokio::time::{Instant, sleep};
+use tokio::{
+    sync::watch,
+    time::{Instant, sleep},
+};
+use tokio_util::task::AbortOnDropHandle;
 
-use super::{Next, RETRY_DELAY, Worker, decide::Observation};
+use super::{
+    Next, RETRY_DELAY, Worker,
+    decide::{Observation, is_worth_recording},
+};
+use crate::{
+    drivers::{Driver, Instance},
+    transfer,
+};
 
 /// How many reports of a generation are recorded at once. An agent may be hostile, and every server
 /// receives each record.
@@ -20,6 +31,14 @@ const MAX_PROMPT_REPORTS: u32 = 200;
 const REPORT_PAUSE: Duration = Duration::from_secs(1);
 /// The waits between checks for failed services. Most services fail at their start.
 const SERVICE_CHECKS: Backoff = Backoff::new(Duration::from_secs(1), Duration::from_secs(30));
+/// The waits between measurements of their systems. Most databases create their files at their first start.
+const MEASUREMENTS: Backoff = Backoff::new(Duration::from_secs(10), Duration::from_secs(10 * 60));
+
+/// Measures the systems of an instance's services, until it is dropped.
+pub(super) struct Measurement {
+    sizes: watch::Receiver<Option<u64>>,
+    _task: AbortOnDropHandle<()>,
+}
 
 impl Worker {
     /// Records failed services if it is time to look, and corrects the observation. Returns when to look again.
@@ -32,7 +51,7 @@ impl Worker {
         let running =
             instances.find(|(_, one)| is_watched && one.labels.generation == status.generation);
         let Some((platform, instance)) = running else {
-            self.service_check = None;
+            (self.service_check, self.measurement) = (None, None);
             return None;
         };
         let now = Instant::now();
@@ -40,12 +59,38 @@ impl Worker {
         if now < due {
             return Some(due - now);
         }
-        let engine = self.context.engines.driver(*platform)?.services()?;
-        crate::workspace::record_failed_services(&self.context, engine, instance).await;
+        let driver = Arc::clone(self.context.engines.driver(*platform)?);
+        crate::workspace::record_failed_services(&self.context, driver.services()?, instance).await;
+        // The systems of services have keys with a name.
+        if status.files.systems.keys.keys().any(|service| !service.is_empty()) {
+            self.measure_services(driver, instance.clone()).await;
+        }
         seen.status = self.status();
         let wait = SERVICE_CHECKS.delay(checks + 1);
         self.service_check = Some((Instant::now() + wait, checks + 1));
         Some(wait)
+    }
+
+    /// Records the last measurement of the services' systems, and has them measured from now on.
+    async fn measure_services(&mut self, driver: Arc<dyn Driver>, instance: Instance) {
+        let (sender, sizes) = watch::channel(None);
+        let measurement = self.measurement.get_or_insert_with(|| {
+            let task = tokio::spawn(async move {
+                let (Some(engine), mut pauses) = (driver.services(), MEASUREMENTS) else { return };
+                loop {
+                    sender.send_replace(engine.measure_services(&instance).await.ok());
+                    sleep(pauses.next_delay()).await;
+                }
+            });
+            Measurement { sizes, _task: AbortOnDropHandle::new(task) }
+        });
+        let measured = *measurement.sizes.borrow();
+        let recorded = self.status().files.systems.service_changes;
+        if let Some(bytes) = measured.filter(|bytes| is_worth_recording(recorded, *bytes)) {
+            let record = |status: &mut SpaceStatus| status.files.systems.service_changes = bytes;
+            // The next check tries again.
+            transfer::update(&self.context, self.space, record).await.ok();
+        }
     }
 
     pub(super) async fn record_workspace(

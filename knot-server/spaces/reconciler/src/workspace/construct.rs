@@ -6,7 +6,7 @@ use std::{
 };
 
 use knot_core::{
-    agent::{builder::Request, workspace::digest},
+    agent::workspace::digest,
     model::{EngineAccess, Omission, PullPolicy, Repository, Template},
 };
 use knot_devcontainer::{Base, Config, Files, ImageConfig, ImageName, Project, Reading, Recipe};
@@ -63,21 +63,30 @@ impl Setup<'_> {
             problem.into_iter().for_each(|problem| self.journal.problem(problem));
             construction.run(watched).await
         };
+        let origin = self.with_credentials(&builder, work).await?;
+        *self.builder.lock() = Some(builder);
+        Ok(origin)
+    }
+
+    /// Answers the builder's requests for credentials during some work.
+    pub(super) async fn with_credentials<T>(
+        &self,
+        builder: &Builder,
+        work: impl Future<Output = T>,
+    ) -> T {
         let credentials = async {
             let (keyring, connection) = (self.context.net.keyring(), &builder.helper.connection);
             secrets::serve_builder(keyring, self.space.id(), connection).await;
             std::future::pending().await
         };
-        let origin = tokio::select! {
-            result = work => result?,
+        tokio::select! {
+            result = work => result,
             never = credentials => never,
-        };
-        *self.builder.lock() = Some(builder);
-        Ok(origin)
+        }
     }
 
     /// Starts a builder from the template's image. Certificates and proxies may be in its mounts and variables.
-    async fn start_with_checkout(
+    pub(super) async fn start_with_checkout(
         &self,
         images: &dyn Images,
         progress: &Progress,
@@ -101,13 +110,18 @@ impl Setup<'_> {
 impl Construction<'_> {
     async fn run(&self, watched: &mut Watched) -> Result<Origin, Failure> {
         let Self { setup, images, .. } = *self;
-        let Some((path, mut project)) = self.read(watched).await? else {
+        let step = setup.journal.begin("read").await;
+        let parsed = self.parse(watched, &step.progress).await;
+        let Some((path, config)) = step.with(parsed)? else {
             setup
                 .journal
                 .update(|status| status.without_config = Some(setup.plain.launch.generation));
             return Ok(Origin::unread(true));
         };
-        let mut omissions = Vec::new();
+        let initialized = setup.initialize(self.builder, &path, &config).await;
+        let (initializes, mut omissions) =
+            (initialized == Ok(true), Vec::from_iter(initialized.err()));
+        let mut project = self.read(&path, config, watched).await?;
         let described = match &project.base {
             Some(base) => self.image(base, "", &path, &mut omissions).await?,
             None => None,
@@ -143,6 +157,7 @@ impl Construction<'_> {
             template_image,
             home: None,
             omissions,
+            initializes,
             access: std::mem::take(&mut self.access.lock()),
         };
         saved.home = images.home_directory(&image, &setup.plan(&saved).remote_user).await?;
@@ -150,34 +165,21 @@ impl Construction<'_> {
         Ok(Origin::Repository { saved: Box::new(saved), image, is_new: true })
     }
 
-    /// Reads the configuration, and returns it with its path; `None` if the repository has none.
-    async fn read(&self, watched: &mut Watched) -> Result<Option<(String, Project)>, Failure> {
-        let (setup, place) = (self.setup, self.setup.place());
-        let step = setup.journal.begin("read").await;
-        let parsed = self.parse(watched, &step.progress).await;
-        let Some((path, config)) = step.with(parsed)? else { return Ok(None) };
-        let programs = config.initialize(&place, &setup.grants.variables);
-        if !programs.is_empty() {
-            let step = setup.journal.begin("initializeCommand").await;
-            let (environment, directory) = (setup.grants.variables.clone(), setup.checkout_path());
-            let ran = self.builder.perform(
-                Request::Run { programs, environment, directory },
-                &[],
-                &step.progress,
-            );
-            let ran = ran
-                .await
-                .map_err(|Failure(why)| Failure(format!("initializeCommand failed: {why}")));
-            step.with(ran)?;
-        }
-        let (mut files, inputs) = (Files::new(), Arc::new((config, place)));
+    /// Reads the files that a configuration names.
+    async fn read(
+        &self,
+        path: &str,
+        config: Config,
+        watched: &mut Watched,
+    ) -> Result<Project, Failure> {
+        let (mut files, inputs) = (Files::new(), Arc::new((config, self.setup.place())));
         loop {
             let (inputs, reading) = (Arc::clone(&inputs), files);
             let read = spawn_blocking(move || (inputs.0.read(&inputs.1, &reading), reading));
             let reading;
             (reading, files) = read.await?;
             let needed = match reading? {
-                Reading::Done(project) => return Ok(Some((path, *project))),
+                Reading::Done(project) => return Ok(*project),
                 Reading::Needs(needed) => needed,
             };
             let is_new = needed.iter().any(|file| !files.contains_key(file));
@@ -192,6 +194,7 @@ impl Construction<'_> {
         }
     }
 
+    /// Returns the configuration with its path; `None` if the repository has none.
     async fn parse(
         &self,
         watched: &mut Watched,
@@ -205,14 +208,21 @@ impl Construction<'_> {
             );
             return Ok(None);
         };
-        progress.line(format!("reading {path}"));
-        let content = self.read_file(path.clone(), watched).await?;
-        let content = content.ok_or_else(|| {
-            Failure(format!(
-                "the checkout has no file {path}: create it, or choose another with --config"
-            ))
-        })?;
-        Ok(Some((path.clone(), spawn_blocking(move || Config::parse(&path, &content)).await??)))
+        let paths = knot_devcontainer::alternatives(&path);
+        for path in paths.clone() {
+            if let Some(content) = self.read_file(path.clone(), watched).await? {
+                progress.line(format!("reading {path}"));
+                let config = spawn_blocking({
+                    let path = path.clone();
+                    move || Config::parse(&path, &content)
+                });
+                return Ok(Some((path, config.await??)));
+            }
+        }
+        Err(Failure(format!(
+            "the checkout has no file {}: create it, or choose another with --config",
+            paths.join(" or ")
+        )))
     }
 
     async fn read_file(

@@ -5,6 +5,7 @@ use std::{
     net::Ipv4Addr,
 };
 
+use futures_util::FutureExt as _;
 use knot_core::{
     agent::workspace::{DevContainer, Hook, Stage, line},
     model::{Omission, PullPolicy, Repository, SystemVolume, Template, is_path},
@@ -14,7 +15,8 @@ use knot_devcontainer::{Ceiling, Plan};
 use super::{
     Origin, Setup, Watched, image_volumes, limits,
     saved::Saved,
-    services::{NOWHERE, Startup, Wanted},
+    services::{self, Wanted},
+    starter::{Dependencies, NOWHERE, Startup},
 };
 use crate::{
     drivers::{InstanceSpec, Progress},
@@ -45,6 +47,8 @@ struct Draft {
     volumes: BTreeMap<String, String>,
     caches: BTreeSet<String>,
     services: Vec<Wanted>,
+    /// The services that the space's own command waits for.
+    dependencies: Dependencies,
     container: Option<DevContainer>,
     checkout: String,
 }
@@ -61,6 +65,7 @@ impl Setup<'_> {
             volumes: self.template.volumes.clone(),
             caches: BTreeSet::new(),
             services: self.template_services(),
+            dependencies: Dependencies::default(),
             container: None,
             checkout: self.checkout_path(),
         };
@@ -78,7 +83,28 @@ impl Setup<'_> {
         let of_image = self.add_image_volumes(&mut draft, progress).await?;
         self.examine_services(&mut draft.services, &mut draft.caches).await;
         self.add_volumes(&mut draft);
-        let Draft { mut spec, mut volumes, caches, mut services, container, checkout } = draft;
+        let Draft {
+            mut spec,
+            mut volumes,
+            caches,
+            mut services,
+            dependencies,
+            mut container,
+            checkout,
+        } = draft;
+        let mut homes = volumes.clone();
+        homes.retain(|name, path| {
+            container.is_some()
+                && *path != checkout
+                && (name == HOME_VOLUME || self.template.volumes.contains_key(name))
+        });
+        let (used, filled): (Vec<_>, Vec<_>) =
+            homes.into_iter().partition(|(name, _)| self.has_existed(name));
+        if let Some(container) = &mut container {
+            container.filled = filled.into_iter().map(|(_, path)| path).collect();
+            container.has_dependencies =
+                services.iter().any(|one| dependencies.has(&one.spec.name));
+        }
         let systems = self.add_systems(origin, &mut spec, &mut services, progress).await?;
         volumes.extend(systems.volumes);
         let has_commands = !self.template.startup_script.is_empty()
@@ -86,7 +112,7 @@ impl Setup<'_> {
             || container.as_ref().is_some_and(|one| {
                 one.is_new || one.hooks.iter().any(|hook| hook.stage > Stage::PostCreate)
             });
-        let mut workspace = self.workspace(checkout, may_clone);
+        let mut workspace = self.workspace(checkout.clone(), may_clone);
         workspace.dotfiles.clone_from(&self.grants.dotfiles);
         workspace.container = container;
         workspace.has_services = !services.is_empty();
@@ -115,7 +141,10 @@ impl Setup<'_> {
         for (name, path) in of_image {
             volumes::note_image_path(self.context, self.space.id(), &name, path).await?;
         }
-        services.iter_mut().for_each(|service| service.mount(&spec.mounts));
+        if let Origin::Repository { is_new: true, .. } = origin {
+            self.update_volumes(&spec, &used).boxed().await;
+        }
+        services.iter_mut().for_each(|service| service.mount(&spec.mounts, &checkout));
         spec.mounts.retain(|mount| {
             !matches!(SystemVolume::parse(&mount.volume.name), Some(SystemVolume::Current(_)))
         });
@@ -123,12 +152,12 @@ impl Setup<'_> {
         if !spec.runs_as_root() {
             spec.mounts.retain(|mount| !mount.path.starts_with(OTHER_VOLUMES));
         }
-        let dependencies =
-            services.iter().map(|one| (one.spec.name.clone(), one.depends_on.clone())).collect();
         let apart =
             services.iter().filter(|one| one.is_apart).map(|one| one.spec.name.clone()).collect();
-        let mut services: Vec<_> = services.into_iter().map(|service| service.spec).collect();
+        let (mut services, awaited): (Vec<_>, Vec<_>) =
+            services.into_iter().map(|service| (service.spec, service.dependencies)).unzip();
         limits::divide(&mut spec, &mut services);
+        let services = services.into_iter().zip(awaited).collect();
         let hosts = spec.hosts.clone();
         Ok(Layout {
             spec,
@@ -260,6 +289,8 @@ impl Setup<'_> {
             services.map(|service| self.repository_service(service, &plan.checkout, saved)),
         );
         draft.checkout = plan.checkout;
+        let conduct = saved.recipe.conduct_of(None);
+        draft.dependencies = self.dependencies(&conduct);
         let hook = |knot_devcontainer::Hook { stage: at, name, programs }| Hook {
             stage: stage(at),
             name,
@@ -269,7 +300,6 @@ impl Setup<'_> {
             remote_user: plan.remote_user,
             container_user: plan.container_user,
             folder: plan.folder,
-            owned: Vec::new(),
             probe: plan.probe,
             remote_environment: plan.remote_environment,
             binds: plan.binds,
@@ -282,6 +312,8 @@ impl Setup<'_> {
             customizations: plan.customizations,
             extensions: plan.extensions,
             watched: saved.watched.clone(),
+            restart: services::restart(conduct.restart),
+            ..DevContainer::default()
         });
         Ok(())
     }

@@ -36,6 +36,9 @@ pub(crate) struct Saved {
     /// The elements of the host policy that the build has used. Each start checks them again.
     #[serde(default)]
     pub(super) access: BTreeSet<String>,
+    /// Whether `initializeCommand` has succeeded. It then runs at each start.
+    #[serde(default)]
+    pub(super) initializes: bool,
 }
 
 impl Saved {

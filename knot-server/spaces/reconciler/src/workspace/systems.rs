@@ -101,7 +101,8 @@ impl Setup<'_> {
             }
             self.reset(engine, volume, &why, &helper_image, progress).await?;
             record.keys.remove(service);
-            record.changes = if service.is_empty() { 0 } else { record.changes };
+            // The other services are measured again after their start.
+            *if service.is_empty() { &mut record.changes } else { &mut record.service_changes } = 0;
             if fit.is_none() {
                 volumes::discard_declared(
                     self.context,

@@ -6,7 +6,7 @@ use bollard::models::{ContainerCreateBody, ExecConfig};
 use knot_core::agent::{
     ADDRESSES_PATH,
     system::{BOOT_PATH, Boot, ORIGIN_PATH, Origin},
-    workspace::{SERVICES_PATH, SETTINGS_PATH},
+    workspace::{DEPENDENCIES_PATH, SERVICES_PATH, SETTINGS_PATH},
 };
 use knot_reconciler::drivers::{
     Error, Instance, InstanceSpec, Labels, Progress, ServiceSpec, StartError, State,
@@ -31,7 +31,7 @@ use crate::docker::{
     ownership::Ownership,
     protocol::EngineResult,
     settings::Settings,
-    stop,
+    stop, supervision,
 };
 
 /// A system that runs, so that a helper can read it. It stays so while this exists.
@@ -135,13 +135,7 @@ impl Docker {
         progress: &Progress,
     ) -> Result<String, StartError> {
         let (failed, base) = (self.failed("prepare the system"), &system.base);
-        let arguments = spec.command.clone().unwrap_or_default();
-        let command = match &spec.entrypoint {
-            Some(words) => {
-                words.iter().filter(|word| !word.is_empty()).cloned().chain(arguments).collect()
-            }
-            None => base.command_with(&arguments),
-        };
+        let command = supervision::command(spec, base);
         let or =
             |own: &String, of_image: &String| if own.is_empty() { of_image } else { own }.clone();
         let (user, directory) = (or(&spec.user, &base.user), or(&spec.directory, &base.directory));
@@ -184,6 +178,7 @@ impl Docker {
             file(ORIGIN_PATH, 0o644, &origin),
             // An agent that is not root cannot remove those of the previous start.
             file(SERVICES_PATH, 0o644, b""),
+            file(DEPENDENCIES_PATH, 0o644, b""),
             file(ADDRESSES_PATH, 0o644, b"{}"),
             file(SETTINGS_PATH, 0o600, b""),
             file(BOOT_PATH, 0o600, &boot),

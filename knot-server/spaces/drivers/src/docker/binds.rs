@@ -1,0 +1,161 @@
+//! Gives a service files of the checkout, so that both it and the space see each edit.
+//!
+//! Docker 26 and later mount a part of a volume. On other engines, the service mounts the whole checkout in a hidden
+//! place, and each target becomes a link into it. A bind of the volume's path on the host would follow the
+//! repository's links out of the volume.
+
+use std::path::Path;
+
+use bollard::models::{Mount, MountType, MountVolumeOptions};
+use knot_reconciler::drivers::{Progress, ServiceSpec};
+
+use super::{
+    Docker,
+    archive::{self, Kind},
+    copies::Copy,
+    flavour::Client,
+    image::Image,
+    protocol::EngineResult,
+    scratch::{Scratch, bare},
+    volume,
+};
+
+/// Where links find the checkout.
+const WRITABLE: &str = "/.knot-checkout";
+/// Where those of read-only binds find it.
+const READABLE: &str = "/.knot-checkout-ro";
+
+/// The part of the binds that follows the creation of a container.
+#[derive(Default)]
+pub(super) struct Binds {
+    /// The targets that become links, each with its destination.
+    links: Vec<(String, String)>,
+    copies: Vec<Copy>,
+}
+
+impl Docker {
+    /// Adds what the binds of a service need to its `mounts`. `from` is the container of its instance.
+    pub(super) async fn prepare_binds(
+        &self,
+        client: &Client,
+        from: &str,
+        spec: &ServiceSpec,
+        image: &Image,
+        mounts: &mut Vec<Mount>,
+        progress: &Progress,
+    ) -> EngineResult<Binds> {
+        let (mut binds, checkout) = (Binds::default(), spec.container.checkout.as_ref());
+        for (target, source) in spec.copies.clone() {
+            let (source, kind) = match archive::kind(client, from, &source).await? {
+                Kind::Link(real) => (real.clone(), archive::kind(client, from, &real).await?),
+                kind => (source, kind),
+            };
+            if kind == Kind::Missing {
+                progress.shortfall(&format!(
+                    "{target} lacks {source}, which does not exist; create it, and restart the space"
+                ));
+                continue;
+            }
+            let (path, is_read_only) =
+                (Path::new(&target), spec.container.read_only.contains(&target));
+            let is_in_volume =
+                spec.container.mounts.iter().any(|mount| path.starts_with(&mount.path));
+            let part = checkout.and_then(|checkout| {
+                let part = Path::new(&source).strip_prefix(&checkout.path).ok()?.to_str()?;
+                Some((volume::name(self.owner, checkout.volume.id), part.to_owned()))
+            });
+            // A link cannot replace a mount point, and other links must not end up in the checkout.
+            let can_link = !is_in_volume
+                && !image
+                    .volumes
+                    .iter()
+                    .any(|one| path.starts_with(one) || Path::new(one).starts_with(path))
+                && !spec
+                    .copies
+                    .keys()
+                    .any(|one| *one != target && Path::new(one).starts_with(path));
+            match part {
+                Some((volume, part)) if client.about.mounts_parts() => {
+                    mounts.push(mount(volume, Some(part), &target, is_read_only));
+                }
+                Some((volume, part)) if can_link => {
+                    let top = if is_read_only { READABLE } else { WRITABLE };
+                    if !mounts.iter().any(|mount| mount.target.as_deref() == Some(top)) {
+                        mounts.push(mount(volume, None, top, is_read_only));
+                    }
+                    let destination = format!("{top}/{part}");
+                    self.follow_link(client, image, mounts, &target, &destination).await?;
+                    binds.links.push((target, destination));
+                }
+                _ => {
+                    let copy = Copy {
+                        source,
+                        target,
+                        is_directory: kind == Kind::Directory,
+                        is_in_volume,
+                    };
+                    mounts.extend(copy.cover());
+                    binds.copies.push(copy);
+                }
+            }
+        }
+        Ok(binds)
+    }
+
+    /// Moves the volumes below a link to its destination. Empty ones first get the image's files from their
+    /// own paths, such as `/app/node_modules`.
+    async fn follow_link(
+        &self,
+        client: &Client,
+        image: &Image,
+        mounts: &mut [Mount],
+        link: &str,
+        destination: &str,
+    ) -> EngineResult<()> {
+        for mount in mounts {
+            let target = mount.target.clone().unwrap_or_default();
+            let Ok(rest) = Path::new(&target).strip_prefix(link) else { continue };
+            let mut body = bare(&image.id, &["/.knot/nothing"], Vec::new());
+            body.host_config.get_or_insert_default().mounts = Some(vec![mount.clone()]);
+            let scratch = Scratch::of(client, self.owner, &self.scratches, body).await?;
+            // Docker fills a volume when it creates the container, and Podman when it first mounts that.
+            let filled = archive::kind(client, &scratch.name, &target).await;
+            scratch.remove(client).await;
+            filled?;
+            mount.target = Some(format!("{destination}/{}", rest.display()));
+        }
+        Ok(())
+    }
+}
+
+impl Binds {
+    pub(super) async fn complete(
+        self,
+        client: &Client,
+        from: &str,
+        to: &str,
+        progress: &Progress,
+    ) -> EngineResult<()> {
+        for copy in self.copies {
+            copy.carry_out(client, from, to, progress).await?;
+        }
+        let links: Vec<_> =
+            self.links.iter().map(|(link, to)| (link.as_str(), to.as_str())).collect();
+        if links.is_empty() { Ok(()) } else { archive::link(client, to, &links).await }
+    }
+}
+
+fn mount(volume: String, part: Option<String>, target: &str, is_read_only: bool) -> Mount {
+    Mount {
+        typ: Some(MountType::VOLUME),
+        source: Some(volume),
+        target: Some(target.to_owned()),
+        read_only: Some(is_read_only),
+        volume_options: Some(MountVolumeOptions {
+            no_copy: Some(true),
+            subpath: part,
+            ..Default::default()
+        }),
+        ..Mount::default()
+    }
+}

@@ -1,0 +1,26 @@
+//! Services that start again when they end. The agent's program is the first process of their containers.
+
+use knot_core::agent::workspace::{KEEPS_ENDING_LINE, RECOVERED_LINE, Restart, SUPERVISE};
+use knot_reconciler::drivers::ServiceSpec;
+
+use super::{agent::AGENT_PATH, image::Image};
+
+/// Label of such a service.
+pub(super) const SUPERVISED: &str = "knot.service.supervised";
+
+pub(super) fn is_wanted(spec: &ServiceSpec) -> bool {
+    spec.container.restart != Restart::Never
+}
+
+/// Returns the first process of a service, with its arguments.
+pub(super) fn command(spec: &ServiceSpec, image: &Image) -> Vec<String> {
+    let policy = serde_json::to_string(&spec.container.restart).ok().filter(|_| is_wanted(spec));
+    let supervisor = policy.map(|policy| [AGENT_PATH.to_owned(), SUPERVISE.to_owned(), policy]);
+    supervisor.into_iter().flatten().chain(image.command_of(spec)).collect()
+}
+
+/// Returns whether the last output of a service says that it keeps ending.
+pub(super) fn keeps_ending(output: &[u8]) -> bool {
+    let output = String::from_utf8_lossy(output);
+    output.rfind(KEEPS_ENDING_LINE) > output.rfind(RECOVERED_LINE)
+}

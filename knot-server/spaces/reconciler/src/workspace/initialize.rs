@@ -1,0 +1,73 @@
+//! Runs `initializeCommand`. A builder from the template's image stands for the user's own machine.
+
+use std::time::Duration;
+
+use knot_core::{agent::builder::Request, model::Omission};
+use knot_devcontainer::Config;
+use tokio::{task::spawn_blocking, time::timeout};
+
+use super::{Setup, builder::Builder, saved::Saved};
+use crate::{
+    drivers::{Images, Progress},
+    failure::Failure,
+};
+
+const STEP: &str = "initializeCommand";
+/// How long it may take at a start that builds nothing.
+const DEADLINE: Duration = Duration::from_secs(10 * 60);
+
+impl Setup<'_> {
+    /// Runs the command of the configuration with this path, if there is one, and returns whether there is. The
+    /// space starts also after a failure, since many such commands need the engine of a laptop.
+    pub(super) async fn initialize(
+        &self,
+        builder: &Builder,
+        path: &str,
+        config: &Config,
+    ) -> Result<bool, Omission> {
+        if config.initialize(&self.place(), &self.grants.variables).is_empty() {
+            return Ok(false);
+        }
+        let step = self.journal.begin(STEP).await;
+        let ran = self.run_initialize(builder, config, &step.progress).await;
+        step.with(ran).map(|()| true).map_err(|failure| omission(path, failure))
+    }
+
+    /// Repeats the command before the start of a saved image, if it has succeeded for that image.
+    pub(super) async fn initialize_again(&self, images: &dyn Images, saved: &Saved) {
+        if !saved.initializes {
+            return;
+        }
+        let (step, path) = (self.journal.begin(STEP).await, saved.config.clone());
+        let work = async {
+            let builder = self.start_with_checkout(images, &step.progress).await?;
+            // Another branch may lack the file.
+            let Some(content) = builder.read(&path).await? else { return Ok(()) };
+            let config = spawn_blocking(move || Config::parse(&path, &content)).await??;
+            self.with_credentials(&builder, self.run_initialize(&builder, &config, &step.progress))
+                .await
+        };
+        let late = |_| Err(Failure(format!("it took more than {} min", DEADLINE.as_secs() / 60)));
+        let ran = timeout(DEADLINE, work).await.unwrap_or_else(late);
+        self.journal.omit(step.with(ran).err().map(|failure| omission(&saved.config, failure)));
+    }
+
+    async fn run_initialize(
+        &self,
+        builder: &Builder,
+        config: &Config,
+        progress: &Progress,
+    ) -> Result<(), Failure> {
+        let (place, mut environment) = (self.place(), self.grants.variables.clone());
+        // The image may not know the checkout's owner.
+        environment.entry("HOME".to_owned()).or_insert_with(|| "/tmp".to_owned());
+        let (programs, directory) =
+            (config.initialize(&place, &environment), config.local_folder(&place));
+        builder.perform(Request::Run { programs, environment, directory }, &[], progress).await
+    }
+}
+
+fn omission(path: &str, Failure(why): Failure) -> Omission {
+    let why = format!("it runs in the template's image, and has failed there: {why}");
+    Omission { source: path.to_owned(), what: STEP.to_owned(), why }
+}

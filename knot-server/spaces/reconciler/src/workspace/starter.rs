@@ -1,0 +1,373 @@
+//! Starts the services of a space, each after those that it depends on, and records their failures.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    net::{IpAddr, Ipv4Addr},
+    sync::Arc,
+    time::Duration,
+};
+
+use knot_core::{
+    agent::{
+        excerpt,
+        workspace::{MAX_PROBLEMS, ServicePorts},
+    },
+    id::Id,
+    model::{Omission, WorkspaceStatus},
+};
+use parking_lot::Mutex;
+use tokio::time::{sleep, timeout};
+
+use super::{Setup, journal::Journal};
+use crate::{
+    context::Context,
+    drivers::{FailedService, Instance, Progress, Readiness, Service, ServiceSpec, Services},
+    failure::Failure,
+};
+
+/// The name of the step.
+pub(super) const STEP: &str = "services";
+/// The address of a service that does not run. A connection to it fails at once.
+pub(super) const NOWHERE: IpAddr = IpAddr::V4(Ipv4Addr::BROADCAST);
+/// The beginning of the cause for a service that starts again and again.
+const KEEPS_ENDING: &str = "keeps ending";
+/// How long a service may take to pass its health check.
+const HEALTH_DEADLINE: Duration = Duration::from_secs(5 * 60);
+/// How long a service may run if another one waits for its end.
+const COMPLETION_DEADLINE: Duration = Duration::from_secs(30 * 60);
+/// The time between two checks.
+const CHECK_INTERVAL: Duration = Duration::from_millis(250);
+/// The time between two looks at whether an awaited service keeps ending.
+const RESTARTS_INTERVAL: Duration = Duration::from_secs(2);
+
+/// The names of the services that a container waits for.
+#[derive(Clone, Default)]
+pub(super) struct Dependencies {
+    pub(super) healthy: Vec<String>,
+    /// Those that must have ended with success.
+    pub(super) completed: Vec<String>,
+}
+
+impl Dependencies {
+    pub(super) fn has(&self, service: &String) -> bool {
+        self.healthy.contains(service) || self.completed.contains(service)
+    }
+}
+
+/// The services of a space that are ready to be started.
+pub(crate) struct Startup {
+    /// The services, in the order of their starts.
+    pub(super) services: Vec<(ServiceSpec, Dependencies)>,
+    /// Those of the space's own command.
+    pub(super) dependencies: Dependencies,
+    /// Whether a command of the space may need its services.
+    pub(super) has_commands: bool,
+    /// The names of the services that get an address of their own.
+    pub(super) apart: BTreeSet<String>,
+    /// The host names of the space.
+    pub(super) hosts: BTreeMap<String, IpAddr>,
+}
+
+impl Setup<'_> {
+    /// Starts the services beside the running instance, and then lets its agent continue. The space runs
+    /// without those that fail.
+    pub(crate) async fn start_services(
+        &self,
+        instance: &Instance,
+        startup: &Startup,
+    ) -> Result<(), Failure> {
+        let Some(engine) = self.driver.services().filter(|_| !startup.services.is_empty()) else {
+            return Ok(());
+        };
+        let step = self.journal.begin(STEP).await;
+        let mut starter = Starter {
+            journal: &self.journal,
+            start_deadline: self.context.options.start_deadline,
+            instance,
+            startup,
+            hosts: startup.hosts.clone(),
+            engine,
+            progress: &step.progress,
+            states: BTreeMap::new(),
+        };
+        // A later service may need the space's command to become healthy.
+        let last_needed =
+            startup.services.iter().rposition(|(one, _)| startup.dependencies.has(&one.name));
+        for (position, (spec, dependencies)) in startup.services.iter().enumerate() {
+            match starter.wait_for(dependencies).await {
+                Ok(()) => starter.start(spec).await,
+                Err(name) => {
+                    starter
+                        .fail(
+                            &spec.name,
+                            &format!("was not started, because {name} has not succeeded"),
+                        )
+                        .await;
+                }
+            }
+            if last_needed == Some(position) {
+                starter.wait_for(&startup.dependencies).await.ok();
+                engine.announce_dependencies(instance).await?;
+            }
+        }
+        if startup.has_commands {
+            let healthy = startup.services.iter().map(|(one, _)| one.name.clone()).collect();
+            starter.wait_for(&Dependencies { healthy, completed: Vec::new() }).await.ok();
+        }
+        let ports = starter.ports();
+        engine.announce_services(instance, &ports).await?;
+        step.end(ports.len() == startup.services.len());
+        Ok(())
+    }
+}
+
+/// What a start knows about a service.
+enum State {
+    /// Nothing has waited for it yet.
+    Started(Service),
+    Healthy(Service),
+    /// It has ended with success, as a migration of the database does.
+    Completed,
+    Failed,
+}
+
+/// The end of a wait for a service.
+enum Outcome {
+    Reached(Readiness),
+    KeepsEnding,
+    Late(Duration),
+}
+
+struct Starter<'a> {
+    journal: &'a Journal<'a>,
+    start_deadline: Duration,
+    instance: &'a Instance,
+    startup: &'a Startup,
+    /// The host names of the space, as they are now.
+    hosts: BTreeMap<String, IpAddr>,
+    engine: &'a dyn Services,
+    progress: &'a Progress,
+    states: BTreeMap<String, State>,
+}
+
+impl Starter<'_> {
+    async fn start(&mut self, spec: &ServiceSpec) {
+        let (name, limit) = (&spec.name, self.start_deadline);
+        self.progress.line(format!("starting {name}"));
+        let shortfalls = Arc::new(Mutex::new(Vec::new()));
+        let shared = Arc::clone(&shortfalls);
+        let progress =
+            self.progress.clone().with_shortfalls(move |why| shared.lock().push(why.to_owned()));
+        let launched = timeout(limit, self.launch(spec, &progress)).await;
+        let omission =
+            |why| Omission { source: format!("service {name}"), what: "a bind".to_owned(), why };
+        self.journal.omit(std::mem::take(&mut *shortfalls.lock()).into_iter().map(omission));
+        let why = match launched {
+            Ok(Ok(service)) => {
+                return drop(self.states.insert(name.clone(), State::Started(service)));
+            }
+            Ok(Err(Failure(why))) => format!("could not start: {why}"),
+            Err(_) => format!("did not start within {} s", limit.as_secs()),
+        };
+        self.fail(name, &why).await;
+    }
+
+    async fn launch(
+        &mut self,
+        spec: &ServiceSpec,
+        progress: &Progress,
+    ) -> Result<Service, Failure> {
+        let Self { engine, instance, .. } = *self;
+        if !self.startup.apart.contains(&spec.name) {
+            return Ok(engine.start_service(instance, spec, progress).await?);
+        }
+        let (mut spec, names) = (spec.clone(), names_of(self.journal, &spec.name));
+        spec.container.hosts.clone_from(&self.hosts);
+        spec.container.hosts.retain(|name, _| !names.contains(name));
+        let (service, address) = engine.start_service_apart(instance, &spec, progress).await?;
+        engine.set_hosts(instance, &names, address).await?;
+        progress
+            .line(format!("{} has the address {address}: another service has its port", spec.name));
+        self.hosts.extend(names.into_iter().map(|name| (name, address)));
+        Ok(service)
+    }
+
+    /// Waits until the dependencies hold, or have failed. The error is a service that has not completed.
+    async fn wait_for<'d>(&mut self, dependencies: &'d Dependencies) -> Result<(), &'d str> {
+        for name in &dependencies.healthy {
+            if let Some(State::Started(service)) = self.states.get(name) {
+                self.settle(name, service.clone(), false).await;
+            }
+        }
+        for name in &dependencies.completed {
+            if let Some(State::Started(service) | State::Healthy(service)) = self.states.get(name) {
+                self.settle(name, service.clone(), true).await;
+            }
+        }
+        let has_failed = |name: &&String| matches!(self.states.get(*name), Some(State::Failed));
+        dependencies.completed.iter().find(has_failed).map_or(Ok(()), |name| Err(name))
+    }
+
+    async fn settle(&mut self, name: &str, service: Service, must_end: bool) {
+        let state = match self.outcome(&service, must_end).await {
+            Outcome::Reached(Readiness::Ended(0)) => {
+                self.progress.line(format!("{name} has finished"));
+                State::Completed
+            }
+            Outcome::Reached(Readiness::Ended(status)) => {
+                let output = log_output(self.engine, name, &service.id, self.progress).await;
+                return self.fail(name, &format!("exited with status {status}{output}")).await;
+            }
+            Outcome::Reached(_) => {
+                self.progress.line(format!("{name} is ready"));
+                State::Healthy(service)
+            }
+            // These still run and may recover, so they keep their names.
+            Outcome::KeepsEnding => {
+                record_restarts(self.journal, self.engine, name, &service.id).await;
+                State::Failed
+            }
+            Outcome::Late(limit) => {
+                let goal = if must_end { "finish" } else { "pass its health check" };
+                let output = log_output(self.engine, name, &service.id, self.progress).await;
+                let why = format!("did not {goal} within {} min{output}", limit.as_secs() / 60);
+                self.journal.problem(problem(name, &why));
+                State::Failed
+            }
+        };
+        self.states.insert(name.to_owned(), state);
+    }
+
+    async fn outcome(&self, service: &Service, must_end: bool) -> Outcome {
+        let limit = if must_end { COMPLETION_DEADLINE } else { HEALTH_DEADLINE };
+        let reached = async {
+            loop {
+                match self.engine.check_service(service).await {
+                    Ok(Readiness::Ready) if !must_end => return Readiness::Ready,
+                    Ok(ended @ Readiness::Ended(_)) => return ended,
+                    _ => sleep(CHECK_INTERVAL).await,
+                }
+            }
+        };
+        let keeps_ending = async {
+            loop {
+                sleep(RESTARTS_INTERVAL).await;
+                let all = self.engine.restarting_services(self.instance).await.unwrap_or_default();
+                if all.iter().any(|one| one.id == service.id) {
+                    return;
+                }
+            }
+        };
+        tokio::select! {
+            readiness = reached => Outcome::Reached(readiness),
+            // A migration may need several attempts, and its policy limits them.
+            () = keeps_ending, if !must_end => Outcome::KeepsEnding,
+            () = sleep(limit) => Outcome::Late(limit),
+        }
+    }
+
+    async fn fail(&mut self, name: &str, why: &str) {
+        self.states.insert(name.to_owned(), State::Failed);
+        withdraw_names(self.journal, self.engine, self.instance, name).await;
+        self.journal.problem(problem(name, why));
+    }
+
+    /// Returns the ports of all services that have not failed.
+    fn ports(self) -> ServicePorts {
+        let ports = |(name, state)| match state {
+            State::Started(service) | State::Healthy(service) => Some((name, service.ports)),
+            State::Completed => Some((name, Vec::new())),
+            State::Failed => None,
+        };
+        self.states.into_iter().filter_map(ports).collect()
+    }
+}
+
+/// Records the services of a running instance that have failed since their start, or that have recovered.
+pub(crate) async fn record_failed_services(
+    context: &Context,
+    engine: &dyn Services,
+    instance: &Instance,
+) {
+    let journal = Journal::new(
+        context,
+        Id::from_uuid(instance.labels.space),
+        instance.labels.generation,
+        true,
+    );
+    // An engine that does not respond is noticed elsewhere.
+    let Ok((failed, restarting)) =
+        tokio::try_join!(engine.failed_services(instance), engine.restarting_services(instance))
+    else {
+        return;
+    };
+    let before = journal.read(|status| status.problems.clone());
+    journal.update(|status| {
+        let has_settled = |name: &&String| restarting.iter().all(|one| one.name != **name);
+        for name in status.services.iter().filter(has_settled) {
+            status
+                .problems
+                .retain(|one| !one.starts_with(&format!("service {name} {KEEPS_ENDING}")));
+        }
+    });
+    let is_new = |service: &&FailedService| {
+        let subject = format!("service {} ", service.name);
+        journal.read(|WorkspaceStatus { problems, .. }| {
+            problems.len() < MAX_PROBLEMS && !problems.iter().any(|one| one.starts_with(&subject))
+        })
+    };
+    for FailedService { name, id, ended } in failed.iter().filter(is_new) {
+        withdraw_names(&journal, engine, instance, name).await;
+        let output = log_output(engine, name, id, &journal.progress(STEP)).await;
+        journal.problem(problem(name, &format!("{ended}{output}")));
+    }
+    for FailedService { name, id, .. } in restarting.iter().filter(is_new) {
+        record_restarts(&journal, engine, name, id).await;
+    }
+    if journal.read(|status| status.problems != before) {
+        journal.publish().await;
+    }
+}
+
+async fn record_restarts(journal: &Journal<'_>, engine: &dyn Services, name: &str, id: &str) {
+    let output = log_output(engine, name, id, &journal.progress(STEP)).await;
+    journal.problem(format!(
+        "service {name} {KEEPS_ENDING}{output}; it starts again for half an hour"
+    ));
+}
+
+fn names_of(journal: &Journal<'_>, service: &str) -> Vec<String> {
+    let aliases = journal.read(|status| status.aliases.get(service).cloned().unwrap_or_default());
+    [service.to_owned()].into_iter().chain(aliases).collect()
+}
+
+/// Makes the names of a failed service reach nothing. Another service may listen on its port.
+async fn withdraw_names(
+    journal: &Journal<'_>,
+    engine: &dyn Services,
+    instance: &Instance,
+    service: &str,
+) {
+    if let Err(error) = engine.set_hosts(instance, &names_of(journal, service), NOWHERE).await {
+        journal
+            .progress(STEP)
+            .line(format!("the name {service} may reach another service: {error}"));
+    }
+}
+
+/// Copies the last output of a service to the log, and returns the end of its own lines as a part of a message.
+async fn log_output(engine: &dyn Services, name: &str, id: &str, progress: &Progress) -> String {
+    let output = engine.service_log(id).await.unwrap_or_default();
+    let output = String::from_utf8_lossy(&output);
+    output.lines().for_each(|line| progress.line(format!("{name}: {line}")));
+    let own =
+        output.split_inclusive('\n').filter(|line| !line.starts_with("knot-agent: the service"));
+    match own.collect::<String>().as_bytes() {
+        [] => String::new(),
+        own => format!(" (last output: {})", excerpt(own)),
+    }
+}
+
+fn problem(name: &str, why: &str) -> String {
+    format!("service {name} {why}; a restart of the space tries again")
+}

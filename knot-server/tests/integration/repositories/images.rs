@@ -1,0 +1,66 @@
+//! The work around a repository's image: before its build, and in the volumes that hide a part of it.
+
+use serde_json::json;
+
+use super::scene::{APP, DEVCONTAINER, DOCKERFILE, Scene, assert_has, omission};
+
+#[test]
+#[ignore = "slow"]
+fn the_home_directory_gets_the_files_of_each_new_image() {
+    let Some(scene) = Scene::shared() else { return };
+    scene.apply(&format!("{DEVCONTAINER}volumes: {{home: /root}}\n")).unwrap();
+    let dockerfile = |version: &str| {
+        let write = format!("for name in .local/tool .profile; do echo {version} > $name; done");
+        format!("FROM {}\nRUN cd /root && mkdir .local && {write}\n", scene.image)
+    };
+    let config = json!({"build": {"dockerfile": "Dockerfile"}, "postCreateCommand": "cat ~/.local/tool >> seen"});
+    scene.commit(&config, &[(DOCKERFILE, &(dockerfile("v0") + "RUN false"))]);
+    let space = scene.create();
+    assert_has(scene.wait_for_notice(&space), &["template's image"]);
+    for version in ["v1", "v2"] {
+        scene.write(&space, DOCKERFILE, dockerfile(version));
+        scene.rebuild(&space);
+        scene.wait_until_saved(&space);
+        scene.shell(&space, "echo mine >> ~/.profile");
+    }
+    assert_eq!(
+        scene.shell(&space, "cat seen ~/.profile ~/.profile.from-image"),
+        "v1\nv2\nv1\nmine\nmine\nv2\n"
+    );
+    assert_has(omission(&scene.space(&space), "/root/.profile"), &[".from-image"]);
+}
+
+#[test]
+#[ignore = "slow"]
+fn a_folder_of_a_monorepo_opens_and_is_initialised_at_each_start() {
+    let Some(scene) = Scene::shared() else { return };
+    let mut config = json!({
+        "image": scene.image,
+        "remoteUser": "dev",
+        "runArgs": ["--env-file", ".devcontainer/dev.env"],
+        "containerEnv": {"NAME": "${localWorkspaceFolderBasename}"},
+        "initializeCommand": "cp .devcontainer/example.env .devcontainer/dev.env; mktemp start-XXXXXX",
+        "postCreateCommand": "cat requirements.txt",
+    });
+    let files = [
+        ("services/api/.devcontainer/devcontainer.json", &*config.to_string()),
+        ("services/api/.devcontainer/example.env", "WORD=given\n"),
+        ("services/api/requirements.txt", ""),
+    ];
+    scene.forge.commit(APP, &files);
+    let space =
+        scene.create_with(&format!("--repo {} --config services/api", scene.forge.url(APP)));
+    scene.wait_until_saved(&space);
+    scene.knot(&format!("space restart {space}"));
+    let facts = "pwd; echo $NAME $WORD; stat -c %U start-*";
+    assert_eq!(scene.shell(&space, facts), "/workspaces/app/services/api\napi given\ndev\ndev\n");
+
+    config["initializeCommand"] = json!("docker --version");
+    scene.write(&space, ".devcontainer/devcontainer.json", config);
+    scene.rebuild(&space);
+    assert_has(
+        omission(&scene.wait_until_saved(&space), "initializeCommand"),
+        &["docker: not found"],
+    );
+    assert_eq!(scene.shell(&space, "echo $IMAGE"), "repository\n");
+}
