@@ -65,7 +65,14 @@ pub(crate) fn read(
     for (name, defined) in running.iter().filter_map(|name| model.services.get_key_value(*name)) {
         let mut translate = || {
             let role = (name.as_str(), name == main);
-            let translated = service::translate(role, defined, &model, checkout, scope, omissions);
+            let translated = service::translate(
+                role,
+                defined,
+                &model,
+                checkout,
+                scope,
+                (&mut project.dockerfiles, omissions),
+            );
             if translated.is_ok() {
                 list_warnings(name, defined, &dotenv, omissions);
             }

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use crate::{
     checkout::{Checkout, Files, Place, join},
     compose,
-    dockerfile::{Build, Settings},
+    dockerfile::{Dockerfile, Dockerfiles, Settings},
     image::{ImageName, is_digest},
     json,
     layer::{
@@ -152,7 +152,8 @@ impl Config {
         stored.layers = vec![file, arguments];
         let unused: &[&str] = if early.get("dockerComposeFile").is_null() {
             stored.workspace = self.workspace(&early, place, omissions);
-            project.base = self.base(&early, checkout, budget, omissions)?;
+            project.base =
+                self.base(&early, checkout, budget, &mut project.dockerfiles, omissions)?;
             &["service", "runServices"]
         } else {
             compose::read(&early, checkout, scope, &mut project, omissions)?;
@@ -193,6 +194,7 @@ impl Config {
         early: &Node,
         checkout: &Checkout<'_>,
         budget: &Budget,
+        dockerfiles: &mut Dockerfiles,
         omissions: &mut Omissions,
     ) -> Result<Option<Base>, Error> {
         let (source, place, build) = (self.path.as_str(), checkout.place, early.get("build"));
@@ -241,9 +243,22 @@ impl Config {
             None => path.rsplit_once('/').unwrap_or_default().0.to_owned(),
         };
         let (arguments, target) = (build.get("args"), build.get("target").word());
-        let settings =
-            Settings { source, path: &path, inline: None, context: &context, arguments, target };
-        Ok(Some(Base::Build(Build::read(&settings, checkout, budget, omissions)?)))
+        let settings = Settings {
+            service: "",
+            source,
+            path: &path,
+            inline: None,
+            context: &context,
+            arguments,
+            target,
+        };
+        Ok(Some(Base::Build(Dockerfile::read(
+            &settings,
+            checkout,
+            budget,
+            dockerfiles,
+            omissions,
+        )?)))
     }
 
     /// Reads the digests of the lock file, if the project has Features.

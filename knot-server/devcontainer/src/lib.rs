@@ -34,7 +34,7 @@ pub use self::{
     checkout::{Files, Place},
     conduct::Conduct,
     config::{Config, Reading, alternatives, choose},
-    dockerfile::Build,
+    dockerfile::{BaseImage, Build, Dockerfile},
     features::{Features, Install, Installs, Resolver, Source, Wanted},
     image::{ImageConfig, ImageName},
     layer::{BindSource, Health, Restart, Stage},

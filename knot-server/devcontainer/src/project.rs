@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::{
     checkout::Place,
-    dockerfile::Build,
+    dockerfile::{Build, Dockerfile, Dockerfiles},
     image::{ImageConfig, ImageName},
     layer::{BindSource, Container, Layer, properties},
     mount::{Content, Mount},
@@ -32,6 +32,7 @@ pub struct Project {
     pub base: Option<Base>,
     /// The images of the services, by service name. Remove an entry to leave that service out.
     pub services: BTreeMap<String, Base>,
+    pub(crate) dockerfiles: Dockerfiles,
     pub(crate) place: Place,
     /// The value of `${containerWorkspaceFolder}`.
     pub(crate) folder: String,
@@ -65,6 +66,12 @@ pub(crate) struct Stored {
 }
 
 impl Project {
+    /// Returns the Dockerfile of a service's [`Base::Build`], or of the space's.
+    pub fn dockerfile(&self, service: Option<&str>) -> Option<&Dockerfile> {
+        let own = self.stored.main.as_ref().map_or("", |main| &main.name);
+        self.dockerfiles.get(service.unwrap_or(own))
+    }
+
     /// Returns the paths in the checkout that services mount, and may write to.
     pub fn writable_sources(&self) -> BTreeSet<String> {
         self.stored.services.iter().flat_map(writable_sources).cloned().collect()

@@ -31,8 +31,6 @@ impl Budget {
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Dialect {
-    /// A word of a Dockerfile: quotes are removed, and this character escapes the next one.
-    Word(char),
     /// The inside of double quotes in a Dockerfile.
     Quoted,
     /// A value of a Compose file: only `$` is special, and `$$` stands for it.
@@ -88,11 +86,7 @@ impl Expander<'_> {
                 "variables are too deeply nested: expected at most {MAX_DEPTH} levels"
             ));
         }
-        let (escape, is_quoted) = match self.dialect {
-            Dialect::Word(escape) => (Some(escape), end == Some('"')),
-            Dialect::Quoted => (Some('\\'), true),
-            Dialect::Compose => (None, true),
-        };
+        let escape = (self.dialect == Dialect::Quoted).then_some('\\');
         let (mut result, mut braces) = (String::new(), 0_usize);
         while let Some(next) = self.rest.next() {
             match next {
@@ -106,11 +100,9 @@ impl Expander<'_> {
                 }
                 _ if Some(next) == end => return Ok(result),
                 '$' => result.push_str(&self.variable(depth, used)?),
-                '"' if !is_quoted => result.push_str(&self.until(Some('"'), depth + 1, used)?),
-                '\'' if !is_quoted => result.extend(self.rest.by_ref().take_while(|c| *c != '\'')),
                 _ if Some(next) == escape => {
-                    let escaped = self.rest.next_if(|c| !is_quoted || ['"', '$', next].contains(c));
-                    result.extend(escaped.or(is_quoted.then_some(next)));
+                    let escaped = self.rest.next_if(|c| ['"', '$', next].contains(c));
+                    result.push(escaped.unwrap_or(next));
                 }
                 _ => result.push(next),
             }

@@ -9,7 +9,7 @@ use super::{
 };
 use crate::{
     checkout::{Checkout, join},
-    dockerfile::{Build, Settings},
+    dockerfile::{Dockerfile, Dockerfiles, Settings},
     env_file,
     image::ImageName,
     layer::{
@@ -50,7 +50,7 @@ pub(super) fn translate(
     model: &Model,
     checkout: &Checkout<'_>,
     scope: Scope<'_>,
-    omissions: &mut Omissions,
+    (dockerfiles, omissions): (&mut Dockerfiles, &mut Omissions),
 ) -> Result<(Option<Base>, Container), Error> {
     let definition = defined.failure.clone().map_or(Ok(&defined.merged), Err)?;
     let mut container = Container {
@@ -70,7 +70,7 @@ pub(super) fn translate(
         translator.setting("deploy.restart_policy", policy);
     }
     translator.check_input(definition);
-    Ok((translator.base(definition)?, translator.container))
+    Ok((translator.base(definition, dockerfiles)?, translator.container))
 }
 
 struct Translator<'a> {
@@ -343,7 +343,11 @@ impl Translator<'_> {
         Ok(())
     }
 
-    fn base(&mut self, definition: &Node) -> Result<Option<Base>, Error> {
+    fn base(
+        &mut self,
+        definition: &Node,
+        dockerfiles: &mut Dockerfiles,
+    ) -> Result<Option<Base>, Error> {
         let (source, place) = (self.container.layer.source.clone(), self.scope.place);
         let name = quote(&self.container.name);
         let failure = |why: String| Error::new(&source, &format!("service {name}: {why}"));
@@ -388,12 +392,20 @@ impl Translator<'_> {
         };
         let arguments = &Node::Map(build.get("args").entries().iter().map(inherit).collect());
         let (inline, target) = (build.get("dockerfile_inline").word(), build.get("target").word());
-        let settings =
-            Settings { source: &source, path: &path, inline, context: &context, arguments, target };
-        Ok(Some(Base::Build(Build::read(
+        let settings = Settings {
+            service: &self.container.name,
+            source: &source,
+            path: &path,
+            inline,
+            context: &context,
+            arguments,
+            target,
+        };
+        Ok(Some(Base::Build(Dockerfile::read(
             &settings,
             self.checkout,
             self.scope.budget,
+            dockerfiles,
             self.omissions,
         )?)))
     }

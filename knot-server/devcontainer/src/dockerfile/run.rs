@@ -1,125 +1,190 @@
-//! Rewrites the forms of `RUN` that only BuildKit knows, as far as the result stays the same.
+//! Reads `RUN`, and writes its here-documents and mounts in a form that the classic builder knows.
 
-use std::str::Lines;
+use std::collections::BTreeMap;
 
-use crate::report::quote;
+use super::{
+    CLASSIC,
+    copy::Copy,
+    owners,
+    stages::{Context, State},
+    syntax::Instruction,
+    unsupported,
+    writer::{Writer, json, quoted},
+};
+use crate::{
+    checkout::{below, join},
+    report::quote,
+    shell::{Budget, COPIES_PER_BYTE},
+};
 
-/// Maximum number of instructions that are searched for here-documents. Each search can read the whole file.
-const MAX_DOCUMENTS: usize = 200;
+/// The place of a script with a shebang. Any user can write there, and it is not part of the image.
+const SCRIPT: &str = "/dev/shm/knot-script";
 
-/// Turns each `RUN` with here-documents into one line. Empty lines keep the numbers of the later ones.
-pub(super) fn inline_documents(text: &str) -> String {
-    let (mut lines, mut rewritten) = (text.lines(), String::new());
-    let mut attempts = 0..MAX_DOCUMENTS;
-    while let Some(first) = lines.next() {
-        let is_code = |line: &str| line.trim_start().starts_with(|first| first != '#');
-        let (mut original, mut line) = (vec![first], first.to_owned());
-        while let Some(end) =
-            line.trim_end().strip_suffix('\\').filter(|_| is_code(first)).map(str::len)
-        {
-            let Some(next) = lines.next() else { break };
-            original.push(next);
-            if is_code(next) {
-                line.replace_range(end.., next);
+#[derive(Default)]
+pub(super) struct Run {
+    /// The instruction for the classic builder.
+    line: String,
+    /// Whether the command needs an image with `/bin/sh`, or with a shell that comes with it.
+    pub(super) needs_usual_shell: bool,
+    /// The targets of bind mounts, and the copies that replace the mounts.
+    binds: Vec<(String, Copy)>,
+    /// The targets of caches and temporary file systems.
+    directories: Vec<String>,
+}
+
+impl Run {
+    pub(super) fn read(
+        instruction: &Instruction,
+        context: &mut Context<'_>,
+    ) -> Result<Self, String> {
+        let mut run = Self::default();
+        for (name, word) in &instruction.flags {
+            let value = context.scope.expand(word)?;
+            match (name.as_str(), value.as_str()) {
+                ("mount", _) => run.mount(&value, context)?,
+                ("network", "default") | ("security", "sandbox") => {}
+                ("network", "none") => {
+                    let why = format!("{CLASSIC}, which gives each command the space's network");
+                    context.omit("RUN --network=none", &why);
+                }
+                _ => return Err(unsupported(&quote(&format!("RUN --{name}={value}")))),
             }
         }
-        let mut rest = lines.clone();
-        let may_have_one = line.contains("<<") && attempts.next().is_some();
-        match may_have_one.then(|| inline(&line, &mut rest)).flatten() {
-            Some((line, taken)) => {
-                rewritten.extend([line, "\n".repeat(original.len() + taken)]);
-                lines = rest;
+        let shell = context.state.shell.as_deref();
+        run.line = match instruction.json() {
+            Some(command) => format!("RUN {}", json(command)),
+            None => {
+                let is_usual =
+                    |it: &String| it == "/bin/sh" || it.ends_with("ash") || it.ends_with("zsh");
+                run.needs_usual_shell = shell.and_then(<[_]>::first).is_none_or(is_usual);
+                line(&script(instruction, context.scope.escape), shell)
             }
-            None => rewritten.extend(original.into_iter().flat_map(|line| [line, "\n"])),
-        }
+        };
+        context.scope.budget.spend(run.line.len()).map(|()| run)
     }
-    rewritten
-}
 
-/// Returns the line for a `RUN` with here-documents, and how many of the following lines they have.
-fn inline(line: &str, lines: &mut Lines<'_>) -> Option<(String, usize)> {
-    let (keyword, arguments) = first_word(line);
-    let (flags, command) = split_flags(arguments);
-    let mut markers = command.split_whitespace().filter_map(marker).peekable();
-    markers.peek().filter(|_| keyword.eq_ignore_ascii_case("RUN") && !command.starts_with('['))?;
-    // A document without a command is the script itself.
-    let is_script = first_word(command).1.is_empty();
-    let (mut script, mut taken) = (if is_script { Vec::new() } else { vec![command] }, 0);
-    for (name, strips_tabs) in markers {
-        loop {
-            let line = lines.next()?;
-            let line = if strips_tabs { line.trim_start_matches('\t') } else { line };
-            taken += 1;
-            script.extend((line != name || !is_script).then_some(line));
-            if line == name {
-                break;
+    fn mount(&mut self, text: &str, context: &mut Context<'_>) -> Result<(), String> {
+        let options =
+            text.split(',').map(|option| option.split_once('=').unwrap_or((option, "true")));
+        let options: BTreeMap<_, _> = options.map(|(a, b)| (a.to_ascii_lowercase(), b)).collect();
+        let get = |names: &[&str]| names.iter().find_map(|name| options.get(*name).copied());
+        let what = quote(&format!("RUN --mount={text}"));
+        let kind = get(&["type"]).unwrap_or("bind").to_ascii_lowercase();
+        if kind == "secret" || kind == "ssh" {
+            let why =
+                format!("{CLASSIC}, which has no secrets or SSH agent; use postCreateCommand");
+            if get(&["required"]).is_some_and(|value| value != "false") {
+                return Err(format!("cannot provide {what}: {why}"));
             }
+            context.omit(&what, &why);
+            return Ok(());
+        }
+        let target = get(&["target", "dst", "destination"]);
+        let target = target.ok_or_else(|| format!("invalid {what}: expected target=PATH"))?;
+        let target = context.absolute(target)?;
+        match (kind.as_str(), get(&["from"]).filter(|origin| !origin.is_empty())) {
+            _ if target == "/" && !context.scope.is_incomplete => {
+                return Err(format!("invalid {what}: expected a target other than /"));
+            }
+            ("cache" | "tmpfs", None) => {
+                context.omit(&what, &format!("{CLASSIC}, so the files stay in the image"));
+                self.directories.push(target);
+            }
+            ("bind" | "cache", origin) => {
+                let source = format!(".{}", join("", get(&["source", "src"]).unwrap_or_default()));
+                let origin = origin.map(|origin| context.origin(origin)).transpose()?;
+                if origin.is_none() {
+                    context.read(&source);
+                }
+                self.binds.push((target.clone(), Copy::plain(origin, source, target)));
+            }
+            _ => return Err(unsupported(&what)),
+        }
+        Ok(())
+    }
+
+    /// Returns whether the command runs in a directory, or names it, itself or by a variable.
+    pub(super) fn mentions(
+        &self,
+        path: &str,
+        state: &State,
+        budget: &Budget,
+    ) -> Result<bool, String> {
+        let is_inside = |other: &str| below(other, path.trim_end_matches('/')).is_some();
+        budget.spend(1 + self.line.len() / COPIES_PER_BYTE)?;
+        let mut names = self.line.split('$').skip(1).filter_map(|rest| {
+            rest.trim_start_matches('{').split(|c: char| !c.is_alphanumeric() && c != '_').next()
+        });
+        let value = |name| state.arguments.get(name).or(state.environment.get(name));
+        Ok(is_inside(&state.directory)
+            || self.line.split(|c: char| c.is_whitespace() || "\"'=<>;".contains(c)).any(is_inside)
+            || names.any(|name| value(name).is_some_and(|value| is_inside(value))))
+    }
+
+    pub(super) fn write(&self, writer: &mut Writer<'_>) -> Result<(), String> {
+        // A mount hides those above it.
+        let mut binds: Vec<_> = self.binds.iter().collect();
+        binds.sort_by_key(|(target, _)| target.len());
+        let mut restoration = Vec::new();
+        for (target, copy) in binds {
+            let (missing, target) = (owners::print_missing(target), quoted(target));
+            let aside = format!("/.knot-mount-{}", writer.number());
+            writer.script(&[format!(
+                "mkdir {aside}; {missing} >{aside}/created; [ -s {aside}/created ] || mv {target} {aside}/hidden"
+            )])?;
+            copy.write(writer)?;
+            restoration.push(format!(
+                r#"rm -rf {target}; [ -s {aside}/created ] || mv {aside}/hidden {target}; while read -r d; do rmdir "$d" 2>/dev/null || :; done <{aside}/created; rm -r {aside}"#
+            ));
+        }
+        if !self.directories.is_empty() {
+            owners::create_directories(writer, &self.directories)?;
+        }
+        writer.line(&self.line)?;
+        restoration.reverse();
+        if restoration.is_empty() { Ok(()) } else { writer.script(&restoration) }
+    }
+}
+
+/// Returns the text that the shell gets.
+fn script(instruction: &Instruction, escape: char) -> String {
+    match &instruction.documents[..] {
+        [only] if instruction.list(escape).is_empty() => {
+            let Some(shebang) = only.content.strip_prefix("#!") else {
+                return only.content.clone();
+            };
+            // No file in that place is executable, so do what the kernel would do.
+            let shebang = shebang.lines().next().unwrap_or_default().trim();
+            let words = shebang.splitn(2, [' ', '\t']).map(|word| quoted(word.trim()));
+            let interpreter = Vec::from_iter(words).join(" ");
+            format!("printf %s {} >{SCRIPT} && exec {interpreter} {SCRIPT}", quoted(&only.content))
+        }
+        documents => documents.iter().fold(instruction.arguments.clone(), |script, document| {
+            script + "\n" + &document.content + &document.name
+        }),
+    }
+}
+
+/// Returns an instruction that gives a script to the shell. No engine finds flags or here-documents in it.
+fn line(script: &str, shell: Option<&[String]>) -> String {
+    let is_special = |c: char| c.is_control() && c != '\t';
+    let is_plain = script.starts_with(|first| first != '-')
+        && !script.ends_with('\\')
+        && !script.contains("<<")
+        && !script.contains(is_special);
+    match shell {
+        Some(shell) => format!("RUN {}", json(shell.iter().map(String::as_str).chain([script]))),
+        None if is_plain => format!("RUN {script}"),
+        // The base image can have a `SHELL` of its own.
+        None => {
+            let escape = |c: char| match c {
+                '\n' => r"\n".to_owned(),
+                _ if c.is_ascii_control() || r"'\%<".contains(c) => {
+                    format!("\\{:03o}", u32::from(c))
+                }
+                _ => c.to_string(),
+            };
+            format!(r#"RUN eval "$(printf ' {}')""#, String::from_iter(script.chars().map(escape)))
         }
     }
-    let script = Some(script.join("\n")).filter(|script| !script.starts_with("#!"))?;
-    Some((format!(r#"RUN {} eval "$(printf '{}')""#, flags.join(" "), escape(&script)), taken))
-}
-
-/// Reads a word like `<<EOF` or `<<-'EOF'`. Returns the name, and whether tabs before lines are removed.
-fn marker(word: &str) -> Option<(&str, bool)> {
-    let word = word.trim_start_matches(|c: char| c.is_ascii_digit()).strip_prefix("<<")?;
-    let name = word.strip_prefix('-').unwrap_or(word).trim_matches(['"', '\'']);
-    let is_name = name.starts_with(char::is_alphabetic) && !name.contains(['<', ')']);
-    is_name.then_some((name, word.starts_with('-')))
-}
-
-/// Returns an instruction for the classic builder, and the mounts that it lacks.
-pub(super) fn without_mounts(line: &str) -> Result<(String, Vec<String>), String> {
-    let (flags, command) = split_flags(first_word(line).1);
-    if let Some(flag) = flags.iter().find(|flag| !is_scratch_mount(flag)) {
-        return Err(needs_buildkit(&format!(
-            "RUN {}",
-            quote(flag.split('=').next().unwrap_or(flag))
-        )));
-    }
-    Ok((format!("RUN {command}"), flags.into_iter().map(str::to_owned).collect()))
-}
-
-pub(super) fn needs_buildkit(what: &str) -> String {
-    format!(
-        "{what} needs BuildKit, and knot uses the classic builder; do without it, or name a prebuilt image"
-    )
-}
-
-/// Returns the flags at the beginning of an instruction's arguments, and the rest.
-fn split_flags(mut arguments: &str) -> (Vec<&str>, &str) {
-    let mut flags = Vec::new();
-    while arguments.starts_with("--") {
-        let (flag, rest) = first_word(arguments);
-        flags.push(flag);
-        arguments = rest;
-    }
-    (flags, arguments)
-}
-
-/// Returns the first word of a text, and the rest without white space before it.
-fn first_word(text: &str) -> (&str, &str) {
-    let text = text.trim_start();
-    text.split_once(char::is_whitespace)
-        .map_or((text, ""), |(word, rest)| (word, rest.trim_start()))
-}
-
-/// Returns whether a flag mounts a directory that may just as well begin empty.
-fn is_scratch_mount(flag: &str) -> bool {
-    let Some(options) = flag.strip_prefix("--mount=") else { return false };
-    let mut options = options.split(',');
-    options.clone().any(|option| matches!(option, "type=cache" | "type=tmpfs"))
-        && !options.any(|option| option.starts_with("from="))
-}
-
-/// Returns a format with which `printf` prints a script. It has one line, and no quote.
-fn escape(script: &str) -> String {
-    let escaped = script.bytes().enumerate().map(|(index, byte)| match byte {
-        b'-' if index > 0 => "-".to_owned(),
-        _ if byte.is_ascii_alphanumeric() || b" ./=_:,".contains(&byte) => {
-            char::from(byte).to_string()
-        }
-        _ => format!("\\{byte:03o}"),
-    });
-    escaped.collect()
 }

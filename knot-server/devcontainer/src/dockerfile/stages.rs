@@ -1,57 +1,112 @@
-//! Evaluates the instructions of a Dockerfile, and rewrites them stage by stage.
+//! Evaluates the instructions of a Dockerfile as BuildKit does. The resulting steps have no variables.
 
-use std::{cell::Cell, collections::BTreeSet};
+use std::collections::{BTreeMap, BTreeSet};
 
-use parse_dockerfile::{Flag, FromInstruction, Instruction, Source};
-
-use super::run::{self, needs_buildkit};
+use super::{
+    BaseImage,
+    copy::Copy,
+    run::Run,
+    settings::{automatic, native_platform, pairs, verbatim},
+    syntax::{Instruction, Syntax},
+    unsupported,
+    words::{self, Scope},
+};
 use crate::{
-    checkout::join,
-    image::ImageName,
-    report::{Error, quote},
-    shell::{self, Budget, Dialect},
+    checkout::{check_length, join},
+    image::{ImageConfig, ImageName},
+    report::{Error, Omissions, quote},
+    shell::Budget,
     variables::Variables,
 };
 
 /// Maximum number of stages.
 const MAX_STAGES: usize = 200;
-/// Maximum number of instructions.
-const MAX_INSTRUCTIONS: usize = 5_000;
+/// The cost of an entry in a copied collection, in addition to its text.
+const ENTRY_BYTES: usize = 64;
 
-pub(super) struct File {
-    /// The lines before the first stage.
-    pub(super) head: Vec<String>,
-    pub(super) stages: Vec<Stage>,
-    /// The arguments that only BuildKit sets by itself, as far as the file declares them.
-    pub(super) automatic: Variables,
+/// What the evaluation depends on.
+pub(super) struct Inputs<'a> {
+    pub(super) path: &'a str,
+    pub(super) syntax: &'a Syntax,
+    /// The build arguments of the configuration.
+    pub(super) given: &'a Variables,
+    /// The base images whose settings are known.
+    pub(super) bases: &'a BTreeMap<&'a ImageName, &'a BaseImage>,
+    pub(super) budget: &'a Budget,
 }
 
 #[derive(Default)]
-pub(super) struct Stage {
-    /// The name in the original file, in lower case.
+pub(super) struct Stage<'a> {
+    /// The name in the original file.
     name: Option<String>,
-    pub(super) lines: Vec<String>,
-    /// The earlier stages that it needs, by index.
-    pub(super) uses: BTreeSet<usize>,
-    pub(super) images: Vec<ImageName>,
-    /// The paths in the context that it can read; an empty one stands for all.
-    pub(super) paths: Vec<String>,
-    /// The platform that it asks for, if that is not the host's.
-    pub(super) platform: Option<String>,
-    /// The mounts of `RUN` that it does without.
-    pub(super) mounts: Vec<String>,
+    /// What follows `FROM` in the rewritten file.
+    pub(super) base: String,
+    /// The user of the base.
+    pub(super) first_user: String,
+    pub(super) steps: Vec<Step>,
+    pub(super) state: State,
+    pub(super) needs: Needs,
     /// Why it cannot be built. That matters only if the target needs it.
     pub(super) failure: Option<Error>,
-    /// The instructions that `ONBUILD` would add to a stage that is based on this one.
-    has_triggers: bool,
-    arguments: Variables,
-    environment: Variables,
+    /// The instructions that `ONBUILD` adds to a stage that is based on this one.
+    triggers: Vec<&'a Instruction>,
 }
 
-impl Stage {
-    pub(super) fn is_named(&self, name: &str) -> bool {
-        self.name.as_ref().is_some_and(|own| own.eq_ignore_ascii_case(name))
-    }
+/// What a stage passes on to those that are based on it.
+#[derive(Clone, Default)]
+pub(super) struct State {
+    /// The image at the bottom, unless that is `scratch`.
+    pub(super) image: Option<ImageName>,
+    /// The variables of the resulting image.
+    pub(super) environment: Variables,
+    /// The values of `ARG`. Within their stage, they override the environment.
+    pub(super) arguments: Variables,
+    /// The paths of `VOLUME`, without those of the image.
+    pub(super) volumes: BTreeSet<String>,
+    /// The value of `SHELL`, if the file sets it.
+    pub(super) shell: Option<Vec<String>>,
+    pub(super) directory: String,
+    user: String,
+    /// Whether `COPY` has brought a shell, which the image may lack.
+    has_copied_shell: bool,
+}
+
+/// What a stage needs, and what it does without.
+#[derive(Default)]
+pub(super) struct Needs {
+    /// The earlier stages, by index.
+    pub(super) stages: BTreeSet<usize>,
+    pub(super) images: BTreeSet<ImageName>,
+    /// The image at the bottom, if a `RUN` needs its shell.
+    pub(super) shell: Option<ImageName>,
+    /// The paths in the context; an empty one stands for all.
+    pub(super) paths: BTreeSet<String>,
+    pub(super) omissions: Omissions,
+    /// The volumes of the image at the bottom that a `RUN` seems to use.
+    pub(super) volumes: BTreeSet<String>,
+}
+
+pub(super) enum Step {
+    /// An instruction without variables, which both builders treat alike.
+    Line(String),
+    /// `ARG`, `ENV` or `LABEL`, with names and values.
+    Pairs(&'static str, Vec<(String, String)>),
+    /// `EXPOSE` or `STOPSIGNAL`, with its words.
+    Words(&'static str, Vec<String>),
+    User(String),
+    /// `WORKDIR`, with an absolute path.
+    Directory(String),
+    Copy(Copy),
+    Run(Run),
+}
+
+/// What `COPY` and `RUN` can read and ask for.
+pub(super) struct Context<'a> {
+    pub(super) scope: Scope<'a>,
+    pub(super) state: &'a State,
+    path: &'a str,
+    earlier: &'a [Stage<'a>],
+    needs: &'a mut Needs,
 }
 
 /// Returns the name of a stage in the rewritten file. The original one could be the id of an image.
@@ -59,389 +114,302 @@ pub(super) fn name(index: usize) -> String {
     format!("knot-stage-{index}")
 }
 
+/// Returns the index of the stage with a name of the original file.
+pub(super) fn find(stages: &[Stage<'_>], name: &str) -> Option<usize> {
+    stages
+        .iter()
+        .position(|stage| stage.name.as_ref().is_some_and(|own| own.eq_ignore_ascii_case(name)))
+}
+
+pub(super) fn read<'a>(inputs: &'a Inputs<'a>) -> Result<Vec<Stage<'a>>, Error> {
+    let failure = |at: &Instruction, why: String| Error::at(inputs.path, at.line, &why);
+    let mut reader = Reader { inputs, global: automatic(inputs.given), stages: Vec::new() };
+    let mut instructions = inputs.syntax.instructions.iter().peekable();
+    while let Some(argument) = instructions.next_if(|next| next.keyword != "FROM") {
+        reader.global_argument(argument).map_err(|why| failure(argument, why))?;
+    }
+    while let Some(from) = instructions.next() {
+        let mut stage = Stage::default();
+        let triggers = reader.from(&mut stage, from).unwrap_or_else(|why| {
+            stage.failure = Some(failure(from, why));
+            Vec::new()
+        });
+        let (later, own): (Vec<_>, Vec<_>) =
+            std::iter::from_fn(|| instructions.next_if(|next| next.keyword != "FROM"))
+                .partition(|instruction| instruction.is_trigger);
+        for instruction in triggers.into_iter().chain(own) {
+            if stage.failure.is_none() {
+                let result = reader.instruction(&mut stage, instruction);
+                stage.failure = result.err().map(|why| failure(instruction, why));
+            }
+        }
+        reader.stages.push(Stage { triggers: later, ..stage });
+        if reader.stages.len() > MAX_STAGES {
+            return Err(failure(from, format!("too long: expected at most {MAX_STAGES} stages")));
+        }
+    }
+    Ok(reader.stages)
+}
+
 struct Reader<'a> {
-    file: File,
-    escape: char,
-    /// The build arguments of the configuration.
-    given: &'a Variables,
+    inputs: &'a Inputs<'a>,
     /// The arguments that `FROM` can use.
     global: Variables,
-    budget: &'a Budget,
+    stages: Vec<Stage<'a>>,
 }
 
-pub(super) fn read(
-    path: &str,
-    text: &str,
-    given: &Variables,
-    budget: &Budget,
-) -> Result<File, Error> {
-    if let Some(offset) = text.find(['\0', '\r']) {
-        let why = "the line has a NUL or a carriage return: remove it";
-        return Err(Error::at(path, knot_input::text::line_at(text, offset).0, why));
-    }
-    let text = &run::inline_documents(text);
-    let parsed = parse_dockerfile::parse(text).map_err(|error| {
-        Error::syntax(
-            path,
-            text,
-            error.line(),
-            &format!("invalid Dockerfile: {error:#}; correct it"),
-        )
-    })?;
-    if parsed.stages().len() > MAX_STAGES || parsed.instructions.len() > MAX_INSTRUCTIONS {
-        let why = format!(
-            "too long: expected at most {MAX_STAGES} stages and {MAX_INSTRUCTIONS} instructions"
-        );
-        return Err(Error::new(path, &why));
-    }
-    let escape = parsed.parser_directives.escape.as_ref().map_or('\\', |escape| escape.value.value);
-    let head = vec![format!("# escape={escape}")];
-    let file = File { head, stages: Vec::new(), automatic: Variables::new() };
-    let mut global = automatic();
-    global.iter_mut().for_each(|(name, value)| *value = given.get(name).unwrap_or(value).clone());
-    let mut reader = Reader { file, escape, given, global, budget };
-    let mut stage = None;
-    for instruction in &parsed.instructions {
-        let unknown =
-            || Error::new(path, "it has an instruction that knot does not know; remove that");
-        let start = start(instruction).ok_or_else(unknown)?;
-        let failure = |why: String| Error::at(path, knot_input::text::line_at(text, start).0, &why);
-        let line = logical_line(text.get(start..).unwrap_or_default(), escape);
-        if matches!(instruction, Instruction::From(_)) {
-            reader.file.stages.extend(stage.replace(Stage::default()));
-        }
-        match &mut stage {
-            None => reader.global_argument(line).map_err(failure)?,
-            Some(stage) => match reader.instruction(stage, instruction, line) {
-                Ok(line) => stage.lines.extend(line),
-                Err(why) if stage.failure.is_none() => stage.failure = Some(failure(why)),
-                Err(_) => {}
-            },
-        }
-    }
-    reader.file.stages.extend(stage);
-    Ok(reader.file)
-}
-
-impl Reader<'_> {
-    fn expand(&self, word: &str, lookup: shell::Lookup<'_>) -> Result<String, String> {
-        shell::expand(word, Dialect::Word(self.escape), lookup, self.budget)
+impl<'a> Reader<'a> {
+    fn global_scope(&self) -> Scope<'_> {
+        let Inputs { syntax, budget, .. } = self.inputs;
+        Scope { escape: syntax.escape, variables: [&self.global; 2], is_incomplete: false, budget }
     }
 
-    /// Expands a word of a stage. Returns `None` if it has a variable that only the base image can set.
-    fn expand_in(&self, stage: &Stage, word: &str) -> Option<String> {
-        let is_known = Cell::new(true);
-        let lookup = |name: &str| {
-            let value = stage.environment.get(name).or_else(|| stage.arguments.get(name));
-            is_known.set(is_known.get() && value.is_some());
-            value.cloned()
-        };
-        self.expand(word, &lookup).ok().filter(|_| is_known.get())
-    }
-
-    fn global_argument(&mut self, line: String) -> Result<(), String> {
-        for word in words(&line, self.escape) {
-            let (name, default) = word.split_once('=').map_or((word, None), |(a, b)| (a, Some(b)));
-            let default =
-                default.map(|word| self.expand(word, &|name| self.global.get(name).cloned()));
-            let value = self.declare(name, default.transpose()?)?;
-            self.global.extend(value.map(|value| (name.to_owned(), value)));
+    fn global_argument(&mut self, instruction: &Instruction) -> Result<(), String> {
+        if instruction.keyword != "ARG" || instruction.is_trigger {
+            return Err("invalid Dockerfile: expected FROM or ARG as first instruction".to_owned());
         }
-        self.file.head.push(self.checked(line)?);
+        for word in words::split(&instruction.arguments, self.inputs.syntax.escape) {
+            let pair = self.argument(word, &self.global_scope())?;
+            self.global.extend(pair);
+        }
         Ok(())
     }
 
-    /// Returns the value of an argument that `ARG` declares.
-    fn declare(&mut self, name: &str, default: Option<String>) -> Result<Option<String>, String> {
-        if default.is_none() {
-            self.file.automatic.extend(automatic().remove_entry(name));
+    /// Returns the name and the value that a word of `ARG` declares, if there is a value.
+    fn argument(&self, word: &str, scope: &Scope<'_>) -> Result<Option<(String, String)>, String> {
+        let (name, default) = word.split_once('=').map_or((word, None), |(a, b)| (a, Some(b)));
+        let is_plain = |c: char| c.is_alphanumeric() || "_.-".contains(c);
+        if name.is_empty() || name.starts_with('-') || !name.chars().all(is_plain) {
+            return Err(format!("invalid argument `{}`: expected NAME[=VALUE]", quote(word)));
         }
-        let value =
-            self.given.get(name).cloned().or(default).or_else(|| self.global.get(name).cloned());
-        self.budget.spend(value.as_ref().map_or(0, String::len)).map(|()| value)
+        let value = match (self.inputs.given.get(name), default) {
+            (None, Some(default)) => Some(scope.expand(default)?),
+            (given, _) => given.or_else(|| self.global.get(name)).cloned(),
+        };
+        scope.budget.spend(value.as_ref().map_or(0, String::len))?;
+        Ok(value.map(|value| (name.to_owned(), value)))
     }
 
-    /// Returns the line for an instruction, if it needs one.
-    fn instruction(
-        &mut self,
-        stage: &mut Stage,
-        instruction: &Instruction<'_>,
-        line: String,
-    ) -> Result<Option<String>, String> {
-        match instruction {
-            Instruction::From(from) => return self.from(stage, from).map(Some),
-            Instruction::Copy(copy) => {
-                return self
-                    .copy(stage, "COPY", &copy.options, &copy.src, &copy.dest.value)
-                    .map(Some);
+    /// Begins a stage, and returns the triggers of its base.
+    fn from(
+        &self,
+        stage: &mut Stage<'a>,
+        from: &Instruction,
+    ) -> Result<Vec<&'a Instruction>, String> {
+        let scope = self.global_scope();
+        let base = match words::split(&from.arguments, scope.escape)[..] {
+            [base] => base,
+            [base, word, name] if word.eq_ignore_ascii_case("AS") => {
+                stage.name = Some(name.to_owned());
+                base
             }
-            Instruction::Add(add) => {
-                return self.copy(stage, "ADD", &add.options, &add.src, &add.dest.value).map(Some);
+            _ => return Err("invalid Dockerfile: expected FROM IMAGE [AS NAME]".to_owned()),
+        };
+        for (name, value) in &from.flags {
+            let platform = scope.expand(value)?;
+            if name != "platform" {
+                return Err(unsupported(&format!("FROM --{}", quote(name))));
+            } else if !platform.is_empty() && !platform.starts_with(&native_platform()) {
+                let why = "knot builds for the architecture of the space's host";
+                let what = format!("FROM --platform={platform}");
+                stage.needs.omissions.add(self.inputs.path, &what, why);
             }
-            Instruction::Onbuild(_) => {
-                stage.has_triggers = true;
-                return Ok(None);
-            }
-            Instruction::Run(run) if !run.here_docs.is_empty() => {
-                return Err(needs_buildkit("this here-document (<<EOF)"));
-            }
-            Instruction::Run(_) => {
-                let (line, mounts) = run::without_mounts(&line)?;
-                stage.mounts.extend(mounts);
-                return self.checked(line).map(Some);
-            }
-            Instruction::Arg(_) => {
-                for word in words(&line, self.escape) {
-                    let (name, default) =
-                        word.split_once('=').map_or((word, None), |(a, b)| (a, Some(b)));
-                    let value = match default.map(|word| self.expand_in(stage, word)) {
-                        Some(None) => self
-                            .given
-                            .get(name)
-                            .map(|_| self.declare(name, None))
-                            .transpose()?
-                            .flatten(),
-                        default => self.declare(name, default.flatten())?,
-                    };
-                    set(&mut stage.arguments, name, value);
+        }
+        let base = scope.expand(base)?;
+        let index = find(&self.stages, &base);
+        let mut triggers = Vec::new();
+        if let Some((index, earlier)) = index.zip(index.and_then(|index| self.stages.get(index))) {
+            scope.budget.spend(earlier.state.size())?;
+            (stage.base, stage.state) = (name(index), earlier.state.clone());
+            stage.needs.stages.insert(index);
+            triggers.clone_from(&earlier.triggers);
+            let State { arguments, environment, .. } = &mut stage.state;
+            arguments.retain(|name, _| !environment.contains_key(name));
+            // The classic builder forgets arguments between stages.
+            let steps = arguments.clone().into_iter().map(|pair| Step::Pairs("ARG", vec![pair]));
+            stage.steps.extend(steps);
+        } else {
+            let image = (base != "scratch").then(|| ImageName::parse(&base)).transpose()?;
+            stage.base = image.as_ref().map_or(base, |image| image.full.clone());
+            stage.needs.images.extend(image.clone());
+            let settings = image.as_ref().and_then(|image| self.inputs.bases.get(image));
+            stage.state = State::new(image, settings.copied().cloned().unwrap_or_default());
+            scope.budget.spend(stage.state.size())?;
+        }
+        stage.first_user.clone_from(&stage.state.user);
+        Ok(triggers)
+    }
+
+    fn instruction(&self, stage: &mut Stage<'_>, instruction: &Instruction) -> Result<(), String> {
+        let Instruction { is_trigger, keyword, flags, arguments, documents, .. } = instruction;
+        if *is_trigger {
+            // It is evaluated once for each stage that inherits it.
+            let flags = flags.iter().map(|(_, value)| value);
+            let texts = flags.chain(documents.iter().map(|it| &it.content)).chain([arguments]);
+            self.inputs.budget.spend(texts.map(|text| ENTRY_BYTES * (text.len() + 1)).sum())?;
+        }
+        if let Some((name, _)) = flags.first()
+            && !["ADD", "COPY", "HEALTHCHECK", "RUN"].contains(keyword)
+        {
+            return Err(format!("invalid Dockerfile: {keyword} has no flag --{}", quote(name)));
+        }
+        let parts = match *keyword {
+            // Each argument can use the one before it.
+            "ARG" => words::split(arguments, self.inputs.syntax.escape),
+            _ => vec![arguments.as_str()],
+        };
+        self.inputs.budget.spend(ENTRY_BYTES * (parts.len() + flags.len()))?;
+        for part in parts {
+            let Stage { state, needs, .. } = stage;
+            let variables = [&state.arguments, &state.environment];
+            let is_incomplete = state.image.is_some() && self.inputs.bases.is_empty();
+            let scope = Scope { variables, is_incomplete, ..self.global_scope() };
+            let (path, earlier) = (self.inputs.path, &self.stages);
+            let mut context = Context { scope, state, path, earlier, needs };
+            match self.evaluate(instruction, part, &mut context)? {
+                Effect::Step(step) => self.apply(stage, step)?,
+                Effect::Volumes(paths) => stage.state.volumes.extend(paths),
+                Effect::Shell(shell) => {
+                    stage.steps.push(Step::Line(format!("SHELL {arguments}")));
+                    stage.state.shell = Some(shell);
                 }
+                Effect::None => {}
             }
-            Instruction::Env(_) => {
-                let words = words(&line, self.escape);
-                let pairs: Vec<_> = match words.split_first() {
-                    Some((name, rest)) if !name.contains('=') => {
-                        vec![(*name, self.expand_in(stage, &rest.join(" ")))]
-                    }
-                    _ => {
-                        let pairs = words.iter().filter_map(|word| word.split_once('='));
-                        pairs.map(|(name, word)| (name, self.expand_in(stage, word))).collect()
-                    }
-                };
-                for (name, value) in pairs {
-                    stage.arguments.remove(name);
-                    set(&mut stage.environment, name, value);
+        }
+        Ok(())
+    }
+
+    fn evaluate(
+        &self,
+        instruction: &Instruction,
+        text: &str,
+        context: &mut Context<'_>,
+    ) -> Result<Effect, String> {
+        let (keyword, scope) = (instruction.keyword, &context.scope);
+        let list = || instruction.list(scope.escape).into_iter().map(|word| scope.expand(&word));
+        Ok(Effect::Step(match keyword {
+            "ADD" | "COPY" => Step::Copy(Copy::read(instruction, context)?),
+            "RUN" => Step::Run(Run::read(instruction, context)?),
+            "ARG" => match self.argument(text, scope)? {
+                Some(pair) => Step::Pairs(keyword, vec![pair]),
+                None => return Ok(Effect::None),
+            },
+            "ENV" | "LABEL" => Step::Pairs(keyword, pairs(keyword, text, scope)?),
+            "EXPOSE" | "STOPSIGNAL" => {
+                let words = list().collect::<Result<Vec<_>, _>>()?.join(" ");
+                Step::Words(keyword, words.split_whitespace().map(str::to_owned).collect())
+            }
+            "USER" => Step::User(scope.expand(text)?),
+            "WORKDIR" => Step::Directory(context.absolute(&scope.expand(text)?)?),
+            "VOLUME" => return Ok(Effect::Volumes(list().collect::<Result<_, _>>()?)),
+            "SHELL" => {
+                let shell = instruction.json().filter(|shell| !shell.is_empty());
+                let why = r#"invalid SHELL: expected a list such as ["bash", "-c"]"#;
+                return Ok(Effect::Shell(shell.ok_or(why)?));
+            }
+            _ => Step::Line(verbatim(instruction, context)?),
+        }))
+    }
+
+    /// Adds a step to a stage, and changes the state accordingly.
+    fn apply(&self, stage: &mut Stage<'_>, mut step: Step) -> Result<(), String> {
+        let Stage { state, needs, .. } = stage;
+        match &mut step {
+            Step::Pairs("ENV", pairs) => {
+                pairs.iter().for_each(|(name, _)| drop(state.arguments.remove(name)));
+                state.environment.extend(pairs.iter().cloned());
+            }
+            Step::Pairs(keyword @ "ARG", pairs) => {
+                // The classic builder ignores an argument that the environment has too.
+                if pairs.iter().any(|(name, _)| state.environment.contains_key(name)) {
+                    *keyword = "ENV";
+                }
+                state.arguments.extend(pairs.iter().cloned());
+            }
+            Step::User(user) => {
+                check_length(user)?;
+                state.user.clone_from(user);
+            }
+            Step::Directory(path) => state.directory.clone_from(path),
+            Step::Copy(copy) => state.has_copied_shell |= copy.has_shell(),
+            Step::Run(run) => {
+                if run.needs_usual_shell && needs.shell.is_none() {
+                    needs.shell = state.image_with_shell();
+                }
+                let base = state.image.as_ref().and_then(|image| self.inputs.bases.get(image));
+                for volume in base.iter().flat_map(|base| &base.volumes) {
+                    let is_used = run.mentions(volume, state, self.inputs.budget)?;
+                    needs.volumes.extend(is_used.then(|| volume.clone()));
                 }
             }
             _ => {}
         }
-        self.checked(line).map(Some)
+        stage.steps.push(step);
+        Ok(())
+    }
+}
+
+/// The result of an instruction.
+enum Effect {
+    Step(Step),
+    Volumes(Vec<String>),
+    Shell(Vec<String>),
+    None,
+}
+
+impl State {
+    fn new(image: Option<ImageName>, settings: BaseImage) -> Self {
+        let BaseImage { user, environment, directory, .. } = settings;
+        let environment = ImageConfig { environment, ..ImageConfig::default() }.variables();
+        Self { image, environment, user, directory: join("", &directory), ..Self::default() }
     }
 
-    /// Returns a line, unless the engine would join it with the next one.
-    fn checked(&self, line: String) -> Result<String, String> {
-        if line.ends_with(self.escape) {
-            return Err(format!(
-                "the instruction ends with {}: remove that character",
-                self.escape
-            ));
-        }
-        Ok(line)
+    /// Returns the image that has a shell, provided that this stage has one.
+    pub(super) fn image_with_shell(&self) -> Option<ImageName> {
+        self.image.clone().filter(|_| !self.has_copied_shell)
     }
 
-    fn from(&self, stage: &mut Stage, from: &FromInstruction<'_>) -> Result<String, String> {
-        stage.name = from.as_.as_ref().map(|(_, name)| name.value.to_ascii_lowercase());
-        let expand = |word| self.expand(word, &|name| self.global.get(name).cloned());
-        for flag in &from.options {
-            let platform = expand(flag.value.as_ref().map_or("", |value| &value.value))?;
-            let native = format!("linux/{}", architecture());
-            if flag.name.value != "platform" {
-                return Err(needs_buildkit(&format!("FROM --{}", quote(&flag.name.value))));
-            } else if !platform.starts_with(&native) && !platform.is_empty() {
-                stage.platform = Some(platform);
-            }
-        }
-        let base = expand(&from.image.value)?;
-        let earlier = self.file.stages.iter().enumerate().find(|(_, stage)| stage.is_named(&base));
-        let base = match earlier {
-            Some((_, earlier)) if earlier.has_triggers => {
-                return Err("the base stage has ONBUILD, which knot does not run; move those instructions here".into());
-            }
-            Some((index, earlier)) => {
-                self.budget
-                    .spend(earlier.environment.iter().map(|(a, b)| 64 + a.len() + b.len()).sum())?;
-                stage.environment.clone_from(&earlier.environment);
-                stage.uses.insert(index);
-                name(index)
-            }
-            None if base == "scratch" => base,
-            None => use_image(stage, &base)?,
-        };
-        Ok(format!("FROM {base} AS {}", name(self.file.stages.len())))
+    /// Returns about how many bytes a copy needs.
+    fn size(&self) -> usize {
+        let variables = self.environment.iter().chain(&self.arguments).flat_map(|(a, b)| [a, b]);
+        let texts = variables.chain(&self.volumes).chain(self.shell.iter().flatten());
+        texts.chain([&self.user, &self.directory]).map(|text| ENTRY_BYTES + text.len()).sum()
     }
+}
 
-    /// Returns the line for `COPY` or `ADD`.
-    fn copy(
-        &self,
-        stage: &mut Stage,
-        keyword: &str,
-        flags: &[Flag<'_>],
-        sources: &[Source<'_>],
-        destination: &str,
-    ) -> Result<String, String> {
-        let (mut line, mut reads_context) = (keyword.to_owned(), true);
-        for flag in flags {
-            let value =
-                flag.value.as_ref().map_or("", |value| value.value.trim_matches(['"', '\'']));
-            match &*flag.name.value {
-                "from" if keyword == "COPY" => {
-                    line += &format!(" --from={}", self.origin(stage, value)?);
-                    reads_context = false;
-                }
-                "chown" if !value.contains(|c: char| c.is_whitespace() || c == '\\') => {
-                    line += &format!(" --chown={}", value.replace(['"', '\''], ""));
-                }
-                // It only decides how the engine stores the layer.
-                "link" => {}
-                "chown" => return Err("invalid --chown: expected USER[:GROUP]".to_owned()),
-                other => return Err(needs_buildkit(&format!("{keyword} --{}", quote(other)))),
-            }
-        }
-        let mut words = Vec::new();
-        for source in sources {
-            let Source::Path(word) = source else {
-                return Err(needs_buildkit(&format!("{keyword} with a here-document (<<EOF)")));
-            };
-            let (word, mut path) = (&*word.value, String::new());
-            match self.expand_in(stage, word) {
-                Some(value) if keyword == "ADD" => {
-                    if value.contains("://") || value.starts_with("git@") {
-                        return Err(ADD_URL.to_owned());
-                    }
-                    let escaped =
-                        |c| ['$', '"', '\'', self.escape].contains(&c).then_some(self.escape);
-                    words.push(
-                        value.chars().flat_map(|c| escaped(c).into_iter().chain([c])).collect(),
-                    );
-                    path = value;
-                }
-                None if keyword == "ADD" && word.contains("://") => return Err(ADD_URL.to_owned()),
-                None if keyword == "ADD" => {
-                    return Err("the source of ADD has a variable without a known value, and could be a URL; \
-                                use COPY, or RUN with curl".to_owned());
-                }
-                value => {
-                    // The base image can override an argument.
-                    path.extend(value.filter(|_| !word.contains('$')));
-                    words.push(word.to_owned());
-                }
-            }
-            stage.paths.extend(reads_context.then(|| without_wildcards(&path)));
-        }
-        words.push(destination.to_owned());
-        Ok(format!("{line} {}", serde_json::Value::from(words)))
-    }
-
-    /// Returns the stage or image that `COPY --from` names.
-    fn origin(&self, stage: &mut Stage, word: &str) -> Result<String, String> {
-        let lookup =
-            |name: &str| stage.arguments.get(name).or_else(|| self.global.get(name)).cloned();
-        let origin = self.expand(word, &lookup)?;
-        let index = self.file.stages.iter().position(|stage| stage.is_named(&origin));
-        match index.or_else(|| origin.parse().ok()) {
-            Some(index) if index < self.file.stages.len() => {
-                stage.uses.insert(index);
+impl Context<'_> {
+    /// Returns the name in the rewritten file for the stage or image that `from` names.
+    pub(super) fn origin(&mut self, origin: &str) -> Result<String, String> {
+        match find(self.earlier, origin).or_else(|| origin.parse().ok()) {
+            Some(index) if index < self.earlier.len() => {
+                self.needs.stages.insert(index);
                 Ok(name(index))
             }
-            Some(_) => {
-                Err(format!("--from={} is not an earlier stage: correct it", quote(&origin)))
+            Some(_) => Err(format!("from={} is not an earlier stage: correct it", quote(origin))),
+            None => {
+                let image = ImageName::parse(origin)?;
+                self.needs.images.insert(image.clone());
+                Ok(image.full)
             }
-            None => use_image(stage, &origin),
         }
     }
-}
 
-const ADD_URL: &str = "ADD with a URL is not allowed, because the engine would download it \
-                       outside the space's network; use RUN with curl";
-
-fn use_image(stage: &mut Stage, text: &str) -> Result<String, String> {
-    let image = ImageName::parse(text)?;
-    stage.images.push(image.clone());
-    Ok(image.full)
-}
-
-fn set(variables: &mut Variables, name: &str, value: Option<String>) {
-    match value {
-        Some(value) => variables.insert(name.to_owned(), value),
-        None => variables.remove(name),
-    };
-}
-
-/// Returns the part of a path in the context that comes before its first wildcard.
-fn without_wildcards(path: &str) -> String {
-    let path = join("", path);
-    let segments =
-        path.split('/').skip(1).take_while(|segment| !segment.contains(['*', '?', '[', '\\']));
-    segments.collect::<Vec<_>>().join("/")
-}
-
-fn architecture() -> &'static str {
-    match std::env::consts::ARCH {
-        "x86_64" => "amd64",
-        "aarch64" => "arm64",
-        other => other,
+    /// Notes that the build reads a path of the context, which can have wildcards.
+    pub(super) fn read(&mut self, path: &str) {
+        let path = join("", path);
+        let is_plain = |segment: &&str| !segment.contains(['*', '?', '[', '\\']);
+        let segments: Vec<_> = path.split('/').skip(1).take_while(is_plain).collect();
+        self.needs.paths.insert(segments.join("/"));
     }
-}
 
-/// Returns the arguments that BuildKit sets by itself.
-fn automatic() -> Variables {
-    let platform = format!("linux/{}", architecture());
-    let values = [("PLATFORM", &*platform), ("OS", "linux"), ("ARCH", architecture())];
-    let of = |side| values.map(|(name, value)| (format!("{side}{name}"), value.to_owned()));
-    ["BUILD", "TARGET"].into_iter().flat_map(of).collect()
-}
-
-/// Returns the offset at which an instruction begins.
-fn start(instruction: &Instruction<'_>) -> Option<usize> {
-    let keyword = match instruction {
-        Instruction::Add(it) => &it.add,
-        Instruction::Arg(it) => &it.arg,
-        Instruction::Cmd(it) => &it.cmd,
-        Instruction::Copy(it) => &it.copy,
-        Instruction::Entrypoint(it) => &it.entrypoint,
-        Instruction::Env(it) => &it.env,
-        Instruction::Expose(it) => &it.expose,
-        Instruction::From(it) => &it.from,
-        Instruction::Healthcheck(it) => &it.healthcheck,
-        Instruction::Label(it) => &it.label,
-        Instruction::Maintainer(it) => &it.maintainer,
-        Instruction::Onbuild(it) => &it.onbuild,
-        Instruction::Run(it) => &it.run,
-        Instruction::Shell(it) => &it.shell,
-        Instruction::Stopsignal(it) => &it.stopsignal,
-        Instruction::User(it) => &it.user,
-        Instruction::Volume(it) => &it.volume,
-        Instruction::Workdir(it) => &it.workdir,
-        _ => return None,
-    };
-    Some(keyword.span.start)
-}
-
-/// Joins the first line of a text with those that continue it, as the engine does.
-fn logical_line(text: &str, escape: char) -> String {
-    let mut joined = String::new();
-    let is_code = |line: &&str| line.trim_start().starts_with(|first| first != '#');
-    for line in text.split('\n').filter(is_code) {
-        let continued = line.trim_end_matches([' ', '\t']).strip_suffix(escape);
-        joined.push_str(continued.unwrap_or(line));
-        if continued.is_none() {
-            break;
-        }
+    pub(super) fn omit(&mut self, what: &str, why: &str) {
+        self.needs.omissions.add(self.path, what, why);
     }
-    joined.trim_end().to_owned()
-}
 
-/// Returns the words of a line after its keyword. They keep their quotes.
-fn words(line: &str, escape: char) -> Vec<&str> {
-    let (mut quote, mut is_escaped) = (None, false);
-    let ends_word = |c: char| {
-        match quote {
-            _ if std::mem::take(&mut is_escaped) => {}
-            None | Some('"') if c == escape => is_escaped = true,
-            None if c == '"' || c == '\'' => quote = Some(c),
-            None => return c.is_whitespace(),
-            Some(open) => quote = Some(open).filter(|open| *open != c),
-        }
-        false
-    };
-    line.split(ends_word).filter(|word| !word.is_empty()).skip(1).collect()
+    /// Resolves a path of the image in the working directory.
+    pub(super) fn absolute(&self, path: &str) -> Result<String, String> {
+        let path = join(&self.state.directory, path);
+        self.scope.budget.spend(path.len())?;
+        check_length(&path).map(|()| path)
+    }
 }

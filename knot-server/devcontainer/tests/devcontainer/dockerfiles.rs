@@ -1,6 +1,14 @@
 //! The checks of Dockerfiles, and the text that the engine gets.
 
-use crate::fixture::{Repository, omitted};
+use std::collections::BTreeMap;
+
+use knot_devcontainer::{Base, BaseImage, Build, Dockerfile, ImageConfig};
+use proptest::{collection::vec, prelude::*, sample::select};
+
+use crate::{
+    fixture::{Repository, omitted},
+    invariants::check_base,
+};
 
 fn repository(settings: &str, dockerfile: &str) -> Repository {
     Repository::new(format!(r#"{{"build": {{"dockerfile": "Dockerfile", {settings}}}}}"#))
@@ -37,17 +45,15 @@ FROM 3f2a AS production
     assert_eq!(
         build.dockerfile.lines().collect::<Vec<_>>(),
         [
-            "# escape=\\",
-            "ARG HOST=other.example TAG",
-            "ARG BASE=\"${HOST}/base:${TAG:-1}\"",
             "FROM registry.example/base:1 AS knot-stage-1",
             "ARG FILE=a.tgz",
             r#"ADD ["vendor/a.tgz","/opt/"]"#,
             "RUN one   && two",
             "FROM knot-stage-1 AS knot-stage-2",
+            "ARG FILE=a.tgz",
             r#"COPY --from=knot-stage-1 ["/opt","/opt"]"#,
-            r#"COPY --from=docker.io/library/busybox:1 --chown=1:1 ["/bin/sh","/bin/"]"#,
-            r#"COPY ["src/*.txt","./my file","$HOME/"]"#,
+            r#"COPY --chown=1:1 --from=docker.io/library/busybox:1 ["/bin/sh","/bin/"]"#,
+            r#"COPY ["src/*.txt","./my file","/"]"#,
         ]
     );
     let images: Vec<_> = build.images.iter().map(|image| &image.full).collect();
@@ -65,7 +71,9 @@ fn the_context_is_complete_unless_the_sources_are_known() {
         ("", Some(0)),
         ("COPY . /", None),
         ("COPY *.txt /", None),
-        ("ARG A=a\nCOPY $A /", None),
+        ("ARG A=a\nCOPY $A /", Some(1)),
+        ("RUN --mount=target=/a true", None),
+        ("RUN --mount=source=a,target=/a true", Some(1)),
         ("COPY ../a /", Some(1)),
     ] {
         let build = repository("", &format!("FROM debian\n{line}")).build();
@@ -83,7 +91,7 @@ fn arguments_of_buildkit_are_set_and_other_settings_are_listed() {
         r#""options": ["--network=host"]"#,
         "FROM --platform=linux/mips debian\nARG TARGETOS",
     );
-    assert_eq!(repository.build().arguments, [("TARGETOS".into(), "linux".into())].into());
+    assert!(repository.build().dockerfile.ends_with("ARG TARGETOS=linux\n"));
     assert_eq!(
         omitted(&repository.plan()),
         ["FROM --platform=linux/mips", r#"build.options: ["--network=host"]"#]
@@ -91,14 +99,61 @@ fn arguments_of_buildkit_are_set_and_other_settings_are_listed() {
 }
 
 #[test]
-fn caches_and_links_of_buildkit_are_not_needed() {
-    let mounts = ["--mount=target=/b,type=tmpfs", "--mount=type=cache,target=/a"];
-    let repository = repository(
-        "",
-        &format!("FROM debian\nRUN {} \\\n make\nCOPY --link a /", mounts.join(" ")),
+fn what_the_classic_builder_does_without_is_listed() {
+    let flags = ["--mount=type=cache,target=/a", "--mount=type=ssh", "--network=none"];
+    let dockerfile = format!(
+        "# syntax=other.example/frontend\nFROM debian\nRUN {} make\n\
+         HEALTHCHECK --start-interval=1s CMD true",
+        flags.join(" ")
     );
-    assert!(repository.build().dockerfile.trim_end().ends_with("RUN make\nCOPY [\"a\",\"/\"]"));
-    assert_eq!(omitted(&repository.plan()), mounts.map(|mount| format!("RUN {mount}")));
+    let repository = repository("", &dockerfile);
+    assert!(repository.build().dockerfile.ends_with("RUN make\nHEALTHCHECK CMD true\n"));
+    let plan = repository.plan();
+    let others = ["# syntax=other.example/frontend", "HEALTHCHECK --start-interval"];
+    assert_eq!(omitted(&plan)[..2], others);
+    assert_eq!(omitted(&plan)[2..], flags.map(|flag| format!("RUN {flag}")));
+    assert!(plan.omissions.iter().all(|omission| omission.why.contains("classic builder")));
+}
+
+/// Rewrites instructions for a base image with a variable `A` and the volume `/data`.
+fn for_base(lines: &str, value: &str) -> Result<(Build, Vec<String>), String> {
+    let config = ImageConfig { environment: vec![format!("A={value}")], ..ImageConfig::default() };
+    let base = BaseImage::new(config, vec!["/data".into()]);
+    let project = repository("", &format!("FROM debian\n{lines}")).project().unwrap();
+    let (build, omissions) = project
+        .dockerfile(None)
+        .unwrap()
+        .for_bases(&[base], BTreeMap::new(), true)
+        .map_err(|it| it.to_string())?;
+    Ok((build, omissions.into_iter().map(|omission| omission.what).collect()))
+}
+
+#[test]
+fn the_variables_of_a_base_image_pass_the_same_checks() {
+    assert_eq!(for_base("ADD ${A:?} /", "a/b").unwrap().0.only.unwrap(), ["a/b"]);
+    for (line, value, expected) in [
+        ("ADD $A /", "http://files.example/a", "ADD with a URL"),
+        ("COPY --from=${A:-debian} / /", "private.example/a", "private.example/a:latest depends"),
+        ("ENV B=${B:?}", "", "B is not set"),
+    ] {
+        let error = for_base(line, value).unwrap_err();
+        assert!(error.contains(expected), "{error}");
+    }
+    let (build, _) = for_base("WORKDIR $A", "/a\nFROM other").unwrap();
+    assert!(!build.dockerfile.contains("other"), "{}", build.dockerfile);
+}
+
+#[test]
+fn a_command_that_uses_a_volume_of_the_base_image_is_listed() {
+    for (lines, is_listed) in [
+        ("RUN touch /data/a", true),
+        ("RUN touch ${A}/a", true),
+        ("WORKDIR /data\nRUN touch a", true),
+        ("RUN touch /database\nCOPY a /data/", false),
+    ] {
+        let expected = Vec::from_iter(is_listed.then_some("what RUN writes to /data"));
+        assert_eq!(for_base(lines, "/data/db").unwrap().1, expected, "{lines}");
+    }
 }
 
 #[test]
@@ -129,20 +184,73 @@ fn what_the_engine_must_not_do_or_cannot_do_is_an_error() {
         ("ADD \"http\":\\/\\\n/files.example/a /", "use RUN with curl"),
         ("ARG A=http:\nENV B ${A}//files.example\nADD $B /", "use RUN with curl"),
         ("ADD git@git.example:a.git /", "use RUN with curl"),
-        ("ADD ${OF_THE_IMAGE:-a} /", "could be a URL"),
+        ("ADD ${UNSET:-http:}//files.example /", "use RUN with curl"),
+        ("ADD --chmod=755 http://files.example/a /", "use RUN with curl"),
+        ("RUN --mount=from=3f2a,target=/a true", "could be an id"),
+        ("COPY --chown='a --from=b' a /", "invalid owner"),
+        ("COPY --chmod='1;id' a /", "invalid --chmod"),
+        ("CMD a \\\\\nFROM base", "may end with"),
         ("COPY --from=3f2a / /", "could be an id"),
         ("COPY --from=0 / /", "not an earlier stage"),
         ("FROM ${UNSET:-localhost}/knot-saved", "the engine's own images"),
         ("FROM $UNSET", "invalid image"),
-        ("ONBUILD ADD http://files.example/a /\nFROM base", "ONBUILD"),
-        ("RUN --mount=type=secret,id=a true", "RUN --mount needs BuildKit"),
-        ("COPY --chmod=755 a /", "COPY --chmod needs BuildKit"),
-        ("RUN --mount=type=cache,from=a,target=/a true", "RUN --mount needs BuildKit"),
-        ("RUN <<EOF\n#!/bin/awk\nEOF", "here-document"),
-        ("COPY <<EOF /a\nb\nEOF", "here-document"),
+        ("ONBUILD ADD http://files.example/a /\nFROM base", "line 2: ADD with a URL"),
+        ("RUN --mount=type=secret,id=a,required true", "classic builder, which has no secrets"),
+        ("RUN --network=host true", "RUN --network=host needs BuildKit"),
+        ("RUN --security=insecure true", "needs BuildKit"),
+        ("FROM scratch\nCOPY --chmod=755 a /", "COPY --chmod needs an image with a shell"),
+        ("RUN <<EOF\ntrue", "line 2: invalid Dockerfile: the here-document has no end"),
+        (&format!("RUN {}", "a".repeat(70_000)), "at most 65000 bytes"),
+        (&format!("ENV A=a\n{}", "ENV A=$A$A\n".repeat(40)), "too much text"),
+        (&format!("ENV A={}\nENV B=${{A//*b/c}}", "a".repeat(60_000)), "too much text"),
+        (
+            &format!("{}{}", "ONBUILD RUN a\n".repeat(4_000), "FROM base\n".repeat(150)),
+            "too much text",
+        ),
         ("RUNS true", "line 2: invalid Dockerfile"),
     ] {
         repository("", &format!("FROM debian AS base\n{lines}\n")).assert_fails(expected);
     }
     repository(r#""target": "b""#, "FROM debian").assert_fails("no stage is named `b`");
+}
+
+#[test]
+fn errors_that_only_the_classic_builder_has_are_explained() {
+    for (error, remedy) in [
+        ("COPY failed: no source files were specified", "a wildcard must match"),
+        ("unable to convert uid/gid chown string to host mapping", "USER:GROUP"),
+        (r#"exec: "/bin/sh": stat /bin/sh: no such file or directory"#, "an image with /bin/sh"),
+    ] {
+        assert!(Dockerfile::explain(error).unwrap().contains(remedy), "{error}");
+    }
+    assert_eq!(Dockerfile::explain("returned a non-zero code: 1"), None);
+}
+
+const BEGINNINGS: &str = "RUN |RUN --mount=target=|RUN --mount=target=/a,from=|RUN -- |ADD a |ADD \
+    |COPY a |COPY --chown=|COPY --chmod=700 a |COPY --parents a |ENV A=|ENV A |ARG A=|USER |WORKDIR \
+    |CMD |VOLUME |EXPOSE |LABEL a=|ONBUILD RUN |FROM debian AS ";
+const PIECES: &str = "a| | a /|\\|`|'|\"|$A|${A#a}|<<a|<|\n|\na\n|\\\n|\u{a0}|\u{b}|--from=b|--network=host\
+    |http:|//|\nFROM other\n|*|#";
+
+proptest! {
+    #![proptest_config(ProptestConfig::with_cases(2_000))]
+
+    #[test]
+    fn the_engine_finds_no_other_instructions_than_knot_wrote(
+        escape in select(&["\\", "`"][..]),
+        lines in vec((select(Vec::from_iter(BEGINNINGS.split('|'))), vec(select(Vec::from_iter(PIECES.split('|'))), 1..5)), 1..4),
+    ) {
+        let lines = lines.iter().map(|(beginning, pieces)| format!("{beginning}{}\n", pieces.concat()));
+        let text = format!("# escape={escape}\nFROM debian\n{}", String::from_iter(lines));
+        let project = repository(r#""args": {"A": "\nFROM hidden\\"}"#, &text).project();
+        if let Ok(Some(base @ Base::Build(build))) = project.as_ref().map(|project| &project.base) {
+            check_base(base);
+            for line in build.dockerfile.lines() {
+                let keyword = line.split(' ').next().unwrap();
+                prop_assert!(!line.trim_end().ends_with('\\') && !line.starts_with("RUN -"), "{line}");
+                prop_assert!(!["ADD", "COPY", "RUN"].contains(&keyword) || !line.contains("<<"), "{line}");
+                prop_assert!(keyword != "ADD" || !line.contains("://"), "{line}");
+            }
+        }
+    }
 }

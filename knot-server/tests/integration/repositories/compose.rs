@@ -104,7 +104,7 @@ impl Drop for Judge<'_> {
 }
 
 fn shell(scene: &Scene, space: &str, script: &str) -> String {
-    eventually(script, || scene.try_shell(space, script).ok())
+    eventually(script, || scene.try_shell(space, script).inspect_err(|why| println!("{why}")).ok())
 }
 
 fn play_order(scene: &Scene, is_judged: bool) {
@@ -175,8 +175,6 @@ fn services_on_podman_behave_alike() {
     for play in [play_order, play_binds] {
         let Some(scene) = Scene::new(site.clone(), DEVCONTAINER) else { return };
         let registry = scene.image.split_once('/').unwrap().0;
-        let name = format!("/me/secrets/{registry}");
-        scene.site.cluster.try_request(0, reqwest::Method::DELETE, &name, None);
         scene.add_secret(
             "registry",
             registry,

@@ -8,12 +8,14 @@ use std::path::Path;
 
 use bollard::models::{Mount, MountType, MountVolumeOptions};
 use knot_reconciler::drivers::{Progress, ServiceSpec};
+use uuid::Uuid;
 
 use super::{
-    Docker,
+    Docker, OPERATION_TIMEOUT,
     archive::{self, Kind},
     copies::Copy,
-    flavour::Client,
+    failure::with_timeout,
+    flavour::{Client, Flavour},
     image::Image,
     protocol::EngineResult,
     scratch::{Scratch, bare},
@@ -115,13 +117,17 @@ impl Docker {
         for mount in mounts {
             let target = mount.target.clone().unwrap_or_default();
             let Ok(rest) = Path::new(&target).strip_prefix(link) else { continue };
-            let mut body = bare(&image.id, &["/.knot/nothing"], Vec::new());
+            let mut body = bare(&image.id, &[&format!("/.knot-{}", Uuid::new_v4())], Vec::new());
             body.host_config.get_or_insert_default().mounts = Some(vec![mount.clone()]);
             let scratch = Scratch::of(client, self.owner, &self.scratches, body).await?;
-            // Docker fills a volume when it creates the container, and Podman when it first mounts that.
-            let filled = archive::kind(client, &scratch.name, &target).await;
+            // Docker fills a volume when it creates the container. Podman does so at a start, also at this one,
+            // which fails because no image has that program.
+            if client.flavour == Flavour::Podman {
+                with_timeout(OPERATION_TIMEOUT, client.api.start_container(&scratch.name, None))
+                    .await
+                    .ok();
+            }
             scratch.remove(client).await;
-            filled?;
             mount.target = Some(format!("{destination}/{}", rest.display()));
         }
         Ok(())

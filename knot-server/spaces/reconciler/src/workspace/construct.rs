@@ -123,7 +123,7 @@ impl Construction<'_> {
             (initialized == Ok(true), Vec::from_iter(initialized.err()));
         let mut project = self.read(&path, config, watched).await?;
         let described = match &project.base {
-            Some(base) => self.image(base, "", &path, &mut omissions).await?,
+            Some(base) => self.image(&project, base, "", &path, &mut omissions).await?,
             None => None,
         };
         let template_image = described.is_none().then(|| setup.template.image.clone());
@@ -244,7 +244,7 @@ impl Construction<'_> {
     ) -> BTreeMap<String, String> {
         let mut ids = BTreeMap::new();
         for (name, base) in &project.services {
-            match self.image(base, name, path, omissions).await {
+            match self.image(project, base, name, path, omissions).await {
                 Ok(image) => ids.extend(image.map(|(_, image)| (name.clone(), image.id))),
                 Err(Failure(why)) => {
                     let why = format!("{why}; then rebuild the space");
@@ -264,6 +264,7 @@ impl Construction<'_> {
     /// name for users, or `None` if the host policy does not allow it.
     async fn image(
         &self,
+        project: &Project,
         base: &Base,
         service: &str,
         source: &str,
@@ -292,11 +293,13 @@ impl Construction<'_> {
             let all = self.pull(bases, &step.progress).await;
             pulled = step.with(all)?;
         }
-        let Base::Build(build) = base else {
+        let file = project.dockerfile(Some(service).filter(|name| !name.is_empty()));
+        let (Base::Build(build), Some(file)) = (base, file) else {
             return Ok(pulled.pop().map(|image| (name.clone(), image)));
         };
         let step = self.setup.journal.begin(format!("build {service}").trim_end()).await;
-        let built = self.build(build, &pulled, &step.progress).await;
+        let built =
+            self.build((build, file), &pulled, service.is_empty(), omissions, &step.progress).await;
         Ok(Some((name.clone(), step.with(built)?)))
     }
 

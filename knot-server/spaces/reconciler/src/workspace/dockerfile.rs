@@ -4,8 +4,8 @@ use std::io;
 
 use bytes::Bytes;
 use futures_util::{StreamExt as _, stream};
-use knot_core::agent::builder::Pack;
-use knot_devcontainer::Build;
+use knot_core::{agent::builder::Pack, model::Omission};
+use knot_devcontainer::{BaseImage, Build, Dockerfile, ImageConfig};
 use sha2::{Digest as _, Sha256};
 use tokio::sync::mpsc;
 use uuid::Uuid;
@@ -25,8 +25,10 @@ impl Construction<'_> {
     /// `bases` are the images that the Dockerfile names.
     pub(super) async fn build(
         &self,
-        build: &Build,
+        (build, file): (&Build, &Dockerfile),
         bases: &[ImageDetails],
+        is_for_space: bool,
+        omissions: &mut Vec<Omission>,
         progress: &Progress,
     ) -> Result<ImageDetails, Failure> {
         if let Some((base, _)) = build.images.iter().zip(bases).find(|(_, base)| base.has_triggers)
@@ -36,11 +38,17 @@ impl Construction<'_> {
                 build.source, base.full
             )));
         }
+        let settings: Vec<_> = bases.iter().map(settings).collect();
+        let (build, omitted) = file.for_bases(&settings, self.setup.proxies(), is_for_space)?;
+        let (build, arguments) = (&build, &build.arguments);
+        omissions.extend(omitted.into_iter().map(|omission| Omission {
+            source: omission.source,
+            what: omission.what,
+            why: omission.why,
+        }));
         let context = self.read_context(build, None).await?;
-        let mut arguments = self.setup.proxies();
-        arguments.extend(build.arguments.clone());
         let ids: Vec<_> = bases.iter().map(|base| &base.id).collect();
-        let inputs = (&build.dockerfile, &arguments, &build.target, ids, &context);
+        let inputs = (&build.dockerfile, arguments, &build.target, ids, &context);
         let short = images::of_inputs(self.setup.space.owner(), &serde_json::to_vec(&inputs)?);
         if let Some(cached) = self.images.inspect(&self.images.own_name(&short)).await? {
             progress.line("an earlier build had the same inputs");
@@ -52,13 +60,7 @@ impl Construction<'_> {
         let first = stream::iter([first_entries(&dockerfile, &build.dockerfile)]);
         let archive = first.chain(stream::poll_fn(move |task| chunks.poll_recv(task))).boxed();
         let (like, target) = (&self.setup.builder_spec(), build.target.as_deref());
-        let spec = BuildSpec {
-            like,
-            dockerfile: &dockerfile,
-            arguments: &arguments,
-            target,
-            short: &short,
-        };
+        let spec = BuildSpec { like, dockerfile: &dockerfile, arguments, target, short: &short };
         let built = async { Ok(self.images.build(spec, archive, progress).await?) };
         let sent = async move {
             match self.read_context(build, Some(&sender)).await? == context {
@@ -74,7 +76,10 @@ impl Construction<'_> {
             // Its name would promise other inputs.
             self.images.remove_own(&short).await.ok();
         }
-        Ok(result?.0)
+        result.map(|(image, ())| image).map_err(|Failure(why)| match Dockerfile::explain(&why) {
+            Some(cause) => Failure(format!("{why}; {cause}")),
+            None => Failure(why),
+        })
     }
 
     /// Returns the hash of the context's archive, and sends the archive to `engine`.
@@ -109,6 +114,11 @@ impl Construction<'_> {
         }
         Ok(hash.finalize().to_vec())
     }
+}
+
+fn settings(image: &ImageDetails) -> BaseImage {
+    let ImageDetails { user, environment, directory, volumes, .. } = image.clone();
+    BaseImage::new(ImageConfig { user, environment, directory, ..ImageConfig::default() }, volumes)
 }
 
 /// Returns the beginning of an archive: the Dockerfile, and a `.dockerignore` that hides both from `COPY`.
