@@ -96,7 +96,17 @@ impl Binds<'_> {
                     "that would change a file which must stay; move it away, and restart the space";
                 return Err(io::Error::other(why));
             }
-            Ground::Image | Ground::Volume(_) => remark = step_aside(&target)?,
+            Ground::Volume(_) => remark = step_aside(&target)?,
+            Ground::Image => match step_aside(&target) {
+                // An engine cannot rename a directory of the image.
+                Err(error)
+                    if error.kind() == io::ErrorKind::CrossesDevices
+                        && !self.mounts.iter().any(|mount| mount.starts_with(&target)) =>
+                {
+                    fs::remove_dir_all(&target)?;
+                }
+                stepped => remark = stepped?,
+            },
         }
         symlink(source, &target)?;
         self.context.give(&target).map(|()| remark)

@@ -16,6 +16,11 @@ use crate::{
 const MAX_PORTS: usize = 32;
 /// Maximum number of characters of a port's label.
 const MAX_LABEL: usize = 64;
+/// The directory in which an engine inside a space keeps its images.
+pub(super) const DOCKER_STORAGE: &str = "/var/lib/docker";
+/// Why a space has no such engine.
+pub(super) const NO_DOCKER: &str = "Docker is not available here: an admin can allow the Feature \
+    docker-in-docker, with `runtime` or `privileged: true` in the template";
 
 /// What the template grants. A limit that is `None` does not exist.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -112,7 +117,11 @@ pub(super) fn check(
                 let entry = largest.entry(*resource).or_insert((*amount, &layer.source, what));
                 *entry = (*entry).max((*amount, &layer.source, what));
             } else if let Some(needed) = ceiling.lacks(request) {
-                omissions.add(&layer.source, what, &refusal(needed));
+                let has_engine = layer.mounts.iter().any(|mount| mount.target == DOCKER_STORAGE);
+                match *request == Request::Privileged && has_engine {
+                    true => omissions.add(&layer.source, what, NO_DOCKER),
+                    false => omissions.add(&layer.source, what, &refusal(needed)),
+                }
             }
         }
     }

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::access::Ceiling;
+use super::access::{Ceiling, DOCKER_STORAGE, NO_DOCKER};
 use crate::{
     checkout::{Place, below, join},
     layer::{BindSource, Container, Layer},
@@ -105,6 +105,15 @@ impl<'a> Mounts<'a> {
                     Ok(())
                 }
                 _ if *target == checkout => Err("the checkout is mounted there".to_owned()),
+                Content::Host(path) if path.ends_with("/docker.sock") => {
+                    Err(match self.ceiling.allows_docker() {
+                        true => {
+                            "a space never gets the host's engine; use the Feature docker-in-docker"
+                        }
+                        false => NO_DOCKER,
+                    }
+                    .to_owned())
+                }
                 Content::Host(_) => self.add(owner, mount, &mut mounted),
                 _ if self.is_taken(target) => {
                     Err("the template has a mount there, which takes its place".to_owned())
@@ -196,7 +205,7 @@ impl<'a> Mounts<'a> {
             return Err(format!("the container has this volume only at {}", other.path));
         }
         self.names.insert(name.clone());
-        let is_cache = ["/var/lib/docker", "/var/lib/containerd"].contains(&mount.target.as_str());
+        let is_cache = [DOCKER_STORAGE, "/var/lib/containerd"].contains(&mount.target.as_str());
         mounted.volumes.push(VolumeMount { name, path: mount.target.clone(), is_cache });
         if mount.read_only { Err(WRITABLE.to_owned()) } else { Ok(()) }
     }

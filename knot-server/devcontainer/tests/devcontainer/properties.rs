@@ -1,6 +1,6 @@
 //! The properties of `devcontainer.json`.
 
-use knot_devcontainer::{Base, Stage, choose};
+use knot_devcontainer::{Base, Config, Files, Reading, Recipe, Stage, alternatives, choose};
 
 use crate::fixture::{Repository, omitted, pairs};
 
@@ -269,7 +269,7 @@ fn the_checkout_is_where_the_file_expects_it() {
             r#""workspaceMount": "type=bind,source=${localWorkspaceFolder}/web,target=/w", "workspaceFolder": "/w""#,
             "/workspaces/app",
             "/workspaces/app/web",
-            1,
+            0,
         ),
         (
             r#""workspaceMount": "type=bind,source=${localWorkspaceFolder},target=/proc""#,
@@ -292,6 +292,46 @@ fn the_checkout_is_where_the_file_expects_it() {
             (checkout, folder, omissions),
             "{properties}"
         );
+    }
+}
+
+#[test]
+fn a_configuration_opens_the_folder_that_has_its_devcontainer() {
+    let text =
+        br#"{"containerEnv": {"A": "${localWorkspaceFolder} ${localWorkspaceFolderBasename}"}}"#;
+    let Repository { place, image, variables, ceiling, .. } = Repository::new("{}");
+    for (path, folder) in [
+        (".devcontainer/web/devcontainer.json", "/workspaces/app"),
+        ("configs/devcontainer.json", "/workspaces/app"),
+        ("api/.devcontainer.json", "/workspaces/app/api"),
+        ("services/api/.devcontainer/gpu/devcontainer.json", "/workspaces/app/services/api"),
+    ] {
+        let read = Config::parse(path, text).unwrap().read(&place, &Files::new()).unwrap();
+        let Reading::Done(project) = read else { panic!("{read:?}") };
+        let plan =
+            Recipe::new(&project, &image, &Default::default()).plan(&place, &variables, &ceiling);
+        assert_eq!((&*plan.checkout, &*plan.folder), ("/workspaces/app", folder));
+        assert_eq!(
+            plan.environment["A"],
+            format!("{folder} {}", folder.rsplit('/').next().unwrap())
+        );
+    }
+    assert_eq!(alternatives(".devcontainer/web/devcontainer.json").len(), 1);
+    assert_eq!(
+        alternatives("api/devcontainer.json")[1..],
+        ["api/.devcontainer/devcontainer.json", "api/.devcontainer.json"]
+    );
+}
+
+#[test]
+fn a_space_without_docker_says_so() {
+    let socket =
+        r#"{"mounts": ["type=bind,source=/var/run/docker.sock,target=/var/run/docker-host.sock"]}"#;
+    let engine =
+        r#"{"privileged": true, "mounts": ["type=volume,source=images,target=/var/lib/docker"]}"#;
+    for config in [socket, engine] {
+        let [omission] = Repository::new(config).plan().omissions.try_into().unwrap();
+        assert!(omission.why.starts_with("Docker is not available here: an admin"), "{omission:?}");
     }
 }
 

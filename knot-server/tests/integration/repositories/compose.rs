@@ -43,7 +43,7 @@ const ORDERED: &str = "db\nmigrate\napp\nflaky\nflaky\nflaky\n";
 /// A development server, whose image has the packages that its sources lack.
 const BINDS: &str = "
 services:
-  app: {image: IMAGE, command: sleep 9999, working_dir: /workspaces/app, volumes: ['..:/workspaces/app', '../notes:/etc/notes']}
+  app: {build: ., command: sleep 9999, working_dir: /workspaces/app, volumes: ['..:/workspaces/app', '../web:/app', '../notes:/etc/notes']}
   web:
     build: .
     working_dir: /app
@@ -53,7 +53,7 @@ services:
 const WEB: &str =
     "RUN mkdir -p /app/packages && echo installed > /app/packages/left && echo old > /app/index\n";
 const EDIT: &str = "wget -qO- web:8000/packages/left; echo edited > web/index; echo more >> notes
-    wget -qO- web:8000/index; cat web/made web/notes /etc/notes";
+    wget -qO- web:8000/index; cat /app/made web/notes /etc/notes";
 const EDITED: &str = "installed\nedited\nmade\nnote\nnote\nmore\n";
 
 /// A project of Docker Compose on the scene's engine.
@@ -122,10 +122,9 @@ fn play_order(scene: &Scene, is_judged: bool) {
 }
 
 fn play_binds(scene: &Scene, is_judged: bool) {
-    let (compose, dockerfile) =
-        (BINDS.replace("IMAGE", &scene.image), format!("FROM {}\n{WEB}", scene.image));
+    let dockerfile = format!("FROM {}\n{WEB}", scene.image);
     let files = [
-        (COMPOSE, &*compose),
+        (COMPOSE, BINDS),
         (DOCKERFILE, &dockerfile),
         ("web/index", "first\n"),
         ("notes", "note\n"),
