@@ -34,7 +34,7 @@ use crate::{
     script::Shell,
     user::User,
     workspace::{
-        checkout, extras, git,
+        checkout, clone, extras, git,
         runner::{Output, Runner, Task},
     },
 };
@@ -137,7 +137,7 @@ impl Builder {
                 let privilege = self.credentials.as_ref().map(Credentials::cloning);
                 match checkout::is_complete(&root) {
                     true => extras::fetch_missing(&runner, &self.wanted.url, &root).await,
-                    false => checkout::clone(&runner, &self.wanted, &root, privilege).await?,
+                    false => clone::clone(&runner, &self.wanted, &root, privilege).await?,
                 }
                 Ok(Reply::Cloned { head: checkout::head(&root).unwrap_or_default(), problem: None })
             }

@@ -6,6 +6,7 @@
 
 mod binds;
 pub(crate) mod checkout;
+pub(crate) mod clone;
 mod dotfiles;
 mod environment;
 pub(crate) mod extras;
@@ -177,7 +178,7 @@ impl Workspace {
         }
         let privilege = self.credentials.as_ref().map(Credentials::cloning);
         let runner = self.journal.begin("clone", &self.shell);
-        let cloned = self.as_use(checkout::clone(&runner, wanted, path, privilege)).await;
+        let cloned = self.as_use(clone::clone(&runner, wanted, path, privilege)).await;
         self.journal.end("clone", cloned.is_ok());
         match cloned {
             Ok(()) => self.complete_checkout(&wanted.url, path, true).await,

@@ -10,7 +10,7 @@ use std::{
 use knot_protocol::agent::workspace::Checkout;
 
 use super::{
-    checkout,
+    checkout, clone,
     extras::Extras,
     git::Git,
     runner::{Runner, Task},
@@ -50,7 +50,7 @@ pub(super) async fn install(runner: &Runner, url: &str) -> Result<(), String> {
     if is_new {
         let wanted = Checkout { url: url.to_owned(), ..Checkout::default() };
         let git = Git::new(runner, url, CLONE_LIMIT);
-        checkout::clone_with(&git, &wanted, &path, ()).await?;
+        clone::clone_with(&git, &wanted, &path, ()).await?;
         // If this fails, only the repetition of a failed script is lost.
         let _ = fs::File::create_new(&unfinished).and_then(|_| context.give(&unfinished));
         for problem in Extras::read(&path).problems(&git, &path) {

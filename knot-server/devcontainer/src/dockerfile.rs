@@ -9,6 +9,8 @@ mod owners;
 mod run;
 mod settings;
 mod stages;
+mod state;
+mod steps;
 mod syntax;
 mod words;
 mod writer;
@@ -230,9 +232,12 @@ impl Dockerfile {
         let of_space = result.state.image_with_shell().filter(|_| is_for_space);
         let shells = needs().filter_map(|needs| needs.shell.clone()).chain(of_space).collect();
         let mut writer = Writer::new(&bottoms, &shells, &mut self.build.arguments, budget);
-        stages.iter().try_for_each(|(index, stage)| writer.stage(*index, stage)).map_err(failed)?;
-        self.build.dockerfile = writer.finish(&result.state).map_err(failed)?;
-        self.build.target = self.target.as_ref().map(|_| stages::name(*last));
+        stages
+            .iter()
+            .try_for_each(|(index, stage)| steps::write_stage(&mut writer, *index, stage))
+            .map_err(failed)?;
+        self.build.dockerfile = steps::finish(writer, &result.state).map_err(failed)?;
+        self.build.target = self.target.as_ref().map(|_| state::name(*last));
         self.build.images = images.into_iter().collect();
         let only: BTreeSet<_> = needs().flat_map(|needs| needs.paths.clone()).collect();
         self.build.only = (!only.contains("")).then(|| only.into_iter().collect());

@@ -2,7 +2,7 @@
 
 use super::{
     owners::Placement,
-    stages::Context,
+    state::Context,
     syntax::Instruction,
     unsupported,
     writer::{Writer, escaped, json, quoted},

@@ -6,7 +6,7 @@ use super::{
     CLASSIC,
     copy::Copy,
     owners,
-    stages::{Context, State},
+    state::{Context, State},
     syntax::Instruction,
     unsupported,
     writer::{Writer, json, quoted},

@@ -2,7 +2,7 @@
 
 use super::{
     CLASSIC,
-    stages::Context,
+    state::Context,
     syntax::Instruction,
     words::{self, Scope},
 };

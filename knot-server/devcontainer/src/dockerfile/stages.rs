@@ -1,28 +1,27 @@
 //! Evaluates the instructions of a Dockerfile as BuildKit does. The resulting steps have no variables.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use super::{
     BaseImage,
     copy::Copy,
     run::Run,
     settings::{automatic, native_platform, pairs, verbatim},
+    state::{Context, ENTRY_BYTES, Needs, State, name},
     syntax::{Instruction, Syntax},
     unsupported,
     words::{self, Scope},
 };
 use crate::{
-    checkout::{check_length, join},
-    image::{ImageConfig, ImageName},
-    report::{Error, Omissions, quote},
+    checkout::check_length,
+    image::ImageName,
+    report::{Error, quote},
     shell::Budget,
     variables::Variables,
 };
 
 /// Maximum number of stages.
 const MAX_STAGES: usize = 200;
-/// The cost of an entry in a copied collection, in addition to its text.
-const ENTRY_BYTES: usize = 64;
 
 /// What the evaluation depends on.
 pub(super) struct Inputs<'a> {
@@ -52,40 +51,6 @@ pub(super) struct Stage<'a> {
     triggers: Vec<&'a Instruction>,
 }
 
-/// What a stage passes on to those that are based on it.
-#[derive(Clone, Default)]
-pub(super) struct State {
-    /// The image at the bottom, unless that is `scratch`.
-    pub(super) image: Option<ImageName>,
-    /// The variables of the resulting image.
-    pub(super) environment: Variables,
-    /// The values of `ARG`. Within their stage, they override the environment.
-    pub(super) arguments: Variables,
-    /// The paths of `VOLUME`, without those of the image.
-    pub(super) volumes: BTreeSet<String>,
-    /// The value of `SHELL`, if the file sets it.
-    pub(super) shell: Option<Vec<String>>,
-    pub(super) directory: String,
-    user: String,
-    /// Whether `COPY` has brought a shell, which the image may lack.
-    has_copied_shell: bool,
-}
-
-/// What a stage needs, and what it does without.
-#[derive(Default)]
-pub(super) struct Needs {
-    /// The earlier stages, by index.
-    pub(super) stages: BTreeSet<usize>,
-    pub(super) images: BTreeSet<ImageName>,
-    /// The image at the bottom, if a `RUN` needs its shell.
-    pub(super) shell: Option<ImageName>,
-    /// The paths in the context; an empty one stands for all.
-    pub(super) paths: BTreeSet<String>,
-    pub(super) omissions: Omissions,
-    /// The volumes of the image at the bottom that a `RUN` seems to use.
-    pub(super) volumes: BTreeSet<String>,
-}
-
 pub(super) enum Step {
     /// An instruction without variables, which both builders treat alike.
     Line(String),
@@ -98,20 +63,6 @@ pub(super) enum Step {
     Directory(String),
     Copy(Copy),
     Run(Run),
-}
-
-/// What `COPY` and `RUN` can read and ask for.
-pub(super) struct Context<'a> {
-    pub(super) scope: Scope<'a>,
-    pub(super) state: &'a State,
-    path: &'a str,
-    earlier: &'a [Stage<'a>],
-    needs: &'a mut Needs,
-}
-
-/// Returns the name of a stage in the rewritten file. The original one could be the id of an image.
-pub(super) fn name(index: usize) -> String {
-    format!("knot-stage-{index}")
 }
 
 /// Returns the index of the stage with a name of the original file.
@@ -264,8 +215,9 @@ impl<'a> Reader<'a> {
             let variables = [&state.arguments, &state.environment];
             let is_incomplete = state.image.is_some() && self.inputs.bases.is_empty();
             let scope = Scope { variables, is_incomplete, ..self.global_scope() };
-            let (path, earlier) = (self.inputs.path, &self.stages);
-            let mut context = Context { scope, state, path, earlier, needs };
+            let (path, earlier) = (self.inputs.path, self.stages.len());
+            let find = &|name: &str| find(&self.stages, name);
+            let mut context = Context { scope, state, path, earlier, find, needs };
             match self.evaluate(instruction, part, &mut context)? {
                 Effect::Step(step) => self.apply(stage, step)?,
                 Effect::Volumes(paths) => stage.state.volumes.extend(paths),
@@ -355,61 +307,4 @@ enum Effect {
     Volumes(Vec<String>),
     Shell(Vec<String>),
     None,
-}
-
-impl State {
-    fn new(image: Option<ImageName>, settings: BaseImage) -> Self {
-        let BaseImage { user, environment, directory, .. } = settings;
-        let environment = ImageConfig { environment, ..ImageConfig::default() }.variables();
-        Self { image, environment, user, directory: join("", &directory), ..Self::default() }
-    }
-
-    /// Returns the image that has a shell, provided that this stage has one.
-    pub(super) fn image_with_shell(&self) -> Option<ImageName> {
-        self.image.clone().filter(|_| !self.has_copied_shell)
-    }
-
-    /// Returns about how many bytes a copy needs.
-    fn size(&self) -> usize {
-        let variables = self.environment.iter().chain(&self.arguments).flat_map(|(a, b)| [a, b]);
-        let texts = variables.chain(&self.volumes).chain(self.shell.iter().flatten());
-        texts.chain([&self.user, &self.directory]).map(|text| ENTRY_BYTES + text.len()).sum()
-    }
-}
-
-impl Context<'_> {
-    /// Returns the name in the rewritten file for the stage or image that `from` names.
-    pub(super) fn origin(&mut self, origin: &str) -> Result<String, String> {
-        match find(self.earlier, origin).or_else(|| origin.parse().ok()) {
-            Some(index) if index < self.earlier.len() => {
-                self.needs.stages.insert(index);
-                Ok(name(index))
-            }
-            Some(_) => Err(format!("from={} is not an earlier stage: correct it", quote(origin))),
-            None => {
-                let image = ImageName::parse(origin)?;
-                self.needs.images.insert(image.clone());
-                Ok(image.full)
-            }
-        }
-    }
-
-    /// Notes that the build reads a path of the context, which can have wildcards.
-    pub(super) fn read(&mut self, path: &str) {
-        let path = join("", path);
-        let is_plain = |segment: &&str| !segment.contains(['*', '?', '[', '\\']);
-        let segments: Vec<_> = path.split('/').skip(1).take_while(is_plain).collect();
-        self.needs.paths.insert(segments.join("/"));
-    }
-
-    pub(super) fn omit(&mut self, what: &str, why: &str) {
-        self.needs.omissions.add(self.path, what, why);
-    }
-
-    /// Resolves a path of the image in the working directory.
-    pub(super) fn absolute(&self, path: &str) -> Result<String, String> {
-        let path = join(&self.state.directory, path);
-        self.scope.budget.spend(path.len())?;
-        check_length(&path).map(|()| path)
-    }
 }

@@ -1,14 +1,9 @@
-//! Writes the steps of stages as instructions for the classic builder.
+//! Writes instructions for the classic builder.
 
 use std::collections::BTreeSet;
 
-use super::{
-    CLASSIC, owners,
-    stages::{self, Stage, State, Step},
-};
-use crate::{
-    checkout::below, image::ImageName, report::quote, shell::Budget, variables::Variables,
-};
+use super::CLASSIC;
+use crate::{image::ImageName, report::quote, shell::Budget, variables::Variables};
 
 /// Maximum length of a line that engines read, in bytes.
 const MAX_LINE: usize = 65_000;
@@ -62,55 +57,31 @@ impl<'a> Writer<'a> {
         }
     }
 
-    pub(super) fn stage(&mut self, index: usize, stage: &Stage<'_>) -> Result<(), String> {
+    /// Ends the current stage, and begins one whose base has this user and this image at its bottom.
+    pub(super) fn begin(&mut self, user: &str, image: Option<&ImageName>) {
         self.text += &std::mem::take(&mut self.current);
-        self.user.clone_from(&stage.first_user);
+        (self.user, self.image) = (user.to_owned(), image.cloned());
         self.directory.clear();
-        self.image.clone_from(&stage.state.image);
-        self.line(&format!("FROM {} AS {}", stage.base, stages::name(index)))?;
-        stage.steps.iter().try_for_each(|step| self.step(step))?;
-        // An argument overrides a variable only until the end of its stage.
-        let State { environment, arguments, .. } = &stage.state;
-        let overridden = environment.iter().filter(|(name, _)| arguments.contains_key(*name));
-        let overridden: Vec<_> = overridden.map(|(a, b)| (a.clone(), b.clone())).collect();
-        if overridden.is_empty() { Ok(()) } else { self.pairs("ENV", &overridden) }
     }
 
-    /// Completes the last stage, which has this state, and returns the file.
-    pub(super) fn finish(mut self, state: &State) -> Result<String, String> {
-        // The classic builder discards what a later `RUN` writes to a volume.
-        if !state.volumes.is_empty() {
-            self.line(&format!("VOLUME {}", json(state.volumes.iter().map(|it| escaped(it)))))?;
-        }
-        Ok(self.text + &self.current)
+    /// Returns the file.
+    pub(super) fn finish(self) -> String {
+        self.text + &self.current
     }
 
-    fn step(&mut self, step: &Step) -> Result<(), String> {
-        match step {
-            Step::Line(line) => self.line(line),
-            Step::Pairs("ARG", pairs)
-                if pairs.iter().all(|it| self.arguments.contains_key(&it.0)) =>
-            {
-                pairs.iter().try_for_each(|(name, _)| self.line(&format!("ARG {name}")))
-            }
-            Step::Pairs(keyword, pairs) => self.pairs(keyword, pairs),
-            Step::Words(_, words) if words.is_empty() => Ok(()),
-            Step::Words(keyword, words) => self.words(keyword, words),
-            Step::User(user) => {
-                self.user.clone_from(user);
-                self.words("USER", &[user])
-            }
-            Step::Directory(path) => {
-                // The classic builder would create the directory for root.
-                if !self.is_root() && below(&self.directory, path.trim_end_matches('/')).is_none() {
-                    owners::create_directories(self, &[path])?;
-                }
-                self.directory.clone_from(path);
-                self.words("WORKDIR", &[path])
-            }
-            Step::Copy(copy) => copy.write(self),
-            Step::Run(run) => run.write(self),
-        }
+    pub(super) fn set_user(&mut self, user: &str) -> Result<(), String> {
+        user.clone_into(&mut self.user);
+        self.words("USER", &[user])
+    }
+
+    pub(super) fn set_directory(&mut self, path: &str) -> Result<(), String> {
+        path.clone_into(&mut self.directory);
+        self.words("WORKDIR", &[path])
+    }
+
+    /// Returns whether the engine gets a value for an `ARG`.
+    pub(super) fn has_argument(&self, name: &str) -> bool {
+        self.arguments.contains_key(name)
     }
 
     pub(super) fn line(&mut self, line: &str) -> Result<(), String> {
@@ -125,7 +96,11 @@ impl<'a> Writer<'a> {
         self.budget.spend(line.len())
     }
 
-    fn pairs(&mut self, keyword: &str, pairs: &[(String, String)]) -> Result<(), String> {
+    pub(super) fn pairs(
+        &mut self,
+        keyword: &str,
+        pairs: &[(String, String)],
+    ) -> Result<(), String> {
         let mut line = keyword.to_owned();
         for (name, value) in pairs {
             line += &format!(" {}={}", self.literal(name)?, self.literal(value)?);
@@ -133,7 +108,7 @@ impl<'a> Writer<'a> {
         self.line(&line)
     }
 
-    fn words(&mut self, keyword: &str, words: &[impl AsRef<str>]) -> Result<(), String> {
+    pub(super) fn words(&mut self, keyword: &str, words: &[impl AsRef<str>]) -> Result<(), String> {
         let words: Result<Vec<_>, _> = words.iter().map(|it| self.literal(it.as_ref())).collect();
         self.line(&format!("{keyword} {}", words?.join(" ")))
     }

@@ -170,9 +170,8 @@ fn services_with_systems_behave_alike() {
 #[test]
 #[ignore = "slow"]
 fn services_on_podman_behave_alike() {
-    let site = Site::podman();
     for play in [play_order, play_binds] {
-        let Some(scene) = Scene::new(site.clone(), DEVCONTAINER) else { return };
+        let Some(scene) = Scene::new(Site::podman(), DEVCONTAINER) else { return };
         let registry = scene.image.split_once('/').unwrap().0;
         scene.add_secret(
             "registry",
