@@ -411,16 +411,18 @@ fn state(space: &Space) -> Cell {
 }
 
 fn persistent_paths(space: &Space) -> String {
+    let when = if space.update_available { " (after the update)" } else { "" };
     let paths = match space.persistent_paths.as_deref() {
         None => return String::new(),
         Some([]) => "nothing: the space has no volume".to_owned(),
         Some([all]) if all == "/" => {
             let changes = space.system.clone().unwrap_or_default().changes_text();
-            format!("everything except /tmp, /run and /dev/shm; {changes}")
+            let all = "everything except /tmp, /run and /dev/shm";
+            return format!("{all}{when}; so far {changes}");
         }
         Some(paths) => format!("only {}", paths.join(", ")),
     };
-    if space.update_available { format!("{paths} (after the update)") } else { paths }
+    paths + when
 }
 
 fn reset_warning(space: &Space) -> Option<String> {

@@ -65,16 +65,18 @@ pub(crate) async fn take_back(
     space: Id<Space>,
     words: &str,
 ) -> Result<(), EditError> {
-    let Some(mut notice) = status(context, space).notice.filter(|one| one.message.contains(words))
+    let Some(notice) = status(context, space).notice.filter(|one| one.message.contains(words))
     else {
         return Ok(());
     };
+    update(context, space, |status| status.notice = without(notice, words)).await
+}
+
+/// Returns the rest of a notice after the messages with these words, if there is any.
+pub(crate) fn without(mut notice: Notice, words: &str) -> Option<Notice> {
     notice.message =
         Vec::from_iter(notice.message.split("; ").filter(|one| !one.contains(words))).join("; ");
-    update(context, space, |status| {
-        status.notice = Some(notice).filter(|one| !one.message.is_empty())
-    })
-    .await
+    Some(notice).filter(|one| !one.message.is_empty())
 }
 
 fn status(context: &Context, space: Id<Space>) -> SpaceStatus {

@@ -138,12 +138,14 @@ impl Usages {
     }
 }
 
-/// Returns what the agent of a running space of this home last reported.
+/// Returns what the agent of a running space of this home last reported, with the systems of its services.
 pub(super) fn usage_now(replica: &Replica, net: &Net, space: Id<Space>) -> Option<agent::Usage> {
     let status: SpaceStatus = replica.record(space, replica.me())?;
     let runs = status.is_usable() || status.state == ObservedState::Starting;
     let report = net.agents().report(space, status.generation).filter(|_| runs)?;
-    Some(report.usage)
+    let of_services = status.files.systems.service_changes;
+    let disk = report.usage.disk.map(|bytes| bytes.saturating_add(of_services));
+    Some(agent::Usage { disk, ..report.usage })
 }
 
 #[cfg(test)]

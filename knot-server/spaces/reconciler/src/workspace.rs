@@ -41,6 +41,7 @@ pub(crate) use self::{
     images::{remove_images, save, sweep},
     layout::Layout,
     starter::record_failed_services,
+    systems::WAS_RESET,
 };
 use crate::{
     builds::Turn,

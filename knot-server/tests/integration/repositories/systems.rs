@@ -194,7 +194,8 @@ fn new_image() {
     );
 
     scene.knot(&format!("volume delete {space}:.previous-1"));
-    assert!(!scene.knot(&format!("space restart {space}")).contains("hidden"));
+    let printed = scene.knot(&format!("space restart {space}"));
+    assert!(!printed.contains("hidden") && !printed.contains("reset"), "{printed}");
     assert_eq!(scene.shell(&space, "ls -A /.previous"), "");
 }
 

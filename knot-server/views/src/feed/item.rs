@@ -105,5 +105,13 @@ fn last_use(app: &App, space: &Doc<Space>, view: &knot_api::Space) -> Option<Tim
 /// Returns what the space's newest agent has last reported to any server.
 pub fn report(app: &App, space: &Doc<Space>) -> Option<Report> {
     let agents = app.replica.presence::<AgentPresence>(space.id()).into_iter();
-    agents.max_by_key(|(_, agent)| (agent.generation, agent.report.is_some()))?.1.report
+    let mut report =
+        agents.max_by_key(|(_, agent)| (agent.generation, agent.report.is_some()))?.1.report?;
+    // The agent cannot measure the systems of services.
+    if let (Some(disk), Some(_)) = (&mut report.usage.disk, report.usage.changes) {
+        let status: Option<SpaceStatus> = app.replica.record(space.id(), space.placement.server);
+        *disk =
+            disk.saturating_add(status.map_or(0, |status| status.files.systems.service_changes));
+    }
+    Some(report)
 }

@@ -85,7 +85,11 @@ impl Worker {
             startup_timeout: template.as_ref().ok().and_then(|template| template.startup_timeout),
             schedule: before.schedule,
             disk: before.disk,
-            notice: before.notice.filter(is_outcome),
+            // A reset is news only until the space has run after it.
+            notice: before.notice.filter(is_outcome).and_then(|notice| match before.ready {
+                Some(_) => crate::transfer::without(notice, workspace::WAS_RESET),
+                None => Some(notice),
+            }),
             has_shutdown: template
                 .as_ref()
                 .is_ok_and(|template| !template.shutdown_script.is_empty()),

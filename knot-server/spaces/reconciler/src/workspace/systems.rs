@@ -23,6 +23,8 @@ use crate::{
 const PREVIOUS_PATH: &str = "/.previous";
 /// How long previous changes stay. The first start after that removes them.
 const RETENTION: Duration = Duration::from_secs(30 * 24 * 3_600);
+/// The words in the notice about a reset.
+pub(crate) const WAS_RESET: &str = "was reset, because";
 
 /// The volumes and notices that systems add to a layout.
 #[derive(Default)]
@@ -212,8 +214,11 @@ impl Setup<'_> {
         volumes::declare(self.context, self.space, self.template, &aside).await?;
         let path =
             if service.is_empty() { PREVIOUS_PATH.to_owned() } else { format!("/{previous}") };
-        let message =
-            format!("{} was reset, because {why}: its changes are in {path}", system.describe());
+        let message = format!(
+            "{} {WAS_RESET} {}: its changes are in {path}",
+            system.describe(),
+            why.replace("; ", ", ")
+        );
         transfer::tell(self.context, self.space.id(), message).await?;
         Ok(engine.reset(&current).await?)
     }
