@@ -21,6 +21,7 @@ mod identity;
 mod image;
 mod images;
 mod lenient;
+mod linked;
 mod names;
 mod network;
 mod ownership;

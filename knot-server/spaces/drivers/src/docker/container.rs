@@ -55,16 +55,12 @@ pub(super) enum Created {
 pub(super) async fn create(
     client: &Client,
     blueprint: &Blueprint<'_>,
+    body: ContainerCreateBody,
 ) -> Result<Created, StartError> {
     let Blueprint { spec, labels, .. } = blueprint;
     let name = name(spec, labels);
     let options = CreateContainerOptionsBuilder::new().name(&name).build();
-    match with_timeout(
-        OPERATION_TIMEOUT,
-        client.api.create_container(Some(options), body(client.flavour, blueprint)?),
-    )
-    .await
-    {
+    match with_timeout(OPERATION_TIMEOUT, client.api.create_container(Some(options), body)).await {
         Ok(created) => Ok(Created::New(InstanceId(created.id))),
         Err(failure) if is_name_taken(&failure) => Ok(Created::NameTaken(name)),
         // The image existed a moment ago, and was removed since. So can the network.

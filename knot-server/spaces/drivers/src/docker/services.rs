@@ -166,6 +166,7 @@ impl Docker {
                 self.prepare_service_system(&client, system, spec, body, progress).await?
             }
             None => {
+                self.resolve_mount_points(&client, &image, &mut body).await.map_err(failed)?;
                 let created = client.api.create_container(Some(options.build()), body);
                 let created = with_timeout(OPERATION_TIMEOUT, created).await;
                 created.map_err(|failure| self.flavour.create(failure))?.id

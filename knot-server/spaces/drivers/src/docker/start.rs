@@ -154,7 +154,10 @@ impl Docker {
             machine_memory: machine.memory,
             visited,
         };
-        match container::create(client, &blueprint).await? {
+        let mut body = container::body(self.flavour, &blueprint)?;
+        let resolved = self.resolve_mount_points(client, &image, &mut body).await;
+        resolved.map_err(|failure| self.flavour.engine("read the image", failure))?;
+        match container::create(client, &blueprint, body).await? {
             Created::New(id) => {
                 let settings =
                     Settings::new(self.flavour, spec, labels, &image, network.host, &ownership)?;

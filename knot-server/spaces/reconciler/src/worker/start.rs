@@ -87,7 +87,7 @@ impl Worker {
             disk: before.disk,
             // A reset is news only until the space has run after it.
             notice: before.notice.filter(is_outcome).and_then(|notice| match before.ready {
-                Some(_) => crate::transfer::without(notice, workspace::WAS_RESET),
+                Some(_) => transfer::without(notice, workspace::WAS_RESET),
                 None => Some(notice),
             }),
             has_shutdown: template

@@ -36,6 +36,7 @@ images!(
     new_directories_belong_to_the_user_and_all_others_keep_their_owners,
     every_notation_of_a_user_gets_a_volume_and_a_home,
     used_volumes_keep_their_owners_and_unused_ones_go_to_the_user,
+    a_volume_can_be_below_var_run,
     a_template_can_run_the_entry_point,
     shared_memory_follows_the_memory_limit,
     no_space_can_change_the_agent_of_another,
@@ -230,7 +231,10 @@ async fn used_volumes_keep_their_owners_and_unused_ones_go_to_the_user(fixture: 
 
         let mut spec = next(&spec);
         spec.launch.helper = false;
-        spec.mounts.extend(["/used/b/later", "/used/link/inner/x"].map(volume));
+        spec.mounts.push(volume("/used/b/later"));
+        // That engine refuses a mount behind an absolute link, and so never follows it.
+        let can_follow = std::env::var_os("KNOT_TEST_DOCKER_28").is_none();
+        spec.mounts.extend(can_follow.then(|| volume("/used/link/inner/x")));
         let source = host.path().to_str().unwrap().to_owned();
         spec.bind_mounts = vec![BindMount { source, path: "/host".into(), read_only: false }];
         let started = fixture.start(&spec).await.unwrap();
@@ -251,6 +255,20 @@ async fn used_volumes_keep_their_owners_and_unused_ones_go_to_the_user(fixture: 
         assert_owners(fixture, &started, &owners).await;
         let inner = host.path().join("inner").metadata().unwrap();
         assert_eq!(inner.uid(), rustix::process::getuid().as_raw(), "the link was followed");
+    })
+    .await;
+}
+
+async fn a_volume_can_be_below_var_run(fixture: &Fixture) {
+    with_image(fixture, &[("run/", 0), ("var/", 0), ("var/run>/run", 0)], &[], async |mut spec| {
+        spec.mounts = vec![volume("/var/run/db")];
+        for expected in ["1\n", "1\n1\n"] {
+            spec = next(&spec);
+            let started = fixture.start(&spec).await.unwrap();
+            let script = "echo 1 >> /var/run/db/starts; cat /run/db/starts";
+            assert_eq!(shell(fixture, &started, None, script).await, expected);
+            stop(fixture, &started).await;
+        }
     })
     .await;
 }

@@ -120,6 +120,7 @@ impl Docker {
             mount.target =
                 mount.target.as_deref().map(|path| ownership.mount_point(path).to_owned());
         }
+        self.resolve_mount_points(client, &system.base, &mut body).await.map_err(failed)?;
         body.image = Some(image);
         kept::label(&mut body, id, &system.origin, &settings).map_err(failed)?;
         let new = Scratch::of(client, self.owner, &self.scratches, body).await;
