@@ -1,5 +1,7 @@
 //! Starts that are interrupted, and homes that are lost.
 
+use std::collections::BTreeSet;
+
 use knot_test_support::wait::eventually;
 use serde_json::json;
 
@@ -55,7 +57,8 @@ fn stop_mid_build() {
             scene.knot(&format!("space {verb} {space}"));
             eventually("the containers to go", || scene.all("container").is_empty().then_some(()));
             // The template's image and the repository's base.
-            assert_eq!((scene.all("image").len(), scene.own_images()), (2, Vec::new()));
+            let images = BTreeSet::from_iter(scene.all("image"));
+            assert_eq!((images.len(), scene.own_images()), (2, Vec::new()));
             if verb == "stop" {
                 scene.knot(&format!("space start {space} --no-wait"));
             }

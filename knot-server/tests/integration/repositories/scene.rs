@@ -282,7 +282,10 @@ impl Scene {
         let names = self.docker(&["images", "--format={{.Repository}}:{{.Tag}}", &filter]);
         names
             .lines()
-            .filter(|name| name.starts_with("localhost/knot/"))
+            // With the containerd image store, knot gives each image that it has pulled a second name.
+            .filter(|name| {
+                name.starts_with("localhost/knot/") && !name.starts_with("localhost/knot/pulled:")
+            })
             .map(str::to_owned)
             .collect()
     }
