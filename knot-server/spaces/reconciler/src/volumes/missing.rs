@@ -123,6 +123,12 @@ pub(crate) fn describe(name: &str) -> String {
     SystemVolume::parse(name).map_or_else(|| format!("volume {name}"), SystemVolume::describe)
 }
 
+/// Returns whether this server's record marks the volume of a space with this name as lost.
+pub(crate) fn is_lost(context: &Context, space: Id<Space>, name: &str) -> bool {
+    let all = volumes_of(&context.replica, space);
+    all.iter().any(|volume| volume.name == name && status(context, volume.id()).lost)
+}
+
 /// Returns the names of the volumes of this server's spaces that its records mark as lost.
 pub(super) fn lost(context: &Context) -> BTreeMap<Id<Space>, Vec<String>> {
     let mut lost = BTreeMap::<_, Vec<_>>::new();

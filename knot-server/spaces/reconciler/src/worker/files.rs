@@ -32,7 +32,9 @@ impl Worker {
     /// Tells users of volumes that have disappeared. A failed commit is repeated at the next step.
     pub(super) async fn record_missing_volumes(&self) {
         let (context, space) = (&*self.context, self.space);
-        let missing = context.lost.borrow().get(&space).cloned().unwrap_or_default();
+        let mut missing = context.lost.borrow().get(&space).cloned().unwrap_or_default();
+        // That list is renewed only from time to time, and a start may just have restored a volume.
+        missing.retain(|name| crate::volumes::missing::is_lost(context, space, name));
         let Some(status) = context.replica.record::<SpaceStatus>(space, context.me) else { return };
         if status.files.missing != missing && context.freshness.of(space).may_act() {
             transfer::update(context, space, |status| status.files.missing = missing).await.ok();
