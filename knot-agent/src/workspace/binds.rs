@@ -8,7 +8,7 @@ use std::{
     collections::{BTreeMap, BTreeSet},
     fs,
     io::{self, Write as _},
-    os::unix::fs::symlink,
+    os::unix::fs::{MetadataExt as _, lchown, symlink},
     path::{Path, PathBuf},
 };
 
@@ -96,17 +96,7 @@ impl Binds<'_> {
                     "that would change a file which must stay; move it away, and restart the space";
                 return Err(io::Error::other(why));
             }
-            Ground::Volume(_) => remark = step_aside(&target)?,
-            Ground::Image => match step_aside(&target) {
-                // An engine cannot rename a directory of the image.
-                Err(error)
-                    if error.kind() == io::ErrorKind::CrossesDevices
-                        && !self.mounts.iter().any(|mount| mount.starts_with(&target)) =>
-                {
-                    fs::remove_dir_all(&target)?;
-                }
-                stepped => remark = stepped?,
-            },
+            Ground::Image | Ground::Volume(_) => remark = step_aside(&target, self.mounts)?,
         }
         symlink(source, &target)?;
         self.context.give(&target).map(|()| remark)
@@ -175,15 +165,35 @@ fn aside(path: &Path, number: usize) -> PathBuf {
 }
 
 /// Renames a file or a directory. Returns a remark if it had replaced an earlier link.
-fn step_aside(path: &Path) -> io::Result<Option<String>> {
+fn step_aside(path: &Path, mounts: &BTreeSet<PathBuf>) -> io::Result<Option<String>> {
     let number = (1..=MAX_ASIDE).find(|number| aside(path, *number).symlink_metadata().is_err());
     let number =
         number.ok_or_else(|| io::Error::other(format!("remove the files *{ASIDE}-* there")))?;
     let new = aside(path, number);
-    fs::rename(path, &new)?;
+    rename(path, &new, mounts)?;
     let (path, new) = (path.display(), new.display());
     Ok((number > 1)
         .then(|| format!("the repository mounts a file at {path}, so yours is now {new}")))
+}
+
+/// Renames an entry. An engine cannot rename a directory of an image, so its entries move one by one.
+fn rename(from: &Path, to: &Path, mounts: &BTreeSet<PathBuf>) -> io::Result<()> {
+    match fs::rename(from, to) {
+        Err(error)
+            if error.kind() == io::ErrorKind::CrossesDevices
+                && !mounts.iter().any(|mount| mount.starts_with(from)) =>
+        {
+            let found = from.symlink_metadata()?;
+            fs::create_dir(to)?;
+            lchown(to, Some(found.uid()), Some(found.gid()))?;
+            fs::set_permissions(to, found.permissions())?;
+            for entry in fs::read_dir(from)?.collect::<io::Result<Vec<_>>>()? {
+                rename(&entry.path(), &to.join(entry.file_name()), mounts)?;
+            }
+            fs::remove_dir(from)
+        }
+        renamed => renamed,
+    }
 }
 
 #[cfg(test)]

@@ -132,6 +132,7 @@ fn play_binds(scene: &Scene, is_judged: bool) {
     scene.commit(&with_compose(json!({})), &files);
     let space = scene.create_saved();
     assert_eq!(shell(scene, &space, EDIT), EDITED);
+    assert_eq!(scene.shell(&space, "cat /app.before-bind/packages/left"), "installed\n");
     scene.shell(&space, "git checkout .; dd if=/dev/zero of=web/large bs=1M count=40");
     scene.knot(&format!("space restart {space}"));
     assert_eq!(shell(scene, &space, EDIT), EDITED);
