@@ -28,7 +28,7 @@ pub type Files = BTreeMap<String, Option<Vec<u8>>>;
 /// The identity of a checkout.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Place {
-    /// The name of its directory. In this crate, the path of the opened folder may follow it.
+    /// The name of its directory. In this crate, the path of the opened directory may follow it.
     pub name: String,
     /// The value of `${devcontainerId}`.
     pub id: String,
@@ -45,7 +45,7 @@ impl Place {
         self.name.split('/').next().unwrap_or_default()
     }
 
-    /// Returns the place for a configuration. It opens the folder that has its `.devcontainer`.
+    /// Returns the place for a configuration. It opens the directory that has its `.devcontainer`.
     pub(crate) fn opening(&self, config: &str) -> Self {
         let folder = config.strip_suffix("/.devcontainer.json");
         let folder = folder.or_else(|| Some(config.rsplit_once("/.devcontainer/")?.0));
@@ -53,12 +53,12 @@ impl Place {
         Self { name, id: self.id.clone() }
     }
 
-    /// Returns the absolute path of the opened folder.
+    /// Returns the absolute path of the opened directory.
     pub(crate) fn opened(&self) -> String {
         join(PARENT, &self.name)
     }
 
-    /// Returns the name of the opened folder.
+    /// Returns the name of the opened directory.
     pub(crate) fn opened_name(&self) -> &str {
         self.name.rsplit('/').next().unwrap_or_default()
     }

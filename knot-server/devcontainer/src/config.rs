@@ -43,7 +43,7 @@ pub fn choose(found: &[String], wanted: Option<&str>) -> Result<Option<String>, 
     }
 }
 
-/// Returns the files that a chosen path can stand for, in the order of their use. Users may name a folder, to which
+/// Returns the files that a chosen path can stand for, in the order of their use. Users may name a directory, to which
 /// `/devcontainer.json` is added.
 pub fn alternatives(path: &str) -> Vec<String> {
     let folder = path.strip_suffix("/devcontainer.json");

@@ -13,7 +13,7 @@ use crate::{
 /// The properties that belong to editors. These read the last value of a repeated key.
 const OF_EDITORS: [&str; 2] = ["customizations", "settings"];
 
-/// What a repeated key means.
+/// The effect of a repeated key.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Repeated {
     Fails,

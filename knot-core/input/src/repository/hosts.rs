@@ -1,4 +1,4 @@
-//! What knot knows about public git hosts. A host with another name may run any software.
+//! Facts about public git hosts. A host with another name may run any software.
 
 /// Hosts whose paths ignore case, each with its subdomains.
 const CASELESS: [&str; 8] = [

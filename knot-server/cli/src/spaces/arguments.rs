@@ -213,7 +213,7 @@ pub(crate) struct Repository {
     /// Branch, tag or commit to check out [default: the repository's default branch]
     #[arg(long = "ref", value_name = "REF", requires = "repo")]
     pub(crate) reference: Option<String>,
-    /// Path of the devcontainer.json if the repository has several, or a folder of a monorepo
+    /// Path of the devcontainer.json if the repository has several, or a directory of a monorepo
     #[arg(long, value_name = "PATH", requires = "repo")]
     pub(crate) config: Option<String>,
     /// Read the git host's access token from stdin, and store it as your secret for this repository

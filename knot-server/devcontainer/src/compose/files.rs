@@ -51,7 +51,7 @@ pub(super) struct Defined {
     pub(super) warnings: Omissions,
 }
 
-/// A document, and the directory at which its relative paths start.
+/// A document, with the base directory of its relative paths.
 #[derive(Clone, Copy)]
 struct Document<'a> {
     path: &'a str,

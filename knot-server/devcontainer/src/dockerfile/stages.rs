@@ -23,7 +23,7 @@ use crate::{
 /// Maximum number of stages.
 const MAX_STAGES: usize = 200;
 
-/// What the evaluation depends on.
+/// The inputs of the evaluation.
 pub(super) struct Inputs<'a> {
     pub(super) path: &'a str,
     pub(super) syntax: &'a Syntax,

@@ -13,7 +13,7 @@ use crate::{
 /// The cost of an entry in a copied collection, in addition to its text.
 pub(super) const ENTRY_BYTES: usize = 64;
 
-/// What a stage passes on to those that are based on it.
+/// The settings that later stages inherit from a stage.
 #[derive(Clone, Default)]
 pub(super) struct State {
     /// The image at the bottom, unless that is `scratch`.

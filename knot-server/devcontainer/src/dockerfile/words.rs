@@ -11,7 +11,7 @@ use crate::{
 /// Maximum number of quotes and `${…}` inside each other.
 const MAX_DEPTH: usize = 16;
 
-/// What the variables of an instruction stand for.
+/// The values of an instruction's variables.
 pub(super) struct Scope<'a> {
     pub(super) escape: char,
     /// The first of these that has a variable decides.

@@ -143,7 +143,7 @@ pub struct ServiceSpec {
     pub user: String,
     /// The working directory; empty for that of the image.
     pub directory: String,
-    /// Absolute paths in the instance, by the paths at which the service gets them. It gets copies of those
+    /// Absolute paths in the instance, by their targets in the service. It gets copies of those
     /// outside the `checkout` of its container.
     pub copies: BTreeMap<String, String>,
     /// The health check.

@@ -121,7 +121,7 @@ impl Setup<'_> {
     }
 }
 
-/// What a start knows about a service.
+/// The state of a service during a start.
 enum State {
     /// Nothing has waited for it yet.
     Started(Service),
