@@ -84,8 +84,9 @@ podman() {
         --tmpdir "$work/tmp" --network-config-dir "$work/networks" "$@"
 }
 
-# Writes a minimal Debian with further packages to target/tools/debian-NAME.tar, unless that exists.
-debian_files() { # name, packages with commas
+# Writes a minimal Debian with further packages to target/tools/debian-NAME.tar, unless that exists. By default, it has
+# this machine's version.
+debian_files() { # name, packages with commas, suite
     local files=target/tools/debian-$1.tar suite mirror
     if [ ! -e "$files" ]; then
         need debootstrap
@@ -94,7 +95,7 @@ debian_files() { # name, packages with commas
         mirror=$(apt-get indextargets --format '$(REPO_URI)' "Codename: $suite" "Origin: Debian" | sed -n 1p)
         mkdir -p target/tools "$work/debian/etc/dpkg/dpkg.cfg.d"
         echo force-unsafe-io >"$work/debian/etc/dpkg/dpkg.cfg.d/fast"
-        debootstrap --variant=minbase "--include=$2" "$suite" "$work/debian" ${mirror:+"$mirror"} >/dev/null
+        debootstrap --variant=minbase "--include=$2" "${3:-$suite}" "$work/debian" ${mirror:+"$mirror"} >/dev/null
         rm -rf "$work"/debian/var/{cache/apt/archives/*.deb,lib/apt/lists/*} "$work"/debian/etc/{hostname,machine-id}
         touch "$work/debian/etc/machine-id"
         tar --create --file "$files.new" --directory "$work/debian" --exclude './dev/*' .

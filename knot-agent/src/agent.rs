@@ -32,7 +32,7 @@ use crate::{
     builder,
     children::Children,
     disk::DiskScan,
-    enrol,
+    engine, enrol,
     forwards::{Forwards, ServerLinks},
     helper,
     launch::Settings,
@@ -109,6 +109,9 @@ pub async fn run(mut settings: Settings) -> Result<(), Error> {
     if let Err(error) = set_child_subreaper(Some(getpid())) {
         // Emulators may lack this call.
         tracing::warn!(%error, "cannot adopt daemons: unless this is process 1, they outlive a stop");
+    }
+    if launch.runs_engine {
+        engine::open_settings();
     }
     let children = Children::default();
     let log_receiver = LogReceiver::bind().await;

@@ -46,6 +46,7 @@ mod compat;
 mod credentials;
 mod disk;
 pub mod dns;
+mod engine;
 pub mod enrol;
 pub mod files;
 pub mod forwards;

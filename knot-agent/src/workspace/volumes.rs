@@ -11,7 +11,7 @@ use std::{
 use knot_protocol::agent::workspace::DevContainer;
 
 use super::binds::Binds;
-use crate::{image_files, program::CommandContext};
+use crate::{engine, image_files, program::CommandContext};
 
 /// Prepares all volumes and binds. Returns the problems.
 pub(super) fn prepare(
@@ -56,6 +56,11 @@ pub(super) fn prepare(
     let volumes = volumes.collect();
     let binds = Binds { checkout, volumes: &volumes, mounts: &mounts, context };
     problems.extend(binds.provide_all(&container.binds));
+    for path in &container.engine_sockets {
+        if let Err(error) = engine::link_socket(Path::new(path)) {
+            problems.push(format!("cannot provide the socket of Docker at {path}: {error}"));
+        }
+    }
     problems
 }
 

@@ -164,6 +164,9 @@ pub struct Launch {
     /// Whether the container is a [`system`].
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub keeps_system: bool,
+    /// Whether the container has the rights that a Docker engine inside it needs.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub runs_engine: bool,
 }
 
 impl Launch {

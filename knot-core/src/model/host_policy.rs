@@ -8,7 +8,7 @@ use crate::{id::Id, schema::MapKey};
 crate::entity! {
     /// The access that templates may have to the hosts of containers. There is only one policy, with
     /// the id [`HostPolicy::id`]. Without it, templates may ask for nothing.
-    pub struct HostPolicy("host-policy", 2) {
+    pub struct HostPolicy("host-policy", 3) {
         /// The access that templates may request.
         allowed: Set<HostAccess> [RemovalWins],
         /// The uses of engines that templates and repositories may request.
@@ -51,13 +51,16 @@ pub enum EngineAccess {
     Build,
     /// `runtime:NAME`: to run spaces with another runtime of the engine.
     Runtime(String),
+    /// `docker`: to give spaces the rights that a Docker engine of their own needs. Root in such a space
+    /// can take over the machine.
+    Docker,
 }
 
 /// A string that is not a valid [`HostAccess`] or [`EngineAccess`].
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error(
     "invalid host access `{0}`: expected mount:/srv/data, mount:/srv/data:ro, mount:/srv/homes/*, \
-     device:/dev/kvm, capability:SYS_PTRACE, network:host, registry:HOST, runtime:NAME, build, sudo, job or any"
+     device:/dev/kvm, capability:SYS_PTRACE, network:host, registry:HOST, runtime:NAME, build, docker, sudo, job or any"
 )]
 pub struct ParseHostAccessError(String);
 
@@ -192,6 +195,7 @@ impl fmt::Display for EngineAccess {
         match self {
             Self::Registry(host) => write!(f, "registry:{host}"),
             Self::Build => f.write_str("build"),
+            Self::Docker => f.write_str("docker"),
             Self::Runtime(name) => write!(f, "runtime:{name}"),
         }
     }
@@ -208,6 +212,7 @@ impl FromStr for EngineAccess {
         match text.split_once(':').unwrap_or((text, "")) {
             ("registry", host) if is_name(host) => Ok(Self::Registry(host.to_ascii_lowercase())),
             ("build", "") => Ok(Self::Build),
+            ("docker", "") => Ok(Self::Docker),
             ("runtime", name) if is_name(name) => Ok(Self::Runtime(name.to_owned())),
             _ => Err(ParseHostAccessError(text.chars().take(80).collect())),
         }

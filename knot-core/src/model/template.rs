@@ -22,7 +22,7 @@ pub const BACKUP_RULES: [&str; 4] = ["last", "days", "weeks", "months"];
 crate::entity! {
     /// The configuration from which spaces are created. Each setting is a field of its own, so that
     /// concurrent edits merge.
-    pub struct Template("template", 11) {
+    pub struct Template("template", 12) {
         /// The name.
         name: Field<String>,
         /// A description for users.
@@ -159,6 +159,8 @@ crate::entity! {
         privileged: Field<bool>,
         /// The files that outlast a stop.
         persist: Field<Persist>,
+        /// Whether a space may run a Docker engine of its own.
+        allow_docker: Field<bool>,
     }
 }
 
@@ -176,6 +178,7 @@ impl Template {
     /// An older home ignores fields that it does not know. If that is not safe for a new field, add
     /// its name here, and to the `needs` of each template that sets the field.
     pub const FEATURES: &[&str] = &[
+        "allow_docker",
         "devcontainer",
         "entrypoint",
         "persist",
@@ -190,6 +193,7 @@ impl Template {
     /// fields.
     pub fn needed_features(&self) -> BTreeSet<String> {
         let all = [
+            ("allow_docker", self.allow_docker),
             ("devcontainer", self.devcontainer),
             ("entrypoint", self.entrypoint),
             ("persist", self.persist == Persist::All),
@@ -269,6 +273,7 @@ impl Template {
             ("devcontainer", self.devcontainer),
             ("privileged", self.privileged),
             ("persist", self.persist == Persist::All),
+            ("allow_docker", self.allow_docker),
         ];
         switches.iter().filter(|(_, is_on)| *is_on).for_each(|(name, _)| hash.put(name, "true"));
         if let Some(pull) = self.pull {

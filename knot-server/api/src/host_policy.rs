@@ -17,6 +17,7 @@ pub struct HostPolicy {
     /// - `registry:HOST`: to fetch the images and Features that repositories name from this host
     /// - `build`: to build the Dockerfiles of repositories
     /// - `runtime:sysbox-runc`: to run spaces with this runtime of the engine
+    /// - `docker`: to run a Docker engine inside a space, with which root there can take over the machine
     /// - `sudo`: to let programs gain privileges
     /// - `job`: to define a Nomad job, which can ask for everything
     /// - `any`: everything, also `privileged`

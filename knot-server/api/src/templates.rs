@@ -66,6 +66,9 @@ pub struct Template {
     /// Whether the spaces have all rights of root on their hosts.
     #[serde(default)]
     pub privileged: bool,
+    /// Whether a space may run a Docker engine of its own.
+    #[serde(default)]
+    pub allow_docker: bool,
     /// Whether all files of its spaces outlast a stop, and not only those in volumes.
     #[serde(default)]
     pub persists_all: bool,

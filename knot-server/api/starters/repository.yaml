@@ -16,6 +16,8 @@ memory: 8g
 # Or only some, such as https://git.example/team.
 repositories: ["*"]
 devcontainer: true
+# For repositories that need Docker. Their users can then take over the machine. Needs `knot host-policy allow docker`.
+# allow_docker: true
 idle_timeout: 2h
 start_on_connect: true
 readme: |

@@ -40,6 +40,7 @@ Elements:
   registry:HOST           Fetch the images and Features that repositories name from this host
   build                   Build the Dockerfiles of repositories; this trusts their authors
   runtime:sysbox-runc     Run spaces with this runtime of the engine
+  docker                  Run Docker inside a space: root there can then take over the machine
   sudo                    Let programs gain privileges
   job                     Define a Nomad job, which can ask for everything
   any                     Everything, also `privileged`: a space can then take over the machine";

@@ -325,6 +325,7 @@ async fn show(context: &Context, name: &str) -> Result<(), Failure> {
             ("Dev containers", yes(template.devcontainer)),
             ("Runtime", template.runtime.unwrap_or_default().into()),
             ("Keeps all files", yes(template.persists_all)),
+            ("Docker inside", yes(template.allow_docker)),
             ("Privileged", yes(template.privileged)),
             ("Network", template.network.unwrap_or_default().into()),
             ("Memory", template.memory.map(bytes).unwrap_or_default().into()),

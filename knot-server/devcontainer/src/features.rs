@@ -2,12 +2,14 @@
 
 mod id;
 mod order;
+mod own_engine;
 
 use std::collections::{BTreeMap, VecDeque};
 
 pub use self::id::Source;
 use self::id::{Id, Options};
 use crate::{
+    engine::OWN_ENGINE,
     image::ImageConfig,
     json,
     layer::{
@@ -69,11 +71,17 @@ pub struct Resolver {
     answers: BTreeMap<Source, Result<(String, Node), String>>,
     features: Vec<Feature>,
     omissions: Omissions,
+    /// Whether the Features for the host's engine are left out.
+    has_own_engine: bool,
 }
 
 impl Resolver {
     /// Begins with the Features that `devcontainer.json` names.
     pub fn new(project: &Project) -> Self {
+        Self::begin(project, false)
+    }
+
+    fn begin(project: &Project, has_own_engine: bool) -> Self {
         let mut resolver = Self {
             project: project.clone(),
             queue: VecDeque::new(),
@@ -81,6 +89,7 @@ impl Resolver {
             answers: BTreeMap::new(),
             features: Vec::new(),
             omissions: Omissions::default(),
+            has_own_engine,
         };
         resolver.request(&id::modernised(&project.features), None);
         resolver
@@ -159,6 +168,10 @@ impl Resolver {
             self.requests += 1;
             match Id::parse(written, &self.project) {
                 _ if self.is_too_large() => return,
+                Ok(id) if self.has_own_engine && id.is_client() => {
+                    let what = format!("Feature {written}");
+                    self.omissions.add(&self.source(dependent), &what, OWN_ENGINE);
+                }
                 Ok(id) => {
                     self.queue.push_back(Request { id, options: id::options(options), dependent })
                 }
@@ -233,7 +246,9 @@ impl Feature {
                 Err(why) => omissions.add(source, &format!("option {name}"), why),
             }
         }
-        Resolved { id: source.clone(), digest: self.digest.clone(), options, layer }
+        let client =
+            self.id.is_client().then(|| (self.id.collection.clone(), self.options.clone()));
+        Resolved { id: source.clone(), digest: self.digest.clone(), options, layer, client }
     }
 }
 
@@ -245,6 +260,8 @@ pub(crate) struct Resolved {
     /// The options, as variables.
     options: Variables,
     pub(crate) layer: Layer,
+    /// Its collection and the options that it was given, if it is a client of the host's engine.
+    client: Option<(String, Options)>,
 }
 
 /// The Features of a project, in the order of their installation.

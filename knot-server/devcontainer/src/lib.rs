@@ -13,6 +13,7 @@ mod compose;
 mod conduct;
 mod config;
 mod dockerfile;
+mod engine;
 mod env_file;
 mod features;
 mod image;

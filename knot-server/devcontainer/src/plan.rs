@@ -10,11 +10,11 @@ use std::{
     net::{IpAddr, Ipv4Addr},
 };
 
-use self::mounts::Mounts;
 pub use self::{access::Ceiling, mounts::VolumeMount};
+use self::{access::Docker, mounts::Mounts};
 use crate::{
     checkout::Place,
-    layer::{CommandLine, Container, Health, Layer, Request, Stage},
+    layer::{CommandLine, Container, Health, Layer, Stage},
     project::users,
     recipe::Recipe,
     report::{Omission, Omissions},
@@ -117,12 +117,33 @@ pub struct Service {
 impl Recipe {
     /// Returns what a space gets at this start. `variables` are the user's secrets in scope.
     pub fn plan(&self, place: &Place, variables: &Variables, ceiling: &Ceiling) -> Plan {
+        self.plan_under(place, variables, ceiling, ceiling.docker(false))
+    }
+
+    /// Like [`plan`](Self::plan), under a template that gives a space the rights of an engine if it
+    /// [asks](Self::asks_for_docker) for them.
+    pub fn plan_with_docker(
+        &self,
+        place: &Place,
+        variables: &Variables,
+        ceiling: &Ceiling,
+    ) -> Plan {
+        self.plan_under(place, variables, ceiling, ceiling.docker(true))
+    }
+
+    fn plan_under(
+        &self,
+        place: &Place,
+        variables: &Variables,
+        ceiling: &Ceiling,
+        docker: Docker,
+    ) -> Plan {
         let (project, budget) = (&self.project, Budget::default());
         let (place, omissions) = (&place.opening(&project.path), &mut project.omissions.clone());
         let layers = &project.layers(&self.inherited);
         let last = || layers.iter().rev();
         let mut mounts = Mounts::new(place, ceiling);
-        let workspace = mounts.of_space(project, layers, omissions);
+        let workspace = mounts.of_space(project, layers, docker, omissions);
 
         let unset = Unset::default();
         let scope = Scope { local: variables, ..Scope::early(place, &workspace.folder, &budget) };
@@ -162,10 +183,7 @@ impl Recipe {
             }
         }
         let hosts = hosts(layers, project.main.as_ref(), &running, omissions);
-        let is_granted = |layer: &&&Layer| {
-            ceiling.allows_docker()
-                || !layer.requests.iter().any(|(_, request)| *request == Request::Privileged)
-        };
+        let is_granted = |layer: &&&Layer| docker != Docker::Unavailable || !layer.is_privileged();
         let entrypoints =
             layers.iter().filter(is_granted).filter_map(|layer| layer.entrypoint.as_ref());
         let mut seen = BTreeSet::new();
@@ -186,7 +204,7 @@ impl Recipe {
                 .filter(|it| !it.is_empty()),
             volumes: workspace.mounted.volumes,
             binds: workspace.mounted.binds,
-            shm_size: access::check(layers, ceiling, omissions),
+            shm_size: access::check(layers, (ceiling, docker), omissions),
             entrypoints,
             command: self.command(layers, scope, omissions),
             directory: last()

@@ -54,7 +54,7 @@ pub struct Registry {
 
 /// A published Feature.
 pub struct Feature {
-    /// Its name with the tag `1`, as a `devcontainer.json` has it.
+    /// Its name with its tag, as a `devcontainer.json` has it.
     pub id: String,
     /// The digest of its manifest.
     pub digest: String,
@@ -122,11 +122,11 @@ impl Registry {
         });
         let kind = "application/vnd.oci.image.config.v1+json";
         let config = self.upload(&repository, kind, config.to_string().as_bytes());
-        self.publish(&repository, json!({"config": config, "layers": layers}));
+        self.publish(&repository, "1", json!({"config": config, "layers": layers}));
         format!("{}/{repository}:1", self.host())
     }
 
-    /// Publishes a Feature under the tag `1`, from its `devcontainer-feature.json` and the commands of its
+    /// Publishes a Feature under its major version, from its `devcontainer-feature.json` and the commands of its
     /// `install.sh`. The version is 1.0.0 by default.
     pub fn push_feature(&self, name: &str, mut metadata: Value, commands: &str) -> Feature {
         let repository = format!("{}/features/{name}", self.namespace);
@@ -147,8 +147,9 @@ impl Registry {
             "layers": [layer],
             "annotations": {"dev.containers.metadata": metadata.to_string()},
         });
-        let digest = self.publish(&repository, manifest);
-        Feature { id: format!("{}/{repository}:1", self.host()), digest }
+        let tag = metadata["version"].as_str().unwrap().split('.').next().unwrap();
+        let digest = self.publish(&repository, tag, manifest);
+        Feature { id: format!("{}/{repository}:{tag}", self.host()), digest }
     }
 
     /// Adds a layer to a repository, and returns its descriptor. Each shared layer is built once.
@@ -186,10 +187,11 @@ impl Registry {
     }
 
     /// Publishes a manifest under the tag `1`, and returns its digest.
-    fn publish(&self, repository: &str, mut manifest: Value) -> String {
+    fn publish(&self, repository: &str, tag: &str, mut manifest: Value) -> String {
         manifest["schemaVersion"] = json!(2);
         manifest["mediaType"] = json!(MANIFEST);
-        let (url, text) = (self.url(&format!("{repository}/manifests/1")), manifest.to_string());
+        let (url, text) =
+            (self.url(&format!("{repository}/manifests/{tag}")), manifest.to_string());
         self.send("PUT", &url, MANIFEST, text.as_bytes());
         digest(text.as_bytes())
     }

@@ -2,11 +2,14 @@
 //! admins and machines take random steps. After each step, a model says who may read each marked file and secret,
 //! and which files the owners must still have.
 //!
+//! The spaces are local ones, or in the slow tier containers that keep their systems.
+//!
 //! `KNOT_LIFE_SEED` sets the seed of the first story, and `KNOT_LIFE_SECONDS` how long further ones begin.
 //! `KNOT_LIFE_STORY` replays the story that a failure has printed. `KNOT_LOG=info` shows the servers' logs.
 
 mod checks;
 mod cluster;
+mod engine;
 mod files;
 mod play;
 mod rights;
@@ -25,6 +28,7 @@ use knot_test_support::budget;
 
 use self::{
     cluster::Ports,
+    engine::Engine,
     stage::Stage,
     story::{Action, Story},
 };
@@ -43,6 +47,16 @@ const TOUR: &str = "
     Share:user=0:apart Reset:user=1 Recover Heal ChangeTemplate:other=1 Stop LoseVolume:other=1 StartEmpty
 ";
 
+/// The steps that concern a system: it is reset on its home, in a copy, after a move, and after a recovery.
+const TOUR_WITH_SYSTEMS: &str = "
+    Create Write Restart Rebuild Write BackUp Copy:other=1 ChangeImage Start:space=1 Delete:space=1
+    Offer:user=1 Accept:user=1 Move:other=1 Write BackUp Stop LoseVolume:other=1 Start
+    StopServer:other=1 Recover:other=2 Rebuild Heal
+";
+
+/// The ports of the servers, and the engine if their spaces are containers.
+type Ground<'a> = (Ports, Option<&'a Engine>);
+
 /// A property that does not hold.
 struct Failure {
     /// The steps up to the one that has shown it, and those of them that had an effect.
@@ -56,10 +70,10 @@ struct Failure {
 }
 
 /// Plays a story on a new cluster, with or without its end. Returns the steps that had an effect.
-fn play(story: &Story, ports: Ports, has_end: bool) -> Result<Story, Failure> {
+fn play(story: &Story, (ports, engine): Ground<'_>, has_end: bool) -> Result<Story, Failure> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
     runtime.block_on(async {
-        let mut stage = Box::pin(Stage::new(ports)).await;
+        let mut stage = Box::pin(Stage::new(ports, engine)).await;
         let (mut played, mut effective, mut is_at_the_end) = <(Story, Story, bool)>::default();
         let result = async {
             for step in &story.0 {
@@ -87,7 +101,7 @@ fn play(story: &Story, ports: Ports, has_end: bool) -> Result<Story, Failure> {
 }
 
 /// Leaves out ever smaller parts of a story, for as long as it still fails.
-fn shrink(mut failure: Failure, ports: Ports) -> Failure {
+fn shrink(mut failure: Failure, ground: Ground<'_>) -> Failure {
     let began = Instant::now();
     let mut length = failure.effective.0.len().div_ceil(3);
     while length > 0 {
@@ -95,7 +109,7 @@ fn shrink(mut failure: Failure, ports: Ports) -> Failure {
         while end >= length && began.elapsed() < SHRINK_TIME {
             let mut shorter = failure.effective.clone();
             shorter.0.drain(end - length..end);
-            failure = play(&shorter, ports, failure.is_at_the_end).err().unwrap_or(failure);
+            failure = play(&shorter, ground, failure.is_at_the_end).err().unwrap_or(failure);
             end = (end - length).min(failure.effective.0.len());
         }
         length /= 2;
@@ -111,37 +125,60 @@ fn number(variable: &str) -> Option<u64> {
     env::var(variable).ok().map(|text| text.parse().expect(variable))
 }
 
-#[test]
-fn a_tour_takes_every_step() {
-    let tour: Story = TOUR.parse().unwrap();
-    for action in Action::all() {
-        assert!(tour.0.iter().any(|step| step.action == action), "the tour lacks {action:?}");
-    }
+fn take_tour(tour: &str, engine: Option<&Engine>) {
+    let tour: Story = tour.parse().unwrap();
     budget::take_servers(3);
-    let effective =
-        play(&tour, Ports::new(), true).unwrap_or_else(|failure| panic!("{}", describe(&failure)));
+    let effective = play(&tour, (Ports::new(), engine), true);
+    let effective = effective.unwrap_or_else(|failure| panic!("{}", describe(&failure)));
     assert_eq!(effective.to_string(), tour.to_string());
 }
 
-#[test]
-fn no_file_is_lost_in_silence_and_no_secret_reaches_the_wrong_person() {
+fn play_stories(engine: Option<&Engine>) {
     budget::take_servers(3);
     let _logs = env::var("KNOT_LOG").map(|level| Telemetry::start(LogFormat::Text, &level));
-    let ports = Ports::new();
+    let ground = (Ports::new(), engine);
     if let Ok(story) = env::var("KNOT_LIFE_STORY") {
-        let result = play(&story.parse().unwrap(), ports, true);
+        let result = play(&story.parse().unwrap(), ground, true);
         return drop(result.unwrap_or_else(|failure| panic!("{}", describe(&failure))));
     }
     let first = number("KNOT_LIFE_SEED").unwrap_or(0);
     let end = Instant::now() + Duration::from_secs(number("KNOT_LIFE_SECONDS").unwrap_or(0));
     for seed in (first..).take_while(|seed| *seed == first || Instant::now() < end) {
         let story = Story::random(seed);
-        match play(&story, ports, true) {
+        match play(&story, ground, true) {
             Ok(effective) => println!("seed {seed}: {} steps had an effect", effective.0.len()),
             Err(failure) => {
                 println!("seed {seed} fails: {}", describe(&failure));
-                panic!("seed {seed}, shortened: {}", describe(&shrink(failure, ports)));
+                panic!("seed {seed}, shortened: {}", describe(&shrink(failure, ground)));
             }
         }
     }
+}
+
+#[test]
+fn a_tour_takes_every_step() {
+    let tours: Story = format!("{TOUR} {TOUR_WITH_SYSTEMS}").parse().unwrap();
+    for action in Action::all() {
+        assert!(tours.0.iter().any(|step| step.action == action), "the tours lack {action:?}");
+    }
+    take_tour(TOUR, None);
+}
+
+#[test]
+#[ignore = "slow"]
+fn a_tour_with_systems() {
+    let Some(engine) = Engine::find() else { return };
+    take_tour(TOUR_WITH_SYSTEMS, Some(&engine));
+}
+
+#[test]
+fn no_file_is_lost_in_silence_and_no_secret_reaches_the_wrong_person() {
+    play_stories(None);
+}
+
+#[test]
+#[ignore = "takes minutes for each story: `.ci/release life` runs it"]
+fn the_same_holds_for_systems() {
+    let Some(engine) = Engine::find() else { return };
+    play_stories(Some(&engine));
 }

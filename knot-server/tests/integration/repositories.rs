@@ -8,6 +8,7 @@ mod compose;
 mod configuration;
 mod copies;
 mod crashes;
+mod engine;
 mod features;
 mod files;
 mod first_day;

@@ -79,6 +79,7 @@ pub fn show(app: &App, doc: &Doc<model::Template>, names: &Names<()>) -> Templat
             .collect(),
         runtime: non_empty(&doc.runtime),
         privileged: doc.privileged,
+        allow_docker: doc.allow_docker,
         persists_all: doc.persist == model::Persist::All,
         parameters: doc.declared().into_iter().map(parameter).collect(),
         everybody: doc.everybody == Some(true),

@@ -99,6 +99,8 @@ pub struct DevContainer {
     pub remote_environment: BTreeMap<String, Option<String>>,
     /// Paths in the checkout, by the paths at which they must also appear.
     pub binds: BTreeMap<String, String>,
+    /// Further paths at which the socket of the space's own engine must appear.
+    pub engine_sockets: Vec<String>,
     /// Shell commands that run at each start, before all hooks.
     pub entrypoints: Vec<String>,
     /// The image's own entrypoint and command; empty unless they must run.

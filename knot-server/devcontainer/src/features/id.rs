@@ -13,7 +13,7 @@ use crate::{
 /// Maximum length of an id, in bytes.
 const MAX_ID: usize = 1024;
 /// The registry and namespace of the Features that once had short names.
-const OFFICIAL: &str = "ghcr.io/devcontainers/features";
+pub(super) const OFFICIAL: &str = "ghcr.io/devcontainers/features";
 /// The short names that have not changed.
 const SHORT_NAMES: &str = "aws-cli azure-cli desktop-lite docker-from-docker docker-in-docker dotnet git \
     git-lfs github-cli java kubectl-helm-minikube node powershell python ruby rust sshd terraform";

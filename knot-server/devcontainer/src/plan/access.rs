@@ -8,6 +8,7 @@ use std::{
 use knot_input::size;
 
 use crate::{
+    engine::{self, NO_DOCKER},
     layer::{Container, Layer, Request, Resource},
     report::{Omissions, one_line},
 };
@@ -16,11 +17,11 @@ use crate::{
 const MAX_PORTS: usize = 32;
 /// Maximum number of characters of a port's label.
 const MAX_LABEL: usize = 64;
-/// The directory in which an engine inside a space keeps its images.
-pub(super) const DOCKER_STORAGE: &str = "/var/lib/docker";
-/// Why a space has no such engine.
-pub(super) const NO_DOCKER: &str = "Docker is not available here: an admin can allow the Feature \
-    docker-in-docker, with `runtime` or `privileged: true` in the template";
+/// The capabilities that a space with an engine has.
+const ENGINE_CAPABILITIES: [&str; 3] = ["SYS_ADMIN", "NET_ADMIN", "SYS_PTRACE"];
+/// What a space gets that asks for privileges under `allow_docker`.
+const ONLY_DOCKER: &str = "the space gets the rights that Docker needs, but no devices of the host; if it \
+    needs those, use a template with `devices` or `privileged`";
 
 /// What the template grants. A limit that is `None` does not exist.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -57,9 +58,24 @@ pub struct Ceiling {
     pub services: BTreeSet<String>,
 }
 
+/// Whether an engine can run in a space.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Docker {
+    Unavailable,
+    /// The space gets the rights for it, if it asks for privileges.
+    OnRequest,
+    /// Every space of the template has privileges, or a runtime that needs none.
+    Always,
+}
+
 impl Ceiling {
-    pub(super) fn allows_docker(&self) -> bool {
-        self.privileged || self.has_runtime
+    /// Returns whether an engine can run, in a template with or without `allow_docker`.
+    pub(super) fn docker(&self, is_allowed: bool) -> Docker {
+        match (self.privileged || self.has_runtime, is_allowed) {
+            (true, _) => Docker::Always,
+            (false, true) => Docker::OnRequest,
+            (false, false) => Docker::Unavailable,
+        }
     }
 
     fn limit(&self, resource: Resource) -> Option<u64> {
@@ -73,10 +89,8 @@ impl Ceiling {
 
     /// Returns what the template would need in order to grant a request; `None` if it grants it.
     fn lacks(&self, request: &Request) -> Option<&'static str> {
-        let capability =
-            |name: &str| name.trim().to_ascii_uppercase().trim_start_matches("CAP_").to_owned();
         let (is_granted, needed) = match request {
-            Request::Privileged => (self.allows_docker(), "`runtime` or `privileged`"),
+            Request::Privileged => (self.has_runtime, "`runtime` or `privileged`"),
             Request::SecurityOption => (false, "`privileged`"),
             Request::Capability(name) => (
                 self.capabilities.iter().any(|own| capability(own) == capability(name)),
@@ -100,6 +114,10 @@ impl Ceiling {
     }
 }
 
+fn capability(name: &str) -> String {
+    name.trim().to_ascii_uppercase().trim_start_matches("CAP_").to_owned()
+}
+
 fn refusal(needed: &str) -> String {
     format!("the template does not grant it; if the space needs it, use a template with {needed}")
 }
@@ -107,9 +125,11 @@ fn refusal(needed: &str) -> String {
 /// Lists the requests of the space's container that exceed the ceiling. Returns the size of `/dev/shm`.
 pub(super) fn check(
     layers: &[&Layer],
-    ceiling: &Ceiling,
+    (ceiling, docker): (&Ceiling, Docker),
     omissions: &mut Omissions,
 ) -> Option<u64> {
+    let has_engine = engine::is_in(layers);
+    let has_rights = docker == Docker::OnRequest && layers.iter().any(|one| one.is_privileged());
     let mut largest = BTreeMap::new();
     for layer in layers {
         for (what, request) in &layer.requests {
@@ -117,11 +137,20 @@ pub(super) fn check(
                 let entry = largest.entry(*resource).or_insert((*amount, &layer.source, what));
                 *entry = (*entry).max((*amount, &layer.source, what));
             } else if let Some(needed) = ceiling.lacks(request) {
-                let has_engine = layer.mounts.iter().any(|mount| mount.target == DOCKER_STORAGE);
-                match *request == Request::Privileged && has_engine {
-                    true => omissions.add(&layer.source, what, NO_DOCKER),
-                    false => omissions.add(&layer.source, what, &refusal(needed)),
-                }
+                let why = match request {
+                    Request::Privileged if has_rights && has_engine => continue,
+                    Request::Privileged if has_rights => ONLY_DOCKER.to_owned(),
+                    Request::Privileged if has_engine => NO_DOCKER.to_owned(),
+                    // An engine runs without the profiles of seccomp and AppArmor.
+                    Request::SecurityOption if has_rights => continue,
+                    Request::Capability(name)
+                        if has_rights && ENGINE_CAPABILITIES.contains(&&*capability(name)) =>
+                    {
+                        continue;
+                    }
+                    _ => refusal(needed),
+                };
+                omissions.add(&layer.source, what, &why);
             }
         }
     }

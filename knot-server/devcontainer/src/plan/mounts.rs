@@ -2,9 +2,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::access::{Ceiling, DOCKER_STORAGE, NO_DOCKER};
+use super::access::{Ceiling, Docker};
 use crate::{
     checkout::{Place, below, join},
+    engine::{self, NO_DOCKER, OWN_ENGINE},
     layer::{BindSource, Container, Layer},
     mount::{self, Content, Mount, volume_name},
     project::Stored,
@@ -61,6 +62,7 @@ impl<'a> Mounts<'a> {
         &mut self,
         project: &Stored,
         layers: &[&Layer],
+        docker: Docker,
         omissions: &mut Omissions,
     ) -> Workspace {
         let first = project.workspace.iter().map(|mount| (project.path.as_str(), mount));
@@ -105,15 +107,12 @@ impl<'a> Mounts<'a> {
                     Ok(())
                 }
                 _ if *target == checkout => Err("the checkout is mounted there".to_owned()),
-                Content::Host(path) if path.ends_with("/docker.sock") => {
-                    Err(match self.ceiling.allows_docker() {
-                        true => {
-                            "a space never gets the host's engine; use the Feature docker-in-docker"
-                        }
-                        false => NO_DOCKER,
-                    }
-                    .to_owned())
+                _ if mount.is_engine_socket() => Err(match docker {
+                    Docker::Unavailable => NO_DOCKER,
+                    _ if engine::is_in(layers) => OWN_ENGINE,
+                    _ => "a space never gets the host's engine; a rebuild installs one of its own",
                 }
+                .to_owned()),
                 Content::Host(_) => self.add(owner, mount, &mut mounted),
                 _ if self.is_taken(target) => {
                     Err("the template has a mount there, which takes its place".to_owned())
@@ -165,6 +164,7 @@ impl<'a> Mounts<'a> {
                         _ => self.add(&service.name, mount, &mut mounted),
                     },
                 },
+                _ if mount.is_engine_socket() => Err(NO_ENGINE_FOR_SERVICES.to_owned()),
                 _ => self.add(&service.name, mount, &mut mounted),
             };
             result.unwrap_or_else(|why| omissions.add(source, &mount.what, &why));
@@ -205,7 +205,7 @@ impl<'a> Mounts<'a> {
             return Err(format!("the container has this volume only at {}", other.path));
         }
         self.names.insert(name.clone());
-        let is_cache = [DOCKER_STORAGE, "/var/lib/containerd"].contains(&mount.target.as_str());
+        let is_cache = [engine::STORAGE, "/var/lib/containerd"].contains(&mount.target.as_str());
         mounted.volumes.push(VolumeMount { name, path: mount.target.clone(), is_cache });
         if mount.read_only { Err(WRITABLE.to_owned()) } else { Ok(()) }
     }
@@ -285,6 +285,8 @@ impl<'a> Mounts<'a> {
 
 const IN_VOLUME: &str =
     "the service keeps these files in a volume of the space, and not in the checkout";
+const NO_ENGINE_FOR_SERVICES: &str =
+    "a service gets no engine; run it with `docker compose` inside a space that has Docker";
 const WRITABLE: &str = "the volume is mounted, but not read-only";
 
 /// Returns the last mount for each target, in their order.

@@ -76,7 +76,10 @@ impl Repository {
 
     /// Resolves the Features. That of a registry is the file `HOST/REPOSITORY`, and has its name as digest.
     pub(crate) fn features(&self, project: &Project) -> Result<Features, Error> {
-        let mut resolver = Resolver::new(project);
+        self.resolve(Resolver::new(project))
+    }
+
+    pub(crate) fn resolve(&self, mut resolver: Resolver) -> Result<Features, Error> {
         while let Some(wanted) = resolver.wanted() {
             let path = match wanted.source {
                 Source::Directory { path } => {

@@ -11,6 +11,7 @@ mod buildkit;
 mod compose;
 mod compose_oracle;
 mod dockerfiles;
+mod engine;
 mod features;
 mod fixture;
 mod hostile;

@@ -324,18 +324,6 @@ fn a_configuration_opens_the_folder_that_has_its_devcontainer() {
 }
 
 #[test]
-fn a_space_without_docker_says_so() {
-    let socket =
-        r#"{"mounts": ["type=bind,source=/var/run/docker.sock,target=/var/run/docker-host.sock"]}"#;
-    let engine =
-        r#"{"privileged": true, "mounts": ["type=volume,source=images,target=/var/lib/docker"]}"#;
-    for config in [socket, engine] {
-        let [omission] = Repository::new(config).plan().omissions.try_into().unwrap();
-        assert!(omission.why.starts_with("Docker is not available here: an admin"), "{omission:?}");
-    }
-}
-
-#[test]
 fn a_broken_label_is_listed_and_one_object_is_enough() {
     let mut repository = Repository::new(r#"{"overrideCommand": false, "userEnvProbe": "none"}"#);
     (repository.image.entrypoint, repository.image.command) =

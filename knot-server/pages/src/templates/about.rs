@@ -58,6 +58,7 @@ fn facts(app: &App, Tab { template, shown, .. }: &Tab) -> Vec<(&'static str, Str
         ("Dev containers", yes(shown.devcontainer)),
         ("Runtime", template.runtime.clone()),
         ("Keeps all files", yes(shown.persists_all)),
+        ("Docker inside", yes(shown.allow_docker)),
         ("Privileged", yes(shown.privileged)),
         ("Stops", list(stops.into_iter().flatten())),
         ("For", shown.audience()),

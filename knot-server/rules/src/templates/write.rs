@@ -51,6 +51,7 @@ pub(super) fn put(edit: &mut Edit<'_, model::Template>, wanted: model::Template)
     edit.set_sparse(T::allow_sudo, wanted.allow_sudo);
     edit.set_sparse(T::runtime, wanted.runtime);
     edit.set_sparse(T::privileged, wanted.privileged);
+    edit.set_sparse(T::allow_docker, wanted.allow_docker);
     edit.set_sparse(T::persist, wanted.persist);
     edit.set_sparse(T::devcontainer, wanted.devcontainer);
     edit.set_sparse(T::known_hosts, wanted.known_hosts);

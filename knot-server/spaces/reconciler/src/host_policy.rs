@@ -30,7 +30,14 @@ pub fn violations(policy: &HostPolicy, template: &Template) -> Vec<Violation> {
         field: "runtime".to_owned(),
         message: not_allowed(&runtime.to_string()),
     });
-    denied.chain(runtime).collect()
+    let docker = (template.allow_docker && !policy.grants(&EngineAccess::Docker)).then(|| Violation {
+        field: "allow_docker".to_owned(),
+        message: format!(
+            "the host policy does not allow Docker inside a space, with which root there can take over \
+             the machine: {ASK_ADMIN} `knot host-policy allow docker`"
+        ),
+    });
+    denied.chain(runtime).chain(docker).collect()
 }
 
 /// Like [`violations`], for a template that is saved: leaves out values with expressions, which are
@@ -56,7 +63,7 @@ pub fn violations_when_saved(policy: &HostPolicy, template: &Template) -> Vec<Vi
 
 /// Returns whether a template asks anything of the host.
 pub(super) fn is_needed(template: &Template) -> bool {
-    !requests(template).is_empty() || !template.runtime.is_empty()
+    !requests(template).is_empty() || !template.runtime.is_empty() || template.allow_docker
 }
 
 /// Returns everything that a template asks of the host, each with the field that asks for it.
@@ -180,7 +187,7 @@ mod tests {
             Vec::from_iter(violations(&policy(allowed), &template).into_iter().map(|one| one.field))
         };
         assert_eq!(denied(&["sudo", "runtime:other"]), ["privileged", "runtime"]);
-        assert_eq!(denied(&["runtime:kata"]), ["privileged"]);
+        assert_eq!(denied(&["runtime:kata", "docker"]), ["privileged"]);
         assert!(denied(&["any"]).is_empty());
     }
 

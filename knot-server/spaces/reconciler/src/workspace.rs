@@ -252,6 +252,11 @@ impl<'a> Setup<'a> {
             .filter(|_| self.template.devcontainer && self.space.repository.is_some())
     }
 
+    /// Returns whether the template lets Docker run inside a space.
+    fn can_run_engine(&self) -> bool {
+        self.template.allow_docker || self.template.privileged || !self.template.runtime.is_empty()
+    }
+
     /// Returns whether the engine's builder stays within the template: it knows no runtime, and has all
     /// default capabilities.
     fn allows_builds(&self) -> bool {

@@ -12,9 +12,9 @@ use super::{
     stage::{Life, Stage},
 };
 
-/// Prints the marked files, then the variables, then the tokens that a program in a space can get.
-const INSPECT: &str =
-    "cat home-* data/volume-* 2>&-; test -d data/ && echo mounted; echo ---; env; echo ---
+/// Prints the marked files, those that resets have set aside, the variables, and the tokens that a program in a space can get.
+const INSPECT: &str = "cd; cat home-* data/volume-* 2>&-; test -d data/ && echo mounted; echo ---
+    cat /.previous*/root/home-* 2>&-; echo ---; env; echo ---
     for holder in own team; do
         echo url=https://git.example/$holder/app | GIT_TERMINAL_PROMPT=0 git credential fill 2>&-
     done; :";
@@ -175,15 +175,21 @@ impl Stage {
 
     /// Returns the marked files in a backup.
     async fn files_in(&self, server: usize, n: Space, backup: &str) -> Paths {
-        let mut found = Paths::new();
-        for (tree, prefix) in [("home", ""), ("volumes/data", "data/")] {
-            let path =
-                format!("/spaces/{}/backups/{backup}/directory?path={tree}", self.spaces[n].id);
+        let list = async |directory: &str| {
+            let id = &self.spaces[n].id;
+            let path = format!("/spaces/{id}/backups/{backup}/directory?path={directory}");
             let listing = self.look(server, &path).await.unwrap_or_default();
             let entries = listing["entries"].as_array().into_iter().flatten();
-            found.extend(
-                entries.map(|entry| format!("{prefix}{}", entry["name"].as_str().unwrap())),
-            );
+            Paths::from_iter(entries.map(|entry| entry["name"].as_str().unwrap().to_owned()))
+        };
+        let mut found =
+            Paths::from_iter(list("volumes/data").await.iter().map(|name| format!("data/{name}")));
+        if self.images.is_empty() {
+            found.extend(list("home").await);
+            return found;
+        }
+        for system in list("volumes").await.iter().filter(|name| name.starts_with('.')) {
+            found.extend(list(&format!("volumes/{system}/root")).await);
         }
         found
     }
@@ -216,7 +222,8 @@ impl Stage {
         let output =
             until(async || self.shell(&self.admin, self.spaces[n].home(), n, INSPECT).await)
                 .await?;
-        let [files, variables, tokens] = Vec::from_iter(output.split("---\n")).try_into().unwrap();
+        let [files, previous, variables, tokens] =
+            Vec::from_iter(output.split("---\n")).try_into().unwrap();
         // The agent may ask a server that is cut off.
         let sides = self.away.iter().map(|away| &away.rights).chain([&self.rights]);
         let allowed = sides.flat_map(|rights| rights.secrets(n, true)).collect();
@@ -225,7 +232,14 @@ impl Stage {
             &(&secrets_in(variables) - &space.variables.0) | &(&secrets_in(tokens) - &allowed);
         ensure(wrong.is_empty(), || format!("#{n} gets the secrets {wrong:?}"))?;
 
-        let found = Paths::from_iter(files.lines().map(str::to_owned));
+        let [mut found, previous] =
+            [files, previous].map(|text| Paths::from_iter(text.lines().map(str::to_owned)));
+        ensure(previous.is_empty() || space.files.may_be_reset, || {
+            format!("nobody has asked for the reset of #{n}")
+        })?;
+        let kept = &mem::take(&mut space.files.rebuilt) & &found;
+        ensure(kept.is_empty(), || format!("the rebuild of #{n} has kept {kept:?}"))?;
+        found.extend(previous);
         let is_mounted = |tree| tree == Tree::Home || found.contains("mounted");
         let mut missing = &space.files.present - &found;
         missing.retain(|path| is_mounted(Tree::of(path)));
@@ -241,7 +255,7 @@ impl Stage {
     /// Checks that the owner gets into a space, and that the files that it once had are archived.
     pub(super) async fn check_at_the_end(&self, n: Space) -> Result<(), String> {
         let (space, owner) = (&self.spaces[n], self.rights.owner(n).unwrap());
-        let entered = self.shell(self.token(owner, 0).unwrap(), 0, n, "test -d data/").await;
+        let entered = self.shell(self.token(owner, 0).unwrap(), 0, n, "test -d ~/data/").await;
         entered.map_err(|why| {
             format!("the owner does not get the files of #{n}: {why}; {}", space.seen["cause"])
         })?;

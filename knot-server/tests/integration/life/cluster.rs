@@ -24,6 +24,7 @@ use knot_test_support::{
 };
 use tempfile::TempDir;
 
+use super::engine::Belongings;
 use crate::three::forward::Forwarder;
 
 pub(super) const SERVERS: [&str; 3] = ["alpha", "beta", "gamma"];
@@ -54,12 +55,13 @@ impl Ports {
 pub(super) struct Server {
     pub(super) config: Config,
     pub(super) clock: Skew,
+    platform: &'static str,
     forwarder: Forwarder,
     running: Option<(Stop, JoinHandle<Result<End, node::Error>>)>,
 }
 
 impl Server {
-    fn new(data: PathBuf, name: &str, [port, metrics]: [u16; 2]) -> Self {
+    fn new(data: PathBuf, name: &str, [port, metrics]: [u16; 2], has_docker: bool) -> Self {
         let address = SocketAddr::from(([127, 0, 0, 1], port));
         let forwarder = Forwarder::new(address);
         // Isolation needs the server's own program as a launcher.
@@ -67,13 +69,14 @@ impl Server {
             "name = '{name}'\nhttp = {{ listen = '{address}', drain_seconds = 0 }}\n\
              quic = {{ listen = '{address}', advertise = '{}' }}\nmetrics.listen = '127.0.0.1:{metrics}'\n\
              spaces.stop_grace_seconds = 1\nlocal.isolation = 'none'\n\
-             ssh.enabled = false\ndocker.enabled = false\npodman.enabled = false\n",
+             ssh.enabled = false\ndocker.enabled = {has_docker}\npodman.enabled = false\n",
             forwarder.address
         );
         fs::create_dir(&data).unwrap();
         fs::write(data.join("knot.toml"), settings).unwrap();
         let config = Config::load(&Flags { data: Some(data), ..Flags::default() }).unwrap();
-        Self { config, clock: Skew::default(), forwarder, running: None }
+        let platform = if has_docker { "docker" } else { "local" };
+        Self { config, clock: Skew::default(), platform, forwarder, running: None }
     }
 
     fn spawn(&mut self) {
@@ -98,7 +101,11 @@ impl Server {
                 self.spawn();
             }
             match self.control(Request::Status).await? {
-                Reply::Status(status) if !status.platforms.is_empty() => Ok(()),
+                Reply::Status(status)
+                    if status.platforms.iter().any(|one| one == self.platform) =>
+                {
+                    Ok(())
+                }
                 reply => Err(format!("{reply:?}")),
             }
         });
@@ -120,21 +127,31 @@ impl Server {
 
 pub(super) struct Cluster {
     pub(super) servers: [Server; 3],
+    /// Its things on the engine, if its spaces are containers.
+    pub(super) belongings: Option<Belongings>,
     _leftovers: Leftovers,
     directory: TempDir,
 }
 
 impl Cluster {
     /// Starts three linked servers with a backup store.
-    pub(super) async fn start(ports: Ports) -> Self {
+    pub(super) async fn start(ports: Ports, has_docker: bool) -> Self {
         let directory = tempfile::tempdir().unwrap();
-        let new = |n: usize| Server::new(directory.path().join(SERVERS[n]), SERVERS[n], ports.0[n]);
+        let new = |n: usize| {
+            Server::new(directory.path().join(SERVERS[n]), SERVERS[n], ports.0[n], has_docker)
+        };
         let servers = [0, 1, 2].map(new);
-        let mut cluster =
-            Self { servers, _leftovers: Leftovers::below(directory.path()), directory };
+        let mut cluster = Self {
+            servers,
+            belongings: None,
+            _leftovers: Leftovers::below(directory.path()),
+            directory,
+        };
         let store = cluster.path("store");
         let [first, others @ ..] = &mut cluster.servers;
         node::init(&first.config).await.unwrap();
+        let identity = load_identity(&first.config.data).unwrap();
+        cluster.belongings = has_docker.then(|| Belongings::of(identity.cluster));
         first.start().await;
         for server in others {
             let Ok(Reply::JoinToken(token)) = first.control(Request::JoinToken).await else {
@@ -146,8 +163,7 @@ impl Cluster {
         }
         fs::create_dir(&store).unwrap();
         let store = Location { url: store.to_str().unwrap().to_owned(), options: BTreeMap::new() };
-        let kit =
-            Kit::generate(&load_identity(&first.config.data).unwrap(), store.clone()).unwrap();
+        let kit = Kit::generate(&identity, store.clone()).unwrap();
         let keys = [(kit.recipient().unwrap(), "kit".to_owned())].into();
         first
             .control(Request::Data(DataRequest::Backups(BackupRequest::SetUp(store, keys))))
@@ -190,6 +206,7 @@ impl Cluster {
             })
         }
         self.servers.iter().any(|server| search(&server.config.data, name))
+            || self.belongings.as_ref().is_some_and(|belongings| belongings.hold(name))
     }
 }
 

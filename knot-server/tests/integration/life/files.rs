@@ -11,6 +11,7 @@ pub(super) type Paths = BTreeSet<String>;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Tree {
     Volume,
+    /// The home directory of a local space, or the system of a container.
     Home,
 }
 
@@ -32,6 +33,10 @@ pub(super) struct Files {
     pub(super) lost: Paths,
     /// The trees that are lost, and that no start has replaced.
     pub(super) lacks: BTreeSet<Tree>,
+    /// Whether a user or the template has asked for a reset. Otherwise no file may be among previous changes.
+    pub(super) may_be_reset: bool,
+    /// These were in the system at a rebuild. The next start must set them aside.
+    pub(super) rebuilt: Paths,
     /// Whether the template has ever had backups during its life.
     pub(super) may_have_backups: bool,
     /// Whether its deletion was followed by a backup.
@@ -41,6 +46,12 @@ pub(super) struct Files {
 impl Files {
     pub(super) fn back_up(&mut self) {
         self.saved = self.present.clone();
+    }
+
+    pub(super) fn rebuild(&mut self) {
+        self.rebuilt =
+            self.present.iter().filter(|path| Tree::of(path) == Tree::Home).cloned().collect();
+        self.may_be_reset = true;
     }
 
     pub(super) fn lose(&mut self, tree: Tree) {
@@ -61,14 +72,15 @@ impl Files {
         let replaced = mem::replace(&mut self.present, self.saved.clone());
         self.archived.extend(replaced.difference(&self.saved).cloned());
         self.lost.clear();
+        self.rebuilt.clear();
     }
 
     pub(super) fn restored_as_new(&self) -> Self {
-        Self { present: self.saved.clone(), may_have_backups: true, ..Self::default() }
+        Self { present: self.saved.clone(), may_have_backups: true, ..self.copied() }
     }
 
     pub(super) fn copied(&self) -> Self {
-        Self { present: self.present.clone(), ..Self::default() }
+        Self { present: self.present.clone(), may_be_reset: self.may_be_reset, ..Self::default() }
     }
 
     pub(super) fn delete(&mut self, is_backed_up: bool) {
@@ -78,6 +90,7 @@ impl Files {
     /// Returns the files of the undeleted space. The command tells the owner which ones those are.
     pub(super) fn undeleted(&self) -> Self {
         let mut files = Self { archived: Paths::new(), has_last_backup: false, ..self.clone() };
+        files.rebuilt.clear();
         if self.may_have_backups {
             files.lost.clear();
             if !self.has_last_backup {

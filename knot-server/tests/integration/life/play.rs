@@ -170,6 +170,7 @@ impl Stage {
             Write | BackUp | LoseVolume => !self.is_away(self.spaces[deed.space].home()),
             // The other side would continue to change the deleted account.
             DeleteUser => self.away.is_none(),
+            Action::Rebuild | Action::ChangeImage => !self.images.is_empty(),
             _ => true,
         };
         makes_sense.then_some(deed)
@@ -195,7 +196,9 @@ impl Stage {
             Create => rights.may_create(user),
             RestoreAsNew => rights.may_create(user) && rights.may_enter(user, space),
             Action::Copy => rights.may_create(user) && rights.owner(space) == Some(user),
-            Write | Start | Stop | Restart | BackUp => rights.may_enter(user, space),
+            Write | Start | Stop | Restart | Action::Rebuild | BackUp => {
+                rights.may_enter(user, space)
+            }
             Share | Unshare | Offer | WithdrawOffer | WithdrawConsent => {
                 rights.may_share(user, space)
             }
@@ -228,7 +231,8 @@ impl Stage {
             }
             Action::ChangeSecret | Action::ChangeDeployKey => json!({"value": self.mark()}),
             Action::SetVariable => json!({"value": self.mark(), "secret": true}),
-            Action::ChangeTemplate => deed.template().file(),
+            Action::ChangeTemplate => deed.template().file(self.images.first()),
+            Action::ChangeImage => self.template.file(self.images.last()),
             Action::SetRole => json!({"roles": [format!("{:?}", deed.role()).to_lowercase()]}),
             _ => json!({}),
         }
@@ -338,6 +342,10 @@ impl Stage {
         match deed.action {
             Action::Create => return self.add_space(deed, response, Files::default()).await,
             Action::ChangeTemplate => self.template = deed.template(),
+            Action::ChangeImage => {
+                self.images.reverse();
+                self.spaces.iter_mut().for_each(|space| space.files.may_be_reset = true);
+            }
             _ => {}
         }
         let has_backups = self.template != Template::WithoutBackups;
@@ -356,6 +364,12 @@ impl Stage {
                 }
             }
             Action::Restart => space.ended = generation,
+            Action::Rebuild => {
+                if state == "running" {
+                    space.ended = generation;
+                }
+                space.files.rebuild();
+            }
             Action::Restore | Action::Recover => space.files.restore(),
             Action::RestoreAsNew => {
                 let files = space.files.restored_as_new();
@@ -378,7 +392,8 @@ impl Stage {
             Action::BackUp => self.back_up(deed).await?,
             _ => {}
         }
-        let restarts = [Action::Restart, Action::Restore, Action::Move].contains(&deed.action);
+        let restarts = [Action::Restart, Action::Rebuild, Action::Restore, Action::Move]
+            .contains(&deed.action);
         if restarts && state == "running" && !is_home_away {
             self.check_restart(deed.space).await?;
         }
@@ -455,7 +470,7 @@ impl Stage {
             return Ok(false);
         }
         let script = format!(
-            "for f in home-{0} data/volume-{0}; do echo $f >$f && echo $f; done 2>&-; :",
+            "cd; for f in home-{0} data/volume-{0}; do echo $f >$f && echo $f; done 2>&-; :",
             self.count
         );
         let Ok(written) = self.shell(&self.token_of(deed), deed.server, deed.space, &script).await

@@ -83,10 +83,9 @@ const WITHOUT_STEP: [(&str, &[&str]); 10] = [
         ],
     ),
     (
-        "it needs git, containers, Nomad or a server in the space: `repositories`, `nomad` and `api` test it",
+        "it needs git, Nomad or a server in the space: `repositories`, `nomad` and `api` test it",
         &[
             "PATCH /me",
-            "POST /spaces/{space}/rebuild",
             "POST /nodes/{node}/recover",
             "PUT /spaces/{space}/ports/{port}",
             "DELETE /spaces/{space}/ports/{port}",

@@ -13,6 +13,7 @@ use tokio_tungstenite::{
 
 use super::{
     cluster::{Cluster, Ports, SERVERS, until},
+    engine::Engine,
     files::Files,
     rights::{self, Rights, Role, USERS, User},
     story::{Action, Step},
@@ -27,7 +28,7 @@ pub(super) enum Template {
     WithoutVolume,
     NeedsParameter,
     /// Needs the host policy, and a platform that no server has.
-    OnDocker,
+    OnPodman,
 }
 
 impl Template {
@@ -36,23 +37,29 @@ impl Template {
         Self::WithoutBackups,
         Self::WithoutVolume,
         Self::NeedsParameter,
-        Self::OnDocker,
+        Self::OnPodman,
     ];
 
-    /// Its script prints the secret variables into the log.
-    pub(super) fn file(self) -> Value {
+    /// Its script prints the secret variables into the log. With an image, the home directory is in the system.
+    pub(super) fn file(self, image: Option<&String>) -> Value {
         let mut file = json!({
             "name": "box", "platform": "local", "groups": ["team"], "volumes": {"data": "/data"},
             "backup": {"interval": "1d"}, "environment": {"SHARED": "${{ .var.shared }}"},
             "startup_script": "echo $SHARED $OWN $TEAM",
         });
+        if let Some(image) = image {
+            (file["platform"], file["image"]) = (json!("docker"), json!(image));
+            (file["persist"], file["volumes"]) = (json!("all"), json!({"data": "/root/data"}));
+            // The servers listen on loopback.
+            file["network"] = json!("host");
+        }
         match self {
             Self::Plain => {}
             Self::WithoutBackups => file["backup"] = json!({"enabled": false}),
             Self::WithoutVolume => file["volumes"] = json!({}),
             Self::NeedsParameter => file["parameters"] = json!({"team": {"required": true}}),
-            Self::OnDocker => {
-                (file["platform"], file["image"]) = (json!("docker"), json!("busybox"));
+            Self::OnPodman => {
+                (file["platform"], file["image"]) = (json!("podman"), json!("busybox"));
                 file["mounts"] = json!({"/srv": "/srv"});
             }
         }
@@ -107,6 +114,8 @@ pub(super) struct Stage {
     pub(super) away: Option<Away>,
     pub(super) spaces: Vec<Space>,
     pub(super) template: Template,
+    /// The template's image, and the other one; empty for local spaces.
+    pub(super) images: Vec<String>,
     /// The number of steps so far. It makes marks and names unique.
     pub(super) count: usize,
     /// The steps that the servers accepted, in sentences.
@@ -121,15 +130,17 @@ pub(super) struct Stage {
 
 impl Stage {
     /// Starts a cluster with the template and three developers, who have secrets. cleo is not in the group.
-    pub(super) async fn new(ports: Ports) -> Self {
+    pub(super) async fn new(ports: Ports, engine: Option<&Engine>) -> Self {
         let (rights, away, spaces, count, told, admin, tokens, news) = Default::default();
-        let (cluster, template, http) = (Cluster::start(ports).await, Template::Plain, http());
+        let cluster = Cluster::start(ports, engine.is_some()).await;
+        let (template, http) = (Template::Plain, http());
         let mut stage = Self {
             cluster,
             rights,
             away,
             spaces,
             template,
+            images: engine.iter().flat_map(|engine| engine.images.clone()).collect(),
             count,
             told,
             admin,
@@ -145,6 +156,7 @@ impl Stage {
         let mut requests = vec![
             (Method::PUT, "/roles/developer", developer),
             (Method::PUT, "/roles/helper", helper),
+            (Method::PUT, "/host-policy/network:host", json!({})),
             (Method::POST, "/groups", json!({"name": "team"})),
             // A drill needs the server's own program.
             (Method::PATCH, "/backups/schedule", json!({"drill_interval": 0})),

@@ -19,21 +19,37 @@ impl Stage {
     pub(super) async fn lose(&mut self, n: rights::Space, tree: Tree) -> Result<bool, String> {
         let (home, id) = (self.spaces[n].home(), self.spaces[n].id.clone());
         let all = self.look(home, "/volumes").await?;
-        let is_current = |volume: &&Value| volume["space_id"] == id && volume["state"] == "present";
+        let is_current = |volume: &&Value| {
+            volume["space_id"] == id && volume["name"] == "data" && volume["state"] == "present"
+        };
         let volume = all["volumes"].as_array().unwrap().iter().find(is_current);
         // Until a restore has created the volume, the home directory is the one to archive.
         let Some(volume) = volume.filter(|_| self.spaces[n].seen["observed"] == "stopped") else {
             return Ok(false);
         };
-        let path = self.cluster.servers[home].config.data.join(match tree {
-            Tree::Volume => format!("volumes/{}", volume["engine_id"].as_str().unwrap()),
-            Tree::Home => format!("spaces/{id}/home"),
-        });
-        if fs::rename(path, self.cluster.path(&format!("pruned-{}", self.count))).is_err() {
+        let volume = volume["engine_id"].as_str().unwrap();
+        let lost = match &self.cluster.belongings {
+            // The engine removes no volume that a container has.
+            Some(engine) => [
+                engine.remove_system(volume).then_some(Tree::Home),
+                (tree == Tree::Volume && engine.remove_volume(volume)).then_some(tree),
+            ],
+            None => {
+                let path = self.cluster.servers[home].config.data.join(match tree {
+                    Tree::Volume => format!("volumes/{volume}"),
+                    Tree::Home => format!("spaces/{id}/home"),
+                });
+                let pruned = self.cluster.path(&format!("pruned-{}", self.count));
+                [fs::rename(path, pruned).ok().map(|()| tree), None]
+            }
+        };
+        if lost == [None, None] {
             return Ok(false);
         }
-        self.told.push(format!("{} loses the {tree:?} of #{n}", SERVERS[home]));
-        self.spaces[n].files.lose(tree);
+        for tree in lost.into_iter().flatten() {
+            self.told.push(format!("{} loses the {tree:?} of #{n}", SERVERS[home]));
+            self.spaces[n].files.lose(tree);
+        }
         self.spaces[n].has_told = false;
         Ok(true)
     }

@@ -3,8 +3,6 @@
 use std::{collections::BTreeMap, fs};
 
 use knot_test_support::{
-    debian::try_docker,
-    engine::have,
     images::{Layer, private},
     registry::PASSWORD,
     wait::eventually,
@@ -225,36 +223,6 @@ fn the_host_policy_decides_on_builds_registries_runtimes_and_privileges() {
     with("privileged: true").unwrap();
     withdraw("any");
     assert_has(scene.try_knot(&format!("space restart {space}")).unwrap_err(), &["privileged"]);
-}
-
-#[test]
-#[ignore = "slow, and needs an engine that can run privileged containers"]
-fn docker_runs_inside_a_privileged_space() {
-    let Some(scene) = Scene::new(Site::docker(1), DEVCONTAINER) else { return };
-    let tried =
-        try_docker(None, &["run", "--rm", "--privileged", "--network=none", &scene.image, "true"]);
-    if !have("an engine that runs privileged containers", tried.is_ok()) {
-        return;
-    }
-    scene.site.allow("any");
-    scene.apply(&format!("{DEVCONTAINER}privileged: true\n")).unwrap();
-    let metadata = json!({
-        "privileged": true,
-        "entrypoint": "/start-docker",
-        "mounts": [{"source": "docker-${devcontainerId}", "target": "/var/lib/docker", "type": "volume"}],
-    });
-    let install = "printf '#!/bin/sh\\ndockerd --iptables=false --bridge=none &\\n' > /start-docker; chmod +x /start-docker";
-    let feature = scene.registry.push_feature("docker-in-docker", metadata, install);
-    let image = scene.registry.push_image("docker", &[Layer::Base, Layer::Docker], json!({}));
-    scene.commit(&json!({"image": image, "features": {&feature.id: {}}}), &[]);
-    let space = scene.create_saved();
-    assert_eq!(scene.space(&space)["setup"]["omissions"], json!([]));
-    eventually("the inner engine", || scene.try_shell(&space, "docker info").ok());
-    scene.shell(&space, "tar -C / -c bin/busybox | docker import - inner");
-    assert_eq!(
-        scene.shell(&space, "docker run --rm --network=none inner /bin/busybox echo inside"),
-        "inside\n"
-    );
 }
 
 #[test]

@@ -56,6 +56,20 @@ const EDIT: &str = "wget -qO- web:8000/packages/left; echo edited > web/index; e
     wget -qO- web:8000/index; cat /app/made web/notes /etc/notes";
 const EDITED: &str = "installed\nedited\nmade\nnote\nnote\nmore\n";
 
+/// Three databases on one port. Each serves its name, and one also asks its neighbours.
+const ONE_PORT: &str = "
+x-db: &db {image: IMAGE, expose: [5432], working_dir: /tmp, command: sh -c 'echo $$NAME > name; exec httpd -fp 5432'}
+services:
+  app: {image: IMAGE, command: sh -c 'echo app > /tmp/name; exec httpd -fp 8000 -h /tmp'}
+  db: {<<: *db, environment: [NAME=db]}
+  test-db: {<<: *db, environment: [NAME=test-db], networks: {default: {aliases: [testing]}}}
+  replica:
+    <<: *db
+    command: sh -c 'until wget -qO name db:5432/name test-db:5432/name app:8000/name; do usleep 50000; done; exec httpd -fp 5432'
+";
+const ASK_ALL: &str = "for host in db test-db testing replica; do wget -qO- $host:5432/name; done";
+const ANSWERS: &str = "db\ntest-db\ntest-db\ndb\ntest-db\napp\n";
+
 /// A project of Docker Compose on the scene's engine.
 struct Judge<'a> {
     scene: &'a Scene,
@@ -154,6 +168,19 @@ fn services_start_in_order_and_start_again() {
 fn a_bind_is_the_file_in_the_checkout() {
     let Some(scene) = Scene::shared() else { return };
     play_binds(&scene, true);
+}
+
+#[test]
+#[ignore = "slow"]
+fn services_on_one_port_answer_under_their_names() {
+    let Some(scene) = Scene::shared() else { return };
+    let compose = ONE_PORT.replace("IMAGE", &scene.image);
+    let files = [(COMPOSE, compose.as_str())];
+    scene.commit(&with_compose(json!({})), &files);
+    assert_eq!(shell(&scene, &scene.create_saved(), ASK_ALL), ANSWERS);
+    if let Some(judge) = Judge::up(&scene, &files) {
+        assert_eq!(judge.shell(ASK_ALL), ANSWERS);
+    }
 }
 
 #[test]

@@ -83,6 +83,7 @@ impl Docker {
         let is_privileged = spec.capabilities.iter().any(|name| !name.starts_with('-'))
             || !spec.devices.is_empty()
             || spec.privileged
+            || spec.launch.runs_engine
             || spec.runtime.is_some();
         if self.flavour == Flavour::Podman || is_privileged || ownership.has_spare_home() {
             return Source::Own;

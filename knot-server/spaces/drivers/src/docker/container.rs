@@ -44,6 +44,12 @@ pub(super) struct Blueprint<'a> {
 /// Label with the description of a container that will be saved, and so of its image.
 pub(super) const DESCRIPTION: &str = "knot.description";
 
+/// The capabilities that an engine inside a container needs: for mounts and namespaces, for networks, and for
+/// `docker exec` in a container of another user.
+const ENGINE_CAPABILITIES: [&str; 3] = ["SYS_ADMIN", "NET_ADMIN", "SYS_PTRACE"];
+/// The default profiles forbid an engine `keyctl` and `pivot_root`, and all mounts.
+const ENGINE_OPTIONS: [&str; 3] = ["seccomp=unconfined", "apparmor=unconfined", "label=disable"];
+
 /// The outcome of creating a container.
 pub(super) enum Created {
     /// The container was created.
@@ -129,12 +135,17 @@ fn host_config(blueprint: &Blueprint<'_>) -> HostConfig {
         spec.capabilities.iter().cloned().partition(|capability| capability.starts_with('-'));
     // With it, the helper can open the root of any process. Without it, none of them can look into the helper.
     added.extend(visited.map(|_| "SYS_PTRACE".to_owned()));
+    let mut options = Vec::from_iter((!spec.allow_sudo).then(|| "no-new-privileges".to_owned()));
+    if spec.launch.runs_engine {
+        added.extend(ENGINE_CAPABILITIES.map(str::to_owned));
+        options.extend(ENGINE_OPTIONS.map(str::to_owned));
+    }
     let dropped = dropped.iter().map(|capability| capability.trim_start_matches('-').to_owned());
     HostConfig {
         network_mode: Some(network.mode.clone()),
         pid_mode: visited.map(|container| format!("container:{container}")),
         pids_limit: Some(i64::try_from(spec.process_limit()).unwrap_or(i64::MAX)),
-        security_opt: (!spec.allow_sudo).then(|| vec!["no-new-privileges".to_owned()]),
+        security_opt: Some(options).filter(|options| !options.is_empty()),
         memory,
         // Without this, engines allow the same amount again in swap.
         memory_swap: memory,

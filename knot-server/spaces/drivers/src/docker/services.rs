@@ -67,6 +67,12 @@ struct Address {
     ip: IpAddr,
 }
 
+/// Returns `false` if a service is known to have no network of its own.
+fn may_be_apart(service: &ContainerSummary) -> bool {
+    let networks = service.network_settings.as_ref().and_then(|all| all.networks.as_ref());
+    networks.is_none_or(|networks| !networks.is_empty())
+}
+
 impl Docker {
     /// Stops and removes the services of an instance.
     pub(super) async fn stop_services(
@@ -140,9 +146,11 @@ impl Docker {
             CreateContainerOptionsBuilder::new().name(&format!("{PREFIX}{}_{short}", spec.name));
         let mut body = self.body(instance, spec, image.id.clone());
         // A system has the agent anyway, and gets its command at each start.
-        let supervisor = (supervision::is_wanted(spec) && system.is_none())
+        let is_supervised = supervision::is_wanted(spec) && system.is_none();
+        // In a network of its own, the agent changes the service's host names.
+        let agent = (is_supervised || (apart.is_some() && system.is_none()))
             .then(|| self.agent_source(&spec.container, &Ownership::default()));
-        if supervisor.is_some() {
+        if is_supervised {
             (body.entrypoint, body.cmd) =
                 (Some(supervision::command(spec, &image)), Some(Vec::new()));
         }
@@ -150,7 +158,7 @@ impl Docker {
         let mounts = host.mounts.get_or_insert_default();
         let binds = self.prepare_binds(&client, &instance.id.0, spec, &image, mounts, progress);
         let binds = binds.await.map_err(failed)?;
-        mounts.extend(supervisor.as_ref().and_then(|source| source.mount(self.owner)));
+        mounts.extend(agent.as_ref().and_then(|source| source.mount(self.owner)));
         if let Some(Address { network, ip }) = apart {
             let line = |(name, address): (&String, &IpAddr)| {
                 format!("{name}:{}", if address.is_loopback() { ip } else { *address })
@@ -171,7 +179,7 @@ impl Docker {
             }
         };
         let started = async {
-            if let Some(source) = &supervisor {
+            if let Some(source) = &agent {
                 self.install_agent(&client, &id, &image.id, source).await.map_err(failed)?;
             }
             binds.complete(&client, &instance.id.0, &id, progress).await.map_err(failed)?;
@@ -243,9 +251,15 @@ impl Services for Docker {
         Box::pin(self.ask("change the names of a service", move |client| async move {
             let words = [AGENT_PATH.to_owned(), SET_HOSTS.to_owned(), address.to_string()];
             let command = [&words[..], names].concat();
-            let ran =
-                with_timeout(RESPONSE_TIMEOUT, run(&client, &instance.id.0, &command, as_root()));
-            Ok(ran.await?.map(drop).map_err(std::io::Error::other)?)
+            let set = |id| with_timeout(RESPONSE_TIMEOUT, run(&client, id, &command, as_root()));
+            let services = list(&client, format!("{CONTAINER}={}", instance.id)).await?;
+            // The others share the file of the instance. One that has ended needs no names.
+            for id in
+                services.iter().filter(|one| may_be_apart(one)).filter_map(|one| one.id.as_ref())
+            {
+                set(id).await.ok();
+            }
+            Ok(set(&instance.id.0).await?.map(drop).map_err(std::io::Error::other)?)
         }))
     }
 

@@ -346,6 +346,8 @@ impl Worker {
             builder: false,
             workspace: None,
             keeps_system: false,
+            // A repository must ask for it.
+            runs_engine: template.allow_docker && !template.devcontainer,
         };
         let spec = InstanceSpec {
             launch,

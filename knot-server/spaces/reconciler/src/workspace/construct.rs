@@ -144,7 +144,7 @@ impl Construction<'_> {
         } = base;
         let config =
             ImageConfig { name, user, environment, entrypoint, command, directory, metadata };
-        let (features, image) = self.add_features(&project, &config, id).await?;
+        let (features, image) = self.add_features(&project, &config, id, &mut omissions).await?;
         for (name, image) in &services {
             images.keep(image, &images::of_service(setup.space.id(), name)).await?;
         }

@@ -6,7 +6,7 @@ use bytes::Bytes;
 use futures_util::FutureExt as _;
 use knot_core::{
     agent::builder::{Pack, Request},
-    model::{EngineAccess, PullPolicy},
+    model::{EngineAccess, Omission, PullPolicy},
 };
 use knot_devcontainer::{Features, ImageConfig, Install, Project, Resolver, Source};
 use tokio::task::spawn_blocking;
@@ -43,21 +43,38 @@ impl Construction<'_> {
         project: &Project,
         config: &ImageConfig,
         base: String,
+        omissions: &mut Vec<Omission>,
     ) -> Result<(Features, String), Failure> {
         let resolver = Resolver::new(project);
-        if resolver.wanted().is_none() {
+        let own_engine = |features: &Features| {
+            features.with_own_engine(project, config).filter(|_| self.setup.can_run_engine())
+        };
+        if resolver.wanted().is_none() && own_engine(&Features::default()).is_none() {
             return Ok((resolver.finish()?, base));
         }
         let step = self.setup.journal.begin("features").await;
-        let added = async {
-            let (features, archives) = self.fetch(resolver, &step.progress).await?;
+        let install = async |(features, archives): (Features, Archives)| {
             let steps = features.installs(project, config).steps;
-            Ok::<_, Failure>((
-                features,
-                self.install_all(base, steps, &archives, &step.progress).await?,
-            ))
+            let image = self.install_all(base.clone(), steps, &archives, &step.progress).await?;
+            Ok::<_, Failure>((features, image))
         };
-        let added = added.await;
+        let added = async {
+            let asked = self.fetch(resolver, &step.progress).await?;
+            if let Some(resolver) = own_engine(&asked.0) {
+                step.progress.line("the space gets an engine of its own, in place of the host's");
+                // The repository has not chosen this Feature, so it must not cost the space its image.
+                match async { install(self.fetch(resolver, &step.progress).await?).await }.await {
+                    Ok(added) => return Ok(added),
+                    Err(Failure(why)) => omissions.push(Omission {
+                        source: "the repository".to_owned(),
+                        what: "an engine in place of the host's".to_owned(),
+                        why: format!("Docker is not available here: {why}"),
+                    }),
+                }
+            }
+            install(asked).await
+        };
+        let added = added.boxed().await;
         step.with(added)
     }
 
@@ -147,7 +164,8 @@ async fn install(
     let archive = archives.get(&step.digest).cloned().unwrap_or_default();
     let directory = || DIRECTORY.to_owned();
     builder.perform(Request::Unpack { directory: directory() }, &archive, progress).await?;
-    let programs = vec![["/bin/sh", "-c", SCRIPT].map(str::to_owned).to_vec()];
+    let removal = step.obstacle().map(|path| format!("rm -f {path}\n")).unwrap_or_default();
+    let programs = vec![vec!["/bin/sh".to_owned(), "-c".to_owned(), removal + SCRIPT]];
     let run = Request::Run { programs, environment: step.environment, directory: directory() };
     builder.perform(run, &[], progress).await?;
     // A script may clean up `/tmp` by itself.

@@ -10,7 +10,7 @@ use knot_core::{
     agent::workspace::{DevContainer, Hook, Stage, line},
     model::{Omission, PullPolicy, Repository, SystemVolume, Template, is_path},
 };
-use knot_devcontainer::{Ceiling, Plan};
+use knot_devcontainer::{Ceiling, Plan, Recipe};
 
 use super::{
     Origin, Setup, Watched, image_volumes, limits,
@@ -231,7 +231,8 @@ impl Setup<'_> {
             storage: template.volume_sizes.get(Repository::VOLUME).copied(),
             services: template.declared_services().into_keys().collect(),
         };
-        saved.recipe.plan(&self.place(), &self.grants.variables, &ceiling)
+        let plan = if template.allow_docker { Recipe::plan_with_docker } else { Recipe::plan };
+        plan(&saved.recipe, &self.place(), &self.grants.variables, &ceiling)
     }
 
     /// Under `devcontainer`, the agent is root also in the template's image: the checkout may belong to any user.
@@ -272,6 +273,8 @@ impl Setup<'_> {
         spec.shm_size = plan.shm_size.or(spec.shm_size);
         spec.environment.extend(plan.environment);
         spec.hosts = plan.hosts;
+        spec.launch.runs_engine = self.template.allow_docker && saved.recipe.asks_for_docker();
+        let engine_sockets = self.can_run_engine().then(|| saved.recipe.engine_sockets());
         for volume in plan.volumes {
             draft.caches.extend(volume.is_cache.then(|| volume.name.clone()));
             draft.volumes.entry(volume.name).or_insert(volume.path);
@@ -303,6 +306,7 @@ impl Setup<'_> {
             probe: plan.probe,
             remote_environment: plan.remote_environment,
             binds: plan.binds,
+            engine_sockets: engine_sockets.into_iter().flatten().collect(),
             entrypoints: plan.entrypoints,
             command: plan.command,
             directory: plan.directory,

@@ -15,6 +15,7 @@ impl Validator<'_> {
         let fields = [
             ("runtime", !template.runtime.is_empty()),
             ("privileged", template.privileged),
+            ("allow_docker", template.allow_docker),
             ("persist", template.persist == Persist::All),
             ("services", !template.declared_services().is_empty()),
         ];
@@ -26,6 +27,11 @@ impl Validator<'_> {
                 );
                 self.report(field, why);
             }
+        }
+        if template.allow_docker && template.network == "host" {
+            let why =
+                "an engine inside a space would change the firewall of the host: remove `network`";
+            self.report("allow_docker", why);
         }
         let runtime = &template.runtime;
         if !runtime.is_empty() && format!("runtime:{runtime}").parse::<EngineAccess>().is_err() {

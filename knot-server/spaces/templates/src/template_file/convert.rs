@@ -64,6 +64,7 @@ pub(super) fn template(form: Form) -> Result<(Template, Option<Password>), Inval
         devices: set(form.devices.iter().map(|device| path::normal(device)), "devices")?,
         runtime: form.runtime.unwrap_or_default(),
         privileged: form.privileged,
+        allow_docker: form.allow_docker,
         persist: persist
             .map_err(|why| InvalidValue("persist".to_owned(), why))?
             .unwrap_or_default(),
@@ -201,6 +202,7 @@ pub(super) fn form(template: &Template, groups: Option<Vec<String>>) -> Form {
         devices: list(&template.devices),
         runtime: non_empty(&template.runtime),
         privileged: template.privileged,
+        allow_docker: template.allow_docker,
         persist: (template.persist != Default::default()).then(|| template.persist.to_string()),
         services: template
             .declared_services()

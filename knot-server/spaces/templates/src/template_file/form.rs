@@ -123,6 +123,10 @@ pub(crate) struct Form {
     /// `podman`.
     #[serde(default, skip_serializing_if = "is_false")]
     pub(super) privileged: bool,
+    /// Whether a space may run a Docker engine of its own. With `devcontainer`, that applies only if its
+    /// repository asks for Docker. Needs `docker` in the host policy. Only for `docker` and `podman`.
+    #[serde(default, skip_serializing_if = "is_false")]
+    pub(super) allow_docker: bool,
     /// Containers that run next to each space, by name; at most 8. Only for `docker` and `podman`.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     #[serde(deserialize_with = "lists::section")]

@@ -45,6 +45,7 @@ shm_size: 1g
 startup_timeout: 20m
 runtime: sysbox-runc
 privileged: true
+allow_docker: true
 persist: all
 repositories: ['*', 'HTTPS://Git.Example:443/team/']
 devcontainer: true
@@ -176,8 +177,13 @@ fn invalid_repositories_and_services_are_refused_in_their_line() {
         assert!(detail.starts_with("line 4,") && detail.contains(cause), "{fields}: {detail}");
         assert!(!detail.contains("s3cret"), "{detail}");
     }
-    for field in ["runtime: kata", "privileged: true", "persist: all", "services: {a: {image: x}}"]
-    {
+    for field in [
+        "runtime: kata",
+        "privileged: true",
+        "allow_docker: true",
+        "persist: all",
+        "services: {a: {image: x}}",
+    ] {
         let problem = parse(&format!("name: a\nplatform: nomad\nimage: x\n{field}\n")).err();
         assert!(problem.unwrap().detail.contains("use docker or podman"), "{field}");
     }

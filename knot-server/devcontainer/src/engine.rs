@@ -1,0 +1,64 @@
+//! Docker inside a space: how a repository asks for it, and what it gets in place of the host's engine.
+
+use std::collections::BTreeSet;
+
+use crate::{
+    layer::{Layer, Request},
+    mount::{Content, Mount},
+    recipe::Recipe,
+};
+
+/// The directory in which an engine keeps its images.
+pub(crate) const STORAGE: &str = "/var/lib/docker";
+/// The name of the Feature that installs an engine.
+pub(crate) const FEATURE: &str = "docker-in-docker";
+/// The names of the Features that only connect a client to the host's engine.
+pub(crate) const CLIENTS: [&str; 2] = ["docker-outside-of-docker", "docker-from-docker"];
+/// Why a space has no engine.
+pub(crate) const NO_DOCKER: &str =
+    "Docker is not available here: an admin can add `allow_docker: true` to the template";
+/// What a space gets in place of the host's engine.
+pub(crate) const OWN_ENGINE: &str =
+    "the space has an engine of its own instead, without the host's containers and images";
+
+impl Mount {
+    /// Returns whether it is the socket of the host's engine.
+    pub(crate) fn is_engine_socket(&self) -> bool {
+        matches!(&self.content, Content::Host(path) if path.ends_with("/docker.sock"))
+    }
+}
+
+impl Layer {
+    pub(crate) fn is_privileged(&self) -> bool {
+        self.requests.iter().any(|(_, request)| *request == Request::Privileged)
+    }
+}
+
+fn mounts<'a>(layers: &[&'a Layer]) -> impl Iterator<Item = &'a Mount> {
+    layers.iter().flat_map(|layer| &layer.mounts)
+}
+
+/// Returns whether a container with these layers brings an engine, as the [`FEATURE`] does.
+pub(crate) fn is_in(layers: &[&Layer]) -> bool {
+    layers.iter().any(|layer| layer.is_privileged())
+        && mounts(layers).any(|mount| mount.target == STORAGE)
+}
+
+/// Returns the paths at which a container expects the socket of the host's engine.
+pub(crate) fn sockets(layers: &[&Layer]) -> BTreeSet<String> {
+    let sockets = mounts(layers).filter(|mount| mount.is_engine_socket());
+    sockets.map(|mount| mount.target.clone()).collect()
+}
+
+impl Recipe {
+    /// Returns whether the space asks for the rights that an engine needs.
+    pub fn asks_for_docker(&self) -> bool {
+        self.project.layers(&self.inherited).iter().any(|layer| layer.is_privileged())
+    }
+
+    /// Returns the paths that must lead to the socket of the space's own engine, if it has one.
+    pub fn engine_sockets(&self) -> BTreeSet<String> {
+        let layers = self.project.layers(&self.inherited);
+        if is_in(&layers) { sockets(&layers) } else { BTreeSet::new() }
+    }
+}
