@@ -21,7 +21,7 @@ need() { # Debian package…
 }
 
 eventually() { # command…
-    local limit=$((SECONDS + 180))
+    local limit=$((SECONDS + ${patience:-180}))
     until ("$@") >"$work/attempt" 2>&1; do
         [ $SECONDS -lt $limit ] || fail "$* does not succeed: $(<"$work/attempt")"
         sleep 0.2
@@ -114,3 +114,4 @@ clean_up() {
     [ $status -ne 0 ] || echo "passed: $(basename "$script")"
 }
 trap clean_up EXIT
+trap 'exit 143' TERM

@@ -20,6 +20,7 @@ mod catch_up;
 mod chromium;
 mod cluster;
 mod dev;
+mod editor;
 mod etcd;
 mod failover;
 mod figures;
@@ -71,6 +72,7 @@ const PARTS: &[&str] = &[
     "observers",
     "spaces",
     "repositories",
+    "editor",
     "move",
     "api",
     "long-load",
@@ -164,6 +166,7 @@ async fn main() -> BenchResult<()> {
             "observers" => observers::measure(observers::COUNT).await?,
             "spaces" => spaces::measure().await?,
             "repositories" => repositories::measure(repositories::FULL)?,
+            "editor" => editor::measure().await?,
             "move" => moves::measure(moves::MEGABYTES).await?,
             "api" => api::measure(api::Sizes::FULL).await?,
             "long-load" => api::long_load(api::Sizes::FULL).await?,

@@ -6,6 +6,7 @@ use std::{
     future::pending,
     io::{self, Write as _},
     net::IpAddr,
+    path::PathBuf,
     pin::pin,
     sync::Arc,
     time::{Duration, Instant},
@@ -32,22 +33,26 @@ use crate::{
     builder,
     children::Children,
     disk::DiskScan,
+    editor::{self, Editor},
     engine, enrol,
     forwards::{Forwards, ServerLinks},
     helper,
     launch::Settings,
     link::{self, Dialler, Event},
     links::{Action, Input, Links},
+    listeners::Listeners,
     log_receiver::LogReceiver,
     monitor::{self, Commands, Monitor},
     output::{Sink, Tail},
-    profile,
+    processes, profile,
     program::CommandContext,
     script::Shell,
-    sessions::Sessions,
+    sessions::{Sessions, queries::Sources},
     startup::{Notice, Progress},
     stop,
-    workspace::Workspace,
+    stop_signals::StopSignals,
+    stop_warning,
+    workspace::{Workspace, work::WorkCounter},
 };
 
 /// How long sessions and the log may take to receive the last output when the agent stops.
@@ -76,7 +81,7 @@ pub enum Error {
     Socket(#[source] io::Error),
 }
 
-/// Runs the agent until SIGTERM or SIGINT, then stops within a bounded time.
+/// Runs the agent until SIGTERM or SIGINT from outside the space, then stops within a bounded time.
 ///
 /// # Errors
 /// Fails if the system refuses a socket or a signal handler, or if the agent cannot enrol.
@@ -84,8 +89,7 @@ pub async fn run(mut settings: Settings) -> Result<(), Error> {
     let main = settings.take_main();
     let Settings { mut launch, secret, trees, mut environment, .. } = settings;
     ServerAddress::replace_loopback(&mut launch.servers, launch.host);
-    let mut terminate = signal(SignalKind::terminate()).map_err(Error::Runtime)?;
-    let mut interrupt = signal(SignalKind::interrupt()).map_err(Error::Runtime)?;
+    let mut terminate = StopSignals::handle().map_err(Error::Runtime)?;
     // The handlers do nothing. But under `nohup`, or in the background of a script, these signals
     // would otherwise be ignored, and sessions would inherit that. They do not inherit handlers.
     let _hangup = signal(SignalKind::hangup()).map_err(Error::Runtime)?;
@@ -94,14 +98,14 @@ pub async fn run(mut settings: Settings) -> Result<(), Error> {
     if launch.builder {
         tokio::select! {
             () = builder::run(&endpoint, &secret, &launch, environment) => {}
-            _ = terminate.recv() => {}
+            () = terminate.recv() => {}
         }
         return Ok(());
     }
     if launch.helper {
         tokio::select! {
         () = helper::run(&endpoint, &secret, &launch.servers, &trees) => {}
-        _ = terminate.recv() => {}
+        () = terminate.recv() => {}
         }
         return Ok(());
     }
@@ -112,6 +116,7 @@ pub async fn run(mut settings: Settings) -> Result<(), Error> {
     }
     if launch.runs_engine {
         engine::open_settings();
+        crate::session_leader::expect_engine();
     }
     let children = Children::default();
     let log_receiver = LogReceiver::bind().await;
@@ -151,6 +156,7 @@ pub async fn run(mut settings: Settings) -> Result<(), Error> {
         script: startup.clone(),
         output: script_output.clone(),
     };
+    let volumes = trees.paths();
     let sessions = Sessions::new(context.clone(), children.clone(), activity.clone(), trees);
     sessions.greet_with(notice);
     if let Some(workspace) = &workspace {
@@ -160,6 +166,15 @@ pub async fn run(mut settings: Settings) -> Result<(), Error> {
     let (events, incoming) = mpsc::channel(EVENT_QUEUE_CAPACITY);
     let (report_updates, reports) = watch::channel(Report::default());
     let (config_updates, config) = watch::channel(MonitorConfig::default());
+    let work = workspace.as_ref().and_then(Workspace::work_counter).map(Arc::new);
+    let sources = Arc::new(Sources {
+        listeners: Listeners::default(),
+        work: work.clone().map(|counter| counter as _),
+        editor: editor_of(&launch, &shell, workspace.as_ref(), &volumes),
+        stop: (launch.name.clone(), config.clone()),
+    });
+    sessions.answer_from(Arc::clone(&sources));
+    let stop_warnings = stop_warning::run(&launch.name, config.clone());
     let version = env!("CARGO_PKG_VERSION").to_owned();
     let hello = Hello {
         space: launch.space,
@@ -206,8 +221,7 @@ pub async fn run(mut settings: Settings) -> Result<(), Error> {
         });
         tokio::select! {
             never = &mut start => match never {},
-            _ = terminate.recv() => {}
-            _ = interrupt.recv() => {}
+            () = terminate.recv() => {}
         }
         tracing::info!("agent stopping");
         if *progress.script.borrow() == Startup::Done {
@@ -216,7 +230,9 @@ pub async fn run(mut settings: Settings) -> Result<(), Error> {
         sessions.announce_stop();
         stop::end_processes(launch.grace(), &shell, || sessions.close_terminals()).await;
         let logged = children.outputs().flush(LAST_OUTPUT_TIMEOUT);
-        tokio::join!(sessions.end(LAST_OUTPUT_TIMEOUT), logged, log_disk_usage(disk));
+        let ended = sessions.end(LAST_OUTPUT_TIMEOUT);
+        tokio::join!(ended, logged, log_disk_usage(disk), log_work(work.as_deref()));
+        sources.editor.clean_up();
     };
     let result = tokio::select! {
         () = lifetime => Ok(()),
@@ -225,11 +241,45 @@ pub async fn run(mut settings: Settings) -> Result<(), Error> {
         never = monitor.run_with(commands) => match never {},
         never = log_receiver.run(tokio::io::stderr()) => match never {},
         never = forwards.run() => match never {},
+        never = stop_warnings => match never {},
         never = Workspace::serve(workspace.as_ref()) => match never {},
     };
     endpoint.close(quinn::VarInt::from_u32(0), b"the space is stopping");
     let _ = timeout(CLOSE_TIMEOUT, endpoint.wait_idle()).await;
     result
+}
+
+/// Returns the editor. Its settings are in the home directory if that outlasts a stop, and otherwise in a volume.
+fn editor_of(
+    launch: &Launch,
+    shell: &Shell,
+    workspace: Option<&Workspace>,
+    volumes: &[PathBuf],
+) -> Editor {
+    let home = shell.context.home();
+    let keeps_home = launch.keeps_system
+        || !processes::is_init()
+        || volumes.iter().any(|one| home.starts_with(one));
+    let in_checkout = workspace.and_then(Workspace::checkout).map(|checkout| checkout.join(".git"));
+    let elsewhere = in_checkout.or_else(|| volumes.iter().min().cloned());
+    // The settings stay where they are if a later template keeps the home directory.
+    let elsewhere = elsewhere.filter(|kept| !keeps_home || kept.join(editor::DATA).exists());
+    let folder = workspace.and_then(Workspace::folder).unwrap_or_else(|| home.clone());
+    Editor::new(
+        shell.clone(),
+        folder,
+        &elsewhere.unwrap_or(home),
+        workspace.map(Workspace::preferences),
+    )
+}
+
+/// Tells the home about the work that only the checkout has, if it can be counted quickly.
+async fn log_work(counter: Option<&WorkCounter>) {
+    let Some(counter) = counter else { return };
+    if let Ok(Some(work)) = timeout(LAST_SCAN_TIMEOUT, counter.count()).await {
+        let logged = task::spawn_blocking(move || io::stderr().write_all(work.line().as_bytes()));
+        let _ = timeout(LAST_SCAN_TIMEOUT, logged).await;
+    }
 }
 
 /// Tells the home the size of the files that the space leaves, if it can be measured quickly.

@@ -49,8 +49,7 @@ pub fn run(mut arguments: impl Iterator<Item = OsString>) -> ExitCode {
                 let (user, name) = (user_name(&input, &token), &token.name);
                 format!(
                     "the git host has rejected the token {name} with the user name `{user}` for {url}: \
-                     correct them on the page Git and secrets, or with `knot secret edit {name} --value` \
-                     or `--user NAME`"
+                     correct them on the page Git and secrets"
                 )
             })
         }

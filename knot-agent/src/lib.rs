@@ -12,7 +12,7 @@
 //!   a viewer of a terminal.
 //! - [`process`] starts commands, which [`program`] resolves. [`pty`], [`modes`] and
 //!   [`session_leader`] provide a terminal, and [`children`] collects exit statuses. [`profile`]
-//!   keeps `PATH` in login shells.
+//!   keeps `PATH` in login shells, and `etc_environment` reads the variables of the machine.
 //! - [`addresses`] finds servers that have moved.
 //! - [`account`] and [`dns`] look up users and host names without the C library.
 //! - [`monitor`] watches the space and reports: [`checks`] schedules health checks, [`probe`] runs
@@ -31,13 +31,14 @@
 //!   went.
 //! - `workspace` clones the space's repository and runs its lifecycle commands, as the `user` that it
 //!   names. A `builder` is a helper that does the steps before the space exists.
-//! - [`stop`] ends the [`processes`] of the space.
+//! - [`stop`] ends the [`processes`] of the space, after one of the `stop_signals`.
 
 #![forbid(unsafe_code)]
 
 pub mod account;
 pub mod activity;
 pub mod addresses;
+mod advice;
 pub mod agent;
 mod builder;
 pub mod checks;
@@ -46,8 +47,10 @@ mod compat;
 mod credentials;
 mod disk;
 pub mod dns;
+mod editor;
 mod engine;
 pub mod enrol;
+mod etc_environment;
 pub mod files;
 pub mod forwards;
 pub mod git_credential;
@@ -60,6 +63,7 @@ pub mod interpreter;
 pub mod launch;
 pub mod link;
 pub mod links;
+mod listeners;
 pub mod log_receiver;
 pub mod modes;
 pub mod monitor;
@@ -78,6 +82,8 @@ pub mod session_leader;
 pub mod sessions;
 pub mod startup;
 pub mod stop;
+mod stop_signals;
+mod stop_warning;
 #[doc(hidden)]
 pub mod supervisor;
 #[doc(hidden)]

@@ -9,7 +9,7 @@ use std::{
 
 use knot_agent::{
     addresses, agent, git_credential, hosts, image_files, launch, launch::Settings, ownership,
-    session_leader, sessions, supervisor, system,
+    probe, session_leader, sessions, supervisor, system,
 };
 use tracing_subscriber::{
     filter::{LevelFilter, Targets},
@@ -44,6 +44,7 @@ fn main() -> ExitCode {
         Some(first) if first == git_credential::ARGUMENT => return git_credential::run(arguments),
         Some(first) if first == addresses::STORE => return addresses::store(arguments),
         Some(first) if first == hosts::SET_HOSTS => return hosts::set(arguments),
+        Some(first) if first == probe::ARGUMENT => return probe::check_service(arguments),
         Some(first) if first == system::ENTER => return system::enter(),
         Some(first) if first == system::JOB => return system::carry_out(arguments),
         Some(first) if first == system::MEASURE => return system::measure(),

@@ -184,6 +184,7 @@ impl Monitor {
         state.report.command_failure.clone_from(&commands.main_failure.borrow());
         state.report.workspace.clone_from(&commands.workspace.borrow());
         state.report.health = state.checks.health().cloned();
+        state.report.answers_queries = true;
         state.report.idle = self.activity.idle(now).as_secs();
         state.reported_at = now;
         self.report_updates.send_replace(state.report.clone());

@@ -1,6 +1,12 @@
 //! Runs one health check: connects to a port, requests a page, or runs a command.
 
-use std::{io, sync::Arc, time::Duration};
+use std::{
+    ffi::OsString,
+    io::{self, Write as _},
+    process::ExitCode,
+    sync::Arc,
+    time::Duration,
+};
 
 use knot_protocol::agent::{Probe, excerpt};
 use rustls::{
@@ -17,12 +23,38 @@ use tokio::{
 use tokio_rustls::TlsConnector;
 use tokio_util::sync::CancellationToken;
 
-use crate::script::Shell;
+use crate::{
+    children::Children,
+    program::{CommandContext, Environment},
+    script::Shell,
+};
 
+/// The first argument with which the agent only checks a port of a service. The probe follows.
+#[doc(hidden)]
+pub const ARGUMENT: &str = "probe";
+/// How long such a check may take.
+const SERVICE_LIMIT: Duration = Duration::from_secs(5);
 /// The loopback addresses, where the space's own ports are.
 const LOOPBACK: [&str; 2] = ["127.0.0.1", "::1"];
 /// Maximum length of a status line, in bytes.
 const MAX_STATUS_LINE_LEN: usize = 1_024;
+
+/// Runs the probe of a port that is in the arguments, and prints the result.
+#[doc(hidden)]
+pub fn check_service(mut arguments: impl Iterator<Item = OsString>) -> ExitCode {
+    let probe = arguments.next().and_then(|text| text.to_str()?.parse::<Probe>().ok());
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
+    let context = CommandContext::new(String::new(), Environment::new());
+    let shell = Shell { context, children: Children::default() };
+    let result = match (probe, runtime) {
+        (None | Some(Probe::Exec(_)), _) => Err("expected tcp:PORT or a URL".to_owned()),
+        (_, Err(error)) => Err(error.to_string()),
+        (Some(probe), Ok(runtime)) => runtime.block_on(run(&probe, SERVICE_LIMIT, &shell)),
+    };
+    let (Ok(message) | Err(message)) = &result;
+    writeln!(io::stdout(), "{message}").ok();
+    if result.is_ok() { ExitCode::SUCCESS } else { ExitCode::FAILURE }
+}
 
 /// Runs the probe once, for at most `limit`.
 ///

@@ -18,6 +18,7 @@ use rustix::{
 
 use crate::{
     account::Account,
+    etc_environment,
     user::{IDS_VARIABLE, User},
 };
 
@@ -246,7 +247,9 @@ impl CommandContext {
     }
 
     fn environment(&self, spec: &CommandSpec, account: &Account) -> Environment {
-        let mut environment = self.environment.clone();
+        let of_machine = etc_environment::read().into_iter().map(|(k, v)| (k.into(), v.into()));
+        let mut environment: Environment = of_machine.collect();
+        environment.extend(self.environment.clone());
         // The session must not inherit the type of the agent's own terminal.
         environment.remove(OsStr::new("TERM"));
         environment.insert("HOME".into(), home(&self.environment, account).into());

@@ -84,6 +84,10 @@ impl Reception {
         self.0.first_visitor.notified().await;
     }
 
+    pub(crate) fn has_visitors(&self) -> bool {
+        *self.0.visitors.lock() > 0
+    }
+
     pub(crate) fn set_ready(&self) {
         self.0.ready.cancel();
     }

@@ -10,6 +10,7 @@ use std::{
     fs, io,
     os::unix::process::CommandExt as _,
     process::{Command, ExitCode, Stdio},
+    sync::atomic::{AtomicBool, Ordering::Relaxed},
 };
 
 use rustix::{
@@ -29,6 +30,18 @@ const SELF: &str = "/proc/self/exe";
 /// The kernel adds this many thousandths of the memory limit to the size of a process, and kills the
 /// largest one. So with the maximum, the agent is always the smallest.
 const OOM_SCORE: &str = "1000";
+/// The containers of an engine inside the space have the score 0. With the maximum, the kernel would kill all other
+/// processes before the one that has filled the memory.
+const OOM_SCORE_BESIDE_ENGINE: &str = "50";
+/// The argument before the program's file that says that the space has such an engine.
+const BESIDE_ENGINE: &str = "--beside-engine";
+
+static HAS_ENGINE: AtomicBool = AtomicBool::new(false);
+
+/// Gives all later commands the score for a space with an engine.
+pub(crate) fn expect_engine() {
+    HAS_ENGINE.store(true, Relaxed);
+}
 
 /// The exit statuses with which shells report a missing or unusable program.
 const NOT_FOUND: u8 = 127;
@@ -40,6 +53,7 @@ pub fn command(program: &Program) -> Command {
     command
         .arg0("knot-agent")
         .arg(ARGUMENT)
+        .args(HAS_ENGINE.load(Relaxed).then_some(BESIDE_ENGINE))
         .arg(&program.file)
         .arg(&program.name)
         .args(&program.arguments);
@@ -49,7 +63,9 @@ pub fn command(program: &Program) -> Command {
 /// Starts a new session, on the terminal at stdin if there is one, and becomes the command.
 ///
 /// Returns only if that failed, after it has printed the reason on stderr.
-pub fn run(mut arguments: impl Iterator<Item = OsString>) -> ExitCode {
+pub fn run(arguments: impl Iterator<Item = OsString>) -> ExitCode {
+    let mut arguments = arguments.peekable();
+    let score = arguments.next_if_eq(BESIDE_ENGINE).map_or(OOM_SCORE, |_| OOM_SCORE_BESIDE_ENGINE);
     let (Some(file), Some(name)) = (arguments.next(), arguments.next()) else {
         return failed(OsStr::new(ARGUMENT), &io::ErrorKind::InvalidInput.into());
     };
@@ -59,7 +75,7 @@ pub fn run(mut arguments: impl Iterator<Item = OsString>) -> ExitCode {
         return failed(&file, &error.into());
     }
     // A sandbox may forbid this. The command is then as likely to be killed as before.
-    let _ = fs::write("/proc/self/oom_score_adj", OOM_SCORE);
+    let _ = fs::write("/proc/self/oom_score_adj", score);
     if let Err(error) = user::assume() {
         return failed(&file, &error);
     }

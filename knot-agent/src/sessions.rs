@@ -7,6 +7,7 @@ pub(crate) mod connect;
 mod datagrams;
 mod listen;
 mod ports;
+pub(crate) mod queries;
 mod run;
 mod sftp;
 mod sockets;
@@ -18,7 +19,8 @@ use std::{
 };
 
 use knot_protocol::{
-    agent::{Answer, CommandSpec, FromAgent, Open, Refusal},
+    agent::{Answer, CommandSpec, FromAgent, Open, Refusal, query::Query},
+    clock::Timestamp,
     net::liveness::PATIENCE,
     wire::{self, MAX_AGENT_FRAME, read_frame, write_frame},
 };
@@ -32,12 +34,12 @@ use tokio_util::{
 
 pub use self::sftp::{SFTP_ARGUMENT, serve_sftp};
 use self::{
-    connect::connect, datagrams::exchange, listen::Listeners, ports::Ports, sockets::Sockets,
-    terminals::Terminals,
+    connect::connect, datagrams::exchange, listen::Listeners, ports::Ports, queries::Sources,
+    sockets::Sockets, terminals::Terminals,
 };
 use crate::{
-    activity::Activity, children::Children, files::Trees, program::CommandContext,
-    reception::Reception, startup::Notice,
+    activity::Activity, advice, children::Children, files::Trees, program::CommandContext,
+    reception::Reception, startup::Notice, stop_warning,
 };
 
 /// Maximum number of simultaneous sessions.
@@ -61,6 +63,7 @@ struct Shared {
     terminals: Terminals,
     notice: OnceLock<Notice>,
     reception: OnceLock<Reception>,
+    sources: OnceLock<Arc<Sources>>,
     slots: Semaphore,
     tasks: TaskTracker,
     /// Cancelled when the processes of the space get SIGTERM.
@@ -114,6 +117,7 @@ impl Sessions {
             terminals: Terminals::default(),
             notice: OnceLock::new(),
             reception: OnceLock::new(),
+            sources: OnceLock::new(),
             stopping: CancellationToken::new(),
             closing_terminals: CancellationToken::new(),
             slots: Semaphore::new(MAX_SESSIONS),
@@ -152,6 +156,11 @@ impl Sessions {
         let _ = self.0.reception.set(reception);
     }
 
+    /// Answers queries from these sources. Only the first call counts.
+    pub(crate) fn answer_from(&self, sources: Arc<Sources>) {
+        let _ = self.0.sources.set(sources);
+    }
+
     /// Refuses new terminals. The viewers of those that end from now on learn that the space stops.
     pub fn announce_stop(&self) {
         self.0.stopping.cancel();
@@ -182,8 +191,15 @@ impl Shared {
             Some(reception) => reception.notice(has_terminal, script),
             None => script(),
         };
-        let all = self.context.closed_directories() + &of_start.unwrap_or_default();
-        Some(all).filter(|all| !all.is_empty())
+        let stop = self.sources.get().filter(|_| has_terminal).and_then(|sources| {
+            let (space, config) = &sources.stop;
+            stop_warning::text(space, &config.borrow().stop?, Timestamp::now())
+        });
+        let mut all = self.context.closed_directories() + &of_start.unwrap_or_default();
+        all.extend(stop);
+        // Without a terminal, the reader has just run `knot` or `ssh` on another machine.
+        Some(if has_terminal { advice::without_commands(&all) } else { all })
+            .filter(|all| !all.is_empty())
     }
 
     async fn serve(
@@ -213,6 +229,9 @@ impl Shared {
                 _ => refuse(send, Refused { refusal: Refusal::TooMany, why }).await,
             };
         };
+        if let Some(query) = Query::of(&open).zip(self.sources.get()) {
+            return self.query(query, send, receive).await;
+        }
         // Neither a backup nor a page that lists the terminals may keep an idle space running.
         if !matches!(
             open,

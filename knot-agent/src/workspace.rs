@@ -16,22 +16,29 @@ mod lifecycle;
 pub(crate) mod runner;
 mod services;
 mod volumes;
+pub(crate) mod work;
 
 use std::{
     convert::Infallible,
     future::pending,
     path::{Path, PathBuf},
+    sync::Arc,
     time::Duration,
 };
 
 use knot_protocol::agent::workspace::{self, DevContainer, WorkspaceReport};
-use tokio::{sync::watch, task::spawn_blocking, time::sleep};
+use tokio::{
+    sync::{Mutex, mpsc, watch},
+    task::spawn_blocking,
+    time::sleep,
+};
 
-use self::journal::Journal;
+use self::{journal::Journal, work::WorkCounter};
 use crate::{
     activity::Activity,
     children::Children,
     credentials::{Credentials, Servers},
+    editor::preferences::Preferences,
     forwards::ServerLinks,
     interpreter::TemporaryFile,
     program::{CommandContext, Environment},
@@ -57,6 +64,10 @@ pub(crate) struct Workspace {
     reception: Reception,
     /// Whether the result of the creation commands outlasts a stop, and moves with the space.
     keeps_system: bool,
+    /// The directory in which users begin, unless that is their home directory.
+    folder: Option<PathBuf>,
+    preferences: Arc<Preferences>,
+    problems_of_editors: Mutex<mpsc::Receiver<String>>,
     _customizations: Option<TemporaryFile>,
 }
 
@@ -99,9 +110,10 @@ impl Workspace {
             report.user = plain.account().name;
         });
         let context = context_of(user, &environment)
-            .with_folder(folder)
-            .with_overrides(container.remote_environment);
+            .with_folder(folder.clone())
+            .with_overrides(container.remote_environment.clone());
         let shell_of = |context| Shell { context, children: children.clone() };
+        let (preferences, problems) = Preferences::new(&container, shell_of(context.clone()));
         Self {
             shell: shell_of(context),
             container_shell: shell_of(container_context),
@@ -112,6 +124,9 @@ impl Workspace {
             journal,
             settings,
             keeps_system: false,
+            folder,
+            preferences: Arc::new(preferences),
+            problems_of_editors: Mutex::new(problems),
             _customizations: customizations,
         }
     }
@@ -126,6 +141,18 @@ impl Workspace {
 
     pub(crate) fn checkout(&self) -> Option<PathBuf> {
         self.checkout.clone()
+    }
+
+    pub(crate) fn folder(&self) -> Option<PathBuf> {
+        self.folder.clone()
+    }
+
+    pub(crate) fn preferences(&self) -> Arc<Preferences> {
+        Arc::clone(&self.preferences)
+    }
+
+    pub(crate) fn work_counter(&self) -> Option<WorkCounter> {
+        Some(WorkCounter::new(self.shell.clone(), self.checkout.clone()?))
     }
 
     pub(crate) fn reception(&self) -> Reception {
@@ -159,7 +186,17 @@ impl Workspace {
             never = self.run_lifecycle() => never,
             never = template => never,
             never = self.watch() => never,
+            never = self.preferences.serve_desktops(|| self.reception.has_visitors()) => never,
+            never = self.report_editors() => never,
         }
+    }
+
+    async fn report_editors(&self) -> Infallible {
+        let mut problems = self.problems_of_editors.lock().await;
+        while let Some(problem) = problems.recv().await {
+            self.journal.problem(problem);
+        }
+        pending().await
     }
 
     async fn prepare_volumes(&self, container: &DevContainer) {

@@ -4,6 +4,7 @@
 
 mod backups;
 mod cluster;
+mod editor;
 mod group;
 mod host_policy;
 mod limits;
@@ -22,6 +23,7 @@ pub use cluster::{
     DataKey, EngineNode, HostKey, LocalIsolation, NetworkStatus, NodeTrouble, Outage,
     RestoreNumber, Server, ServerStatus, SessionKey,
 };
+pub use editor::{Editor, EditorRelease};
 pub use group::{Group, Role};
 pub use host_policy::{EngineAccess, HostAccess, HostPolicy, ParseHostAccessError};
 pub use limits::{Amount, Amounts, DefaultLimits, Resource};
@@ -58,6 +60,7 @@ pub fn schema() -> Schema {
         .with::<BackupSettings>()
         .with::<DataKey>()
         .with::<DefaultLimits>()
+        .with::<Editor>()
         .with::<Group>()
         .with::<HostKey>()
         .with::<HostPolicy>()

@@ -12,7 +12,7 @@ use axum::{
     routing::get,
 };
 use knot_server_handlers::{
-    api::{activity, download, endpoints, health},
+    api::{activity, certificates, download, endpoints, health},
     scim,
 };
 use knot_server_http::{
@@ -42,6 +42,7 @@ pub(crate) fn current(app: App) -> Router {
         .nest(SCIM_PATH, scim::router())
         .merge(pages::router(&app))
         .route("/ports/enter", get(knot_server_http::ports::enter::enter))
+        .route("/ports/check", get(certificates::check))
         .route("/agent/{file}", get(agent::archive))
         .route("/download/{file}", get(download::command))
         .layer(middleware::from_fn_with_state(Arc::new(shared), handle))

@@ -118,9 +118,19 @@ impl Shared {
         &self,
         connection: Connection,
         mut send: SendStream,
-        mut receive: RecvStream,
+        receive: RecvStream,
     ) -> Result<(), Disconnected> {
         answer(&mut send, &Answer::Ready).await?;
+        self.carry(connection, send, receive).await
+    }
+
+    /// Like [`Shared::proxy`], after the answer.
+    pub(super) async fn carry(
+        &self,
+        connection: Connection,
+        send: SendStream,
+        mut receive: RecvStream,
+    ) -> Result<(), Disconnected> {
         let stopped = send.stopped();
         let closed = CancellationToken::new();
         // Errors of the stream to the server do not come from the system.

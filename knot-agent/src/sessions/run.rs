@@ -44,6 +44,10 @@ const OUTPUT_IDLE_TIMEOUT: Duration = Duration::from_millis(200);
 /// Its own output is in the pipes by then, and by default no Linux pipe holds more than this.
 const MAX_OUTPUT_AFTER_EXIT: usize = 2 << 20;
 
+/// How long a command may outlive its outputs before the server learns that they have ended. An exit closes them a
+/// moment before its status is known, and some SSH clients miss a status that follows EOF.
+const EXIT_PATIENCE: Duration = Duration::from_millis(100);
+
 /// When a command counts as ended.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum EndsWith {
@@ -133,6 +137,8 @@ impl Shared {
 }
 
 /// Sends all output, and returns how the command ended. Cancels `exited` when its first process has.
+///
+/// If the command closes its outputs and continues, an empty [`FromAgent::Stdout`] says so.
 async fn forward_output<R: AsyncRead + Unpin>(
     child: &mut Child,
     output: &mut Source<R>,
@@ -142,7 +148,7 @@ async fn forward_output<R: AsyncRead + Unpin>(
     send: &mut SendStream,
     activity: &Activity,
 ) -> Result<Exit, Disconnected> {
-    let mut ended = None;
+    let (mut ended, mut has_reported_end) = (None, false);
     let mut remaining = MAX_OUTPUT_AFTER_EXIT;
     loop {
         let open = output.is_open() || stderr.is_open();
@@ -162,6 +168,11 @@ async fn forward_output<R: AsyncRead + Unpin>(
             exit = child.ended(), if ended.is_none() => {
                 ended = Some(exit);
                 exited.cancel();
+                continue;
+            }
+            () = sleep(EXIT_PATIENCE), if !open && !has_reported_end => {
+                has_reported_end = true;
+                write_frame(send, &FromAgent::Stdout(Bytes::new()), MAX_AGENT_FRAME).await?;
                 continue;
             }
             () = sleep(OUTPUT_IDLE_TIMEOUT), if is_ending => {

@@ -36,6 +36,11 @@ pub(super) fn differences(
     known: Vec<Stamp>,
     emit: &mut dyn FnMut(Item) -> io::Result<()>,
 ) -> io::Result<()> {
+    // Packages leave device files in a system. They hold no data, so a stream without them is complete.
+    let emit = &mut |item| match item {
+        Item::Problem(problem) if problem.cause == crate::tree::read::DEVICE => Ok(()),
+        item => emit(item),
+    };
     let mut stream = Stream { files: Walk::new(known, Timestamp::now, emit), withheld: Vec::new() };
     walk(root, baseline, &mut stream)?;
     (stream.files.emit)(Item::End)

@@ -109,6 +109,19 @@ fn a_tree_has_only_changes_and_the_way_to_them() {
 }
 
 #[test]
+fn a_device_file_leaves_the_stream_complete() {
+    use rustix::fs::{FileType, Mode, mknodat};
+    let system = image();
+    // Every user may create this one device.
+    mknodat(open(system.path()), "a/device", FileType::CharacterDevice, Mode::RUSR, 0).unwrap();
+    let mut check = |item| {
+        assert!(!matches!(item, Item::Problem(_)), "{item:?}");
+        Ok(())
+    };
+    read(&open(system.path()), Vec::new(), &mut check).unwrap();
+}
+
+#[test]
 fn a_damaged_baseline_hides_no_change() {
     let system = image();
     let path = system.path().join(".knot/baseline");

@@ -21,6 +21,7 @@ pub mod escape_sequences;
 pub mod files;
 mod health;
 pub mod profile;
+pub mod query;
 mod report;
 mod session;
 pub mod system;
@@ -51,7 +52,7 @@ pub use self::{
 };
 #[doc(hidden)]
 pub use crate::compat::agent::*;
-use crate::{generation::Generation, net::KeyFingerprint, version::Protocols};
+use crate::{clock::Timestamp, generation::Generation, net::KeyFingerprint, version::Protocols};
 
 /// ALPN protocol name of an agent's connection.
 pub const ALPN: &[u8] = b"knot-agent/1";
@@ -294,4 +295,32 @@ pub struct MonitorConfig {
     /// [`Outgoing`] stream.
     #[serde(default)]
     pub forwards: BTreeSet<u16>,
+    /// The stop that the agent warns its terminals of.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub stop: Option<PlannedStop>,
+}
+
+/// The time at which the home will stop a running space.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+#[non_exhaustive]
+pub struct PlannedStop {
+    /// The generation that stops.
+    pub generation: Generation,
+    /// The time, by the home's clock.
+    pub at: Timestamp,
+    /// The time to which users may postpone it.
+    pub latest: Timestamp,
+    /// Whether the hours of its schedule end. Otherwise it reaches its maximum uptime.
+    pub is_scheduled: bool,
+}
+
+impl PlannedStop {
+    /// Returns why the space stops, as a clause that can follow "because".
+    pub fn cause(&self) -> &'static str {
+        match self.is_scheduled {
+            true => "the hours of its schedule end",
+            false => "it reaches its maximum uptime",
+        }
+    }
 }

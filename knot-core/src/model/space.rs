@@ -253,7 +253,7 @@ by_text!([] Move);
 
 crate::entity! {
     /// A development environment of one user.
-    pub struct Space("space", 11) {
+    pub struct Space("space", 12) {
         /// The name, unique among the owner's spaces unless two partitions created the same one.
         name: Field<String>,
         /// A description for users.
@@ -330,6 +330,8 @@ crate::entity! {
         rebuilt: Field<Generation> [LargestWins],
         /// The space whose files this one began with. See [`Space::awaited_original`].
         original: Field<Option<Id<Space>>>,
+        /// The time to which a user has postponed a stop by the schedule or the maximum uptime.
+        postponed_to: Field<Timestamp> [LargestWins],
     }
 }
 

@@ -25,7 +25,7 @@ use crate::{
     agent::{Hello, Report, ServerAddress, Welcome},
     generation::Generation,
     id::{DocId, Id, ServerId},
-    model::{Space, Template},
+    model::{Space, SpaceStatus, Template},
     replica::{Changed, Replica},
     schema::Entity as _,
     version::Protocols,
@@ -375,6 +375,9 @@ impl Agents {
         let forwards = space.as_ref().map(|space| space.forwards.keys());
         monitor.forwards =
             forwards.into_iter().flatten().filter_map(|port| port.parse().ok()).collect();
+        let status =
+            space.and_then(|space| self.replica.record(space.id(), space.placement.server));
+        monitor.stop = status.as_ref().and_then(SpaceStatus::planned_stop);
         let (draining, process) = (*self.draining.borrow(), Some(self.process));
         Welcome { servers, monitor, draining, protocol: Protocols::AGENT, process }
     }
@@ -399,10 +402,10 @@ impl Agents {
     /// Sends the agent a new [`Welcome`] whenever its content changes, until the connection ends.
     async fn send_updates(&self, space: Uuid, mut sent: Welcome, mut control: SendStream) {
         let (mut servers, mut draining) = (self.servers.clone(), self.draining.subscribe());
-        // Changes to other spaces do not affect this agent, and records never do.
+        // Changes to other spaces do not affect this agent.
         let mut changes = self.replica.watch_where(move |changed| match changed {
             Changed::Document(doc) => doc.kind == Template::KIND || doc == subject(space),
-            Changed::Record(_) => false,
+            Changed::Record(doc) => doc == subject(space),
         });
         loop {
             servers.borrow_and_update();

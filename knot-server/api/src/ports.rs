@@ -17,8 +17,8 @@ pub const MAX_DATAGRAM: usize = 65_507;
 /// The ports of a space.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct Ports {
-    /// The ports that the template or the repository names, and those that more than the space's
-    /// users may open, sorted by number.
+    /// The ports that the template or the repository names, those that more than the space's
+    /// users may open, and for those users the ports that listen, sorted by number.
     pub ports: Vec<Port>,
     /// Whether users can open all other ports over HTTP too.
     pub any_port: bool,
@@ -26,13 +26,18 @@ pub struct Ports {
     /// opened.
     #[serde(default)]
     pub any_url: Option<String>,
+    /// The URL of the editor in the browser, if the space has one. Only the space's users can open it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub editor_url: Option<String>,
 }
 
 impl Ports {
     /// Returns whether a browser could open some of the ports, but the server gives them no URL.
     pub fn lack_urls(&self) -> bool {
         (self.any_port && self.any_url.is_none())
-            || self.ports.iter().any(|port| port.protocol.starts_with("http") && port.url.is_none())
+            || self.ports.iter().any(|port| {
+                port.protocol.starts_with("http") && port.url.is_none() && !port.listens
+            })
     }
 }
 
@@ -49,6 +54,22 @@ pub struct Port {
     pub access: Access,
     /// Its URL; null if it cannot be opened over HTTP.
     pub url: Option<String>,
+    /// Whether a program listens on it now. Only the space's users learn that.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub listens: bool,
+    /// The name of that program, unless it runs in a service.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub program: Option<String>,
+    /// Whether it is known not to speak HTTP. Users then reach it with `knot port-forward`.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub lacks_http: bool,
+}
+
+impl Port {
+    /// Returns its URL, unless a browser has no use for that.
+    pub fn link(&self) -> Option<&str> {
+        self.url.as_deref().filter(|_| !self.lacks_http)
+    }
 }
 
 /// Who may open a port of a space over HTTP.

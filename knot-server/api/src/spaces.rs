@@ -190,6 +190,12 @@ pub struct Space {
     /// The set-up of its newest start. Left out if it has no repository, services or dotfiles.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub setup: Option<Setup>,
+    /// When its schedule or its maximum uptime will stop it, if it is running.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub next_stop: Option<crate::NextStop>,
+    /// After how many seconds without use it stops.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub idle_timeout: Option<u64>,
     /// When it was created.
     pub created: String,
 }

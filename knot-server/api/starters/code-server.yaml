@@ -47,6 +47,8 @@ readme: |
   Open **editor** on the page of your space. The first start takes longer, because it installs
   [code-server](https://github.com/coder/code-server).
 
+  If the page of your space has the button **Editor**, you do not need this template: that editor works with any other.
+
   - Keep your work in `/root/project`, or in the checkout of your repository. Everything outside `/root` and the checkout
     is reset by a new image.
   - Let your server listen on port 3000, then open **web**.

@@ -21,8 +21,6 @@ devcontainer: true
 idle_timeout: 2h
 start_on_connect: true
 readme: |
-  Create a space with `knot space create --repo URL`, or enter the address under *New space*.
-
-  - After you change `devcontainer.json`, run `knot space rebuild NAME`.
+  - After you change `devcontainer.json`, choose *Rebuild* on the page of your space.
   - Images and Features need `registry:HOST` in the host policy, and Dockerfiles need `build`. The page of your space
     lists what was left out.

@@ -121,6 +121,9 @@ pub(crate) enum Command {
     /// Manage what templates may ask of the machines that run containers
     #[command(subcommand)]
     HostPolicy(host_policy::Command),
+    /// Manage the editor that all spaces get in the browser
+    #[command(subcommand)]
+    Editor(crate::editor::Command),
     /// Show who did what: changes, sign-ins and refused requests
     #[command(after_help = activity::HELP)]
     Activity(activity::Activity),

@@ -78,7 +78,7 @@ pub(crate) enum Command {
 pub(crate) struct Backup {
     /// Name or id of the space
     space: String,
-    /// Id of the backup, or latest for the newest complete one
+    /// Id of the backup, or latest for the newest complete one; that is an incomplete one only if there is no other
     #[arg(long, short, value_name = "ID", default_value = "latest")]
     backup: String,
 }

@@ -42,6 +42,9 @@ const DISCOVERY_TIMEOUT: Duration = Duration::from_secs(5);
 /// Time limit for a response. A server that waits until it has caught up responds sooner.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(60);
 
+/// The same for a request that moves a large file.
+const TRANSFER_TIMEOUT: Duration = Duration::from_secs(1_800);
+
 /// Maximum size of a response body, in bytes.
 const MAX_BODY_LEN: usize = 64 * 1024 * 1024;
 
@@ -56,6 +59,8 @@ pub(crate) enum Body<'a, T: Serialize> {
     Json(&'a T),
     /// A template file, in YAML.
     Yaml(String),
+    /// A tar archive with gzip.
+    Archive(Vec<u8>),
 }
 
 /// An empty request body.
@@ -198,6 +203,18 @@ impl Client {
         self.read(request).await
     }
 
+    /// Like [`Client::send`], for a request that moves a large file.
+    pub(crate) async fn transfer<T: DeserializeOwned, B: Serialize>(
+        &self,
+        method: Method,
+        path: &[&str],
+        query: &[(&str, &str)],
+        body: Body<'_, B>,
+    ) -> Result<ApiResponse<T>, Failure> {
+        let request = with_body(self.request(method, path)?.query(query), body);
+        self.parse(self.read_body(request, TRANSFER_TIMEOUT).await?).await
+    }
+
     /// Sends a POST with an idempotency key, so that repeating it creates only one resource.
     pub(crate) async fn create_once<T: DeserializeOwned>(
         &self,
@@ -229,17 +246,27 @@ impl Client {
     }
 
     /// Returns the server's time and the body of its response.
-    async fn read_body(&self, request: RequestBuilder) -> Result<(Option<i64>, Vec<u8>), Failure> {
+    async fn read_body(
+        &self,
+        request: RequestBuilder,
+        limit: Duration,
+    ) -> Result<(Option<i64>, Vec<u8>), Failure> {
         let finish =
             async |response: Response| Ok((date(response.headers()), self.body(response).await?));
-        self.send_for_latest(request.timeout(RESPONSE_TIMEOUT), finish).await
+        self.send_for_latest(request.timeout(limit), finish).await
     }
 
     async fn read<T: DeserializeOwned>(
         &self,
         request: RequestBuilder,
     ) -> Result<ApiResponse<T>, Failure> {
-        let (now, body) = self.read_body(request).await?;
+        self.parse(self.read_body(request, RESPONSE_TIMEOUT).await?).await
+    }
+
+    async fn parse<T: DeserializeOwned>(
+        &self,
+        (now, body): (Option<i64>, Vec<u8>),
+    ) -> Result<ApiResponse<T>, Failure> {
         let raw: Value = match body.as_slice() {
             [] => Value::Null,
             body => serde_json::from_slice(body)
@@ -479,6 +506,9 @@ fn with_body<B: Serialize>(request: RequestBuilder, body: Body<'_, B>) -> Reques
     match body {
         Body::Empty => request,
         Body::Json(value) => request.json(value),
+        Body::Archive(bytes) => {
+            request.header(header::CONTENT_TYPE, "application/gzip").body(bytes)
+        }
         Body::Yaml(text) => request.header(header::CONTENT_TYPE, "application/yaml").body(text),
     }
 }

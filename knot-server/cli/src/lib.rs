@@ -41,8 +41,10 @@ mod credentials;
 pub mod describe;
 mod diagnostics;
 mod download;
+mod editor;
 mod endpoints;
 mod ensure_running;
+mod escape;
 mod events;
 mod exec;
 mod exit_status;
@@ -145,6 +147,7 @@ async fn run(arguments: Arguments) -> Result<u8, Failure> {
         Command::Role(command) => roles::run(&context, command).await,
         Command::Limits(own) => limits::run(&context, own).await,
         Command::HostPolicy(command) => host_policy::run(&context, command).await,
+        Command::Editor(command) => editor::run(&context, command).await,
         Command::Activity(options) => activity::run(&context, options).await,
         Command::Undelete(options) => undelete::run(&context, options).await,
         Command::Channel(command) => notifications::run(&context, command).await,

@@ -27,10 +27,10 @@ use tokio_tungstenite::tungstenite::{Bytes, Message};
 use super::client::{ApiResponse, Client, Liveness, cause};
 use super::context::Context;
 use super::ensure_running;
-use super::failure::Failure;
+use super::failure::{Exit, Failure};
 use super::websocket::{self, WebSocket};
-use knot_api::Space;
 use knot_api::ports::END;
+use knot_api::{Observed, Space};
 
 /// Size of the buffer for each connection, in bytes.
 const BUFFER_LEN: usize = 32 * 1024;
@@ -40,6 +40,9 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// The delays between attempts to connect.
 const BACKOFF: Backoff = Backoff::new(Duration::from_millis(200), Duration::from_secs(3));
+
+/// How often to check whether the space still exists.
+const CHECK_INTERVAL: Duration = Duration::from_secs(5);
 
 /// Maximum number of concurrent connections; further ones wait to be accepted.
 const MAX_CONNECTIONS: usize = 512;
@@ -89,7 +92,7 @@ enum Listener {
     Udp(UdpSocket),
 }
 
-/// Forwards ports until the program is ended.
+/// Forwards ports until the program is ended, or the space is deleted.
 pub(crate) async fn run(context: &Context, options: PortForward) -> Result<(), Failure> {
     let client = context.client()?;
     // Fails at once if there is no such space. From now on, use its id: the name can change.
@@ -122,8 +125,7 @@ pub(crate) async fn run(context: &Context, options: PortForward) -> Result<(), F
             }
         };
     }
-    local.await;
-    Ok(())
+    Err(local.run_until(forwarder.until_gone(&name)).await)
 }
 
 async fn bind(at: SocketAddr, udp: bool) -> Result<(Listener, SocketAddr), Failure> {
@@ -171,6 +173,24 @@ impl Forwarder {
                 return Err(failure);
             }
             sleep(delay).await;
+        }
+    }
+
+    /// Waits until the space is deleted, or the user has lost access to it. A stopped space may start again.
+    async fn until_gone(&self, name: &str) -> Failure {
+        loop {
+            sleep(CHECK_INTERVAL).await;
+            let is_gone = match self.client.get::<Space>(&["spaces", &self.space]).await {
+                Ok(space) => matches!(space.value.observed, Observed::Deleting | Observed::Gone),
+                Err(_) if self.client.was_behind() => false,
+                Err(failure) if failure.exit() == Exit::NotAllowed => return failure,
+                Err(failure) => failure.has_code("not_found"),
+            };
+            if is_gone {
+                return Failure::operation(format!(
+                    "{name} was deleted, or is no longer shared with you"
+                ));
+            }
         }
     }
 

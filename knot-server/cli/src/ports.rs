@@ -13,7 +13,7 @@ use knot_api::ports::{Access, Port, Ports, SetForward, SharePort};
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {
-    /// List a space's ports, with their URLs and who may open them
+    /// List a space's ports, with the programs that listen, their URLs and who may open them
     #[command(visible_alias = "ls")]
     List {
         /// Name or id of the space
@@ -88,7 +88,7 @@ async fn list(context: &Context, space: &str) -> Result<(), Failure> {
     let response: ApiResponse<Ports> = context.client()?.get(&["spaces", space, "ports"]).await?;
     context.output.show(&response.raw, |colour| {
         let lack_urls = response.value.lack_urls();
-        let Ports { ports, any_port, any_url } = response.value;
+        let Ports { ports, any_port, any_url, .. } = response.value;
         let at = any_url.map(|url| format!(" at {url}")).unwrap_or_default();
         let mut more = match (any_port, ports.is_empty()) {
             (true, true) => format!("You can open any port{at}; the template names none\n"),
@@ -104,23 +104,32 @@ async fn list(context: &Context, space: &str) -> Result<(), Failure> {
         }
         let rows = ports.into_iter().map(|port| {
             let open = (port.access == Access::Public).then_some(Colour::Busy);
+            let udp = if port.protocol == "udp" { " --udp" } else { "" };
+            let way = port.link().map_or_else(|| format!("knot port-forward {space} {}{udp}", port.number), str::to_owned);
+            let program = port.program.or(port.listens.then(|| "a service".to_owned()));
             [
                 port.number.to_string().into(),
                 port.name.unwrap_or_default().into(),
                 port.protocol.into(),
+                program.unwrap_or_default().into(),
                 Cell::coloured(port.access.message(), open),
-                port.url.unwrap_or_default().into(),
+                way.into(),
             ]
         });
-        table(["PORT", "NAME", "PROTOCOL", "ACCESS", "URL"], rows.collect(), colour) + &more
+        table(["PORT", "NAME", "PROTOCOL", "PROGRAM", "ACCESS", "URL"], rows.collect(), colour) + &more
     })
 }
 
 /// Returns a space's ports for `knot space show`: a line for each, and one for all others.
 pub(crate) fn lines(ports: Ports) -> Vec<String> {
     let line = |port: Port| {
-        let name = port.name.map(|name| format!(" {name}")).unwrap_or_default();
-        let url = port.url.map(|url| format!(", for {}: {url}", port.access.message()));
+        let name = port
+            .name
+            .as_ref()
+            .or(port.program.as_ref())
+            .map(|name| format!(" {name}"))
+            .unwrap_or_default();
+        let url = port.link().map(|url| format!(", for {}: {url}", port.access.message()));
         format!("{}{name} ({}){}", port.number, port.protocol, url.unwrap_or_default())
     };
     let any = ports.any_url.map(|url| format!("any: {url}"));

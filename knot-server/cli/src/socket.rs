@@ -1,6 +1,7 @@
 //! Runs a command in a space over a WebSocket: forwards input, signals and terminal sizes, and
 //! prints the output.
 
+use std::cell::Cell;
 use std::io::{self, IsTerminal as _, Write as _};
 use std::time::Duration;
 
@@ -11,6 +12,7 @@ use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio_tungstenite::tungstenite::Message;
 
 use super::client::{Client, GONE_AFTER, Liveness, Watchdog, cause};
+use super::escape::Escape;
 use super::failure::Failure;
 use super::tty::terminal_size;
 use super::websocket::{self, WebSocket};
@@ -24,6 +26,9 @@ pub(crate) const CLOSE_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Time without messages after which the connection counts as lost. Servers ping every 15 s.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(60);
+
+/// The number of signals in a row, without output between them, that ends this program.
+const MAX_UNANSWERED_SIGNALS: u8 = 3;
 
 /// How a command, or the connection to it, ended.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -126,9 +131,10 @@ impl Socket {
         on_output: impl FnMut(&[u8]),
     ) -> Result<End, Failure> {
         let Self { mut sink, mut stream, watchdog } = self;
+        let unanswered = Cell::new(0);
         let end = tokio::select! {
-            end = receive_output(&mut stream, on_output) => end?,
-            number = send_input(&mut sink, input, &mut signals) => End::Signalled(number),
+            end = receive_output(&mut stream, on_output, &unanswered) => end?,
+            number = send_input(&mut sink, input, &mut signals, &unanswered) => End::Signalled(number),
             never = report_silence(&watchdog) => never,
         };
         if matches!(end, End::Command(_) | End::Failed(_)) {
@@ -154,13 +160,32 @@ async fn report_silence<T>(watchdog: &Watchdog) -> T {
     }
 }
 
-/// Sends input and local events. Returns only when a signal ends this program, with its number. It
-/// does not report a broken connection: the receiving side may still get the last message.
+/// Waits for the next signal. `unanswered` counts those that were forwarded since the last output: the command
+/// may ignore them, or its agent may be frozen.
+async fn next_event(signals: &mut Signals, unanswered: &Cell<u8>) -> LocalEvent {
+    let event = signals.next().await;
+    let LocalEvent::Send(ClientMessage::Signal(number)) = event else { return event };
+    unanswered.set(unanswered.get() + 1);
+    match MAX_UNANSWERED_SIGNALS.saturating_sub(unanswered.get()) {
+        0 => return LocalEvent::Quit(number),
+        1 => drop(writeln!(
+            io::stderr(),
+            "knot: the command does not respond; press Ctrl-C again to leave it running"
+        )),
+        _ => {}
+    }
+    event
+}
+
+/// Sends input and local events. Returns only when a signal ends this program, with its number. On a
+/// terminal, the [`Escape`] keys count as SIGHUP. It does not report a broken connection: the receiving side may still get the last message.
 async fn send_input(
     sink: &mut SplitSink<WebSocket, Message>,
     mut input: impl AsyncRead + Unpin,
     signals: &mut Signals,
+    unanswered: &Cell<u8>,
 ) -> i32 {
+    let mut escape = signals.terminal.as_ref().map(|_| Escape::LineStart);
     let mut buffer = vec![0; MAX_INPUT_CHUNK];
     let mut input_open = true;
     // Messages that could not be sent yet: at most one size and one signal.
@@ -171,13 +196,20 @@ async fn send_input(
         } else {
             tokio::select! {
                 read = input.read(&mut buffer), if input_open => match read {
-                    Ok(count) if count > 0 => Message::binary(buffer.get(..count).unwrap_or_default().to_vec()),
+                    Ok(count) if count > 0 => {
+                        let read = buffer.get(..count).unwrap_or_default();
+                        match escape.as_mut().map_or_else(|| Some(read.to_vec()), |keys| keys.filter(read)) {
+                            None => return SignalKind::hangup().as_raw_value(),
+                            Some(bytes) if bytes.is_empty() => continue,
+                            Some(bytes) => Message::binary(bytes),
+                        }
+                    }
                     _ => {
                         input_open = false;
                         text(ClientMessage::EndOfInput(true))
                     }
                 },
-                local = signals.next() => match local {
+                local = next_event(signals, unanswered) => match local {
                     LocalEvent::Send(message) => text(message),
                     LocalEvent::Quit(number) => return number,
                 },
@@ -192,7 +224,7 @@ async fn send_input(
                     Ok(()) => break,
                     Err(_) => std::future::pending().await,
                 },
-                local = signals.next() => local,
+                local = next_event(signals, unanswered) => local,
             };
             match local {
                 LocalEvent::Quit(number) => return number,
@@ -219,6 +251,7 @@ fn text(message: ClientMessage) -> Message {
 async fn receive_output(
     stream: &mut SplitStream<WebSocket>,
     mut on_output: impl FnMut(&[u8]),
+    unanswered: &Cell<u8>,
 ) -> Result<End, Failure> {
     let (mut output, mut errors) = (tokio::io::stdout(), tokio::io::stderr());
     loop {
@@ -228,6 +261,9 @@ async fn receive_output(
             Ok(None) => return Ok(End::Lost("the server closed the connection".to_owned())),
             Err(_) => return Ok(End::Lost("the server does not respond".to_owned())),
         };
+        if message.is_binary() {
+            unanswered.set(0);
+        }
         match message {
             Message::Binary(data) => match data.split_first() {
                 Some((&OUTPUT, data)) => {

@@ -5,6 +5,7 @@ mod change;
 mod other_copy;
 mod relocate;
 mod repository;
+mod stops;
 
 use reqwest::Method;
 use serde::Serialize;
@@ -83,7 +84,8 @@ pub(crate) async fn run(context: &Context, command: Command) -> Result<u8, Failu
             let query = Vec::from_iter(config.as_deref().map(|path| ("config", path)));
             change_state(context, "rebuild", &query, Goal::Restarted, &change).await
         }
-        Command::Delete(change) => delete(context, &change).await,
+        Command::Postpone { name, by } => stops::postpone(context, &name, by).await,
+        Command::Delete { change, yes } => delete(context, &change, yes).await,
         Command::Forward { name, port, to, remove: _ } => {
             ports::forward(context, &name, port, to).await
         }
@@ -236,11 +238,14 @@ pub(crate) async fn wait_and_print(
     })
 }
 
-async fn delete(context: &Context, change: &Change) -> Result<(), Failure> {
+async fn delete(context: &Context, change: &Change, is_confirmed: bool) -> Result<(), Failure> {
     let client = context.client()?;
-    let progress = Progress::new(&change.name, context.shows_progress());
     let before: ApiResponse<Space> = client.get(&["spaces", &change.name]).await?;
     let space = before.value;
+    if !is_confirmed {
+        stops::confirm_deletion(&client, &space).await?;
+    }
+    let progress = Progress::new(&change.name, context.shows_progress());
     client.delete(&["spaces", client.key_to_delete(&change.name, &space.id)]).await?;
     let result = |state: &str| json!({ "id": space.id, "name": space.name, "state": state });
     let name = clean(&space.name);
@@ -327,7 +332,10 @@ async fn show(context: &Context, name: &str) -> Result<(), Failure> {
         Err(failure) if failure.exit() == Exit::NotFound => Ports::default(),
         Err(failure) => return Err(failure),
     };
+    let work = stops::work(&client, &response.value).await;
     if let Some(fields) = response.raw.as_object_mut() {
+        fields.extend(work.known.then(|| ("work".to_owned(), json!(work))));
+        fields.extend(ports.editor_url.as_ref().map(|url| ("editor_url".to_owned(), json!(url))));
         fields.insert("ports".to_owned(), json!(ports.ports));
         fields.insert("any_url".to_owned(), json!(ports.any_url));
     }
@@ -390,7 +398,15 @@ async fn show(context: &Context, name: &str) -> Result<(), Failure> {
                 .iter()
                 .map(|(name, value)| ("Parameter", format!("{name}={value}").into())),
         );
+        pairs.extend(
+            stops::lines(&space, response.now).into_iter().map(|line| ("Stops", line.into())),
+        );
         pairs.extend(repository::lines(&space));
+        pairs.push((
+            "Unsaved work",
+            Cell::coloured(work.summary().unwrap_or_default(), Some(Colour::Busy)),
+        ));
+        pairs.push(("Editor", ports.editor_url.clone().unwrap_or_default().into()));
         pairs.extend(ports::lines(ports).into_iter().map(|line| ("Port", line.into())));
         pairs.extend(other_copy::lines(&space));
         pairs.extend(conflicts(&space.conflicts));

@@ -364,6 +364,8 @@ mod tests {
         let text = |text: &str| text.to_owned();
         Space {
             id: text("1"),
+            idle_timeout: None,
+            next_stop: None,
             name: text("dev"),
             owner: text("anna"),
             owner_id: text("2"),

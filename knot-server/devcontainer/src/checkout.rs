@@ -80,7 +80,9 @@ impl Place {
             path.starts_with('~') || path.contains("://") || path.starts_with("git@");
         let inside = self.inside(&join(directory, &path.replace('\\', "/")));
         let inside = inside.filter(|_| !is_elsewhere).ok_or_else(|| {
-            format!("`{}` is outside the repository: expected a path in it", quote(path))
+            let message =
+                format!("`{}` is outside the repository: expected a path in it", quote(path));
+            knot_input::lookalike::explain(&message, path)
         })?;
         check_length(&inside).map(|()| inside)
     }

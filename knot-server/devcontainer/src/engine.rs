@@ -5,7 +5,6 @@ use std::collections::BTreeSet;
 use crate::{
     layer::{Layer, Request},
     mount::{Content, Mount},
-    recipe::Recipe,
 };
 
 /// The directory in which an engine keeps its images.
@@ -48,17 +47,4 @@ pub(crate) fn is_in(layers: &[&Layer]) -> bool {
 pub(crate) fn sockets(layers: &[&Layer]) -> BTreeSet<String> {
     let sockets = mounts(layers).filter(|mount| mount.is_engine_socket());
     sockets.map(|mount| mount.target.clone()).collect()
-}
-
-impl Recipe {
-    /// Returns whether the space asks for the rights that an engine needs.
-    pub fn asks_for_docker(&self) -> bool {
-        self.project.layers(&self.inherited).iter().any(|layer| layer.is_privileged())
-    }
-
-    /// Returns the paths that must lead to the socket of the space's own engine, if it has one.
-    pub fn engine_sockets(&self) -> BTreeSet<String> {
-        let layers = self.project.layers(&self.inherited);
-        if is_in(&layers) { sockets(&layers) } else { BTreeSet::new() }
-    }
 }

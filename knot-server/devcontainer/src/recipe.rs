@@ -1,8 +1,11 @@
 //! The recipe: all that a start needs to know, in a form that fits into the label of an image.
 
+use std::collections::BTreeSet;
+
 use serde::{Deserialize, Serialize};
 
 use crate::{
+    engine,
     features::Features,
     image::ImageConfig,
     layer::{Container, Layer},
@@ -36,6 +39,17 @@ pub(crate) struct Image {
 }
 
 impl Recipe {
+    /// Returns whether the space asks for the rights that an engine needs.
+    pub fn asks_for_docker(&self) -> bool {
+        self.project.layers(&self.inherited).iter().any(|layer| layer.is_privileged())
+    }
+
+    /// Returns the paths that must lead to the socket of the space's own engine, if it has one.
+    pub fn engine_sockets(&self) -> BTreeSet<String> {
+        let layers = self.project.layers(&self.inherited);
+        if engine::is_in(&layers) { engine::sockets(&layers) } else { BTreeSet::new() }
+    }
+
     /// Combines a project with the configuration of its base image, and the Features that were installed.
     pub fn new(project: &Project, image: &ImageConfig, features: &Features) -> Self {
         let mut stored = project.stored.clone();

@@ -8,8 +8,10 @@ mod account;
 pub mod activity;
 mod authorities;
 mod bridge;
+pub mod certificates;
 mod cluster_backups;
 pub mod download;
+mod editor;
 pub mod events;
 pub mod exec;
 mod files;
@@ -210,6 +212,7 @@ fn described() -> (Router<App>, utoipa::openapi::OpenApi) {
         .routes(routes!(limits::default, limits::edit_default))
         .routes(routes!(limits::of_group, limits::edit_group))
         .routes(routes!(limits::of_user, limits::edit_user))
+        .routes(routes!(editor::get, editor::fetch, editor::upload, editor::remove))
         .routes(routes!(host_policy::get))
         .routes(routes!(host_policy::allow, host_policy::deny))
         .routes(routes!(spaces::list, spaces::create))
@@ -218,6 +221,8 @@ fn described() -> (Router<App>, utoipa::openapi::OpenApi) {
         .routes(routes!(spaces::stop))
         .routes(routes!(spaces::restart))
         .routes(routes!(spaces::rebuild))
+        .routes(routes!(spaces::stops::postpone))
+        .routes(routes!(spaces::stops::work))
         .routes(routes!(spaces::copy))
         .routes(routes!(spaces::backups::list, spaces::backups::request))
         .routes(routes!(spaces::backups::restore))

@@ -6,10 +6,13 @@
 //! knot's own pages and API, and knot's cookies and tokens never reach a space.
 
 pub(crate) mod admission;
+pub mod check;
+pub mod editor;
 pub mod enter;
 mod handler;
 mod headers;
 mod limits;
+mod origins;
 mod pages;
 mod pool;
 mod proxy;

@@ -23,7 +23,7 @@ use knot_core::clock::Timestamp;
 
 pub use addresses::AddressState;
 pub use backups::BackupHealth;
-pub use checklist::{ALLOW_REPOSITORIES, REPOSITORY_POLICY, SetUp, Step};
+pub use checklist::{ADD_EDITOR, ALLOW_REPOSITORIES, REPOSITORY_POLICY, SetUp, Step};
 pub use cpu::CpuHistory;
 pub use finding::{Finding, Severity};
 pub use outages::Service;

@@ -69,10 +69,17 @@ impl Telemetry {
         // At trace level, bollard logs request bodies, which contain the keys of agents.
         // rustic logs the names of users' files, and warns about what knot reports itself.
         // automerge has a span for each column of each change, which would be formatted.
+        // russh warns about each request that it does not know, such as that of `ssh … | head`.
         let exported = format!("{}=off", spans::TARGET);
-        let quiet = ["automerge=warn", "bollard=info", "rustic_core=error", &exported]
-            .into_iter()
-            .flat_map(str::parse);
+        let quiet = [
+            "automerge=warn",
+            "bollard=info",
+            "rustic_core=error",
+            "russh::server::encrypted=error",
+            &exported,
+        ]
+        .into_iter()
+        .flat_map(str::parse);
         let filter = quiet.fold(filter, EnvFilter::add_directive);
         let logs = fmt::layer().with_writer(io::stderr).log_internal_errors(false);
         let logs = match format {

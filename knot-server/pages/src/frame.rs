@@ -56,3 +56,16 @@ impl HtmlSafe for Head<'_> {}
 impl HtmlSafe for Sidebar<'_> {}
 impl HtmlSafe for Messages {}
 impl HtmlSafe for Icon<'_> {}
+
+/// Splits a message at its backticks, and says of each part whether it is code. A single backtick stays.
+pub(crate) fn code_parts(message: &str) -> Vec<(&str, bool)> {
+    let (mut parts, mut rest) = (Vec::new(), message);
+    while let Some((text, (code, after))) =
+        rest.split_once('`').and_then(|(text, quoted)| Some((text, quoted.split_once('`')?)))
+    {
+        parts.extend([(text, false), (code, true)]);
+        rest = after;
+    }
+    parts.push((rest, false));
+    parts
+}

@@ -14,6 +14,7 @@ mod cluster_backups;
 mod command_sign_in;
 mod conflicts;
 mod deleted;
+mod editor;
 mod error;
 mod failover;
 mod forms;

@@ -12,7 +12,7 @@ use knot_server_rules::accounts::providers::CALLBACK;
 use knot_server_state::app::App;
 
 use super::{
-    account, activity, cluster_backups, command_sign_in, deleted,
+    account, activity, cluster_backups, command_sign_in, deleted, editor,
     error::not_found,
     failover, groups, host_policy, invitation, manual, new_space, palette, providers, recovery,
     roles, second_factor, secrets, servers,
@@ -61,6 +61,7 @@ pub fn router(app: &App) -> Router<App> {
         .route("/servers", get(servers::list))
         .route("/servers/{server}", get(servers::one))
         .route("/write-policy", get(write_policy::page))
+        .route("/editor", get(editor::page))
         .route("/host-policy", get(host_policy::page))
         .route("/variables", get(variables::variables))
         .route("/activity", get(activity::page))

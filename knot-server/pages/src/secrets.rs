@@ -1,5 +1,7 @@
 //! The page with a user's settings for git and secrets, and the consent on the page of a space.
 
+use std::collections::BTreeSet;
+
 use askama::Template;
 use axum::{
     extract::State,
@@ -14,7 +16,7 @@ use knot_reconciler::secrets::Holder;
 use knot_server_http::{html::html, http::causality::document_token};
 use knot_server_rules::secrets::{self, consent};
 use knot_server_state::{
-    access::{Caller, lookup::own_account},
+    access::{Caller, Lookup, lookup::own_account},
     app::App,
 };
 use knot_server_views as api;
@@ -27,6 +29,8 @@ pub(super) struct SecretList {
     pub(super) path: String,
     pub(super) secrets: Vec<Secret>,
     pub(super) may_change: bool,
+    /// The scopes that the forms suggest.
+    pub(super) scopes: BTreeSet<String>,
 }
 
 /// The words for one kind of secret.
@@ -76,7 +80,12 @@ pub(super) async fn page(State(app): State<App>, visitor: Visitor) -> Response {
     let unset = User { git_name: String::new(), git_email: String::new(), ..(*user).clone() };
     let defaults = (unset.author_name(), unset.author_email());
     let (path, secrets) = ("/api/v1/me/secrets".to_owned(), secrets::list(&app, holder));
-    let list = SecretList { path, secrets, may_change: true };
+    let spaces = Lookup::new(&app)
+        .of_user(caller.user)
+        .into_iter()
+        .filter(|space| space.owner() == caller.user);
+    let scopes = spaces.filter_map(|space| Some(space.repository.as_ref()?.url.clone())).collect();
+    let list = SecretList { path, secrets, may_change: true, scopes };
     caller.answer(html(&SecretsPage { chrome, user, defaults, list }), &token).into_response()
 }
 

@@ -1,5 +1,6 @@
 //! The pages of a space: a header, and one of its tabs.
 
+mod chart;
 mod log;
 pub(super) mod overview;
 pub(super) mod settings;
@@ -26,10 +27,11 @@ use knot_server_http::{
         causality::document_token,
         extract::{PathParam, QueryParams},
     },
+    ports::editor,
 };
 use knot_server_state::{
     access::{
-        Lookup,
+        Lookup, may_enter,
         permissions::{self, SpaceAction},
     },
     app::App,
@@ -48,7 +50,7 @@ use knot_server_views::{
 use knot_templates::template_file::notation::SEALED;
 use serde::Deserialize;
 
-use self::{setup::SetupView, start::StepState};
+use self::{chart::Chart, setup::SetupView, start::StepState};
 use super::{
     ActivityRow, Chrome, Conflict, Markdown, ParameterField, ServerChoice, SpaceRow, VolumeRow,
     activity::{self, ActivityTab},
@@ -152,18 +154,6 @@ pub struct OverviewTab {
     pub volumes: Vec<String>,
     /// The spaces that must be running before this one starts, as id and name.
     pub depends_on: Vec<(String, String)>,
-}
-
-impl OverviewTab {
-    /// Returns the CPU usage as an SVG path in a square of 100 units. The top is at least one core.
-    fn cpu_line(&self) -> String {
-        let top = self.cpu.iter().copied().fold(1000, u64::max);
-        let last = self.cpu.len().saturating_sub(1).max(1);
-        let point = |(at, used): (usize, &u64)| {
-            format!("{} {}", at * 100 / last, 100 - used.saturating_mul(100) / top)
-        };
-        format!("M{}", self.cpu.iter().enumerate().map(point).collect::<Vec<_>>().join("L"))
-    }
 }
 
 /// A log of a space.
@@ -317,8 +307,12 @@ impl SpaceVisit {
             has_parameters: !template.parameters.is_empty(),
         });
         let page = SpacePage { chrome, space: row, conflicts, terminals, tab };
-        let page =
-            html_with_values(&page, &[("template", &about.unwrap_or_default()), ("setup", &setup)]);
+        let editor =
+            if may_enter(app, &caller, &space) { editor::url(app, &space).await } else { None };
+        let page = html_with_values(
+            &page,
+            &[("template", &about.unwrap_or_default()), ("setup", &setup), ("editor", &editor)],
+        );
         caller.answer(page, &document_token(&space)).into_response()
     }
 }
@@ -381,16 +375,4 @@ pub(super) async fn backup(
 fn backups_tab(app: &App, visit: &SpaceVisit) -> BackupsTab {
     let list = backups::show(app, &visit.visitor.caller, &visit.space);
     BackupsTab { list, may_replace: visit.may(SpaceAction::Volumes), directory: None }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn the_latest_minute_is_on_the_right_and_the_maximum_on_top() {
-        let line = |cpu| OverviewTab { cpu, ..OverviewTab::default() }.cpu_line();
-        assert_eq!(line(vec![0, 4000, 1000]), "M0 100L50 0L100 75");
-        assert_eq!(line(vec![10, 20]), "M0 99L100 98", "an idle space looks idle");
-    }
 }

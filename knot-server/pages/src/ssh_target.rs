@@ -23,19 +23,35 @@ impl SshTarget {
     }
 
     pub(super) fn vscode(&self) -> String {
-        let Self { login, host, port, directory } = self;
-        let Ok(path) = urlencode(directory);
-        format!("vscode://vscode-remote/ssh-remote+{login}@{host}:{port}{}", path.0)
+        format!("vscode://vscode-remote/ssh-remote+{}", self.place())
     }
 
+    pub(super) fn cursor(&self) -> String {
+        format!("cursor://vscode-remote/ssh-remote+{}", self.place())
+    }
+
+    pub(super) fn zed(&self) -> String {
+        format!("zed://ssh/{}", self.place())
+    }
+
+    /// Returns the link for the Toolbox App. That for Gateway must name an IDE that the space has already.
     pub(super) fn jetbrains(&self) -> String {
         let Self { login, port, directory, .. } = self;
-        let (host, Ok(path)) = (self.bare_host(), urlencode_strict(directory));
+        let (Ok(host), Ok(user), Ok(path)) = (
+            urlencode_strict(self.bare_host()),
+            urlencode_strict(login),
+            urlencode_strict(directory),
+        );
         format!(
-            "jetbrains-gateway://connect#type=ssh&host={host}&port={port}&user={login}\
-             &projectPath={}",
-            path.0
+            "jetbrains://gateway/ssh/environment?h={}&u={}&p={port}&launchIde=true&projectHint={}",
+            host.0, user.0, path.0
         )
+    }
+
+    fn place(&self) -> String {
+        let Self { login, host, port, directory } = self;
+        let Ok(path) = urlencode(directory);
+        format!("{login}@{host}:{port}{}", path.0)
     }
 
     fn bare_host(&self) -> &str {
@@ -53,6 +69,11 @@ mod tests {
         let target = SshTarget { login, host, port: 22, directory };
         assert_eq!(target.command(), "ssh -p 22 web@::1");
         assert_eq!(target.vscode(), "vscode://vscode-remote/ssh-remote+web@[::1]:22/a%20b%26c");
-        assert!(target.jetbrains().ends_with("host=::1&port=22&user=web&projectPath=%2Fa%20b%26c"));
+        assert_eq!(target.cursor(), "cursor://vscode-remote/ssh-remote+web@[::1]:22/a%20b%26c");
+        assert_eq!(target.zed(), "zed://ssh/web@[::1]:22/a%20b%26c");
+        assert_eq!(
+            target.jetbrains(),
+            "jetbrains://gateway/ssh/environment?h=%3A%3A1&u=web&p=22&launchIde=true&projectHint=%2Fa%20b%26c"
+        );
     }
 }

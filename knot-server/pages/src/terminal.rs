@@ -71,7 +71,10 @@ pub(super) async fn page(
     let others = users.filter(|user| *user != visitor.caller.user);
     let first = first_terminal(visitor.caller.user, &shown);
     let ports = ports::of_space(&app, &space).await.ports;
-    let apps = ports.into_iter().filter_map(|port| port.name.zip(port.url));
+    let apps = ports
+        .into_iter()
+        .filter(|port| !port.lacks_http)
+        .filter_map(|port| port.name.zip(port.url));
     TerminalPage {
         id: shown.id,
         name: shown.name,

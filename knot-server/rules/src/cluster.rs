@@ -2,5 +2,6 @@
 //! how many copies its writes get.
 
 pub mod channels;
+pub mod editor;
 pub mod servers;
 pub mod write_policy;

@@ -10,6 +10,7 @@ pub mod order;
 pub mod owners;
 pub mod parameters;
 pub mod place;
+pub mod postpone;
 pub mod quota;
 pub mod recover;
 pub mod rehome;

@@ -19,11 +19,11 @@ pub mod drivers {
         UserRange, config, launcher, setting,
     };
     pub use knot_reconciler::drivers::{
-        BindMount, BuildSpec, Check, DesiredChanges, Driver, Ended, Engine, Error, FailedService,
-        FoundVolume, HomeDirectory, INSTANCE_VARIABLE, ImageDetails, Images, Instance, InstanceId,
-        InstanceSpec, InvalidSpec, Inventory, Job, Kept, Labels, LeftoversError, MAX_LOG,
-        MilliCpus, Mount, OwnImage, Owner, ParsePlatformError, Platform, Progress, Readiness,
-        RegistryAuth, Service, ServiceSpec, Services, StartError, State, StopError, Stopped,
-        VolumeError, VolumeSpec,
+        BindMount, BuildSpec, Check, DesiredChanges, Driver, Ended, Engine, Error, FailedCheck,
+        FailedService, FoundVolume, HomeDirectory, INSTANCE_VARIABLE, ImageDetails, Images,
+        Instance, InstanceId, InstanceSpec, InvalidSpec, Inventory, Job, Kept, Labels,
+        LeftoversError, MAX_LOG, MilliCpus, Mount, OwnImage, Owner, ParsePlatformError, Platform,
+        Progress, Readiness, RegistryAuth, Service, ServiceSpec, Services, StartError, State,
+        StopError, Stopped, VolumeError, VolumeSpec,
     };
 }

@@ -10,6 +10,7 @@ use futures_util::{
     stream::FuturesUnordered,
 };
 use knot_core::{
+    agent::query::is_checksum,
     id::{ChangeHash, Id, ServerId},
     model::{Server, Space},
     net::{AppStream, Net, OpenStreamError, PeerStatus, RoutedStream},
@@ -62,6 +63,8 @@ enum PeerQuery {
     Asset { name: String },
     /// Answered with the heads of this space, if the server knows it or its deletion.
     SpaceHeads { space: Id<Space> },
+    /// Answered with the bytes of the editor's archive, if the server has it. `knot_reconciler` sends this variant itself.
+    Editor { checksum: String },
 }
 
 /// Answers queries from other servers, until the future is dropped.
@@ -99,6 +102,17 @@ async fn answer(stream: AppStream, node: Node, spaces: HomeQueryServer) {
         let frame = match query {
             PeerQuery::Home(query) => return spaces.answer(&query, &mut send).await,
             PeerQuery::Copy { request } => return spaces.copy(request, &mut send, receive).await,
+            PeerQuery::Editor { checksum } if is_checksum(&checksum) => {
+                let archive =
+                    tokio::fs::File::open(spaces.editor_archives().path(&checksum)).await?;
+                return tokio::io::copy_buf(
+                    &mut BufReader::with_capacity(256 << 10, archive),
+                    &mut send,
+                )
+                .await
+                .map(drop);
+            }
+            PeerQuery::Editor { .. } => return Ok(()),
             PeerQuery::Log(query) => frame_of(node.activity.answer(peer, query).await),
             PeerQuery::Holds { token } => {
                 let token = CausalityToken::from_text(&token).map_err(io::Error::other)?;

@@ -151,6 +151,7 @@ fn app(
         activity: node.activity.clone(),
         backups,
     });
+    app.editors.get_or_init(|| spaces.query_server().editor_archives().clone());
     if let Some(ports) = port_settings(config) {
         app.open_ports(ports);
     }

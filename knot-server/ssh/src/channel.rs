@@ -11,6 +11,7 @@ use russh::{
 };
 use tokio::{
     io::{AsyncReadExt as _, AsyncWriteExt as _},
+    sync::Mutex,
     time::timeout,
 };
 
@@ -51,7 +52,7 @@ pub(super) async fn pump(
 ) {
     let outgoing = run_until(&state.closed, async {
         let complete = copy_out(out, &mut reader).await;
-        complete && out.half.eof().await.is_ok()
+        complete && out.eof().await.is_ok()
     });
     let incoming = async {
         let copying = copy_in(state, &mut writer);
@@ -76,16 +77,34 @@ pub(super) async fn pump(
 pub(super) struct ChannelWriter {
     pub(super) half: ChannelWriteHalf<Msg>,
     pub(super) handle: Handle,
+    /// Whether EOF was sent. Strict clients disconnect if data or another EOF follows.
+    has_sent_eof: Mutex<bool>,
 }
 
 impl ChannelWriter {
+    pub(super) fn new(half: ChannelWriteHalf<Msg>, handle: Handle) -> Self {
+        Self { half, handle, has_sent_eof: Mutex::new(false) }
+    }
+
     /// Writes to the command's standard output. Waits until the client accepts the data.
     pub(super) async fn write_stdout(&self, bytes: Bytes) -> Result<(), russh::Error> {
-        self.half.data_bytes(bytes).await
+        let has_sent_eof = self.has_sent_eof.lock().await;
+        if *has_sent_eof { Ok(()) } else { self.half.data_bytes(bytes).await }
     }
 
     pub(super) async fn write_stderr(&self, bytes: Bytes) -> Result<(), russh::Error> {
-        self.half.extended_data_bytes(1, bytes).await
+        let has_sent_eof = self.has_sent_eof.lock().await;
+        if *has_sent_eof { Ok(()) } else { self.half.extended_data_bytes(1, bytes).await }
+    }
+
+    /// Ends the output, unless it has ended. Later writes are dropped.
+    pub(super) async fn eof(&self) -> Result<(), russh::Error> {
+        let mut has_sent_eof = self.has_sent_eof.lock().await;
+        if !*has_sent_eof {
+            self.half.eof().await?;
+            *has_sent_eof = true;
+        }
+        Ok(())
     }
 
     /// Prints a message for the user: on the terminal, or on standard error if there is none.
@@ -115,7 +134,7 @@ impl ChannelWriter {
                 signalled.await.is_ok()
             }
         };
-        if sent && self.half.eof().await.is_ok() {
+        if sent && self.eof().await.is_ok() {
             let _ = self.half.close().await;
         }
     }

@@ -48,7 +48,7 @@ pub(super) async fn connect(
     };
     let state = connection.channel_state(channel.id());
     let (_, half) = channel.split();
-    let out = ChannelWriter { half, handle };
+    let out = ChannelWriter::new(half, handle);
     let result = run_until(&state.closed, open(&connection, to)).await;
     match result {
         Some(Ok((reader, writer, leads))) => {

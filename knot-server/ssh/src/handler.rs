@@ -16,7 +16,7 @@ use knot_server_state::{access::Caller, problem::Code};
 use russh::{
     Channel, ChannelId, ChannelOpenFailure, Pty, Sig,
     keys::{Algorithm, Certificate},
-    server::{Auth, ChannelOpenHandle, Msg, PublicKeyOffer, Session, VerifiedPublicKey},
+    server::{Auth, ChannelOpenHandle, Msg, PublicKeyOffer, Response, Session, VerifiedPublicKey},
 };
 use tokio::sync::oneshot;
 
@@ -29,6 +29,7 @@ use super::{
     inbox::{FULL_DELAY, TRICKLE},
     keys::{self, Permissions},
     listen, login,
+    rejection::Rejections,
     session::{self, SessionKind, SessionRequest},
 };
 
@@ -36,15 +37,12 @@ use super::{
 const MAX_VARIABLES: usize = 64;
 const MAX_VARIABLE_LEN: usize = 8 << 10;
 
-/// The banner while this server may lack keys that were added elsewhere.
-const CUT_OFF_BANNER: &str =
-    "knot: some servers cannot be reached, so a new SSH key may not work here yet\r\n";
-
 /// The callbacks for one connection.
 pub(super) struct Handler {
     connection: Arc<Connection>,
     signed_in: Option<oneshot::Sender<()>>,
     login: Option<Login>,
+    rejections: Rejections,
     /// Session channels on which no command, shell or file transfer has started.
     requests: HashMap<ChannelId, SessionRequest>,
 }
@@ -53,7 +51,12 @@ type Done = Result<(), russh::Error>;
 
 impl Handler {
     pub(super) fn new(connection: Arc<Connection>, signed_in: oneshot::Sender<()>) -> Self {
-        Self { connection, signed_in: Some(signed_in), login: None, requests: HashMap::new() }
+        let (login, rejections, requests) = Default::default();
+        Self { connection, signed_in: Some(signed_in), login, rejections, requests }
+    }
+
+    fn reject_unknown_key(&mut self) -> Auth {
+        self.rejections.unknown_key(self.connection.app.is_cut_off())
     }
 
     /// Signs a user in. `name` is the user name that the client sent; it names the space.
@@ -125,9 +128,13 @@ impl Handler {
 impl russh::server::Handler for Handler {
     type Error = russh::Error;
 
-    /// A rejected key gets no message, and this is the only text that a client shows before it.
-    async fn authentication_banner(&mut self) -> Result<Option<String>, russh::Error> {
-        Ok(self.connection.app.is_cut_off().then(|| CUT_OFF_BANNER.to_owned()))
+    async fn auth_keyboard_interactive<'a>(
+        &'a mut self,
+        _: &str,
+        _: &str,
+        _: Option<Response<'a>>,
+    ) -> Result<Auth, russh::Error> {
+        Ok(self.rejections.interactive())
     }
 
     /// An unknown key may still belong to a certificate, which this callback does not receive. So
@@ -140,8 +147,10 @@ impl russh::server::Handler for Handler {
         let fingerprint = keys::fingerprint(offer.public_key.key_data());
         let app = &self.connection.app;
         let known = login::by_key(app, &fingerprint).is_some() || login::any_authority(app);
-        let allowed = *offer.algorithm != Algorithm::Rsa { hash: None };
-        Ok(if known && allowed { Auth::Accept } else { Auth::reject() })
+        if *offer.algorithm == (Algorithm::Rsa { hash: None }) {
+            return Ok(Auth::reject());
+        }
+        Ok(if known { Auth::Accept } else { self.reject_unknown_key() })
     }
 
     async fn auth_publickey(
@@ -155,7 +164,7 @@ impl russh::server::Handler for Handler {
         }
         Ok(match login::by_key(&self.connection.app, &fingerprint) {
             Some(caller) => self.sign_in(caller, name, Permissions::ALL),
-            None => Auth::reject(),
+            None => self.reject_unknown_key(),
         })
     }
 
@@ -176,7 +185,7 @@ impl russh::server::Handler for Handler {
             Ok((caller, permissions)) => self.sign_in(caller, name, permissions),
             Err(why) => {
                 tracing::info!(%from, id = certificate.key_id(), why, "SSH certificate rejected");
-                Auth::reject()
+                self.reject_unknown_key()
             }
         })
     }
@@ -206,7 +215,7 @@ impl russh::server::Handler for Handler {
         // Dropping the reading half makes the library pass all data to `data`.
         let (_, half) = channel.split();
         let request = SessionRequest {
-            channel: ChannelWriter { half, handle: session.handle() },
+            channel: ChannelWriter::new(half, session.handle()),
             environment: [
                 ("SSH_CLIENT", format!("{from} 22")),
                 ("SSH_CONNECTION", format!("{from} 0.0.0.0 22")),

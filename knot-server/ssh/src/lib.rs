@@ -20,6 +20,7 @@ mod limits;
 mod listen;
 mod login;
 mod readiness;
+mod rejection;
 mod session;
 mod stream;
 
@@ -31,12 +32,15 @@ use knot_core::{
     secrets::Keyring,
 };
 use knot_server_state::app::App;
-use russh::{MethodKind, MethodSet, Preferred, SshId, keys as ssh, server};
+use russh::{MethodKind, MethodSet, Preferred, SshId, cipher, keys as ssh, server};
 use tokio::net::{TcpListener, TcpStream};
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
 
 use self::{connection::Peer, limits::Limits};
 
+/// The version string. OpenSSH expects the two paths of an SFTP link in the reverse order of the standard, and so
+/// do spaces. Libraries swap them only for a server that has OpenSSH's name and a version.
+const SERVER_ID: &str = "SSH-2.0-OpenSSH_9.2 knot";
 /// How long to wait before another attempt to create the host key or to listen.
 const RETRY_INTERVAL: Duration = Duration::from_secs(5);
 /// Interval between keepalive messages to a silent client. After three without a reply, it is
@@ -174,9 +178,10 @@ async fn announce(app: &App, advertise: String) {
 fn server_config(key: &ssh::PrivateKey) -> Arc<server::Config> {
     let mut methods = MethodSet::empty();
     methods.push(MethodKind::PublicKey);
-    let preferred = Preferred { key: keys::ALGORITHMS.into(), ..Preferred::DEFAULT };
+    let mut preferred = Preferred { key: keys::ALGORITHMS.into(), ..Preferred::DEFAULT };
+    preferred.cipher.to_mut().push(cipher::AES_128_GCM);
     Arc::new(server::Config {
-        server_id: SshId::Standard("SSH-2.0-knot".into()),
+        server_id: SshId::Standard(SERVER_ID.into()),
         methods,
         // Keys cannot be guessed, so there is no need to slow down attempts.
         auth_rejection_time: Duration::ZERO,

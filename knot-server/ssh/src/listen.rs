@@ -335,7 +335,7 @@ impl ForwardAcceptor {
         };
         let state = connection.channel_state(channel.id());
         let (_, half) = channel.split();
-        let out = ChannelWriter { half, handle: self.handle };
+        let out = ChannelWriter::new(half, self.handle);
         let accept = Open::Accept { listener: self.listener, connection: incoming.connection };
         let accepted =
             run_until(&state.closed, self.connector.ready_within(&accept, CONNECT_TIMEOUT)).await;

@@ -172,10 +172,7 @@ async fn execute(
         }
         match kind {
             SessionKind::Files => match connector.ready(&Open::Sftp, &print).await {
-                Ok(session) => {
-                    channel::pump(connection, state, out, session.reader, session.writer).await;
-                    End::Files
-                }
+                Ok(session) => transfer_files(state, out, session.reader, session.writer).await,
                 Err(error) => End::Lost(error.to_string()),
             },
             SessionKind::Command(command) => {
@@ -207,6 +204,26 @@ async fn execute(
     }
 }
 
+/// Copies the data of a file transfer until the space's SFTP server has ended.
+async fn transfer_files(
+    state: &ChannelState,
+    out: &ChannelWriter,
+    mut reader: AgentReader,
+    mut writer: AgentWriter,
+) -> End {
+    let copy_requests = async {
+        channel::copy_in(state, &mut writer).await;
+        std::future::pending().await
+    };
+    tokio::select! {
+        is_complete = channel::copy_out(out, &mut reader) => match is_complete {
+            true => End::Files,
+            false => End::Broken("lost the connection to the space's agent".to_owned()),
+        },
+        never = copy_requests => never,
+    }
+}
+
 /// Copies a command's input and output until it has ended.
 async fn run_command(
     state: &ChannelState,
@@ -219,6 +236,8 @@ async fn run_command(
             let frame = wire::read_raw(&mut reader, MAX_AGENT_FRAME).await;
             let message = frame.and_then(|one| one.as_ref().map(FromAgent::from_frame).transpose());
             let sent = match message {
+                // The command has closed its outputs, and continues.
+                Ok(Some(FromAgent::Stdout(bytes))) if bytes.is_empty() => out.eof().await,
                 Ok(Some(FromAgent::Stdout(bytes))) => out.write_stdout(bytes).await,
                 Ok(Some(FromAgent::Stderr(bytes))) => out.write_stderr(bytes).await,
                 Ok(Some(FromAgent::Exit(exit))) => return End::Exit(exit),

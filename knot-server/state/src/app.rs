@@ -112,6 +112,9 @@ pub struct Inner {
     /// The users who are reading backups. An element counts while a handler has a clone of it.
     #[doc(hidden)]
     pub open_backups: parking_lot::Mutex<Vec<Arc<Id<User>>>>,
+    /// The archives of the editor, if this server has a data directory.
+    #[doc(hidden)]
+    pub editors: OnceLock<knot_reconciler::editor::Archives>,
     /// Where ports of spaces are served, if this server exposes any.
     ports: OnceLock<PortSettings>,
     /// The terminals, commands and connections that run through this server.
@@ -155,6 +158,7 @@ impl App {
             quotas: Keyed::default(),
             sign_ins: Mutex::default(),
             open_backups: parking_lot::Mutex::default(),
+            editors: OnceLock::new(),
             ports: OnceLock::new(),
             sessions: TaskTracker::new(),
         }))

@@ -1,7 +1,7 @@
 #!/bin/bash
 # Writes an image layer with programs of this machine to stdout, as a tar archive.
 #
-#     layer.sh base|postgres|docker
+#     layer.sh base|postgres|docker|glibc
 #
 # `base` has BusyBox, git and ssh, and the users `dev` (1500, also in the group `tools`) and `postgres`. The others
 # go on top of it.
@@ -58,6 +58,11 @@ docker() {
     local names=(docker dockerd containerd containerd-shim-runc-v2 runc) paths
     mapfile -t paths < <(type -P "${names[@]}")
     programs "${paths[@]}"
+}
+
+# The parts that git does not need.
+glibc() {
+    copy /lib/*-linux-gnu/lib{m.so.6,dl.so.2,pthread.so.0,rt.so.1,util.so.1}
 }
 
 "$1"

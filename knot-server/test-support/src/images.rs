@@ -37,6 +37,7 @@ pub enum Layer {
     Base,
     Postgres,
     Docker,
+    Glibc,
     /// One small file that no other image has. An engine must download all layers above it again.
     Unique,
 }

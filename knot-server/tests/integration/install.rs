@@ -110,7 +110,7 @@ async fn three_empty_machines_become_a_cluster_with_a_user_in_a_space() {
         return;
     }
     let Some(switch) = Switch::enter() else { return };
-    let names = "--host-resolver-rules=MAP knot1.example.org 10.0.0.1";
+    let names = "--host-resolver-rules=MAP knot.example.org 10.0.0.1";
     let browser = Browser::start_with(&[names, "--ignore-certificate-errors"]).await;
     let Some(mut browser) = browser else { return };
     let servers = ["knot1", "knot2", "knot3"].into_iter().enumerate();
@@ -136,7 +136,8 @@ async fn three_empty_machines_become_a_cluster_with_a_user_in_a_space() {
             "Add a second and a third server",
             "Set up backups",
             "Set up alarms",
-            "Allow repositories"
+            "Allow repositories",
+            "Add the editor"
         ]
     );
     assert!(left.iter().all(|step| list.contains(step)), "{list}");
@@ -161,7 +162,7 @@ async fn three_empty_machines_become_a_cluster_with_a_user_in_a_space() {
     browser.loaded("[data-state=connected]").await;
 
     let [install, login, exec] = steps(PAGE, "First user").try_into().unwrap();
-    browser.open("https://knot1.example.org/account").await;
+    browser.open("https://knot.example.org/account").await;
     assert_eq!(text(&mut browser, "#install-command").await, install.1);
     assert_eq!(text(&mut browser, "#login-command").await, login.1);
     reader.run(install);
@@ -175,14 +176,14 @@ async fn three_empty_machines_become_a_cluster_with_a_user_in_a_space() {
     assert!(describe(&output).contains(login.2), "{}", describe(&output));
     reader.run(exec);
     reader.run(("laptop", "knot space exec debian -- cat /proc/mounts", " /root "));
-    reader.run(("laptop", "knot ssh-config", "knot3.example.org"));
+    reader.run(("laptop", "knot ssh-config", "HostName knot.example.org"));
 
     reader.printed.clear();
     reader.follow(PAGE, "What is left to do");
     assert_eq!(
         reader.printed.matches("\n- ").count(),
-        3,
-        "backups, alarms and repositories are left"
+        4,
+        "backups, alarms, repositories and the editor are left"
     );
     for (server, lacks) in [("knot1", false), ("knot2", true), ("knot3", true)] {
         let warning = format!("{server} has no docker engine");

@@ -8,6 +8,7 @@ mod comparison;
 mod day;
 pub(crate) mod fixture;
 mod interruptions;
+mod libraries;
 mod life;
 mod reference;
 mod scripts;

@@ -15,6 +15,7 @@ mod access;
 mod accounts;
 mod copies;
 mod creates;
+mod day;
 pub(crate) mod docker;
 pub(crate) mod fixture;
 pub(crate) mod forward;

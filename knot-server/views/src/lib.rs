@@ -5,10 +5,12 @@
 #![forbid(unsafe_code)]
 
 pub mod activity;
+pub mod editor;
 pub mod feed;
 pub mod groups;
 pub mod keys;
 pub mod limits;
+pub mod live;
 pub mod offers;
 pub mod ports;
 pub mod providers;

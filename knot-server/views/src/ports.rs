@@ -1,18 +1,46 @@
 //! The ports of a space, with their URLs and who may open them.
 
+use std::collections::BTreeSet;
+
 use knot_api::ports::{Access, Port, Ports};
 use knot_core::{
+    agent::query::{Listener, is_known_without_http},
     model::{self, PortAccess, Protocol},
     replica::Doc,
 };
-use knot_server_http::ports::resolve::{Rules, access_of};
+use knot_server_http::ports::{
+    editor,
+    resolve::{Rules, access_of},
+};
 use knot_server_state::{
-    access::{Lookup, TurnedOff, lookup::user_name},
+    access::{Caller, Lookup, TurnedOff, lookup::user_name, may_enter},
     app::{App, ports::address::PortName},
 };
 
-/// Returns the ports of a space.
+use crate::live;
+
+/// Returns the ports of a space. Its users also get those that listen, and the editor.
+pub async fn seen_by(app: &App, caller: &Caller, space: &Doc<model::Space>) -> Ports {
+    if !may_enter(app, caller, space) {
+        return of_space(app, space).await;
+    }
+    let mut ports = with_listeners(app, space, &live::listeners(app, space).await).await;
+    ports.editor_url = editor::url(app, space).await;
+    ports
+}
+
+/// Returns the ports of a space, without asking its agent.
 pub async fn of_space(app: &App, space: &Doc<model::Space>) -> Ports {
+    with_listeners(app, space, &[]).await
+}
+
+/// Returns whether a port is named or shared, or has a program that listens.
+pub async fn is_in_use(app: &App, space: &Doc<model::Space>, number: u16) -> bool {
+    let ports = with_listeners(app, space, &live::listeners(app, space).await).await;
+    ports.ports.iter().any(|port| port.number == number)
+}
+
+async fn with_listeners(app: &App, space: &Doc<model::Space>, listeners: &[Listener]) -> Ports {
     let rules = Rules::of(&app.replica, space).await;
     let (rules, enabled) = match rules {
         Ok(rules) => (rules, true),
@@ -21,40 +49,56 @@ pub async fn of_space(app: &App, space: &Doc<model::Space>) -> Ports {
     let name = Lookup::new(app).space_name(space);
     let owner = user_name(app, space.owner());
     let url = |number: u16| app.ports()?.port_url(number, space.id(), &name, &owner);
-    let port = |number: u16, name: Option<&String>, protocol: Protocol| Port {
-        number,
-        name: name.cloned(),
-        protocol: protocol.to_string(),
-        access: access_to_api(access_of(space, number)),
-        url: url(number).filter(|_| {
-            enabled
-                && protocol != Protocol::Udp
-                && rules.http_port(&PortName::Number(number)).is_some()
-        }),
+    // Only the template declares a protocol.
+    let port = |number: u16, name: Option<&String>, declared: Option<Protocol>| {
+        let listener =
+            listeners.iter().find(|one| one.port == number && declared != Some(Protocol::Udp));
+        let lacks_http = match (declared, listener.and_then(|one| one.speaks_http)) {
+            (Some(Protocol::Http | Protocol::Https), _) => false,
+            (_, Some(speaks_http)) => !speaks_http,
+            (_, None) => is_known_without_http(number) || listener.is_some(),
+        };
+        let protocol = declared.unwrap_or(if lacks_http { Protocol::Tcp } else { Protocol::Http });
+        Port {
+            number,
+            name: name.cloned(),
+            protocol: protocol.to_string(),
+            access: access_to_api(access_of(space, number)),
+            url: url(number).filter(|_| {
+                enabled
+                    && protocol != Protocol::Udp
+                    && rules.http_port(&PortName::Number(number)).is_some()
+            }),
+            listens: listener.is_some(),
+            program: listener.map(|one| one.program.clone()).filter(|name| !name.is_empty()),
+            lacks_http,
+        }
     };
     let declared = rules.declared();
     let mut ports: Vec<_> = declared
         .iter()
-        .map(|(name, declared)| port(declared.number, Some(name), declared.protocol))
+        .map(|(name, declared)| port(declared.number, Some(name), Some(declared.protocol)))
         .collect();
-    let others = space.port_access.keys().filter_map(|number| number.parse().ok());
+    let shared = space.port_access.keys().filter_map(|number| number.parse().ok());
+    let others: BTreeSet<_> = shared.chain(listeners.iter().map(|one| one.port)).collect();
     let is_declared = |number: u16| {
         declared.values().any(|port| port.number == number && port.protocol != Protocol::Udp)
     };
     let status: Option<model::SpaceStatus> = app.replica.record(space.id(), space.placement.server);
     let named = status.and_then(|status| status.workspace).unwrap_or_default().ports;
     for (number, label) in named.iter().filter(|(number, _)| !is_declared(**number)) {
-        ports.push(port(*number, Some(label).filter(|label| !label.is_empty()), Protocol::Http));
+        ports.push(port(*number, Some(label).filter(|label| !label.is_empty()), None));
     }
     ports.extend(
         others
+            .into_iter()
             .filter(|number| !is_declared(*number) && !named.contains_key(number))
-            .map(|number| port(number, None, Protocol::Http)),
+            .map(|number| port(number, None, None)),
     );
     ports.sort_by(|a, b| (a.number, &a.name).cmp(&(b.number, &b.name)));
     let any = app.ports().filter(|_| enabled && rules.any());
     let any_url = any.and_then(|settings| settings.port_url_pattern(space.id(), &name, &owner));
-    Ports { ports, any_port: rules.any(), any_url }
+    Ports { ports, any_port: rules.any(), any_url, editor_url: None }
 }
 
 fn access_to_api(access: PortAccess) -> Access {

@@ -5,7 +5,7 @@ import { whileBusy } from "./busy.js";
 import { confirmDialog } from "./dialogs.js";
 import { shortcuts } from "./keys.js";
 import { refresh } from "./renew.js";
-import { describe, run } from "./space-requests.js";
+import { deletion, run } from "./space-requests.js";
 
 // The space that the menus and keys apply to.
 export let current = document.querySelector("#space");
@@ -29,7 +29,7 @@ export async function press(button, elements) {
   const { verb } = button.dataset;
   const spaces = elements.map(({ dataset }) => ({ ...dataset }));
   button.closest(".menu")?.hidePopover();
-  if (verb === "delete" && !(await confirmDialog(document.querySelector("#delete"), { name: describe(spaces) }))) return;
+  if (verb === "delete" && !(await confirmDialog(document.querySelector("#delete"), await deletion(spaces)))) return;
   await whileBusy(button, () => run(verb, spaces));
   // The event stream shows if the server is unreachable.
   await refresh().catch(() => {});

@@ -1,13 +1,28 @@
 // Starts, stops, restarts, rebuilds and deletes spaces, and reports the outcome.
 
-import { call } from "./api.js";
+import { call, send } from "./api.js";
 import { announce, clearProblem, showProblem } from "./toasts.js";
 
 const MAX_PARALLEL = 4;
+const WORK = { uncommitted: "uncommitted file", unpushed: "unpushed commit", stashed: "stashed change" };
 const IN_PROGRESS = { start: "Starting", stop: "Stopping", restart: "Restarting", rebuild: "Rebuilding", delete: "Deleting" };
 
-export function describe(spaces) {
+function describe(spaces) {
   return spaces.length === 1 ? spaces[0].name : `${spaces.length} spaces`;
+}
+
+// Returns the texts of the dialog that asks before these spaces are deleted.
+export async function deletion(spaces) {
+  const lines = await Promise.all(spaces.filter((one) => one.hasCheckout !== undefined).map(unsavedWork));
+  return { name: describe(spaces), work: lines.filter(Boolean).join("\n") };
+}
+
+async function unsavedWork({ space, name }) {
+  const work = await send("GET", `/api/v1/spaces/${encodeURIComponent(space)}/work`).catch(() => null);
+  if (!work?.known) return `knot cannot tell whether ${name} has uncommitted or unpushed work.`;
+  const parts = Object.entries(WORK).filter(([field]) => work[field] > 0);
+  const counts = parts.map(([field, noun]) => `${work[field]} ${noun}${work[field] === 1 ? "" : "s"}`);
+  return counts.length > 0 && `${name} has ${new Intl.ListFormat("en-GB").format(counts)}.`;
 }
 
 // Sends a request for each `{ space, name }`. A failure does not stop the others.

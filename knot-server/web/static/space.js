@@ -1,9 +1,13 @@
 // The pages of a space.
 
-import { call } from "./api.js";
+import { call, send } from "./api.js";
 import { actions } from "./forms.js";
+import { refresh } from "./renew.js";
 import "./space-controls.js";
 import { showProblem } from "./toasts.js";
+
+// How often the overview asks which ports listen.
+const PORTS_INTERVAL = 1_000;
 
 const header = document.querySelector("#space");
 const path = `/spaces/${header.dataset.space}`;
@@ -43,3 +47,13 @@ document.addEventListener("click", async ({ target }) => {
 actions.set("open-port", (form, { port }) => {
   open(form.dataset.url.replace("PORT", port), "_blank", "noopener");
 });
+
+// No event announces a port, because only the agent knows it. Its list costs far less than the page.
+async function watchPorts(before) {
+  const isShown = !document.hidden && header.dataset.observed === "running" && document.querySelector("#overview");
+  const ports = isShown ? await send("GET", `/api/v1${path}/ports`).then(JSON.stringify, () => before) : before;
+  if (ports !== before) await refresh().catch(() => {});
+  setTimeout(watchPorts, PORTS_INTERVAL, ports);
+}
+
+setTimeout(watchPorts, PORTS_INTERVAL);

@@ -5,6 +5,7 @@ import { ClipboardAddon } from "./addon-clipboard.mjs";
 import { FitAddon } from "./addon-fit.mjs";
 import { WebLinksAddon } from "./addon-web-links.mjs";
 import { copyText } from "./clipboard.js";
+import { openLink } from "./terminal-links.js";
 import { followTheme } from "./terminal-theme.js";
 
 export const SCREEN_READER_KEY = "knot.screen-reader";
@@ -139,9 +140,4 @@ export class Screen {
   async #copy(text) {
     if (!(await copyText(text))) this.#hint("The browser does not allow this page to write to the clipboard");
   }
-}
-
-// Opens a link in a new window, which gets no access to this one.
-function openLink(_, address) {
-  window.open(address, "_blank", "noopener,noreferrer");
 }

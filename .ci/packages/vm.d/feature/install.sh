@@ -1,5 +1,5 @@
 #!/bin/sh
-# Stands in for the Feature docker-in-docker. The image has Docker's programs already.
+# Stands in for the Feature docker-in-docker. The space has Docker's programs already.
 set -e
-usermod --append --groups docker "$_REMOTE_USER"
-install start-engine /usr/local/share/docker-init.sh
+echo "docker:x:900:$_REMOTE_USER" >>/etc/group
+cp start-engine /bin/start-engine

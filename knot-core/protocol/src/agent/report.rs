@@ -27,6 +27,9 @@ pub struct Report {
     /// The state of the workspace, if the space has one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub workspace: Option<Box<WorkspaceReport>>,
+    /// Whether the agent knows [queries](super::query).
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub answers_queries: bool,
 }
 
 /// Progress of the startup script.
@@ -96,7 +99,7 @@ impl Usage {
     }
 }
 
-fn split_off(mut output: Vec<u8>, beginning: &[u8]) -> (Vec<u8>, Option<u64>) {
+pub(super) fn split_off(mut output: Vec<u8>, beginning: &[u8]) -> (Vec<u8>, Option<u64>) {
     let find = |output: &[u8]| {
         let at = output.windows(beginning.len()).rposition(|part| part == beginning)?;
         let rest = output.get(at + beginning.len()..)?;

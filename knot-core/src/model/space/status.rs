@@ -4,7 +4,11 @@ use knot_protocol::net::KeyFingerprint;
 use serde::{Deserialize, Serialize};
 
 use super::{FilesStatus, ObservedState, WorkspaceStatus};
-use crate::{clock::Timestamp, generation::Generation};
+use crate::{
+    agent::{PlannedStop, query::Work},
+    clock::Timestamp,
+    generation::Generation,
+};
 
 /// The state of a space that its home publishes, as the record about the `Space` document.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -89,9 +93,20 @@ pub struct SpaceStatus {
     /// The set-up of the newest generation, if the space has a repository, services or dotfiles.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub workspace: Option<Box<WorkspaceStatus>>,
+    /// The last stop that the home has planned. Read it with [`SpaceStatus::planned_stop`].
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub stop: Option<PlannedStop>,
+    /// The work in the checkout when this generation stopped.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub work: Option<(Generation, Work)>,
 }
 
 impl SpaceStatus {
+    /// Returns when the home will stop the running generation.
+    pub fn planned_stop(&self) -> Option<PlannedStop> {
+        self.stop.filter(|stop| stop.generation == self.generation && self.is_usable())
+    }
+
     /// Returns whether the start has ended, and has left an instance that users can enter. Its
     /// startup script may have failed.
     pub fn is_usable(&self) -> bool {

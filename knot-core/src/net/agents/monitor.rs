@@ -20,5 +20,6 @@ pub(super) fn monitor_config(template: &Template) -> MonitorConfig {
         idle_timeout,
         agent_links: template.agent_links,
         forwards: BTreeSet::new(),
+        stop: None,
     }
 }

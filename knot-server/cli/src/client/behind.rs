@@ -48,7 +48,12 @@ impl Client {
     /// Returns the key with which to delete a resource that was found by its name. That is its id,
     /// unless the server was behind: it must then check whether the name is still certain.
     pub(crate) fn key_to_delete<'a>(&self, name: &'a str, id: &'a str) -> &'a str {
-        if self.causality.borrow().mark().is_some() { name } else { id }
+        if self.was_behind() { name } else { id }
+    }
+
+    /// Returns whether the server of the last response lacked the user's latest changes.
+    pub(crate) fn was_behind(&self) -> bool {
+        self.causality.borrow().mark().is_some()
     }
 
     /// Returns the holder's response to a read, or else the older one. A write is already done.

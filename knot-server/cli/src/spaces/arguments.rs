@@ -102,7 +102,21 @@ pub(crate) enum Command {
     },
     /// Delete a space and, after the retention time, its volumes that are not kept
     #[command(visible_alias = "rm")]
-    Delete(Change),
+    Delete {
+        #[command(flatten)]
+        change: Change,
+        /// Do not ask if its checkout has uncommitted or unpushed work
+        #[arg(long, short)]
+        yes: bool,
+    },
+    /// Postpone the stop that a space's schedule or maximum uptime requires
+    Postpone {
+        /// Name or id of the space
+        name: String,
+        /// How much longer it runs, such as 30m [default: 1h, or as much as its template allows]
+        #[arg(long, value_name = "TIME", value_parser = super::super::input::parse_seconds)]
+        by: Option<u32>,
+    },
     /// Change a space's names, description, note or dependencies
     Edit(EditSpace),
     /// Let another user enter a space, start it and stop it

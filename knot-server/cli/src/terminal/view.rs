@@ -6,6 +6,8 @@ use std::io::{self, Write};
 
 use bytes::Bytes;
 use knot_protocol::agent::escape_sequences::{Piece, Scanner};
+
+use crate::escape::Escape;
 use uuid::Uuid;
 
 use crate::tty::RESET;
@@ -45,17 +47,6 @@ pub(super) struct View {
     scanner: Scanner,
     is_alternate: bool,
     escape: Escape,
-}
-
-/// Progress of the key sequence that detaches: Enter, `~`, `.`, as in SSH.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Escape {
-    /// In the middle of a line.
-    MidLine,
-    /// At the beginning of a line.
-    LineStart,
-    /// `~` at the beginning of a line.
-    Tilde,
 }
 
 impl View {
@@ -104,22 +95,7 @@ impl View {
 
     /// Adds input. Returns whether it ended with the key sequence that detaches.
     pub(super) fn typed(&mut self, bytes: &[u8]) -> bool {
-        let mut forwarded = Vec::with_capacity(bytes.len());
-        for byte in bytes {
-            self.escape = match (self.escape, byte) {
-                (Escape::Tilde, b'.') => return true,
-                (Escape::LineStart, b'~') => Escape::Tilde,
-                (before, byte) => {
-                    if before == Escape::Tilde {
-                        forwarded.push(b'~');
-                    }
-                    if before != Escape::Tilde || *byte != b'~' {
-                        forwarded.push(*byte);
-                    }
-                    if matches!(byte, b'\r' | b'\n') { Escape::LineStart } else { Escape::MidLine }
-                }
-            };
-        }
+        let Some(forwarded) = self.escape.filter(bytes) else { return true };
         if !forwarded.is_empty() {
             self.unacked_len += forwarded.len();
             self.unacked.push_back(forwarded.into());

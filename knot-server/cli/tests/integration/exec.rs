@@ -1,12 +1,13 @@
 //! `knot space exec`: forwards bytes, signals and exit statuses unchanged.
 
-use std::io::{Read, Write};
+use std::io::{BufRead, BufReader, Read, Write};
 use std::process::{Child, Stdio};
 
 use axum::extract::Path;
 use axum::extract::ws::{Message, WebSocket, WebSocketUpgrade};
 use axum::http::StatusCode;
 use axum::response::Response;
+use knot_test_support::wait::bounded;
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::{Value, json};
 
@@ -61,6 +62,16 @@ async fn run_command(mut socket: WebSocket) -> Option<()> {
         "endless" => loop {
             out(&mut socket, 1, &[b'y'; 8192]).await?;
         },
+        // Answers the first three signals, and then behaves like a frozen agent.
+        "freezes" => {
+            out(&mut socket, 1, b"ready\n").await?;
+            let mut answers = 0..3;
+            loop {
+                if text(socket.recv().await)?["signal"].is_number() && answers.next().is_some() {
+                    out(&mut socket, 1, b"handled\n").await?;
+                }
+            }
+        }
         "signals" => {
             out(&mut socket, 1, b"ready\n").await?;
             loop {
@@ -146,6 +157,28 @@ fn signals_are_forwarded_to_the_command() {
         kill_process(pid(&child), signal).unwrap();
         assert_eq!(child.wait().unwrap().code(), Some(status));
     }
+}
+
+#[test]
+fn the_third_signal_without_a_response_ends_knot() {
+    let server = TestServer::start(Script::default());
+    let mut command = knot(&server, &["space", "exec", "dev", "--", "freezes"]);
+    command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
+    let mut child = command.spawn().unwrap();
+    let mut output = BufReader::new(child.stdout.take().unwrap()).lines();
+    let mut errors = BufReader::new(child.stderr.take().unwrap()).lines();
+    let status = bounded(child.id(), || {
+        for expected in ["ready", "handled", "handled", "handled"] {
+            assert_eq!(output.next().unwrap().unwrap(), expected);
+            kill_process(pid(&child), Signal::INT).unwrap();
+        }
+        // Another signal, because two equal ones may arrive as one.
+        kill_process(pid(&child), Signal::TERM).unwrap();
+        assert!(errors.next().unwrap().unwrap().contains("press Ctrl-C again"));
+        kill_process(pid(&child), Signal::INT).unwrap();
+        child.wait().unwrap()
+    });
+    assert_eq!(status.code(), Some(130));
 }
 
 #[test]

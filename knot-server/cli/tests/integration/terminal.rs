@@ -225,6 +225,17 @@ fn exec_it_runs_a_command_on_this_terminal() {
 }
 
 #[test]
+fn the_escape_keys_leave_exec_on_a_terminal() {
+    let mut user =
+        TerminalUser::run(Script::default(), &["space", "exec", "-t", "dev", "--", "freezes"]);
+    user.sees("ready");
+    user.types("\u{3}\r~.");
+    let status = knot_test_support::wait::bounded(user.child.id(), || user.child.wait());
+    assert_eq!(status.unwrap().code(), Some(129));
+    user.assert_terminal_is_restored();
+}
+
+#[test]
 fn terminals_are_listed_and_ended_by_name() {
     let server = TestServer::start(Script::default());
     let (status, listed, _) = run(knot(&server, &["space", "terminals", "dev"]));

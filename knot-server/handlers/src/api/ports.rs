@@ -26,7 +26,7 @@ use knot_server_state::{
     app::{App, agent_stream},
     problem::Problem,
 };
-use knot_server_views::ports::of_space;
+use knot_server_views::ports::seen_by;
 use serde::Deserialize;
 use utoipa::IntoParams;
 
@@ -50,7 +50,7 @@ pub(super) async fn list(
     query: ListQuery,
 ) -> Result<WithToken<Response>, Problem> {
     let space = Lookup::new(&app).find(&caller, &key, Purpose::Reading)?;
-    query.answer(&caller, &of_space(&app, &space).await, &document_token(&space))
+    query.answer(&caller, &seen_by(&app, &caller, &space).await, &document_token(&space))
 }
 
 /// Sets who may open a port of a space over HTTP.

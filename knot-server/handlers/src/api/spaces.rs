@@ -12,6 +12,7 @@ pub(super) mod recover;
 pub(super) mod rehome;
 pub(super) mod resolve;
 mod select;
+pub(super) mod stops;
 
 use axum::{
     extract::State,

@@ -82,6 +82,7 @@ const OWN_FILES: &[(&str, &[u8])] = embed![
     "terminal-choice.js",
     "terminal-keys.js",
     "terminal-layout.js",
+    "terminal-links.js",
     "terminal-pane.js",
     "terminal-screen.js",
     "terminal-theme.js",

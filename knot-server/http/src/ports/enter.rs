@@ -21,6 +21,7 @@ use knot_server_state::{
 use serde::Deserialize;
 
 use super::{
+    origins,
     pages::ErrorReply,
     request::{
         self, PASS_COOKIE, PortError, PortRequest, RequestUrl, ResolvedPort, redirect, set_cookie,
@@ -90,6 +91,10 @@ pub(super) fn accept_ticket(
         let reply = ErrorReply::new(Code::Unauthenticated, "Sign-in to this port failed", detail);
         reply.with_action("Try again", to.clone())
     };
+    // A page loads its scripts and styles at the same time, and each of them replaces or deletes the cookie.
+    if session.is_none() && origins::is_embedded(parts) {
+        return Ok(redirect(&to));
+    }
     let (session, space_port) = session.ok_or_else(failed)?;
     let pass = auth::ports::pass(&app.keys, &session, space_port).map_err(|_| failed())?;
     let auth::Credential::Session { until, .. } = session else { return Err(failed()) };

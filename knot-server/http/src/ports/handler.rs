@@ -6,32 +6,28 @@ use std::{net::SocketAddr, sync::Arc};
 use axum::{
     extract::{ConnectInfo, Request},
     http::{
-        HeaderMap, HeaderName, Uri,
+        HeaderMap, Uri,
         header::{AUTHORIZATION, HOST, ORIGIN},
-        request::Parts,
     },
     response::Response,
 };
-use knot_core::model::Space;
 use knot_server_state::{
     access::{Caller, may_enter},
-    app::{
-        App, DrainReason, PortSettings,
-        ports::address::{Address, below},
-    },
+    app::{App, DrainReason},
     auth::{self, client_address, cookies::cookie, ports::SpacePort},
     problem::Code,
 };
 
 use super::{
-    enter,
+    editor, enter,
     headers::{ForwardedInfo, KNOT_AUTHORIZATION, MAX_HOPS, hops},
     limits::Requests,
+    origins,
     pages::{ErrorReply, wants_page},
     pool::Pool,
     proxy::{self, ProxyRequest},
     request::{PASS_COOKIE, PortError, PortRequest, RequestUrl, redirect, resolve_port},
-    resolve::{find, may_open},
+    resolve::may_open,
     start, upload,
 };
 
@@ -135,7 +131,9 @@ impl Ports {
                     ErrorReply::new(Code::Behind, Code::Behind.title(), detail).with_retry()
                 );
             }
-            _ if wants_page(&parts.headers) && parts.method.is_safe() => {
+            _ if (wants_page(&parts.headers) && parts.method.is_safe())
+                || origins::is_embedded(&parts) =>
+            {
                 return Ok(enter::redirect_to_sign_in(&url, settings, &parts));
             }
             _ if parts.headers.contains_key(ORIGIN) => {
@@ -150,16 +148,27 @@ impl Ports {
                 return Err(ErrorReply::new(Code::Unauthenticated, "Not signed in", detail));
             }
         };
-        let is_own = |origin: &str| is_of_owner(app, settings, origin, &resolved.space);
-        if matches!(auth, RequestAuth::Pass(_)) && !is_origin_allowed(&parts, &url, is_own) {
-            let detail = "A page of another origin sent this request with your sign-in. Open the port \
-                          by its address.";
-            return Err(ErrorReply::new(
-                Code::CrossOrigin,
-                "Cross-origin request rejected",
-                detail,
-            ));
-        }
+        // With the editor, a page of another port would get a terminal.
+        let is_trusted = |page: &str| {
+            resolved.port.number != editor::PORT
+                && origins::is_of_owner(app, settings, page, &resolved.space)
+        };
+        let auth = match auth {
+            RequestAuth::Pass(_) if !origins::is_allowed(&parts, &url.origin(), is_trusted) => {
+                if !may_open(app, None, &resolved.space, resolved.access) {
+                    let detail = "A page of another origin sent this request with your sign-in. Open the port \
+                                  by its address.";
+                    return Err(ErrorReply::new(
+                        Code::CrossOrigin,
+                        "Cross-origin request rejected",
+                        detail,
+                    ));
+                }
+                RequestAuth::Anonymous
+            }
+            auth => auth,
+        };
+        let caller = auth.caller();
         if target.inner(parts.uri.path()) == start::WAIT_PATH {
             return start::wait(app, &url, &resolved, caller, &parts.uri).await;
         }
@@ -246,32 +255,4 @@ fn has_unchecked_token(app: &App, headers: &HeaderMap) -> bool {
 fn tokens(headers: &HeaderMap) -> impl Iterator<Item = &str> {
     let names = [KNOT_AUTHORIZATION, AUTHORIZATION].into_iter();
     names.filter_map(|name| auth::bearer(headers.get(name)?.to_str().ok()?))
-}
-
-/// Whether an origin is a port of a space with the same owner.
-fn is_of_owner(app: &App, settings: &PortSettings, origin: &str, space: &Space) -> bool {
-    let Some(domain) = &settings.domain else { return false };
-    let Some((_, authority)) = origin.split_once("://") else { return false };
-    let address = below(authority, domain).and_then(Address::parse);
-    let other = address.and_then(|address| find(app, &address));
-    other.is_some_and(|(other, _)| other.owner() == space.owner())
-}
-
-/// Whether to accept a request from a browser that has a pass: it must come from a page of the same
-/// port, from a port of a space with the same owner, or from a link that the user followed.
-fn is_origin_allowed(parts: &Parts, url: &RequestUrl, is_own: impl Fn(&str) -> bool) -> bool {
-    let text = |name: HeaderName| parts.headers.get(name).and_then(|value| value.to_str().ok());
-    let fetch = |name: &'static str| text(HeaderName::from_static(name));
-    let origin = text(ORIGIN);
-    let from_own = origin.is_some_and(&is_own);
-    match fetch("sec-fetch-site") {
-        Some("same-origin" | "none") => true,
-        Some(_) => {
-            let is_link = fetch("sec-fetch-mode") == Some("navigate")
-                && fetch("sec-fetch-dest") == Some("document")
-                && parts.method.is_safe();
-            from_own || is_link
-        }
-        None => origin.is_none_or(|origin| origin == url.origin() || from_own),
-    }
 }

@@ -36,7 +36,7 @@ use tokio::{
 use tokio_rustls::TlsConnector;
 use tokio_util::sync::CancellationToken;
 
-use super::revocable::Counted;
+use super::{editor, revocable::Counted};
 
 /// How long to keep an idle connection. Shorter than in most programs, which could otherwise close
 /// a connection just as a request is sent on it.
@@ -60,6 +60,9 @@ pub(super) enum Error {
     /// The space could not be reached.
     #[error(transparent)]
     Access(#[from] agent_stream::Error),
+    /// The editor cannot be reached.
+    #[error(transparent)]
+    Editor(editor::Error),
     /// The program on the port speaks another protocol.
     #[error("the program on this port does not speak {0}: {1}")]
     Protocol(&'static str, String),
@@ -247,8 +250,17 @@ async fn reconnect(app: &App, key: PoolKey) -> Option<Connection> {
 
 async fn connect(app: &App, PoolKey { space_port, tls, .. }: PoolKey) -> Result<Connection, Error> {
     let target = Target::Tcp { host: "localhost".to_owned(), port: space_port.port };
-    let opened =
-        agent_stream::open_ready(&*app.reach, space_port.space, &Open::Connect(target)).await?;
+    let opened = match space_port.port {
+        editor::PORT => {
+            editor::connect(app, space_port.space).await.map_err(|error| match error {
+                editor::Error::Access(error) => Error::Access(error),
+                error => Error::Editor(error),
+            })?
+        }
+        _ => {
+            agent_stream::open_ready(&*app.reach, space_port.space, &Open::Connect(target)).await?
+        }
+    };
     let stream = tokio::io::join(opened.reader, opened.writer);
     let sender = if tls { tls_handshake(stream).await? } else { handshake(stream).await? };
     Ok(Connection { sender, lost: opened.lost, since: Instant::now() })

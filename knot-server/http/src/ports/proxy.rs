@@ -31,6 +31,7 @@ use tokio::{
 
 use super::{
     admission::{Activity, Seat, Watched},
+    editor,
     headers::{self, ForwardedInfo},
     limits::{self, Party},
     pages::ErrorReply,
@@ -187,6 +188,7 @@ fn revoked(app: App, caller: Option<Caller>, space_port: SpacePort) -> BoxFuture
 
 async fn access_lost(app: &App, mut caller: Option<Caller>, space_port: SpacePort) {
     let kinds = [
+        model::Editor::KIND,
         model::Group::KIND,
         model::Role::KIND,
         model::SessionKey::KIND,
@@ -220,7 +222,11 @@ async fn access_lost(app: &App, mut caller: Option<Caller>, space_port: SpacePor
         if !may_open(app, caller.as_ref(), &space, access_of(&space, space_port.port)) {
             return;
         }
-        if template {
+        if space_port.port == editor::PORT {
+            if editor::check(app, &space).await.is_err() {
+                return;
+            }
+        } else if template {
             let rules = Rules::of(&app.replica, &space).await;
             let port = PortName::Number(space_port.port);
             if rules.ok().and_then(|rules| rules.http_port(&port)).is_none() {
@@ -255,6 +261,18 @@ fn explain(app: &App, resolved: &ResolvedPort, error: &pool::Error) -> ErrorRepl
         pool::Error::Access(agent_stream::Error::Refused { refusal: Refusal::TooMany, why }) => {
             ErrorReply::new(Code::Busy, "Too many connections", sentence(why)).with_retry()
         }
+        pool::Error::Editor(coming @ editor::Error::Coming) => {
+            ErrorReply::new(Code::Starting, "One moment", sentence(&coming.to_string()))
+                .with_retry()
+        }
+        error if port == editor::PORT => {
+            let reply = ErrorReply::new(
+                Code::UpstreamFailed,
+                "The editor does not run",
+                sentence(&error.to_string()),
+            );
+            with_space_link(app, space, reply)
+        }
         pool::Error::Response(error) if error.is_user() => {
             let detail = "Its body ended early, or does not match its headers.";
             ErrorReply::new(Code::MalformedRequest, "Invalid request", detail)
@@ -262,7 +280,11 @@ fn explain(app: &App, resolved: &ResolvedPort, error: &pool::Error) -> ErrorRepl
         error => {
             tracing::debug!(space = %space.id(), port, %error, "no response from port");
             let title = format!("No response from port {port}");
-            ErrorReply::new(Code::UpstreamFailed, title, sentence(&error.to_string()))
+            let cause = sentence(&error.to_string());
+            let detail = format!(
+                "{cause} If it does not speak HTTP, run `knot port-forward {name} {port}` on your computer."
+            );
+            ErrorReply::new(Code::UpstreamFailed, title, detail)
         }
     }
 }

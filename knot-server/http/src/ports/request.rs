@@ -24,6 +24,7 @@ use knot_server_state::{
 };
 
 use super::{
+    editor,
     pages::ErrorReply,
     resolve::{HttpPort, Rules, access_of, find},
 };
@@ -148,6 +149,16 @@ pub(super) async fn resolve_port(
     let address = target.address.as_ref().ok_or(PortError::NotFound)?;
     let (space, name) = find(app, address).ok_or(PortError::NotFound)?;
     let reply = |why: String| ErrorReply::new(Code::PortClosed, "This port is closed", why);
+    if name == PortName::Number(editor::PORT) && target.prefix.is_none() {
+        if let Err(why) = editor::check(app, &space).await {
+            return Err(PortError::Closed(
+                space,
+                ErrorReply::new(Code::PortClosed, "This space has no editor", why),
+            ));
+        }
+        let port = HttpPort { number: editor::PORT, tls: false };
+        return Ok(ResolvedPort { space, port, access: PortAccess::Owner });
+    }
     let rules = match Rules::of(&app.replica, &space).await {
         Ok(rules) => rules,
         Err(off) => return Err(PortError::Closed(space, reply(off.to_string()))),
@@ -180,7 +191,8 @@ pub(super) fn redirect(to: &str) -> Response {
         headers.insert(LOCATION, to);
     }
     headers.insert(CACHE_CONTROL, HeaderValue::from_static("no-store"));
-    headers.insert(REFERRER_POLICY, HeaderValue::from_static("no-referrer"));
+    // After the last redirect, the port must still learn which page has asked.
+    headers.insert(REFERRER_POLICY, HeaderValue::from_static("strict-origin"));
     response
 }
 

@@ -53,7 +53,7 @@ pub(crate) fn find(app: &App, address: &Address) -> Option<(Doc<Space>, PortName
 
 /// Returns who may open a port of a space over HTTP.
 pub fn access_of(space: &Space, port: u16) -> PortAccess {
-    space.access_to_port(&port.to_string())
+    if port == 0 { PortAccess::Owner } else { space.access_to_port(&port.to_string()) }
 }
 
 /// Whether a caller may open a port with this access setting.
@@ -110,7 +110,7 @@ impl Rules {
             |port: &Port| HttpPort { number: port.number, tls: port.protocol == Protocol::Https };
         match (declared.filter(|port| is_tcp(port)), port) {
             (Some(declared), _) => Some(opened(declared)),
-            (None, PortName::Number(number)) if self.any => {
+            (None, PortName::Number(number @ 1..)) if self.any => {
                 Some(HttpPort { number: *number, tls: false })
             }
             (None, _) => None,

@@ -158,6 +158,11 @@ fn disabled(error: TurnedOff) -> Problem {
 }
 
 fn port_closed(port: &str) -> Problem {
+    if port == "0" {
+        let detail =
+            "port 0 is the editor, which only the users of a space reach: share the space instead";
+        return Problem::new(Code::PortClosed, detail);
+    }
     let port: String = port.chars().take(80).collect();
     Problem::new(
         Code::PortClosed,

@@ -5,7 +5,7 @@ use knot_api::counted;
 use knot_core::{
     clock::Timestamp,
     id::ServerId,
-    model::{Notifications, Server, ServerStatus, Template},
+    model::{Editor, Notifications, Server, ServerStatus, Template},
     replica::Replica,
 };
 use knot_reconciler::drivers::Platform;
@@ -20,6 +20,8 @@ pub const REPOSITORY_POLICY: [&str; 5] =
     ["sudo", "build", "registry:docker.io", "registry:ghcr.io", "registry:mcr.microsoft.com"];
 /// The title of the step that grants them.
 pub const ALLOW_REPOSITORIES: &str = "Allow repositories";
+/// The title of the step that gives spaces an editor.
+pub const ADD_EDITOR: &str = "Add the editor";
 
 /// A step of the set-up that is left to do.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -45,6 +47,7 @@ pub struct SetUp {
     has_alarms: bool,
     has_open_template: bool,
     allows_repositories: bool,
+    has_editor: bool,
 }
 
 impl SetUp {
@@ -66,6 +69,7 @@ impl SetUp {
             without_tls: plain.map(|server| server.name.clone()).collect(),
             has_engine,
             has_ports,
+            has_editor: replica.get(Editor::id()).is_some_and(|editor| !editor.releases.is_empty()),
             has_backups: BackupHealth::of_cluster_data(replica, Timestamp::now()).is_some(),
             has_alarms: replica
                 .get(Notifications::id())
@@ -137,6 +141,12 @@ impl SetUp {
                  `knot template apply FILE` with a file that has no `groups`.",
             ),
             (!self.allows_repositories, ALLOW_REPOSITORIES, repositories.as_str()),
+            (
+                !self.has_editor,
+                ADD_EDITOR,
+                "Spaces have no VS Code in the browser. Download a standalone release of code-server, and run \
+                 `knot editor add FILE`.",
+            ),
         ];
         let left = steps.into_iter().filter(|(is_left, ..)| *is_left);
         left.map(|(_, title, advice)| Step { title: title.to_owned(), advice: advice.to_owned() })
@@ -155,6 +165,7 @@ mod tests {
             without_tls: Vec::new(),
             has_engine: true,
             has_ports: true,
+            has_editor: true,
             has_backups: true,
             has_alarms: true,
             has_open_template: true,
@@ -167,6 +178,7 @@ mod tests {
             (SetUp { servers: 2, ..complete.clone() }, "Add a third"),
             (SetUp { has_engine: false, ..complete.clone() }, "engine"),
             (SetUp { has_ports: false, ..complete.clone() }, "domain"),
+            (SetUp { has_editor: false, ..complete.clone() }, "editor"),
             (SetUp { has_backups: false, ..complete.clone() }, "backups"),
             (SetUp { has_open_template: false, ..complete.clone() }, "template"),
             (SetUp { has_alarms: false, ..complete.clone() }, "alarms"),

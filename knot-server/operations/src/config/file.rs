@@ -18,6 +18,9 @@ use toml::{
 
 use super::{Config, Error, FILE, values};
 
+/// Maximum length of a line or a message that an error quotes, in bytes.
+const MAX_QUOTED_LEN: usize = 400;
+
 /// Content of the configuration file. All keys are optional.
 #[derive(Clone, Debug, Default, Deserialize, Serialize)]
 #[serde(deny_unknown_fields, default)]
@@ -128,10 +131,25 @@ pub(super) fn read(named: Option<&Path>, data: &Path) -> Result<File, Error> {
     };
     parse(&text).map_err(|mut error| {
         let (number, line) = text::line_at(&text, error.span().unwrap_or_default().start);
-        error.set_input(Some(&text));
+        let why = if line.len().max(error.message().len()) <= MAX_QUOTED_LEN {
+            error.set_input(Some(&text));
+            error.to_string()
+        } else {
+            format!("line {number}: {}\n{number} | {}\n", shorten(error.message()), shorten(line))
+        };
         let found = lookalike::in_line(line).map(|found| format!("line {number} has {found}"));
-        Error::Wrong { path, why: error.to_string() + &found.unwrap_or_default() }
+        Error::Wrong { path, why: why + &found.unwrap_or_default() }
     })
+}
+
+/// Leaves out the middle of a long text.
+fn shorten(text: &str) -> String {
+    if text.len() <= MAX_QUOTED_LEN {
+        return text.to_owned();
+    }
+    let (start, _) = text.split_at(text.floor_char_boundary(MAX_QUOTED_LEN / 2));
+    let (_, end) = text.split_at(text.ceil_char_boundary(text.len() - MAX_QUOTED_LEN / 2));
+    format!("{start}…{end}")
 }
 
 /// Parses the sections of drivers separately. With serde's `flatten`, errors would name no line.

@@ -12,7 +12,7 @@ use knot_server_state::{
 };
 use knot_server_views::{
     activity::Query,
-    ports,
+    live, ports,
     spaces::diagnostics::{self, LogKind, LogQuery},
 };
 
@@ -25,7 +25,7 @@ use crate::{
     volumes,
 };
 
-/// The number of minutes in the chart of the CPU.
+/// The number of minutes in the charts.
 const CHART_MINUTES: usize = 60;
 /// How many of the startup script's last lines follow the provisioning log.
 const OUTPUT_LINES: usize = 100;
@@ -37,10 +37,11 @@ pub(crate) async fn page(State(app): State<App>, mut visit: SpaceVisit) -> Respo
         knot_reconciler::persistent_paths(&app.replica, &visit.space);
     let (caller, space) = (&visit.visitor.caller, &visit.space);
     let recent = Query { limit: Some(RECENT_ENTRIES), ..Query::default() };
-    let (logs, cpu, ports, activity) = tokio::join!(
+    let (logs, (cpu, memory), ports, work, activity) = tokio::join!(
         logs(&app, &visit),
-        cpu(&app, &visit),
-        ports::of_space(&app, space),
+        usage(&app, &visit),
+        ports::seen_by(&app, caller, space),
+        live::work(&app, space),
         activity::of_space(&app, caller, space, recent)
     );
     let template = app.replica.get(space.template);
@@ -66,8 +67,14 @@ pub(crate) async fn page(State(app): State<App>, mut visit: SpaceVisit) -> Respo
         volumes: volumes.into_iter().map(|volume| volume.name).collect(),
         depends_on: space.depends_on.iter().filter_map(name).collect(),
     };
-    visit.setup = setup(&app, &visit, &logs);
+    visit.setup = SetupView { work, memory, ..setup(&app, &visit, &logs) };
     visit.show(&app, Ok(Tab::Overview(tab))).await
+}
+
+/// Returns whether the time of a stop is near enough for a banner.
+pub(crate) fn is_soon(at: &str) -> bool {
+    let limit = Timestamp::now().plus(Duration::from_secs(15 * 60));
+    at.parse().is_ok_and(|at: jiff::Timestamp| at.as_millisecond() <= limit.0)
 }
 
 /// The provisioning log and the container's output.
@@ -100,12 +107,18 @@ fn setup(app: &App, visit: &SpaceVisit, logs: &Logs) -> SetupView {
     let steps = visit.row.setup.as_ref().map(|setup| setup.steps.as_slice()).unwrap_or_default();
     let repository = visit.space.repository.as_ref();
     let snippet = repository.map(|one| snippet(app, &one.url, None, one.config.as_deref()));
+    let status = app.replica.record(visit.space.id(), visit.space.placement.server);
+    let took = |status: knot_core::model::SpaceStatus| {
+        (status.ready?.0 - status.started.0).try_into().ok()
+    };
     SetupView {
+        start_millis: status.and_then(took).unwrap_or_default(),
         consent: consent_banner(app, &visit.visitor.caller, &visit.space),
         snippet: snippet.unwrap_or_default(),
         may_configure: visit.may(SpaceAction::Parameters)
             && app.replica.get(visit.space.template).is_some_and(|template| template.devcontainer),
         steps: LoggedStep::all(steps, &logs.provision, &logs.output),
+        ..SetupView::default()
     }
 }
 
@@ -130,10 +143,15 @@ fn start(
     Some(StartProgress::new(status.as_ref(), Timestamp::now(), log))
 }
 
-/// Returns the CPU usage of the last minutes, ending with the current one.
-async fn cpu(app: &App, SpaceVisit { space, row, .. }: &SpaceVisit) -> Vec<u64> {
-    let Some(load) = row.load.filter(|_| row.home_reachable) else { return Vec::new() };
-    let Ok(usage) = promptly(diagnostics::usage_of(app, space)).await else { return Vec::new() };
+/// Returns the usage of CPU and memory in the last minutes, ending with the current one.
+async fn usage(app: &App, SpaceVisit { space, row, .. }: &SpaceVisit) -> (Vec<u64>, Vec<u64>) {
+    let Some(load) = row.load.filter(|_| row.home_reachable) else { return Default::default() };
+    let Ok(usage) = promptly(diagnostics::usage_of(app, space)).await else {
+        return Default::default();
+    };
     let recent = usage.day.iter().skip(usage.day.len().saturating_sub(CHART_MINUTES));
-    recent.map(|sample| sample.millicpus).chain([load.cpu.used]).collect()
+    recent
+        .map(|sample| (sample.millicpus, sample.memory))
+        .chain([(load.cpu.used, load.memory.used)])
+        .unzip()
 }

@@ -1,8 +1,8 @@
 //! What the tab *Overview* shows of a space's set-up, in addition to the API's view.
 
-use std::time::Duration;
+use std::{borrow::Borrow, time::Duration};
 
-use knot_api::SetupStep;
+use knot_api::{SetupStep, Work};
 use knot_core::agent::workspace::Step;
 use knot_server_monitoring::health::span;
 
@@ -21,10 +21,37 @@ pub(super) struct SetupView {
     /// Whether the user may choose another configuration.
     pub(super) may_configure: bool,
     pub(super) steps: Vec<LoggedStep>,
+    /// The time from the beginning of the start until users could enter, in milliseconds.
+    pub(super) start_millis: u64,
+    pub(super) work: Work,
+    /// The memory usage in each of the last minutes, in bytes.
+    pub(super) memory: Vec<u64>,
+}
+
+impl SetupView {
+    /// Returns how long the start and its steps took; `None` unless all have succeeded.
+    pub(super) fn ready_in(&self) -> Option<String> {
+        let took = |LoggedStep { step, .. }: &LoggedStep| step.millis.filter(|_| !step.failed);
+        self.steps
+            .iter()
+            .map(took)
+            .sum::<Option<u64>>()
+            .map(|millis| span(Duration::from_millis(millis.max(self.start_millis))))
+    }
+
+    /// Returns the steps that belong to one of the three steps of a start: the home's to the second, and the agent's to the third.
+    pub(super) fn steps_within(&self, start: impl Borrow<usize>) -> Vec<&LoggedStep> {
+        let within = |logged: &&LoggedStep| {
+            *start.borrow() == if logged.step.log == "provision" { 1 } else { 2 }
+        };
+        self.steps.iter().filter(within).collect()
+    }
 }
 
 /// A step with the end of its log.
 pub(super) struct LoggedStep {
+    /// Its place among the steps, from 1.
+    pub(super) number: usize,
     pub(super) step: SetupStep,
     pub(super) lines: Vec<Line>,
 }
@@ -33,7 +60,7 @@ impl LoggedStep {
     /// Finds the lines of each step in the two logs.
     pub(super) fn all(steps: &[SetupStep], provision: &str, output: &str) -> Vec<Self> {
         let (provision, output) = (log::lines(provision), log::lines(output));
-        let logged = |step: &SetupStep| {
+        let logged = |(step, number): (&SetupStep, usize)| {
             let prefix = Step::prefix(&step.name);
             let log = if step.log == "provision" { &provision } else { &output };
             let own = log.iter().rev().filter_map(|line| {
@@ -42,9 +69,9 @@ impl LoggedStep {
             });
             let mut lines: Vec<_> = own.take(STEP_LINES).collect();
             lines.reverse();
-            Self { step: step.clone(), lines }
+            Self { number, step: step.clone(), lines }
         };
-        steps.iter().map(logged).collect()
+        steps.iter().zip(1..).map(logged).collect()
     }
 
     /// Returns how long the step took; empty while it runs.

@@ -31,6 +31,7 @@ pub(crate) async fn page(State(app): State<App>, tab: Tab) -> Response {
         path: format!("/api/v1/templates/{}/secrets", template.id()),
         secrets: secrets::list(&app, holder),
         may_change: permissions::may_write_templates(&visitor.caller),
+        scopes: template.repositories.iter().filter(|prefix| *prefix != "*").cloned().collect(),
     };
     let mut token = document_token(&template);
     token.extend(&api::secrets::token(&app, holder));

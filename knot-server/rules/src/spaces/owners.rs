@@ -84,7 +84,7 @@ pub async fn accept(app: &App, caller: &Caller, key: &str) -> Result<Doc<Space>,
     if space.is_offered_to(caller.user) {
         let user = app.replica.get(caller.user).ok_or_else(Problem::internal)?;
         check_names(&Lookup::new(app), &space, &user)?;
-        check_login(app, caller, &space)?;
+        check_template(app, caller, &space)?;
         let change = Change::Accept(&space);
         let _quota = quota::admit(app, caller.author(), caller.user, change).await?;
         let (to, takeovers) = (caller.user, user.takeover_count());
@@ -162,17 +162,17 @@ fn check_names(lookup: &Lookup<'_>, space: &Doc<Space>, owner: &Doc<User>) -> Re
     }
 }
 
-/// Returns an error if a space could not start for the caller, who may not use its template's login.
-fn check_login(app: &App, caller: &Caller, space: &Space) -> Result<(), Problem> {
+/// Returns an error if a space has a login or rights that only the users of its template may have.
+fn check_template(app: &App, caller: &Caller, space: &Space) -> Result<(), Problem> {
     let Some(template) = app.replica.get(space.template) else { return Ok(()) };
-    if template.registry_password.is_none()
-        || may_use_template(&app.replica, caller.user, &template)
-    {
-        return Ok(());
-    }
+    let need = match (template.registry_password.is_some(), template.allow_docker) {
+        _ if may_use_template(&app.replica, caller.user, &template) => return Ok(()),
+        (true, _) => "needs a private image",
+        (false, true) => "may run Docker",
+        (false, false) => return Ok(()),
+    };
     let detail = format!(
-        "{} needs a private image, and you may not use its template: ask an admin for one of the \
-         template's groups",
+        "{} {need}, and you may not use its template: ask an admin for one of the template's groups",
         space.name
     );
     Err(Problem::new(Code::Forbidden, detail))

@@ -71,6 +71,7 @@ pub(super) fn put(edit: &mut Edit<'_, model::Template>, wanted: model::Template)
     edit.set_sparse(T::idle_timeout, wanted.idle_timeout);
     edit.set_sparse(T::schedule_starts, wanted.schedule_starts);
     edit.set_sparse(T::max_uptime, wanted.max_uptime);
+    edit.set_sparse(T::max_postponement, wanted.max_postponement);
     edit.set_sparse(T::backup_disabled, wanted.backup_disabled);
     edit.set_sparse(T::backup_interval, wanted.backup_interval);
     edit.set_sparse(T::backup_before, wanted.backup_before);

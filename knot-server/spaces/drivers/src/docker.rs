@@ -12,6 +12,7 @@ mod binds;
 mod build;
 mod container;
 mod copies;
+mod editor;
 mod exec;
 mod failure;
 mod find;
@@ -22,6 +23,7 @@ mod image;
 mod images;
 mod lenient;
 mod linked;
+mod loopback;
 mod names;
 mod network;
 mod ownership;
@@ -92,6 +94,7 @@ pub struct Docker {
     paused: pause::Paused,
     systems: system::Memory,
     machine: OnceCell<Machine>,
+    loopback: loopback::Ipv6Loopback,
     unused: Mutex<Unused>,
     /// How long to keep networks and agents that no container uses.
     keep: Duration,
@@ -137,6 +140,7 @@ impl Docker {
             paused: pause::Paused::default(),
             systems: system::Memory::default(),
             machine: OnceCell::new(),
+            loopback: loopback::Ipv6Loopback::new(flavour),
             unused: Mutex::default(),
             keep: Duration::ZERO,
         }
@@ -361,6 +365,23 @@ impl Driver for Docker {
             written
                 .await
                 .map_err(|failure| self.flavour.engine("copy addresses into a container", failure))
+        })
+    }
+
+    fn share_editor<'a>(
+        &'a self,
+        architecture: &'a str,
+        checksum: &'a str,
+        archive: &'a std::path::Path,
+    ) -> BoxFuture<'a, Result<(), Error>> {
+        Box::pin(async move {
+            // An engine that is away or not installed has no space that waits.
+            let Ok(client) = self.client().await else { return Ok(()) };
+            if !architecture::is_of(&client, architecture) {
+                return Ok(());
+            }
+            let filled = self.fill_editor(&client, checksum, archive).await;
+            filled.map_err(|failure| self.flavour.engine("unpack the editor", failure))
         })
     }
 

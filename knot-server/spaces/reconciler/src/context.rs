@@ -13,8 +13,8 @@ use tokio::sync::{Mutex, Semaphore, watch};
 use tokio_util::sync::CancellationToken;
 
 use super::{
-    Options, builds::Builds, engines::Engines, freshness::DataFreshness, helpers::Helpers,
-    logs::Logs, usage::Usages,
+    Options, builds::Builds, editor::Archives, engines::Engines, freshness::DataFreshness,
+    helpers::Helpers, logs::Logs, usage::Usages,
 };
 
 /// The handles and settings of a server for its spaces.
@@ -24,6 +24,7 @@ pub(super) struct Context {
     pub(super) replica: Replica,
     pub(super) net: Net,
     pub(super) engines: Engines,
+    pub(super) editors: Archives,
     pub(super) helpers: Helpers,
     pub(super) backups: Repositories,
     pub(super) logs: Logs,

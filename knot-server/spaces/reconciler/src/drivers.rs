@@ -34,7 +34,7 @@ pub use self::{
         BindMount, HomeDirectory, INSTANCE_VARIABLE, InstanceSpec, InvalidSpec, MilliCpus, Mount,
         RegistryAuth, SystemSpec, VolumeSpec,
     },
-    services::{Check, FailedService, Readiness, Service, ServiceSpec, Services},
+    services::{Check, FailedCheck, FailedService, Readiness, Service, ServiceSpec, Services},
     shared::{DesiredChanges, Inventory, Job},
     systems::{Fit, Systems},
     volumes::FoundVolume,
@@ -92,6 +92,17 @@ pub trait Driver: Send + Sync {
     /// # Errors
     /// [`Error::Unreachable`] if the engine does not respond.
     fn probe(&self) -> BoxFuture<'_, Result<Engine, Error>>;
+
+    /// Unpacks the editor's archive for the instances that [share it](InstanceSpec::shares_editor), unless the engine
+    /// has it already, has another architecture, or has no such instance. By default, instances share none.
+    fn share_editor<'a>(
+        &'a self,
+        _architecture: &'a str,
+        _checksum: &'a str,
+        _archive: &'a std::path::Path,
+    ) -> BoxFuture<'a, Result<(), Error>> {
+        Box::pin(std::future::ready(Ok(())))
+    }
 
     /// Starts one generation of a space: provides the image and the volumes, creates the container,
     /// and starts the agent in it.

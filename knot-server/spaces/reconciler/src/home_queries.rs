@@ -18,6 +18,7 @@ use uuid::Uuid;
 
 use super::{
     context::Context,
+    editor::Archives,
     failure::Failure,
     logs::Kind,
     masks,
@@ -137,6 +138,11 @@ impl HomeQueryServer {
         })
     }
 
+    /// Returns this server's archives of the editor.
+    pub fn editor_archives(&self) -> &Archives {
+        &self.0.editors
+    }
+
     fn starts(&self, space: Uuid) -> Vec<Start> {
         let status = self.status(space);
         let generations = |kind| self.0.logs.generations(space, kind);
@@ -240,6 +246,7 @@ impl HomeQueryServer {
         let driver = self.0.engines.driver(platform)?;
         let output = driver.logs(&instance, MAX_FETCHED_OUTPUT).await.ok()?;
         let (output, _) = agent::Usage::split_off_disk(output);
+        let (output, _) = agent::query::Work::split_off(output);
         Some(masks::of(&self.0, Id::from_uuid(space), generation).bytes(output))
     }
 

@@ -11,6 +11,8 @@ mod context;
 pub mod current;
 pub mod desired_changes;
 pub mod drivers;
+pub mod editor;
+mod editor_copies;
 pub mod engines;
 mod failure;
 mod features;

@@ -10,7 +10,7 @@
 use std::time::Duration;
 
 use knot_core::{
-    agent::Report,
+    agent::{PlannedStop, Report},
     clock::Timestamp,
     model::{DesiredState, ObservedState, ScheduleCursor, Space, SpaceStatus, Template},
 };
@@ -21,6 +21,9 @@ use super::schedule::{Edge, Schedule};
 const RECHECK_INTERVAL: Duration = Duration::from_secs(5);
 /// A stored time may be this far ahead of the clock. A later one is from a wrong clock.
 pub(crate) const MAX_LEAD: Duration = Duration::from_secs(10 * 60);
+
+/// How long users may postpone a stop if the template does not say, in seconds.
+const DEFAULT_POSTPONEMENT: u64 = 3_600;
 
 /// Everything that the decision depends on.
 #[derive(Clone, Debug)]
@@ -74,10 +77,12 @@ pub(crate) fn decide_with(inputs: &Inputs<'_>, is_certain: bool) -> Action {
         return action;
     }
     let mark = status.schedule.clone();
-    let mut next = next.map(|edge| edge.at);
+    let planned = planned_stop(inputs).map(|stop| stop.at).filter(|at| *at > now);
+    let mut next = next.map(|edge| edge.at).into_iter().chain(planned).min();
     if space.desired == DesiredState::Running && is_up(status) {
         if let Some(limit) = template.max_uptime.filter(|limit| *limit > 0) {
-            let until = status.started.plus(Duration::from_secs(limit));
+            let (until, _) =
+                postponed(inputs, template, status.started.plus(Duration::from_secs(limit)));
             if until <= now && is_certain {
                 let reason =
                     format!("stopped after {}, its maximum uptime", format_duration(limit));
@@ -123,12 +128,55 @@ fn follow_schedule(
     let runs = space.desired == DesiredState::Running
         && (is_up(status) || status.retry.is_some())
         && status.started <= edge.at;
+    if !edge.begins && runs && postponed(inputs, template, edge.at).0 > now {
+        return None;
+    }
     let starts = space.desired == DesiredState::Stopped && template.schedule_starts;
     Some(match edge.begins {
         true if starts => Action::Start("started by its schedule".to_owned(), mark),
         false if runs => Action::Stop("stopped by its schedule".to_owned(), mark),
         _ => Action::Mark(mark),
     })
+}
+
+/// Returns the next stop of a running space by its schedule or its maximum uptime.
+pub(crate) fn planned_stop(inputs: &Inputs<'_>) -> Option<PlannedStop> {
+    let Inputs { space, status, template, now, .. } = *inputs;
+    let template = template.filter(|_| space.desired == DesiredState::Running && is_up(status))?;
+    let uptime = template.max_uptime.filter(|limit| *limit > 0);
+    let uptime = uptime.map(|limit| status.started.plus(Duration::from_secs(limit)));
+    let scheduled = Schedule::new(&template.schedule, inputs.zone).and_then(|schedule| {
+        let (last, next) = schedule.around(now);
+        let is_pending = |edge: &Edge| {
+            status.started <= edge.at
+                && status.schedule.as_ref().is_some_and(|mark| mark.processed_until < edge.at)
+        };
+        let after = |edge: &Edge| schedule.around(edge.at).1;
+        // An end has no effect if it is postponed until the hours begin again.
+        let stops = |edge: &Edge| {
+            !edge.begins
+                && after(edge).is_none_or(|next| postponed(inputs, template, edge.at).0 < next.at)
+        };
+        let edges = std::iter::successors(last.filter(is_pending).or(next), after);
+        edges.take(4).find(stops).map(|edge| edge.at)
+    });
+    let plan = |(due, is_scheduled): (Option<Timestamp>, bool)| {
+        let mut stop = PlannedStop::default();
+        (stop.at, stop.latest) = postponed(inputs, template, due?);
+        (stop.generation, stop.is_scheduled) = (status.generation, is_scheduled);
+        Some(stop)
+    };
+    [(scheduled, true), (uptime, false)]
+        .into_iter()
+        .filter_map(plan)
+        .min_by_key(|stop| (stop.at, stop.latest))
+}
+
+/// Returns the time of a stop that is `due`, and the latest time that the template allows for it.
+fn postponed(inputs: &Inputs<'_>, template: &Template, due: Timestamp) -> (Timestamp, Timestamp) {
+    let latest =
+        due.plus(Duration::from_secs(template.max_postponement.unwrap_or(DEFAULT_POSTPONEMENT)));
+    (inputs.space.postponed_to.min(latest).max(due), latest)
 }
 
 fn is_up(status: &SpaceStatus) -> bool {

@@ -30,6 +30,7 @@ use super::{
     builds::Builds,
     context::Context,
     drivers::{Kept, Platform},
+    editor, editor_copies,
     engines::{EngineSnapshot, Engines},
     failure::Failure,
     freshness::DataFreshness,
@@ -77,6 +78,7 @@ impl Service {
             replica,
             net,
             engines,
+            editors: editor::Archives::new(data.join("editors")),
             helpers: Helpers::default(),
             backups,
             logs: Logs::new(data.join("logs")),
@@ -97,6 +99,7 @@ impl Service {
         tasks.spawn(survey::run(Arc::clone(&context)));
         tasks.spawn(volumes::reconcile(Arc::clone(&context)));
         tasks.spawn(workspace::sweep(Arc::clone(&context)));
+        tasks.spawn(editor_copies::spread(Arc::clone(&context)));
         tasks.spawn(backups::schedule(Arc::clone(&context)));
         tasks.spawn(backups::maintain(Arc::clone(&context)));
         let (freshness, usages) = (context.freshness.clone(), context.usages.clone());

@@ -146,7 +146,7 @@ impl Worker {
     /// delay.
     async fn perform(&mut self, action: Action, seen: Observation) -> Next {
         let failure = match action {
-            Action::SetDesired(..) | Action::MarkSchedule(_) => {
+            Action::SetDesired(..) | Action::MarkSchedule(_) | Action::PlanStop(_) => {
                 "recording an automatic start or stop failed"
             }
             Action::RaiseTerm => "taking over from another copy failed",
@@ -180,6 +180,7 @@ impl Worker {
             Action::MarkSchedule(schedule) => {
                 self.write(SpaceStatus { schedule, ..status }).await?;
             }
+            Action::PlanStop(stop) => self.write(SpaceStatus { stop, ..status }).await?,
             Action::CorrectTimes => {
                 let SpaceStatus { started, retry, .. } = status;
                 let (started, retry) = (started.min(now), retry.min(Some(now)));
@@ -398,6 +399,7 @@ impl Worker {
             ready: reached(ObservedState::Running, before.ready),
             engine_index: index,
             files: before.files.clone(),
+            work: before.work,
             workspace: workspace::settled(&status),
             ..status
         };

@@ -29,6 +29,7 @@ use self::values::{
 };
 use crate::Platform;
 
+pub(crate) use self::misread::probe_keyword;
 pub use self::misread::{check_size, misread};
 
 /// Maximum number of entries in a list or map.
@@ -384,6 +385,9 @@ impl Validator<'_> {
         if template.agent_links.is_some_and(|count| !AGENT_LINKS_RANGE.contains(&count)) {
             let (min, max) = (AGENT_LINKS_RANGE.start(), AGENT_LINKS_RANGE.end());
             self.report("agent_links", format!("expected {min} to {max} servers"));
+        }
+        if template.max_postponement.is_some_and(|seconds| seconds > 366 * SECONDS_PER_DAY) {
+            self.report("max_postponement", "the time is too long: expected at most 366d");
         }
         for (field, seconds) in
             [("idle_timeout", template.idle_timeout), ("max_uptime", template.max_uptime)]

@@ -10,12 +10,14 @@ mod convert;
 mod error;
 mod extensions;
 mod fields;
+mod folding;
 mod form;
 mod lists;
 mod locations;
 pub mod notation;
 mod schedule;
 mod schema;
+mod service_fields;
 mod services;
 mod structure;
 mod words;
@@ -68,6 +70,9 @@ pub fn parse(text: &str) -> Result<ParsedFile, InvalidFile> {
         let error = error.without_snippet();
         missing_field(error).unwrap_or_else(|| problem(text, error.location(), &plain(error)))
     })?;
+    if let Some(position) = folding::joined_line(text, || nodes(text)) {
+        return Err(located(text, Problem::at(text, position, folding::REMEDY)));
+    }
     let listed = form.groups.clone();
     let groups = listed.clone().unwrap_or_default();
     let read =
@@ -96,7 +101,7 @@ impl ParsedFile {
         if violations.is_empty() {
             return Ok(());
         }
-        let nodes: Option<Node> = serde_saphyr::from_str_with_options(&self.text, options()).ok();
+        let nodes = nodes(&self.text);
         let location = |violation: &Violation| {
             nodes.as_ref().and_then(|nodes| nodes.location(&violation.field))
         };
@@ -119,7 +124,9 @@ pub fn write(
     template: &Template,
     groups: Option<Vec<String>>,
 ) -> Result<String, serde_saphyr::ser::Error> {
-    let text = serde_saphyr::to_string(&convert::form(template, groups))?;
+    // A wrapped command would look like a script that lacks its `|`.
+    let unwrapped = serde_saphyr::ser_options! { folded_wrap_chars: MAX_EXPANDED_SIZE };
+    let text = serde_saphyr::to_string_with_options(&convert::form(template, groups), unwrapped)?;
     Ok(if template.comments.is_empty() {
         text
     } else {
@@ -136,6 +143,10 @@ pub fn json(template: &Template, groups: Option<Vec<String>>) -> serde_json::Val
 #[expect(clippy::cast_precision_loss, reason = "the number of CPUs is small")]
 pub fn cpus(thousandths: u64) -> f64 {
     thousandths as f64 / 1_000.0
+}
+
+fn nodes(text: &str) -> Option<Node> {
+    serde_saphyr::from_str_with_options(text, options()).ok()
 }
 
 fn options() -> Options {

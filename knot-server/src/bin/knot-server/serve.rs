@@ -9,7 +9,7 @@ use knot_server::{
     node::{self, End, Stop},
 };
 use tokio::{
-    runtime::Runtime,
+    runtime::Builder,
     signal::unix::{SignalKind, signal},
 };
 
@@ -31,7 +31,8 @@ pub(crate) fn run(config: &Config, until_input_ends: bool) -> Result<ExitCode, F
 fn run_until_stopped(config: &Config, stop: &Stop) -> Result<ExitCode, Failure> {
     loop {
         // Each run has its own runtime, so none of its tasks or sockets outlives it.
-        let runtime = Runtime::new()?;
+        let runtime =
+            Builder::new_multi_thread().enable_all().thread_stack_size(STACK_SIZE).build()?;
         let end = runtime.block_on(node::run(config, stop));
         runtime.shutdown_timeout(SHUTDOWN_TIMEOUT);
         match end {
@@ -66,3 +67,6 @@ pub(crate) fn stop_on_signal() -> Result<Stop, Failure> {
     });
     Ok(stop)
 }
+/// The stack of each thread. Without optimisation, the start of a space needs more than the default. Unused pages
+/// cost no memory.
+const STACK_SIZE: usize = 8 << 20;

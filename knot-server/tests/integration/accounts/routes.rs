@@ -14,8 +14,12 @@ use crate::api::fixture::{Client, within};
 const METHODS: [Method; 5] =
     [Method::GET, Method::POST, Method::PUT, Method::PATCH, Method::DELETE];
 /// Routes that fail for admins too. This server has neither Nomad nor an SSH gateway, only an owner
-/// can consent or copy, and the others need a browser: the modules `passkeys` and `openid` test them.
-const UNAVAILABLE: [&str; 10] = [
+/// can consent or copy, and no home stores an editor or plans a stop. The others need a browser: the modules
+/// `passkeys` and `openid` test them.
+const UNAVAILABLE: [&str; 13] = [
+    "POST /editor",
+    "PUT /editor",
+    "POST /spaces/{space}/postpone",
     "POST /spaces/{space}/copy",
     "PUT /spaces/{space}/consent",
     "GET /nodes/{node}/recover",

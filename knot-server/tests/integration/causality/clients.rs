@@ -6,11 +6,13 @@ use std::{
 };
 
 use knot_test_support::wait::eventually;
+use tempfile::TempDir;
 use tokio_tungstenite::tungstenite::client::IntoClientRequest as _;
 
 use super::{Program, servers::create_web};
 use crate::{
     e2e::browser::{Browser, display::TOO_WIDE},
+    machine::fixture::{output, stdout, write_client},
     ssh::client::have_ssh,
     three::fixture::TestCluster,
 };
@@ -75,19 +77,34 @@ fn terminals_and_ssh_keys_on_the_other_side() {
         let beta = servers["servers"].as_array()?.iter().find(|server| server["name"] == "beta")?;
         Some(beta["ssh"].as_str()?.rsplit_once(':')?.1.to_owned())
     });
-    let has_banner = || {
+    let (known, unknown) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+    // Returns whether the sign-in has worked, and how often `ssh` has shown the note.
+    let sign_in = |clients: &[&TempDir]| {
         let mut ssh = Command::new("ssh");
-        ssh.args(["-F", "none", "-p", &gateway, "-o", "BatchMode=yes", "-o", "IdentityFile=none"]);
-        ssh.args(["-o", "IdentityAgent=none", "-o", "UserKnownHostsFile=/dev/null"]);
-        ssh.args(["-o", "StrictHostKeyChecking=no", "dev@127.0.0.1"]).stdin(Stdio::null());
-        let errors = String::from_utf8(ssh.output().unwrap().stderr).unwrap();
-        assert!(errors.contains("Permission denied"), "{errors}");
-        errors.contains("a new SSH key may not work here yet")
+        ssh.args(["-F", "none", "-p", &gateway, "-o", "IdentityAgent=none"]);
+        ssh.args(["-o", "UserKnownHostsFile=/dev/null", "-o", "StrictHostKeyChecking=no"]);
+        for client in clients {
+            ssh.arg("-i").arg(client.path().join("key"));
+        }
+        let ended = output(ssh.args(["dev@127.0.0.1", "true"]).stdin(Stdio::null()));
+        let errors = String::from_utf8(ended.stderr).unwrap();
+        assert!(
+            ended.status.success() || errors.contains("Permission denied (publickey)"),
+            "{errors}"
+        );
+        (ended.status.success(), errors.matches("a new SSH key may not work here yet").count())
     };
     let has_ssh = have_ssh();
-    assert!(!has_ssh || !has_banner());
+    if has_ssh {
+        write_client(unknown.path(), "");
+        stdout(cluster.client(1).args(["key", "add"]).arg(write_client(known.path(), "")));
+        assert_eq!(sign_in(&[&unknown]), (false, 0));
+    }
     cluster.isolate(0);
-    assert!(!has_ssh || has_banner());
+    if has_ssh {
+        assert_eq!(sign_in(&[&unknown]), (false, 1));
+        assert_eq!(sign_in(&[&unknown, &known]), (true, 0));
+    }
 
     let token = cluster.block_on(Program::available().note(&cluster.admin(0), "new")).causality();
     for path in [format!("terminals/{}", uuid::Uuid::new_v4()), "exec".to_owned()] {

@@ -62,7 +62,10 @@ impl Browser {
         loop {
             let Message::Text(text) = self.socket.next().await.unwrap().unwrap() else { continue };
             let response: Value = serde_json::from_str(&text).unwrap();
-            if response["id"] == self.calls {
+            if response["params"]["type"] == "beforeunload" {
+                let leave = json!({"id": 0, "sessionId": self.session, "method": "Page.handleJavaScriptDialog", "params": {"accept": true}});
+                self.socket.send(Message::text(leave.to_string())).await.unwrap();
+            } else if response["id"] == self.calls {
                 let error = &response["error"];
                 return if error.is_null() {
                     Ok(response["result"].clone())

@@ -82,3 +82,13 @@ fn a_certificate_is_read_in_each_usual_layout() {
     let error = with(old.self_signed(&own.signing_key).unwrap().der(), all.as_bytes()).unwrap_err();
     assert!(error.contains("expired at 2001-02-03T00:00:00Z"), "{error}");
 }
+
+#[test]
+fn a_long_line_is_cut_in_the_error() {
+    let (data, long) = (tempfile::tempdir().unwrap(), "é".repeat(200_000));
+    for line in [format!("zone = '{long}"), format!("'{long}' = 1"), format!("ssh = '{long}'")] {
+        let error =
+            check(data.path(), format!("name = 'a'\n{line}\n").as_bytes(), &[]).unwrap_err();
+        assert!(error.len() < 2_000 && error.contains("line 2: "), "{error:.2000}");
+    }
+}

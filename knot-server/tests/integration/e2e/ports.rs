@@ -77,6 +77,15 @@ pub(crate) fn start_port_forward(
 }
 
 #[test]
+fn port_forward_ends_when_its_space_is_deleted() {
+    let cluster = DevCluster::start_on_shared_network(1);
+    cluster.json(1, &["space", "create", "dev", "--template", "shell", "--start"]);
+    let (mut forward, _) = start_port_forward(&cluster, 1, &["dev", "0:80"]);
+    cluster.knot(1, &["space", "delete", "dev"]);
+    assert_eq!(bounded(forward.0.id(), || forward.0.wait()).unwrap().code(), Some(1));
+}
+
+#[test]
 fn port_forward_works_through_any_server() {
     let cluster = DevCluster::start_on_shared_network(2);
     cluster.json(1, &["space", "create", "dev", "--template", "shell", "--start"]);

@@ -38,6 +38,7 @@ hostname "$NAME"
     echo 127.0.0.1 localhost
     echo 127.0.1.1 "$NAME.example.org" "$NAME"
     for n in 1 2 3; do [ knot$n = "$NAME" ] || echo 10.0.0.$n knot$n.example.org; done
+    for n in 1 2 3; do echo 10.0.0.$n knot.example.org; done
 } >/etc/hosts
 echo
 read -r _"#;

@@ -77,6 +77,7 @@ const WITHOUT_STEP: [(&str, &[&str]); 10] = [
             "PUT /channels/{channel}",
             "DELETE /channels/{channel}",
             "PUT /write-policy",
+            "POST /spaces/{space}/postpone",
             "POST /spaces/{space}/resolve",
             "PATCH /spaces/{space}/terminals/{terminal}",
             "DELETE /spaces/{space}/terminals/{terminal}",
@@ -87,6 +88,9 @@ const WITHOUT_STEP: [(&str, &[&str]); 10] = [
         &[
             "PATCH /me",
             "POST /nodes/{node}/recover",
+            "POST /editor",
+            "PUT /editor",
+            "DELETE /editor",
             "PUT /spaces/{space}/ports/{port}",
             "DELETE /spaces/{space}/ports/{port}",
             "PUT /spaces/{space}/forwards/{port}",

@@ -210,3 +210,28 @@ fn spaces_on_nomad_give_the_results_of_the_table() {
         }
     }
 }
+
+#[test]
+#[ignore = "slow"]
+fn each_login_reads_etc_environment() {
+    let (Some(sshd), Some(mut site)) = (Sshd::start(), Site::start(Kind::DOCKER)) else { return };
+    site.run("dev", "environment: {OF_TEMPLATE: kept}");
+    let write = "cat > /etc/environment <<'END'
+# V0=comment
+V1=first
+  export V2=\"a b\"
+V3='$V1'#comment
+V4
+V5=a\\
+b
+V1=last
+OF_TEMPLATE=replaced
+PATH=/bin
+END";
+    stdout(sshd.ssh(&[], "root").arg(write));
+    site.docker(&["exec", "--user=0", &site.containers("dev")[0], "sh", "-c", write]);
+    let (show, expected) = ("env | grep ^V[0-9] | sort", "V1=last\nV2=a b\nV3=$V1\nV5=ab\n");
+    assert_eq!(stdout(sshd.ssh(&[], "ada").arg(show)), expected);
+    assert_eq!(site.shell("dev", show), expected);
+    assert_eq!(site.shell("dev", "echo $OF_TEMPLATE; tool"), "kept\nthe tool runs\n");
+}

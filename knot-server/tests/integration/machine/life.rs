@@ -71,6 +71,37 @@ fn processes_that_sudo_has_started_get_sigterm_too() {
 
 #[test]
 #[ignore = "slow"]
+fn the_agent_ignores_signals_from_its_space() {
+    for kind in Kind::all() {
+        let Some(mut site) = Site::start(kind) else { continue };
+        site.run("dev", "");
+        let mut client = Piped::start(
+            site.ssh(&[], "dev").arg("kill $PPID; kill -INT $PPID; read _; echo alive"),
+        );
+        eventually("both signals", || {
+            let log = site.succeed(&["space", "logs", "dev"]);
+            (log.matches("from inside the space ignored").count() == 2).then_some(())
+        });
+        client.types("\n");
+        assert_eq!(client.line(), "alive", "{kind:?}");
+        site.succeed(&["space", "stop", "dev"]);
+        site.wait_for_log("dev", "agent stopping");
+    }
+}
+
+#[test]
+#[ignore = "slow"]
+fn a_container_has_the_ipv6_address_of_loopback() {
+    let Some(mut site) = Site::start(Kind::DOCKER) else { return };
+    site.run("dev", "");
+    if std::path::Path::new("/proc/sys/net/ipv6").exists() {
+        let addresses = site.shell("dev", "awk '{print $1, $6}' /proc/net/if_inet6");
+        assert_eq!(addresses, format!("{:032} lo\n", 1));
+    }
+}
+
+#[test]
+#[ignore = "slow"]
 fn the_agent_outlives_programs_that_use_up_memory_or_processes() {
     let Some(mut site) = Site::start(Kind::DOCKER) else { return };
     site.run("dev", "memory: 96m\nmax_processes: 100");

@@ -58,9 +58,17 @@ fn a_request_for_the_socket_of_the_host_gets_an_engine_while_template_and_policy
     assert_has(&scene.space(&space)["setup"]["omissions"], &["Docker is not available here"]);
     assert_eq!(scene.shell(&space, MOUNTS), "no\n");
 
-    // The Feature fails in this image, and the space keeps the image.
+    // An engine without the Feature gets a volume too. A copy lacks its images.
     scene.site.allow("docker");
     with_docker().unwrap();
+    scene.write(&space, CONFIG, json!({"image": image, "privileged": true}));
+    scene.rebuild(&space);
+    scene.shell(&space, "grep ' /var/lib/docker ' /proc/mounts; touch /var/lib/docker/own");
+    scene.knot(&format!("space copy {space} second"));
+    scene.shell("second", "test ! -e /var/lib/docker/own");
+    scene.knot("space delete second --yes");
+
+    // The Feature fails in this image, and the space keeps the image.
     let mut config = config;
     config["image"].take();
     config["build"] = json!({"dockerfile": "Dockerfile"});

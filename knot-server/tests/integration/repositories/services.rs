@@ -6,7 +6,8 @@ use serde_json::{Value, json};
 use super::{
     checkouts::push,
     scene::{
-        APP, COMPOSE, DEVCONTAINER, DOCKERFILE, HAS_TOOL, INSTALL_TOOL, Scene, assert_has, omission,
+        APP, COMPOSE, DEVCONTAINER, DOCKERFILE, HAS_TOOL, INSTALL_TOOL, Scene, assert_has,
+        omission, problems,
     },
     site::Site,
 };
@@ -105,6 +106,42 @@ services:
     ]);
     scene.docker(&["kill", cache.trim()]);
     assert_has(scene.wait_for_notice(&space), &["service cache exited with status 137", "restart"]);
+}
+
+#[test]
+#[ignore = "slow"]
+fn a_service_has_the_checks_of_a_template_and_a_missing_program_fails_at_once() {
+    let Some(scene) = Scene::new(Site::shared(), "") else { return };
+    let image = &scene.image;
+    // Each service starts only if the one before it already listens.
+    let service = |before: &str, port: u16, health: &str| {
+        format!(
+            "image: {image}, user: dev, health: '{health}', command: [sh, -c, '{before} && sleep 1 && \
+             echo {port} > /tmp/port && exec httpd -f -p {port} -h /tmp']"
+        )
+    };
+    let template = format!(
+        "startup_script: wget -qO /tmp/seen c:7003/port
+services:
+  a: {{{}}}
+  b: {{{}, depends_on: {{a: {{condition: service_healthy}}}}}}
+  c: {{{}, depends_on: b}}
+  d: {{{}}}
+",
+        service("true", 7001, "tcp:7001"),
+        service("wget -qO- a:7001/port", 7002, "http://localhost:7002/port"),
+        service("wget -qO- b:7002/port", 7003, "exec:wget -qO- c:7003/port"),
+        service("true", 7004, "pg_isready -q"),
+    );
+    scene.apply(&template).unwrap();
+    scene.forge.commit(APP, &[("README", "hello\n")]);
+    scene.add_token();
+    let space = scene.create();
+    let problems = problems(&scene.wait_until(&space, "the space to run", |_| true));
+    assert_has(&problems, &["service d lacks the program", "pg_isready: not found"]);
+    assert_eq!(problems.lines().count(), 1, "{problems}");
+    assert_eq!(scene.shell(&space, "cat /tmp/seen"), "7003\n");
+    assert_has(scene.knot(&format!("space logs {space} --provision")), &["-c pg_isready -q"]);
 }
 
 #[test]

@@ -57,7 +57,9 @@ impl Site {
     /// Starts servers that all use this machine's Docker.
     pub(super) fn docker(servers: usize) -> Option<Arc<Self>> {
         let bridge = have_docker().then(Bridge::create)?;
-        let cluster = start(servers, |_, _| "[podman]\nenabled = false\n".to_owned());
+        let cluster = start(servers, |_, _| {
+            "[podman]\nenabled = false\n[ports]\ndomain = 'localhost'\n".to_owned()
+        });
         Some(Self::new(cluster, "docker", Some(bridge), None, Vec::new()))
     }
 

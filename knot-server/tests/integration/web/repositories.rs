@@ -73,7 +73,7 @@ async fn an_invited_user_follows_a_link_enters_a_token_and_rebuilds() {
     browser.open(&server.url("/spaces/api")).await;
     server.publish_status(&id, running(1, "a <b>tool</b>")).await;
     browser
-        .until("document.querySelector('#setup [open] pre')?.innerText.includes('1/2\\n<b>no</b>')")
+        .until("document.querySelector('[id^=setup] [open] pre')?.innerText.includes('1/2\\n<b>no</b>')")
         .await;
     screenshots(&mut browser, "space").await;
     browser.click("#rebuild button").await;

@@ -163,7 +163,8 @@ async fn an_offline_home_is_one_banner_and_its_running_space_stays_usable() {
     let banner =
         "knot-3 is offline. You can still use 1 running space on it. 2 spaces wait for it.";
     browser.until(&format!("notices.innerText.includes('{banner}')")).await;
-    let alarms = "main.querySelectorAll('.banner:not([hidden]), [data-status=failed]').length";
+    let alarms =
+        "main.querySelectorAll('.banner:not([hidden], :empty), [data-status=failed]').length";
     assert_eq!(browser.value(alarms).await, 1);
     browser.screenshot("offline-list.png").await;
     browser.click("[data-name=web] .name a").await;
@@ -206,11 +207,12 @@ async fn one_click_leads_to_a_shell_and_the_links_for_editors_lead_to_the_same_s
         })";
     browser.value(moves).await;
     browser.until("globalThis.renewed").await;
-    let link = |scheme| format!("document.querySelector('#space [href^={scheme}]').href");
+    browser.click("#open-desktop").await;
+    let link = |scheme| format!("document.querySelector('#open-in [href^={scheme}]').href");
     for destination in [
         "document.querySelector('#ssh code').innerText.slice('ssh '.length)".to_owned(),
         link("vscode") + r".replace(/.*ssh-remote\+([^/]+).*/, 'ssh://$1')",
-        link("jetbrains") + ".replace(/.*host=(.+)&port=(.+)&user=(.+)&.*/, '-p $2 -l $3 $1')",
+        link("jetbrains") + ".replace(/.*h=(.+)&u=(.+)&p=(.+)&launch.*/, '-p $3 -l $2 $1')",
     ] {
         let destination = browser.value(&destination).await;
         let mut ssh = Command::new("ssh");

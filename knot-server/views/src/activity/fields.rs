@@ -139,6 +139,7 @@ impl Visible {
             "secret" => (Permission::Users, Self::Only(PLAIN_SECRET_FIELDS)),
             "provider" => (Permission::Users, Self::Only(PLAIN_PROVIDER_FIELDS)),
             "group" | "role" | "token" | "default-limits" => (Permission::Users, Self::All),
+            "editor" => (Permission::HostPolicy, Self::All),
             "write-policy" => (Permission::Servers, Self::All),
             "notifications" => return Self::Only(&["banner"]),
             _ => return Self::Only(&[]),

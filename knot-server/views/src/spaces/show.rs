@@ -1,6 +1,8 @@
 //! Builds the API's view of a space: a pure function of the documents and records about it.
 
-use knot_api::{Conflict, Desired, Health, Observed, OtherCopy, Route, Space, ports::Forward};
+use knot_api::{
+    Conflict, Desired, Health, NextStop, Observed, OtherCopy, Route, Space, ports::Forward,
+};
 use knot_core::{
     clock::Timestamp,
     generation::Generation,
@@ -8,6 +10,7 @@ use knot_core::{
     model::{self, NodeTrouble, ServerStatus, SpaceStatus, StandInStatus, Template},
 };
 use knot_reconciler::drivers::Platform;
+use knot_server_rules::spaces::postpone::next_stop;
 use knot_server_state::app::{Reachability, agent_stream::AGENT_MISSING};
 use knot_templates::template_file::notation::{SEALED, is_sealed};
 
@@ -198,6 +201,13 @@ pub(super) fn show(context: SpaceContext<'_>) -> Space {
         copying: setup::copying(space, status),
         repository: setup::repository(space, status),
         setup: status.and_then(setup::setup),
+        next_stop: next_stop(space, status).map(|planned| {
+            let mut stop = NextStop::default();
+            (stop.at, stop.latest) = (planned.at.to_string(), planned.latest.to_string());
+            planned.cause().clone_into(&mut stop.cause);
+            stop
+        }),
+        idle_timeout: template.and_then(|(template, _)| template.idle_timeout),
         created: space.created.to_string(),
     }
 }

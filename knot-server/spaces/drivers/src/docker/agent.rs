@@ -62,6 +62,15 @@ impl Source {
     }
 }
 
+/// Returns whether a program in a container has rights with which it may write through a read-only mount.
+pub(super) fn can_write_through_mounts(spec: &InstanceSpec) -> bool {
+    spec.capabilities.iter().any(|name| !name.starts_with('-'))
+        || !spec.devices.is_empty()
+        || spec.privileged
+        || spec.launch.runs_engine
+        || spec.runtime.is_some()
+}
+
 /// The volume with the agent that a driver gives to new containers.
 pub(super) struct SharedAgent {
     volume: String,
@@ -79,13 +88,10 @@ impl Default for SharedAgent {
 impl Docker {
     /// Chooses where the agent of a new container is stored.
     pub(super) fn agent_source(&self, spec: &InstanceSpec, ownership: &Ownership) -> Source {
-        // With some capabilities and devices, a program can write through a read-only mount.
-        let is_privileged = spec.capabilities.iter().any(|name| !name.starts_with('-'))
-            || !spec.devices.is_empty()
-            || spec.privileged
-            || spec.launch.runs_engine
-            || spec.runtime.is_some();
-        if self.flavour == Flavour::Podman || is_privileged || ownership.has_spare_home() {
+        if self.flavour == Flavour::Podman
+            || can_write_through_mounts(spec)
+            || ownership.has_spare_home()
+        {
             return Source::Own;
         }
         Source::Shared(self.shared_agent.volume.clone())

@@ -47,6 +47,12 @@ impl<'a> Mismatch<'a> {
     }
 }
 
+/// Returns whether an engine's machine has an architecture, as Rust names it. One that does not say may have any.
+pub(super) fn is_of(client: &Client, architecture: &str) -> bool {
+    let name = if architecture == "aarch64" { "linux/arm64" } else { "linux/amd64" };
+    client.about.platform.as_deref().is_none_or(|platform| platform == name)
+}
+
 impl Docker {
     /// Returns the agent for the engine's machine, whatever the image is for; or else the first agent.
     pub(super) fn agent_for(&self, client: &Client) -> &'static [u8] {

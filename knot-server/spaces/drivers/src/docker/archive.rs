@@ -157,6 +157,23 @@ pub(super) async fn unpack(
     path: &str,
     entries: &[Entry<'_>],
 ) -> EngineResult<()> {
+    upload(client, container, path, pack(entries)?).await
+}
+
+/// Like [`unpack`], but a file replaces a directory with all that is in it, and the reverse.
+pub(super) async fn replace(
+    client: &Client,
+    container: &str,
+    path: &str,
+    entries: &[Entry<'_>],
+) -> EngineResult<()> {
+    for entry in entries {
+        send(client, container, path, pack(std::slice::from_ref(entry))?, true).await?;
+    }
+    Ok(())
+}
+
+fn pack(entries: &[Entry<'_>]) -> io::Result<Vec<u8>> {
     let now = u64::try_from(Timestamp::now().0 / 1_000).unwrap_or_default();
     let mut archive = tar::Builder::new(Vec::new());
     for Entry { path, access, content } in entries {
@@ -172,7 +189,7 @@ pub(super) async fn unpack(
         header.set_size(content.len() as u64);
         archive.append_data(&mut header, path, content)?;
     }
-    upload(client, container, path, archive.into_inner()?).await
+    archive.into_inner()
 }
 
 /// Unpacks a tar archive below `path`.

@@ -17,9 +17,11 @@ use knot_reconciler::drivers::{
 use super::{
     OPERATION_TIMEOUT,
     agent::{AGENT_PATH, Source},
+    editor,
     failure::{self, is_name_taken, is_status, with_timeout},
     flavour::{Client, Flavour},
     image::{self, Image},
+    loopback::Ipv6Loopback,
     names::name,
     network::Network,
     ownership::Ownership,
@@ -33,6 +35,7 @@ pub(super) struct Blueprint<'a> {
     pub(super) labels: &'a Labels,
     pub(super) image: &'a Image,
     pub(super) network: &'a Network,
+    pub(super) loopback: &'a Ipv6Loopback,
     pub(super) agent: &'a Source,
     pub(super) ownership: &'a Ownership,
     /// The memory of the engine's machine in bytes, if it is known.
@@ -143,6 +146,7 @@ fn host_config(blueprint: &Blueprint<'_>) -> HostConfig {
     let dropped = dropped.iter().map(|capability| capability.trim_start_matches('-').to_owned());
     HostConfig {
         network_mode: Some(network.mode.clone()),
+        sysctls: blueprint.loopback.settings(&network.mode),
         pid_mode: visited.map(|container| format!("container:{container}")),
         pids_limit: Some(i64::try_from(spec.process_limit()).unwrap_or(i64::MAX)),
         security_opt: Some(options).filter(|options| !options.is_empty()),
@@ -151,7 +155,13 @@ fn host_config(blueprint: &Blueprint<'_>) -> HostConfig {
         memory_swap: memory,
         shm_size: spec.shared_memory(machine_memory).map(signed),
         nano_cpus: spec.cpus.map(|MilliCpus(milli)| i64::from(milli).saturating_mul(1_000_000)),
-        mounts: Some(volumes.chain(bind_mounts).chain(agent.mount(labels.owner)).collect()),
+        mounts: Some(
+            volumes
+                .chain(bind_mounts)
+                .chain(agent.mount(labels.owner))
+                .chain(editor::mount(labels.owner, spec))
+                .collect(),
+        ),
         port_bindings: Some(spec.published.iter().map(binding).collect()),
         cap_add: Some(added),
         cap_drop: Some(dropped.collect()),

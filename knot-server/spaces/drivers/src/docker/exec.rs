@@ -25,6 +25,17 @@ pub(super) async fn run(
     command: &[String],
     like: ExecConfig,
 ) -> EngineResult<Result<String, String>> {
+    let (status, output) = run_for_status(client, container, command, like).await?;
+    Ok(if status == 0 { Ok(output) } else { Err(output) })
+}
+
+/// Runs a program in a container. Returns its exit status, and the end of its output.
+pub(super) async fn run_for_status(
+    client: &Client,
+    container: &str,
+    command: &[String],
+    like: ExecConfig,
+) -> EngineResult<(i64, String)> {
     let (cmd, attached) = (Some(command.to_vec()), Some(true));
     let config = ExecConfig { cmd, attach_stdout: attached, attach_stderr: attached, ..like };
     let (id, mut last) = (client.api.create_exec(container, config).await?.id, Vec::new());
@@ -39,8 +50,7 @@ pub(super) async fn run(
     loop {
         let found = with_timeout(RESPONSE_TIMEOUT, client.api.inspect_exec(&id)).await?;
         match found.exit_code.filter(|_| found.running != Some(true)) {
-            Some(0) => return Ok(Ok(output)),
-            Some(_) => return Ok(Err(output)),
+            Some(status) => return Ok((status, output)),
             None => sleep(POLL_INTERVAL).await,
         }
     }

@@ -19,8 +19,8 @@ use knot_core::agent::{
     workspace::{DEPENDENCIES_PATH, SERVICES_PATH, SET_HOSTS, ServicePorts},
 };
 use knot_reconciler::drivers::{
-    Check, Ended, Error, FailedService, Instance, Progress, Readiness, Service, ServiceSpec,
-    Services, StartError, State,
+    Check, Ended, Error, FailedCheck, FailedService, Instance, Progress, Readiness, Service,
+    ServiceSpec, Services, StartError, State,
 };
 use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
@@ -31,7 +31,7 @@ use super::{
     Docker, OPERATION_TIMEOUT, RESPONSE_TIMEOUT,
     agent::AGENT_PATH,
     archive::{self, Access, Entry},
-    exec::{as_root, run},
+    exec::{as_root, run, run_for_status},
     failure::with_timeout,
     find::state,
     flavour::Client,
@@ -148,7 +148,8 @@ impl Docker {
         // A system has the agent anyway, and gets its command at each start.
         let is_supervised = supervision::is_wanted(spec) && system.is_none();
         // In a network of its own, the agent changes the service's host names.
-        let agent = (is_supervised || (apart.is_some() && system.is_none()))
+        let needs_agent = apart.is_some() || spec.check.needs_agent();
+        let agent = (is_supervised || (needs_agent && system.is_none()))
             .then(|| self.agent_source(&spec.container, &Ownership::default()));
         if is_supervised {
             (body.entrypoint, body.cmd) =
@@ -201,6 +202,23 @@ impl Docker {
             }
         };
         Ok(Service { id, ports, check })
+    }
+
+    async fn run_check(&self, client: &Client, service: &Service) -> Result<(), FailedCheck> {
+        let like = self.systems.like_service(&service.id);
+        let ran = timeout(CHECK_TIMEOUT, run_for_status(client, &service.id, &service.check, like));
+        Err(match ran.await {
+            Ok(Ok((0, _))) => return Ok(()),
+            Ok(Ok((status, output))) if is_not_found(status, &output) => {
+                FailedCheck::NotFound(output)
+            }
+            Ok(Ok((_, output))) => FailedCheck::Output(output),
+            // Most likely the service has just ended. The next check shows that.
+            Ok(Err(failure)) => FailedCheck::Output(failure.to_string()),
+            Err(_) => {
+                FailedCheck::Output(format!("no result within {} s", CHECK_TIMEOUT.as_secs()))
+            }
+        })
     }
 
     /// Returns the address of a running container, unless it uses the host's network.
@@ -267,22 +285,23 @@ impl Services for Docker {
         &'a self,
         service: &'a Service,
     ) -> BoxFuture<'a, Result<Readiness, Error>> {
+        Box::pin(async { Ok(self.check_service_in_detail(service).await?.0) })
+    }
+
+    fn check_service_in_detail<'a>(
+        &'a self,
+        service: &'a Service,
+    ) -> BoxFuture<'a, Result<(Readiness, Option<FailedCheck>), Error>> {
         Box::pin(self.ask("check a service", move |client| async move {
             let found = lenient::inspect(&client, &service.id).await?;
             Ok(match found.and_then(|container| container.state).map(state) {
-                Some(State::Ended(ended)) => Readiness::Ended(ended.status.unwrap_or(1)),
-                None => Readiness::Ended(1),
-                Some(_) if service.check.is_empty() => Readiness::Ready,
-                // An error means that the service has just ended. The next check shows that.
-                Some(_) => {
-                    let like = self.systems.like_service(&service.id);
-                    match timeout(CHECK_TIMEOUT, run(&client, &service.id, &service.check, like))
-                        .await
-                    {
-                        Ok(Ok(Ok(_))) => Readiness::Ready,
-                        _ => Readiness::NotYet,
-                    }
-                }
+                Some(State::Ended(ended)) => (Readiness::Ended(ended.status.unwrap_or(1)), None),
+                None => (Readiness::Ended(1), None),
+                Some(_) if service.check.is_empty() => (Readiness::Ready, None),
+                Some(_) => match self.run_check(&client, service).await {
+                    Ok(()) => (Readiness::Ready, None),
+                    Err(failed) => (Readiness::NotYet, Some(failed)),
+                },
             })
         }))
     }
@@ -432,6 +451,12 @@ fn is_service(container: &ContainerSummary) -> bool {
 
 fn label<'a>(container: &'a ContainerSummary, name: &str) -> Option<&'a String> {
     container.labels.as_ref()?.get(name)
+}
+
+/// Returns whether a shell or the engine has not found a program. Older versions of Docker report that with 126, as
+/// they do a container that has just ended.
+fn is_not_found(status: i64, output: &str) -> bool {
+    status == 127 || (status == 126 && output.contains("exec: \""))
 }
 
 /// Returns the program of an image's `HEALTHCHECK`.

@@ -54,14 +54,20 @@ impl Docker {
         let _guard = self.locks.lock(labels.space).await;
         let failed = |failure| self.flavour.engine("look for the space", failure);
         let client = self.client().await.map_err(failed)?;
-        let mut started = self.try_bring_up(&client, spec, &labels, progress).await;
-        for _ in 1..MAX_ATTEMPTS {
-            // The user's network goes after the last container, which may have stopped meanwhile.
-            if spec.network.is_some() || !matches!(started, Err(StartError::Network { .. })) {
-                break;
+        let mut attempts = 0;
+        let started = loop {
+            attempts += 1;
+            match Box::pin(self.try_bring_up(&client, spec, &labels, progress)).await {
+                started if attempts >= MAX_ATTEMPTS => break started,
+                Err(error) if self.loopback.give_up_after(&error) => {
+                    progress
+                        .line("the engine's machine has no IPv6: starting without the address ::1");
+                }
+                // The user's network goes after the last container, which may have stopped meanwhile.
+                Err(StartError::Network { .. }) if spec.network.is_none() => {}
+                started => break started,
             }
-            started = self.try_bring_up(&client, spec, &labels, progress).await;
-        }
+        };
         if let Err(error) = &started
             && !matches!(error, StartError::Engine(Error::Unreachable { .. }))
         {
@@ -149,6 +155,7 @@ impl Docker {
             labels,
             image: &image,
             network: &network,
+            loopback: &self.loopback,
             agent: &agent,
             ownership: &ownership,
             machine_memory: machine.memory,

@@ -93,6 +93,8 @@ pub struct InstanceSpec {
     pub description: Option<String>,
     /// The system in which the instance runs. A helper runs beside it, and reads it.
     pub system: Option<SystemSpec>,
+    /// Whether the instance mounts the engine's copy of the editor, if it cannot change that.
+    pub shares_editor: bool,
     /// When the program of a service starts again.
     pub restart: Restart,
     /// For a service, the volume with the sources of its binds, and where its instance has that.

@@ -3,11 +3,14 @@
 use std::{collections::BTreeMap, net::IpAddr};
 
 use futures_util::future::BoxFuture;
-use knot_core::agent::workspace::ServicePorts;
+use knot_core::agent::{Probe, workspace::ServicePorts};
 use tokio_util::sync::CancellationToken;
 use uuid::Uuid;
 
 use super::{Ended, Error, Instance, InstanceSpec, Progress, StartError};
+
+/// The beginning of a check that the agent carries out in a service. The probe follows.
+const AGENT_PROBE: [&str; 2] = ["/.knot/agent", "probe"];
 
 /// Starts services. [`Driver::stop`](super::Driver::stop) stops them before their instance.
 pub trait Services: Send + Sync {
@@ -56,6 +59,17 @@ pub trait Services: Send + Sync {
     /// The engine fails.
     fn check_service<'a>(&'a self, service: &'a Service)
     -> BoxFuture<'a, Result<Readiness, Error>>;
+
+    /// Like [`Services::check_service`], and also returns why the check has failed, if that is known.
+    ///
+    /// # Errors
+    /// The engine fails.
+    fn check_service_in_detail<'a>(
+        &'a self,
+        service: &'a Service,
+    ) -> BoxFuture<'a, Result<(Readiness, Option<FailedCheck>), Error>> {
+        Box::pin(async { Ok((self.check_service(service).await?, None)) })
+    }
 
     /// Returns the services of an instance that have exited with a failure.
     ///
@@ -158,6 +172,34 @@ pub enum Check {
     OfImage,
     /// A program with its arguments; none if the list is empty.
     Command(Vec<String>),
+}
+
+impl Check {
+    /// Returns the check for the `health` of a template's service: a [`Probe`], or a plain shell command.
+    pub(crate) fn of_template(health: String) -> Self {
+        let (program, argument) = match health.parse() {
+            _ if health.is_empty() => return Self::OfImage,
+            Ok(Probe::Exec(command)) => (["/bin/sh", "-c"], command),
+            Ok(_) => (AGENT_PROBE, health),
+            Err(_) => (["/bin/sh", "-c"], health),
+        };
+        Self::Command(program.map(str::to_owned).into_iter().chain([argument]).collect())
+    }
+
+    /// Returns whether the check runs the agent, which the service's container must then have.
+    pub fn needs_agent(&self) -> bool {
+        matches!(self, Self::Command(words) if words.iter().take(2).eq(AGENT_PROBE))
+    }
+}
+
+/// The cause of a failed health check.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum FailedCheck {
+    /// The check has run, and printed this. It may pass later.
+    Output(String),
+    /// The service lacks the check's program. Contains the message of the shell or the engine.
+    NotFound(String),
 }
 
 /// A service that has started.

@@ -198,3 +198,44 @@ fn the_maximum_uptime_waits_until_the_age_is_certain() {
     assert_eq!(decide_with(&inputs, false), Action::Wait(Some(now.plus(RECHECK_INTERVAL))));
     assert!(matches!(decide_with(&inputs, true), Action::Stop(..)));
 }
+
+#[test]
+fn a_postponed_stop_comes_at_the_announced_hour_and_within_the_bound() {
+    let limited = Template { max_uptime: Some(4 * 3_600), ..Template::default() };
+    for (template, bound, wanted, stops) in [
+        (office(false), None, 0, 18),
+        (office(false), None, 23, 19),
+        (office(false), Some(0), 23, 18),
+        (office(false), Some(5), 21, 21),
+        // The hours of Tuesday have begun by then.
+        (office(false), Some(20), 33, 42),
+        (limited, Some(2), 23, 15),
+    ] {
+        let mut home =
+            Home::new(Template { max_postponement: bound.map(|hours| hours * 3_600), ..template });
+        home.at(9);
+        home.start(9);
+        home.space.postponed_to = Timestamp(MONDAY + wanted * HOUR);
+        let mut hour = 9;
+        while home.done.is_empty() {
+            let Home { space, status, template, .. } = &home;
+            let now = Timestamp(MONDAY + hour * HOUR);
+            let inputs = Inputs {
+                space,
+                status,
+                template: Some(template),
+                zone: "UTC",
+                ownerless: false,
+                report: None,
+                now,
+            };
+            assert_eq!(
+                planned_stop(&inputs).unwrap().at,
+                Timestamp(MONDAY + stops * HOUR),
+                "at {hour}"
+            );
+            hour = home.at(hour).unwrap_or(hour);
+        }
+        assert_eq!(home.done, [(stops, "stop")]);
+    }
+}

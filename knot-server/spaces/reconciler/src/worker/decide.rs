@@ -6,6 +6,7 @@
 use std::{ops::Deref, time::Duration};
 
 use knot_core::{
+    agent::PlannedStop,
     agent::{Report, workspace::WorkspaceReport},
     clock::Timestamp,
     generation::Generation,
@@ -121,6 +122,8 @@ pub(super) enum Action {
     SetDesired(DesiredState, String, Option<ScheduleCursor>),
     /// Record up to when the schedule was processed.
     MarkSchedule(Option<ScheduleCursor>),
+    /// Record when the space will stop.
+    PlanStop(Option<PlannedStop>),
     /// Replace the times in this server's record that lie in the future.
     CorrectTimes,
     /// Remove the notice from this server's record.
@@ -201,7 +204,9 @@ pub(super) fn decide(
         }
     };
     let correction = seen.notice_action().or_else(|| seen.disk_action());
-    if let Some(action) = correction.or_else(|| seen.command_action()) {
+    if let Some(action) =
+        correction.or_else(|| seen.command_action()).or_else(|| seen.stop_action())
+    {
         return record(action);
     }
     if seen.has_rival && seen.freshness.may_act() && !seen.managed_elsewhere && !stale {
@@ -266,22 +271,32 @@ impl<S: Deref<Target = Space>, T: Deref<Target = Template>> Observation<S, T> {
     /// The home starts or stops nothing by itself if its database was restored, the space is about
     /// to move, or another partition manages it.
     fn automatic_action(&self) -> policy::Action {
+        let decide = |inputs| policy::decide_with(&inputs, self.is_past_uptime);
+        self.policy_inputs().map_or(policy::Action::Wait(None), decide)
+    }
+
+    /// Returns how to correct the planned stop of a running space in the record.
+    fn stop_action(&self) -> Option<Action> {
+        let is_running = |inputs: &policy::Inputs<'_>| {
+            inputs.space.desired == DesiredState::Running && self.status.is_usable()
+        };
+        let planned = policy::planned_stop(&self.policy_inputs().filter(is_running)?);
+        (planned != self.status.planned_stop()).then_some(Action::PlanStop(planned))
+    }
+
+    fn policy_inputs(&self) -> Option<policy::Inputs<'_>> {
         let may_act = |space: &&Space| {
             self.freshness.may_act() && space.moving_to().is_none() && !self.managed_elsewhere
         };
-        let Some(space) = self.own_space().filter(may_act) else {
-            return policy::Action::Wait(None);
-        };
-        let inputs = policy::Inputs {
-            space,
+        Some(policy::Inputs {
+            space: self.own_space().filter(may_act)?,
             status: &self.status,
             template: self.template.as_deref(),
             zone: &self.zone,
             ownerless: self.ownerless,
             report: self.report.as_ref(),
             now: self.now,
-        };
-        policy::decide_with(&inputs, self.is_past_uptime)
+        })
     }
 
     /// Returns whether the record has times in the future. Deadlines would wait for them.

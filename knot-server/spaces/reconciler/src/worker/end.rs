@@ -4,6 +4,7 @@
 use std::time::Duration;
 
 use knot_core::{
+    agent::query::Work,
     agent::{Usage, stop_limit},
     model::{Notice, NoticeKind, ObservedState, Space, SpaceStatus},
     replica::{Doc, EditError},
@@ -62,6 +63,12 @@ impl Worker {
         let mask = masks::of(&self.context, self.space, instance.labels.generation);
         let (output, disk) = Usage::split_off_disk(output);
         let (output, changes) = Usage::split_off_changes(output);
+        let (output, work) = Work::split_off(output);
+        if let Some(work) = work.map(|work| (instance.labels.generation, work)) {
+            transfer::update(&self.context, self.space, move |status| status.work = Some(work))
+                .await
+                .ok();
+        }
         let last_line = self.store_output(instance, &mask.bytes(output));
         if let Some(bytes) = disk {
             // If this fails, so does the next record.

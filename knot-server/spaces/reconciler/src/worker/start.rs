@@ -385,6 +385,7 @@ impl Worker {
             hosts: BTreeMap::new(),
             runtime: Some(template.runtime.clone()).filter(|runtime| !runtime.is_empty()),
             privileged: template.privileged,
+            shares_editor: true,
             ..InstanceSpec::default()
         };
         Ok((template, spec))

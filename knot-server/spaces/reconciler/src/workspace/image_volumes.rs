@@ -7,6 +7,8 @@ use sha2::{Digest as _, Sha256};
 
 /// Maximum number of such volumes for one container.
 pub(super) const MAX_VOLUMES: usize = 16;
+/// The directory in which Docker inside a space keeps its images.
+pub(super) const DOCKER_STORAGE: &str = "/var/lib/docker";
 /// Maximum length of the part of a name that is for users.
 const MAX_HINT_LEN: usize = 48;
 
@@ -31,7 +33,7 @@ pub(super) fn is_system(path: &str) -> bool {
 
 /// Returns whether a path is the storage of Docker inside a space.
 pub(super) fn is_cache(path: &str) -> bool {
-    ["/var/lib/docker", "/var/lib/containerd"].contains(&path)
+    [DOCKER_STORAGE, "/var/lib/containerd"].contains(&path)
 }
 
 /// Existing volumes have these names, so they can never change.

@@ -165,7 +165,8 @@ impl Setup<'_> {
         })
     }
 
-    /// Provides the space's image, and adds a volume for each of its `VOLUME`s. Returns their paths by name.
+    /// Provides the space's image, and adds a volume for each of its `VOLUME`s, and for Docker inside it.
+    /// Returns their paths by name.
     async fn add_image_volumes(
         &self,
         draft: &mut Draft,
@@ -185,7 +186,11 @@ impl Setup<'_> {
             let others = attached.iter().map(|volume| &volume.path).chain(checkout);
             draft.volumes.values().chain(bound).chain(others).any(|taken| taken == path)
         };
-        let volumes = image_volumes::of("", &image.volumes, is_taken);
+        let mut paths = image.volumes;
+        paths.extend(
+            draft.spec.launch.runs_engine.then(|| image_volumes::DOCKER_STORAGE.to_owned()),
+        );
+        let volumes = image_volumes::of("", &paths, is_taken);
         if volumes.len() > image_volumes::MAX_VOLUMES {
             let most = image_volumes::MAX_VOLUMES;
             let message =

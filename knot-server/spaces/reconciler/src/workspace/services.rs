@@ -108,10 +108,7 @@ impl Setup<'_> {
             memory,
             ..self.service_rights()
         };
-        let check = match health.is_empty() {
-            true => Check::OfImage,
-            false => Check::Command(vec!["/bin/sh".to_owned(), "-c".to_owned(), health]),
-        };
+        let check = Check::of_template(health);
         let given = |words: Vec<String>| Some(words).filter(|words| !words.is_empty());
         let volumes = volumes
             .into_iter()

@@ -21,7 +21,9 @@ use tokio::time::{sleep, timeout};
 use super::{Setup, journal::Journal};
 use crate::{
     context::Context,
-    drivers::{FailedService, Instance, Progress, Readiness, Service, ServiceSpec, Services},
+    drivers::{
+        FailedCheck, FailedService, Instance, Progress, Readiness, Service, ServiceSpec, Services,
+    },
     failure::Failure,
 };
 
@@ -135,7 +137,10 @@ enum State {
 enum Outcome {
     Reached(Readiness),
     KeepsEnding,
-    Late(Duration),
+    /// The service lacks the program of its check. Contains the check's output.
+    CheckNotFound(String),
+    /// Contains the time limit, and the last output of the check.
+    Late(Duration, Option<String>),
 }
 
 struct Starter<'a> {
@@ -227,10 +232,20 @@ impl Starter<'_> {
                 record_restarts(self.journal, self.engine, name, &service.id).await;
                 State::Failed
             }
-            Outcome::Late(limit) => {
+            Outcome::CheckNotFound(printed) => {
+                let check = self.log_check(name, &service, &printed);
+                let why = format!("lacks the program of its health check{check}");
+                self.journal.problem(format!(
+                    "service {name} {why}; correct the check, or use an image that has it"
+                ));
+                State::Failed
+            }
+            Outcome::Late(limit, printed) => {
                 let goal = if must_end { "finish" } else { "pass its health check" };
                 let output = log_output(self.engine, name, &service.id, self.progress).await;
-                let why = format!("did not {goal} within {} min{output}", limit.as_secs() / 60);
+                let check = printed.map(|printed| self.log_check(name, &service, &printed));
+                let (minutes, check) = (limit.as_secs() / 60, check.unwrap_or_default());
+                let why = format!("did not {goal} within {minutes} min{check}{output}");
                 self.journal.problem(problem(name, &why));
                 State::Failed
             }
@@ -238,15 +253,33 @@ impl Starter<'_> {
         self.states.insert(name.to_owned(), state);
     }
 
+    /// Logs a failed check with its output, and returns the end of that as a part of a message.
+    fn log_check(&self, name: &str, service: &Service, output: &str) -> String {
+        self.progress
+            .line(format!("the health check of {name} has failed: {}", service.check.join(" ")));
+        output.lines().for_each(|line| self.progress.line(format!("check of {name}: {line}")));
+        match excerpt(output.as_bytes()).as_str() {
+            "" => String::new(),
+            end => format!(" (the check printed: {end})"),
+        }
+    }
+
     async fn outcome(&self, service: &Service, must_end: bool) -> Outcome {
         let limit = if must_end { COMPLETION_DEADLINE } else { HEALTH_DEADLINE };
+        let printed = Mutex::new(None);
         let reached = async {
             loop {
-                match self.engine.check_service(service).await {
-                    Ok(Readiness::Ready) if !must_end => return Readiness::Ready,
-                    Ok(ended @ Readiness::Ended(_)) => return ended,
-                    _ => sleep(CHECK_INTERVAL).await,
+                match self.engine.check_service_in_detail(service).await {
+                    Ok((ended @ Readiness::Ended(_), _)) => return Outcome::Reached(ended),
+                    _ if must_end => {}
+                    Ok((Readiness::Ready, _)) => return Outcome::Reached(Readiness::Ready),
+                    Ok((_, Some(FailedCheck::NotFound(output)))) => {
+                        return Outcome::CheckNotFound(output);
+                    }
+                    Ok((_, Some(FailedCheck::Output(output)))) => *printed.lock() = Some(output),
+                    _ => {}
                 }
+                sleep(CHECK_INTERVAL).await;
             }
         };
         let keeps_ending = async {
@@ -259,10 +292,10 @@ impl Starter<'_> {
             }
         };
         tokio::select! {
-            readiness = reached => Outcome::Reached(readiness),
+            outcome = reached => outcome,
             // A migration may need several attempts, and its policy limits them.
             () = keeps_ending, if !must_end => Outcome::KeepsEnding,
-            () = sleep(limit) => Outcome::Late(limit),
+            () = sleep(limit) => Outcome::Late(limit, printed.lock().take()),
         }
     }
 

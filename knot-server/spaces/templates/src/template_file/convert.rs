@@ -79,6 +79,7 @@ pub(super) fn template(form: Form) -> Result<(Template, Option<Password>), Inval
         zones: set(form.zones, "zones")?,
         idle_timeout: form.idle_timeout.map(|time| time.0),
         max_uptime: form.max_uptime.map(|time| time.0),
+        max_postponement: form.max_postponement.map(|time| time.0),
         agent_links: form.agent_links,
         start_on_connect: form.start_on_connect,
         start_on_visit: form.start_on_visit,
@@ -231,6 +232,7 @@ pub(super) fn form(template: &Template, groups: Option<Vec<String>>) -> Form {
         idle_timeout: time(template.idle_timeout),
         schedule: Some(schedule(template)).filter(|schedule| *schedule != Schedule::default()),
         max_uptime: time(template.max_uptime),
+        max_postponement: time(template.max_postponement),
         backup: Some(Backup {
             enabled: template.backup_disabled.then_some(false),
             interval: time(template.backup_interval),

@@ -186,6 +186,10 @@ pub(crate) struct Form {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(value_type = Option<String>)]
     pub(super) max_uptime: Option<Duration>,
+    /// How long users may postpone a stop by `schedule` or `max_uptime`: 1h by default, 0s for not at all.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(value_type = Option<String>)]
+    pub(super) max_postponement: Option<Duration>,
     /// Backups of the home directory and the volumes. Once the cluster has a backup store, they are on by default.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) backup: Option<Backup>,

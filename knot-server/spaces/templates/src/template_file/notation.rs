@@ -35,7 +35,9 @@ impl Notation {
             ("memory" | "shm_size" | "volume_sizes", _) => Self::Size,
             ("millicpus", _) => Self::Cpus,
             ("health_interval" | "health_timeout" | "backup_interval", _)
-            | ("idle_timeout" | "max_uptime" | "startup_timeout", _) => Self::Duration,
+            | ("idle_timeout" | "max_uptime" | "max_postponement" | "startup_timeout", _) => {
+                Self::Duration
+            }
             ("command", _) => Self::Command,
             ("parameters", part) if part.ends_with("/choices") => Self::Words,
             ("parameters", part) if part.ends_with("/type") => Self::ParameterKind,

@@ -10,7 +10,7 @@ use utoipa::ToSchema;
 
 use super::{
     fields::{Bytes, Command, CommandForm, TextForm},
-    lists,
+    lists, service_fields,
 };
 
 /// A container that runs next to each space. The space reaches it under its name, on `127.0.0.1`.
@@ -43,10 +43,12 @@ pub(crate) struct Service {
     volumes: BTreeMap<String, String>,
     /// The services that must be healthy before this one starts.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    #[serde(deserialize_with = "lists::list")]
+    #[serde(deserialize_with = "service_fields::dependencies")]
     depends_on: Vec<String>,
-    /// A shell command that succeeds once the service is ready. By default, the image's own check.
-    #[serde(skip_serializing_if = "Option::is_none")]
+    /// The check that passes once the service is ready: `tcp:PORT`, an `http://` or `https://` URL, or a shell command,
+    /// with or without `exec:`. By default, the image's own check.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[serde(deserialize_with = "service_fields::health")]
     health: Option<String>,
     /// The service's part of the template's `memory`; a quarter by default.
     #[serde(skip_serializing_if = "Option::is_none")]

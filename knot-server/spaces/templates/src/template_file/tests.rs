@@ -1,5 +1,7 @@
 //! Tests for parsing and exporting template files, and for the locations of errors.
 
+mod scripts;
+
 use std::collections::BTreeMap;
 
 use proptest::prelude::*;
@@ -46,6 +48,7 @@ startup_timeout: 20m
 runtime: sysbox-runc
 privileged: true
 allow_docker: true
+max_postponement: 2h
 persist: all
 repositories: ['*', 'HTTPS://Git.Example:443/team/']
 devcontainer: true

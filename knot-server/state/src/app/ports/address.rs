@@ -42,7 +42,7 @@ pub enum Address {
 /// A port as written in an address.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum PortName {
-    /// The port number.
+    /// The port number. 0 stands for the editor.
     Number(u16),
     /// The port's name in the template.
     Name(String),
@@ -106,7 +106,7 @@ fn is_plain(name: &str) -> bool {
 }
 
 fn number(text: &str) -> Option<u16> {
-    let number = text.parse().ok().filter(|number| *number > 0)?;
+    let number: u16 = text.parse().ok()?;
     // Only one spelling is accepted, because each spelling would be a separate origin with its own
     // cookies.
     (text == format!("{number}")).then_some(number)
@@ -163,7 +163,7 @@ mod tests {
             "8080---dev--anna",
             "8080--dev---anna",
             "8080--a--b--c",
-            "0--dev--anna",
+            "00--dev--anna",
             "08080--dev--anna",
             "65536--d--a",
             "80x--dev--anna",

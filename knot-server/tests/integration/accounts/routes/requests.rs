@@ -239,6 +239,9 @@ impl Requests {
             "POST /me/secrets" | "POST /templates/{template}/secrets" => {
                 json!({"name": name, "kind": "ssh-key"})
             }
+            "POST /editor" => {
+                json!({"url": "http://127.0.0.1:9/a.tar.gz", "sha256": "0".repeat(64)})
+            }
             "POST /banner" => json!({"message": name}),
             "PUT /channels/{channel}" => channel(),
             "POST /invitations/accept" => {

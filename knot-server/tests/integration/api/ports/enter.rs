@@ -224,6 +224,29 @@ async fn pages_of_other_users_cannot_use_a_visitors_cookie() {
 }
 
 #[tokio::test]
+async fn a_page_loads_scripts_and_frames_from_the_ports_of_its_owner() {
+    let fixture = Fixture::start().await;
+    let port_cookie = fixture.port_cookie("anna").await;
+    fixture.bert.create_space("evil", "app").await;
+    let page = |label: &str| format!("http://8000--{label}.{DOMAIN}:{}/", fixture.address.port());
+    let load = async |(mode, kind): (&str, &str), page: &str, cookie: &str| {
+        let request = fixture.get("/echo").header("sec-fetch-site", "same-site");
+        let request = request.header("sec-fetch-mode", mode).header("sec-fetch-dest", kind);
+        fetch(request.header(header::REFERER, page).header(header::COOKIE, cookie)).await
+    };
+    let (script, frame) = (("no-cors", "script"), ("navigate", "iframe"));
+    assert!(load(script, &page("web--anna"), "").await.status.is_redirection());
+    for kind in [script, frame] {
+        load(kind, &page("web--anna"), &port_cookie).await.ok();
+        for other in [page("evil--bert"), format!("https://evil.example/{}", page("web--anna"))] {
+            load(kind, &other, &port_cookie).await.problem("cross_origin");
+        }
+    }
+    fixture.set_access("public").await;
+    load(script, &page("evil--bert"), &port_cookie).await.ok();
+}
+
+#[tokio::test]
 async fn a_spaces_host_never_serves_knots_api_or_cookies() {
     let fixture = Fixture::start().await;
     fixture.set_access("public").await;

@@ -48,7 +48,8 @@ async fn urls_and_links_on_the_terminal_open_in_new_windows() {
     else {
         return;
     };
-    let url = cluster.url(1);
+    // A link to 127.0.0.1 would open a port of the space.
+    let url = cluster.url(1).replace("127.0.0.1", "other.localhost");
     let printed_url = format!("{url}/livez?by=address");
     // The command has the URL in two parts, because the typed line is on the screen too. No prompt
     // follows: if the terminal redrew the line during the click, it would have to find the link

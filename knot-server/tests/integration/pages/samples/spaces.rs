@@ -125,8 +125,12 @@ fn ports() -> Ports {
         protocol: HOSTILE.to_owned(),
         access,
         url: url.map(str::to_owned),
+        listens: url.is_some(),
+        program: Some(HOSTILE.to_owned()),
+        lacks_http: url.is_none(),
     };
     Ports {
+        editor_url: Some("https://0--dev--anna.spaces.example.org/".to_owned()),
         ports: vec![
             port(80, Access::Owner, Some(HOSTILE)),
             port(81, Access::Public, Some(HOSTILE)),

@@ -87,6 +87,7 @@ impl Docker {
             labels,
             image: &system.base,
             network: &network,
+            loopback: &self.loopback,
             agent: &Source::Own,
             ownership: &none,
             machine_memory: machine.memory,

@@ -113,6 +113,9 @@ fn a_wait_ends_when_a_limit_applies() {
         let template = Some(Box::new(Template { max_uptime, ..Template::default() }));
         let mut seen = Seen { now: Timestamp(now), template, ..running() };
         seen.status.restarts = restarts;
+        if let Action::PlanStop(stop) = decide(&seen).action {
+            seen.status.stop = stop;
+        }
         seen
     };
     let idle_for = |seconds| Action::Plan(Step::IdleFor(Duration::from_secs(seconds)));

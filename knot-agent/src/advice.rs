@@ -1,0 +1,47 @@
+//! Rewrites advice for a terminal inside the space, which lacks the `knot` command.
+
+/// The place in the web interface that does what a command does.
+const PLACES: [(&str, &str); 10] = [
+    ("space rebuild", "Rebuild on the space's page"),
+    ("space restart", "Restart on the space's page"),
+    ("space start", "Start on the space's page"),
+    ("space logs", "the tab Logs of the space's page"),
+    ("space consent", "the banner on the space's page"),
+    ("space ", "the tab Settings of the space's page"),
+    ("backup ", "the tab Backups of the space's page"),
+    ("volume ", "the page Volumes"),
+    ("secret ", "the page Git and secrets"),
+    ("host-policy ", "the page Host policy"),
+];
+
+/// Replaces each `knot` command between backticks by its place in the web interface.
+pub(crate) fn without_commands(text: &str) -> String {
+    let (mut rewritten, mut rest) = (String::new(), text);
+    while let Some((before, (command, after))) = rest
+        .split_once("`knot ")
+        .and_then(|(before, quoted)| Some((before, quoted.split_once('`')?)))
+    {
+        let place = PLACES.iter().find(|(words, _)| command.starts_with(words));
+        match before.strip_suffix("run ") {
+            Some(before) => rewritten.extend([before, "use "]),
+            None => rewritten += before,
+        }
+        rewritten += place.map_or("knot's web interface", |(_, place)| place);
+        rest = after;
+    }
+    rewritten + rest
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn advice_names_pages_in_place_of_commands() {
+        let advice = "`make` failed; run `knot space rebuild dev`, or see `knot space logs -f dev` or `knot x`; `knot ";
+        assert_eq!(
+            without_commands(advice),
+            "`make` failed; use Rebuild on the space's page, or see the tab Logs of the space's page or knot's web interface; `knot "
+        );
+    }
+}

@@ -1,0 +1,54 @@
+//! Postpones the stop of a space, and shows the work that its deletion would lose.
+
+use std::time::Duration;
+
+use axum::{Json, extract::State, http::StatusCode};
+use knot_api::{Postpone, Space, Work};
+use knot_core::names::Purpose;
+use knot_server_http::http::{
+    body::Body,
+    causality::{WithToken, document_token},
+    extract::PathParam,
+};
+use knot_server_rules::spaces::postpone;
+use knot_server_state::{
+    access::{Caller, Lookup},
+    app::App,
+    problem::Problem,
+};
+use knot_server_views::live;
+
+use super::{SpaceResult, respond};
+
+/// Postpones the stop that the schedule or the maximum uptime of a running space requires.
+///
+/// The template's `max_postponement` limits the sum of all postponements.
+#[utoipa::path(
+    post, path = "/spaces/{space}/postpone", tag = "spaces", request_body = Postpone,
+    responses((status = 200, body = Space)),
+    params(("space" = String, Path, description = "The space's name or id."))
+)]
+pub(crate) async fn postpone(
+    State(app): State<App>,
+    caller: Caller,
+    PathParam(key): PathParam,
+    Body(wanted): Body<Postpone>,
+) -> SpaceResult {
+    let by = wanted.seconds.map(|seconds| Duration::from_secs(seconds.into()));
+    let committed = postpone::postpone(&app, &caller, &key, by).await?;
+    respond(&app, &caller, StatusCode::OK, &committed)
+}
+
+/// Counts the uncommitted and unpushed work in a space's checkout: as it is now, or as it was at the stop.
+#[utoipa::path(
+    get, path = "/spaces/{space}/work", tag = "spaces", responses((status = 200, body = Work)),
+    params(("space" = String, Path, description = "The space's name or id."))
+)]
+pub(crate) async fn work(
+    State(app): State<App>,
+    caller: Caller,
+    PathParam(key): PathParam,
+) -> Result<WithToken<Json<Work>>, Problem> {
+    let space = Lookup::new(&app).find(&caller, &key, Purpose::Reading)?;
+    Ok(caller.answer(Json(live::work(&app, &space).await), &document_token(&space)))
+}

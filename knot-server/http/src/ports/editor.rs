@@ -1,0 +1,132 @@
+//! The editor in the browser. It has the address of port 0, which no template can declare and no user can share.
+
+use std::time::Duration;
+
+use knot_core::{
+    agent::query::{EditorState, Query},
+    id::Id,
+    model::{Editor, Space},
+    net::AgentPresence,
+    replica::Doc,
+    wire::{MAX_AGENT_FRAME, read_frame},
+};
+use knot_server_state::{
+    access::{self, Feature, Lookup, lookup::user_name},
+    app::{
+        App,
+        agent_stream::{self, Session},
+    },
+};
+use tokio::io::{AsyncWriteExt as _, BufReader};
+
+/// The number in its address.
+pub(super) const PORT: u16 = 0;
+/// Maximum number of characters of an agent's message.
+const MAX_CAUSE_LEN: usize = 600;
+/// How long a request waits for a copy of the archive.
+const COPY_PATIENCE: Duration = Duration::from_secs(20);
+/// How long that copy may take.
+const COPY_LIMIT: Duration = Duration::from_secs(1_800);
+
+/// The editor cannot be reached.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum Error {
+    #[error(transparent)]
+    Access(#[from] agent_stream::Error),
+    #[error("the editor is being copied into the space, or is starting")]
+    Coming,
+    #[error("{0}")]
+    Failed(String),
+}
+
+/// Returns the address of a space's editor, if it has one.
+pub async fn url(app: &App, space: &Doc<Space>) -> Option<String> {
+    check(app, space).await.ok()?;
+    let (name, owner) = (Lookup::new(app).space_name(space), user_name(app, space.owner()));
+    app.ports()?.port_url(PORT, space.id(), &name, &owner)
+}
+
+/// Returns why a space has no editor, if it has none.
+pub(super) async fn check(app: &App, space: &Space) -> Result<(), String> {
+    if app.replica.get(Editor::id()).is_none_or(|editor| editor.releases.is_empty()) {
+        return Err(
+            "This cluster has no editor. An admin can add it with `knot editor add`.".to_owned()
+        );
+    } else if app.ports().is_none_or(|ports| ports.domain.is_none()) {
+        return Err(
+            "The editor needs a host name of its own. An admin can set `ports.domain`.".to_owned()
+        );
+    }
+    let allowed = access::check_feature(&app.replica, space, Feature::Terminal).await;
+    allowed.map_err(|off| format!("The editor includes a terminal, and {off}."))
+}
+
+/// Connects to the editor. Its agent starts it, and may ask for its archive first.
+pub(super) async fn connect(app: &App, space: Id<Space>) -> Result<Session, Error> {
+    let editor = app.replica.get(Editor::id());
+    let releases = editor.iter().flat_map(|editor| editor.all());
+    let releases = releases.map(|(architecture, release)| (architecture.clone(), release.checksum));
+    let releases = std::collections::BTreeMap::from_iter(releases);
+    let opened =
+        agent_stream::open_ready(&*app.reach, space, &Query::Editor(releases.clone()).open()).await;
+    let mut session = opened.map_err(|error| match error {
+        agent_stream::Error::Refused { .. } if has_older_agent(app, space) => Error::Failed(
+            "the space was started by an older version of knot: restart it".to_owned(),
+        ),
+        error => Error::Access(error),
+    })?;
+    match next_state(&mut session).await? {
+        EditorState::Connected => Ok(session),
+        EditorState::Wanted(checksum) if releases.values().any(|known| *known == checksum) => {
+            let path =
+                app.editors.get().map(|archives| archives.path(&checksum)).unwrap_or_default();
+            let archive = tokio::fs::File::open(path).await.map_err(|_| {
+                Error::Failed(format!(
+                    "{} does not have the editor yet: try again, or use another server",
+                    app.name
+                ))
+            })?;
+            // The copy continues if the browser gives up.
+            let copy = app.sessions.spawn(send(archive, session, app.clone()));
+            Err(tokio::time::timeout(COPY_PATIENCE, copy)
+                .await
+                .ok()
+                .and_then(Result::ok)
+                .unwrap_or(Error::Coming))
+        }
+        _ => Err(Error::Coming),
+    }
+}
+
+/// Sends the archive. Returns the response for the browser.
+async fn send(archive: tokio::fs::File, mut session: Session, app: App) -> Error {
+    let sent = async {
+        // If the agent has stopped reading, its state says why.
+        let mut archive = BufReader::with_capacity(256 << 10, archive);
+        tokio::io::copy_buf(&mut archive, &mut session.writer).await.ok();
+        session.writer.shutdown().await.ok();
+        next_state(&mut session).await.err()
+    };
+    let sent = app.drain.run_until_cancelled(tokio::time::timeout(COPY_LIMIT, sent)).await;
+    sent.and_then(Result::ok).flatten().unwrap_or(Error::Coming)
+}
+
+async fn next_state(session: &mut Session) -> Result<EditorState, Error> {
+    let read =
+        session.lost.run_until_cancelled(read_frame(&mut session.reader, MAX_AGENT_FRAME)).await;
+    match read.and_then(Result::ok).flatten() {
+        Some(EditorState::Failed(why)) => {
+            Err(Error::Failed(knot_core::agent::workspace::line(&why, MAX_CAUSE_LEN)))
+        }
+        state => state.ok_or(Error::Coming),
+    }
+}
+
+fn has_older_agent(app: &App, space: Id<Space>) -> bool {
+    let mut reports = app
+        .replica
+        .presence::<AgentPresence>(space)
+        .into_iter()
+        .filter_map(|(_, agent)| agent.report);
+    !reports.any(|report| report.answers_queries)
+}

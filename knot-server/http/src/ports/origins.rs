@@ -1,0 +1,52 @@
+//! Decides which pages may use a browser's pass for a port.
+
+use axum::http::{
+    header::{ORIGIN, REFERER},
+    request::Parts,
+};
+use knot_core::model::Space;
+use knot_server_state::app::{
+    App, PortSettings,
+    ports::address::{Address, below},
+};
+
+use super::resolve::find;
+
+fn header<'a>(parts: &'a Parts, name: &str) -> Option<&'a str> {
+    parts.headers.get(name)?.to_str().ok()
+}
+
+/// Returns whether an origin or a URL is that of a port of a space with the same owner.
+pub(super) fn is_of_owner(app: &App, settings: &PortSettings, page: &str, space: &Space) -> bool {
+    let Some(domain) = &settings.domain else { return false };
+    let authority = page.split_once("://").and_then(|(_, rest)| rest.split('/').next());
+    let address = authority.and_then(|authority| below(authority, domain)).and_then(Address::parse);
+    let other = address.and_then(|address| find(app, &address));
+    other.is_some_and(|(other, _)| other.owner() == space.owner())
+}
+
+/// Returns whether a page of another port loads a script, a style or an image. Such a request follows redirects.
+pub(super) fn is_embedded(parts: &Parts) -> bool {
+    parts.method.is_safe()
+        && header(parts, "sec-fetch-site").is_some_and(|site| site == "same-site")
+        && header(parts, "sec-fetch-mode") == Some("no-cors")
+}
+
+/// Returns whether to accept a request from a browser that has a pass. It must come from a page of the port's `own`
+/// origin, from one that `is_trusted`, or from a link that the user has followed.
+pub(super) fn is_allowed(parts: &Parts, own: &str, is_trusted: impl Fn(&str) -> bool) -> bool {
+    let origin = header(parts, ORIGIN.as_str());
+    // Scripts, styles, images and frames name their page only there. A page can hide that header, but not forge it.
+    let referrer = header(parts, REFERER.as_str()).filter(|_| parts.method.is_safe());
+    let from_trusted = origin.or(referrer).is_some_and(is_trusted);
+    match header(parts, "sec-fetch-site") {
+        Some("same-origin" | "none") => true,
+        Some(_) => {
+            let is_link = header(parts, "sec-fetch-mode") == Some("navigate")
+                && header(parts, "sec-fetch-dest") == Some("document")
+                && parts.method.is_safe();
+            from_trusted || is_link
+        }
+        None => origin.is_none_or(|origin| origin == own || from_trusted),
+    }
+}

@@ -1,0 +1,18 @@
+//! The editor in the browser, as admins see it.
+
+use knot_api::{Editor, EditorRelease};
+use knot_core::model;
+use knot_server_state::app::App;
+
+/// Returns the releases that the cluster has.
+pub fn show(app: &App) -> Editor {
+    let (stored, mut editor) = (app.replica.get(model::Editor::id()), Editor::default());
+    for (architecture, stored) in stored.iter().flat_map(|stored| stored.all()) {
+        let mut release = EditorRelease::default();
+        release.is_here = app.editors.get().is_some_and(|archives| archives.has(&stored.checksum));
+        (release.architecture, release.version, release.sha256) =
+            (architecture.clone(), stored.version, stored.checksum);
+        editor.releases.push(release);
+    }
+    editor
+}

@@ -1,0 +1,66 @@
+//! The facts that only the agent of a running space knows. No server stores them.
+
+use std::time::Duration;
+
+use knot_api::Work;
+use knot_core::{
+    agent::query::{self, Listener, MAX_LISTENERS, Query},
+    model::{Space, SpaceStatus},
+    replica::Doc,
+    wire::{MAX_AGENT_FRAME, read_frame},
+};
+use knot_server_state::app::{App, agent_stream};
+use serde::de::DeserializeOwned;
+use tokio::time::timeout;
+
+use crate::feed::item::report;
+
+/// How long an agent may take. Pages and commands then do without its answer.
+const PATIENCE: Duration = Duration::from_secs(2);
+/// Maximum number of characters of a program's name.
+const MAX_NAME_LEN: usize = 32;
+
+async fn ask<T: DeserializeOwned>(app: &App, space: &Doc<Space>, query: Query) -> Option<T> {
+    // For an older agent, each query would count as use.
+    report(app, space).filter(|report| report.answers_queries)?;
+    let exchange = async {
+        let mut session =
+            agent_stream::open_ready(&*app.reach, space.id(), &query.open()).await.ok()?;
+        read_frame(&mut session.reader, MAX_AGENT_FRAME).await.ok()?
+    };
+    timeout(PATIENCE, exchange).await.ok()?
+}
+
+/// Returns the ports on which programs listen. The agent may be hostile.
+pub(crate) async fn listeners(app: &App, space: &Doc<Space>) -> Vec<Listener> {
+    let mut all: Vec<Listener> = ask(app, space, Query::Listeners).await.unwrap_or_default();
+    all.retain(|listener| listener.port > 0);
+    all.truncate(MAX_LISTENERS);
+    for listener in &mut all {
+        listener.program = knot_core::agent::workspace::line(&listener.program, MAX_NAME_LEN);
+    }
+    all
+}
+
+/// Returns the work in the checkout: as it is now, or as it was at the stop.
+pub async fn work(app: &App, space: &Doc<Space>) -> Work {
+    let status: Option<SpaceStatus> = app.replica.record(space.id(), space.placement.server);
+    let status = status.filter(|_| space.repository.is_some());
+    let at_stop = status.as_ref().and_then(|status| {
+        // A restore or a move has raised the term.
+        let is_last = |generation: knot_core::generation::Generation| {
+            generation == status.generation && generation.term == space.placement.term
+        };
+        status.work.filter(|(generation, _)| is_last(*generation))
+    });
+    let counted: Option<query::Work> = match at_stop {
+        None if status.is_some() => ask(app, space, Query::Work).await.flatten(),
+        at_stop => at_stop.map(|(_, work)| work),
+    };
+    let mut work = Work::default();
+    if let Some(query::Work { uncommitted, unpushed, stashed, .. }) = counted {
+        (work.known, work.uncommitted, work.unpushed, work.stashed) =
+            (true, uncommitted, unpushed, stashed);
+    }
+    work
+}
