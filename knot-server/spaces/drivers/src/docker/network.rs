@@ -3,7 +3,7 @@
 //! The first container of a user creates the network, and the network goes after the last one.
 //! Servers that share an engine may do both at once. So a start that loses its network begins again.
 
-use std::net::{IpAddr, Ipv4Addr};
+use std::net::{IpAddr, Ipv4Addr, UdpSocket};
 
 use bollard::models::{Ipam, IpamConfig, NetworkCreateRequest, NetworkInspect};
 use knot_reconciler::drivers::{
@@ -84,6 +84,9 @@ pub(super) async fn ensure(
         // It exists if the user has another space here, or if another start was faster.
         if let Some(found) = inspect(client, &name).await.map_err(failed)? {
             return Ok(Network { mode: name, host: gateway_of(found) });
+        }
+        if is_address_of_this_machine(gateway) {
+            continue;
         }
         // An engine applies its setting for the MTU only to its default network.
         let mtu = inspect(client, DEFAULT_NETWORK).await.map_err(failed)?.and_then(mtu_of);
@@ -184,6 +187,15 @@ fn mtu_of(network: NetworkInspect) -> Option<u16> {
     options.get(MTU_OPTION).or(options.get("mtu"))?.parse().ok().filter(|mtu| *mtu > 0)
 }
 
+/// An engine compares a new subnet only with its own networks. It overlooks the interfaces of another engine, and
+/// those that it has left behind in a crash. The kernel would then send the replies to a container there.
+fn is_address_of_this_machine(address: Ipv4Addr) -> bool {
+    // This sends nothing. A `bind` would not tell, because machines with a floating address may bind any.
+    let source = UdpSocket::bind((Ipv4Addr::UNSPECIFIED, 0))
+        .and_then(|socket| socket.connect((address, 1)).and_then(|()| socket.local_addr()));
+    source.is_ok_and(|source| source.ip() == address)
+}
+
 /// Returns whether another network has the name, the interface or the subnet.
 fn is_taken(failure: &bollard::errors::Error) -> bool {
     let message = engine_message(failure);
@@ -217,6 +229,13 @@ mod tests {
         let config = last.request(gateways[0], None).ipam.unwrap().config.unwrap().remove(0);
         assert_eq!(config.subnet.as_deref(), Some("198.19.255.192/26"));
         assert_eq!(1 << (32 - SUBNET_PREFIX), SUBNET_SIZE);
+    }
+
+    #[test]
+    fn only_an_address_of_an_interface_is_of_this_machine() {
+        assert!(is_address_of_this_machine(Ipv4Addr::LOCALHOST));
+        // A socket can be bound to this one.
+        assert!(!is_address_of_this_machine(Ipv4Addr::new(127, 0, 0, 2)));
     }
 
     #[test]
