@@ -59,8 +59,9 @@ use crate::{
 const LAST_OUTPUT_TIMEOUT: Duration = Duration::from_millis(1_500);
 /// How long a stop may measure the size of the files.
 const LAST_SCAN_TIMEOUT: Duration = Duration::from_millis(500);
-/// How long the agent waits for its connections to close when it stops.
-const CLOSE_TIMEOUT: Duration = Duration::from_millis(500);
+/// How long the agent has to send the packets that close its connections. QUIC would linger for three round trips, in
+/// case one is lost. A server notices the silence then.
+const CLOSE_TIMEOUT: Duration = Duration::from_millis(5);
 /// How long other servers may take to learn of a new key. Until then, failed links are expected.
 const KEY_SPREAD_TIME: Duration = Duration::from_secs(2);
 /// Capacity of the queue of link events.
@@ -168,7 +169,7 @@ pub async fn run(mut settings: Settings) -> Result<(), Error> {
     let (config_updates, config) = watch::channel(MonitorConfig::default());
     let work = workspace.as_ref().and_then(Workspace::work_counter).map(Arc::new);
     let sources = Arc::new(Sources {
-        listeners: Listeners::default(),
+        listeners: Listeners::new(launch.has_host_network),
         work: work.clone().map(|counter| counter as _),
         editor: editor_of(&launch, &shell, workspace.as_ref(), &volumes),
         stop: (launch.name.clone(), config.clone()),

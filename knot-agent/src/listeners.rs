@@ -36,24 +36,35 @@ const PROBE_PATIENCE: Duration = Duration::from_millis(300);
 /// How long a program may take to answer. Some listen long before they are ready.
 const PROBE_LIMIT: Duration = Duration::from_secs(120);
 
-/// The listening sockets so far, by their inodes.
-#[derive(Debug, Default)]
-pub(crate) struct Listeners(Arc<Mutex<HashMap<u64, Option<Listener>>>>);
+/// The ports of a space.
+#[derive(Debug)]
+pub(crate) struct Listeners {
+    /// The listening sockets so far, by their inodes.
+    sockets: Arc<Mutex<HashMap<u64, Option<Listener>>>>,
+    /// Whether sockets of unknown programs belong to the space. In the network of a container, they are its services.
+    /// In that of a local space, they are knot's.
+    owns_network: bool,
+}
 
 impl Listeners {
+    pub(crate) fn new(has_host_network: bool) -> Self {
+        Self { sockets: Arc::default(), owns_network: !has_host_network && is_in_container() }
+    }
+
     /// Returns the listeners, sorted by port.
     pub(crate) async fn list(&self) -> Vec<Listener> {
-        let known: BTreeSet<_> = self.0.lock().keys().copied().collect();
+        let known: BTreeSet<_> = self.sockets.lock().keys().copied().collect();
         let (sockets, mut owners) = spawn_blocking(move || look(&known)).await.unwrap_or_default();
         let mut probes = JoinSet::new();
         {
-            let mut all = self.0.lock();
+            let mut all = self.sockets.lock();
             all.retain(|inode, _| sockets.contains_key(inode));
             for (inode, address) in sockets {
                 all.entry(inode).or_insert_with(|| {
-                    let listener = describe(address.port(), owners.remove(&inode))?;
+                    let listener =
+                        describe(address.port(), owners.remove(&inode), self.owns_network)?;
                     if listener.speaks_http.is_none() {
-                        probes.spawn(probe(Arc::clone(&self.0), inode, address));
+                        probes.spawn(probe(Arc::clone(&self.sockets), inode, address));
                     }
                     Some(listener)
                 });
@@ -61,7 +72,7 @@ impl Listeners {
         }
         timeout(PROBE_PATIENCE, async { while probes.join_next().await.is_some() {} }).await.ok();
         probes.detach_all();
-        let all = self.0.lock();
+        let all = self.sockets.lock();
         let by_port: BTreeMap<_, _> =
             all.values().flatten().map(|one| (one.port, one.clone())).collect();
         by_port.into_values().take(MAX_LISTENERS).collect()
@@ -75,13 +86,12 @@ enum Owner {
 }
 
 /// Returns `None` for a socket that users must not see.
-fn describe(port: u16, owner: Option<Owner>) -> Option<Listener> {
+fn describe(port: u16, owner: Option<Owner>, owns_network: bool) -> Option<Listener> {
     let mut listener = Listener::default();
     listener.port = port;
     listener.program = match owner {
         Some(Owner::Program(name)) => name,
-        // In the network of a container, the others are its services. In that of a local space, they are knot's.
-        None if is_in_container() => String::new(),
+        None if owns_network => String::new(),
         None | Some(Owner::Agent) => return None,
     };
     let is_known = WITHOUT_HTTP.split(' ').any(|name| name == listener.program);
@@ -191,6 +201,13 @@ fn name_of(directory: &str) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_socket_of_an_unknown_program_counts_only_in_the_network_of_the_space() {
+        assert!(describe(8_000, None, true).is_some());
+        assert!(describe(8_000, None, false).is_none());
+        assert!(describe(8_000, Some(Owner::Program("node".to_owned())), false).is_some());
+    }
 
     #[test]
     fn only_listeners_that_loopback_reaches_count() {

@@ -132,7 +132,7 @@ fn run(job: Job) -> io::Result<()> {
     }
 }
 
-/// Makes a tree equal to the stream that `read` emits. Fails if anything but a device file is missing from it.
+/// Makes a tree equal to the stream that `read` emits. Fails if anything is missing from it.
 fn copy(
     to: File,
     read: impl FnOnce(&mut dyn FnMut(Item) -> io::Result<()>) -> io::Result<()>,
@@ -141,9 +141,7 @@ fn copy(
     let writer = thread::spawn(move || tree::write::write(to, items.into_iter()));
     let mut unreadable = None;
     let sent = read(&mut |item| {
-        if let Item::Problem(problem) = &item
-            && problem.cause != tree::read::DEVICE
-        {
+        if let Item::Problem(problem) = &item {
             unreadable.get_or_insert_with(|| format!("cannot read {problem}"));
         }
         sender.send(item).map_err(|_| io::ErrorKind::BrokenPipe.into())

@@ -147,3 +147,11 @@ fn a_start_leaves_only_the_image_in_temporary_directories() {
     }
     assert_eq!(entries(system.path()), before);
 }
+
+#[test]
+fn a_copy_of_the_editor_is_not_a_change() {
+    let system = image();
+    fs::create_dir(system.path().join(".knot-editor-own")).unwrap();
+    fs::write(system.path().join(".knot-editor-own/node"), "large").unwrap();
+    assert!(!packed(system.path()).path().join(".knot-editor-own").exists());
+}

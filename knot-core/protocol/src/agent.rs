@@ -168,6 +168,9 @@ pub struct Launch {
     /// Whether the container has the rights that a Docker engine inside it needs.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub runs_engine: bool,
+    /// Whether the container is in the network of its host.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub has_host_network: bool,
 }
 
 impl Launch {
@@ -300,7 +303,7 @@ pub struct MonitorConfig {
     pub stop: Option<PlannedStop>,
 }
 
-/// The time at which the home will stop a running space.
+/// When the home will stop a running space.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 #[non_exhaustive]

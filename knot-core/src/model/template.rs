@@ -161,7 +161,7 @@ crate::entity! {
         persist: Field<Persist>,
         /// Whether a space may run a Docker engine of its own.
         allow_docker: Field<bool>,
-        /// Seconds by which users may postpone a stop by the schedule or the maximum uptime; an hour by default.
+        /// How long users may postpone a stop by the schedule or the maximum uptime, in seconds; an hour by default.
         max_postponement: Field<Option<u64>>,
     }
 }

@@ -5,7 +5,7 @@ use utoipa::ToSchema;
 
 use crate::counted;
 
-/// The time at which a running space will stop.
+/// The next stop of a running space.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[non_exhaustive]
 pub struct NextStop {

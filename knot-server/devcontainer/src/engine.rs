@@ -8,7 +8,7 @@ use crate::{
 };
 
 /// The directory in which an engine keeps its images.
-pub(crate) const STORAGE: &str = "/var/lib/docker";
+pub const STORAGE: &str = "/var/lib/docker";
 /// The name of the Feature that installs an engine.
 pub(crate) const FEATURE: &str = "docker-in-docker";
 /// The names of the Features that only connect a client to the host's engine.
@@ -16,7 +16,7 @@ pub(crate) const CLIENTS: [&str; 2] = ["docker-outside-of-docker", "docker-from-
 /// Why a space has no engine.
 pub(crate) const NO_DOCKER: &str =
     "Docker is not available here: an admin can add `allow_docker: true` to the template";
-/// What a space gets in place of the host's engine.
+/// The notice for a space that has asked for the host's engine.
 pub(crate) const OWN_ENGINE: &str =
     "the space has an engine of its own instead, without the host's containers and images";
 
@@ -43,7 +43,7 @@ pub(crate) fn is_in(layers: &[&Layer]) -> bool {
         && mounts(layers).any(|mount| mount.target == STORAGE)
 }
 
-/// Returns the paths at which a container expects the socket of the host's engine.
+/// Returns the paths where a container expects the socket of the host's engine.
 pub(crate) fn sockets(layers: &[&Layer]) -> BTreeSet<String> {
     let sockets = mounts(layers).filter(|mount| mount.is_engine_socket());
     sockets.map(|mount| mount.target.clone()).collect()

@@ -172,7 +172,7 @@ pub(crate) struct Container {
     pub(crate) health: Health,
     /// Its host names.
     pub(crate) aliases: Vec<String>,
-    /// What the checkout had at the sources of its writable binds, when the space was built.
+    /// The sources of the writable binds, as they were in the checkout when the space was built.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub(crate) sources: BTreeMap<String, BindSource>,
 }

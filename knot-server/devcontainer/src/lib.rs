@@ -36,6 +36,7 @@ pub use self::{
     conduct::Conduct,
     config::{Config, Reading, alternatives, choose},
     dockerfile::{BaseImage, Build, Dockerfile},
+    engine::STORAGE as DOCKER_STORAGE,
     features::{Features, Install, Installs, Resolver, Source, Wanted},
     image::{ImageConfig, ImageName},
     layer::{BindSource, Health, Restart, Stage},

@@ -56,7 +56,8 @@ END
 
 docker() {
     local names=(docker dockerd containerd containerd-shim-runc-v2 runc) paths
-    mapfile -t paths < <(type -P "${names[@]}")
+    # The programs keep their paths in the image, where only the usual directories are searched.
+    mapfile -t paths < <(PATH=/usr/sbin:/usr/bin:$PATH type -P "${names[@]}")
     programs "${paths[@]}"
 }
 

@@ -50,7 +50,7 @@ const TOUR: &str = "
 /// The steps that concern a system: it is reset on its home, in a copy, after a move, and after a recovery.
 const TOUR_WITH_SYSTEMS: &str = "
     Create Write Restart Rebuild Write BackUp Copy:other=1 ChangeImage Start:space=1 Delete:space=1
-    Offer:user=1 Accept:user=1 Move:other=1 Write BackUp Stop Start
+    Offer:user=1 Accept:user=1 Move:other=1 Write BackUp Stop LoseVolume:other=1 Start
     StopServer:other=1 Recover:other=2 Rebuild Heal
 ";
 

@@ -99,7 +99,7 @@ pub struct DevContainer {
     pub remote_environment: BTreeMap<String, Option<String>>,
     /// Paths in the checkout, by the paths at which they must also appear.
     pub binds: BTreeMap<String, String>,
-    /// Further paths at which the socket of the space's own engine must appear.
+    /// The socket of the space's own engine must appear at these paths too.
     pub engine_sockets: Vec<String>,
     /// Shell commands that run at each start, before all hooks.
     pub entrypoints: Vec<String>,

@@ -19,7 +19,7 @@ const MAX_PORTS: usize = 32;
 const MAX_LABEL: usize = 64;
 /// The capabilities that a space with an engine has.
 const ENGINE_CAPABILITIES: [&str; 3] = ["SYS_ADMIN", "NET_ADMIN", "SYS_PTRACE"];
-/// What a space gets that asks for privileges under `allow_docker`.
+/// The notice for a space that asks for privileges under `allow_docker`.
 const ONLY_DOCKER: &str = "the space gets the rights that Docker needs, but no devices of the host; if it \
     needs those, use a template with `devices` or `privileged`";
 

@@ -82,3 +82,17 @@ async fn accepted_twice() {
         assert!(detail.contains("accepted"), "it must say why: {detail}");
     }
 }
+
+#[tokio::test]
+async fn only_a_user_of_its_template_may_accept_a_space_that_can_run_docker() {
+    let fixture = Fixture::start().await;
+    let Fixture { root, bert, space, .. } = &fixture;
+    root.put("/host-policy/docker", json!({})).await.ok();
+    root.post("/groups", json!({"name": "lab"})).await.ok();
+    let file = "name: open\nplatform: docker\nimage: busybox\nallow_docker: true\ngroups: [lab]\n";
+    root.apply(file).await.ok();
+    fixture.offer_to("bert").await;
+    bert.post(&format!("{space}/accept"), json!({})).await.problem("forbidden");
+    root.put("/groups/lab/members/bert", json!(null)).await.ok();
+    fixture.accept(bert).await;
+}

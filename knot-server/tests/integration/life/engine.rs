@@ -9,6 +9,8 @@ use knot_test_support::{
 };
 use serde_json::json;
 
+use super::cluster::until;
+
 /// This machine's Docker, which all three servers use.
 pub(super) struct Engine {
     /// Two images with git, in which the user is root.
@@ -40,10 +42,15 @@ impl Belongings {
 
     /// Removes the container with this volume, and so the system in it, as a prune does. Returns whether
     /// there was one.
-    pub(super) fn remove_system(&self, volume: &str) -> bool {
+    pub(super) async fn remove_system(&self, volume: &str) -> Result<bool, String> {
         let filter = format!("--filter=volume={}", self.volume(volume));
-        let found = try_docker(None, &["ps", "--all", "--quiet", &filter]).unwrap();
-        found.lines().count() == 1 && try_docker(None, &["rm", &found]).is_ok()
+        let remove = async || {
+            let found = try_docker(None, &["ps", "--all", "--quiet", &filter])?;
+            let removed = found.lines().map(|container| try_docker(None, &["rm", container]));
+            removed.collect::<Result<Vec<_>, _>>().map(|all| !all.is_empty())
+        };
+        // After a stop, the home runs the container once more to back it up.
+        until(remove).await
     }
 
     /// Returns whether the volume could be removed.

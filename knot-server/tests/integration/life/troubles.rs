@@ -31,7 +31,7 @@ impl Stage {
         let lost = match &self.cluster.belongings {
             // The engine removes no volume that a container has.
             Some(engine) => [
-                engine.remove_system(volume).then_some(Tree::Home),
+                engine.remove_system(volume).await?.then_some(Tree::Home),
                 (tree == Tree::Volume && engine.remove_volume(volume)).then_some(tree),
             ],
             None => {

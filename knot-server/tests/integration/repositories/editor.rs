@@ -155,6 +155,11 @@ fn an_invited_user_edits_a_file_sees_it_on_a_new_port_and_continues_through_anot
     user.sees("was not deleted");
     scene.knot(&format!("space start {space}"));
     scene.shell(&space, "cd ~/.local/share/code-server; grep hello Machine/settings.json; ls extensions/tests.greeter-*");
+
+    scene.shell(&space, "mv .git .lost");
+    scene.knot(&format!("space stop {space}"));
+    TerminalUser::at(&mut scene.command(["space", "delete", &space]))
+        .sees("knot cannot tell whether");
 }
 
 /// Returns the status and the text of the editor's answer to an admin, once it has one.

@@ -348,6 +348,7 @@ impl Worker {
             keeps_system: false,
             // A repository must ask for it.
             runs_engine: template.allow_docker && !template.devcontainer,
+            has_host_network: template.network == "host",
         };
         let spec = InstanceSpec {
             launch,

@@ -3,12 +3,11 @@
 use std::collections::BTreeMap;
 
 use knot_core::model::is_path;
+pub(super) use knot_devcontainer::DOCKER_STORAGE;
 use sha2::{Digest as _, Sha256};
 
 /// Maximum number of such volumes for one container.
 pub(super) const MAX_VOLUMES: usize = 16;
-/// The directory in which Docker inside a space keeps its images.
-pub(super) const DOCKER_STORAGE: &str = "/var/lib/docker";
 /// Maximum length of the part of a name that is for users.
 const MAX_HINT_LEN: usize = 48;
 
