@@ -17,7 +17,7 @@ use std::{
 };
 
 use knot_protocol::agent::{CommandSpec, query::EditorState};
-use quinn::RecvStream;
+use knot_protocol::net::lanes::Receiver;
 use tokio::{
     io::{AsyncReadExt as _, AsyncWriteExt as _},
     net::UnixStream,
@@ -119,7 +119,7 @@ impl Editor {
         &self,
         checksum: &str,
         accept: impl Future<Output = bool>,
-        archive: RecvStream,
+        archive: Receiver,
     ) -> EditorState {
         let Ok(_turn) = self.receiving.try_acquire() else { return EditorState::Coming };
         if !accept.await {

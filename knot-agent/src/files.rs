@@ -2,6 +2,7 @@
 
 use std::{collections::BTreeMap, fs::File, io, path::PathBuf};
 
+use knot_protocol::net::lanes::{Receiver, Sender};
 use knot_protocol::{
     agent::{
         Answer, Refusal,
@@ -10,7 +11,6 @@ use knot_protocol::{
     clock::Timestamp,
     wire::{self, MAX_AGENT_FRAME, read_frame, write_frame},
 };
-use quinn::{RecvStream, SendStream};
 use rustix::process::geteuid;
 use tokio::{
     io::{AsyncWriteExt as _, BufReader, BufWriter},
@@ -49,8 +49,8 @@ impl Trees {
     pub(crate) async fn serve(
         &self,
         request: Request,
-        mut send: SendStream,
-        receive: RecvStream,
+        mut send: Sender,
+        receive: Receiver,
     ) -> Result<(), wire::Error> {
         let root = match request {
             Request::Trees => {
@@ -90,8 +90,8 @@ impl Trees {
 async fn send_tree(
     root: File,
     is_system: bool,
-    send: SendStream,
-    mut receive: BufReader<RecvStream>,
+    send: Sender,
+    mut receive: BufReader<Receiver>,
 ) -> io::Result<()> {
     let known = read_stamps(&mut receive).await?;
     let (runtime, mut send) = (Handle::current(), BufWriter::with_capacity(BUFFER, send));
@@ -110,7 +110,7 @@ async fn send_tree(
     sent.await?
 }
 
-async fn receive_tree(root: File, mut receive: BufReader<RecvStream>) -> io::Result<Written> {
+async fn receive_tree(root: File, mut receive: BufReader<Receiver>) -> io::Result<Written> {
     let runtime = Handle::current();
     let next = move || runtime.block_on(read_frame(&mut receive, MAX_AGENT_FRAME)).ok().flatten();
     Ok(spawn_blocking(move || write::write(root, std::iter::from_fn(next))).await?)

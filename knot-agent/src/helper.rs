@@ -39,7 +39,9 @@ pub(crate) async fn connect(
 
 /// Serves one request after the other, so that no two of them write to the same tree.
 async fn serve(connection: &Connection, trees: &Trees) {
-    while let Ok((send, mut receive)) = connection.accept_bi().await {
+    while let Ok((send, mut receive)) =
+        connection.accept_bi().await.map(knot_protocol::net::lanes::wrap)
+    {
         if let Ok(Some(Open::Files { request })) = read_frame(&mut receive, MAX_AGENT_FRAME).await
             && let Err(error) = trees.serve(request, send, receive).await
         {

@@ -129,7 +129,11 @@ pub(crate) async fn connect(
         if listed.contains(key) { KeyStatus::Accepted } else { KeyStatus::Unknown }
     };
     let config = client_config(key, chain, Accept::Known(Arc::new(verifier)), protocol)?;
-    let config = packets::dialling(config);
+    let config = if protocol == ALPN {
+        packets::dialling_quietly(config)
+    } else {
+        packets::dialling(config)
+    };
     let connected = async {
         let mut listed = pin!(connect_at(endpoint.clone(), config.clone(), server.address));
         let elsewhere = connect_elsewhere(endpoint, &config, server);
@@ -256,7 +260,7 @@ impl Dialler {
         };
         let ended = tokio::select! {
             ended = welcomes => ended,
-            closed = guard.link.serve(&self.sessions) => Err(closed.into()),
+            closed = guard.link.serve(&self.sessions, peer, false) => Err(closed.into()),
             ended = reports => ended,
             () = liveness::silence(&connection.0) => {
                 Err(Error::NoReply(connection.0.remote_address()))
@@ -289,7 +293,12 @@ impl Dialler {
             (Err(error), None) => return Err(error.into()),
         };
         let key = tls::key_of(&connection.0).ok_or(Error::Closed)?;
-        let peer = Peer { id: server.id, key, process: welcome.process };
+        let peer = Peer {
+            id: server.id,
+            key,
+            process: welcome.process,
+            protocol: welcome.protocol.newest,
+        };
         self.server_links.close_outdated(server.id, &welcome);
         self.apply_config(welcome.monitor).await;
         self.notify(Event::Listed(server.id, welcome.servers)).await;

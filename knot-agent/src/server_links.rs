@@ -4,11 +4,12 @@
 //! is *retired*. The agent dials a new link, and the sessions on the retired connection continue if
 //! the network returns. The agent closes it after the last of them.
 
-use std::{collections::BTreeMap, sync::Arc, time::Duration};
+use std::{collections::BTreeMap, convert::Infallible, sync::Arc, time::Duration};
 
 use knot_protocol::{
     agent::Welcome,
     net::{KeyFingerprint, liveness},
+    version::Protocols,
 };
 use parking_lot::Mutex;
 use quinn::{Connection, VarInt};
@@ -49,6 +50,8 @@ pub(crate) struct Peer {
     pub(crate) id: Uuid,
     pub(crate) key: KeyFingerprint,
     pub(crate) process: Option<Uuid>,
+    /// The newest protocol number that it supports.
+    pub(crate) protocol: u32,
 }
 
 /// Keeps a connection in [`ServerLinks`], and removes it when dropped.
@@ -94,7 +97,7 @@ impl ServerLinks {
             };
             tokio::select! {
                 () = unused => {}
-                _ = link.serve(&sessions) => {}
+                _ = link.serve(&sessions, peer, true) => {}
             }
             inner.retired.lock().retain(|(_, other)| other.stable_id() != owner.0.stable_id());
             drop(owner);
@@ -122,11 +125,25 @@ impl ServerLinks {
 
 impl OpenLink {
     /// Serves the streams that the server opens, until the connection ends.
-    pub(crate) async fn serve(&self, sessions: &Sessions) -> quinn::ConnectionError {
+    pub(crate) async fn serve(
+        &self,
+        sessions: &Sessions,
+        peer: Peer,
+        is_retired: bool,
+    ) -> quinn::ConnectionError {
+        // An older server sends many keep-alives itself, and would never read the questions.
+        let must_ask = || {
+            peer.protocol >= Protocols::AGENT_WITH_LANES
+                && (is_retired || !self.sessions.is_empty())
+        };
         loop {
-            let streams = match self.connection.accept_bi().await {
-                Ok(streams) => streams,
-                Err(error) => return error,
+            let streams = tokio::select! {
+                accepted = self.connection.accept_bi() => match accepted {
+                    Ok(streams) => streams,
+                    Err(error) => return error,
+                },
+                never = liveness::keep_asking(&self.connection, must_ask) => match never {},
+                never = discard_datagrams(&self.connection) => match never {},
             };
             sessions.start_on_link(streams, self.lost.clone(), self.sessions.token());
         }
@@ -146,6 +163,11 @@ impl OpenLink {
             }
         }
     }
+}
+
+async fn discard_datagrams(connection: &Connection) -> Infallible {
+    while connection.read_datagram().await.is_ok() {}
+    std::future::pending().await
 }
 
 impl Drop for LinkGuard {

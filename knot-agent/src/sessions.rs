@@ -21,12 +21,15 @@ use std::{
 use knot_protocol::{
     agent::{Answer, CommandSpec, FromAgent, Open, Refusal, query::Query},
     clock::Timestamp,
-    net::liveness::PATIENCE,
-    wire::{self, MAX_AGENT_FRAME, read_frame, write_frame},
+    net::{
+        lanes::{self, Opening, Sender, Streams, Widenable},
+        liveness::PATIENCE,
+    },
+    wire::{self, MAX_AGENT_FRAME, read_raw, write_frame},
 };
 use quinn::{RecvStream, SendStream};
 use serde::Serialize;
-use tokio::{sync::Semaphore, time::timeout};
+use tokio::{io::AsyncRead, sync::Semaphore, time::timeout};
 use tokio_util::{
     sync::CancellationToken,
     task::{TaskTracker, task_tracker::TaskTrackerToken},
@@ -64,6 +67,7 @@ struct Shared {
     notice: OnceLock<Notice>,
     reception: OnceLock<Reception>,
     sources: OnceLock<Arc<Sources>>,
+    widenable: Widenable,
     slots: Semaphore,
     tasks: TaskTracker,
     /// Cancelled when the processes of the space get SIGTERM.
@@ -120,6 +124,7 @@ impl Sessions {
             sources: OnceLock::new(),
             stopping: CancellationToken::new(),
             closing_terminals: CancellationToken::new(),
+            widenable: Widenable::default(),
             slots: Semaphore::new(MAX_SESSIONS),
             tasks: TaskTracker::new(),
             shutdown: CancellationToken::new(),
@@ -134,14 +139,14 @@ impl Sessions {
     /// Like [`Sessions::start`], on a link whose end cancels `lost`. The session holds `counted`.
     pub(crate) fn start_on_link(
         &self,
-        (send, receive): (SendStream, RecvStream),
+        streams: Streams,
         lost: CancellationToken,
         counted: TaskTrackerToken,
     ) {
         let shared = Arc::clone(&self.0);
         self.0.tasks.spawn(async move {
             // There is nobody to notify about a lost stream.
-            let _: Result<(), Disconnected> = shared.serve(send, receive, &lost).await;
+            let _: Result<(), Disconnected> = shared.serve(streams, &lost).await;
             drop(counted);
         });
     }
@@ -204,22 +209,27 @@ impl Shared {
 
     async fn serve(
         &self,
-        send: SendStream,
-        mut receive: RecvStream,
+        (send, mut receive): Streams,
         lost: &CancellationToken,
     ) -> Result<(), Disconnected> {
         let slot = self.slots.try_acquire();
-        let opened = timeout(PATIENCE, read_frame::<_, Open>(&mut receive, MAX_AGENT_FRAME));
-        let open = match opened.await {
-            Ok(Ok(Some(open))) => open,
-            Ok(Err(wire::Error::Stream(_)) | Ok(None)) => return Err(Disconnected),
+        let mut first = read_first(&mut receive).await?;
+        if let First::Lanes(Opening::Lane(lane)) = first {
+            drop(slot);
+            self.widenable.join(lane, (send, receive)).await;
+            return Ok(());
+        }
+        let (send, mut receive) = lanes::wrap((send, receive));
+        if let First::Lanes(Opening::Widenable(id)) = first {
+            self.widenable.insert(id, &send);
+            first = read_first(&mut receive).await?;
+        }
+        let open = match first {
+            First::Session(open) => *open,
             // An unreadable request does not say which kind of answer it expects. Assume a command,
             // the most common kind.
-            Ok(Err(error)) => return finish(send, &FromAgent::Failed(error.to_string())).await,
-            Err(_) => {
-                let reason = "timed out waiting for the server's request".to_owned();
-                return finish(send, &FromAgent::Failed(reason)).await;
-            }
+            First::Unreadable(why) => return finish(send, &FromAgent::Failed(why)).await,
+            First::Lanes(_) => return Err(Disconnected),
         };
         let Ok(_slot) = slot else {
             tracing::warn!(limit = MAX_SESSIONS, "session refused");
@@ -282,19 +292,40 @@ impl Shared {
     }
 }
 
+/// A frame at the beginning of a stream.
+enum First {
+    Session(Box<Open>),
+    Lanes(Opening),
+    Unreadable(String),
+}
+
+async fn read_first(receive: &mut (impl AsyncRead + Unpin)) -> Result<First, Disconnected> {
+    let frame = match timeout(PATIENCE, read_raw(receive, MAX_AGENT_FRAME)).await {
+        Ok(Ok(Some(frame))) => frame,
+        Ok(Err(wire::Error::Stream(_)) | Ok(None)) => return Err(Disconnected),
+        Ok(Err(error)) => return Ok(First::Unreadable(error.to_string())),
+        Err(_) => {
+            return Ok(First::Unreadable("timed out waiting for the server's request".to_owned()));
+        }
+    };
+    Ok(wire::decode(&frame).map(First::Session).unwrap_or_else(|error| {
+        wire::decode(&frame).map_or_else(|_| First::Unreadable(error.to_string()), First::Lanes)
+    }))
+}
+
 /// Tells the server why its request is refused.
-async fn refuse(send: SendStream, refused: Refused) -> Result<(), Disconnected> {
+async fn refuse(send: Sender, refused: Refused) -> Result<(), Disconnected> {
     let Refused { refusal, why } = refused;
     finish(send, &Answer::Refused { refusal, why }).await
 }
 
 /// Sends the first frame of a session that is not a command.
-async fn answer(send: &mut SendStream, answer: &Answer) -> Result<(), Disconnected> {
+async fn answer(send: &mut Sender, answer: &Answer) -> Result<(), Disconnected> {
     Ok(write_frame(send, answer, MAX_AGENT_FRAME).await?)
 }
 
 /// Sends the last frame, and waits until the server has received it.
-async fn finish(mut send: SendStream, last: &impl Serialize) -> Result<(), Disconnected> {
+async fn finish(mut send: Sender, last: &impl Serialize) -> Result<(), Disconnected> {
     let sent = timeout(PATIENCE, write_frame(&mut send, last, MAX_AGENT_FRAME));
     sent.await.map_err(|_| Disconnected)??;
     send.finish().map_err(|_| Disconnected)?;

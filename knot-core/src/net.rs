@@ -38,14 +38,14 @@ mod swim;
 #[doc(hidden)]
 pub use crate::compat::net::*;
 pub use addresses::server_addresses;
-pub use agents::{AgentPresence, AgentRoute, AgentStream, Agents, OpenError};
+pub use agents::{AgentPresence, AgentRoute, AgentSession, AgentStream, Agents, OpenError};
 pub use app_streams::{AppStream, OpenStreamError};
 pub use catch_up::CatchUpError;
 pub use dial::ConnectError;
 pub use error::Error;
 pub use helpers::ExpectedHelper;
 pub use knot_protocol::net::{
-    Authority, KeyFingerprint, KeyPair, dial_socket, keys, liveness, tls, udp,
+    Authority, KeyFingerprint, KeyPair, dial_socket, keys, lanes, liveness, tls, udp,
 };
 pub use links::{LinkStatistics, MAX_CLOCK_SKEW_MS, PeerLinks, PeerStatus, SecondRun, Traffic};
 pub use maintenance::RotationError;

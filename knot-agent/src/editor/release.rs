@@ -9,7 +9,7 @@ use std::{
 
 use flate2::read::GzDecoder;
 use knot_protocol::agent::query::{EDITOR_PATH, EDITOR_SLOTS, EditorState};
-use quinn::RecvStream;
+use knot_protocol::net::lanes::Receiver;
 use tokio::task::spawn_blocking;
 use tokio_util::io::SyncIoBridge;
 
@@ -56,7 +56,7 @@ impl Copies {
     }
 
     /// Replaces the space's own copy.
-    pub(super) async fn unpack(&self, checksum: &str, archive: RecvStream) -> io::Result<()> {
+    pub(super) async fn unpack(&self, checksum: &str, archive: Receiver) -> io::Result<()> {
         let (own, marker, archive) =
             (self.own.clone(), self.own.join(checksum), SyncIoBridge::new(archive));
         let unpack = move || {

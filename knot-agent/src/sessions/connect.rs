@@ -7,11 +7,11 @@ use std::{
 };
 
 use bytes::BytesMut;
+use knot_protocol::net::lanes::{Receiver, Sender};
 use knot_protocol::{
     agent::{Answer, Refusal, Target},
     net::liveness::PATIENCE,
 };
-use quinn::{RecvStream, SendStream};
 use tokio::{
     io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _},
     net::{TcpStream, UnixStream},
@@ -117,8 +117,8 @@ impl Shared {
     pub(super) async fn proxy(
         &self,
         connection: Connection,
-        mut send: SendStream,
-        receive: RecvStream,
+        mut send: Sender,
+        receive: Receiver,
     ) -> Result<(), Disconnected> {
         answer(&mut send, &Answer::Ready).await?;
         self.carry(connection, send, receive).await
@@ -128,8 +128,8 @@ impl Shared {
     pub(super) async fn carry(
         &self,
         connection: Connection,
-        send: SendStream,
-        mut receive: RecvStream,
+        send: Sender,
+        mut receive: Receiver,
     ) -> Result<(), Disconnected> {
         let stopped = send.stopped();
         let closed = CancellationToken::new();

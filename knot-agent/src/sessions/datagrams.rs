@@ -3,11 +3,11 @@
 use std::{io, net::Ipv4Addr};
 
 use bytes::Bytes;
+use knot_protocol::net::lanes::{Receiver, Sender};
 use knot_protocol::{
     agent::{Answer, Refusal},
     wire::{MAX_AGENT_FRAME, read_frame, write_frame},
 };
-use quinn::{RecvStream, SendStream};
 use tokio::net::UdpSocket;
 
 use super::{Disconnected, Refused, answer, refuse};
@@ -20,8 +20,8 @@ const MAX_DATAGRAM_LEN: usize = 64 << 10;
 pub(super) async fn exchange(
     port: u16,
     activity: &Activity,
-    mut send: SendStream,
-    mut receive: RecvStream,
+    mut send: Sender,
+    mut receive: Receiver,
 ) -> Result<(), Disconnected> {
     let socket = match connect(port).await {
         Ok(socket) => socket,

@@ -11,14 +11,14 @@ use std::{
     time::Duration,
 };
 
+use knot_protocol::net::lanes::{Receiver, Sender};
 use knot_protocol::{
     agent::{ACCEPT_QUEUE_CAPACITY, Answer, Incoming, Refusal, Target},
     net::liveness::PATIENCE,
     wire::{MAX_AGENT_FRAME, write_frame},
 };
 use parking_lot::Mutex;
-use quinn::{RecvStream, SendStream};
-use tokio::{net::TcpListener, time::sleep};
+use tokio::{io::AsyncReadExt as _, net::TcpListener, time::sleep};
 use tokio_util::{sync::CancellationToken, task::AbortOnDropHandle};
 use uuid::Uuid;
 
@@ -103,7 +103,7 @@ impl Shared {
         at: Target,
         user: Option<Uuid>,
         link_lost: &CancellationToken,
-        (mut send, mut receive): (SendStream, RecvStream),
+        (mut send, mut receive): (Sender, Receiver),
     ) -> Result<(), Disconnected> {
         if let Target::Tcp { port, .. } = at {
             self.ports.free(port, user).await;

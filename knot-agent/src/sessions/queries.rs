@@ -2,6 +2,7 @@
 
 use std::{pin::Pin, sync::Arc};
 
+use knot_protocol::net::lanes::{Receiver, Sender};
 use knot_protocol::{
     agent::{
         Answer, MonitorConfig,
@@ -9,7 +10,6 @@ use knot_protocol::{
     },
     wire::{MAX_AGENT_FRAME, write_frame},
 };
-use quinn::{RecvStream, SendStream};
 use tokio::sync::watch;
 
 use super::{Disconnected, Shared, answer, finish};
@@ -35,8 +35,8 @@ impl Shared {
     pub(super) async fn query(
         &self,
         (query, sources): (Query, &Arc<Sources>),
-        mut send: SendStream,
-        receive: RecvStream,
+        mut send: Sender,
+        receive: Receiver,
     ) -> Result<(), Disconnected> {
         answer(&mut send, &Answer::Ready).await?;
         let releases = match (query, &sources.work) {

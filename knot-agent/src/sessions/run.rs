@@ -12,11 +12,11 @@ use std::{
 };
 
 use bytes::Bytes;
+use knot_protocol::net::lanes::{Receiver, Sender};
 use knot_protocol::{
     agent::{CommandSpec, Exit, FromAgent, MAX_CHUNK, ToAgent},
     wire::{self, MAX_AGENT_FRAME, read_raw, write_frame},
 };
-use quinn::{RecvStream, SendStream};
 use rustix::process::Signal;
 use tokio::{
     io::{AsyncRead, AsyncWrite, AsyncWriteExt as _},
@@ -62,8 +62,8 @@ impl Shared {
     pub(super) async fn run(
         &self,
         spec: &CommandSpec,
-        mut send: SendStream,
-        mut receive: RecvStream,
+        mut send: Sender,
+        mut receive: Receiver,
     ) -> Result<(), Disconnected> {
         let notice = self.notice(spec.terminal.is_some()).filter(|_| !spec.unattended);
         if let (Some(notice), None) = (&notice, spec.terminal) {
@@ -85,8 +85,8 @@ impl Shared {
         &self,
         spec: &CommandSpec,
         process: process::Process,
-        send: &mut SendStream,
-        receive: &mut RecvStream,
+        send: &mut Sender,
+        receive: &mut Receiver,
     ) -> Result<Exit, Disconnected> {
         let process::Process { mut child, input, output, stderr, control } = process;
         let id = child.id();
@@ -145,7 +145,7 @@ async fn forward_output<R: AsyncRead + Unpin>(
     stderr: &mut Source<R>,
     ends_with: EndsWith,
     exited: &CancellationToken,
-    send: &mut SendStream,
+    send: &mut Sender,
     activity: &Activity,
 ) -> Result<Exit, Disconnected> {
     let (mut ended, mut has_reported_end) = (None, false);
@@ -185,8 +185,7 @@ async fn forward_output<R: AsyncRead + Unpin>(
         if is_ending {
             remaining = remaining.saturating_sub(chunk.len());
         }
-        let sent = send.write_all_chunks(&mut frames(&empty, &chunk)?).await;
-        sent.map_err(|error| wire::Error::Stream(error.into()))?;
+        send.write_all_chunks(&mut frames(&empty, &chunk)?).await?;
     }
 }
 
@@ -203,7 +202,7 @@ fn frames(empty: &FromAgent, output: &Bytes) -> Result<Vec<Bytes>, wire::Error> 
 /// Handles frames from the server until it is gone. Closes the input once the first process has
 /// `exited`, so that no background process waits for it.
 async fn forward_input(
-    receive: &mut RecvStream,
+    receive: &mut Receiver,
     input: impl AsyncWrite + Unpin,
     exited: &CancellationToken,
     control: &Control,
@@ -221,7 +220,7 @@ async fn forward_input(
 }
 
 async fn receive_frames(
-    receive: &mut RecvStream,
+    receive: &mut Receiver,
     chunks: mpsc::Sender<Bytes>,
     control: &Control,
     activity: &Activity,

@@ -19,7 +19,7 @@ use std::{
 };
 
 use knot_protocol::agent::{CommandSpec, Refusal};
-use quinn::{RecvStream, SendStream};
+use knot_protocol::net::lanes::{Receiver, Sender};
 use rustix::process::getuid;
 use tokio::io::{AsyncReadExt as _, stdin, stdout};
 use tokio_util::task::AbortOnDropHandle;
@@ -59,11 +59,7 @@ pub fn serve_sftp() -> ExitCode {
 
 impl Shared {
     /// Serves files until either side ends the stream.
-    pub(super) async fn sftp(
-        &self,
-        send: SendStream,
-        receive: RecvStream,
-    ) -> Result<(), Disconnected> {
+    pub(super) async fn sftp(&self, send: Sender, receive: Receiver) -> Result<(), Disconnected> {
         let context = self.context.clone().with_folder(None);
         let program = match context.resolve(&interpreter::program(&[SELF])) {
             Ok(program) => program,
@@ -105,8 +101,8 @@ impl Shared {
     async fn sftp_process(
         &self,
         spec: &CommandSpec,
-        send: SendStream,
-        receive: RecvStream,
+        send: Sender,
+        receive: Receiver,
     ) -> Result<(), Disconnected> {
         let context = self.context.clone().with_folder(None);
         let process = match process::start(spec, &context, &self.children) {

@@ -18,8 +18,8 @@ use std::{
 use knot_protocol::agent::{
     Answer, Attach, Command, MAX_TERMINAL_NAME, MAX_TERMINALS, NewTerminal, Refusal, TerminalInfo,
 };
+use knot_protocol::net::lanes::Sender;
 use parking_lot::{Mutex, MutexGuard};
-use quinn::SendStream;
 use uuid::Uuid;
 
 use self::terminal::Terminal;
@@ -87,7 +87,7 @@ impl Terminals {
 
 impl Shared {
     /// Sends the list of running terminals.
-    pub(super) async fn list_terminals(&self, mut send: SendStream) -> Result<(), Disconnected> {
+    pub(super) async fn list_terminals(&self, mut send: Sender) -> Result<(), Disconnected> {
         answer(&mut send, &Answer::Ready).await?;
         finish(send, &self.terminals.list()).await
     }
@@ -97,7 +97,7 @@ impl Shared {
         &self,
         id: Uuid,
         name: &str,
-        send: SendStream,
+        send: Sender,
     ) -> Result<(), Disconnected> {
         match self.terminals.rename(id, name) {
             Ok(()) => finish(send, &Answer::Ready).await,
@@ -106,11 +106,7 @@ impl Shared {
     }
 
     /// Hangs up a terminal.
-    pub(super) async fn end_terminal(
-        &self,
-        id: Uuid,
-        send: SendStream,
-    ) -> Result<(), Disconnected> {
+    pub(super) async fn end_terminal(&self, id: Uuid, send: Sender) -> Result<(), Disconnected> {
         match self.terminals.running(id) {
             Ok(terminal) => {
                 terminal.hang_up();

@@ -5,6 +5,8 @@ mod congestion;
 #[cfg(feature = "net")]
 pub mod keys;
 #[cfg(feature = "net")]
+pub mod lanes;
+#[cfg(feature = "net")]
 pub mod liveness;
 #[cfg(feature = "net")]
 pub mod packets;

@@ -4,6 +4,7 @@
 mod connections;
 mod monitor;
 mod relay;
+mod session;
 
 use std::{io, sync::Arc, time::Duration};
 
@@ -13,13 +14,15 @@ use tokio::{sync::watch, time::timeout};
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
 use uuid::Uuid;
 
+pub use self::session::AgentSession;
 use self::{
     connections::{Connections, Linked},
     monitor::monitor_config,
     relay::UsedRelays,
 };
 use super::{
-    app_streams::AppStreams, links::PeerLinks, liveness, peer::CLOSE_REFUSED, routes::RoutedStream,
+    app_streams::AppStreams, lanes::Budget, links::PeerLinks, liveness, peer::CLOSE_REFUSED,
+    routes::RoutedStream,
 };
 use crate::{
     agent::{Hello, Report, ServerAddress, Welcome},
@@ -91,6 +94,7 @@ pub struct Agents {
     draining: Arc<watch::Sender<bool>>,
     streams: AppStreams<AgentStream>,
     relays: TaskTracker,
+    budget: Budget,
 }
 
 /// Stream that an agent has opened. It begins with an [`crate::agent::Outgoing`]. The agent is
@@ -126,6 +130,7 @@ impl Agents {
             draining: Arc::default(),
             streams,
             relays: TaskTracker::new(),
+            budget: Budget::default(),
         }
     }
 
@@ -218,8 +223,13 @@ impl Agents {
     /// # Errors
     /// The agent could not be reached.
     pub async fn open_routed(&self, space: Uuid) -> Result<RoutedStream, OpenError> {
+        self.open_any(space).await.map(|(stream, _)| stream)
+    }
+
+    /// Returns a stream to an agent, and the server that relays it.
+    async fn open_any(&self, space: Uuid) -> Result<(RoutedStream, Option<ServerId>), OpenError> {
         if let Some(stream) = self.open_direct(space).await {
-            return Ok(stream);
+            return Ok((stream, None));
         }
         let holders = self.holders(space);
         // Only linked servers send presence. Of the others, the home is most likely to have the agent.
@@ -233,7 +243,7 @@ impl Agents {
                         stream.lost = self.used_relays.add(space, server, stream.lost);
                         self.follow_presence(space);
                     }
-                    return Ok(stream);
+                    return Ok((stream, Some(server)));
                 }
                 Ok(Ok(None)) => {}
                 Ok(Err(error)) => failed = Some(error),
@@ -314,7 +324,8 @@ impl Agents {
             }
         };
         let lost = CancellationToken::new();
-        let link = Linked { generation, connection: connection.clone(), lost: lost.clone() };
+        let link =
+            Linked { generation, connection: connection.clone(), protocol, lost: lost.clone() };
         self.connections.insert(space, link);
         tracing::info!(%space, %generation, "agent connected");
         let presence =
@@ -327,6 +338,7 @@ impl Agents {
                 let from = connection.remote_address();
                 tracing::warn!(%space, %from, "an agent no longer responds over UDP");
             }
+            never = liveness::ask_back(&connection) => match never {},
             () = self.send_updates(space, sent, control) => {}
             () = receive_reports(reports, &presence) => {}
             () = self.publish(space, presence.subscribe()) => {}
@@ -342,7 +354,11 @@ impl Agents {
             tracing::info!(%space, "agent disconnected");
             self.replica.publish_presence::<AgentPresence>(subject(space), None).await.ok();
         }
-        connection.closed().await;
+        tokio::select! {
+            biased;
+            _ = connection.closed() => {}
+            never = liveness::ask_back(&connection) => match never {},
+        }
         self.connections.remove(space, &connection);
     }
 

@@ -84,6 +84,8 @@ pub(super) async fn run(
             result = send_queued(send, queue, &queued_bytes) => result,
             result = accept_streams(&connection, peer, shared) => result,
             never = compare_clocks(&connection, peer, shared) => match never {},
+            // The accepting end has the few keep-alives that suit agents.
+            never = liveness::keep_asking(&connection, || connection.side().is_server()) => match never {},
         }
     });
     let mut incoming = Frames::new(receive);
@@ -283,7 +285,11 @@ async fn receive_datagrams(
     swim: &Swim,
 ) -> Result<(), Error> {
     loop {
-        match membership::decode(connection.read_datagram().await?) {
+        let datagram = connection.read_datagram().await?;
+        if *datagram == [liveness::QUESTION] {
+            continue;
+        }
+        match membership::decode(datagram) {
             Ok((root, packet)) => {
                 swim.offer(peer, packet);
                 link.offer(root.into());

@@ -7,6 +7,7 @@ use quinn::{RecvStream, SendStream, WriteError};
 use tokio_util::sync::CancellationToken;
 
 use super::{
+    lanes::Urgency,
     links::{Link, PeerLinks},
     peer::{self, Open},
 };
@@ -122,12 +123,13 @@ pub(super) async fn splice(one: (SendStream, RecvStream), other: (SendStream, Re
 
 /// Forwards a stream to its end, without copying any but small chunks.
 async fn forward(from: &mut RecvStream, to: &mut SendStream) -> io::Result<()> {
-    let mut chunks = [const { Bytes::new() }; MAX_CHUNKS];
+    let (mut chunks, mut urgency) = ([const { Bytes::new() }; MAX_CHUNKS], Urgency::default());
     while let Some(count) = from.read_chunks(&mut chunks).await? {
         let chunks = chunks.get_mut(..count).unwrap_or_default();
         for chunk in chunks.iter_mut().filter(|chunk| chunk.len() < COPY_BELOW) {
             *chunk = Bytes::copy_from_slice(chunk);
         }
+        urgency.adapt(to, chunks.iter().map(Bytes::len).sum());
         to.write_all_chunks(chunks).await?;
     }
     Ok(to.finish()?)

@@ -45,5 +45,5 @@ pub(super) fn server_config(
     let strangers = Arc::clone(strangers);
     let report = Arc::new(move |key| strangers.note_unknown(key));
     tls::server_config_reporting(&credentials.key, credentials.chain, verifier, &protocols, report)
-        .map(knot_protocol::net::packets::accepting)
+        .map(knot_protocol::net::packets::accepting_quietly)
 }

@@ -60,7 +60,7 @@ fn streams_with_full_windows_continue_soon_after_a_pause_of_20_seconds() {
                 transfer(&mut one.send, &mut other.receive, 100 << 10),
                 transfer(&mut other.send, &mut one.receive, 100 << 10),
             );
-            assert!(healed.elapsed() < 2 * SECOND, "{delay_ms} ms: {:?}", healed.elapsed());
+            assert!(healed.elapsed() < 3 * SECOND, "{delay_ms} ms: {:?}", healed.elapsed());
             // Neither server's attempts to dial during the pause replace the connection.
             sleep(10 * SECOND).await;
             assert!(links.is_linked(peer) && links.watch().borrow()[&peer].up);

@@ -14,7 +14,7 @@ use knot_core::{
     generation::Generation,
     id::{Author, Id, ServerId},
     model::{EngineNode, ObservedState, Space, SpaceStatus},
-    net::{AgentRoute, OpenError, OpenStreamError, RoutedStream},
+    net::{AgentRoute, AgentSession, OpenError, OpenStreamError},
     replica::CausalityToken,
 };
 use knot_reconciler::{
@@ -78,8 +78,8 @@ impl AgentConnector for Agents {
         Box::pin(async move {
             let deadline = Instant::now() + AGENT_TIMEOUT;
             loop {
-                match self.node.net.agents().open_routed(space.uuid()).await {
-                    Ok(RoutedStream { send, receive, lost, .. }) => {
+                match self.node.net.agents().open_session(space.uuid()).await {
+                    Ok(AgentSession { send, receive, lost, .. }) => {
                         return Ok((
                             Box::new(receive) as AgentReader,
                             Box::new(send) as AgentWriter,

@@ -13,7 +13,7 @@ use knot_core::{
     agent::query::is_checksum,
     id::{ChangeHash, Id, ServerId},
     model::{Server, Space},
-    net::{AppStream, Net, OpenStreamError, PeerStatus, RoutedStream},
+    net::{AppStream, Net, OpenStreamError, PeerStatus, RoutedStream, lanes::Lane},
     replica::{CausalityToken, Replica},
     schema::Entity as _,
     wire::{self, MAX_PEER_FRAME, MAX_UNAUTHENTICATED_FRAME},
@@ -52,6 +52,8 @@ enum PeerQuery {
     Home(HomeQuery),
     /// Answered with the files of a moving space. `knot_reconciler` sends this variant itself.
     Copy { request: knot_reconciler::CopyRequest },
+    /// Continues a `Copy`. `knot_reconciler` sends this variant itself.
+    Lane(Lane),
     /// Answered with a [`LogReply`].
     Log(LogQuery),
     /// Asks for the changes in a causality token. Answered with whether the server holds them, as
@@ -97,11 +99,16 @@ async fn answer(stream: AppStream, node: Node, spaces: HomeQueryServer) {
     let AppStream { peer, mut send, mut receive, .. } = stream;
     let query = wire::read_frame(&mut receive, MAX_UNAUTHENTICATED_FRAME);
     let Ok(Ok(Some(query))) = timeout(QUERY_TIMEOUT, query).await else { return };
+    // These may leave their stream for others.
+    match query {
+        PeerQuery::Copy { request } => return spaces.send_files(request, (send, receive)).await,
+        PeerQuery::Lane(lane) => return spaces.add_lane(lane, (send, receive)).await,
+        _ => {}
+    }
     let closed = send.stopped();
     let reply = async {
         let frame = match query {
             PeerQuery::Home(query) => return spaces.answer(&query, &mut send).await,
-            PeerQuery::Copy { request } => return spaces.copy(request, &mut send, receive).await,
             PeerQuery::Editor { checksum } if is_checksum(&checksum) => {
                 let archive =
                     tokio::fs::File::open(spaces.editor_archives().path(&checksum)).await?;
@@ -112,7 +119,7 @@ async fn answer(stream: AppStream, node: Node, spaces: HomeQueryServer) {
                 .await
                 .map(drop);
             }
-            PeerQuery::Editor { .. } => return Ok(()),
+            PeerQuery::Editor { .. } | PeerQuery::Copy { .. } | PeerQuery::Lane(_) => return Ok(()),
             PeerQuery::Log(query) => frame_of(node.activity.answer(peer, query).await),
             PeerQuery::Holds { token } => {
                 let token = CausalityToken::from_text(&token).map_err(io::Error::other)?;

@@ -19,6 +19,7 @@ mod day;
 pub(crate) mod docker;
 pub(crate) mod fixture;
 pub(crate) mod forward;
+mod long_paths;
 pub(crate) mod nomad;
 mod random;
 mod registry_images;

@@ -3,11 +3,11 @@
 
 use std::{convert::Infallible, sync::Arc, time::Instant};
 
+use knot_protocol::net::lanes::{Receiver, Sender};
 use knot_protocol::{
     agent::{Answer, Attach, FromTerminal, MAX_VIEWERS, Refusal, ToTerminal},
     wire::{MAX_AGENT_FRAME, read_known_frame, write_frame},
 };
-use quinn::{RecvStream, SendStream};
 use uuid::Uuid;
 
 use super::{
@@ -35,8 +35,8 @@ impl Shared {
     pub(in super::super) async fn attach(
         &self,
         attach: &Attach,
-        mut send: SendStream,
-        mut receive: RecvStream,
+        mut send: Sender,
+        mut receive: Receiver,
     ) -> Result<(), Disconnected> {
         let terminal = match self.find_or_create(attach) {
             Ok(terminal) => terminal,
@@ -66,7 +66,7 @@ impl Shared {
 
 impl Attachment {
     /// Sends the terminal's output until it ends. Returns the last frame.
-    async fn send_output(&self, send: &mut SendStream) -> Result<FromTerminal, Disconnected> {
+    async fn send_output(&self, send: &mut Sender) -> Result<FromTerminal, Disconnected> {
         let mut changes = self.terminal.changes();
         loop {
             changes.mark_unchanged();
@@ -91,7 +91,7 @@ impl Attachment {
     /// Handles the viewer's frames until it disconnects.
     async fn receive_input(
         &self,
-        receive: &mut RecvStream,
+        receive: &mut Receiver,
         activity: &Activity,
     ) -> Result<Infallible, Disconnected> {
         while let Some(frame) = read_known_frame(receive, MAX_AGENT_FRAME).await? {

@@ -17,6 +17,7 @@ use quinn::{
     congestion::{Controller, ControllerFactory, Cubic, CubicConfig},
 };
 use quinn_proto::RttEstimator;
+use tokio::sync::Notify;
 
 /// Initial congestion window, in bytes. It has room for the first MTU probe, which is as long as many
 /// normal packets: quinn sends no close frame while the window is full.
@@ -27,7 +28,7 @@ const MIN_PACKETS: u64 = 4;
 const STALLED_AFTER: Duration = Duration::from_secs(1);
 /// Minimum time between two batches of packets that a stalled connection sends beyond its window.
 /// It is shorter than the interval of keep-alives.
-const PROBE_INTERVAL: Duration = Duration::from_millis(300);
+const PROBE_INTERVAL: Duration = Duration::from_millis(250);
 /// Share of lost bytes above which losses are not random, in percent.
 const MAX_RANDOM_LOSS: u64 = 10;
 /// Number of recent bytes over which that share is measured.
@@ -49,14 +50,16 @@ impl ControllerFactory for Factory {
             acknowledgements: 0,
             acknowledged_at: now,
             sent_at: now,
+            sent: Arc::default(),
         })
     }
 }
 
-/// Returns how often the other end has acknowledged new packets; `None` with another controller.
-pub(super) fn acknowledgements(connection: &Connection) -> Option<u64> {
+/// Returns how often the other end has acknowledged new packets, and a signal of each packet that is sent on the
+/// current path; `None` with another controller.
+pub(super) fn traffic(connection: &Connection) -> Option<(u64, Arc<Notify>)> {
     let controller = connection.congestion_state().into_any().downcast::<Tolerant>().ok()?;
-    Some(controller.acknowledgements)
+    Some((controller.acknowledgements, controller.sent))
 }
 
 #[derive(Clone)]
@@ -67,11 +70,13 @@ struct Tolerant {
     acknowledgements: u64,
     acknowledged_at: Instant,
     sent_at: Instant,
+    sent: Arc<Notify>,
 }
 
 impl Controller for Tolerant {
     fn on_sent(&mut self, now: Instant, bytes: u64, last_packet: u64) {
         self.sent_at = now;
+        self.sent.notify_waiters();
         self.cubic.on_sent(now, bytes, last_packet);
     }
 

@@ -2,9 +2,13 @@
 //!
 //! After a second and a half of silence, new sessions take another route. The connection and its
 //! streams stay for [`MAX_PAUSE`], so that open sessions continue if the network returns.
+//!
+//! Only unanswered packets reveal silence. An agent's connection without sessions sends few, and nothing watches it
+//! in between. The first packet of a new session starts the watch.
 
-use std::time::Duration;
+use std::{convert::Infallible, time::Duration};
 
+use bytes::Bytes;
 use quinn::Connection;
 use tokio::time::{sleep, timeout};
 
@@ -21,7 +25,14 @@ pub const PATIENCE: Duration = MAX_PAUSE.saturating_add(Duration::from_secs(10))
 /// Time limit of a QUIC handshake. The dialling end sends its first packet again after 1 s.
 pub const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// How often to read the counters of a connection.
+/// Interval of keep-alive packets on an idle connection.
+pub(super) const KEEP_ALIVE: Duration = Duration::from_millis(400);
+/// The same on a connection that [asks](keep_asking) when it needs more.
+pub(super) const QUIET_KEEP_ALIVE: Duration = Duration::from_secs(2);
+/// Interval of such questions. It is shorter than [`KEEP_ALIVE`], so that the other end can tell when they cease.
+const QUESTION_INTERVAL: Duration = Duration::from_millis(300);
+
+/// How often to read the counters of a connection that has sent something.
 const CHECK_INTERVAL: Duration = Duration::from_millis(100);
 /// How long the other end may leave all packets unanswered. An idle connection sends the first of
 /// them after one keep-alive interval, so silence is noticed within 2 s.
@@ -33,6 +44,9 @@ const SILENT_ROUND_TRIPS: u32 = 4;
 pub async fn silence(connection: &Connection) {
     let mut watch = Watch::new(Counters::of(connection));
     loop {
+        if watch.unanswered.is_zero() {
+            packet_after(connection, watch.at_last_answer).await;
+        }
         sleep(CHECK_INTERVAL).await;
         let limit = SILENCE.max(connection.min_rtt().saturating_mul(SILENT_ROUND_TRIPS));
         if watch.check(Counters::of(connection)) >= limit {
@@ -40,6 +54,43 @@ pub async fn silence(connection: &Connection) {
         }
     }
 }
+
+/// Waits until the connection sends a packet, unless it has sent a question since it had these counters.
+async fn packet_after(connection: &Connection, before: Counters) {
+    let Some((_, sent)) = congestion::traffic(connection) else { return };
+    let sent = sent.notified();
+    if Counters::of(connection).questions == before.questions {
+        // A new path has another signal.
+        timeout(2 * QUIET_KEEP_ALIVE, sent).await.ok();
+    }
+}
+
+/// Sends datagrams that the other end must acknowledge and otherwise ignores, so that [`silence`] is noticed in time.
+/// Once they are no longer needed, it only waits.
+pub async fn keep_asking(connection: &Connection, is_needed: impl Fn() -> bool) -> Infallible {
+    while is_needed() {
+        sleep(QUESTION_INTERVAL).await;
+        ask(connection);
+    }
+    std::future::pending().await
+}
+
+/// Reads the datagrams of an end that [keeps asking](keep_asking). Asks back when they cease, because it may be gone.
+pub async fn ask_back(connection: &Connection) -> Infallible {
+    while connection.read_datagram().await.is_ok() {
+        while let Ok(Ok(_)) = timeout(KEEP_ALIVE, connection.read_datagram()).await {}
+        ask(connection);
+    }
+    std::future::pending().await
+}
+
+fn ask(connection: &Connection) {
+    // Others report a closed connection.
+    connection.send_datagram(Bytes::from_static(&[QUESTION])).ok();
+}
+
+/// The only byte of a datagram that asks for an acknowledgement.
+pub const QUESTION: u8 = 0;
 
 /// Waits until the other end acknowledges a packet. Never returns if the connection closes first.
 pub async fn answer(connection: &Connection) {
@@ -84,7 +135,8 @@ impl Counters {
         Self {
             questions: sent.ping + sent.immediate_ack + sent.stream + sent.datagram,
             // The count of frames includes repeated acknowledgements from an end that hears nothing.
-            answers: congestion::acknowledgements(connection).unwrap_or(stats.frame_rx.acks),
+            answers: congestion::traffic(connection)
+                .map_or(stats.frame_rx.acks, |(count, _)| count),
         }
     }
 }

@@ -13,12 +13,16 @@ use std::{
 };
 
 use quinn::{
-    AsyncUdpSocket, ClientConfig, Endpoint, EndpointConfig, Runtime, ServerConfig, UdpPoller,
+    AsyncUdpSocket, ClientConfig, Endpoint, EndpointConfig, Runtime, ServerConfig, TransportConfig,
+    UdpPoller,
     udp::{RecvMeta, Transmit},
 };
 use socket2::SockRef;
 
-use super::tls::{self, MAX_CLIENT_STREAMS, MAX_SERVER_STREAMS};
+use super::{
+    liveness::QUIET_KEEP_ALIVE,
+    tls::{self, MAX_CLIENT_STREAMS, MAX_SERVER_STREAMS},
+};
 
 /// Largest UDP payload to try, in bytes. The other end may accept less.
 const MAX_PACKET_SIZE: u16 = 65_000;
@@ -74,6 +78,24 @@ pub fn accepting(mut config: ServerConfig) -> ServerConfig {
 pub fn dialling(mut config: ClientConfig) -> ClientConfig {
     config.transport_config(Arc::new(tls::transport(MAX_SERVER_STREAMS, MAX_PACKET_SIZE)));
     config
+}
+
+/// Like [`accepting`], with few keep-alives. A connection that matters must [ask](super::liveness::keep_asking).
+pub fn accepting_quietly(mut config: ServerConfig) -> ServerConfig {
+    config.transport_config(quiet(MAX_CLIENT_STREAMS));
+    config
+}
+
+/// Like [`dialling`], with few keep-alives. A connection that matters must [ask](super::liveness::keep_asking).
+pub fn dialling_quietly(mut config: ClientConfig) -> ClientConfig {
+    config.transport_config(quiet(MAX_SERVER_STREAMS));
+    config
+}
+
+fn quiet(max_streams: u32) -> Arc<TransportConfig> {
+    let mut transport = tls::transport(max_streams, MAX_PACKET_SIZE);
+    transport.keep_alive_interval(Some(QUIET_KEEP_ALIVE));
+    Arc::new(transport)
 }
 
 /// A socket that sends a large batch in several parts.

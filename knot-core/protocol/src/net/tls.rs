@@ -27,14 +27,11 @@ use sha2::{Digest, Sha256};
 use super::{
     congestion,
     keys::{KeyFingerprint, KeyPair},
-    liveness::MAX_PAUSE,
+    liveness::{KEEP_ALIVE, MAX_PAUSE},
 };
 #[doc(hidden)]
 pub use crate::compat::tls::*;
 
-/// Interval of keep-alive packets on an idle connection. Unanswered ones reveal
-/// [silence](super::liveness).
-const KEEP_ALIVE: Duration = Duration::from_millis(400);
 /// A time within the validity of every certificate that knot creates (2033-05-18).
 const VALIDATION_TIME: UnixTime = UnixTime::since_unix_epoch(Duration::from_secs(2_000_000_000));
 
@@ -195,15 +192,15 @@ pub fn endpoint() -> quinn::EndpointConfig {
 /// Receive window of a stream, in bytes: how much of a transfer a server holds if nobody reads it.
 ///
 /// A stream transfers at most one window per round trip. So this allows 125 MB/s (1 Gbit/s) at
-/// 4 ms, as within a region, and 10 MB/s at 50 ms.
-const STREAM_WINDOW: u32 = 512 << 10;
+/// 4 ms, as within a region. Longer paths need [`lanes`](super::lanes).
+pub(super) const STREAM_WINDOW: u32 = 512 << 10;
 
 /// Number of streams that a client may open at the same time. An agent needs one for each
 /// connection to another space. Together, their windows have 128 MiB.
 pub(super) const MAX_CLIENT_STREAMS: u32 = 256;
 /// Number of streams that a server may open to its client at the same time. An agent serves 1,000
-/// sessions.
-pub(super) const MAX_SERVER_STREAMS: u32 = 1_024;
+/// sessions, and their lanes.
+pub(super) const MAX_SERVER_STREAMS: u32 = 1_280;
 
 pub(super) fn transport(max_streams: u32, max_packet_size: u16) -> quinn::TransportConfig {
     let mut transport = quinn::TransportConfig::default();
@@ -376,4 +373,4 @@ impl ClientCertVerifier for Verifier {
 }
 
 #[cfg(test)]
-mod tests;
+pub(super) mod tests;

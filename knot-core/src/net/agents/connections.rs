@@ -20,6 +20,8 @@ const MAX_CONNECTIONS: usize = 8;
 pub(super) struct Linked {
     pub(super) generation: Generation,
     pub(super) connection: Connection,
+    /// The newest protocol number that the agent supports.
+    pub(super) protocol: u32,
     /// Cancelled when the connection is retired.
     pub(super) lost: CancellationToken,
 }

@@ -15,8 +15,8 @@ use super::error::{Error, shown};
 use super::session::Session;
 use crate::failure::Failure;
 
-/// Maximum number of reads or writes under way.
-const WINDOW: usize = 16;
+/// Maximum number of bytes in the reads or writes under way. That allows 50 MB/s at a round trip of 80 ms.
+const WINDOW: usize = 4 << 20;
 /// Number of bytes in a read or write that every server accepts.
 const DEFAULT_DATA_LEN: u32 = 32 * 1024;
 /// Number of bytes that the server copies for one request. A slow disk must finish them in time.
@@ -193,7 +193,9 @@ impl Files {
         let mut pieces = pieces.chain([(range.end, 1)]);
         let mut window = VecDeque::new();
         loop {
-            for (offset, length) in pieces.by_ref().take(WINDOW - window.len()) {
+            for (offset, length) in
+                pieces.by_ref().take(WINDOW.div_ceil(data_len as usize) - window.len())
+            {
                 window.push_back((
                     self.session.send(request(offset, length)).await?,
                     offset,
@@ -232,7 +234,7 @@ impl Files {
     ) -> Result<(), Error> {
         let (mut window, mut has_more) = (VecDeque::new(), true);
         loop {
-            while has_more && window.len() < WINDOW {
+            while has_more && window.len() * (self.data_len as usize) < WINDOW {
                 let data = Bytes::from(read(self.data_len)?);
                 has_more = !data.is_empty();
                 if has_more {

@@ -39,6 +39,8 @@ pub(super) struct Context {
     pub(super) restores: Semaphore,
     /// Limits how many spaces copy their files to this server at the same time.
     pub(super) moves: Semaphore,
+    /// The streams with the files of spaces that move away.
+    pub(super) departures: knot_core::net::lanes::Widenable,
     /// Held while the record of a volume, or of a space's backups, is changed.
     pub(super) volumes: Mutex<()>,
     /// The names of the volumes that have disappeared from this server's engines, by space.

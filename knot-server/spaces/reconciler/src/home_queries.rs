@@ -8,6 +8,7 @@ use knot_core::{
     generation::Generation,
     id::Id,
     model::{ObservedState, Server, Space, SpaceStatus},
+    net::lanes::{self, Lane, Streams},
     schema::Entity as _,
     wire::{self, MAX_PEER_FRAME},
 };
@@ -19,7 +20,6 @@ use uuid::Uuid;
 use super::{
     context::Context,
     editor::Archives,
-    failure::Failure,
     logs::Kind,
     masks,
     transfer::{self, CopyRequest},
@@ -132,10 +132,28 @@ impl HomeQueryServer {
         send: &mut SendStream,
         receive: RecvStream,
     ) -> io::Result<()> {
-        transfer::serve(&self.0, request, send, receive).await.map_err(|Failure(why)| {
-            tracing::info!(?request, why, "sending files failed");
-            io::Error::other(why)
-        })
+        transfer::serve(&self.0, request, send, receive).await.map_err(io::Error::other)
+    }
+
+    /// Like [`Self::copy`], until the target has all or is gone. The target may [add lanes](Self::add_lane).
+    pub async fn send_files(&self, request: CopyRequest, streams: Streams) {
+        let (mut send, receive) = lanes::wrap(streams);
+        if let Some(id) = request.lanes() {
+            self.0.departures.insert(id, &send);
+        }
+        let closed = send.stopped();
+        let is_sent = tokio::select! {
+            sent = transfer::serve(&self.0, request, &mut send, receive) => sent.is_ok(),
+            _ = closed => false,
+        };
+        if is_sent && send.finish().is_ok() {
+            send.stopped().await.ok();
+        }
+    }
+
+    /// Adds a lane to the stream of [`Self::send_files`].
+    pub async fn add_lane(&self, lane: Lane, streams: Streams) {
+        self.0.departures.join(lane, streams).await;
     }
 
     /// Returns this server's archives of the editor.

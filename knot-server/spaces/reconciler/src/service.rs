@@ -89,6 +89,7 @@ impl Service {
             revivals: Arc::new(Semaphore::new(MAX_CONCURRENT_REVIVALS)),
             restores: Semaphore::new(MAX_CONCURRENT_TRANSFERS),
             moves: Semaphore::new(MAX_CONCURRENT_TRANSFERS),
+            departures: Default::default(),
             volumes: Mutex::default(),
             lost: Default::default(),
             stop: CancellationToken::new(),

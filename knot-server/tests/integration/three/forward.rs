@@ -1,4 +1,4 @@
-//! A UDP forwarder in front of a server, which can block the traffic of single peers.
+//! A UDP forwarder in front of a server, which can delay its traffic, and block that of single peers.
 
 use std::{
     collections::{BTreeSet, HashMap},
@@ -6,9 +6,10 @@ use std::{
     sync::{
         Arc,
         atomic::{AtomicBool, Ordering},
+        mpsc,
     },
     thread::JoinHandle,
-    time::Duration,
+    time::{Duration, Instant},
 };
 
 use parking_lot::Mutex;
@@ -21,6 +22,7 @@ pub(crate) struct Forwarder {
     pub(crate) address: SocketAddr,
     /// The peers' ports whose packets are dropped, in both directions.
     blocked: Arc<Mutex<BTreeSet<u16>>>,
+    delay: Arc<Mutex<Duration>>,
     stop: Arc<AtomicBool>,
     thread: Option<JoinHandle<()>>,
 }
@@ -32,11 +34,18 @@ impl Forwarder {
         socket.set_read_timeout(Some(POLL_INTERVAL)).unwrap();
         let address = SocketAddr::from(([127, 0, 0, 1], socket.local_addr().unwrap().port()));
         let (blocked, stop) = (Arc::default(), Arc::new(AtomicBool::new(false)));
+        let delay = Arc::default();
         let thread = {
-            let (blocked, stop) = (Arc::clone(&blocked), Arc::clone(&stop));
-            std::thread::spawn(move || forward(&socket, to, &blocked, &stop))
+            let (blocked, delay, stop) =
+                (Arc::clone(&blocked), Arc::clone(&delay), Arc::clone(&stop));
+            std::thread::spawn(move || forward(&socket, to, &blocked, &delay, &stop))
         };
-        Self { address, blocked, stop, thread: Some(thread) }
+        Self { address, blocked, delay, stop, thread: Some(thread) }
+    }
+
+    /// Delays each packet to the server.
+    pub(crate) fn set_delay(&self, delay: Duration) {
+        *self.delay.lock() = delay;
     }
 
     /// Blocks all packets from and to a port, or allows them again.
@@ -61,10 +70,17 @@ fn forward(
     socket: &UdpSocket,
     to: SocketAddr,
     blocked: &Arc<Mutex<BTreeSet<u16>>>,
+    delay: &Mutex<Duration>,
     stop: &Arc<AtomicBool>,
 ) {
-    let mut sockets: HashMap<SocketAddr, UdpSocket> = HashMap::new();
-    let mut threads = Vec::new();
+    let mut sockets: HashMap<SocketAddr, Arc<UdpSocket>> = HashMap::new();
+    let (delayed, waiting) = mpsc::sync_channel::<(Instant, Arc<UdpSocket>, Vec<u8>)>(10_000);
+    let mut threads = vec![std::thread::spawn(move || {
+        for (due, server, packet) in waiting {
+            std::thread::park_timeout(due.saturating_duration_since(Instant::now()));
+            server.send(&packet).ok();
+        }
+    })];
     let mut packet = vec![0; 65_536];
     while !stop.load(Ordering::Relaxed) {
         let Ok((length, from)) = socket.recv_from(&mut packet) else { continue };
@@ -80,10 +96,18 @@ fn forward(
             threads.push(std::thread::spawn(move || {
                 forward_replies(&replies, &back, from, &blocked, &stop);
             }));
-            server
+            Arc::new(server)
         });
-        server.send(&packet[..length]).ok();
+        match *delay.lock() {
+            Duration::ZERO => drop(server.send(&packet[..length])),
+            delay => drop(delayed.try_send((
+                Instant::now() + delay,
+                server.clone(),
+                packet[..length].to_vec(),
+            ))),
+        }
     }
+    drop(delayed);
     for thread in threads {
         thread.join().ok();
     }

@@ -7,7 +7,7 @@ use quinn::{Connection, Endpoint};
 use super::*;
 
 /// Returns both ends of a connection: the client's and the server's.
-async fn connect() -> (Connection, Connection) {
+pub(in crate::net) async fn connect() -> (Connection, Connection) {
     let key = KeyPair::generate().unwrap();
     let chain = || vec![key.self_signed("test").unwrap()];
     let accept: KeyVerifier = Arc::new(|_: &KeyFingerprint| KeyStatus::Accepted);

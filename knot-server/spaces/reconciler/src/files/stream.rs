@@ -13,7 +13,7 @@ use knot_core::{
 use quinn::{RecvStream, SendStream};
 use serde::de::DeserializeOwned;
 use tokio::{
-    io::{AsyncRead, AsyncWriteExt as _, BufReader, BufWriter},
+    io::{AsyncRead, AsyncWrite, AsyncWriteExt as _, BufReader, BufWriter},
     time::timeout,
 };
 use uuid::Uuid;
@@ -29,7 +29,7 @@ const STALL_TIMEOUT: Duration = Duration::from_secs(10 * 60);
 
 type Streams = (SendStream, RecvStream);
 
-pub(crate) fn buffered(receive: RecvStream) -> BufReader<RecvStream> {
+pub(crate) fn buffered<R: AsyncRead>(receive: R) -> BufReader<R> {
     BufReader::with_capacity(BUFFER, receive)
 }
 
@@ -87,7 +87,7 @@ pub(crate) struct Reader<R = BufReader<RecvStream>> {
 impl<R: AsyncRead + Unpin> Reader<R> {
     /// Names the files whose content is not needed. The other side then begins to send.
     pub(crate) async fn start(
-        send: &mut SendStream,
+        send: &mut (impl AsyncWrite + Unpin),
         from: R,
         known: &[Stamp],
     ) -> Result<Self, Failure> {

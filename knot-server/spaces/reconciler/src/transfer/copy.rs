@@ -4,22 +4,26 @@
 //! home replies with the list of trees. For each tree, the target then sends the stamps of the
 //! files that it has, and the home sends the items.
 
-use std::{collections::BTreeMap, time::Duration};
+use std::{collections::BTreeMap, io, time::Duration};
 
 use knot_core::{
     agent::files::{Item, Stamp, read_stamps},
     id::{Id, ServerId},
     model::{Placement, Space, SpaceStatus, Stage, Tree},
+    net::{
+        Net,
+        lanes::{self, Lane, Streams},
+    },
     replica::EditError,
     schema::Entity as _,
     wire::{MAX_AGENT_FRAME, MAX_UNAUTHENTICATED_FRAME, write_frame},
 };
-use quinn::{RecvStream, SendStream};
 use serde::{Deserialize, Serialize};
 use tokio::{
-    io::{AsyncWriteExt as _, BufReader, BufWriter},
+    io::{AsyncRead, AsyncWrite, AsyncWriteExt as _, BufReader, BufWriter},
     time::{Instant, sleep, timeout},
 };
+use uuid::Uuid;
 
 use super::progress::Transfer;
 use crate::{
@@ -45,22 +49,49 @@ pub struct CopyRequest {
     placement: Placement,
     /// Whether the space must be stopped for this move.
     last: bool,
+    /// The id of the stream for its lanes.
+    #[serde(default)]
+    lanes: Option<Uuid>,
 }
 
-/// The first frame of the stream. The server's own type for queries of peers has the same variant.
+impl CopyRequest {
+    pub(crate) fn lanes(&self) -> Option<Uuid> {
+        self.lanes
+    }
+}
+
+/// The first frame of the stream. The server's own type for queries of peers has the same variants.
 #[derive(Serialize)]
 enum PeerQuery {
     Copy { request: CopyRequest },
+    Lane(Lane),
+}
+
+async fn open(net: Net, home: ServerId, query: PeerQuery) -> io::Result<Streams> {
+    let (mut send, receive) = net.open_app_stream(home).await.map_err(io::Error::other)?;
+    write_frame(&mut send, &query, MAX_UNAUTHENTICATED_FRAME).await.map_err(io::Error::other)?;
+    Ok((send, receive))
 }
 
 /// Answers a request on the home.
 pub(crate) async fn serve(
     context: &Context,
     request: CopyRequest,
-    send: &mut SendStream,
-    receive: RecvStream,
+    send: &mut (impl AsyncWrite + Unpin),
+    receive: impl AsyncRead + Unpin,
+) -> Result<(), String> {
+    send_round(context, request, send, receive).await.map_err(|Failure(why)| {
+        tracing::info!(?request, why, "sending files failed");
+        why
+    })
+}
+
+async fn send_round(
+    context: &Context,
+    CopyRequest { space, placement, last, .. }: CopyRequest,
+    send: &mut (impl AsyncWrite + Unpin),
+    receive: impl AsyncRead + Unpin,
 ) -> Result<(), Failure> {
-    let CopyRequest { space, placement, last } = request;
     let requested = context.replica.get(space).and_then(|space| copying_move(&space));
     let is_current = requested.is_some_and(|requested| requested.placement == placement)
         && (!last || has_stopped(context, space, context.me, placement));
@@ -192,11 +223,14 @@ impl Receiver<'_> {
     async fn request(
         &self,
         last: bool,
-    ) -> Result<(SendStream, BufReader<RecvStream>, Vec<Tree>), Failure> {
+    ) -> Result<(lanes::Sender, BufReader<lanes::Receiver>, Vec<Tree>), Failure> {
         let Transfer { context, space, placement, .. } = *self.transfer;
-        let (mut send, receive) = context.net.open_app_stream(self.home()).await?;
-        let query = PeerQuery::Copy { request: CopyRequest { space, placement, last } };
-        write_frame(&mut send, &query, MAX_UNAUTHENTICATED_FRAME).await?;
+        let (net, home, id) = (context.net.clone(), self.home(), Uuid::new_v4());
+        let request = CopyRequest { space, placement, last, lanes: Some(id) };
+        let (send, receive) =
+            lanes::wrap(open(net.clone(), home, PeerQuery::Copy { request }).await?);
+        let open_lane = move |lane| open(net.clone(), home, PeerQuery::Lane(lane));
+        lanes::steer(&send, id, context.net.agents().budget(), open_lane);
         let mut receive = buffered(receive);
         let trees: Result<_, String> = files::receive(&mut receive).await?;
         Ok((send, receive, trees.map_err(Failure)?))
