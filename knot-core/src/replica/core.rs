@@ -94,6 +94,8 @@ pub(crate) struct Core {
     unread: BTreeSet<DocId>,
     /// Documents whose chunks are rewritten when the replica is idle.
     unchunked: BTreeSet<DocId>,
+    /// The earliest time for that.
+    next_chunks: Duration,
     outage: Outage,
     rng: StdRng,
     /// The writer of counters and lists, which the first such edit creates.
@@ -165,6 +167,7 @@ impl Core {
             erasing: BTreeSet::new(),
             unread: BTreeSet::new(),
             unchunked: BTreeSet::new(),
+            next_chunks: Duration::ZERO,
             outage: Outage::default(),
             rng,
             writer: None,
@@ -317,7 +320,7 @@ impl Core {
             precondition.filter(|_| batch.own_counts() != before).inspect(Precondition::spend);
         }
         if idle {
-            self.rewrite_chunks(&mut batch);
+            self.rewrite_chunks_slowly(now, &mut batch);
         }
         self.show_damaged(&mut batch);
         self.witness_deletions(&mut batch);

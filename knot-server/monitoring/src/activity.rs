@@ -39,7 +39,7 @@ use self::{notes::object, repeats::Repeats, writer::Writer};
 /// Name of the database in the data directory.
 pub const DATABASE: &str = "activity.db";
 /// A burst is over after this time without a large batch. Peers fetch one each second.
-const BURST_GAP: Duration = Duration::from_secs(3);
+const BURST_GAP: Duration = Duration::from_millis(1_500);
 
 /// The activity log of a server; clones share it.
 #[derive(Clone)]

@@ -7,6 +7,8 @@ use super::{Batch, Core, Effects};
 
 /// Maximum number of documents in one step, during which edits must wait.
 const MAX_DOCUMENTS: usize = 2;
+/// Minimum time between two steps. So the chunks of a large burst take about a hundredth of a core.
+const INTERVAL: Duration = Duration::from_secs(3);
 
 impl Core {
     /// Does some of the work of an idle replica before a stop. That saves the next start from it.
@@ -17,8 +19,16 @@ impl Core {
         self.maintain();
     }
 
+    /// Adds chunks to the batch of an idle replica, unless it has just done so.
+    pub(super) fn rewrite_chunks_slowly(&mut self, now: Duration, batch: &mut Batch) {
+        if now >= self.next_chunks && !self.unchunked.is_empty() {
+            self.next_chunks = now + INTERVAL;
+            self.rewrite_chunks(batch);
+        }
+    }
+
     /// Adds chunks to a batch that has no changes.
-    pub(super) fn rewrite_chunks(&mut self, batch: &mut Batch) {
+    fn rewrite_chunks(&mut self, batch: &mut Batch) {
         for _ in 0..MAX_DOCUMENTS {
             let Some(doc) = self.unchunked.pop_first() else { return };
             let Some(entry) = self.entry(batch, doc) else { continue };

@@ -1,8 +1,8 @@
 //! The index of the log: a row for each term of each entry.
 //!
 //! Indexing costs more than storing, and each commit rewrites a page for every object that its entries
-//! name. So large batches wait until their burst is over, or a query needs them. The table `unindexed`
-//! lists them.
+//! name. So large batches wait until they fill a step, their burst is over, or a query needs them. The table
+//! `unindexed` lists them.
 
 use rusqlite::{Connection, OptionalExtension as _, params_from_iter};
 
@@ -10,8 +10,8 @@ use super::entry::Body;
 
 /// Batches with fewer entries are indexed at once.
 const MIN_WAITING_ENTRIES: usize = 128;
-/// Maximum number of entries that wait. A query needs up to two seconds to index them.
-pub(super) const MAX_WAITING_ENTRIES: i64 = 100_000;
+/// Maximum number of entries that wait: those of one step, which takes a fraction of a second.
+pub(super) const MAX_WAITING_ENTRIES: i64 = 12_000;
 /// No further batch joins a step that has this many rows: those of some 12,000 entries, in 3 MB.
 const ROWS_PER_STEP: usize = 98_304;
 /// The number of rows that are inserted at a time. A statement costs as much as a row.

@@ -226,11 +226,11 @@ fn searches_find_the_entries_of_bursts() {
     drop(store);
     let mut store = open();
     assert_eq!((found(&mut store, "3"), found(&mut store, "a \"quoted\" name")), (101, 1_010));
-    for _ in 0..26 {
+    for _ in 0..5 {
         append(&mut store, 4_000);
     }
     assert!((4_000..=terms::MAX_WAITING_ENTRIES).contains(&store.unindexed().unwrap()));
-    assert_eq!((found(&mut store, "3"), store.unindexed().unwrap()), (10_501, 0));
+    assert_eq!((found(&mut store, "3"), store.unindexed().unwrap()), (2_101, 0));
 }
 
 #[tokio::test(start_paused = true)]
