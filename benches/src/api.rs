@@ -4,6 +4,7 @@
 pub(crate) mod growth;
 mod population;
 pub(crate) mod routes;
+pub(crate) mod writes;
 mod wrk;
 
 use std::time::Duration;
@@ -16,17 +17,10 @@ use self::{
     population::{Credential, Population},
     wrk::{Request, Wrk},
 };
-use crate::{
-    BenchResult,
-    etcd::Etcd,
-    figures::format_ms,
-    usage::{self, megabytes},
-};
+use crate::{BenchResult, etcd::Etcd, figures::format_ms};
 
 /// The number of concurrent clients in the rows with many.
 const CLIENTS: usize = 64;
-/// The number of loads that make up a long one.
-const LONG_LOAD: usize = 10;
 /// The list of the newest 50 spaces.
 const NEWEST: &str = "/api/v1/spaces?sort=-created&limit=50";
 
@@ -43,7 +37,7 @@ pub(crate) struct Sizes {
     turns: u32,
     /// The numbers of users and of entries in the activity log, in a large cluster.
     users: usize,
-    entries: u64,
+    entries: usize,
 }
 
 impl Sizes {
@@ -125,30 +119,6 @@ async fn rate_and_cost(
     let load = wrk.run(population.url(), requests, clients)?;
     population.settle().await?;
     Ok((load.rate(), (population.cpu_time()? - before).div_f64(load.requests as f64)))
-}
-
-/// Compares the rates of many writers under a load that is too long to put off any work until its end.
-pub(crate) async fn long_load(sizes: Sizes) -> BenchResult<()> {
-    let (Some(wrk), Some(etcd)) = (Wrk::find(sizes.seconds), Etcd::start().await?) else {
-        return Ok(());
-    };
-    println!("{CLIENTS} writers, {LONG_LOAD} times {} s; writes per second", sizes.seconds);
-    let load = |name: &str, url: &str, requests: &[Request]| -> BenchResult<f64> {
-        let rates = (0..LONG_LOAD).map(|_| Ok(wrk.run(url, requests, CLIENTS)?.rate()));
-        let rates = rates.collect::<BenchResult<Vec<_>>>()?;
-        let mean = rates.iter().sum::<f64>() / LONG_LOAD as f64;
-        println!("  {name}: {rates:.0?}, mean {mean:.0}");
-        Ok(mean)
-    };
-    let [puts, _] = etcd_requests(sizes.spaces);
-    let of_etcd = load("etcd", &format!("http://{}", etcd.address()), &puts)?;
-    drop(etcd);
-    let mut population = Population::start().await?;
-    population.grow_to(sizes.spaces).await?;
-    let of_knot = load("knot", population.url(), &population.edits(Credential::Token))?;
-    let peak = megabytes(usage::take_peak(&population.cluster.pid(0))?);
-    println!("  knot / etcd ×{:.2}; the server had up to {peak} resident", of_knot / of_etcd);
-    Ok(())
 }
 
 /// Returns a request for each of etcd's keys that writes it, and one that reads it.

@@ -24,7 +24,10 @@ use knot_core::{
 use tokio::sync::mpsc;
 use uuid::Uuid;
 
-use crate::BenchResult;
+use crate::{
+    BenchResult,
+    table::{self, Aim},
+};
 
 /// Capacity of the queue of frames for one peer, as on a real link.
 const QUEUE_CAPACITY: usize = 1_024;
@@ -49,13 +52,17 @@ pub(crate) async fn measure() -> BenchResult<()> {
     println!(
         "\nAn empty replica receives documents of twelve fields from a peer, both on SQLite on one disk"
     );
-    for count in [10_000, 100_000] {
-        catch_up(count).await?;
-    }
+    let (few, many) = (catch_up(10_000).await?, catch_up(100_000).await?);
+    table::times(
+        "An empty server receives 100,000 documents",
+        many,
+        ("10,000", few),
+        Aim::AtMost(10.0),
+    );
     Ok(())
 }
 
-async fn catch_up(count: u32) -> BenchResult<()> {
+async fn catch_up(count: u32) -> BenchResult<Duration> {
     let directory = tempfile::tempdir()?;
     let start = |name: &str, id: u128| -> BenchResult<(Service, Replica)> {
         let store = SqliteStore::open(&directory.path().join(name))?;
@@ -106,14 +113,14 @@ async fn catch_up(count: u32) -> BenchResult<()> {
         tokio::spawn(deliver(source_link, from_target)),
         tokio::spawn(deliver(target_link, from_source)),
     ];
-    let all = usize::try_from(count)?;
-    while target.list::<Template>().len() < all {
+    while target.root() != source.root() {
         if began.elapsed() > Duration::from_secs(300) {
             return Err("the replicas did not converge within 5 minutes".into());
         }
-        tokio::time::sleep(Duration::from_millis(100)).await;
+        tokio::time::sleep(Duration::from_millis(10)).await;
     }
-    let took = began.elapsed().as_secs_f64();
+    let time = began.elapsed();
+    let took = time.as_secs_f64();
     println!(
         "  {count} received in {took:.2} s: {:.0} per second, {} bytes each on the wire",
         f64::from(count) / took,
@@ -122,7 +129,7 @@ async fn catch_up(count: u32) -> BenchResult<()> {
     links.iter().for_each(tokio::task::JoinHandle::abort);
     source_service.stop().await;
     target_service.stop().await;
-    Ok(())
+    Ok(time)
 }
 
 async fn deliver(link: Link, mut frames: mpsc::Receiver<Bytes>) -> BenchResult<()> {

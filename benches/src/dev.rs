@@ -1,15 +1,15 @@
-//! A cluster of real servers, as `knot-server dev` starts it.
+//! A cluster of real servers, usually as `knot-server dev` starts it.
 
 use std::{
     net::SocketAddr,
     path::{Path, PathBuf},
     process::Command,
-    time::{Duration, Instant},
+    time::Duration,
 };
 
 use knot_test_support::dev::DevCluster;
 use reqwest::Client;
-use rustix::process::Signal;
+use rustix::process::{Pid, Signal};
 use serde_json::Value;
 
 use crate::{BenchResult, usage};
@@ -17,9 +17,49 @@ use crate::{BenchResult, usage};
 /// Timeout for every wait. Nothing slower is worth measuring.
 pub(crate) const TIMEOUT: Duration = Duration::from_secs(120);
 
-/// The tests' cluster, and a client for it. Here, servers are numbered from 0, and larger numbers wrap around.
+/// Running servers, numbered from 1.
+pub(crate) trait Servers: Send + Sync {
+    fn size(&self) -> usize;
+    fn directory(&self) -> &Path;
+    fn field(&self, n: usize, field: &str) -> &str;
+    fn pid(&self, n: usize) -> Option<Pid>;
+    fn client(&self, n: usize) -> Command;
+
+    /// Returns the cluster of `knot-server dev`. Only its servers can be killed and restarted.
+    fn dev(&mut self) -> Option<&mut DevCluster> {
+        None
+    }
+}
+
+impl Servers for DevCluster {
+    fn size(&self) -> usize {
+        self.size()
+    }
+
+    fn directory(&self) -> &Path {
+        self.directory.path()
+    }
+
+    fn field(&self, n: usize, field: &str) -> &str {
+        self.field(n, field)
+    }
+
+    fn pid(&self, n: usize) -> Option<Pid> {
+        Some(self.pid(n))
+    }
+
+    fn client(&self, n: usize) -> Command {
+        self.client(n)
+    }
+
+    fn dev(&mut self) -> Option<&mut DevCluster> {
+        Some(self)
+    }
+}
+
+/// Servers, and a client for them. Here, servers are numbered from 0, and larger numbers wrap around.
 pub(crate) struct Cluster {
-    dev: DevCluster,
+    servers: Box<dyn Servers>,
     pub(crate) token: String,
     pub(crate) password: String,
     pub(crate) http: Client,
@@ -46,12 +86,16 @@ impl Cluster {
 
     fn of(dev: DevCluster) -> Self {
         let (token, password) = (dev.token().to_owned(), dev.password().to_owned());
-        Self { dev, token, password, http: Client::new() }
+        Self::new(Box::new(dev), token, password)
+    }
+
+    pub(crate) fn new(servers: Box<dyn Servers>, token: String, password: String) -> Self {
+        Self { servers, token, password, http: Client::new() }
     }
 
     /// Returns the number of servers.
     pub(crate) fn size(&self) -> usize {
-        self.dev.size()
+        self.servers.size()
     }
 
     /// Returns the number that `dev` has given to a server.
@@ -61,37 +105,45 @@ impl Cluster {
 
     /// Returns the directory with all data of the cluster.
     pub(crate) fn directory(&self) -> &Path {
-        self.dev.directory.path()
+        self.servers.directory()
     }
 
     /// Returns a field that `dev` has printed for a server, such as `name` or `data`.
     pub(crate) fn field(&self, n: usize, field: &str) -> &str {
-        self.dev.field(self.number(n), field)
+        self.servers.field(self.number(n), field)
     }
 
     /// Returns the process id of a server.
     pub(crate) fn pid(&self, n: usize) -> String {
-        self.dev.pid(self.number(n)).as_raw_nonzero().to_string()
+        Pid::as_raw(self.servers.pid(self.number(n))).to_string()
     }
 
     pub(crate) fn signal(&self, n: usize, signal: Signal) {
-        self.dev.signal(self.number(n), signal);
+        if let Some(pid) = self.servers.pid(self.number(n)) {
+            rustix::process::kill_process(pid, signal).ok();
+        }
     }
 
     /// Kills a server, as a power failure would. Call [`Cluster::restart`] afterwards.
     pub(crate) fn kill(&mut self, n: usize) {
-        self.dev.kill(self.number(n));
+        let n = self.number(n);
+        self.servers.dev().into_iter().for_each(|dev| dev.kill(n));
     }
 
     /// Restarts a killed server, as an operator would.
     pub(crate) fn restart(&mut self, n: usize) {
-        self.dev.run(self.number(n), &["--http-drain-seconds=5"]);
+        self.restart_with(n, &["--http-drain-seconds=5"]);
+    }
+
+    pub(crate) fn restart_with(&mut self, n: usize, flags: &[&str]) {
+        let n = self.number(n);
+        self.servers.dev().into_iter().for_each(|dev| dev.run(n, flags));
     }
 
     /// Runs the only server without `dev`, which would stop its spaces when it is killed.
     pub(crate) fn leave_dev(&mut self) {
         self.kill(0);
-        self.dev.wait_for_end();
+        self.servers.dev().into_iter().for_each(DevCluster::wait_for_end);
         self.restart(0);
     }
 
@@ -117,7 +169,7 @@ impl Cluster {
 
     /// Creates a `knot` command that uses the n-th server.
     pub(crate) fn knot(&self, n: usize) -> Command {
-        self.dev.client(self.number(n))
+        self.servers.client(self.number(n))
     }
 
     pub(crate) fn apply(&self, name: &str, fields: &str) -> BenchResult<()> {
@@ -135,28 +187,6 @@ impl Cluster {
     /// Adds an SSH key to the user.
     pub(crate) fn add_key(&self, file: &Path) -> BenchResult<()> {
         run(self.knot(0).args(["key", "add"]).arg(file))
-    }
-
-    /// Returns a server that the space's agent is connected to, and one that needs a relay.
-    pub(crate) fn gateways(&self, space: &str) -> BenchResult<(usize, usize)> {
-        let began = Instant::now();
-        while began.elapsed() < TIMEOUT {
-            let is_direct = |n| -> BenchResult<Option<bool>> {
-                let output = self.knot(n).args(["--json", "space", "show", space]).output()?;
-                let space: Value = serde_json::from_slice(&output.stdout)?;
-                Ok(space.pointer("/route/direct").and_then(Value::as_bool))
-            };
-            let links =
-                (0..self.size()).map(is_direct).collect::<BenchResult<Option<Vec<bool>>>>()?;
-            let Some(links) = links else { continue };
-            // An agent connects to two servers.
-            let linked = links.iter().filter(|direct| **direct).count();
-            let find = |direct| links.iter().position(|link| *link == direct);
-            if let (2, Some(direct), Some(relayed)) = (linked, find(true), find(false)) {
-                return Ok((direct, relayed));
-            }
-        }
-        Err(format!("the agent of {space} did not connect to exactly two of three servers").into())
     }
 
     pub(crate) fn memory(&self) -> BenchResult<Vec<usage::Memory>> {

@@ -15,7 +15,8 @@ use crate::{
     BenchResult,
     chromium::Page,
     dev::{Cluster, run},
-    figures::{Times, print_ratio},
+    figures::Times,
+    table::{self, Aim},
 };
 
 const ROUNDS: usize = 7;
@@ -40,9 +41,8 @@ pub(crate) async fn measure() -> BenchResult<()> {
     drop(cluster);
     remove_labelled(None, &[label]);
     let (knot, by_hand) = measured?;
-    knot.print("  knot");
-    by_hand.print("  code-server, started by hand");
-    print_ratio("    ratio of medians", knot.median(), by_hand.median());
+    let peer = ("code-server, started by hand", by_hand.median());
+    table::times("From *Editor* to an open file", knot.median(), peer, Aim::AtMost(1.2));
     Ok(())
 }
 
@@ -56,7 +56,7 @@ async fn compare(cluster: &Cluster, page: &mut Page, label: &str) -> BenchResult
     let shell = |script: &str| {
         run(cluster.knot(0).args(["space", "exec", "dev", "--", "sh", "-c", script]))
     };
-    page.open(&format!("{}/sign-in", cluster.url(0))).await?;
+    page.open(&format!("{}/sign-in", cluster.field(0, "http"))).await?;
     let credentials =
         serde_json::json!({"user": "admin", "password": cluster.password}).to_string();
     let sign_in = format!(

@@ -8,6 +8,7 @@ use std::{
 };
 
 use base64::{Engine as _, prelude::BASE64_STANDARD};
+use knot_test_support::namespaces::Switch;
 use reqwest::{Client, Response};
 use serde_json::{Value, json};
 use tempfile::TempDir;
@@ -18,7 +19,10 @@ use tokio::{
     time::{Instant, sleep},
 };
 
-use crate::BenchResult;
+use crate::{
+    BenchResult,
+    machines::{HOSTS, command_on},
+};
 
 /// How long the servers may take to start and elect a leader.
 const START_TIMEOUT: Duration = Duration::from_secs(20);
@@ -47,22 +51,28 @@ pub(crate) enum Interface {
 impl Etcd {
     /// Starts three servers; `None` if etcd is not installed.
     pub(crate) async fn start() -> BenchResult<Option<Self>> {
+        Self::start_on(None).await
+    }
+
+    /// Like [`Self::start`], with a server on each machine of a switch.
+    pub(crate) async fn start_on(switch: Option<&Switch>) -> BenchResult<Option<Self>> {
         if Command::new("etcd").arg("--version").stdout(Stdio::null()).status().is_err() {
             println!("SKIPPED etcd: not installed (Debian: etcd-server)");
             return Ok(None);
         }
         let directory = tempfile::tempdir()?;
-        let ports = free_ports(6)?;
-        let (clients, peers) = ports.split_at(3);
-        let cluster: Vec<_> = (0..)
-            .zip(peers)
-            .map(|(n, port): (usize, _)| format!("s{n}=http://127.0.0.1:{port}"))
-            .collect();
+        let hosts = if switch.is_some() { HOSTS } else { ["127.0.0.1"; 3] };
+        let addresses =
+            hosts.iter().cycle().zip(free_ports(6)?).map(|(host, port)| format!("{host}:{port}"));
+        let addresses = Vec::from_iter(addresses);
+        let (clients, peers) = addresses.split_at(3);
+        let cluster: Vec<_> =
+            (0..).zip(peers).map(|(n, peer): (usize, _)| format!("s{n}=http://{peer}")).collect();
         let mut servers = Servers(Vec::new());
         for (n, (client, peer)) in clients.iter().zip(peers).enumerate() {
-            let (client, peer) =
-                (format!("http://127.0.0.1:{client}"), format!("http://127.0.0.1:{peer}"));
-            let server = Command::new("etcd")
+            let (client, peer) = (format!("http://{client}"), format!("http://{peer}"));
+            let server = switch
+                .map_or_else(|| Command::new("etcd"), |switch| command_on(switch, n, "etcd"))
                 .args(["--name", &format!("s{n}"), "--initial-cluster", &cluster.join(",")])
                 .args(["--data-dir", &directory.path().join(n.to_string()).display().to_string()])
                 .args(["--listen-client-urls", &client, "--advertise-client-urls", &client])
@@ -75,9 +85,9 @@ impl Etcd {
         }
         let deadline = Instant::now() + START_TIMEOUT;
         while Instant::now() < deadline {
-            for address in clients.iter().map(|port| format!("127.0.0.1:{port}")) {
-                if is_leader(&address).await.unwrap_or(false) {
-                    let mut gateway = Gateway::connect(&address).await?;
+            for address in clients {
+                if is_leader(address).await.unwrap_or(false) {
+                    let mut gateway = Gateway::connect(address).await?;
                     gateway.put(0, "ready").await?;
                     return Ok(Some(Self { _servers: servers, _directory: directory, gateway }));
                 }

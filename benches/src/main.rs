@@ -1,18 +1,6 @@
 //! Benchmarks of knot. Each compares knot with a similar system, in the same run on the same
 //! machine.
-//!
-//! `cargo run --release -p knot-benches` runs all parts, or only those that you name, and prints
-//! medians and ratios. With `gossip 200`, it simulates that number of servers. With `move 50`, the
-//! space has that number of megabytes.
-//! `observers 50` connects that number of observers.
-//! `starts` runs only the beginning of `spaces`: the time until a command has run in a new space.
-//! `api`, `growth`, `repositories`, `routes` and `running` take less than a minute each if `quick` follows.
-//! `volumes [MEGABYTES FILES]` measures backups of a space; it needs 13 GB of disk by default.
-//! `systems [MEGABYTES FILES]` stops, starts, backs up and copies a space with `persist: all`.
-//! `restores [FILES]` restores a space with small files from a distant store; it needs `.ci/tools`.
-//!
-//! Compare the ratios, not the absolute figures, which mostly describe the machine: the disk's
-//! `fsync` takes most of the time of each write.
+//! `README.md` lists the parts.
 
 mod api;
 mod backups;
@@ -33,6 +21,7 @@ mod keys;
 mod lists;
 mod local;
 mod loss;
+mod machines;
 mod many;
 mod moves;
 mod nested;
@@ -48,6 +37,7 @@ mod spaces;
 mod ssh;
 mod stores;
 mod systems;
+mod table;
 mod terminals;
 mod tombstones;
 mod usage;
@@ -75,7 +65,7 @@ const PARTS: &[&str] = &[
     "editor",
     "move",
     "api",
-    "long-load",
+    "writes",
     "growth",
     "routes",
     "running",
@@ -90,6 +80,19 @@ const PARTS: &[&str] = &[
     "partitions",
     "backups",
     "files",
+];
+
+/// The parts with rows in the book's table.
+const BOOK: &[&str] = &[
+    "starts",
+    "repositories",
+    "editor",
+    "systems",
+    "ssh",
+    "loss",
+    "writes",
+    "running",
+    "catch-up",
 ];
 
 #[tokio::main]
@@ -124,10 +127,13 @@ async fn main() -> BenchResult<()> {
         {
             return observers::measure(count).await;
         }
-        [part] if part == "starts" => return spaces::starts().map(drop),
+        [part] if part == "book" => {
+            run(BOOK).await?;
+            table::print();
+            return Ok(());
+        }
         [part] if part == "restores" => return restores::measure(restores::FILES),
         [part, files] if part == "restores" => return restores::measure(files.parse()?),
-        [part] if part == "systems" => return systems::measure(systems::DEFAULT).await,
         [part, size, files] if part == "systems" => {
             return systems::measure((size.parse()?, files.parse()?)).await;
         }
@@ -143,15 +149,17 @@ async fn main() -> BenchResult<()> {
         }
         _ => {}
     }
-    if let Some(unknown) = named.iter().find(|name| !PARTS.contains(&name.as_str())) {
+    let named = Vec::from_iter(named.iter().map(String::as_str));
+    if let Some(unknown) = named.iter().find(|name| !PARTS.contains(name) && !BOOK.contains(name)) {
         return Err(
             format!("unknown part `{unknown}`: expected one of {}", PARTS.join(", ")).into()
         );
     }
-    for &part in PARTS {
-        if !named.is_empty() && !named.iter().any(|name| name == part) {
-            continue;
-        }
+    run(if named.is_empty() { PARTS } else { &named }).await
+}
+
+async fn run(parts: &[&str]) -> BenchResult<()> {
+    for &part in parts {
         match part {
             "local" => local::measure().await?,
             "stores" => stores::measure().await?,
@@ -169,14 +177,18 @@ async fn main() -> BenchResult<()> {
             "editor" => editor::measure().await?,
             "move" => moves::measure(moves::MEGABYTES).await?,
             "api" => api::measure(api::Sizes::FULL).await?,
-            "long-load" => api::long_load(api::Sizes::FULL).await?,
+            "writes" => machines::on_switch(async |switch| {
+                api::writes::measure(switch, api::Sizes::FULL).await
+            })?,
+            "starts" => drop(spaces::starts()?),
+            "systems" => systems::measure(systems::DEFAULT).await?,
             "growth" => api::growth::measure(api::Sizes::FULL).await?,
             "routes" => api::routes::measure(api::Sizes::FULL).await?,
             "running" => running::measure(running::FULL).await?,
             "lists" => lists::measure().await?,
             "sign-ins" => sign_ins::measure().await?,
-            "ssh" => ssh::measure()?,
-            "loss" => loss::measure()?,
+            "ssh" => machines::on_switch(async |switch| ssh::measure(switch))?,
+            "loss" => machines::on_switch(async |switch| loss::measure(switch))?,
             "terminals" => terminals::measure().await?,
             "backups" => backups::measure().await?,
             "files" => files::measure().await?,

@@ -24,6 +24,7 @@ use crate::{
     BenchResult,
     dev::{Cluster, run},
     figures::{Times, print_ratio},
+    table::{self, Aim},
 };
 
 /// Numbers of rounds.
@@ -43,10 +44,8 @@ struct Pair {
 }
 
 impl Pair {
-    fn print(&self, label: &str, other: &str) {
-        self.knot.print(&format!("  {label}"));
-        self.other.print(&format!("  the same: {other}"));
-        print_ratio("    ratio of medians", self.knot.median(), self.other.median());
+    fn print(&self, label: &str, other: &str, aim: Aim) {
+        table::times(label, self.knot.median(), (other, self.other.median()), aim);
     }
 }
 
@@ -76,9 +75,17 @@ pub(crate) fn measure(rounds: usize) -> BenchResult<()> {
             bench.knot(&["space", "delete", &space])?;
         }
     }
-    first.print("first start, with cold caches", "devcontainer up");
-    second.print("second space of the same user and repository", "devcontainer up");
-    restart.print("restart", "a plain space of the base image");
+    first.print(
+        "A repository: the first start, with cold caches",
+        "`devcontainer up`",
+        Aim::AtMost(1.0),
+    );
+    second.print("A second space of it", "The same, with its caches", Aim::AtMost(0.5));
+    print_ratio(
+        "  a restart / that of a plain space",
+        restart.knot.median(),
+        restart.other.median(),
+    );
     Ok(())
 }
 

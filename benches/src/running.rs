@@ -7,10 +7,15 @@ use reqwest::Client;
 use serde_json::{Value, json};
 use tokio::time::sleep;
 
-use crate::{BenchResult, dev::Cluster, usage};
+use crate::{
+    BenchResult,
+    dev::Cluster,
+    table::{self, Aim, Figure},
+    usage,
+};
 
 /// The smaller number of spaces, and how long the idle server is watched.
-pub(crate) const FULL: (usize, Duration) = (20, Duration::from_secs(60));
+pub(crate) const FULL: (usize, Duration) = (20, Duration::from_secs(30));
 pub(crate) const QUICK: (usize, Duration) = (2, Duration::from_secs(5));
 
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
@@ -34,6 +39,18 @@ pub(crate) async fn measure((few, idle): (usize, Duration)) -> BenchResult<()> {
         let (ratio, each) = (large / small, (large - none) / many as f64);
         println!(
             "  {label:52} {none:7.2} {small:7.2} {large:7.2}  ×{ratio:.1}; {each:.4} for each space"
+        );
+    }
+    let ([_, none_busy, none_memory, ..], [_, busy, memory, ..]) = (none, large);
+    for (label, unit, ours, theirs) in [
+        (format!("An idle server with {many} running spaces"), "% of a core", busy, none_busy),
+        ("Its own memory".to_owned(), "MB", memory, none_memory),
+    ] {
+        table::row(
+            &label,
+            Figure::Amount(ours, unit),
+            ("Without spaces", Figure::Amount(theirs, unit)),
+            Aim::None,
         );
     }
     Ok(())

@@ -22,8 +22,9 @@ use tokio::task::JoinSet;
 use crate::{
     BenchResult,
     dev::{Cluster, TIMEOUT, run},
-    figures::{Times, format_ms, print_ratio},
+    figures::{Times, format_ms},
     local::SERVER,
+    table::{self, Aim},
     usage,
 };
 
@@ -57,10 +58,12 @@ pub(crate) fn starts() -> BenchResult<Cluster> {
             docker_run.add(began);
         }
         docker_run.print("  `docker run` of the same image");
-        print_ratio(
-            "  docker / `docker run`, ratio of medians",
+        let peer = ("`docker run --rm`", docker_run.median());
+        table::times(
+            "Docker: create a space, and run a command in it",
             docker.median(),
-            docker_run.median(),
+            peer,
+            Aim::None,
         );
     }
     Ok(cluster)

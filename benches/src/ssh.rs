@@ -1,6 +1,6 @@
-//! SSH access to spaces, compared with OpenSSH's server on the same machine: how long a keystroke
-//! takes to be echoed, and the throughput of transfers. Measures gateways with a direct link to the
-//! agent, and gateways that use a relay.
+//! SSH access to spaces, compared with OpenSSH's server: how long a keystroke takes to be echoed, and the throughput
+//! of transfers. A connection to the space's home is compared with one to `sshd` on that machine. One through another
+//! server is compared with a jump host.
 //!
 //! All use OpenSSH's client, and take turns, so that other load on the machine affects all of them.
 
@@ -14,10 +14,15 @@ use std::{
     time::{Duration, Instant},
 };
 
+use knot_test_support::{namespaces::Switch, wait::eventually};
+use serde_json::Value;
+
 use crate::{
     BenchResult,
     dev::{Cluster, run},
-    figures::{Times, print_ratio},
+    figures::Times,
+    machines::{self, HOSTS, command_on},
+    table::{self, Aim, Figure},
 };
 
 const ROUNDS: usize = 10;
@@ -26,49 +31,74 @@ const KEYS_PER_ROUND: usize = 200;
 const WARMUP_KEYS: usize = 20;
 /// The pause between two keystrokes during a download.
 const KEY_INTERVAL: Duration = Duration::from_millis(5);
-/// Number of downloads and of uploads with each cipher and route.
-const DOWNLOADS: usize = 9;
-const UPLOADS: usize = 3;
+/// Number of keystrokes during a download.
+const BUSY_KEYS: usize = 400;
+/// Number of transfers in each direction and over each route.
+const TRANSFERS: usize = 3;
 /// Size of a transfer, in MiB.
 const TRANSFER_MIB: u64 = 512;
-/// Ciphers that both OpenSSH and the gateway offer. The first is the default of OpenSSH's client.
-const CIPHERS: [&str; 2] = ["chacha20-poly1305@openssh.com", "aes256-gcm@openssh.com"];
 const ECHO: &str = "stty raw -echo; printf r; exec cat";
 /// How long `sshd` may take to start.
 const START_TIMEOUT: Duration = Duration::from_secs(20);
+const JUMP: &str = "`sshd` through a jump host";
 
-pub(crate) fn measure() -> BenchResult<()> {
-    println!("SSH, through `knot-server dev --servers 3` and OpenSSH's sshd");
-    let Some(sshd) = Sshd::start(&[], "127.0.0.1")? else { return Ok(()) };
-    let cluster = Cluster::start()?;
-    cluster.add_key(&sshd.directory.path().join("key.pub"))?;
-    cluster.apply("plain", "platform: local\n")?;
-    cluster.start_space("bench", "plain")?;
-    let (direct, relayed) = cluster.gateways("bench")?;
-    let user = Command::new("id").arg("-un").output()?;
-    let user = String::from_utf8(user.stdout)?.trim().to_owned();
-    let client = |address: &str, user: &str| Client {
-        directory: sshd.directory.path().to_owned(),
-        address: address.to_owned(),
-        user: user.to_owned(),
+pub(crate) fn measure(switch: &Switch) -> BenchResult<()> {
+    println!("SSH to a local space, beside OpenSSH's sshd");
+    let start = |n: usize, host| Sshd::start(&switch.prefix(n), host);
+    let (Some(sshd), Some(jump)) = (start(0, HOSTS[0])?, start(1, HOSTS[1])?) else {
+        return Ok(());
     };
-    let clients = [
-        ("sshd", client(&sshd.address, &user)),
-        ("direct", client(cluster.field(direct, "ssh"), "bench")),
-        ("relayed", client(cluster.field(relayed, "ssh"), "bench")),
-    ];
-    measure_echoes(&clients)?;
-    measure_busy_echoes(&clients)?;
-    for cipher in CIPHERS {
-        measure_transfers(&clients, cipher)?;
-    }
+    let cluster = machines::start(switch, 2)?;
+    cluster.add_key(&sshd.directory.path().join("key.pub"))?;
+    start_space_at_home(&cluster, "bench")?;
+    let [home, relayed] = [0, 1].map(|n| sshd.client_of(cluster.field(n, "ssh"), "bench"));
+    let jumping = Client { jump: Some(Box::new(jump.client())), ..sshd.client() };
+    let clients = [home, sshd.client(), relayed, jumping];
+
+    let [home, plain, ..] = echoes(&clients)?;
+    table::times("SSH: from a keystroke to its echo", home, ("`sshd`", plain), Aim::None);
+    let [home, plain, relayed, jumping] = clients.each_ref().map(busy_echo);
+    table::times("The same during a download", home?, ("`sshd`", plain?), Aim::AtMost(2.0));
+    table::times("The same through another server", relayed?, (JUMP, jumping?), Aim::AtMost(2.0));
+    let [download, plain, relayed, jumping] = rates(clients.each_ref(), false)?;
+    table::row("A download", download, ("`sshd`", plain), Aim::None);
+    table::row("A download through another server", relayed, (JUMP, jumping), Aim::None);
+    let [home, plain, ..] = &clients;
+    let [upload, plain] = rates([home, plain], true)?;
+    println!("  an upload: {upload}, against {plain} with sshd");
+
+    // The agent of a local space reaches its home over loopback, which carries longer packets.
+    run(command_on(switch, 0, "ip").args(["link", "set", "lo", "mtu", "1500"]))?;
+    run(cluster.knot(0).args(["space", "delete", "bench"]))?;
+    start_space_at_home(&cluster, "bench")?;
+    let [short] = rates([home], false)?;
+    println!(
+        "  a download with packets of 1,500 bytes from the agent too: {short}, against {download}"
+    );
     Ok(())
 }
 
-fn measure_echoes(clients: &[(&str, Client)]) -> BenchResult<()> {
-    let mut times: Vec<_> = clients.iter().map(|_| Times::default()).collect();
-    let mut open: Vec<_> =
-        clients.iter().map(|(_, client)| Shell::open(client)).collect::<BenchResult<_>>()?;
+/// Starts a space on the first server whose agent is linked to no other.
+pub(crate) fn start_space_at_home(cluster: &Cluster, space: &str) -> BenchResult<()> {
+    cluster.apply("one-link", "platform: local\nagent_links: 1\n")?;
+    cluster.start_space(space, "one-link")?;
+    eventually("a link to the home", || {
+        let shown = cluster.knot(0).args(["--json", "space", "show", space]).output().ok()?;
+        let shown: Value = serde_json::from_slice(&shown.stdout).ok()?;
+        if !shown.pointer("/route/direct")?.as_bool()? {
+            // An agent chooses its server at random.
+            run(cluster.knot(0).args(["space", "restart", space])).ok();
+            return None;
+        }
+        Some(())
+    });
+    Ok(())
+}
+
+/// Returns the median time of an echo for each client.
+fn echoes<const N: usize>(clients: &[Client; N]) -> BenchResult<[Duration; N]> {
+    let mut times = [(); N].map(|()| Times::default());
+    let mut open: Vec<_> = clients.iter().map(Shell::open).collect::<BenchResult<_>>()?;
     for _ in 0..ROUNDS {
         for (shell, times) in open.iter_mut().zip(&mut times) {
             for _ in 0..WARMUP_KEYS {
@@ -81,84 +111,60 @@ fn measure_echoes(clients: &[(&str, Client)]) -> BenchResult<()> {
             }
         }
     }
-    for ((name, _), times) in clients.iter().zip(&times) {
-        times.print(&format!("  keystroke and its echo: {name}"));
-    }
-    if let [sshd, others @ ..] = times.as_slice() {
-        for ((name, _), times) in clients.iter().skip(1).zip(others) {
-            let difference = |percent| {
-                1_000.0
-                    * (times.percentile(percent).as_secs_f64()
-                        - sshd.percentile(percent).as_secs_f64())
-            };
-            println!(
-                "  {name} minus sshd: p50 {:+.3} ms, p99 {:+.3} ms",
-                difference(50),
-                difference(99)
-            );
-        }
-    }
-    Ok(())
+    Ok(times.map(|times| times.median()))
 }
 
-/// Types while another connection downloads over the same route.
-fn measure_busy_echoes(clients: &[(&str, Client)]) -> BenchResult<()> {
-    let [cipher, _] = CIPHERS;
-    for (name, client) in clients {
-        let (mut shell, mut times) = (Shell::open(client)?, Times::default());
-        thread::scope(|scope| -> BenchResult<()> {
-            let download = scope.spawn(|| client.transfer(cipher, false));
-            while !download.is_finished() {
-                let began = Instant::now();
-                shell.key()?;
-                times.add(began);
-                thread::park_timeout(KEY_INTERVAL);
-            }
-            let result = download.join().map_err(|_| "the thread of a download has panicked")?;
-            result.map_err(|error| format!("the download from {name} failed: {error}").into())
-        })?;
-        times.print(&format!("  keystroke and its echo during a download: {name}"));
-    }
-    Ok(())
+/// Returns the median time of an echo while another connection downloads over the same route.
+fn busy_echo(client: &Client) -> BenchResult<Duration> {
+    let (mut shell, mut times) = (Shell::open(client)?, Times::default());
+    let mut ssh = client
+        .command(&[])?
+        .arg("cat /dev/zero")
+        .stdin(Stdio::null())
+        .stdout(Stdio::piped())
+        .spawn()?;
+    let (mut output, mut buffer) = (ssh.stdout.take().ok_or("no output")?, vec![0; 1 << 16]);
+    output.read_exact(&mut buffer)?;
+    thread::spawn(move || while output.read_exact(&mut buffer).is_ok() {});
+    let typed = (0..BUSY_KEYS).try_for_each(|_| {
+        thread::park_timeout(KEY_INTERVAL);
+        let began = Instant::now();
+        shell.key().map(|()| times.add(began))
+    });
+    ssh.kill()?;
+    ssh.wait()?;
+    typed.map(|()| times.median())
 }
 
-fn measure_transfers(clients: &[(&str, Client)], cipher: &str) -> BenchResult<()> {
-    for (direction, is_upload, rounds) in [("down", false, DOWNLOADS), ("up", true, UPLOADS)] {
-        let mut times: Vec<_> = clients.iter().map(|_| Times::default()).collect();
-        for round in 0..=rounds {
-            for ((_, client), times) in clients.iter().zip(&mut times) {
-                let began = Instant::now();
-                client.transfer(cipher, is_upload)?;
-                // The first transfer only fills caches.
-                if round > 0 {
-                    times.add(began);
-                }
-            }
-        }
-        let sshd_time = times.first().map(Times::median).unwrap_or_default();
-        for ((name, _), times) in clients.iter().zip(&times) {
-            let rate = (TRANSFER_MIB << 20) as f64 / 1e6 / times.median().as_secs_f64();
-            println!(
-                "  {TRANSFER_MIB} MiB {direction}, {cipher}: {name}: {rate:.0} MB/s, including connecting"
-            );
-            // The ratio of the rates, so the inverse ratio of the times.
-            print_ratio(&format!("  {name} / sshd"), sshd_time, times.median());
+/// Returns the median rate of a transfer for each client.
+fn rates<const N: usize>(clients: [&Client; N], is_upload: bool) -> BenchResult<[Figure; N]> {
+    let mut times = [(); N].map(|()| Times::default());
+    for _ in 0..TRANSFERS {
+        for (client, times) in clients.iter().zip(&mut times) {
+            times.push(client.transfer(is_upload)?);
         }
     }
-    Ok(())
+    let megabytes = (TRANSFER_MIB << 20) as f64 / 1e6;
+    Ok(times.map(|times| Figure::Amount(megabytes / times.median().as_secs_f64(), "MB/s")))
 }
 
 /// How to connect to one server.
 pub(crate) struct Client {
-    pub(crate) directory: PathBuf,
+    directory: PathBuf,
     pub(crate) address: String,
-    pub(crate) user: String,
+    user: String,
+    jump: Option<Box<Client>>,
 }
 
 impl Client {
     pub(crate) fn command(&self, options: &[&str]) -> BenchResult<Command> {
         let (host, port) = self.address.rsplit_once(':').ok_or("no port")?;
         let mut command = Command::new("ssh");
+        if let Some(jump) = &self.jump {
+            let proxy = jump.command(&["-W", "%h:%p"])?;
+            let words = Vec::from_iter(proxy.get_args().map(|word| word.to_string_lossy()));
+            command.arg(format!("-oProxyCommand=ssh {}", words.join(" ")));
+        }
         command
             .args(["-F", "none", "-p", port, "-i"])
             .arg(self.directory.join("key"))
@@ -170,36 +176,29 @@ impl Client {
         Ok(command)
     }
 
-    fn transfer(&self, cipher: &str, is_upload: bool) -> BenchResult<()> {
-        let mut command = self.command(&["-c", cipher])?;
-        if is_upload {
-            command.arg("cat > /dev/null").stdout(Stdio::null());
-            command.stdin(Stdio::piped());
+    /// Returns how long a transfer takes, without connecting.
+    fn transfer(&self, is_upload: bool) -> BenchResult<Duration> {
+        let (length, mut buffer) = (TRANSFER_MIB << 20, vec![0; 1 << 16]);
+        let line = if is_upload {
+            "cat > /dev/null".to_owned()
         } else {
-            command.arg(format!("head -c {} /dev/zero", TRANSFER_MIB << 20));
-            command.stdin(Stdio::null()).stdout(Stdio::piped());
+            format!("head -c {length} /dev/zero")
+        };
+        let mut command = self.command(&[])?;
+        let mut ssh = command
+            .arg(format!("echo; {line}"))
+            .stdin(Stdio::piped())
+            .stdout(Stdio::piped())
+            .spawn()?;
+        let (mut input, mut output) = ssh.stdin.take().zip(ssh.stdout.take()).ok_or("no pipes")?;
+        output.read_exact(&mut [0])?;
+        let began = Instant::now();
+        for _ in 0..length >> 16 {
+            if is_upload { input.write_all(&buffer) } else { output.read_exact(&mut buffer) }?;
         }
-        let mut child = command.spawn()?;
-        let mut buffer = vec![0; 1 << 16];
-        if let Some(mut stdin) = child.stdin.take() {
-            for _ in 0..(TRANSFER_MIB << 20) / (1 << 16) {
-                stdin.write_all(&buffer)?;
-            }
-        }
-        if let Some(mut stdout) = child.stdout.take() {
-            let mut seen = 0;
-            loop {
-                match stdout.read(&mut buffer)? {
-                    0 => break,
-                    count => seen += count as u64,
-                }
-            }
-            if seen != TRANSFER_MIB << 20 {
-                return Err(format!("received only {seen} bytes").into());
-            }
-        }
-        match child.wait()?.success() {
-            true => Ok(()),
+        drop(input);
+        match ssh.wait()?.success() {
+            true => Ok(began.elapsed()),
             false => Err(format!("ssh to {} failed", self.address).into()),
         }
     }
@@ -243,7 +242,7 @@ impl Drop for Shell {
 /// OpenSSH's server with temporary keys.
 pub(crate) struct Sshd {
     pub(crate) directory: tempfile::TempDir,
-    pub(crate) address: String,
+    address: String,
     process: Child,
 }
 
@@ -266,7 +265,7 @@ impl Sshd {
         // The directory that `sshd` needs for privilege separation.
         fs::create_dir_all("/run/sshd")
             .and_then(|()| fs::set_permissions("/run/sshd", fs::Permissions::from_mode(0o755)))?;
-        let port = std::net::TcpListener::bind("127.0.0.1:0")?.local_addr()?.port();
+        let port = std::net::TcpListener::bind("0.0.0.0:0")?.local_addr()?.port();
         let text = format!(
             "Port {port}\nListenAddress {host}\nHostKey {}\nAuthorizedKeysFile {}\nPidFile none\nUsePAM no\nStrictModes no\n\
              PermitRootLogin yes\nSetEnv HOME={}\n",
@@ -293,6 +292,16 @@ impl Sshd {
             thread::park_timeout(Duration::from_millis(20));
         }
         Ok(Some(Self { directory, address, process }))
+    }
+
+    pub(crate) fn client(&self) -> Client {
+        self.client_of(&self.address, "root")
+    }
+
+    /// Returns a client of another server, with the key that this one accepts.
+    pub(crate) fn client_of(&self, address: &str, user: &str) -> Client {
+        let directory = self.directory.path().to_owned();
+        Client { directory, address: address.to_owned(), user: user.to_owned(), jump: None }
     }
 }
 

@@ -13,8 +13,9 @@ use tokio::time::sleep;
 use crate::{
     BenchResult,
     dev::{Cluster, program, run},
-    figures::{Times, format_ms, print_ratio},
+    figures::{Times, format_ms},
     spaces::Image,
+    table::{self, Aim},
     volumes::{Files, SETTLE_TIME},
 };
 
@@ -45,10 +46,8 @@ fn timed(work: impl FnOnce() -> BenchResult<()>) -> BenchResult<Duration> {
     work().map(|()| began.elapsed())
 }
 
-fn compare(label: &str, ours: &Times, peer: &str, theirs: &Times) {
-    ours.print(&format!("  {label}"));
-    theirs.print(&format!("  {peer}"));
-    print_ratio("    ratio of medians", ours.median(), theirs.median());
+fn compare(label: &str, ours: &Times, peer: &str, theirs: &Times, aim: f64) {
+    table::times(label, ours.median(), (peer, theirs.median()), Aim::AtMost(aim));
 }
 
 pub(crate) async fn measure((total, count): (usize, usize)) -> BenchResult<()> {
@@ -106,8 +105,14 @@ fn stop_and_start(cluster: &Cluster, Peer(peer): &Peer) -> BenchResult<()> {
                 .map(drop)
         })?);
     }
-    compare("stop", &stops, "`docker stop`", &peer_stops);
-    compare("start, and run `true`", &starts, "`docker start` and `docker exec`", &peer_starts);
+    compare("A system with 1 GB of changes: stop", &stops, "`docker stop`", &peer_stops, 1.3);
+    compare(
+        "Start it, and run a command",
+        &starts,
+        "`docker start` and `docker exec`",
+        &peer_starts,
+        1.3,
+    );
     Ok(())
 }
 
@@ -136,8 +141,6 @@ fn copy(cluster: &Cluster, files: &Path, container: &str) -> BenchResult<()> {
     let first_start = timed(|| run(cluster.knot(0).args(["space", "start", "twin"])))?;
     run(cluster.knot(0).args(["space", "delete", "twin"]))?;
     for (label, time) in [
-        ("  `cp -a` and `sync`", theirs),
-        ("  copy", ours),
         (
             "  longest pause of the original",
             Duration::from_nanos(pause.ok_or("the original was not paused")?),
@@ -146,8 +149,7 @@ fn copy(cluster: &Cluster, files: &Path, container: &str) -> BenchResult<()> {
     ] {
         println!("{label:58} {}", format_ms(time));
     }
-    print_ratio("    copy / `cp -a` and `sync`", ours, theirs);
-    print_ratio("    the same with the first start", ours + first_start, theirs);
+    table::times("Copy it", ours, ("`cp -a` and `sync`", theirs), Aim::AtMost(2.0));
     Ok(())
 }
 
@@ -182,6 +184,6 @@ async fn back_up(cluster: &Cluster, files: &Path, scratch: &Path) -> BenchResult
             theirs.push(other);
         }
     }
-    compare("backup after one file has changed", &ours, "`restic backup`", &theirs);
+    compare("Back it up after one file has changed", &ours, "`restic backup`", &theirs, 1.5);
     Ok(())
 }

@@ -350,7 +350,7 @@ impl Membership {
     }
 }
 
-/// Returns the configuration, which suits clusters of 1 to 200 servers. The book's benchmarks
+/// Returns the configuration, which suits clusters of 1 to 200 servers. The benchmarks
 /// have measurements.
 fn config() -> Config {
     let one = NonZeroUsize::MIN;

@@ -14,7 +14,6 @@ use super::{
 use crate::{
     BenchResult,
     figures::{Times, format_ms},
-    usage::Memory,
 };
 
 /// The ratio of the two clusters' sizes.
@@ -86,6 +85,6 @@ async fn compare(
 }
 
 fn print_memory(when: &str, population: &Population) -> BenchResult<()> {
-    println!("  memory {when}: {}", Memory::of(&population.cluster.pid(0))?);
+    println!("  memory {when}: {}", population.memory()?);
     Ok(())
 }

@@ -76,6 +76,11 @@ impl Population {
         (0..SERVERS).map(|n| usage::cpu_time_of(&self.cluster.pid(n))).sum()
     }
 
+    /// Returns the memory of the first server.
+    pub(super) fn memory(&self) -> BenchResult<usage::Memory> {
+        usage::Memory::of(&self.cluster.pid(0))
+    }
+
     /// Waits until the servers have done the work that follows a load, so that it does not slow down the
     /// next measurement.
     pub(super) async fn settle(&self) -> BenchResult<()> {

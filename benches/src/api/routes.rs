@@ -2,6 +2,7 @@
 //! tenth of everything. Lists the routes of the API that it has not measured.
 
 mod guest;
+mod history;
 mod walk;
 
 use std::{iter::repeat, process::Command};
@@ -10,11 +11,7 @@ use reqwest::Method;
 use serde_json::{Value, json};
 
 use self::walk::{Costs, route_of, walk};
-use super::{
-    CLIENTS, Sizes,
-    population::{Credential, Population},
-    wrk::{Request, Wrk},
-};
+use super::{Sizes, population::Population, wrk::Request};
 use crate::{
     BenchResult, backups,
     dev::{Cluster, program, run},
@@ -56,14 +53,13 @@ const STORY: &str = include_str!("routes/story.txt");
 const WITH_BACKUPS: &str = include_str!("routes/backups.txt");
 
 pub(crate) async fn measure(sizes: Sizes) -> BenchResult<()> {
-    let Some(wrk) = Wrk::find(1) else { return Ok(()) };
     let Sizes { spaces, users, entries, .. } = sizes;
     println!(
         "Routes and pages with {} spaces, {users} users and {entries} entries of activity, and with a tenth",
         spaces * 10
     );
-    let small = populate(&wrk, spaces, users / 10, entries / 10).await?;
-    let large = populate(&wrk, spaces * 10, users, entries).await?;
+    let small = populate(spaces, users / 10, entries / 10).await?;
+    let large = populate(spaces * 10, users, entries).await?;
     let (populations, mut costs) = ([&small, &large], [Costs::new(), Costs::new()]);
     let described = described_reads()?;
     let reads = described.iter().cloned().chain(other_reads()).collect();
@@ -167,7 +163,7 @@ fn operations() -> BenchResult<Vec<(Method, String, Value)>> {
 }
 
 /// Starts a cluster, and fills it.
-async fn populate(wrk: &Wrk, spaces: usize, users: usize, entries: u64) -> BenchResult<Population> {
+async fn populate(spaces: usize, users: usize, entries: usize) -> BenchResult<Population> {
     let mut server = Command::new(program("knot-server")?);
     server.env("KNOT_HTTP_URL", guest::ORIGIN);
     let mut population = Population::of(Cluster::run_by(server, 3)).await?;
@@ -179,6 +175,7 @@ async fn populate(wrk: &Wrk, spaces: usize, users: usize, entries: u64) -> Bench
     population.grow_to(2 * OWN_SPACES).await?;
     population.leave_the_rest_to_the_admin();
     population.grow_to(spaces).await?;
+    history::fill(&mut population, entries).await?;
     provide_users(&population, users).await?;
     let create = |list: &str, body: Value| {
         population.carry_out(population.request(
@@ -200,13 +197,6 @@ async fn populate(wrk: &Wrk, spaces: usize, users: usize, entries: u64) -> Bench
         create("spaces", json!({"name": name, "template": "plain"})).await?;
         let delete = population.request(Method::DELETE, &format!("/api/v1/spaces/{name}"), "");
         population.carry_out(delete).await?;
-    }
-    let (mut edits, mut written) = (population.edits(Credential::Token), 0);
-    while written < entries {
-        let sent = wrk.run(population.url(), &edits, CLIENTS)?.requests;
-        // The next run continues with the next space, so that all get equally long histories.
-        edits.rotate_left(usize::try_from(sent)? % spaces);
-        written += sent;
     }
     population.settle().await?;
     Ok(population)
