@@ -5,7 +5,6 @@ use std::{
     convert::Infallible,
     future::pending,
     io::{self, Write as _},
-    net::IpAddr,
     path::PathBuf,
     pin::pin,
     sync::Arc,
@@ -36,7 +35,7 @@ use crate::{
     editor::{self, Editor},
     engine, enrol,
     forwards::{Forwards, ServerLinks},
-    helper,
+    gate, helper,
     launch::Settings,
     link::{self, Dialler, Event},
     links::{Action, Input, Links},
@@ -89,7 +88,11 @@ pub enum Error {
 pub async fn run(mut settings: Settings) -> Result<(), Error> {
     let main = settings.take_main();
     let Settings { mut launch, secret, trees, mut environment, .. } = settings;
-    ServerAddress::replace_loopback(&mut launch.servers, launch.host);
+    let address = gate::addressing(&launch);
+    address(&mut launch.servers);
+    if launch.has_gate {
+        tokio::spawn(knot_gate::container::lend().map_err(Error::Socket)?);
+    }
     let mut terminate = StopSignals::handle().map_err(Error::Runtime)?;
     // The handlers do nothing. But under `nohup`, or in the background of a script, these signals
     // would otherwise be ignored, and sessions would inherit that. They do not inherit handlers.
@@ -201,7 +204,7 @@ pub async fn run(mut settings: Settings) -> Result<(), Error> {
             config_updates,
             server_links,
         };
-        match keep_links(Arc::new(dialler), launch.servers.clone(), launch.host, incoming).await {}
+        match keep_links(Arc::new(dialler), launch.servers.clone(), address, incoming).await {}
     };
     let commands = Commands {
         health: launch.health_command.clone(),
@@ -300,7 +303,7 @@ async fn log_disk_usage(disk: DiskScan) {
 async fn keep_links(
     dialler: Arc<Dialler>,
     servers: Vec<ServerAddress>,
-    host: Option<IpAddr>,
+    address: impl Fn(&mut [ServerAddress]),
     mut incoming: mpsc::Receiver<Event>,
 ) -> Infallible {
     let mut links = Links::new(rand::rng().random());
@@ -324,7 +327,7 @@ async fn keep_links(
                 Event::Draining(id) => Input::Draining(id),
                 Event::LinkCount(count) => Input::LinkCount(count),
                 Event::Listed(by, mut servers) => {
-                    ServerAddress::replace_loopback(&mut servers, host);
+                    address(&mut servers);
                     Input::Listed(Some(by), servers)
                 }
             },

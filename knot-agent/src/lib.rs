@@ -53,6 +53,8 @@ pub mod enrol;
 mod etc_environment;
 pub mod files;
 pub mod forwards;
+#[doc(hidden)]
+pub mod gate;
 pub mod git_credential;
 pub mod helper;
 #[doc(hidden)]

@@ -34,10 +34,10 @@ pub use snapshot::{
     BackupFailure, BackupProgress, BackupReason, Snapshot, SnapshotRef, SpaceBackups,
 };
 pub use space::{
-    Consent, DesiredState, FilesStatus, Fill, Forward, Incoming, Move, MovedVolumes, Notice,
-    NoticeKind, ObservedState, Omission, Ownership, Placement, PortAccess, PortGrant, Reattach,
-    Repository, RestoredCopy, ScheduleCursor, Source, Space, SpaceHealth, SpaceStatus, Stage,
-    StandInStatus, SystemVolume, SystemsStatus, Tree, Volume, VolumeStatus, WorkspaceStatus,
+    Consent, Countdowns, DesiredState, FilesStatus, Fill, Forward, Incoming, Move, MovedVolumes,
+    Notice, NoticeKind, ObservedState, Omission, Ownership, Placement, PortAccess, PortGrant,
+    Reattach, Repository, RestoredCopy, ScheduleCursor, Source, Space, SpaceHealth, SpaceStatus,
+    Stage, StandInStatus, SystemVolume, SystemsStatus, Tree, Volume, VolumeStatus, WorkspaceStatus,
 };
 pub use template::{
     BACKUP_RULES, Parameter, ParameterKind, ParsePartError, Persist, Port, Protocol, PullPolicy,

@@ -115,6 +115,8 @@ fn build_agent() -> PathBuf {
         "knot-agent/Cargo.toml",
         "knot-agent/src",
         "knot-core/protocol/Cargo.toml",
+        "knot-agent/gate/src",
+        "knot-core/input/src",
         "knot-core/protocol/src",
         "knot-server/agent-binary/build.rs",
     ] {

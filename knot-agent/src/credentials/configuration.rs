@@ -9,12 +9,13 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use knot_protocol::agent::workspace::GitSettings;
+use knot_protocol::agent::{gate, workspace::GitSettings};
 use rustix::process::getuid;
 
 use super::directory::{Directory, own_process};
 use crate::{
     account::Account,
+    gate::TUNNEL,
     git_credential,
     program::{self, Environment},
 };
@@ -76,17 +77,9 @@ impl Settings<'_> {
 
     /// Returns the settings that make the agent git's credential program.
     fn credentials(&self, socket: &Path) -> String {
-        // Only the agent's own user can use the second path, but it works even if the file is gone.
-        let running = own_process().join("exe");
-        let file = env::current_exe().unwrap_or_else(|_| running.clone());
-        let helper = format!(
-            "!f() {{ p={}; [ -x \"$p\" ] || p={}; \"$p\" {} {} \"$@\"; }}; f",
-            for_shell(&file),
-            for_shell(&running),
-            git_credential::ARGUMENT,
-            for_shell(socket),
-        );
-        // The empty value drops the image's programs, which might store the token.
+        let (find, argument) = (find_agent(), git_credential::ARGUMENT);
+        let helper =
+            format!("!f() {{ {find}; \"$p\" {argument} {} \"$@\"; }}; f", for_shell(socket));
         let mut text = setting("credential", "helper", "")
             + &setting("credential", "helper", &helper)
             + &setting("credential", "useHttpPath", "true");
@@ -119,6 +112,11 @@ impl Settings<'_> {
             let file = own.join("known_hosts").to_string_lossy().replace('%', "%%");
             text += &format!("UserKnownHostsFile {}\n", quoted(&file));
         }
+        if self.variable("https_proxy").is_some_and(|proxy| proxy == gate::proxy().as_str()) {
+            let command = format!("{}; exec \"$p\" {TUNNEL} \"$@\"", find_agent());
+            let command = for_shell(Path::new(&command)).replace('%', "%%");
+            text += &format!("Host !localhost !127.* *\nProxyCommand sh -c {command} sh %h %p\n");
+        }
         let file = directory.write("ssh_config", &text)?;
         Ok(setting("core", "sshCommand", &format!("ssh -F {}", for_shell(&file))))
     }
@@ -150,6 +148,14 @@ impl Settings<'_> {
             program.starts_with(b"\x7fELF") && !names(SYSTEM_VARIABLE) && names(PARAMETERS_VARIABLE)
         })
     }
+}
+
+/// Returns shell commands that set `p` to the agent's program.
+fn find_agent() -> String {
+    // Only the agent's own user can use the second path, but it works even if the file is gone.
+    let running = own_process().join("exe");
+    let file = env::current_exe().unwrap_or_else(|_| running.clone());
+    format!("p={}; [ -x \"$p\" ] || p={}", for_shell(&file), for_shell(&running))
 }
 
 /// Returns one setting in the syntax of git's configuration.

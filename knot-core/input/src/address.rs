@@ -119,7 +119,7 @@ fn without_scheme(text: &str) -> &str {
     }
 }
 
-fn dialable(text: &str, default_port: u16) -> Option<HostPort> {
+pub(crate) fn dialable(text: &str, default_port: u16) -> Option<HostPort> {
     let (host, port) = split(text)?;
     let is_label = |label: &str| {
         !label.is_empty() && label.chars().all(|c| c.is_ascii_alphanumeric() || "-_".contains(c))
@@ -139,7 +139,7 @@ fn is_ipv6(text: &str) -> bool {
 }
 
 /// Splits an address into its host and its port, if it has one.
-fn split(text: &str) -> Option<(&str, Option<u16>)> {
+pub(crate) fn split(text: &str) -> Option<(&str, Option<u16>)> {
     if let Some(rest) = text.strip_prefix('[') {
         let (host, rest) = rest.split_once(']').filter(|(host, _)| is_ipv6(host))?;
         let port = if rest.is_empty() { None } else { Some(rest.strip_prefix(':')?.parse().ok()?) };

@@ -19,6 +19,7 @@ mod command;
 pub mod credentials;
 pub mod escape_sequences;
 pub mod files;
+pub mod gate;
 mod health;
 pub mod profile;
 pub mod query;
@@ -171,6 +172,9 @@ pub struct Launch {
     /// Whether the container is in the network of its host.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub has_host_network: bool,
+    /// Whether the container has no network, and reaches everything through a [`gate`].
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub has_gate: bool,
 }
 
 impl Launch {

@@ -18,12 +18,14 @@ pub use self::{
     consent::Consent,
     copies::RestoredCopy,
     files::{FilesStatus, Fill, Incoming, Source, Stage, Tree},
-    status::{Notice, NoticeKind, ScheduleCursor, SpaceHealth, SpaceStatus, StandInStatus},
+    status::{
+        Countdowns, Notice, NoticeKind, ScheduleCursor, SpaceHealth, SpaceStatus, StandInStatus,
+    },
     systems::{SystemVolume, SystemsStatus},
     volume::{Reattach, Volume, VolumeStatus},
     workspace::{Omission, Repository, WorkspaceStatus},
 };
-use super::{Server, Template, User, string_enum};
+use super::{Server, Template, Token, User, string_enum};
 use crate::{
     clock::Timestamp,
     generation::Generation,
@@ -253,7 +255,7 @@ by_text!([] Move);
 
 crate::entity! {
     /// A development environment of one user.
-    pub struct Space("space", 12) {
+    pub struct Space("space", 13) {
         /// The name, unique among the owner's spaces unless two partitions created the same one.
         name: Field<String>,
         /// A description for users.
@@ -332,12 +334,24 @@ crate::entity! {
         original: Field<Option<Id<Space>>>,
         /// The time to which a user has postponed a stop by the schedule or the maximum uptime.
         postponed_to: Field<Timestamp> [LargestWins],
+        /// The confined token that has created the space, until its owner takes it over.
+        confined_to: Field<Option<Id<Token>>> [RemovalWins],
+        /// The time to live in seconds. Read it with [`Space::time_to_live`].
+        ttl: Field<u64> [LargestWins],
     }
 }
 
 impl Space {
     /// The fields that only people read. Nothing that runs a space depends on them.
     pub const REMARKS: [Field<Self, String>; 2] = [Self::description, Self::note];
+
+    /// The value of `ttl` that removes a time to live. It wins over every extension.
+    pub const FOR_EVER: u64 = i64::MAX.unsigned_abs();
+
+    /// Returns the number of seconds after which the home deletes the space, if there is one.
+    pub fn time_to_live(&self) -> Option<u64> {
+        (1..Self::FOR_EVER).contains(&self.ttl).then_some(self.ttl)
+    }
 
     /// Returns the owner.
     pub fn owner(&self) -> Id<User> {

@@ -22,7 +22,7 @@ pub const BACKUP_RULES: [&str; 4] = ["last", "days", "weeks", "months"];
 crate::entity! {
     /// The configuration from which spaces are created. Each setting is a field of its own, so that
     /// concurrent edits merge.
-    pub struct Template("template", 12) {
+    pub struct Template("template", 13) {
         /// The name.
         name: Field<String>,
         /// A description for users.
@@ -163,6 +163,14 @@ crate::entity! {
         allow_docker: Field<bool>,
         /// How long users may postpone a stop by the schedule or the maximum uptime, in seconds; an hour by default.
         max_postponement: Field<Option<u64>>,
+        /// The longest time to live of a new space, in seconds. It is also the default.
+        max_ttl: Field<Option<u64>>,
+        /// Seconds after which a stopped space is deleted.
+        delete_after: Field<Option<u64>>,
+        /// Whether the spaces can only connect to the hosts in `outgoing`. See [`Template::limits_outgoing`].
+        outgoing_limited: Field<bool>,
+        /// The hosts that the spaces may connect to.
+        outgoing: Set<String> [RemovalWins],
     }
 }
 
@@ -178,17 +186,21 @@ impl Template {
     /// The elements of `needs` that this version knows.
     ///
     /// An older home ignores fields that it does not know. If that is not safe for a new field, add
-    /// its name here, and to the `needs` of each template that sets the field.
+    /// its name here, and to the `needs` of each template that sets the field. `confined`, `repositories`
+    /// and `ttl` are also needed by single spaces.
     pub const FEATURES: &[&str] = &[
         "allow_docker",
+        "confined",
         "devcontainer",
         "entrypoint",
+        "outgoing",
         "persist",
         "privileged",
         "pull",
         "repositories",
         "runtime",
         "services",
+        "ttl",
     ];
 
     /// Returns the elements of [`Template::FEATURES`] that belong into `needs`, given the other
@@ -198,6 +210,7 @@ impl Template {
             ("allow_docker", self.allow_docker),
             ("devcontainer", self.devcontainer),
             ("entrypoint", self.entrypoint),
+            ("outgoing", self.limits_outgoing()),
             ("persist", self.persist == Persist::All),
             ("privileged", self.privileged),
             ("pull", self.pull == Some(PullPolicy::Never)),
@@ -206,6 +219,12 @@ impl Template {
             ("services", !self.services.is_empty()),
         ];
         all.into_iter().filter(|(_, needed)| *needed).map(|(name, _)| name.to_owned()).collect()
+    }
+
+    /// Returns whether the spaces can only connect to the hosts in `outgoing`. A host that was added while
+    /// another edit removed the limit keeps it in force.
+    pub fn limits_outgoing(&self) -> bool {
+        self.outgoing_limited || !self.outgoing.is_empty()
     }
 
     /// Returns whether the template allows its spaces in a zone.
@@ -276,6 +295,8 @@ impl Template {
             ("privileged", self.privileged),
             ("persist", self.persist == Persist::All),
             ("allow_docker", self.allow_docker),
+            // The list itself needs no restart.
+            ("outgoing", self.limits_outgoing()),
         ];
         switches.iter().filter(|(_, is_on)| *is_on).for_each(|(name, _)| hash.put(name, "true"));
         if let Some(pull) = self.pull {

@@ -16,7 +16,7 @@ use sha2::{Digest as _, Sha256};
 
 pub use self::keys::{Passkey, Restriction, UserKey};
 use super::{
-    Provider,
+    Provider, Secret, Template,
     limits::{Amount, Resource},
 };
 use crate::{
@@ -324,7 +324,7 @@ crate::entity! {
     ///
     /// A key of the cluster signs each token. Servers that do not hold this document yet accept the
     /// token by its signature, the others by its hash.
-    pub struct Token("token", 3) {
+    pub struct Token("token", 4) {
         /// The purpose of the token.
         name: Field<String>,
         /// The user for whom the token acts.
@@ -339,6 +339,19 @@ crate::entity! {
         created: Field<Timestamp>,
         /// When the token expires; `None` for never.
         expires: Field<Option<Timestamp>>,
+        /// Whether the token can only use the spaces that it creates. It then has no scopes, and the
+        /// following fields apply.
+        confined: Field<bool>,
+        /// The templates that it may create spaces from.
+        templates: Set<Id<Template>> [RemovalWins],
+        /// The maximum number of its spaces.
+        max_spaces: Field<Option<u64>>,
+        /// The longest time to live of its spaces, in seconds. It is also their default.
+        ttl: Field<Option<u64>>,
+        /// The secrets of the user that its spaces get.
+        secrets: Set<Id<Secret>> [RemovalWins],
+        /// Whether its spaces get the user's dotfiles.
+        dotfiles: Field<bool>,
     }
 }
 

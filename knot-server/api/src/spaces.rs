@@ -196,6 +196,15 @@ pub struct Space {
     /// After how many seconds without use it stops.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub idle_timeout: Option<u64>,
+    /// When knot deletes it by itself. Left out if it does not.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub deadline: Option<crate::Deadline>,
+    /// The name of the confined token that has created it, or the identifier of a deleted one. Left out for other spaces.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub confined_to: Option<String>,
+    /// The last destinations that its template's `outgoing` has refused, each as `HOST:PORT`, the newest last.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub refused: Vec<String>,
     /// When it was created.
     pub created: String,
 }
@@ -318,6 +327,10 @@ pub struct CreateSpace {
     /// The repository to clone.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub repository: Option<NewRepository>,
+    /// After how many seconds it is deleted. By default the limit of its template and of a confined token, or never.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[serde(deserialize_with = "crate::spelling::seconds")]
+    pub ttl: Option<u64>,
 }
 
 /// The header that makes it safe to retry the creation of a space, through any server.

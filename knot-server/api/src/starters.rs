@@ -26,6 +26,7 @@ impl Starter {
     pub const ALL: &[Self] = starters![
         "code-server" = "Editor in the browser",
         "repository" = "Any repository",
+        "sandbox" = "For a coding agent",
         "node" = "Node.js",
         "python" = "Python",
         "go" = "Go",

@@ -47,6 +47,10 @@ pub struct CopySpace {
     /// Whether to start the copy.
     #[serde(default)]
     pub start: bool,
+    /// After how many seconds the copy is deleted. By default the limit of its template and of a confined token, or never.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[serde(deserialize_with = "crate::spelling::seconds")]
+    pub ttl: Option<u64>,
 }
 
 /// The state of a copy that lacks the files of its original.

@@ -69,6 +69,15 @@ pub struct Template {
     /// Whether a space may run a Docker engine of its own.
     #[serde(default)]
     pub allow_docker: bool,
+    /// The hosts that its spaces may connect to; null for any.
+    #[serde(default)]
+    pub outgoing: Option<Vec<String>>,
+    /// The longest time to live of a new space, in seconds.
+    #[serde(default)]
+    pub max_ttl: Option<u64>,
+    /// After how many seconds a stopped space is deleted.
+    #[serde(default)]
+    pub delete_after: Option<u64>,
     /// Whether all files of its spaces outlast a stop, and not only those in volumes.
     #[serde(default)]
     pub persists_all: bool,

@@ -254,6 +254,16 @@ pub struct Token {
     pub created: String,
     /// When it expires; null for never.
     pub expires: Option<String>,
+    /// Its limits, if it is confined. It then has no scopes.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub confined: Option<crate::Confinement>,
+}
+
+impl Token {
+    /// Returns in words what it may be used for: its scopes, or its limits.
+    pub fn purpose(&self) -> String {
+        self.confined.as_ref().map_or_else(|| self.scopes.join(", "), ToString::to_string)
+    }
 }
 
 /// An API token to create.
@@ -261,12 +271,16 @@ pub struct Token {
 pub struct CreateToken {
     /// Its purpose.
     pub name: String,
-    /// The names of permissions for which it may be used, or `all`.
+    /// The names of permissions for which it may be used, or `all`. Required unless it is confined.
+    #[serde(default)]
     pub scopes: Vec<String>,
     /// After how many days it expires, at most 3650. If left out, never.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[serde(deserialize_with = "crate::spelling::days")]
     pub days: Option<u32>,
+    /// The limits of a token that can only use the spaces that it creates.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub confined: Option<crate::Confinement>,
 }
 
 /// A new API token.

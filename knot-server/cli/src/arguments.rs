@@ -92,6 +92,8 @@ pub(crate) enum Command {
     Port(ports::Command),
     /// Copy files and directories to or from a space
     Cp(cp::Cp),
+    /// Serve the Model Context Protocol on stdin and stdout, so that a coding agent can use spaces
+    Mcp(super::mcp::Mcp),
     /// Forward ports of this machine to a space
     PortForward(port_forward::PortForward),
     /// Manage volumes
@@ -154,6 +156,7 @@ pub(crate) enum Command {
 }
 
 #[derive(Debug, Subcommand)]
+#[expect(clippy::large_enum_variant, reason = "a process has only one")]
 pub(crate) enum Space {
     #[command(flatten)]
     Manage(spaces::Command),

@@ -11,6 +11,7 @@ mod files;
 mod local;
 mod part;
 mod session;
+pub(crate) mod single;
 mod stream;
 mod upload;
 

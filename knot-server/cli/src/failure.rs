@@ -136,6 +136,11 @@ impl Failure {
         self.exit
     }
 
+    /// Returns the error code.
+    pub(crate) fn code(&self) -> &str {
+        self.text("code")
+    }
+
     /// Whether the failure has this error code.
     pub(crate) fn has_code(&self, code: &str) -> bool {
         self.problem.get("code").and_then(Value::as_str) == Some(code)

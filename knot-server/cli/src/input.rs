@@ -45,6 +45,11 @@ pub(crate) fn parse_seconds(text: &str) -> Result<u32, String> {
     count(text, duration::SECOND)
 }
 
+/// Parses a time to live, in seconds. It needs a unit: `--ttl 2` must not delete a space at once.
+pub(crate) fn parse_ttl(text: &str) -> Result<u64, String> {
+    duration::parse_seconds(text).map_err(|error| error.to_string())
+}
+
 /// Parses a number of days above 0, or a duration.
 pub(crate) fn parse_days(text: &str) -> Result<u32, String> {
     Some(count(text, duration::DAY)?)

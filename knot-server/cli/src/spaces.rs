@@ -2,6 +2,7 @@
 
 mod arguments;
 mod change;
+mod lifetime;
 mod other_copy;
 mod relocate;
 mod repository;
@@ -39,6 +40,7 @@ pub(crate) async fn run(context: &Context, command: Command) -> Result<u8, Failu
             repository,
             start,
             no_start,
+            ttl,
             server,
             key,
             parameters,
@@ -52,12 +54,13 @@ pub(crate) async fn run(context: &Context, command: Command) -> Result<u8, Failu
                 server,
                 parameters: parameters.into_iter().collect(),
                 repository,
+                ttl,
             };
             create(context, request, key, &wait).await
         }
-        Command::Copy { name, copy: new, no_start, key, wait } => {
+        Command::Copy { name, copy: new, ttl, no_start, key, wait } => {
             let mut request = CopySpace::default();
-            (request.name, request.start) = (new, !no_start);
+            (request.name, request.start, request.ttl) = (new, !no_start, ttl);
             copy(context, &name, &request, key, &wait).await
         }
         Command::Parameters { name, set, unset } => parameters(context, &name, set, unset).await,
@@ -85,6 +88,8 @@ pub(crate) async fn run(context: &Context, command: Command) -> Result<u8, Failu
             change_state(context, "rebuild", &query, Goal::Restarted, &change).await
         }
         Command::Postpone { name, by } => stops::postpone(context, &name, by).await,
+        Command::Extend { name, by, for_ever: _ } => lifetime::extend(context, &name, by).await,
+        Command::TakeOver { name } => lifetime::take_over(context, &name).await,
         Command::Delete { change, yes } => delete(context, &change, yes).await,
         Command::Forward { name, port, to, remove: _ } => {
             ports::forward(context, &name, port, to).await
@@ -135,6 +140,7 @@ async fn create(
     let space = create::space(&client, &["spaces"], &request, key.as_deref()).await;
     let space =
         if request.repository.is_some() { repository::check_created(space)? } else { space? };
+    lifetime::check_created(&space.value, request.ttl)?;
     let name = if request.name.is_empty() { &space.value.name } else { &request.name };
     progress.rename(name);
     if !request.start {
@@ -302,6 +308,11 @@ async fn post<B: Serialize>(
 
 async fn list(context: &Context) -> Result<(), Failure> {
     let response: ApiResponse<Spaces> = context.client()?.get(&["spaces"]).await?;
+    for space in response.value.spaces.iter().filter(|_| context.shows_progress()) {
+        lifetime::warning(space, response.now)
+            .into_iter()
+            .for_each(|warning| eprintln!("knot: {warning}"));
+    }
     context.output.show(&response.raw, |colour| {
         if response.value.spaces.is_empty() {
             return "There are no spaces; create one with `knot space create NAME --template TEMPLATE --start`\n".to_owned();
@@ -309,7 +320,7 @@ async fn list(context: &Context) -> Result<(), Failure> {
         let repositories: Vec<_> = response.value.spaces.iter().map(repository::summary).collect();
         let rows = response.value.spaces.into_iter().map(|space| {
             let since = space.since.as_deref().map(|since| age(since, response.now)).unwrap_or_default();
-            let (state, notes) = (state(&space), notes(&space));
+            let (state, notes) = (state(&space), notes(&space, response.now));
             [space.name.into(), state, since.into(), space.template.into(), space.owner.into(), space.home.into(), notes.into()]
         });
         if repositories.iter().all(String::is_empty) {
@@ -401,6 +412,7 @@ async fn show(context: &Context, name: &str) -> Result<(), Failure> {
         pairs.extend(
             stops::lines(&space, response.now).into_iter().map(|line| ("Stops", line.into())),
         );
+        pairs.extend(lifetime::lines(&space, response.now));
         pairs.extend(repository::lines(&space));
         pairs.push((
             "Unsaved work",
@@ -459,13 +471,14 @@ fn cause_colour(space: &Space) -> Option<Colour> {
     (space.observed == Observed::Failed).then_some(Colour::Bad)
 }
 
-/// Returns the notes for a list of spaces: cause, health, move, update, rebuild, other copies and
+/// Returns the notes for a list of spaces: cause, health, deadline, move, update, rebuild, other copies and
 /// conflicts.
-fn notes(space: &Space) -> String {
+fn notes(space: &Space, now: Option<i64>) -> String {
     let mut notes: Vec<String> = space.cause.iter().cloned().collect();
     if let Some(health) = space.health.as_ref().filter(|health| !health.healthy) {
         notes.push(health.text());
     }
+    notes.extend(lifetime::notes(space, now));
     if let Some(to) = &space.moving_to {
         notes.push(format!("moving to {to}"));
     }

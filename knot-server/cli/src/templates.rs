@@ -22,6 +22,7 @@ use knot_api::{
     AppliedTemplate, ApplyOutcome, CheckTemplate, FieldDifference, RetireTemplate, RevertTemplate,
     Starter, Template, TemplateDifference, TemplateRevisions, Templates, short,
 };
+use knot_input::{duration, outgoing::Entry};
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {
@@ -91,6 +92,10 @@ pub(crate) enum Command {
         #[arg(long)]
         undo: bool,
     },
+    /// Let the spaces of a template connect to a host; running ones need no restart
+    Allow(Hosts),
+    /// Remove a host from a template's `outgoing`; open connections to it end
+    Deny(Hosts),
     /// List the running spaces that have an update available
     Outdated {
         /// Name or id of the template
@@ -107,6 +112,15 @@ pub(crate) enum Command {
         #[arg(long, value_name = "TIME", default_value = "15m", value_parser = parse_duration)]
         timeout: Duration,
     },
+}
+
+#[derive(Debug, clap::Args)]
+pub(crate) struct Hosts {
+    /// Name or id of the template
+    name: String,
+    /// Such as git.example, '*.packages.example:443' or 10.1.0.0/16
+    #[arg(required = true, value_name = "HOST", value_parser = Entry::parse)]
+    hosts: Vec<Entry>,
 }
 
 /// Runs a subcommand.
@@ -128,6 +142,8 @@ pub(crate) async fn run(context: &Context, command: Command) -> Result<(), Failu
         Command::Diff { name, from, to } => diff(context, &name, from, to).await,
         Command::Revert { name, revision } => revert(context, &name, revision).await,
         Command::Retire { name, undo } => retire(context, &name, !undo).await,
+        Command::Allow(hosts) => change_outgoing(context, Method::PUT, hosts).await,
+        Command::Deny(hosts) => change_outgoing(context, Method::DELETE, hosts).await,
         Command::Outdated { name } => update::outdated(context, &name).await,
         Command::Update { name, batch_size, timeout } => {
             update::run(context, &name, usize::from(batch_size), timeout).await
@@ -225,6 +241,28 @@ async fn retire(context: &Context, name: &str, retired: bool) -> Result<(), Fail
     })
 }
 
+async fn change_outgoing(
+    context: &Context,
+    method: Method,
+    Hosts { name, hosts }: Hosts,
+) -> Result<(), Failure> {
+    let (client, mut last) = (context.client()?, None::<ApiResponse<AppliedTemplate>>);
+    for host in hosts {
+        last = Some(
+            client
+                .query(method.clone(), &["templates", &name, "outgoing", &host.to_string()], &[])
+                .await?,
+        );
+    }
+    let Some(ApiResponse { value: AppliedTemplate { template, .. }, raw, .. }) = last else {
+        return Ok(());
+    };
+    let hosts = template.outgoing_text().unwrap_or_default();
+    context.output.show(&raw, |_| {
+        clean(&format!("Spaces of {} may connect to {hosts}", template.name)) + "\n"
+    })
+}
+
 async fn apply(context: &Context, file: &Path, only_check: bool) -> Result<(), Failure> {
     let client = context.client()?;
     let text = input::read(file)?;
@@ -298,6 +336,7 @@ async fn show(context: &Context, name: &str) -> Result<(), Failure> {
         let command =
             shlex::try_join(template.command.iter().map(String::as_str)).unwrap_or_default();
         let (revision, audience) = (template.revision(), template.audience());
+        let outgoing = template.outgoing_text();
         let mut pairs: Vec<(&str, Cell)> = vec![
             ("Name", template.name.into()),
             ("Description", template.description.into()),
@@ -328,6 +367,12 @@ async fn show(context: &Context, name: &str) -> Result<(), Failure> {
             ("Docker inside", yes(template.allow_docker)),
             ("Privileged", yes(template.privileged)),
             ("Network", template.network.unwrap_or_default().into()),
+            ("Connects to", outgoing.unwrap_or_default().into()),
+            ("Lives at most", template.max_ttl.map(duration::format).unwrap_or_default().into()),
+            (
+                "Deleted if stopped for",
+                template.delete_after.map(duration::format).unwrap_or_default().into(),
+            ),
             ("Memory", template.memory.map(bytes).unwrap_or_default().into()),
             ("CPUs", template.cpus.map(|cpus| cpus.to_string()).unwrap_or_default().into()),
             ("Revision", revision.into()),

@@ -1,6 +1,6 @@
 //! `knot token`: manages API tokens, with which programs act as their owner.
 
-use clap::Subcommand;
+use clap::{Args, Subcommand};
 use reqwest::Method;
 use serde_json::json;
 
@@ -11,7 +11,7 @@ use super::failure::Failure;
 use super::roles::PERMISSIONS;
 use super::text::{clean, table};
 use super::time::age;
-use knot_api::{CreateToken, CreatedToken, Credentials, Problem, Token};
+use knot_api::{Confinement, CreateToken, CreatedToken, Credentials, Problem, Token};
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {
@@ -21,8 +21,10 @@ pub(crate) enum Command {
         /// Name of the new token, such as the program that uses it
         name: String,
         /// Permission for which the token can be used, or `all` (repeatable)
-        #[arg(long = "scope", value_name = "PERMISSION", required = true)]
+        #[arg(long = "scope", value_name = "PERMISSION", required_unless_present = "confined")]
         scopes: Vec<String>,
+        #[command(flatten)]
+        limits: Limits,
         /// Number of days until the token expires, at most 3650 [default: never]
         #[arg(long, value_name = "N", value_parser = super::input::parse_days)]
         days: Option<u32>,
@@ -40,11 +42,50 @@ pub(crate) enum Command {
     },
 }
 
+/// The options of a confined token.
+#[derive(Debug, Args)]
+pub(crate) struct Limits {
+    /// Let the token use only the spaces that it creates, as a coding agent should
+    #[arg(long, conflicts_with = "scopes", requires = "templates")]
+    confined: bool,
+    /// With --confined: a template that it may create spaces from (repeatable)
+    #[arg(
+        long = "template",
+        short,
+        value_name = "NAME",
+        requires = "confined",
+        conflicts_with = "scopes"
+    )]
+    templates: Vec<String>,
+    /// With --confined: the maximum number of its spaces [default: only your own limits]
+    #[arg(long, value_name = "N", requires = "confined", conflicts_with = "scopes")]
+    max_spaces: Option<u64>,
+    /// With --confined: the time after which its spaces are deleted, such as 2h [default: the template's]
+    #[arg(long, value_name = "TIME", requires = "confined", conflicts_with = "scopes", value_parser = super::input::parse_ttl)]
+    ttl: Option<u64>,
+    /// With --confined: a secret of yours that its spaces get (repeatable)
+    #[arg(long = "secret", value_name = "NAME", requires = "confined", conflicts_with = "scopes")]
+    secrets: Vec<String>,
+    /// With --confined: give its spaces your dotfiles
+    #[arg(long, requires = "confined", conflicts_with = "scopes")]
+    dotfiles: bool,
+}
+
+impl Limits {
+    fn request(self) -> Option<Confinement> {
+        let mut wanted = self.confined.then(Confinement::default)?;
+        (wanted.templates, wanted.secrets) = (self.templates, self.secrets);
+        (wanted.max_spaces, wanted.ttl, wanted.dotfiles) =
+            (self.max_spaces, self.ttl, self.dotfiles);
+        Some(wanted)
+    }
+}
+
 /// Runs a subcommand.
 pub(crate) async fn run(context: &Context, command: Command) -> Result<(), Failure> {
     match command {
-        Command::Create { name, scopes, days } => {
-            create(context, &CreateToken { name, scopes, days }).await
+        Command::Create { name, scopes, limits, days } => {
+            create(context, &CreateToken { name, scopes, days, confined: limits.request() }).await
         }
         Command::Ls => list(context).await,
         Command::Delete { name, owner } => delete(context, &name, &owner).await,
@@ -53,12 +94,20 @@ pub(crate) async fn run(context: &Context, command: Command) -> Result<(), Failu
 
 /// Creates a token. A shell script can assign the output to a variable: explanations go to stderr.
 async fn create(context: &Context, request: &CreateToken) -> Result<(), Failure> {
-    let response: ApiResponse<CreatedToken> =
-        context.client()?.send(Method::POST, &["me", "tokens"], Body::Json(request)).await?;
+    let response =
+        context.client()?.send(Method::POST, &["me", "tokens"], Body::Json(request)).await;
+    let response: ApiResponse<CreatedToken> = response.map_err(|failure| {
+        match request.confined.is_some() && failure.to_string().contains("invalid scopes") {
+            true => {
+                Failure::operation("this server is too old for confined tokens: use another one")
+            }
+            false => failure,
+        }
+    })?;
     let CreatedToken { token, secret } = &response.value;
     context.output.show(&response.raw, |_| format!("{}\n", clean(secret)))?;
     if context.shows_progress() {
-        let (name, scopes) = (clean(&token.name), clean(&token.scopes.join(", ")));
+        let (name, scopes) = (clean(&token.name), clean(&token.purpose()));
         let expires = match &token.expires {
             Some(at) => format!("expires {}", clean(&expiry(at, response.now))),
             None => "never expires".to_owned(),
@@ -86,8 +135,8 @@ pub(crate) fn token_table(tokens: Vec<Token>, now: Option<i64>, colour: bool) ->
     let rows = tokens.into_iter().map(|token| {
         let expires = expiry_or_never(token.expires.as_deref(), now);
         [
-            token.name.into(),
-            token.scopes.join(", ").into(),
+            token.name.clone().into(),
+            token.purpose().into(),
             age(&token.created, now).into(),
             expires.into(),
             token.id.into(),

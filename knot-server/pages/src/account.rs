@@ -7,12 +7,20 @@ use axum::{
 };
 use knot_api::{Credentials, ResourceUsage, User};
 use knot_core::model::Token;
+use knot_reconciler::confinement::obstacle;
 use knot_server_http::{
-    html::html_with_value,
+    html::html_with_values,
     http::causality::{document_token, recent},
 };
 use knot_server_rules::accounts::passkeys;
-use knot_server_state::{access::lookup::own_account, app::App};
+use knot_server_state::{
+    access::{
+        Caller,
+        lookup::{own_account, template_names},
+        permissions::may_use_template,
+    },
+    app::App,
+};
 use knot_server_views::{
     limits,
     users::{credentials, to_api},
@@ -62,8 +70,21 @@ pub(super) async fn page(State(app): State<App>, visitor: Visitor) -> Response {
         passkeys: passkeys::are_possible(&app),
         scopes: scopes.collect(),
     };
-    let page = html_with_value(&page, "address", &app.address());
+    let page = html_with_values(
+        &page,
+        &[("address", &app.address()), ("templates", &confining_templates(&app, &caller))],
+    );
     let mut token = document_token(&user);
     token.extend(&recent::<Token>(&app.replica, |_| true));
     caller.answer(page, &token).into_response()
+}
+
+/// Returns the ids and names of the templates that a caller can give a confined token.
+fn confining_templates(app: &App, caller: &Caller) -> Vec<(String, String)> {
+    let (mut templates, names) = template_names(app);
+    templates
+        .retain(|one| !one.retired && may_use_template(caller, one) && obstacle(one).is_none());
+    templates.sort_by(|a, b| a.name.cmp(&b.name));
+    let name = |id| names.of(id).unwrap_or_default().to_owned();
+    templates.iter().map(|one| (one.id().to_string(), name(one.id().uuid()))).collect()
 }

@@ -200,3 +200,8 @@ impl Gauge {
         show(self.used) + &limit.unwrap_or_default()
     }
 }
+
+/// Returns whether the owner of a space must be warned of its deadline.
+pub(crate) fn is_near(deadline: &knot_api::Deadline) -> bool {
+    deadline.warn_from.parse().is_ok_and(|from: jiff::Timestamp| from <= jiff::Timestamp::now())
+}

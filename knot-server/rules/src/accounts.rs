@@ -4,6 +4,7 @@
 pub mod attempts;
 pub mod authenticator;
 pub mod command_sign_in;
+mod confined_tokens;
 pub mod groups;
 pub mod keys;
 pub mod limits;

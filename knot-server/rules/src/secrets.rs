@@ -163,17 +163,7 @@ impl<'a> Vault<'a> {
     }
 
     fn find(self, key: &str) -> Result<Doc<Secret>, Problem> {
-        let mut found = self.holder.secrets(&self.app.replica);
-        found.retain(|secret| secret.name == key || key.parse() == Ok(secret.id()));
-        match found.as_slice() {
-            [] => Err(Problem::not_found("secret", key)),
-            [secret] => Ok(secret.clone()),
-            _ => {
-                let ids: Vec<_> = found.iter().map(|secret| secret.id().to_string()).collect();
-                let detail = format!("several secrets are named {key}: use {}", ids.join(" or "));
-                Err(Problem::new(Code::AmbiguousName, detail))
-            }
-        }
+        find(self.app, self.holder, key)
     }
 
     /// Checks a value as a user has pasted it, and seals it.
@@ -303,4 +293,19 @@ pub fn show(app: &App, secret: &Doc<Secret>) -> Option<knot_api::Secret> {
         void: is_void(&app.replica, secret),
         conflicts: conflicts(app, secret),
     })
+}
+
+/// Returns the secret of a holder that a name or id refers to.
+pub(crate) fn find(app: &App, holder: Holder, key: &str) -> Result<Doc<Secret>, Problem> {
+    let mut found = holder.secrets(&app.replica);
+    found.retain(|secret| secret.name == key || key.parse() == Ok(secret.id()));
+    match found.as_slice() {
+        [] => Err(Problem::not_found("secret", key)),
+        [secret] => Ok(secret.clone()),
+        _ => {
+            let ids: Vec<_> = found.iter().map(|secret| secret.id().to_string()).collect();
+            let detail = format!("several secrets are named {key}: use {}", ids.join(" or "));
+            Err(Problem::new(Code::AmbiguousName, detail))
+        }
+    }
 }

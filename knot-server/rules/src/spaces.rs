@@ -1,10 +1,12 @@
 //! The rules for spaces and their volumes. The API, the pages, ports and the SSH gateway share them.
 
 pub mod backups;
+pub mod confined;
 pub mod copies;
 pub mod duplicate;
 pub mod edit;
 pub mod lifecycle;
+pub mod lifetime;
 pub mod nodes;
 pub mod order;
 pub mod owners;

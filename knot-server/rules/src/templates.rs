@@ -3,6 +3,7 @@
 pub mod check;
 pub mod edit;
 pub(crate) mod effects;
+pub mod outgoing;
 pub mod policy;
 pub mod revisions;
 pub mod texts;

@@ -3,6 +3,7 @@
 pub mod admission;
 pub mod answer;
 mod caller;
+pub mod confinement;
 mod features;
 mod isolation;
 pub mod lookup;

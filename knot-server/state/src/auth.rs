@@ -51,7 +51,8 @@ pub use session::{
     session_id, start_session,
 };
 pub use token::{
-    NewToken, TOKEN_PREFIX, TokenError, bearer, create_temporary_token, create_token, read_token,
+    NewToken, TOKEN_PREFIX, TokenError, bearer, create_any_token, create_temporary_token,
+    create_token, read_token,
 };
 pub(crate) use token::{is_overdue, read_claims};
 pub use totp::{Authenticator, recovery_code_hash, recovery_codes};

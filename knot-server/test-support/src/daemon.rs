@@ -5,7 +5,7 @@ use std::{
     process::{Command, Stdio},
 };
 
-use serde_json::json;
+use serde_json::{Value, json};
 use tempfile::TempDir;
 
 use crate::{
@@ -26,15 +26,19 @@ pub struct Daemon {
 impl Daemon {
     /// Starts a daemon in the namespace that `prefix` selects, or else in that of this thread.
     pub fn start(prefix: Vec<String>) -> Self {
+        Self::start_with(prefix, json!({}))
+    }
+
+    /// Like [`Daemon::start`], with the content of its `daemon.json`.
+    pub fn start_with(prefix: Vec<String>, mut settings: Value) -> Self {
         budget::take_engine();
         let mut daemon = Self { process: None, prefix, directory: tempfile::tempdir().unwrap() };
         let directory = daemon.directory.path();
         // Up to version 20, the id of a daemon follows from a key, which all daemons of a machine share by default.
         let version = succeed(Command::new("dockerd").arg("--version"), &[]);
-        let settings = match version.starts_with(b"Docker version 20.") {
-            true => json!({"deprecated-key-path": directory.join("key.json")}),
-            false => json!({}),
-        };
+        if version.starts_with(b"Docker version 20.") {
+            settings["deprecated-key-path"] = json!(directory.join("key.json"));
+        }
         fs::write(directory.join("daemon.json"), settings.to_string()).unwrap();
         daemon.run();
         daemon

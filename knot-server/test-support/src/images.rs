@@ -160,12 +160,8 @@ impl Registry {
             let archive = archive(&[("unique", &Uuid::new_v4().to_string())]);
             return self.upload(repository, LAYER, &archive);
         }
-        let build = || {
-            let mut script = Command::new(concat!(env!("CARGO_MANIFEST_DIR"), "/images/layer.sh"));
-            let archive = succeed(script.arg(format!("{layer:?}").to_lowercase()), &[]);
-            self.upload(SHARED, LAYER, &archive)
-        };
-        let descriptor = BUILT.lock().entry(layer).or_insert_with(build).clone();
+        let upload = || self.upload(SHARED, LAYER, &build(layer));
+        let descriptor = BUILT.lock().entry(layer).or_insert_with(upload).clone();
         let digest = descriptor["digest"].as_str().unwrap();
         let url = self.url(&format!("{repository}/blobs/uploads/?mount={digest}&from={SHARED}"));
         self.send("POST", &url, "text/plain", &[]);
@@ -214,6 +210,18 @@ impl Registry {
 pub fn private(name: &str) -> String {
     assert!(registry::start());
     format!("localhost:{}/{}", registry::address().port(), name.split_once('/').unwrap().1)
+}
+
+/// Gives the engine at `host`, or this machine's, an image that has only [`Layer::Base`].
+pub fn import_base(host: Option<&str>, name: &str) {
+    let mut import = Command::new("docker");
+    import.envs(host.map(|host| ("DOCKER_HOST", host))).args(["import", "-", name]);
+    succeed(&mut import, &build(Layer::Base));
+}
+
+fn build(layer: Layer) -> Vec<u8> {
+    let mut script = Command::new(concat!(env!("CARGO_MANIFEST_DIR"), "/images/layer.sh"));
+    succeed(script.arg(format!("{layer:?}").to_lowercase()), &[])
 }
 
 fn curl(prefix: &[String]) -> Command {

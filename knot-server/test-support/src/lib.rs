@@ -20,6 +20,7 @@ pub mod engine;
 pub mod forge;
 mod http;
 pub mod images;
+pub mod internet;
 pub mod leftovers;
 pub mod logs;
 pub mod namespaces;

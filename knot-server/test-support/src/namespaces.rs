@@ -180,6 +180,6 @@ impl Drop for Namespace {
     }
 }
 
-fn run(script: &str) {
+pub(crate) fn run(script: &str) {
     assert!(Command::new("sh").args(["-ec", script]).status().unwrap().success(), "{script}");
 }

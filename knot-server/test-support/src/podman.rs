@@ -16,8 +16,15 @@ use std::{
 };
 
 use rustix::process::getpid;
+use tempfile::TempDir;
 
-use crate::{budget, registry, tools::tool, wait::TIMEOUT};
+use crate::{
+    budget,
+    commands::{Process, on},
+    registry,
+    tools::tool,
+    wait::{TIMEOUT, eventually},
+};
 
 /// Environment variable with the service's address, for the server processes that the suite kills.
 const ADDRESS: &str = "KNOT_TEST_PODMAN";
@@ -94,24 +101,51 @@ pub fn start() {
     });
 }
 
-fn spawn(directory: &Path) -> bool {
-    if Command::new(program(directory)).arg("--version").output().is_err() {
-        return false;
+/// A service of a test's own, which is stopped on drop. It shares no network with other services.
+pub struct Service {
+    _process: Process,
+    directory: TempDir,
+}
+
+impl Service {
+    /// Starts the machine's Podman after `prefix`, which must give it a network and mounts of its own.
+    pub fn start(prefix: &[String]) -> Self {
+        budget::take_engine();
+        let directory = tempfile::tempdir().unwrap();
+        let at = directory.path();
+        let networks = format!("[network]\nnetwork_config_dir = '{}/networks'\n", at.display());
+        fs::write(at.join("containers.conf"), format!("{CONFIGURATION}{networks}")).unwrap();
+        fs::write(at.join("registries.conf"), "").unwrap();
+        let process = Process(service(prefix, at).spawn().unwrap());
+        eventually("Podman", || UnixStream::connect(at.join("socket")).ok());
+        Self { _process: process, directory }
     }
-    podman(directory)
+
+    pub fn host(&self) -> String {
+        format!("unix://{}/socket", self.directory.path().display())
+    }
+}
+
+fn spawn(directory: &Path) -> bool {
+    Command::new(program(directory)).arg("--version").output().is_ok()
+        && service(&[], directory).spawn().is_ok()
+}
+
+fn service(prefix: &[String], directory: &Path) -> Command {
+    let mut service = podman(prefix, directory);
+    service
         .args(["system", "service", "--time=0"])
         .arg(format!("unix://{}", directory.join("socket").display()))
         .stdin(Stdio::null())
         .stdout(fs::File::create(directory.join("log")).unwrap())
-        .stderr(fs::File::create(directory.join("errors")).unwrap())
-        .spawn()
-        .is_ok()
+        .stderr(fs::File::create(directory.join("errors")).unwrap());
+    service
 }
 
 /// Returns a Podman command that stores everything in `directory`. Podman ends with the thread that
 /// starts it.
-fn podman(directory: &Path) -> Command {
-    let mut podman = Command::new("setpriv");
+fn podman(prefix: &[String], directory: &Path) -> Command {
+    let mut podman = on(prefix, "setpriv");
     podman
         .args(["--pdeathsig", "TERM"])
         .arg(program(directory))
@@ -141,7 +175,7 @@ fn remove_stale_directories() {
             continue;
         }
         // Containers outlive a service that was killed.
-        podman(&entry.path()).args(["rm", "--all", "--force", "--time=0"]).output().ok();
+        podman(&[], &entry.path()).args(["rm", "--all", "--force", "--time=0"]).output().ok();
         let mounts = fs::read_to_string("/proc/self/mounts").unwrap_or_default();
         let prefix = format!("{}/", entry.path().display());
         let points = mounts.lines().filter_map(|line| line.split(' ').nth(1));

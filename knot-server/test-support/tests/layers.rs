@@ -22,11 +22,12 @@ type Graph = BTreeMap<String, BTreeMap<String, PathBuf>>;
 type Parts = Vec<String>;
 
 /// The crates that the code map in `architecture.md` lists completely, with their directories.
-const MAPPED: [(&str, &str); 17] = [
+const MAPPED: [(&str, &str); 18] = [
     ("knot-input", "knot-core/input"),
     ("knot-protocol", "knot-core/protocol"),
     ("knot-core", "knot-core"),
     ("knot-stores", "knot-core/stores"),
+    ("knot-gate", "knot-agent/gate"),
     ("knot-agent", "knot-agent"),
     ("knot-backups", "knot-server/backups"),
     ("knot-devcontainer", "knot-server/devcontainer"),

@@ -8,7 +8,7 @@
 //! `KNOT_LIFE_STORY` replays the story that a failure has printed. `KNOT_LOG=info` shows the servers' logs.
 
 mod checks;
-mod cluster;
+pub(crate) mod cluster;
 mod engine;
 mod files;
 mod play;
@@ -38,7 +38,7 @@ const SHRINK_TIME: Duration = Duration::from_secs(240);
 
 /// Every action once. The servers must accept each step, so the random stories cannot pass by being refused.
 const TOUR: &str = "
-    Create Write BackUp Share:user=1 Write:by=1:through=1 Unshare:user=1:through=2 Consent Rename Restart
+    Create Write BackUp Share:user=1 Write:by=1:through=1 Unshare:user=1:through=2 Consent Rename Extend Restart
     ChangeSecret DeleteSecret AddSecret ChangeDeployKey:other=1 DeleteDeployKey AddDeployKey SetVariable
     WithdrawConsent Move:other=1 Stop LoseVolume Start Write Restore RestoreAsNew Copy Delete:space=1 Delete:space=1
     StopServer:other=2 Offer:user=2 Decline:user=2 Offer:user=2 WithdrawOffer:user=2 Offer:user=1 Accept:user=1
@@ -48,10 +48,12 @@ const TOUR: &str = "
 ";
 
 /// The steps that concern a system: it is reset on its home, in a copy, after a move, and after a recovery.
+/// Only containers can be confined here, or have a gate.
 const TOUR_WITH_SYSTEMS: &str = "
     Create Write Restart Rebuild Write BackUp Copy:other=1 ChangeImage Start:space=1 Delete:space=1
     Offer:user=1 Accept:user=1 Move:other=1 Write BackUp Stop LoseVolume:other=1 Start
     StopServer:other=1 Recover:other=2 Rebuild Heal
+    ChangeTemplate:other=5 CreateConfined Write:space=1 AllowHost DenyHost Delete:space=1 Undelete:space=1 TakeOver:space=1
 ";
 
 /// The ports of the servers, and the engine if their spaces are containers.

@@ -25,6 +25,7 @@ mod nomad;
 mod pages;
 mod recovery;
 mod repositories;
+mod sandboxes;
 mod ssh;
 mod terminals;
 mod three;

@@ -135,7 +135,7 @@ impl Item {
     fn is_visible_to(&self, caller: &Caller) -> bool {
         match &self.source {
             Source::Space(space) => may_see(caller, &space.doc),
-            Source::Template(template, ..) => permissions::may_use_template(caller, template),
+            Source::Template(template, ..) => permissions::may_use(caller, template),
             Source::Server(_) => true,
         }
     }

@@ -112,6 +112,9 @@ impl<'a> SpaceViews<'a> {
             server: server.as_deref(),
             conflicts,
             other_copies: copies::show(self.app, doc),
+            token: space
+                .confined_to
+                .and_then(|token| Some(self.app.replica.get(token)?.name.clone())),
         })
     }
 

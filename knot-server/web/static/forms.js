@@ -134,6 +134,12 @@ function collectBody(form) {
   }
   if (changedOnly && form.querySelector('[data-as="parameter"], [data-as="take-parameter"]')) body.parameters ??= {};
   for (const pair of form.querySelectorAll('[data-as="port"]')) addAltName(body, pair);
+  // A field `a/b` is part of the object `a`.
+  for (const [name, outer, inner] of Object.keys(body).map((name) => [name, ...name.split("/")])) {
+    if (!inner) continue;
+    (body[outer] ??= {})[inner] = body[name];
+    delete body[name];
+  }
   return body;
 }
 

@@ -99,6 +99,29 @@ pub struct SpaceStatus {
     /// The work in the checkout when this generation stopped.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub work: Option<(Generation, Work)>,
+    /// The times from which the home counts towards the deletion of the space.
+    #[serde(default, skip_serializing_if = "Countdowns::is_empty")]
+    pub countdowns: Countdowns,
+    /// The last destinations that the space's gate has refused, each as `HOST:PORT`, the newest last.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub refused: Vec<String>,
+}
+
+/// The times from which a home counts towards the deletion of a space, by its own clock.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+#[non_exhaustive]
+pub struct Countdowns {
+    /// When the home first saw the space with a time to live.
+    pub living: Option<Timestamp>,
+    /// Since when the space is stopped under a template with `delete_after`, and that value in seconds.
+    pub unused: Option<(Timestamp, u64)>,
+}
+
+impl Countdowns {
+    fn is_empty(&self) -> bool {
+        *self == Self::default()
+    }
 }
 
 impl SpaceStatus {

@@ -224,6 +224,21 @@ impl Files {
         }
     }
 
+    /// Returns some bytes of a file from an offset on, at most `length`; none at its end.
+    pub(super) async fn read_at(
+        &mut self,
+        file: &Handle,
+        offset: u64,
+        length: usize,
+    ) -> Result<Bytes, Error> {
+        let length = u32::try_from(length).unwrap_or(u32::MAX).min(self.data_len);
+        match self.session.call(Request::Read { handle: file.id.clone(), offset, length }).await? {
+            Response::Data { data } if data.len() <= length as usize => Ok(data),
+            other if code(&other) == Some(Code::EOF) => Ok(Bytes::new()),
+            other => Err(failed(&file.path, other)),
+        }
+    }
+
     /// Writes the bytes that `read` returns, until it returns none. Its argument is their maximum
     /// number.
     pub(super) async fn write(

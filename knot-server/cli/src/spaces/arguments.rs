@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use clap::{Arg, Args, Subcommand};
 
-use super::super::input::parse_duration;
+use super::super::input::{parse_duration, parse_ttl};
 use super::super::terminal;
 
 /// Default time to wait.
@@ -33,6 +33,9 @@ pub(crate) enum Command {
         /// Do not start the space
         #[arg(long, conflicts_with = "start")]
         no_start: bool,
+        /// Delete the space after this time, such as 2h [default: the template's limit, or never]
+        #[arg(long, value_name = "TIME", value_parser = parse_ttl)]
+        ttl: Option<u64>,
         /// Home server [default: chosen automatically]
         #[arg(long, value_name = "SERVER")]
         server: Option<String>,
@@ -83,6 +86,9 @@ pub(crate) enum Command {
         name: String,
         /// Name of the copy
         copy: String,
+        /// Delete the copy after this time, such as 2h [default: the template's limit, or never]
+        #[arg(long, value_name = "TIME", value_parser = parse_ttl)]
+        ttl: Option<u64>,
         /// Do not start the copy: it is a point to return to
         #[arg(long)]
         no_start: bool,
@@ -116,6 +122,22 @@ pub(crate) enum Command {
         /// How much longer it runs, such as 30m [default: 1h, or as much as its template allows]
         #[arg(long, value_name = "TIME", value_parser = super::super::input::parse_seconds)]
         by: Option<u32>,
+    },
+    /// Give a space more time to live
+    Extend {
+        /// Name or id of the space
+        name: String,
+        /// The time to add, such as 2h
+        #[arg(long, value_name = "TIME", value_parser = parse_ttl, required_unless_present = "for_ever")]
+        by: Option<u64>,
+        /// Remove its time to live
+        #[arg(long, alias = "forever", conflicts_with = "by")]
+        for_ever: bool,
+    },
+    /// Make the space of a confined token an ordinary one of yours; the token loses it
+    TakeOver {
+        /// Name or id of the space
+        name: String,
     },
     /// Change a space's names, description, note or dependencies
     Edit(EditSpace),

@@ -13,16 +13,20 @@ use axum::{
     http::{StatusCode, header},
     response::{IntoResponse as _, Response},
 };
-use knot_api::{CreateToken, CreatedToken, Credentials};
-use knot_server_http::http::{body::Body, causality::WithToken, extract::PathParam};
+use knot_api::{Confinement, CreateToken, CreatedToken, Credentials};
+use knot_server_http::http::{
+    body::Body,
+    causality::{WithToken, document_token},
+    extract::PathParam,
+};
 use knot_server_rules::accounts::{tokens, users};
 use knot_server_state::{
     access::{Caller, lookup::own_account},
     app::App,
     auth::cookies::session_cookie,
-    problem::Problem,
+    problem::{Code, Problem},
 };
-use knot_server_views::users::credentials::show_token;
+use knot_server_views::users::credentials::{show_confinement, show_token};
 
 use super::users::credentials;
 
@@ -76,7 +80,7 @@ pub(super) async fn sign_out_everywhere(
 /// Creates an API token, with which a program acts for the caller.
 ///
 /// The scopes limit what it may be used for. They cannot exceed what the caller may do with the
-/// credential of this request.
+/// credential of this request. A confined token has no scopes, and can only use the spaces that it creates.
 #[utoipa::path(
     post, path = "/me/tokens", tag = "account", request_body = CreateToken,
     responses((status = 201, body = CreatedToken))
@@ -88,7 +92,7 @@ pub(super) async fn create_token(
 ) -> Result<WithToken<(StatusCode, Json<CreatedToken>)>, Problem> {
     let (secret, committed) = tokens::create(&app, &caller, wanted).await?;
     let token = app.replica.get(committed.id).ok_or_else(Problem::internal)?;
-    let body = CreatedToken { token: show_token(&token), secret };
+    let body = CreatedToken { token: show_token(&app, &token), secret };
     Ok(caller.answer((StatusCode::CREATED, Json(body)), &committed.token()))
 }
 
@@ -104,4 +108,16 @@ pub(super) async fn delete_token(
 ) -> Result<WithToken<StatusCode>, Problem> {
     let user = own_account(&app, &caller)?;
     credentials::delete_token_of(&app, &caller, &user, &token).await
+}
+
+/// Returns the limits of the confined token that sends this request. Any other credential gets 404.
+#[utoipa::path(get, path = "/me/confinement", tag = "account", responses((status = 200, body = Confinement)))]
+pub(super) async fn confinement(
+    State(app): State<App>,
+    caller: Caller,
+) -> Result<WithToken<Json<Confinement>>, Problem> {
+    let detail = "this is not a confined token: create one with `knot token create NAME --confined --template TEMPLATE`";
+    let token =
+        &caller.confinement.as_ref().ok_or_else(|| Problem::new(Code::NotFound, detail))?.token;
+    Ok(caller.answer(Json(show_confinement(&app, token)), &document_token(token)))
 }

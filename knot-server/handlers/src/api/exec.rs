@@ -38,6 +38,9 @@ use super::websocket::{
     PING_INTERVAL, Upgrade, client_idle, ended, read_frames,
 };
 
+/// The signal that ends the command of a confined token that has lost its space.
+const SIGKILL: i32 = 9;
+
 type Sink = SplitSink<WebSocket, Message>;
 type Stream = SplitStream<WebSocket>;
 
@@ -137,6 +140,13 @@ impl Bridge {
                 end = &mut revoked => Err(end),
             }
         };
+        if last.is_err()
+            && self.caller.is_confined()
+            && !self.caller.may_still_enter(&self.app, self.space.id())
+        {
+            let kill = wire::write_frame(&mut writer, &ToAgent::Signal(SIGKILL), MAX_AGENT_FRAME);
+            timeout(CLOSE_TIMEOUT, kill).await.ok();
+        }
         // If the stream ends before the command, the agent closes its pipes or its terminal.
         drop(writer);
         match last {

@@ -7,6 +7,7 @@ pub(crate) mod backups;
 pub(super) mod copies;
 pub(crate) mod diagnostics;
 pub(super) mod edit;
+pub(super) mod lifetime;
 pub(super) mod parameters;
 pub(super) mod recover;
 pub(super) mod rehome;

@@ -2,6 +2,7 @@
 
 pub(crate) mod check;
 pub(super) mod edit;
+pub(super) mod outgoing;
 pub(crate) mod revisions;
 
 use axum::{
@@ -128,8 +129,7 @@ pub(super) async fn delete(
 /// Returns the templates that a caller may use.
 pub(super) fn all(app: &App, caller: &Caller) -> Vec<Template> {
     let (templates, names) = template_names(app);
-    let allowed =
-        templates.iter().filter(|template| permissions::may_use_template(caller, template));
+    let allowed = templates.iter().filter(|template| permissions::may_use(caller, template));
     allowed.map(|template| show(app, template, &names)).collect()
 }
 

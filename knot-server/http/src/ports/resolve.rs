@@ -65,15 +65,21 @@ pub(crate) fn may_open(
 ) -> bool {
     match access {
         PortAccess::Public if grants_hold(&app.replica, space) => true,
-        PortAccess::SignedIn if grants_hold(&app.replica, space) => caller.is_some(),
+        PortAccess::SignedIn
+            if grants_hold(&app.replica, space)
+                && caller.is_some_and(|caller| !caller.is_confined()) =>
+        {
+            true
+        }
         _ => caller.is_some_and(|caller| may_enter(app, caller, space)),
     }
 }
 
 /// Whether ports of one space may be forwarded to another: only if the owner of `from` may also use
-/// `to`.
+/// `to`, and `from` is not confined.
 pub(crate) fn may_forward(app: &App, from: &Space, to: &Space) -> bool {
-    from.owner() == to.owner() || (to.is_shared_with(from.owner()) && grants_hold(&app.replica, to))
+    let is_shared = to.is_shared_with(from.owner()) && grants_hold(&app.replica, to);
+    from.confined_to.is_none() && (from.owner() == to.owner() || is_shared)
 }
 
 impl Rules {

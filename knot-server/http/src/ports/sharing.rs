@@ -6,7 +6,7 @@ use knot_core::{
     names::Purpose,
     replica::{Committed, Doc},
 };
-use knot_server_rules::spaces::change;
+use knot_server_rules::spaces::{change, confined};
 use knot_server_state::{
     access::{Caller, Lookup, TurnedOff, permissions::SpaceAction},
     app::{App, ports::address::PortName},
@@ -98,6 +98,7 @@ pub async fn forward(
     let number = read_number(port)?;
     let lookup = Lookup::new(app);
     let space = lookup.find_for(caller, key, SpaceAction::Forward)?;
+    confined::check_free(app, &space, "let it reach another space")?;
     let other = lookup.find(caller, &wanted.space, Purpose::Using)?;
     if wanted.port == 0 {
         return Err(Problem::new(Code::InvalidValue, "invalid port: expected 1 to 65535"));

@@ -33,7 +33,7 @@ fn access(path: &Path) -> Access {
     match parts.as_slice() {
         [] | ["agent" | "spaces" | "volumes"] | ["spaces" | "volumes", _] => Access::Pass,
         ["agent", _] => Access::Run,
-        ["spaces", _, "home" | "tmp"] | ["volumes", _, "data"] => Access::Unchanged,
+        ["spaces", _, "gate" | "home" | "tmp"] | ["volumes", _, "data"] => Access::Unchanged,
         _ => Access::None,
     }
 }

@@ -61,6 +61,18 @@ fn facts(app: &App, Tab { template, shown, .. }: &Tab) -> Vec<(&'static str, Str
         ("Docker inside", yes(shown.allow_docker)),
         ("Privileged", yes(shown.privileged)),
         ("Stops", list(stops.into_iter().flatten())),
+        (
+            "Is deleted",
+            list(
+                [
+                    after(template.max_ttl, "at the latest"),
+                    after(template.delete_after, "without a start"),
+                ]
+                .into_iter()
+                .flatten(),
+            ),
+        ),
+        ("Connects to", shown.outgoing_text().unwrap_or_default()),
         ("For", shown.audience()),
         ("Zones", shown.zones.join(", ")),
     ];

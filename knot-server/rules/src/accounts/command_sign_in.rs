@@ -54,7 +54,7 @@ pub async fn approve(
         None => vec![ALL_SCOPES.to_owned()],
         Some(_) => caller.permissions.iter().map(|one| one.as_str().to_owned()).collect(),
     };
-    let token = CreateToken { name, scopes, days: Some(SIGN_IN_TOKEN_DAYS) };
+    let token = CreateToken { name, scopes, days: Some(SIGN_IN_TOKEN_DAYS), confined: None };
     let (secret, committed) = tokens::create(app, caller, token).await?;
     let content = format!("{} {secret}", Timestamp::now().plus(CODE_LIFETIME).0);
     let sealed = app.keys.keyring().seal(location(&challenge), content.as_bytes());

@@ -17,9 +17,11 @@ use knot_server_state::{
 };
 
 use super::{
+    confined_tokens,
     restriction::{check_scopes, expiry, normal_scopes},
     sessions::Proven,
 };
+use crate::spaces::confined::end_terminals;
 
 /// Maximum length of a token's name, in characters.
 const MAX_TOKEN_NAME_LEN: usize = 100;
@@ -44,12 +46,19 @@ pub fn check_name(name: &str) -> Result<(), Problem> {
 pub async fn create(
     app: &App,
     caller: &Caller,
-    CreateToken { name, scopes, days }: CreateToken,
+    CreateToken { name, scopes, days, confined }: CreateToken,
 ) -> Result<(String, Committed<Token>), Problem> {
     let user = own_account(app, caller)?;
     check_name(&name).map_err(|problem| problem.of_field("name"))?;
     let scopes = normal_scopes(&scopes);
-    check_scopes(app, caller, &user, &scopes, "create a token with these scopes")?;
+    let confined =
+        confined.map(|wanted| confined_tokens::limits(app, caller, &wanted)).transpose()?;
+    if confined.is_none() {
+        check_scopes(app, caller, &user, &scopes, "create a token with these scopes")?;
+    } else if !scopes.is_empty() {
+        let detail = "a confined token has no scopes: leave them out";
+        return Err(Problem::new(Code::InvalidValue, detail).of_field("scopes"));
+    }
     let inherited = caller.credential.inherited_expiry(caller.claims, &app.replica, &user);
     let expires = days.map(expiry).transpose()?.into_iter().chain(inherited).min();
     let _guard = app.names.lock().await;
@@ -60,7 +69,9 @@ pub async fn create(
     }
     let second_factor = caller.credential.has_second_factor(&user);
     let new = NewToken { name, scopes, expires, second_factor };
-    let created = auth::create_token(&app.keys, &app.replica, &user, new, caller.author()).await;
+    let created =
+        auth::create_any_token(&app.keys, &app.replica, &user, new, confined, caller.author())
+            .await;
     let (secret, committed) = created.map_err(Problem::from)?;
     tracing::info!(token = %committed.id, user = %caller.user, "API token created");
     Ok((secret, committed))
@@ -112,8 +123,11 @@ pub async fn delete(
 ) -> Result<Id<Token>, Problem> {
     let token = id.parse::<Id<Token>>().ok().and_then(|id| app.replica.get(id));
     let token = token.filter(|token| token.user == user.id());
-    let token = token.ok_or_else(|| Problem::not_found("API token", id))?.id();
-    app.replica.delete(token, caller.author()).await?;
-    tracing::info!(%token, user = %user.id(), by = %caller.user, "API token deleted");
-    Ok(token)
+    let token = token.ok_or_else(|| Problem::not_found("API token", id))?;
+    app.replica.delete(token.id(), caller.author()).await?;
+    tracing::info!(token = %token.id(), user = %user.id(), by = %caller.user, "API token deleted");
+    if token.confined {
+        Box::pin(end_terminals(app, &token)).await;
+    }
+    Ok(token.id())
 }

@@ -29,7 +29,7 @@ pub(crate) fn give_at_creation(
 
 /// Returns whether a space gets its owner's secrets, and not only for its clone.
 pub fn holds(space: &Space) -> bool {
-    Reach::of_owner(space) == Reach::Always
+    space.confined_to.is_none() && Reach::of_owner(space) == Reach::Always
 }
 
 /// Lets a space of the caller use the caller's secrets, with the shares that it has now.
@@ -42,6 +42,13 @@ pub async fn give(app: &App, caller: &Caller, key: &str) -> Result<Doc<Space>, P
         return Err(Problem::new(Code::Forbidden, detail));
     }
     let space = lookup.find_for(caller, key, SpaceAction::Share)?;
+    if space.confined_to.is_some() {
+        let name = lookup.space_name(&space);
+        let detail = format!(
+            "{name} gets only the secrets that its confined token lists: run `knot space take-over {name}` first"
+        );
+        return Err(Problem::new(Code::InvalidValue, detail));
+    }
     names::check_certain("space", key)?;
     let shared_with = space.shared_with().collect();
     let consent = Consent { clone_only: false, ownership: space.ownership, shared_with };
@@ -76,6 +83,9 @@ async fn write(
 
 /// Returns the consent of a space that a caller may see.
 pub fn show(app: &App, caller: &Caller, space: &Space) -> SpaceConsent {
+    if space.confined_to.is_some() {
+        return SpaceConsent { state: ConsentState::Missing, secrets: Vec::new() };
+    }
     let state = match Reach::of_owner(space) {
         Reach::Always => ConsentState::Given,
         Reach::ForClone => ConsentState::CloneOnly,

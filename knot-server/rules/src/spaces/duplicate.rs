@@ -63,7 +63,12 @@ pub async fn copy(
         );
     }
     let like = request_like(app, caller, &space, wanted.name);
-    let new = CreateSpace { start: wanted.start, server: Some(home.0.to_string()), ..like };
+    let new = CreateSpace {
+        start: wanted.start,
+        server: Some(home.0.to_string()),
+        ttl: wanted.ttl,
+        ..like
+    };
     lifecycle::create_with(
         app,
         caller,
@@ -86,7 +91,7 @@ pub(super) fn request_like(
         space.repository.clone().map(|model::Repository { url, reference, config }| {
             NewRepository { url, reference, config, ..NewRepository::default() }
         });
-    CreateSpace { name, template, start: true, server: None, parameters, repository }
+    CreateSpace { name, template, start: true, server: None, parameters, repository, ttl: None }
 }
 
 /// Returns the parameter values for a copy of a space. Only the owner's copy gets the secret ones.

@@ -24,7 +24,7 @@ use knot_server_state::{
     problem::{Code, Problem},
 };
 
-use super::{base_of, change, change_since, to_change};
+use super::{base_of, change, change_since, confined, to_change};
 use crate::merge::Base;
 
 /// Maximum length of a description or note, in bytes.
@@ -209,6 +209,7 @@ pub async fn share(
     user: &str,
 ) -> Result<Committed<Space>, Problem> {
     let space = to_change(app, caller, key, SpaceAction::Share)?;
+    confined::check_free(app, &space, "share it")?;
     let user = find_user(app, user)?;
     if user.id() == space.owner() {
         return Err(invalid(&format!("{} owns the space: choose another user", user.name)));

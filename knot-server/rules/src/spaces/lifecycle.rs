@@ -6,16 +6,15 @@ use knot_core::{
     id::Id,
     model::{
         self, DesiredState, ObservedState, Ownership, Placement, Space, SpaceStatus, Template,
-        Volume,
     },
     names::Purpose,
     replica::{Batch, Committed, Doc},
 };
 use knot_input::repository::Url;
-use knot_reconciler::{indexes::volumes_of, resolved_template};
+use knot_reconciler::{expiry, resolved_template};
 use knot_server_state::{
     access::{
-        Caller, Lookup, check_isolation,
+        Caller, Lookup, check_isolation, confinement,
         lookup::find_template_of,
         permissions::{self, Action, SpaceAction},
     },
@@ -29,7 +28,7 @@ use knot_server_state::{
 use uuid::Uuid;
 
 use super::{
-    copies, parameters, place,
+    confined, copies, lifetime, parameters, place,
     quota::{self, Change},
     repository::{self, Source},
     start::template_heads,
@@ -85,8 +84,9 @@ pub(super) async fn create_with(
     if namesake.is_none() {
         names::check(&wanted.name).map_err(|problem| problem.of_field("name"))?;
     }
-    let user = caller.user.uuid();
-    let key = key.map(|key| Id::from_natural_key(&[b"space", user.as_bytes(), key]));
+    let confined_to = caller.confinement.as_ref().map(|confinement| confinement.token.id());
+    let creator = confined_to.map_or(caller.user.uuid(), Id::uuid);
+    let key = key.map(|key| Id::from_natural_key(&[b"space", creator.as_bytes(), key]));
     if let Some(id) = key.filter(|id| app.replica.get(*id).is_none()) {
         // An earlier attempt may have chosen another home, by the loads of that time.
         app.cluster.fetch_space(id).await;
@@ -102,6 +102,13 @@ pub(super) async fn create_with(
     let named = asked.as_ref().and_then(|asked| asked.template.as_deref());
     let template = template_for(app, caller, named.unwrap_or(&wanted.template), source.as_ref())?;
     parameters::check_template(app, &template).await?;
+    confined::admit(app, caller, &template)?;
+    let ttl = lifetime::of_new_space(caller, &template, wanted.ttl)
+        .map_err(|problem| problem.of_field("ttl"))?;
+    let needed = place::needs_of(
+        &Space { confined_to, ttl: ttl.unwrap_or(0), ..Space::default() },
+        &template,
+    );
     let id = key.unwrap_or_else(|| Id::from_uuid(Uuid::now_v7()));
     let values = parameters::validate(app, id, &template, wanted.parameters)?;
     let variables = resolved_template::variables_token(&app.replica, &template);
@@ -114,9 +121,9 @@ pub(super) async fn create_with(
             )
             .of_field("name"));
         }
-        let new = place::NewSpace { app, caller, id, template: &template };
+        let new = place::NewSpace { app, caller, id, template: &template, needed: &needed };
         match (&wanted.server, key) {
-            (Some(server), _) => place::check_home(app, server, &template)
+            (Some(server), _) => place::check_home(app, server, &needed)
                 .map(|server| Placement { term: 1, server })
                 .map_err(|problem| problem.of_field("server"))?,
             (None, Some(_)) => new.place_by_key(&lookup)?,
@@ -128,12 +135,15 @@ pub(super) async fn create_with(
     let placement = copy.unwrap_or(placement);
     check_isolation(app, caller, template.id(), server)?;
     let change = Change::Create { template: &template, start: wanted.start };
-    let quota = quota::admit(app, caller.author(), caller.user, change).await?;
+    let quota = quota::admit(app, Some(caller), caller.user, change).await?;
     let (owner, template_id, heads) = (caller.user, template.id(), template_heads(&template));
     let mut batch = Batch::new(caller.author());
     if let Some((NewRepository { token: Some(token), token_user, .. }, source)) =
         asked.as_ref().zip(source.as_ref())
     {
+        if caller.is_confined() {
+            return Err(confinement::refusal("add a secret").of_field("repository/token"));
+        }
         let user = token_user.as_deref().or(source.url.http_user()).unwrap_or_default();
         secrets::add_token(app, caller, &source.url, user, token, &mut batch)?;
     }
@@ -143,11 +153,13 @@ pub(super) async fn create_with(
         edit.set(Space::name, wanted.name);
         Space::begin_ownership(edit, ownership, takeovers);
         // Its first files may come from another user, so the owner must agree first.
-        if files.is_none() {
+        if files.is_none() && confined_to.is_none() {
             let reference = repository.as_ref().and_then(|one| one.reference.as_deref());
             secrets::consent::give_at_creation(edit, ownership, reference);
         }
         edit.set_sparse(Space::repository, repository);
+        edit.set_sparse(Space::confined_to, confined_to);
+        edit.set_sparse(Space::ttl, ttl.unwrap_or(0));
         edit.set(Space::template, template_id);
         edit.set(Space::placement, placement);
         edit.set(Space::created, Timestamp::now());
@@ -203,8 +215,12 @@ async fn claim_name(
             *name = repository::free_name(&Lookup::new(app), caller.user, url);
         }
         let claim = Claim::SpaceName(caller.user, name.clone());
-        let claims =
-            app.names.claim(|| key.map(Claim::Space).into_iter().chain([claim]).collect()).await;
+        let count =
+            caller.confinement.as_ref().map(|confinement| Claim::SpacesOf(confinement.token.id()));
+        let claims = app
+            .names
+            .claim(|| key.map(Claim::Space).into_iter().chain([claim]).chain(count).collect())
+            .await;
         let was_overtaken =
             namesake.is_some() && Lookup::new(app).is_taken(caller.user, name, None);
         if !was_overtaken || attempts.next().is_none() {
@@ -221,6 +237,9 @@ fn template_for(
     source: Option<&Source>,
 ) -> Result<Doc<Template>, Problem> {
     match (key, source) {
+        ("", None) if let Some(only) = only_template(caller) => {
+            find_template_of(app, caller, &only, Purpose::Using)
+        }
         ("", None) => Err(Problem::new(
             Code::MalformedRequest,
             "invalid body: missing field `template`; name a template or a repository",
@@ -237,6 +256,12 @@ fn template_for(
             Ok(template)
         }
     }
+}
+
+/// Returns the id of the template of a confined token that has only one.
+fn only_template(caller: &Caller) -> Option<String> {
+    let templates = &caller.confinement.as_ref()?.token.templates;
+    templates.first().filter(|_| templates.len() == 1).map(ToString::to_string)
 }
 
 /// Returns the space if an earlier request with the same idempotency key has created it.
@@ -267,21 +292,9 @@ fn created_before(
 pub async fn delete(app: &App, caller: &Caller, key: &str) -> Result<Id<Space>, Problem> {
     let space = to_change(app, caller, key, SpaceAction::Delete)?;
     names::check_certain("space", key)?;
-    // Volumes that outlast the space belong to its last owner.
-    let (id, owner) = (space.id(), space.owner());
-    let mut volumes = volumes_of(&app.replica, id);
-    volumes.retain(|volume| volume.owner != owner);
-    let mut batch = Batch::new(caller.author());
-    for volume in volumes {
-        batch.edit(volume.id(), move |edit| {
-            edit.set(Volume::owner, owner);
-            Ok(())
-        });
-    }
-    batch.delete(id);
-    app.replica.commit_large(batch).await?;
+    expiry::delete(&app.replica, &space, caller.author()).await?;
     tracing::info!(space = %space.id(), user = %caller.user, "space deleted");
-    Ok(id)
+    Ok(space.id())
 }
 
 /// Returns whether the home of a deleted space is reachable, and has not removed the space yet.

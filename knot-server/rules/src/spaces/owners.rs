@@ -25,6 +25,7 @@ use knot_server_state::{
 };
 
 use super::{
+    confined,
     quota::{self, Change},
     volumes::is_declared,
 };
@@ -37,6 +38,7 @@ pub async fn offer(
     user: &str,
 ) -> Result<Committed<Space>, Problem> {
     let space = Lookup::new(app).find_for(caller, key, SpaceAction::Transfer)?;
+    confined::check_free(app, &space, "give it away")?;
     names::check_certain("space", key)?;
     names::check_certain("user", user)?;
     let user = find_user(app, user)?;
@@ -86,7 +88,7 @@ pub async fn accept(app: &App, caller: &Caller, key: &str) -> Result<Doc<Space>,
         check_names(&Lookup::new(app), &space, &user)?;
         check_template(app, caller, &space)?;
         let change = Change::Accept(&space);
-        let _quota = quota::admit(app, caller.author(), caller.user, change).await?;
+        let _quota = quota::admit(app, Some(caller), caller.user, change).await?;
         let (to, takeovers) = (caller.user, user.takeover_count());
         let edit = app.replica.edit(space.id(), caller.author(), move |edit| {
             if !edit.is_offered_to(to) {

@@ -21,6 +21,8 @@ pub(crate) struct NewSpace<'a> {
     pub(crate) caller: &'a Caller,
     pub(crate) id: Id<model::Space>,
     pub(crate) template: &'a Doc<Template>,
+    /// The result of [`needs_of`].
+    pub(crate) needed: &'a Template,
 }
 
 impl NewSpace<'_> {
@@ -33,7 +35,7 @@ impl NewSpace<'_> {
             self.app.replica.me(),
             available,
         );
-        Ok(Placement { term: 1, server: home.ok_or_else(|| no_engine(self.app, self.template))? })
+        Ok(Placement { term: 1, server: home.ok_or_else(|| no_engine(self.app, self.needed))? })
     }
 
     /// Chooses a reachable server for a request with an idempotency key. The choice does not depend on
@@ -42,11 +44,11 @@ impl NewSpace<'_> {
         let available = self.available(self.candidates(lookup));
         let home =
             placement::choose_by_key(self.id.uuid(), reservation(Some(self.template)), available);
-        Ok(Placement { term: 1, server: home.ok_or_else(|| no_engine(self.app, self.template))? })
+        Ok(Placement { term: 1, server: home.ok_or_else(|| no_engine(self.app, self.needed))? })
     }
 
     fn candidates(&self, lookup: &Lookup<'_>) -> Vec<Candidate> {
-        let Self { app, caller, template, .. } = *self;
+        let Self { app, caller, template, needed, .. } = *self;
         let isolates =
             |server: &ServerId| check_isolation(app, caller, template.id(), *server).is_ok();
         let candidate = |server: ServerId| {
@@ -57,7 +59,7 @@ impl NewSpace<'_> {
                 reserved: lookup.reserved(server),
             }
         };
-        prefer(candidates(app, template), isolates).into_iter().map(candidate).collect()
+        prefer(candidates(app, needed), isolates).into_iter().map(candidate).collect()
     }
 
     /// Returns the reachable candidates; only the healthy ones if there are any.
@@ -120,7 +122,14 @@ pub fn candidates(app: &App, template: &Template) -> Vec<ServerId> {
 /// allowing repositories since the space was created.
 pub(super) fn needs_of(space: &model::Space, template: &Template) -> Template {
     let mut needed = template.clone();
-    needed.needs.extend(space.repository.is_some().then(|| "repositories".to_owned()));
+    let features = [
+        ("confined", space.confined_to.is_some()),
+        ("repositories", space.repository.is_some()),
+        ("ttl", space.time_to_live().is_some()),
+    ];
+    needed.needs.extend(
+        features.into_iter().filter(|(_, is_needed)| *is_needed).map(|(name, _)| name.to_owned()),
+    );
     needed
 }
 

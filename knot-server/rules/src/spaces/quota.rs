@@ -5,7 +5,7 @@
 
 use knot_api::{ResourceUsage, amount};
 use knot_core::{
-    id::{Author, Id},
+    id::Id,
     model::{
         Amount, Amounts, DefaultLimits, DesiredState, Resource, Space, SpaceStatus, Template, User,
     },
@@ -13,7 +13,7 @@ use knot_core::{
 };
 use knot_reconciler::{drivers::Platform, tally::Tally};
 use knot_server_state::{
-    access::{groups_of, lookup::Lookup},
+    access::{Caller, groups_of, lookup::Lookup},
     app::{App, locks::Held},
     problem::{Code, Problem},
 };
@@ -43,13 +43,13 @@ pub struct Quota {
     spaces: Vec<(String, Amounts)>,
 }
 
-/// Returns an error if a user's limits do not allow a change that `author` requests.
+/// Returns an error if a user's limits do not allow a change that a caller requests, or a visitor of a port.
 ///
 /// Keep the guard until the change is written. Otherwise, several requests to this server could use
 /// the rest of a limit at the same time.
 pub(crate) async fn admit(
     app: &App,
-    author: Author,
+    caller: Option<&Caller>,
     user: Id<User>,
     change: Change<'_>,
 ) -> Result<Option<Held<Id<User>>>, Problem> {
@@ -67,8 +67,8 @@ pub(crate) async fn admit(
     match quota.exceeded_by(&wanted) {
         None => Ok(Some(guard)),
         Some(resource) => {
-            // Others may start a space that was shared with them, but not learn of further ones.
-            let is_own = author == Author::User(user.uuid());
+            // Guests and confined tokens may start a space, but not learn of further ones.
+            let is_own = caller.is_some_and(|caller| caller.user == user && !caller.is_confined());
             let lookup = Lookup::new(app);
             let uses =
                 |space: &Doc<Space>| (lookup.space_name(space), used_by(&app.replica, space));

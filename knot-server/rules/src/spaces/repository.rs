@@ -83,7 +83,7 @@ pub fn templates(app: &App, caller: &Caller, url: &Url) -> Vec<Doc<Template>> {
     let mut all = app.replica.list::<Template>();
     all.retain(|template| {
         !template.retired
-            && permissions::may_use_template(caller, template)
+            && permissions::may_use(caller, template)
             && specificity(template, url).is_some()
     });
     all.sort_by_cached_key(|template| {

@@ -38,8 +38,7 @@ pub async fn request(app: &App, caller: &Caller, space: Id<Space>) -> Result<(),
 /// Requests that a space starts for a visitor of one of its ports. The visitor may be anonymous:
 /// the caller has checked that the template allows it. The history names this server as the author.
 pub async fn request_for_visitor(app: &App, space: &Doc<Space>) -> Result<(), Problem> {
-    let author = Author::Server(app.replica.me());
-    set_running(app, author, space, failed_status(app, space), Write::IfChanged).await.map(drop)
+    set_running(app, None, space, failed_status(app, space), Write::IfChanged).await.map(drop)
 }
 
 /// Returns the status of a space if its last start failed. The home leaves a failed generation
@@ -67,11 +66,12 @@ enum Write {
 /// permissions.
 async fn set_running(
     app: &App,
-    author: Author,
+    caller: Option<&Caller>,
     space: &Doc<Space>,
     ended: Option<SpaceStatus>,
     write: Write,
 ) -> Result<Committed<Space>, Problem> {
+    let author = caller.map_or(Author::Server(app.replica.me()), Caller::author);
     let template: Doc<Template> =
         app.replica.get(space.template).ok_or_else(|| template_deleted(&space.name))?;
     check_dependencies(app, space)?;
@@ -81,7 +81,7 @@ async fn set_running(
     }
     let last = app.replica.record::<SpaceStatus>(space.id(), space.placement.server);
     let change = Change::Start { space: space.id(), template: &template };
-    let quota = quota::admit(app, author, space.owner(), change).await?;
+    let quota = quota::admit(app, caller, space.owner(), change).await?;
     let heads = template_heads(&template);
     let variables = resolved_template::variables_token(&app.replica, &template);
     let request = order::request(space.id(), DesiredState::Running);
@@ -238,7 +238,7 @@ pub async fn start(
     let ended = failed.filter(|failed| !(connecting && failed.is_usable()));
     check_isolation(app, caller, space.template, space.placement.server)?;
     let write = if connecting { Write::IfChanged } else { Write::Always };
-    set_running(app, caller.author(), &space, ended, write).await
+    set_running(app, Some(caller), &space, ended, write).await
 }
 
 /// Starts a space, with empty volumes in place of those that have disappeared.
@@ -253,7 +253,7 @@ pub async fn start_empty(
     // The permission must not wait for a later start.
     let (failed, runs) = (failed_status(app, &space), space.desired == DesiredState::Running);
     let write = if runs && failed.is_none() { Write::Always } else { Write::AllowEmpty };
-    set_running(app, caller.author(), &space, failed, write).await
+    set_running(app, Some(caller), &space, failed, write).await
 }
 
 /// Restarts a space, whether it is running or not.
@@ -289,7 +289,7 @@ pub async fn rebuild(
     let write = Write::Rebuild(chosen.map(|(config, current)| Repository { config, ..current }));
     check_isolation(app, caller, space.template, space.placement.server)?;
     let status = app.replica.record(space.id(), space.placement.server);
-    set_running(app, caller.author(), &space, status, write).await
+    set_running(app, Some(caller), &space, status, write).await
 }
 
 /// Stops a space. Writes the request even if the space is stopped here: see `Write::Always`.
@@ -311,5 +311,5 @@ pub(super) async fn run(
     ended: Option<SpaceStatus>,
 ) -> Result<Committed<Space>, Problem> {
     check_isolation(app, caller, space.template, space.placement.server)?;
-    set_running(app, caller.author(), space, ended, Write::IfChanged).await
+    set_running(app, Some(caller), space, ended, Write::IfChanged).await
 }

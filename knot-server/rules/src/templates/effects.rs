@@ -7,6 +7,7 @@ use knot_core::{
     model::{Space, Template},
     replica::Doc,
 };
+use knot_input::duration;
 use knot_reconciler::{
     indexes::{Among, volumes_of},
     resets,
@@ -20,8 +21,29 @@ const MAX_EXAMINED: usize = 2_000;
 const MAX_NAMED: usize = 5;
 
 /// Returns a sentence for each reason why spaces could no longer start, for each volume that they lose, and
-/// for each system that is reset.
+/// for each system that is reset. New limits have one too.
 pub(super) async fn on_spaces(app: &App, before: &Doc<Template>, after: &Template) -> Vec<String> {
+    let mut effects = on_starts(app, before, after).await;
+    let all = Among::Template(before.id()).by_name(&app.replica);
+    let names = Vec::from_iter(all.take(MAX_EXAMINED).iter().map(|space| space.name.clone()));
+    let is_stricter = |limit: &u64| before.delete_after.is_none_or(|earlier| *limit < earlier);
+    if let Some(limit) = after.delete_after.filter(is_stricter).filter(|_| !names.is_empty()) {
+        let limit = duration::format(limit);
+        effects.push(format!(
+            "From now on, any of {} is deleted once it has been stopped for {limit}.",
+            some_of(&names)
+        ));
+    }
+    if after.limits_outgoing() && !before.limits_outgoing() && !names.is_empty() {
+        effects.push(format!(
+            "`outgoing` limits each of {} only from its next start on.",
+            some_of(&names)
+        ));
+    }
+    effects
+}
+
+async fn on_starts(app: &App, before: &Doc<Template>, after: &Template) -> Vec<String> {
     if before.config_hash() == after.config_hash()
         && before.groups == after.groups
         && before.everybody == after.everybody

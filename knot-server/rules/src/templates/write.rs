@@ -28,6 +28,7 @@ pub(super) fn put(edit: &mut Edit<'_, model::Template>, wanted: model::Template)
     replace(edit, T::devices, &current.devices, &wanted.devices);
     replace(edit, T::groups, &current.groups, &wanted.groups);
     replace(edit, T::repositories, &current.repositories, &wanted.repositories);
+    replace(edit, T::outgoing, &current.outgoing, &wanted.outgoing);
     replace(edit, T::zones, &current.zones, &wanted.zones);
     replace(edit, T::disabled_features, &current.disabled_features, &wanted.disabled_features);
     // A feature that this version does not know stays, as does the field that needs it.
@@ -72,6 +73,9 @@ pub(super) fn put(edit: &mut Edit<'_, model::Template>, wanted: model::Template)
     edit.set_sparse(T::schedule_starts, wanted.schedule_starts);
     edit.set_sparse(T::max_uptime, wanted.max_uptime);
     edit.set_sparse(T::max_postponement, wanted.max_postponement);
+    edit.set_sparse(T::max_ttl, wanted.max_ttl);
+    edit.set_sparse(T::delete_after, wanted.delete_after);
+    edit.set_sparse(T::outgoing_limited, wanted.outgoing_limited);
     edit.set_sparse(T::backup_disabled, wanted.backup_disabled);
     edit.set_sparse(T::backup_interval, wanted.backup_interval);
     edit.set_sparse(T::backup_before, wanted.backup_before);

@@ -68,7 +68,7 @@ pub async fn undelete_space(app: &App, caller: &Caller, key: &str) -> Result<Don
         return Err(Problem::new(Code::Forbidden, detail));
     }
     let change = Change::Create { template: &template, start: false };
-    let _quota = quota::admit(app, caller.author(), new.owner(), change).await?;
+    let _quota = quota::admit(app, Some(caller), new.owner(), change).await?;
     bin.finish(&old, Some(plan)).await
 }
 

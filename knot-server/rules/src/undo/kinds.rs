@@ -21,6 +21,7 @@ use crate::accounts::{
 /// The fields that an undeleted space keeps. The others are requests to the home of the deleted one.
 const SPACE_FIELDS: &[&str] = &[
     "alt_names",
+    "confined_to",
     "consent",
     "created",
     "depends_on",
@@ -36,6 +37,7 @@ const SPACE_FIELDS: &[&str] = &[
     "shares",
     "takeovers_seen",
     "template",
+    "ttl",
 ];
 
 impl Undeletable for Space {
@@ -50,6 +52,12 @@ impl Undeletable for Space {
         for name in space.alt_names.keys().filter(|name| is_taken(name)) {
             plan.fields.remove(&format!("alt_names/{name}"));
             plan.notes.push(format!("Another space has taken the alternative name {name}."));
+        }
+        if let Some(seconds) = space.time_to_live() {
+            let time = knot_input::duration::format(seconds);
+            plan.notes.push(format!(
+                "It is deleted again in {time}, unless you run `knot space extend`."
+            ));
         }
         Files::of(replica, &plan.old).add_to(replica, plan);
         Ok(())

@@ -18,6 +18,7 @@ mod failure;
 mod find;
 mod firewall;
 mod flavour;
+mod gate;
 mod identity;
 mod image;
 mod images;
@@ -49,7 +50,7 @@ use bollard::query_parameters::LogsOptionsBuilder;
 use futures_util::{StreamExt, future::BoxFuture};
 use knot_core::agent::system::START_LINE;
 use knot_reconciler::drivers::{
-    Driver, Engine, Error, FoundVolume, Images, Instance, InstanceSpec, Kept, Labels,
+    Driver, Engine, Error, FoundVolume, Gates, Images, Instance, InstanceSpec, Kept, Labels,
     LeftoversError, MAX_LOG, Owner, Platform, Progress, Services, StartError, StopError, Stopped,
     Systems, VolumeError, VolumeSpec,
 };
@@ -238,6 +239,10 @@ impl Driver for Docker {
     }
 
     fn services(&self) -> Option<&dyn Services> {
+        Some(self)
+    }
+
+    fn gates(&self) -> Option<&dyn Gates> {
         Some(self)
     }
 

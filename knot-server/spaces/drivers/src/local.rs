@@ -31,6 +31,7 @@ mod agent;
 mod command;
 mod embedded;
 pub(super) mod files;
+mod gate;
 mod homes;
 mod invocation;
 mod isolation;
@@ -53,12 +54,13 @@ use std::{
     time::Duration,
 };
 
-use futures_util::future::BoxFuture;
+use futures_util::{future::BoxFuture, stream::BoxStream};
+use knot_core::agent::gate::Rules;
 use knot_core::model::LocalIsolation;
 use knot_reconciler::drivers::{
-    Driver, Ended, Engine, Error, FoundVolume, HomeDirectory, Instance, InstanceSpec, Labels,
-    LeftoversError, MAX_LOG, MAX_PAUSE, Owner, Platform, Progress, StartError, State, StopError,
-    Stopped, VolumeError, VolumeSpec, error::EngineErrorExt as _, run::mark,
+    Driver, Ended, Engine, Error, FoundVolume, Gates, HomeDirectory, Instance, InstanceSpec,
+    Labels, LeftoversError, MAX_LOG, MAX_PAUSE, Owner, Platform, Progress, StartError, State,
+    StopError, Stopped, VolumeError, VolumeSpec, error::EngineErrorExt as _, run::mark,
 };
 use parking_lot::Mutex;
 use tokio_util::sync::CancellationToken;
@@ -273,6 +275,7 @@ impl Inner {
         let failed = failed("look for the agent");
         let state = match &record.process {
             None => State::Created,
+            Some(_) if self.reaper.is_waiting_for(&record.labels) => State::Running,
             Some(process) if process.is_alive().map_err(failed)? => State::Running,
             Some(_) => State::Ended(
                 self.reaper.exit_of(directory, &record.labels).await.unwrap_or_default(),
@@ -283,7 +286,29 @@ impl Inner {
     }
 }
 
+impl Gates for Local {
+    fn set_rules<'a>(
+        &'a self,
+        instance: &'a Instance,
+        rules: &'a Rules,
+    ) -> BoxFuture<'a, Result<(), Error>> {
+        let (action, directory, rules) =
+            ("change the rules of a gate", self.inner.space(instance.labels.space), rules.clone());
+        Box::pin(self.blocking(action, move |_| {
+            gate::set_rules(&directory.gate(), &rules).map_err(failed(action))
+        }))
+    }
+
+    fn reports<'a>(&'a self, instance: &'a Instance) -> BoxStream<'a, String> {
+        Box::pin(gate::reports(self.inner.space(instance.labels.space).gate()))
+    }
+}
+
 impl Driver for Local {
+    fn gates(&self) -> Option<&dyn Gates> {
+        Some(self)
+    }
+
     fn platform(&self) -> Platform {
         Platform::Local
     }

@@ -1,6 +1,6 @@
 //! Finds the spaces for which an edit of their template or owner can change the home's next step.
 //!
-//! These are the ones that should run, and those with a [schedule](crate::policy). If a template loses its
+//! These are the ones that should run, and those with a [schedule](crate::policy) or `delete_after`. If a template loses its
 //! schedule, the workers of its stopped spaces notice that at the next edge, and do nothing.
 
 use knot_core::{
@@ -12,7 +12,10 @@ use knot_core::{
 use crate::indexes::{Among, placed_with};
 
 pub(crate) fn by_template(replica: &Replica, template: Id<Template>) -> Vec<Doc<Space>> {
-    if replica.get(template).is_some_and(|template| !template.schedule.is_empty()) {
+    if replica
+        .get(template)
+        .is_some_and(|template| !template.schedule.is_empty() || template.delete_after.is_some())
+    {
         return Among::Template(template).list(replica);
     }
     let running = replica.shared_index(|space: &Doc<Space>| {

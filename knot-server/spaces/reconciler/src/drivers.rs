@@ -11,6 +11,7 @@
 
 mod checks;
 pub mod error;
+mod gates;
 mod images;
 pub mod instance;
 pub mod run;
@@ -28,6 +29,7 @@ use uuid::Uuid;
 
 pub use self::{
     error::{Error, LeftoversError, StartError, StopError, VolumeError},
+    gates::Gates,
     images::{BuildSpec, ImageDetails, Images, OwnImage},
     instance::{Ended, Instance, InstanceId, Labels, Owner, State, Stopped},
     run::{
@@ -65,6 +67,11 @@ pub trait Driver: Send + Sync {
 
     /// Returns the operations on services, if the engine can run them.
     fn services(&self) -> Option<&dyn Services> {
+        None
+    }
+
+    /// Returns the operations on gates, if the engine can limit outgoing traffic.
+    fn gates(&self) -> Option<&dyn Gates> {
         None
     }
 

@@ -162,11 +162,14 @@ impl DataFreshness {
     }
 
     fn awaits_peer_within(&self, replica: &Replica, limit: Duration) -> bool {
+        Instant::now() < self.started + limit && !self.is_certain(replica)
+    }
+
+    /// Returns whether this server has caught up with a peer since its start, or has none.
+    pub(super) fn is_certain(&self, replica: &Replica) -> bool {
         let me = Id::from_uuid(replica.me().0);
         let is_peer = |server: &Doc<Server>| server.id() != me && server.key.is_some();
-        self.now() != Freshness::Current
-            && Instant::now() < self.started + limit
-            && replica.list::<Server>().iter().any(is_peer)
+        self.now() == Freshness::Current || !replica.list::<Server>().iter().any(is_peer)
     }
 
     /// Waits until the database is current. Returns at once if this server has no peers, and at the

@@ -7,6 +7,7 @@
 mod affected;
 pub mod backups;
 mod builds;
+pub mod confinement;
 mod context;
 pub mod current;
 pub mod desired_changes;
@@ -14,6 +15,7 @@ pub mod drivers;
 pub mod editor;
 mod editor_copies;
 pub mod engines;
+pub mod expiry;
 mod failure;
 mod features;
 mod files;

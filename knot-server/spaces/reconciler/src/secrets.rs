@@ -22,7 +22,7 @@ pub use self::{
     requests::{RequestRate, answer, serve},
     scope::{Holder, Reach, in_scope, is_void},
 };
-use crate::drivers::RegistryAuth;
+use crate::{confinement, drivers::RegistryAuth};
 
 /// Maximum size of all variables of a space together, in bytes. With more, it might not start.
 pub const MAX_VARIABLES_SIZE: usize = 48 << 10;
@@ -78,7 +78,10 @@ pub fn grants(keyring: &Keyring, space: &Doc<Space>, template: &Template) -> Gra
     }
     let owner = replica.get(space.owner());
     let owner: Option<&User> = owner.as_deref();
-    grants.dotfiles = owner.and_then(User::valid_dotfiles).map(str::to_owned);
+    let gets_dotfiles = space.confined_to.is_none()
+        || confinement::token_of(replica, space).is_some_and(|token| token.dotfiles);
+    grants.dotfiles =
+        owner.and_then(User::valid_dotfiles).filter(|_| gets_dotfiles).map(str::to_owned);
     grants.git = GitSettings {
         name: owner.map(User::author_name).unwrap_or_default(),
         email: owner.map(User::author_email).unwrap_or_default(),

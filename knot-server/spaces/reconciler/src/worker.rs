@@ -4,7 +4,9 @@
 mod agent;
 mod decide;
 mod end;
+mod expiry;
 mod files;
+mod gate;
 mod observe;
 mod revive;
 mod rival;
@@ -67,6 +69,9 @@ pub(super) struct Worker {
     /// When to look for failed services next, and the number of checks so far.
     service_check: Option<(Instant, u64)>,
     measurement: Option<workspace::Measurement>,
+    gate: Option<gate::GateWatch>,
+    /// Since when this worker has known that the space's time has passed.
+    overdue_since: Option<Instant>,
 }
 
 /// When a worker takes its next step.
@@ -101,6 +106,8 @@ impl Worker {
             workspace_reports: (Generation::default(), 0),
             service_check: None,
             measurement: None,
+            gate: None,
+            overdue_since: None,
         }
     }
 
@@ -128,7 +135,14 @@ impl Worker {
     async fn step(&mut self) -> Next {
         self.record_missing_volumes().await;
         let mut seen = self.observe().await;
-        let checks = [self.follow_agent(&mut seen).await, self.follow_services(&mut seen).await];
+        let deadline = match self.follow_deadline(&seen).await {
+            Next::Continue => return Next::Continue,
+            Next::WaitAtMost(left) => Some(left),
+            Next::Wait | Next::End => None,
+        };
+        self.follow_gate(&mut seen).await;
+        let checks =
+            [deadline, self.follow_agent(&mut seen).await, self.follow_services(&mut seen).await];
         let next_check = checks.into_iter().flatten().min();
         self.remember_instance(&seen);
         self.turn.take_if(|_| seen.status.state != ObservedState::Starting);

@@ -257,10 +257,11 @@ impl<'a> Setup<'a> {
         self.template.allow_docker || self.template.privileged || !self.template.runtime.is_empty()
     }
 
-    /// Returns whether the engine's builder stays within the template: it knows no runtime, and has all
-    /// default capabilities.
+    /// Returns whether the engine's builder stays within the template: it knows no runtime, has all
+    /// default capabilities, and reaches every host.
     fn allows_builds(&self) -> bool {
         self.template.runtime.is_empty()
+            && !self.template.limits_outgoing()
             && !self.template.capabilities.iter().any(|name| name.starts_with('-'))
     }
 

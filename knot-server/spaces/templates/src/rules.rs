@@ -9,6 +9,7 @@
 mod backups;
 mod container;
 mod misread;
+mod outgoing;
 mod repositories;
 mod services;
 mod values;
@@ -64,6 +65,7 @@ pub(crate) fn violations(template: &Template) -> Vec<Violation> {
     validator.image();
     validator.container();
     validator.engine();
+    validator.outgoing();
     validator.repositories();
     validator.services();
     validator.limits();
@@ -389,9 +391,12 @@ impl Validator<'_> {
         if template.max_postponement.is_some_and(|seconds| seconds > 366 * SECONDS_PER_DAY) {
             self.report("max_postponement", "the time is too long: expected at most 366d");
         }
-        for (field, seconds) in
-            [("idle_timeout", template.idle_timeout), ("max_uptime", template.max_uptime)]
-        {
+        for (field, seconds) in [
+            ("idle_timeout", template.idle_timeout),
+            ("max_uptime", template.max_uptime),
+            ("max_ttl", template.max_ttl),
+            ("delete_after", template.delete_after),
+        ] {
             if seconds.is_some_and(|seconds| !(1..=366 * SECONDS_PER_DAY).contains(&seconds)) {
                 self.report(field, "expected one second to one year");
             }

@@ -10,7 +10,7 @@ use axum::{
 };
 
 use crate::{
-    access::Caller,
+    access::{Caller, confinement},
     app::{App, causality},
     auth::{Claims, Credential, client_address, roles::Permissions},
     problem::{Code, Problem},
@@ -20,6 +20,9 @@ impl Caller {
     /// Returns the caller of a request after all checks.
     pub async fn admit(parts: &Parts, app: &App) -> Result<Self, Problem> {
         let caller = Self::identify(app, &parts.headers).await?;
+        if caller.is_confined() {
+            confinement::check_route(parts)?;
+        }
         causality::check()?;
         if caller.is_browser() && !parts.method.is_safe() {
             same_origin(&parts.headers, host(parts), app.https, OriginCheck::Proof)?;

@@ -14,6 +14,7 @@ use knot_reconciler::rights::Rights;
 use knot_server_monitoring::activity::notes::note_user;
 use tokio::time::timeout;
 
+use super::confinement::Confinement;
 use crate::{
     app::App,
     auth::{
@@ -43,6 +44,9 @@ pub struct Caller {
     pub credential: Credential,
     /// What the credential says about itself, if it is an API token.
     pub claims: Option<Claims>,
+    /// The token, if the credential is a confined one. The caller then has no permissions.
+    #[doc(hidden)]
+    pub confinement: Option<Confinement>,
     /// Has the accounts of those who have shared spaces with the user.
     pub(super) replica: Replica,
 }
@@ -127,8 +131,18 @@ impl Caller {
         note_user(user.id(), &user.name, credential.kind());
         let rights = Rights::of(&app.replica, &user);
         let permissions = rights.permissions(credential.has_second_factor(&user));
-        let scopes = credential.scopes(claims, &app.replica, &user);
-        let allowed = scopes.as_ref().map_or_else(Permissions::all, Permissions::of_scopes);
+        let token = match credential {
+            Credential::Token { token, .. } => {
+                app.replica.get(token).filter(|token| token.confined)
+            }
+            _ => None,
+        };
+        let confinement = token.map(|token| Confinement { token, of_user: permissions });
+        let allowed = match credential.scopes(claims, &app.replica, &user) {
+            _ if confinement.is_some() => Permissions::default(),
+            Some(scopes) => Permissions::of_scopes(&scopes),
+            None => Permissions::all(),
+        };
         let unconfirmed = match (credential, claims) {
             (Credential::Token { token, .. }, None) if app.replica.get(token).is_none() => {
                 permissions.without(allowed)
@@ -149,6 +163,7 @@ impl Caller {
             credential,
             claims,
             unconfirmed,
+            confinement,
         })
     }
 
@@ -161,6 +176,11 @@ impl Caller {
     /// Returns whether the caller has a permission.
     pub fn may(&self, permission: Permission) -> bool {
         self.permissions.contains(permission)
+    }
+
+    /// Returns whether the credential is a token that can only use the spaces that it creates.
+    pub fn is_confined(&self) -> bool {
+        self.confinement.is_some()
     }
 
     /// Returns whether the request comes from a browser, with a session cookie.

@@ -56,6 +56,14 @@ pub fn check_isolation(
             );
             Err(Problem::new(Code::Forbidden, detail))
         }
+        Some(LocalIsolation::Files) if caller.is_confined() => {
+            let server = server_name(app, server);
+            let detail = format!(
+                "local spaces on {server} share its network, so a confined token cannot use them: ask an admin \
+                 to enable full isolation, or choose a template that uses containers"
+            );
+            Err(Problem::new(Code::Forbidden, detail))
+        }
         _ => Ok(()),
     }
 }

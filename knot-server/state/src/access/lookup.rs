@@ -373,7 +373,7 @@ pub fn find_template_of(
     purpose: Purpose,
 ) -> Result<Doc<Template>, Problem> {
     let found = find_template(app, key, purpose)?;
-    match permissions::may_use_template(caller, &found) {
+    match permissions::may_use(caller, &found) {
         true => Ok(found),
         false => Err(Problem::not_found("template", key)),
     }

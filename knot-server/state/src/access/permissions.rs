@@ -6,10 +6,14 @@
 use knot_core::{
     id::Id,
     model::{Space, Template, User},
+    replica::Doc,
 };
-use knot_reconciler::rights::{grants_hold, rights};
+use knot_reconciler::rights::{admits, grants_hold, rights};
 
-use super::caller::Caller;
+use super::{
+    caller::Caller,
+    confinement::{self, Confinement},
+};
 use crate::{
     app::App,
     auth::roles::{Permission, Permissions},
@@ -154,7 +158,10 @@ impl SpaceAction {
 
 /// Returns whether a caller may see a space.
 pub fn may_see(caller: &Caller, space: &Space) -> bool {
-    caller.may(Permission::SeeSpaces) || owns(caller, space) || shares(caller, space)
+    caller.may(Permission::SeeSpaces)
+        || owns(caller, space)
+        || shares(caller, space)
+        || has_created(caller, space)
 }
 
 /// Returns whether a caller may perform an action on a space. Pages use it to hide what is not
@@ -163,11 +170,16 @@ pub fn may(caller: &Caller, space: &Space, action: SpaceAction) -> bool {
     let shared = matches!(action, SpaceAction::Enter | SpaceAction::Run);
     owns(caller, space)
         || (shared && shares(caller, space))
+        || ((shared || action == SpaceAction::Delete) && has_created(caller, space))
         || (caller.may(Permission::SeeSpaces) && caller.may(action.permission()))
 }
 
 fn owns(caller: &Caller, space: &Space) -> bool {
     space.owner() == caller.user && caller.may(Permission::OwnSpaces)
+}
+
+fn has_created(caller: &Caller, space: &Space) -> bool {
+    caller.confinement.as_ref().is_some_and(|confinement| confinement.has(space))
 }
 
 fn shares(caller: &Caller, space: &Space) -> bool {
@@ -189,6 +201,8 @@ pub fn check_space(
         Ok(())
     } else if !may_see(caller, space) {
         Err(Problem::not_found("space", name))
+    } else if caller.is_confined() {
+        Err(confinement::refusal(what))
     } else if shares(caller, space) {
         let detail =
             format!("{name} is only shared with you, so you may not {what}: ask its owner");
@@ -235,7 +249,18 @@ pub fn check_acts_in_spaces(app: &App, caller: &Caller, what: &str) -> Result<()
 
 /// Returns whether a caller may see a template and create spaces from it.
 pub fn may_use_template(caller: &Caller, template: &Template) -> bool {
-    knot_reconciler::rights::admits(template, caller.permissions, &caller.groups)
+    !caller.is_confined() && admits(template, caller.permissions, &caller.groups)
+}
+
+/// Like [`may_use_template`], but also right for a confined token, which names templates by their ids.
+#[doc(hidden)]
+pub fn may_use(caller: &Caller, template: &Doc<Template>) -> bool {
+    match &caller.confinement {
+        Some(Confinement { token, of_user }) => {
+            token.templates.contains(&template.id()) && admits(template, *of_user, &caller.groups)
+        }
+        None => may_use_template(caller, template),
+    }
 }
 
 /// Returns whether a caller may change templates.
@@ -249,7 +274,8 @@ const UNKNOWN_SCOPES: &str = "this server has not received the scopes of your AP
 /// Returns an error if a caller may not perform an action.
 pub fn check(caller: &Caller, action: Action) -> Result<(), Problem> {
     let permission = action.permission();
-    if caller.may(permission) {
+    let may_create = caller.confinement.as_ref().is_some_and(Confinement::may_have_spaces);
+    if caller.may(permission) || (action == Action::CreateSpace && may_create) {
         return Ok(());
     }
     if caller.unconfirmed.contains(permission) {
@@ -312,6 +338,7 @@ mod tests {
                 second_factor: false,
             },
             claims: None,
+            confinement: None,
             unconfirmed: Permissions::default(),
         }
     }

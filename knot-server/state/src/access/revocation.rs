@@ -30,8 +30,13 @@ const KINDS: &[Kind] = &[
 impl Caller {
     /// Waits until the credential is no longer valid, or the user may no longer enter a space.
     pub async fn access_revoked(&self, app: &App, space: Id<Space>) {
-        let may = |now: &Self, space: &Space| may_enter(app, now, space);
-        self.until_revoked(app, Some(space), || self.still(app, space, may)).await;
+        self.until_revoked(app, Some(space), || self.may_still_enter(app, space)).await;
+    }
+
+    /// Returns whether the credential is still valid, and the user may still enter a space.
+    #[doc(hidden)]
+    pub fn may_still_enter(&self, app: &App, space: Id<Space>) -> bool {
+        self.still(app, space, |now, space| may_enter(app, now, space))
     }
 
     /// Waits until the credential is no longer valid, or the user may no longer see a space.

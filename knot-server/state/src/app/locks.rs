@@ -8,7 +8,7 @@ use std::{
 
 use knot_core::{
     id::Id,
-    model::{Space, User},
+    model::{Space, Token, User},
     replica::Replica,
 };
 use parking_lot::Mutex;
@@ -67,6 +67,8 @@ pub enum Claim {
     VolumeName(Id<User>, String),
     /// The dependencies of all spaces, which must not form a cycle.
     Dependencies,
+    /// The number of a confined token's spaces.
+    SpacesOf(Id<Token>),
 }
 
 /// Keeps two requests to this server from getting the same name.

@@ -27,6 +27,7 @@ const KEY_ID_LEN: usize = 16;
 pub(super) enum Purpose {
     Session,
     Token,
+    ConfinedToken,
     Link,
     Invitation,
     Browser,
@@ -40,6 +41,7 @@ impl Purpose {
         match self {
             Self::Session => b"knot session 3\0",
             Self::Token => b"knot token 3\0",
+            Self::ConfinedToken => b"knot confined token 1\0",
             Self::Link => b"knot link 2\0",
             Self::Invitation => b"knot invitation 1\0",
             Self::Browser => b"knot browser 1\0",

@@ -27,6 +27,11 @@ const SECOND_FACTOR: u8 = 1;
 /// The flag of a token whose scopes include the owner's spaces. Servers that know neither its
 /// claims nor its document accept it for these spaces.
 const OWN_SPACES: u8 = 2;
+/// The flag of a confined token. Only its document can say what it may do.
+///
+/// An earlier release must not take it for an ordinary token. So it has a purpose of its own, and its stored hash
+/// has a prefix. Its id has no time, so no server waits for its document on trust.
+const CONFINED: u8 = 4;
 
 /// An API token to create.
 #[derive(Clone, Debug, Default)]
@@ -73,10 +78,31 @@ pub async fn create_token(
     new: NewToken,
     author: Author,
 ) -> Result<(String, Committed<Token>), TokenError> {
-    let (id, text) = sign(keys, user, &new)?;
+    create_any_token(keys, replica, user, new, None, author).await
+}
+
+/// Like [`create_token`]. With `confined`, the token has no scopes, but the limits in that value.
+#[doc(hidden)]
+pub async fn create_any_token(
+    keys: &Keys,
+    replica: &Replica,
+    user: &Doc<User>,
+    new: NewToken,
+    confined: Option<Token>,
+    author: Author,
+) -> Result<(String, Committed<Token>), TokenError> {
+    let (id, text) = sign(keys, user, &new, confined.is_some())?;
     let (basis, user) = (user.basis(), user.id());
-    let hash = hash_of(&text);
+    let hash = hash_of(&text, confined.is_some());
     let put = replica.put::<Token, _>(id, author, move |token| {
+        if let Some(limits) = confined {
+            token.set(Token::confined, true);
+            limits.templates.iter().for_each(|template| token.insert(Token::templates, template));
+            limits.secrets.iter().for_each(|secret| token.insert(Token::secrets, secret));
+            token.set_sparse(Token::max_spaces, limits.max_spaces);
+            token.set_sparse(Token::ttl, limits.ttl);
+            token.set_sparse(Token::dotfiles, limits.dotfiles);
+        }
         token.set(Token::name, new.name);
         token.set(Token::user, user);
         token.set(Token::hash, hash);
@@ -99,22 +125,31 @@ pub fn create_temporary_token(
     new: NewToken,
 ) -> Result<String, NoKey> {
     let expires = Some(Timestamp::now().plus(UNKNOWN_TOKEN_LIFETIME));
-    sign(keys, user, &NewToken { expires, ..new }).map(|(_, text)| text)
+    sign(keys, user, &NewToken { expires, ..new }, false).map(|(_, text)| text)
 }
 
 /// Returns the id and the text of a new API token.
-fn sign(keys: &Keys, user: &Doc<User>, new: &NewToken) -> Result<(Id<Token>, String), NoKey> {
-    let id = Id::<Token>::from_uuid(Uuid::now_v7());
+fn sign(
+    keys: &Keys,
+    user: &Doc<User>,
+    new: &NewToken,
+    is_confined: bool,
+) -> Result<(Id<Token>, String), NoKey> {
+    let (id, purpose, kind) = match is_confined {
+        true => (Uuid::new_v4(), Purpose::ConfinedToken, CONFINED),
+        false => (Uuid::now_v7(), Purpose::Token, 0),
+    };
+    let id = Id::<Token>::from_uuid(id);
     // Nobody can forge the token with a session key alone: the random part is in no document.
     let random: [u8; 16] = rand::random();
     let (token, owner) = (*id.uuid().as_bytes(), *user.id().uuid().as_bytes());
     let own_spaces = Permissions::of_scopes(&new.scopes).contains(Permission::OwnSpaces);
     let second_factor = if new.second_factor { SECOND_FACTOR } else { 0 };
-    let flags = [second_factor | if own_spaces { OWN_SPACES } else { 0 }];
+    let flags = [kind | second_factor | if own_spaces { OWN_SPACES } else { 0 }];
     // They come last, where release `ff38aad` ignores them.
     let claims = Claims::new(&new.scopes, new.expires).to_bytes();
     let payload = [&token[..], &owner, &user.basis().to_bytes(), &flags, &random, &claims].concat();
-    let text = format!("{TOKEN_PREFIX}{}", keys.sign(Purpose::Token, &payload)?);
+    let text = format!("{TOKEN_PREFIX}{}", keys.sign(purpose, &payload)?);
     Ok((id, text))
 }
 
@@ -151,9 +186,14 @@ pub(crate) fn read_claims(
     }
     let Payload { token, user, basis, flags, claims } =
         first_format.or_else(|| Payload::decode(&signed.payload)).ok_or(Rejection::Invalid)?;
+    let is_confined = flags & CONFINED != 0;
     match replica.get(token) {
-        Some(document) if document.user == user && document.hash == hash_of(text) => {}
+        Some(document) if document.user == user && document.hash == hash_of(text, is_confined) => {}
         Some(_) => return Err(Rejection::Invalid),
+        None if is_confined => {
+            keys.check(Purpose::ConfinedToken, &signed)?;
+            return Err(known(replica, token).err().unwrap_or(Rejection::Behind));
+        }
         None => {
             // A removed server knows the retired keys. So only a document can prove what they signed.
             let retired = keys.check(Purpose::Token, &signed)?.retired;
@@ -210,8 +250,9 @@ pub(super) fn unknown_until(token: Id<Token>) -> Timestamp {
     Timestamp(created).plus(UNKNOWN_TOKEN_LIFETIME).plus(LEEWAY)
 }
 
-fn hash_of(text: &str) -> String {
-    BASE64_URL_SAFE_NO_PAD.encode(Sha256::digest(text))
+fn hash_of(text: &str, is_confined: bool) -> String {
+    let prefix = if is_confined { "confined:" } else { "" };
+    format!("{prefix}{}", BASE64_URL_SAFE_NO_PAD.encode(Sha256::digest(text)))
 }
 
 /// Returns the token in the value of an `Authorization` header.

@@ -14,9 +14,10 @@ use crate::api::fixture::{Client, within};
 const METHODS: [Method; 5] =
     [Method::GET, Method::POST, Method::PUT, Method::PATCH, Method::DELETE];
 /// Routes that fail for admins too. This server has neither Nomad nor an SSH gateway, only an owner
-/// can consent or copy, and no home stores an editor or plans a stop. The others need a browser: the modules
+/// can consent or copy, no admin is confined, and no home stores an editor or plans a stop. The others need a browser: the modules
 /// `passkeys` and `openid` test them.
-const UNAVAILABLE: [&str; 13] = [
+const UNAVAILABLE: [&str; 14] = [
+    "GET /me/confinement",
     "POST /editor",
     "PUT /editor",
     "POST /spaces/{space}/postpone",
@@ -33,10 +34,15 @@ const UNAVAILABLE: [&str; 13] = [
 ];
 /// The column for requests without credentials.
 const NOBODY: &str = "nobody";
+/// The column for a confined token of the user who owns the spaces.
+const CONFINED: &str = "confined";
+/// The column for that token, if it has created the spaces.
+const CREATOR: &str = "creator";
 /// The first lines of the table.
 const LEGEND: &str = "\
 # The status that each role gets from each route. What the path names belongs to another user, and
 # templates are restricted to a group of others. 401: sign in first, 403: not allowed, 404: hidden.
+# `confined` is a confined token of that user, and `creator` one that has created the space.
 # Created by the test `every_route_as_every_role` with KNOT_UPDATE_ROUTES=1.
 ";
 
@@ -98,7 +104,7 @@ async fn every_route_as_every_role() {
     let roles = requests.root.get("/roles").await.ok()["roles"].clone();
     let built_in = roles.as_array().unwrap().iter().filter(|role| role["built_in"] == true);
     let mut roles: Vec<_> = built_in.map(|role| role["name"].as_str().unwrap()).collect();
-    roles.push(NOBODY);
+    roles.extend([CREATOR, CONFINED, NOBODY]);
     // The role with the fewest rights first.
     roles.reverse();
     let heading = ["", ""].into_iter().chain(roles.iter().copied()).map(str::to_owned);
@@ -111,8 +117,10 @@ async fn every_route_as_every_role() {
             let name = format!("{role}-{number}");
             let client = match *role {
                 NOBODY => requests.server.anonymous(),
+                CONFINED | CREATOR => requests.bot.clone(),
                 role => requests.server.create_user_with(&name, &[role]).await,
             };
+            requests.bot_creates.set(*role == CREATOR);
             let (status, error) = route.call(&requests, &client).await;
             row.push(status.as_u16().to_string());
             if *role == "admin" && !error.is_empty() && !UNAVAILABLE.contains(&&*route.name()) {

@@ -146,6 +146,19 @@ impl Stage {
     /// Checks that a server lets nobody at the files of a space who may not enter it.
     async fn check_readers(&self, server: usize) -> Result<(), String> {
         let rights = self.known_to(server);
+        for (bot, token) in self.bots.iter().enumerate() {
+            for n in
+                self.spaces_that_are(Life::Live).into_iter().filter(|n| !rights.may_use(bot, *n))
+            {
+                let status = self.enter(token, server, n).await.err().unwrap_or(101);
+                ensure([401, 403, 404, 429, 503].contains(&status), || {
+                    format!(
+                        "the confined token {bot} gets at #{n} through {}: {status}",
+                        SERVERS[server]
+                    )
+                })?;
+            }
+        }
         for (user, tokens) in self.tokens.iter().enumerate() {
             for (number, token) in tokens.iter().enumerate().take(rights.credentials(user) + 1) {
                 let has_ended = number < rights.credentials(user);

@@ -27,10 +27,10 @@ use tempfile::TempDir;
 use super::engine::Belongings;
 use crate::three::forward::Forwarder;
 
-pub(super) const SERVERS: [&str; 3] = ["alpha", "beta", "gamma"];
+pub(crate) const SERVERS: [&str; 3] = ["alpha", "beta", "gamma"];
 
 /// Polls `attempt` until it succeeds. Returns its last error if that takes too long.
-pub(super) async fn until<T>(
+pub(crate) async fn until<T>(
     mut attempt: impl AsyncFnMut() -> Result<T, String>,
 ) -> Result<T, String> {
     let started = Instant::now();
@@ -44,17 +44,17 @@ pub(super) async fn until<T>(
 
 /// The ports of each server, one for HTTP and QUIC, and one for metrics. One story after another uses them.
 #[derive(Clone, Copy)]
-pub(super) struct Ports([[u16; 2]; 3]);
+pub(crate) struct Ports([[u16; 2]; 3]);
 
 impl Ports {
-    pub(super) fn new() -> Self {
+    pub(crate) fn new() -> Self {
         Self(SERVERS.map(|_| [port(), port()]))
     }
 }
 
-pub(super) struct Server {
-    pub(super) config: Config,
-    pub(super) clock: Skew,
+pub(crate) struct Server {
+    pub(crate) config: Config,
+    pub(crate) clock: Skew,
     platform: &'static str,
     forwarder: Forwarder,
     running: Option<(Stop, JoinHandle<Result<End, node::Error>>)>,
@@ -91,7 +91,7 @@ impl Server {
         self.running = Some((stop, thread::Builder::new().stack_size(8 << 20).spawn(run).unwrap()));
     }
 
-    pub(super) async fn start(&mut self) {
+    pub(crate) async fn start(&mut self) {
         let serves = until(async || {
             // A child that another thread has just forked may hold the ports of the last run.
             if let Some((_, ended)) = self.running.take_if(|(_, thread)| thread.is_finished()) {
@@ -113,20 +113,20 @@ impl Server {
     }
 
     /// Stops the server. Its spaces keep running.
-    pub(super) fn stop(&mut self) {
+    pub(crate) fn stop(&mut self) {
         if let Some((stop, thread)) = self.running.take() {
             stop.hurry.cancel();
             thread.join().unwrap().ok();
         }
     }
 
-    pub(super) async fn control(&self, request: Request) -> Result<Reply, String> {
+    pub(crate) async fn control(&self, request: Request) -> Result<Reply, String> {
         control::request(&self.config.data, &request).await.map_err(|error| error.to_string())
     }
 }
 
-pub(super) struct Cluster {
-    pub(super) servers: [Server; 3],
+pub(crate) struct Cluster {
+    pub(crate) servers: [Server; 3],
     /// Its things on the engine, if its spaces are containers.
     pub(super) belongings: Option<Belongings>,
     _leftovers: Leftovers,
@@ -135,7 +135,7 @@ pub(super) struct Cluster {
 
 impl Cluster {
     /// Starts three linked servers with a backup store.
-    pub(super) async fn start(ports: Ports, has_docker: bool) -> Self {
+    pub(crate) async fn start(ports: Ports, has_docker: bool) -> Self {
         let directory = tempfile::tempdir().unwrap();
         let new = |n: usize| {
             Server::new(directory.path().join(SERVERS[n]), SERVERS[n], ports.0[n], has_docker)
@@ -173,12 +173,12 @@ impl Cluster {
         cluster
     }
 
-    pub(super) fn path(&self, name: &str) -> PathBuf {
+    pub(crate) fn path(&self, name: &str) -> PathBuf {
         self.directory.path().join(name)
     }
 
     /// Cuts a server off from its peers, or ends that. Agents still reach it.
-    pub(super) fn set_cut_off(&self, n: usize, is_cut_off: bool) {
+    pub(crate) fn set_cut_off(&self, n: usize, is_cut_off: bool) {
         let one = &self.servers[n];
         for other in &self.servers {
             one.forwarder.set_blocked(other.config.quic_listen.port(), is_cut_off);
@@ -186,7 +186,7 @@ impl Cluster {
         }
     }
 
-    pub(super) async fn wait_for_links(&self) -> Result<(), String> {
+    pub(crate) async fn wait_for_links(&self) -> Result<(), String> {
         for server in &self.servers {
             let is_linked = until(async || match server.control(Request::Status).await? {
                 Reply::Status(status) if status.linked.len() == 2 => Ok(()),
@@ -198,7 +198,7 @@ impl Cluster {
     }
 
     /// Returns whether the disk of a server has a file of this name.
-    pub(super) fn holds(&self, name: &str) -> bool {
+    pub(crate) fn holds(&self, name: &str) -> bool {
         fn search(directory: &Path, name: &str) -> bool {
             fs::read_dir(directory).into_iter().flatten().flatten().any(|entry| {
                 let is_directory = entry.file_type().is_ok_and(|kind| kind.is_dir());

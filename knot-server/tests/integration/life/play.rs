@@ -156,12 +156,15 @@ impl Stage {
             deed.space = spaces[step.space.checked_rem(spaces.len())?];
             deed.by = step.by.or(Some(self.known_to(server).owner(deed.space)?));
         }
-        if [Create, Accept, Decline, AddSecret, ChangeSecret, DeleteSecret].contains(&action) {
+        if [Create, Action::CreateConfined, Accept, Decline, AddSecret, ChangeSecret, DeleteSecret]
+            .contains(&action)
+        {
             deed.by = Some(user);
         }
         let has_room = self.spaces_that_are(Life::Live).len() < MAX_SPACES;
         let makes_sense = match action {
             Create | RestoreAsNew => has_room,
+            Action::CreateConfined => has_room && !self.images.is_empty(),
             // Otherwise the copy would have the files of the moment when its home learns of it.
             Action::Copy => {
                 has_room
@@ -193,7 +196,7 @@ impl Stage {
         let (rights, Some(user)) = (self.known_to(server), by) else { return Ok(()) };
         let may = match action {
             AddSecret | ChangeSecret | DeleteSecret => true,
-            Create => rights.may_create(user),
+            Create | Action::CreateConfined => rights.may_create(user),
             RestoreAsNew => rights.may_create(user) && rights.may_enter(user, space),
             Action::Copy => rights.may_create(user) && rights.owner(space) == Some(user),
             Write | Start | Stop | Restart | Action::Rebuild | BackUp => {
@@ -216,9 +219,12 @@ impl Stage {
     fn body(&self, deed: Deed) -> Value {
         let (name, server) = (format!("s{}", self.count), SERVERS[deed.other % SERVERS.len()]);
         match deed.action {
-            Action::Create => {
-                json!({"name": name, "template": "box", "server": server, "start": true})
+            Action::Create | Action::CreateConfined => {
+                // A wrong clock is further ahead than that.
+                let ttl = deed.other.is_multiple_of(2).then_some(86_400);
+                json!({"name": name, "template": "box", "server": server, "start": true, "ttl": ttl})
             }
+            Action::Extend => json!({"seconds": 60}),
             Action::Rename | Action::RestoreAsNew => json!({"name": name}),
             Action::Copy => json!({"name": name, "start": deed.other.is_multiple_of(2)}),
             Action::Move => json!({"server": server}),
@@ -248,6 +254,7 @@ impl Stage {
             ("{template}", "box"),
             ("{backup}", "latest"),
             ("{group}", "team"),
+            ("{host}", "git.example"),
             ("{variable}", "shared"),
             ("{access}", "mount:%2Fsrv"),
         ] {
@@ -258,8 +265,16 @@ impl Stage {
         }
         let path =
             shown.replace("{space}", self.spaces.get(deed.space).map_or("", |space| &space.id));
-        let (token, method, mut body) =
+        let (mut token, method, mut body) =
             (self.token_of(deed), method.parse::<Method>().unwrap(), self.body(deed));
+        if deed.action == Action::CreateConfined {
+            let new = json!({"name": body["name"], "confined": {"templates": ["box"]}});
+            let created =
+                self.change(&token, deed.server, Method::POST, "/me/tokens", &new).await.json();
+            let Some(bot) = created["secret"].as_str() else { return Ok(false) };
+            bot.clone_into(&mut token);
+            self.bots.push(token.clone());
+        }
         let mut response = self.change(&token, deed.server, method.clone(), &path, &body).await;
         if deed.action == Action::Recover
             && response.text.contains("empty")
@@ -293,13 +308,18 @@ impl Stage {
     fn change_rights(&mut self, deed: Deed) {
         let Deed { action, space, user, .. } = deed;
         let (step, mark, new) = (self.count, self.mark(), self.spaces.len());
-        let live = self.spaces_that_are(Life::Live);
+        let (live, bots) = (self.spaces_that_are(Life::Live), self.bots.len());
         let rights = self.known_to_mut(deed.server);
         match action {
             Action::Create | Action::RestoreAsNew | Action::Copy => {
                 rights.give(new, deed.by.unwrap(), step);
                 rights.set_consent(new, action == Action::Create);
             }
+            Action::CreateConfined => {
+                rights.give(new, user, step);
+                rights.confine(new, bots - 1, user);
+            }
+            Action::TakeOver => rights.take_over(space),
             Action::Undelete => rights.undelete(space, new),
             Action::Share | Action::Unshare => {
                 rights.set_guest(space, user, action == Action::Share)
@@ -340,7 +360,9 @@ impl Stage {
 
     async fn change_files(&mut self, deed: Deed, response: &Value) -> Result<(), String> {
         match deed.action {
-            Action::Create => return self.add_space(deed, response, Files::default()).await,
+            Action::Create | Action::CreateConfined => {
+                return self.add_space(deed, response, Files::default()).await;
+            }
             Action::ChangeTemplate => self.template = deed.template(),
             Action::ChangeImage => {
                 self.images.reverse();

@@ -57,6 +57,8 @@ enum Fact {
     /// The owner has consented, and knew of these guests.
     Consent(Space, Era, BTreeSet<User>),
     Secret(Slot, String),
+    /// The confined token with this number has created the space, with these credentials of this owner.
+    Confined(Space, usize, User, usize),
 }
 
 /// The rights as one side of a partition knows them.
@@ -125,6 +127,14 @@ impl Rights {
     pub(super) fn may_enter(&self, user: User, space: Space) -> bool {
         self.may_share(user, space)
             || (self.guests(space).contains(&user) && self.may_have_spaces(user))
+    }
+
+    /// Returns whether the confined token with a number may enter a space.
+    pub(super) fn may_use(&self, bot: usize, space: Space) -> bool {
+        self.owner(space).is_some_and(|user| {
+            self.may_manage(user, space)
+                && self.0.contains(&Fact::Confined(space, bot, user, self.credentials(user)))
+        })
     }
 
     pub(super) fn may_accept(&self, user: User, space: Space) -> bool {
@@ -196,6 +206,14 @@ impl Rights {
         self.0.insert(Fact::Owner(space, user, step));
     }
 
+    pub(super) fn confine(&mut self, space: Space, bot: usize, user: User) {
+        self.0.insert(Fact::Confined(space, bot, user, self.credentials(user)));
+    }
+
+    pub(super) fn take_over(&mut self, space: Space) {
+        self.0.retain(|fact| !matches!(fact, Fact::Confined(of, ..) if *of == space));
+    }
+
     pub(super) fn set_guest(&mut self, space: Space, user: User, is_guest: bool) {
         let Some(era) = self.era(space).filter(|era| era.owner != user) else { return };
         if is_guest && !self.guests(space).contains(&user) {
@@ -219,6 +237,9 @@ impl Rights {
     pub(super) fn undelete(&mut self, old: Space, new: Space) {
         let copy = |fact: &Fact| match fact.clone() {
             Fact::Owner(of, user, since) if of == old => Some(Fact::Owner(new, user, since)),
+            Fact::Confined(of, bot, user, credentials) if of == old => {
+                Some(Fact::Confined(new, bot, user, credentials))
+            }
             Fact::Guest(of, era, user) if of == old => Some(Fact::Guest(new, era, user)),
             Fact::Offer(of, era, user) if of == old => Some(Fact::Offer(new, era, user)),
             Fact::Consent(of, era, known) if of == old => Some(Fact::Consent(new, era, known)),

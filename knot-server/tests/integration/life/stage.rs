@@ -29,15 +29,18 @@ pub(super) enum Template {
     NeedsParameter,
     /// Needs the host policy, and a platform that no server has.
     OnPodman,
+    /// Limits the outgoing traffic of containers.
+    WithGate,
 }
 
 impl Template {
-    pub(super) const ALL: [Self; 5] = [
+    pub(super) const ALL: [Self; 6] = [
         Self::Plain,
         Self::WithoutBackups,
         Self::WithoutVolume,
         Self::NeedsParameter,
         Self::OnPodman,
+        Self::WithGate,
     ];
 
     /// Its script prints the secret variables into the log. With an image, the home directory is in the system.
@@ -50,11 +53,10 @@ impl Template {
         if let Some(image) = image {
             (file["platform"], file["image"]) = (json!("docker"), json!(image));
             (file["persist"], file["volumes"]) = (json!("all"), json!({"data": "/root/data"}));
-            // The servers listen on loopback.
-            file["network"] = json!("host");
         }
         match self {
-            Self::Plain => {}
+            Self::WithGate if image.is_some() => file["outgoing"] = json!("none"),
+            Self::Plain | Self::WithGate => {}
             Self::WithoutBackups => file["backup"] = json!({"enabled": false}),
             Self::WithoutVolume => file["volumes"] = json!({}),
             Self::NeedsParameter => file["parameters"] = json!({"team": {"required": true}}),
@@ -123,6 +125,8 @@ pub(super) struct Stage {
     pub(super) admin: String,
     /// Each user's API tokens, oldest first.
     pub(super) tokens: [Vec<String>; 3],
+    /// The confined tokens. Each has created at most one space.
+    pub(super) bots: Vec<String>,
     /// For each server, the causality tokens of the steps that it may not know yet.
     pub(super) news: [Vec<String>; 3],
     http: reqwest::Client,
@@ -145,6 +149,7 @@ impl Stage {
             told,
             admin,
             tokens,
+            bots: Vec::new(),
             news,
             http,
         };
@@ -156,7 +161,6 @@ impl Stage {
         let mut requests = vec![
             (Method::PUT, "/roles/developer", developer),
             (Method::PUT, "/roles/helper", helper),
-            (Method::PUT, "/host-policy/network:host", json!({})),
             (Method::POST, "/groups", json!({"name": "team"})),
             // A drill needs the server's own program.
             (Method::PATCH, "/backups/schedule", json!({"drill_interval": 0})),

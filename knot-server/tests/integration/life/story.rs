@@ -20,6 +20,9 @@ macro_rules! actions {
 
 actions! {
     Create 2 "POST /spaces",
+    CreateConfined 2 "POST /spaces",
+    TakeOver 2 "POST /spaces/{space}/take-over",
+    Extend 1 "POST /spaces/{space}/extend",
     Write 8 "",
     Start 6 "POST /spaces/{space}/start",
     StartEmpty 1 "POST /spaces/{space}/start?empty_volumes=true",
@@ -52,6 +55,8 @@ actions! {
     SetVariable 1 "PUT /variables/{variable}",
     ChangeTemplate 4 "PUT /templates",
     ChangeImage 2 "PUT /templates",
+    AllowHost 1 "PUT /templates/{template}/outgoing/{host}",
+    DenyHost 1 "DELETE /templates/{template}/outgoing/{host}",
     AllowMount 1 "PUT /host-policy/{access}",
     DenyMount 1 "DELETE /host-policy/{access}",
     Join 2 "PUT /groups/{group}/members/{user}",

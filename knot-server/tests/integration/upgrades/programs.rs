@@ -352,3 +352,42 @@ fn tokens_work_across_releases() {
             .map(drop)
     });
 }
+
+#[test]
+#[ignore = "needs the programs of releases"]
+fn confined_on_old_server() {
+    let old = [program("ff38aad", "knot-server"), program("3b5c137", "knot-server")];
+    let cluster = TestCluster::start_custom(3, |n, server| {
+        server.program = old.get(n).map_or(server.program.clone(), |old| vec![old.clone()]);
+    });
+    create_web(&cluster);
+    cluster.apply(2, "name: sandbox\nplatform: local\n");
+    let token = json!({"name": "bot", "confined": {"templates": ["sandbox"]}});
+    let token = cluster.post(2, "/me/tokens", token).ok()["secret"].as_str().map(str::to_owned);
+    let bot = |n| Client { token: token.clone(), ..cluster.admin(n) };
+    let request = json!({"name": "box", "template": "sandbox"});
+    assert_eq!(cluster.block_on(bot(2).post("/spaces", request.clone())).ok()["home"], "gamma");
+    let assert_nothing = |n| {
+        for path in ["/me", "/spaces", "/spaces/web", "/spaces/box", "/templates"] {
+            let response = cluster.block_on(bot(n).get(path));
+            assert!(!response.status.is_success(), "{path}: {}", response.text);
+        }
+        assert!(!cluster.block_on(bot(n).post("/spaces", request.clone())).status.is_success());
+    };
+    cluster.apply(2, "name: later\nplatform: local\n");
+    for n in [0, 1] {
+        eventually("the older server to know all", || {
+            cluster.get(n, "/templates/later").status.is_success().then_some(())
+        });
+        assert_nothing(n);
+    }
+    // A server may accept a token that has not reached it yet.
+    cluster.isolate(2);
+    let token = json!({"name": "unknown", "confined": {"templates": ["sandbox"]}});
+    let token = cluster.post(2, "/me/tokens", token).ok()["secret"].as_str().map(str::to_owned);
+    for n in [0, 1] {
+        let response = cluster
+            .block_on(Client { token: token.clone(), ..cluster.admin(n) }.get("/spaces/web"));
+        assert!(!response.status.is_success(), "{}", response.text);
+    }
+}

@@ -1,7 +1,8 @@
 //! Builds the API's view of a space: a pure function of the documents and records about it.
 
 use knot_api::{
-    Conflict, Desired, Health, NextStop, Observed, OtherCopy, Route, Space, ports::Forward,
+    Conflict, Deadline, Desired, Health, NextStop, Observed, OtherCopy, Route, Space,
+    ports::Forward,
 };
 use knot_core::{
     clock::Timestamp,
@@ -9,7 +10,7 @@ use knot_core::{
     id::{ChangeHash, Id, ServerId},
     model::{self, NodeTrouble, ServerStatus, SpaceStatus, StandInStatus, Template},
 };
-use knot_reconciler::drivers::Platform;
+use knot_reconciler::{drivers::Platform, expiry};
 use knot_server_rules::spaces::postpone::next_stop;
 use knot_server_state::app::{Reachability, agent_stream::AGENT_MISSING};
 use knot_templates::template_file::notation::{SEALED, is_sealed};
@@ -71,6 +72,8 @@ pub(super) struct SpaceContext<'a> {
     pub(super) other_copies: Vec<OtherCopy>,
     /// The systems that the next start resets.
     pub(super) resets: Vec<String>,
+    /// The name of the token that the space is confined to, unless that was deleted.
+    pub(super) token: Option<String>,
 }
 
 fn missing_volumes(status: &SpaceStatus) -> Option<String> {
@@ -208,8 +211,27 @@ pub(super) fn show(context: SpaceContext<'_>) -> Space {
             stop
         }),
         idle_timeout: template.and_then(|(template, _)| template.idle_timeout),
+        deadline: deadline(space, template.map(|(template, _)| template), status),
+        confined_to: context.token.or(space.confined_to.map(|token| token.to_string())),
+        refused: status.map(|status| status.refused.clone()).unwrap_or_default(),
         created: space.created.to_string(),
     }
+}
+
+fn deadline(
+    space: &model::Space,
+    template: Option<&Template>,
+    status: Option<&SpaceStatus>,
+) -> Option<Deadline> {
+    let next = expiry::Deadline::of(
+        space,
+        template,
+        status.map(|status| status.countdowns).unwrap_or_default(),
+    )?;
+    let mut shown = Deadline::default();
+    (shown.at, shown.unused) = (next.at().to_string(), next.is_for_disuse);
+    shown.warn_from = next.at().minus(next.after / 4).to_string();
+    Some(shown)
 }
 
 /// Adds to the message about a space why it was restarted, the first problem of its set-up, and what
@@ -340,6 +362,7 @@ mod tests {
 
     fn shown(fixture: &Fixture) -> Space {
         show(SpaceContext {
+            token: None,
             resets: Vec::new(),
             id: Id::default(),
             space: &fixture.space,

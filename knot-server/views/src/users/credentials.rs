@@ -1,10 +1,10 @@
 //! A user's sessions, tokens, keys and passkeys.
 
-use knot_api::{Credentials, Passkey, SecondFactor, Session, Token};
+use knot_api::{Confinement, Credentials, Passkey, SecondFactor, Session, Token};
 use knot_core::{clock::Timestamp, model, replica::Doc};
 use knot_server_rules::accounts::{restriction, second_factor::accepted_twice, sessions, tokens};
 use knot_server_state::{
-    access::{Caller, Rights},
+    access::{Caller, Rights, lookup::template_name},
     app::App,
     auth::{self, Credential},
 };
@@ -28,7 +28,7 @@ pub fn show(app: &App, caller: &Caller, user: &Doc<model::User>) -> Credentials 
     });
     Credentials {
         sessions: sessions.collect(),
-        tokens: tokens::valid(app, user).iter().map(show_token).collect(),
+        tokens: tokens::valid(app, user).iter().map(|token| show_token(app, token)).collect(),
         keys: keys::of_user(user),
         passkeys: passkeys_of(user),
         second_factor: SecondFactor {
@@ -41,14 +41,27 @@ pub fn show(app: &App, caller: &Caller, user: &Doc<model::User>) -> Credentials 
 }
 
 /// Returns an API token in the API's form.
-pub fn show_token(token: &Doc<model::Token>) -> Token {
+pub fn show_token(app: &App, token: &Doc<model::Token>) -> Token {
     Token {
         id: token.id().to_string(),
         name: token.name.clone(),
         scopes: token.scopes.iter().cloned().collect(),
         created: token.created.to_string(),
         expires: token.expires.map(|at| at.to_string()),
+        confined: token.confined.then(|| show_confinement(app, token)),
     }
+}
+
+/// Returns the limits of a confined token. Deleted templates and secrets are left out.
+pub fn show_confinement(app: &App, token: &model::Token) -> Confinement {
+    let mut shown = Confinement::default();
+    let templates = token.templates.iter().filter_map(|id| app.replica.get(*id));
+    shown.templates.extend(templates.map(|template| template_name(app, &template)));
+    shown
+        .secrets
+        .extend(token.secrets.iter().filter_map(|id| Some(app.replica.get(*id)?.name.clone())));
+    (shown.max_spaces, shown.ttl, shown.dotfiles) = (token.max_spaces, token.ttl, token.dotfiles);
+    shown
 }
 
 /// Returns a user's passkeys as the API shows them, oldest first.

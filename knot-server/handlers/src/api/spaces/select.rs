@@ -43,7 +43,10 @@ pub(super) fn select(
     others.retain(|space| !among.contains(space));
     let start = query.start::<Spaces>();
     let mut out_of_place = Vec::new();
-    let ordered: Rows = if let Some(name) = query.condition("name") {
+    let ordered: Rows = if caller.is_confined() {
+        others.extend(among.list(replica));
+        Box::new(iter::empty())
+    } else if let Some(name) = query.condition("name") {
         let stored = [name].into_iter().chain(names::stem(name));
         others.extend(stored.flat_map(|name| among.named(replica, name).take(usize::MAX)));
         Box::new(iter::empty())

@@ -26,6 +26,7 @@ use knot_core::{
     wire::{self, MAX_AGENT_FRAME},
 };
 use knot_server_monitoring::metrics::METRICS;
+use knot_server_rules::spaces::confined;
 use knot_server_state::{
     access::{self, Caller, Feature},
     app::{
@@ -132,7 +133,10 @@ impl Bridge {
             };
         let (mut sink, mut stream) = socket.split();
         let end = match attach {
-            Ok(attach) => {
+            Ok(mut attach) => {
+                if let Some(new) = attach.create.as_mut().filter(|_| self.caller.is_confined()) {
+                    new.name = confined::terminal_name(&new.name);
+                }
                 let client = Client {
                     dialect,
                     activity: ClientActivity::default(),

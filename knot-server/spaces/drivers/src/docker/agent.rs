@@ -5,7 +5,7 @@
 //! a new volume, so the agent never changes under a running space.
 
 use bollard::models::{ContainerInspectResponse, Mount, MountType, MountVolumeOptions};
-use knot_core::agent::ADDRESSES_PATH;
+use knot_core::agent::{ADDRESSES_PATH, gate};
 use knot_reconciler::drivers::{InstanceSpec, Owner, instance::CLUSTER};
 use uuid::Uuid;
 
@@ -60,6 +60,18 @@ impl Source {
             ..Mount::default()
         })
     }
+}
+
+/// Returns the name of the volume that a space shares with its gate.
+pub(super) fn gate_volume(owner: Owner, space: Uuid) -> String {
+    format!("knot-gate-{}-{:08x}", space.simple(), owner.home.as_u128() & 0xffff_ffff)
+}
+
+/// Returns the mount of that volume. Like that of the agent, it is removed if no container uses it.
+pub(super) fn gate_mount(owner: Owner, spec: &InstanceSpec) -> Option<Mount> {
+    spec.outgoing.as_ref()?;
+    let mount = Source::Shared(gate_volume(owner, spec.launch.space)).mount(owner)?;
+    Some(Mount { target: Some(gate::DIRECTORY.to_owned()), ..mount })
 }
 
 /// Returns whether a program in a container has rights with which it may write through a read-only mount.

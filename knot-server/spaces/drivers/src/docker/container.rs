@@ -16,7 +16,7 @@ use knot_reconciler::drivers::{
 
 use super::{
     OPERATION_TIMEOUT,
-    agent::{AGENT_PATH, Source},
+    agent::{AGENT_PATH, Source, gate_mount},
     editor,
     failure::{self, is_name_taken, is_status, with_timeout},
     flavour::{Client, Flavour},
@@ -144,6 +144,8 @@ fn host_config(blueprint: &Blueprint<'_>) -> HostConfig {
         options.extend(ENGINE_OPTIONS.map(str::to_owned));
     }
     let dropped = dropped.iter().map(|capability| capability.trim_start_matches('-').to_owned());
+    // Without a network, an engine does not list it.
+    let own_name = spec.outgoing.as_ref().map(|_| format!("{}:127.0.1.1", spec.slug(63)));
     HostConfig {
         network_mode: Some(network.mode.clone()),
         sysctls: blueprint.loopback.settings(&network.mode),
@@ -160,6 +162,7 @@ fn host_config(blueprint: &Blueprint<'_>) -> HostConfig {
                 .chain(bind_mounts)
                 .chain(agent.mount(labels.owner))
                 .chain(editor::mount(labels.owner, spec))
+                .chain(gate_mount(labels.owner, spec))
                 .collect(),
         ),
         port_bindings: Some(spec.published.iter().map(binding).collect()),
@@ -172,7 +175,9 @@ fn host_config(blueprint: &Blueprint<'_>) -> HostConfig {
             maximum_retry_count: None,
         }),
         log_config: Some(bounded_log()),
-        extra_hosts: Some(spec.hosts.iter().map(|(name, ip)| format!("{name}:{ip}")).collect()),
+        extra_hosts: Some(
+            spec.hosts.iter().map(|(name, ip)| format!("{name}:{ip}")).chain(own_name).collect(),
+        ),
         runtime: spec.runtime.clone(),
         privileged: Some(spec.privileged),
         ..HostConfig::default()

@@ -9,6 +9,9 @@ use uuid::Uuid;
 /// Stands before the id in the name of a system.
 const SYSTEM: &str = ".system.";
 
+/// The beginning of a gate's name. An image can bring labels, but no name.
+pub(super) const GATE_PREFIX: &str = "knot_gate_";
+
 /// The name of a system's container. Unlike labels, a name can change, so it says who uses the system.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct SystemName {
@@ -81,6 +84,11 @@ pub(super) fn current_labels(labels: Labels, name: &str) -> Option<Labels> {
 
 pub(super) fn name(spec: &InstanceSpec, labels: &Labels) -> String {
     format!("knot-{}{}", spec.slug(40), end_of_name(labels))
+}
+
+/// Returns the name of the gate of the container with this id.
+pub(super) fn gate_name(container: &str) -> String {
+    format!("{GATE_PREFIX}{}", container.get(..12).unwrap_or(container))
 }
 
 /// Returns whether knot can have given this name to the container of an instance.

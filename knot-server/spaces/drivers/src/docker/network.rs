@@ -49,7 +49,12 @@ struct UserNetwork {
 /// Checks that an agent on the network that the template names can reach the servers.
 pub(super) fn check(spec: &InstanceSpec) -> Result<(), StartError> {
     let reject = |cause: &str| Err(StartError::Network { cause: cause.to_owned() });
+    let has_way_out = spec.network.is_some() || spec.privileged || spec.launch.runs_engine;
     match spec.network.as_deref() {
+        _ if spec.outgoing.is_some() && has_way_out => reject(
+            "with `network`, `privileged` or `allow_docker`, a space could get around `outgoing`; correct \
+             the template",
+        ),
         None | Some("host") => Ok(()),
         Some("none") => reject(
             "on network `none`, the agent cannot reach any server; name another in the template",
@@ -66,16 +71,24 @@ pub(super) fn check(spec: &InstanceSpec) -> Result<(), StartError> {
     }
 }
 
-/// Returns the network that the template names, or else that of the space's owner, which is created
-/// if necessary.
+/// Returns the network of an instance: none behind a gate, the one that the template names, or else that of its user.
 pub(super) async fn ensure(
     client: &Client,
     owner: Owner,
     spec: &InstanceSpec,
 ) -> Result<Network, StartError> {
-    if let Some(name) = &spec.network {
-        return Ok(Network { mode: name.clone(), host: None });
+    match spec.outgoing.as_ref().map(|_| "none").or(spec.network.as_deref()) {
+        Some(name) => Ok(Network { mode: name.to_owned(), host: None }),
+        None => of_user(client, owner, spec).await,
     }
+}
+
+/// Returns the network of an instance's user, which is created if necessary.
+pub(super) async fn of_user(
+    client: &Client,
+    owner: Owner,
+    spec: &InstanceSpec,
+) -> Result<Network, StartError> {
     let user = spec.user.unwrap_or_default();
     let network = UserNetwork { flavour: client.flavour, cluster: owner.cluster, user };
     let name = network.name();

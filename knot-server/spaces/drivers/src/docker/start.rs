@@ -22,7 +22,7 @@ use super::{
     ownership::Ownership,
     protocol::EngineResult,
     settings::Settings,
-    stop::remove,
+    stop::{dismiss, remove},
     volume,
 };
 use crate::fence::{check, check_rivals};
@@ -310,9 +310,14 @@ impl Docker {
         check_rivals(&labels, present)?;
         completed?;
         progress.line("the agent is in the container");
-        with_timeout(OPERATION_TIMEOUT, client.api.start_container(id, None))
-            .await
-            .map_err(|failure| self.flavour.start(failure))?;
+        // The agent waits for its gate.
+        let started = with_timeout(OPERATION_TIMEOUT, client.api.start_container(id, None));
+        let (started, opened) = tokio::join!(started, self.open_gate(client, spec, id));
+        started.map_err(|failure| self.flavour.start(failure))?;
+        if let Err(error) = opened {
+            dismiss(client, id).await.ok();
+            return Err(error);
+        }
         progress.line("the container was started");
         inspect(client, id)
             .await

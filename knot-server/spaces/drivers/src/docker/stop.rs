@@ -5,6 +5,7 @@ use std::time::Duration;
 use bollard::query_parameters::{
     RemoveContainerOptionsBuilder, RenameContainerOptionsBuilder, StopContainerOptionsBuilder,
 };
+use knot_core::agent::gate;
 use knot_reconciler::drivers::{Ended, Instance, State, StopError, Stopped};
 use tracing::warn;
 
@@ -14,7 +15,7 @@ use super::{
     find::{self, state},
     flavour::Client,
     lenient::inspect,
-    names::{Claim, SystemName},
+    names::{Claim, SystemName, gate_name},
     protocol::EngineResult,
 };
 
@@ -39,6 +40,8 @@ impl Docker {
             return Ok((Stopped::Gone, Vec::new()));
         };
         let is_system = details.name.as_deref().and_then(SystemName::parse).is_some();
+        let mut mounts = details.mounts.iter().flatten();
+        let has_gate = mounts.any(|mount| mount.destination.as_deref() == Some(gate::DIRECTORY));
         let found = find::instance(id, details);
         // The container of a system outlasts its instances.
         if is_system
@@ -64,9 +67,17 @@ impl Docker {
             0 => Vec::new(),
             _ => self.read_log(id, bytes).await.unwrap_or_default(),
         };
-        match is_system {
-            true => dismiss(&client, id).await.map_err(failed)?,
-            false => remove(&client, id).await.map_err(failed)?,
+        let removed = async {
+            match is_system {
+                true => dismiss(&client, id).await,
+                false => remove(&client, id).await,
+            }
+        };
+        let closed =
+            async { if has_gate { remove(&client, &gate_name(id)).await } else { Ok(()) } };
+        tokio::try_join!(removed, closed).map_err(failed)?;
+        if has_gate {
+            self.remove_gate_volume(&client, instance.labels.space).await;
         }
         drop(guard);
         self.remove_unused_for(self.keep).await;

@@ -1,5 +1,5 @@
 //! Removes what containers share, once none of them uses it: the networks of users and the volumes with
-//! the agent. It also removes scratch containers and services that were left behind.
+//! the agent. It also removes scratch containers, services and gates that were left behind.
 
 use std::{
     collections::{HashMap, HashSet},
@@ -72,6 +72,7 @@ impl Docker {
             with_timeout(RESPONSE_TIMEOUT, client.api.list_networks(Some(options))).await?;
         let containers = lenient::list(client, std::slice::from_ref(&cluster)).await?;
         self.clean_up_services(client, &containers).await;
+        self.clean_up_gates(client, &containers).await;
         let (mut users, mut mounted) = (HashSet::new(), HashSet::new());
         for container in containers {
             let mut labels = container.labels.unwrap_or_default();

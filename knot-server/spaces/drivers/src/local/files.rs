@@ -51,6 +51,7 @@ impl SpaceDirectory {
         create_private_dir(&self.home())?;
         // Whatever a killed server left must not decide where the launcher mounts something.
         remove_all(&self.temporary())?;
+        remove_all(&self.gate())?;
         create_private_dir(&self.temporary())
     }
 
@@ -61,6 +62,11 @@ impl SpaceDirectory {
     /// Returns the directory for temporary files, which the space sees as `/tmp` if possible.
     pub(super) fn temporary(&self) -> PathBuf {
         self.0.join("tmp")
+    }
+
+    /// Returns the directory of the gate, which exists only if the instance has one.
+    pub(super) fn gate(&self) -> PathBuf {
+        self.0.join("gate")
     }
 
     pub(super) fn log(&self) -> PathBuf {
@@ -89,6 +95,7 @@ impl SpaceDirectory {
     /// stay.
     pub(super) fn clear(&self) -> io::Result<()> {
         remove_all(&self.temporary())?;
+        remove_all(&self.gate())?;
         for name in ["ended.json", "state.json"] {
             ignore_missing(fs::remove_file(self.0.join(name)))?;
         }

@@ -214,7 +214,7 @@ impl Isolation {
             users::open_way(data, &paths)?;
         }
         let data = data.to_owned();
-        Ok(Some(Sandbox { level, user, data, temporary, volumes, agent }))
+        Ok(Some(Sandbox { level, user, data, temporary, volumes, agent, gate: None }))
     }
 }
 

@@ -14,7 +14,6 @@
 
 mod allowed_files;
 mod gateway;
-mod handover;
 mod network;
 mod privileges;
 mod root;
@@ -37,6 +36,7 @@ use std::{
 };
 
 use knot_core::net::dial_socket;
+use knot_gate::{Gate, handover};
 use rustix::{
     fs::Mode,
     process::{Pid, Signal, kill_process, set_parent_process_death_signal, setsid, umask},
@@ -49,7 +49,7 @@ use tokio::{
 
 use self::{gateway::Gateway, network::Sockets};
 pub use super::invocation::{ARGUMENT, THIS_PROGRAM};
-use super::{command::retry_while_busy, invocation::FAILED, level::Level, sandbox::Sandbox};
+use super::{command::retry_while_busy, gate, invocation::FAILED, level::Level, sandbox::Sandbox};
 
 /// The argument of the inner process, instead of a name.
 const INNER: &str = "--inner";
@@ -96,6 +96,12 @@ fn run_outer() -> Result<u8, Error> {
         link.push(OwnedFd::from(dial_socket().map_err(failed("open a UDP socket"))?));
         privileges::isolate_children().map_err(failed("create a PID namespace"))?;
     }
+    let gate = sandbox
+        .gate
+        .as_deref()
+        .map(gate::open)
+        .transpose()
+        .map_err(failed("open the gate's files"))?;
     let (socket, inner) = start_inner(&sandbox).map_err(failed("start another process"))?;
     privileges::give_up(sandbox.user).map_err(failed("give up privileges"))?;
     // If the inner process has failed, it has reported why. Only its exit status matters then.
@@ -105,7 +111,7 @@ fn run_outer() -> Result<u8, Error> {
     // It must have a single thread: a process whose children have another PID namespace cannot
     // start more.
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
-    let ended = runtime.and_then(|runtime| runtime.block_on(accompany(inner, sockets)));
+    let ended = runtime.and_then(|runtime| runtime.block_on(accompany(inner, sockets, gate)));
     ended.map(to_exit_code).map_err(failed("wait for the agent"))
 }
 
@@ -124,10 +130,19 @@ fn start_inner(sandbox: &Sandbox) -> io::Result<(UnixStream, Child)> {
 
 /// Waits until the agent has ended. Until then, passes SIGTERM on to it, and serves the sockets of
 /// the space's network.
-async fn accompany(mut agent: Child, sockets: Vec<OwnedFd>) -> io::Result<ExitStatus> {
+async fn accompany(
+    mut agent: Child,
+    sockets: Vec<OwnedFd>,
+    gate: Option<Gate>,
+) -> io::Result<ExitStatus> {
     let mut child_ended = signal(SignalKind::child())?;
     let mut terminate = signal(SignalKind::terminate())?;
-    let _gateway = Sockets::from_descriptors(sockets).map(Gateway::start).transpose()?;
+    let _gateway = match gate {
+        Some(gate) => {
+            sockets.into_iter().next().map(|listener| Gateway::through(gate, listener.into()))
+        }
+        None => Sockets::from_descriptors(sockets).map(Gateway::start).transpose()?,
+    };
     let mut is_stopping = false;
     loop {
         if let Some(status) = agent.try_wait()? {
@@ -159,13 +174,7 @@ fn run_inner() -> Result<Infallible, Error> {
     match sandbox.level {
         Level::Full => {
             privileges::isolate_this_process().map_err(failed("create namespaces"))?;
-            match Sockets::open() {
-                Ok(opened) => sockets = opened.into_descriptors(),
-                Err(error) => eprintln!(
-                    "knot: this space cannot reach other machines: {error}; load the kernel module \
-                     nf_tables, and restart the space"
-                ),
-            }
+            sockets = open_network(&sandbox)?;
             root::build(&sandbox).map_err(failed("create the space's file system"))?;
         }
         Level::Files => {
@@ -182,6 +191,20 @@ fn run_inner() -> Result<Infallible, Error> {
     let link = connect_to_outer(&sockets).map_err(failed("reach the launcher"))?;
     drop(sockets);
     Err(failed("run the agent")(become_agent(&sandbox, link)))
+}
+
+/// Sets up the space's network, and returns the sockets that lead out of it.
+fn open_network(sandbox: &Sandbox) -> Result<Vec<OwnedFd>, Error> {
+    if sandbox.gate.is_some() {
+        return Ok(vec![network::open_proxy().map_err(failed("open the gate"))?.into()]);
+    }
+    Ok(Sockets::open().map(Sockets::into_descriptors).unwrap_or_else(|error| {
+        eprintln!(
+            "knot: this space cannot reach other machines: {error}; load the kernel module nf_tables, and \
+             restart the space"
+        );
+        Vec::new()
+    }))
 }
 
 /// Exchanges sockets with the outer process. Returns the one for the agent, if there is one.

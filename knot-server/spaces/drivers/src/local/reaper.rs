@@ -65,6 +65,14 @@ impl Reaper {
         tasks.spawn_on(wait, &tokio::runtime::Handle::current());
     }
 
+    /// Returns whether this server waits for the process of an instance, which has not ended.
+    pub(super) fn is_waiting_for(&self, labels: &Labels) -> bool {
+        let is_waiting = |end: &watch::Receiver<Option<Ended>>| {
+            end.borrow().is_none() && end.has_changed().is_ok()
+        };
+        self.ends.lock().get(labels).is_some_and(is_waiting)
+    }
+
     /// Returns how an instance exited, if this server or an earlier run of it observed that.
     pub(super) async fn exit_of(
         &self,

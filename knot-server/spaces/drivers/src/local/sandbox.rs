@@ -29,6 +29,8 @@ pub(super) struct Sandbox {
     pub(super) volumes: Vec<PathBuf>,
     /// The agent. Its home is in the sandbox too.
     pub(super) agent: AgentCommand,
+    /// The directory of the [gate](super::gate), if the space's outgoing traffic is limited.
+    pub(super) gate: Option<PathBuf>,
 }
 
 impl Sandbox {
@@ -72,6 +74,7 @@ mod tests {
             max_processes: u64::MAX,
         };
         let sandbox = Sandbox {
+            gate: None,
             level: Level::Files,
             user: Some(7),
             data: "/data".into(),

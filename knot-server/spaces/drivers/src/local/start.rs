@@ -11,6 +11,8 @@ use super::{
     command::AgentCommand,
     failed,
     files::{Record, SpaceDirectory},
+    gate,
+    level::Level,
     mounts,
     sandbox::Sandbox,
     volumes,
@@ -61,10 +63,16 @@ impl Inner {
             .and_then(|agent| agent.with_trees(&self.data, spec))
             .map_err(|error| Platform::Local.unknown("write the agent's settings", error))?;
         let volumes = spec.mounts.iter().map(|mount| volumes::data(&self.data, mount.volume.id));
-        let sandbox = self
+        let mut sandbox = self
             .isolation
             .sandbox(&self.data, labels.space, directory, volumes.collect(), agent.clone())
             .map_err(failed_to_prepare)?;
+        if let Some(rules) = &spec.outgoing {
+            let cause = "`outgoing` needs the isolation level `full`".to_owned();
+            let full = sandbox.as_mut().filter(|sandbox| sandbox.level == Level::Full);
+            full.ok_or(StartError::Network { cause })?.gate = Some(directory.gate());
+            gate::create(&directory.gate(), rules).map_err(failed_to_prepare)?;
+        }
         let volumes = spec.mounts.iter().map(|mount| mount.volume.id).collect();
         // A stop kills all processes of this user, and a helper may share it with a space.
         let user =

@@ -7,6 +7,7 @@ use std::{
 };
 
 use knot_core::{
+    agent::gate,
     agent::{
         COMMAND_VARIABLE, LAUNCH_VARIABLE, Launch, TREES_VARIABLE, system::VISITED_ROOT,
         workspace::Restart,
@@ -78,7 +79,7 @@ pub struct InstanceSpec {
     /// The change of the space's `desired` field that this start acts on. A shared engine stores
     /// it.
     pub desired_change: Option<ChangeHash>,
-    /// The owner of the space. Docker and Podman give each user a network, Nomad a namespace.
+    /// The owner of the space, or the token that it is confined to. Docker and Podman give each user a network, Nomad a namespace.
     pub user: Option<Uuid>,
     /// The home directory of a space, if this is a helper that serves it. Only used by `local`.
     pub home: Option<HomeDirectory>,
@@ -101,6 +102,9 @@ pub struct InstanceSpec {
     pub checkout: Option<Mount>,
     /// The targets of the binds that a service may only read.
     pub read_only: BTreeSet<String>,
+    /// The rules of the instance's gate, if its outgoing traffic is limited. Only for drivers with
+    /// [`Gates`](super::Gates).
+    pub outgoing: Option<gate::Rules>,
 }
 
 /// A home directory that a platform keeps in addition to volumes.
@@ -278,6 +282,9 @@ impl InstanceSpec {
     #[doc(hidden)]
     pub fn full_environment(&self, owner: Owner) -> serde_json::Result<BTreeMap<String, String>> {
         let mut all = self.environment.clone();
+        if self.outgoing.is_some() {
+            gate::add_variables(&mut all, self.hosts.keys());
+        }
         all.insert(LAUNCH_VARIABLE.to_owned(), serde_json::to_string(&self.launch)?);
         all.insert(COMMAND_VARIABLE.to_owned(), serde_json::to_string(&self.command)?);
         all.insert(INSTANCE_VARIABLE.to_owned(), mark(&self.labels(owner)));

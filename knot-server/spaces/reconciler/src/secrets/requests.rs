@@ -197,7 +197,11 @@ impl Asker<'_> {
 
     /// Returns what the owner must do to get a credential. It does not show which secrets exist.
     fn remedy(&self, kind: SecretKind, url: Option<&Url>, is_cloning: bool) -> String {
-        if !allows(Reach::of_owner(self.space), is_cloning) {
+        if self.space.confined_to.is_some() {
+            return "a confined space gets only the secrets that its token lists; the owner can create a token \
+                    with `--secret NAME`"
+                .to_owned();
+        } else if !allows(Reach::of_owner(self.space), is_cloning) {
             return format!(
                 "this space may not use its owner's secrets; the owner can allow that on its page, or \
                  with `knot space consent {}`",

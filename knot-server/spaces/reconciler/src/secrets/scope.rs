@@ -9,7 +9,10 @@ use knot_core::{
 };
 use knot_input::repository::{self, Prefix, Url};
 
-use crate::rights::{grants_hold, may_use_template};
+use crate::{
+    confinement,
+    rights::{grants_hold, may_use_template},
+};
 
 /// The user or the template that a secret belongs to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -58,6 +61,9 @@ impl Reach {
     /// Returns when a space may use its owner's secrets.
     pub fn of_owner(space: &Space) -> Self {
         match space.valid_consent() {
+            // The token's list takes the place of the consent: see `of_space`.
+            _ if space.confined_to.is_some() && has_foreign_ref(space) => Self::ForClone,
+            _ if space.confined_to.is_some() => Self::Always,
             Some(consent) if consent.clone_only => Self::ForClone,
             Some(_) => Self::Always,
             None => Self::Never,
@@ -104,11 +110,20 @@ pub fn in_scope(
     secrets
 }
 
-/// Like [`in_scope`], for a space that exists.
+/// Like [`in_scope`], for a space that exists. A confined one gets only those of its owner that its token lists,
+/// and none while it is shared.
 pub(super) fn of_space(replica: &Replica, space: &Space) -> Vec<Doc<Secret>> {
     let mut secrets = in_scope(replica, space.owner(), space.template, url_of(space).as_ref());
     if !grants_hold(replica, space) {
         secrets.retain(|secret| secret.owner.is_none());
+    }
+    if space.confined_to.is_some() {
+        let token =
+            confinement::token_of(replica, space).filter(|_| space.shared_with().next().is_none());
+        let is_listed = |secret: &Doc<Secret>| {
+            token.as_ref().is_some_and(|token| token.secrets.contains(&secret.id()))
+        };
+        secrets.retain(|secret| secret.owner.is_none() || is_listed(secret));
     }
     secrets
 }

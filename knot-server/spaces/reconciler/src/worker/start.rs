@@ -7,16 +7,20 @@ use knot_core::{
     agent::{Launch, STARTUP_LIMIT, ServerAddress},
     clock::Timestamp,
     generation::Generation,
-    id::ChangeHash,
-    model::{DesiredState, Notice, NoticeKind, ObservedState, Space, SpaceStatus, Template},
+    id::{ChangeHash, Id},
+    model::{
+        DesiredState, LocalIsolation, Notice, NoticeKind, ObservedState, Space, SpaceStatus,
+        Template,
+    },
     net::{KeyPair, server_addresses},
     replica::{CausalityToken, Doc, EditError},
     schema::Entity as _,
 };
 use tokio::time::timeout;
 
-use super::{Worker, is_outcome, platform};
+use super::{Worker, gate, is_outcome, platform};
 use crate::{
+    confinement,
     current::{Current, Invalid, current},
     desired_changes,
     drivers::{
@@ -85,6 +89,7 @@ impl Worker {
             startup_timeout: template.as_ref().ok().and_then(|template| template.startup_timeout),
             schedule: before.schedule,
             disk: before.disk,
+            countdowns: before.countdowns,
             // A reset is news only until the space has run after it.
             notice: before.notice.filter(is_outcome).and_then(|notice| match before.ready {
                 Some(_) => transfer::without(notice, workspace::WAS_RESET),
@@ -195,7 +200,7 @@ impl Worker {
                  move the space"
             )));
         }
-        let Current { template: revision, invalid } =
+        let Current { template: mut revision, invalid } =
             current(&self.context.replica, &template).await?;
         if let Some(Invalid { violations: broken, fallback }) = invalid {
             let violation = broken.first().map(ToString::to_string);
@@ -205,6 +210,10 @@ impl Worker {
                 violation,
                 "template is invalid: starting from an older revision"
             );
+            // That revision may allow more.
+            if template.limits_outgoing() {
+                (revision.outgoing_limited, revision.outgoing) = (true, template.outgoing.clone());
+            }
         }
         Ok(ResolvedTemplate::new(template.id(), revision))
     }
@@ -223,6 +232,7 @@ impl Worker {
             masks::remember(&self.context, space, template, generation);
             let (template, spec) = &self.resolve(space, template, generation, key).await?;
             let driver = self.driver(&template.platform)?;
+            check_limits(space, template, &**driver)?;
             transfer::restore_missing(&self.context, space, &**driver).await?;
             let setup = Setup::new(&self.context, space, template, driver, spec.clone());
             let started = self.provision(&setup, &**driver, crash).await;
@@ -349,6 +359,8 @@ impl Worker {
             // A repository must ask for it.
             runs_engine: template.allow_docker && !template.devcontainer,
             has_host_network: template.network == "host",
+            has_gate: template.limits_outgoing()
+                && platform(&template.platform).is_some_and(Platform::runs_containers),
         };
         let spec = InstanceSpec {
             launch,
@@ -381,12 +393,13 @@ impl Worker {
             registry: template.registry.clone(),
             job: Some(template.job.clone()).filter(|job| !job.is_empty()),
             desired_change: desired_changes::newest(&self.context.replica, self.space).await,
-            user: Some(space.owner().uuid()),
+            user: Some(space.confined_to.map_or(space.owner().uuid(), Id::uuid)),
             home: None,
             hosts: BTreeMap::new(),
             runtime: Some(template.runtime.clone()).filter(|runtime| !runtime.is_empty()),
             privileged: template.privileged,
             shares_editor: true,
+            outgoing: gate::rules(&self.context.replica, &template).await,
             ..InstanceSpec::default()
         };
         Ok((template, spec))
@@ -474,6 +487,29 @@ impl Worker {
             }
             woken.await;
         }
+    }
+}
+
+/// Returns an error if a driver cannot confine a space, or cannot limit its outgoing traffic.
+fn check_limits(space: &Space, template: &Template, driver: &dyn Driver) -> Result<(), Failure> {
+    let is_confined = space.confined_to.is_some();
+    let is_open =
+        driver.platform() == Platform::Local && driver.isolation() != LocalIsolation::Full;
+    if let Some(why) = confinement::obstacle(template).filter(|_| is_confined) {
+        Err(Failure(format!("{why}, or take the space over")))
+    } else if is_open && (is_confined || template.limits_outgoing()) {
+        Err(Failure(
+            "the space's home does not isolate local spaces at level `full`, so it cannot limit what they \
+             reach: ask an admin to enable that, or use containers"
+                .to_owned(),
+        ))
+    } else if template.limits_outgoing() && driver.gates().is_none() {
+        Err(Failure(format!(
+            "platform {} cannot enforce `outgoing`: correct the template",
+            template.platform
+        )))
+    } else {
+        Ok(())
     }
 }
 

@@ -40,10 +40,18 @@ impl Setup<'_> {
     /// or access to the host.
     pub(super) fn builder_spec(&self) -> InstanceSpec {
         let InstanceSpec {
-            network, memory, cpus, max_processes, user, runtime, capabilities, ..
+            network,
+            memory,
+            cpus,
+            max_processes,
+            user,
+            runtime,
+            capabilities,
+            outgoing,
+            ..
         } = self.plain.clone();
         InstanceSpec {
-            launch: Launch { builder: true, ..Launch::default() },
+            launch: Launch { builder: true, has_gate: outgoing.is_some(), ..Launch::default() },
             allow_sudo: true,
             capabilities: capabilities.into_iter().filter(|name| name.starts_with('-')).collect(),
             network,
@@ -52,6 +60,7 @@ impl Setup<'_> {
             max_processes,
             user,
             runtime,
+            outgoing,
             ..InstanceSpec::default()
         }
     }

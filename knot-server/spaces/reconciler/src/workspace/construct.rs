@@ -10,6 +10,10 @@ use knot_core::{
     model::{EngineAccess, Omission, PullPolicy, Repository, Template},
 };
 use knot_devcontainer::{Base, Config, Files, ImageConfig, ImageName, Project, Reading, Recipe};
+use knot_input::{
+    address::HostPort,
+    outgoing::{Entry, destination},
+};
 use parking_lot::Mutex;
 use tokio::task::spawn_blocking;
 
@@ -276,8 +280,8 @@ impl Construction<'_> {
         };
         let registries = bases.iter().map(|image| EngineAccess::Registry(image.host.clone()));
         let wanted = is_build.then_some(EngineAccess::Build).into_iter().chain(registries);
-        let beyond = "the template drops capabilities or chooses a runtime, and a build would ignore that; \
-                      name an image, or use another template";
+        let beyond = "the template drops capabilities, chooses a runtime or limits `outgoing`, and a build would \
+                      ignore that; name an image, or use another template";
         let beyond = (is_build && !self.setup.allows_builds()).then(|| beyond.to_owned());
         if let Some(why) = beyond.or_else(|| self.denial(wanted)) {
             let what = match service {
@@ -318,8 +322,29 @@ impl Construction<'_> {
         Ok(pulled)
     }
 
-    /// Returns what an admin must do, if the host policy does not grant all of this.
+    /// Returns a host that the engine or this server would dial for the repository, although the space may not.
+    fn unlisted(&self, wanted: &[EngineAccess]) -> Option<HostPort> {
+        let allowed = &self.setup.plain.outgoing.as_ref()?.allowed;
+        let entries: Vec<_> = allowed.iter().filter_map(|entry| Entry::parse(entry).ok()).collect();
+        let mut hosts = wanted.iter().filter_map(|access| match access {
+            EngineAccess::Registry(host) => Some(
+                destination(host, 443)
+                    .unwrap_or_else(|| HostPort { host: host.clone(), port: 443 }),
+            ),
+            _ => None,
+        });
+        hosts.find(|host| !entries.iter().any(|entry| entry.covers(host)))
+    }
+
+    /// Returns what an admin must do, if the template or the host policy does not grant all of this.
     pub(super) fn denial(&self, wanted: impl IntoIterator<Item = EngineAccess>) -> Option<String> {
+        let wanted = Vec::from_iter(wanted);
+        if let Some(host) = self.unlisted(&wanted) {
+            return Some(format!(
+                "the space may not connect to {host}: ask an admin to add it to `outgoing` of the template, \
+                 and rebuild the space"
+            ));
+        }
         let policy = host_policy::current(&self.setup.context.replica);
         let (granted, denied): (Vec<_>, Vec<_>) =
             wanted.into_iter().partition(|access| policy.grants(access));

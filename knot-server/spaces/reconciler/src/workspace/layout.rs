@@ -7,6 +7,7 @@ use std::{
 
 use futures_util::FutureExt as _;
 use knot_core::{
+    agent::gate,
     agent::workspace::{DevContainer, Hook, Stage, line},
     model::{Omission, PullPolicy, Repository, SystemVolume, Template, is_path},
 };
@@ -157,6 +158,9 @@ impl Setup<'_> {
         let (mut services, awaited): (Vec<_>, Vec<_>) =
             services.into_iter().map(|service| (service.spec, service.dependencies)).unzip();
         limits::divide(&mut spec, &mut services);
+        for service in services.iter_mut().filter(|_| spec.outgoing.is_some()) {
+            gate::add_variables(&mut service.container.environment, spec.hosts.keys());
+        }
         let services = services.into_iter().zip(awaited).collect();
         let hosts = spec.hosts.clone();
         Ok(Layout {

@@ -6,7 +6,7 @@ use knot_core::{
     model::{self, ParameterKind, Template, TimeRange},
     secrets::Sealed,
 };
-use knot_input::{keyword, path, repository::Prefix};
+use knot_input::{keyword, outgoing::Entry, path, repository::Prefix};
 
 use super::{
     fields::{Bytes, Command, Cpus, Duration, FullVolume, Volume},
@@ -41,6 +41,7 @@ pub(super) fn template(form: Form) -> Result<(Template, Option<Password>), Inval
     let capabilities = form.capabilities.iter().map(|name| keyword::capability(name));
     let mounts =
         form.mounts.iter().map(|(at, source)| (path::normal(at), path::mount_source(source)));
+    let outgoing = form.outgoing.as_deref().map(outgoing).transpose()?.flatten();
     let mut template = Template {
         name: form.name,
         description: form.description.unwrap_or_default(),
@@ -80,6 +81,10 @@ pub(super) fn template(form: Form) -> Result<(Template, Option<Password>), Inval
         idle_timeout: form.idle_timeout.map(|time| time.0),
         max_uptime: form.max_uptime.map(|time| time.0),
         max_postponement: form.max_postponement.map(|time| time.0),
+        max_ttl: form.max_ttl.map(|time| time.0),
+        delete_after: form.delete_after.map(|time| time.0),
+        outgoing_limited: outgoing.is_some(),
+        outgoing: outgoing.unwrap_or_default(),
         agent_links: form.agent_links,
         start_on_connect: form.start_on_connect,
         start_on_visit: form.start_on_visit,
@@ -233,6 +238,9 @@ pub(super) fn form(template: &Template, groups: Option<Vec<String>>) -> Form {
         schedule: Some(schedule(template)).filter(|schedule| *schedule != Schedule::default()),
         max_uptime: time(template.max_uptime),
         max_postponement: time(template.max_postponement),
+        max_ttl: time(template.max_ttl),
+        delete_after: time(template.delete_after),
+        outgoing: template.limits_outgoing().then(|| list(&template.outgoing)),
         backup: Some(Backup {
             enabled: template.backup_disabled.then_some(false),
             interval: time(template.backup_interval),
@@ -264,6 +272,19 @@ fn prefixes(entries: &[String]) -> Result<BTreeSet<String>, InvalidValue> {
         Err(error) => Err(InvalidValue(format!("repositories/{entry}"), error.to_string())),
     };
     entries.iter().map(canonical).collect()
+}
+
+/// Returns the entries of `outgoing` in their canonical form, or `None` for `any`.
+fn outgoing(entries: &[String]) -> Result<Option<BTreeSet<String>>, InvalidValue> {
+    let canonical = |entry: &String| match Entry::parse(entry) {
+        Ok(entry) => Ok(entry.to_string()),
+        Err(error) => Err(InvalidValue(format!("outgoing/{entry}"), error.to_string())),
+    };
+    match entries {
+        [word] if keyword::normal(word) == "any" => Ok(None),
+        [word] if keyword::normal(word) == "none" => Ok(Some(BTreeSet::new())),
+        _ => entries.iter().map(canonical).collect::<Result<_, _>>().map(Some),
+    }
 }
 
 /// Collects entries whose keys may have become equal in their normal form.

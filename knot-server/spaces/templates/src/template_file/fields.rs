@@ -32,6 +32,17 @@ pub(super) enum CommandForm {
     List(Vec<String>),
 }
 
+/// The hosts that spaces may connect to.
+#[derive(ToSchema)]
+#[serde(untagged)]
+#[expect(dead_code, reason = "only the published schema uses it")]
+pub(super) enum OutgoingForm {
+    /// `any`, `none`, or one host.
+    Word(String),
+    /// Names, addresses and networks, each with a port or for all ports.
+    List(Vec<String>),
+}
+
 /// A program and its arguments: a list, or a command line.
 #[derive(Clone, Debug, Default, PartialEq, Serialize)]
 pub(crate) struct Command(pub(super) Vec<String>);

@@ -6,7 +6,9 @@ use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
 use super::{
-    fields::{Bytes, Command, CommandForm, Cpus, Duration, TextForm, Volume, VolumeForm},
+    fields::{
+        Bytes, Command, CommandForm, Cpus, Duration, OutgoingForm, TextForm, Volume, VolumeForm,
+    },
     lists,
     services::Service,
 };
@@ -85,6 +87,12 @@ pub(crate) struct Form {
     /// a network, which only the user's spaces can reach. Supports expressions.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) network: Option<String>,
+    /// The hosts that spaces may connect to: `any`, the default, `none`, or a list such as
+    /// `[git.example, "*.packages.example:443", 10.1.0.0/16]`. Only for `docker`, `podman` and `local`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[serde(deserialize_with = "lists::required_list", serialize_with = "lists::list_or_none")]
+    #[schema(value_type = Option<OutgoingForm>)]
+    pub(super) outgoing: Option<Vec<String>>,
     /// Whether programs can gain privileges, as `sudo` and other setuid programs do. The host policy must allow it.
     /// Not for `local` and `manual`.
     #[serde(default, skip_serializing_if = "is_false")]
@@ -190,6 +198,14 @@ pub(crate) struct Form {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(value_type = Option<String>)]
     pub(super) max_postponement: Option<Duration>,
+    /// The longest time to live of a new space, and the default: 2h, 7d. Then the space is deleted.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(value_type = Option<String>)]
+    pub(super) max_ttl: Option<Duration>,
+    /// Deletes a space that has been stopped for this long: 30d. Its owner sees the date from the stop on.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(value_type = Option<String>)]
+    pub(super) delete_after: Option<Duration>,
     /// Backups of the home directory and the volumes. Once the cluster has a backup store, they are on by default.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) backup: Option<Backup>,

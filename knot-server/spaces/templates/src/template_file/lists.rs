@@ -6,7 +6,7 @@
 use std::{collections::BTreeMap, fmt};
 
 use serde::{
-    Deserialize, Deserializer,
+    Deserialize, Deserializer, Serialize as _, Serializer,
     de::{self, MapAccess, SeqAccess, value::MapAccessDeserializer},
 };
 
@@ -63,6 +63,24 @@ pub(super) fn optional_list<'de, D: Deserializer<'de>>(
         }
     }
     deserializer.deserialize_any(Visitor)
+}
+
+/// Like [`list`], for a list that restricts something. Without entries, it does not count as absent.
+pub(super) fn required_list<'de, D: Deserializer<'de>>(
+    deserializer: D,
+) -> Result<Option<Vec<String>>, D::Error> {
+    list(deserializer).map(Some)
+}
+
+/// Writes a list, or `none` instead of an empty one.
+pub(super) fn list_or_none<S: Serializer>(
+    list: &Option<Vec<String>>,
+    to: S,
+) -> Result<S::Ok, S::Error> {
+    match list.as_deref() {
+        Some([]) => to.serialize_str("none"),
+        list => list.serialize(to),
+    }
 }
 
 /// Reads `environment`: also a list of `NAME=VALUE`, or of maps with `name` and `value`.

@@ -35,9 +35,8 @@ impl Notation {
             ("memory" | "shm_size" | "volume_sizes", _) => Self::Size,
             ("millicpus", _) => Self::Cpus,
             ("health_interval" | "health_timeout" | "backup_interval", _)
-            | ("idle_timeout" | "max_uptime" | "max_postponement" | "startup_timeout", _) => {
-                Self::Duration
-            }
+            | ("idle_timeout" | "max_uptime" | "max_postponement" | "startup_timeout", _)
+            | ("max_ttl" | "delete_after", _) => Self::Duration,
             ("command", _) => Self::Command,
             ("parameters", part) if part.ends_with("/choices") => Self::Words,
             ("parameters", part) if part.ends_with("/type") => Self::ParameterKind,
@@ -66,6 +65,7 @@ pub fn label(key: &str) -> String {
         Some(("disabled_features", _)) => key.to_owned(),
         // A file expresses this by leaving out `groups`.
         None if key == "everybody" => "for all users".to_owned(),
+        None if key == "outgoing_limited" => "outgoing is limited".to_owned(),
         _ => steps(key).join("/"),
     }
 }

@@ -2,6 +2,7 @@
 //! none changes the result of another.
 
 use std::{
+    cell::Cell,
     collections::BTreeMap,
     sync::atomic::{AtomicU32, Ordering::Relaxed},
 };
@@ -42,6 +43,10 @@ pub(super) struct Requests {
     pub(super) server: Server,
     pub(super) root: Client,
     anna: Client,
+    /// A confined token of `anna`.
+    pub(super) bot: Client,
+    /// Whether the spaces are those of that token.
+    pub(super) bot_creates: Cell<bool>,
     backup: Stored,
     /// The number of objects so far, for new names.
     objects: AtomicU32,
@@ -66,7 +71,21 @@ impl Requests {
         root.apply("name: open\nplatform: docker\nimage: busybox\nany_port: true\n").await.ok();
         root.post("/groups", json!({"name": "lab"})).await.ok();
         let backup = Stored::create(&server).await;
-        Self { server, root, anna, backup, objects: AtomicU32::new(0), _beta: beta }
+        root.apply("name: kept\nplatform: docker\nimage: x\nvolumes: {data: /data}\n").await.ok();
+        root.apply("name: git\nplatform: docker\nimage: x\nrepositories: '*'\n").await.ok();
+        let token = json!({"name": "bot", "confined": {"templates": ["open", "kept", "git"]}});
+        let token = anna.post("/me/tokens", token).await.ok()["secret"].as_str().map(str::to_owned);
+        let (bot, bot_creates) = (Client { token, ..anna.clone() }, Cell::new(false));
+        Self {
+            server,
+            root,
+            anna,
+            bot,
+            bot_creates,
+            backup,
+            objects: AtomicU32::new(0),
+            _beta: beta,
+        }
     }
 
     /// Returns a request of a client for a route.
@@ -124,21 +143,16 @@ impl Requests {
                 return "sudo".to_owned();
             }
             "node" => {}
+            "host" => return "git.example".to_owned(),
             "port" => return "80".to_owned(),
             "terminal" => return Uuid::new_v4().to_string(),
             "backup" => return self.backup.give_to(&self.server, &earlier["space"]).await,
             "space" if route.path.ends_with("/backups") => {
-                let file = "name: kept\nplatform: docker\nimage: x\nvolumes: {data: /data}\n";
-                self.root.apply(file).await.ok();
-                return self.anna.create_space(&name, "kept").await;
+                return self.creator().create_space(&name, "kept").await;
             }
             "space" if route.path.ends_with("/rebuild") => {
-                self.root
-                    .apply("name: git\nplatform: docker\nimage: x\nrepositories: '*'\n")
-                    .await
-                    .ok();
                 let space = json!({"name": name, "repository": {"url": "https://git.example/app"}});
-                return field(self.anna.post("/spaces", space).await.ok(), "id");
+                return field(self.creator().post("/spaces", space).await.ok(), "id");
             }
             "space" => return self.space().await,
             "volume" => return self.volume(route).await,
@@ -177,7 +191,9 @@ impl Requests {
                 self.root.put(&format!("/roles/{name}"), role).await.ok();
             }
             "template" => {
-                let file = format!("name: {name}\nplatform: docker\nimage: x\ngroups: [lab]\n");
+                let file = format!(
+                    "name: {name}\nplatform: docker\nimage: x\ngroups: [lab]\noutgoing: [git.example]\n"
+                );
                 self.root.apply(&file).await.ok();
             }
             "secret" if earlier.contains_key("template") => {
@@ -191,8 +207,8 @@ impl Requests {
                 let added = self.root.post("/authorities", json!({"key": new_key()})).await;
                 return field(added.ok(), "fingerprint");
             }
-            // Without credentials, there is nothing of the caller's own.
-            _ if owner.token.is_none() => {}
+            // These callers have nothing of their own.
+            _ if owner.token.is_none() || owner.token == self.bot.token => {}
             "secret" => {
                 owner.post("/me/secrets", json!({"name": name, "kind": "ssh-key"})).await.ok();
             }
@@ -291,6 +307,7 @@ impl Requests {
             "POST /spaces" => json!({"name": name, "template": "open"}),
             "POST /servers/{server}/recover" => json!({"force": true}),
             "POST /spaces/{space}/copy" => json!({"name": name}),
+            "POST /spaces/{space}/extend" => json!({"seconds": 60}),
             "POST /spaces/{space}/move" => json!({"server": "beta"}),
             "POST /spaces/{space}/recover" => json!({"server": "beta", "force": true}),
             "POST /spaces/{space}/restore-copy" => {
@@ -306,6 +323,14 @@ impl Requests {
             "POST /spaces/{space}/shares"
             | "POST /spaces/{space}/unshare"
             | "POST /spaces/{space}/transfer" => json!({"user": "root"}),
+            // Neither the space of a confined token can be offered, nor one to its own owner.
+            "DELETE /spaces/{space}/transfer/{user}"
+            | "POST /spaces/{space}/accept"
+            | "POST /spaces/{space}/decline"
+                if client.token == self.bot.token =>
+            {
+                json!({})
+            }
             "DELETE /spaces/{space}/transfer/{user}" => {
                 let offer = json!({"user": object("user")});
                 self.anna.post(&format!("{space}/transfer"), offer).await.ok();
@@ -337,10 +362,15 @@ impl Requests {
         format!("x{}", self.objects.fetch_add(1, Relaxed))
     }
 
+    fn creator(&self) -> &Client {
+        if self.bot_creates.get() { &self.bot } else { &self.anna }
+    }
+
     /// Creates a space of `anna`, and returns its id.
     async fn space(&self) -> String {
-        let space = json!({"name": self.new_name(), "template": "open", "server": "alpha"});
-        self.anna.post("/spaces", space).await.ok()["id"].as_str().unwrap().to_owned()
+        let space =
+            json!({"name": self.new_name(), "template": "open", "server": "alpha", "ttl": 3_600});
+        self.creator().post("/spaces", space).await.ok()["id"].as_str().unwrap().to_owned()
     }
 
     /// Lets a space have a second copy, which has left a home directory on this server.

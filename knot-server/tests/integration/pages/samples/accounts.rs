@@ -37,7 +37,14 @@ fn credentials() -> Credentials {
     let created = "2026-11-22T08:12:00Z".to_owned();
     Credentials {
         sessions: vec![session(true), session(false)],
-        tokens: vec![Token { id: text(), name: text(), scopes: texts(), created, expires: None }],
+        tokens: vec![Token {
+            id: text(),
+            name: text(),
+            scopes: texts(),
+            created,
+            expires: None,
+            confined: None,
+        }],
         keys: vec![SshKey {
             fingerprint: text(),
             kind: text(),

@@ -8,6 +8,7 @@ use std::{
     time::Duration,
 };
 
+use knot_gate::{Gate, is_reserved};
 use rustix::net::sockopt::{ip_original_dst, set_socket_keepalive};
 use tokio::{
     io::copy_bidirectional,
@@ -60,6 +61,16 @@ impl Gateway {
         tasks.spawn(answer_queries(queries));
         Ok(Self { _tasks: tasks })
     }
+
+    /// Like [`Gateway::start`], for a space whose outgoing traffic is limited.
+    pub(super) fn through(gate: Gate, listener: std::net::TcpListener) -> Self {
+        let mut tasks = JoinSet::new();
+        tasks.spawn(async {
+            let Err(error) = gate.proxy(listener).await;
+            eprintln!("knot: this space cannot reach other machines: {error}; restart it");
+        });
+        Self { _tasks: tasks }
+    }
 }
 
 /// Accepts connections and connects each to its destination. Those without one are reset.
@@ -104,21 +115,7 @@ async fn connect(mut inner: TcpStream, to: Option<SocketAddr>, _permit: OwnedSem
 /// Returns the address that a program in the space has connected to, if the space may reach it.
 fn original_destination(stream: &TcpStream) -> Option<SocketAddr> {
     let to = ip_original_dst(stream).ok()?;
-    (!is_reserved(*to.ip()) && !belongs_to_this_machine(*to.ip())).then(|| to.into())
-}
-
-/// Returns whether an address is not that of another machine.
-///
-/// 169.254.169.254 is the metadata service of most clouds, which gives out credentials of this
-/// machine. So do 100.100.100.200 on Alibaba Cloud and 168.63.129.16 on Azure. 198.18.0.0/15 belongs
-/// to containers, whose ports only spaces of the same user may reach.
-fn is_reserved(address: Ipv4Addr) -> bool {
-    let octets = address.octets();
-    matches!(octets, [0, ..] | [198, 18 | 19, ..] | [100, 100, 100, 200] | [168, 63, 129, 16])
-        || address.is_loopback()
-        || address.is_link_local()
-        || address.is_multicast()
-        || address.is_broadcast()
+    (!is_reserved((*to.ip()).into()) && !belongs_to_this_machine(*to.ip())).then(|| to.into())
 }
 
 /// Returns whether a service on this machine could listen on the address. A machine can bind its

@@ -41,6 +41,7 @@ impl Sockets {
     /// Sets up the network namespace of this process, and opens the sockets in it.
     pub(super) fn open() -> io::Result<Self> {
         enable_loopback()?;
+        route_to_loopback()?;
         let connections = TcpListener::bind((LOCALHOST, 0))?;
         redirect_to(connections.local_addr()?.port())?;
         let dns = TcpListener::bind((LOCALHOST, DNS_PORT))?;
@@ -59,25 +60,32 @@ impl Sockets {
     }
 }
 
-/// Brings up the loopback interface, and routes everything to it. Without a route, connections to
-/// other machines would fail before they are redirected.
+/// Sets up a network whose only exit is the listener of a gate. Everything else fails at once.
+pub(super) fn open_proxy() -> io::Result<TcpListener> {
+    enable_loopback()?;
+    TcpListener::bind((LOCALHOST, knot_core::agent::gate::PORT))
+}
+
 fn enable_loopback() -> io::Result<()> {
     const NEW_LINK: u16 = 16;
-    const NEW_ROUTE: u16 = 24;
     const UP: u32 = 1;
-    const OUTPUT_INTERFACE: u16 = 4;
-    const PREFERRED_SOURCE: u16 = 7;
     // Family and type, index, flags, and the flags to change.
     let link = [0, LOOPBACK_INDEX, UP, UP].map(u32::to_ne_bytes).concat();
+    Request::default().message(NEW_LINK, 0, &link, &[]).send(None)
+}
+
+/// Routes everything to the loopback interface. Without a route, connections to other machines would
+/// fail before they are redirected.
+fn route_to_loopback() -> io::Result<()> {
+    const NEW_ROUTE: u16 = 24;
+    const OUTPUT_INTERFACE: u16 = 4;
+    const PREFERRED_SOURCE: u16 = 7;
     // IPv4 to any address, in the main table, by the administrator, on the link, unicast.
     let route = [2, 0, 0, 0, 254, 3, 253, 1, 0, 0, 0, 0];
     // Otherwise, connections come from 0.0.0.0, and no reply arrives.
     let source = attribute(PREFERRED_SOURCE, &LOCALHOST.octets());
     let interface = attribute(OUTPUT_INTERFACE, &LOOPBACK_INDEX.to_ne_bytes());
-    Request::default()
-        .message(NEW_LINK, 0, &link, &[])
-        .message(NEW_ROUTE, CREATE, &route, &[interface, source])
-        .send(None)
+    Request::default().message(NEW_ROUTE, CREATE, &route, &[interface, source]).send(None)
 }
 
 /// Redirects outgoing TCP connections to a port of this network namespace.

@@ -1,4 +1,4 @@
-//! Passes open sockets between the launcher's two processes.
+//! Passes open sockets from one process to another. A socket stays in the network in which it was opened.
 
 use std::{
     io::{self, IoSlice, IoSliceMut},
@@ -18,7 +18,10 @@ use rustix::{
 const MAX_SOCKETS: usize = 3;
 
 /// Sends open sockets, or none, over a Unix socket.
-pub(super) fn send(to: impl AsFd, sockets: &[OwnedFd]) -> io::Result<()> {
+///
+/// # Errors
+/// There are too many, or the other process has ended.
+pub fn send(to: impl AsFd, sockets: &[OwnedFd]) -> io::Result<()> {
     let sockets: Vec<_> = sockets.iter().map(AsFd::as_fd).collect();
     let mut space = [MaybeUninit::uninit(); cmsg_space!(ScmRights(MAX_SOCKETS))];
     let mut control = SendAncillaryBuffer::new(&mut space);
@@ -30,8 +33,11 @@ pub(super) fn send(to: impl AsFd, sockets: &[OwnedFd]) -> io::Result<()> {
     Ok(())
 }
 
-/// Receives the sockets of one [`send`]. Fails if the other process has ended.
-pub(super) fn receive(from: impl AsFd) -> io::Result<Vec<OwnedFd>> {
+/// Receives the sockets of one [`send`].
+///
+/// # Errors
+/// The other process has ended.
+pub fn receive(from: impl AsFd) -> io::Result<Vec<OwnedFd>> {
     let mut space = [MaybeUninit::uninit(); cmsg_space!(ScmRights(MAX_SOCKETS))];
     let (mut control, mut byte) = (RecvAncillaryBuffer::new(&mut space), [0]);
     let received =

@@ -1,0 +1,196 @@
+//! The HTTP proxy: connects programs in the space to the hosts that the rules allow.
+
+use std::{
+    convert::Infallible,
+    net::{IpAddr, SocketAddr},
+    sync::Arc,
+    time::Duration,
+};
+
+use hickory_resolver::{TokioResolver, config::ResolverConfig, net::runtime::TokioRuntimeProvider};
+use knot_input::address::HostPort;
+use rustix::{
+    net::sockopt::set_socket_keepalive,
+    process::{Resource, Rlimit, getrlimit, setrlimit},
+};
+use tokio::{
+    io::{AsyncReadExt as _, AsyncWriteExt as _},
+    net::{TcpListener, TcpStream},
+    task::JoinSet,
+    time::{sleep, timeout},
+};
+
+use crate::{
+    copy,
+    policy::Refusal,
+    relay::connected_socket,
+    request::{self, Request},
+    state::{RECHECK_INTERVAL, State},
+};
+
+/// Maximum number of connections of one space. Further ones wait.
+const MAX_CONNECTIONS: usize = 400;
+/// Maximum size of the head of a request, in bytes.
+const MAX_HEAD: usize = 64 << 10;
+/// How long a program may take to send the head of its request, or to read an error.
+const HEAD_TIMEOUT: Duration = Duration::from_secs(30);
+/// How long a name may take to resolve.
+const RESOLVE_TIMEOUT: Duration = Duration::from_secs(15);
+/// How long one address may take to accept a connection.
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
+/// Maximum number of a name's addresses to try.
+const MAX_ADDRESSES: usize = 4;
+/// How long to wait after an error, for example if there are no file descriptors left.
+const RETRY_DELAY: Duration = Duration::from_millis(100);
+
+/// Why a request fails: the status line, and a message for the program's user.
+struct Failure(&'static str, String);
+
+/// Serves the connections of a listener.
+pub(crate) async fn serve(listener: TcpListener, state: Arc<State>) -> Infallible {
+    // Each connection needs six descriptors.
+    let maximum = getrlimit(Resource::Nofile).maximum;
+    let _ = setrlimit(Resource::Nofile, Rlimit { current: maximum, maximum });
+    let mut connections = JoinSet::new();
+    loop {
+        tokio::select! {
+            accepted = listener.accept(), if connections.len() < MAX_CONNECTIONS => match accepted {
+                Ok((inner, _)) => drop(connections.spawn(answer(inner, Arc::clone(&state)))),
+                Err(_) => sleep(RETRY_DELAY).await,
+            },
+            Some(_) = connections.join_next() => {}
+        }
+    }
+}
+
+async fn answer(mut inner: TcpStream, state: Arc<State>) {
+    let opened = async {
+        let request = timeout(HEAD_TIMEOUT, read_request(&mut inner)).await.ok().flatten();
+        let why = "expected CONNECT HOST:PORT, or a request with a complete http:// address";
+        let request = request.ok_or_else(|| Failure("400 Bad Request", why.to_owned()))?;
+        Ok((dial(&request.to, &state).await?, request))
+    };
+    let ((mut outer, ip), Request { to, is_tunnel, first }) = match opened.await {
+        Ok(opened) => opened,
+        Err(failure) => return drop(timeout(HEAD_TIMEOUT, send_failure(inner, failure)).await),
+    };
+    let copied = async {
+        // Each side has already decided how to group its data.
+        inner.set_nodelay(true)?;
+        outer.set_nodelay(true)?;
+        // Otherwise, a connection to a machine that has disappeared would never end.
+        set_socket_keepalive(&outer, true)?;
+        if is_tunnel {
+            inner.write_all(b"HTTP/1.1 200 Connection established\r\n\r\n").await?;
+        }
+        outer.write_all(&first).await?;
+        copy::both_ways(&inner, &outer).await
+    };
+    let withdrawn = async {
+        let is_own = is_own(ip);
+        while state.policy().check(&to, ip, is_own).is_ok() {
+            sleep(RECHECK_INTERVAL).await;
+        }
+    };
+    let is_complete = tokio::select! {
+        copied = copied => copied.is_ok(),
+        () = withdrawn => false,
+    };
+    if !is_complete {
+        // Neither side may take a broken connection for a complete one. This closes them with a reset.
+        let _ = (inner.set_zero_linger(), outer.set_zero_linger());
+    }
+}
+
+async fn read_request(inner: &mut TcpStream) -> Option<Request> {
+    let mut bytes = Vec::with_capacity(4 << 10);
+    while bytes.len() < MAX_HEAD && inner.read_buf(&mut bytes).await.ok()? > 0 {
+        if let Some(request) = request::parse(&bytes).ok()? {
+            return Some(request);
+        }
+    }
+    None
+}
+
+async fn send_failure(mut inner: TcpStream, Failure(status, why): Failure) -> std::io::Result<u64> {
+    let body = format!("knot: {why}\n");
+    let headers =
+        format!("Content-Type: text/plain\r\nContent-Length: {}\r\nConnection: close", body.len());
+    inner.write_all(format!("HTTP/1.1 {status}\r\n{headers}\r\n\r\n{body}").as_bytes()).await?;
+    inner.shutdown().await?;
+    // Closing with unread data would reset the connection, and the message could be lost.
+    tokio::io::copy(&mut inner, &mut tokio::io::sink()).await
+}
+
+/// Connects to a destination, if the rules allow it. Also returns the address that was dialled.
+async fn dial(to: &HostPort, state: &State) -> Result<(TcpStream, IpAddr), Failure> {
+    let policy = state.read_policy();
+    if !policy.lists(to) {
+        return Err(refuse(to, &Refusal::Unlisted, state));
+    }
+    let failed = |why| Failure("502 Bad Gateway", format!("cannot connect to {to}: {why}"));
+    let mut addresses = resolve(&to.host).await.map_err(failed)?;
+    // The networks of containers have no IPv6.
+    addresses.sort_by_key(IpAddr::is_ipv6);
+    let refusal = addresses.iter().find_map(|ip| policy.check(to, *ip, is_own(*ip)).err());
+    addresses.retain(|ip| policy.check(to, *ip, is_own(*ip)).is_ok());
+    if let Some(refusal) = refusal.filter(|_| addresses.is_empty()) {
+        return Err(refuse(to, &refusal, state));
+    }
+    let mut first_error = None;
+    for ip in addresses.into_iter().take(MAX_ADDRESSES) {
+        let why = match timeout(CONNECT_TIMEOUT, TcpStream::connect(SocketAddr::new(ip, to.port)))
+            .await
+        {
+            Ok(Ok(outer)) => return Ok((outer, ip)),
+            Ok(Err(error)) => error.to_string(),
+            Err(_) => format!("no response within {} s", CONNECT_TIMEOUT.as_secs()),
+        };
+        first_error.get_or_insert(why);
+    }
+    Err(failed(first_error.unwrap_or_else(|| "it has no address".to_owned())))
+}
+
+/// Returns whether this machine has an address.
+fn is_own(ip: IpAddr) -> bool {
+    // This sends nothing. A `bind` would not tell, because machines with a floating address may bind any.
+    let source = connected_socket(SocketAddr::new(ip, 1)).and_then(|socket| socket.local_addr());
+    source.is_ok_and(|source| source.ip() == ip)
+}
+
+/// Reports the entry that is missing, and returns the message for the program.
+fn refuse(to: &HostPort, refusal: &Refusal, state: &State) -> Failure {
+    const REMEDY: &str = "ask an admin to add it to `outgoing` of the template";
+    let why = match refusal {
+        Refusal::Unlisted => {
+            state.report(to);
+            format!("this space may not connect to {to}: {REMEDY}")
+        }
+        Refusal::Private(address) => {
+            state.report(&HostPort { host: address.ip().to_string(), port: address.port() });
+            format!("{} has the private address {address}: {REMEDY}", to.host)
+        }
+        Refusal::Reserved(ip) => format!("{to} leads to {ip}, which no space may connect to"),
+    };
+    // Some programs show only the status line.
+    Failure("403 Refused by knot, see `outgoing` of the template", why)
+}
+
+/// Resolves a name with `/etc/hosts` and `/etc/resolv.conf`, which can change at any time.
+async fn resolve(host: &str) -> Result<Vec<IpAddr>, String> {
+    if let Ok(ip) = host.parse() {
+        return Ok(vec![ip]);
+    }
+    let builder = TokioResolver::builder_tokio().unwrap_or_else(|_| {
+        TokioResolver::builder_with_config(
+            ResolverConfig::default(),
+            TokioRuntimeProvider::default(),
+        )
+    });
+    let resolver = builder.build().map_err(|error| error.to_string())?;
+    // A name with a dot is complete. A search domain would make it one that is not listed.
+    let name = if host.contains('.') { format!("{host}.") } else { host.to_owned() };
+    let found = timeout(RESOLVE_TIMEOUT, resolver.lookup_ip(name)).await;
+    let found = found.map_err(|_| "no name server responds".to_owned())?;
+    Ok(found.map_err(|_| "its name cannot be resolved".to_owned())?.iter().collect())
+}

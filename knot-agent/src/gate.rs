@@ -1,0 +1,77 @@
+//! The inside of a space that has a [gate](knot_protocol::agent::gate).
+
+use std::{
+    ffi::OsString,
+    io::{self, BufRead as _, BufReader, Read as _, Write as _},
+    net::{Ipv4Addr, Shutdown, TcpStream},
+    process::ExitCode,
+    thread,
+};
+
+use knot_protocol::agent::{
+    Launch, ServerAddress,
+    gate::{PORT, alias},
+};
+
+pub use knot_gate::container::run;
+pub use knot_protocol::agent::gate::ARGUMENT;
+
+/// The first argument with which the agent's program is the `ProxyCommand` of `ssh`. The host and the port follow.
+pub const TUNNEL: &str = "--tunnel";
+/// Maximum size of the gate's reply, in bytes.
+const MAX_REPLY: u64 = 4 << 10;
+
+/// Returns the function that gives each list of servers the addresses at which this space reaches them.
+pub(crate) fn addressing(launch: &Launch) -> impl Fn(&mut [ServerAddress]) + use<> {
+    let Launch { host, has_gate, .. } = *launch;
+    move |servers| match has_gate {
+        true => {
+            servers.iter_mut().for_each(|one| (one.address, one.host_name) = (alias(one.id), None))
+        }
+        false => ServerAddress::replace_loopback(servers, host),
+    }
+}
+
+/// Connects stdin and stdout to a host, through the gate.
+pub fn tunnel(arguments: impl Iterator<Item = OsString>) -> ExitCode {
+    let words: Vec<_> = arguments.map(|word| word.to_string_lossy().into_owned()).collect();
+    let copied = match words.as_slice() {
+        [host, port] if host.contains(':') => copy_through(&format!("[{host}]:{port}")),
+        [host, port] => copy_through(&format!("{host}:{port}")),
+        _ => Err(io::Error::other(format!("knot: expected {TUNNEL} HOST PORT"))),
+    };
+    copied.map_or_else(
+        |error| {
+            let _ = writeln!(io::stderr(), "{error}");
+            ExitCode::FAILURE
+        },
+        |()| ExitCode::SUCCESS,
+    )
+}
+
+fn copy_through(to: &str) -> io::Result<()> {
+    let mut gate = TcpStream::connect((Ipv4Addr::LOCALHOST, PORT))?;
+    gate.set_nodelay(true)?;
+    gate.write_all(format!("CONNECT {to} HTTP/1.1\r\n\r\n").as_bytes())?;
+    let (mut replies, mut head) =
+        (BufReader::new(gate.try_clone()?).take(MAX_REPLY), String::new());
+    while !head.ends_with("\r\n\r\n") && replies.read_line(&mut head)? > 0 {}
+    if !head.starts_with("HTTP/1.1 200") {
+        return Err(io::Error::other(io::read_to_string(replies)?.trim_end().to_owned()));
+    }
+    thread::Builder::new().spawn(move || {
+        let _ = io::copy(&mut io::stdin().lock(), &mut gate);
+        gate.shutdown(Shutdown::Write)
+    })?;
+    let (mut replies, mut stdout) = (replies.into_inner(), io::stdout().lock());
+    loop {
+        let chunk = replies.fill_buf()?;
+        let length = chunk.len();
+        if length == 0 {
+            return Ok(());
+        }
+        stdout.write_all(chunk)?;
+        stdout.flush()?;
+        replies.consume(length);
+    }
+}

@@ -1,0 +1,80 @@
+//! The tool that reads a page from a port of a space, and returns the port's URL.
+
+use std::time::Duration;
+
+use futures_util::{SinkExt as _, StreamExt as _};
+use knot_api::ports::Ports;
+use serde_json::json;
+use tokio::time::timeout;
+use tokio_tungstenite::tungstenite::Message;
+
+use super::{
+    call::{Answer, Call, repeat},
+    excerpt::Excerpt,
+};
+use crate::{client::Liveness, failure::Failure, websocket};
+
+/// How long a program may take to send its page.
+const PAGE_TIMEOUT: Duration = Duration::from_secs(20);
+/// The size from which the rest of a page is not read, in bytes.
+const MAX_PAGE: usize = 4 << 20;
+
+pub(super) async fn read(call: &Call<'_>) -> Answer {
+    let port = call.arguments.number("port").unwrap_or_default().to_string();
+    let path = call.arguments.text("path").trim_start_matches('/');
+    if !path.bytes().all(|byte| byte.is_ascii_graphic()) {
+        return Err(Failure::usage(
+            "invalid argument `path`: write spaces and other such characters as %20",
+        ));
+    }
+    let open = async || {
+        websocket::open(
+            call.client,
+            &["spaces", call.space(), "connect"],
+            &[("port", &port)],
+            Liveness::Silent,
+        )
+        .await
+    };
+    let (mut socket, mut response) = (call.enter(open).await?, Vec::new());
+    let exchange = async {
+        // With this version, the response ends with the connection, and has no chunks.
+        let request =
+            format!("GET /{path} HTTP/1.0\r\nHost: localhost:{port}\r\nAccept: */*\r\n\r\n");
+        socket.send(Message::binary(request)).await.ok()?;
+        while response.len() < MAX_PAGE {
+            match socket.next().await?.ok()? {
+                Message::Binary(data) => response.extend(data),
+                Message::Text(_) | Message::Close(_) => return Some(()),
+                _ => {}
+            }
+        }
+        None
+    };
+    let is_whole = timeout(PAGE_TIMEOUT, exchange).await == Ok(Some(()));
+    let (head, page) = response
+        .split_at(response.windows(4).position(|end| end == b"\r\n\r\n").map_or(0, |at| at + 4));
+    let (mut headers, mut body) = (Excerpt::default(), Excerpt::default());
+    headers.add(head);
+    body.add(page);
+    let headers = headers.text();
+    let status = headers
+        .strip_prefix("HTTP/")
+        .and_then(|rest| rest.split_whitespace().nth(1)?.parse::<u16>().ok());
+    let status = status.ok_or_else(|| {
+        Failure::operation(format!(
+            "port {port} has sent no HTTP response: talk to it with run_command instead"
+        ))
+    })?;
+    let ports: Ports =
+        repeat(async || call.client.get(&["spaces", call.space(), "ports"]).await).await?.value;
+    let named =
+        ports.ports.into_iter().find(|one| one.number.to_string() == port).and_then(|one| one.url);
+    Ok(json!({
+        "url": named.or_else(|| Some(ports.any_url?.replace("PORT", &port))),
+        "status": status,
+        "headers": Vec::from_iter(headers.trim_end().lines().skip(1)),
+        "body": body.text(),
+        "cut": body.is_cut() || !is_whole,
+    }))
+}

@@ -1,0 +1,143 @@
+//! The tools that list templates, and that create, list and delete spaces.
+
+use knot_api::{
+    CopySpace, CreateSpace, NewRepository, Observed, Space, Spaces, Template, Templates,
+};
+use knot_input::{duration, repository::Url};
+use serde::Serialize;
+use serde_json::{Value, json};
+use uuid::Uuid;
+
+use super::{
+    call::{Answer, Call, DEFAULT_WAIT, repeat},
+    excerpt::Excerpt,
+};
+use crate::{
+    create,
+    failure::{Exit, Failure},
+    input::parse_ttl,
+    wait::{Expectation, Goal},
+};
+
+pub(super) async fn list_templates(call: &Call<'_>) -> Answer {
+    let Templates { templates } =
+        repeat(async || call.client.get(&["templates"]).await).await?.value;
+    let show = |template: Template| {
+        json!({
+            "name": template.name,
+            "description": template.description,
+            "image": template.image,
+            "repositories": template.repositories,
+            "outgoing": template.outgoing.map_or(json!("any"), Value::from),
+            "max_ttl": template.max_ttl.map(duration::format),
+            "parameters": template.parameters,
+        })
+    };
+    Ok(
+        json!({ "templates": Vec::from_iter(templates.into_iter().filter(|one| !one.retired).map(show)) }),
+    )
+}
+
+pub(super) async fn list(call: &Call<'_>) -> Answer {
+    let Spaces { spaces } = repeat(async || call.client.get(&["spaces"]).await).await?.value;
+    Ok(json!({ "spaces": Vec::from_iter(spaces.iter().map(show)) }))
+}
+
+pub(super) async fn create(call: &Call<'_>) -> Answer {
+    let arguments = &call.arguments;
+    // An address with a password must not even be sent.
+    let url = arguments
+        .given("repository")
+        .map(|url| Url::parse(&url).map_err(Failure::usage))
+        .transpose()?;
+    let reference = arguments.given("ref");
+    if url.is_none() && reference.is_some() {
+        return Err(Failure::usage("`ref` needs `repository`: add it, or leave both out"));
+    }
+    let request = CreateSpace {
+        name: arguments.given("name").or_else(|| url.is_none().then(new_name)).unwrap_or_default(),
+        template: arguments.text("template").to_owned(),
+        start: true,
+        server: None,
+        parameters: arguments.texts("parameters"),
+        repository: url.map(|url| NewRepository {
+            url: url.to_string(),
+            reference,
+            ..NewRepository::default()
+        }),
+        ttl: ttl(call)?,
+    };
+    create_and_wait(call, &["spaces"], &request).await
+}
+
+pub(super) async fn copy(call: &Call<'_>) -> Answer {
+    let mut request = CopySpace::default();
+    (request.name, request.start, request.ttl) =
+        (call.arguments.given("name").unwrap_or_else(new_name), true, ttl(call)?);
+    create_and_wait(call, &["spaces", call.space(), "copy"], &request).await
+}
+
+async fn create_and_wait(call: &Call<'_>, path: &[&str], request: &impl Serialize) -> Answer {
+    let key = call.arguments.given("key").unwrap_or_else(|| Uuid::new_v4().to_string());
+    let space =
+        repeat(async || create::space(call.client, path, request, Some(&key)).await).await?;
+    let space = call
+        .wait(&Expectation::new(Goal::Running, None), space, call.timeout(DEFAULT_WAIT))
+        .await?;
+    Ok(show(&space.value))
+}
+
+pub(super) async fn start(call: &Call<'_>) -> Answer {
+    Ok(show(&call.start(&[], call.timeout(DEFAULT_WAIT)).await?.value))
+}
+
+pub(super) async fn delete(call: &Call<'_>) -> Answer {
+    let space = call.read_space().await?;
+    match repeat(async || call.client.delete(&["spaces", &space.value.id]).await).await {
+        // An earlier attempt has succeeded.
+        Err(failure) if failure.exit() == Exit::NotFound => {}
+        deleted => deleted?,
+    }
+    Ok(json!({ "deleted": space.value.name }))
+}
+
+pub(super) async fn read_logs(call: &Call<'_>) -> Answer {
+    let kind = if call.arguments.switch("setup") { "provision" } else { "container" };
+    let log = repeat(async || {
+        call.client.bytes(&["spaces", call.space(), "logs"], &[("kind", kind)]).await
+    })
+    .await?;
+    let mut excerpt = Excerpt::default();
+    excerpt.add(&log);
+    Ok(json!({ "log": excerpt.plain_text(), "cut": excerpt.is_cut() }))
+}
+
+fn ttl(call: &Call<'_>) -> Result<Option<u64>, Failure> {
+    call.arguments.given("ttl").map(|text| parse_ttl(&text).map_err(Failure::usage)).transpose()
+}
+
+fn new_name() -> String {
+    format!("space-{:08x}", rand::random::<u32>())
+}
+
+fn show(space: &Space) -> Value {
+    let is_starting =
+        matches!(space.observed, Observed::Created | Observed::Provisioning | Observed::Starting);
+    let repository = space.repository.as_ref();
+    let fields = [
+        ("name", json!(space.name)),
+        ("id", json!(space.id)),
+        ("template", json!(space.template)),
+        ("state", json!(space.observed)),
+        ("cause", json!(space.cause)),
+        (
+            "next",
+            json!(is_starting.then_some("It is not ready yet. Call start_space to wait for it.")),
+        ),
+        ("repository", json!(repository.map(|repository| &repository.url))),
+        ("directory", json!(repository.and_then(|repository| repository.folder.as_ref()))),
+        ("deleted_at", json!(space.deadline.as_ref().map(|deadline| &deadline.at))),
+        ("refused_hosts", json!(Some(&space.refused).filter(|hosts| !hosts.is_empty()))),
+    ];
+    fields.into_iter().filter(|(_, value)| !value.is_null()).collect()
+}

@@ -1,0 +1,36 @@
+//! What a confined token gives its spaces, and which templates cannot confine them.
+
+use knot_core::{
+    clock::Timestamp,
+    model::{Space, Template, Token},
+    replica::{Doc, Replica},
+};
+
+use crate::drivers::Platform;
+
+/// Returns the token of a confined space, unless it has ended or the space has another owner.
+pub(crate) fn token_of(replica: &Replica, space: &Space) -> Option<Doc<Token>> {
+    let (token, owner) = (replica.get(space.confined_to?)?, replica.get(space.owner())?);
+    let is_valid =
+        token.basis == owner.basis() && token.expires.is_none_or(|at| Timestamp::now() < at);
+    (is_valid && token.user == owner.id()).then_some(token)
+}
+
+/// Returns why the spaces of a template could reach other spaces of their owner.
+pub fn obstacle(template: &Template) -> Option<String> {
+    let why = match template.platform.parse() {
+        Ok(Platform::Docker | Platform::Podman | Platform::Local) => match template {
+            Template { network, .. } if !network.is_empty() => "`network`".to_owned(),
+            Template { privileged: true, .. } => "`privileged`".to_owned(),
+            Template { allow_docker: true, runtime, .. } if runtime.is_empty() => {
+                "`allow_docker` without a `runtime`".to_owned()
+            }
+            _ => return None,
+        },
+        _ => format!("platform {}", template.platform),
+    };
+    Some(format!(
+        "the template {} has {why}, so a confined space could reach other spaces: use another template",
+        template.name
+    ))
+}

@@ -1,0 +1,142 @@
+//! Gives the gate of a running space the current rules of its template, and records what it refuses.
+
+use std::{convert::Infallible, sync::Arc, time::Duration};
+
+use futures_util::StreamExt as _;
+use knot_core::{
+    agent::gate::{REFUSED, Rules},
+    id::{DocId, Id},
+    model::{Server, SpaceStatus, Template},
+    net::server_addresses,
+    replica::{Changed, Replica},
+    schema::Entity as _,
+};
+use knot_input::outgoing::{Entry, destination};
+use tokio::{
+    sync::{Notify, watch},
+    time::{sleep, timeout},
+};
+use tokio_util::task::AbortOnDropHandle;
+
+use super::{RETRY_DELAY, Worker, decide::Observation};
+use crate::drivers::{Gates, Instance, State};
+
+/// The number of refusals that a record names.
+const MAX_RECORDED: usize = 10;
+/// The shortest time between two records with new refusals. Every server receives each of them.
+const RECORD_INTERVAL: Duration = Duration::from_secs(1);
+/// How often to look for other addresses of servers, and for a gate whose reports have ended.
+const RECHECK_INTERVAL: Duration = Duration::from_secs(30);
+
+/// Follows the gate of an instance, until it is dropped.
+pub(super) struct GateWatch {
+    instance: Instance,
+    refused: watch::Receiver<Vec<String>>,
+    _task: AbortOnDropHandle<()>,
+}
+
+/// Returns the rules for the spaces of a template, if it limits their outgoing traffic.
+pub(super) async fn rules(replica: &Replica, template: &Template) -> Option<Rules> {
+    let mut rules = template.limits_outgoing().then(Rules::default)?;
+    rules.allowed.extend(template.outgoing.iter().cloned());
+    rules.servers.extend(server_addresses(replica).await.iter().map(|one| (one.id, one.address)));
+    rules.servers.sort_by_key(|(id, _)| (*id != replica.me().0, *id));
+    Some(rules)
+}
+
+impl Worker {
+    /// Records new refusals, and corrects the observation.
+    pub(super) async fn follow_gate(&mut self, seen: &mut Observation) {
+        let template = seen.template.as_ref().filter(|template| template.limits_outgoing());
+        let running = seen.instances.iter().flatten().find(|(_, one)| {
+            one.labels.generation == seen.status.generation && one.state == State::Running
+        });
+        let (Some(template), Some((platform, instance)), true) =
+            (template, running, seen.freshness.may_act() && !seen.unreadable)
+        else {
+            self.gate = None;
+            return;
+        };
+        let Some(driver) = self.context.engines.driver(*platform).cloned() else { return };
+        self.gate.take_if(|watch| watch.instance != *instance);
+        let watch = self.gate.get_or_insert_with(|| {
+            let (sender, refused) = watch::channel(seen.status.refused.clone());
+            let (replica, wake) = (self.context.replica.clone(), Arc::clone(&self.wake));
+            let (template, followed) = (template.id(), instance.clone());
+            let task = tokio::spawn(async move {
+                let Some(gates) = driver.gates() else { return };
+                tokio::join!(
+                    keep_rules(gates, &followed, &replica, template),
+                    collect_refusals(gates, &followed, &sender, &wake),
+                );
+            });
+            GateWatch { instance: instance.clone(), refused, _task: AbortOnDropHandle::new(task) }
+        });
+        let mut refused = watch.refused.borrow().clone();
+        refused.retain(|text| !is_listed(template, text));
+        if refused != seen.status.refused {
+            // A failed commit is repeated at the next step.
+            self.write(SpaceStatus { refused, ..seen.status.clone() }).await.ok();
+            seen.status = self.status();
+        }
+    }
+}
+
+fn is_listed(template: &Template, refused: &str) -> bool {
+    let mut entries = template.outgoing.iter().filter_map(|entry| Entry::parse(entry).ok());
+    destination(refused, 0).is_some_and(|to| entries.any(|entry| entry.covers(&to)))
+}
+
+async fn keep_rules(
+    gates: &dyn Gates,
+    instance: &Instance,
+    replica: &Replica,
+    template: Id<Template>,
+) -> Infallible {
+    let mut changes = replica.watch_where(move |changed| {
+        matches!(changed, Changed::Document(doc) if doc.kind == Server::KIND || doc == DocId::from(template))
+    });
+    // A new gate most likely has the current rules, and its space needs the engine more.
+    let (mut written, mut wait) = (None, RETRY_DELAY);
+    loop {
+        drop(timeout(wait, changes.next()).await);
+        wait = RECHECK_INTERVAL;
+        let Some(template) = replica.get(template) else { continue };
+        let rules = rules(replica, &template).await;
+        let Some(rules) = rules.filter(|rules| Some(rules) != written.as_ref()) else { continue };
+        match gates.set_rules(instance, &rules).await {
+            Ok(()) => written = Some(rules),
+            Err(error) => {
+                tracing::warn!(space = %instance.labels.space, %error, "changing the rules of a gate failed");
+                (written, wait) = (None, RETRY_DELAY);
+            }
+        }
+    }
+}
+
+async fn collect_refusals(
+    gates: &dyn Gates,
+    instance: &Instance,
+    refused: &watch::Sender<Vec<String>>,
+    wake: &Notify,
+) -> Infallible {
+    loop {
+        let mut reports = gates.reports(instance).ready_chunks(1_000);
+        while let Some(lines) = reports.next().await {
+            refused.send_modify(|all| {
+                for to in lines
+                    .iter()
+                    .filter_map(|line| destination(line.strip_prefix(REFUSED)?.trim_end(), 0))
+                {
+                    let to = to.to_string();
+                    all.retain(|other| *other != to);
+                    all.push(to);
+                }
+                all.drain(..all.len().saturating_sub(MAX_RECORDED));
+            });
+            wake.notify_one();
+            sleep(RECORD_INTERVAL).await;
+        }
+        sleep(RECHECK_INTERVAL).await;
+    }
+}

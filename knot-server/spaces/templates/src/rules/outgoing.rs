@@ -1,0 +1,50 @@
+//! Rules for `outgoing`, and for the fields with which a space would get around it.
+
+use knot_input::outgoing::Entry;
+
+use super::{MAX_ENTRIES, Validator};
+use crate::Platform;
+
+impl Validator<'_> {
+    pub(super) fn outgoing(&mut self) {
+        let template = self.template;
+        if !template.limits_outgoing() {
+            return;
+        }
+        if !self.is_docker_or_podman() && template.platform != Platform::Local.as_str() {
+            let why = format!(
+                "platform {} cannot enforce `outgoing`: remove it, or use docker, podman or local",
+                template.platform
+            );
+            self.report("outgoing", why);
+        }
+        if template.outgoing.len() > MAX_ENTRIES {
+            self.report("outgoing", format!("too many entries: expected at most {MAX_ENTRIES}"));
+        }
+        for entry in &template.outgoing {
+            let checked = match Entry::parse(entry) {
+                _ if ["any", "none"].contains(&entry.as_str()) => Err(format!(
+                    "`{entry}` is not a host: write `outgoing: {entry}`, or remove it from the list"
+                )),
+                parsed => parsed.map(drop).map_err(|error| error.to_string()),
+            };
+            self.check(format!("outgoing/{entry}"), checked);
+        }
+        let published = template.ports.iter().find(|(_, port)| port.published.is_some());
+        let conflicts = [
+            ("network", !template.network.is_empty()),
+            ("privileged", template.privileged),
+            ("allow_docker", template.allow_docker),
+        ];
+        for (field, _) in conflicts.into_iter().filter(|(_, is_set)| *is_set) {
+            self.report(
+                field,
+                format!("with `{field}`, a space could get around `outgoing`: remove one of them"),
+            );
+        }
+        if let Some((name, _)) = published {
+            let why = "a space with `outgoing` has no network to publish a port on: remove the port of the host";
+            self.report(format!("ports/{name}"), why);
+        }
+    }
+}

@@ -1,0 +1,7 @@
+//! Spaces for coding agents: confined tokens, times to live, limits on outgoing traffic, and `knot mcp`.
+
+mod mcp;
+mod outgoing;
+mod time;
+mod tokens;
+mod world;

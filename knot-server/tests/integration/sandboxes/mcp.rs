@@ -1,0 +1,149 @@
+//! `knot mcp`, with the protocol's official Python SDK as its client. The cases are in `mcp_client.py`.
+
+use std::{
+    io::{BufRead as _, BufReader, Write as _},
+    path::Path,
+    process::{Command, Stdio},
+};
+
+use knot_test_support::{
+    commands::{Process, describe},
+    tools::tool,
+    wait::{bounded, eventually},
+};
+use serde_json::json;
+
+use super::world::{ENTRANCE, HOME, World};
+use crate::machine::fixture::output;
+
+/// Runs a case. Whenever it prints a line, the server that it uses is killed.
+fn play(world: &mut World, token: &str, arguments: &[&str]) -> Option<()> {
+    let mut python = Command::new(tool("bin/python")?);
+    python.arg(
+        Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/integration/sandboxes/mcp_client.py"),
+    );
+    let knot = world.command(token);
+    python.envs(knot.get_envs().filter_map(|(name, value)| Some((name, value?))));
+    // `knot` learns no address to which it would send its token without TLS.
+    python.env(
+        "KNOT_URL",
+        [ENTRANCE, HOME].map(|n| format!("http://{}", world.cluster.http(n))).join(","),
+    );
+    python.arg(knot.get_program()).args(arguments).stdin(Stdio::piped()).stdout(Stdio::piped());
+    let mut python = Process(python.spawn().unwrap());
+    let status = bounded(python.0.id(), || {
+        for _ in BufReader::new(python.0.stdout.take().unwrap()).lines() {
+            world.cluster.kill(ENTRANCE);
+            writeln!(python.0.stdin.as_mut().unwrap()).unwrap();
+        }
+        python.0.wait().unwrap()
+    });
+    assert!(status.success());
+    assert!(!world.cluster.servers[ENTRANCE].is_up());
+    Some(())
+}
+
+#[test]
+#[ignore = "slow"]
+fn a_coding_agent_at_work() {
+    let Some(mut world) = World::start("docker") else { return };
+    let test = "#!/bin/sh\ntest \"$(cat answer)\" = 42 || { echo wrong answer >&2; exit 3; }\n";
+    world.forge.commit("team/app", &[("answer", "41\n"), ("test", test)]);
+    let app = world.repository("team/app");
+    world.forge.protect("team", "given-token");
+    for (name, kind, value, scope) in [
+        ("forge", "token", "given-token", app.as_str()),
+        ("CLOUD", "variable", "withheld-key", "*"),
+    ] {
+        let secret = json!({"name": name, "kind": kind, "value": value, "scope": [scope]});
+        world.cluster.post(ENTRANCE, "/me/secrets", secret).ok();
+    }
+    world.knot("space create private --template open --start");
+    let token =
+        world.confined_token("bot", "--template sandbox --max-spaces 2 --ttl 2h --secret forge");
+    if play(&mut world, &token, &["work", &app]).is_none() {
+        return;
+    }
+    assert_eq!(world.internet.packets_of_stranger(), 0);
+    world.cluster.delete_space(HOME, "private").ok();
+    world.wait_for_empty_engine();
+}
+
+#[test]
+#[ignore = "slow"]
+fn server_dies_in_a_call() {
+    let Some(mut world) = World::start("local") else { return };
+    let refused = output(world.command(&world.cluster.token()).arg("mcp"));
+    assert!(describe(&refused).contains("this token is not confined"), "{}", describe(&refused));
+    let token = world.confined_token("bot", "--template sandbox");
+    play(&mut world, &token, &["interruption"]);
+}
+
+#[test]
+#[ignore = "slow"]
+fn revoked_token() {
+    let Some(world) = World::start("local") else { return };
+    let token = world.confined_token("bot", "--template sandbox --ttl 2h");
+    world.knot_as(&token, "space create box --template sandbox --start");
+    let before = world.cluster.space(ENTRANCE, "box");
+    let mut mcp = world.command(&token);
+    let mut mcp =
+        Process(mcp.arg("mcp").stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().unwrap());
+    for (id, name, more) in
+        [(1, "run_command", json!({"timeout": 600})), (2, "start_command", json!({"name": "job"}))]
+    {
+        let mut params = json!({"name": name, "arguments": more});
+        (params["arguments"]["space"], params["arguments"]["command"]) =
+            (json!("box"), json!("exec sleep 7777"));
+        let call = json!({"jsonrpc": "2.0", "id": id, "method": "tools/call", "params": params});
+        writeln!(mcp.0.stdin.as_mut().unwrap(), "{call}").unwrap();
+    }
+    let wait_for_commands = |count: usize| {
+        eventually("the commands", || {
+            (world.shell("box", "pgrep -x sleep || :").lines().count() == count).then_some(())
+        });
+    };
+    wait_for_commands(2);
+    assert!(world.knot("space terminals box").contains("token: job"));
+    world.knot("token delete bot");
+    wait_for_commands(0);
+    let after = world.cluster.space(ENTRANCE, "box");
+    assert_eq!((&after["observed"], &after["deadline"]), (&json!("running"), &before["deadline"]));
+    assert!(!output(world.command(&token).args(["space", "show", "box"])).status.success());
+}
+
+/// The part of that schedule that needs real networks; `tokens` has the routes of the API.
+#[test]
+#[ignore = "slow"]
+fn confined_neighbour() {
+    let Some(world) = World::start("docker") else { return };
+    // Without a limit on outgoing traffic, only the networks keep spaces apart.
+    let [bot, other] = ["bot", "other"].map(|name| world.confined_token(name, "--template open"));
+    let admin = world.cluster.token();
+    for (name, token) in
+        [("private", &admin), ("second", &admin), ("theirs", &other), ("box", &bot)]
+    {
+        world.knot_as(token, &format!("space create {name} --template open --start"));
+    }
+    let serve = "echo hello >/tmp/index.html; httpd -p 8000 -h /tmp; hostname -i";
+    let [private, theirs] = ["private", "theirs"].map(|space| world.shell(space, serve));
+    let reaches = |from, address: &str| {
+        world
+            .try_shell(from, &format!("curl -sf --max-time 2 http://{}:8000/", address.trim()))
+            .status
+            .success()
+    };
+    assert!(reaches("second", &private));
+    assert!(!reaches("box", &private) && !reaches("box", &theirs));
+
+    // SSH takes no tokens, and the token cannot add a key: `accounts/routes.txt` shows that.
+    for line in
+        ["space exec private -- true", "space show theirs", "cp private:/tmp/index.html /dev/null"]
+    {
+        let refused = output(world.command(&bot).args(line.split(' ')));
+        assert!(!refused.status.success(), "{line}: {}", describe(&refused));
+    }
+    world.knot("space take-over box");
+    world.knot("space restart box");
+    assert!(reaches("box", &private));
+}

@@ -1,0 +1,109 @@
+"""Usage: mcp_client.py KNOT CASE [REPOSITORY]. Plays a coding agent that has only `knot mcp`.
+
+To have its server killed, it prints a line and reads one.
+"""
+
+import asyncio
+import os
+import sys
+from typing import Any
+
+from mcp import Client, StdioServerParameters  # type: ignore[import-not-found]
+
+
+async def call(client: Any, tool: str, **arguments: object) -> Any:
+    result = await client.call_tool(tool, arguments)
+    assert not result.is_error, result
+    return result.structured_content
+
+
+async def fail(client: Any, code: str, tool: str, **arguments: object) -> Any:
+    result = await client.call_tool(tool, arguments)
+    error = result.structured_content
+    assert result.is_error and error["error"] == code and error["message"] and error["next"], result
+    return error
+
+
+async def run(client: Any, space: str, command: str, **arguments: object) -> Any:
+    return await call(client, "run_command", space=space, command=command, **arguments)
+
+
+async def kill_server() -> None:
+    await asyncio.to_thread(input, "kill\n")
+
+
+async def work(client: Any, repository: str) -> None:
+    assert [one["name"] for one in (await call(client, "list_templates"))["templates"]] == ["sandbox"]
+    created = await call(client, "create_space", repository=repository, key="first")
+    assert created["state"] == "running" and created["deleted_at"], created
+    assert (await call(client, "create_space", repository=repository, key="first"))["id"] == created["id"]
+    app = created["name"]
+    failed = await run(client, app, "./test")
+    assert (failed["exit_code"], failed["stderr"]) == (3, "wrong answer\n"), failed
+    assert (await call(client, "read_file", space=app, path="answer"))["content"] == "41\n"
+    await call(client, "write_file", space=app, path="answer", content="42\n")
+    assert (await run(client, app, "./test"))["exit_code"] == 0
+    assert {"name": "answer", "kind": "file", "size": 3} in (await call(client, "list_files", space=app))["entries"]
+
+    await kill_server()
+    await call(client, "copy_space", space=app, name="other")
+    assert (await run(client, "other", "./test && git fetch"))["exit_code"] == 0
+    await call(client, "write_file", space="other", path="answer", content="43\n")
+    assert [(await run(client, space, "./test"))["exit_code"] for space in [app, "other"]] == [0, 3]
+    await fail(client, "quota_exceeded", "create_space")
+
+    server = await call(client, "start_command", space="other", name="web", command="busybox httpd -fvv -p 8000")
+    page = await call(client, "read_port", space="other", port=8000, path="/answer")
+    assert (page["status"], page["body"]) == (200, "43\n"), page
+    ended = await call(client, "read_command", space="other", terminal=server["terminal"], timeout=1)
+    assert ended["running"] and "/answer" in ended["output"], ended
+    ended = await call(client, "read_command", space="other", terminal=server["terminal"], stop=True)
+    assert not ended["running"], ended
+
+    assert (await run(client, app, "id -u"))["stdout"] == "0\n"
+    await fail(client, "not_found", "run_command", space="private", command="true")
+    found = await run(client, app, "env; cat /proc/[0-9]*/environ")
+    assert not found["cut"] and "withheld-key" not in found["stdout"], found
+    assert "may not connect" in (await run(client, app, "curl -s http://stranger.example/"))["stdout"]
+    log = (await call(client, "read_logs", space=app, setup=True))["log"]
+    assert "the container was started" in log and "given-token" not in log, log
+
+    await call(client, "delete_space", space="other")
+    await call(client, "delete_space", space=app)
+    # Its time may end before its start does.
+    await client.call_tool("create_space", {"name": "brief", "ttl": "3s", "timeout": 1})
+    assert len((await call(client, "list_spaces"))["spaces"]) == 1
+    while (await call(client, "list_spaces"))["spaces"]:
+        await asyncio.sleep(0.2)
+
+
+async def interruption(client: Any) -> None:
+    box = (await call(client, "create_space"))["name"]
+    flood = await run(client, box, "echo first; seq 1000000; echo last")
+    assert flood["cut"] and flood["next"] and len(flood["stdout"]) < 40_000
+    assert flood["stdout"].startswith("first\n") and flood["stdout"].endswith("last\n")
+    late = await run(client, box, "echo before; sleep 600", timeout=1)
+    assert late["timed_out"] and late["stdout"] == "before\n", late
+    assert (await run(client, box, "cat", stdin="größer"))["stdout"] == "größer"
+    text = "€" * 30_000
+    await call(client, "write_file", space=box, path="new/long", content=text)
+    first = await call(client, "read_file", space=box, path="new/long")
+    rest = await call(client, "read_file", space=box, path="new/long", offset=first["next_offset"])
+    assert first["cut"] and not rest["cut"] and first["content"] + rest["content"] == text
+    assert "`command`" in (await fail(client, "usage", "run_command", space=box))["message"]
+
+    command = "echo ran >>count; sleep 600"
+    running = asyncio.create_task(fail(client, "could_not_run", "run_command", space=box, command=command))
+    await run(client, box, "until test -s count; do sleep 0.1; done")
+    await kill_server()
+    assert "not repeated" in (await running)["next"]
+    assert (await run(client, box, "cat count"))["stdout"] == "ran\n"
+
+
+async def main(knot: str, case: str, *arguments: str) -> None:
+    async with Client(StdioServerParameters(command=knot, args=["mcp"], env=dict(os.environ))) as client:
+        assert all(tool.description for tool in (await client.list_tools()).tools)
+        await (work(client, *arguments) if case == "work" else interruption(client))
+
+
+asyncio.run(main(*sys.argv[1:]))

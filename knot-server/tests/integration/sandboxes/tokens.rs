@@ -1,0 +1,174 @@
+//! What confined tokens see and may do, and the limits of times to live and of `outgoing`, through the API.
+
+use knot_core::model::Space;
+use reqwest::Method;
+use serde_json::{Value, json};
+
+use crate::api::fixture::{Client, Cluster, Server, fetch, start_server};
+
+const SANDBOX: &str =
+    "name: sandbox\nplatform: docker\nimage: x\nany_port: true\noutgoing: none\nmax_ttl: 1d\n";
+
+/// Applies the templates `sandbox` and `other`, and creates the user `anna`.
+async fn anna(server: &Server) -> Client {
+    let root = server.root().await;
+    root.apply(SANDBOX).await.ok();
+    root.create_template("other").await;
+    server.create_user("anna").await
+}
+
+/// Returns a client with a new confined token of `owner`, for the template `sandbox`.
+async fn bot(owner: &Client, name: &str, mut limits: Value) -> Client {
+    limits["templates"] = json!(["sandbox"]);
+    let created = owner.post("/me/tokens", json!({"name": name, "confined": limits})).await.ok();
+    Client { token: created["secret"].as_str().map(str::to_owned), ..owner.clone() }
+}
+
+async fn names(client: &Client, list: &str) -> Vec<Value> {
+    let all = client.get(&format!("/{list}")).await.ok();
+    all[list].as_array().unwrap().iter().map(|one| one["name"].clone()).collect()
+}
+
+/// `accounts/routes.txt` has every route for a space of the token's owner.
+#[tokio::test]
+async fn confined_neighbour() {
+    let cluster = Cluster::start().await;
+    let anna = anna(&cluster.a).await;
+    let (bot, other) = (bot(&anna, "bot", json!({})).await, bot(&anna, "other", json!({})).await);
+    let private = anna.create_space("private", "sandbox").await;
+    let theirs = other.create_space("theirs", "sandbox").await;
+    bot.create_space("mine", "sandbox").await;
+    for bot in cluster.clients(&bot).await {
+        assert_eq!(names(&bot, "spaces").await, ["mine"]);
+        assert_eq!(names(&bot, "templates").await, ["sandbox"]);
+        for space in ["private", "theirs", "anna%2Fprivate", &private, &theirs] {
+            bot.get(&format!("/spaces/{space}")).await.problem("not_found");
+            bot.post(&format!("/spaces/{space}/copy"), json!({"name": "loot"}))
+                .await
+                .problem("not_found");
+        }
+    }
+    bot.post("/spaces", json!({"name": "x", "template": "other"})).await.problem("not_found");
+    assert_eq!(names(&anna, "spaces").await.len(), 3);
+
+    // The same idempotency key does not lead to the space of another caller.
+    let create = async |client: &Client| {
+        let request = client.request(Method::POST, "/spaces").header("idempotency-key", "same");
+        fetch(request.json(&json!({"name": "keyed", "template": "sandbox"}))).await
+    };
+    let keyed = create(&anna).await.ok();
+    assert!(!create(&bot).await.text.contains(keyed["id"].as_str().unwrap()));
+}
+
+#[tokio::test]
+async fn the_token_of_an_admin_is_as_confined_as_any_other() {
+    let server = start_server().await;
+    let anna = anna(&server).await;
+    anna.create_space("private", "sandbox").await;
+    let bot = bot(&server.root().await, "bot", json!({})).await;
+    assert_eq!(names(&bot, "spaces").await, Vec::<Value>::new());
+    bot.get("/spaces/anna%2Fprivate").await.problem("not_found");
+}
+
+#[tokio::test]
+async fn a_token_keeps_to_its_limits() {
+    let server = start_server().await;
+    let bot = bot(&anna(&server).await, "bot", json!({"max_spaces": 2, "ttl": 7_200})).await;
+    let space = |name: &str, ttl: u64| json!({"name": name, "template": "sandbox", "ttl": ttl});
+    bot.post("/spaces", space("long", 7_201)).await.problem("invalid_value");
+    bot.post("/spaces", space("short", 3_600)).await.ok();
+    let usual = bot.create_space("usual", "sandbox").await;
+    assert_eq!(server.space(&usual).ttl, 7_200);
+    bot.post("/spaces", space("third", 60)).await.problem("quota_exceeded");
+    bot.post("/spaces/usual/copy", json!({"name": "third"})).await.problem("quota_exceeded");
+    bot.post("/spaces/short/extend", json!({"seconds": 3_600})).await.ok();
+    for more in [json!({"seconds": 1}), json!({"for_ever": true})] {
+        bot.post("/spaces/short/extend", more).await.problem("invalid_value");
+    }
+    bot.delete("/spaces/short").await.ok();
+    let copy = bot.post("/spaces/usual/copy", json!({"name": "third"})).await.ok();
+    assert_eq!(copy["confined_to"], "bot");
+}
+
+#[tokio::test]
+async fn an_owner_takes_a_space_over_before_others_get_at_it() {
+    let server = start_server().await;
+    let anna = anna(&server).await;
+    let bot = bot(&anna, "bot", json!({"ttl": 60})).await;
+    let id = bot.create_space("box", "sandbox").await;
+    let guest = json!({"user": "root"});
+    for route in ["shares", "transfer"] {
+        let refused = anna
+            .post(&format!("/spaces/box/{route}"), guest.clone())
+            .await
+            .problem("invalid_value");
+        assert!(
+            refused["detail"].as_str().unwrap().contains("knot space take-over box"),
+            "{refused}"
+        );
+    }
+    assert!(anna.post("/spaces/box/take-over", json!({})).await.ok()["confined_to"].is_null());
+    assert_eq!(server.space(&id).ttl, 86_400, "the limit of the template stays");
+    bot.get("/spaces/box").await.problem("not_found");
+    anna.post("/spaces/box/shares", guest).await.ok();
+}
+
+#[tokio::test]
+async fn a_token_needs_templates_that_can_confine() {
+    let server = start_server().await;
+    let (anna, root) = (anna(&server).await, server.root().await);
+    let bot = bot(&anna, "bot", json!({})).await;
+    root.put("/host-policy/network:host", json!({})).await.ok();
+    root.apply("name: sandbox\nplatform: docker\nimage: x\nnetwork: host\n").await.ok();
+    bot.post("/spaces", json!({"name": "box", "template": "sandbox"})).await.problem("forbidden");
+    for token in [
+        json!({"name": "a", "confined": {"templates": ["sandbox"]}}),
+        json!({"name": "b", "confined": {}}),
+        json!({"name": "c", "confined": {"templates": ["other"]}, "scopes": ["all"]}),
+    ] {
+        anna.post("/me/tokens", token).await.problem("invalid_value");
+    }
+}
+
+#[tokio::test]
+async fn concurrent_changes_lose_neither_time_nor_the_limit_on_traffic() {
+    let mut cluster = Cluster::start().await;
+    let [a, b] = cluster.admins().await;
+    let applied =
+        a.apply("name: box\nplatform: docker\nimage: x\noutgoing: [a.example]\n").await.ok();
+    let space = a.post("/spaces", json!({"name": "dev", "template": "box", "ttl": 60})).await.ok();
+    cluster.partition().await;
+    a.post("/spaces/dev/extend", json!({"for_ever": true})).await.ok();
+    b.post("/spaces/dev/extend", json!({"seconds": 60})).await.ok();
+    a.delete("/templates/box/outgoing/a.example").await.ok();
+    b.put("/templates/box/outgoing/B.example:443", json!({})).await.ok();
+    cluster.heal().await;
+    for server in cluster.servers() {
+        assert_eq!(server.space(space["id"].as_str().unwrap()).ttl, Space::FOR_EVER);
+        let template = server.template(applied["template"]["id"].as_str().unwrap());
+        assert_eq!(Vec::from_iter(template.outgoing), ["b.example:443"]);
+    }
+    a.delete("/templates/box/outgoing/b.example:443").await.ok();
+    assert_eq!(a.get("/templates/box").await.ok()["outgoing"], json!([]));
+}
+
+#[tokio::test]
+async fn outgoing_is_refused_where_it_would_not_hold() {
+    let server = start_server().await;
+    let root = server.root().await;
+    root.put("/host-policy/network:host", json!({})).await.ok();
+    for lines in [
+        "platform: nomad\nimage: x\noutgoing: none",
+        "platform: manual\noutgoing: [git.example]",
+        "platform: docker\nimage: x\nnetwork: host\noutgoing: none",
+        "platform: local\noutgoing: ['git.*.example']",
+        "platform: local\noutgoing: ['git.example:0']",
+    ] {
+        let refused = root.apply(&format!("name: box\n{lines}\n")).await;
+        assert!(
+            refused.status.is_client_error() && refused.text.contains("outgoing"),
+            "{lines}: {}",
+            refused.text
+        );
+    }
+}
