@@ -70,7 +70,7 @@ fn explain(url: &str, error: &Error) -> String {
             "cloning {url} failed: git {error}; create a key with `knot secret add NAME --kind ssh-key \
              --scope HOST`, give it to the host, and restart the space"
         ),
-        Error::Exit(_, advice) if advice.contains("`knot ") => {
+        Error::Exit(_, advice) if advice.contains("`knot ") || advice.contains("`outgoing`") => {
             format!("cloning {url} failed: {advice}; then restart the space")
         }
         _ => format!(

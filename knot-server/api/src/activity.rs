@@ -57,7 +57,7 @@ pub struct ActivityEntry {
     pub outcome: ActivityOutcome,
     /// The user; null if the request had no valid credential.
     pub user: Option<ActivityObject>,
-    /// What identified the user: `session`, `token`, `ssh-key` or `ssh-certificate`; `operator` for
+    /// What identified the user: `session`, `token`, `confined-token`, `ssh-key` or `ssh-certificate`; `operator` for
     /// `knot-server` commands. Empty for sign-ins.
     pub credential: String,
     /// The objects that the request concerned.

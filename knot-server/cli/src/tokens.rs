@@ -21,7 +21,7 @@ pub(crate) enum Command {
         /// Name of the new token, such as the program that uses it
         name: String,
         /// Permission for which the token can be used, or `all` (repeatable)
-        #[arg(long = "scope", value_name = "PERMISSION", required_unless_present = "confined")]
+        #[arg(long = "scope", value_name = "PERMISSION", required_unless_present_any = ["confined", "templates"])]
         scopes: Vec<String>,
         #[command(flatten)]
         limits: Limits,

@@ -136,6 +136,9 @@ impl ActivityEntry {
         };
         let mut parts = vec![subject];
         self.fill(&predicate, &mut parts);
+        if self.credential == "confined-token" {
+            parts.push(SentencePart::Words(", with a confined token".into()));
+        }
         parts
     }
 

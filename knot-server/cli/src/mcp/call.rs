@@ -86,8 +86,16 @@ impl Call<'_> {
             );
             return Err(Failure::operation(why));
         }
-        let expectation = Expectation::new(Goal::Running, Some(&before.value));
+        let restarts =
+            self.arguments.switch("restart") && before.value.observed == Observed::Running;
+        let goal = if restarts { Goal::Restarted } else { Goal::Running };
+        let expectation = Expectation::new(goal, Some(&before.value));
         let now = match (before.value.desired, before.value.observed) {
+            _ if restarts => {
+                self.client
+                    .query(Method::POST, &["spaces", &before.value.id, "restart"], &[])
+                    .await?
+            }
             (Desired::Stopped, _) | (_, Observed::Failed) => {
                 repeat(async || {
                     self.client

@@ -123,6 +123,13 @@ fn new_name() -> String {
 fn show(space: &Space) -> Value {
     let is_starting =
         matches!(space.observed, Observed::Created | Observed::Provisioning | Observed::Starting);
+    let next = match &space.setup {
+        _ if is_starting => Some("It is not ready yet. Call start_space to wait for it."),
+        Some(setup) if !setup.problems.is_empty() => Some(
+            "Its set-up has failed: see `cause`. Once that is resolved, call start_space with `restart`.",
+        ),
+        _ => None,
+    };
     let repository = space.repository.as_ref();
     let fields = [
         ("name", json!(space.name)),
@@ -130,10 +137,7 @@ fn show(space: &Space) -> Value {
         ("template", json!(space.template)),
         ("state", json!(space.observed)),
         ("cause", json!(space.cause)),
-        (
-            "next",
-            json!(is_starting.then_some("It is not ready yet. Call start_space to wait for it.")),
-        ),
+        ("next", json!(next)),
         ("repository", json!(repository.map(|repository| &repository.url))),
         ("directory", json!(repository.and_then(|repository| repository.folder.as_ref()))),
         ("deleted_at", json!(space.deadline.as_ref().map(|deadline| &deadline.at))),

@@ -109,7 +109,15 @@ const TOOLS: &[Tool] = &[
         name: "start_space",
         description: "Starts a space that has stopped or failed, or waits for one that is still starting.",
         effect: Effect::Adds,
-        parameters: &[SPACE, WAIT],
+        parameters: &[
+            SPACE,
+            Parameter::optional(
+                "restart",
+                Switch,
+                "Whether to restart a running space. That ends its programs, and repeats a failed clone.",
+            ),
+            WAIT,
+        ],
         run: |call| Box::pin(spaces::start(call)),
     },
     Tool {

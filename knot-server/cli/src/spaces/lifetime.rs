@@ -61,11 +61,10 @@ fn when(deadline: &Deadline, now: Option<i64>) -> String {
 }
 
 fn remedy(space: &Space, deadline: &Deadline) -> String {
-    format!(
-        "`knot space {} {}` keeps it",
-        if deadline.unused { "start" } else { "extend" },
-        space.name
-    )
+    match deadline.unused {
+        true => format!("`knot space start {}` keeps it", space.name),
+        false => format!("see `knot space extend {} --by TIME`", space.name),
+    }
 }
 
 /// Returns the notes for a list of spaces.

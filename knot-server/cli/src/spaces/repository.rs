@@ -118,7 +118,7 @@ fn findings(space: &Space) -> Vec<(&'static str, String, Colour)> {
         let text = format!("{}; see `knot secret --help`", repository.missing_secrets.join(", "));
         all.push(("Missing secrets", text, Colour::Busy));
     }
-    if !repository.consent {
+    if !repository.consent && space.confined_to.is_none() {
         let text = "withheld until the owner agrees; see `knot space consent --help`".to_owned();
         all.push(("Secrets", text, Colour::Busy));
     }

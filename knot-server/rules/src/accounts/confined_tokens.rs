@@ -38,7 +38,7 @@ pub(super) fn limits(app: &App, caller: &Caller, wanted: &Confinement) -> Result
     if !(1..=MAX_ENTRIES).contains(&wanted.templates.len()) {
         return Err(invalid(
             "templates",
-            format!("a confined token needs templates: name 1 to {MAX_ENTRIES}"),
+            format!("a confined token needs templates: choose 1 to {MAX_ENTRIES}"),
         ));
     } else if wanted.secrets.len() > MAX_ENTRIES {
         return Err(invalid("secrets", format!("too many secrets: name at most {MAX_ENTRIES}")));

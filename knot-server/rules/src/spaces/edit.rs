@@ -183,7 +183,12 @@ fn dependencies(
     let lookup = Lookup::new(app);
     let mut wanted = BTreeSet::new();
     for key in keys {
-        wanted.insert(lookup.find(caller, key, Purpose::Using)?.id());
+        let other = lookup.find(caller, key, Purpose::Using)?;
+        // The token would learn of the other space, or could keep it from starting.
+        [space, &other]
+            .into_iter()
+            .try_for_each(|one| confined::check_free(app, one, "add a dependency"))?;
+        wanted.insert(other.id());
     }
     let (mut seen, mut next) = (BTreeSet::new(), wanted.iter().copied().collect::<Vec<_>>());
     while let Some(id) = next.pop() {

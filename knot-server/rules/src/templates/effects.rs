@@ -30,13 +30,18 @@ pub(super) async fn on_spaces(app: &App, before: &Doc<Template>, after: &Templat
     if let Some(limit) = after.delete_after.filter(is_stricter).filter(|_| !names.is_empty()) {
         let limit = duration::format(limit);
         effects.push(format!(
-            "From now on, any of {} is deleted once it has been stopped for {limit}.",
+            "From now on, a space is deleted once it has been stopped for {limit}. That concerns {}.",
             some_of(&names)
         ));
     }
-    if after.limits_outgoing() && !before.limits_outgoing() && !names.is_empty() {
+    if after.limits_outgoing() != before.limits_outgoing() && !names.is_empty() {
+        let change = if after.limits_outgoing() {
+            "limited by `outgoing`"
+        } else {
+            "free to connect to any host"
+        };
         effects.push(format!(
-            "`outgoing` limits each of {} only from its next start on.",
+            "From its next start on, a space is {change}. That concerns {}.",
             some_of(&names)
         ));
     }

@@ -97,6 +97,9 @@ pub fn obstacle(
     if let Some(message) = platform_obstacle(keyring.replica(), space, &template.platform, home) {
         return Some(Violation { field: "platform".to_owned(), message });
     }
+    if let Some(message) = space.confined_to.and_then(|_| crate::confinement::obstacle(template)) {
+        return Some(Violation { field: String::new(), message });
+    }
     let chosen = ResolvedTemplate::new(space.template, template.clone());
     let generation = Generation { term: space.placement.term, n: u64::MAX };
     match fill(keyring, space, &chosen, Purpose::Start { generation, home }) {

@@ -128,7 +128,6 @@ impl Caller {
     ) -> Result<Self, Rejection> {
         let user = credential.check_with(claims, &app.replica, Timestamp::now())?;
         app.restored.check(Some(user.id())).map_err(|_| Rejection::Behind)?;
-        note_user(user.id(), &user.name, credential.kind());
         let rights = Rights::of(&app.replica, &user);
         let permissions = rights.permissions(credential.has_second_factor(&user));
         let token = match credential {
@@ -137,6 +136,11 @@ impl Caller {
             }
             _ => None,
         };
+        note_user(
+            user.id(),
+            &user.name,
+            if token.is_some() { "confined-token" } else { credential.kind() },
+        );
         let confinement = token.map(|token| Confinement { token, of_user: permissions });
         let allowed = match credential.scopes(claims, &app.replica, &user) {
             _ if confinement.is_some() => Permissions::default(),

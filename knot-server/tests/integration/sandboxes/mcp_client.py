@@ -68,6 +68,10 @@ async def work(client: Any, repository: str) -> None:
     log = (await call(client, "read_logs", space=app, setup=True))["log"]
     assert "the container was started" in log and "given-token" not in log, log
 
+    await run(client, "other", "sleep 600 >/dev/null 2>&1 &")
+    await call(client, "start_space", space="other", restart=True)
+    assert (await run(client, "other", "pidof sleep || cat answer"))["stdout"] == "43\n"
+
     await call(client, "delete_space", space="other")
     await call(client, "delete_space", space=app)
     # Its time may end before its start does.

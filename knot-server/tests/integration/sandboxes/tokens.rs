@@ -107,6 +107,16 @@ async fn an_owner_takes_a_space_over_before_others_get_at_it() {
             "{refused}"
         );
     }
+    anna.create_space("private", "sandbox").await;
+    for (space, other) in [("box", "private"), ("private", "box")] {
+        anna.patch(&format!("/spaces/{space}"), json!({"depends_on": [other]}))
+            .await
+            .problem("invalid_value");
+    }
+    let log = server.root().await.get("/activity?action=create-space").await.ok();
+    let credentials =
+        Vec::from_iter(log["entries"].as_array().unwrap().iter().map(|entry| &entry["credential"]));
+    assert_eq!(credentials, ["token", "confined-token"]);
     assert!(anna.post("/spaces/box/take-over", json!({})).await.ok()["confined_to"].is_null());
     assert_eq!(server.space(&id).ttl, 86_400, "the limit of the template stays");
     bot.get("/spaces/box").await.problem("not_found");
@@ -119,7 +129,17 @@ async fn a_token_needs_templates_that_can_confine() {
     let (anna, root) = (anna(&server).await, server.root().await);
     let bot = bot(&anna, "bot", json!({})).await;
     root.put("/host-policy/network:host", json!({})).await.ok();
-    root.apply("name: sandbox\nplatform: docker\nimage: x\nnetwork: host\n").await.ok();
+    bot.create_space("earlier", "sandbox").await;
+    let file = "name: sandbox\nplatform: docker\nimage: x\nnetwork: host\n";
+    let check = root.post("/template-checks", json!({"file": file})).await;
+    for effect in [
+        "1 space (earlier) can no longer start: the template sandbox has `network`",
+        "free to connect to any host",
+    ] {
+        assert!(check.text.contains(effect), "{}", check.text);
+    }
+    root.apply(file).await.ok();
+    assert!(bot.post("/spaces/earlier/restart", json!({})).await.status.is_client_error());
     bot.post("/spaces", json!({"name": "box", "template": "sandbox"})).await.problem("forbidden");
     for token in [
         json!({"name": "a", "confined": {"templates": ["sandbox"]}}),
@@ -163,6 +183,7 @@ async fn outgoing_is_refused_where_it_would_not_hold() {
         "platform: docker\nimage: x\nnetwork: host\noutgoing: none",
         "platform: local\noutgoing: ['git.*.example']",
         "platform: local\noutgoing: ['git.example:0']",
+        "platform: local\noutgoing: ['localhost:80']",
     ] {
         let refused = root.apply(&format!("name: box\n{lines}\n")).await;
         assert!(

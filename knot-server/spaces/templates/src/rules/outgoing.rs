@@ -1,6 +1,8 @@
 //! Rules for `outgoing`, and for the fields with which a space would get around it.
 
-use knot_input::outgoing::Entry;
+use std::net::IpAddr;
+
+use knot_input::outgoing::{Entry, destination};
 
 use super::{MAX_ENTRIES, Validator};
 use crate::Platform;
@@ -26,6 +28,9 @@ impl Validator<'_> {
                 _ if ["any", "none"].contains(&entry.as_str()) => Err(format!(
                     "`{entry}` is not a host: write `outgoing: {entry}`, or remove it from the list"
                 )),
+                _ if destination(entry, 1).is_some_and(|to| is_loopback(&to.host)) => Err(format!(
+                    "{entry} is the space itself, which it always reaches: name another host"
+                )),
                 parsed => parsed.map(drop).map_err(|error| error.to_string()),
             };
             self.check(format!("outgoing/{entry}"), checked);
@@ -47,4 +52,8 @@ impl Validator<'_> {
             self.report(format!("ports/{name}"), why);
         }
     }
+}
+
+fn is_loopback(host: &str) -> bool {
+    host == "localhost" || host.parse().is_ok_and(|ip: IpAddr| ip.is_loopback())
 }
