@@ -31,6 +31,7 @@ mod partitions;
 mod repositories;
 mod restores;
 mod running;
+mod sandboxes;
 mod sign_ins;
 mod sockets;
 mod spaces;
@@ -64,6 +65,7 @@ const PARTS: &[&str] = &[
     "repositories",
     "editor",
     "move",
+    "sandboxes",
     "api",
     "writes",
     "growth",
@@ -175,6 +177,7 @@ async fn run(parts: &[&str]) -> BenchResult<()> {
             "spaces" => spaces::measure().await?,
             "repositories" => repositories::measure(repositories::FULL)?,
             "editor" => editor::measure().await?,
+            "sandboxes" => sandboxes::measure().await?,
             "move" => moves::measure(moves::MEGABYTES).await?,
             "api" => api::measure(api::Sizes::FULL).await?,
             "writes" => machines::on_switch(async |switch| {

@@ -42,15 +42,22 @@ pub(crate) async fn measure((few, idle): (usize, Duration)) -> BenchResult<()> {
         );
     }
     let ([_, none_busy, none_memory, ..], [_, busy, memory, ..]) = (none, large);
-    for (label, unit, ours, theirs) in [
-        (format!("An idle server with {many} running spaces"), "% of a core", busy, none_busy),
-        ("Its own memory".to_owned(), "MB", memory, none_memory),
+    let idle_aim = Aim::Below(Figure::Amount(2.0, "%"));
+    for (label, unit, ours, theirs, aim) in [
+        (
+            format!("An idle server with {many} running spaces"),
+            "% of a core",
+            busy,
+            none_busy,
+            idle_aim,
+        ),
+        ("Its own memory".to_owned(), "MB", memory, none_memory, Aim::None),
     ] {
         table::row(
             &label,
             Figure::Amount(ours, unit),
             ("Without spaces", Figure::Amount(theirs, unit)),
-            Aim::None,
+            aim,
         );
     }
     Ok(())

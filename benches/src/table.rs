@@ -40,6 +40,8 @@ impl std::fmt::Display for Figure {
 pub(crate) enum Aim {
     AtLeast(f64),
     AtMost(f64),
+    /// An aim for the figure itself.
+    Below(Figure),
     None,
 }
 
@@ -49,6 +51,7 @@ pub(crate) fn row(label: &str, ours: Figure, (peer, theirs): (&str, Figure), aim
     let (is_met, aim) = match aim {
         Aim::AtLeast(aim) => (ratio >= aim, format!("≥ {aim}")),
         Aim::AtMost(aim) => (ratio <= aim, format!("≤ {aim}")),
+        Aim::Below(aim) => (ours.number() <= aim.number(), format!("≤ {aim}")),
         Aim::None => (true, String::new()),
     };
     let bold = if is_met { "" } else { "**" };

@@ -86,14 +86,26 @@ pub(crate) async fn measure(switch: &Switch, sizes: Sizes) -> BenchResult<()> {
         Aim::None,
     );
 
+    // The spaces of the load have long histories, and the new spaces push them out of memory.
+    let spaces = sizes.spaces;
+    population.grow_to(2 * spaces).await?;
     population.settle().await?;
-    let usual = edit_time(&population).await?;
-    let creating = population.grow_to(10 * sizes.spaces).await?;
-    let label = format!(
-        "An edit of one of those spaces, just after {} more were created",
-        9 * sizes.spaces
+    let (usual, first) = (edit_time(&population, 0).await?, edit_time(&population, spaces).await?);
+    let creating = population.grow_to(11 * spaces).await?;
+    let first_afterwards = edit_time(&population, 2 * spaces).await?;
+    let label =
+        format!("An edit of one of those spaces, just after {} more were created", 9 * spaces);
+    table::times(
+        &label,
+        edit_time(&population, 0).await?,
+        ("Before that", usual),
+        Aim::AtMost(1.5),
     );
-    table::times(&label, edit_time(&population).await?, ("Before that", usual), Aim::AtMost(1.5));
+    println!(
+        "  the first edit of a new space: {} then, and {} before",
+        format_ms(first_afterwards),
+        format_ms(first)
+    );
     println!(
         "  creating them took {}; then the first server had {}",
         format_ms(creating),
@@ -109,9 +121,10 @@ async fn cores(population: &Population) -> BenchResult<f64> {
     Ok((population.cpu_time()? - before).div_duration_f64(AFTERMATH))
 }
 
-async fn edit_time(population: &Population) -> BenchResult<Duration> {
+/// Edits the spaces from the number `first` on.
+async fn edit_time(population: &Population, first: usize) -> BenchResult<Duration> {
     let mut times = Times::default();
-    for request in population.edits(Credential::Token).into_iter().take(EDITS) {
+    for request in population.edits(Credential::Token).into_iter().skip(first).take(EDITS) {
         let began = Instant::now();
         population.carry_out(request).await?;
         times.add(began);

@@ -5,6 +5,7 @@ use knot_core::{
     model::{Space, Template, Token},
     replica::{Doc, Replica},
 };
+use knot_templates::rules::Violation;
 
 use crate::drivers::Platform;
 
@@ -16,21 +17,27 @@ pub(crate) fn token_of(replica: &Replica, space: &Space) -> Option<Doc<Token>> {
     (is_valid && token.user == owner.id()).then_some(token)
 }
 
-/// Returns why the spaces of a template could reach other spaces of their owner.
-pub fn obstacle(template: &Template) -> Option<String> {
-    let why = match template.platform.parse() {
+/// Returns the field with which the spaces of a template could reach other spaces of their owner.
+pub(crate) fn violation(template: &Template) -> Option<Violation> {
+    let (field, what) = match template.platform.parse() {
         Ok(Platform::Docker | Platform::Podman | Platform::Local) => match template {
-            Template { network, .. } if !network.is_empty() => "`network`".to_owned(),
-            Template { privileged: true, .. } => "`privileged`".to_owned(),
+            Template { network, .. } if !network.is_empty() => ("network", "`network`".to_owned()),
+            Template { privileged: true, .. } => ("privileged", "`privileged`".to_owned()),
             Template { allow_docker: true, runtime, .. } if runtime.is_empty() => {
-                "`allow_docker` without a `runtime`".to_owned()
+                ("allow_docker", "`allow_docker` without a `runtime`".to_owned())
             }
             _ => return None,
         },
-        _ => format!("platform {}", template.platform),
+        _ => ("platform", format!("platform {}", template.platform)),
     };
-    Some(format!(
-        "the template {} has {why}, so a confined space could reach other spaces: use another template",
+    let message = format!(
+        "the template {} has {what}, so a confined space could reach other spaces: use another template",
         template.name
-    ))
+    );
+    Some(Violation { field: field.to_owned(), message })
+}
+
+/// Returns why a template cannot confine its spaces.
+pub fn obstacle(template: &Template) -> Option<String> {
+    violation(template).map(|violation| violation.message)
 }

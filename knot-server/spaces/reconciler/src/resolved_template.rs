@@ -20,6 +20,7 @@ use knot_templates::{
 };
 
 use super::{
+    confinement,
     drivers::{Platform, RegistryAuth},
     host_policy,
     indexes::volumes_of,
@@ -97,8 +98,8 @@ pub fn obstacle(
     if let Some(message) = platform_obstacle(keyring.replica(), space, &template.platform, home) {
         return Some(Violation { field: "platform".to_owned(), message });
     }
-    if let Some(message) = space.confined_to.and_then(|_| crate::confinement::obstacle(template)) {
-        return Some(Violation { field: String::new(), message });
+    if let Some(violation) = space.confined_to.and_then(|_| confinement::violation(template)) {
+        return Some(violation);
     }
     let chosen = ResolvedTemplate::new(space.template, template.clone());
     let generation = Generation { term: space.placement.term, n: u64::MAX };

@@ -131,11 +131,10 @@ async fn a_token_needs_templates_that_can_confine() {
     root.put("/host-policy/network:host", json!({})).await.ok();
     bot.create_space("earlier", "sandbox").await;
     let file = "name: sandbox\nplatform: docker\nimage: x\nnetwork: host\n";
-    let check = root.post("/template-checks", json!({"file": file})).await;
-    for effect in [
-        "1 space (earlier) can no longer start: the template sandbox has `network`",
-        "free to connect to any host",
-    ] {
+    let check = root.post("/template-checks", json!({"file": file, "apply": true})).await;
+    for effect in
+        ["1 space (earlier) can no longer start: in `network`", "free to connect to any host"]
+    {
         assert!(check.text.contains(effect), "{}", check.text);
     }
     root.apply(file).await.ok();

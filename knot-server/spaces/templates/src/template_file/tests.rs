@@ -110,10 +110,35 @@ fn a_file_describes_the_complete_template() {
     assert_eq!(more.agent_links, Some(3));
     assert_eq!((more.allow_sudo, more.max_processes), (true, Some(500)));
     assert_eq!((more.shm_size, more.startup_timeout), (Some(1 << 30), Some(20 * 60)));
-    assert!(more.needed_features().iter().eq(Template::FEATURES));
+    // `privileged` excludes `outgoing`. Only single spaces need the other two.
+    let needed =
+        Template::FEATURES.iter().filter(|name| !["confined", "outgoing", "ttl"].contains(name));
+    assert!(more.needed_features().iter().eq(needed));
     assert!(template.needed_features().is_empty());
     assert_eq!(more.schedule["fri"].to_string(), "22:00-06:00");
     assert!(more.schedule_starts && more.start_on_connect && more.retired);
+}
+
+#[test]
+fn limits_on_traffic_and_time_survive_an_export() {
+    for (outgoing, expected) in [
+        ("any", None),
+        ("none", Some(vec![])),
+        ("[]", Some(vec![])),
+        (
+            "[Git.Example, 'https://a.example/', '*.b.example:443']",
+            Some(vec!["*.b.example:443", "a.example:443", "git.example"]),
+        ),
+    ] {
+        let typed = read(&format!(
+            "name: a\nplatform: local\nmax_ttl: 2h\ndelete_after: 1d\noutgoing: {outgoing}\n"
+        ));
+        for template in [&typed, &read(&export(&typed))] {
+            let hosts = Vec::from_iter(template.outgoing.iter().map(String::as_str));
+            assert_eq!(template.limits_outgoing().then_some(hosts), expected, "{outgoing}");
+            assert_eq!((template.max_ttl, template.delete_after), (Some(7_200), Some(86_400)));
+        }
+    }
 }
 
 fn export(template: &Template) -> String {
