@@ -1,6 +1,9 @@
 //! What confined tokens see and may do, and the limits of times to live and of `outgoing`, through the API.
 
-use knot_core::model::Space;
+use knot_core::{
+    generation::Generation,
+    model::{ObservedState, Space, SpaceStatus},
+};
 use reqwest::Method;
 use serde_json::{Value, json};
 
@@ -129,7 +132,11 @@ async fn a_token_needs_templates_that_can_confine() {
     let (anna, root) = (anna(&server).await, server.root().await);
     let bot = bot(&anna, "bot", json!({})).await;
     root.put("/host-policy/network:host", json!({})).await.ok();
-    bot.create_space("earlier", "sandbox").await;
+    let earlier = bot.create_space("earlier", "sandbox").await;
+    let generation = Generation { term: 1, n: 1 };
+    let running =
+        SpaceStatus { state: ObservedState::Running, generation, ..SpaceStatus::default() };
+    server.publish_status(&earlier, running).await;
     let file = "name: sandbox\nplatform: docker\nimage: x\nnetwork: host\n";
     let check = root.post("/template-checks", json!({"file": file, "apply": true})).await;
     for effect in
@@ -138,7 +145,7 @@ async fn a_token_needs_templates_that_can_confine() {
         assert!(check.text.contains(effect), "{}", check.text);
     }
     root.apply(file).await.ok();
-    assert!(bot.post("/spaces/earlier/restart", json!({})).await.status.is_client_error());
+    bot.post("/spaces/earlier/restart", json!({})).await.problem("invalid_template");
     bot.post("/spaces", json!({"name": "box", "template": "sandbox"})).await.problem("forbidden");
     for token in [
         json!({"name": "a", "confined": {"templates": ["sandbox"]}}),
