@@ -21,7 +21,7 @@ pub const TUNNEL: &str = "--tunnel";
 /// Maximum size of the gate's reply, in bytes.
 const MAX_REPLY: u64 = 4 << 10;
 
-/// Returns the function that gives each list of servers the addresses at which this space reaches them.
+/// Returns the function that replaces the addresses of servers by those that work in this space.
 pub(crate) fn addressing(launch: &Launch) -> impl Fn(&mut [ServerAddress]) + use<> {
     let Launch { host, has_gate, .. } = *launch;
     move |servers| match has_gate {

@@ -1,4 +1,4 @@
-//! What the connections of a gate share: its current rules, and its report of refusals.
+//! The shared state of a gate: its current rules, and its report of refusals.
 
 use std::{
     collections::VecDeque,

@@ -1,4 +1,4 @@
-//! What makes a space safe to hand to a program: confined tokens, and deadlines.
+//! The limits of confined tokens, and the deadlines of spaces.
 
 use std::fmt;
 

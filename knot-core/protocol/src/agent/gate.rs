@@ -1,8 +1,8 @@
 //! The gate: a process outside a space, through which all its outgoing traffic passes.
 //!
 //! The space has only a loopback interface. The gate serves two sockets there, both on [`PORT`]. One is an
-//! HTTP proxy for the hosts that its [`Rules`] allow. The other carries the agent's packets to the servers,
-//! each of which has an [`alias`]. In a container, the agent opens both, and passes them through [`SOCKET_PATH`].
+//! HTTP proxy for the hosts that its [`Rules`] allow. The other carries the agent's packets to the servers.
+//! Each server has an [`alias`]. In a container, the agent opens both, and passes them through [`SOCKET_PATH`].
 
 use std::{
     collections::BTreeMap,
@@ -25,7 +25,7 @@ pub const RULES_PATH: &str = "/.knot-rules";
 /// The beginning of the line with which a gate reports a refusal. `HOST:PORT` follows.
 pub const REFUSED: &str = "refused ";
 
-/// What a gate lets through. The default is nothing.
+/// The destinations that a gate allows. By default there are none.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 #[non_exhaustive]
@@ -36,7 +36,7 @@ pub struct Rules {
     pub servers: Vec<(Uuid, SocketAddr)>,
 }
 
-/// Returns the address at which an agent behind a gate reaches a server.
+/// Returns the address of a server for an agent behind a gate.
 pub fn alias(server: Uuid) -> SocketAddr {
     // These bytes of an id are random. The lowest bit is left out, so that it is never a broadcast address.
     let [.., a, b, c] = *server.as_bytes();

@@ -9,7 +9,7 @@ const INVALID_REQUEST: i32 = -32_600;
 const UNKNOWN_METHOD: i32 = -32_601;
 pub(super) const INVALID_PARAMETERS: i32 = -32_602;
 
-/// What a message asks for.
+/// The meaning of a message.
 #[derive(Debug, PartialEq)]
 pub(super) enum Incoming {
     Nothing,

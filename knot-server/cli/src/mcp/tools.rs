@@ -245,7 +245,7 @@ const TOOLS: &[Tool] = &[
     },
     Tool {
         name: "read_port",
-        description: "Gets a page over HTTP from a port of a space. Also returns the URL at which your user can open that port.",
+        description: "Gets a page over HTTP from a port of a space. Also returns that port's URL for your user's browser.",
         effect: Effect::Reads,
         parameters: &[
             SPACE,

@@ -79,7 +79,7 @@ pub async fn take_over(app: &App, caller: &Caller, key: &str) -> Result<Committe
     Ok(committed)
 }
 
-/// Returns the name of a terminal that a confined token creates. It tells the owner, and [`end_terminals`], whose it is.
+/// Returns the name of a terminal that a confined token creates. It tells the owner, and `end_terminals`, whose it is.
 pub fn terminal_name(wanted: &str) -> String {
     format!("{TERMINAL_MARK}{wanted}").trim_end().chars().take(MAX_TERMINAL_NAME).collect()
 }

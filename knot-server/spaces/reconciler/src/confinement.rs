@@ -1,4 +1,4 @@
-//! What a confined token gives its spaces, and which templates cannot confine them.
+//! Finds the token of a confined space, and checks whether a template can confine it.
 
 use knot_core::{
     clock::Timestamp,

@@ -52,7 +52,7 @@ const ROUTES: &[(&str, &str)] = &[
 pub struct Confinement {
     /// Its document, with its limits.
     pub token: Doc<Token>,
-    /// What its user may do. The token may never do more.
+    /// The permissions of its user. The token may never do more.
     pub(super) of_user: Permissions,
 }
 

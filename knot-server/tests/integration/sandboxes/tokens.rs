@@ -1,4 +1,4 @@
-//! What confined tokens see and may do, and the limits of times to live and of `outgoing`, through the API.
+//! The rights of confined tokens, and the limits of times to live and of `outgoing`, through the API.
 
 use knot_core::{
     generation::Generation,

@@ -434,7 +434,11 @@ async fn tell(
 ) -> EngineResult<()> {
     let access = Access { mode: 0o644, ..Access::ROOT };
     let entry = Entry { path: path.trim_start_matches('/'), access, content: Some(content) };
-    archive::unpack(client, &instance.id.0, "/", &[entry]).await
+    match archive::unpack(client, &instance.id.0, "/", &[entry]).await {
+        // The agent has read and removed the file before the engine could set its attributes.
+        Err(failure) if failure.to_string().contains(&format!("{path}: no such file")) => Ok(()),
+        written => written,
+    }
 }
 
 async fn list(client: &Client, filter: String) -> EngineResult<Vec<ContainerSummary>> {
