@@ -40,7 +40,7 @@ const RESOLVE_TIMEOUT: Duration = Duration::from_secs(15);
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 /// Maximum number of a name's addresses to try.
 const MAX_ADDRESSES: usize = 4;
-/// How long to wait after an error, for example if there are no file descriptors left.
+/// How long to wait after an error, for example if the file descriptors have run out.
 const RETRY_DELAY: Duration = Duration::from_millis(100);
 
 /// Why a request fails: the status line, and a message for the program's user.

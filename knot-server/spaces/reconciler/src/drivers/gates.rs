@@ -18,6 +18,6 @@ pub trait Gates: Send + Sync {
     ) -> BoxFuture<'a, Result<(), Error>>;
 
     /// Returns the last lines that an instance's gate has reported, and then each new one. The stream ends if
-    /// there is no gate, or after a failure.
+    /// the instance lacks a gate, or after a failure.
     fn reports<'a>(&'a self, instance: &'a Instance) -> BoxStream<'a, String>;
 }
