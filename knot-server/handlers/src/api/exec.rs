@@ -43,6 +43,7 @@ const SIGKILL: i32 = 9;
 
 type Sink = SplitSink<WebSocket, Message>;
 type Stream = SplitStream<WebSocket>;
+type Frames = mpsc::Receiver<Result<FromAgent, wire::Error>>;
 
 /// Runs a command, or a shell, in a space, over a WebSocket.
 ///
@@ -114,9 +115,11 @@ impl Bridge {
         };
         let (mut sink, mut stream) = socket.split();
         let activity = ClientActivity::default();
+        let (sender, mut frames) = mpsc::channel(FRAME_QUEUE_CAPACITY);
+        let reader = AbortOnDropHandle::new(tokio::spawn(read_frames(reader, sender)));
         let last = {
             let input = copy_input(&mut stream, &mut writer, run, &activity);
-            let output = self.copy_output(&mut sink, reader, &activity);
+            let output = self.copy_output(&mut sink, &mut frames, &activity);
             let revoked = async {
                 tokio::select! {
                     reason = self.app.drained() => End::Failed(reason.message().to_owned()),
@@ -144,11 +147,10 @@ impl Bridge {
             && self.caller.is_confined()
             && !self.caller.may_still_enter(&self.app, self.space.id())
         {
-            let kill = wire::write_frame(&mut writer, &ToAgent::Signal(SIGKILL), MAX_AGENT_FRAME);
-            timeout(CLOSE_TIMEOUT, kill).await.ok();
+            timeout(CLOSE_TIMEOUT, kill(&mut writer, &mut frames)).await.ok();
         }
         // If the stream ends before the command, the agent closes its pipes or its terminal.
-        drop(writer);
+        drop((reader, writer));
         match last {
             Ok(last) => close(sink, stream, last).await,
             Err(End::Failed(why)) => close(sink, stream, ServerMessage::Failed(why)).await,
@@ -167,16 +169,14 @@ impl Bridge {
     async fn copy_output(
         &self,
         sink: &mut Sink,
-        reader: AgentReader,
+        frames: &mut Frames,
         activity: &ClientActivity,
     ) -> Result<ServerMessage, End> {
-        let (frames, mut read) = mpsc::channel(FRAME_QUEUE_CAPACITY);
-        let _reader = AbortOnDropHandle::new(tokio::spawn(read_frames(reader, frames)));
         let mut pings = tokio::time::interval(PING_INTERVAL);
         pings.tick().await;
         loop {
             let message = tokio::select! {
-                frame = read.recv() => match frame {
+                frame = frames.recv() => match frame {
                     Some(Ok(FromAgent::Stdout(data))) => binary(OUTPUT, &data),
                     Some(Ok(FromAgent::Stderr(data))) => binary(ERROR_OUTPUT, &data),
                     Some(Ok(FromAgent::Exit(exit))) => return Ok(ServerMessage::Exit(ended(exit))),
@@ -190,6 +190,13 @@ impl Bridge {
             let _blocked = activity.pause();
             sink.send(message).await.map_err(|_| End::Client)?;
         }
+    }
+}
+
+/// Kills the command, and discards its output until it has ended. An agent ignores the signal once nobody reads.
+async fn kill(writer: &mut AgentWriter, frames: &mut Frames) {
+    if wire::write_frame(writer, &ToAgent::Signal(SIGKILL), MAX_AGENT_FRAME).await.is_ok() {
+        while frames.recv().await.is_some() {}
     }
 }
 
