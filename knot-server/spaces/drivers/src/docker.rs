@@ -10,6 +10,7 @@ mod architecture;
 mod archive;
 mod binds;
 mod build;
+mod catalogue;
 mod container;
 mod copies;
 mod editor;

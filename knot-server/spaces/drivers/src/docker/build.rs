@@ -12,7 +12,7 @@ use knot_core::{agent::workspace::Lines, clock::Timestamp};
 use knot_reconciler::drivers::{BuildSpec, MilliCpus, Progress};
 
 use super::{
-    OPERATION_TIMEOUT, RESPONSE_TIMEOUT,
+    OPERATION_TIMEOUT, catalogue,
     failure::{is_status, with_timeout},
     flavour::{Client, Flavour},
     protocol::{self, EngineResult},
@@ -117,7 +117,7 @@ impl Drop for Layers {
         runtime.spawn(async move {
             for id in ids.iter().rev() {
                 // An instruction can print the id of any other image.
-                let image = with_timeout(RESPONSE_TIMEOUT, client.api.inspect_image(id)).await;
+                let image = catalogue::image(&client, id).await;
                 let created =
                     image.ok().and_then(|image| image.created?.parse::<jiff::Timestamp>().ok());
                 if created.is_some_and(|created| created.as_second() >= began.0 / 1_000) {
@@ -131,7 +131,7 @@ impl Drop for Layers {
 /// Removes an image, unless it has a name or another image is built on it.
 pub(super) async fn remove_unnamed(client: &Client, id: &str) {
     for _ in 0..MAX_REMOVALS {
-        let Ok(image) = with_timeout(RESPONSE_TIMEOUT, client.api.inspect_image(id)).await else {
+        let Ok(image) = catalogue::image(client, id).await else {
             return;
         };
         if image.repo_tags.is_some_and(|names| !names.is_empty()) {

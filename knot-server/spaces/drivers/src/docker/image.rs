@@ -12,7 +12,7 @@ use knot_reconciler::drivers::{Error, InstanceSpec, Progress, ServiceSpec, Start
 use tokio::time::{Instant, timeout_at};
 
 use super::{
-    RESPONSE_TIMEOUT,
+    catalogue,
     failure::{engine_message, is_status, with_timeout},
     flavour::{Client, Flavour},
     protocol::EngineResult,
@@ -85,7 +85,7 @@ impl Image {
 
 /// Returns an image that the engine has, by its name or id.
 pub(super) async fn inspect(client: &Client, name: &str) -> EngineResult<Image> {
-    with_timeout(RESPONSE_TIMEOUT, client.api.inspect_image(name)).await.map(Image::new)
+    catalogue::image(client, name).await.map(Image::new)
 }
 
 /// Returns the image of an instance, after fetching it if its policy says so.

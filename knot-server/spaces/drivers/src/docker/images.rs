@@ -5,10 +5,7 @@ use std::{io, time::Duration};
 use bollard::{
     errors::Error as Failure,
     models::{ContainerConfig, ImageInspect},
-    query_parameters::{
-        CommitContainerOptionsBuilder, ListImagesOptions, RemoveImageOptions,
-        TagImageOptionsBuilder,
-    },
+    query_parameters::{CommitContainerOptionsBuilder, RemoveImageOptions, TagImageOptionsBuilder},
 };
 use bytes::Bytes;
 use futures_util::{future::BoxFuture, stream::BoxStream};
@@ -20,8 +17,9 @@ use knot_reconciler::drivers::{
 use uuid::Uuid;
 
 use super::{
-    Docker, OPERATION_TIMEOUT, RESPONSE_TIMEOUT,
+    Docker, OPERATION_TIMEOUT,
     build::{self, remove_unnamed},
+    catalogue,
     container::DESCRIPTION,
     failure::{engine_message, is_status, refusal, with_timeout},
     find::find,
@@ -194,9 +192,8 @@ impl Images for Docker {
 
     fn list_own(&self) -> BoxFuture<'_, Result<Vec<OwnImage>, Error>> {
         Box::pin(self.ask("list images", move |client| async move {
-            let all = client.api.list_images(None::<ListImagesOptions>);
             let (prefix, mut own) = (self.own_name(""), Vec::new());
-            for image in with_timeout(RESPONSE_TIMEOUT, all).await? {
+            for image in catalogue::images(&client).await? {
                 let created = Timestamp(image.created.saturating_mul(1_000));
                 let names = image.repo_tags.iter().filter_map(|name| name.strip_prefix(&prefix));
                 own.extend(names.map(|short| OwnImage { short: short.to_owned(), created }));
@@ -220,14 +217,14 @@ impl Images for Docker {
 }
 
 pub(super) async fn inspect(client: &Client, name: &str) -> EngineResult<Option<ImageInspect>> {
-    match with_timeout(RESPONSE_TIMEOUT, client.api.inspect_image(name)).await {
+    match catalogue::image(client, name).await {
         Err(failure) if is_status(&failure, 404) => Ok(None),
         found => found.map(Some),
     }
 }
 
 async fn require(client: &Client, name: &str) -> EngineResult<ImageDetails> {
-    with_timeout(RESPONSE_TIMEOUT, client.api.inspect_image(name)).await.map(details)
+    catalogue::image(client, name).await.map(details)
 }
 
 /// Removes an image whose name another one has taken.

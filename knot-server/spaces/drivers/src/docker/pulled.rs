@@ -7,7 +7,7 @@ use bollard::query_parameters::TagImageOptionsBuilder;
 use sha2::{Digest as _, Sha256};
 
 use super::{
-    OPERATION_TIMEOUT, RESPONSE_TIMEOUT,
+    OPERATION_TIMEOUT, RESPONSE_TIMEOUT, catalogue,
     failure::with_timeout,
     flavour::{Client, Flavour},
 };
@@ -20,7 +20,7 @@ pub(super) async fn is_from_registry(client: &Client, name: &str, id: &str) -> b
         return true;
     }
     let mark = format!("{REPOSITORY}:{}", tag(name));
-    let marked = with_timeout(RESPONSE_TIMEOUT, client.api.inspect_image(&mark)).await;
+    let marked = catalogue::image(client, &mark).await;
     marked.is_ok_and(|image| image.id.as_deref() == Some(id))
 }
 
