@@ -15,7 +15,7 @@ use super::client::{Client, GONE_AFTER, Liveness, Watchdog, cause};
 use super::escape::Escape;
 use super::failure::Failure;
 use super::tty::terminal_size;
-use super::websocket::{self, WebSocket};
+use super::websocket::{self, WebSocket, text};
 use knot_api::exec::{ClientMessage, ERROR_OUTPUT, Ended, OUTPUT, Open, ServerMessage};
 
 /// Maximum input per message, in bytes.
@@ -192,7 +192,7 @@ async fn send_input(
     let mut queued: Vec<ClientMessage> = Vec::new();
     loop {
         let message = if let Some(next) = queued.pop() {
-            text(next)
+            text(&next)
         } else {
             tokio::select! {
                 read = input.read(&mut buffer), if input_open => match read {
@@ -206,11 +206,11 @@ async fn send_input(
                     }
                     _ => {
                         input_open = false;
-                        text(ClientMessage::EndOfInput(true))
+                        text(&ClientMessage::EndOfInput(true))
                     }
                 },
                 local = next_event(signals, unanswered) => match local {
-                    LocalEvent::Send(message) => text(message),
+                    LocalEvent::Send(message) => text(&message),
                     LocalEvent::Quit(number) => return number,
                 },
             }
@@ -241,10 +241,6 @@ async fn send_input(
             }
         }
     }
-}
-
-fn text(message: ClientMessage) -> Message {
-    Message::text(serde_json::to_string(&message).unwrap_or_default())
 }
 
 /// Prints output as it arrives. Reads the next message only after it has written the previous one.

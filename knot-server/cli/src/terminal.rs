@@ -35,7 +35,7 @@ use super::failure::Failure;
 use super::socket::{CLOSE_TIMEOUT, LocalEvent, Signals};
 use super::text::clean;
 use super::tty::{RawMode, is_interactive, terminal_size};
-use super::websocket::{self, WebSocket};
+use super::websocket::{self, WebSocket, text};
 use knot_api::Space;
 use knot_api::exec::{self, Ended};
 use knot_api::terminals::{ClientMessage, Closed, CreateTerminal, Reason, ServerMessage};
@@ -292,7 +292,7 @@ impl TerminalClient {
                     LocalEvent::Quit(number) => return Ok(Disconnect::End(End::Signalled(number))),
                     LocalEvent::Send(exec::ClientMessage::Resize(size)) => {
                         self.view.size = size;
-                        let resize = text(ClientMessage::Resize(self.view.size));
+                        let resize = text(&ClientMessage::Resize(self.view.size));
                         if send(&mut socket, resize).await.is_err() {
                             return Ok(Disconnect::Lost);
                         }
@@ -317,7 +317,7 @@ impl TerminalClient {
                     let failed = |error: io::Error| Failure::output(&error);
                     out.write_all(&visible).await.map_err(failed)?;
                     out.flush().await.map_err(failed)?;
-                    if send(&mut socket, text(ClientMessage::Ack(received))).await.is_err() {
+                    if send(&mut socket, text(&ClientMessage::Ack(received))).await.is_err() {
                         return Ok(Disconnect::Lost);
                     }
                 }
@@ -365,10 +365,6 @@ impl TerminalClient {
             Step::Reconnect => true,
         }
     }
-}
-
-fn text(message: ClientMessage) -> Message {
-    Message::text(serde_json::to_string(&message).unwrap_or_default())
 }
 
 /// Sends a message. Fails if the connection accepts none for [`IDLE_TIMEOUT`].

@@ -3,7 +3,9 @@
 mod watched;
 
 use reqwest::header::SEC_WEBSOCKET_ACCEPT;
+use serde::Serialize;
 use tokio_tungstenite::WebSocketStream;
+use tokio_tungstenite::tungstenite::Message;
 use tokio_tungstenite::tungstenite::handshake::client::generate_key;
 use tokio_tungstenite::tungstenite::handshake::derive_accept_key;
 use tokio_tungstenite::tungstenite::protocol::{Role, WebSocketConfig};
@@ -17,6 +19,11 @@ const MAX_MESSAGE_LEN: usize = 4 * 1024 * 1024;
 
 /// WebSocket over a connection of the HTTP client.
 pub(crate) type WebSocket = WebSocketStream<Watched>;
+
+/// Returns a text message with JSON.
+pub(crate) fn text(message: &impl Serialize) -> Message {
+    Message::text(serde_json::to_string(message).unwrap_or_default())
+}
 
 /// Opens a WebSocket to an API resource. It fails once its server is in the state `limit`.
 pub(crate) async fn open(

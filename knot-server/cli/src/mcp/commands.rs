@@ -4,7 +4,6 @@ use std::time::Duration;
 
 use futures_util::{SinkExt as _, StreamExt as _, stream::SplitStream};
 use knot_api::exec::{ClientMessage, ERROR_OUTPUT, Ended, OUTPUT, Open, ServerMessage};
-use serde::Serialize;
 use serde_json::json;
 use tokio::time::{sleep, timeout};
 use tokio_tungstenite::tungstenite::Message;
@@ -17,7 +16,7 @@ use crate::{
     client::{Liveness, cause},
     exit_status::shell_status,
     failure::Failure,
-    websocket::{self, WebSocket},
+    websocket::{self, WebSocket, text},
 };
 
 /// How long a killed command may take to send its last output.
@@ -29,10 +28,6 @@ const SIGKILL: i32 = 9;
 /// Returns the program and the arguments for the command line of a call.
 pub(super) fn shell(call: &Call<'_>) -> Vec<String> {
     ["sh", "-c", call.arguments.text("command")].map(str::to_owned).into()
-}
-
-pub(super) fn text(message: &impl Serialize) -> Message {
-    Message::text(serde_json::to_string(message).unwrap_or_default())
 }
 
 pub(super) async fn run(call: &Call<'_>) -> Answer {

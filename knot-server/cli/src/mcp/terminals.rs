@@ -13,14 +13,14 @@ use uuid::Uuid;
 
 use super::{
     call::{Answer, Call},
-    commands::{shell, text},
+    commands::shell,
     excerpt::Excerpt,
 };
 use crate::{
     client::Liveness,
     exit_status::shell_status,
     failure::{Exit, Failure},
-    websocket,
+    websocket::{self, text},
 };
 
 const SIZE: TerminalSize = TerminalSize { columns: 160, rows: 50 };
