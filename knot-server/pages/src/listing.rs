@@ -27,7 +27,7 @@ pub struct Listing {
 }
 
 /// The direction in which a page shows the rows of a table.
-#[derive(Clone, Copy, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Direction {
     Ascending,
     Descending,
@@ -46,24 +46,12 @@ pub(super) struct Filter {
 impl Listing {
     /// Reduces `rows` to the page that a query asks for, or to the last page.
     pub(crate) fn select<T: Listed>(query: &ListingQuery, rows: &mut Vec<T>) -> Self {
-        let given = |key: &str| query.get(key).cloned().unwrap_or_default();
-        for filter in T::FILTERS {
-            let chosen = given(filter);
-            rows.retain(|row| chosen.is_empty() || row.values(filter).contains(&&*chosen));
-        }
-        let search = given("q");
-        let words = Search::new(&search);
-        rows.retain(|row| row.has(words.words()));
-        let filter = |&name| Filter {
-            name,
-            chosen: given(name),
-            choices: most_frequent(counts(rows, name)),
-        };
-        let (filters, matching) = (T::FILTERS.iter().map(filter).collect(), rows.len());
-        let skipped = skipped_pages(query, matching);
-        rows.drain(..skipped * PAGE_SIZE);
+        let words = Search::new(given(query, "q"));
+        rows.retain(|row| passes(query, row) && row.has(words.words()));
+        let listing = Self::of(query, &Vec::from_iter(rows.iter().map(|row| (row, 1))));
+        rows.drain(..listing.skipped * PAGE_SIZE);
         rows.truncate(PAGE_SIZE);
-        Self { search, filters, matching, skipped }
+        listing
     }
 
     /// Like [`Self::select`], for all rows of a table.
@@ -72,30 +60,55 @@ impl Listing {
         table: &'a Table<R>,
         direction: Direction,
     ) -> (Self, Vec<&'a R>) {
-        let given = |key: &str| query.get(key).filter(|value| !value.is_empty());
-        let groups = R::FILTERS.iter().filter_map(|name| Some(table.rows_with(name, given(name)?)));
-        let smallest = groups.min_by_key(ExactSizeIterator::len).map(Vec::from_iter);
-        if let Some(mut rows) =
-            smallest.or_else(|| given("q").map(|text| table.search(Search::new(text).words())))
-        {
+        let chosen = R::FILTERS.iter().filter(|name| !given(query, name).is_empty());
+        let groups = chosen.map(|name| table.rows_with(name, given(query, name)));
+        let smallest = groups.min_by_key(ExactSizeIterator::len);
+        if let search @ [_, ..] = Search::new(given(query, "q")).words() {
+            let mut rows = smallest.map_or_else(|| table.search(search), Vec::from_iter);
             if direction == Direction::Descending {
                 rows.reverse();
             }
             return (Self::select(query, &mut rows), rows);
         }
+        let (listing, mut rows): (_, Box<dyn DoubleEndedIterator<Item = &R>>) = match smallest {
+            Some(rows) => {
+                let matching = Vec::from_iter(table.alike().filter(|(row, _)| passes(query, row)));
+                (Self::of(query, &matching), Box::new(rows.filter(|row| passes(query, row))))
+            }
+            None => {
+                let listing = Self::new::<R>(query, table.rows().len(), |name| table.counts(name));
+                (listing, Box::new(table.rows()))
+            }
+        };
+        if direction == Direction::Descending {
+            rows = Box::new(rows.rev());
+        }
+        let rows = rows.skip(listing.skipped * PAGE_SIZE).take(PAGE_SIZE).collect();
+        (listing, rows)
+    }
+
+    /// Returns the listing of the matching rows, each of which stands for a number of rows.
+    fn of<T: Listed>(query: &ListingQuery, matching: &[(&T, usize)]) -> Self {
+        Self::new::<T>(query, total(matching), |name| counts(matching, name))
+    }
+
+    fn new<'a, T: Listed>(
+        query: &ListingQuery,
+        matching: usize,
+        counts: impl Fn(&str) -> Vec<(&'a str, usize)>,
+    ) -> Self {
         let filter = |&name| Filter {
             name,
-            chosen: String::new(),
-            choices: most_frequent(table.counts(name)),
+            chosen: given(query, name).to_owned(),
+            choices: most_frequent(counts(name)),
         };
-        let (filters, matching) = (R::FILTERS.iter().map(filter).collect(), table.rows().len());
-        let skipped = skipped_pages(query, matching);
-        let before = skipped * PAGE_SIZE;
-        let rows = match direction {
-            Direction::Ascending => table.rows().skip(before).take(PAGE_SIZE).collect(),
-            Direction::Descending => table.rows().rev().skip(before).take(PAGE_SIZE).collect(),
-        };
-        (Self { search: String::new(), filters, matching, skipped }, rows)
+        let page: usize = given(query, "page").parse().unwrap_or(1);
+        Self {
+            search: given(query, "q").to_owned(),
+            filters: T::FILTERS.iter().map(filter).collect(),
+            matching,
+            skipped: page.min(matching.div_ceil(PAGE_SIZE)).saturating_sub(1),
+        }
     }
 
     pub(super) fn is_filtered(&self) -> bool {
@@ -128,16 +141,30 @@ impl Listing {
     }
 }
 
-fn skipped_pages(query: &ListingQuery, matching: usize) -> usize {
-    let page: usize = query.get("page").and_then(|page| page.parse().ok()).unwrap_or(1);
-    page.min(matching.div_ceil(PAGE_SIZE)).saturating_sub(1)
+fn given<'a>(query: &'a ListingQuery, key: &str) -> &'a str {
+    query.get(key).map_or("", String::as_str)
 }
 
-/// Like [`Table::counts`], for some rows.
-pub(super) fn counts<'a>(rows: &'a [impl Listed], filter: &str) -> Vec<(&'a str, usize)> {
+/// Returns whether a row has the value that a query asks for, for each filter.
+fn passes<T: Listed>(query: &ListingQuery, row: &T) -> bool {
+    T::FILTERS.iter().all(|filter| match given(query, filter) {
+        "" => true,
+        chosen => row.values(filter).contains(&chosen),
+    })
+}
+
+/// Adds up the numbers of rows that some rows stand for.
+pub(super) fn total<T>(rows: &[(T, usize)]) -> usize {
+    rows.iter().map(|(_, count)| count).sum()
+}
+
+/// Like [`Table::counts`], for some rows, each of which stands for a number of rows.
+pub(super) fn counts<'a>(rows: &[(&'a impl Listed, usize)], filter: &str) -> Vec<(&'a str, usize)> {
     let mut counts = BTreeMap::<_, usize>::new();
-    for value in rows.iter().flat_map(|row| row.values(filter)) {
-        *counts.entry(value).or_default() += 1;
+    for &(row, count) in rows {
+        for value in row.values(filter) {
+            *counts.entry(value).or_default() += count;
+        }
     }
     Vec::from_iter(counts)
 }
@@ -149,7 +176,68 @@ fn most_frequent(mut counts: Vec<(&str, usize)>) -> Vec<(String, usize)> {
 
 #[cfg(test)]
 mod tests {
+    use std::sync::Arc;
+
+    use knot_core::{id::Id, model::User};
+    use proptest::prelude::*;
+    use uuid::Uuid;
+
     use super::*;
+
+    /// A name, a colour, and any number of tags.
+    #[derive(Clone, Debug, PartialEq)]
+    struct Sample(String, String, Vec<String>);
+
+    impl Listed for Sample {
+        const FILTERS: &[&str] = &["colour", "tag"];
+
+        fn texts(&self) -> Vec<&str> {
+            vec![&self.0]
+        }
+
+        fn values(&self, filter: &str) -> Vec<&str> {
+            if filter == "tag" {
+                self.2.iter().map(String::as_str).collect()
+            } else {
+                vec![&self.1]
+            }
+        }
+    }
+
+    impl Row for Sample {
+        fn order(&self) -> Vec<&str> {
+            vec![&self.0]
+        }
+    }
+
+    proptest! {
+        #![proptest_config(ProptestConfig::with_cases(64))]
+
+        #[test]
+        fn a_table_gives_the_same_page_and_counts_as_all_its_rows(
+            edits in prop::collection::vec(
+                (0..200_u128, prop::option::weighted(0.9, ("[ab]", prop::collection::btree_set("[xyz]", 0..3)))),
+                0..400,
+            ),
+            values in ("[abc]?", "[xy]?", "1?", "[123]"),
+            direction in prop::sample::select(&[Direction::Ascending, Direction::Descending][..]),
+        ) {
+            let mut table = Table::default();
+            for (n, row) in edits {
+                let row = row.map(|(colour, tags)| Sample(n.to_string(), colour, Vec::from_iter(tags)));
+                table.put(Id::<User>::from_uuid(Uuid::from_u128(n)).into(), row.map(Arc::new));
+            }
+            let keys = ["colour", "tag", "q", "page"].map(str::to_owned);
+            let query = keys.into_iter().zip(<[String; 4]>::from(values)).collect();
+            let mut rows = Vec::from_iter(table.rows());
+            if direction == Direction::Descending {
+                rows.reverse();
+            }
+            let expected = (Listing::select(&query, &mut rows), rows);
+            let found = Listing::of_table(&query, &table, direction);
+            prop_assert_eq!(format!("{found:?}"), format!("{expected:?}"));
+        }
+    }
 
     fn select(search: &str, page: &str) -> (Listing, Vec<String>) {
         let query = [("q", search), ("page", page)].map(|(key, value)| (key.into(), value.into()));

@@ -14,7 +14,7 @@ use knot_server_state::{
 use knot_server_views::feed::Feed;
 use serde::Deserialize;
 
-use super::{Search, SpaceRow, visitor::Visitor};
+use super::{Search, SpaceRow, rows::ListedSpace, visitor::Visitor};
 
 /// `/search`: a fragment that the palette shows.
 #[derive(Template)]
@@ -74,8 +74,9 @@ pub(super) async fn options(
     let search = Search::new(text);
 
     let found = feed.spaces(&app, |table| {
-        let best = ranking::best(table, &caller, text);
-        let rows = best.take(MAX_CANDIDATES).map(|space| space.row(&app, &caller));
+        let count = if verb.is_some() { MAX_CANDIDATES } else { MAX_OPTIONS };
+        let best = ranking::best(table, &caller, text, count).into_iter();
+        let rows = best.map(|space| ListedSpace::new(&caller, space.clone()).row(&app, &caller));
         let rows = rows.filter(|row| verb.is_none_or(|verb| row.offers().contains(&verb)));
         rows.take(MAX_OPTIONS).collect()
     });

@@ -12,11 +12,11 @@ use knot_core::{
     model::{Space, User},
     replica::Doc,
 };
-use knot_reconciler::secrets::Holder;
+use knot_reconciler::{indexes::repositories_of, secrets::Holder};
 use knot_server_http::{html::html, http::causality::document_token};
 use knot_server_rules::secrets::{self, consent};
 use knot_server_state::{
-    access::{Caller, Lookup, lookup::own_account},
+    access::{Caller, lookup::own_account},
     app::App,
 };
 use knot_server_views as api;
@@ -80,11 +80,7 @@ pub(super) async fn page(State(app): State<App>, visitor: Visitor) -> Response {
     let unset = User { git_name: String::new(), git_email: String::new(), ..(*user).clone() };
     let defaults = (unset.author_name(), unset.author_email());
     let (path, secrets) = ("/api/v1/me/secrets".to_owned(), secrets::list(&app, holder));
-    let spaces = Lookup::new(&app)
-        .of_user(caller.user)
-        .into_iter()
-        .filter(|space| space.owner() == caller.user);
-    let scopes = spaces.filter_map(|space| Some(space.repository.as_ref()?.url.clone())).collect();
+    let scopes = repositories_of(&app.replica, caller.user).into_iter().collect();
     let list = SecretList { path, secrets, may_change: true, scopes };
     caller.answer(html(&SecretsPage { chrome, user, defaults, list }), &token).into_response()
 }

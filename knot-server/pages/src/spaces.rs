@@ -1,6 +1,7 @@
 //! The list of spaces.
 
 mod checklist;
+mod order;
 mod query;
 mod select;
 
@@ -28,6 +29,7 @@ use knot_server_views::{feed::Feed, offers};
 use self::checklist::Checklist;
 use super::{Chrome, SpaceRow, TemplateChoice, new_space::choices, rows::Scope, visitor::Visitor};
 
+pub(crate) use order::Order;
 pub(crate) use query::PAGE_LEN;
 pub use query::{Column, SpaceQuery};
 

@@ -82,6 +82,9 @@ pub trait Row: Listed {
     /// that field's values.
     const HIDDEN_FILTERS: &[&str] = &[];
 
+    /// The filters by which a list is counted; see [`Table::alike`]. Each should have few values.
+    const COUNTED: &[&str] = Self::FILTERS;
+
     /// Returns the row's sort keys. They include the id of the document.
     fn order(&self) -> Vec<&str>;
 }
@@ -112,6 +115,8 @@ pub struct Table<R> {
     texts: BTreeMap<Position, Box<str>>,
     trigrams: Trigrams<Position>,
     groups: BTreeMap<&'static str, BTreeMap<String, Sorted<R>>>,
+    /// The rows by their [`likeness`].
+    alike: BTreeMap<String, Sorted<R>>,
     positions: HashMap<DocId, Box<[Position]>>,
 }
 
@@ -161,8 +166,8 @@ impl<R: Row> Default for Table<R> {
     fn default() -> Self {
         let groups =
             R::FILTERS.iter().chain(R::HIDDEN_FILTERS).map(|filter| (*filter, BTreeMap::new()));
-        let (sorted, texts, trigrams, positions) = Default::default();
-        Self { sorted, texts, trigrams, groups: groups.collect(), positions }
+        let (sorted, texts, trigrams, alike, positions) = Default::default();
+        Self { sorted, texts, trigrams, groups: groups.collect(), alike, positions }
     }
 }
 
@@ -205,9 +210,28 @@ impl<R: Row> Table<R> {
         &self,
         filter: &str,
         value: &str,
-    ) -> impl ExactSizeIterator<Item = &R> + use<'_, R> {
+    ) -> impl DoubleEndedIterator<Item = &R> + ExactSizeIterator + use<'_, R> {
         let group = self.groups.get(filter).and_then(|groups| groups.get(value));
         group.map(BTreeMap::values).unwrap_or_default().map(Arc::as_ref)
+    }
+
+    /// Returns the rows with each value of a filter, in the order of the values.
+    pub fn groups(
+        &self,
+        filter: &str,
+    ) -> impl DoubleEndedIterator<Item = impl Iterator<Item = &R> + use<'_, R>> + use<'_, R> {
+        let groups = self.groups.get(filter).map(BTreeMap::values).unwrap_or_default();
+        groups.map(|rows| rows.values().map(Arc::as_ref))
+    }
+
+    /// Returns one row of each set with equal values for all [counted](Row::COUNTED) filters, and the size of the set.
+    pub fn alike(&self) -> impl Iterator<Item = (&R, usize)> {
+        self.alike.values().filter_map(|rows| Some((&**rows.values().next()?, rows.len())))
+    }
+
+    /// Returns the whole set of a row from [`Self::alike`], in order.
+    pub fn rows_like(&self, row: &R) -> impl Iterator<Item = &R> + use<'_, R> {
+        self.alike.get(&likeness(row)).map(BTreeMap::values).unwrap_or_default().map(Arc::as_ref)
     }
 
     /// Returns the rows that have each of some words, in order. The words must be in lower case.
@@ -239,6 +263,10 @@ impl<R: Row> Table<R> {
                     group.insert(position.clone(), Arc::clone(&row));
                 }
             }
+            self.alike
+                .entry(likeness(&*row))
+                .or_default()
+                .insert(position.clone(), Arc::clone(&row));
             let text = searched_text(&row.searched());
             self.trigrams.insert(&position, &[&text]);
             self.texts.insert(position.clone(), text.into());
@@ -256,14 +284,25 @@ impl<R: Row> Table<R> {
             let Some(row) = self.sorted.remove(&position) else { continue };
             for (filter, groups) in &mut self.groups {
                 for value in row.values(filter) {
-                    let Some(group) = groups.get_mut(value) else { continue };
-                    group.remove(&position);
-                    if group.is_empty() {
-                        groups.remove(value);
-                    }
+                    leave(groups, value, &position);
                 }
             }
+            leave(&mut self.alike, &likeness(&*row), &position);
         }
+    }
+}
+
+/// Returns a text that is equal for rows with equal values for all counted filters.
+fn likeness<R: Row>(row: &R) -> String {
+    format!("{:?}", Vec::from_iter(R::COUNTED.iter().map(|filter| row.values(filter))))
+}
+
+/// Removes a row from a group, and the group with its last row.
+fn leave<R>(groups: &mut BTreeMap<String, Sorted<R>>, value: &str, position: &Position) {
+    let Some(group) = groups.get_mut(value) else { return };
+    group.remove(position);
+    if group.is_empty() {
+        groups.remove(value);
     }
 }
 

@@ -27,6 +27,8 @@ use crate::{
 
 /// Begins the lines that the guest sends.
 const GUEST: char = '~';
+/// Begins the lines that are sent with the last secret.
+const TOKEN: char = '$';
 /// Begins the lines that go to all servers at once.
 const EVERYWHERE: char = '&';
 /// Stands for the method of a WebSocket.
@@ -76,7 +78,7 @@ pub(super) async fn walk(
             .fold(line.clone(), |line, (name, value)| line.replace(&format!("{{{name}}}"), value));
         let request = parse(&filled)?;
         let request = match values.get("secret") {
-            Some(token) if request.path.starts_with("/scim/") => request.with_token(token),
+            Some(token) if line.starts_with(TOKEN) => request.with_token(token),
             _ if line.starts_with(GUEST) => guest.add_cookies(request),
             _ => population.by_owner(n, Credential::Cookie, request),
         };
@@ -161,7 +163,7 @@ pub(super) fn route_of(line: &str) -> BenchResult<(Method, String)> {
 }
 
 fn parse(line: &str) -> BenchResult<Request> {
-    let line = line.trim_start_matches([GUEST, EVERYWHERE]);
+    let line = line.trim_start_matches([GUEST, TOKEN, EVERYWHERE]);
     let (method, rest) = line.split_once(' ').ok_or_else(|| format!("no path in `{line}`"))?;
     let (path, body) = rest.split_once(' ').unwrap_or((rest, ""));
     let base = if path.starts_with('/') { "" } else { "/api/v1/" };

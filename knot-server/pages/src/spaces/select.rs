@@ -1,21 +1,24 @@
 //! Filters, counts and sorts spaces, and selects those of one page.
 
-use std::{cmp::Ordering, collections::BTreeMap};
+use std::collections::BTreeMap;
 
 use knot_api::Observed;
 use knot_core::{id::Id, model::Space};
 use knot_server_state::{
     access::{Caller, may_see},
+    auth::roles::Permission,
     table::Table,
 };
 use knot_server_views::{
-    feed::item::{SpaceItem, visible},
+    feed::item::{SHARED, SpaceItem, USER, of_user, visible},
     status::{effective_state, state_label},
 };
 
-use crate::{
-    Column, PAGE_LEN, Scope, Search, SpaceCounts, SpaceQuery, listing::counts, rows::ListedSpace,
-};
+use super::Order;
+use crate::{PAGE_LEN, Scope, Search, SpaceCounts, SpaceQuery, listing, rows::ListedSpace};
+
+/// A space, and the number of spaces that it stands for. They are equal in everything that the list counts.
+type Set<'a> = (&'a SpaceItem, usize);
 
 /// Returns the spaces of a page. If that page no longer exists, changes the query to the last one.
 ///
@@ -27,24 +30,30 @@ pub(super) fn select(
     query: &mut SpaceQuery,
     shown: &str,
 ) -> (Vec<ListedSpace>, SpaceCounts) {
-    let (all, search) = (visible(table, caller, &[]), Search::new(&query.q));
-    let mut counts = totals(caller, &all);
-    let mut matching =
-        if query.q.is_empty() { all } else { visible(table, caller, search.words()) };
-    matching.retain(|space| meets(query, caller, space));
-    counts.matching = matching.len();
-    counts.outdated = matching.iter().filter(|space| space.view.update_available).count();
+    let mut counts = totals(table, caller);
+    let search = Search::new(&query.q);
+    let found = match (query.show, search.words()) {
+        (Scope::All, []) if caller.may(Permission::SeeSpaces) => None,
+        (Scope::All, words) => Some(visible(table, caller, words)),
+        (_, words) => Some(of_user(table, caller, words)),
+    };
+    let mut sets = sets(table, found.as_deref());
+    sets.retain(|(space, _)| meets(query, caller, space));
+    counts.matching = listing::total(&sets);
+    let outdated = sets.iter().filter(|(space, _)| space.view.update_available);
+    counts.outdated = outdated.map(|(_, count)| count).sum();
     [counts.by_status, counts.by_template, counts.by_server] =
-        ["status", "template", "server"].map(|filter| values(table, &matching, filter));
+        ["status", "template", "server"].map(|filter| values(&sets, filter));
 
-    query.page = query.page.clamp(1, matching.len().div_ceil(PAGE_LEN).max(1));
-    let (end, order) = (query.skipped() + PAGE_LEN, |a: &&_, b: &&_| compare(query, a, b));
-    if matching.len() > end {
-        // Cheaper than sorting the spaces of later pages.
-        matching.select_nth_unstable_by(end, order);
-        matching.truncate(end);
-    }
-    matching.sort_unstable_by(order);
+    query.page = query.page.clamp(1, counts.matching.div_ceil(PAGE_LEN).max(1));
+    let order = Order { column: query.sort, is_descending: query.is_descending() };
+    let (end, sets) = (query.skipped() + PAGE_LEN, sets.into_iter().map(|(space, _)| space));
+    let matching = if found.is_some() {
+        order.first(end, sets.collect())
+    } else {
+        let all = || sets.flat_map(|space| table.rows_like(space)).collect();
+        order.first_of(end, table, |space| meets(query, caller, space), (counts.matching, all))
+    };
 
     let mut ids = Vec::<Id<Space>>::new();
     for id in shown.split_terminator(',').take(PAGE_LEN).filter_map(|id| id.parse().ok()) {
@@ -62,20 +71,31 @@ pub(super) fn select(
     (rows.into_iter().map(|space| ListedSpace::new(caller, space.clone())).collect(), counts)
 }
 
+/// Returns each of some spaces as a set of its own, or else the sets of the whole table.
+fn sets<'a>(table: &'a Table<SpaceItem>, spaces: Option<&[&'a SpaceItem]>) -> Vec<Set<'a>> {
+    match spaces {
+        Some(spaces) => spaces.iter().map(|space| (*space, 1)).collect(),
+        None => table.alike().collect(),
+    }
+}
+
 /// Returns those counts that depend on no query.
-fn totals(caller: &Caller, spaces: &[&SpaceItem]) -> SpaceCounts {
-    let mut totals = SpaceCounts { all: spaces.len(), ..SpaceCounts::default() };
-    for SpaceItem { doc, view, .. } in spaces {
-        match Scope::of(caller, doc) {
-            Scope::Mine => totals.mine += 1,
-            Scope::Shared => totals.shared += 1,
-            Scope::All => {}
-        }
+fn totals(table: &Table<SpaceItem>, caller: &Caller) -> SpaceCounts {
+    let user = caller.user.to_string();
+    let own = (!caller.may(Permission::SeeSpaces)).then(|| of_user(table, caller, &[]));
+    let of_user = own.as_ref().map_or_else(|| table.rows_with(USER, &user).len(), Vec::len);
+    let is_shared = |space: &&SpaceItem| {
+        Scope::of(caller, &space.doc) == Scope::Shared && may_see(caller, &space.doc)
+    };
+    let shared = table.rows_with(SHARED, &user).filter(is_shared).count();
+    let (mine, sets) = (of_user.saturating_sub(shared), sets(table, own.as_deref()));
+    let mut totals = SpaceCounts { all: listing::total(&sets), mine, shared, ..Default::default() };
+    for (SpaceItem { view, .. }, count) in sets {
         if !view.home_reachable {
             let outage = totals.outages.entry(view.home.clone()).or_default();
             match effective_state(view) {
-                Observed::Running => outage.working += 1,
-                _ => outage.waiting += 1,
+                Observed::Running => outage.working += count,
+                _ => outage.waiting += count,
             }
         }
     }
@@ -92,25 +112,8 @@ fn meets(query: &SpaceQuery, caller: &Caller, space: &SpaceItem) -> bool {
         && is(&query.server, &space.view.home)
 }
 
-/// Returns the values that some of a table's spaces have for a filter, each with its number of spaces.
-fn values(
-    table: &Table<SpaceItem>,
-    spaces: &[&SpaceItem],
-    filter: &str,
-) -> BTreeMap<String, usize> {
-    let is_all = spaces.len() == table.rows().len();
-    let counts = if is_all { table.counts(filter) } else { counts(spaces, filter) };
-    counts.into_iter().map(|(value, count)| (value.to_owned(), count)).collect()
-}
-
-fn compare(query: &SpaceQuery, a: &SpaceItem, b: &SpaceItem) -> Ordering {
-    let [first, second] = [a, b].map(|space| match query.sort {
-        Column::Name => &*space.view.name,
-        Column::Status => state_label(&space.view),
-        Column::Owner => &space.view.owner,
-        Column::Server => &space.view.home,
-        Column::Used => space.used(),
-    });
-    let order = if query.is_descending() { second.cmp(first) } else { first.cmp(second) };
-    order.then_with(|| (&a.view.name, a.doc.id()).cmp(&(&b.view.name, b.doc.id())))
+/// Returns the values that some spaces have for a filter, each with its number of spaces.
+fn values(sets: &[Set<'_>], filter: &str) -> BTreeMap<String, usize> {
+    let counts = listing::counts(sets, filter).into_iter();
+    counts.map(|(value, count)| (value.to_owned(), count)).collect()
 }

@@ -150,6 +150,16 @@ pub fn with_alt_name(replica: &Replica, owner: Id<User>, name: &str) -> Vec<Doc<
     index.key((owner, name.to_owned())).take(usize::MAX).docs
 }
 
+/// Returns the addresses of the repositories of an owner's spaces, each once.
+pub fn repositories_of(replica: &Replica, owner: Id<User>) -> Vec<String> {
+    let key = |space: &Doc<Space>| Some((space.owner(), space.repository.as_ref()?.url.clone()));
+    let index = replica.shared_index(key);
+    let keys = successors(index.prefix(owner).first().as_ref().and_then(key), |last| {
+        key(&index.range((Excluded(last.clone()), Unbounded)).first()?)
+    });
+    keys.map_while(|(user, url)| (user == owner).then_some(url)).collect()
+}
+
 /// Returns the spaces of an owner that have this home and this template.
 pub fn placed_with(
     replica: &Replica,

@@ -11,6 +11,7 @@ use serde_json::{Value, json};
 use super::{
     fixture::{Client, Cluster, fetch, start_server},
     lists::next_page,
+    repositories::{allow, create},
     space_backups::Stored,
 };
 
@@ -262,6 +263,58 @@ async fn new_and_repeated_searches_in_a_long_list_follow_changes() {
     root.create_space("webmail", "rust").await;
     assert_eq!([found("CE-1").await, found("web").await, found("9").await], [10, 2, 5]);
     assert_eq!([found("e-1").await, found("mail+roo").await, found("rus").await], [10, 1, 61]);
+}
+
+#[tokio::test]
+async fn a_long_list_has_the_same_rows_and_counts_as_a_search_that_finds_everything() {
+    let server = start_server().await;
+    let (root, anna) = (server.sign_in_browser("root").await, server.create_user("anna").await);
+    root.create_template("rust").await;
+    root.create_template("go").await;
+    for n in 0..64 {
+        let (owner, name) = (if n % 2 == 0 { &root } else { &anna }, format!("space-{}", n / 2));
+        owner.create_space(&name, if n % 21 == 0 { "go" } else { "rust" }).await;
+    }
+    anna.post("/spaces/space-3/shares", json!({"user": "root"})).await.ok();
+    anna.patch("/spaces/space-4", json!({"name": "last-space"})).await.ok();
+    let between = |page: &str, from: &str, to: char| {
+        Vec::from_iter(
+            page.split(from).skip(1).map(|rest| rest.split(to).next().unwrap().to_owned()),
+        )
+    };
+    let shown = async |path: &str| {
+        let page = page(&root, path).await;
+        let (filters, _) =
+            page.split_once("id=\"filters\"").unwrap().1.split_once("</form>").unwrap();
+        (between(&page, "data-shown=\"", '"'), between(filters, " <small>", '<'))
+    };
+    assert_eq!(shown("/").await.1[..3], ["32", "1", "64"]);
+    for column in ["name", "status", "owner", "server", "used"] {
+        for more in ["", "&reverse=true", "&page=2", "&template=GO", "&template=rust&reverse=true"]
+        {
+            let path = format!("/?sort={column}{more}");
+            let (rows, counts) = shown(&path).await;
+            assert!(rows[0].contains(','), "{path}");
+            assert_eq!((rows, counts), shown(&format!("{path}&q=space")).await, "{path}");
+        }
+    }
+    let found = async |path| between(&page(&root, path).await, "/spaces/", '"')[..5].to_vec();
+    assert_eq!(found("/search?q=").await, found("/search?q=space").await);
+}
+
+#[tokio::test]
+async fn secrets_are_offered_the_repositories_of_their_own_user_once() {
+    let server = start_server().await;
+    let (root, anna) = (server.sign_in_browser("root").await, server.create_user("anna").await);
+    allow(&root, "any", "*", "").await;
+    for (owner, name) in [(&root, "web"), (&anna, "other"), (&root, "api"), (&root, "web")] {
+        create(owner, &format!("https://git.example/{name}")).await;
+    }
+    root.create_space("plain", "any").await;
+    let page = page(&root, "/account/secrets").await;
+    let (first_form, _) = page.split_once("</datalist>").unwrap();
+    let options = first_form.split("<option value=\"https://git.example/").skip(1);
+    assert_eq!(Vec::from_iter(options.filter_map(|rest| rest.split('"').next())), ["api", "web"]);
 }
 
 #[tokio::test]

@@ -22,7 +22,9 @@ use crate::status::state_label;
 const USE_PRECISION: i64 = 10_000;
 
 /// The filter for the ids of the owner, and of the users that a space is shared with.
-const USER: &str = "user";
+pub const USER: &str = "user";
+/// The filter for the ids of the users that a space is shared with.
+pub const SHARED: &str = "shared";
 
 /// A space with what lists filter and sort by.
 #[derive(Clone)]
@@ -61,6 +63,11 @@ impl Listed for SpaceItem {
             "status" => vec![state_label(&self.view)],
             "template" => vec![&self.view.template],
             "server" => vec![&self.view.home],
+            "owner" => vec![&self.view.owner],
+            "used" => vec![self.used()],
+            "update" => Vec::from_iter(self.view.update_available.then_some("available")),
+            "home" => Vec::from_iter(self.view.home_reachable.then_some("reachable")),
+            SHARED => self.shared_with.iter().map(String::as_str).collect(),
             _ => self.shared_with.iter().chain([&self.view.owner_id]).map(String::as_str).collect(),
         }
     }
@@ -68,7 +75,8 @@ impl Listed for SpaceItem {
 
 impl Row for SpaceItem {
     // Searches read no hidden filter.
-    const HIDDEN_FILTERS: &[&str] = &["status", "template", "server", USER];
+    const HIDDEN_FILTERS: &[&str] = &["status", "server", "owner", "used", USER, SHARED];
+    const COUNTED: &[&str] = &["status", "template", "server", "update", "home"];
 
     fn order(&self) -> Vec<&str> {
         vec![&self.view.name, &self.view.id]
@@ -84,6 +92,15 @@ pub fn visible<'a>(
     if caller.may(Permission::SeeSpaces) {
         return if words.is_empty() { table.rows().collect() } else { table.search(words) };
     }
+    of_user(table, caller, words)
+}
+
+/// Like [`visible`], but only for the spaces that the caller owns, or that are shared with the caller.
+pub fn of_user<'a>(
+    table: &'a Table<SpaceItem>,
+    caller: &Caller,
+    words: &[String],
+) -> Vec<&'a SpaceItem> {
     let mut own = Vec::from_iter(table.rows_with(USER, &caller.user.to_string()));
     own.retain(|space| may_see(caller, &space.doc) && space.has(words));
     own
