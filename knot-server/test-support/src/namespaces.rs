@@ -9,6 +9,7 @@ use std::{
 };
 
 use rustix::{
+    pipe::fcntl_setpipe_size,
     process::{Pid, Signal, kill_process},
     thread::move_into_link_name_space,
 };
@@ -17,6 +18,9 @@ use crate::{
     engine::{have_privileges, have_programs},
     wait::eventually,
 };
+
+/// Size of each pipe of a [`Wire`], in bytes. It is the default limit of Linux.
+const PIPE_SIZE: usize = 1 << 20;
 
 /// The network. On drop, the thread returns to the one that it came from.
 pub struct Switch {
@@ -116,8 +120,9 @@ impl Wire {
         pipe.args(
             format!("vde_plug tap://near = wirefilter {options} = vde_plug tap://far").split(' '),
         );
-        self.0 = Some(pipe.stdin(Stdio::null()).stderr(Stdio::null()).spawn().unwrap());
+        let pipe = self.0.insert(pipe.stdin(Stdio::null()).stderr(Stdio::null()).spawn().unwrap());
         wait_for_taps("LOWER_UP");
+        enlarge_pipes(pipe);
     }
 
     fn cut(&mut self) {
@@ -126,6 +131,21 @@ impl Wire {
             kill_process(Pid::from_child(&pipe), Signal::TERM).unwrap();
             pipe.wait().unwrap();
             wait_for_taps("NO-CARRIER");
+        }
+    }
+}
+
+/// Makes room for the acknowledgements of a burst. `wirefilter` reads nothing while it writes one, and a plug reads
+/// nothing while its output is full, so they would block each other for ever.
+fn enlarge_pipes(dpipe: &Child) {
+    let parent = dpipe.id().to_string();
+    let plugs = Command::new("pgrep").args(["-x", "vde_plug", "-P", &parent]).output().unwrap();
+    let plugs = String::from_utf8(plugs.stdout).unwrap();
+    assert_eq!(plugs.lines().count(), 2, "{plugs}");
+    for plug in plugs.lines() {
+        for descriptor in [0, 1] {
+            let pipe = File::open(format!("/proc/{plug}/fd/{descriptor}")).unwrap();
+            fcntl_setpipe_size(pipe, PIPE_SIZE).unwrap();
         }
     }
 }

@@ -137,18 +137,49 @@ async fn a_gap_between_two_bundles_is_an_error() {
     assert_eq!(read_all(&mut opener.1).await.unwrap_err().kind(), io::ErrorKind::ConnectionReset);
 }
 
-#[tokio::test]
-async fn a_transfer_on_a_long_path_takes_lanes_from_the_budget_and_returns_them() {
-    let Pair { connection, opener: (forth, mut replies), acceptor: (mut back, _requests) } =
-        pair(true).await;
-    let budget = Budget(Arc::new(tokio::sync::Semaphore::new(8)));
-    steer(&forth, ID, &budget, move |lane| {
+/// Like [`steer`], but each lane takes a long time to open.
+fn steer_on_long_path(connection: Connection, stream: &Sender, budget: &Budget) {
+    steer(stream, ID, budget, move |lane| {
         let connection = connection.clone();
         async move {
             tokio::time::sleep(Duration::from_millis(100)).await;
             open(connection, lane).await
         }
     });
+}
+
+#[tokio::test]
+async fn stalled_transfers_keep_their_lanes_in_the_budget_and_a_late_one_still_moves() {
+    let (budget, mut stalled) = (Budget(Arc::new(tokio::sync::Semaphore::new(12))), Vec::new());
+    loop {
+        let Pair { connection, opener: (forth, mut replies), acceptor: (mut back, requests) } =
+            pair(true).await;
+        let is_late = budget.0.available_permits() < 4;
+        steer_on_long_path(connection, &forth, &budget);
+        tokio::spawn(async move { tokio::io::copy(&mut tokio::io::repeat(1), &mut back).await });
+        let (lanes, mut megabytes) = (|| forth.0.sending.lock().lanes.len(), 0);
+        while if is_late { megabytes < 8 } else { lanes() == 1 } {
+            replies.read_exact(&mut vec![0; 1 << 20]).await.unwrap();
+            megabytes += 1;
+        }
+        if is_late {
+            assert_eq!(lanes(), 1);
+            break;
+        }
+        stalled.push((forth, replies, requests));
+    }
+    let held: usize = stalled.iter().map(|(forth, ..)| forth.0.sending.lock().lanes.len()).sum();
+    assert!(stalled.len() >= 2 && held + budget.0.available_permits() <= 12, "{held}");
+    drop(stalled);
+    drop(budget.0.acquire_many(12).await.unwrap());
+}
+
+#[tokio::test]
+async fn a_transfer_on_a_long_path_takes_lanes_from_the_budget_and_returns_them() {
+    let Pair { connection, opener: (forth, mut replies), acceptor: (mut back, _requests) } =
+        pair(true).await;
+    let budget = Budget(Arc::new(tokio::sync::Semaphore::new(8)));
+    steer_on_long_path(connection, &forth, &budget);
     tokio::spawn(async move { tokio::io::copy(&mut tokio::io::repeat(1), &mut back).await });
     while forth.0.sending.lock().lanes.len() == 1 {
         replies.read_exact(&mut vec![0; 1 << 20]).await.unwrap();
