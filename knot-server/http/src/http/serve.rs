@@ -5,6 +5,7 @@
 
 mod connection;
 mod open_files;
+mod windows;
 
 use std::{io, net::SocketAddr, sync::Arc, time::Duration};
 

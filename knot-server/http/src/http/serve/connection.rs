@@ -43,7 +43,10 @@ use tokio::{
 use tokio_rustls::TlsAcceptor;
 use tokio_util::sync::CancellationToken;
 
-use super::CAPACITY;
+use super::{
+    CAPACITY,
+    windows::{Budget, Windows},
+};
 use crate::ports::admission::{Activity, Admission, Client, Seat, Watched};
 
 /// How long a TLS handshake may take.
@@ -61,11 +64,6 @@ const MAX_HEADER_LIST: u32 = 64 << 10;
 const KEEP_ALIVE: (Duration, Duration) = (Duration::from_secs(30), Duration::from_secs(20));
 /// Maximum number of concurrent requests on one HTTP/2 connection.
 const MAX_STREAMS: u32 = 100;
-/// Receive window of an HTTP/2 connection, in bytes. It has room for four streams, so that one body
-/// that nobody reads does not block the others.
-const CONNECTION_WINDOW: u32 = 2 << 20;
-/// Receive window of one HTTP/2 stream, in bytes: 10 MB/s at a round trip of 50 ms.
-const STREAM_WINDOW: u32 = 512 << 10;
 /// How much of a response to keep for an HTTP/2 client that reads slowly, in bytes.
 const SEND_BUFFER: usize = 128 << 10;
 /// How long a client may take to agree that an idle connection is closed.
@@ -84,6 +82,7 @@ pub(super) struct Listener {
     health: Health,
     router: Router,
     admission: Admission<Client>,
+    windows: Budget,
     /// The client's port of the last request. It changes while several connections are in use.
     last_port: AtomicU16,
     stop: CancellationToken,
@@ -117,7 +116,16 @@ impl Listener {
         stop: CancellationToken,
     ) -> Self {
         let (admission, last_port) = (Admission::new(CAPACITY), AtomicU16::default());
-        Self { tls, proxies, health, router, admission, last_port, stop }
+        Self {
+            tls,
+            proxies,
+            health,
+            router,
+            admission,
+            windows: Budget::default(),
+            last_port,
+            stop,
+        }
     }
 
     /// Admits a connection, or returns `None` if there are too many.
@@ -166,16 +174,24 @@ impl Connection {
     pub(super) async fn run(self) {
         let Self { stream, peer, listener } = self;
         let address = peer.address;
-        let Some(tls) = &listener.tls else { return serve(stream, peer, &listener).await };
+        let Some(tls) = &listener.tls else {
+            return serve(stream, peer, &listener, Windows::default()).await;
+        };
+        let began = Instant::now();
         match timeout(HANDSHAKE_TIMEOUT, tls.accept(stream)).await {
-            Ok(Ok(stream)) => serve(stream, peer, &listener).await,
+            Ok(Ok(stream)) => {
+                // The handshake has taken about one round trip.
+                let is_http2 = stream.get_ref().1.alpn_protocol() == Some(b"h2");
+                let windows = is_http2.then(|| listener.windows.take(began.elapsed()));
+                serve(stream, peer, &listener, windows.unwrap_or_default()).await;
+            }
             Ok(Err(error)) => tracing::debug!(peer = %address, %error, "TLS handshake failed"),
             Err(_) => tracing::debug!(peer = %address, "TLS handshake timed out"),
         }
     }
 }
 
-async fn serve<S>(stream: S, peer: Peer, listener: &Arc<Listener>)
+async fn serve<S>(stream: S, peer: Peer, listener: &Arc<Listener>, windows: Windows)
 where
     S: AsyncRead + AsyncWrite + Send + Unpin + 'static,
 {
@@ -216,7 +232,7 @@ where
             }
         })
     };
-    let builder = builder(idle_timeout);
+    let builder = builder(idle_timeout, &windows);
     let mut served = pin!(builder.serve_connection_with_upgrades(TokioIo::new(stream), service));
     let mut stopped = pin!(async {
         // A token of its own, so that the connections share no lock.
@@ -262,7 +278,7 @@ async fn gather(has_company: bool) {
     }
 }
 
-fn builder(header_timeout: Duration) -> Builder<TokioExecutor> {
+fn builder(header_timeout: Duration, windows: &Windows) -> Builder<TokioExecutor> {
     let mut builder = Builder::new(TokioExecutor::new());
     builder
         .http1()
@@ -275,8 +291,8 @@ fn builder(header_timeout: Duration) -> Builder<TokioExecutor> {
         .keep_alive_interval(KEEP_ALIVE.0)
         .keep_alive_timeout(KEEP_ALIVE.1)
         .max_concurrent_streams(MAX_STREAMS)
-        .initial_connection_window_size(CONNECTION_WINDOW)
-        .initial_stream_window_size(STREAM_WINDOW)
+        .initial_connection_window_size(windows.connection())
+        .initial_stream_window_size(windows.stream)
         .max_send_buf_size(SEND_BUFFER)
         .max_header_list_size(MAX_HEADER_LIST);
     builder
