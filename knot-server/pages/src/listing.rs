@@ -87,7 +87,7 @@ impl Listing {
         (listing, rows)
     }
 
-    /// Returns the listing of the matching rows, each of which stands for a number of rows.
+    /// Returns the listing of the matching rows. Each stands for a number of rows.
     fn of<T: Listed>(query: &ListingQuery, matching: &[(&T, usize)]) -> Self {
         Self::new::<T>(query, total(matching), |name| counts(matching, name))
     }
@@ -158,7 +158,7 @@ pub(super) fn total<T>(rows: &[(T, usize)]) -> usize {
     rows.iter().map(|(_, count)| count).sum()
 }
 
-/// Like [`Table::counts`], for some rows, each of which stands for a number of rows.
+/// Like [`Table::counts`], for some rows. Each stands for a number of rows.
 pub(super) fn counts<'a>(rows: &[(&'a impl Listed, usize)], filter: &str) -> Vec<(&'a str, usize)> {
     let mut counts = BTreeMap::<_, usize>::new();
     for &(row, count) in rows {

@@ -82,7 +82,7 @@ pub trait Row: Listed {
     /// that field's values.
     const HIDDEN_FILTERS: &[&str] = &[];
 
-    /// The filters by which a list is counted; see [`Table::alike`]. Each should have few values.
+    /// The filters whose values a list counts; see [`Table::alike`]. Each should have few values.
     const COUNTED: &[&str] = Self::FILTERS;
 
     /// Returns the row's sort keys. They include the id of the document.

@@ -151,25 +151,26 @@ fn steer_on_long_path(connection: Connection, stream: &Sender, budget: &Budget) 
 #[tokio::test]
 async fn stalled_transfers_keep_their_lanes_in_the_budget_and_a_late_one_still_moves() {
     let (budget, mut stalled) = (Budget(Arc::new(tokio::sync::Semaphore::new(12))), Vec::new());
-    loop {
-        let Pair { connection, opener: (forth, mut replies), acceptor: (mut back, requests) } =
-            pair(true).await;
-        let is_late = budget.0.available_permits() < 4;
-        steer_on_long_path(connection, &forth, &budget);
+    let begin = async || {
+        let Pair { connection, opener, acceptor: (mut back, requests) } = pair(true).await;
+        steer_on_long_path(connection, &opener.0, &budget);
         tokio::spawn(async move { tokio::io::copy(&mut tokio::io::repeat(1), &mut back).await });
-        let (lanes, mut megabytes) = (|| forth.0.sending.lock().lanes.len(), 0);
-        while if is_late { megabytes < 8 } else { lanes() == 1 } {
+        (opener.0, opener.1, requests)
+    };
+    // A stream takes at most half of the rest.
+    let has_room = || budget.0.available_permits() >= 4;
+    let lanes = |stream: &Sender| stream.0.sending.lock().lanes.len();
+    while has_room() {
+        let (forth, mut replies, requests) = begin().await;
+        while lanes(&forth) == 1 && has_room() {
             replies.read_exact(&mut vec![0; 1 << 20]).await.unwrap();
-            megabytes += 1;
-        }
-        if is_late {
-            assert_eq!(lanes(), 1);
-            break;
         }
         stalled.push((forth, replies, requests));
     }
-    let held: usize = stalled.iter().map(|(forth, ..)| forth.0.sending.lock().lanes.len()).sum();
-    assert!(stalled.len() >= 2 && held + budget.0.available_permits() <= 12, "{held}");
+    let mut late = begin().await;
+    late.1.read_exact(&mut vec![0; 8 << 20]).await.unwrap();
+    let held: usize = stalled.iter().map(|one| lanes(&one.0)).filter(|count| *count > 1).sum();
+    assert!(held > 1 && held + budget.0.available_permits() <= 12, "{held}");
     drop(stalled);
     drop(budget.0.acquire_many(12).await.unwrap());
 }

@@ -1,6 +1,6 @@
 //! Inspects and lists the images of an engine.
 //!
-//! Podman reads all its images to describe one, and fails if another one is removed meanwhile. So it is asked again.
+//! Podman reads all its images to describe one, and fails if another one is removed meanwhile. So the driver asks again.
 
 use std::time::Duration;
 
