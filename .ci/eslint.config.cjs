@@ -3,7 +3,7 @@
 const js = require("@eslint/js");
 const globals = require("globals");
 
-const PAGES = "knot-server/web/static/**";
+const PAGES = "knot-server/front/web/static/**";
 
 module.exports = [
   js.configs.recommended,

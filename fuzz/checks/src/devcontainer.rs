@@ -1,6 +1,6 @@
 //! Takes the files of a repository through the steps of a start, and checks each result.
 
-#[path = "../../../knot-server/devcontainer/tests/devcontainer/invariants.rs"]
+#[path = "../../../knot-server/formats/devcontainer/tests/devcontainer/invariants.rs"]
 mod invariants;
 
 use knot_devcontainer::{

@@ -29,26 +29,26 @@ const MAPPED: [(&str, &str); 18] = [
     ("knot-stores", "knot-core/stores"),
     ("knot-gate", "knot-agent/gate"),
     ("knot-agent", "knot-agent"),
-    ("knot-backups", "knot-server/backups"),
-    ("knot-devcontainer", "knot-server/devcontainer"),
+    ("knot-backups", "knot-server/spaces/backups"),
+    ("knot-devcontainer", "knot-server/formats/devcontainer"),
     ("knot-templates", "knot-server/spaces/templates"),
     ("knot-reconciler", "knot-server/spaces/reconciler"),
     ("knot-drivers", "knot-server/spaces/drivers"),
-    ("knot-server-monitoring", "knot-server/monitoring"),
-    ("knot-server-state", "knot-server/state"),
-    ("knot-server-rules", "knot-server/rules"),
-    ("knot-server-http", "knot-server/http"),
-    ("knot-server-operations", "knot-server/operations"),
-    ("knot-server-handlers", "knot-server/handlers"),
+    ("knot-server-monitoring", "knot-server/domain/monitoring"),
+    ("knot-server-state", "knot-server/domain/state"),
+    ("knot-server-rules", "knot-server/domain/rules"),
+    ("knot-server-http", "knot-server/front/http"),
+    ("knot-server-operations", "knot-server/domain/operations"),
+    ("knot-server-handlers", "knot-server/front/handlers"),
     ("knot-server", "knot-server"),
 ];
 /// The crates with a module for each resource, page, command or part of a protocol. The code map does not list these.
 const UNMAPPED: [(&str, &str); 5] = [
-    ("knot-api", "knot-server/api"),
+    ("knot-api", "knot-server/formats/api"),
     ("knot-cli", "knot-server/cli"),
-    ("knot-server-pages", "knot-server/pages"),
-    ("knot-server-ssh", "knot-server/ssh"),
-    ("knot-server-views", "knot-server/views"),
+    ("knot-server-pages", "knot-server/front/pages"),
+    ("knot-server-ssh", "knot-server/front/ssh"),
+    ("knot-server-views", "knot-server/front/views"),
 ];
 
 /// The modules whose submodules may import each other. Documents refer to each other by typed ids, in both directions.

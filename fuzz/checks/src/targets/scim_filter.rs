@@ -1,9 +1,9 @@
 //! Filters and paths of SCIM, as identity providers send them in queries and patches.
 
 #[allow(dead_code)]
-#[path = "../../../../knot-server/handlers/src/scim/filter.rs"]
+#[path = "../../../../knot-server/front/handlers/src/scim/filter.rs"]
 mod filter;
-#[path = "../../../../knot-server/handlers/src/scim/patch.rs"]
+#[path = "../../../../knot-server/front/handlers/src/scim/patch.rs"]
 mod patch;
 
 use serde_json::{Value, json};

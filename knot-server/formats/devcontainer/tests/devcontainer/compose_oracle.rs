@@ -36,7 +36,7 @@ impl Compose {
     /// Returns the program that `.ci/tools` installs. If it cannot run, returns `None`, or panics in CI.
     fn find() -> Option<Self> {
         let path = Path::new(env!("CARGO_MANIFEST_DIR"))
-            .join("../../target/tools/compose/bin/docker-compose");
+            .join("../../../target/tools/compose/bin/docker-compose");
         let isolated = Command::new("unshare").args(NAMESPACE).arg("true").output();
         if isolated.is_ok_and(|output| output.status.success()) && path.exists() {
             return Some(Self(path));

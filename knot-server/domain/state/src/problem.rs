@@ -321,7 +321,7 @@ mod tests {
 
     #[test]
     fn every_code_is_documented() {
-        let book = include_str!("../../../docs/src/api.md");
+        let book = include_str!("../../../../docs/src/api.md");
         for code in Code::ALL {
             let row = format!("| `{}` | {} |", code.as_str(), code.status().as_u16());
             assert!(book.contains(&row), "docs/src/api.md lacks the row {row}");

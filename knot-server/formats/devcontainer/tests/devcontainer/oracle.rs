@@ -34,7 +34,7 @@ impl Reference {
     /// Returns the program that `.ci/tools` installs. If it cannot run, returns `None`, or panics in CI.
     fn find() -> Option<Self> {
         let path = Path::new(env!("CARGO_MANIFEST_DIR"))
-            .join("../../target/tools/node_modules/@devcontainers/cli/devcontainer.js");
+            .join("../../../target/tools/node_modules/@devcontainers/cli/devcontainer.js");
         let arguments = ["node", "--print", "process.execPath"];
         if let Ok(output) = Command::new("unshare").args(NAMESPACE).args(arguments).output()
             && output.status.success()

@@ -118,7 +118,7 @@ fn build_agent() -> PathBuf {
         "knot-agent/gate/src",
         "knot-core/input/src",
         "knot-core/protocol/src",
-        "knot-server/agent-binary/build.rs",
+        "knot-server/spaces/agent-binary/build.rs",
     ] {
         println!("cargo::rerun-if-changed={}", workspace.join(source).display());
     }
@@ -162,7 +162,7 @@ fn build_agent() -> PathBuf {
 /// Returns the directory with the workspace's manifest.
 fn workspace() -> PathBuf {
     let package = PathBuf::from(variable("CARGO_MANIFEST_DIR"));
-    match package.ancestors().nth(2) {
+    match package.ancestors().nth(3) {
         Some(workspace) => workspace.to_owned(),
         None => {
             fail("this package is outside its workspace: build it in a clone of the repository")

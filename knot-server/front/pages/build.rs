@@ -5,7 +5,7 @@ use std::{
     path::{Path, PathBuf},
 };
 
-const BOOK: &str = "../../docs/src";
+const BOOK: &str = "../../../docs/src";
 
 fn main() {
     if let Err(error) = list() {
