@@ -1,6 +1,7 @@
 //! Builds the agent that the server embeds and installs in every space.
 //!
-//! The agent is linked statically, so that it runs in any image, even an empty one. A separate
+//! The agent is linked statically, so that it runs in any image, even an empty one.
+//! `.cargo/build` prepares it from the dependencies of the server. Without that, a separate
 //! cargo process builds it in a separate target directory. In the outer cargo's directory, the two
 //! processes would wait for each other forever; in `OUT_DIR`, the agent would be rebuilt for each
 //! of build, test and clippy.
@@ -8,8 +9,10 @@
 use std::{
     env, fs,
     hash::{DefaultHasher, Hasher as _},
+    io,
     path::{Path, PathBuf},
     process::{Command, exit},
+    time::SystemTime,
 };
 
 /// Path of a prebuilt agent to embed instead of building one.
@@ -20,6 +23,16 @@ const OTHERS_VARIABLE: &str = "KNOT_OTHER_AGENTS";
 const RESULT_VARIABLE: &str = "KNOT_AGENT_BINARY";
 /// Name of the package and of its program.
 const NAME: &str = "knot-agent";
+/// The files and directories of the workspace that the agent is built from.
+const SOURCES: [&str; 7] = [
+    "Cargo.toml",
+    "Cargo.lock",
+    "knot-agent/Cargo.toml",
+    "knot-agent/gate",
+    "knot-agent/src",
+    "knot-core/input",
+    "knot-core/protocol",
+];
 
 /// Variables that the outer cargo sets for this script. They would make the inner cargo build
 /// something else, or in another place.
@@ -61,7 +74,7 @@ fn main() {
     println!("cargo::rerun-if-env-changed={PREBUILT_VARIABLE}");
     let agent = match env::var_os(PREBUILT_VARIABLE).filter(|path| !path.is_empty()) {
         Some(path) => prebuilt(PREBUILT_VARIABLE, Path::new(&path)),
-        None => build_agent(),
+        None => from_source(),
     };
     println!("cargo::rustc-env={RESULT_VARIABLE}={}", agent.display());
     write_hash(&agent);
@@ -107,21 +120,41 @@ fn prebuilt(variable: &str, path: &Path) -> PathBuf {
     path
 }
 
+fn from_source() -> PathBuf {
+    let sources = SOURCES.map(|source| workspace().join(source));
+    for source in &sources {
+        println!("cargo::rerun-if-changed={}", source.display());
+    }
+    prepared(&sources).unwrap_or_else(build_agent)
+}
+
+/// Returns the agent that `.cargo/build` has left for this profile, unless a source has changed since its build began.
+fn prepared(sources: &[PathBuf]) -> Option<PathBuf> {
+    let directory = Path::new(&variable("OUT_DIR")).ancestors().nth(3)?.join("embedded");
+    let began = last_change(&directory.join("began")).ok()?;
+    let agent = directory.join(NAME);
+    let is_current = sources.iter().all(|source| last_change(source).is_ok_and(|at| at < began));
+    if !is_current || !agent.is_file() {
+        return None;
+    }
+    println!("cargo::rerun-if-changed={}", agent.display());
+    Some(agent)
+}
+
+/// Returns when a file, or anything in a directory, was last modified.
+fn last_change(path: &Path) -> io::Result<SystemTime> {
+    let metadata = fs::symlink_metadata(path)?;
+    let mut latest = metadata.modified()?;
+    if metadata.is_dir() {
+        for entry in fs::read_dir(path)? {
+            latest = latest.max(last_change(&entry?.path())?);
+        }
+    }
+    Ok(latest)
+}
+
 fn build_agent() -> PathBuf {
     let workspace = workspace();
-    for source in [
-        "Cargo.toml",
-        "Cargo.lock",
-        "knot-agent/Cargo.toml",
-        "knot-agent/src",
-        "knot-core/protocol/Cargo.toml",
-        "knot-agent/gate/src",
-        "knot-core/input/src",
-        "knot-core/protocol/src",
-        "knot-server/spaces/agent-binary/build.rs",
-    ] {
-        println!("cargo::rerun-if-changed={}", workspace.join(source).display());
-    }
     let triple = variable("TARGET");
     let target_dir = target_dir();
     // Profiles of the workspace. An unoptimised server does not wait for an optimised agent.
