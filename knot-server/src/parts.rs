@@ -57,9 +57,14 @@ pub mod backups {
 /// A server's configuration.
 pub mod config {
     pub use knot_server_operations::config::{
-        Config, DEFAULT_DATA_DIR, Error, FILE, Flags, NewConfig, QUIC_PORT, StoreLocation, https,
+        Config, DEFAULT_DATA_DIR, Error, FILE, Flags, NewConfig, QUIC_PORT, StoreLocation,
     };
     pub use knot_server_state::host::{Host, ParseHostError};
+
+    /// The settings for HTTPS.
+    pub mod https {
+        pub use knot_server_operations::config::https::{Error, Files};
+    }
 }
 
 /// The control socket, through which commands reach a running server.

@@ -1,22 +1,18 @@
 //! Runs spaces: the reconciler, the drivers of engines, and the rules of templates.
 //!
-//! This crate exports `knot-reconciler`, `knot-drivers` and `knot-templates`. Other programs can rely on these names,
-//! and on no others of those crates.
+//! This crate exports names of `knot-reconciler`, `knot-drivers` and `knot-templates`, one by one. Other programs can rely
+//! on these names, and on no others of those crates.
 
 pub use knot_reconciler::{
-    CopyRequest, Engines, Options, Service, backups, current, desired_changes, engine_id, engines,
-    freshness, home_queries, host_policy, indexes, last_backup, logs, persistent_paths, placement,
-    plan, policy, port_variables, rendezvous, resolved_template, restart, schedule, secrets, stale,
-    stand_in, tally, usage,
+    CopyRequest, Engines, Options, Service, engine_id, last_backup, persistent_paths,
 };
-pub use knot_templates::{render, rules, validity};
 
 /// Drivers, which start and stop instances of spaces on one kind of engine.
 pub mod drivers {
     pub use knot_drivers::{
         Archive, Docker, Isolation, IsolationError, IsolationSettings, Level, Local, Manual, Nomad,
         NomadSettings, NomadTls, ParseIsolationError, ParseUserRangeError, RequiredIsolation,
-        UserRange, config, launcher, setting,
+        UserRange,
     };
     pub use knot_reconciler::drivers::{
         BindMount, BuildSpec, Check, DesiredChanges, Driver, Ended, Engine, Error, FailedCheck,
@@ -26,4 +22,162 @@ pub mod drivers {
         Progress, Readiness, RegistryAuth, Service, ServiceSpec, Services, StartError, State,
         StopError, Stopped, VolumeError, VolumeSpec,
     };
+
+    /// The settings that choose the drivers.
+    pub mod config {
+        pub use knot_drivers::config::{DriverConfig, DriverFlags, InvalidSetting};
+    }
+
+    /// The program that isolates a local space.
+    pub mod launcher {
+        pub use knot_drivers::launcher::{ARGUMENT, THIS_PROGRAM, run};
+    }
+
+    /// Reading the values of settings.
+    pub mod setting {
+        pub use knot_drivers::setting::{InvalidSetting, boolean, list, parsed};
+    }
+}
+
+/// Which files of spaces the backups cover.
+pub mod backups {
+    pub use knot_reconciler::backups::{Coverage, NotCovered, Trouble, troubles};
+}
+
+/// The revision of a template that a start uses.
+pub mod current {
+    pub use knot_reconciler::current::{Current, Invalid, NoValidRevision, current};
+}
+
+/// The changes of desired states that a server holds.
+pub mod desired_changes {
+    pub use knot_reconciler::desired_changes::HeldDesiredChanges;
+}
+
+/// The engines of a server.
+pub mod engines {
+    pub use knot_reconciler::engines::{Engines, share_engine};
+}
+
+/// Whether a server's data is fresh enough to act on.
+pub mod freshness {
+    pub use knot_reconciler::freshness::{DataFreshness, Freshness, mark_restored};
+}
+
+/// The questions that only the home of a space can answer.
+pub mod home_queries {
+    pub use knot_reconciler::home_queries::{HomeQuery, HomeQueryServer, HomeReply, Start};
+}
+
+/// What templates may ask of the host.
+pub mod host_policy {
+    pub use knot_reconciler::host_policy::{current, violations, violations_when_saved};
+}
+
+/// Finding spaces and volumes.
+pub mod indexes {
+    pub use knot_reconciler::indexes::{
+        Among, Sorted, created_volumes, placed_with, released_volumes, repositories_of,
+        volumes_naming, volumes_of, volumes_on, with_alt_name,
+    };
+}
+
+/// The logs of spaces.
+pub mod logs {
+    pub use knot_reconciler::logs::{Kind, Log, Logs};
+}
+
+/// The choice of a home.
+pub mod placement {
+    pub use knot_reconciler::placement::{Candidate, choose, choose_by_key, rank, reservation};
+}
+
+/// The next step of a space.
+pub mod plan {
+    pub use knot_reconciler::plan::{
+        Cause, DEPENDENCY_DEADLINE, ENGINE_DEADLINE, FilesStep, Inputs, LINK_DEADLINE,
+        MOVE_DEADLINE, RESTARTS_RESET_AFTER, STOP_DEADLINE, Step, Target, next_step,
+        waits_for_data,
+    };
+}
+
+/// Starts and stops that no user has requested.
+pub mod policy {
+    pub use knot_reconciler::policy::{Action, Inputs, decide};
+}
+
+/// The addresses of ports, as variables in a space.
+pub mod port_variables {
+    pub use knot_reconciler::port_variables::{PLACEHOLDER, PortUrls};
+}
+
+/// The expressions in templates.
+pub mod render {
+    pub use knot_templates::render::{
+        Named, Names, health_command, names_in, parse_command, render, split_command, text,
+        variables, violation_when_saved, violations,
+    };
+}
+
+/// Choosing a server without coordination.
+pub mod rendezvous {
+    pub use knot_reconciler::rendezvous::{choose, rank};
+}
+
+/// A template's values for one start.
+pub mod resolved_template {
+    pub use knot_reconciler::resolved_template::{
+        ResolvedTemplate, accepts, resolve, variable, variables_token,
+    };
+
+    #[doc(hidden)]
+    pub use knot_reconciler::resolved_template::obstacle;
+}
+
+/// The delays between restarts.
+pub mod restart {
+    pub use knot_reconciler::restart::next_retry;
+}
+
+/// The rules for the fields of templates.
+pub mod rules {
+    pub use knot_templates::rules::{Violation, check_path, check_size, misread};
+}
+
+/// The hours in which spaces run.
+pub mod schedule {
+    pub use knot_reconciler::schedule::{Edge, Schedule};
+}
+
+/// The secrets that a space gets.
+pub mod secrets {
+    pub use knot_reconciler::secrets::{
+        Grants, Holder, MAX_VARIABLES_SIZE, Reach, RequestRate, answer, grants, in_scope, is_void,
+        remove_ended_consents, serve,
+    };
+}
+
+/// Tracking what must be computed again.
+pub mod stale {
+    pub use knot_reconciler::stale::{AT_ONCE, Stale, Tracker};
+}
+
+/// Acting for an unreachable home on a shared engine.
+pub mod stand_in {
+    pub use knot_reconciler::stand_in::{Actor, Inputs, Step, next_step};
+}
+
+/// Counting spaces.
+pub mod tally {
+    pub use knot_reconciler::tally::{Class, Owned, Tally};
+}
+
+/// The resource usage of spaces.
+pub mod usage {
+    pub use knot_reconciler::usage::{Sample, Usages};
+}
+
+/// Whether a revision of a template is valid.
+pub mod validity {
+    pub use knot_templates::validity::{matches, violations};
 }
