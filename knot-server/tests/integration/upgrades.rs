@@ -29,6 +29,11 @@ fn has_repositories(commit: &str) -> bool {
     !["0fe145f", "ff38aad"].contains(&commit)
 }
 
+/// Returns whether a release has kept systems, copies, the editor, confined tokens and erasure.
+fn has_systems(commit: &str) -> bool {
+    has_repositories(commit) && commit != "3b5c137"
+}
+
 /// Unpacks an archive of a release's data into a directory.
 fn unpack(commit: &str, name: &str, directory: &Path) {
     let archive = release_files(commit).join(format!("data/{name}.tar.gz"));

@@ -32,6 +32,46 @@ fn two_nodes_of_0fe145f_runs() {
     two_nodes_of_0fe145f::main().unwrap();
 }
 
+#[path = "31251c1/examples/convergence_test.rs"]
+mod convergence_test_of_31251c1;
+
+#[test]
+fn convergence_test_of_31251c1_runs() {
+    convergence_test_of_31251c1::main().unwrap();
+}
+
+#[expect(dead_code, reason = "it runs until a user ends it")]
+#[path = "31251c1/examples/first.rs"]
+mod first_of_31251c1;
+
+#[expect(dead_code, reason = "it runs until a user ends it")]
+#[path = "31251c1/examples/flags.rs"]
+mod flags_of_31251c1;
+
+#[path = "31251c1/examples/one_replica.rs"]
+mod one_replica_of_31251c1;
+
+#[test]
+fn one_replica_of_31251c1_runs() {
+    one_replica_of_31251c1::main().unwrap();
+}
+
+#[path = "31251c1/examples/own_kinds.rs"]
+mod own_kinds_of_31251c1;
+
+#[test]
+fn own_kinds_of_31251c1_runs() {
+    own_kinds_of_31251c1::main().unwrap();
+}
+
+#[path = "31251c1/examples/two_nodes.rs"]
+mod two_nodes_of_31251c1;
+
+#[test]
+fn two_nodes_of_31251c1_runs() {
+    two_nodes_of_31251c1::main().unwrap();
+}
+
 #[path = "3b5c137/examples/convergence_test.rs"]
 mod convergence_test_of_3b5c137;
 

@@ -1,5 +1,7 @@
 //! Today's server opens the data directories that `.ci/release-data` let each release write.
 
+mod systems;
+
 use std::{
     collections::BTreeMap, fs, os::unix::fs::PermissionsExt as _, path::PathBuf, process::Command,
     thread,
@@ -24,7 +26,7 @@ use serde_json::{Value, json};
 use sha2::{Digest as _, Sha256};
 use tempfile::TempDir;
 
-use super::{has_repositories, import_busybox, output, releases, unpack};
+use super::{has_repositories, has_systems, import_busybox, output, releases, unpack};
 use crate::three::fixture::Server;
 
 /// The release whose data needs a migration.
@@ -193,6 +195,11 @@ fn open(commit: &str) {
     if has_repositories(commit) {
         site.check_repository(1);
     }
+    if has_systems(commit) {
+        systems::check_editor(&site);
+        systems::check_confined_token(&site);
+        systems::check_erased_user(&site);
+    }
     let mut ssh = Command::new("ssh");
     ssh.current_dir(site.path("home/anna")).args(["-F", "/dev/null", "-i", "key", "-p", "2221"]);
     ssh.args(["-o", "UserKnownHostsFile=known_hosts", "-o", "BatchMode=yes"]);
@@ -285,6 +292,9 @@ fn restore(commit: &str) {
         // The release has written the first line.
         let starts = site.shell(0, "shop", "busybox wget -qO- db:5432/starts");
         assert_eq!(starts, "sealed variable\n".repeat(2));
+    }
+    if let Some(engine) = engine.as_ref().filter(|_| has_systems(commit)) {
+        systems::check_restored(&site, engine);
     }
 }
 

@@ -105,6 +105,75 @@ fn rolling_upgrade_from_3b5c137_fails_no_request() {
     upgrade_one_by_one("3b5c137");
 }
 
+#[test]
+#[ignore = "needs .ci/build-release"]
+fn rolling_upgrade_from_31251c1_fails_no_request() {
+    upgrade_one_by_one("31251c1");
+}
+
+#[test]
+#[ignore = "needs .ci/build-release"]
+fn rolling_upgrade_from_31251c1_keeps_containers_and_systems() {
+    if !have_docker() {
+        return;
+    }
+    let Busybox(image) = &Busybox::import();
+    let mut cluster = TestCluster::start_custom(2, |_, server| {
+        server.program = vec![program("31251c1", "knot-server")];
+        server.settings = "volume_retention_hours = 0\n[podman]\nenabled = false\n".to_owned();
+    });
+    let service = format!("{{db: {{image: {image}, command: [busybox, httpd, -f, -h, /etc]}}}}");
+    let spaces = [
+        ("running", format!("services: {service}")),
+        ("stopped", format!("services: {service}")),
+        ("gated", "outgoing: [git.example]".to_owned()),
+    ];
+    let knot = Knot::of("31251c1", &cluster, format!("http://{}", cluster.http(1)));
+    for (name, more) in &spaces {
+        cluster.apply(
+            1,
+            &format!("name: {name}\nplatform: docker\nimage: {image}\npersist: all\n{more}\n"),
+        );
+        eventually("alpha to offer Docker", || {
+            let space = json!({"name": name, "template": name, "server": "alpha"});
+            cluster.post(1, "/spaces", space).status.is_success().then_some(())
+        });
+        knot.run(&format!("space start {name}"));
+        knot.shell(name, &format!("echo {name} >/etc/file"));
+    }
+    knot.run("space stop stopped");
+    let id = |name| cluster.space(1, name)["id"].as_str().unwrap().to_owned();
+    let ids = [id("running"), id("gated")];
+    let containers = |space: &String| {
+        let filter = format!("label=knot.space={space}");
+        output(Command::new("docker").args(["ps", "--all", "--quiet", "--filter", &filter]))
+            .unwrap()
+    };
+    let before = ids.each_ref().map(containers);
+
+    for n in 0..2 {
+        cluster.servers[n].stop();
+        cluster.servers[n].program = vec![crate::SERVER.to_owned()];
+        cluster.run(n);
+        cluster.wait_until_connected();
+        knot.run("space start stopped");
+        for (name, _) in &spaces {
+            assert_eq!(knot.shell(name, "cat /etc/file"), format!("{name}\n"));
+        }
+        knot.shell("running", "busybox wget -qO- db/hosts");
+        knot.run("space stop stopped");
+        assert_eq!(ids.each_ref().map(containers), before);
+    }
+    for (name, _) in &spaces {
+        knot.run(&format!("space restart {name}"));
+        assert_eq!(knot.shell(name, "cat /etc/file"), format!("{name}\n"));
+        knot.run(&format!("space delete {name}"));
+    }
+    eventually("the containers to go", || {
+        ids.iter().all(|id| containers(id).is_empty()).then_some(())
+    });
+}
+
 fn upgrade_one_by_one(commit: &str) {
     let Some(switch) = Switch::enter() else { return };
     let mut cluster = start_on(&switch, &program(commit, "knot-server"));
