@@ -34,10 +34,12 @@ pub use snapshot::{
     BackupFailure, BackupProgress, BackupReason, Snapshot, SnapshotRef, SpaceBackups,
 };
 pub use space::{
-    Consent, Countdowns, DesiredState, FilesStatus, Fill, Forward, Incoming, Move, MovedVolumes,
-    Notice, NoticeKind, ObservedState, Omission, Ownership, Placement, PortAccess, PortGrant,
-    Reattach, Repository, RestoredCopy, ScheduleCursor, Source, Space, SpaceHealth, SpaceStatus,
-    Stage, StandInStatus, SystemVolume, SystemsStatus, Tree, Volume, VolumeStatus, WorkspaceStatus,
+    CauseKind, Consent, Countdowns, DesiredState, FilesStatus, Fill, Forward, Incoming, Move,
+    MovedVolumes, Notice, NoticeKind, NoticeLifetime, NoticeTopic, ObservedState, Omission,
+    Ownership, Placement, PortAccess, PortGrant, Reattach, Repository, RestoredCopy,
+    ScheduleCursor, SetupProblem, SetupProblemKind, Source, Space, SpaceHealth, SpaceNotice,
+    SpaceStatus, Stage, StandInStatus, SystemVolume, SystemsStatus, Tree, Volume, VolumeStatus,
+    WorkspaceStatus,
 };
 pub use template::{
     BACKUP_RULES, Parameter, ParameterKind, ParsePartError, Persist, Port, Protocol, PullPolicy,

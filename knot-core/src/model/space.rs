@@ -3,6 +3,7 @@
 mod consent;
 mod copies;
 mod files;
+mod notices;
 mod status;
 mod systems;
 mod takeover;
@@ -18,6 +19,9 @@ pub use self::{
     consent::Consent,
     copies::RestoredCopy,
     files::{FilesStatus, Fill, Incoming, Source, Stage, Tree},
+    notices::{
+        CauseKind, NoticeLifetime, NoticeTopic, SetupProblem, SetupProblemKind, SpaceNotice,
+    },
     status::{
         Countdowns, Notice, NoticeKind, ScheduleCursor, SpaceHealth, SpaceStatus, StandInStatus,
     },

@@ -5,13 +5,15 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use knot_core::{
     agent::stop_limit,
-    clock::Timestamp,
     id::Id,
-    model::{ObservedState, Space, SpaceStatus},
+    model::{Space, SpaceStatus},
     replica::Replica,
 };
 use knot_drivers::Isolation;
-use knot_reconciler::drivers::{Driver, Instance, Platform};
+use knot_reconciler::{
+    drivers::{Driver, Instance, Platform},
+    record,
+};
 use knot_server_operations::{config::Config, data};
 use tokio::time::timeout;
 
@@ -57,15 +59,8 @@ async fn end(
         .map_err(|_| "its engine did not respond in time".to_owned())?
         .map_err(|error| error.to_string())?;
     let space = Id::<Space>::from_uuid(instance.labels.space);
-    let Some(status) = replica.record::<SpaceStatus>(space, replica.me()) else { return Ok(()) };
-    let status = SpaceStatus {
-        state: ObservedState::Stopped,
-        cause: None,
-        health: None,
-        retry: None,
-        restarts: 0,
-        since: Timestamp::now(),
-        ..status
-    };
-    replica.publish_record(space, &status).await.map_err(|error| error.to_string())
+    if replica.record::<SpaceStatus>(space, replica.me()).is_none() {
+        return Ok(());
+    }
+    record::stopped_with_server(replica, space).await.map_err(|error| error.to_string())
 }

@@ -12,7 +12,7 @@ use knot_core::{
     replica::{EditError, Replica},
     store::sqlite::{IncompleteDocument, Salvaged},
 };
-use knot_reconciler::freshness::Freshness;
+use knot_reconciler::{freshness::Freshness, record};
 use knot_server_operations::data::{OpenError, members, rebuild::Rebuild};
 use tokio::time::sleep;
 
@@ -142,11 +142,9 @@ async fn restore_values(replica: &Replica, salvaged: &Salvaged) -> Result<(), Ed
 async fn skip_generations(replica: &Replica) -> Result<(), EditError> {
     let me = replica.me();
     for space in replica.list::<Space>().iter().filter(|space| space.placement.server == me) {
-        let Ok(status) = replica.try_record::<SpaceStatus>(space.id(), me) else { continue };
-        let status = status.unwrap_or_default();
-        let skipped_to =
-            status.generation.n.max(status.skipped_to).saturating_add(SKIPPED_GENERATIONS);
-        replica.publish_record(space.id(), &SpaceStatus { skipped_to, ..status }).await?;
+        if replica.try_record::<SpaceStatus>(space.id(), me).is_ok() {
+            record::skip_generations(replica, space.id(), SKIPPED_GENERATIONS).await?;
+        }
     }
     Ok(())
 }

@@ -3,7 +3,7 @@
 use knot_protocol::net::KeyFingerprint;
 use serde::{Deserialize, Serialize};
 
-use super::{FilesStatus, ObservedState, WorkspaceStatus};
+use super::{CauseKind, FilesStatus, ObservedState, SpaceNotice, WorkspaceStatus};
 use crate::{
     agent::{PlannedStop, query::Work},
     clock::Timestamp,
@@ -25,6 +25,9 @@ pub struct SpaceStatus {
     pub driver: String,
     /// The cause, if the state is `failed`.
     pub cause: Option<String>,
+    /// The kind of that cause. Releases up to 0.2 do not write it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub cause_kind: Option<CauseKind>,
     /// The key of the running generation's agent. Servers accept no other.
     pub agent: Option<KeyFingerprint>,
     /// The start time of the newest generation, by the home's clock.
@@ -39,7 +42,10 @@ pub struct SpaceStatus {
     /// The result of the newest generation's health checks; `None` without a health check.
     #[serde(default)]
     pub health: Option<SpaceHealth>,
-    /// A message for users about something that the home did, or waits for.
+    /// The notices about what the home did, or waits for. Releases up to 0.2 do not write them.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub notices: Vec<SpaceNotice>,
+    /// All notices as one message for users. Homes of every version write it.
     #[serde(default)]
     pub notice: Option<Notice>,
     /// Number of times in a row that the home restarted the space because it was unhealthy or had

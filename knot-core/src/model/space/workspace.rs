@@ -4,6 +4,7 @@ use std::{collections::BTreeMap, fmt, str::FromStr};
 
 use serde::{Deserialize, Serialize};
 
+use super::SetupProblem;
 use crate::{
     agent::workspace::{Head, Step, WorkspaceReport},
     generation::Generation,
@@ -60,7 +61,10 @@ pub struct WorkspaceStatus {
     pub head: Option<Head>,
     /// The steps of the home. Their lines are in the log of the provisioning.
     pub steps: Vec<Step>,
-    /// What has failed on the home, each with its cause and remedy.
+    /// The failures on the home. Releases up to 0.2 do not write them.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub home_problems: Vec<SetupProblem>,
+    /// The messages of those failures. Homes of every version write them.
     pub problems: Vec<String>,
     /// What the repository asks for, and does not get.
     pub omissions: Vec<Omission>,

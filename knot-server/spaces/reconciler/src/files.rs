@@ -29,8 +29,33 @@ use crate::{
     volumes,
 };
 
-/// Ends the failure of [`open`] for a tree that has disappeared. Waiting does not help then.
-pub(crate) const START_FIRST: &str = ": start the space first, which restores missing files";
+/// The files of a space cannot be opened.
+pub(crate) enum OpenError {
+    /// A tree has disappeared, as this problem says. Waiting does not help.
+    Missing(String),
+    /// Another attempt may succeed.
+    Unavailable(Failure),
+}
+
+impl From<OpenError> for Failure {
+    fn from(error: OpenError) -> Self {
+        match error {
+            OpenError::Missing(problem) => {
+                Self(format!("{problem}: start the space first, which restores missing files"))
+            }
+            OpenError::Unavailable(failure) => failure,
+        }
+    }
+}
+
+impl From<OpenError> for WriteError {
+    fn from(error: OpenError) -> Self {
+        match error {
+            OpenError::Missing(_) => Self::Failed(Failure::from(error).0),
+            OpenError::Unavailable(failure) => failure.into(),
+        }
+    }
+}
 
 /// Open trees of a space. Read or write one of them at a time.
 pub(crate) struct Files {
@@ -44,19 +69,18 @@ pub(crate) struct Files {
 }
 
 /// Opens the current files of a space on its home. The space may be running, stopped or deleted.
-pub(crate) async fn open(context: &Context, id: Id<Space>) -> Result<Files, Failure> {
-    complete(open_through(context, id, true).await?)
+pub(crate) async fn open(context: &Context, id: Id<Space>) -> Result<Files, OpenError> {
+    complete(open_through(context, id, true).await)
 }
 
 /// Like [`open`], but the files can be read while the space is paused.
-pub(crate) async fn open_beside(context: &Context, id: Id<Space>) -> Result<Files, Failure> {
-    complete(open_through(context, id, false).await?)
+pub(crate) async fn open_beside(context: &Context, id: Id<Space>) -> Result<Files, OpenError> {
+    complete(open_through(context, id, false).await)
 }
 
-fn complete((files, lost): (Files, Vec<String>)) -> Result<Files, Failure> {
-    lost.into_iter()
-        .next()
-        .map_or(Ok(files), |problem| Err(Failure(format!("{problem}{START_FIRST}"))))
+fn complete(opened: Result<(Files, Vec<String>), Failure>) -> Result<Files, OpenError> {
+    let (files, lost) = opened.map_err(OpenError::Unavailable)?;
+    lost.into_iter().next().map_or(Ok(files), |problem| Err(OpenError::Missing(problem)))
 }
 
 /// Like [`open`], but leaves out the volumes that have disappeared, and returns a problem for each.

@@ -1,7 +1,7 @@
 //! The reconciler: the home of a space moves it from its observed state to its desired state.
 //!
 //! [`plan`] computes the next step as a pure function. A worker for each space carries the step out
-//! on a driver and publishes the result in this server's record. Any server may change the desired
+//! on a driver and reports the result to this server's [`record`]. Any server may change the desired
 //! state; only the home acts on it.
 
 mod affected;
@@ -32,6 +32,7 @@ pub mod placement;
 pub mod plan;
 pub mod policy;
 pub mod port_variables;
+pub mod record;
 pub mod rendezvous;
 pub mod resolved_template;
 pub mod restart;

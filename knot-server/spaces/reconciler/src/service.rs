@@ -37,6 +37,7 @@ use super::{
     helpers::Helpers,
     home_queries::HomeQueryServer,
     logs::Logs,
+    record::Event,
     survey,
     usage::Usages,
     volumes,
@@ -369,7 +370,7 @@ async fn stop_all(context: &Arc<Context>) {
                 tracing::error!(%space, why, "stopping a space failed");
                 return;
             }
-            worker.become_state(ObservedState::Stopped, status).await.ok();
+            worker.record(Event::StoppedWithServer).await.ok();
         });
     }
     while stops.join_next().await.is_some() {}

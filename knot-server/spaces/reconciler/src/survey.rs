@@ -14,8 +14,8 @@ use knot_backups::volumes::catalogue;
 use knot_core::{
     id::{Author, Id},
     model::{
-        DesiredState, Notice, NoticeKind, ObservedState, Repository, Server, Snapshot, Source,
-        Space, SpaceStatus, Volume,
+        DesiredState, ObservedState, Repository, Server, Snapshot, Source, Space, SpaceStatus,
+        Volume,
     },
     replica::{Doc, Replica},
     schema::Edit,
@@ -28,7 +28,8 @@ use crate::{
     failure::Failure,
     freshness::Unsurveyed,
     plan::copying_move,
-    transfer, volumes,
+    record::{self, Event, notices},
+    volumes,
 };
 
 /// Time between two queries to an engine that does not respond.
@@ -193,16 +194,8 @@ impl Engine<'_> {
             }
         };
         self.edit(space, catch_up).await?;
-        let message = "restarted with its files, because its home was restored from a backup that is \
-                       older than its last start";
-        let record = |status: &mut SpaceStatus| {
-            status.state = ObservedState::Provisioning;
-            status.generation = instance.labels.generation;
-            status.agent = None;
-            status.driver = self.driver.platform().to_string();
-            status.notice = Some(Notice::new(NoticeKind::Outcome, message));
-        };
-        Ok(transfer::update(self.context, space.id(), record).await?)
+        let adopted = Event::Adopted(self.driver.platform(), instance.labels.generation);
+        Ok(record::write(self.context, space.id(), adopted).await?)
     }
 
     async fn recover(&self, space: &Doc<Space>, status: &SpaceStatus) -> Result<(), Failure> {
@@ -210,28 +203,17 @@ impl Engine<'_> {
         let snapshot = last_backup(&context.replica, space);
         let keeps_files =
             self.driver.platform() == Platform::Local || !self.volumes(space).is_empty();
-        let files = match &snapshot {
-            Some(one) if one.is_complete() => Some(format!("its files of {}", one.time)),
-            Some(one) => Some(format!("its files of {}, from an incomplete backup", one.time)),
-            None if keeps_files && status.files_term().is_some() => {
-                Some("empty volumes, as it has no backup".to_owned())
-            }
-            None => None,
-        };
+        let had_files = snapshot.is_some() || (keeps_files && status.files_term().is_some());
+        let notice = had_files.then(|| notices::recovered(snapshot.as_ref()));
+        let files = notice.as_ref().map(|notice| notice.message.as_str());
         tracing::warn!(space = %space.id(), files, "recovering a space that the engine no longer has");
         for volume in self.volumes(space).iter().filter(|one| one.is_declared(one.id())) {
             if let Some(listed) = listed {
                 volumes::forget(context, volume.id(), listed).await?;
             }
         }
-        if let Some(files) = files {
-            let message = format!("its home was restored, and recovered it with {files}");
-            let record = |status: &mut SpaceStatus| {
-                status.state = ObservedState::Stopped;
-                status.files.incoming.clear();
-                status.notice = Some(Notice::new(NoticeKind::Outcome, message));
-            };
-            transfer::update(context, space.id(), record).await?;
+        if let Some(notice) = notice {
+            record::write(context, space.id(), Event::Recovered(notice)).await?;
         }
         let me = context.me;
         // Of two restores from one backup, the later one must get the higher term.

@@ -4,16 +4,18 @@
 //! They become the space's volumes only when all files are on disk. Only the space's worker may
 //! call the functions that change its record.
 
+mod compat;
 mod copy;
 mod missing;
 mod original;
 mod other_copy;
 mod progress;
+mod reply;
 mod restore;
 
 use knot_core::{
     id::{Author, Id},
-    model::{Incoming, Notice, NoticeKind, Placement, Space, SpaceStatus, Stage, Tree},
+    model::{Incoming, Placement, Space, Stage, Tree},
     replica::EditError,
 };
 
@@ -24,73 +26,13 @@ pub(crate) use self::{
     original::copy_original,
     restore::restore,
 };
-use crate::{context::Context, failure::Failure, files::Storage, volumes};
-
-/// The length of a notice from which a further message replaces it, in bytes.
-const MAX_NOTICE_LEN: usize = 2_000;
-
-/// Changes this server's record of a space.
-pub(crate) async fn update(
-    context: &Context,
-    space: Id<Space>,
-    change: impl FnOnce(&mut SpaceStatus),
-) -> Result<(), EditError> {
-    let mut status = status(context, space);
-    change(&mut status);
-    context.replica.publish_record(space, &status).await
-}
-
-/// Adds a message to the notice that users see until they stop the space.
-pub(crate) async fn tell(
-    context: &Context,
-    space: Id<Space>,
-    message: String,
-) -> Result<(), EditError> {
-    tracing::warn!(%space, message);
-    let add = |status: &mut SpaceStatus| {
-        let earlier = status.notice.take().filter(|notice| notice.kind == NoticeKind::Outcome);
-        let message = match earlier.map(|notice| notice.message) {
-            Some(earlier) if earlier.contains(&message) => earlier,
-            Some(earlier) if earlier.len() < MAX_NOTICE_LEN => format!("{earlier}; {message}"),
-            _ => message,
-        };
-        status.notice = Some(Notice::new(NoticeKind::Outcome, message));
-    };
-    update(context, space, add).await
-}
-
-/// Removes the messages with these words from the notice.
-pub(crate) async fn take_back(
-    context: &Context,
-    space: Id<Space>,
-    words: &str,
-) -> Result<(), EditError> {
-    let Some(notice) = status(context, space).notice.filter(|one| one.message.contains(words))
-    else {
-        return Ok(());
-    };
-    update(context, space, |status| status.notice = without(notice, words)).await
-}
-
-/// Returns the rest of a notice after the messages with these words, if there is any.
-pub(crate) fn without(mut notice: Notice, words: &str) -> Option<Notice> {
-    notice.message =
-        Vec::from_iter(notice.message.split("; ").filter(|one| !one.contains(words))).join("; ");
-    Some(notice).filter(|one| !one.message.is_empty())
-}
-
-fn status(context: &Context, space: Id<Space>) -> SpaceStatus {
-    context.replica.record(space, context.me).unwrap_or_default()
-}
-
-/// Replaces this server's record of one set of volumes.
-async fn record(context: &Context, space: Id<Space>, incoming: Incoming) -> Result<(), EditError> {
-    let replace = |status: &mut SpaceStatus| {
-        status.files.incoming.retain(|other| other.placement != incoming.placement);
-        status.files.incoming.push(incoming);
-    };
-    update(context, space, replace).await
-}
+use crate::{
+    context::Context,
+    failure::Failure,
+    files::Storage,
+    record::{self, FilesEvent},
+    volumes,
+};
 
 /// Makes a complete set the volumes and the home directory of the space.
 pub(crate) async fn install(
@@ -99,7 +41,7 @@ pub(crate) async fn install(
     placement: Placement,
 ) -> Result<(), Failure> {
     let Storage { space, template, driver, .. } = Storage::of(context, id).await?;
-    let before = status(context, id).files;
+    let before = record::read(context, id).files;
     let incoming = before.incoming(placement).cloned();
     let incoming = incoming.ok_or_else(|| Failure("the files were not received".to_owned()))?;
     context.helpers.interrupt(id).await;
@@ -108,12 +50,12 @@ pub(crate) async fn install(
             && !incoming.volumes(id).iter().all(|id| listed.iter().any(|found| found.id == *id))
         {
             let cause = "the new volumes are no longer on the engine".to_owned();
-            record(context, id, Incoming { stage: Stage::Failed(cause.clone()), ..incoming })
-                .await?;
+            let failed = Incoming { stage: Stage::Failed(cause.clone()), ..incoming };
+            record::write(context, id, FilesEvent::Progressed(failed).into()).await?;
             return Err(Failure(cause));
         }
         // From now on, the worker does not archive the home directory as an older one.
-        update(context, id, |status| mark_installed(status, &incoming)).await?;
+        record::write(context, id, FilesEvent::Installed(incoming.clone()).into()).await?;
     }
     for tree in &incoming.trees {
         let spec = volumes::incoming(context, id, &template, tree, placement);
@@ -129,7 +71,7 @@ pub(crate) async fn install(
         }
     }
     if incoming.trees.contains(&Tree::Home) {
-        update(context, id, |status| status.files.home_of = Some(placement)).await?;
+        record::write(context, id, FilesEvent::HomeInstalled(placement).into()).await?;
     }
     let filled = context.replica.edit(id, Author::Server(context.me), move |edit| {
         edit.set(Space::filled, placement.max(edit.filled));
@@ -138,15 +80,6 @@ pub(crate) async fn install(
     filled.await?;
     tracing::info!(space = %id, bytes = incoming.bytes, "files installed");
     Ok(())
-}
-
-fn mark_installed(status: &mut SpaceStatus, incoming: &Incoming) {
-    status.files.installed = incoming.placement.term;
-    status.driver.clone_from(&incoming.platform);
-    if let Some(first) = &incoming.inexact {
-        let message = format!("some files have lost their owner or attributes, such as {first}");
-        status.notice = Some(Notice::new(NoticeKind::Outcome, message));
-    }
 }
 
 /// Returns `false` for a volume that is no longer attached to the space, or never was.
@@ -162,7 +95,7 @@ pub(crate) async fn discard(
     id: Id<Space>,
     placement: Placement,
 ) -> Result<(), EditError> {
-    let incoming = status(context, id).files.incoming(placement).cloned().unwrap_or_default();
+    let incoming = record::read(context, id).files.incoming(placement).cloned().unwrap_or_default();
     let is_current =
         context.replica.get(id).is_some_and(|space| space.volumes_reset_at == placement);
     let driver =
@@ -178,6 +111,5 @@ pub(crate) async fn discard(
             }
         }
     }
-    update(context, id, |status| status.files.incoming.retain(|one| one.placement != placement))
-        .await
+    record::write(context, id, FilesEvent::Discarded(placement).into()).await
 }

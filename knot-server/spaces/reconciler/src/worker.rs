@@ -4,12 +4,12 @@
 mod agent;
 mod decide;
 mod end;
-mod expiry;
 mod files;
 mod gate;
 mod observe;
 mod revive;
 mod rival;
+mod services;
 mod shared;
 mod start;
 mod workspace;
@@ -21,28 +21,24 @@ use knot_core::{
     generation::Generation,
     id::{Author, ChangeHash, Id},
     model::{
-        DesiredState, Notice, NoticeKind, ObservedState, Placement, ScheduleCursor, Space,
-        SpaceHealth, SpaceStatus,
+        CauseKind, DesiredState, ObservedState, Placement, ScheduleCursor, Space, SpaceStatus,
     },
     replica::{Doc, EditError},
 };
-use tokio::{
-    sync::Notify,
-    time::{Instant, timeout},
-};
+use tokio::{sync::Notify, time::timeout};
 
 pub(super) use self::decide::has_files;
 use self::{
-    agent::AgentWatch,
-    decide::{Action, Decision, Memory, Observation, decide},
+    decide::{Action, Chore, Decision, Memory, Observation, decide},
     revive::Turn,
 };
 use super::{
     context::Context,
     drivers::{Instance, Platform},
+    expiry,
     failure::Failure,
     plan::Step,
-    policy::MAX_LEAD,
+    record::{self, Event, notices},
     resolved_template::variables_token,
 };
 
@@ -63,15 +59,10 @@ pub(super) struct Worker {
     heard: Option<((Placement, Option<Timestamp>), Timestamp)>,
     /// Held while the space starts, if the home has restarted it by itself.
     turn: Option<Turn>,
-    agent: AgentWatch,
     /// The number of reports about the workspace that this generation has recorded.
     workspace_reports: (Generation, u32),
-    /// When to look for failed services next, and the number of checks so far.
-    service_check: Option<(Instant, u64)>,
-    measurement: Option<workspace::Measurement>,
+    services: Option<services::ServiceWatch>,
     gate: Option<gate::GateWatch>,
-    /// Since when this worker has known that the space's time has passed.
-    overdue_since: Option<Instant>,
 }
 
 /// When a worker takes its next step.
@@ -88,12 +79,7 @@ enum Next {
 
 impl Worker {
     pub(super) fn new(context: Arc<Context>, space: Id<Space>, wake: Arc<Notify>) -> Self {
-        let memory = Memory {
-            seen_running: None,
-            waiting_since: None,
-            watched_since: context.replica.now(),
-            archived: None,
-        };
+        let memory = Memory::new(context.replica.now());
         Self {
             context,
             space,
@@ -102,12 +88,9 @@ impl Worker {
             held: None,
             heard: None,
             turn: None,
-            agent: AgentWatch::default(),
             workspace_reports: (Generation::default(), 0),
-            service_check: None,
-            measurement: None,
+            services: None,
             gate: None,
-            overdue_since: None,
         }
     }
 
@@ -133,48 +116,41 @@ impl Worker {
 
     /// Takes one step. Returns when the next one is due.
     async fn step(&mut self) -> Next {
-        self.record_missing_volumes().await;
-        let mut seen = self.observe().await;
-        let deadline = match self.follow_deadline(&seen).await {
-            Next::Continue => return Next::Continue,
-            Next::WaitAtMost(left) => Some(left),
-            Next::Wait | Next::End => None,
-        };
-        self.follow_gate(&mut seen).await;
-        let checks =
-            [deadline, self.follow_agent(&mut seen).await, self.follow_services(&mut seen).await];
-        let next_check = checks.into_iter().flatten().min();
-        self.remember_instance(&seen);
-        self.turn.take_if(|_| seen.status.state != ObservedState::Starting);
-        let Decision { action, waiting_since, stale } = decide(&seen);
+        let seen = self.observe().await;
+        let Decision { chores, action, mut recheck, memory, stale } = decide(&seen);
+        self.memory = memory;
         self.context.engines.set_stale(self.space.uuid(), stale);
-        self.memory.waiting_since = waiting_since;
-        match (self.perform(action, seen).await, next_check) {
+        self.turn.take_if(|_| seen.status.state != ObservedState::Starting);
+        for chore in chores {
+            recheck = self.do_chore(chore, &seen).await.into_iter().chain(recheck).min();
+        }
+        match (self.perform(action, seen).await, recheck) {
             (Next::Wait, Some(check)) => Next::WaitAtMost(check),
             (Next::WaitAtMost(limit), Some(check)) => Next::WaitAtMost(limit.min(check)),
             (next, _) => next,
         }
     }
 
+    /// Carries out a chore. If it should change the record, returns when to observe that.
+    async fn do_chore(&self, chore: Chore, seen: &Observation) -> Option<Duration> {
+        match chore {
+            Chore::Record(event) => {
+                return Some(self.record(event).await.map_or(RETRY_DELAY, |()| Duration::ZERO));
+            }
+            Chore::SendAddresses => self.send_addresses(seen),
+            Chore::ReportServices(news) => self.report_services(seen, news).await,
+        }
+        None
+    }
+
     /// Carries out an action. If the result cannot be recorded, the worker tries again after a
     /// delay.
     async fn perform(&mut self, action: Action, seen: Observation) -> Next {
         let failure = match action {
-            Action::SetDesired(..) | Action::MarkSchedule(_) | Action::PlanStop(_) => {
-                "recording an automatic start or stop failed"
-            }
+            Action::SetDesired(..) => "recording an automatic start or stop failed",
+            Action::Delete { .. } => "acting on the end of a space failed",
             Action::RaiseTerm => "taking over from another copy failed",
-            Action::CorrectTimes => "correcting the times of a wrong clock failed",
-            Action::ClearNotice => "clearing a notice failed",
-            Action::RecordSharedJob(_) => "recording a shared job failed",
-            Action::RecordDisk(_) => "recording the disk usage failed",
-            Action::RecordWorkspace(_) | Action::SaveImage => "recording the workspace failed",
-            Action::WaitForPeer | Action::PublishStandIn(_) | Action::StopForHome(_) => {
-                "recording an action as stand-in failed"
-            }
-            Action::RecordCommandFailure(_) | Action::Revive(_) | Action::Plan(_) | Action::End => {
-                "recording a step failed"
-            }
+            _ => "recording a step failed",
         };
         self.carry_out(action, seen).await.unwrap_or_else(|error| {
             // The replica logs a failing store once for all spaces.
@@ -186,37 +162,31 @@ impl Worker {
     }
 
     async fn carry_out(&mut self, action: Action, seen: Observation) -> Result<Next, EditError> {
-        let Observation { space, status, instances, home, now, report, .. } = seen;
+        let Observation { space, status, instances, home, report, .. } = seen;
         match action {
             Action::SetDesired(desired, reason, schedule) => {
                 self.set_desired(desired, reason, schedule, status).await?;
             }
-            Action::MarkSchedule(schedule) => {
-                self.write(SpaceStatus { schedule, ..status }).await?;
+            Action::Delete { is_for_disuse } => {
+                if let Some(space) = space {
+                    expiry::delete(&self.context.replica, &space, Author::Server(self.context.me))
+                        .await?;
+                    tracing::info!(space = %self.space, unused = is_for_disuse, "space deleted at its deadline");
+                }
             }
-            Action::PlanStop(stop) => self.write(SpaceStatus { stop, ..status }).await?,
-            Action::CorrectTimes => {
-                let SpaceStatus { started, retry, .. } = status;
-                let (started, retry) = (started.min(now), retry.min(Some(now)));
-                self.write(SpaceStatus { started, retry, ..status }).await?;
-            }
-            Action::ClearNotice => self.write(SpaceStatus { notice: None, ..status }).await?,
-            Action::RecordSharedJob(notice) => {
-                self.write(SpaceStatus { notice, stand_in: None, ..status }).await?;
-            }
+            Action::Record(event) => self.record(event).await?,
             Action::RaiseTerm => {
                 if let Some(space) = space {
                     self.raise_term(&space).await?;
                 }
             }
             Action::RecordDisk(disk) => {
-                self.write(SpaceStatus { disk, ..status }).await?;
+                self.record(Event::DiskMeasured(disk)).await?;
                 self.record_changes(report.and_then(|report| report.usage.changes)).await?;
             }
-            Action::RecordCommandFailure(why) => {
-                self.write(SpaceStatus { command_failure: Some(why), ..status }).await?;
+            Action::RecordWorkspace(report) => {
+                self.record_workspace(report, status.generation).await?
             }
-            Action::RecordWorkspace(report) => self.record_workspace(*report, status).await?,
             Action::SaveImage => return Ok(self.save_image(&status).await),
             Action::Revive(interruption) => {
                 self.revive(interruption, status, &instances.unwrap_or_default()).await?;
@@ -226,9 +196,6 @@ impl Worker {
             }
             Action::WaitForPeer => {
                 self.context.freshness.wait_for_peer(&self.context.replica).await;
-            }
-            Action::PublishStandIn(stand_in) => {
-                self.write(SpaceStatus { stand_in, ..status }).await?;
             }
             Action::StopForHome(instance) => {
                 if let Some(home) = home {
@@ -257,16 +224,11 @@ impl Worker {
             Step::Idle => return Ok(Next::Wait),
             Step::IdleFor(limit) => return Ok(Next::WaitAtMost(limit)),
             Step::WaitFor(limit) => {
-                self.wait_for_dependencies(limit.min(DEPENDENCY_POLL_INTERVAL), status).await;
+                self.wait_for_dependencies(limit.min(DEPENDENCY_POLL_INTERVAL)).await;
             }
-            Step::SetState(state) => self.become_state(state, status).await?,
-            Step::Health(result) => {
-                let since = self.context.replica.now();
-                let health =
-                    result.map(|(healthy, message)| SpaceHealth { healthy, since, message });
-                self.write(SpaceStatus { health, ..status }).await?;
-            }
-            Step::ResetRestarts => self.write(SpaceStatus { restarts: 0, ..status }).await?,
+            Step::SetState(state) => self.record(Event::Entered(state)).await?,
+            Step::Health(result) => self.record(Event::HealthChanged(result)).await?,
+            Step::ResetRestarts => self.record(Event::Stabilised).await?,
             Step::Start(generation) => {
                 if let Some(space) = space {
                     self.start(&space, generation).await?;
@@ -277,7 +239,7 @@ impl Worker {
                     self.stop_instance(&instance, &status, found).await.result
                 {
                     let cause = format!("stopping the container failed: {cause}");
-                    self.write(SpaceStatus { cause: Some(cause), ..status }).await?;
+                    self.record(Event::StepFailed(CauseKind::Stop, cause)).await?;
                     return Ok(Next::WaitAtMost(RETRY_DELAY));
                 }
             }
@@ -329,11 +291,10 @@ impl Worker {
             Ok(())
         });
         edit.await?;
-        let notice = Some(Notice::new(NoticeKind::Automatic, reason));
-        self.write(SpaceStatus { schedule, notice, ..status }).await
+        self.record(Event::DesiredSet { reason, schedule }).await
     }
 
-    async fn wait_for_dependencies(&self, limit: Duration, status: SpaceStatus) {
+    async fn wait_for_dependencies(&self, limit: Duration) {
         let awaited = self.context.replica.get(self.space).map(|space| space.depends_on.clone());
         let awaited = awaited.unwrap_or_default();
         let mut changes = self
@@ -342,11 +303,7 @@ impl Worker {
             .watch_where(move |changed| awaited.contains(&Id::from_uuid(changed.subject().uuid)));
         let names = self.context.replica.get(self.space).map(|space| self.waits_for(&space));
         let Some(names) = names.filter(|names| !names.is_empty()) else { return };
-        let message = format!("waiting for {}", names.join(", "));
-        let notice = Some(Notice::new(NoticeKind::Waiting, message));
-        if notice != status.notice
-            && let Err(error) = self.write(SpaceStatus { notice, ..status }).await
-        {
+        if let Err(error) = self.record(Event::Noted(notices::waiting_for_spaces(&names))).await {
             tracing::error!(space = %self.space, %error, "recording a wait failed");
         }
         let changed = async {
@@ -358,74 +315,13 @@ impl Worker {
         drop(timeout(limit, changed).await);
     }
 
-    pub(super) async fn become_state(
-        &self,
-        state: ObservedState,
-        status: SpaceStatus,
-    ) -> Result<(), EditError> {
-        let status = SpaceStatus { state, cause: None, left_running: false, ..status };
-        let status = match state {
-            ObservedState::Stopped => {
-                let notice = status.notice.clone().filter(|notice| !is_outcome(notice));
-                SpaceStatus {
-                    health: None,
-                    retry: None,
-                    restarts: 0,
-                    command_failure: None,
-                    restart_reason: None,
-                    notice,
-                    ..status
-                }
-            }
-            ObservedState::Running => SpaceStatus {
-                retry: None,
-                notice: status.notice.clone().filter(is_outcome),
-                ..status
-            },
-            _ => status,
-        };
-        self.write(status).await
-    }
-
     pub(super) fn status(&self) -> SpaceStatus {
-        self.context.replica.record(self.space, self.context.me).unwrap_or_default()
+        record::read(&self.context, self.space)
     }
 
-    /// Publishes this server's record. It keeps the part about files, which transfers update.
-    async fn write(&self, status: SpaceStatus) -> Result<(), EditError> {
-        tracing::info!(space = %self.space, state = %status.state, generation = %status.generation);
-        let before = self.status();
-        let same = (before.state, before.generation) == (status.state, status.generation);
-        let now = self.context.replica.now();
-        let since = if same && before.since <= now.plus(MAX_LEAD) { before.since } else { now };
-        let index = self
-            .context
-            .engines
-            .job(self.space.uuid())
-            .map_or(before.engine_index, |job| job.index);
-        let reached = |state, known: Option<Timestamp>| {
-            let known = known.filter(|_| before.generation == status.generation);
-            known.or((status.state == state).then_some(since))
-        };
-        let status = SpaceStatus {
-            since,
-            provisioned: reached(ObservedState::Starting, before.provisioned),
-            ready: reached(ObservedState::Running, before.ready),
-            engine_index: index,
-            files: before.files.clone(),
-            work: before.work,
-            workspace: workspace::settled(&status),
-            ..status
-        };
-        if status == before {
-            return Ok(());
-        }
-        self.context.replica.publish_record(self.space, &status).await
+    pub(super) async fn record(&self, event: Event) -> Result<(), EditError> {
+        record::write(&self.context, self.space, event).await
     }
-}
-
-fn is_outcome(notice: &Notice) -> bool {
-    notice.kind == NoticeKind::Outcome
 }
 
 fn platform(name: &str) -> Option<Platform> {

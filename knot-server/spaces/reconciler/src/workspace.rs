@@ -24,10 +24,9 @@ use std::{collections::BTreeMap, sync::Arc, time::Duration};
 use futures_util::FutureExt as _;
 use knot_core::{
     agent::workspace::{Checkout, Workspace},
-    generation::Generation,
     model::{
-        EngineAccess, ObservedState, Omission, Repository, Space, SpaceStatus, Template,
-        WorkspaceStatus,
+        EngineAccess, ObservedState, Omission, Repository, SetupProblemKind, Space, SpaceStatus,
+        Template,
     },
     replica::Doc,
 };
@@ -40,8 +39,7 @@ use self::{builder::Builder, journal::Journal, saved::Saved};
 pub(crate) use self::{
     images::{remove_images, save, sweep},
     layout::Layout,
-    starter::record_failed_services,
-    systems::WAS_RESET,
+    starter::{ServiceNews, report_services},
 };
 use crate::{
     builds::Turn,
@@ -94,23 +92,6 @@ pub(crate) enum Origin {
 /// Digests by path in the checkout; `None` for a missing file.
 type Watched = BTreeMap<String, Option<String>>;
 
-/// Returns what the record of a new generation keeps of the previous one.
-pub(crate) fn carried(
-    before: &SpaceStatus,
-    generation: Generation,
-) -> Option<Box<WorkspaceStatus>> {
-    // Another term may have other files.
-    let before = before.workspace.as_ref().filter(|_| before.generation.term == generation.term)?;
-    let WorkspaceStatus { without_config, head, image_size, volumes, .. } = (**before).clone();
-    Some(Box::new(WorkspaceStatus {
-        without_config,
-        head,
-        image_size,
-        volumes,
-        ..Default::default()
-    }))
-}
-
 /// Returns why the previous generation has failed, if the repository's set-up may have crashed it.
 pub(crate) fn crash_of(before: &SpaceStatus) -> Option<String> {
     let has_crashed = before.state == ObservedState::Failed
@@ -143,7 +124,7 @@ impl<'a> Setup<'a> {
     pub(crate) async fn choose(&self, crash: Option<String>) -> Origin {
         let Some(repository) = &self.space.repository else { return Origin::unread(false) };
         if !allows(self.template, repository) {
-            self.journal.problem(format!(
+            self.lacks_image(format!(
                 "the template no longer allows {}, so the space has only its files: ask an admin to \
                  add it to `repositories`",
                 repository.url
@@ -211,7 +192,7 @@ impl<'a> Setup<'a> {
         let instead =
             if previous.is_some() { "its previous image" } else { "the template's image" };
         let name = &self.space.name;
-        self.journal.problem(format!(
+        self.lacks_image(format!(
             "{why}. The space runs {instead}; run `knot space rebuild {name}` to try again"
         ));
         match previous {
@@ -228,10 +209,14 @@ impl<'a> Setup<'a> {
     /// Gives up the repository's image for this start.
     pub(crate) fn retreat(&self, why: &str) -> Origin {
         let name = &self.space.name;
-        self.journal.problem(format!(
+        self.lacks_image(format!(
             "{why}. The space runs the template's image; mend the cause, and run `knot space rebuild {name}`"
         ));
         Origin::Template { may_clone: false, watched: Watched::new() }
+    }
+
+    fn lacks_image(&self, message: String) {
+        self.journal.problem(SetupProblemKind::NoImage, "", message);
     }
 
     async fn wait_for_turn(&self) -> Turn {

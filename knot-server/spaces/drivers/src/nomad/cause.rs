@@ -9,9 +9,6 @@ use super::{
     model::{Allocation, Evaluation, Metric, TaskEvent},
 };
 
-/// The beginning of the reason that a node lacks a resource.
-const TOO_LITTLE: &str = "too little";
-
 /// Returns why an allocation has ended before the agent in `task` ran.
 pub(super) fn of_task(spec: &InstanceSpec, allocation: &Allocation, task: &str) -> StartError {
     match allocation.failure(task) {
@@ -80,11 +77,12 @@ pub(super) fn of_placement(
         let cause = newest.status_description.clone();
         return Some(StartError::NoRoom { cause });
     }
-    Some(of_refusal(spec, described(newest.failed.as_ref()?.values().next()?)))
+    let metric = newest.failed.as_ref()?.values().next()?;
+    Some(of_refusal(spec, described(metric), is_exhausted(metric)))
 }
 
 /// Returns the error for the scheduler's reasons against all nodes.
-pub(super) fn of_refusal(spec: &InstanceSpec, cause: String) -> StartError {
+pub(super) fn of_refusal(spec: &InstanceSpec, cause: String, is_exhausted: bool) -> StartError {
     let claimed = spec.mounts.iter().find(|mount| {
         let id = mount.volume.id.to_string();
         cause.contains(&id) && cause.contains("claim")
@@ -92,7 +90,7 @@ pub(super) fn of_refusal(spec: &InstanceSpec, cause: String) -> StartError {
     match claimed {
         Some(mount) => VolumeError::Claimed { volume: mount.volume.id, by: cause }.into(),
         None if cause.contains("reserved port collision") => StartError::PortTaken { cause },
-        None if cause.contains(TOO_LITTLE) => StartError::NoRoom { cause },
+        None if is_exhausted => StartError::NoRoom { cause },
         None => StartError::NoRoom {
             cause: format!(
                 "{cause}; check `nomad node status`, `nomad.datacenters`, and the template's \
@@ -102,10 +100,15 @@ pub(super) fn of_refusal(spec: &InstanceSpec, cause: String) -> StartError {
     }
 }
 
+/// Returns whether a node has too little of a resource.
+pub(super) fn is_exhausted(metric: &Metric) -> bool {
+    metric.dimension_exhausted.iter().flatten().next().is_some()
+}
+
 /// Returns the scheduler's reasons against the nodes, without knot's own choice of a node.
 pub(super) fn described(metric: &Metric) -> String {
     let exhausted = metric.dimension_exhausted.iter().flatten();
-    let exhausted = exhausted.map(|(resource, _)| format!("{TOO_LITTLE} {resource}"));
+    let exhausted = exhausted.map(|(resource, _)| format!("too little {resource}"));
     let filtered = metric.constraint_filtered.iter().flatten().map(|(reason, _)| reason.clone());
     let filtered = filtered.filter(|reason| !reason.starts_with(job::NODE_ID));
     let reasons: Vec<_> = exhausted.chain(filtered).collect();

@@ -194,7 +194,7 @@ impl Nomad {
         let mut spec = spec.clone();
         spec.mounts.retain(|mount| Kind::of(&mount.volume) != Kind::Host);
         let id = job::id(self.owner.cluster, spec.launch.space);
-        let mut reasons = Vec::new();
+        let (mut reasons, mut is_exhausted) = (Vec::new(), false);
         for node in nodes {
             if let Some(obstacle) = node.obstacle() {
                 reasons.push(format!("{} {obstacle}", node.name));
@@ -210,13 +210,15 @@ impl Nomad {
             match plan.failed.unwrap_or_default().values().next() {
                 None => return Ok(node),
                 Some(metric) => {
+                    is_exhausted |= reasons.len() < MAX_REASONS && cause::is_exhausted(metric);
                     reasons.push(format!("{}: {}", node.name, cause::described(metric)))
                 }
             }
         }
         reasons.truncate(MAX_REASONS);
         let reasons = Some(reasons.join(", ")).filter(|reasons| !reasons.is_empty());
-        Err(cause::of_refusal(&spec, reasons.unwrap_or_else(|| "it has no nodes".to_owned())))
+        let reasons = reasons.unwrap_or_else(|| "it has no nodes".to_owned());
+        Err(cause::of_refusal(&spec, reasons, is_exhausted))
     }
 }
 

@@ -25,11 +25,11 @@ use tokio::{
 };
 use uuid::Uuid;
 
-use super::progress::Transfer;
+use super::{progress::Transfer, reply::Reply};
 use crate::{
     context::Context,
     failure::Failure,
-    files::{self, BUFFER, Files, Reader, WriteError, buffered, shorten},
+    files::{self, BUFFER, Files, OpenError, Reader, WriteError, buffered, shorten},
     plan::{MOVE_DEADLINE, STOP_DEADLINE, copying_move},
 };
 
@@ -52,6 +52,9 @@ pub struct CopyRequest {
     /// The id of the stream for its lanes.
     #[serde(default)]
     lanes: Option<Uuid>,
+    /// Whether the target understands [`Reply::Missing`].
+    #[serde(default)]
+    knows_missing: bool,
 }
 
 impl CopyRequest {
@@ -88,7 +91,7 @@ pub(crate) async fn serve(
 
 async fn send_round(
     context: &Context,
-    CopyRequest { space, placement, last, .. }: CopyRequest,
+    CopyRequest { space, placement, last, knows_missing, .. }: CopyRequest,
     send: &mut (impl AsyncWrite + Unpin),
     receive: impl AsyncRead + Unpin,
 ) -> Result<(), Failure> {
@@ -97,10 +100,12 @@ async fn send_round(
         && (!last || has_stopped(context, space, context.me, placement));
     let files = match is_current {
         true => files::open(context, space).await,
-        false => Err(Failure("the home does not know this move".to_owned())),
+        false => {
+            Err(OpenError::Unavailable(Failure("the home does not know this move".to_owned())))
+        }
     };
-    let trees = files.as_ref().map(Files::trees).map_err(|Failure(why)| why);
-    write_frame(send, &trees, MAX_AGENT_FRAME).await?;
+    let reply = Reply::new(files.as_ref().map(Files::trees), knows_missing);
+    write_frame(send, &reply, MAX_AGENT_FRAME).await?;
     let files = files?;
     let (mut send, mut receive) = (BufWriter::with_capacity(BUFFER, send), buffered(receive));
     for tree in files.trees() {
@@ -193,7 +198,7 @@ impl Receiver<'_> {
                 Err(WriteError::Interrupted(why)) => why,
             };
             let failing = first_failure.get_or_insert_with(Instant::now).elapsed();
-            if failing > MOVE_DEADLINE || why.ends_with(files::START_FIRST) {
+            if failing > MOVE_DEADLINE {
                 return Err(Failure(why));
             }
             tracing::info!(space = %self.transfer.space, why, "copying files was interrupted");
@@ -202,7 +207,8 @@ impl Receiver<'_> {
     }
 
     async fn round(&mut self, last: bool) -> Result<(), WriteError> {
-        let (mut send, mut receive, trees) = self.request(last).await?;
+        let (mut send, mut receive, reply) = self.request(last).await?;
+        let trees = reply.trees()?;
         let files = match self.files.take().filter(|files| files.trees() == trees) {
             Some(files) => files,
             None => self.transfer.open(&trees).await?,
@@ -223,16 +229,16 @@ impl Receiver<'_> {
     async fn request(
         &self,
         last: bool,
-    ) -> Result<(lanes::Sender, BufReader<lanes::Receiver>, Vec<Tree>), Failure> {
+    ) -> Result<(lanes::Sender, BufReader<lanes::Receiver>, Reply), Failure> {
         let Transfer { context, space, placement, .. } = *self.transfer;
         let (net, home, id) = (context.net.clone(), self.home(), Uuid::new_v4());
-        let request = CopyRequest { space, placement, last, lanes: Some(id) };
+        let request = CopyRequest { space, placement, last, lanes: Some(id), knows_missing: true };
         let (send, receive) =
             lanes::wrap(open(net.clone(), home, PeerQuery::Copy { request }).await?);
         let open_lane = move |lane| open(net.clone(), home, PeerQuery::Lane(lane));
         lanes::steer(&send, id, context.net.agents().budget(), open_lane);
         let mut receive = buffered(receive);
-        let trees: Result<_, String> = files::receive(&mut receive).await?;
-        Ok((send, receive, trees.map_err(Failure)?))
+        let reply = files::receive(&mut receive).await?;
+        Ok((send, receive, reply))
     }
 }

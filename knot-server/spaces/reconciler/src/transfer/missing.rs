@@ -8,12 +8,13 @@ use knot_core::{
 };
 use uuid::Uuid;
 
-use super::{discard, progress::Transfer, restore::write_patiently, status, tell};
+use super::{discard, progress::Transfer, restore::write_patiently};
 use crate::{
     context::Context,
     drivers::Driver,
     failure::Failure,
     files::Storage,
+    record::{self, notices},
     volumes::{self, missing::Missing},
 };
 
@@ -24,15 +25,15 @@ pub(crate) async fn restore_missing(
     space: &Doc<Space>,
     driver: &dyn Driver,
 ) -> Result<(), Failure> {
-    let record = status(context, space.id());
+    let status = record::read(context, space.id());
     for missing in volumes::missing::find(context, space, driver).await? {
         let Missing { tree, name, id, other_platform } = missing;
         // At once, because a restart relies on the mark to refuse before it stops the space.
         if let Some(engine) = id.filter(|_| other_platform.is_none()) {
             volumes::missing::mark_lost(context, tree.volume(space.id()), engine).await?;
         }
-        if record.files.empty_for == Some(record.generation) {
-            tell(context, space.id(), format!("{name} was missing, and starts empty")).await?;
+        if status.files.empty_for == Some(status.generation) {
+            record::warn(context, space.id(), notices::volume_emptied(&tree, &name)).await?;
             continue;
         }
         // The other platform has newer files than any backup may have.
@@ -45,10 +46,8 @@ pub(crate) async fn restore_missing(
                 space.name
             ))
         })?;
-        let time = snapshot.time;
-        let message =
-            format!("{name} had disappeared, and has the files of the backup from {time}");
-        tell(context, space.id(), message).await?;
+        let notice = notices::volume_restored(&tree, &name, snapshot.time);
+        record::warn(context, space.id(), notice).await?;
     }
     Ok(())
 }

@@ -13,13 +13,14 @@ use knot_core::{
 use tokio::time::{Instant, sleep, timeout};
 use tokio_util::sync::{CancellationToken, DropGuard};
 
-use super::{progress::Transfer, status, update};
+use super::progress::Transfer;
 use crate::{
     context::Context,
     drivers::{Driver, MAX_PAUSE},
     failure::Failure,
     files::{self, Files, Storage, WriteError, shorten},
     plan::MOVE_DEADLINE,
+    record::{self, FilesEvent},
 };
 
 /// After a round that is this short, the original is paused.
@@ -61,9 +62,7 @@ async fn copy_patiently(transfer: &Transfer<'_>, space: &Space) -> Result<(), Fa
             Err(WriteError::Failed(why)) => return Err(Failure(why)),
             Err(WriteError::Interrupted(why)) => why,
         };
-        if first_failure.get_or_insert_with(Instant::now).elapsed() > MOVE_DEADLINE
-            || why.ends_with(files::START_FIRST)
-        {
+        if first_failure.get_or_insert_with(Instant::now).elapsed() > MOVE_DEADLINE {
             return Err(Failure(why));
         }
         tracing::info!(space = %transfer.space, why, "copying the original was interrupted");
@@ -85,7 +84,7 @@ fn check_original(context: &Context, space: &Space) -> Result<Id<Space>, Failure
 async fn copy(transfer: &Transfer<'_>, original: Id<Space>) -> Result<(), WriteError> {
     let context = transfer.context;
     let driver = Storage::of(context, original).await?.driver;
-    let before = status(context, original);
+    let before = record::read(context, original);
     let from = match driver.can_pause() {
         true => {
             // A server that was killed during a copy has left the original paused.
@@ -109,12 +108,13 @@ async fn copy(transfer: &Transfer<'_>, original: Id<Space>) -> Result<(), WriteE
         (true, true) => rounds.end_paused(&*driver, original, &before).await?,
         (true, false) => rounds.end_quiet().await?,
     }
-    let now = status(context, original);
+    let now = record::read(context, original);
     if now.generation != before.generation && before.is_usable() {
         return Err(WriteError::Interrupted("the original was restarted".to_owned()));
     }
     tokio::join!(rounds.from.close(), rounds.to.close());
-    let noted = update(context, transfer.space, |status| status.files.systems = now.files.systems);
+    let noted =
+        record::write(context, transfer.space, FilesEvent::Systems(now.files.systems).into());
     Ok(noted.await.map_err(Failure::from)?)
 }
 

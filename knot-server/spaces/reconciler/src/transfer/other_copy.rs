@@ -4,16 +4,17 @@
 use knot_core::{
     agent::files::Item,
     id::Id,
-    model::{Notice, NoticeKind, Placement, Space, Stage, Tree, Volume},
+    model::{Placement, Space, Stage, Tree, Volume},
     replica::Doc,
 };
 
-use super::{install, progress::Transfer, update};
+use super::{install, progress::Transfer};
 use crate::{
     context::Context,
     drivers::HomeDirectory,
     failure::Failure,
     files::{self, Archived, Files, WriteError, shorten},
+    record::{self, notices},
 };
 
 /// Gives a space new volumes with the files of those that are named after `copy`.
@@ -34,9 +35,7 @@ pub(super) async fn restore(
     let unreadable =
         written.map_err(|(WriteError::Interrupted(why) | WriteError::Failed(why))| Failure(why))?;
     if let Some(first) = unreadable {
-        let message = format!("some files could not be read from the archive, such as {first}");
-        let notice = Notice::new(NoticeKind::Outcome, message);
-        update(context, id, |status| status.notice = Some(notice)).await?;
+        record::warn(context, id, notices::files_unreadable(&first)).await?;
     }
     transfer.set_stage(Stage::Ready).await?;
     install(context, id, placement).await

@@ -15,11 +15,11 @@ use tokio::{
     time::{Instant, sleep},
 };
 
-use super::{record, status};
 use crate::{
     context::Context,
     failure::Failure,
     files::{self, Files, Reader, Storage, WriteError, Writer, shorten},
+    record::{self, FilesEvent},
 };
 
 /// How often to publish the number of bytes while it changes.
@@ -48,7 +48,7 @@ impl<'a> Transfer<'a> {
     /// Begins a transfer. It takes over the volumes of an interrupted one.
     pub(super) fn new(context: &'a Context, space: Id<Space>, placement: Placement) -> Self {
         let Incoming { platform, trees, .. } =
-            status(context, space).files.incoming(placement).cloned().unwrap_or_default();
+            record::read(context, space).files.incoming(placement).cloned().unwrap_or_default();
         let incoming = Mutex::new(Incoming { placement, platform, trees, ..Incoming::default() });
         Self { context, space, placement, incoming }
     }
@@ -145,6 +145,6 @@ impl<'a> Transfer<'a> {
 
     async fn publish(&self) -> Result<(), EditError> {
         let incoming = Incoming { updated: Timestamp::now(), ..self.incoming.lock().clone() };
-        record(self.context, self.space, incoming).await
+        record::write(self.context, self.space, FilesEvent::Progressed(incoming).into()).await
     }
 }

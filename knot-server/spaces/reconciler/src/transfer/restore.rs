@@ -4,18 +4,19 @@ use knot_backups::volumes::{Reader, catalogue};
 use knot_core::{
     agent::files::Item,
     id::Id,
-    model::{Notice, NoticeKind, SnapshotRef, Source, Space, Stage, Tree},
+    model::{SnapshotRef, Source, Space, Stage, Tree},
     replica::Doc,
     with_causes,
 };
 use tokio::sync::mpsc;
 
-use super::{belongs_to, copy_original, install, other_copy, progress::Transfer, update};
+use super::{belongs_to, copy_original, install, other_copy, progress::Transfer};
 use crate::{
     context::Context,
     drivers::Platform,
     failure::Failure,
     files::{Files, Storage, WriteError},
+    record::{self, notices},
 };
 
 /// How often to try if the connection to the helper fails.
@@ -101,12 +102,7 @@ async fn open(
     if !backups.has(snapshot).await? {
         for earlier in catalogue::substitutes(replica, snapshot) {
             if backups.has(&earlier.reference).await? {
-                let message = format!(
-                    "its files are from {}: the chosen backup no longer exists",
-                    earlier.time
-                );
-                let notice = Notice::new(NoticeKind::Outcome, message);
-                update(context, space, |status| status.notice = Some(notice)).await?;
+                record::warn(context, space, notices::other_backup(earlier.time)).await?;
                 return Ok(backups.open(&earlier.reference).await?);
             }
         }

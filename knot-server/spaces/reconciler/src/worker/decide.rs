@@ -1,117 +1,65 @@
 //! Decides what the worker of a space does next. This is a pure function.
 //!
-//! Automatic starts and stops come first, then corrections of notices. After that, the worker
-//! follows the plan. If the plan has no step, a server other than the home may act as a stand-in.
+//! The space's deadline comes first, then automatic starts and stops, then corrections of the record. After that, the
+//! worker follows the plan. If the plan has no step, a server other than the home may act as a stand-in.
+
+mod absence;
+mod chores;
+mod deadline;
+mod observation;
 
 use std::{ops::Deref, time::Duration};
 
 use knot_core::{
-    agent::PlannedStop,
-    agent::{Report, workspace::WorkspaceReport},
-    clock::Timestamp,
-    generation::Generation,
+    agent::workspace::WorkspaceReport,
     id::ServerId,
     model::{
-        DesiredState, Notice, NoticeKind, ObservedState, Placement, ScheduleCursor, Space,
-        SpaceStatus, StandInStatus, Template,
+        DesiredState, NoticeTopic, ObservedState, ScheduleCursor, Space, SpaceStatus, Template,
     },
-    replica::Doc,
 };
 
+pub(super) use self::observation::{Home, Memory, Observation, ServiceCheck, ServiceStates};
 use crate::{
-    drivers::{Instance, Job, Platform},
-    freshness::Freshness,
+    drivers::Instance,
     plan::{self, Interruption, Step},
     policy,
+    record::{Event, notices},
     stand_in::{self, Actor},
+    workspace::ServiceNews,
 };
 
-/// Everything that the next action depends on.
-///
-/// Tests have plain values in place of the documents.
+/// What a worker does next, and what it has learned from its observation.
 #[derive(Debug)]
-pub(super) struct Observation<S = Doc<Space>, T = Doc<Template>> {
-    /// This server.
-    pub(super) me: ServerId,
-    /// The time on this server's clock.
-    pub(super) now: Timestamp,
-    /// Whether the space has certainly run for its template's maximum uptime.
-    pub(super) is_past_uptime: bool,
-    /// How up to date this server's database is.
-    pub(super) freshness: Freshness,
-    /// Whether this server must wait for a peer before it acts as a stand-in.
-    pub(super) awaits_peer: bool,
-    /// What the worker remembers.
-    pub(super) memory: Memory,
-    /// The space; `None` if it is deleted or unknown here.
-    pub(super) space: Option<S>,
-    /// Whether the space has a tombstone.
-    pub(super) deleted: bool,
-    /// This server's record about the space.
-    pub(super) status: SpaceStatus,
-    /// Whether `status` or the desired state is only a default, because the real one is damaged or from
-    /// a newer version.
-    pub(super) unreadable: bool,
-    /// The space's instances on this server's engines; `None` while they are unknown, because an
-    /// engine that may run the space does not respond.
-    pub(super) instances: Option<Vec<(Platform, Instance)>>,
-    /// The space's job on a shared engine.
-    pub(super) job: Option<Job>,
-    /// Whether another partition manages the space.
-    pub(super) managed_elsewhere: bool,
-    /// Whether this server is the home, and must replace another copy of the same term on its engine.
-    pub(super) has_rival: bool,
-    /// The newest generation whose agent is connected to a reachable server.
-    pub(super) linked: Option<Generation>,
-    /// The last report from the agent of the generation in `status`.
-    pub(super) report: Option<Report>,
-    /// The space's template, if this server is the home.
-    pub(super) template: Option<T>,
-    /// The time zone of the space's owner, if this server is the home.
-    pub(super) zone: String,
-    /// Whether this server is the home, and the space's owner was deleted.
-    pub(super) ownerless: bool,
-    /// Names of the dependencies that do not run, if this server is the home.
-    pub(super) waits_for: Vec<String>,
-    /// The engine index up to which stand-ins have seen the generation in `status` or a later one.
-    pub(super) stand_in_index: u64,
-    /// The home, if the space is deleted or placed on another server.
-    pub(super) home: Option<Home>,
-    /// The target of the requested move, if this server is the home.
-    pub(super) target: plan::Target,
-}
-
-/// What a worker remembers from one step to the next.
-#[derive(Clone, Copy, Debug)]
-pub(super) struct Memory {
-    /// The generation that this process has seen run, if its engine has responded ever since.
-    pub(super) seen_running: Option<Generation>,
-    /// When the space began to wait for an engine or for its dependencies.
-    pub(super) waiting_since: Option<Timestamp>,
-    /// When this worker began to watch the space.
-    pub(super) watched_since: Timestamp,
-    /// The volume reset for which the older data here has been archived.
-    pub(super) archived: Option<Placement>,
-}
-
-/// The home of a space that this server may have to act for.
-#[derive(Debug)]
-pub(super) struct Home {
-    pub(super) server: ServerId,
-    /// The home's record about the space.
-    pub(super) status: SpaceStatus,
-    /// The server that acts on the space.
-    pub(super) actor: Actor,
-}
-
-/// The next action, and what the worker has learned from its observation.
-#[derive(Debug, PartialEq, Eq)]
 pub(super) struct Decision {
+    pub(super) chores: Vec<Chore>,
     pub(super) action: Action,
-    /// The new value of [`Memory::waiting_since`].
-    pub(super) waiting_since: Option<Timestamp>,
+    /// When to observe again at the latest, whatever the action waits for.
+    pub(super) recheck: Option<Duration>,
+    pub(super) memory: Memory,
     /// Whether the space is held back because the database is stale.
     pub(super) stale: bool,
+}
+
+impl Decision {
+    fn record(&mut self, event: Event) {
+        self.chores.push(Chore::Record(event));
+    }
+
+    fn recheck_in(&mut self, limit: Duration) {
+        self.recheck = Some(self.recheck.map_or(limit, |other| other.min(limit)));
+    }
+}
+
+/// A small task before the action. The action follows even if the task fails, or is due again at once. So no
+/// program in a space can prevent its stop by causing chores.
+#[derive(Debug, PartialEq, Eq)]
+pub(super) enum Chore {
+    /// Record this event.
+    Record(Event),
+    /// Give the agent the current addresses of the servers.
+    SendAddresses,
+    /// Record these changes, with the last output of each service that has failed.
+    ReportServices(Vec<ServiceNews>),
 }
 
 /// The next action of a worker.
@@ -120,21 +68,12 @@ pub(super) enum Action {
     /// Start or stop the space because of its schedule or a limit: set the desired state, and
     /// record the reason and up to when the schedule was processed.
     SetDesired(DesiredState, String, Option<ScheduleCursor>),
-    /// Record up to when the schedule was processed.
-    MarkSchedule(Option<ScheduleCursor>),
-    /// Record when the space will stop.
-    PlanStop(Option<PlannedStop>),
-    /// Replace the times in this server's record that lie in the future.
-    CorrectTimes,
-    /// Remove the notice from this server's record.
-    ClearNotice,
-    /// Record as the home what the space's job on a shared engine requires: its index, this notice,
-    /// and no status as a stand-in.
-    RecordSharedJob(Option<Notice>),
+    /// Delete the space, because its deadline and the grace period have passed.
+    Delete { is_for_disuse: bool },
+    /// Record this event.
+    Record(Event),
     /// Record this size of the space's files, in bytes.
     RecordDisk(u64),
-    /// Record why the main command could not start, or how it failed.
-    RecordCommandFailure(String),
     /// Record this report about the workspace.
     RecordWorkspace(Box<WorkspaceReport>),
     /// Save the instance as an image, because its creation commands have succeeded.
@@ -147,8 +86,6 @@ pub(super) enum Action {
     Plan(Step),
     /// Wait for a peer before acting as a stand-in.
     WaitForPeer,
-    /// Publish this status as a stand-in; `None` withdraws it.
-    PublishStandIn(Option<StandInStatus>),
     /// Stop this instance as a stand-in.
     StopForHome(Instance),
     /// End the worker: this server has nothing left to do for the space.
@@ -182,63 +119,83 @@ pub(crate) fn has_files(me: ServerId, space: &Space, status: &SpaceStatus) -> bo
 pub(super) fn decide(
     seen: &Observation<impl Deref<Target = Space>, impl Deref<Target = Template>>,
 ) -> Decision {
+    let mut decision = Decision {
+        chores: Vec::new(),
+        action: Action::Plan(Step::Idle),
+        recheck: None,
+        memory: Memory { seen_running: seen.seen_running(), overdue_since: None, ..seen.memory },
+        stale: true,
+    };
     if seen.unreadable {
-        return Decision { action: Action::Plan(Step::Idle), waiting_since: None, stale: true };
+        decision.memory.waiting_since = None;
+        return decision;
     }
     let instances: Vec<_> =
         seen.instances.iter().flatten().map(|(_, instance)| instance.clone()).collect();
-    let inputs = seen.plan_inputs(&instances);
-    let stale = plan::waits_for_data(&inputs);
-    let record = |action| Decision { action, waiting_since: seen.memory.waiting_since, stale };
+    let mut inputs = seen.plan_inputs(&instances);
+    decision.stale = plan::waits_for_data(&inputs);
+    if seen.freshness.may_act() {
+        seen.follow_volumes(&mut decision);
+        seen.follow_gate(&mut decision);
+        inputs.linked = seen.follow_agent(&mut decision);
+        seen.follow_services(&mut decision);
+    }
+    let urgent = seen.deadline_action(&mut decision);
+    decision.action = urgent.unwrap_or_else(|| next_action(seen, &inputs, &mut decision));
+    decision
+}
+
+/// Returns the action for a space whose deadline requires none.
+fn next_action(
+    seen: &Observation<impl Deref<Target = Space>, impl Deref<Target = Template>>,
+    inputs: &plan::Inputs<'_>,
+    decision: &mut Decision,
+) -> Action {
     if seen.has_future_times() {
-        return record(Action::CorrectTimes);
+        return Action::Record(Event::ClockSetBack);
     }
     let next_automatic = match seen.automatic_action() {
         policy::Action::Wait(until) => until,
-        policy::Action::Mark(schedule) => return record(Action::MarkSchedule(schedule)),
+        policy::Action::Mark(schedule) => return Action::Record(Event::ScheduleApplied(schedule)),
         policy::Action::Stop(reason, schedule) => {
-            return record(Action::SetDesired(DesiredState::Stopped, reason, schedule));
+            return Action::SetDesired(DesiredState::Stopped, reason, schedule);
         }
         policy::Action::Start(reason, schedule) => {
-            return record(Action::SetDesired(DesiredState::Running, reason, schedule));
+            return Action::SetDesired(DesiredState::Running, reason, schedule);
         }
     };
     let correction = seen.notice_action().or_else(|| seen.disk_action());
     if let Some(action) =
         correction.or_else(|| seen.command_action()).or_else(|| seen.stop_action())
     {
-        return record(action);
+        return action;
     }
-    if seen.has_rival && seen.freshness.may_act() && !seen.managed_elsewhere && !stale {
-        return record(Action::RaiseTerm);
+    if seen.has_rival && seen.freshness.may_act() && !seen.managed_elsewhere && !decision.stale {
+        return Action::RaiseTerm;
     }
-    let step = plan::next_step(&inputs);
+    let step = plan::next_step(inputs);
     let seen_running = seen.memory.seen_running == Some(seen.status.generation);
-    if let Some(interruption) = Interruption::behind(&step, &inputs, seen_running) {
-        return Decision { action: Action::Revive(interruption), waiting_since: None, stale };
+    if let Some(interruption) = Interruption::behind(&step, inputs, seen_running) {
+        decision.memory.waiting_since = None;
+        return Action::Revive(interruption);
     }
     if let Some(action) = seen.workspace_action(&step) {
-        return record(action);
+        return action;
     }
     let waits = matches!(step, Step::WaitFor(_))
         || (inputs.engine_unresponsive && matches!(step, Step::IdleFor(_)));
+    decision.memory.waiting_since = waits.then_some(inputs.waiting_since);
     let until_automatic =
         next_automatic.map(|at| Duration::from_millis((at.0 - seen.now.0).try_into().unwrap_or(0)));
-    let action = match (step, until_automatic) {
+    match (step, until_automatic) {
         (Step::Idle, None) => seen.idle_action(),
         (Step::Idle, Some(limit)) => Action::Plan(Step::IdleFor(limit)),
         (Step::IdleFor(limit), Some(other)) => Action::Plan(Step::IdleFor(limit.min(other))),
         (step, _) => Action::Plan(step),
-    };
-    Decision { action, waiting_since: waits.then_some(inputs.waiting_since), stale }
+    }
 }
 
 impl<S: Deref<Target = Space>, T: Deref<Target = Template>> Observation<S, T> {
-    /// Returns the space if this server is its home.
-    fn own_space(&self) -> Option<&Space> {
-        self.space.as_deref().filter(|space| space.placement.server == self.me)
-    }
-
     fn plan_inputs<'a>(&'a self, instances: &'a [Instance]) -> plan::Inputs<'a> {
         let Self { status, memory, now, .. } = self;
         let space = self.space.as_deref();
@@ -281,7 +238,8 @@ impl<S: Deref<Target = Space>, T: Deref<Target = Template>> Observation<S, T> {
             inputs.space.desired == DesiredState::Running && self.status.is_usable()
         };
         let planned = policy::planned_stop(&self.policy_inputs().filter(is_running)?);
-        (planned != self.status.planned_stop()).then_some(Action::PlanStop(planned))
+        (planned != self.status.planned_stop())
+            .then_some(Action::Record(Event::StopPlanned(planned)))
     }
 
     fn policy_inputs(&self) -> Option<policy::Inputs<'_>> {
@@ -312,7 +270,7 @@ impl<S: Deref<Target = Space>, T: Deref<Target = Template>> Observation<S, T> {
         if !self.freshness.may_act() {
             None
         } else if self.has_obsolete_notice() {
-            Some(Action::ClearNotice)
+            Some(Action::Record(Event::Checked(NoticeTopic::Waiting, Vec::new())))
         } else {
             self.own_space().and_then(|_| self.shared_job_action())
         }
@@ -322,13 +280,9 @@ impl<S: Deref<Target = Space>, T: Deref<Target = Template>> Observation<S, T> {
     /// run. A deletion waits for the last backup.
     fn has_obsolete_notice(&self) -> bool {
         let space = self.space.as_deref();
-        self.has_notice(NoticeKind::Waiting)
+        notices::find(&self.status, NoticeTopic::Waiting).is_some()
             && self.status.state != ObservedState::Deleting
             && space.is_none_or(|space| space.desired == DesiredState::Stopped)
-    }
-
-    fn has_notice(&self, kind: NoticeKind) -> bool {
-        self.status.notice.as_ref().is_some_and(|notice| notice.kind == kind)
     }
 
     /// Returns what the home must record about the job on a shared engine, if anything.
@@ -338,21 +292,16 @@ impl<S: Deref<Target = Space>, T: Deref<Target = Template>> Observation<S, T> {
     fn shared_job_action(&self) -> Option<Action> {
         let Self { status, job, .. } = self;
         let job = job.as_ref();
-        if status.stand_in.is_some() {
-            // This server was a stand-in before it became the home.
-            return Some(Action::RecordSharedJob(status.notice.clone()));
-        }
-        let notice = job.filter(|_| self.managed_elsewhere).map(|job| {
-            Notice::new(NoticeKind::ManagedElsewhere, stand_in::managed_elsewhere_message(job))
-        });
-        let concerns_job = notice.is_some() || self.has_notice(NoticeKind::ManagedElsewhere);
-        if concerns_job && notice != status.notice {
-            return Some(Action::RecordSharedJob(notice));
-        }
+        let message =
+            job.filter(|_| self.managed_elsewhere).map(stand_in::managed_elsewhere_message);
+        let notice = message.map(notices::managed_elsewhere);
         let is_behind = job.is_some_and(|job| job.index > status.engine_index)
             && self.stand_in_index > status.engine_index;
-        (is_behind && !self.managed_elsewhere)
-            .then(|| Action::RecordSharedJob(status.notice.clone()))
+        // This server may have been a stand-in before it became the home.
+        let is_due = status.stand_in.is_some()
+            || notice.as_ref() != notices::find(status, NoticeTopic::ManagedElsewhere)
+            || (is_behind && !self.managed_elsewhere);
+        is_due.then_some(Action::Record(Event::JobSeen(notice)))
     }
 
     /// Records the size of the space's files if it has changed much. Other servers check it before
@@ -376,7 +325,7 @@ impl<S: Deref<Target = Space>, T: Deref<Target = Template>> Observation<S, T> {
             && self.own_space().is_some()
             && matches!(self.status.state, ObservedState::Starting | ObservedState::Running)
             && self.status.command_failure.is_none();
-        is_due.then(|| Action::RecordCommandFailure(why.clone()))
+        is_due.then(|| Action::Record(Event::CommandFailed(why.clone())))
     }
 
     /// Returns what the agent's report about the workspace requires before the plan's next step.
@@ -385,9 +334,9 @@ impl<S: Deref<Target = Space>, T: Deref<Target = Template>> Observation<S, T> {
     fn workspace_action(&self, step: &Step) -> Option<Action> {
         let (recorded, reported) =
             (self.status.workspace.as_ref()?, self.report.as_ref()?.workspace.as_ref()?);
-        let has_agent = self.status.is_usable() || self.status.state == ObservedState::Starting;
-        self.own_space()
-            .filter(|_| has_agent && self.freshness.may_act() && self.instances.is_some())?;
+        self.own_space().filter(|_| {
+            self.expects_agent() && self.freshness.may_act() && self.instances.is_some()
+        })?;
         let is_running = *step == Step::SetState(ObservedState::Running);
         let is_idle = matches!(step, Step::Idle | Step::IdleFor(_));
         if (is_running || is_idle) && recorded.reported != **reported {
@@ -436,7 +385,7 @@ impl<S: Deref<Target = Space>, T: Deref<Target = Template>> Observation<S, T> {
         });
         match step {
             stand_in::Step::Idle => None,
-            stand_in::Step::Publish(stand_in) => Some(Action::PublishStandIn(stand_in)),
+            stand_in::Step::Publish(stand_in) => Some(Action::Record(Event::StoodIn(stand_in))),
             stand_in::Step::Stop(instance) => Some(Action::StopForHome(instance)),
         }
     }

@@ -6,7 +6,7 @@ use std::time::Duration;
 use knot_core::{
     agent::query::Work,
     agent::{Usage, stop_limit},
-    model::{Notice, NoticeKind, ObservedState, Space, SpaceStatus},
+    model::{ObservedState, Space, SpaceStatus},
     replica::{Doc, EditError},
 };
 use tokio::time::timeout;
@@ -23,7 +23,8 @@ use crate::{
     logs::Kind,
     masks,
     plan::{self, Cause},
-    restart, transfer, volumes, workspace,
+    record::{Event, FilesEvent, notices},
+    restart, volumes, workspace,
 };
 
 /// Maximum length of the last line of output that a cause quotes, in bytes.
@@ -64,10 +65,8 @@ impl Worker {
         let (output, disk) = Usage::split_off_disk(output);
         let (output, changes) = Usage::split_off_changes(output);
         let (output, work) = Work::split_off(output);
-        if let Some(work) = work.map(|work| (instance.labels.generation, work)) {
-            transfer::update(&self.context, self.space, move |status| status.work = Some(work))
-                .await
-                .ok();
+        if let Some(work) = work {
+            self.record(FilesEvent::WorkLeft(instance.labels.generation, work).into()).await.ok();
         }
         let last_line = self.store_output(instance, &mask.bytes(output));
         if let Some(bytes) = disk {
@@ -97,7 +96,7 @@ impl Worker {
         let status = self.status();
         let disk = disk_of(&status, bytes);
         match is_worth_recording(status.disk, disk) {
-            true => self.write(SpaceStatus { disk, ..status }).await,
+            true => self.record(Event::DiskMeasured(disk)).await,
             false => Ok(()),
         }
     }
@@ -108,8 +107,7 @@ impl Worker {
         let Some(bytes) = bytes.filter(|bytes| is_worth_recording(recorded, *bytes)) else {
             return Ok(());
         };
-        transfer::update(&self.context, self.space, |status| status.files.systems.changes = bytes)
-            .await
+        self.record(FilesEvent::ChangesMeasured(bytes).into()).await
     }
 
     /// Stores the output of a container, and returns its last line.
@@ -150,22 +148,10 @@ impl Worker {
         let max_restarts = template.and_then(|template| template.health_restarts).unwrap_or(0);
         let (retry, retry_message) =
             restart::next_retry(&cause, &status, max_restarts, self.context.replica.now());
-        let restart_reason = match retry {
-            Some(_) if cause.is_crash() => Some(reason.clone()),
-            _ => status.restart_reason.clone(),
-        };
+        let restart_reason = (retry.is_some() && cause.is_crash()).then(|| reason.clone());
         reason.push_str(&retry_message);
         tracing::warn!(space = %self.space, reason, "space failed");
-        let left_running = cause.leaves_running();
-        let generation = match cause {
-            Cause::WaitedFor(generation, _) => generation,
-            _ => status.generation,
-        };
-        let status = SpaceStatus { agent_missing: cause == Cause::NoAgent, ..status };
-        let status =
-            SpaceStatus { generation, retry, restart_reason, left_running, notice: None, ..status };
-        self.write(SpaceStatus { state: ObservedState::Failed, cause: Some(reason), ..status })
-            .await
+        self.record(Event::Failed { cause, why: reason, retry, restart_reason }).await
     }
 
     /// Archives the data that the space left here before its last volume reset.
@@ -193,10 +179,7 @@ impl Worker {
 
     pub(super) async fn remove_leftovers(&self, status: SpaceStatus) -> Result<Next, EditError> {
         if let Some(message) = backups::delays_removal(&self.context, self.space) {
-            let notice = Some(Notice::new(NoticeKind::Waiting, message));
-            if notice != status.notice {
-                self.write(SpaceStatus { notice, ..status }).await?;
-            }
+            self.record(Event::Noted(notices::waiting(message))).await?;
             return Ok(Next::WaitAtMost(RETRY_DELAY));
         }
         if let Ok(driver) = self.driver(&status.driver)
@@ -210,8 +193,7 @@ impl Worker {
         }
         self.context.logs.remove(self.space.uuid());
         self.context.usages.remove(self.space.uuid());
-        self.write(SpaceStatus { state: ObservedState::Gone, cause: None, notice: None, ..status })
-            .await?;
+        self.record(Event::Entered(ObservedState::Gone)).await?;
         Ok(Next::Continue)
     }
 }

@@ -3,7 +3,7 @@
 use knot_core::{
     clock::Timestamp,
     id::Author,
-    model::{Move, MovedVolumes, Notice, NoticeKind, Placement, Source, Space, SpaceStatus},
+    model::{CauseKind, Move, MovedVolumes, Placement, Source, Space, SpaceStatus},
     replica::{Doc, EditError},
 };
 
@@ -11,6 +11,7 @@ use super::{Next, RETRY_DELAY, Worker};
 use crate::{
     failure::Failure,
     plan::{FilesStep, Target, copying_move},
+    record::{Event, FilesEvent, notices},
     transfer,
 };
 
@@ -27,18 +28,6 @@ impl Worker {
         let (_, heard) = *self.heard.get_or_insert((news, now));
         let reachable = self.context.net.links().is_reachable(placement.server);
         Target { incoming: files.incoming, heard, reachable }
-    }
-
-    /// Tells users of volumes that have disappeared. A failed commit is repeated at the next step.
-    pub(super) async fn record_missing_volumes(&self) {
-        let (context, space) = (&*self.context, self.space);
-        let mut missing = context.lost.borrow().get(&space).cloned().unwrap_or_default();
-        // That list is renewed only from time to time, and a start may just have restored a volume.
-        missing.retain(|name| crate::volumes::missing::is_lost(context, space, name));
-        let Some(status) = context.replica.record::<SpaceStatus>(space, context.me) else { return };
-        if status.files.missing != missing && context.freshness.of(space).may_act() {
-            transfer::update(context, space, |status| status.files.missing = missing).await.ok();
-        }
     }
 
     pub(super) async fn step_files(
@@ -69,16 +58,14 @@ impl Worker {
                 }
             }
             FilesStep::MarkStopped => {
-                let stopped = Some((placement, context.replica.now()));
-                transfer::update(context, space, |status| status.files.stopped_for = stopped)
-                    .await?;
+                self.record(FilesEvent::StoppedForMove(placement).into()).await?;
                 tracing::info!(%space, "space stopped for its move");
             }
             FilesStep::EndMove(cause) => self.end_move(placement, &cause).await?,
             FilesStep::Install => {
                 if let Err(Failure(why)) = transfer::install(context, space, placement).await {
-                    let cause = Some(format!("attaching the new volumes failed: {why}"));
-                    self.write(SpaceStatus { cause, ..self.status() }).await?;
+                    let why = format!("attaching the new volumes failed: {why}");
+                    self.record(Event::StepFailed(CauseKind::Volumes, why)).await?;
                     return Ok(Next::WaitAtMost(RETRY_DELAY));
                 }
             }
@@ -89,8 +76,7 @@ impl Worker {
 
     async fn end_move(&self, placement: Placement, cause: &str) -> Result<(), EditError> {
         tracing::warn!(space = %self.space, cause, "move ended");
-        let notice = Some(Notice::new(NoticeKind::Outcome, format!("the move ended: {cause}")));
-        self.write(SpaceStatus { notice, ..self.status() }).await?;
+        self.record(Event::Noted(notices::move_ended(cause))).await?;
         let ended =
             self.context.replica.edit(self.space, Author::Server(self.context.me), move |edit| {
                 edit.set(Space::move_ended, placement.max(edit.move_ended));

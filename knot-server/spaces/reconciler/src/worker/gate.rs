@@ -1,4 +1,4 @@
-//! Gives the gate of a running space the current rules of its template, and records what it refuses.
+//! Gives the gate of a running space the current rules of its template, and collects what it refuses.
 
 use std::{convert::Infallible, sync::Arc, time::Duration};
 
@@ -6,12 +6,12 @@ use futures_util::StreamExt as _;
 use knot_core::{
     agent::gate::{REFUSED, Rules},
     id::{DocId, Id},
-    model::{Server, SpaceStatus, Template},
+    model::{Server, Template},
     net::server_addresses,
     replica::{Changed, Replica},
     schema::Entity as _,
 };
-use knot_input::outgoing::{Entry, destination};
+use knot_input::outgoing::destination;
 use tokio::{
     sync::{Notify, watch},
     time::{sleep, timeout},
@@ -19,7 +19,7 @@ use tokio::{
 use tokio_util::task::AbortOnDropHandle;
 
 use super::{RETRY_DELAY, Worker, decide::Observation};
-use crate::drivers::{Gates, Instance, State};
+use crate::drivers::{Gates, Instance};
 
 /// The number of refusals that a record names.
 const MAX_RECORDED: usize = 10;
@@ -45,19 +45,16 @@ pub(super) async fn rules(replica: &Replica, template: &Template) -> Option<Rule
 }
 
 impl Worker {
-    /// Records new refusals, and corrects the observation.
-    pub(super) async fn follow_gate(&mut self, seen: &mut Observation) {
+    /// Follows the gate of the running instance, if it has one. Returns its last refusals.
+    pub(super) fn watch_gate(&mut self, seen: &Observation) -> Option<Vec<String>> {
         let template = seen.template.as_ref().filter(|template| template.limits_outgoing());
-        let running = seen.instances.iter().flatten().find(|(_, one)| {
-            one.labels.generation == seen.status.generation && one.state == State::Running
-        });
         let (Some(template), Some((platform, instance)), true) =
-            (template, running, seen.freshness.may_act() && !seen.unreadable)
+            (template, seen.running_instance(), seen.freshness.may_act() && !seen.unreadable)
         else {
             self.gate = None;
-            return;
+            return None;
         };
-        let Some(driver) = self.context.engines.driver(*platform).cloned() else { return };
+        let driver = Arc::clone(self.context.engines.driver(*platform)?);
         self.gate.take_if(|watch| watch.instance != *instance);
         let watch = self.gate.get_or_insert_with(|| {
             let (sender, refused) = watch::channel(seen.status.refused.clone());
@@ -72,19 +69,8 @@ impl Worker {
             });
             GateWatch { instance: instance.clone(), refused, _task: AbortOnDropHandle::new(task) }
         });
-        let mut refused = watch.refused.borrow().clone();
-        refused.retain(|text| !is_listed(template, text));
-        if refused != seen.status.refused {
-            // A failed commit is repeated at the next step.
-            self.write(SpaceStatus { refused, ..seen.status.clone() }).await.ok();
-            seen.status = self.status();
-        }
+        Some(watch.refused.borrow().clone())
     }
-}
-
-fn is_listed(template: &Template, refused: &str) -> bool {
-    let mut entries = template.outgoing.iter().filter_map(|entry| Entry::parse(entry).ok());
-    destination(refused, 0).is_some_and(|to| entries.any(|entry| entry.covers(&to)))
 }
 
 async fn keep_rules(

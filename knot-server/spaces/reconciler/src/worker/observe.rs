@@ -1,4 +1,4 @@
-//! Observes a space for the worker. Nothing here changes a document, a record or an engine.
+//! Observes a space for the worker. Nothing here changes a document or a record.
 
 use std::{cell::LazyCell, sync::Arc, time::Duration};
 
@@ -8,9 +8,16 @@ use knot_core::{
     model::{ObservedState, Space, SpaceStatus},
     replica::{Doc, UnreadableRecord},
 };
+use tokio::time::Instant;
 
 use super::{Worker, decide::Observation, platform};
-use crate::{freshness::Freshness, mask, masks};
+use crate::{
+    expiry::{self, Deadline},
+    freshness::Freshness,
+    mask, masks,
+    record::upgrade,
+    volumes,
+};
 
 impl Worker {
     /// Collects everything that the next decision depends on.
@@ -30,7 +37,9 @@ impl Worker {
         };
         let unreadable =
             unreadable || space.as_ref().is_some_and(|space| space.is_unknown(Space::desired));
-        let status = record.ok().flatten().unwrap_or_default();
+        let record = record.ok().flatten();
+        let missing_volumes = if record.is_some() { self.missing_volumes() } else { Vec::new() };
+        let status = upgrade(record.unwrap_or_default());
         let template = own_space.and_then(|space| replica.get(space.template));
         let report = self.masked_report(status.generation);
         let now = replica.now();
@@ -53,16 +62,23 @@ impl Worker {
             Some(_) => None,
             None => self.observe_home(space.as_deref(), deleted, job.as_ref()),
         };
-        Observation {
+        let deadline = own_space.and_then(|space| {
+            let template = template.as_deref();
+            Deadline::of(space, template, expiry::count(space, template, status.countdowns, now))
+        });
+        let mut seen = Observation {
             me,
             target: self.observe_target(own_space, now),
             now,
+            instant: Instant::now(),
+            is_past_deadline: deadline.is_some_and(|one| replica.has_passed(one.since, one.after)),
             is_past_uptime: (template.as_ref().and_then(|template| template.max_uptime))
                 .is_some_and(|limit| {
                     replica.has_passed(status.started, Duration::from_secs(limit))
                 }),
             freshness,
             awaits_peer: context.freshness.awaits_peer(replica),
+            is_certain: context.freshness.is_certain(replica),
             memory: self.memory,
             unreadable,
             deleted,
@@ -80,7 +96,20 @@ impl Worker {
             space,
             status,
             job,
-        }
+            missing_volumes,
+            refused: None,
+            services: None,
+        };
+        seen.refused = self.watch_gate(&seen);
+        seen.services = self.check_services(&seen).await;
+        seen
+    }
+
+    fn missing_volumes(&self) -> Vec<String> {
+        let mut missing = self.context.lost.borrow().get(&self.space).cloned().unwrap_or_default();
+        // That list is renewed only from time to time, and a start may just have restored a volume.
+        missing.retain(|name| volumes::missing::is_lost(&self.context, self.space, name));
+        missing
     }
 
     fn masked_report(&self, generation: Generation) -> Option<Report> {

@@ -2,18 +2,16 @@
 
 use std::{sync::Arc, time::Duration};
 
-use knot_core::{
-    model::{ObservedState, SpaceStatus},
-    replica::EditError,
-};
+use knot_core::{model::SpaceStatus, replica::EditError};
 use tokio::time::sleep;
 use tokio_util::task::AbortOnDropHandle;
 
-use super::{Worker, decide::Observation};
+use super::Worker;
 use crate::{
     drivers::{Instance, Platform, State},
     failure::Failure,
     plan::Interruption,
+    record::Event,
     restart::{MAX_REVIVALS, revival_delay},
 };
 
@@ -30,20 +28,6 @@ pub(super) struct Turn {
 }
 
 impl Worker {
-    /// Notes whether this process could have seen the end of the space's instance.
-    pub(super) fn remember_instance(&mut self, seen: &Observation) {
-        let Some(instances) = &seen.instances else {
-            self.memory.seen_running = None;
-            return;
-        };
-        let generation = seen.status.generation;
-        let runs =
-            |one: &Instance| one.labels.generation == generation && one.state == State::Running;
-        if instances.iter().any(|(_, instance)| runs(instance)) {
-            self.memory.seen_running = Some(generation);
-        }
-    }
-
     /// Removes an instance that was interrupted, and records that the space must start again.
     pub(super) async fn revive(
         &self,
@@ -58,9 +42,8 @@ impl Worker {
         let reason = detail.unwrap_or_else(|| interruption.to_string());
         tracing::warn!(space = %self.space, reason, "space interrupted");
         let delay = revival_delay(status.restarts);
-        let (state, cause) = match delay {
-            // The plan removes the instance, and starts the next generation only after that.
-            Some(Duration::ZERO) => (ObservedState::Stopping, None),
+        let failure = match delay {
+            Some(Duration::ZERO) => None,
             _ => {
                 let mut cause = match delay {
                     Some(delay) => format!("{reason}; restarting in {} s", delay.as_secs()),
@@ -75,20 +58,11 @@ impl Worker {
                         cause.push_str(&format!("; removing the container failed: {error}"));
                     }
                 }
-                (ObservedState::Failed, Some(cause))
+                Some(cause)
             }
         };
-        self.write(SpaceStatus {
-            state,
-            cause,
-            retry: delay.map(|delay| self.context.replica.now().plus(delay)),
-            restart_reason: Some(reason),
-            left_running: false,
-            health: None,
-            notice: None,
-            ..status
-        })
-        .await
+        let retry = delay.map(|delay| self.context.replica.now().plus(delay));
+        self.record(Event::Interrupted { reason, failure, retry }).await
     }
 
     /// Waits until the home may restart the space by itself.

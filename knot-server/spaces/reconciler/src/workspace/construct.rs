@@ -7,7 +7,7 @@ use std::{
 
 use knot_core::{
     agent::workspace::digest,
-    model::{EngineAccess, Omission, PullPolicy, Repository, Template},
+    model::{EngineAccess, Omission, PullPolicy, Repository, SetupProblemKind, Template},
 };
 use knot_devcontainer::{Base, Config, Files, ImageConfig, ImageName, Project, Reading, Recipe};
 use knot_input::{
@@ -64,7 +64,9 @@ impl Setup<'_> {
             let (head, problem) = step.with(cloned)?;
             // From the next record on, a pull request gets no more credentials.
             self.journal.update(|status| status.head = Some(head));
-            problem.into_iter().for_each(|problem| self.journal.problem(problem));
+            if let Some(message) = problem {
+                self.journal.problem(SetupProblemKind::IncompleteCheckout, "", message);
+            }
             construction.run(watched).await
         };
         let origin = self.with_credentials(&builder, work).await?;
@@ -252,7 +254,8 @@ impl Construction<'_> {
                 Ok(image) => ids.extend(image.map(|(_, image)| (name.clone(), image.id))),
                 Err(Failure(why)) => {
                     let why = format!("{why}; then rebuild the space");
-                    self.setup.journal.problem(format!("service {name} has no image: {why}"));
+                    let message = format!("service {name} has no image: {why}");
+                    self.setup.journal.problem(SetupProblemKind::NoImage, name, message);
                     omissions.push(Omission {
                         source: path.to_owned(),
                         what: format!("service {name}"),

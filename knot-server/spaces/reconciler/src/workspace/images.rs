@@ -5,7 +5,7 @@ use std::{sync::Arc, time::Duration};
 use knot_core::{
     clock::Timestamp,
     id::Id,
-    model::{Space, SpaceStatus, User},
+    model::{SetupProblemKind, Space, SpaceStatus, User},
 };
 use sha2::{Digest as _, Sha256};
 use tokio::time::sleep;
@@ -59,9 +59,12 @@ pub(crate) async fn save(
     };
     match step.with(saved) {
         Ok(size) => journal.update(|status| status.image_size = size),
-        Err(Failure(why)) => journal.problem(format!(
-            "saving the result of the creation commands failed, so the next start runs them again: {why}"
-        )),
+        Err(Failure(why)) => {
+            let message = format!(
+                "saving the result of the creation commands failed, so the next start runs them again: {why}"
+            );
+            journal.problem(SetupProblemKind::NotSaved, "", message);
+        }
     }
     journal.update(|status| status.unsaved = false);
     journal.publish().await;

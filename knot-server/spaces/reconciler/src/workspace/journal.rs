@@ -7,7 +7,7 @@ use knot_core::{
     clock::Timestamp,
     generation::Generation,
     id::Id,
-    model::{Omission, Space, SpaceStatus, WorkspaceStatus},
+    model::{Omission, SetupProblem, SetupProblemKind, Space, WorkspaceStatus},
 };
 use parking_lot::Mutex;
 use tokio::time::Instant;
@@ -18,7 +18,8 @@ use crate::{
     failure::Failure,
     logs::{Kind, Log},
     mask::Mask,
-    masks, transfer,
+    masks,
+    record::{self, Event},
 };
 
 /// Maximum number of omissions in the record. The log has all.
@@ -26,7 +27,7 @@ const MAX_OMISSIONS: usize = 40;
 /// Maximum length of each part of an omission, in characters.
 const MAX_OMISSION_LEN: usize = 300;
 
-/// Writes the workspace's part of a record. Only the space's worker may use it.
+/// Collects the workspace's part of a record. Only the space's worker may use it.
 pub(super) struct Journal<'a> {
     context: &'a Context,
     space: Id<Space>,
@@ -53,10 +54,7 @@ impl<'a> Journal<'a> {
         generation: Generation,
         is_recorded: bool,
     ) -> Self {
-        let read = || {
-            let record: Option<SpaceStatus> = context.replica.record(space, context.me);
-            Mutex::new(*record.and_then(|record| record.workspace).unwrap_or_default())
-        };
+        let read = || Mutex::new(*record::read(context, space).workspace.unwrap_or_default());
         Self { context, space, generation, status: is_recorded.then(read), mask: OnceLock::new() }
     }
 
@@ -80,9 +78,7 @@ impl<'a> Journal<'a> {
     pub(super) async fn publish(&self) {
         let workspace = self.status();
         if workspace.is_some() {
-            transfer::update(self.context, self.space, |status| status.workspace = workspace)
-                .await
-                .ok();
+            record::write(self.context, self.space, Event::SetUp(workspace)).await.ok();
         }
     }
 
@@ -112,15 +108,19 @@ impl<'a> Journal<'a> {
         self.mask.get_or_init(|| masks::of(self.context, self.space, self.generation).into())
     }
 
-    /// Records a failure that does not end the start.
-    pub(super) fn problem(&self, problem: String) {
-        let problem = line(&self.mask().text(&problem), MAX_PROBLEM_LEN);
-        self.log().line(&format!("{} ERROR {problem}", Timestamp::now()));
+    /// Records a failure that does not end the start. An empty `service` stands for the space itself.
+    pub(super) fn problem(&self, kind: SetupProblemKind, service: &str, message: String) {
+        let message = line(&self.mask().text(&message), MAX_PROBLEM_LEN);
+        self.log().line(&format!("{} ERROR {message}", Timestamp::now()));
         self.update(|status| {
-            if status.problems.len() < MAX_PROBLEMS {
-                status.problems.push(problem);
+            if status.home_problems.len() < MAX_PROBLEMS {
+                status.home_problems.push(SetupProblem::new(kind, service, message));
             }
         });
+    }
+
+    pub(super) fn problems(&self) -> Vec<SetupProblem> {
+        self.read(|status| status.home_problems.clone())
     }
 
     pub(super) fn omit(&self, omissions: impl IntoIterator<Item = Omission>) {

@@ -9,7 +9,7 @@ use futures_util::FutureExt as _;
 use knot_core::{
     agent::gate,
     agent::workspace::{DevContainer, Hook, Stage, line},
-    model::{Omission, PullPolicy, Repository, SystemVolume, Template, is_path},
+    model::{NoticeTopic, Omission, PullPolicy, Repository, SystemVolume, Template, is_path},
 };
 use knot_devcontainer::{Ceiling, Plan, Recipe};
 
@@ -23,11 +23,10 @@ use crate::{
     drivers::{InstanceSpec, Progress},
     failure::Failure,
     indexes::volumes_of,
-    transfer, volumes,
+    record::{self, notices},
+    volumes,
 };
 
-/// The words in the notice about a dropped volume. Each start checks again whether they hold.
-const HIDDEN: &str = "is no longer mounted, so its files are hidden";
 /// The name of the volume with the home directory of a development container's user.
 const HOME_VOLUME: &str = "user-home";
 /// The directory with the volumes that a space has, but that nothing mounts elsewhere in it.
@@ -117,7 +116,7 @@ impl Setup<'_> {
         workspace.dotfiles.clone_from(&self.grants.dotfiles);
         workspace.container = container;
         workspace.has_services = !services.is_empty();
-        workspace.notices = self.journal.read(|status| status.problems.clone());
+        workspace.notices = self.journal.problems().into_iter().map(|one| one.message).collect();
         workspace.notices.extend(systems.notices);
         spec.launch.workspace = Some(Box::new(workspace));
         spec.hosts
@@ -127,15 +126,11 @@ impl Setup<'_> {
         }
         let template = Template { volumes, ..self.template.template.clone() };
         volumes::mount(self.context, self.space, &template, &**self.driver, &mut spec).await?;
-        transfer::take_back(self.context, self.space.id(), HIDDEN).await?;
-        for name in volumes::mark_dropped(self.context, self.space, &template).await? {
-            let space = &self.space.name;
-            let message = format!(
-                "the volume {name} {HIDDEN}: run \
-                 `knot volume attach {space}:{name} {space} PATH`, or `knot volume delete {space}:{name}`"
-            );
-            transfer::tell(self.context, self.space.id(), message).await?;
-        }
+        let dropped = volumes::mark_dropped(self.context, self.space, &template).await?;
+        let hidden =
+            dropped.iter().map(|name| notices::volume_hidden(&self.space.name, name)).collect();
+        record::renew_warnings(self.context, self.space.id(), NoticeTopic::VolumeHidden, hidden)
+            .await?;
         for name in &caches {
             volumes::mark_as_cache(self.context, self.space.id(), name).await?;
         }
@@ -195,13 +190,11 @@ impl Setup<'_> {
             draft.spec.launch.runs_engine.then(|| image_volumes::DOCKER_STORAGE.to_owned()),
         );
         let volumes = image_volumes::of("", &paths, is_taken);
-        if volumes.len() > image_volumes::MAX_VOLUMES {
-            let most = image_volumes::MAX_VOLUMES;
-            let message =
-                format!("its image has more than {most} volumes, so a stop empties some of them");
-            transfer::tell(self.context, self.space.id(), message).await?;
-        }
-        let volumes = BTreeMap::from_iter(volumes.into_iter().take(image_volumes::MAX_VOLUMES));
+        let (topic, maximum) = (NoticeTopic::TooManyVolumes, image_volumes::MAX_VOLUMES);
+        let excess = (volumes.len() > maximum).then(|| notices::too_many_volumes(maximum));
+        record::renew_warnings(self.context, self.space.id(), topic, Vec::from_iter(excess))
+            .await?;
+        let volumes = BTreeMap::from_iter(volumes.into_iter().take(maximum));
         let caches = volumes.iter().filter(|(_, path)| image_volumes::is_cache(path));
         draft.caches.extend(caches.map(|(name, _)| name.clone()));
         draft.volumes.extend(volumes.clone());

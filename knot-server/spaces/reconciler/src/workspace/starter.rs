@@ -8,12 +8,9 @@ use std::{
 };
 
 use knot_core::{
-    agent::{
-        excerpt,
-        workspace::{MAX_PROBLEMS, ServicePorts},
-    },
+    agent::{excerpt, workspace::ServicePorts},
     id::Id,
-    model::{Omission, WorkspaceStatus},
+    model::{Omission, SetupProblemKind},
 };
 use parking_lot::Mutex;
 use tokio::time::{sleep, timeout};
@@ -31,8 +28,6 @@ use crate::{
 pub(super) const STEP: &str = "services";
 /// The address of a service that does not run. A connection to it fails at once.
 pub(super) const NOWHERE: IpAddr = IpAddr::V4(Ipv4Addr::BROADCAST);
-/// The beginning of the cause for a service that starts again and again.
-const KEEPS_ENDING: &str = "keeps ending";
 /// How long a service may take to pass its health check.
 const HEALTH_DEADLINE: Duration = Duration::from_secs(5 * 60);
 /// How long a service may run if another one waits for its end.
@@ -235,9 +230,9 @@ impl Starter<'_> {
             Outcome::CheckNotFound(printed) => {
                 let check = self.log_check(name, &service, &printed);
                 let why = format!("lacks the program of its health check{check}");
-                self.journal.problem(format!(
-                    "service {name} {why}; correct the check, or use an image that has it"
-                ));
+                let message =
+                    format!("service {name} {why}; correct the check, or use an image that has it");
+                self.journal.problem(SetupProblemKind::ServiceFailed, name, message);
                 State::Failed
             }
             Outcome::Late(limit, printed) => {
@@ -246,7 +241,7 @@ impl Starter<'_> {
                 let check = printed.map(|printed| self.log_check(name, &service, &printed));
                 let (minutes, check) = (limit.as_secs() / 60, check.unwrap_or_default());
                 let why = format!("did not {goal} within {minutes} min{check}{output}");
-                self.journal.problem(problem(name, &why));
+                record_failure(self.journal, name, &why);
                 State::Failed
             }
         };
@@ -302,7 +297,7 @@ impl Starter<'_> {
     async fn fail(&mut self, name: &str, why: &str) {
         self.states.insert(name.to_owned(), State::Failed);
         withdraw_names(self.journal, self.engine, self.instance, name).await;
-        self.journal.problem(problem(name, why));
+        record_failure(self.journal, name, why);
     }
 
     /// Returns the ports of all services that have not failed.
@@ -316,11 +311,22 @@ impl Starter<'_> {
     }
 }
 
+/// A change of a service after its start.
+#[derive(Debug, PartialEq, Eq)]
+pub(crate) enum ServiceNews {
+    Failed(FailedService),
+    /// The service starts again and again.
+    Restarting(FailedService),
+    /// The service with this name no longer does so.
+    Settled(String),
+}
+
 /// Records the services of a running instance that have failed since their start, or that have recovered.
-pub(crate) async fn record_failed_services(
+pub(crate) async fn report_services(
     context: &Context,
     engine: &dyn Services,
     instance: &Instance,
+    news: Vec<ServiceNews>,
 ) {
     let journal = Journal::new(
         context,
@@ -328,45 +334,34 @@ pub(crate) async fn record_failed_services(
         instance.labels.generation,
         true,
     );
-    // An engine that does not respond is noticed elsewhere.
-    let Ok((failed, restarting)) =
-        tokio::try_join!(engine.failed_services(instance), engine.restarting_services(instance))
-    else {
-        return;
-    };
-    let before = journal.read(|status| status.problems.clone());
-    journal.update(|status| {
-        let has_settled = |name: &&String| restarting.iter().all(|one| one.name != **name);
-        for name in status.services.iter().filter(has_settled) {
-            status
-                .problems
-                .retain(|one| !one.starts_with(&format!("service {name} {KEEPS_ENDING}")));
+    for one in news {
+        match one {
+            ServiceNews::Failed(FailedService { name, id, ended }) => {
+                withdraw_names(&journal, engine, instance, &name).await;
+                let output = log_output(engine, &name, &id, &journal.progress(STEP)).await;
+                record_failure(&journal, &name, &format!("{ended}{output}"));
+            }
+            ServiceNews::Restarting(FailedService { name, id, .. }) => {
+                record_restarts(&journal, engine, &name, &id).await;
+            }
+            ServiceNews::Settled(name) => journal.update(|status| {
+                let kind = SetupProblemKind::ServiceRestarting;
+                status.home_problems.retain(|one| one.kind != kind || one.subject != name);
+            }),
         }
-    });
-    let is_new = |service: &&FailedService| {
-        let subject = format!("service {} ", service.name);
-        journal.read(|WorkspaceStatus { problems, .. }| {
-            problems.len() < MAX_PROBLEMS && !problems.iter().any(|one| one.starts_with(&subject))
-        })
-    };
-    for FailedService { name, id, ended } in failed.iter().filter(is_new) {
-        withdraw_names(&journal, engine, instance, name).await;
-        let output = log_output(engine, name, id, &journal.progress(STEP)).await;
-        journal.problem(problem(name, &format!("{ended}{output}")));
     }
-    for FailedService { name, id, .. } in restarting.iter().filter(is_new) {
-        record_restarts(&journal, engine, name, id).await;
-    }
-    if journal.read(|status| status.problems != before) {
-        journal.publish().await;
-    }
+    journal.publish().await;
+}
+
+fn record_failure(journal: &Journal<'_>, name: &str, why: &str) {
+    let message = format!("service {name} {why}; a restart of the space tries again");
+    journal.problem(SetupProblemKind::ServiceFailed, name, message);
 }
 
 async fn record_restarts(journal: &Journal<'_>, engine: &dyn Services, name: &str, id: &str) {
     let output = log_output(engine, name, id, &journal.progress(STEP)).await;
-    journal.problem(format!(
-        "service {name} {KEEPS_ENDING}{output}; it starts again for half an hour"
-    ));
+    let message = format!("service {name} keeps ending{output}; it starts again for half an hour");
+    journal.problem(SetupProblemKind::ServiceRestarting, name, message);
 }
 
 fn names_of(journal: &Journal<'_>, service: &str) -> Vec<String> {
@@ -399,8 +394,4 @@ async fn log_output(engine: &dyn Services, name: &str, id: &str, progress: &Prog
         [] => String::new(),
         own => format!(" (last output: {})", excerpt(own)),
     }
-}
-
-fn problem(name: &str, why: &str) -> String {
-    format!("service {name} {why}; a restart of the space tries again")
 }

@@ -6,7 +6,9 @@ use std::{collections::BTreeMap, time::Duration};
 
 use knot_core::{
     id::Author,
-    model::{Persist, PullPolicy, Space, SpaceStatus, SystemVolume, SystemsStatus, Tree, Volume},
+    model::{
+        Persist, PullPolicy, SetupProblemKind, Space, SystemVolume, SystemsStatus, Tree, Volume,
+    },
     replica::Doc,
 };
 
@@ -15,16 +17,15 @@ use crate::{
     drivers::{Fit, InstanceSpec, Progress, StartError, SystemSpec, Systems, VolumeSpec},
     failure::Failure,
     indexes::volumes_of,
+    record::{self, FilesEvent, notices},
     systems::{key_of, key_of_repository},
-    transfer, volumes,
+    volumes,
 };
 
 /// The mount point of the space's newest previous changes.
 const PREVIOUS_PATH: &str = "/.previous";
 /// How long previous changes stay. The first start after that removes them.
 const RETENTION: Duration = Duration::from_secs(30 * 24 * 3_600);
-/// The words in the notice about a reset.
-pub(crate) const WAS_RESET: &str = "was reset, because";
 
 /// The volumes and notices that systems add to a layout.
 #[derive(Default)]
@@ -50,11 +51,12 @@ impl Setup<'_> {
         if spec.system.is_none() && known.is_empty() {
             return Ok(Additions::default());
         }
-        // The next start may have the repository's image again.
-        let is_makeshift = self.space.repository.is_some()
-            && self.journal.read(|status| !status.problems.is_empty());
+        let has_config = matches!(origin, Origin::Repository { .. });
+        let is_makeshift =
+            self.journal.problems().iter().any(|one| may_change_images(one.kind, has_config));
         let is_rebuild = self.space.rebuild > self.space.rebuilt && !is_makeshift;
-        let (mut record, mut additions) = (self.systems_record(), Additions::default());
+        let (mut record, mut additions) =
+            (record::read(self.context, self.space.id()).files.systems, Additions::default());
         record.has_newer_image = false;
         let helper_image = spec.image.clone();
         for volume in &known {
@@ -126,10 +128,7 @@ impl Setup<'_> {
             }
         }
         self.add_previous(&mut record, &mut additions).await?;
-        if record != self.systems_record() {
-            transfer::update(self.context, self.space.id(), |status| status.files.systems = record)
-                .await?;
-        }
+        record::write(self.context, self.space.id(), FilesEvent::Systems(record).into()).await?;
         Ok(additions)
     }
 
@@ -162,11 +161,6 @@ impl Setup<'_> {
     /// Returns whether services keep their systems. No helper can read one that runs in another runtime.
     pub(super) fn keeps_services(&self) -> bool {
         self.template.persist == Persist::All && self.template.runtime.is_empty()
-    }
-
-    fn systems_record(&self) -> SystemsStatus {
-        let status = self.context.replica.record::<SpaceStatus>(self.space.id(), self.context.me);
-        status.unwrap_or_default().files.systems
     }
 
     fn volume_named(&self, name: &str) -> VolumeSpec {
@@ -214,12 +208,8 @@ impl Setup<'_> {
         volumes::declare(self.context, self.space, self.template, &aside).await?;
         let path =
             if service.is_empty() { PREVIOUS_PATH.to_owned() } else { format!("/{previous}") };
-        let message = format!(
-            "{} {WAS_RESET} {}: its changes are in {path}",
-            system.describe(),
-            why.replace("; ", ", ")
-        );
-        transfer::tell(self.context, self.space.id(), message).await?;
+        let notice = notices::system_reset(system, why, previous, &path);
+        record::warn(self.context, self.space.id(), notice).await?;
         Ok(engine.reset(&current).await?)
     }
 
@@ -271,10 +261,34 @@ impl Setup<'_> {
     }
 }
 
+/// Returns whether a start without this problem may have other images. This start must then reset no system.
+fn may_change_images(problem: SetupProblemKind, has_config: bool) -> bool {
+    match problem {
+        // The configuration may be in a missing submodule.
+        SetupProblemKind::IncompleteCheckout => !has_config,
+        SetupProblemKind::NotSaved
+        | SetupProblemKind::ServiceFailed
+        | SetupProblemKind::ServiceRestarting => false,
+        _ => true,
+    }
+}
+
 /// Returns the number of a volume with previous changes.
 fn number_of(name: &str) -> Option<u64> {
     match SystemVolume::parse(name)? {
         SystemVolume::Previous(number, _) => Some(number),
         _ => None,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_problem_with_an_image_delays_a_reset() {
+        assert!(may_change_images(SetupProblemKind::NoImage, true));
+        assert!(may_change_images(SetupProblemKind::IncompleteCheckout, false));
+        assert!(!may_change_images(SetupProblemKind::IncompleteCheckout, true));
     }
 }

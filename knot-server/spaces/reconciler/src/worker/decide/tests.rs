@@ -1,11 +1,21 @@
+mod chores;
+mod deadline;
+
 use knot_core::{
-    agent::Startup,
-    model::{Move, ObservedState, WorkspaceStatus},
+    agent::{Report, Startup},
+    clock::Timestamp,
+    generation::Generation,
+    model::{Move, ObservedState, Placement, StandInStatus, WorkspaceStatus},
 };
+use tokio::time::Instant;
 use uuid::Uuid;
 
 use super::*;
-use crate::drivers::{InstanceId, Labels, Owner, Platform, State};
+use crate::{
+    drivers::{InstanceId, Job, Labels, Owner, Platform, State},
+    freshness::Freshness,
+    record::{Moment, apply},
+};
 
 type Seen = Observation<Box<Space>, Box<Template>>;
 
@@ -37,12 +47,13 @@ fn running() -> Seen {
         is_past_uptime: true,
         unreadable: false,
         target: plan::Target::default(),
-        memory: Memory {
-            seen_running: None,
-            waiting_since: None,
-            watched_since: Timestamp(0),
-            archived: None,
-        },
+        memory: Memory::new(Timestamp(0)),
+        instant: Instant::now(),
+        is_past_deadline: false,
+        is_certain: true,
+        missing_volumes: Vec::new(),
+        refused: None,
+        services: None,
         space: space(ME, DesiredState::Running),
         deleted: false,
         status: SpaceStatus {
@@ -83,8 +94,18 @@ fn check(seen: &Seen, expected: Action) {
     assert_eq!(decide(seen).action, expected, "{seen:?}");
 }
 
-/// An expected action, and the change to the record that requires it.
-type Correction = (Action, fn(&mut SpaceStatus));
+/// Decides after some seconds on the monotonic clock, and keeps the memory and the events of the chores.
+fn step(seen: &mut Seen, seconds: u64) -> Decision {
+    seen.instant += Duration::from_secs(seconds);
+    let decision = decide(seen);
+    seen.memory = decision.memory;
+    for chore in &decision.chores {
+        if let Chore::Record(event) = chore {
+            seen.status = apply(seen.status.clone(), event.clone(), Moment::default());
+        }
+    }
+    decision
+}
 
 #[test]
 fn records_are_corrected_before_the_plan_is_followed() {
@@ -93,16 +114,17 @@ fn records_are_corrected_before_the_plan_is_followed() {
     seen.memory.waiting_since = waiting_since;
     seen.status.schedule =
         Some(ScheduleCursor { rule: "mon".to_owned(), processed_until: Timestamp(0) });
-    seen.status.notice = Some(Notice::new(NoticeKind::Waiting, "waiting for db"));
+    seen.status.notices = vec![notices::waiting_for_spaces(&["db".to_owned()])];
     seen.status.stand_in = Some(StandInStatus::default());
-    let corrections: [Correction; 3] = [
-        (Action::MarkSchedule(None), |status| status.schedule = None),
-        (Action::ClearNotice, |status| status.notice = None),
-        (Action::RecordSharedJob(None), |status| status.stand_in = None),
-    ];
-    for (action, correct) in corrections {
-        assert_eq!(decide(&seen), Decision { action, waiting_since, stale: false });
-        correct(&mut seen.status);
+    for event in [
+        Event::ScheduleApplied(None),
+        Event::Checked(NoticeTopic::Waiting, Vec::new()),
+        Event::JobSeen(None),
+    ] {
+        let Decision { action, memory, stale, .. } = decide(&seen);
+        assert_eq!(action, Action::Record(event.clone()));
+        assert_eq!((memory.waiting_since, stale), (waiting_since, false));
+        seen.status = apply(seen.status, event, Moment::default());
     }
     check(&seen, Action::Plan(Step::SetState(ObservedState::Stopping)));
 }
@@ -113,7 +135,7 @@ fn a_wait_ends_when_a_limit_applies() {
         let template = Some(Box::new(Template { max_uptime, ..Template::default() }));
         let mut seen = Seen { now: Timestamp(now), template, ..running() };
         seen.status.restarts = restarts;
-        if let Action::PlanStop(stop) = decide(&seen).action {
+        if let Action::Record(Event::StopPlanned(stop)) = decide(&seen).action {
             seen.status.stop = stop;
         }
         seen
@@ -143,7 +165,7 @@ fn a_wait_keeps_its_start_time_until_it_ends() {
         let waiting_since = |mut seen: Seen| {
             seen.now = now;
             seen.memory.waiting_since = before;
-            decide(&seen).waiting_since
+            decide(&seen).memory.waiting_since
         };
         let for_dependency = Seen {
             status: SpaceStatus::default(),
@@ -161,18 +183,18 @@ fn a_wait_keeps_its_start_time_until_it_ends() {
 
 #[test]
 fn the_home_records_what_a_shared_job_requires() {
-    let notice =
-        Notice::new(NoticeKind::ManagedElsewhere, stand_in::managed_elsewhere_message(&job(ME)));
+    let notice = notices::managed_elsewhere(stand_in::managed_elsewhere_message(&job(ME)));
     let (noted, idle) = (Some(notice), || Action::Plan(Step::Idle));
     for (managed_elsewhere, notice, stand_in_index, expected) in [
         (false, None, 0, idle()),
         (false, None, 5, idle()),
-        (false, None, 7, Action::RecordSharedJob(None)),
-        (true, None, 7, Action::RecordSharedJob(noted.clone())),
+        (false, None, 7, Action::Record(Event::JobSeen(None))),
+        (true, None, 7, Action::Record(Event::JobSeen(noted.clone()))),
         (true, noted.clone(), 7, idle()),
-        (false, noted, 0, Action::RecordSharedJob(None)),
+        (false, noted, 0, Action::Record(Event::JobSeen(None))),
     ] {
-        let status = SpaceStatus { notice, engine_index: 5, ..running().status };
+        let status =
+            SpaceStatus { notices: Vec::from_iter(notice), engine_index: 5, ..running().status };
         let job = Some(job(ME));
         check(&Seen { managed_elsewhere, status, stand_in_index, job, ..running() }, expected);
     }
@@ -233,7 +255,7 @@ fn a_stand_in_waits_for_a_peer_before_it_acts() {
     check(&unwanted(false, Freshness::Unchecked), Action::StopForHome(instance));
     let mut home_is_back = unwanted(true, Freshness::Unchecked);
     home_is_back.home.as_mut().unwrap().actor = Actor::Home;
-    check(&home_is_back, Action::PublishStandIn(None));
+    check(&home_is_back, Action::Record(Event::StoodIn(None)));
 }
 
 #[test]

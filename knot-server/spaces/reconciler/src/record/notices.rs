@@ -1,0 +1,131 @@
+//! The notices of a space, each with its topic, lifetime and sentence. No decision depends on a sentence.
+
+use knot_core::{
+    clock::Timestamp,
+    model::{NoticeLifetime, NoticeTopic, Snapshot, SpaceNotice, SpaceStatus, SystemVolume, Tree},
+};
+
+/// Returns the first notice with this topic.
+pub(crate) fn find(status: &SpaceStatus, topic: NoticeTopic) -> Option<&SpaceNotice> {
+    status.notices.iter().find(|notice| notice.topic == topic)
+}
+
+pub(super) fn new(topic: NoticeTopic, subject: &str, message: String) -> SpaceNotice {
+    let mut notice = SpaceNotice::default();
+    (notice.topic, notice.subject, notice.message) = (topic, subject.to_owned(), message);
+    notice.lifetime = match topic {
+        NoticeTopic::Automatic | NoticeTopic::Waiting | NoticeTopic::ManagedElsewhere => {
+            NoticeLifetime::Transient
+        }
+        NoticeTopic::SystemReset => NoticeLifetime::UntilRestart,
+        _ => NoticeLifetime::UntilStop,
+    };
+    notice
+}
+
+/// Stands for the notices of a topic that do not fit into the record.
+pub(super) fn further(topic: NoticeTopic) -> SpaceNotice {
+    new(topic, "", "the log of its home has further warnings".to_owned())
+}
+
+pub(super) fn automatic(reason: String) -> SpaceNotice {
+    new(NoticeTopic::Automatic, "", reason)
+}
+
+pub(crate) fn waiting(message: String) -> SpaceNotice {
+    new(NoticeTopic::Waiting, "", message)
+}
+
+pub(crate) fn waiting_for_spaces(names: &[String]) -> SpaceNotice {
+    waiting(format!("waiting for {}", names.join(", ")))
+}
+
+pub(super) fn waiting_for_agent() -> SpaceNotice {
+    let message = "waiting for the agent: start it with the command that \
+         `knot space agent-command` prints; if it runs already, check that no firewall \
+         blocks UDP from its machine to the servers";
+    waiting(message.to_owned())
+}
+
+pub(crate) fn managed_elsewhere(message: String) -> SpaceNotice {
+    new(NoticeTopic::ManagedElsewhere, "", message)
+}
+
+pub(crate) fn move_ended(cause: &str) -> SpaceNotice {
+    new(NoticeTopic::MoveEnded, "", format!("the move ended: {cause}"))
+}
+
+pub(crate) fn secrets_withheld(names: &[String]) -> SpaceNotice {
+    let message = format!(
+        "its owner may not use its template, so these secret variables are empty: {}",
+        names.join(", ")
+    );
+    new(NoticeTopic::SecretsWithheld, "", message)
+}
+
+pub(super) fn adopted() -> SpaceNotice {
+    let message = "restarted with its files, because its home was restored from a backup that is \
+                   older than its last start";
+    new(NoticeTopic::Adopted, "", message.to_owned())
+}
+
+pub(crate) fn recovered(backup: Option<&Snapshot>) -> SpaceNotice {
+    let files = match backup {
+        Some(one) if one.is_complete() => format!("its files of {}", one.time),
+        Some(one) => format!("its files of {}, from an incomplete backup", one.time),
+        None => "empty volumes, as it has no backup".to_owned(),
+    };
+    new(NoticeTopic::Recovered, "", format!("its home was restored, and recovered it with {files}"))
+}
+
+pub(crate) fn other_backup(time: Timestamp) -> SpaceNotice {
+    let message = format!("its files are from {time}: the chosen backup no longer exists");
+    new(NoticeTopic::OtherBackup, "", message)
+}
+
+pub(crate) fn files_unreadable(first: &str) -> SpaceNotice {
+    let message = format!("some files could not be read from the archive, such as {first}");
+    new(NoticeTopic::FilesUnreadable, "", message)
+}
+
+pub(super) fn files_inexact(first: &str) -> SpaceNotice {
+    let message = format!("some files have lost their owner or attributes, such as {first}");
+    new(NoticeTopic::FilesInexact, "", message)
+}
+
+pub(crate) fn volume_emptied(tree: &Tree, name: &str) -> SpaceNotice {
+    let message = format!("{name} was missing, and starts empty");
+    new(NoticeTopic::VolumeEmptied, &tree.to_string(), message)
+}
+
+pub(crate) fn volume_restored(tree: &Tree, name: &str, time: Timestamp) -> SpaceNotice {
+    let message = format!("{name} had disappeared, and has the files of the backup from {time}");
+    new(NoticeTopic::VolumeRestored, &tree.to_string(), message)
+}
+
+pub(crate) fn volume_hidden(space: &str, name: &str) -> SpaceNotice {
+    let message = format!(
+        "the volume {name} is no longer mounted, so its files are hidden: run \
+         `knot volume attach {space}:{name} {space} PATH`, or `knot volume delete {space}:{name}`"
+    );
+    new(NoticeTopic::VolumeHidden, &Tree::Volume(name.to_owned()).to_string(), message)
+}
+
+pub(crate) fn too_many_volumes(maximum: usize) -> SpaceNotice {
+    let message =
+        format!("its image has more than {maximum} volumes, so a stop empties some of them");
+    new(NoticeTopic::TooManyVolumes, "", message)
+}
+
+/// The subject is the volume with the `previous` changes, so a second reset does not replace this notice.
+pub(crate) fn system_reset(
+    system: SystemVolume<'_>,
+    why: &str,
+    previous: SystemVolume<'_>,
+    path: &str,
+) -> SpaceNotice {
+    // Semicolons separate notices.
+    let (system, why) = (system.describe(), why.replace("; ", ", "));
+    let message = format!("{system} was reset, because {why}: its changes are in {path}");
+    new(NoticeTopic::SystemReset, &Tree::Volume(previous.to_string()).to_string(), message)
+}

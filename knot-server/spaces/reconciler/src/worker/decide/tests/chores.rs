@@ -1,0 +1,89 @@
+use knot_core::{
+    agent::workspace::MAX_PROBLEMS,
+    model::{
+        SetupProblem,
+        SetupProblemKind::{self, ServiceFailed, ServiceRestarting},
+    },
+};
+
+use super::*;
+use crate::drivers::{Ended, FailedService};
+
+#[test]
+fn missing_volumes_are_recorded_once_and_only_by_a_server_that_may_act() {
+    let lacking = || Seen { missing_volumes: vec!["data".to_owned()], ..running() };
+    assert_eq!(decide(&Seen { freshness: Freshness::Restored, ..lacking() }).chores, []);
+    assert_eq!(decide(&Seen { unreadable: true, ..lacking() }).chores, []);
+    let mut seen = lacking();
+    step(&mut seen, 0);
+    assert_eq!(seen.status.files.missing, ["data"]);
+    assert_eq!(decide(&seen).chores, []);
+}
+
+#[test]
+fn refusals_leave_out_what_the_template_now_allows_and_delay_no_stop() {
+    let refused = Some(vec!["a.example:443".to_owned(), "b.example:443".to_owned()]);
+    let mut seen = Seen { refused, space: space(ME, DesiredState::Stopped), ..running() };
+    seen.template.as_mut().unwrap().outgoing.extend(["a.example:443".to_owned()]);
+    assert_eq!(step(&mut seen, 0).action, Action::Plan(Step::SetState(ObservedState::Stopping)));
+    assert_eq!(seen.status.refused, ["b.example:443"]);
+    assert_eq!(decide(&seen).chores, []);
+}
+
+#[test]
+fn an_absent_agent_gets_addresses_and_then_counts_as_missing() {
+    let mut seen = Seen { linked: None, ..running() };
+    assert_eq!(step(&mut seen, 0).recheck, Some(Duration::from_secs(2)));
+    assert_eq!(step(&mut seen, 4).chores, [Chore::SendAddresses]);
+    assert_eq!(step(&mut seen, 6).chores, [Chore::Record(Event::AgentMissing(true))]);
+    assert_eq!(step(&mut seen, 2).chores, []);
+    seen.linked = Some(GENERATION);
+    assert_eq!(step(&mut seen, 2).chores, [Chore::Record(Event::AgentMissing(false))]);
+}
+
+#[test]
+fn a_pause_of_the_network_does_not_fail_a_long_start() {
+    let mut seen = Seen { now: Timestamp(61_000), report: None, ..running() };
+    seen.status.state = ObservedState::Starting;
+    step(&mut seen, 0);
+    seen.linked = None;
+    assert!(matches!(step(&mut seen, 1).action, Action::Plan(Step::IdleFor(_))));
+    assert_eq!(step(&mut seen, 600).action, Action::Plan(Step::Fail(plan::Cause::NoAgent)));
+}
+
+fn db() -> FailedService {
+    FailedService { name: "db".to_owned(), id: String::new(), ended: Ended::default() }
+}
+
+fn news(
+    recorded: &[(SetupProblemKind, &str)],
+    failed: &[FailedService],
+    restarting: &[FailedService],
+) -> Vec<ServiceNews> {
+    let states = Some(ServiceStates { failed: failed.to_vec(), restarting: restarting.to_vec() });
+    let mut seen =
+        Seen { services: Some(ServiceCheck { states, ..Default::default() }), ..running() };
+    let problems =
+        recorded.iter().map(|(kind, name)| SetupProblem::new(*kind, name, String::new()));
+    seen.status.workspace.get_or_insert_default().home_problems.extend(problems);
+    match decide(&seen).chores.pop() {
+        Some(Chore::ReportServices(news)) => news,
+        _ => Vec::new(),
+    }
+}
+
+#[test]
+fn the_failure_of_a_service_is_reported_once() {
+    assert_eq!(news(&[(ServiceFailed, "web")], &[db()], &[db()]), [ServiceNews::Failed(db())]);
+    assert_eq!(news(&[(ServiceFailed, "db")], &[db()], &[]), []);
+    assert_eq!(news(&[(ServiceFailed, "web"); MAX_PROBLEMS], &[db()], &[]), []);
+}
+
+#[test]
+fn a_service_that_keeps_ending_recovers_or_fails() {
+    let (recorded, settled) = ([(ServiceRestarting, "db")], || ServiceNews::Settled(db().name));
+    assert_eq!(news(&[], &[], &[db()]), [ServiceNews::Restarting(db())]);
+    assert_eq!(news(&recorded, &[], &[db()]), []);
+    assert_eq!(news(&recorded, &[], &[]), [settled()]);
+    assert_eq!(news(&recorded, &[db()], &[]), [settled(), ServiceNews::Failed(db())]);
+}
