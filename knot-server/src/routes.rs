@@ -11,6 +11,7 @@ use axum::{
     response::Response,
     routing::get,
 };
+use knot_api::routes::outside;
 use knot_server_handlers::{
     api::{activity, certificates, download, endpoints, health},
     scim,
@@ -37,11 +38,11 @@ pub(crate) fn current(app: App) -> Router {
     let shared = Shared { app: app.clone(), compressor, feed };
     Router::new()
         .route("/health", get(health::health))
-        .route("/sign-in/link", get(sign_in::link))
+        .route(outside::SIGN_IN_LINK.path, get(sign_in::link))
         .merge(endpoints())
         .nest(SCIM_PATH, scim::router())
         .merge(pages::router(&app))
-        .route("/ports/enter", get(knot_server_http::ports::enter::enter))
+        .route(outside::ENTER_PORT.path, get(knot_server_http::ports::enter::enter))
         .route("/ports/check", get(certificates::check))
         .route("/agent/{file}", get(agent::archive))
         .route("/download/{file}", get(download::command))

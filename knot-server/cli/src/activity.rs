@@ -3,7 +3,6 @@
 use std::time::Duration;
 
 use clap::Args;
-use reqwest::Method;
 use tokio::time::sleep;
 
 use super::{
@@ -13,7 +12,7 @@ use super::{
     output::{OutputFormat, print},
     text::{clean, clean_json},
 };
-use knot_api::{Activity as Page, ActivityEntry, ActivityOutcome, SentencePart};
+use knot_api::{Activity as Page, ActivityEntry, ActivityOutcome, SentencePart, routes};
 
 /// Help text with examples.
 pub(crate) const HELP: &str = "\
@@ -98,7 +97,7 @@ async fn read(
     let flags = [("refused", refused), ("fields", fields)];
     let flags = flags.into_iter().filter_map(|(name, set)| set.then_some((name, "true")));
     let query: Vec<_> = filters.chain(flags).chain(position).chain([("limit", &*limit)]).collect();
-    let response: ApiResponse<Page> = client.query(Method::GET, &["activity"], &query).await?;
+    let response: ApiResponse<Page> = client.query(&routes::LIST_ACTIVITY.at([]), &query).await?;
     Ok(response.value)
 }
 

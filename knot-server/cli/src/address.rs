@@ -3,6 +3,7 @@
 use std::fmt;
 use std::net::IpAddr;
 
+use knot_api::routes::Target;
 use reqwest::Url;
 
 use super::failure::Failure;
@@ -47,9 +48,10 @@ impl Address {
         Ok(Self(url))
     }
 
-    /// Returns the URL of an API resource. A segment can contain any character.
-    pub(crate) fn api(&self, segments: &[&str]) -> Result<Url, Failure> {
-        if let Some(invalid) = segments.iter().find(|segment| matches!(**segment, "" | "." | ".."))
+    /// Returns the URL of an API resource. A value in its path can contain any character.
+    pub(crate) fn api(&self, target: &Target) -> Result<Url, Failure> {
+        if let Some(invalid) =
+            target.segments.iter().find(|segment| matches!(segment.as_str(), "" | "." | ".."))
         {
             return Err(Failure::usage(format!("invalid name `{invalid}`")));
         }
@@ -57,8 +59,7 @@ impl Address {
         url.path_segments_mut()
             .map_err(|()| Failure::usage(format!("`{self}` cannot have a path")))?
             .pop_if_empty()
-            .extend(["api", "v1"])
-            .extend(segments);
+            .extend(&target.segments);
         Ok(url)
     }
 
@@ -101,6 +102,8 @@ fn is_loopback(url: &Url) -> bool {
 
 #[cfg(test)]
 mod tests {
+    use knot_api::routes::{GET_SPACE, RUN_COMMAND};
+
     use super::*;
 
     #[test]
@@ -129,15 +132,15 @@ mod tests {
     #[test]
     fn names_are_escaped_in_urls() {
         let base = Address::parse("https://example.org/knot").unwrap();
-        let url = base.api(&["spaces", "a/b ?", "exec"]).unwrap();
+        let url = base.api(&RUN_COMMAND.at(["a/b ?"])).unwrap();
         assert_eq!(url.as_str(), "https://example.org/knot/api/v1/spaces/a%2Fb%20%3F/exec");
-        assert!(base.api(&["spaces", ".."]).is_err());
+        assert!(base.api(&GET_SPACE.at([".."])).is_err());
     }
 
     #[test]
     fn a_url_is_rebased_to_another_server() {
         let [from, to] = ["https://a/knot", "https://b:1"].map(|url| Address::parse(url).unwrap());
-        let mut url = from.api(&["spaces", "a/b"]).unwrap();
+        let mut url = from.api(&GET_SPACE.at(["a/b"])).unwrap();
         url.set_query(Some("x=1"));
         let moved = from.rebase(&url, &to).unwrap();
         assert_eq!(moved.as_str(), "https://b:1/api/v1/spaces/a%2Fb?x=1");

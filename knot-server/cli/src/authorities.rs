@@ -10,7 +10,7 @@ use super::context::Context;
 use super::failure::Failure;
 use super::keys::{add_all, key_table};
 use super::text::clean;
-use knot_api::{AddAuthority, SshKeys};
+use knot_api::{AddAuthority, SshKeys, routes};
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {
@@ -34,11 +34,14 @@ pub(crate) enum Command {
 pub(crate) async fn run(context: &Context, command: Command) -> Result<(), Failure> {
     match command {
         Command::Add { file } => {
-            add_all(context, &file, &["authorities"], "authority", |key| AddAuthority { key }).await
+            add_all(context, &file, &routes::ADD_AUTHORITY.at([]), "authority", |key| {
+                AddAuthority { key }
+            })
+            .await
         }
         Command::Ls => list(context).await,
         Command::Delete { key } => {
-            context.client()?.delete(&["authorities", &key]).await?;
+            context.client()?.delete(&routes::REMOVE_AUTHORITY.at([&key])).await?;
             let result = json!({ "key": key, "state": "gone" });
             context.output.show(&result, |_| format!("Deleted authority {}\n", clean(&key)))
         }
@@ -46,7 +49,8 @@ pub(crate) async fn run(context: &Context, command: Command) -> Result<(), Failu
 }
 
 async fn list(context: &Context) -> Result<(), Failure> {
-    let response: ApiResponse<SshKeys> = context.client()?.get(&["authorities"]).await?;
+    let response: ApiResponse<SshKeys> =
+        context.client()?.get(&routes::LIST_AUTHORITIES.at([])).await?;
     context.output.show(&response.raw, |colour| {
         if response.value.keys.is_empty() {
             return "There are no SSH certificate authorities; add one with `knot authority add \

@@ -9,11 +9,12 @@ use std::{
 };
 
 use clap::{Args, Subcommand};
+use knot_api::routes::{self, Entry, Target};
 use knot_api::{
     BackupDirectory, BackupEntry, Desired, RestoreBackup, Space, SpaceBackup, SpaceBackups,
     counted, short, size,
 };
-use reqwest::{Method, Response};
+use reqwest::Response;
 use serde_json::json;
 
 use super::client::{ApiResponse, Body, Client, EMPTY};
@@ -84,8 +85,8 @@ pub(crate) struct Backup {
 }
 
 impl Backup {
-    fn route<'a>(&'a self, action: &'a str) -> [&'a str; 5] {
-        ["spaces", &self.space, "backups", &self.backup, action]
+    fn target(&self, entry: Entry<2>) -> Target {
+        entry.at([&self.space, &self.backup])
     }
 }
 
@@ -104,8 +105,8 @@ pub(crate) async fn run(context: &Context, command: Command) -> Result<(), Failu
 }
 
 async fn now(context: &Context, client: &Client, space: &str, wait: &Wait) -> Result<(), Failure> {
-    let route = ["spaces", space, "backups"];
-    let mut list: ApiResponse<SpaceBackups> = client.send(Method::POST, &route, EMPTY).await?;
+    let mut list: ApiResponse<SpaceBackups> =
+        client.send(&routes::REQUEST_BACKUP.at([space]), EMPTY).await?;
     let hint = format!("see `knot backup ls {}`", clean(space));
     let Some(limit) = wait.limit() else {
         return context.output.show(&list.raw, |_| format!("Request accepted; {hint}\n"));
@@ -117,7 +118,7 @@ async fn now(context: &Context, client: &Client, space: &str, wait: &Wait) -> Re
         }
         progress.report(list.value.progress.as_deref().unwrap_or("waiting for the home"));
         tokio::time::sleep(POLL_INTERVAL).await;
-        list = client.get(&route).await?;
+        list = client.get(&routes::LIST_BACKUPS.at([space])).await?;
     }
     drop(progress);
     let SpaceBackups { backups, disabled, failure, .. } = list.value;
@@ -147,7 +148,7 @@ fn incomplete(backup: &SpaceBackup) -> String {
 }
 
 async fn list(context: &Context, client: &Client, space: &str) -> Result<(), Failure> {
-    let response: ApiResponse<SpaceBackups> = client.get(&["spaces", space, "backups"]).await?;
+    let response: ApiResponse<SpaceBackups> = client.get(&routes::LIST_BACKUPS.at([space])).await?;
     let SpaceBackups { backups, disabled, progress, failure, .. } = response.value;
     let row = |backup: &SpaceBackup| {
         let state = match backup.complete {
@@ -189,7 +190,7 @@ async fn files(
     while let Some(offset) = next {
         let query = [("path", path), ("offset", &offset.to_string())];
         let page: BackupDirectory =
-            client.query(Method::GET, &from.route("directory"), &query).await?.value;
+            client.query(&from.target(routes::LIST_BACKUP_FILES), &query).await?.value;
         entries.extend(page.entries);
         (from.backup, next) = (page.backup, page.next);
     }
@@ -214,7 +215,8 @@ async fn get(
     path: &str,
     to: Option<PathBuf>,
 ) -> Result<(), Failure> {
-    let open = async || client.stream(&from.route("file"), &[("path", path)]).await;
+    let open =
+        async || client.stream(&from.target(routes::DOWNLOAD_BACKUP_FILE), &[("path", path)]).await;
     let download = Download::open(client, open).await?;
     if to.as_deref() == Some(Path::new("-")) {
         return copy(download, io::stdout(), Progress::new(path, false)).await.map(drop);
@@ -258,15 +260,15 @@ async fn restore(
     name: Option<String>,
     wait: &Wait,
 ) -> Result<(), Failure> {
-    let before: Space = client.get(&["spaces", &from.space]).await?.value;
+    let before: Space = client.get(&routes::GET_SPACE.at([&from.space])).await?.value;
     let expectation = match name {
         Some(_) => Expectation::new(Goal::Running, None),
         None => Expectation::new(Goal::Restarted, Some(&before)),
     };
-    let (route, request) = (from.route("restore"), RestoreBackup { name });
+    let (target, request) = (from.target(routes::RESTORE_BACKUP), RestoreBackup { name });
     let space: ApiResponse<Space> = match request.name {
-        Some(_) => create::space(client, &route, &request, None).await?,
-        None => client.send(Method::POST, &route, Body::Json(&request)).await?,
+        Some(_) => create::space(client, &target, &request, None).await?,
+        None => client.send(&target, Body::Json(&request)).await?,
     };
     let name = clean(&space.value.name);
     if space.value.desired != Desired::Running {

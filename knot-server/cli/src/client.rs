@@ -26,6 +26,7 @@ use super::endpoints::Endpoints;
 use super::failure::Failure;
 use super::silent::SilentServers;
 use super::time::parse_http_date;
+use knot_api::routes::{self, Target};
 use knot_api::{
     CAUSALITY_HEADER, CODE_BEHIND, IDEMPOTENCY_KEY, PREFER_AVAILABLE, Problem, ServerState, Servers,
 };
@@ -157,7 +158,7 @@ impl Client {
 
     /// Requests the addresses of the cluster's servers, for failover. Ignores errors.
     pub(crate) async fn discover_servers(&self) {
-        let request = self.get::<Servers>(&["servers"]);
+        let request = self.get::<Servers>(&routes::LIST_SERVERS.at([]));
         if let Ok(Ok(response)) = tokio::time::timeout(DISCOVERY_TIMEOUT, request).await {
             self.store_servers(&response.value);
         }
@@ -176,67 +177,69 @@ impl Client {
     /// Reads a resource.
     pub(crate) async fn get<T: DeserializeOwned>(
         &self,
-        path: &[&str],
+        target: &Target,
     ) -> Result<ApiResponse<T>, Failure> {
-        self.send(Method::GET, path, EMPTY).await
+        self.send(target, EMPTY).await
+    }
+
+    /// Sends a GET to the path of a route with another method. The failure says whether the server
+    /// knows this path.
+    pub(crate) async fn probe(&self, target: &Target) -> Result<ApiResponse<Value>, Failure> {
+        self.read(self.request_with(Method::GET, target)?).await
     }
 
     /// Sends a request with a query string and no body. A response without a body counts as `null`.
     pub(crate) async fn query<T: DeserializeOwned>(
         &self,
-        method: Method,
-        path: &[&str],
+        target: &Target,
         query: &[(&str, &str)],
     ) -> Result<ApiResponse<T>, Failure> {
-        let request = self.request(method, path)?.query(query);
+        let request = self.request(target)?.query(query);
         self.read(request).await
     }
 
     /// Sends a request that returns JSON.
     pub(crate) async fn send<T: DeserializeOwned, B: Serialize>(
         &self,
-        method: Method,
-        path: &[&str],
+        target: &Target,
         body: Body<'_, B>,
     ) -> Result<ApiResponse<T>, Failure> {
-        let request = with_body(self.request(method, path)?, body);
+        let request = with_body(self.request(target)?, body);
         self.read(request).await
     }
 
     /// Like [`Client::send`], for a request that moves a large file.
     pub(crate) async fn transfer<T: DeserializeOwned, B: Serialize>(
         &self,
-        method: Method,
-        path: &[&str],
+        target: &Target,
         query: &[(&str, &str)],
         body: Body<'_, B>,
     ) -> Result<ApiResponse<T>, Failure> {
-        let request = with_body(self.request(method, path)?.query(query), body);
+        let request = with_body(self.request(target)?.query(query), body);
         self.parse(self.read_body(request, TRANSFER_TIMEOUT).await?).await
     }
 
-    /// Sends a POST with an idempotency key, so that repeating it creates only one resource.
+    /// Sends a request with an idempotency key, so that repeating it creates only one resource.
     pub(crate) async fn create_once<T: DeserializeOwned>(
         &self,
-        path: &[&str],
+        target: &Target,
         body: &impl Serialize,
         key: &str,
     ) -> Result<ApiResponse<T>, Failure> {
         let key = HeaderValue::from_str(key).map_err(|_| {
             Failure::usage("invalid key: use only printable ASCII characters, such as a UUID")
         })?;
-        let request = self.request(Method::POST, path)?.header(IDEMPOTENCY_KEY, key).json(body);
+        let request = self.request(target)?.header(IDEMPOTENCY_KEY, key).json(body);
         self.read(request).await
     }
 
     /// Sends a request, and ignores the body of the response.
     pub(crate) async fn execute<B: Serialize>(
         &self,
-        method: Method,
-        path: &[&str],
+        target: &Target,
         body: Body<'_, B>,
     ) -> Result<(), Failure> {
-        let request = with_body(self.request(method, path)?, body).timeout(RESPONSE_TIMEOUT);
+        let request = with_body(self.request(target)?, body).timeout(RESPONSE_TIMEOUT);
         self.send_without_result(request).await
     }
 
@@ -283,39 +286,40 @@ impl Client {
     }
 
     /// Deletes a resource.
-    pub(crate) async fn delete(&self, path: &[&str]) -> Result<(), Failure> {
-        self.execute(Method::DELETE, path, EMPTY).await
+    pub(crate) async fn delete(&self, target: &Target) -> Result<(), Failure> {
+        self.execute(target, EMPTY).await
     }
 
     /// Reads a text resource.
-    pub(crate) async fn text(&self, path: &[&str]) -> Result<String, Failure> {
-        let body = self.bytes(path, &[]).await?;
+    pub(crate) async fn text(&self, target: &Target) -> Result<String, Failure> {
+        let body = self.bytes(target, &[]).await?;
         String::from_utf8(body).map_err(|_| self.not_knot("the response is not text"))
     }
 
     /// Reads a resource as it is.
     pub(crate) async fn bytes(
         &self,
-        path: &[&str],
+        target: &Target,
         query: &[(&str, &str)],
     ) -> Result<Vec<u8>, Failure> {
-        let request = self.request(Method::GET, path)?.query(query).timeout(RESPONSE_TIMEOUT);
+        let request = self.request(target)?.query(query).timeout(RESPONSE_TIMEOUT);
         self.send_for_latest(request, async |response| self.body(response).await).await
     }
 
     /// Opens a stream, which the caller reads with [`Self::chunk`].
     pub(crate) async fn stream(
         &self,
-        path: &[&str],
+        target: &Target,
         query: &[(&str, &str)],
     ) -> Result<Response, Failure> {
-        self.open_stream(self.request(Method::GET, path)?.query(query)).await
+        self.open_stream(self.request(target)?.query(query)).await
     }
 
     /// Opens the event stream, which does not end by itself.
     pub(crate) async fn events(&self) -> Result<Response, Failure> {
-        let request =
-            self.request(Method::GET, &["events"])?.header(header::ACCEPT, "text/event-stream");
+        let request = self
+            .request(&routes::FOLLOW_EVENTS.at([]))?
+            .header(header::ACCEPT, "text/event-stream");
         let response = self.open_stream(request).await?;
         match content_type(response.headers()) {
             "text/event-stream" => Ok(response),
@@ -326,12 +330,12 @@ impl Client {
     /// Requests a WebSocket with this `Sec-WebSocket-Key`. The response switches protocols.
     pub(crate) async fn upgrade(
         &self,
-        path: &[&str],
+        target: &Target,
         query: &[(&str, &str)],
         key: &str,
     ) -> Result<Response, Failure> {
         let request = self
-            .request(Method::GET, path)?
+            .request(target)?
             .query(query)
             .header(header::CONNECTION, "Upgrade")
             .header(header::UPGRADE, "websocket")
@@ -366,9 +370,20 @@ impl Client {
         connection_failure_of(&self.address(), error)
     }
 
-    fn request(&self, method: Method, path: &[&str]) -> Result<RequestBuilder, Failure> {
+    fn request(&self, target: &Target) -> Result<RequestBuilder, Failure> {
+        let method = match target.route.method {
+            routes::Method::Get => Method::GET,
+            routes::Method::Post => Method::POST,
+            routes::Method::Put => Method::PUT,
+            routes::Method::Patch => Method::PATCH,
+            routes::Method::Delete => Method::DELETE,
+        };
+        self.request_with(method, target)
+    }
+
+    fn request_with(&self, method: Method, target: &Target) -> Result<RequestBuilder, Failure> {
         let url = match self.endpoints.borrow().current() {
-            Some(address) => address.api(path)?,
+            Some(address) => address.api(target)?,
             None => return Err(Failure::usage("no server address given")),
         };
         let mut request = self.copies.ask(self.http.request(method, url));

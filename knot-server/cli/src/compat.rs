@@ -5,7 +5,7 @@
 mod aliases;
 
 use clap::Subcommand;
-use knot_api::{Generations, compat::STARTS};
+use knot_api::{Generations, compat::STARTS, routes};
 use serde_json::json;
 
 pub use self::aliases::{Old, with_aliases};
@@ -43,7 +43,7 @@ pub(crate) async fn run(context: &Context, command: Command) -> Result<(), Failu
     match command {
         Command::Starts { name } if context.output == OutputFormat::Json => {
             let listed: ApiResponse<Generations> =
-                context.client()?.get(&["spaces", &name, STARTS.new]).await?;
+                context.client()?.get(&routes::LIST_GENERATIONS.at([&name])).await?;
             context.output.show(&json!({ STARTS.old: listed.value.generations }), |_| String::new())
         }
         Command::Starts { name } => diagnostics::generations(context, &name).await,

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use knot_api::Space;
-use reqwest::Method;
+use knot_api::routes::Target;
 use serde::Serialize;
 use uuid::Uuid;
 
@@ -17,22 +17,22 @@ const RETRY_DELAYS: [Duration; 3] =
 /// Sends a request that creates a space, with the user's key or a new one.
 pub(crate) async fn space(
     client: &Client,
-    path: &[&str],
+    target: &Target,
     request: &impl Serialize,
     given_key: Option<&str>,
 ) -> Result<ApiResponse<Space>, Failure> {
     let key = given_key.map_or_else(|| Uuid::new_v4().to_string(), str::to_owned);
-    let mut result = client.create_once(path, request, &key).await;
+    let mut result = client.create_once(target, request, &key).await;
     for delay in RETRY_DELAYS {
         match &result {
             Err(failure) if failure.exit() == Exit::Unreachable => tokio::time::sleep(delay).await,
             // Older servers accept no key on the smaller side of a partition.
             Err(failure) if failure.has_code("home_unreachable") && given_key.is_none() => {
-                return client.send(Method::POST, path, Body::Json(request)).await;
+                return client.send(target, Body::Json(request)).await;
             }
             _ => break,
         }
-        result = client.create_once(path, request, &key).await;
+        result = client.create_once(target, request, &key).await;
     }
     result
 }

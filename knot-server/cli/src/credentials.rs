@@ -2,6 +2,7 @@
 //! print expiry times.
 
 use clap::Args;
+use knot_api::routes::{self, Entry, Target};
 
 use super::time::{in_words, parse_rfc3339};
 
@@ -19,14 +20,19 @@ impl Owner {
         self.user.as_deref()
     }
 
-    /// Returns the API path of a resource of the user, such as `["credentials"]`.
-    pub(crate) fn path<'a>(&'a self, resource: &[&'a str]) -> Vec<&'a str> {
-        let mut path = match self.other() {
-            Some(user) => vec!["users", user],
-            None => vec!["me"],
-        };
-        path.extend(resource);
-        path
+    /// Returns the caller's own route, or the route for the other user.
+    pub(crate) fn all(&self, own: Entry<0>, other: Entry<1>) -> Target {
+        self.other().map_or_else(|| own.at([]), |user| other.at([user]))
+    }
+
+    /// Like [`Self::all`], for one credential.
+    pub(crate) fn one(&self, own: Entry<1>, other: Entry<2>, id: &str) -> Target {
+        self.other().map_or_else(|| own.at([id]), |user| other.at([user, id]))
+    }
+
+    /// Returns the route that lists the user's credentials.
+    pub(crate) fn credentials(&self) -> Target {
+        self.all(routes::LIST_MY_CREDENTIALS, routes::LIST_USER_CREDENTIALS)
     }
 }
 
@@ -51,9 +57,10 @@ mod tests {
 
     #[test]
     fn credentials_are_the_callers_own_unless_another_user_is_named() {
-        assert_eq!(Owner::default().path(&["sessions", "a"]), ["me", "sessions", "a"]);
+        let own = Owner::default().one(routes::END_MY_SESSION, routes::END_USER_SESSION, "a");
+        assert_eq!(own.unescaped_path(), "/api/v1/me/sessions/a");
         let owner = Owner { user: Some("anna".to_owned()) };
-        assert_eq!(owner.path(&["credentials"]), ["users", "anna", "credentials"]);
+        assert_eq!(owner.credentials().unescaped_path(), "/api/v1/users/anna/credentials");
     }
 
     #[test]

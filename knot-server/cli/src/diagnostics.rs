@@ -6,7 +6,7 @@ use super::client::ApiResponse;
 use super::context::Context;
 use super::failure::Failure;
 use super::text::{bytes, details, table};
-use knot_api::{Generations, SpaceUsage, UsageSample};
+use knot_api::{Generations, SpaceUsage, UsageSample, routes};
 
 /// Maximum width of a chart, in characters.
 const CHART_WIDTH: usize = 48;
@@ -15,14 +15,14 @@ const BARS: [char; 9] = [' ', '▁', '▂', '▃', '▄', '▅', '▆', '▇', '
 
 /// Prints the shell command that starts the agent of a space on platform `manual`.
 pub(crate) async fn agent_command(context: &Context, name: &str) -> Result<(), Failure> {
-    let line = context.client()?.text(&["spaces", name, "agent-command"]).await?;
+    let line = context.client()?.text(&routes::GET_AGENT_COMMAND.at([name])).await?;
     context.output.show(&json!({ "line": line }), |_| format!("{line}\n"))
 }
 
 /// Lists the starts that have logs.
 pub(crate) async fn generations(context: &Context, name: &str) -> Result<(), Failure> {
     let response: ApiResponse<Generations> =
-        context.client()?.get(&["spaces", name, "generations"]).await?;
+        context.client()?.get(&routes::LIST_GENERATIONS.at([name])).await?;
     context.output.show(&response.raw, |colour| {
         if response.value.generations.is_empty() {
             return "There are no logs: the space was never started\n".to_owned();
@@ -42,7 +42,7 @@ pub(crate) async fn previous(
     provision: bool,
 ) -> Result<String, Failure> {
     let response: ApiResponse<Generations> =
-        context.client()?.get(&["spaces", name, "generations"]).await?;
+        context.client()?.get(&routes::LIST_GENERATIONS.at([name])).await?;
     let mut previous = response.value.generations.into_iter().skip(1);
     let found = previous.find(|start| if provision { start.provision } else { start.container });
     found.map(|start| start.generation).ok_or_else(|| {
@@ -55,7 +55,7 @@ pub(crate) async fn previous(
 /// Prints the resource usage of a space.
 pub(crate) async fn usage(context: &Context, name: &str) -> Result<(), Failure> {
     let response: ApiResponse<SpaceUsage> =
-        context.client()?.get(&["spaces", name, "usage"]).await?;
+        context.client()?.get(&routes::GET_USAGE.at([name])).await?;
     context.output.show(&response.raw, |colour| {
         let SpaceUsage { now, day } = response.value;
         let cell = |value: Option<String>| value.unwrap_or_default().into();

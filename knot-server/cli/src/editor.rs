@@ -3,8 +3,7 @@
 use std::{fs, path::Path};
 
 use clap::Subcommand;
-use knot_api::{Editor, FetchEditor, MAX_EDITOR_SIZE};
-use reqwest::Method;
+use knot_api::{Editor, FetchEditor, MAX_EDITOR_SIZE, routes};
 
 use super::client::{ApiResponse, Body, EMPTY};
 use super::context::Context;
@@ -39,23 +38,22 @@ pub(crate) async fn run(context: &Context, command: Command) -> Result<(), Failu
             let mut request = FetchEditor::default();
             (request.url, request.sha256) =
                 (source, sha256.ok_or_else(|| Failure::usage(missing))?);
-            client.transfer(Method::POST, &["editor"], &[], Body::Json(&request)).await?
+            client.transfer(&routes::FETCH_EDITOR.at([]), &[], Body::Json(&request)).await?
         }
         Command::Add { source, sha256 } => {
             // A server that refuses an upload may close the connection before its reason has arrived.
-            client.get::<Editor>(&["editor"]).await?;
+            client.get::<Editor>(&routes::GET_EDITOR.at([])).await?;
             let query = Vec::from_iter(sha256.as_deref().map(|sum| ("sha256", sum)));
             client
                 .transfer(
-                    Method::PUT,
-                    &["editor"],
+                    &routes::UPLOAD_EDITOR.at([]),
                     &query,
                     Body::<()>::Archive(read(Path::new(&source))?),
                 )
                 .await?
         }
-        Command::List => client.get(&["editor"]).await?,
-        Command::Remove => client.send(Method::DELETE, &["editor"], EMPTY).await?,
+        Command::List => client.get(&routes::GET_EDITOR.at([])).await?,
+        Command::Remove => client.send(&routes::REMOVE_EDITOR.at([]), EMPTY).await?,
     };
     context.output.show(&response.raw, |colour| {
         if response.value.releases.is_empty() {

@@ -5,7 +5,6 @@
 
 use std::time::Duration;
 
-use reqwest::Method;
 use tokio::time::sleep;
 
 use crate::client::{ApiResponse, Client};
@@ -13,7 +12,7 @@ use crate::context::Context;
 use crate::failure::Failure;
 use crate::progress::Progress;
 use crate::wait::{Expectation, Goal, outcome};
-use knot_api::{Desired, Observed, Space};
+use knot_api::{Desired, Observed, Space, routes};
 
 /// Time limit for a start, without the set-up of a repository. The home has its own, shorter deadline.
 const START_TIMEOUT: Duration = Duration::from_secs(15 * 60);
@@ -44,8 +43,8 @@ pub(crate) async fn ensure_running(
     entry: Entry,
 ) -> Result<(), Failure> {
     let start = async || {
-        let path = ["spaces", space.id.as_str(), "start"];
-        let response = client.query(Method::POST, &path, &[("connecting", "true")]).await;
+        let target = routes::START_SPACE.at([&space.id]);
+        let response = client.query(&target, &[("connecting", "true")]).await;
         response.map(|response: ApiResponse<Space>| response.value)
     };
     let started = match (space.desired, space.observed) {
@@ -61,7 +60,7 @@ pub(crate) async fn ensure_running(
     let expectation = Expectation::new(Goal::Running, Some(&space)).patient();
     let now = started.as_ref().unwrap_or(&space);
     let is_enterable = async || {
-        let response = client.get::<Space>(&["spaces", &space.id]).await;
+        let response = client.get::<Space>(&routes::GET_SPACE.at([&space.id])).await;
         response.is_ok_and(|response| response.value.enterable)
     };
     let script_takes_long = async {
@@ -92,7 +91,7 @@ pub(crate) async fn open_when_running<T>(
 ) -> Result<T, Failure> {
     match open().await {
         Err(failure) if failure.has_code("not_running") => {
-            let space: ApiResponse<Space> = client.get(&["spaces", space]).await?;
+            let space: ApiResponse<Space> = client.get(&routes::GET_SPACE.at([space])).await?;
             ensure_running(context, client, space.value, entry).await?;
             open().await
         }

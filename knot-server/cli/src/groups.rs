@@ -2,7 +2,6 @@
 //! roles.
 
 use clap::Subcommand;
-use reqwest::Method;
 use serde_json::json;
 
 use super::client::{ApiResponse, Body, Client, EMPTY};
@@ -10,7 +9,7 @@ use super::context::Context;
 use super::failure::Failure;
 use super::limits;
 use super::text::{clean, table};
-use knot_api::{CreateGroup, Group, GroupSource, Groups};
+use knot_api::{CreateGroup, Group, GroupSource, Groups, routes};
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {
@@ -88,44 +87,39 @@ pub(crate) async fn run(context: &Context, command: Command) -> Result<(), Failu
                 source.map(|(provider, external_id)| GroupSource { provider, external_id });
             let request = CreateGroup { name, description, roles, source };
             let response: ApiResponse<Group> =
-                client.send(Method::POST, &["groups"], Body::Json(&request)).await?;
+                client.send(&routes::CREATE_GROUP.at([]), Body::Json(&request)).await?;
             context
                 .output
                 .show(&response.raw, |_| format!("Created group {}\n", clean(&request.name)))
         }
         Command::Ls => list(context).await,
         Command::Delete { name } => {
-            client.delete(&["groups", &name]).await?;
+            client.delete(&routes::DELETE_GROUP.at([&name])).await?;
             let result = json!({ "name": name, "state": "gone" });
             context.output.show(&result, |_| format!("Deleted group {}\n", clean(&name)))
         }
         Command::Add { name, user } => {
-            let group = change(&client, Method::PUT, [&name, "members", &user]).await?;
+            let group: ApiResponse<Group> =
+                client.send(&routes::ADD_MEMBER.at([&name, &user]), EMPTY).await?;
             show_names(context, &group, "Members", &group.value.members)
         }
         Command::Remove { name, user } => {
-            let group = change(&client, Method::DELETE, [&name, "members", &user]).await?;
+            let group: ApiResponse<Group> =
+                client.send(&routes::REMOVE_MEMBER.at([&name, &user]), EMPTY).await?;
             show_names(context, &group, "Members", &group.value.members)
         }
         Command::Grant { name, role } => {
-            let group = change(&client, Method::PUT, [&name, "roles", &role]).await?;
+            let group: ApiResponse<Group> =
+                client.send(&routes::GIVE_ROLE.at([&name, &role]), EMPTY).await?;
             show_names(context, &group, "Roles", &group.value.roles)
         }
         Command::Limit { name, changes } => limits::of_group(context, &name, changes).await,
         Command::Revoke { name, role } => {
-            let group = change(&client, Method::DELETE, [&name, "roles", &role]).await?;
+            let group: ApiResponse<Group> =
+                client.send(&routes::TAKE_ROLE.at([&name, &role]), EMPTY).await?;
             show_names(context, &group, "Roles", &group.value.roles)
         }
     }
-}
-
-/// Adds an entry to a list of a group, `members` or `roles`, or removes it.
-async fn change(
-    client: &Client,
-    method: Method,
-    [group, list, entry]: [&str; 3],
-) -> Result<ApiResponse<Group>, Failure> {
-    client.send(method, &["groups", group, list, entry], EMPTY).await
 }
 
 /// Prints the members or roles of a group.
@@ -142,7 +136,7 @@ fn show_names(
 }
 
 async fn list(context: &Context) -> Result<(), Failure> {
-    let response: ApiResponse<Groups> = context.client()?.get(&["groups"]).await?;
+    let response: ApiResponse<Groups> = context.client()?.get(&routes::LIST_GROUPS.at([])).await?;
     context.output.show(&response.raw, |colour| {
         if response.value.groups.is_empty() {
             return "There are no groups that you can see\n".to_owned();

@@ -1,13 +1,13 @@
 //! `knot host-policy`: manages what templates may ask of the machines that run containers.
 
 use clap::Subcommand;
-use reqwest::Method;
 
 use super::client::{ApiResponse, EMPTY};
 use super::context::Context;
 use super::failure::Failure;
 use super::text::{clean, table};
 use knot_api::HostPolicy;
+use knot_api::routes::{self, Entry};
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {
@@ -52,12 +52,12 @@ pub(crate) async fn run(context: &Context, command: Command) -> Result<(), Failu
         Command::Allow { elements } => {
             let line =
                 |element| format!("Allowed {element}; spaces get it from their next start\n");
-            change(context, Method::PUT, &elements, line).await
+            change(context, routes::ALLOW_HOST_ACCESS, &elements, line).await
         }
         Command::Deny { elements } => {
             let line =
                 |element| format!("Denied {element}; running spaces keep it until they stop\n");
-            change(context, Method::DELETE, &elements, line).await
+            change(context, routes::DENY_HOST_ACCESS, &elements, line).await
         }
     }
 }
@@ -65,14 +65,14 @@ pub(crate) async fn run(context: &Context, command: Command) -> Result<(), Failu
 /// Changes one element after the other, until the server refuses one. Shows those that were changed.
 async fn change(
     context: &Context,
-    method: Method,
+    entry: Entry<1>,
     elements: &[String],
     line: impl Fn(String) -> String,
 ) -> Result<(), Failure> {
     let (client, mut lines) = (context.client()?, String::new());
     let (mut policy, mut result) = (None, Ok(()));
     for element in elements {
-        let response = client.send(method.clone(), &["host-policy", element], EMPTY).await;
+        let response = client.send(&entry.at([element]), EMPTY).await;
         result = response.map(|response: ApiResponse<HostPolicy>| policy = Some(response.raw));
         if result.is_err() {
             break;
@@ -86,7 +86,8 @@ async fn change(
 }
 
 async fn list(context: &Context) -> Result<(), Failure> {
-    let response: ApiResponse<HostPolicy> = context.client()?.get(&["host-policy"]).await?;
+    let response: ApiResponse<HostPolicy> =
+        context.client()?.get(&routes::GET_HOST_POLICY.at([])).await?;
     context.output.show(&response.raw, |colour| {
         if response.value.allowed.is_empty() {
             return "Templates may ask for nothing; see `knot host-policy allow --help`\n"

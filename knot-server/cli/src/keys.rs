@@ -3,7 +3,6 @@
 use std::path::{Path, PathBuf};
 
 use clap::Subcommand;
-use reqwest::Method;
 use serde::Serialize;
 use serde_json::json;
 
@@ -14,6 +13,7 @@ use super::failure::Failure;
 use super::input;
 use super::roles::PERMISSIONS;
 use super::text::{clean, table};
+use knot_api::routes::{self, Target};
 use knot_api::{AddKey, KeyRestriction, SshKey, SshKeys};
 
 #[derive(Debug, Subcommand)]
@@ -52,11 +52,12 @@ pub(crate) async fn run(context: &Context, command: Command) -> Result<(), Failu
         Command::Add { file, scopes, days, expires } => {
             let restriction = KeyRestriction { scopes, days, expires };
             let request = |key| AddKey { key, restriction: restriction.clone() };
-            add_all(context, &file, &["me", "keys"], "key", request).await
+            add_all(context, &file, &routes::ADD_KEY.at([]), "key", request).await
         }
         Command::Ls => list(context).await,
         Command::Remove { key, owner } => {
-            context.client()?.delete(&owner.path(&["keys", &key])).await?;
+            let target = owner.one(routes::REMOVE_MY_KEY, routes::REMOVE_USER_KEY, &key);
+            context.client()?.delete(&target).await?;
             let result = json!({ "key": key, "state": "gone" });
             context.output.show(&result, |_| format!("Removed key {}\n", clean(&key)))
         }
@@ -64,7 +65,7 @@ pub(crate) async fn run(context: &Context, command: Command) -> Result<(), Failu
 }
 
 async fn list(context: &Context) -> Result<(), Failure> {
-    let response: ApiResponse<SshKeys> = context.client()?.get(&["me", "keys"]).await?;
+    let response: ApiResponse<SshKeys> = context.client()?.get(&routes::LIST_KEYS.at([])).await?;
     context.output.show(&response.raw, |colour| {
         if response.value.keys.is_empty() {
             return "You have no SSH keys; add one with `knot key add ~/.ssh/id_ed25519.pub`\n"
@@ -94,7 +95,7 @@ pub(crate) fn key_table(keys: Vec<SshKey>, now: Option<i64>, colour: bool) -> St
 pub(crate) async fn add_all<R: Serialize>(
     context: &Context,
     file: &Path,
-    path: &[&str],
+    target: &Target,
     what: &str,
     request: impl Fn(String) -> R,
 ) -> Result<(), Failure> {
@@ -102,7 +103,7 @@ pub(crate) async fn add_all<R: Serialize>(
         .map_err(|error| Failure::local(format!("cannot use {}: {error}", input::name(file))))?;
     let (client, mut added, mut text) = (context.client()?, Vec::new(), String::new());
     for line in lines {
-        let sent = client.send(Method::POST, path, Body::Json(&request(line))).await;
+        let sent = client.send(target, Body::Json(&request(line))).await;
         let response: ApiResponse<SshKey> = sent.inspect_err(|_| eprint!("{text}"))?;
         let SshKey { label, fingerprint, .. } = &response.value;
         text += &format!("Added {what} {} {}\n", clean(label), clean(fingerprint));

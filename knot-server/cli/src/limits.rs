@@ -2,12 +2,12 @@
 //! together.
 
 use clap::{Args, Subcommand};
-use reqwest::Method;
 
 use super::client::{ApiResponse, Body};
 use super::context::Context;
 use super::failure::Failure;
 use super::text::{Cell, Colour, clean, details, table};
+use knot_api::routes::{self, Target};
 use knot_api::{Limits, UserLimits};
 
 #[derive(Debug, Args)]
@@ -55,9 +55,13 @@ pub(crate) struct Changes {
 /// Runs a subcommand; without one, shows the caller's own limits.
 pub(crate) async fn run(context: &Context, own: OwnLimits) -> Result<(), Failure> {
     match own.command {
-        None | Some(Command::Show) => show_usage(context, &["me", "limits"], None).await,
+        None | Some(Command::Show) => {
+            show_usage(context, context.client()?.get(&routes::GET_MY_LIMITS.at([])).await?)
+        }
         Some(Command::Default { changes }) => {
-            show_limits(context, &["limits"], changes, "There are no limits for all users\n").await
+            let (read, set) =
+                (routes::GET_DEFAULT_LIMITS.at([]), routes::SET_DEFAULT_LIMITS.at([]));
+            show_limits(context, &read, &set, changes, "There are no limits for all users\n").await
         }
     }
 }
@@ -68,7 +72,14 @@ pub(crate) async fn of_user(
     name: &str,
     changes: Changes,
 ) -> Result<(), Failure> {
-    show_usage(context, &["users", name, "limits"], changes.into_request()).await
+    let client = context.client()?;
+    let response = match changes.into_request() {
+        Some(changes) => {
+            client.send(&routes::SET_USER_LIMITS.at([name]), Body::Json(&changes)).await?
+        }
+        None => client.get(&routes::GET_USER_LIMITS.at([name])).await?,
+    };
+    show_usage(context, response)
 }
 
 /// Shows or sets the limits of each member of a group.
@@ -78,7 +89,8 @@ pub(crate) async fn of_group(
     changes: Changes,
 ) -> Result<(), Failure> {
     let none = format!("The group {} sets no limits\n", clean(name));
-    show_limits(context, &["groups", name, "limits"], changes, &none).await
+    let (read, set) = (routes::GET_GROUP_LIMITS.at([name]), routes::SET_GROUP_LIMITS.at([name]));
+    show_limits(context, &read, &set, changes, &none).await
 }
 
 impl Changes {
@@ -90,17 +102,8 @@ impl Changes {
     }
 }
 
-/// Changes the limits of a user, if there are changes, and prints what applies to the user.
-async fn show_usage(
-    context: &Context,
-    path: &[&str],
-    changes: Option<Limits>,
-) -> Result<(), Failure> {
-    let client = context.client()?;
-    let response: ApiResponse<UserLimits> = match changes {
-        Some(changes) => client.send(Method::PATCH, path, Body::Json(&changes)).await?,
-        None => client.get(path).await?,
-    };
+/// Prints what applies to a user.
+fn show_usage(context: &Context, response: ApiResponse<UserLimits>) -> Result<(), Failure> {
     context.output.show(&response.raw, |colour| {
         let rows = response.value.usage.iter().map(|usage| {
             let excess = usage.is_exceeded().then_some(Colour::Bad);
@@ -114,14 +117,15 @@ async fn show_usage(
 /// Changes limits, if there are changes, and prints them. `none` is the output if there are none.
 async fn show_limits(
     context: &Context,
-    path: &[&str],
+    read: &Target,
+    set: &Target,
     changes: Changes,
     none: &str,
 ) -> Result<(), Failure> {
     let client = context.client()?;
     let response: ApiResponse<Limits> = match changes.into_request() {
-        Some(changes) => client.send(Method::PATCH, path, Body::Json(&changes)).await?,
-        None => client.get(path).await?,
+        Some(changes) => client.send(set, Body::Json(&changes)).await?,
+        None => client.get(read).await?,
     };
     context.output.show(&response.raw, |colour| {
         let Limits { spaces, running, cpus, memory, disk } = response.value;

@@ -1,17 +1,15 @@
 //! `knot whoami`, `knot time-zone` and `knot server ls`.
 
-use reqwest::Method;
-
 use super::client::{ApiResponse, Body};
 use super::context::Context;
 use super::failure::Failure;
 use super::text::{Cell, Colour, clean, table};
-use knot_api::{EditMe, ServerState, Servers, User};
+use knot_api::{EditMe, ServerState, Servers, User, routes};
 
 /// `knot whoami`: prints the signed-in user and the server.
 pub(crate) async fn whoami(context: &Context) -> Result<(), Failure> {
     let client = context.client()?;
-    let response: ApiResponse<User> = client.get(&["me"]).await?;
+    let response: ApiResponse<User> = client.get(&routes::GET_ACCOUNT.at([])).await?;
     context.output.show(&response.raw, |_| {
         let User { name, roles, .. } = &response.value;
         let roles = match roles.as_slice() {
@@ -27,7 +25,7 @@ pub(crate) async fn time_zone(context: &Context, zone: String) -> Result<(), Fai
     let body = EditMe { time_zone: Some(zone), ..EditMe::default() };
     let client = context.client()?;
     let response: ApiResponse<User> =
-        client.send(Method::PATCH, &["me"], Body::Json(&body)).await?;
+        client.send(&routes::CHANGE_ACCOUNT.at([]), Body::Json(&body)).await?;
     context.output.show(&response.raw, |_| {
         format!("Time zone for your spaces' schedules: {}\n", clean(&response.value.time_zone))
     })
@@ -36,7 +34,7 @@ pub(crate) async fn time_zone(context: &Context, zone: String) -> Result<(), Fai
 /// `knot server ls`: lists the servers, and marks the one that responded with `*`.
 pub(crate) async fn servers(context: &Context) -> Result<(), Failure> {
     let client = context.client()?;
-    let response: ApiResponse<Servers> = client.get(&["servers"]).await?;
+    let response: ApiResponse<Servers> = client.get(&routes::LIST_SERVERS.at([])).await?;
     client.store_servers(&response.value);
     context.output.show(&response.raw, |colour| {
         let rows = response.value.servers.into_iter().map(|server| {

@@ -5,7 +5,6 @@ mod browser;
 use std::io::{self, BufRead, IsTerminal, Read};
 
 use clap::Args;
-use reqwest::Method;
 use serde_json::json;
 
 use super::address::Address;
@@ -16,7 +15,7 @@ use super::endpoints::Endpoints;
 use super::failure::Failure;
 use super::prompt;
 use super::text::clean;
-use knot_api::{SignIn, SignedIn, User};
+use knot_api::{SignIn, SignedIn, User, routes};
 
 /// Maximum length of a name or password, in bytes.
 const MAX_INPUT_LEN: u64 = 4096;
@@ -119,7 +118,7 @@ async fn with_token(
     token: String,
 ) -> Result<(User, String), Failure> {
     let client = context.client_of(vec![address.clone()], Some(token.clone()))?;
-    let user: ApiResponse<User> = client.get(&["me"]).await?;
+    let user: ApiResponse<User> = client.get(&routes::GET_ACCOUNT.at([])).await?;
     Ok((user.value, token))
 }
 
@@ -185,7 +184,7 @@ pub(crate) async fn request_token(
 }
 
 async fn post(client: &Client, request: &SignIn) -> Result<ApiResponse<SignedIn>, Failure> {
-    client.send(Method::POST, &["sign-in"], Body::Json(request)).await
+    client.send(&routes::SIGN_IN.at([]), Body::Json(request)).await
 }
 
 /// Asks for the name of the user; `None` if the user prefers the browser.

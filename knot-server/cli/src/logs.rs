@@ -2,6 +2,7 @@
 
 use std::io::{self, IsTerminal as _};
 
+use knot_api::routes::{self, Target};
 use reqwest::Response;
 use serde_json::json;
 
@@ -24,8 +25,8 @@ pub(crate) async fn run(
     name: &str,
     query: &[(&str, &str)],
 ) -> Result<(), Failure> {
-    let (client, path) = (context.client()?, ["spaces", name, "logs"]);
-    let stream = client.stream(&path, query).await?;
+    let (client, target) = (context.client()?, routes::GET_LOGS.at([name]));
+    let stream = client.stream(&target, query).await?;
     let generation = stream.headers().get("knot-generation");
     let generation =
         generation.and_then(|value| value.to_str().ok()).unwrap_or_default().to_owned();
@@ -35,7 +36,7 @@ pub(crate) async fn run(
     let as_json = context.output == OutputFormat::Json && !query.contains(&("follow", "true"));
     let mut log = Vec::new();
     let mut filter = io::stdout().is_terminal().then(ColoursOnly::default);
-    let ended = read(&client, &path, &query, stream, |chunk| match &mut filter {
+    let ended = read(&client, &target, &query, stream, |chunk| match &mut filter {
         _ if as_json => {
             log.extend_from_slice(chunk);
             Ok(())
@@ -56,7 +57,7 @@ pub(crate) async fn run(
 /// Passes each part of a log to `write` once, even if the connection is lost in between.
 async fn read(
     client: &Client,
-    path: &[&str],
+    target: &Target,
     query: &[(&str, &str)],
     mut stream: Response,
     mut write: impl FnMut(&[u8]) -> Result<(), Failure>,
@@ -78,8 +79,8 @@ async fn read(
                 reconnects += 1;
                 let once: Vec<_> =
                     query.iter().copied().filter(|pair| pair.0 != "follow").collect();
-                skip = printed.find_in(&client.bytes(path, &once).await?);
-                stream = client.stream(path, query).await?;
+                skip = printed.find_in(&client.bytes(target, &once).await?);
+                stream = client.stream(target, query).await?;
             }
         }
     }

@@ -20,6 +20,7 @@ use std::{collections::HashMap, io, pin::pin, time::Duration};
 use clap::Args;
 use futures_util::{Stream, StreamExt as _, stream, stream::FuturesUnordered};
 use knot_api::Confinement;
+use knot_api::routes;
 use serde_json::{Value, json};
 use tokio::{
     io::{AsyncBufReadExt as _, AsyncReadExt as _, AsyncWriteExt as _, BufReader},
@@ -51,7 +52,7 @@ pub(crate) struct Mcp {
 /// Serves requests until stdin ends.
 pub(crate) async fn run(context: &Context, options: Mcp) -> Result<(), Failure> {
     let client = context.client()?;
-    let limits = match client.get::<Confinement>(&["me", "confinement"]).await {
+    let limits = match client.get::<Confinement>(&routes::GET_CONFINEMENT.at([])).await {
         Ok(response) => Some(response.value),
         Err(failure) if failure.exit() != Exit::NotFound => return Err(failure),
         Err(_) if options.unconfined => None,

@@ -1,7 +1,6 @@
 //! `knot channel` and `knot notify`: manage the receivers of alarms, and send messages to all users.
 
 use clap::{Args, Subcommand};
-use reqwest::Method;
 use serde_json::json;
 
 use super::client::{ApiResponse, Body, EMPTY};
@@ -10,7 +9,7 @@ use super::failure::Failure;
 use super::input;
 use super::progress::Progress;
 use super::text::{clean, table};
-use knot_api::{Channel, ChannelTarget, Channels, Deliveries, SetChannel, WebhookFormat};
+use knot_api::{Channel, ChannelTarget, Channels, Deliveries, SetChannel, WebhookFormat, routes};
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {
@@ -124,11 +123,10 @@ pub(crate) async fn run(context: &Context, command: Command) -> Result<(), Failu
         Command::Ls => list(context).await,
         Command::Set { name, target, delay } => set(context, &name, target, delay).await,
         Command::Test { name } => {
-            deliver(context, "", client.send(Method::POST, &["channels", &name, "test"], EMPTY))
-                .await
+            deliver(context, "", client.send(&routes::TEST_CHANNEL.at([&name]), EMPTY)).await
         }
         Command::Delete { name } => {
-            client.delete(&["channels", &name]).await?;
+            client.delete(&routes::DELETE_CHANNEL.at([&name])).await?;
             let result = json!({ "channel": name, "state": "gone" });
             context.output.show(&result, |_| format!("Deleted channel {}\n", clean(&name)))
         }
@@ -139,14 +137,14 @@ pub(crate) async fn run(context: &Context, command: Command) -> Result<(), Failu
 pub(crate) async fn notify(context: &Context, notify: Notify) -> Result<(), Failure> {
     let client = context.client()?;
     let Some(message) = notify.message else {
-        client.delete(&["banner"]).await?;
+        client.delete(&routes::CLEAR_BANNER.at([])).await?;
         return context
             .output
             .show(&json!({ "state": "gone" }), |_| "Cleared the banner\n".to_owned());
     };
     let request = knot_api::Notify { message };
     let shown = "All pages show the message until you run `knot notify --clear`\n";
-    deliver(context, shown, client.send(Method::POST, &["banner"], Body::Json(&request))).await
+    deliver(context, shown, client.send(&routes::NOTIFY.at([]), Body::Json(&request))).await
 }
 
 async fn set(
@@ -164,7 +162,7 @@ async fn set(
     };
     let request = SetChannel { target, delay, format };
     let response: ApiResponse<Channel> =
-        context.client()?.send(Method::PUT, &["channels", name], Body::Json(&request)).await?;
+        context.client()?.send(&routes::SET_CHANNEL.at([name]), Body::Json(&request)).await?;
     if format.is_some() && response.value.format != format {
         return Err(Failure::local(
             "the server has saved the channel without its format: upgrade it",
@@ -177,7 +175,8 @@ async fn set(
 }
 
 async fn list(context: &Context) -> Result<(), Failure> {
-    let response: ApiResponse<Channels> = context.client()?.get(&["channels"]).await?;
+    let response: ApiResponse<Channels> =
+        context.client()?.get(&routes::LIST_CHANNELS.at([])).await?;
     context.output.show(&response.raw, |colour| {
         if response.value.channels.is_empty() {
             return "No channel receives alarms; see `knot channel set --help`\n".to_owned();

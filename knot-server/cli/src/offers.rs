@@ -2,14 +2,13 @@
 //! accepts it.
 
 use clap::Subcommand;
-use reqwest::Method;
 use serde_json::json;
 
 use super::client::{ApiResponse, Body, Client, EMPTY};
 use super::context::Context;
 use super::failure::Failure;
 use super::text::{clean, table};
-use knot_api::{AcceptedSpace, ForUser, Offers, Space};
+use knot_api::{AcceptedSpace, ForUser, Offers, Space, routes};
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {
@@ -43,9 +42,8 @@ pub(crate) async fn run(context: &Context, command: Command) -> Result<(), Failu
     match command {
         Command::Give { name, user, withdraw: false } => {
             let request = ForUser { user };
-            let path = ["spaces", name.as_str(), "transfer"];
-            let space: ApiResponse<Space> =
-                client.send(Method::POST, &path, Body::Json(&request)).await?;
+            let target = routes::OFFER_SPACE.at([&name]);
+            let space: ApiResponse<Space> = client.send(&target, Body::Json(&request)).await?;
             context.output.show(&space.raw, |_| {
                 let (name, user) = (clean(&space.value.name), clean(&request.user));
                 let files = match space.value.system {
@@ -60,8 +58,8 @@ pub(crate) async fn run(context: &Context, command: Command) -> Result<(), Failu
             })
         }
         Command::Give { name, user, withdraw: true } => {
-            let path = ["spaces", name.as_str(), "transfer", user.as_str()];
-            let space: ApiResponse<Space> = client.send(Method::DELETE, &path, EMPTY).await?;
+            let target = routes::WITHDRAW_SPACE.at([&name, &user]);
+            let space: ApiResponse<Space> = client.send(&target, EMPTY).await?;
             context.output.show(&space.raw, |_| {
                 format!("{} is no longer offered to {}\n", clean(&space.value.name), clean(&user))
             })
@@ -69,14 +67,14 @@ pub(crate) async fn run(context: &Context, command: Command) -> Result<(), Failu
         Command::Offers => list(context, &client).await,
         Command::Accept { name } => {
             let accepted: ApiResponse<AcceptedSpace> =
-                client.send(Method::POST, &["spaces", &name, "accept"], EMPTY).await?;
+                client.send(&routes::ACCEPT_SPACE.at([&name]), EMPTY).await?;
             context.output.show(&accepted.raw, |_| {
                 let AcceptedSpace { space, warning } = &accepted.value;
                 format!("You own {} now. {}\n", clean(&space.name), clean(warning))
             })
         }
         Command::Decline { name } => {
-            client.execute(Method::POST, &["spaces", &name, "decline"], EMPTY).await?;
+            client.execute(&routes::DECLINE_SPACE.at([&name]), EMPTY).await?;
             let result = json!({ "name": name, "state": "declined" });
             context.output.show(&result, |_| format!("Declined {}\n", clean(&name)))
         }
@@ -84,7 +82,7 @@ pub(crate) async fn run(context: &Context, command: Command) -> Result<(), Failu
 }
 
 async fn list(context: &Context, client: &Client) -> Result<(), Failure> {
-    let response: ApiResponse<Offers> = client.get(&["me", "offers"]).await?;
+    let response: ApiResponse<Offers> = client.get(&routes::LIST_OFFERS.at([])).await?;
     context.output.show(&response.raw, |colour| {
         if response.value.offers.is_empty() {
             return "Nobody offers you a space\n".to_owned();

@@ -1,21 +1,19 @@
 //! `knot password`: changes the password of the signed-in user.
 
-use reqwest::Method;
-
 use super::client::{ApiResponse, Body};
 use super::context::{Context, variable};
 use super::failure::Failure;
 use super::login;
 use super::prompt::secret;
 use super::text::clean;
-use knot_api::{ChangePassword, User};
+use knot_api::{ChangePassword, User, routes};
 
 /// Asks for the current and the new password, changes it, and signs in again.
 pub(crate) async fn change(context: &Context) -> Result<(), Failure> {
     let address = context.address()?;
     login::warn_if_exposed(&address);
     let client = context.client()?;
-    let user: ApiResponse<User> = client.get(&["me"]).await?;
+    let user: ApiResponse<User> = client.get(&routes::GET_ACCOUNT.at([])).await?;
     let name = clean(&user.value.name);
     let current = secret(&format!("Current password of {name} at {address}: ")).await?;
     let new = secret("New password: ").await?;
@@ -23,7 +21,7 @@ pub(crate) async fn change(context: &Context) -> Result<(), Failure> {
         return Err(Failure::usage("the new passwords differ, so nothing was changed: try again"));
     }
     let request = ChangePassword { current, new };
-    client.execute(Method::POST, &["me", "password"], Body::Json(&request)).await?;
+    client.execute(&routes::CHANGE_PASSWORD.at([]), Body::Json(&request)).await?;
     // This has voided all API tokens, including the client's own. The client still has the causality
     // token of the change, without which another server might not know the new password yet.
     let signed_in = login::request_token(&client, user.value.name, request.new, None).await;

@@ -30,6 +30,7 @@ use super::ensure_running;
 use super::failure::{Exit, Failure};
 use super::websocket::{self, WebSocket};
 use knot_api::ports::END;
+use knot_api::routes::{self, Entry};
 use knot_api::{Observed, Space};
 
 /// Size of the buffer for each connection, in bytes.
@@ -96,7 +97,7 @@ enum Listener {
 pub(crate) async fn run(context: &Context, options: PortForward) -> Result<(), Failure> {
     let client = context.client()?;
     // Fails at once if there is no such space. From now on, use its id: the name can change.
-    let space: ApiResponse<Space> = client.get(&["spaces", &options.space]).await?;
+    let space: ApiResponse<Space> = client.get(&routes::GET_SPACE.at([&options.space])).await?;
     client.discover_servers().await;
     let mut bound = Vec::new();
     for pair in options.ports {
@@ -152,13 +153,18 @@ async fn listen(at: SocketAddr, udp: bool) -> io::Result<(Listener, SocketAddr)>
 impl Forwarder {
     /// Opens a WebSocket to a port. Retries for a limited time if no server can be reached. The
     /// WebSocket fails once its server is in the state `limit`.
-    async fn open(&self, kind: &str, port: u16, limit: Liveness) -> Result<WebSocket, Failure> {
+    async fn open(
+        &self,
+        entry: Entry<1>,
+        port: u16,
+        limit: Liveness,
+    ) -> Result<WebSocket, Failure> {
         let (started, mut backoff) = (Instant::now(), BACKOFF);
         let port = port.to_string();
         loop {
-            let path = ["spaces", self.space.as_str(), kind];
+            let target = entry.at([&self.space]);
             let failure =
-                match websocket::open(&self.client, &path, &[("port", &port)], limit).await {
+                match websocket::open(&self.client, &target, &[("port", &port)], limit).await {
                     Ok(socket) => {
                         if self.client.take_failover() {
                             self.client.discover_servers().await;
@@ -180,7 +186,8 @@ impl Forwarder {
     async fn until_gone(&self, name: &str) -> Failure {
         loop {
             sleep(CHECK_INTERVAL).await;
-            let is_gone = match self.client.get::<Space>(&["spaces", &self.space]).await {
+            let is_gone = match self.client.get::<Space>(&routes::GET_SPACE.at([&self.space])).await
+            {
                 Ok(space) => matches!(space.value.observed, Observed::Deleting | Observed::Gone),
                 Err(_) if self.client.was_behind() => false,
                 Err(failure) if failure.exit() == Exit::NotAllowed => return failure,
@@ -230,7 +237,7 @@ async fn forward_connection(
 ) -> Result<(), String> {
     connection.set_nodelay(true).ok();
     // A connection cannot continue through another server, so it waits for its own one.
-    let socket = forwarder.open("connect", port, Liveness::Gone).await;
+    let socket = forwarder.open(routes::CONNECT_TO_PORT, port, Liveness::Gone).await;
     let socket = socket.map_err(|failure| failure.to_string())?;
     let (mut sink, mut stream) = socket.split();
     let (reader, writer) = connection.into_split();

@@ -2,7 +2,6 @@
 //! forward`.
 
 use clap::{Subcommand, ValueEnum};
-use reqwest::Method;
 
 use super::client::{ApiResponse, Body, EMPTY};
 use super::context::Context;
@@ -10,6 +9,7 @@ use super::failure::Failure;
 use super::text::{Cell, Colour, clean, table};
 use knot_api::Space;
 use knot_api::ports::{Access, Port, Ports, SetForward, SharePort};
+use knot_api::routes;
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {
@@ -56,10 +56,9 @@ pub(crate) async fn run(context: &Context, command: Command) -> Result<(), Failu
                 With::SignedIn => Access::SignedIn,
                 With::Public => Access::Public,
             };
-            let path = ["spaces", space.as_str(), "ports", port.as_str()];
+            let target = routes::SHARE_PORT.at([&space, &port]);
             let request = SharePort { access };
-            let response: ApiResponse<Space> =
-                client.send(Method::PUT, &path, Body::Json(&request)).await?;
+            let response: ApiResponse<Space> = client.send(&target, Body::Json(&request)).await?;
             context.output.show(&response.raw, |_| {
                 format!(
                     "Port {} of {} can be opened by {}\n",
@@ -70,8 +69,8 @@ pub(crate) async fn run(context: &Context, command: Command) -> Result<(), Failu
             })
         }
         Command::Unshare { space, port } => {
-            let path = ["spaces", space.as_str(), "ports", port.as_str()];
-            let response: ApiResponse<Space> = client.send(Method::DELETE, &path, EMPTY).await?;
+            let target = routes::UNSHARE_PORT.at([&space, &port]);
+            let response: ApiResponse<Space> = client.send(&target, EMPTY).await?;
             context.output.show(&response.raw, |_| {
                 format!(
                     "Port {} of {} can be opened by {}\n",
@@ -85,7 +84,8 @@ pub(crate) async fn run(context: &Context, command: Command) -> Result<(), Failu
 }
 
 async fn list(context: &Context, space: &str) -> Result<(), Failure> {
-    let response: ApiResponse<Ports> = context.client()?.get(&["spaces", space, "ports"]).await?;
+    let response: ApiResponse<Ports> =
+        context.client()?.get(&routes::LIST_PORTS.at([space])).await?;
     context.output.show(&response.raw, |colour| {
         let lack_urls = response.value.lack_urls();
         let Ports { ports, any_port, any_url, .. } = response.value;
@@ -146,13 +146,12 @@ pub(crate) async fn forward(
 ) -> Result<(), Failure> {
     let client = context.client()?;
     let number = port.to_string();
-    let path = ["spaces", space, "forwards", number.as_str()];
     let response: ApiResponse<Space> = match &to {
         Some((other, to)) => {
             let request = SetForward { space: other.clone(), port: *to };
-            client.send(Method::PUT, &path, Body::Json(&request)).await?
+            client.send(&routes::SET_FORWARD.at([space, &number]), Body::Json(&request)).await?
         }
-        None => client.send(Method::DELETE, &path, EMPTY).await?,
+        None => client.send(&routes::REMOVE_FORWARD.at([space, &number]), EMPTY).await?,
     };
     context.output.show(&response.raw, |_| {
         let name = clean(&response.value.name);

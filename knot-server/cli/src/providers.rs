@@ -1,7 +1,6 @@
 //! `knot provider`: manages identity providers, which sign users in or manage their accounts.
 
 use clap::{Args, Subcommand};
-use reqwest::Method;
 use serde_json::json;
 
 use super::client::{ApiResponse, Body, EMPTY};
@@ -11,7 +10,7 @@ use super::input::read_line;
 use super::text::{clean, table};
 use knot_api::{
     AddProvider, AddProviderUser, AddScimToken, AddedScimToken, ChangeProvider, EditProvider,
-    LinkProviderUser, Provider, Providers, User,
+    LinkProviderUser, Provider, Providers, User, routes,
 };
 
 #[derive(Debug, Subcommand)]
@@ -147,7 +146,7 @@ pub(crate) async fn run(context: &Context, command: Command) -> Result<(), Failu
             let (issuer, client_id) = (issuer.unwrap_or_default(), client_id.unwrap_or_default());
             let request = AddProvider { name, issuer, client_id, settings: settings.read()? };
             let response: ApiResponse<Provider> =
-                client.send(Method::POST, &["providers"], Body::Json(&request)).await?;
+                client.send(&routes::ADD_PROVIDER.at([]), Body::Json(&request)).await?;
             check_audiences(&request.settings, &response.value)?;
             let Provider { name, redirect_uris, .. } = &response.value;
             context.output.show(&response.raw, |_| {
@@ -167,15 +166,14 @@ pub(crate) async fn run(context: &Context, command: Command) -> Result<(), Failu
             set(context, &name, request).await
         }
         Command::Delete { name } => {
-            client.delete(&["providers", &name]).await?;
+            client.delete(&routes::DELETE_PROVIDER.at([&name])).await?;
             let result = json!({ "name": name, "state": "gone" });
             context.output.show(&result, |_| format!("Deleted provider {}\n", clean(&name)))
         }
         Command::AddUser { name, id, user } => {
             let request = AddProviderUser { external_id: id, name: user };
-            let path = ["providers", name.as_str(), "users"];
-            let response: ApiResponse<User> =
-                client.send(Method::POST, &path, Body::Json(&request)).await?;
+            let target = routes::CREATE_PROVIDER_USER.at([&name]);
+            let response: ApiResponse<User> = client.send(&target, Body::Json(&request)).await?;
             context.output.show(&response.raw, |_| {
                 clean(&format!("Created user {}, who signs in at {name}", response.value.name))
                     + "\n"
@@ -183,24 +181,23 @@ pub(crate) async fn run(context: &Context, command: Command) -> Result<(), Failu
         }
         Command::LinkUser { name, id, user, user_name } => {
             let request = LinkProviderUser { external_id: id, external_name: user_name };
-            let path = ["providers", &name, "users", &user];
-            let response: ApiResponse<User> =
-                client.send(Method::PUT, &path, Body::Json(&request)).await?;
+            let target = routes::LINK_USER.at([&name, &user]);
+            let response: ApiResponse<User> = client.send(&target, Body::Json(&request)).await?;
             context
                 .output
                 .show(&response.raw, |_| clean(&format!("Linked {user} to {name}")) + "\n")
         }
         Command::UnlinkUser { name, user } => {
-            let path = ["providers", &name, "users", &user];
-            let response: ApiResponse<User> = client.send(Method::DELETE, &path, EMPTY).await?;
+            let target = routes::UNLINK_USER.at([&name, &user]);
+            let response: ApiResponse<User> = client.send(&target, EMPTY).await?;
             context
                 .output
                 .show(&response.raw, |_| clean(&format!("Unlinked {user} from {name}")) + "\n")
         }
         Command::AddToken { name, label } => {
-            let path = ["providers", name.as_str(), "tokens"];
+            let target = routes::CREATE_SCIM_TOKEN.at([&name]);
             let response: ApiResponse<AddedScimToken> =
-                client.send(Method::POST, &path, Body::Json(&AddScimToken { label })).await?;
+                client.send(&target, Body::Json(&AddScimToken { label })).await?;
             let AddedScimToken { secret, scim_url } = &response.value;
             context.output.show(&response.raw, |_| format!("{}\n", clean(secret)))?;
             if context.shows_progress() {
@@ -210,7 +207,7 @@ pub(crate) async fn run(context: &Context, command: Command) -> Result<(), Failu
             Ok(())
         }
         Command::DeleteToken { name, label } => {
-            client.delete(&["providers", &name, "tokens", &label]).await?;
+            client.delete(&routes::DELETE_SCIM_TOKEN.at([&name, &label])).await?;
             let result = json!({ "label": label, "state": "gone" });
             context.output.show(&result, |_| format!("Deleted token {}\n", clean(&label)))
         }
@@ -219,7 +216,7 @@ pub(crate) async fn run(context: &Context, command: Command) -> Result<(), Failu
 
 async fn set(context: &Context, name: &str, request: ChangeProvider) -> Result<(), Failure> {
     let response: ApiResponse<Provider> =
-        context.client()?.send(Method::PATCH, &["providers", name], Body::Json(&request)).await?;
+        context.client()?.send(&routes::CHANGE_PROVIDER.at([name]), Body::Json(&request)).await?;
     check_audiences(&request.settings, &response.value)?;
     let Provider { issuer, client_id, .. } = &response.value;
     if request.issuer.is_some_and(|wanted| wanted != *issuer)
@@ -242,7 +239,8 @@ fn check_audiences(wanted: &EditProvider, saved: &Provider) -> Result<(), Failur
 }
 
 async fn list(context: &Context) -> Result<(), Failure> {
-    let response: ApiResponse<Providers> = context.client()?.get(&["providers"]).await?;
+    let response: ApiResponse<Providers> =
+        context.client()?.get(&routes::LIST_PROVIDERS.at([])).await?;
     context.output.show(&response.raw, |colour| {
         if response.value.providers.is_empty() {
             return "There are no identity providers; add one with `knot provider add NAME --issuer \

@@ -1,14 +1,13 @@
 //! `knot role`: manages roles, which grant permissions to users and groups.
 
 use clap::Subcommand;
-use reqwest::Method;
 use serde_json::json;
 
 use super::client::{ApiResponse, Body};
 use super::context::Context;
 use super::failure::Failure;
 use super::text::{clean, table};
-use knot_api::{RequireSecondFactor, Role, Roles, SetRole};
+use knot_api::{RequireSecondFactor, Role, Roles, SetRole, routes};
 
 /// Help text that explains all permissions.
 pub(crate) const PERMISSIONS: &str = "\
@@ -69,9 +68,9 @@ pub(crate) async fn run(context: &Context, command: Command) -> Result<(), Failu
         Command::Ls => list(context).await,
         Command::Set { name, permissions, description } => {
             let request = SetRole { description, permissions };
-            let path = ["roles", name.as_str()];
+            let target = routes::SET_ROLE.at([&name]);
             let response: ApiResponse<Role> =
-                context.client()?.send(Method::PUT, &path, Body::Json(&request)).await?;
+                context.client()?.send(&target, Body::Json(&request)).await?;
             context.output.show(&response.raw, |_| {
                 let Role { name, permissions, .. } = &response.value;
                 clean(&format!("{name} grants {}", permissions.join(", "))) + "\n"
@@ -79,16 +78,16 @@ pub(crate) async fn run(context: &Context, command: Command) -> Result<(), Failu
         }
         Command::RequireSecondFactor { name, off } => {
             let request = RequireSecondFactor { required: !off };
-            let path = ["roles", name.as_str(), "second-factor"];
+            let target = routes::REQUIRE_SECOND_FACTOR.at([&name]);
             let response: ApiResponse<Role> =
-                context.client()?.send(Method::PUT, &path, Body::Json(&request)).await?;
+                context.client()?.send(&target, Body::Json(&request)).await?;
             context.output.show(&response.raw, |_| {
                 let effect = if off { "no longer requires" } else { "now requires" };
                 format!("{} {effect} a second factor\n", clean(&response.value.name))
             })
         }
         Command::Delete { name } => {
-            context.client()?.delete(&["roles", &name]).await?;
+            context.client()?.delete(&routes::DELETE_ROLE.at([&name])).await?;
             let result = json!({ "name": name, "state": "gone" });
             context.output.show(&result, |_| format!("Deleted role {}\n", clean(&name)))
         }
@@ -96,7 +95,7 @@ pub(crate) async fn run(context: &Context, command: Command) -> Result<(), Failu
 }
 
 async fn list(context: &Context) -> Result<(), Failure> {
-    let response: ApiResponse<Roles> = context.client()?.get(&["roles"]).await?;
+    let response: ApiResponse<Roles> = context.client()?.get(&routes::LIST_ROLES.at([])).await?;
     context.output.show(&response.raw, |colour| {
         let rows = response.value.roles.into_iter().map(|role| {
             let kind = if role.built_in { "built-in" } else { "custom" };

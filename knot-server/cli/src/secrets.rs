@@ -3,7 +3,6 @@
 use std::io::{self, IsTerminal as _};
 
 use clap::{Args, Subcommand};
-use reqwest::Method;
 use serde_json::json;
 
 use super::client::{ApiResponse, Body, EMPTY};
@@ -11,6 +10,7 @@ use super::context::Context;
 use super::failure::Failure;
 use super::text::{clean, details, table};
 use super::{input, prompt};
+use knot_api::routes::{self, Entry, Target};
 use knot_api::{AddSecret, EditMe, EditSecret, Secret, SecretKind, Secrets, SpaceConsent, User};
 
 const SCOPE_HELP: &str = "Spaces that get the secret: a prefix of repositories such as \
@@ -73,10 +73,16 @@ pub(crate) struct Holder {
 }
 
 impl Holder {
-    /// Returns the path of the list, or of one secret.
-    fn path<'a>(&'a self, secret: Option<&'a str>) -> Vec<&'a str> {
-        let holder = self.template.as_deref().map_or(vec!["me"], |name| vec!["templates", name]);
-        holder.into_iter().chain(["secrets"]).chain(secret).collect()
+    /// Returns the route for the caller's secrets, or for those of the template.
+    fn all(&self, own: Entry<0>, of_template: Entry<1>) -> Target {
+        self.template.as_deref().map_or_else(|| own.at([]), |name| of_template.at([name]))
+    }
+
+    /// Like [`Self::all`], for one secret.
+    fn one(&self, own: Entry<1>, of_template: Entry<2>, secret: &str) -> Target {
+        self.template
+            .as_deref()
+            .map_or_else(|| own.at([secret]), |name| of_template.at([name, secret]))
     }
 }
 
@@ -87,8 +93,8 @@ pub(crate) async fn run(context: &Context, command: Command) -> Result<(), Failu
         Command::Add { name, kind, scope, user, holder } => {
             let value = if kind == SecretKind::SshKey { None } else { Some(read_value().await?) };
             let request = AddSecret { name, kind, user, value, scope };
-            let response: ApiResponse<Secret> =
-                client.send(Method::POST, &holder.path(None), Body::Json(&request)).await?;
+            let target = holder.all(routes::ADD_SECRET, routes::ADD_DEPLOY_KEY);
+            let response: ApiResponse<Secret> = client.send(&target, Body::Json(&request)).await?;
             let Some(key) = &response.value.public_key else {
                 return context.output.show(&response.raw, |_| summary("Added", &response.value));
             };
@@ -100,17 +106,20 @@ pub(crate) async fn run(context: &Context, command: Command) -> Result<(), Failu
         }
         Command::Edit { name, value, scope, user, holder } => {
             let value = if value { Some(read_value().await?) } else { None };
-            let (request, path) = (EditSecret { user, value, scope }, holder.path(Some(&name)));
-            let response: ApiResponse<Secret> =
-                client.send(Method::PATCH, &path, Body::Json(&request)).await?;
+            let request = EditSecret { user, value, scope };
+            let target = holder.one(routes::CHANGE_SECRET, routes::CHANGE_DEPLOY_KEY, &name);
+            let response: ApiResponse<Secret> = client.send(&target, Body::Json(&request)).await?;
             context.output.show(&response.raw, |_| summary("Changed", &response.value))
         }
         Command::Ls { holder } => {
-            let response: ApiResponse<Secrets> = client.get(&holder.path(None)).await?;
+            let response: ApiResponse<Secrets> =
+                client.get(&holder.all(routes::LIST_SECRETS, routes::LIST_DEPLOY_KEYS)).await?;
             context.output.show(&response.raw, |colour| list(response.value.secrets, colour))
         }
         Command::Delete { name, holder } => {
-            client.delete(&holder.path(Some(&name))).await?;
+            client
+                .delete(&holder.one(routes::DELETE_SECRET, routes::DELETE_DEPLOY_KEY, &name))
+                .await?;
             let result = json!({ "secret": name, "state": "gone" });
             context.output.show(&result, |_| format!("Deleted secret {}\n", clean(&name)))
         }
@@ -172,8 +181,8 @@ pub(crate) async fn git(context: &Context, git: Git) -> Result<(), Failure> {
     let request = EditMe { git_name, git_email, dotfiles, ..EditMe::default() };
     let client = context.client()?;
     let response: ApiResponse<User> = match request == EditMe::default() {
-        true => client.get(&["me"]).await?,
-        false => client.send(Method::PATCH, &["me"], Body::Json(&request)).await?,
+        true => client.get(&routes::GET_ACCOUNT.at([])).await?,
+        false => client.send(&routes::CHANGE_ACCOUNT.at([]), Body::Json(&request)).await?,
     };
     let User { git_name, git_email, dotfiles, .. } = response.value;
     // An older server ignores the fields that it does not know.
@@ -201,9 +210,9 @@ pub(crate) enum SpaceCommand {
 /// `knot space consent`: gives or withdraws the consent.
 pub(crate) async fn consent(context: &Context, command: SpaceCommand) -> Result<(), Failure> {
     let SpaceCommand::Consent { name, withdraw } = command;
-    let method = if withdraw { Method::DELETE } else { Method::PUT };
+    let entry = if withdraw { routes::WITHDRAW_CONSENT } else { routes::GIVE_CONSENT };
     let response: ApiResponse<SpaceConsent> =
-        context.client()?.send(method, &["spaces", &name, "consent"], EMPTY).await?;
+        context.client()?.send(&entry.at([&name]), EMPTY).await?;
     let text = match response.value.secrets.as_slice() {
         _ if withdraw => {
             format!("{name} no longer gets its owner's secrets; it keeps variables until it stops")

@@ -1,7 +1,6 @@
 //! `knot session`: lists everything with which a user can sign in, and ends sign-in sessions.
 
 use clap::{Args, Subcommand};
-use reqwest::Method;
 use serde_json::json;
 
 use super::client::{ApiResponse, EMPTY};
@@ -12,7 +11,7 @@ use super::keys::key_table;
 use super::text::{clean, table};
 use super::time::age;
 use super::tokens::token_table;
-use knot_api::{Credentials, Passkey, SecondFactor, Session};
+use knot_api::{Credentials, Passkey, SecondFactor, Session, routes};
 
 #[derive(Debug, Args)]
 pub(crate) struct Sessions {
@@ -55,18 +54,20 @@ pub(crate) async fn run(context: &Context, sessions: Sessions) -> Result<(), Fai
         None => list(context, &Owner::default()).await,
         Some(Command::Ls { owner }) => list(context, &owner).await,
         Some(Command::RemovePasskey { id, owner }) => {
-            context.client()?.delete(&owner.path(&["passkeys", &id])).await?;
+            let target = owner.one(routes::REMOVE_MY_PASSKEY, routes::REMOVE_USER_PASSKEY, &id);
+            context.client()?.delete(&target).await?;
             let result = json!({ "passkey": id, "state": "gone" });
             context.output.show(&result, |_| format!("Removed passkey {}\n", clean(&id)))
         }
         Some(Command::End { id: Some(id), owner, .. }) => {
-            context.client()?.delete(&owner.path(&["sessions", &id])).await?;
+            let target = owner.one(routes::END_MY_SESSION, routes::END_USER_SESSION, &id);
+            context.client()?.delete(&target).await?;
             let result = json!({ "session": id, "state": "gone" });
             context.output.show(&result, |_| format!("Ended session {}\n", clean(&id)))
         }
         Some(Command::End { id: None, owner, .. }) => {
-            let action = if owner.other().is_some() { "sign-out" } else { "sign-out-everywhere" };
-            context.client()?.execute(Method::POST, &owner.path(&[action]), EMPTY).await?;
+            let target = owner.all(routes::SIGN_OUT_EVERYWHERE, routes::SIGN_OUT_USER);
+            context.client()?.execute(&target, EMPTY).await?;
             let result = json!({ "sessions": [] });
             context.output.show(&result, |_| "Ended all sign-in sessions\n".to_owned())
         }
@@ -74,8 +75,7 @@ pub(crate) async fn run(context: &Context, sessions: Sessions) -> Result<(), Fai
 }
 
 async fn list(context: &Context, owner: &Owner) -> Result<(), Failure> {
-    let response: ApiResponse<Credentials> =
-        context.client()?.get(&owner.path(&["credentials"])).await?;
+    let response: ApiResponse<Credentials> = context.client()?.get(&owner.credentials()).await?;
     context.output.show(&response.raw, |colour| {
         let (credentials, now) = (response.value, response.now);
         let Credentials { sessions, tokens, keys, passkeys, second_factor } = credentials;

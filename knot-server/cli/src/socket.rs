@@ -17,6 +17,7 @@ use super::failure::Failure;
 use super::tty::terminal_size;
 use super::websocket::{self, WebSocket, text};
 use knot_api::exec::{ClientMessage, ERROR_OUTPUT, Ended, OUTPUT, Open, ServerMessage};
+use knot_api::routes;
 
 /// Maximum input per message, in bytes.
 const MAX_INPUT_CHUNK: usize = 16 * 1024;
@@ -109,9 +110,9 @@ pub(crate) struct Socket {
 impl Socket {
     /// Starts a command in a space.
     pub(crate) async fn open(client: &Client, space: &str, open: &Open) -> Result<Self, Failure> {
-        let path = ["spaces", space, "exec"];
+        let target = routes::RUN_COMMAND.at([space]);
         // A command cannot continue through another server, so it waits for this one.
-        let socket = websocket::open(client, &path, &[], Liveness::Gone).await?;
+        let socket = websocket::open(client, &target, &[], Liveness::Gone).await?;
         let watchdog = socket.get_ref().watchdog().clone();
         let (mut sink, stream) = socket.split();
         let lost = |why: String| {

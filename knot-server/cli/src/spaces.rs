@@ -2,132 +2,30 @@
 
 mod arguments;
 mod change;
+mod command;
 mod lifetime;
 mod other_copy;
 mod relocate;
 mod repository;
 mod stops;
 
-use reqwest::Method;
-use serde::Serialize;
 use serde_json::json;
 
 use self::arguments::Change;
-pub(crate) use self::arguments::{Command, Wait};
+pub(crate) use self::arguments::Wait;
+pub(crate) use self::command::{Command, run};
 use super::client::{ApiResponse, Body, Client};
 use super::context::Context;
 use super::create;
-use super::exec;
 use super::failure::{Exit, Failure};
 use super::ports;
 use super::progress::Progress;
-use super::terminal;
 use super::text::{Cell, Colour, clean, conflicts, details, table};
 use super::time::{age, format_duration};
 use super::wait::{Expectation, Goal, outcome};
-use super::{diagnostics, logs};
-use knot_api::exec::Open;
 use knot_api::ports::Ports;
+use knot_api::routes::{self, Entry};
 use knot_api::{CopySpace, CreateSpace, Desired, Observed, SetParameters, Space, Spaces};
-
-/// Runs a subcommand. Returns the exit status of a command or terminal in a space, and 0 for all
-/// others.
-pub(crate) async fn run(context: &Context, command: Command) -> Result<u8, Failure> {
-    let result = match command {
-        Command::Create {
-            name,
-            mut template,
-            repository,
-            start,
-            no_start,
-            ttl,
-            server,
-            key,
-            parameters,
-            wait,
-        } => {
-            let repository = repository::request(repository, &mut template)?;
-            let request = CreateSpace {
-                name: name.unwrap_or_default(),
-                template: template.unwrap_or_default(),
-                start: start || (repository.is_some() && !no_start),
-                server,
-                parameters: parameters.into_iter().collect(),
-                repository,
-                ttl,
-            };
-            create(context, request, key, &wait).await
-        }
-        Command::Copy { name, copy: new, ttl, no_start, key, wait } => {
-            let mut request = CopySpace::default();
-            (request.name, request.start, request.ttl) = (new, !no_start, ttl);
-            copy(context, &name, &request, key, &wait).await
-        }
-        Command::Parameters { name, set, unset } => parameters(context, &name, set, unset).await,
-        Command::Edit(edit) => change::edit(context, edit).await,
-        Command::Share(share) => change::share(context, "shares", share).await,
-        Command::Unshare(share) => change::share(context, "unshare", share).await,
-        Command::Move(to) => relocate::move_to(context, to).await,
-        Command::Recover(options) => relocate::recover(context, options).await,
-        Command::RestoreCopy { name, from, wait } => {
-            other_copy::restore(context, &name, from, &wait).await
-        }
-        Command::DismissCopy { name } => other_copy::dismiss(context, &name).await,
-        Command::Ls => list(context).await,
-        Command::Show { name } => show(context, &name).await,
-        Command::Start { change, with_empty_volumes } => {
-            let query = Vec::from_iter(with_empty_volumes.then_some(("empty_volumes", "true")));
-            change_state(context, "start", &query, Goal::Running, &change).await
-        }
-        Command::Stop(change) => change_state(context, "stop", &[], Goal::Stopped, &change).await,
-        Command::Restart(change) => {
-            change_state(context, "restart", &[], Goal::Restarted, &change).await
-        }
-        Command::Rebuild { change, config } => {
-            let query = Vec::from_iter(config.as_deref().map(|path| ("config", path)));
-            change_state(context, "rebuild", &query, Goal::Restarted, &change).await
-        }
-        Command::Postpone { name, by } => stops::postpone(context, &name, by).await,
-        Command::Extend { name, by, for_ever: _ } => lifetime::extend(context, &name, by).await,
-        Command::TakeOver { name } => lifetime::take_over(context, &name).await,
-        Command::Delete { change, yes } => delete(context, &change, yes).await,
-        Command::Forward { name, port, to, remove: _ } => {
-            ports::forward(context, &name, port, to).await
-        }
-        Command::Exec {
-            name,
-            workdir: directory,
-            env: environment,
-            interactive: _,
-            tty: terminal,
-            command,
-        } => {
-            let environment = environment.into_iter().collect();
-            let open = Open { command, environment, directory, terminal: None };
-            let result = match terminal {
-                true => exec::run_on_terminal(context, &name, open).await,
-                false => exec::run(context, &name, open).await,
-            };
-            return result.map_err(Failure::into_could_not_run);
-        }
-        Command::Generations { name } => diagnostics::generations(context, &name).await,
-        Command::Logs { name, provision, generation, previous, follow } => {
-            let generation = match previous {
-                true => Some(diagnostics::previous(context, &name, provision).await?),
-                false => generation,
-            };
-            let mut query = vec![("kind", if provision { "provision" } else { "container" })];
-            query.extend(generation.as_deref().map(|generation| ("generation", generation)));
-            query.extend(follow.then_some(("follow", "true")));
-            logs::run(context, &name, &query).await
-        }
-        Command::Agent { name } => diagnostics::agent_command(context, &name).await,
-        Command::Usage { name } => diagnostics::usage(context, &name).await,
-        Command::Terminal(arguments) => return terminal::run(context, arguments).await,
-        Command::Terminals { name } => terminal::list(context, &name).await,
-    };
-    result.map(|()| 0)
-}
 
 async fn create(
     context: &Context,
@@ -137,7 +35,8 @@ async fn create(
 ) -> Result<(), Failure> {
     let client = context.client()?;
     let mut progress = Progress::new(&request.name, context.shows_progress());
-    let space = create::space(&client, &["spaces"], &request, key.as_deref()).await;
+    let space =
+        create::space(&client, &routes::CREATE_SPACE.at([]), &request, key.as_deref()).await;
     let space =
         if request.repository.is_some() { repository::check_created(space)? } else { space? };
     lifetime::check_created(&space.value, request.ttl)?;
@@ -163,14 +62,15 @@ async fn copy(
 ) -> Result<(), Failure> {
     let client = context.client()?;
     let progress = Progress::new(&request.name, context.shows_progress());
-    let space = create::space(&client, &["spaces", name, "copy"], request, key.as_deref()).await?;
+    let space =
+        create::space(&client, &routes::COPY_SPACE.at([name]), request, key.as_deref()).await?;
     let goal = if request.start { Goal::Running } else { Goal::Copied };
     wait_and_print(context, &client, Expectation::new(goal, None), space, wait, progress).await
 }
 
 async fn change_state(
     context: &Context,
-    action: &str,
+    entry: Entry<1>,
     query: &[(&str, &str)],
     goal: Goal,
     change: &Change,
@@ -179,7 +79,7 @@ async fn change_state(
     let progress = Progress::new(&change.name, context.shows_progress());
     let name = change.name.as_str();
     if change.wait.limit().is_none() {
-        let space = client.query(Method::POST, &["spaces", name, action], query).await?;
+        let space = client.query(&entry.at([name]), query).await?;
         return wait_and_print(
             context,
             &client,
@@ -192,9 +92,8 @@ async fn change_state(
     }
     // Compare with the state before the request, so that an earlier failure does not count as its
     // outcome.
-    let before: ApiResponse<Space> = client.get(&["spaces", name]).await?;
-    let space: ApiResponse<Space> =
-        client.query(Method::POST, &["spaces", &before.value.id, action], query).await?;
+    let before: ApiResponse<Space> = client.get(&routes::GET_SPACE.at([name])).await?;
+    let space: ApiResponse<Space> = client.query(&entry.at([&before.value.id]), query).await?;
     let expectation = Expectation::new(goal, Some(&before.value));
     wait_and_print(context, &client, expectation, space, &change.wait, progress).await
 }
@@ -246,13 +145,15 @@ pub(crate) async fn wait_and_print(
 
 async fn delete(context: &Context, change: &Change, is_confirmed: bool) -> Result<(), Failure> {
     let client = context.client()?;
-    let before: ApiResponse<Space> = client.get(&["spaces", &change.name]).await?;
+    let before: ApiResponse<Space> = client.get(&routes::GET_SPACE.at([&change.name])).await?;
     let space = before.value;
     if !is_confirmed {
         stops::confirm_deletion(&client, &space).await?;
     }
     let progress = Progress::new(&change.name, context.shows_progress());
-    client.delete(&["spaces", client.key_to_delete(&change.name, &space.id)]).await?;
+    client
+        .delete(&routes::DELETE_SPACE.at([client.key_to_delete(&change.name, &space.id)]))
+        .await?;
     let result = |state: &str| json!({ "id": space.id, "name": space.name, "state": state });
     let name = clean(&space.name);
     let Some(limit) = change.wait.limit() else {
@@ -282,10 +183,8 @@ async fn parameters(
         ..SetParameters::default()
     };
     let response: ApiResponse<Space> = match changes {
-        true => {
-            client.send(Method::PUT, &["spaces", name, "parameters"], Body::Json(&request)).await?
-        }
-        false => client.get(&["spaces", name]).await?,
+        true => client.send(&routes::SET_PARAMETERS.at([name]), Body::Json(&request)).await?,
+        false => client.get(&routes::GET_SPACE.at([name])).await?,
     };
     context.output.show(&response.raw, |colour| {
         if response.value.parameters.is_empty() {
@@ -298,16 +197,8 @@ async fn parameters(
     })
 }
 
-async fn post<B: Serialize>(
-    client: &Client,
-    path: &[&str],
-    body: Body<'_, B>,
-) -> Result<ApiResponse<Space>, Failure> {
-    client.send(Method::POST, path, body).await
-}
-
 async fn list(context: &Context) -> Result<(), Failure> {
-    let response: ApiResponse<Spaces> = context.client()?.get(&["spaces"]).await?;
+    let response: ApiResponse<Spaces> = context.client()?.get(&routes::LIST_SPACES.at([])).await?;
     for space in response.value.spaces.iter().filter(|_| context.shows_progress()) {
         lifetime::warning(space, response.now)
             .into_iter()
@@ -336,8 +227,8 @@ async fn list(context: &Context) -> Result<(), Failure> {
 async fn show(context: &Context, name: &str) -> Result<(), Failure> {
     let client = context.client()?;
     let mut response: ApiResponse<Space> =
-        client.query(Method::GET, &["spaces", name], &[("paths", "true")]).await?;
-    let ports = match client.get::<Ports>(&["spaces", &response.value.id, "ports"]).await {
+        client.query(&routes::GET_SPACE.at([name]), &[("paths", "true")]).await?;
+    let ports = match client.get::<Ports>(&routes::LIST_PORTS.at([&response.value.id])).await {
         Ok(ports) => ports.value,
         // A space that is being deleted can still be shown, but has no ports.
         Err(failure) if failure.exit() == Exit::NotFound => Ports::default(),

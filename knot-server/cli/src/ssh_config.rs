@@ -16,7 +16,7 @@ use serde_json::json;
 use super::client::ApiResponse;
 use super::context::Context;
 use super::failure::Failure;
-use knot_api::{Gateway, Gateways};
+use knot_api::{Gateway, Gateways, routes};
 
 /// Name under which `known_hosts` stores the host key that all servers share.
 const HOST_KEY_ALIAS: &str = "knot-cluster";
@@ -34,7 +34,8 @@ pub(crate) struct SshConfig {
 
 /// Prints or writes the configuration.
 pub(crate) async fn run(context: &Context, options: SshConfig) -> Result<(), Failure> {
-    let response: ApiResponse<Gateways> = context.client()?.get(&["ssh"]).await?;
+    let response: ApiResponse<Gateways> =
+        context.client()?.get(&routes::GET_GATEWAYS.at([])).await?;
     let Gateways { host_key, gateways } = &response.value;
     if gateways.is_empty() {
         return Err(Failure::local("no server of the cluster has an SSH gateway".to_owned()));

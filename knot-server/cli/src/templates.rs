@@ -7,7 +7,6 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use clap::Subcommand;
-use reqwest::Method;
 use serde_json::json;
 
 use super::client::{ApiResponse, Body};
@@ -18,6 +17,7 @@ use super::output::print;
 use super::text::{Cell, Colour, bytes, clean, conflicts, details, table};
 use super::time::age;
 use super::update;
+use knot_api::routes::{self, Entry};
 use knot_api::{
     AppliedTemplate, ApplyOutcome, CheckTemplate, FieldDifference, RetireTemplate, RevertTemplate,
     Starter, Template, TemplateDifference, TemplateRevisions, Templates, short,
@@ -133,7 +133,7 @@ pub(crate) async fn run(context: &Context, command: Command) -> Result<(), Failu
         Command::Starter { name: None } => starters(context),
         Command::Ls => list(context).await,
         Command::Show { name, yaml: true } => {
-            let text = context.client()?.text(&["templates", &name, "file"]).await?;
+            let text = context.client()?.text(&routes::GET_TEMPLATE_FILE.at([&name])).await?;
             print(&text)
         }
         Command::Show { name, yaml: false } => show(context, &name).await,
@@ -142,8 +142,8 @@ pub(crate) async fn run(context: &Context, command: Command) -> Result<(), Failu
         Command::Diff { name, from, to } => diff(context, &name, from, to).await,
         Command::Revert { name, revision } => revert(context, &name, revision).await,
         Command::Retire { name, undo } => retire(context, &name, !undo).await,
-        Command::Allow(hosts) => change_outgoing(context, Method::PUT, hosts).await,
-        Command::Deny(hosts) => change_outgoing(context, Method::DELETE, hosts).await,
+        Command::Allow(hosts) => change_outgoing(context, routes::ALLOW_OUTGOING, hosts).await,
+        Command::Deny(hosts) => change_outgoing(context, routes::DENY_OUTGOING, hosts).await,
         Command::Outdated { name } => update::outdated(context, &name).await,
         Command::Update { name, batch_size, timeout } => {
             update::run(context, &name, usize::from(batch_size), timeout).await
@@ -174,7 +174,7 @@ async fn history(context: &Context, name: &str, limit: usize) -> Result<(), Fail
     let limit = limit.to_string();
     let query = [("limit", limit.as_str())];
     let response: ApiResponse<TemplateRevisions> =
-        context.client()?.query(Method::GET, &["templates", name, "revisions"], &query).await?;
+        context.client()?.query(&routes::LIST_REVISIONS.at([name]), &query).await?;
     context.output.show(&response.raw, |colour| {
         let rows = response.value.revisions.into_iter().map(|revision| {
             let used = revision.used_for_invalid.then_some("in use until the conflict is resolved");
@@ -199,7 +199,7 @@ async fn diff(
     let query: Vec<(&str, &str)> =
         query.iter().filter_map(|(name, value)| Some((*name, value.as_deref()?))).collect();
     let response: ApiResponse<TemplateDifference> =
-        context.client()?.query(Method::GET, &["templates", name, "diff"], &query).await?;
+        context.client()?.query(&routes::DIFF_TEMPLATE.at([name]), &query).await?;
     context.output.show(&response.raw, |_| {
         if response.value.fields.is_empty() {
             return "The revisions are identical\n".to_owned();
@@ -219,17 +219,17 @@ fn format_difference(change: &FieldDifference) -> String {
 
 async fn revert(context: &Context, name: &str, revision: String) -> Result<(), Failure> {
     let request = RevertTemplate { revision };
-    let path = ["templates", name, "revert"];
+    let target = routes::REVERT_TEMPLATE.at([name]);
     let response: ApiResponse<AppliedTemplate> =
-        context.client()?.send(Method::POST, &path, Body::Json(&request)).await?;
+        context.client()?.send(&target, Body::Json(&request)).await?;
     print_outcome(context, &response)
 }
 
 async fn retire(context: &Context, name: &str, retired: bool) -> Result<(), Failure> {
     let request = RetireTemplate { retired };
-    let path = ["templates", name, "retired"];
+    let target = routes::RETIRE_TEMPLATE.at([name]);
     let response: ApiResponse<AppliedTemplate> =
-        context.client()?.send(Method::PUT, &path, Body::Json(&request)).await?;
+        context.client()?.send(&target, Body::Json(&request)).await?;
     context.output.show(&response.raw, |_| {
         let name = clean(&response.value.template.name);
         match retired {
@@ -243,16 +243,12 @@ async fn retire(context: &Context, name: &str, retired: bool) -> Result<(), Fail
 
 async fn change_outgoing(
     context: &Context,
-    method: Method,
+    entry: Entry<2>,
     Hosts { name, hosts }: Hosts,
 ) -> Result<(), Failure> {
     let (client, mut last) = (context.client()?, None::<ApiResponse<AppliedTemplate>>);
     for host in hosts {
-        last = Some(
-            client
-                .query(method.clone(), &["templates", &name, "outgoing", &host.to_string()], &[])
-                .await?,
-        );
+        last = Some(client.query(&entry.at([&name, &host.to_string()]), &[]).await?);
     }
     let Some(ApiResponse { value: AppliedTemplate { template, .. }, raw, .. }) = last else {
         return Ok(());
@@ -273,7 +269,7 @@ async fn apply(context: &Context, file: &Path, only_check: bool) -> Result<(), F
     }
     effects::warn(&client, &request).await;
     let response: ApiResponse<AppliedTemplate> =
-        client.send(Method::PUT, &["templates"], Body::<()>::Yaml(text)).await?;
+        client.send(&routes::APPLY_TEMPLATE.at([]), Body::<()>::Yaml(text)).await?;
     print_outcome(context, &response)
 }
 
@@ -296,7 +292,8 @@ fn print_outcome(
 }
 
 async fn list(context: &Context) -> Result<(), Failure> {
-    let response: ApiResponse<Templates> = context.client()?.get(&["templates"]).await?;
+    let response: ApiResponse<Templates> =
+        context.client()?.get(&routes::LIST_TEMPLATES.at([])).await?;
     context.output.show(&response.raw, |colour| {
         if response.value.templates.is_empty() {
             return "There are no templates; create one with `knot template apply FILE`\n"
@@ -330,7 +327,8 @@ async fn list(context: &Context) -> Result<(), Failure> {
 }
 
 async fn show(context: &Context, name: &str) -> Result<(), Failure> {
-    let response: ApiResponse<Template> = context.client()?.get(&["templates", name]).await?;
+    let response: ApiResponse<Template> =
+        context.client()?.get(&routes::GET_TEMPLATE.at([name])).await?;
     context.output.show(&response.raw, |colour| {
         let template = response.value;
         let command =
@@ -422,8 +420,10 @@ async fn show(context: &Context, name: &str) -> Result<(), Failure> {
 
 async fn delete(context: &Context, name: &str) -> Result<(), Failure> {
     let client = context.client()?;
-    let template: ApiResponse<Template> = client.get(&["templates", name]).await?;
-    client.delete(&["templates", client.key_to_delete(name, &template.value.id)]).await?;
+    let template: ApiResponse<Template> = client.get(&routes::GET_TEMPLATE.at([name])).await?;
+    client
+        .delete(&routes::DELETE_TEMPLATE.at([client.key_to_delete(name, &template.value.id)]))
+        .await?;
     let (id, name) = (template.value.id, template.value.name);
     let result = json!({ "id": id, "name": name, "state": "gone" });
     context.output.show(&result, |_| format!("Deleted {}\n", clean(&name)))

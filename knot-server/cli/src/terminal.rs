@@ -38,6 +38,7 @@ use super::tty::{RawMode, is_interactive, terminal_size};
 use super::websocket::{self, WebSocket, text};
 use knot_api::Space;
 use knot_api::exec::{self, Ended};
+use knot_api::routes::{self, Target};
 use knot_api::terminals::{ClientMessage, Closed, CreateTerminal, Reason, ServerMessage};
 
 /// Maximum input per message, in bytes.
@@ -117,16 +118,18 @@ pub(crate) async fn run(context: &Context, arguments: Arguments) -> Result<u8, F
         }
     };
     if make.is_some() {
-        let response: ApiResponse<Space> =
-            client.get(&["spaces", &space]).await.map_err(Failure::into_could_not_run)?;
+        let response: ApiResponse<Space> = client
+            .get(&routes::GET_SPACE.at([&space]))
+            .await
+            .map_err(Failure::into_could_not_run)?;
         ensure_running(context, &client, response.value, Entry::Interactive)
             .await
             .map_err(Failure::into_could_not_run)?;
     }
     let id_text = id.to_string();
-    let path = ["spaces", &space, "terminals", &id_text];
+    let target = routes::OPEN_TERMINAL.at([&space, &id_text]);
     // Connect before changing the terminal's mode, so that errors are printed normally.
-    let socket = websocket::open(&client, &path, &[], Liveness::Silent).await;
+    let socket = websocket::open(&client, &target, &[], Liveness::Silent).await;
     let socket = socket.map_err(Failure::into_could_not_run)?;
     client.discover_servers().await;
     // Discard the failover flag: the first server does not count as a failover.
@@ -141,7 +144,7 @@ pub(crate) async fn run(context: &Context, arguments: Arguments) -> Result<u8, F
     let view = View::new(make, terminal_size());
     let mut terminal =
         TerminalClient { view, input, signals, notice, stall: StallCheck::default() };
-    let end = terminal.run(socket, &client, &path).await;
+    let end = terminal.run(socket, &client, &target).await;
     if !matches!(&end, Ok(End::Closed(Closed { reason: Reason::Ended, .. }))) {
         terminal.view.restore_terminal();
     }
@@ -208,7 +211,7 @@ impl TerminalClient {
         &mut self,
         first: WebSocket,
         client: &Client,
-        path: &[&str],
+        target: &Target,
     ) -> Result<End, Failure> {
         let mut socket = Some(first);
         let (mut lost_at, mut backoff) = (Instant::now(), BACKOFF);
@@ -226,7 +229,7 @@ impl TerminalClient {
             let delay = backoff.next_delay();
             let attempt = async {
                 sleep(delay.mul_f64(rand::rng().random_range(0.5..1.0))).await;
-                websocket::open(client, path, &[], Liveness::Silent).await
+                websocket::open(client, target, &[], Liveness::Silent).await
             };
             tokio::select! {
                 opened = attempt => match opened {

@@ -1,7 +1,6 @@
 //! `knot token`: manages API tokens, with which programs act as their owner.
 
 use clap::{Args, Subcommand};
-use reqwest::Method;
 use serde_json::json;
 
 use super::client::{ApiResponse, Body};
@@ -11,7 +10,7 @@ use super::failure::Failure;
 use super::roles::PERMISSIONS;
 use super::text::{clean, table};
 use super::time::age;
-use knot_api::{Confinement, CreateToken, CreatedToken, Credentials, Problem, Token};
+use knot_api::{Confinement, CreateToken, CreatedToken, Credentials, Problem, Token, routes};
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {
@@ -94,8 +93,7 @@ pub(crate) async fn run(context: &Context, command: Command) -> Result<(), Failu
 
 /// Creates a token. A shell script can assign the output to a variable: explanations go to stderr.
 async fn create(context: &Context, request: &CreateToken) -> Result<(), Failure> {
-    let response =
-        context.client()?.send(Method::POST, &["me", "tokens"], Body::Json(request)).await;
+    let response = context.client()?.send(&routes::CREATE_TOKEN.at([]), Body::Json(request)).await;
     let response: ApiResponse<CreatedToken> = response.map_err(|failure| {
         match request.confined.is_some() && failure.to_string().contains("invalid scopes") {
             true => {
@@ -118,7 +116,8 @@ async fn create(context: &Context, request: &CreateToken) -> Result<(), Failure>
 }
 
 async fn list(context: &Context) -> Result<(), Failure> {
-    let response: ApiResponse<Credentials> = context.client()?.get(&["me", "credentials"]).await?;
+    let response: ApiResponse<Credentials> =
+        context.client()?.get(&routes::LIST_MY_CREDENTIALS.at([])).await?;
     let tokens = json!({ "tokens": response.raw.get("tokens") });
     context.output.show(&tokens, |colour| {
         if response.value.tokens.is_empty() {
@@ -147,9 +146,10 @@ pub(crate) fn token_table(tokens: Vec<Token>, now: Option<i64>, colour: bool) ->
 
 async fn delete(context: &Context, key: &str, owner: &Owner) -> Result<(), Failure> {
     let client = context.client()?;
-    let known: ApiResponse<Credentials> = client.get(&owner.path(&["credentials"])).await?;
+    let known: ApiResponse<Credentials> = client.get(&owner.credentials()).await?;
     let id = find_id(&known.value.tokens, key)?;
-    client.delete(&owner.path(&["tokens", id])).await?;
+    let target = owner.one(routes::DELETE_MY_TOKEN, routes::DELETE_USER_TOKEN, id);
+    client.delete(&target).await?;
     let result = json!({ "token": id, "state": "gone" });
     context.output.show(&result, |_| format!("Deleted API token {}\n", clean(key)))
 }

@@ -3,7 +3,6 @@
 use std::time::Duration;
 
 use clap::Args;
-use reqwest::Method;
 
 use super::client::{ApiResponse, EMPTY};
 use super::context::Context;
@@ -11,7 +10,7 @@ use super::failure::Failure;
 use super::progress::Progress;
 use super::text::{clean, table};
 use super::time::age;
-use knot_api::{Deleted, DeletedList, Undeleted};
+use knot_api::{Deleted, DeletedList, Undeleted, routes};
 
 /// How long to wait for the home of a deleted space to stop it and back it up.
 const MAX_WAIT: Duration = Duration::from_secs(10 * 60);
@@ -44,9 +43,11 @@ async fn undelete(
     kind: &str,
     name: &str,
 ) -> Result<ApiResponse<Undeleted>, Failure> {
+    let entry = routes::undelete(kind)
+        .ok_or_else(|| Failure::usage(format!("cannot undelete a {kind}")))?;
     let (client, progress) = (context.client()?, Progress::new(name, context.shows_progress()));
     loop {
-        match client.send(Method::POST, &[&format!("{kind}s"), name, "undelete"], EMPTY).await {
+        match client.send(&entry.at([name]), EMPTY).await {
             Err(failure) if failure.has_code("still_deleting") && progress.elapsed() < MAX_WAIT => {
                 progress.report("waiting for its home to complete the deletion");
                 tokio::time::timeout(RETRY_INTERVAL, progress.run()).await.ok();
@@ -57,7 +58,8 @@ async fn undelete(
 }
 
 async fn list(context: &Context) -> Result<(), Failure> {
-    let response: ApiResponse<DeletedList> = context.client()?.get(&["deleted"]).await?;
+    let response: ApiResponse<DeletedList> =
+        context.client()?.get(&routes::LIST_DELETED.at([])).await?;
     context.output.show(&response.raw, |colour| {
         if response.value.deleted.is_empty() {
             return "There is nothing that you can undelete\n".to_owned();

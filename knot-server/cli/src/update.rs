@@ -4,7 +4,6 @@
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use reqwest::Method;
 use serde_json::json;
 
 use super::client::{ApiResponse, Client, EMPTY};
@@ -14,13 +13,13 @@ use super::progress::Progress;
 use super::text::{clean, table};
 use super::time::{age, format_duration};
 use super::wait::{Expectation, Goal, outcome};
-use knot_api::{Space, Spaces, Template, counted};
+use knot_api::{Space, Spaces, Template, counted, routes};
 
 /// `knot template outdated`: lists the running spaces that have an update available.
 pub(crate) async fn outdated(context: &Context, name: &str) -> Result<(), Failure> {
     let client = context.client()?;
-    let template: ApiResponse<Template> = client.get(&["templates", name]).await?;
-    let response: ApiResponse<Spaces> = client.get(&["spaces"]).await?;
+    let template: ApiResponse<Template> = client.get(&routes::GET_TEMPLATE.at([name])).await?;
+    let response: ApiResponse<Spaces> = client.get(&routes::LIST_SPACES.at([])).await?;
     let spaces = outdated_of(response.value.spaces, &template.value);
     let raw = json!({ "spaces": spaces });
     context.output.show(&raw, |colour| {
@@ -51,8 +50,8 @@ pub(crate) async fn run(
     limit: Duration,
 ) -> Result<(), Failure> {
     let client = context.client()?;
-    let template: ApiResponse<Template> = client.get(&["templates", name]).await?;
-    let response: ApiResponse<Spaces> = client.get(&["spaces"]).await?;
+    let template: ApiResponse<Template> = client.get(&routes::GET_TEMPLATE.at([name])).await?;
+    let response: ApiResponse<Spaces> = client.get(&routes::LIST_SPACES.at([])).await?;
     let spaces = outdated_of(response.value.spaces, &template.value);
     let name = clean(&template.value.name);
     let progress = Progress::new(&name, context.shows_progress());
@@ -98,6 +97,6 @@ async fn restart(client: &Client, space: &Space, limit: Duration) -> Result<(), 
     let silent = Progress::new(&space.name, false);
     let expectation = Expectation::new(Goal::Restarted, Some(space));
     let response: ApiResponse<Space> =
-        client.send(Method::POST, &["spaces", &space.id, "restart"], EMPTY).await?;
+        client.send(&routes::RESTART_SPACE.at([&space.id]), EMPTY).await?;
     outcome(client, &expectation, &response.value, limit, &silent).await.map(|_| ())
 }

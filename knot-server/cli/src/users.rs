@@ -1,7 +1,6 @@
 //! `knot user`: manages user accounts.
 
 use clap::{Args, Subcommand};
-use reqwest::Method;
 use serde::Serialize;
 use serde_json::{Value, json};
 use uuid::Uuid;
@@ -12,6 +11,7 @@ use super::credentials::expiry;
 use super::failure::Failure;
 use super::limits;
 use super::text::{Cell, Colour, clean, details, table};
+use knot_api::routes::{self, Target};
 use knot_api::{CreateUser, DisableUser, EditUser, PasswordLink, ResetUser, User, Users};
 
 #[derive(Debug, Subcommand)]
@@ -118,29 +118,30 @@ pub(crate) async fn run(context: &Context, command: Command) -> Result<(), Failu
             let roles = Some(roles).filter(|roles| !roles.is_empty());
             let request = CreateUser { name, roles, groups };
             let done = format!("Created {}", clean(&request.name));
-            print_link(context, &client, &["users"], &request, &done).await
+            print_link(context, &client, &routes::CREATE_USER.at([]), &request, &done).await
         }
         Command::Show { name } => show(context, &client, &name).await,
         Command::Edit { name, changes } => {
             let Changes { new_name, roles, no_roles } = changes;
             let roles = Some(roles).filter(|roles| no_roles || !roles.is_empty());
             let request = EditUser { name: new_name, roles };
-            let path = ["users", name.as_str()];
-            let user: ApiResponse<User> =
-                client.send(Method::PATCH, &path, Body::Json(&request)).await?;
+            let target = routes::CHANGE_USER.at([&name]);
+            let user: ApiResponse<User> = client.send(&target, Body::Json(&request)).await?;
             context.output.show(&user.raw, |_| format!("Changed {}\n", clean(&user.value.name)))
         }
         Command::Limit { name, changes } => limits::of_user(context, &name, changes).await,
         Command::Disable { name, reason } => {
             let request = DisableUser { reason };
-            let user = post(&client, &name, "disable", Body::Json(&request)).await?;
+            let user: ApiResponse<User> =
+                client.send(&routes::DISABLE_USER.at([&name]), Body::Json(&request)).await?;
             context.output.show(&user.raw, |_| {
                 let name = clean(&user.value.name);
                 format!("Disabled {name}; each server ends all access as soon as it learns of it\n")
             })
         }
         Command::Enable { name } => {
-            let user = post(&client, &name, "enable", EMPTY).await?;
+            let user: ApiResponse<User> =
+                client.send(&routes::ENABLE_USER.at([&name]), EMPTY).await?;
             context.output.show(&user.raw, |_| format!("Enabled {}\n", clean(&user.value.name)))
         }
         Command::Reset { name, keep_keys, keep_second_factor } => {
@@ -152,12 +153,13 @@ pub(crate) async fn run(context: &Context, command: Command) -> Result<(), Failu
                 "{}'s {void} are no longer valid, nor are the user's secrets, dotfiles, shares, offers and public ports",
                 clean(&name)
             );
-            let path = ["users", name.as_str(), "reset"];
+            let target = routes::RESET_USER.at([&name]);
             let request = ResetUser { keep_keys, keep_second_factor };
-            print_link(context, &client, &path, &request, &done).await
+            print_link(context, &client, &target, &request, &done).await
         }
         Command::SignOut { name } => {
-            let user = post(&client, &name, "sign-out", EMPTY).await?;
+            let user: ApiResponse<User> =
+                client.send(&routes::SIGN_OUT_USER.at([&name]), EMPTY).await?;
             context.output.show(&user.raw, |_| {
                 format!("Ended all sign-in sessions of {}\n", clean(&user.value.name))
             })
@@ -166,7 +168,7 @@ pub(crate) async fn run(context: &Context, command: Command) -> Result<(), Failu
             delete(context, &client, &name, spaces_to.as_deref()).await
         }
         Command::Erase { name } => {
-            client.execute(Method::POST, &["users", &name, "erase"], EMPTY).await?;
+            client.execute(&routes::ERASE_USER.at([&name]), EMPTY).await?;
             context.output.show(&json!({ "name": name, "state": "erased" }), |_| {
                 format!(
                     "Erased {}. Backups and the activity log keep what they have.\n",
@@ -177,27 +179,18 @@ pub(crate) async fn run(context: &Context, command: Command) -> Result<(), Failu
     }
 }
 
-async fn post<B: Serialize>(
-    client: &Client,
-    name: &str,
-    action: &str,
-    body: Body<'_, B>,
-) -> Result<ApiResponse<User>, Failure> {
-    client.send(Method::POST, &["users", name, action], body).await
-}
-
 /// Sends a request that returns a password link, and prints the link below `done`.
 ///
 /// Its idempotency key lets the client repeat the request through another server.
 async fn print_link(
     context: &Context,
     client: &Client,
-    path: &[&str],
+    target: &Target,
     request: &impl Serialize,
     done: &str,
 ) -> Result<(), Failure> {
     let key = Uuid::new_v4().to_string();
-    let response: ApiResponse<PasswordLink> = client.create_once(path, request, &key).await?;
+    let response: ApiResponse<PasswordLink> = client.create_once(target, request, &key).await?;
     context.output.show(&response.raw, |_| {
         let PasswordLink { user, url, expires } = &response.value;
         let (name, url) = (clean(&user.name), clean(url));
@@ -219,13 +212,13 @@ async fn delete(
     name: &str,
     spaces_to: Option<&str>,
 ) -> Result<(), Failure> {
-    let path = ["users", name];
+    let target = routes::DELETE_USER.at([name]);
     let deleted = match spaces_to {
         Some(user) => {
             let query = [("spaces_to", user)];
-            client.query::<Value>(Method::DELETE, &path, &query).await.map(drop)
+            client.query::<Value>(&target, &query).await.map(drop)
         }
-        None => client.delete(&path).await,
+        None => client.delete(&target).await,
     };
     deleted.map_err(|failure| failure.with_hint("user_in_use", "add --spaces-to USER"))?;
     let result = json!({ "name": name, "state": "gone", "spaces_to": spaces_to });
@@ -239,7 +232,7 @@ async fn delete(
 }
 
 async fn list(context: &Context, client: &Client) -> Result<(), Failure> {
-    let response: ApiResponse<Users> = client.get(&["users"]).await?;
+    let response: ApiResponse<Users> = client.get(&routes::LIST_USERS.at([])).await?;
     context.output.show(&response.raw, |colour| {
         let rows = response.value.users.into_iter().map(|user| {
             let state = state(&user);
@@ -256,7 +249,7 @@ async fn list(context: &Context, client: &Client) -> Result<(), Failure> {
 }
 
 async fn show(context: &Context, client: &Client, name: &str) -> Result<(), Failure> {
-    let response: ApiResponse<User> = client.get(&["users", name]).await?;
+    let response: ApiResponse<User> = client.get(&routes::GET_USER.at([name])).await?;
     context.output.show(&response.raw, |colour| {
         let user = response.value;
         let state = state(&user);

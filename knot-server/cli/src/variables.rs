@@ -1,14 +1,13 @@
 //! `knot variable`: manages variables, which hold values for all templates.
 
 use clap::Subcommand;
-use reqwest::Method;
 use serde_json::json;
 
 use super::client::{ApiResponse, Body};
 use super::context::Context;
 use super::failure::Failure;
 use super::text::{clean, table};
-use knot_api::{MAX_VARIABLE_LEN, SetVariable, Variable, Variables};
+use knot_api::{MAX_VARIABLE_LEN, SetVariable, Variable, Variables, routes};
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {
@@ -48,9 +47,9 @@ pub(crate) async fn run(context: &Context, command: Command) -> Result<(), Failu
                 None => read()?,
             };
             let request = SetVariable { value, secret, zones, description };
-            let path = ["variables", name.as_str()];
+            let target = routes::SET_VARIABLE.at([&name]);
             let response: ApiResponse<Variable> =
-                context.client()?.send(Method::PUT, &path, Body::Json(&request)).await?;
+                context.client()?.send(&target, Body::Json(&request)).await?;
             context.output.show(&response.raw, |_| {
                 let scope = match response.value.zones.as_slice() {
                     [] => String::new(),
@@ -64,7 +63,7 @@ pub(crate) async fn run(context: &Context, command: Command) -> Result<(), Failu
         }
         Command::Ls => list(context).await,
         Command::Delete { name } => {
-            context.client()?.delete(&["variables", &name]).await?;
+            context.client()?.delete(&routes::DELETE_VARIABLE.at([&name])).await?;
             let result = json!({ "variable": name, "state": "gone" });
             context.output.show(&result, |_| format!("Deleted variable {}\n", clean(&name)))
         }
@@ -72,7 +71,8 @@ pub(crate) async fn run(context: &Context, command: Command) -> Result<(), Failu
 }
 
 async fn list(context: &Context) -> Result<(), Failure> {
-    let response: ApiResponse<Variables> = context.client()?.get(&["variables"]).await?;
+    let response: ApiResponse<Variables> =
+        context.client()?.get(&routes::LIST_VARIABLES.at([])).await?;
     context.output.show(&response.raw, |colour| {
         if response.value.variables.is_empty() {
             return "There are no variables; create one with `knot variable set NAME VALUE`\n"

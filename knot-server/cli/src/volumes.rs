@@ -1,8 +1,6 @@
 //! `knot volume`: manages volumes.
 
 use clap::Subcommand;
-use reqwest::Method;
-use serde::Serialize;
 use serde_json::json;
 
 use super::client::{ApiResponse, Body, Client, EMPTY};
@@ -11,6 +9,7 @@ use super::failure::Failure;
 use super::text::{Cell, Colour, clean, table};
 use knot_api::{
     AttachVolume, CreateVolume, DiscardVolume, EditVolume, Orphan, ReattachVolume, Volume, Volumes,
+    routes,
 };
 
 #[derive(Debug, Subcommand)]
@@ -93,7 +92,7 @@ pub(crate) async fn run(context: &Context, command: Command) -> Result<(), Failu
         Command::Create { name, server, platform, size } => {
             let request = CreateVolume { name, server, platform, size };
             (
-                client.send(Method::POST, &["volumes"], Body::Json(&request)).await?,
+                client.send(&routes::CREATE_VOLUME.at([]), Body::Json(&request)).await?,
                 "will be created",
             )
         }
@@ -104,38 +103,39 @@ pub(crate) async fn run(context: &Context, command: Command) -> Result<(), Failu
             } else {
                 "is kept even if its space is deleted"
             };
-            (client.send(Method::PATCH, &["volumes", &name], Body::Json(&request)).await?, outcome)
+            (client.send(&routes::CHANGE_VOLUME.at([&name]), Body::Json(&request)).await?, outcome)
         }
         Command::Resize { name, size } => {
             let request = EditVolume { size: Some(size), ..EditVolume::default() };
-            let path = ["volumes", name.as_str()];
-            (client.send(Method::PATCH, &path, Body::Json(&request)).await?, "will be resized")
+            let target = routes::CHANGE_VOLUME.at([&name]);
+            (client.send(&target, Body::Json(&request)).await?, "will be resized")
         }
         Command::Attach { name, space, path } => {
             let request = AttachVolume { space, path };
             (
-                post(&client, &name, "attach", Body::Json(&request)).await?,
+                client.send(&routes::ATTACH_VOLUME.at([&name]), Body::Json(&request)).await?,
                 "will be attached at the space's next start",
             )
         }
         Command::Detach { name } => (
-            post(&client, &name, "detach", EMPTY).await?,
+            client.send(&routes::DETACH_VOLUME.at([&name]), EMPTY).await?,
             "will be detached as soon as its space is stopped",
         ),
         Command::Reattach { name, engine_id } => {
             let request = ReattachVolume { engine_id };
             (
-                post(&client, &name, "reattach", Body::Json(&request)).await?,
+                client.send(&routes::REATTACH_VOLUME.at([&name]), Body::Json(&request)).await?,
                 "will use the archived volume from the space's next start on",
             )
         }
         Command::Delete { name, archived: Some(engine_id) } => {
             let request = DiscardVolume { engine_id };
-            let response = post(&client, &name, "discard", Body::Json(&request)).await?;
+            let response =
+                client.send(&routes::DISCARD_VOLUME.at([&name]), Body::Json(&request)).await?;
             (response, "will be deleted from the archive")
         }
         Command::Delete { name, archived: None } => {
-            client.delete(&["volumes", &name]).await?;
+            client.delete(&routes::DELETE_VOLUME.at([&name])).await?;
             let result = json!({ "name": name, "state": "deleting" });
             return context.output.show(&result, |_| format!("{} will be deleted\n", clean(&name)));
         }
@@ -149,17 +149,8 @@ pub(crate) async fn run(context: &Context, command: Command) -> Result<(), Failu
     })
 }
 
-async fn post<B: Serialize>(
-    client: &Client,
-    name: &str,
-    action: &str,
-    body: Body<'_, B>,
-) -> Result<ApiResponse<Volume>, Failure> {
-    client.send(Method::POST, &["volumes", name, action], body).await
-}
-
 async fn list(context: &Context, client: &Client, orphans: bool) -> Result<(), Failure> {
-    let response: ApiResponse<Volumes> = client.get(&["volumes"]).await?;
+    let response: ApiResponse<Volumes> = client.get(&routes::LIST_VOLUMES.at([])).await?;
     context.output.show(&response.raw, |colour| {
         let Volumes { mut volumes, orphans: orphan_volumes } = response.value;
         if orphans {

@@ -12,7 +12,7 @@ use super::events::Decoder;
 use super::failure::{Exit, Failure};
 use super::progress::Progress;
 use super::time::format_duration;
-use knot_api::{Desired, Observed, Setup, Space, SpaceDeleted};
+use knot_api::{Desired, Observed, Setup, Space, SpaceDeleted, routes};
 
 /// Time without events after which the space is read again.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(30);
@@ -292,7 +292,7 @@ impl Waiting<'_> {
     }
 
     async fn read(&self) -> Result<Option<Outcome>, Failure> {
-        match self.client.get::<Space>(&["spaces", self.id]).await {
+        match self.client.get::<Space>(&routes::GET_SPACE.at([self.id])).await {
             Ok(response) => self.evaluate(response),
             Err(failure)
                 if failure.exit() == Exit::NotFound && self.expectation.goal == Goal::Gone =>

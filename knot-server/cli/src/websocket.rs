@@ -2,6 +2,7 @@
 
 mod watched;
 
+use knot_api::routes::Target;
 use reqwest::header::SEC_WEBSOCKET_ACCEPT;
 use serde::Serialize;
 use tokio_tungstenite::WebSocketStream;
@@ -28,12 +29,12 @@ pub(crate) fn text(message: &impl Serialize) -> Message {
 /// Opens a WebSocket to an API resource. It fails once its server is in the state `limit`.
 pub(crate) async fn open(
     client: &Client,
-    path: &[&str],
+    target: &Target,
     query: &[(&str, &str)],
     limit: Liveness,
 ) -> Result<WebSocket, Failure> {
     let key = generate_key();
-    let response = client.upgrade(path, query, &key).await?;
+    let response = client.upgrade(target, query, &key).await?;
     let accepted = response.headers().get(SEC_WEBSOCKET_ACCEPT).map(|value| value.as_bytes());
     if accepted != Some(derive_accept_key(key.as_bytes()).as_bytes()) {
         return Err(Failure::not_knot(format!(

@@ -13,6 +13,7 @@ use std::{
 };
 
 use knot_api::counted;
+use knot_api::routes::{LIST_SPACES, SIGN_IN};
 use knot_backups::{
     cuts::{
         self, Kit, Source,
@@ -215,9 +216,11 @@ async fn sign_in_and_list(url: &str, user: &str, password: &str) -> reqwest::Res
     let http = http.timeout(REQUEST_TIMEOUT).build()?;
     http.get(format!("{url}/readyz")).send().await?.error_for_status()?;
     let credentials = json!({"user": user, "password": password, "token_name": "drill"});
-    let signed_in = http.post(format!("{url}/api/v1/sign-in")).json(&credentials).send().await?;
+    let signed_in =
+        http.post(format!("{url}{}", SIGN_IN.route.path)).json(&credentials).send().await?;
     let signed_in: serde_json::Value = signed_in.error_for_status()?.json().await?;
     let token = signed_in.get("token").and_then(|token| token.as_str()).unwrap_or_default();
-    let spaces = http.get(format!("{url}/api/v1/spaces")).bearer_auth(token).send().await?;
+    let spaces =
+        http.get(format!("{url}{}", LIST_SPACES.route.path)).bearer_auth(token).send().await?;
     spaces.error_for_status().map(drop)
 }

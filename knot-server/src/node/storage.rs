@@ -5,9 +5,9 @@ use std::time::{Duration, Instant};
 
 use axum::{
     extract::Request,
-    http::Method,
     response::{IntoResponse as _, Response},
 };
+use knot_api::routes::{self, Need};
 use knot_server_http::{http::body, steps::Next};
 use knot_server_monitoring::health::{Disk, Fault};
 use knot_server_operations::{
@@ -50,38 +50,6 @@ impl Room {
     }
 }
 
-/// What a request needs from the database.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Need {
-    Nothing,
-    /// It begins or ends a session, which works even if nothing can be stored.
-    Session,
-    /// It makes room or ends access, so it is worth a part of the reserve.
-    Removal,
-    Change,
-}
-
-impl Need {
-    fn of(method: &Method, path: &str) -> Self {
-        let path = path.strip_prefix("/api/v1").unwrap_or(path);
-        let segments: Vec<_> = path.split('/').skip(1).collect();
-        match (method.as_str(), segments.as_slice()) {
-            ("GET", ["sign-in", "link" | "callback"]) => Self::Session,
-            _ if method.is_safe() => Self::Nothing,
-            (_, ["sign-in", ..] | ["sign-out" | "failover"]) => Self::Session,
-            (_, ["template-checks"] | ["channels", _, "test"] | ["spaces", _, "terminals", _]) => {
-                Self::Nothing
-            }
-            ("DELETE", _)
-            | (_, ["spaces", _, "stop" | "unshare"] | ["volumes", _, "detach" | "discard"])
-            | (_, ["users", _, "disable" | "sign-out"] | ["me", "sign-out-everywhere"]) => {
-                Self::Removal
-            }
-            _ => Self::Change,
-        }
-    }
-}
-
 /// Refuses changes that cannot be stored. It also refuses them once this server has been removed from
 /// the cluster, because no other server would learn of them.
 pub(super) async fn admit(
@@ -94,7 +62,7 @@ pub(super) async fn admit(
     if !request.method().is_safe() && *node.net.removed().borrow() {
         return Problem::new(Code::ServerRemoved, super::api_backend::REMOVED).into_response();
     }
-    let need = Need::of(request.method(), request.uri().path());
+    let need = routes::need(request.method().as_str(), request.uri().path());
     let fault = if need == Need::Nothing { None } else { node.storage_fault(room) };
     let Some(fault) = fault else { return next.run(request).await };
     let reserve = Reserve::of(&node.config.data);
@@ -175,22 +143,5 @@ mod tests {
         assert!(is_checked(AMPLE_ROOM - 1, Duration::ZERO));
         assert!(!is_checked(AMPLE_ROOM, Duration::ZERO));
         assert!(is_checked(AMPLE_ROOM, AMPLE_ROOM_TIME));
-    }
-
-    #[test]
-    fn a_name_in_a_path_does_not_change_what_a_request_needs() {
-        for (method, path, need) in [
-            (Method::GET, "/sign-in", Need::Nothing),
-            (Method::GET, "/sign-in/link", Need::Session),
-            (Method::POST, "/api/v1/sign-in/code", Need::Session),
-            (Method::PATCH, "/api/v1/spaces/sign-in", Need::Change),
-            (Method::PATCH, "/api/v1/spaces/stop", Need::Change),
-            (Method::POST, "/api/v1/spaces/dev/stop", Need::Removal),
-            (Method::DELETE, "/api/v1/spaces/terminals", Need::Removal),
-            (Method::DELETE, "/api/v1/spaces/dev/terminals/1", Need::Nothing),
-            (Method::POST, "/scim/v2/Users", Need::Change),
-        ] {
-            assert_eq!(Need::of(&method, path), need, "{method} {path}");
-        }
     }
 }

@@ -2,6 +2,7 @@
 
 use futures_util::{SinkExt, StreamExt};
 use knot_api::ports::END;
+use knot_api::routes;
 use tokio::io::{AsyncReadExt, AsyncWriteExt, DuplexStream};
 use tokio_tungstenite::tungstenite::{Bytes, Message};
 
@@ -19,7 +20,7 @@ pub(super) async fn open(
     space: &str,
 ) -> Result<(DuplexStream, Watchdog), Failure> {
     let socket =
-        websocket::open(client, &["spaces", space, "files"], &[], Liveness::Silent).await?;
+        websocket::open(client, &routes::OPEN_FILES.at([space]), &[], Liveness::Silent).await?;
     let watchdog = socket.get_ref().watchdog().clone();
     let (mut sink, mut stream) = socket.split();
     let (ours, theirs) = tokio::io::duplex(BUFFER_LEN);

@@ -9,9 +9,8 @@ use std::process::{Command, Stdio};
 use std::time::Duration;
 
 use futures_util::{StreamExt as _, stream::FuturesUnordered};
-use knot_api::{ApproveCommand, CommandToken, RedeemCommandCode};
-use reqwest::{Method, Url};
-use serde_json::Value;
+use knot_api::{ApproveCommand, CommandToken, RedeemCommandCode, routes};
+use reqwest::Url;
 use tokio::io::{AsyncBufReadExt as _, AsyncReadExt as _, AsyncWriteExt as _, BufReader};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::mpsc;
@@ -22,8 +21,6 @@ use crate::client::{Body, Client};
 use crate::context::variable;
 use crate::failure::Failure;
 
-/// The path of the request that exchanges a code.
-const REDEEM: [&str; 2] = ["sign-in", "command"];
 /// How long the user may take.
 const CONSENT_TIMEOUT: Duration = Duration::from_secs(10 * 60);
 /// How long a browser may take to send its request.
@@ -54,7 +51,8 @@ pub(super) async fn request_token(
     eprintln!("{link}\nIf the page shows a code, paste it here and press Enter.");
     let redeem = async |code: String| {
         let request = RedeemCommandCode { code, verifier: verifier.clone() };
-        let response = client.send::<CommandToken, _>(Method::POST, &REDEEM, Body::Json(&request));
+        let target = routes::REDEEM_CODE.at([]);
+        let response = client.send::<CommandToken, _>(&target, Body::Json(&request));
         response.await.map(|response| response.value.token)
     };
     timeout(CONSENT_TIMEOUT, first_valid(&listener, redeem)).await.map_err(|_| {
@@ -64,7 +62,7 @@ pub(super) async fn request_token(
 
 /// Fails unless the server responds and can exchange codes, before the user opens a browser.
 async fn check_server(client: &Client, address: &Address) -> Result<(), Failure> {
-    match client.get::<Value>(&REDEEM).await {
+    match client.probe(&routes::REDEEM_CODE.at([])).await {
         Err(failure) if failure.has_code("not_found") => Err(Failure::operation(format!(
             "{address} is too old to sign in through a browser: use --user NAME, or create an API \
              token on its page Account and use --token TOKEN"

@@ -2,8 +2,7 @@
 
 use std::time::Duration;
 
-use knot_api::{Desired, Observed, Space};
-use reqwest::Method;
+use knot_api::{Desired, Observed, Space, routes};
 use serde_json::{Value, json};
 use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
@@ -47,7 +46,7 @@ impl Call<'_> {
     }
 
     pub(super) async fn read_space(&self) -> Result<ApiResponse<Space>, Failure> {
-        repeat(async || self.client.get(&["spaces", self.space()]).await).await
+        repeat(async || self.client.get(&routes::GET_SPACE.at([self.space()])).await).await
     }
 
     /// Takes a step that needs a running space, and that can be repeated. A space that starts on connections is started.
@@ -92,15 +91,11 @@ impl Call<'_> {
         let expectation = Expectation::new(goal, Some(&before.value));
         let now = match (before.value.desired, before.value.observed) {
             _ if restarts => {
-                self.client
-                    .query(Method::POST, &["spaces", &before.value.id, "restart"], &[])
-                    .await?
+                self.client.query(&routes::RESTART_SPACE.at([&before.value.id]), &[]).await?
             }
             (Desired::Stopped, _) | (_, Observed::Failed) => {
                 repeat(async || {
-                    self.client
-                        .query(Method::POST, &["spaces", &before.value.id, "start"], query)
-                        .await
+                    self.client.query(&routes::START_SPACE.at([&before.value.id]), query).await
                 })
                 .await?
             }
@@ -122,7 +117,7 @@ impl Call<'_> {
         {
             Ok(end) => Ok(end.unwrap_or(space)),
             Err(failure) if failure.exit() == Exit::TimedOut => {
-                self.client.get(&["spaces", id]).await
+                self.client.get(&routes::GET_SPACE.at([id])).await
             }
             Err(failure) => {
                 let hint = format!(

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use futures_util::{SinkExt as _, StreamExt as _, stream::SplitStream};
 use knot_api::exec::{ClientMessage, ERROR_OUTPUT, Ended, OUTPUT, Open, ServerMessage};
+use knot_api::routes;
 use serde_json::json;
 use tokio::time::{sleep, timeout};
 use tokio_tungstenite::tungstenite::Message;
@@ -39,7 +40,8 @@ pub(super) async fn run(call: &Call<'_>) -> Answer {
         )));
     }
     let open = async || {
-        websocket::open(call.client, &["spaces", call.space(), "exec"], &[], Liveness::Gone).await
+        websocket::open(call.client, &routes::RUN_COMMAND.at([call.space()]), &[], Liveness::Gone)
+            .await
     };
     let Some(socket) = call.cancel.run_until_cancelled(call.enter(open)).await else {
         return Ok(json!({}));

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use futures_util::{SinkExt as _, StreamExt as _};
 use knot_api::ports::Ports;
+use knot_api::routes;
 use serde_json::json;
 use tokio::time::timeout;
 use tokio_tungstenite::tungstenite::Message;
@@ -30,7 +31,7 @@ pub(super) async fn read(call: &Call<'_>) -> Answer {
     let open = async || {
         websocket::open(
             call.client,
-            &["spaces", call.space(), "connect"],
+            &routes::CONNECT_TO_PORT.at([call.space()]),
             &[("port", &port)],
             Liveness::Silent,
         )
@@ -67,7 +68,7 @@ pub(super) async fn read(call: &Call<'_>) -> Answer {
         ))
     })?;
     let ports: Ports =
-        repeat(async || call.client.get(&["spaces", call.space(), "ports"]).await).await?.value;
+        repeat(async || call.client.get(&routes::LIST_PORTS.at([call.space()])).await).await?.value;
     let named =
         ports.ports.into_iter().find(|one| one.number.to_string() == port).and_then(|one| one.url);
     Ok(json!({

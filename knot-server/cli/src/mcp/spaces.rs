@@ -1,5 +1,6 @@
 //! The tools that list templates, and that create, list and delete spaces.
 
+use knot_api::routes::{self, Target};
 use knot_api::{
     CopySpace, CreateSpace, NewRepository, Observed, Space, Spaces, Template, Templates,
 };
@@ -21,7 +22,7 @@ use crate::{
 
 pub(super) async fn list_templates(call: &Call<'_>) -> Answer {
     let Templates { templates } =
-        repeat(async || call.client.get(&["templates"]).await).await?.value;
+        repeat(async || call.client.get(&routes::LIST_TEMPLATES.at([])).await).await?.value;
     let show = |template: Template| {
         json!({
             "name": template.name,
@@ -39,7 +40,8 @@ pub(super) async fn list_templates(call: &Call<'_>) -> Answer {
 }
 
 pub(super) async fn list(call: &Call<'_>) -> Answer {
-    let Spaces { spaces } = repeat(async || call.client.get(&["spaces"]).await).await?.value;
+    let Spaces { spaces } =
+        repeat(async || call.client.get(&routes::LIST_SPACES.at([])).await).await?.value;
     Ok(json!({ "spaces": Vec::from_iter(spaces.iter().map(show)) }))
 }
 
@@ -67,20 +69,20 @@ pub(super) async fn create(call: &Call<'_>) -> Answer {
         }),
         ttl: ttl(call)?,
     };
-    create_and_wait(call, &["spaces"], &request).await
+    create_and_wait(call, &routes::CREATE_SPACE.at([]), &request).await
 }
 
 pub(super) async fn copy(call: &Call<'_>) -> Answer {
     let mut request = CopySpace::default();
     (request.name, request.start, request.ttl) =
         (call.arguments.given("name").unwrap_or_else(new_name), true, ttl(call)?);
-    create_and_wait(call, &["spaces", call.space(), "copy"], &request).await
+    create_and_wait(call, &routes::COPY_SPACE.at([call.space()]), &request).await
 }
 
-async fn create_and_wait(call: &Call<'_>, path: &[&str], request: &impl Serialize) -> Answer {
+async fn create_and_wait(call: &Call<'_>, target: &Target, request: &impl Serialize) -> Answer {
     let key = call.arguments.given("key").unwrap_or_else(|| Uuid::new_v4().to_string());
     let space =
-        repeat(async || create::space(call.client, path, request, Some(&key)).await).await?;
+        repeat(async || create::space(call.client, target, request, Some(&key)).await).await?;
     let space = call
         .wait(&Expectation::new(Goal::Running, None), space, call.timeout(DEFAULT_WAIT))
         .await?;
@@ -93,7 +95,9 @@ pub(super) async fn start(call: &Call<'_>) -> Answer {
 
 pub(super) async fn delete(call: &Call<'_>) -> Answer {
     let space = call.read_space().await?;
-    match repeat(async || call.client.delete(&["spaces", &space.value.id]).await).await {
+    match repeat(async || call.client.delete(&routes::DELETE_SPACE.at([&space.value.id])).await)
+        .await
+    {
         // An earlier attempt has succeeded.
         Err(failure) if failure.exit() == Exit::NotFound => {}
         deleted => deleted?,
@@ -104,7 +108,7 @@ pub(super) async fn delete(call: &Call<'_>) -> Answer {
 pub(super) async fn read_logs(call: &Call<'_>) -> Answer {
     let kind = if call.arguments.switch("setup") { "provision" } else { "container" };
     let log = repeat(async || {
-        call.client.bytes(&["spaces", call.space(), "logs"], &[("kind", kind)]).await
+        call.client.bytes(&routes::GET_LOGS.at([call.space()]), &[("kind", kind)]).await
     })
     .await?;
     let mut excerpt = Excerpt::default();

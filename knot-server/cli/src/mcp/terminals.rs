@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use futures_util::{SinkExt as _, StreamExt as _};
+use knot_api::routes;
 use knot_api::terminals::{
     ClientMessage, Closed, CreateTerminal, Reason, ServerMessage, TerminalSize, View,
 };
@@ -50,7 +51,7 @@ pub(super) async fn read(call: &Call<'_>) -> Answer {
         )
     })?;
     if call.arguments.switch("stop") {
-        match call.client.delete(&["spaces", call.space(), "terminals", &id.to_string()]).await {
+        match call.client.delete(&routes::END_TERMINAL.at([call.space(), &id.to_string()])).await {
             // It has ended by itself.
             Err(failure) if failure.exit() == Exit::NotFound => {}
             ended => ended?,
@@ -66,8 +67,8 @@ async fn watch(
     create: Option<CreateTerminal>,
     limit: Duration,
 ) -> Answer {
-    let path = ["spaces", call.space(), "terminals", &id.to_string()];
-    let mut socket = websocket::open(call.client, &path, &[], Liveness::Silent).await?;
+    let target = routes::OPEN_TERMINAL.at([call.space(), &id.to_string()]);
+    let mut socket = websocket::open(call.client, &target, &[], Liveness::Silent).await?;
     let lost = || Failure::unreachable("lost the connection to the terminal");
     let mut offset = call.arguments.number("offset").unwrap_or(0);
     let view =

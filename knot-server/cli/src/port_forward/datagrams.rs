@@ -14,6 +14,7 @@ use tokio_tungstenite::tungstenite::{Bytes, Message};
 
 use super::{Forwarder, Liveness, cause};
 use knot_api::ports::MAX_DATAGRAM;
+use knot_api::routes;
 
 /// Maximum number of concurrent senders. Datagrams from further ones are dropped.
 const MAX_SENDERS: usize = 256;
@@ -65,7 +66,7 @@ async fn forward_sender(
     port: u16,
     mut datagrams: mpsc::Receiver<Bytes>,
 ) -> Result<(), String> {
-    let opened = forwarder.open("datagrams", port, Liveness::Silent).await;
+    let opened = forwarder.open(routes::EXCHANGE_DATAGRAMS, port, Liveness::Silent).await;
     let opened = opened.map_err(|failure| failure.to_string())?;
     let (mut sink, mut stream) = opened.split();
     loop {

@@ -2,14 +2,12 @@
 
 use std::collections::BTreeMap;
 
-use reqwest::Method;
-use serde::Serialize;
-
-use super::super::client::{ApiResponse, Body, Client};
+use super::super::client::{ApiResponse, Body};
 use super::super::context::Context;
 use super::super::failure::Failure;
 use super::super::text::clean;
 use super::arguments::{EditSpace as Edit, Share};
+use knot_api::routes::{self, Entry};
 use knot_api::{EditSpace, ForUser, Space};
 
 pub(super) async fn edit(context: &Context, options: Edit) -> Result<(), Failure> {
@@ -27,19 +25,20 @@ pub(super) async fn edit(context: &Context, options: Edit) -> Result<(), Failure
         depends_on,
         ..EditSpace::default()
     };
-    let path = ["spaces", options.name.as_str()];
-    let space: ApiResponse<Space> = client.send(Method::PATCH, &path, Body::Json(&body)).await?;
+    let target = routes::CHANGE_SPACE.at([&options.name]);
+    let space: ApiResponse<Space> = client.send(&target, Body::Json(&body)).await?;
     context.output.show(&space.raw, |_| format!("Changed {}\n", clean(&space.value.name)))
 }
 
 pub(super) async fn share(
     context: &Context,
-    action: &str,
+    entry: Entry<1>,
     Share { name, user }: Share,
 ) -> Result<(), Failure> {
     let client = context.client()?;
-    let space = post(&client, &name, action, &ForUser { user }).await?;
-    if action == "shares" && space.value.enterable {
+    let space: ApiResponse<Space> =
+        client.send(&entry.at([&name]), Body::Json(&ForUser { user })).await?;
+    if entry.route == routes::SHARE_SPACE.route && space.value.enterable {
         let name = clean(&space.value.name);
         eprintln!(
             "Note: {name} is running, and keeps any secret variables of its owner until it stops"
@@ -52,13 +51,4 @@ pub(super) async fn share(
         };
         format!("{} is shared with {}\n", clean(&space.value.name), clean(&users))
     })
-}
-
-async fn post(
-    client: &Client,
-    name: &str,
-    action: &str,
-    body: &impl Serialize,
-) -> Result<ApiResponse<Space>, Failure> {
-    client.send(Method::POST, &["spaces", name, action], Body::Json(body)).await
 }

@@ -1,7 +1,6 @@
 //! When knot deletes a space by itself, and how to keep it.
 
-use knot_api::{Deadline, ExtendSpace, Space};
-use reqwest::Method;
+use knot_api::{Deadline, ExtendSpace, Space, routes};
 
 use crate::client::{ApiResponse, Body, EMPTY};
 use crate::context::Context;
@@ -17,16 +16,13 @@ pub(super) async fn extend(
 ) -> Result<(), Failure> {
     let mut request = ExtendSpace::default();
     (request.seconds, request.for_ever) = (seconds, seconds.is_none());
-    let response = context
-        .client()?
-        .send(Method::POST, &["spaces", name, "extend"], Body::Json(&request))
-        .await?;
+    let response =
+        context.client()?.send(&routes::EXTEND_SPACE.at([name]), Body::Json(&request)).await?;
     show(context, &response, "")
 }
 
 pub(super) async fn take_over(context: &Context, name: &str) -> Result<(), Failure> {
-    let response =
-        context.client()?.send(Method::POST, &["spaces", name, "take-over"], EMPTY).await?;
+    let response = context.client()?.send(&routes::TAKE_OVER_SPACE.at([name]), EMPTY).await?;
     show(context, &response, "is an ordinary space now, and ")
 }
 

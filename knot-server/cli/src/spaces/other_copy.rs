@@ -1,11 +1,11 @@
 //! `knot space restore-copy` and `dismiss-copy`, for a space that was created on both sides of a
 //! partition.
 
-use knot_api::{Desired, RestoreCopy, Space};
+use knot_api::{Desired, RestoreCopy, Space, routes};
 
-use super::{Wait, post, wait_and_print};
+use super::{Wait, wait_and_print};
 use crate::{
-    client::{Body, EMPTY},
+    client::{ApiResponse, Body, EMPTY},
     context::Context,
     failure::Failure,
     progress::Progress,
@@ -20,7 +20,8 @@ pub(super) async fn restore(
     wait: &Wait,
 ) -> Result<(), Failure> {
     let (client, request) = (context.client()?, RestoreCopy { server });
-    let space = post(&client, &["spaces", name, "restore-copy"], Body::Json(&request)).await?;
+    let space: ApiResponse<Space> =
+        client.send(&routes::RESTORE_COPY.at([name]), Body::Json(&request)).await?;
     let name = clean(&space.value.name);
     if space.value.desired != Desired::Running {
         return context.output.show(&space.raw, |_| {
@@ -33,7 +34,8 @@ pub(super) async fn restore(
 }
 
 pub(super) async fn dismiss(context: &Context, name: &str) -> Result<(), Failure> {
-    let space = post(&context.client()?, &["spaces", name, "dismiss-copy"], EMPTY).await?;
+    let space: ApiResponse<Space> =
+        context.client()?.send(&routes::DISMISS_COPY.at([name]), EMPTY).await?;
     context.output.show(&space.raw, |_| {
         let name = clean(&space.value.name);
         format!("{name} keeps its current files; those of other copies stay archived\n")

@@ -8,14 +8,14 @@ use std::{
 
 use knot_api::{
     Desired, MoveSpace, NewVolumes, Observed, RecoverSpace, Recoveries, Recovery, Space, Spaces,
+    routes,
 };
-use reqwest::Method;
 use serde_json::{Value, json};
 use tokio::time::sleep;
 
 use super::{
     arguments::{Consent, Move, Recover},
-    post, wait_and_print,
+    wait_and_print,
 };
 use crate::{
     client::{ApiResponse, Body, Client, EMPTY},
@@ -32,7 +32,7 @@ const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 pub(super) async fn move_to(context: &Context, options: Move) -> Result<(), Failure> {
     let client = context.client()?;
-    let before = client.get::<Space>(&["spaces", &options.name]).await?.value;
+    let before = client.get::<Space>(&routes::GET_SPACE.at([&options.name])).await?.value;
     let (name, home, to) = (&before.name, &before.home, &options.to);
     let stays = [home, &before.home_id].contains(&to);
     let kept = if before.driver.as_deref() == Some("local") {
@@ -60,7 +60,8 @@ pub(super) async fn move_to(context: &Context, options: Move) -> Result<(), Fail
     let progress = Progress::new(name, context.shows_progress());
     let volumes = options.with_empty_volumes.then_some(NewVolumes::Empty);
     let request = MoveSpace { server: options.to, volumes };
-    let space = post(&client, &["spaces", &before.id, "move"], Body::Json(&request)).await?;
+    let space: ApiResponse<Space> =
+        client.send(&routes::MOVE_SPACE.at([&before.id]), Body::Json(&request)).await?;
     let goal = Goal::Moved { min_term: before.term + u64::from(!stays) };
     wait_and_print(context, &client, Expectation::new(goal, None), space, &options.wait, progress)
         .await
@@ -94,14 +95,15 @@ async fn recover_one(
     request: RecoverSpace,
     options: &Recover,
 ) -> Result<(), Failure> {
-    let path = ["spaces", options.name.as_deref().unwrap_or_default(), "recover"];
+    let target = routes::PREVIEW_RECOVERY.at([options.name.as_deref().unwrap_or_default()]);
     let ApiResponse::<Recovery> { value: plan, raw, now } =
-        client.query(Method::GET, &path, &query(&request)).await?;
+        client.query(&target, &query(&request)).await?;
     if !agrees(context, &options.consent, &raw, describe(std::slice::from_ref(&plan), now)).await? {
         return Ok(());
     }
     let progress = Progress::new(&plan.space, context.shows_progress());
-    let space = post(client, &["spaces", &plan.space_id, "recover"], Body::Json(&request)).await?;
+    let space: ApiResponse<Space> =
+        client.send(&routes::RECOVER_SPACE.at([&plan.space_id]), Body::Json(&request)).await?;
     wait_and_print(
         context,
         client,
@@ -120,8 +122,8 @@ async fn recover_all(
     request: &RecoverSpace,
     options: &Recover,
 ) -> Result<(), Failure> {
-    let path = ["servers", server, "recover"];
-    let plan: ApiResponse<Recoveries> = client.query(Method::GET, &path, &query(request)).await?;
+    let plan: ApiResponse<Recoveries> =
+        client.query(&routes::PREVIEW_RECOVERIES.at([server]), &query(request)).await?;
     if plan.value.spaces.is_empty() {
         return context
             .output
@@ -134,7 +136,7 @@ async fn recover_all(
     let progress = Progress::new(server, context.shows_progress());
     progress.report("placing its spaces");
     let done: ApiResponse<Recoveries> =
-        client.send(Method::POST, &path, Body::Json(request)).await?;
+        client.send(&routes::RECOVER_SPACES.at([server]), Body::Json(request)).await?;
     report(context, client, &done, &[], options, progress).await
 }
 
@@ -144,8 +146,8 @@ async fn recover_node(
     node: &str,
     options: &Recover,
 ) -> Result<(), Failure> {
-    let path = ["nodes", node, "recover"];
-    let plan: ApiResponse<Recoveries> = client.get(&path).await?;
+    let plan: ApiResponse<Recoveries> =
+        client.get(&routes::PREVIEW_NODE_RECOVERY.at([node])).await?;
     let row = |one: Recovery| [one.space, one.owner, one.message].map(Into::into);
     let rows = plan.value.spaces.into_iter().map(row).collect();
     let consequences = format!(
@@ -158,8 +160,9 @@ async fn recover_node(
     }
     let progress = Progress::new(node, context.shows_progress());
     progress.report("giving up the node");
-    let before = client.get::<Spaces>(&["spaces"]).await?.value.spaces;
-    let done: ApiResponse<Recoveries> = client.send(Method::POST, &path, EMPTY).await?;
+    let before = client.get::<Spaces>(&routes::LIST_SPACES.at([])).await?.value.spaces;
+    let done: ApiResponse<Recoveries> =
+        client.send(&routes::RECOVER_NODE.at([node]), EMPTY).await?;
     report(context, client, &done, &before, options, progress).await
 }
 
@@ -207,7 +210,7 @@ async fn wait_for_starts(
         state_in_term(space).filter(|_| !old.contains(&(&space.id, &space.generation)))
     };
     while progress.elapsed() < limit {
-        let mut spaces = client.get::<Spaces>(&["spaces"]).await?.value.spaces;
+        let mut spaces = client.get::<Spaces>(&routes::LIST_SPACES.at([])).await?.value.spaces;
         let delay = POLL_INTERVAL.mul_f64(spaces.len().div_ceil(1_000) as f64);
         spaces.retain(|space| ids.contains(&*space.id) && space.desired == Desired::Running);
         let with = |wanted| spaces.iter().filter(move |space| state(space) == Some(wanted));

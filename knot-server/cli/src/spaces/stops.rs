@@ -2,8 +2,7 @@
 
 use std::io::{self, IsTerminal as _, Write as _};
 
-use knot_api::{Postpone, Space, Work};
-use reqwest::Method;
+use knot_api::{Postpone, Space, Work, routes};
 
 use crate::client::{ApiResponse, Body, Client};
 use crate::context::Context;
@@ -19,9 +18,9 @@ pub(super) async fn postpone(
 ) -> Result<(), Failure> {
     let mut request = Postpone::default();
     request.seconds = seconds;
-    let path = ["spaces", name, "postpone"];
+    let target = routes::POSTPONE_STOP.at([name]);
     let response: ApiResponse<Space> =
-        context.client()?.send(Method::POST, &path, Body::Json(&request)).await?;
+        context.client()?.send(&target, Body::Json(&request)).await?;
     context.output.show(&response.raw, |_| {
         let when = planned(&response.value, response.now).unwrap_or_default();
         format!("{} stops {}\n", clean(&response.value.name), clean(&when))
@@ -59,7 +58,7 @@ pub(super) async fn work(client: &Client, space: &Space) -> Work {
         return Work::default();
     }
     client
-        .get(&["spaces", &space.id, "work"])
+        .get(&routes::GET_WORK.at([&space.id]))
         .await
         .map(|response| response.value)
         .unwrap_or_default()

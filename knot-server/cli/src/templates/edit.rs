@@ -11,9 +11,8 @@ use std::{
 use clap::{Args, ValueEnum};
 use knot_api::{
     AppliedTemplate, CheckTemplate, Choice, Chosen, Clash, EditBasis, EditTemplate, Resolution,
-    Template, TemplateDifference, TextPart, short,
+    Template, TemplateDifference, TextPart, routes, short,
 };
-use reqwest::Method;
 use serde_json::json;
 
 use super::{effects, print_outcome};
@@ -104,12 +103,12 @@ pub(super) async fn resolve(context: &Context, arguments: Resolve) -> Result<(),
             return context.output.show(&json, |_| lines("", &text));
         }
     };
-    let (path, request) = (["templates", &name, "resolve"], Resolution { field, value });
-    print_outcome(context, &client.send(Method::POST, &path, Body::Json(&request)).await?)
+    let (target, request) = (routes::RESOLVE_TEMPLATE.at([&name]), Resolution { field, value });
+    print_outcome(context, &client.send(&target, Body::Json(&request)).await?)
 }
 
 async fn proposal(client: &Client, name: &str, field: &str) -> Result<String, Failure> {
-    let template: ApiResponse<Template> = client.get(&["templates", name]).await?;
+    let template: ApiResponse<Template> = client.get(&routes::GET_TEMPLATE.at([name])).await?;
     let conflict = template.value.conflicts.into_iter().find(|conflict| conflict.field == field);
     let conflict = conflict.ok_or_else(|| {
         Failure::operation(format!(
@@ -131,7 +130,7 @@ async fn heads(client: &Client, name: &str, base: &[String]) -> Result<Vec<Strin
     for revision in base.iter().flat_map(|revisions| revisions.split('+')).map(str::trim) {
         let query = [("from", revision), ("to", revision)];
         let found: ApiResponse<TemplateDifference> =
-            client.query(Method::GET, &["templates", name, "diff"], &query).await?;
+            client.query(&routes::DIFF_TEMPLATE.at([name]), &query).await?;
         heads.extend(found.value.to);
     }
     Ok(heads)
@@ -139,10 +138,10 @@ async fn heads(client: &Client, name: &str, base: &[String]) -> Result<Vec<Strin
 
 /// Returns a template, and its file of the same revision.
 async fn export(client: &Client, name: &str) -> Result<(Template, String), Failure> {
-    let mut before = client.get::<Template>(&["templates", name]).await?.value;
+    let mut before = client.get::<Template>(&routes::GET_TEMPLATE.at([name])).await?.value;
     for _ in 0..MAX_READS {
-        let text = client.text(&["templates", &before.id, "file"]).await?;
-        let after = client.get::<Template>(&["templates", &before.id]).await?.value;
+        let text = client.text(&routes::GET_TEMPLATE_FILE.at([&before.id])).await?;
+        let after = client.get::<Template>(&routes::GET_TEMPLATE.at([&before.id])).await?.value;
         if after.heads == before.heads {
             return Ok((after, text));
         }
@@ -165,7 +164,7 @@ async fn save(
     )
     .await;
     loop {
-        let sent = client.send(Method::PATCH, &["templates", name], Body::Json(&request)).await;
+        let sent = client.send(&routes::CHANGE_TEMPLATE.at([name]), Body::Json(&request)).await;
         let clashes = sent.as_ref().err().map(Failure::clashes).unwrap_or_default();
         let Some(side) = keep.take().filter(|_| !clashes.is_empty()) else {
             eprint!("{}", clashes.iter().map(describe).collect::<String>());

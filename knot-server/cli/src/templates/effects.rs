@@ -1,7 +1,6 @@
 //! Prints what a template file would do to existing spaces.
 
-use knot_api::{CheckTemplate, FileError, TemplateCheck};
-use reqwest::Method;
+use knot_api::{CheckTemplate, FileError, TemplateCheck, routes};
 
 use crate::{
     client::{ApiResponse, Body, Client},
@@ -14,7 +13,7 @@ pub(super) async fn check(
     client: &Client,
     request: &CheckTemplate,
 ) -> Result<ApiResponse<TemplateCheck>, Failure> {
-    client.send(Method::POST, &["template-checks"], Body::Json(request)).await
+    client.send(&routes::CHECK_TEMPLATE.at([]), Body::Json(request)).await
 }
 
 /// Prints the warnings before a file is saved. Saving reports all errors.

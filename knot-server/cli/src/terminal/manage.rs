@@ -1,6 +1,5 @@
 //! Lists, finds, renames and ends the terminals of a space.
 
-use reqwest::Method;
 use uuid::Uuid;
 
 use crate::client::{ApiResponse, Body, Client};
@@ -8,12 +7,14 @@ use crate::context::Context;
 use crate::failure::Failure;
 use crate::text::{clean, table};
 use crate::time::age;
+use knot_api::routes;
 use knot_api::terminals::{EditTerminal, Terminal, TerminalList};
 
 /// `knot space terminals`: lists the terminals of a space.
 pub(crate) async fn list(context: &Context, space: &str) -> Result<(), Failure> {
     let client = context.client()?;
-    let response: ApiResponse<TerminalList> = client.get(&["spaces", space, "terminals"]).await?;
+    let response: ApiResponse<TerminalList> =
+        client.get(&routes::LIST_TERMINALS.at([space])).await?;
     context.output.show(&response.raw, |colour| {
         let rows = response.value.terminals.into_iter().map(|terminal| {
             [
@@ -31,7 +32,8 @@ pub(crate) async fn list(context: &Context, space: &str) -> Result<(), Failure> 
 
 /// Returns the terminal with this name or id.
 pub(super) async fn find(client: &Client, space: &str, key: &str) -> Result<Terminal, Failure> {
-    let response: ApiResponse<TerminalList> = client.get(&["spaces", space, "terminals"]).await?;
+    let response: ApiResponse<TerminalList> =
+        client.get(&routes::LIST_TERMINALS.at([space])).await?;
     let id = Uuid::parse_str(key).ok();
     let mut all = response.value.terminals.into_iter();
     all.find(|terminal| Some(terminal.id) == id || terminal.name == key).ok_or_else(|| {
@@ -49,8 +51,8 @@ pub(super) async fn rename(
     name: &str,
 ) -> Result<(), Failure> {
     let edit = EditTerminal { name: name.to_owned() };
-    let path = ["spaces", space, "terminals", &id.to_string()];
-    client.execute(Method::PATCH, &path, Body::Json(&edit)).await
+    let target = routes::RENAME_TERMINAL.at([space, &id.to_string()]);
+    client.execute(&target, Body::Json(&edit)).await
 }
 
 /// Ends a terminal, with the programs that run in it.
@@ -61,7 +63,7 @@ pub(super) async fn end(
     key: &str,
 ) -> Result<(), Failure> {
     let found = find(client, space, key).await?;
-    client.delete(&["spaces", space, "terminals", &found.id.to_string()]).await?;
+    client.delete(&routes::END_TERMINAL.at([space, &found.id.to_string()])).await?;
     let result = serde_json::json!({ "ended": found.id });
     context.output.show(&result, |_| format!("Ended terminal {}\n", clean(&found.name)))
 }

@@ -57,6 +57,9 @@ pub mod ports;
 mod providers;
 mod relocation;
 mod repositories;
+// Only for knot's own crates: its form changes with them. Other programs rely on the OpenAPI description.
+#[doc(hidden)]
+pub mod routes;
 mod sandboxes;
 mod secrets;
 mod size;

@@ -32,7 +32,7 @@ use self::origins::WebOrigin;
 use super::error::not_signed_in;
 
 /// The only path that a page may request from another server.
-pub(super) const PATH: &str = "/failover";
+pub(super) const PATH: &str = knot_api::routes::outside::FAILOVER.path;
 /// Maximum size of a form with a ticket, in bytes. `failover.js` sends less.
 const MAX_FORM_SIZE: usize = 4 << 20;
 

@@ -98,7 +98,7 @@ impl Chapter<'_> {
         match path {
             "" => fragment,
             "openapi.json" => "/api/v1/openapi.json".to_owned(),
-            "template.schema.json" => "/api/v1/templates/schema.json".to_owned(),
+            "template.schema.json" => knot_api::routes::GET_TEMPLATE_SCHEMA.route.path.to_owned(),
             _ => {
                 let mut parts: Vec<_> = self.name.split('/').collect();
                 parts.pop();

@@ -7,6 +7,7 @@ use axum::{
     response::Response,
     routing::get,
 };
+use knot_api::routes::outside;
 use knot_server_http::html::{asset_set, foreign_asset, security_headers, static_router};
 use knot_server_rules::accounts::providers::CALLBACK;
 use knot_server_state::app::App;
@@ -43,7 +44,7 @@ pub fn router(app: &App) -> Router<App> {
         .route("/spaces/{space}/sharing", get(space::settings::sharing))
         .route("/spaces/{space}/settings", get(space::settings::page))
         .route("/spaces/{space}/backups", get(space::backups))
-        .route("/spaces/{space}/backups/{backup}", get(space::backup))
+        .route(outside::BACKUP_PAGE.path, get(space::backup))
         .route("/spaces/{space}/terminal", get(terminal::page))
         .route("/templates", get(templates::list))
         .route("/templates/new", get(templates::new))

@@ -79,7 +79,8 @@ pub(super) async fn page(State(app): State<App>, visitor: Visitor) -> Response {
     token.extend(&api::secrets::token(&app, holder));
     let unset = User { git_name: String::new(), git_email: String::new(), ..(*user).clone() };
     let defaults = (unset.author_name(), unset.author_email());
-    let (path, secrets) = ("/api/v1/me/secrets".to_owned(), secrets::list(&app, holder));
+    let (path, secrets) =
+        (knot_api::routes::LIST_SECRETS.at([]).unescaped_path(), secrets::list(&app, holder));
     let scopes = repositories_of(&app.replica, caller.user).into_iter().collect();
     let list = SecretList { path, secrets, may_change: true, scopes };
     caller.answer(html(&SecretsPage { chrome, user, defaults, list }), &token).into_response()

@@ -9,7 +9,10 @@ use std::{
     sync::Arc,
 };
 
-use knot_api::{ActivityEntry, ActivityObject, ActivityOutcome};
+use knot_api::{
+    ActivityEntry, ActivityObject, ActivityOutcome,
+    routes::{self, ActionKind},
+};
 use knot_core::{
     id::{ChangeHash, DocId, Id},
     model::{Space, User},
@@ -47,8 +50,8 @@ pub struct Request {
 type Described = (Request, ActivityObject, String);
 
 /// Returns whether an action is one of users who have no credential yet.
-pub fn is_sign_in(action: &str) -> bool {
-    matches!(action, "sign-in" | "choose-password")
+fn is_sign_in(action: &str) -> bool {
+    routes::action(action).is_some_and(|action| action.kind == ActionKind::SignIn)
 }
 
 impl Request {

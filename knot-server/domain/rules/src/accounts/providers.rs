@@ -31,7 +31,7 @@ use sha2::{Digest as _, Sha256};
 use super::{provider_accounts::secret_location, roles, users::DEFAULT_ROLE};
 
 /// The path to which providers return users.
-pub const CALLBACK: &str = "/sign-in/callback";
+pub const CALLBACK: &str = knot_api::routes::outside::SIGN_IN_CALLBACK.path;
 /// The path below which SCIM is served.
 pub const SCIM_PATH: &str = "/scim/v2";
 /// Maximum length of an address, a client id, a client secret or the name of a claim, in bytes.

@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use knot_api::{ActivityEntry, ActivityOutcome, Deleted, Undeleted};
+use knot_api::{ActivityEntry, ActivityOutcome, Deleted, Undeleted, routes};
 use knot_core::{
     clock::Timestamp,
     id::{ChangeHash, DocId, Id, ServerId},
@@ -178,7 +178,7 @@ impl<'a> Bin<'a> {
             .filter(|_| entry.outcome != ActivityOutcome::Refused)?;
         let id = &entry.objects.iter().find(|object| object.kind == kind)?.id;
         let is_offered = self.offers_document(format!("{kind}/{id}").parse().ok()?);
-        is_offered.then(|| format!("/api/v1/{kind}s/{id}/undelete"))
+        routes::undelete(kind).filter(|_| is_offered).map(|entry| entry.at([id]).unescaped_path())
     }
 
     fn offers_document(&self, DocId { kind, uuid }: DocId) -> bool {

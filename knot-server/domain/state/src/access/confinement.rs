@@ -1,9 +1,10 @@
 //! Confined tokens, which can only use the spaces that they create.
 //!
 //! Such a caller has no permission at all. [`permissions`](super::permissions) names the few things that it may
-//! do, and only the routes below accept it. So a new route refuses it, until it is listed here.
+//! do, and a route refuses it unless its entry in [`routes`] says `for_confined()`.
 
 use axum::{extract::MatchedPath, http::request::Parts};
+use knot_api::routes;
 use knot_core::{
     model::{Space, Token},
     replica::Doc,
@@ -13,38 +14,6 @@ use crate::{
     auth::roles::{Permission, Permissions},
     problem::{Code, Problem},
 };
-
-/// The routes that accept a confined token, below `/api/v1`.
-const ROUTES: &[(&str, &str)] = &[
-    ("GET", "/events"),
-    ("GET", "/me"),
-    ("GET", "/me/confinement"),
-    ("GET", "/servers"),
-    ("GET", "/spaces"),
-    ("POST", "/spaces"),
-    ("GET", "/spaces/{space}"),
-    ("DELETE", "/spaces/{space}"),
-    ("GET", "/spaces/{space}/connect"),
-    ("POST", "/spaces/{space}/copy"),
-    ("GET", "/spaces/{space}/datagrams"),
-    ("GET", "/spaces/{space}/exec"),
-    ("POST", "/spaces/{space}/extend"),
-    ("GET", "/spaces/{space}/files"),
-    ("GET", "/spaces/{space}/generations"),
-    ("GET", "/spaces/{space}/logs"),
-    ("GET", "/spaces/{space}/ports"),
-    ("POST", "/spaces/{space}/rebuild"),
-    ("POST", "/spaces/{space}/restart"),
-    ("POST", "/spaces/{space}/start"),
-    ("POST", "/spaces/{space}/stop"),
-    ("GET", "/spaces/{space}/terminals"),
-    ("GET", "/spaces/{space}/terminals/{terminal}"),
-    ("DELETE", "/spaces/{space}/terminals/{terminal}"),
-    ("GET", "/spaces/{space}/usage"),
-    ("GET", "/spaces/{space}/work"),
-    ("GET", "/templates"),
-    ("GET", "/templates/{template}"),
-];
 
 /// The token of a confined caller.
 #[derive(Clone, Debug)]
@@ -72,11 +41,9 @@ impl Confinement {
 
 /// Returns an error unless the route of a request accepts confined tokens.
 pub(super) fn check_route(parts: &Parts) -> Result<(), Problem> {
-    let path = parts
-        .extensions
-        .get::<MatchedPath>()
-        .and_then(|path| path.as_str().strip_prefix("/api/v1"));
-    match path.is_some_and(|path| ROUTES.contains(&(parts.method.as_str(), path))) {
+    let path = parts.extensions.get::<MatchedPath>();
+    let route = path.and_then(|path| routes::find(parts.method.as_str(), path.as_str()));
+    match route.is_some_and(|route| route.accepts_confined) {
         true => Ok(()),
         false => Err(refusal("do this")),
     }

@@ -3,92 +3,17 @@
 use std::{borrow::Cow, fmt};
 
 use super::{ActivityEntry, ActivityObject, ActivityOutcome};
+use crate::routes;
 
-/// What actions do, in the infinitive, if their names do not say it well.
-///
-/// `{kind}` stands for the first object of that kind, and `{owner}` for the user whose space or
-/// credential it is, unless that is the user who sent the request.
-const PHRASES: &[(&str, &str)] = &[
-    ("add-authority", "add an SSH certificate authority"),
-    ("add-deploy-key", "add deploy key {secret} to template {template}"),
-    ("add-key", "add an SSH key"),
-    ("add-member", "add {user} to group {group}"),
-    ("add-passkey", "add a passkey"),
-    ("add-provider", "add identity provider {provider}"),
-    ("change-account", "change the account settings"),
-    ("change-backups", "change the settings of backups"),
-    ("change-deploy-key", "change deploy key {secret} of template {template}"),
+/// The phrases of actions without a route, if their names do not say it well. Servers and their
+/// operators take these actions. [`routes::Action::phrase`] explains the form.
+const WITHOUT_ROUTE: &[(&str, &str)] = &[
     ("change-log", "change entries {entries} of its activity log"),
-    ("change-password", "change the password"),
-    ("change-provider", "change identity provider {provider}"),
-    ("choose-password", "choose a password"),
-    ("clear-banner", "clear the banner"),
     ("connect-server", "connect to a server at a new address"),
-    ("connect-to-port", "connect to a port of space {space} of {owner}"),
-    ("create-scim-token", "create a token for identity provider {provider}"),
     ("create-sign-in-link", "create a sign-in link for {user}"),
-    ("create-token", "create API token {token}"),
-    ("delete-deploy-key", "delete deploy key {secret} of template {template}"),
-    ("delete-provider", "delete identity provider {provider}"),
-    ("delete-scim-token", "delete a token of identity provider {provider}"),
-    ("delete-token", "delete API token {token} of {owner}"),
-    ("dismiss-copy", "dismiss the other copy of space {space} of {owner}"),
-    ("end-session", "end a sign-in session of {owner}"),
-    ("end-terminal", "end terminal {terminal} in space {space} of {owner}"),
-    ("give-consent", "allow space {space} to use secrets"),
-    ("give-role", "give role {role} to group {group}"),
-    ("invite-server", "invite a server"),
-    ("link-user", "link user {user} to identity provider {provider}"),
     ("lose-log", "lose entries {entries} of its activity log"),
-    ("notify", "post a message to all users"),
-    ("open-backup", "open a backup of space {space} of {owner}"),
-    ("open-files", "open the files of space {space} of {owner}"),
-    ("open-port", "open a port of space {space} of {owner}"),
-    ("open-terminal", "open terminal {terminal} in space {space} of {owner}"),
-    ("recover-node", "recover the spaces of node {node}"),
-    ("recover-spaces", "recover the spaces of a lost server"),
     ("prune-backups", "prune the backups"),
-    ("remove-authority", "remove an SSH certificate authority"),
-    ("remove-forward", "remove the forward on port {port} of space {space} of {owner}"),
-    ("remove-key", "remove an SSH key of {owner}"),
-    ("remove-member", "remove {user} from group {group}"),
-    ("remove-passkey", "remove a passkey of {owner}"),
-    ("remove-second-factor", "remove the second factor"),
-    ("rename-terminal", "rename terminal {terminal} in space {space} of {owner}"),
-    ("renew-recovery-codes", "renew the recovery codes"),
-    ("request-backup", "request a backup of space {space} of {owner}"),
-    ("back-up-cluster", "request a backup of the cluster"),
-    ("request-drill", "request a drill"),
-    ("require-second-factor", "change whether role {role} requires a second factor"),
-    ("reset-user", "reset the credentials of user {user}"),
-    ("resolve-space", "resolve a conflict of space {space} of {owner}"),
-    ("resolve-template", "resolve a conflict of template {template}"),
-    ("restore-backup", "restore a backup of space {space} of {owner}"),
-    ("restore-copy", "restore the other copy of space {space} of {owner}"),
-    ("retire-template", "change whether template {template} is retired"),
     ("revert-data", "revert the cluster to an earlier time"),
-    ("run-command", "run a command in space {space} of {owner}"),
-    ("set-default-limits", "set the default limits"),
-    ("set-forward", "set the forward on port {port} of space {space} of {owner}"),
-    ("set-group-limits", "set the limits of group {group}"),
-    ("set-parameters", "set the parameters of space {space} of {owner}"),
-    ("set-up-second-factor", "set up a second factor"),
-    ("set-user-limits", "set the limits of user {user}"),
-    ("add-editor", "add a release of the editor"),
-    ("remove-editor", "remove the editor"),
-    ("extend-space", "extend the time of space {space} of {owner}"),
-    ("take-over-space", "take over space {space} of {owner}"),
-    ("allow-outgoing", "allow outgoing connections to {host} in template {template}"),
-    ("deny-outgoing", "deny outgoing connections to {host} in template {template}"),
-    ("postpone-stop", "postpone the stop of space {space} of {owner}"),
-    ("set-write-policy", "set the write policy"),
-    ("share-port", "share port {port} of space {space} of {owner}"),
-    ("sign-out-everywhere", "end all sign-in sessions of {owner}"),
-    ("take-role", "take role {role} from group {group}"),
-    ("unlink-user", "unlink user {user} from identity provider {provider}"),
-    ("unshare-port", "unshare port {port} of space {space} of {owner}"),
-    ("withdraw-consent", "withdraw the consent to secrets from space {space} of {owner}"),
-    ("withdraw-space", "withdraw the offer of space {space} to {user}"),
 ];
 /// Actions of servers whose log has a fault. The first object is the server.
 const FAULTS: &[&str] = &["change-log", "lose-log"];
@@ -142,18 +67,19 @@ impl ActivityEntry {
         parts
     }
 
-    /// Returns what the action does, as in [`PHRASES`].
+    /// Returns what the action does, as in [`routes::Action::phrase`].
     fn phrase(&self) -> Cow<'static, str> {
         let action = &*self.action;
-        if action == "sign-in" {
-            let by_ssh = self.credential.starts_with("ssh-");
+        if let Some(known) = routes::action(action) {
+            let by_ssh =
+                Some(known) == routes::SIGN_IN.route.action && self.credential.starts_with("ssh-");
             return Cow::Borrowed(match self.object("space") {
                 Some(_) if by_ssh => "enter space {space} of {owner} by SSH",
                 None if by_ssh => "sign in by SSH",
-                _ => "sign in",
+                _ => known.phrase,
             });
         }
-        if let Some((_, phrase)) = PHRASES.iter().find(|(of, _)| *of == action) {
+        if let Some((_, phrase)) = WITHOUT_ROUTE.iter().find(|(of, _)| *of == action) {
             return Cow::Borrowed(*phrase);
         }
         // Pages and lists have no name, but a route such as `GET /users/{user}`.

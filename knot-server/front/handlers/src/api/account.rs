@@ -3,9 +3,9 @@
 //! An API token can use these routes only with the scope `account`. Otherwise, a stolen token could
 //! create another one that may do more.
 
-pub(super) mod passkeys;
-pub(super) mod password;
-pub(super) mod second_factor;
+mod passkeys;
+mod password;
+mod second_factor;
 
 use axum::{
     Json,
@@ -29,12 +29,37 @@ use knot_server_state::{
 use knot_server_views::users::credentials::{show_confinement, show_token};
 
 use super::users::credentials;
+use crate::api::endpoint::handlers;
 
-/// Returns everything with which the caller can sign in, except the password.
-#[utoipa::path(
-    get, path = "/me/credentials", tag = "account", responses((status = 200, body = Credentials))
-)]
-pub(super) async fn list(
+handlers! {
+    mod passkeys, password, second_factor;
+
+    /// Returns everything with which the caller can sign in, except the password.
+    LIST_MY_CREDENTIALS => list { responses((status = 200, body = Credentials)) }
+
+    /// Ends one of the caller's sessions, and what was opened with it.
+    END_MY_SESSION => end_session { responses((status = 204)) }
+
+    /// Ends all of the caller's sessions in browsers. API tokens and SSH keys stay valid.
+    SIGN_OUT_EVERYWHERE => sign_out_everywhere { responses((status = 204)) }
+
+    /// Creates an API token, with which a program acts for the caller.
+    ///
+    /// The scopes limit what it may be used for. They cannot exceed what the caller may do with the
+    /// credential of this request. A confined token has no scopes, and can only use the spaces that it creates.
+    CREATE_TOKEN => create_token {
+        request_body = CreateToken,
+        responses((status = 201, body = CreatedToken)),
+    }
+
+    /// Deletes one of the caller's API tokens. Servers reject it as soon as they learn of it.
+    DELETE_MY_TOKEN => delete_token { responses((status = 204)) }
+
+    /// Returns the limits of the confined token that sends this request. Any other credential gets 404.
+    GET_CONFINEMENT => confinement { responses((status = 200, body = Confinement)) }
+}
+
+async fn list(
     State(app): State<App>,
     caller: Caller,
 ) -> Result<WithToken<Json<Credentials>>, Problem> {
@@ -42,12 +67,7 @@ pub(super) async fn list(
     Ok(credentials::answer(&app, &caller, &user))
 }
 
-/// Ends one of the caller's sessions, and what was opened with it.
-#[utoipa::path(
-    delete, path = "/me/sessions/{id}", tag = "account", responses((status = 204)),
-    params(("id" = String, Path, description = "The session's id."))
-)]
-pub(super) async fn end_session(
+async fn end_session(
     State(app): State<App>,
     caller: Caller,
     PathParam(session): PathParam,
@@ -56,14 +76,7 @@ pub(super) async fn end_session(
     credentials::end_session_of(&app, &caller, &user, &session).await
 }
 
-/// Ends all of the caller's sessions in browsers. API tokens and SSH keys stay valid.
-#[utoipa::path(
-    post, path = "/me/sign-out-everywhere", tag = "account", responses((status = 204))
-)]
-pub(super) async fn sign_out_everywhere(
-    State(app): State<App>,
-    caller: Caller,
-) -> Result<Response, Problem> {
+async fn sign_out_everywhere(State(app): State<App>, caller: Caller) -> Result<Response, Problem> {
     let user = own_account(&app, &caller)?.id();
     let committed = users::sign_out_everywhere(&app.replica, user, caller.author()).await?;
     tracing::info!(%user, "signed out everywhere");
@@ -77,15 +90,7 @@ pub(super) async fn sign_out_everywhere(
     Ok(response)
 }
 
-/// Creates an API token, with which a program acts for the caller.
-///
-/// The scopes limit what it may be used for. They cannot exceed what the caller may do with the
-/// credential of this request. A confined token has no scopes, and can only use the spaces that it creates.
-#[utoipa::path(
-    post, path = "/me/tokens", tag = "account", request_body = CreateToken,
-    responses((status = 201, body = CreatedToken))
-)]
-pub(super) async fn create_token(
+async fn create_token(
     State(app): State<App>,
     caller: Caller,
     Body(wanted): Body<CreateToken>,
@@ -96,12 +101,7 @@ pub(super) async fn create_token(
     Ok(caller.answer((StatusCode::CREATED, Json(body)), &committed.token()))
 }
 
-/// Deletes one of the caller's API tokens. Servers reject it as soon as they learn of it.
-#[utoipa::path(
-    delete, path = "/me/tokens/{id}", tag = "account", responses((status = 204)),
-    params(("id" = String, Path, description = "The token's id."))
-)]
-pub(super) async fn delete_token(
+async fn delete_token(
     State(app): State<App>,
     caller: Caller,
     PathParam(token): PathParam,
@@ -110,9 +110,7 @@ pub(super) async fn delete_token(
     credentials::delete_token_of(&app, &caller, &user, &token).await
 }
 
-/// Returns the limits of the confined token that sends this request. Any other credential gets 404.
-#[utoipa::path(get, path = "/me/confinement", tag = "account", responses((status = 200, body = Confinement)))]
-pub(super) async fn confinement(
+async fn confinement(
     State(app): State<App>,
     caller: Caller,
 ) -> Result<WithToken<Json<Confinement>>, Problem> {

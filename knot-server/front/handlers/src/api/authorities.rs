@@ -24,12 +24,25 @@ use knot_server_state::{
 use knot_server_views::keys::{show, to_api};
 
 use super::keys;
+use crate::api::endpoint::handlers;
 
-/// Lists the SSH certificate authorities. Requires the permission `users`.
-#[utoipa::path(
-    get, path = "/authorities", tag = "keys", responses((status = 200, body = SshKeys))
-)]
-pub(super) async fn list(
+handlers! {
+    /// Lists the SSH certificate authorities. Requires the permission `users`.
+    LIST_AUTHORITIES => list { responses((status = 200, body = SshKeys)) }
+
+    /// Adds an SSH certificate authority. Requires all permissions.
+    ///
+    /// Its certificates sign in every user whose name they contain as a principal. If the authority
+    /// already exists, its label changes. If the text has several keys, the request adds all, and returns
+    /// the last one.
+    ADD_AUTHORITY => add { request_body = AddAuthority, responses((status = 201, body = SshKey)) }
+
+    /// Removes an SSH certificate authority, and closes the connections that were made with its
+    /// certificates. Requires all permissions.
+    REMOVE_AUTHORITY => remove { responses((status = 204)) }
+}
+
+async fn list(
     State(app): State<App>,
     caller: Caller,
     query: ListQuery,
@@ -43,16 +56,7 @@ pub(super) async fn list(
     query.answer(&caller, &SshKeys { keys }, &recent::<Authority>(&app.replica, |_| true))
 }
 
-/// Adds an SSH certificate authority. Requires all permissions.
-///
-/// Its certificates sign in every user whose name they contain as a principal. If the authority
-/// already exists, its label changes. If the text has several keys, the request adds all, and returns
-/// the last one.
-#[utoipa::path(
-    post, path = "/authorities", tag = "keys", request_body = AddAuthority,
-    responses((status = 201, body = SshKey))
-)]
-pub(super) async fn add(
+async fn add(
     State(app): State<App>,
     caller: Caller,
     Body(AddAuthority { key }): Body<AddAuthority>,
@@ -68,13 +72,7 @@ pub(super) async fn add(
     Ok(caller.answer((StatusCode::CREATED, Json(last.ok_or_else(Problem::internal)?)), &token))
 }
 
-/// Removes an SSH certificate authority, and closes the connections that were made with its
-/// certificates. Requires all permissions.
-#[utoipa::path(
-    delete, path = "/authorities/{fingerprint}", tag = "keys", responses((status = 204)),
-    params(("fingerprint" = String, Path, description = "The key's fingerprint, or its label."))
-)]
-pub(super) async fn remove(
+async fn remove(
     State(app): State<App>,
     caller: Caller,
     PathParam(key): PathParam,

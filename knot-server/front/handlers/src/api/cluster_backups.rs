@@ -18,22 +18,36 @@ use knot_server_state::{
     problem::{Code, Problem},
 };
 
+use crate::api::endpoint::handlers;
+
+handlers! {
+    /// Returns the state of the cluster's backups and drills. Requires the permission `backups`.
+    GET_CLUSTER_BACKUPS => get { responses((status = 200, body = ClusterBackups)) }
+
+    /// Changes when backups and drills run. Requires the permission `backups`.
+    CHANGE_BACKUPS => schedule {
+        request_body = BackupSchedule,
+        responses((status = 200, body = ClusterBackups)),
+    }
+
+    /// Requests a backup of all cluster data. Requires the permission `backups`.
+    ///
+    /// `backup_pending` is true until the backup is complete.
+    BACK_UP_CLUSTER => request { responses((status = 200, body = ClusterBackups)) }
+
+    /// Requests a drill. Requires the permission `backups`.
+    ///
+    /// `drill_pending` is true until the drill has ended.
+    REQUEST_DRILL => drill { responses((status = 200, body = ClusterBackups)) }
+}
+
 type Answer = Result<WithToken<Json<ClusterBackups>>, Problem>;
 
-/// Returns the state of the cluster's backups and drills. Requires the permission `backups`.
-#[utoipa::path(
-    get, path = "/backups", tag = "cluster-backups", responses((status = 200, body = ClusterBackups))
-)]
-pub(super) async fn get(State(app): State<App>, caller: Caller) -> Answer {
+async fn get(State(app): State<App>, caller: Caller) -> Answer {
     answer(&app, &caller, async { Ok(()) }).await
 }
 
-/// Changes when backups and drills run. Requires the permission `backups`.
-#[utoipa::path(
-    patch, path = "/backups/schedule", tag = "cluster-backups", request_body = BackupSchedule,
-    responses((status = 200, body = ClusterBackups))
-)]
-pub(super) async fn schedule(
+async fn schedule(
     State(app): State<App>,
     caller: Caller,
     Body(new): Body<BackupSchedule>,
@@ -41,24 +55,11 @@ pub(super) async fn schedule(
     answer(&app, &caller, backups::set_schedule(app.keys.keyring(), caller.author(), new)).await
 }
 
-/// Requests a backup of all cluster data. Requires the permission `backups`.
-///
-/// `backup_pending` is true until the backup is complete.
-#[utoipa::path(
-    post, path = "/backups", tag = "cluster-backups", responses((status = 200, body = ClusterBackups))
-)]
-pub(super) async fn request(State(app): State<App>, caller: Caller) -> Answer {
+async fn request(State(app): State<App>, caller: Caller) -> Answer {
     answer(&app, &caller, backups::request_base(app.keys.keyring(), caller.author())).await
 }
 
-/// Requests a drill. Requires the permission `backups`.
-///
-/// `drill_pending` is true until the drill has ended.
-#[utoipa::path(
-    post, path = "/backups/drills", tag = "cluster-backups",
-    responses((status = 200, body = ClusterBackups))
-)]
-pub(super) async fn drill(State(app): State<App>, caller: Caller) -> Answer {
+async fn drill(State(app): State<App>, caller: Caller) -> Answer {
     answer(&app, &caller, backups::request_drill(app.keys.keyring(), caller.author())).await
 }
 

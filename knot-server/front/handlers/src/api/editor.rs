@@ -25,20 +25,34 @@ use serde::Deserialize;
 use tokio_util::io::StreamReader;
 use utoipa::IntoParams;
 
+use crate::api::endpoint::handlers;
+
+handlers! {
+    /// Returns the releases of the editor that all spaces get in the browser.
+    GET_EDITOR => get { responses((status = 200, body = Editor)) }
+
+    /// Adds a standalone release of code-server from an address, in place of that for the same architecture.
+    FETCH_EDITOR => fetch { request_body = FetchEditor, responses((status = 200, body = Editor)) }
+
+    /// Adds the standalone release of code-server in the body, in place of that for the same architecture.
+    UPLOAD_EDITOR => upload {
+        params(UploadQuery),
+        request_body(content = String, content_type = "application/gzip"),
+        responses((status = 200, body = Editor)),
+    }
+
+    /// Removes the editor from all spaces. Its settings stay in them.
+    REMOVE_EDITOR => remove { responses((status = 200, body = Editor)) }
+}
+
 type EditorResult = Result<WithToken<Json<Editor>>, Problem>;
 
-/// Returns the releases of the editor that all spaces get in the browser.
-#[utoipa::path(get, path = "/editor", tag = "editor", responses((status = 200, body = Editor)))]
-pub(super) async fn get(State(app): State<App>, caller: Caller) -> EditorResult {
+async fn get(State(app): State<App>, caller: Caller) -> EditorResult {
     editor::check(&caller)?;
     Ok(answer(&app, &caller))
 }
 
-/// Adds a standalone release of code-server from an address, in place of that for the same architecture.
-#[utoipa::path(
-    post, path = "/editor", tag = "editor", request_body = FetchEditor, responses((status = 200, body = Editor))
-)]
-pub(super) async fn fetch(
+async fn fetch(
     State(app): State<App>,
     caller: Caller,
     Body(wanted): Body<FetchEditor>,
@@ -55,12 +69,7 @@ pub(super) struct UploadQuery {
     sha256: Option<String>,
 }
 
-/// Adds the standalone release of code-server in the body, in place of that for the same architecture.
-#[utoipa::path(
-    put, path = "/editor", tag = "editor", params(UploadQuery),
-    request_body(content = String, content_type = "application/gzip"), responses((status = 200, body = Editor))
-)]
-pub(super) async fn upload(
+async fn upload(
     State(app): State<App>,
     caller: Caller,
     QueryParams(UploadQuery { sha256 }): QueryParams<UploadQuery>,
@@ -79,9 +88,7 @@ pub(super) async fn upload(
     Ok(answer(&app, &caller))
 }
 
-/// Removes the editor from all spaces. Its settings stay in them.
-#[utoipa::path(delete, path = "/editor", tag = "editor", responses((status = 200, body = Editor)))]
-pub(super) async fn remove(State(app): State<App>, caller: Caller) -> EditorResult {
+async fn remove(State(app): State<App>, caller: Caller) -> EditorResult {
     editor::remove(&app, &caller).await?;
     Ok(answer(&app, &caller))
 }

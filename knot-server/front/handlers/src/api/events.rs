@@ -35,6 +35,18 @@ use knot_server_views::feed::{Feed, Subject, known::Known};
 use serde::Serialize;
 use tokio::{sync::watch, time::Instant};
 
+use crate::api::endpoint::handlers;
+
+handlers! {
+    /// Streams changes as server-sent events, for everything that the caller may see.
+    ///
+    /// The events are `space` (a `Space`), `space-deleted`, `template` (a `Template`),
+    /// `template-deleted` and `server` (a `Server`).
+    FOLLOW_EVENTS => events {
+        responses((status = 200, content_type = "text/event-stream", body = String)),
+    }
+}
+
 /// How often to send a keep-alive on an idle stream, and to recheck the caller's credential.
 const KEEP_ALIVE: Duration = Duration::from_secs(15);
 
@@ -43,15 +55,7 @@ const MIN_INTERVAL: Duration = Duration::from_millis(50);
 /// A new stream waits for at most this fraction of its age, since a command may be waiting for a start.
 const AGE_DIVISOR: u32 = 32;
 
-/// Streams changes as server-sent events, for everything that the caller may see.
-///
-/// The events are `space` (a `Space`), `space-deleted`, `template` (a `Template`),
-/// `template-deleted` and `server` (a `Server`).
-#[utoipa::path(
-    get, path = "/events", tag = "events",
-    responses((status = 200, content_type = "text/event-stream", body = String))
-)]
-pub(super) async fn events(
+async fn events(
     State(app): State<App>,
     Extension(feed): Extension<Feed>,
     caller: Caller,

@@ -37,6 +37,17 @@ use super::websocket::{
     ACCESS_REVOKED, CLOSE_TIMEOUT, ClientActivity, FRAME_QUEUE_CAPACITY, MAX_MESSAGE, OPEN_TIMEOUT,
     PING_INTERVAL, Upgrade, client_idle, ended, read_frames,
 };
+use crate::api::endpoint::handlers;
+
+handlers! {
+    /// Runs a command, or a shell, in a space, over a WebSocket.
+    ///
+    /// The client's first message is an `Open`, as text. After that, its binary messages are standard
+    /// input, and its text messages are `ClientMessage`s. Each binary message from the server starts
+    /// with a byte that names the stream, 1 for stdout and 2 for stderr; the rest is data. The server's
+    /// last message is its only text message, a `ServerMessage`.
+    RUN_COMMAND => exec { responses((status = 101)) }
+}
 
 /// The signal that ends the command of a confined token that has lost its space.
 const SIGKILL: i32 = 9;
@@ -45,17 +56,7 @@ type Sink = SplitSink<WebSocket, Message>;
 type Stream = SplitStream<WebSocket>;
 type Frames = mpsc::Receiver<Result<FromAgent, wire::Error>>;
 
-/// Runs a command, or a shell, in a space, over a WebSocket.
-///
-/// The client's first message is an `Open`, as text. After that, its binary messages are standard
-/// input, and its text messages are `ClientMessage`s. Each binary message from the server starts
-/// with a byte that names the stream, 1 for stdout and 2 for stderr; the rest is data. The server's
-/// last message is its only text message, a `ServerMessage`.
-#[utoipa::path(
-    get, path = "/spaces/{space}/exec", tag = "spaces", responses((status = 101)),
-    params(("space" = String, Path, description = "The space's name or id."))
-)]
-pub(super) async fn exec(
+async fn exec(
     State(app): State<App>,
     caller: Caller,
     PathParam(key): PathParam,

@@ -13,16 +13,17 @@ use super::{
     bridge::{Bridge, Kind, access_problem},
     websocket::Upgrade,
 };
+use crate::api::endpoint::handlers;
 
-/// Opens an SFTP session to a space's files, over a WebSocket.
-///
-/// Binary messages carry SFTP version 3, in both directions. The text message `end` means that its
-/// sender will send no more data.
-#[utoipa::path(
-    get, path = "/spaces/{space}/files", tag = "spaces", responses((status = 101)),
-    params(("space" = String, Path, description = "The space's name or id."))
-)]
-pub(super) async fn files(
+handlers! {
+    /// Opens an SFTP session to a space's files, over a WebSocket.
+    ///
+    /// Binary messages carry SFTP version 3, in both directions. The text message `end` means that its
+    /// sender will send no more data.
+    OPEN_FILES => files { responses((status = 101)) }
+}
+
+async fn files(
     State(app): State<App>,
     caller: Caller,
     PathParam(key): PathParam,

@@ -16,11 +16,38 @@ use knot_server_rules::accounts::groups;
 use knot_server_state::{access::Caller, app::App, problem::Problem};
 use knot_server_views::groups::{all, show};
 
+use crate::api::endpoint::handlers;
+
+handlers! {
+    /// Lists the groups that the caller may see.
+    LIST_GROUPS => list { responses((status = 200, body = Groups)) }
+
+    /// Creates a group. Requires the permission `users`, and all permissions of the group's roles.
+    CREATE_GROUP => create { request_body = CreateGroup, responses((status = 201, body = Group)) }
+
+    /// Deletes a group, if no template is restricted to it. Requires the permission `users`, and all
+    /// permissions of the group's roles.
+    DELETE_GROUP => delete { responses((status = 204)) }
+
+    /// Adds a user to a group. Requires the permission `users`, and all permissions of the group's roles.
+    ADD_MEMBER => add { responses((status = 200, body = Group)) }
+
+    /// Removes a user from a group. Requires the permission `users`, and all permissions of the group's
+    /// roles.
+    REMOVE_MEMBER => remove { responses((status = 200, body = Group)) }
+
+    /// Gives a role to all members of a group. Requires the permission `users`, and all permissions of
+    /// this role and the group's others.
+    GIVE_ROLE => grant { responses((status = 200, body = Group)) }
+
+    /// Takes a role from a group. Requires the permission `users`, and all permissions of the group's
+    /// roles.
+    TAKE_ROLE => revoke { responses((status = 200, body = Group)) }
+}
+
 type GroupResult = Result<WithToken<Json<Group>>, Problem>;
 
-/// Lists the groups that the caller may see.
-#[utoipa::path(get, path = "/groups", tag = "groups", responses((status = 200, body = Groups)))]
-pub(super) async fn list(
+async fn list(
     State(app): State<App>,
     caller: Caller,
     query: ListQuery,
@@ -31,12 +58,7 @@ pub(super) async fn list(
     query.answer(&caller, &Groups { groups }, &token)
 }
 
-/// Creates a group. Requires the permission `users`, and all permissions of the group's roles.
-#[utoipa::path(
-    post, path = "/groups", tag = "groups", request_body = CreateGroup,
-    responses((status = 201, body = Group))
-)]
-pub(super) async fn create(
+async fn create(
     State(app): State<App>,
     caller: Caller,
     Body(wanted): Body<CreateGroup>,
@@ -46,13 +68,7 @@ pub(super) async fn create(
     Ok(caller.answer((StatusCode::CREATED, Json(shown)), &document_token(&group)))
 }
 
-/// Deletes a group, if no template is restricted to it. Requires the permission `users`, and all
-/// permissions of the group's roles.
-#[utoipa::path(
-    delete, path = "/groups/{group}", tag = "groups", responses((status = 204)),
-    params(("group" = String, Path, description = "The group's name."))
-)]
-pub(super) async fn delete(
+async fn delete(
     State(app): State<App>,
     caller: Caller,
     PathParam(name): PathParam,
@@ -61,16 +77,7 @@ pub(super) async fn delete(
     Ok(caller.answer(StatusCode::NO_CONTENT, &tombstone_token(group.into())))
 }
 
-/// Adds a user to a group. Requires the permission `users`, and all permissions of the group's roles.
-#[utoipa::path(
-    put, path = "/groups/{group}/members/{user}", tag = "groups",
-    responses((status = 200, body = Group)),
-    params(
-        ("group" = String, Path, description = "The group's name."),
-        ("user" = String, Path, description = "The user's name or id."),
-    )
-)]
-pub(super) async fn add(
+async fn add(
     State(app): State<App>,
     caller: Caller,
     PathParam((group, user)): PathParam<(String, String)>,
@@ -78,17 +85,7 @@ pub(super) async fn add(
     respond(&app, &caller, &groups::add(&app, &caller, &group, &user).await?)
 }
 
-/// Removes a user from a group. Requires the permission `users`, and all permissions of the group's
-/// roles.
-#[utoipa::path(
-    delete, path = "/groups/{group}/members/{user}", tag = "groups",
-    responses((status = 200, body = Group)),
-    params(
-        ("group" = String, Path, description = "The group's name."),
-        ("user" = String, Path, description = "The user's name or id."),
-    )
-)]
-pub(super) async fn remove(
+async fn remove(
     State(app): State<App>,
     caller: Caller,
     PathParam((group, user)): PathParam<(String, String)>,
@@ -96,17 +93,7 @@ pub(super) async fn remove(
     respond(&app, &caller, &groups::remove(&app, &caller, &group, &user).await?)
 }
 
-/// Gives a role to all members of a group. Requires the permission `users`, and all permissions of
-/// this role and the group's others.
-#[utoipa::path(
-    put, path = "/groups/{group}/roles/{role}", tag = "groups",
-    responses((status = 200, body = Group)),
-    params(
-        ("group" = String, Path, description = "The group's name."),
-        ("role" = String, Path, description = "The role's name."),
-    )
-)]
-pub(super) async fn grant(
+async fn grant(
     State(app): State<App>,
     caller: Caller,
     PathParam((group, role)): PathParam<(String, String)>,
@@ -114,17 +101,7 @@ pub(super) async fn grant(
     respond(&app, &caller, &groups::grant(&app, &caller, &group, &role).await?)
 }
 
-/// Takes a role from a group. Requires the permission `users`, and all permissions of the group's
-/// roles.
-#[utoipa::path(
-    delete, path = "/groups/{group}/roles/{role}", tag = "groups",
-    responses((status = 200, body = Group)),
-    params(
-        ("group" = String, Path, description = "The group's name."),
-        ("role" = String, Path, description = "The role's name."),
-    )
-)]
-pub(super) async fn revoke(
+async fn revoke(
     State(app): State<App>,
     caller: Caller,
     PathParam((group, role)): PathParam<(String, String)>,

@@ -17,12 +17,26 @@ use knot_server_state::{
     problem::Problem,
 };
 
-/// Returns what templates may ask of the machines that run containers. Requires the permission
-/// `host-policy`.
-#[utoipa::path(
-    get, path = "/host-policy", tag = "host-policy", responses((status = 200, body = HostPolicy))
-)]
-pub(super) async fn get(
+use crate::api::endpoint::handlers;
+
+handlers! {
+    /// Returns what templates may ask of the machines that run containers. Requires the permission
+    /// `host-policy`.
+    GET_HOST_POLICY => get { responses((status = 200, body = HostPolicy)) }
+
+    /// Allows templates to ask for something. Requires the permission `host-policy`.
+    ///
+    /// Spaces get it from their next start.
+    ALLOW_HOST_ACCESS => allow { responses((status = 200, body = HostPolicy)) }
+
+    /// No longer allows templates to ask for something. Requires the permission `host-policy`.
+    ///
+    /// Running spaces keep it until they stop. Then, spaces whose template asks for it can no longer
+    /// start.
+    DENY_HOST_ACCESS => deny { responses((status = 200, body = HostPolicy)) }
+}
+
+async fn get(
     State(app): State<App>,
     caller: Caller,
 ) -> Result<WithToken<Json<HostPolicy>>, Problem> {
@@ -30,18 +44,7 @@ pub(super) async fn get(
     Ok(answer(&app, &caller))
 }
 
-/// Allows templates to ask for something. Requires the permission `host-policy`.
-///
-/// Spaces get it from their next start.
-#[utoipa::path(
-    put, path = "/host-policy/{access}", tag = "host-policy",
-    responses((status = 200, body = HostPolicy)),
-    params((
-        "access" = String, Path,
-        description = "An element of the policy, such as `mount:/srv/data` or `device:/dev/kvm`."
-    ))
-)]
-pub(super) async fn allow(
+async fn allow(
     State(app): State<App>,
     caller: Caller,
     PathParam(element): PathParam,
@@ -50,16 +53,7 @@ pub(super) async fn allow(
     Ok(answer(&app, &caller))
 }
 
-/// No longer allows templates to ask for something. Requires the permission `host-policy`.
-///
-/// Running spaces keep it until they stop. Then, spaces whose template asks for it can no longer
-/// start.
-#[utoipa::path(
-    delete, path = "/host-policy/{access}", tag = "host-policy",
-    responses((status = 200, body = HostPolicy)),
-    params(("access" = String, Path, description = "An element of the policy."))
-)]
-pub(super) async fn deny(
+async fn deny(
     State(app): State<App>,
     caller: Caller,
     PathParam(element): PathParam,

@@ -24,9 +24,26 @@ use knot_server_state::{
 };
 use knot_server_views::keys::{of_user, show};
 
-/// Lists the caller's SSH keys.
-#[utoipa::path(get, path = "/me/keys", tag = "keys", responses((status = 200, body = SshKeys)))]
-pub(super) async fn list(
+use crate::api::endpoint::handlers;
+
+handlers! {
+    /// Lists the caller's SSH keys.
+    LIST_KEYS => list { responses((status = 200, body = SshKeys)) }
+
+    /// Adds an SSH key to sign in with.
+    ///
+    /// If the key already exists, the request replaces its label, scopes and expiry. If the text has
+    /// several keys, the request adds all, and returns the last one.
+    ADD_KEY => add { request_body = AddKey, responses((status = 201, body = SshKey)) }
+
+    /// Removes an SSH key, and closes the connections that were made with it.
+    REMOVE_MY_KEY => remove { responses((status = 204)) }
+
+    /// Returns the addresses of the SSH gateways, and the host key that all of them share.
+    GET_GATEWAYS => ssh { responses((status = 200, body = Gateways)) }
+}
+
+async fn list(
     State(app): State<App>,
     caller: Caller,
     query: ListQuery,
@@ -35,15 +52,7 @@ pub(super) async fn list(
     query.answer(&caller, &SshKeys { keys: of_user(&user) }, &document_token(&user))
 }
 
-/// Adds an SSH key to sign in with.
-///
-/// If the key already exists, the request replaces its label, scopes and expiry. If the text has
-/// several keys, the request adds all, and returns the last one.
-#[utoipa::path(
-    post, path = "/me/keys", tag = "keys", request_body = AddKey,
-    responses((status = 201, body = SshKey))
-)]
-pub(super) async fn add(
+async fn add(
     State(app): State<App>,
     caller: Caller,
     Body(wanted): Body<AddKey>,
@@ -64,12 +73,7 @@ pub(super) async fn add(
     Ok(caller.answer((StatusCode::CREATED, Json(shown)), &committed.token()))
 }
 
-/// Removes an SSH key, and closes the connections that were made with it.
-#[utoipa::path(
-    delete, path = "/me/keys/{key}", tag = "keys", responses((status = 204)),
-    params(("key" = String, Path, description = "The key's fingerprint, `SHA256:…`, or its label."))
-)]
-pub(super) async fn remove(
+async fn remove(
     State(app): State<App>,
     caller: Caller,
     PathParam(key): PathParam,
@@ -90,12 +94,7 @@ pub(super) async fn remove_from(
     Ok(caller.answer(StatusCode::NO_CONTENT, &committed.token()))
 }
 
-/// Returns the addresses of the SSH gateways, and the host key that all of them share.
-#[utoipa::path(get, path = "/ssh", tag = "keys", responses((status = 200, body = Gateways)))]
-pub(super) async fn ssh(
-    State(app): State<App>,
-    caller: Caller,
-) -> Result<WithToken<Json<Gateways>>, Problem> {
+async fn ssh(State(app): State<App>, caller: Caller) -> Result<WithToken<Json<Gateways>>, Problem> {
     let Some(host_key) = ssh::host_key_line(app.keys.keyring()) else {
         let detail = "this server has not received the SSH host key yet: try again in a moment";
         return Err(Problem::new(Code::Behind, detail));

@@ -28,23 +28,55 @@ use knot_server_state::{
 };
 use knot_server_views::limits::of;
 
+use crate::api::endpoint::handlers;
+
+handlers! {
+    /// Returns what the caller's spaces use, and how much they may.
+    GET_MY_LIMITS => mine { responses((status = 200, body = UserLimits)) }
+
+    /// Returns what a user's spaces use, and how much they may. Requires the permission `users`.
+    GET_USER_LIMITS => of_user { responses((status = 200, body = UserLimits)) }
+
+    /// Changes a user's own limits. Requires the permission `users`, and all permissions of the user.
+    ///
+    /// Nothing stops if the user's spaces exceed a new limit.
+    SET_USER_LIMITS => edit_user {
+        request_body = Limits,
+        responses((status = 200, body = UserLimits)),
+    }
+
+    /// Returns the limits of a group's members. Requires the permission `users`.
+    GET_GROUP_LIMITS => of_group { responses((status = 200, body = Limits)) }
+
+    /// Changes the limits of a group's members. Requires the permission `users`, and all permissions of the
+    /// group's roles.
+    ///
+    /// They apply to each member separately. A user's own limits override them. If a user is in several
+    /// groups, the largest limit applies.
+    SET_GROUP_LIMITS => edit_group {
+        request_body = Limits,
+        responses((status = 200, body = Limits)),
+    }
+
+    /// Returns the limits of all users for whom no other limit applies. Requires the permission `users`.
+    GET_DEFAULT_LIMITS => default { responses((status = 200, body = Limits)) }
+
+    /// Changes the limits of all users for whom no other limit applies. Requires the permission `users`.
+    SET_DEFAULT_LIMITS => edit_default {
+        request_body = Limits,
+        responses((status = 200, body = Limits)),
+    }
+}
+
 type LimitsResult = Result<WithToken<Json<Limits>>, Problem>;
 type UserLimitsResult = Result<WithToken<Json<UserLimits>>, Problem>;
 
-/// Returns what the caller's spaces use, and how much they may.
-#[utoipa::path(get, path = "/me/limits", tag = "limits", responses((status = 200, body = UserLimits)))]
-pub(super) async fn mine(State(app): State<App>, caller: Caller) -> UserLimitsResult {
+async fn mine(State(app): State<App>, caller: Caller) -> UserLimitsResult {
     let user = caller_document(&app, &caller)?;
     Ok(answer_user(&app, &caller, &user))
 }
 
-/// Returns what a user's spaces use, and how much they may. Requires the permission `users`.
-#[utoipa::path(
-    get, path = "/users/{user}/limits", tag = "limits",
-    responses((status = 200, body = UserLimits)),
-    params(("user" = String, Path, description = "The user's name or id."))
-)]
-pub(super) async fn of_user(
+async fn of_user(
     State(app): State<App>,
     caller: Caller,
     PathParam(key): PathParam,
@@ -54,15 +86,7 @@ pub(super) async fn of_user(
     Ok(answer_user(&app, &caller, &user))
 }
 
-/// Changes a user's own limits. Requires the permission `users`, and all permissions of the user.
-///
-/// Nothing stops if the user's spaces exceed a new limit.
-#[utoipa::path(
-    patch, path = "/users/{user}/limits", tag = "limits", request_body = Limits,
-    responses((status = 200, body = UserLimits)),
-    params(("user" = String, Path, description = "The user's name or id."))
-)]
-pub(super) async fn edit_user(
+async fn edit_user(
     State(app): State<App>,
     caller: Caller,
     PathParam(key): PathParam,
@@ -72,12 +96,7 @@ pub(super) async fn edit_user(
     Ok(answer_user(&app, &caller, &user))
 }
 
-/// Returns the limits of a group's members. Requires the permission `users`.
-#[utoipa::path(
-    get, path = "/groups/{group}/limits", tag = "limits", responses((status = 200, body = Limits)),
-    params(("group" = String, Path, description = "The group's name."))
-)]
-pub(super) async fn of_group(
+async fn of_group(
     State(app): State<App>,
     caller: Caller,
     PathParam(name): PathParam,
@@ -87,17 +106,7 @@ pub(super) async fn of_group(
     Ok(caller.answer(Json(show(&group.limits)), &document_token(&group)))
 }
 
-/// Changes the limits of a group's members. Requires the permission `users`, and all permissions of the
-/// group's roles.
-///
-/// They apply to each member separately. A user's own limits override them. If a user is in several
-/// groups, the largest limit applies.
-#[utoipa::path(
-    patch, path = "/groups/{group}/limits", tag = "limits", request_body = Limits,
-    responses((status = 200, body = Limits)),
-    params(("group" = String, Path, description = "The group's name."))
-)]
-pub(super) async fn edit_group(
+async fn edit_group(
     State(app): State<App>,
     caller: Caller,
     PathParam(name): PathParam,
@@ -107,19 +116,12 @@ pub(super) async fn edit_group(
     Ok(caller.answer(Json(show(&group.limits)), &document_token(&group)))
 }
 
-/// Returns the limits of all users for whom no other limit applies. Requires the permission `users`.
-#[utoipa::path(get, path = "/limits", tag = "limits", responses((status = 200, body = Limits)))]
-pub(super) async fn default(State(app): State<App>, caller: Caller) -> LimitsResult {
+async fn default(State(app): State<App>, caller: Caller) -> LimitsResult {
     permissions::check(&caller, Action::Users)?;
     Ok(answer_default(&app, &caller))
 }
 
-/// Changes the limits of all users for whom no other limit applies. Requires the permission `users`.
-#[utoipa::path(
-    patch, path = "/limits", tag = "limits", request_body = Limits,
-    responses((status = 200, body = Limits))
-)]
-pub(super) async fn edit_default(
+async fn edit_default(
     State(app): State<App>,
     caller: Caller,
     Body(wanted): Body<Limits>,

@@ -13,9 +13,32 @@ use knot_server_monitoring::notifications::Channel;
 use knot_server_rules::cluster::channels;
 use knot_server_state::{access::Caller, app::App, problem::Problem};
 
-/// Lists the channels that receive alarms. Requires the permission `servers`.
-#[utoipa::path(get, path = "/channels", tag = "notifications", responses((status = 200, body = Channels)))]
-pub(super) async fn list(
+use crate::api::endpoint::handlers;
+
+handlers! {
+    /// Lists the channels that receive alarms. Requires the permission `servers`.
+    LIST_CHANNELS => list { responses((status = 200, body = Channels)) }
+
+    /// Adds a channel, or replaces its settings. Requires the permission `servers`.
+    SET_CHANNEL => set {
+        request_body = SetChannel,
+        responses((status = 200, body = knot_api::Channel)),
+    }
+
+    /// Deletes a channel. Requires the permission `servers`.
+    DELETE_CHANNEL => delete { responses((status = 204)) }
+
+    /// Sends a test message from this server to a channel. Requires the permission `servers`.
+    TEST_CHANNEL => test { responses((status = 200, body = Deliveries)) }
+
+    /// Shows a message on every page, and sends it to all channels. Requires the permission `servers`.
+    NOTIFY => notify { request_body = Notify, responses((status = 200, body = Deliveries)) }
+
+    /// Removes the message from all pages. Requires the permission `servers`.
+    CLEAR_BANNER => clear { responses((status = 204)) }
+}
+
+async fn list(
     State(app): State<App>,
     caller: Caller,
     query: ListQuery,
@@ -24,13 +47,7 @@ pub(super) async fn list(
     query.answer(&caller, &Channels { channels }, &recent::<Notifications>(&app.replica, |_| true))
 }
 
-/// Adds a channel, or replaces its settings. Requires the permission `servers`.
-#[utoipa::path(
-    put, path = "/channels/{channel}", tag = "notifications", request_body = SetChannel,
-    responses((status = 200, body = knot_api::Channel)),
-    params(("channel" = String, Path, description = "The channel's name."))
-)]
-pub(super) async fn set(
+async fn set(
     State(app): State<App>,
     caller: Caller,
     PathParam(name): PathParam,
@@ -40,12 +57,7 @@ pub(super) async fn set(
     Ok(caller.answer(Json(channel.to_api()), &token))
 }
 
-/// Deletes a channel. Requires the permission `servers`.
-#[utoipa::path(
-    delete, path = "/channels/{channel}", tag = "notifications", responses((status = 204)),
-    params(("channel" = String, Path, description = "The channel's name."))
-)]
-pub(super) async fn delete(
+async fn delete(
     State(app): State<App>,
     caller: Caller,
     PathParam(name): PathParam,
@@ -54,13 +66,7 @@ pub(super) async fn delete(
     Ok(caller.answer(StatusCode::NO_CONTENT, &token))
 }
 
-/// Sends a test message from this server to a channel. Requires the permission `servers`.
-#[utoipa::path(
-    post, path = "/channels/{channel}/test", tag = "notifications",
-    responses((status = 200, body = Deliveries)),
-    params(("channel" = String, Path, description = "The channel's name."))
-)]
-pub(super) async fn test(
+async fn test(
     State(app): State<App>,
     caller: Caller,
     PathParam(name): PathParam,
@@ -69,12 +75,7 @@ pub(super) async fn test(
     Ok(caller.answer(Json(deliveries), &CausalityToken::new()))
 }
 
-/// Shows a message on every page, and sends it to all channels. Requires the permission `servers`.
-#[utoipa::path(
-    post, path = "/banner", tag = "notifications", request_body = Notify,
-    responses((status = 200, body = Deliveries))
-)]
-pub(super) async fn notify(
+async fn notify(
     State(app): State<App>,
     caller: Caller,
     Body(Notify { message: line }): Body<Notify>,
@@ -83,12 +84,7 @@ pub(super) async fn notify(
     Ok(caller.answer(Json(deliveries), &token))
 }
 
-/// Removes the message from all pages. Requires the permission `servers`.
-#[utoipa::path(delete, path = "/banner", tag = "notifications", responses((status = 204)))]
-pub(super) async fn clear(
-    State(app): State<App>,
-    caller: Caller,
-) -> Result<WithToken<StatusCode>, Problem> {
+async fn clear(State(app): State<App>, caller: Caller) -> Result<WithToken<StatusCode>, Problem> {
     let token = channels::clear_banner(&app, &caller).await?;
     Ok(caller.answer(StatusCode::NO_CONTENT, &token))
 }

@@ -19,6 +19,32 @@ use knot_server_state::{
 use knot_server_views::{offers::all, spaces::SpaceViews};
 
 use super::spaces;
+use crate::api::endpoint::handlers;
+
+handlers! {
+    /// Lists the spaces that others want to give to the caller.
+    LIST_OFFERS => list { responses((status = 200, body = Offers)) }
+
+    /// Offers a space to a user, with its volumes. It changes hands once the other user accepts.
+    ///
+    /// The volumes keep their content, including secrets: remove those first.
+    OFFER_SPACE => offer {
+        request_body = ForUser,
+        responses((status = 200, body = knot_api::Space)),
+    }
+
+    /// Withdraws the offer of a space to a user, unless the user has accepted it.
+    WITHDRAW_SPACE => withdraw { responses((status = 200, body = knot_api::Space)) }
+
+    /// Accepts a space that another user has offered to the caller.
+    ///
+    /// The previous owner loses access. Shares and public ports end. The volumes still contain what the
+    /// previous owner stored in them, including secrets.
+    ACCEPT_SPACE => accept { responses((status = 200, body = AcceptedSpace)) }
+
+    /// Declines a space that another user has offered to the caller.
+    DECLINE_SPACE => decline { responses((status = 204)) }
+}
 
 type SpaceResult = Result<WithToken<(StatusCode, Json<knot_api::Space>)>, Problem>;
 
@@ -26,9 +52,7 @@ type SpaceResult = Result<WithToken<(StatusCode, Json<knot_api::Space>)>, Proble
 const WARNING: &str = "The volumes still contain the previous owner's files, maybe with keys and \
                        passwords: delete what you should not have, and replace the secrets that you use.";
 
-/// Lists the spaces that others want to give to the caller.
-#[utoipa::path(get, path = "/me/offers", tag = "spaces", responses((status = 200, body = Offers)))]
-pub(super) async fn list(
+async fn list(
     State(app): State<App>,
     caller: Caller,
     query: ListQuery,
@@ -41,15 +65,7 @@ pub(super) async fn list(
     query.answer(&caller, &Offers { offers }, &token)
 }
 
-/// Offers a space to a user, with its volumes. It changes hands once the other user accepts.
-///
-/// The volumes keep their content, including secrets: remove those first.
-#[utoipa::path(
-    post, path = "/spaces/{space}/transfer", tag = "spaces", request_body = ForUser,
-    responses((status = 200, body = knot_api::Space)),
-    params(("space" = String, Path, description = "The space's name or id."))
-)]
-pub(super) async fn offer(
+async fn offer(
     State(app): State<App>,
     caller: Caller,
     PathParam(key): PathParam,
@@ -59,16 +75,7 @@ pub(super) async fn offer(
     spaces::respond(&app, &caller, StatusCode::OK, &committed)
 }
 
-/// Withdraws the offer of a space to a user, unless the user has accepted it.
-#[utoipa::path(
-    delete, path = "/spaces/{space}/transfer/{user}", tag = "spaces",
-    responses((status = 200, body = knot_api::Space)),
-    params(
-        ("space" = String, Path, description = "The space's name or id."),
-        ("user" = String, Path, description = "The user's name or id."),
-    )
-)]
-pub(super) async fn withdraw(
+async fn withdraw(
     State(app): State<App>,
     caller: Caller,
     PathParam((key, user)): PathParam<(String, String)>,
@@ -77,16 +84,7 @@ pub(super) async fn withdraw(
     spaces::respond(&app, &caller, StatusCode::OK, &committed)
 }
 
-/// Accepts a space that another user has offered to the caller.
-///
-/// The previous owner loses access. Shares and public ports end. The volumes still contain what the
-/// previous owner stored in them, including secrets.
-#[utoipa::path(
-    post, path = "/spaces/{space}/accept", tag = "spaces",
-    responses((status = 200, body = AcceptedSpace)),
-    params(("space" = String, Path, description = "The space's name or id, as in the offer."))
-)]
-pub(super) async fn accept(
+async fn accept(
     State(app): State<App>,
     caller: Caller,
     PathParam(key): PathParam,
@@ -98,12 +96,7 @@ pub(super) async fn accept(
     Ok(caller.answer(Json(accepted), &document_token(&space)))
 }
 
-/// Declines a space that another user has offered to the caller.
-#[utoipa::path(
-    post, path = "/spaces/{space}/decline", tag = "spaces", responses((status = 204)),
-    params(("space" = String, Path, description = "The space's name or id, as in the offer."))
-)]
-pub(super) async fn decline(
+async fn decline(
     State(app): State<App>,
     caller: Caller,
     PathParam(key): PathParam,

@@ -35,15 +35,43 @@ use super::{
     spaces::respond,
     websocket::Upgrade,
 };
+use crate::api::endpoint::handlers;
+
+handlers! {
+    /// Lists the ports of a space, their URLs, and who may open them over HTTP.
+    LIST_PORTS => list { responses((status = 200, body = Ports)) }
+
+    /// Sets who may open a port of a space over HTTP.
+    SHARE_PORT => share { request_body = SharePort, responses((status = 200, body = Space)) }
+
+    /// Restricts a port of a space to the space's users.
+    ///
+    /// This overrides concurrent requests on other servers.
+    UNSHARE_PORT => unshare { responses((status = 200, body = Space)) }
+
+    /// Forwards a port of a space to a port of another space.
+    ///
+    /// The owner must be allowed to use the other space.
+    SET_FORWARD => forward { request_body = SetForward, responses((status = 200, body = Space)) }
+
+    /// Stops forwarding a port of a space.
+    REMOVE_FORWARD => unforward { responses((status = 200, body = Space)) }
+
+    /// Opens a TCP connection to a port of a space, over a WebSocket.
+    ///
+    /// Binary messages carry the bytes in both directions. The text message `end` means that its sender
+    /// will send no more data.
+    CONNECT_TO_PORT => connect { responses((status = 101)), params(PortQuery) }
+
+    /// Exchanges datagrams with a UDP port of a space, over a WebSocket.
+    ///
+    /// Each binary message is a datagram.
+    EXCHANGE_DATAGRAMS => datagrams { responses((status = 101)), params(PortQuery) }
+}
 
 type SpaceResult = Result<WithToken<(StatusCode, Json<Space>)>, Problem>;
 
-/// Lists the ports of a space, their URLs, and who may open them over HTTP.
-#[utoipa::path(
-    get, path = "/spaces/{space}/ports", tag = "ports", responses((status = 200, body = Ports)),
-    params(("space" = String, Path, description = "The space's name or id."))
-)]
-pub(super) async fn list(
+async fn list(
     State(app): State<App>,
     caller: Caller,
     PathParam(key): PathParam,
@@ -53,16 +81,7 @@ pub(super) async fn list(
     query.answer(&caller, &seen_by(&app, &caller, &space).await, &document_token(&space))
 }
 
-/// Sets who may open a port of a space over HTTP.
-#[utoipa::path(
-    put, path = "/spaces/{space}/ports/{port}", tag = "ports", request_body = SharePort,
-    responses((status = 200, body = Space)),
-    params(
-        ("space" = String, Path, description = "The space's name or id."),
-        ("port" = u16, Path, description = "The port's number, or its name in the template.")
-    )
-)]
-pub(super) async fn share(
+async fn share(
     State(app): State<App>,
     caller: Caller,
     PathParam((key, port)): PathParam<(String, String)>,
@@ -72,18 +91,7 @@ pub(super) async fn share(
     respond(&app, &caller, StatusCode::OK, &committed)
 }
 
-/// Restricts a port of a space to the space's users.
-///
-/// This overrides concurrent requests on other servers.
-#[utoipa::path(
-    delete, path = "/spaces/{space}/ports/{port}", tag = "ports",
-    responses((status = 200, body = Space)),
-    params(
-        ("space" = String, Path, description = "The space's name or id."),
-        ("port" = u16, Path, description = "The port's number, or its name in the template.")
-    )
-)]
-pub(super) async fn unshare(
+async fn unshare(
     State(app): State<App>,
     caller: Caller,
     PathParam((key, port)): PathParam<(String, String)>,
@@ -92,18 +100,7 @@ pub(super) async fn unshare(
     respond(&app, &caller, StatusCode::OK, &committed)
 }
 
-/// Forwards a port of a space to a port of another space.
-///
-/// The owner must be allowed to use the other space.
-#[utoipa::path(
-    put, path = "/spaces/{space}/forwards/{port}", tag = "ports", request_body = SetForward,
-    responses((status = 200, body = Space)),
-    params(
-        ("space" = String, Path, description = "The space's name or id."),
-        ("port" = u16, Path, description = "The local port, on the space's loopback address.")
-    )
-)]
-pub(super) async fn forward(
+async fn forward(
     State(app): State<App>,
     caller: Caller,
     PathParam((key, port)): PathParam<(String, String)>,
@@ -113,16 +110,7 @@ pub(super) async fn forward(
     respond(&app, &caller, StatusCode::OK, &committed)
 }
 
-/// Stops forwarding a port of a space.
-#[utoipa::path(
-    delete, path = "/spaces/{space}/forwards/{port}", tag = "ports",
-    responses((status = 200, body = Space)),
-    params(
-        ("space" = String, Path, description = "The space's name or id."),
-        ("port" = u16, Path, description = "The local port.")
-    )
-)]
-pub(super) async fn unforward(
+async fn unforward(
     State(app): State<App>,
     caller: Caller,
     PathParam((key, port)): PathParam<(String, String)>,
@@ -139,15 +127,7 @@ pub(super) struct PortQuery {
     port: u16,
 }
 
-/// Opens a TCP connection to a port of a space, over a WebSocket.
-///
-/// Binary messages carry the bytes in both directions. The text message `end` means that its sender
-/// will send no more data.
-#[utoipa::path(
-    get, path = "/spaces/{space}/connect", tag = "ports", responses((status = 101)),
-    params(PortQuery, ("space" = String, Path, description = "The space's name or id."))
-)]
-pub(super) async fn connect(
+async fn connect(
     State(app): State<App>,
     caller: Caller,
     PathParam(key): PathParam,
@@ -162,14 +142,7 @@ pub(super) async fn connect(
     Ok(bridge.answer(upgrade, reader, writer))
 }
 
-/// Exchanges datagrams with a UDP port of a space, over a WebSocket.
-///
-/// Each binary message is a datagram.
-#[utoipa::path(
-    get, path = "/spaces/{space}/datagrams", tag = "ports", responses((status = 101)),
-    params(PortQuery, ("space" = String, Path, description = "The space's name or id."))
-)]
-pub(super) async fn datagrams(
+async fn datagrams(
     State(app): State<App>,
     caller: Caller,
     PathParam(key): PathParam,

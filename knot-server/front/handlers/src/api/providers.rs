@@ -1,7 +1,7 @@
 //! Identity providers: other systems that sign users in or manage their accounts.
 
-pub(super) mod tokens;
-pub(super) mod users;
+mod tokens;
+mod users;
 
 use axum::{Json, extract::State, http::StatusCode, response::Response};
 use knot_api::{AddProvider, ChangeProvider, Provider, Providers};
@@ -23,13 +23,35 @@ use knot_server_state::{
 };
 use knot_server_views::providers::{all, show};
 
+use crate::api::endpoint::handlers;
+
+handlers! {
+    mod tokens, users;
+
+    /// Lists the identity providers. Requires the permission `users`.
+    LIST_PROVIDERS => list { responses((status = 200, body = Providers)) }
+
+    /// Adds an identity provider. Requires all permissions.
+    ADD_PROVIDER => add { request_body = AddProvider, responses((status = 201, body = Provider)) }
+
+    /// Changes an identity provider. Requires all permissions.
+    ///
+    /// Its users keep their accounts, also with a new issuer or client id. The name never changes.
+    CHANGE_PROVIDER => edit {
+        request_body = ChangeProvider,
+        responses((status = 200, body = Provider)),
+    }
+
+    /// Deletes an identity provider. Requires all permissions.
+    ///
+    /// Its users stay, with their spaces and other credentials. They can no longer sign in there, until
+    /// you link their accounts to another provider.
+    DELETE_PROVIDER => delete { responses((status = 204)) }
+}
+
 type ProviderResult<T = Json<Provider>> = Result<WithToken<T>, Problem>;
 
-/// Lists the identity providers. Requires the permission `users`.
-#[utoipa::path(
-    get, path = "/providers", tag = "providers", responses((status = 200, body = Providers))
-)]
-pub(super) async fn list(
+async fn list(
     State(app): State<App>,
     caller: Caller,
     query: ListQuery,
@@ -43,12 +65,7 @@ pub(super) async fn list(
     )
 }
 
-/// Adds an identity provider. Requires all permissions.
-#[utoipa::path(
-    post, path = "/providers", tag = "providers", request_body = AddProvider,
-    responses((status = 201, body = Provider))
-)]
-pub(super) async fn add(
+async fn add(
     State(app): State<App>,
     caller: Caller,
     Body(wanted): Body<AddProvider>,
@@ -57,15 +74,7 @@ pub(super) async fn add(
     answer(&app, &caller, &committed, |provider| (StatusCode::CREATED, Json(provider)))
 }
 
-/// Changes an identity provider. Requires all permissions.
-///
-/// Its users keep their accounts, also with a new issuer or client id. The name never changes.
-#[utoipa::path(
-    patch, path = "/providers/{provider}", tag = "providers", request_body = ChangeProvider,
-    responses((status = 200, body = Provider)),
-    params(("provider" = String, Path, description = "The provider's name."))
-)]
-pub(super) async fn edit(
+async fn edit(
     State(app): State<App>,
     caller: Caller,
     PathParam(name): PathParam,
@@ -75,15 +84,7 @@ pub(super) async fn edit(
     answer(&app, &caller, &committed, Json)
 }
 
-/// Deletes an identity provider. Requires all permissions.
-///
-/// Its users stay, with their spaces and other credentials. They can no longer sign in there, until
-/// you link their accounts to another provider.
-#[utoipa::path(
-    delete, path = "/providers/{provider}", tag = "providers", responses((status = 204)),
-    params(("provider" = String, Path, description = "The provider's name."))
-)]
-pub(super) async fn delete(
+async fn delete(
     State(app): State<App>,
     caller: Caller,
     PathParam(name): PathParam,

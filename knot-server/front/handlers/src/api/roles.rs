@@ -20,9 +20,34 @@ use knot_server_state::{
 };
 use knot_server_views::roles::{all, show};
 
-/// Lists all roles. Requires the permission `users`.
-#[utoipa::path(get, path = "/roles", tag = "roles", responses((status = 200, body = Roles)))]
-pub(super) async fn list(
+use crate::api::endpoint::handlers;
+
+handlers! {
+    /// Lists all roles. Requires the permission `users`.
+    LIST_ROLES => list { responses((status = 200, body = Roles)) }
+
+    /// Creates a role, or changes what it grants. Requires the permission `users`, and every permission
+    /// that the role grants or granted.
+    ///
+    /// Users and groups that have the role gain or lose permissions at once.
+    SET_ROLE => set { request_body = SetRole, responses((status = 200, body = Role)) }
+
+    /// Makes a role, which can be built in, count only for users who have signed in with a second factor.
+    /// Or lifts that requirement.
+    ///
+    /// API tokens and SSH keys count if the user created them in such a session. Requires the permission
+    /// `users`, and every permission that the role grants.
+    REQUIRE_SECOND_FACTOR => require_second_factor {
+        request_body = RequireSecondFactor,
+        responses((status = 200, body = Role)),
+    }
+
+    /// Deletes a role. Its users and groups lose what it grants. Requires the permission `users`, and
+    /// every permission that the role grants.
+    DELETE_ROLE => delete { responses((status = 204)) }
+}
+
+async fn list(
     State(app): State<App>,
     caller: Caller,
     query: ListQuery,
@@ -32,16 +57,7 @@ pub(super) async fn list(
     query.answer(&caller, &Roles { roles }, &recent::<model::Role>(&app.replica, |_| true))
 }
 
-/// Creates a role, or changes what it grants. Requires the permission `users`, and every permission
-/// that the role grants or granted.
-///
-/// Users and groups that have the role gain or lose permissions at once.
-#[utoipa::path(
-    put, path = "/roles/{role}", tag = "roles", request_body = SetRole,
-    responses((status = 200, body = Role)),
-    params(("role" = String, Path, description = "The role's name."))
-)]
-pub(super) async fn set(
+async fn set(
     State(app): State<App>,
     caller: Caller,
     PathParam(name): PathParam,
@@ -52,17 +68,7 @@ pub(super) async fn set(
     Ok(caller.answer(Json(show(&role)), &document_token(&role)))
 }
 
-/// Makes a role, which can be built in, count only for users who have signed in with a second factor.
-/// Or lifts that requirement.
-///
-/// API tokens and SSH keys count if the user created them in such a session. Requires the permission
-/// `users`, and every permission that the role grants.
-#[utoipa::path(
-    put, path = "/roles/{role}/second-factor", tag = "roles", request_body = RequireSecondFactor,
-    responses((status = 200, body = Role)),
-    params(("role" = String, Path, description = "The role's name."))
-)]
-pub(super) async fn require_second_factor(
+async fn require_second_factor(
     State(app): State<App>,
     caller: Caller,
     PathParam(name): PathParam,
@@ -73,13 +79,7 @@ pub(super) async fn require_second_factor(
     Ok(caller.answer(Json(role.ok_or_else(Problem::internal)?), &committed.token()))
 }
 
-/// Deletes a role. Its users and groups lose what it grants. Requires the permission `users`, and
-/// every permission that the role grants.
-#[utoipa::path(
-    delete, path = "/roles/{role}", tag = "roles", responses((status = 204)),
-    params(("role" = String, Path, description = "The role's name."))
-)]
-pub(super) async fn delete(
+async fn delete(
     State(app): State<App>,
     caller: Caller,
     PathParam(name): PathParam,

@@ -25,12 +25,58 @@ use knot_server_state::{
 };
 use knot_server_views::secrets::token;
 
+use crate::api::endpoint::handlers;
+
+handlers! {
+    /// Lists the caller's secrets, without their values.
+    LIST_SECRETS => list { responses((status = 200, body = Secrets)) }
+
+    /// Adds a secret of the caller.
+    ///
+    /// Spaces get a variable at their next start.
+    ADD_SECRET => add { request_body = AddSecret, responses((status = 201, body = Secret)) }
+
+    /// Changes a secret of the caller.
+    CHANGE_SECRET => edit { request_body = EditSecret, responses((status = 200, body = Secret)) }
+
+    /// Deletes a secret of the caller. Each server stops using it as soon as it learns of that.
+    DELETE_SECRET => delete { responses((status = 204)) }
+
+    /// Lists the deploy keys of a template, without their values.
+    LIST_DEPLOY_KEYS => list_of_template { responses((status = 200, body = Secrets)) }
+
+    /// Adds a deploy key: a secret that all users of a template can use.
+    ADD_DEPLOY_KEY => add_to_template {
+        request_body = AddSecret,
+        responses((status = 201, body = Secret)),
+    }
+
+    /// Changes a deploy key of a template.
+    CHANGE_DEPLOY_KEY => edit_of_template {
+        request_body = EditSecret,
+        responses((status = 200, body = Secret)),
+    }
+
+    /// Deletes a deploy key of a template.
+    DELETE_DEPLOY_KEY => delete_of_template { responses((status = 204)) }
+
+    /// Returns whether a space may use its owner's secrets.
+    GET_CONSENT => get_consent { responses((status = 200, body = SpaceConsent)) }
+
+    /// Lets a space of the caller use the caller's secrets.
+    ///
+    /// All programs in the space, and all users who can enter it, can then use them. A further share or a
+    /// transfer ends the consent. The space gets variables at its next start.
+    GIVE_CONSENT => give_consent { responses((status = 200, body = SpaceConsent)) }
+
+    /// Stops a space from using its owner's secrets. A running space keeps its variables until it stops.
+    WITHDRAW_CONSENT => withdraw_consent { responses((status = 200, body = SpaceConsent)) }
+}
+
 type SecretResult = Result<WithToken<(StatusCode, Json<Secret>)>, Problem>;
 type ConsentResult = Result<WithToken<Json<SpaceConsent>>, Problem>;
 
-/// Lists the caller's secrets, without their values.
-#[utoipa::path(get, path = "/me/secrets", tag = "secrets", responses((status = 200, body = Secrets)))]
-pub(super) async fn list(
+async fn list(
     State(app): State<App>,
     caller: Caller,
     query: ListQuery,
@@ -39,14 +85,7 @@ pub(super) async fn list(
     query.answer(&caller, &Secrets { secrets: secrets::list(&app, holder) }, &token(&app, holder))
 }
 
-/// Adds a secret of the caller.
-///
-/// Spaces get a variable at their next start.
-#[utoipa::path(
-    post, path = "/me/secrets", tag = "secrets", request_body = AddSecret,
-    responses((status = 201, body = Secret))
-)]
-pub(super) async fn add(
+async fn add(
     State(app): State<App>,
     caller: Caller,
     Body(wanted): Body<AddSecret>,
@@ -55,13 +94,7 @@ pub(super) async fn add(
     respond(&app, &caller, StatusCode::CREATED, &secret)
 }
 
-/// Changes a secret of the caller.
-#[utoipa::path(
-    patch, path = "/me/secrets/{secret}", tag = "secrets", request_body = EditSecret,
-    responses((status = 200, body = Secret)),
-    params(("secret" = String, Path, description = "The secret's name or id."))
-)]
-pub(super) async fn edit(
+async fn edit(
     State(app): State<App>,
     caller: Caller,
     PathParam(key): PathParam,
@@ -71,12 +104,7 @@ pub(super) async fn edit(
     respond(&app, &caller, StatusCode::OK, &secret)
 }
 
-/// Deletes a secret of the caller. Each server stops using it as soon as it learns of that.
-#[utoipa::path(
-    delete, path = "/me/secrets/{secret}", tag = "secrets", responses((status = 204)),
-    params(("secret" = String, Path, description = "The secret's name or id."))
-)]
-pub(super) async fn delete(
+async fn delete(
     State(app): State<App>,
     caller: Caller,
     PathParam(key): PathParam,
@@ -85,13 +113,7 @@ pub(super) async fn delete(
     Ok(caller.answer(StatusCode::NO_CONTENT, &tombstone_token(id.into())))
 }
 
-/// Lists the deploy keys of a template, without their values.
-#[utoipa::path(
-    get, path = "/templates/{template}/secrets", tag = "secrets",
-    responses((status = 200, body = Secrets)),
-    params(("template" = String, Path, description = "The template's name or id."))
-)]
-pub(super) async fn list_of_template(
+async fn list_of_template(
     State(app): State<App>,
     caller: Caller,
     PathParam(template): PathParam,
@@ -102,13 +124,7 @@ pub(super) async fn list_of_template(
     query.answer(&caller, &Secrets { secrets: secrets::list(&app, holder) }, &token(&app, holder))
 }
 
-/// Adds a deploy key: a secret that all users of a template can use.
-#[utoipa::path(
-    post, path = "/templates/{template}/secrets", tag = "secrets", request_body = AddSecret,
-    responses((status = 201, body = Secret)),
-    params(("template" = String, Path, description = "The template's name or id."))
-)]
-pub(super) async fn add_to_template(
+async fn add_to_template(
     State(app): State<App>,
     caller: Caller,
     PathParam(template): PathParam,
@@ -118,16 +134,7 @@ pub(super) async fn add_to_template(
     respond(&app, &caller, StatusCode::CREATED, &secret)
 }
 
-/// Changes a deploy key of a template.
-#[utoipa::path(
-    patch, path = "/templates/{template}/secrets/{secret}", tag = "secrets",
-    request_body = EditSecret, responses((status = 200, body = Secret)),
-    params(
-        ("template" = String, Path, description = "The template's name or id."),
-        ("secret" = String, Path, description = "The secret's name or id."),
-    )
-)]
-pub(super) async fn edit_of_template(
+async fn edit_of_template(
     State(app): State<App>,
     caller: Caller,
     PathParam((template, key)): PathParam<(String, String)>,
@@ -137,16 +144,7 @@ pub(super) async fn edit_of_template(
     respond(&app, &caller, StatusCode::OK, &secret)
 }
 
-/// Deletes a deploy key of a template.
-#[utoipa::path(
-    delete, path = "/templates/{template}/secrets/{secret}", tag = "secrets",
-    responses((status = 204)),
-    params(
-        ("template" = String, Path, description = "The template's name or id."),
-        ("secret" = String, Path, description = "The secret's name or id."),
-    )
-)]
-pub(super) async fn delete_of_template(
+async fn delete_of_template(
     State(app): State<App>,
     caller: Caller,
     PathParam((template, key)): PathParam<(String, String)>,
@@ -155,13 +153,7 @@ pub(super) async fn delete_of_template(
     Ok(caller.answer(StatusCode::NO_CONTENT, &tombstone_token(id.into())))
 }
 
-/// Returns whether a space may use its owner's secrets.
-#[utoipa::path(
-    get, path = "/spaces/{space}/consent", tag = "secrets",
-    responses((status = 200, body = SpaceConsent)),
-    params(("space" = String, Path, description = "The space's name or id."))
-)]
-pub(super) async fn get_consent(
+async fn get_consent(
     State(app): State<App>,
     caller: Caller,
     PathParam(key): PathParam,
@@ -170,16 +162,7 @@ pub(super) async fn get_consent(
     Ok(respond_with_consent(&app, &caller, &space))
 }
 
-/// Lets a space of the caller use the caller's secrets.
-///
-/// All programs in the space, and all users who can enter it, can then use them. A further share or a
-/// transfer ends the consent. The space gets variables at its next start.
-#[utoipa::path(
-    put, path = "/spaces/{space}/consent", tag = "secrets",
-    responses((status = 200, body = SpaceConsent)),
-    params(("space" = String, Path, description = "The space's name or id."))
-)]
-pub(super) async fn give_consent(
+async fn give_consent(
     State(app): State<App>,
     caller: Caller,
     PathParam(key): PathParam,
@@ -188,13 +171,7 @@ pub(super) async fn give_consent(
     Ok(respond_with_consent(&app, &caller, &space))
 }
 
-/// Stops a space from using its owner's secrets. A running space keeps its variables until it stops.
-#[utoipa::path(
-    delete, path = "/spaces/{space}/consent", tag = "secrets",
-    responses((status = 200, body = SpaceConsent)),
-    params(("space" = String, Path, description = "The space's name or id."))
-)]
-pub(super) async fn withdraw_consent(
+async fn withdraw_consent(
     State(app): State<App>,
     caller: Caller,
     PathParam(key): PathParam,

@@ -17,9 +17,22 @@ use knot_server_state::{
 };
 use knot_server_views::servers::show;
 
-/// Lists the servers of the cluster, and whether this server can reach them.
-#[utoipa::path(get, path = "/servers", tag = "servers", responses((status = 200, body = Servers)))]
-pub(super) async fn list(
+use crate::api::endpoint::handlers;
+
+handlers! {
+    /// Lists the servers of the cluster, and whether this server can reach them.
+    LIST_SERVERS => list { responses((status = 200, body = Servers)) }
+
+    /// Creates an invitation for a new server. Requires admin rights.
+    INVITE_SERVER => invite { request_body = Invite, responses((status = 201, body = Invitation)) }
+
+    /// Removes a server from the cluster, or revokes an invitation. Requires admin rights.
+    ///
+    /// Removal is permanent. Drain the server first, or the changes that only it holds are lost.
+    REMOVE_SERVER => delete { responses((status = 204)), params(DeleteQuery) }
+}
+
+async fn list(
     State(app): State<App>,
     caller: Caller,
     query: ListQuery,
@@ -32,12 +45,7 @@ pub(super) async fn list(
     query.answer(&caller, &Servers { servers }, &token)
 }
 
-/// Creates an invitation for a new server. Requires admin rights.
-#[utoipa::path(
-    post, path = "/servers/tokens", tag = "servers", request_body = Invite,
-    responses((status = 201, body = Invitation))
-)]
-pub(super) async fn invite(
+async fn invite(
     State(app): State<App>,
     caller: Caller,
     Body(wanted): Body<Invite>,
@@ -56,14 +64,7 @@ pub(super) struct DeleteQuery {
     abandon: bool,
 }
 
-/// Removes a server from the cluster, or revokes an invitation. Requires admin rights.
-///
-/// Removal is permanent. Drain the server first, or the changes that only it holds are lost.
-#[utoipa::path(
-    delete, path = "/servers/{server}", tag = "servers", responses((status = 204)),
-    params(DeleteQuery, ("server" = String, Path, description = "The server's name or id."))
-)]
-pub(super) async fn delete(
+async fn delete(
     State(app): State<App>,
     caller: Caller,
     PathParam(key): PathParam,

@@ -1,8 +1,8 @@
 //! Signing in and out, and the caller's own account.
 
-pub(super) mod code;
-pub(super) mod command;
-pub(super) mod passkey;
+mod code;
+mod command;
+mod passkey;
 
 use axum::{
     Json,
@@ -29,15 +29,32 @@ use knot_server_state::{
 };
 use knot_server_views::users::to_api;
 
-/// Signs a user in.
-///
-/// The response sets a session cookie, or contains an API token if the request names one. If the user
-/// has a second factor, a request without a code fails with `second_factor_required`.
-#[utoipa::path(
-    post, path = "/sign-in", tag = "sessions", request_body = SignIn,
-    responses((status = 200, body = SignedIn)), security(())
-)]
-pub(super) async fn sign_in(
+use crate::api::endpoint::handlers;
+
+handlers! {
+    mod code, command, passkey;
+
+    /// Signs a user in.
+    ///
+    /// The response sets a session cookie, or contains an API token if the request names one. If the user
+    /// has a second factor, a request without a code fails with `second_factor_required`.
+    SIGN_IN => sign_in {
+        request_body = SignIn,
+        responses((status = 200, body = SignedIn)),
+        security(()),
+    }
+
+    /// Signs out: ends the browser's session, and closes every terminal and connection opened with it.
+    SIGN_OUT => sign_out { responses((status = 204)), security(()) }
+
+    /// Returns the caller's account.
+    GET_ACCOUNT => me { responses((status = 200, body = User)) }
+
+    /// Changes the caller's account.
+    CHANGE_ACCOUNT => edit_me { request_body = EditMe, responses((status = 200, body = User)) }
+}
+
+async fn sign_in(
     State(app): State<App>,
     client: ClientInfo,
     _: FromOwnPages,
@@ -69,13 +86,7 @@ pub(super) async fn signed_in(
     with_session(app, proven, client, Json(body)).await
 }
 
-/// Signs out: ends the browser's session, and closes every terminal and connection opened with it.
-#[utoipa::path(post, path = "/sign-out", tag = "sessions", responses((status = 204)), security(()))]
-pub(super) async fn sign_out(
-    State(app): State<App>,
-    headers: HeaderMap,
-    _: FromOwnPages,
-) -> Response {
+async fn sign_out(State(app): State<App>, headers: HeaderMap, _: FromOwnPages) -> Response {
     if let Ok(caller) = Caller::identify(&app, &headers).await {
         sessions::sign_out(&app, &caller).await;
     }
@@ -93,21 +104,12 @@ pub(super) async fn sign_out(
     response
 }
 
-/// Returns the caller's account.
-#[utoipa::path(get, path = "/me", tag = "sessions", responses((status = 200, body = User)))]
-pub(super) async fn me(
-    State(app): State<App>,
-    caller: Caller,
-) -> Result<WithToken<Json<User>>, Problem> {
+async fn me(State(app): State<App>, caller: Caller) -> Result<WithToken<Json<User>>, Problem> {
     let user = caller_document(&app, &caller)?;
     Ok(caller.answer(Json(to_api(&app, &user)), &document_token(&user)))
 }
 
-/// Changes the caller's account.
-#[utoipa::path(
-    patch, path = "/me", tag = "sessions", request_body = EditMe, responses((status = 200, body = User))
-)]
-pub(super) async fn edit_me(
+async fn edit_me(
     State(app): State<App>,
     caller: Caller,
     Body(wanted): Body<EditMe>,

@@ -3,17 +3,17 @@
 
 #![allow(unused_qualifications, reason = "utoipa's macro produces them for handlers with a query")]
 
-pub(crate) mod backups;
-pub(super) mod copies;
-pub(crate) mod diagnostics;
-pub(super) mod edit;
-pub(super) mod lifetime;
-pub(super) mod parameters;
-pub(super) mod recover;
-pub(super) mod rehome;
-pub(super) mod resolve;
+mod backups;
+mod copies;
+mod diagnostics;
+mod edit;
+mod lifetime;
+mod parameters;
+mod recover;
+mod rehome;
+mod resolve;
 mod select;
-pub(super) mod stops;
+mod stops;
 
 use axum::{
     extract::State,
@@ -48,12 +48,70 @@ use knot_server_views::spaces::SpaceViews;
 use serde::Deserialize;
 use utoipa::IntoParams;
 
+use crate::api::endpoint::handlers;
+
+handlers! {
+    mod backups, copies, diagnostics, edit, lifetime, parameters, recover, rehome, resolve, stops;
+
+    /// Lists the spaces that the caller may see.
+    LIST_SPACES => list { responses((status = 200, body = Spaces)) }
+
+    /// Creates a space, which the caller owns.
+    CREATE_SPACE => create {
+        request_body = CreateSpace,
+        responses(
+            (status = 201, body = Space),
+            (status = 200, body = Space, description = "The space already existed.")
+        ),
+        params((
+            "idempotency-key" = Option<String>, Header,
+            description = "Makes the request safe to retry, through any server. For example a \
+                           UUID."
+        )),
+    }
+
+    /// Copies a space. Only its owner may.
+    ///
+    /// The copy has the same home, template, parameters and repository, and the files of one moment. It has no shares,
+    /// public ports or consent. The response comes at once: the copy has `copying` until it has the files.
+    COPY_SPACE => copy {
+        request_body = CopySpace,
+        responses(
+            (status = 201, body = Space),
+            (status = 200, body = Space, description = "The copy already existed.")
+        ),
+        params((
+            "idempotency-key" = Option<String>, Header,
+            description = "Makes the request safe to retry, through any server. For example a \
+                           UUID."
+        )),
+    }
+
+    /// Returns a space.
+    GET_SPACE => get { responses((status = 200, body = Space)), params(GetQuery) }
+
+    /// Starts a space. If its last start failed, starts it again.
+    START_SPACE => start { responses((status = 200, body = Space)), params(StartQuery) }
+
+    /// Restarts a space, whether it is running or not.
+    RESTART_SPACE => restart { responses((status = 200, body = Space)) }
+
+    /// Sets a space up again from the `devcontainer.json` in its checkout, and starts it.
+    ///
+    /// The checkout and all other volumes stay as they are.
+    REBUILD_SPACE => rebuild { responses((status = 200, body = Space)), params(RebuildQuery) }
+
+    /// Stops a space.
+    STOP_SPACE => stop { responses((status = 200, body = Space)) }
+
+    /// Deletes a space, with all volumes that are not marked to be kept.
+    DELETE_SPACE => delete { responses((status = 204)) }
+}
+
 type SpaceResponse = WithToken<(StatusCode, Json<Space>)>;
 type SpaceResult = Result<SpaceResponse, Problem>;
 
-/// Lists the spaces that the caller may see.
-#[utoipa::path(get, path = "/spaces", tag = "spaces", responses((status = 200, body = Spaces)))]
-pub(super) async fn list(
+async fn list(
     State(app): State<App>,
     caller: Caller,
     query: ListQuery,
@@ -68,17 +126,7 @@ pub(super) async fn list(
     query.answer_page(&caller, &Spaces { spaces }, page.next, &token)
 }
 
-/// Creates a space, which the caller owns.
-#[utoipa::path(
-    post, path = "/spaces", tag = "spaces", request_body = CreateSpace,
-    responses(
-        (status = 201, body = Space),
-        (status = 200, body = Space, description = "The space already existed.")
-    ),
-    params(("idempotency-key" = Option<String>, Header,
-        description = "Makes the request safe to retry, through any server. For example a UUID."))
-)]
-pub(super) async fn create(
+async fn create(
     State(app): State<App>,
     caller: Caller,
     headers: HeaderMap,
@@ -89,23 +137,7 @@ pub(super) async fn create(
     respond_created(&app, &caller, created)
 }
 
-/// Copies a space. Only its owner may.
-///
-/// The copy has the same home, template, parameters and repository, and the files of one moment. It has no shares,
-/// public ports or consent. The response comes at once: the copy has `copying` until it has the files.
-#[utoipa::path(
-    post, path = "/spaces/{space}/copy", tag = "spaces", request_body = CopySpace,
-    responses(
-        (status = 201, body = Space),
-        (status = 200, body = Space, description = "The copy already existed.")
-    ),
-    params(
-        ("space" = String, Path, description = "The original's name or id."),
-        ("idempotency-key" = Option<String>, Header,
-            description = "Makes the request safe to retry, through any server. For example a UUID.")
-    )
-)]
-pub(super) async fn copy(
+async fn copy(
     State(app): State<App>,
     caller: Caller,
     PathParam(key): PathParam,
@@ -136,12 +168,7 @@ pub(super) struct GetQuery {
     paths: bool,
 }
 
-/// Returns a space.
-#[utoipa::path(
-    get, path = "/spaces/{space}", tag = "spaces", responses((status = 200, body = Space)),
-    params(GetQuery, ("space" = String, Path, description = "The space's name or id."))
-)]
-pub(super) async fn get(
+async fn get(
     State(app): State<App>,
     caller: Caller,
     PathParam(key): PathParam,
@@ -171,12 +198,7 @@ pub(super) struct StartQuery {
     empty_volumes: bool,
 }
 
-/// Starts a space. If its last start failed, starts it again.
-#[utoipa::path(
-    post, path = "/spaces/{space}/start", tag = "spaces", responses((status = 200, body = Space)),
-    params(StartQuery, ("space" = String, Path, description = "The space's name or id."))
-)]
-pub(super) async fn start(
+async fn start(
     State(app): State<App>,
     caller: Caller,
     PathParam(key): PathParam,
@@ -189,16 +211,7 @@ pub(super) async fn start(
     respond(&app, &caller, StatusCode::OK, &committed)
 }
 
-/// Restarts a space, whether it is running or not.
-#[utoipa::path(
-    post, path = "/spaces/{space}/restart", tag = "spaces", responses((status = 200, body = Space)),
-    params(("space" = String, Path, description = "The space's name or id."))
-)]
-pub(super) async fn restart(
-    State(app): State<App>,
-    caller: Caller,
-    PathParam(key): PathParam,
-) -> SpaceResult {
+async fn restart(State(app): State<App>, caller: Caller, PathParam(key): PathParam) -> SpaceResult {
     let committed = start::restart(&app, &caller, &key).await?;
     respond(&app, &caller, StatusCode::OK, &committed)
 }
@@ -212,14 +225,7 @@ pub(super) struct RebuildQuery {
     config: Option<String>,
 }
 
-/// Sets a space up again from the `devcontainer.json` in its checkout, and starts it.
-///
-/// The checkout and all other volumes stay as they are.
-#[utoipa::path(
-    post, path = "/spaces/{space}/rebuild", tag = "spaces", responses((status = 200, body = Space)),
-    params(RebuildQuery, ("space" = String, Path, description = "The space's name or id."))
-)]
-pub(super) async fn rebuild(
+async fn rebuild(
     State(app): State<App>,
     caller: Caller,
     PathParam(key): PathParam,
@@ -229,26 +235,12 @@ pub(super) async fn rebuild(
     respond(&app, &caller, StatusCode::OK, &committed)
 }
 
-/// Stops a space.
-#[utoipa::path(
-    post, path = "/spaces/{space}/stop", tag = "spaces", responses((status = 200, body = Space)),
-    params(("space" = String, Path, description = "The space's name or id."))
-)]
-pub(super) async fn stop(
-    State(app): State<App>,
-    caller: Caller,
-    PathParam(key): PathParam,
-) -> SpaceResult {
+async fn stop(State(app): State<App>, caller: Caller, PathParam(key): PathParam) -> SpaceResult {
     let committed = start::stop(&app, &caller, &key).await?;
     respond(&app, &caller, StatusCode::OK, &committed)
 }
 
-/// Deletes a space, with all volumes that are not marked to be kept.
-#[utoipa::path(
-    delete, path = "/spaces/{space}", tag = "spaces", responses((status = 204)),
-    params(("space" = String, Path, description = "The space's name or id."))
-)]
-pub(super) async fn delete(
+async fn delete(
     State(app): State<App>,
     caller: Caller,
     PathParam(key): PathParam,

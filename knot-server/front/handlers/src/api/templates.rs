@@ -1,9 +1,9 @@
 //! Templates, from which spaces are created. Users write and read them as files.
 
-pub(crate) mod check;
-pub(super) mod edit;
-pub(super) mod outgoing;
-pub(crate) mod revisions;
+mod check;
+mod edit;
+mod outgoing;
+mod revisions;
 
 use axum::{
     Json,
@@ -35,11 +35,43 @@ use knot_server_state::{
 use knot_server_views::templates::{show, source};
 use knot_templates::template_file;
 
-/// Lists the templates that the caller may use.
-#[utoipa::path(
-    get, path = "/templates", tag = "templates", responses((status = 200, body = Templates))
-)]
-pub(super) async fn list(
+use crate::api::endpoint::handlers;
+
+handlers! {
+    mod check, edit, outgoing, revisions;
+
+    /// Lists the templates that the caller may use.
+    LIST_TEMPLATES => list { responses((status = 200, body = Templates)) }
+
+    /// Creates or updates a template from a template file. Requires admin rights.
+    ///
+    /// The file describes the complete template: fields that it leaves out are emptied.
+    APPLY_TEMPLATE => apply {
+        request_body(content = Object, content_type = "application/yaml"),
+        responses((status = 200, body = AppliedTemplate)),
+    }
+
+    /// Returns the JSON Schema of template files, for editors.
+    GET_TEMPLATE_SCHEMA => schema {
+        security(()),
+        responses((status = 200, content_type = "application/schema+json", body = Object)),
+    }
+
+    /// Returns a template.
+    GET_TEMPLATE => get { responses((status = 200, body = Template)) }
+
+    /// Exports a template as a file.
+    ///
+    /// Applying the file produces the same template.
+    GET_TEMPLATE_FILE => file {
+        responses((status = 200, content_type = "text/yaml", body = Object)),
+    }
+
+    /// Deletes a template that no space uses. Requires admin rights.
+    DELETE_TEMPLATE => delete { responses((status = 204)) }
+}
+
+async fn list(
     State(app): State<App>,
     caller: Caller,
     query: ListQuery,
@@ -50,15 +82,7 @@ pub(super) async fn list(
     query.answer(&caller, &Templates { templates }, &token)
 }
 
-/// Creates or updates a template from a template file. Requires admin rights.
-///
-/// The file describes the complete template: fields that it leaves out are emptied.
-#[utoipa::path(
-    put, path = "/templates", tag = "templates",
-    request_body(content = Object, content_type = "application/yaml"),
-    responses((status = 200, body = AppliedTemplate))
-)]
-pub(super) async fn apply(
+async fn apply(
     State(app): State<App>,
     caller: Caller,
     Yaml(text): Yaml,
@@ -66,23 +90,13 @@ pub(super) async fn apply(
     applied(&app, &caller, templates::apply(&app, &caller, &text).await?)
 }
 
-/// Returns the JSON Schema of template files, for editors.
-#[utoipa::path(
-    get, path = "/templates/schema.json", tag = "templates", security(()),
-    responses((status = 200, content_type = "application/schema+json", body = Object))
-)]
-pub(super) async fn schema() -> impl IntoResponse {
+async fn schema() -> impl IntoResponse {
     let schema = template_file::schema(&Vec::from_iter(icon_names()));
     let text = serde_json::to_string_pretty(&schema).unwrap_or_default();
     ([(header::CONTENT_TYPE, "application/schema+json")], text + "\n")
 }
 
-/// Returns a template.
-#[utoipa::path(
-    get, path = "/templates/{template}", tag = "templates", responses((status = 200, body = Template)),
-    params(("template" = String, Path, description = "The template's name or id."))
-)]
-pub(super) async fn get(
+async fn get(
     State(app): State<App>,
     caller: Caller,
     PathParam(key): PathParam,
@@ -93,15 +107,7 @@ pub(super) async fn get(
     Ok(caller.answer(Json(shown), &document_token(&template)))
 }
 
-/// Exports a template as a file.
-///
-/// Applying the file produces the same template.
-#[utoipa::path(
-    get, path = "/templates/{template}/file", tag = "templates",
-    responses((status = 200, content_type = "text/yaml", body = Object)),
-    params(("template" = String, Path, description = "The template's name or id."))
-)]
-pub(super) async fn file(
+async fn file(
     State(app): State<App>,
     caller: Caller,
     PathParam(key): PathParam,
@@ -112,12 +118,7 @@ pub(super) async fn file(
     Ok(caller.answer((kind, text), &document_token(&template)))
 }
 
-/// Deletes a template that no space uses. Requires admin rights.
-#[utoipa::path(
-    delete, path = "/templates/{template}", tag = "templates", responses((status = 204)),
-    params(("template" = String, Path, description = "The template's name or id."))
-)]
-pub(super) async fn delete(
+async fn delete(
     State(app): State<App>,
     caller: Caller,
     PathParam(key): PathParam,

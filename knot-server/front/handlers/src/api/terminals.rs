@@ -26,17 +26,31 @@ use uuid::Uuid;
 
 use self::bridge::Bridge;
 use super::websocket::Upgrade;
+use crate::api::endpoint::handlers;
+
+handlers! {
+    /// Lists the terminals of a space.
+    LIST_TERMINALS => list { responses((status = 200, body = TerminalList)) }
+
+    /// Renames a terminal.
+    RENAME_TERMINAL => edit { request_body = EditTerminal, responses((status = 204)) }
+
+    /// Ends a terminal, by hanging up its command.
+    END_TERMINAL => end { responses((status = 204)) }
+
+    /// Attaches to a terminal, over a WebSocket, and creates the terminal if the client asks for that.
+    ///
+    /// The client's first message is a `TerminalView`, as text. After that, its binary messages are input, and its text
+    /// messages are `TerminalClientMessage`s. The server's binary messages are output or a snapshot, and its text
+    /// messages are `TerminalServerMessage`s. The last one says why the connection ends. The terminal continues to run
+    /// without viewers.
+    OPEN_TERMINAL => view { responses((status = 101)) }
+}
 
 /// Maximum size of a message from a client, in bytes.
 const MAX_MESSAGE: usize = 1 << 20;
 
-/// Lists the terminals of a space.
-#[utoipa::path(
-    get, path = "/spaces/{space}/terminals", tag = "spaces",
-    responses((status = 200, body = TerminalList)),
-    params(("space" = String, Path, description = "The space's name or id."))
-)]
-pub(super) async fn list(
+async fn list(
     State(app): State<App>,
     caller: Caller,
     PathParam(key): PathParam,
@@ -47,16 +61,7 @@ pub(super) async fn list(
     query.answer(&caller, &TerminalList { terminals }, &document_token(&space))
 }
 
-/// Renames a terminal.
-#[utoipa::path(
-    patch, path = "/spaces/{space}/terminals/{terminal}", tag = "spaces",
-    request_body = EditTerminal, responses((status = 204)),
-    params(
-        ("space" = String, Path, description = "The space's name or id."),
-        ("terminal" = Uuid, Path, description = "The terminal's id.")
-    )
-)]
-pub(super) async fn edit(
+async fn edit(
     State(app): State<App>,
     caller: Caller,
     PathParam((key, terminal)): PathParam<(String, Uuid)>,
@@ -67,16 +72,7 @@ pub(super) async fn edit(
     Ok(StatusCode::NO_CONTENT)
 }
 
-/// Ends a terminal, by hanging up its command.
-#[utoipa::path(
-    delete, path = "/spaces/{space}/terminals/{terminal}", tag = "spaces",
-    responses((status = 204)),
-    params(
-        ("space" = String, Path, description = "The space's name or id."),
-        ("terminal" = Uuid, Path, description = "The terminal's id.")
-    )
-)]
-pub(super) async fn end(
+async fn end(
     State(app): State<App>,
     caller: Caller,
     PathParam((key, terminal)): PathParam<(String, Uuid)>,
@@ -87,20 +83,7 @@ pub(super) async fn end(
     Ok(StatusCode::NO_CONTENT)
 }
 
-/// Attaches to a terminal, over a WebSocket, and creates the terminal if the client asks for that.
-///
-/// The client's first message is a `TerminalView`, as text. After that, its binary messages are input, and its text
-/// messages are `TerminalClientMessage`s. The server's binary messages are output or a snapshot, and its text
-/// messages are `TerminalServerMessage`s. The last one says why the connection ends. The terminal continues to run
-/// without viewers.
-#[utoipa::path(
-    get, path = "/spaces/{space}/terminals/{terminal}", tag = "spaces", responses((status = 101)),
-    params(
-        ("space" = String, Path, description = "The space's name or id."),
-        ("terminal" = Uuid, Path, description = "A random UUID, chosen by the client that creates the terminal.")
-    )
-)]
-pub(super) async fn view(
+async fn view(
     State(app): State<App>,
     caller: Caller,
     PathParam((key, terminal)): PathParam<(String, Uuid)>,

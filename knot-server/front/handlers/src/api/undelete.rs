@@ -7,11 +7,28 @@ use knot_server_http::http::{causality::WithToken, extract::PathParam, list::Lis
 use knot_server_rules::undo::bin::{self, Bin, Done};
 use knot_server_state::{access::Caller, app::App, problem::Problem, table::Table};
 
+use crate::api::endpoint::handlers;
+
+handlers! {
+    /// Lists the deleted spaces, templates and users that the caller can undelete.
+    LIST_DELETED => list { responses((status = 200, body = DeletedList)) }
+
+    /// Undeletes a space under a new id. It is stopped, and has the newest files that are left.
+    ///
+    /// Fails with `still_deleting` until the home has stopped the deleted space and backed it up.
+    UNDELETE_SPACE => space { responses((status = 200, body = Undeleted)) }
+
+    /// Undeletes a template under a new id. Requires the permission `templates`.
+    UNDELETE_TEMPLATE => template { responses((status = 200, body = Undeleted)) }
+
+    /// Undeletes a user under a new id, as disabled. Requires the permission `users`, and all permissions of
+    /// the user.
+    UNDELETE_USER => user { responses((status = 200, body = Undeleted)) }
+}
+
 type Answer = Result<WithToken<Json<Undeleted>>, Problem>;
 
-/// Lists the deleted spaces, templates and users that the caller can undelete.
-#[utoipa::path(get, path = "/deleted", tag = "spaces", responses((status = 200, body = DeletedList)))]
-pub(super) async fn list(
+async fn list(
     State(app): State<App>,
     caller: Caller,
     query: ListQuery,
@@ -30,45 +47,15 @@ pub(super) async fn list(
     query.answer(&caller, &DeletedList { deleted }, &CausalityToken::new())
 }
 
-/// Undeletes a space under a new id. It is stopped, and has the newest files that are left.
-///
-/// Fails with `still_deleting` until the home has stopped the deleted space and backed it up.
-#[utoipa::path(
-    post, path = "/spaces/{space}/undelete", tag = "spaces", responses((status = 200, body = Undeleted)),
-    params(("space" = String, Path, description = "The name or id of the deleted space."))
-)]
-pub(super) async fn space(
-    State(app): State<App>,
-    caller: Caller,
-    PathParam(key): PathParam,
-) -> Answer {
+async fn space(State(app): State<App>, caller: Caller, PathParam(key): PathParam) -> Answer {
     Ok(answer(&caller, bin::undelete_space(&app, &caller, &key).await?))
 }
 
-/// Undeletes a template under a new id. Requires the permission `templates`.
-#[utoipa::path(
-    post, path = "/templates/{template}/undelete", tag = "templates", responses((status = 200, body = Undeleted)),
-    params(("template" = String, Path, description = "The name or id of the deleted template."))
-)]
-pub(super) async fn template(
-    State(app): State<App>,
-    caller: Caller,
-    PathParam(key): PathParam,
-) -> Answer {
+async fn template(State(app): State<App>, caller: Caller, PathParam(key): PathParam) -> Answer {
     Ok(answer(&caller, bin::undelete_template(&app, &caller, &key).await?))
 }
 
-/// Undeletes a user under a new id, as disabled. Requires the permission `users`, and all permissions of
-/// the user.
-#[utoipa::path(
-    post, path = "/users/{user}/undelete", tag = "users", responses((status = 200, body = Undeleted)),
-    params(("user" = String, Path, description = "The name or id of the deleted user."))
-)]
-pub(super) async fn user(
-    State(app): State<App>,
-    caller: Caller,
-    PathParam(key): PathParam,
-) -> Answer {
+async fn user(State(app): State<App>, caller: Caller, PathParam(key): PathParam) -> Answer {
     Ok(answer(&caller, bin::undelete_user(&app, &caller, &key).await?))
 }
 

@@ -1,9 +1,9 @@
 //! Users: listing, creating and changing them.
 
-pub(crate) mod credentials;
-pub(super) mod delete;
-pub(super) mod reset;
-pub(super) mod status;
+pub(super) mod credentials;
+mod delete;
+mod reset;
+mod status;
 
 use axum::{
     Json,
@@ -38,13 +38,44 @@ use knot_server_views::users::to_api;
 use serde_json::json;
 
 use self::reset::password_link;
+use crate::api::endpoint::handlers;
+
+handlers! {
+    mod credentials, delete, reset, status;
+
+    /// Lists all users. Requires the permission `users`.
+    LIST_USERS => list { responses((status = 200, body = Users)) }
+
+    /// Creates a user, who then chooses a password on the page of the returned link.
+    ///
+    /// Requires the permission `users`, and all permissions that the user gets.
+    CREATE_USER => create {
+        request_body = CreateUser,
+        responses(
+            (status = 201, body = PasswordLink),
+            (status = 200, body = PasswordLink, description = "The user already existed.")
+        ),
+        params((
+            "idempotency-key" = Option<String>, Header,
+            description = "Makes the request safe to retry, through any server. For example a \
+                           UUID."
+        )),
+    }
+
+    /// Returns a user. Requires the permission `users`.
+    GET_USER => get { responses((status = 200, body = User)) }
+
+    /// Changes a user's name or roles. Fields that are left out stay as they are.
+    ///
+    /// Requires the permission `users`, and all permissions that the user has or gets. Nobody can change
+    /// their own roles.
+    CHANGE_USER => edit { request_body = EditUser, responses((status = 200, body = User)) }
+}
 
 type UserResult = Result<WithToken<Json<User>>, Problem>;
 type LinkResult = Result<WithToken<(StatusCode, Json<PasswordLink>)>, Problem>;
 
-/// Lists all users. Requires the permission `users`.
-#[utoipa::path(get, path = "/users", tag = "users", responses((status = 200, body = Users)))]
-pub(super) async fn list(
+async fn list(
     State(app): State<App>,
     caller: Caller,
     query: ListQuery,
@@ -73,19 +104,7 @@ pub(super) async fn list(
     query.answer_page(&caller, &Users { users: page.rows }, page.next, &token)
 }
 
-/// Creates a user, who then chooses a password on the page of the returned link.
-///
-/// Requires the permission `users`, and all permissions that the user gets.
-#[utoipa::path(
-    post, path = "/users", tag = "users", request_body = CreateUser,
-    responses(
-        (status = 201, body = PasswordLink),
-        (status = 200, body = PasswordLink, description = "The user already existed.")
-    ),
-    params(("idempotency-key" = Option<String>, Header,
-        description = "Makes the request safe to retry, through any server. For example a UUID."))
-)]
-pub(super) async fn create(
+async fn create(
     State(app): State<App>,
     caller: Caller,
     headers: HeaderMap,
@@ -102,31 +121,13 @@ pub(super) async fn create(
     Ok(caller.answer((status, Json(link)), &token))
 }
 
-/// Returns a user. Requires the permission `users`.
-#[utoipa::path(
-    get, path = "/users/{user}", tag = "users", responses((status = 200, body = User)),
-    params(("user" = String, Path, description = "The user's name or id."))
-)]
-pub(super) async fn get(
-    State(app): State<App>,
-    caller: Caller,
-    PathParam(key): PathParam,
-) -> UserResult {
+async fn get(State(app): State<App>, caller: Caller, PathParam(key): PathParam) -> UserResult {
     permissions::check(&caller, Action::Users)?;
     let user = find_user(&app, &key)?;
     Ok(caller.answer(Json(to_api(&app, &user)), &document_token(&user)))
 }
 
-/// Changes a user's name or roles. Fields that are left out stay as they are.
-///
-/// Requires the permission `users`, and all permissions that the user has or gets. Nobody can change
-/// their own roles.
-#[utoipa::path(
-    patch, path = "/users/{user}", tag = "users", request_body = EditUser,
-    responses((status = 200, body = User)),
-    params(("user" = String, Path, description = "The user's name or id."))
-)]
-pub(super) async fn edit(
+async fn edit(
     State(app): State<App>,
     caller: Caller,
     PathParam(key): PathParam,

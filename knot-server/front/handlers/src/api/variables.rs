@@ -20,11 +20,24 @@ use knot_server_state::{
 };
 use knot_server_views::variables::{all, show};
 
-/// Lists all variables. Requires admin rights.
-#[utoipa::path(
-    get, path = "/variables", tag = "variables", responses((status = 200, body = Variables))
-)]
-pub(super) async fn list(
+use crate::api::endpoint::handlers;
+
+handlers! {
+    /// Lists all variables. Requires admin rights.
+    LIST_VARIABLES => list { responses((status = 200, body = Variables)) }
+
+    /// Sets a variable, for all zones or for some. Requires admin rights.
+    ///
+    /// Running spaces keep the old value until their next start.
+    SET_VARIABLE => set { request_body = SetVariable, responses((status = 200, body = Variable)) }
+
+    /// Deletes a variable. Requires admin rights.
+    ///
+    /// Spaces whose template uses the variable can no longer start.
+    DELETE_VARIABLE => delete { responses((status = 204)) }
+}
+
+async fn list(
     State(app): State<App>,
     caller: Caller,
     query: ListQuery,
@@ -35,15 +48,7 @@ pub(super) async fn list(
     query.answer(&caller, &Variables { variables }, &token)
 }
 
-/// Sets a variable, for all zones or for some. Requires admin rights.
-///
-/// Running spaces keep the old value until their next start.
-#[utoipa::path(
-    put, path = "/variables/{variable}", tag = "variables", request_body = SetVariable,
-    responses((status = 200, body = Variable)),
-    params(("variable" = String, Path, description = "The variable's name."))
-)]
-pub(super) async fn set(
+async fn set(
     State(app): State<App>,
     caller: Caller,
     PathParam(name): PathParam,
@@ -54,14 +59,7 @@ pub(super) async fn set(
     Ok(caller.answer(Json(show(&app, &variable)), &document_token(&variable)))
 }
 
-/// Deletes a variable. Requires admin rights.
-///
-/// Spaces whose template uses the variable can no longer start.
-#[utoipa::path(
-    delete, path = "/variables/{variable}", tag = "variables", responses((status = 204)),
-    params(("variable" = String, Path, description = "The variable's id, or its name if unique."))
-)]
-pub(super) async fn delete(
+async fn delete(
     State(app): State<App>,
     caller: Caller,
     PathParam(key): PathParam,

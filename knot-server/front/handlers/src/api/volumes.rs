@@ -1,7 +1,7 @@
 //! Volumes: storage that outlives stops of its space.
 
-pub(super) mod attach;
-pub(super) mod reattach;
+mod attach;
+mod reattach;
 
 use axum::{Json, extract::State, http::StatusCode, response::Response};
 use knot_api::{CreateVolume, DiscardVolume, EditVolume, Volume, Volumes};
@@ -22,11 +22,36 @@ use knot_server_state::{
 };
 use knot_server_views::volumes::{all, orphans, recent_changes, show, table::ListedVolume};
 
+use crate::api::endpoint::handlers;
+
+handlers! {
+    mod attach, reattach;
+
+    /// Lists the caller's volumes, and those of spaces that the caller may see.
+    LIST_VOLUMES => list { responses((status = 200, body = Volumes)) }
+
+    /// Creates a volume on a server's engine. The caller owns it.
+    CREATE_VOLUME => create {
+        request_body = CreateVolume,
+        responses((status = 201, body = Volume)),
+    }
+
+    /// Changes a volume: its size limit, and whether to keep it when its space is deleted.
+    CHANGE_VOLUME => edit { request_body = EditVolume, responses((status = 200, body = Volume)) }
+
+    /// Permanently deletes a volume that belongs to no space, with all its data.
+    DELETE_VOLUME => delete { responses((status = 204)) }
+
+    /// Deletes an archived volume, which was left behind when its space moved or was recovered.
+    DISCARD_VOLUME => discard {
+        request_body = DiscardVolume,
+        responses((status = 200, body = Volume)),
+    }
+}
+
 type VolumeResult = Result<WithToken<(StatusCode, Json<Volume>)>, Problem>;
 
-/// Lists the caller's volumes, and those of spaces that the caller may see.
-#[utoipa::path(get, path = "/volumes", tag = "volumes", responses((status = 200, body = Volumes)))]
-pub(super) async fn list(
+async fn list(
     State(app): State<App>,
     caller: Caller,
     query: ListQuery,
@@ -46,12 +71,7 @@ pub(super) async fn list(
     query.answer(&caller, &Volumes { volumes, orphans }, &token)
 }
 
-/// Creates a volume on a server's engine. The caller owns it.
-#[utoipa::path(
-    post, path = "/volumes", tag = "volumes", request_body = CreateVolume,
-    responses((status = 201, body = Volume))
-)]
-pub(super) async fn create(
+async fn create(
     State(app): State<App>,
     caller: Caller,
     Body(wanted): Body<CreateVolume>,
@@ -60,13 +80,7 @@ pub(super) async fn create(
     respond(&app, &caller, StatusCode::CREATED, &committed)
 }
 
-/// Changes a volume: its size limit, and whether to keep it when its space is deleted.
-#[utoipa::path(
-    patch, path = "/volumes/{volume}", tag = "volumes", request_body = EditVolume,
-    responses((status = 200, body = Volume)),
-    params(("volume" = String, Path, description = "The volume's id or name, or `SPACE:NAME`."))
-)]
-pub(super) async fn edit(
+async fn edit(
     State(app): State<App>,
     caller: Caller,
     PathParam(key): PathParam,
@@ -76,12 +90,7 @@ pub(super) async fn edit(
     respond(&app, &caller, StatusCode::OK, &committed)
 }
 
-/// Permanently deletes a volume that belongs to no space, with all its data.
-#[utoipa::path(
-    delete, path = "/volumes/{volume}", tag = "volumes", responses((status = 204)),
-    params(("volume" = String, Path, description = "The volume's id or name."))
-)]
-pub(super) async fn delete(
+async fn delete(
     State(app): State<App>,
     caller: Caller,
     PathParam(key): PathParam,
@@ -90,13 +99,7 @@ pub(super) async fn delete(
     Ok(caller.answer(StatusCode::NO_CONTENT, &token))
 }
 
-/// Deletes an archived volume, which was left behind when its space moved or was recovered.
-#[utoipa::path(
-    post, path = "/volumes/{volume}/discard", tag = "volumes", request_body = DiscardVolume,
-    responses((status = 200, body = Volume)),
-    params(("volume" = String, Path, description = "The volume's id, or `SPACE:NAME`."))
-)]
-pub(super) async fn discard(
+async fn discard(
     State(app): State<App>,
     caller: Caller,
     PathParam(key): PathParam,

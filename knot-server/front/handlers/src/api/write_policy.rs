@@ -10,29 +10,29 @@ use knot_server_http::http::{
 use knot_server_rules::cluster::write_policy;
 use knot_server_state::{access::Caller, app::App, problem::Problem};
 
+use crate::api::endpoint::handlers;
+
+handlers! {
+    /// Returns how many servers should hold a write before its response. Requires the permission
+    /// `servers`.
+    GET_WRITE_POLICY => get { responses((status = 200, body = WritePolicy)) }
+
+    /// Sets how many servers should hold a write before its response. Requires the permission `servers`.
+    ///
+    /// Responses then have the header `knot-copies`, with the number of servers that hold the write.
+    SET_WRITE_POLICY => set {
+        request_body = WritePolicy,
+        responses((status = 200, body = WritePolicy)),
+    }
+}
+
 type Answer = Result<WithToken<Json<WritePolicy>>, Problem>;
 
-/// Returns how many servers should hold a write before its response. Requires the permission
-/// `servers`.
-#[utoipa::path(
-    get, path = "/write-policy", tag = "servers", responses((status = 200, body = WritePolicy))
-)]
-pub(super) async fn get(State(app): State<App>, caller: Caller) -> Answer {
+async fn get(State(app): State<App>, caller: Caller) -> Answer {
     answer(&app, &caller)
 }
 
-/// Sets how many servers should hold a write before its response. Requires the permission `servers`.
-///
-/// Responses then have the header `knot-copies`, with the number of servers that hold the write.
-#[utoipa::path(
-    put, path = "/write-policy", tag = "servers", request_body = WritePolicy,
-    responses((status = 200, body = WritePolicy))
-)]
-pub(super) async fn set(
-    State(app): State<App>,
-    caller: Caller,
-    Body(policy): Body<WritePolicy>,
-) -> Answer {
+async fn set(State(app): State<App>, caller: Caller, Body(policy): Body<WritePolicy>) -> Answer {
     write_policy::set(&app, &caller, policy).await?;
     answer(&app, &caller)
 }

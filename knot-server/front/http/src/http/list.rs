@@ -13,7 +13,7 @@ use axum::{
     response::{IntoResponse as _, Response},
 };
 use base64::{Engine as _, prelude::BASE64_URL_SAFE_NO_PAD};
-use knot_api::{ListParams, MAX_LIST_LIMIT};
+use knot_api::{ListParams, MAX_LIST_LIMIT, routes::List};
 use knot_core::replica::CausalityToken;
 use knot_server_state::{
     access::Caller,
@@ -34,52 +34,6 @@ pub use order::text_key;
 
 /// Maximum number of conditions, and of selected fields.
 const MAX_ELEMENTS: usize = 64;
-
-/// A response that consists of a list.
-pub trait List: Serialize {
-    /// The type of its items.
-    type Item: PartialSchema;
-    /// The field that contains the items.
-    const NAME: &'static str;
-    /// The fields that determine the order of the items. Together, they are unique.
-    const ORDER: &'static [&'static str];
-}
-
-macro_rules! lists {
-    ($( $( $path:literal ),+: $( $list:ident )::+ { $name:ident: $( $item:ident )::+ } by $order:expr; )+) => {
-        $(
-            impl List for knot_api$( ::$list )+ {
-                type Item = knot_api$( ::$item )+;
-                const NAME: &'static str = stringify!($name);
-                const ORDER: &'static [&'static str] = &$order;
-            }
-        )+
-
-        /// The paths of the lists.
-        const PATHS: &[&str] = &[$( $( $path ),+ ),+];
-    };
-}
-
-lists! {
-    "/api/v1/authorities", "/api/v1/me/keys": SshKeys { keys: SshKey } by ["fingerprint"];
-    "/api/v1/channels": Channels { channels: Channel } by ["name"];
-    "/api/v1/deleted": DeletedList { deleted: Deleted } by ["deleted", "id"];
-    "/api/v1/groups": Groups { groups: Group } by ["name"];
-    "/api/v1/me/offers": Offers { offers: Offer } by ["name", "space"];
-    "/api/v1/me/secrets", "/api/v1/templates/{template}/secrets": Secrets { secrets: Secret } by ["name", "id"];
-    "/api/v1/providers": Providers { providers: Provider } by ["name"];
-    "/api/v1/roles": Roles { roles: Role } by ["name"];
-    "/api/v1/servers": Servers { servers: Server } by ["name", "id"];
-    "/api/v1/spaces": Spaces { spaces: Space } by ["name", "id"];
-    "/api/v1/spaces/{space}/backups": SpaceBackups { backups: SpaceBackup } by ["time", "id"];
-    "/api/v1/spaces/{space}/generations": Generations { generations: GenerationLogs } by ["generation"];
-    "/api/v1/spaces/{space}/ports": ports::Ports { ports: ports::Port } by ["number", "name"];
-    "/api/v1/spaces/{space}/terminals": terminals::TerminalList { terminals: terminals::Terminal } by ["since", "id"];
-    "/api/v1/templates": Templates { templates: Template } by ["name", "id"];
-    "/api/v1/users": Users { users: User } by ["name", "id"];
-    "/api/v1/variables": Variables { variables: Variable } by ["name", "id"];
-    "/api/v1/volumes": Volumes { volumes: Volume } by ["space", "name", "id", "engine_id"];
-}
 
 /// The page, filters, order and fields that a request for a list asks for.
 #[derive(Debug, Default)]

@@ -28,7 +28,7 @@ pub(crate) async fn page(State(app): State<App>, tab: Tab) -> Response {
     let Tab { visitor, template, shown, members } = tab;
     let holder = Holder::Template(template.id());
     let list = SecretList {
-        path: format!("/api/v1/templates/{}/secrets", template.id()),
+        path: knot_api::routes::LIST_DEPLOY_KEYS.at([&template.id().to_string()]).unescaped_path(),
         secrets: secrets::list(&app, holder),
         may_change: permissions::may_write_templates(&visitor.caller),
         scopes: template.repositories.iter().filter(|prefix| *prefix != "*").cloned().collect(),

@@ -15,21 +15,30 @@ use knot_server_rules::accounts::{passkeys, sealed_cookie::SealedCookie};
 use knot_server_state::{access::Caller, app::App, problem::Problem};
 use knot_server_views::users::credentials::show_passkey;
 
+use crate::api::endpoint::handlers;
+
+handlers! {
+    /// Begins to add a passkey to the caller's account.
+    ///
+    /// A passkey counts as two factors. So if it gives the caller administrative permissions, the current
+    /// session must have begun with a second factor, or with a link from an admin.
+    BEGIN_PASSKEY => begin { responses((status = 200, body = PasskeyOptions)) }
+
+    /// Adds a passkey to the caller's account, with the answer of the caller's authenticator.
+    ADD_PASSKEY => add {
+        request_body = AddPasskey,
+        responses((status = 201, body = knot_api::Passkey)),
+    }
+
+    /// Removes a passkey of the caller. If it has scopes or an expiry, the sessions that began with it
+    /// end too.
+    REMOVE_MY_PASSKEY => remove { responses((status = 204)) }
+}
+
 const COOKIE: SealedCookie<'_> =
     SealedCookie { name: "new_passkey", lifetime: Duration::from_secs(5 * 60) };
 
-/// Begins to add a passkey to the caller's account.
-///
-/// A passkey counts as two factors. So if it gives the caller administrative permissions, the current
-/// session must have begun with a second factor, or with a link from an admin.
-#[utoipa::path(
-    get, path = "/me/passkeys/options", tag = "account",
-    responses((status = 200, body = PasskeyOptions))
-)]
-pub(in crate::api) async fn begin(
-    State(app): State<App>,
-    caller: Caller,
-) -> Result<WithToken<Response>, Problem> {
+async fn begin(State(app): State<App>, caller: Caller) -> Result<WithToken<Response>, Problem> {
     let user = passkeys::check_may_add(&app, &caller)?;
     let (options, state) = passkeys::begin_adding(&app, &user)?;
     let cookie = COOKIE.store(&app, &state)?;
@@ -37,12 +46,7 @@ pub(in crate::api) async fn begin(
     Ok(caller.answer(response.into_response(), &CausalityToken::new()))
 }
 
-/// Adds a passkey to the caller's account, with the answer of the caller's authenticator.
-#[utoipa::path(
-    post, path = "/me/passkeys", tag = "account", request_body = AddPasskey,
-    responses((status = 201, body = knot_api::Passkey))
-)]
-pub(in crate::api) async fn add(
+async fn add(
     State(app): State<App>,
     caller: Caller,
     headers: HeaderMap,
@@ -53,13 +57,7 @@ pub(in crate::api) async fn add(
     Ok(caller.answer((StatusCode::CREATED, Json(show_passkey(&id, &passkey))), &committed.token()))
 }
 
-/// Removes a passkey of the caller. If it has scopes or an expiry, the sessions that began with it
-/// end too.
-#[utoipa::path(
-    delete, path = "/me/passkeys/{id}", tag = "account", responses((status = 204)),
-    params(("id" = String, Path, description = "The passkey's id."))
-)]
-pub(in crate::api) async fn remove(
+async fn remove(
     State(app): State<App>,
     caller: Caller,
     PathParam(id): PathParam,

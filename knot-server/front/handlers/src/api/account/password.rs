@@ -24,16 +24,32 @@ use knot_server_state::{
 };
 use knot_server_views::users::to_api;
 
+use crate::api::endpoint::handlers;
 use crate::api::sign_in::signed_in;
 
-/// Changes the caller's password. Ends all other sessions and all API tokens; SSH keys stay valid.
-///
-/// A browser gets a new session. Programs must sign in again.
-#[utoipa::path(
-    post, path = "/me/password", tag = "account", request_body = ChangePassword,
-    responses((status = 204))
-)]
-pub(in crate::api) async fn change(
+handlers! {
+    /// Changes the caller's password. Ends all other sessions and all API tokens; SSH keys stay valid.
+    ///
+    /// A browser gets a new session. Programs must sign in again.
+    CHANGE_PASSWORD => change { request_body = ChangePassword, responses((status = 204)) }
+
+    /// Sets the password of the user with a password link, and signs the user in.
+    ///
+    /// If the user has an authenticator app, the response begins no session: sign in with the new password
+    /// and a code. Roles that require a second factor count only after a sign-in with one.
+    ACCEPT_INVITATION => accept {
+        request_body = AcceptInvitation,
+        responses((status = 200, body = SignedIn)),
+        security(()),
+        params((
+            "idempotency-key" = Option<String>, Header,
+            description = "Makes the request safe to retry, through any server. For example a \
+                           UUID."
+        )),
+    }
+}
+
+async fn change(
     State(app): State<App>,
     caller: Caller,
     client: ClientInfo,
@@ -46,17 +62,7 @@ pub(in crate::api) async fn change(
     }
 }
 
-/// Sets the password of the user with a password link, and signs the user in.
-///
-/// If the user has an authenticator app, the response begins no session: sign in with the new password
-/// and a code. Roles that require a second factor count only after a sign-in with one.
-#[utoipa::path(
-    post, path = "/invitations/accept", tag = "sessions", request_body = AcceptInvitation,
-    responses((status = 200, body = SignedIn)), security(()),
-    params(("idempotency-key" = Option<String>, Header,
-        description = "Makes the request safe to retry, through any server. For example a UUID."))
-)]
-pub(in crate::api) async fn accept(
+async fn accept(
     State(app): State<App>,
     client: ClientInfo,
     headers: HeaderMap,

@@ -11,16 +11,31 @@ use knot_server_http::http::{body::Body, causality::WithToken, session::with_ses
 use knot_server_rules::accounts::{attempts::ClientInfo, authenticator};
 use knot_server_state::{access::Caller, app::App, problem::Problem};
 
-/// Sets up an authenticator app as the caller's second factor.
-///
-/// From then on, signing in requires a code. A browser gets a new session, which counts as one with a
-/// second factor. If that gives the caller administrative permissions, the current session must have
-/// begun with a link from an admin: otherwise, a stolen password would suffice.
-#[utoipa::path(
-    put, path = "/me/second-factor", tag = "account", request_body = SetUpSecondFactor,
-    responses((status = 200, body = RecoveryCodes))
-)]
-pub(in crate::api) async fn set_up(
+use crate::api::endpoint::handlers;
+
+handlers! {
+    /// Sets up an authenticator app as the caller's second factor.
+    ///
+    /// From then on, signing in requires a code. A browser gets a new session, which counts as one with a
+    /// second factor. If that gives the caller administrative permissions, the current session must have
+    /// begun with a link from an admin: otherwise, a stolen password would suffice.
+    SET_UP_SECOND_FACTOR => set_up {
+        request_body = SetUpSecondFactor,
+        responses((status = 200, body = RecoveryCodes)),
+    }
+
+    /// Removes the caller's second factor. Roles that require one then count only in sessions that began
+    /// with it, and in their API tokens and SSH keys.
+    REMOVE_SECOND_FACTOR => remove { request_body = ConfirmSecondFactor, responses((status = 204)) }
+
+    /// Replaces the caller's recovery codes.
+    RENEW_RECOVERY_CODES => renew_codes {
+        request_body = ConfirmSecondFactor,
+        responses((status = 200, body = RecoveryCodes)),
+    }
+}
+
+async fn set_up(
     State(app): State<App>,
     caller: Caller,
     client: ClientInfo,
@@ -34,13 +49,7 @@ pub(in crate::api) async fn set_up(
     }
 }
 
-/// Removes the caller's second factor. Roles that require one then count only in sessions that began
-/// with it, and in their API tokens and SSH keys.
-#[utoipa::path(
-    post, path = "/me/second-factor/remove", tag = "account", request_body = ConfirmSecondFactor,
-    responses((status = 204))
-)]
-pub(in crate::api) async fn remove(
+async fn remove(
     State(app): State<App>,
     caller: Caller,
     client: ClientInfo,
@@ -50,12 +59,7 @@ pub(in crate::api) async fn remove(
     Ok(caller.answer(StatusCode::NO_CONTENT, &committed.token()))
 }
 
-/// Replaces the caller's recovery codes.
-#[utoipa::path(
-    post, path = "/me/second-factor/recovery-codes", tag = "account",
-    request_body = ConfirmSecondFactor, responses((status = 200, body = RecoveryCodes))
-)]
-pub(in crate::api) async fn renew_codes(
+async fn renew_codes(
     State(app): State<App>,
     caller: Caller,
     client: ClientInfo,

@@ -7,13 +7,16 @@ use axum::{
     http::{Method, StatusCode},
     response::Response,
 };
-use knot_api::ActivityOutcome;
+use knot_api::{
+    ActivityOutcome,
+    routes::{self, Action, ActionKind},
+};
 use knot_core::{net::Origin, replica::Memo};
 use knot_server_http::steps::Next;
 use knot_server_monitoring::{
     activity::{
         notes::{Notes, with_notes},
-        request::{self, is_sign_in},
+        request,
     },
     metrics::METRICS,
 };
@@ -21,10 +24,6 @@ use knot_server_state::{access::admission::ClientAddress, app::App, problem::Cod
 use parking_lot::Mutex;
 use tokio::runtime::Handle;
 
-use super::actions;
-
-/// Actions that change nothing, although their method allows it.
-const READS: &[&str] = &["check-template", "redeem-code"];
 /// Maximum length of a name from the path, in characters.
 const MAX_NAME_LEN: usize = 100;
 
@@ -35,8 +34,10 @@ pub async fn record(app: &App, request: Request, next: impl Next) -> Response {
     let Ok(ClientAddress(address)) = ClientAddress::from_request_parts(&mut parts, app).await;
     let parameters = RawPathParams::from_request_parts(&mut parts, app).await.ok();
     let (method, route) = (parts.method.clone(), parts.extensions.get::<MatchedPath>().cloned());
-    let target = Target { method, route, parameters, address };
-    let (signs_in, writes) = (target.action().is_some_and(is_sign_in), target.writes());
+    let action =
+        route.as_ref().and_then(|route| routes::find(method.as_str(), route.as_str())?.action);
+    let target = Target { method, route, action, parameters, address };
+    let (signs_in, writes) = (target.is(ActionKind::SignIn), target.writes());
     let notes = Arc::<Mutex<Notes>>::default();
     let mut write = writes.then(|| Write::begin(app, target.request(), &notes));
     let handled = std::pin::pin!(next.run(Request::from_parts(parts, body)));
@@ -68,22 +69,27 @@ pub async fn record(app: &App, request: Request, next: impl Next) -> Response {
 struct Target {
     method: Method,
     route: Option<MatchedPath>,
+    action: Option<Action>,
     parameters: Option<RawPathParams>,
     address: Option<IpAddr>,
 }
 
 impl Target {
-    fn route(&self) -> &str {
-        self.route.as_ref().map_or("", MatchedPath::as_str)
+    fn is(&self, kind: ActionKind) -> bool {
+        self.action.is_some_and(|action| action.kind == kind)
     }
 
-    fn action(&self) -> Option<&str> {
-        actions::find(self.method.as_str(), self.route())
+    /// Returns the name of the action. Most pages and lists have none, and get their route instead.
+    fn name(&self) -> String {
+        let route = self.route.as_ref().map_or("", MatchedPath::as_str);
+        let route = route.strip_prefix(routes::PREFIX).unwrap_or(route);
+        self.action
+            .map_or_else(|| format!("{} {route}", self.method), |action| action.name.to_owned())
     }
 
     /// Returns whether the request may change something.
     fn writes(&self) -> bool {
-        !self.method.is_safe() && self.action().is_none_or(|action| !READS.contains(&action))
+        !self.method.is_safe() && !self.is(ActionKind::Read)
     }
 
     fn request(&self) -> Arc<request::Request> {
@@ -91,7 +97,7 @@ impl Target {
             (name.to_owned(), value.chars().take(MAX_NAME_LEN).collect::<String>())
         });
         Arc::new(request::Request {
-            action: actions::name(self.method.as_str(), self.route()),
+            action: self.name(),
             writes: self.writes(),
             parameters: parameters.collect(),
             address: self.address.map(|one| one.to_canonical().to_string()).unwrap_or_default(),

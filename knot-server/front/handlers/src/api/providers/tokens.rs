@@ -6,14 +6,21 @@ use knot_server_http::http::{body::Body, causality::WithToken, extract::PathPara
 use knot_server_rules::accounts::providers::{self, SCIM_PATH};
 use knot_server_state::{access::Caller, app::App, problem::Problem};
 
-/// Creates a token with which an identity provider manages accounts over SCIM. Requires all
-/// permissions.
-#[utoipa::path(
-    post, path = "/providers/{provider}/tokens", tag = "providers", request_body = AddScimToken,
-    responses((status = 201, body = AddedScimToken)),
-    params(("provider" = String, Path, description = "The provider's name."))
-)]
-pub(in crate::api) async fn add(
+use crate::api::endpoint::handlers;
+
+handlers! {
+    /// Creates a token with which an identity provider manages accounts over SCIM. Requires all
+    /// permissions.
+    CREATE_SCIM_TOKEN => add {
+        request_body = AddScimToken,
+        responses((status = 201, body = AddedScimToken)),
+    }
+
+    /// Deletes a token of an identity provider. Requires all permissions.
+    DELETE_SCIM_TOKEN => delete { responses((status = 204)) }
+}
+
+async fn add(
     State(app): State<App>,
     caller: Caller,
     PathParam(provider): PathParam,
@@ -24,16 +31,7 @@ pub(in crate::api) async fn add(
     Ok(caller.answer((StatusCode::CREATED, Json(added)), &committed.token()))
 }
 
-/// Deletes a token of an identity provider. Requires all permissions.
-#[utoipa::path(
-    delete, path = "/providers/{provider}/tokens/{label}", tag = "providers",
-    responses((status = 204)),
-    params(
-        ("provider" = String, Path, description = "The provider's name."),
-        ("label" = String, Path, description = "The token's label."),
-    )
-)]
-pub(in crate::api) async fn delete(
+async fn delete(
     State(app): State<App>,
     caller: Caller,
     PathParam((provider, label)): PathParam<(String, String)>,

@@ -11,18 +11,32 @@ use knot_server_rules::accounts::provider_links;
 use knot_server_state::{access::Caller, app::App, problem::Problem};
 use knot_server_views::users::to_api;
 
+use crate::api::endpoint::handlers;
 use crate::api::users::respond;
 
-/// Creates the account of a provider's user. Requires all permissions.
-///
-/// This is necessary if a first sign-in creates no accounts. It also gives a new account to a user
-/// whose old one was deleted.
-#[utoipa::path(
-    post, path = "/providers/{provider}/users", tag = "providers", request_body = AddProviderUser,
-    responses((status = 201, body = User)),
-    params(("provider" = String, Path, description = "The provider's name."))
-)]
-pub(in crate::api) async fn add(
+handlers! {
+    /// Creates the account of a provider's user. Requires all permissions.
+    ///
+    /// This is necessary if a first sign-in creates no accounts. It also gives a new account to a user
+    /// whose old one was deleted.
+    CREATE_PROVIDER_USER => add {
+        request_body = AddProviderUser,
+        responses((status = 201, body = User)),
+    }
+
+    /// Links an existing account to a provider's user. Requires all permissions.
+    ///
+    /// The provider then signs the user in to this account, and manages it over SCIM. The account keeps its
+    /// spaces, roles and credentials. It leaves the groups of its previous provider, if that still exists.
+    LINK_USER => link { request_body = LinkProviderUser, responses((status = 200, body = User)) }
+
+    /// Takes an account from its provider. Requires all permissions.
+    ///
+    /// The provider no longer signs the user in or manages the account, and the user leaves its groups.
+    UNLINK_USER => unlink { responses((status = 200, body = User)) }
+}
+
+async fn add(
     State(app): State<App>,
     caller: Caller,
     PathParam(provider): PathParam,
@@ -32,19 +46,7 @@ pub(in crate::api) async fn add(
     Ok(caller.answer((StatusCode::CREATED, Json(to_api(&app, &user))), &document_token(&user)))
 }
 
-/// Links an existing account to a provider's user. Requires all permissions.
-///
-/// The provider then signs the user in to this account, and manages it over SCIM. The account keeps its
-/// spaces, roles and credentials. It leaves the groups of its previous provider, if that still exists.
-#[utoipa::path(
-    put, path = "/providers/{provider}/users/{user}", tag = "providers",
-    request_body = LinkProviderUser, responses((status = 200, body = User)),
-    params(
-        ("provider" = String, Path, description = "The provider's name."),
-        ("user" = String, Path, description = "The user's name or id."),
-    )
-)]
-pub(in crate::api) async fn link(
+async fn link(
     State(app): State<App>,
     caller: Caller,
     PathParam((provider, user)): PathParam<(String, String)>,
@@ -54,18 +56,7 @@ pub(in crate::api) async fn link(
     respond(&app, &caller, &linked)
 }
 
-/// Takes an account from its provider. Requires all permissions.
-///
-/// The provider no longer signs the user in or manages the account, and the user leaves its groups.
-#[utoipa::path(
-    delete, path = "/providers/{provider}/users/{user}", tag = "providers",
-    responses((status = 200, body = User)),
-    params(
-        ("provider" = String, Path, description = "The provider's name."),
-        ("user" = String, Path, description = "The user's name or id."),
-    )
-)]
-pub(in crate::api) async fn unlink(
+async fn unlink(
     State(app): State<App>,
     caller: Caller,
     PathParam((provider, user)): PathParam<(String, String)>,

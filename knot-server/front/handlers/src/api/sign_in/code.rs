@@ -11,14 +11,19 @@ use knot_server_rules::accounts::{
 use knot_server_state::{access::admission::FromOwnPages, app::App, problem::Problem};
 
 use super::signed_in;
+use crate::api::endpoint::handlers;
 
-/// Completes a sign-in at an identity provider with the user's second factor. The response sets a
-/// session cookie.
-#[utoipa::path(
-    post, path = "/sign-in/code", tag = "sessions", request_body = ConfirmSecondFactor,
-    responses((status = 200, body = SignedIn)), security(())
-)]
-pub(in crate::api) async fn enter(
+handlers! {
+    /// Completes a sign-in at an identity provider with the user's second factor. The response sets a
+    /// session cookie.
+    SIGN_IN_WITH_CODE => enter {
+        request_body = ConfirmSecondFactor,
+        responses((status = 200, body = SignedIn)),
+        security(()),
+    }
+}
+
+async fn enter(
     State(app): State<App>,
     client: ClientInfo,
     headers: HeaderMap,

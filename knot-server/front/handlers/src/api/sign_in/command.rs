@@ -9,14 +9,27 @@ use knot_server_http::http::{
 use knot_server_rules::accounts::command_sign_in;
 use knot_server_state::{access::Caller, app::App, problem::Problem};
 
-/// Creates an API token for a program that has sent the caller to the page `/sign-in/command`.
-///
-/// The token may do what the caller may, for 90 days. The response contains it only as a code.
-#[utoipa::path(
-    post, path = "/me/command-codes", tag = "account", request_body = ApproveCommand,
-    responses((status = 201, body = CommandCode))
-)]
-pub(in crate::api) async fn approve(
+use crate::api::endpoint::handlers;
+
+handlers! {
+    /// Creates an API token for a program that has sent the caller to the page `/sign-in/command`.
+    ///
+    /// The token may do what the caller may, for 90 days. The response contains it only as a code.
+    APPROVE_COMMAND => approve {
+        request_body = ApproveCommand,
+        responses((status = 201, body = CommandCode)),
+    }
+
+    /// Exchanges a code of `POST /me/command-codes` for its API token. It changes nothing, so you can
+    /// repeat it.
+    REDEEM_CODE => redeem {
+        request_body = RedeemCommandCode,
+        responses((status = 200, body = CommandToken)),
+        security(()),
+    }
+}
+
+async fn approve(
     State(app): State<App>,
     caller: Caller,
     Body(wanted): Body<ApproveCommand>,
@@ -25,13 +38,7 @@ pub(in crate::api) async fn approve(
     Ok(caller.answer((StatusCode::CREATED, Json(CommandCode { code })), &committed.token()))
 }
 
-/// Exchanges a code of `POST /me/command-codes` for its API token. It changes nothing, so you can
-/// repeat it.
-#[utoipa::path(
-    post, path = "/sign-in/command", tag = "sessions", request_body = RedeemCommandCode,
-    responses((status = 200, body = CommandToken)), security(())
-)]
-pub(in crate::api) async fn redeem(
+async fn redeem(
     State(app): State<App>,
     Body(request): Body<RedeemCommandCode, MAX_ANONYMOUS_SIZE>,
 ) -> Result<Json<CommandToken>, Problem> {

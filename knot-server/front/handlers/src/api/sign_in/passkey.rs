@@ -21,16 +21,27 @@ use knot_server_state::{
 };
 
 use super::signed_in;
+use crate::api::endpoint::handlers;
+
+handlers! {
+    /// Begins a sign-in with a passkey.
+    BEGIN_PASSKEY_SIGN_IN => begin {
+        responses((status = 200, body = PasskeyOptions)),
+        security(()),
+    }
+
+    /// Signs a user in with a passkey. The response sets a session cookie.
+    SIGN_IN_WITH_PASSKEY => finish {
+        request_body = PasskeyAnswer,
+        responses((status = 200, body = SignedIn)),
+        security(()),
+    }
+}
 
 const COOKIE: SealedCookie<'_> =
     SealedCookie { name: "passkey", lifetime: Duration::from_secs(2 * 60) };
 
-/// Begins a sign-in with a passkey.
-#[utoipa::path(
-    get, path = "/sign-in/passkey/options", tag = "sessions",
-    responses((status = 200, body = PasskeyOptions)), security(())
-)]
-pub(in crate::api) async fn begin(State(app): State<App>) -> Result<Response, Problem> {
+async fn begin(State(app): State<App>) -> Result<Response, Problem> {
     let (options, state) = passkeys::begin_sign_in(&app)?;
     let no_store = HeaderValue::from_static("no-store");
     let headers =
@@ -38,12 +49,7 @@ pub(in crate::api) async fn begin(State(app): State<App>) -> Result<Response, Pr
     Ok((headers, Json(PasskeyOptions { options })).into_response())
 }
 
-/// Signs a user in with a passkey. The response sets a session cookie.
-#[utoipa::path(
-    post, path = "/sign-in/passkey", tag = "sessions", request_body = PasskeyAnswer,
-    responses((status = 200, body = SignedIn)), security(())
-)]
-pub(in crate::api) async fn finish(
+async fn finish(
     State(app): State<App>,
     client: ClientInfo,
     headers: HeaderMap,

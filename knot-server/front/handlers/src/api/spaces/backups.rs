@@ -1,6 +1,6 @@
 //! Backups of a space: listing them, requesting one, and restoring one.
 
-pub(crate) mod files;
+mod files;
 
 use axum::{
     Json,
@@ -26,13 +26,34 @@ use knot_server_state::{
 use knot_server_views::spaces::backups::show;
 
 use super::{SpaceResult, respond, respond_created};
+use crate::api::endpoint::handlers;
 
-/// Lists the backups of a space's home directory and volumes.
-#[utoipa::path(
-    get, path = "/spaces/{space}/backups", tag = "spaces", responses((status = 200, body = SpaceBackups)),
-    params(("space" = String, Path, description = "The space's name or id."))
-)]
-pub(in crate::api) async fn list(
+handlers! {
+    mod files;
+
+    /// Lists the backups of a space's home directory and volumes.
+    LIST_BACKUPS => list { responses((status = 200, body = SpaceBackups)) }
+
+    /// Asks the home to back up a space now. The list has the result once `requested` is false.
+    REQUEST_BACKUP => request { responses((status = 202, body = SpaceBackups)) }
+
+    /// Restores a backup into its space, or into a new one with the same template and parameters.
+    ///
+    /// The backup's own space restarts if it is running. Its previous files are archived.
+    RESTORE_BACKUP => restore {
+        request_body = RestoreBackup,
+        responses(
+            (status = 200, body = Space),
+            (status = 201, body = Space, description = "The new space.")
+        ),
+        params((
+            "idempotency-key" = Option<String>, Header,
+            description = "Makes the creation of a space safe to retry."
+        )),
+    }
+}
+
+async fn list(
     State(app): State<App>,
     caller: Caller,
     PathParam(key): PathParam,
@@ -42,12 +63,7 @@ pub(in crate::api) async fn list(
     query.answer(&caller, &show(&app, &caller, &space), &document_token(&space))
 }
 
-/// Asks the home to back up a space now. The list has the result once `requested` is false.
-#[utoipa::path(
-    post, path = "/spaces/{space}/backups", tag = "spaces", responses((status = 202, body = SpaceBackups)),
-    params(("space" = String, Path, description = "The space's name or id."))
-)]
-pub(in crate::api) async fn request(
+async fn request(
     State(app): State<App>,
     caller: Caller,
     PathParam(key): PathParam,
@@ -58,19 +74,7 @@ pub(in crate::api) async fn request(
     Ok(caller.answer((StatusCode::ACCEPTED, Json(shown)), &committed.token()))
 }
 
-/// Restores a backup into its space, or into a new one with the same template and parameters.
-///
-/// The backup's own space restarts if it is running. Its previous files are archived.
-#[utoipa::path(
-    post, path = "/spaces/{space}/backups/{backup}/restore", tag = "spaces", request_body = RestoreBackup,
-    responses((status = 200, body = Space), (status = 201, body = Space, description = "The new space.")),
-    params(
-        ("space" = String, Path, description = "The space's name or id."),
-        ("backup" = String, Path, description = "The backup's id, its first digits, or `latest`."),
-        ("idempotency-key" = Option<String>, Header, description = "Makes the creation of a space safe to retry.")
-    )
-)]
-pub(in crate::api) async fn restore(
+async fn restore(
     State(app): State<App>,
     caller: Caller,
     headers: HeaderMap,

@@ -7,16 +7,19 @@ use knot_server_rules::spaces::copies;
 use knot_server_state::{access::Caller, app::App};
 
 use super::{SpaceResult, respond};
+use crate::api::endpoint::handlers;
 
-/// Continues a space with the files of one of its `other_copies`, on the server that has them.
-///
-/// A running space restarts. Its current files are archived, and listed as another copy.
-#[utoipa::path(
-    post, path = "/spaces/{space}/restore-copy", tag = "spaces", request_body = RestoreCopy,
-    responses((status = 200, body = Space)),
-    params(("space" = String, Path, description = "The space's name or id."))
-)]
-pub(in crate::api) async fn restore(
+handlers! {
+    /// Continues a space with the files of one of its `other_copies`, on the server that has them.
+    ///
+    /// A running space restarts. Its current files are archived, and listed as another copy.
+    RESTORE_COPY => restore { request_body = RestoreCopy, responses((status = 200, body = Space)) }
+
+    /// Removes the `other_copies` from a space. Their files stay archived.
+    DISMISS_COPY => dismiss { responses((status = 200, body = Space)) }
+}
+
+async fn restore(
     State(app): State<App>,
     caller: Caller,
     PathParam(key): PathParam,
@@ -26,17 +29,7 @@ pub(in crate::api) async fn restore(
     respond(&app, &caller, StatusCode::OK, &committed)
 }
 
-/// Removes the `other_copies` from a space. Their files stay archived.
-#[utoipa::path(
-    post, path = "/spaces/{space}/dismiss-copy", tag = "spaces",
-    responses((status = 200, body = Space)),
-    params(("space" = String, Path, description = "The space's name or id."))
-)]
-pub(in crate::api) async fn dismiss(
-    State(app): State<App>,
-    caller: Caller,
-    PathParam(key): PathParam,
-) -> SpaceResult {
+async fn dismiss(State(app): State<App>, caller: Caller, PathParam(key): PathParam) -> SpaceResult {
     let committed = copies::dismiss(&app, &caller, &key).await?;
     respond(&app, &caller, StatusCode::OK, &committed)
 }

@@ -26,18 +26,36 @@ use knot_server_state::{
 use knot_server_views::spaces::diagnostics::{LogQuery, generations_of, query_home, usage_of};
 use tokio_util::io::ReaderStream;
 
+use crate::api::endpoint::handlers;
+
+handlers! {
+    /// Returns a log of a space, as text.
+    ///
+    /// The response header `knot-generation` names the generation that the log belongs to.
+    GET_LOGS => logs {
+        responses((status = 200, body = String, content_type = "text/plain")),
+        params(LogQuery),
+    }
+
+    /// Returns the shell command that starts the agent of a space, for spaces on platform `manual`.
+    ///
+    /// Keep the command secret: it contains the agent's enrolment secret.
+    GET_AGENT_COMMAND => launch {
+        responses((status = 200, body = String, content_type = "text/plain")),
+    }
+
+    /// Returns the resource usage of a space: the current one, and one sample per minute of the last
+    /// day.
+    GET_USAGE => usage { responses((status = 200, body = SpaceUsage)) }
+
+    /// Lists the generations of a space whose logs its home has kept.
+    LIST_GENERATIONS => generations { responses((status = 200, body = Generations)) }
+}
+
 /// The header that names the generation of a log.
 const GENERATION: HeaderName = HeaderName::from_static("knot-generation");
 
-/// Returns a log of a space, as text.
-///
-/// The response header `knot-generation` names the generation that the log belongs to.
-#[utoipa::path(
-    get, path = "/spaces/{space}/logs", tag = "spaces",
-    responses((status = 200, body = String, content_type = "text/plain")),
-    params(("space" = String, Path, description = "The space's name or id."), LogQuery)
-)]
-pub(crate) async fn logs(
+async fn logs(
     State(app): State<App>,
     caller: Caller,
     PathParam(key): PathParam,
@@ -61,15 +79,7 @@ pub(crate) async fn logs(
     Ok((headers, Body::from_stream(text)).into_response())
 }
 
-/// Returns the shell command that starts the agent of a space, for spaces on platform `manual`.
-///
-/// Keep the command secret: it contains the agent's enrolment secret.
-#[utoipa::path(
-    get, path = "/spaces/{space}/agent-command", tag = "spaces",
-    responses((status = 200, body = String, content_type = "text/plain")),
-    params(("space" = String, Path, description = "The space's name or id."))
-)]
-pub(crate) async fn launch(
+async fn launch(
     State(app): State<App>,
     caller: Caller,
     PathParam(key): PathParam,
@@ -85,13 +95,7 @@ pub(crate) async fn launch(
     Ok((headers, Body::from_stream(ReaderStream::new(reader))).into_response())
 }
 
-/// Returns the resource usage of a space: the current one, and one sample per minute of the last
-/// day.
-#[utoipa::path(
-    get, path = "/spaces/{space}/usage", tag = "spaces", responses((status = 200, body = SpaceUsage)),
-    params(("space" = String, Path, description = "The space's name or id."))
-)]
-pub(crate) async fn usage(
+async fn usage(
     State(app): State<App>,
     caller: Caller,
     PathParam(key): PathParam,
@@ -100,12 +104,7 @@ pub(crate) async fn usage(
     usage_of(&app, &space).await.map(Json)
 }
 
-/// Lists the generations of a space whose logs its home has kept.
-#[utoipa::path(
-    get, path = "/spaces/{space}/generations", tag = "spaces", responses((status = 200, body = Generations)),
-    params(("space" = String, Path, description = "The space's name or id."))
-)]
-pub(in crate::api) async fn generations(
+async fn generations(
     State(app): State<App>,
     caller: Caller,
     PathParam(key): PathParam,

@@ -7,14 +7,22 @@ use knot_server_rules::spaces::edit;
 use knot_server_state::{access::Caller, app::App};
 
 use super::{SpaceResult, respond, respond_quietly};
+use crate::api::endpoint::handlers;
 
-/// Changes a space. Fields that are left out stay as they are.
-#[utoipa::path(
-    patch, path = "/spaces/{space}", tag = "spaces", request_body = EditSpace,
-    responses((status = 200, body = Space)),
-    params(("space" = String, Path, description = "The space's name or id."))
-)]
-pub(in crate::api) async fn edit(
+handlers! {
+    /// Changes a space. Fields that are left out stay as they are.
+    CHANGE_SPACE => edit { request_body = EditSpace, responses((status = 200, body = Space)) }
+
+    /// Shares a space with a user, who can then see it, open terminals in it, start it and stop it.
+    SHARE_SPACE => share { request_body = ForUser, responses((status = 200, body = Space)) }
+
+    /// Stops sharing a space with a user.
+    ///
+    /// This overrides concurrent requests on other servers that share it.
+    UNSHARE_SPACE => unshare { request_body = ForUser, responses((status = 200, body = Space)) }
+}
+
+async fn edit(
     State(app): State<App>,
     caller: Caller,
     PathParam(key): PathParam,
@@ -24,13 +32,7 @@ pub(in crate::api) async fn edit(
     respond_quietly(&app, &caller, StatusCode::OK, &committed)
 }
 
-/// Shares a space with a user, who can then see it, open terminals in it, start it and stop it.
-#[utoipa::path(
-    post, path = "/spaces/{space}/shares", tag = "spaces", request_body = ForUser,
-    responses((status = 200, body = Space)),
-    params(("space" = String, Path, description = "The space's name or id."))
-)]
-pub(in crate::api) async fn share(
+async fn share(
     State(app): State<App>,
     caller: Caller,
     PathParam(key): PathParam,
@@ -40,15 +42,7 @@ pub(in crate::api) async fn share(
     respond(&app, &caller, StatusCode::OK, &committed)
 }
 
-/// Stops sharing a space with a user.
-///
-/// This overrides concurrent requests on other servers that share it.
-#[utoipa::path(
-    post, path = "/spaces/{space}/unshare", tag = "spaces", request_body = ForUser,
-    responses((status = 200, body = Space)),
-    params(("space" = String, Path, description = "The space's name or id."))
-)]
-pub(in crate::api) async fn unshare(
+async fn unshare(
     State(app): State<App>,
     caller: Caller,
     PathParam(key): PathParam,

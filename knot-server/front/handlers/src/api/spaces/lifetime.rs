@@ -7,17 +7,22 @@ use knot_server_rules::spaces::{confined, lifetime};
 use knot_server_state::{access::Caller, app::App};
 
 use super::{SpaceResult, respond};
+use crate::api::endpoint::handlers;
 
-/// Gives a space more time to live, or removes that limit.
-///
-/// The template's `max_ttl` limits the whole time, and so does a confined token. A space that was stopped
-/// at its deadline stays stopped.
-#[utoipa::path(
-    post, path = "/spaces/{space}/extend", tag = "spaces", request_body = ExtendSpace,
-    responses((status = 200, body = Space)),
-    params(("space" = String, Path, description = "The space's name or id."))
-)]
-pub(crate) async fn extend(
+handlers! {
+    /// Gives a space more time to live, or removes that limit.
+    ///
+    /// The template's `max_ttl` limits the whole time, and so does a confined token. A space that was stopped
+    /// at its deadline stays stopped.
+    EXTEND_SPACE => extend { request_body = ExtendSpace, responses((status = 200, body = Space)) }
+
+    /// Makes the space of a confined token an ordinary space of its owner.
+    ///
+    /// The token loses the space, which then lives as long as its template allows. It gets no secrets until the owner consents.
+    TAKE_OVER_SPACE => take_over { responses((status = 200, body = Space)) }
+}
+
+async fn extend(
     State(app): State<App>,
     caller: Caller,
     PathParam(key): PathParam,
@@ -27,14 +32,7 @@ pub(crate) async fn extend(
     respond(&app, &caller, StatusCode::OK, &committed)
 }
 
-/// Makes the space of a confined token an ordinary space of its owner.
-///
-/// The token loses the space, which then lives as long as its template allows. It gets no secrets until the owner consents.
-#[utoipa::path(
-    post, path = "/spaces/{space}/take-over", tag = "spaces", responses((status = 200, body = Space)),
-    params(("space" = String, Path, description = "The space's name or id."))
-)]
-pub(crate) async fn take_over(
+async fn take_over(
     State(app): State<App>,
     caller: Caller,
     PathParam(key): PathParam,

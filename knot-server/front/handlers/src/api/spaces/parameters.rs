@@ -7,14 +7,14 @@ use knot_server_rules::spaces::parameters;
 use knot_server_state::{access::Caller, app::App};
 
 use super::{SpaceResult, respond};
+use crate::api::endpoint::handlers;
 
-/// Sets parameters of a space. They apply from its next start.
-#[utoipa::path(
-    put, path = "/spaces/{space}/parameters", tag = "spaces", request_body = SetParameters,
-    responses((status = 200, body = Space)),
-    params(("space" = String, Path, description = "The space's name or id."))
-)]
-pub(in crate::api) async fn set(
+handlers! {
+    /// Sets parameters of a space. They apply from its next start.
+    SET_PARAMETERS => set { request_body = SetParameters, responses((status = 200, body = Space)) }
+}
+
+async fn set(
     State(app): State<App>,
     caller: Caller,
     PathParam(key): PathParam,

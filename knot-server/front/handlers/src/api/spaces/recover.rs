@@ -16,13 +16,50 @@ use knot_server_state::{
 };
 
 use super::{SpaceResult, respond};
+use crate::api::endpoint::handlers;
 
-/// Shows where a recovery would place a space, how old its files would be, and what would be lost.
-#[utoipa::path(
-    get, path = "/spaces/{space}/recover", tag = "spaces", responses((status = 200, body = Recovery)),
-    params(RecoverSpace, ("space" = String, Path, description = "The space's name or id."))
-)]
-pub(in crate::api) async fn preview_recovery(
+handlers! {
+    /// Shows where a recovery would place a space, how old its files would be, and what would be lost.
+    PREVIEW_RECOVERY => preview_recovery {
+        responses((status = 200, body = Recovery)),
+        params(RecoverSpace),
+    }
+
+    /// Gives a space a new home immediately, because the old one is lost.
+    ///
+    /// The new home restores the last backup before it starts the space. If the old home is still running
+    /// the space, it stops its copy and archives the volumes as soon as it learns of the recovery.
+    RECOVER_SPACE => recover {
+        request_body = RecoverSpace,
+        responses((status = 200, body = Space)),
+    }
+
+    /// Shows what a recovery of all spaces of a server would do.
+    PREVIEW_RECOVERIES => preview_recoveries {
+        responses((status = 200, body = Recoveries)),
+        params(RecoverSpace),
+    }
+
+    /// Recovers all spaces of a lost server that the caller may move.
+    ///
+    /// Spaces that fit on no server, or that have files but no backup, stay and are named in the
+    /// response. Repeat the request to continue with them, or after an interruption.
+    RECOVER_SPACES => recover_all {
+        request_body = RecoverSpace,
+        responses((status = 200, body = Recoveries)),
+    }
+
+    /// Shows what would become of the spaces on a silent node of Nomad if it were given up.
+    PREVIEW_NODE_RECOVERY => preview_node_recovery { responses((status = 200, body = Recoveries)) }
+
+    /// Gives up a dead node of Nomad, and restarts its spaces on other nodes.
+    ///
+    /// The spaces keep their homes and their CSI volumes. The request is refused while the agent of one of
+    /// them is connected.
+    RECOVER_NODE => recover_node { responses((status = 200, body = Recoveries)) }
+}
+
+async fn preview_recovery(
     State(app): State<App>,
     caller: Caller,
     PathParam(key): PathParam,
@@ -33,16 +70,7 @@ pub(in crate::api) async fn preview_recovery(
         .answer(Json(recover::preview(&app, &caller, &space, &request)?), &document_token(&space)))
 }
 
-/// Gives a space a new home immediately, because the old one is lost.
-///
-/// The new home restores the last backup before it starts the space. If the old home is still running
-/// the space, it stops its copy and archives the volumes as soon as it learns of the recovery.
-#[utoipa::path(
-    post, path = "/spaces/{space}/recover", tag = "spaces", request_body = RecoverSpace,
-    responses((status = 200, body = Space)),
-    params(("space" = String, Path, description = "The space's name or id."))
-)]
-pub(in crate::api) async fn recover(
+async fn recover(
     State(app): State<App>,
     caller: Caller,
     PathParam(key): PathParam,
@@ -52,12 +80,7 @@ pub(in crate::api) async fn recover(
     respond(&app, &caller, StatusCode::OK, &committed)
 }
 
-/// Shows what a recovery of all spaces of a server would do.
-#[utoipa::path(
-    get, path = "/servers/{server}/recover", tag = "servers", responses((status = 200, body = Recoveries)),
-    params(("server" = String, Path, description = "The lost server's name or id."), RecoverSpace)
-)]
-pub(in crate::api) async fn preview_recoveries(
+async fn preview_recoveries(
     State(app): State<App>,
     caller: Caller,
     PathParam(key): PathParam,
@@ -69,16 +92,7 @@ pub(in crate::api) async fn preview_recoveries(
     Ok(caller.answer(Json(shown), &CausalityToken::new()))
 }
 
-/// Recovers all spaces of a lost server that the caller may move.
-///
-/// Spaces that fit on no server, or that have files but no backup, stay and are named in the
-/// response. Repeat the request to continue with them, or after an interruption.
-#[utoipa::path(
-    post, path = "/servers/{server}/recover", tag = "servers", request_body = RecoverSpace,
-    responses((status = 200, body = Recoveries)),
-    params(("server" = String, Path, description = "The lost server's name or id."))
-)]
-pub(in crate::api) async fn recover_all(
+async fn recover_all(
     State(app): State<App>,
     caller: Caller,
     PathParam(key): PathParam,
@@ -88,12 +102,7 @@ pub(in crate::api) async fn recover_all(
     Ok(caller.answer(Json(shown), &token))
 }
 
-/// Shows what would become of the spaces on a silent node of Nomad if it were given up.
-#[utoipa::path(
-    get, path = "/nodes/{node}/recover", tag = "servers", responses((status = 200, body = Recoveries)),
-    params(("node" = String, Path, description = "The node's name or id in Nomad."))
-)]
-pub(in crate::api) async fn preview_node_recovery(
+async fn preview_node_recovery(
     State(app): State<App>,
     caller: Caller,
     PathParam(key): PathParam,
@@ -101,15 +110,7 @@ pub(in crate::api) async fn preview_node_recovery(
     Ok(caller.answer(Json(nodes::preview(&app, &caller, &key).await?), &CausalityToken::new()))
 }
 
-/// Gives up a dead node of Nomad, and restarts its spaces on other nodes.
-///
-/// The spaces keep their homes and their CSI volumes. The request is refused while the agent of one of
-/// them is connected.
-#[utoipa::path(
-    post, path = "/nodes/{node}/recover", tag = "servers", responses((status = 200, body = Recoveries)),
-    params(("node" = String, Path, description = "The node's name or id in Nomad."))
-)]
-pub(in crate::api) async fn recover_node(
+async fn recover_node(
     State(app): State<App>,
     caller: Caller,
     PathParam(key): PathParam,

@@ -7,17 +7,17 @@ use knot_server_rules::spaces::rehome;
 use knot_server_state::{access::Caller, app::App};
 
 use super::{SpaceResult, respond};
+use crate::api::endpoint::handlers;
 
-/// Moves a space to another server, with its volumes and its home directory.
-///
-/// The target copies most files while the space runs. The home then stops the space, sends the
-/// rest, and hands it over. The new home starts it again, if it was running.
-#[utoipa::path(
-    post, path = "/spaces/{space}/move", tag = "spaces", request_body = MoveSpace,
-    responses((status = 200, body = Space)),
-    params(("space" = String, Path, description = "The space's name or id."))
-)]
-pub(in crate::api) async fn move_to(
+handlers! {
+    /// Moves a space to another server, with its volumes and its home directory.
+    ///
+    /// The target copies most files while the space runs. The home then stops the space, sends the
+    /// rest, and hands it over. The new home starts it again, if it was running.
+    MOVE_SPACE => move_to { request_body = MoveSpace, responses((status = 200, body = Space)) }
+}
+
+async fn move_to(
     State(app): State<App>,
     caller: Caller,
     PathParam(key): PathParam,

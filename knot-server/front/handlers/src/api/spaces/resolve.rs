@@ -7,14 +7,14 @@ use knot_server_rules::spaces::resolve;
 use knot_server_state::{access::Caller, app::App};
 
 use super::{SpaceResult, respond};
+use crate::api::endpoint::handlers;
 
-/// Resolves the conflict of a field, with one of its values or another one.
-#[utoipa::path(
-    post, path = "/spaces/{space}/resolve", tag = "spaces", request_body = Resolution,
-    responses((status = 200, body = Space)),
-    params(("space" = String, Path, description = "The space's name or id."))
-)]
-pub(in crate::api) async fn resolve(
+handlers! {
+    /// Resolves the conflict of a field, with one of its values or another one.
+    RESOLVE_SPACE => resolve { request_body = Resolution, responses((status = 200, body = Space)) }
+}
+
+async fn resolve(
     State(app): State<App>,
     caller: Caller,
     PathParam(key): PathParam,

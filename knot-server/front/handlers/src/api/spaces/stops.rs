@@ -19,16 +19,19 @@ use knot_server_state::{
 use knot_server_views::live;
 
 use super::{SpaceResult, respond};
+use crate::api::endpoint::handlers;
 
-/// Postpones the stop that the schedule or the maximum uptime of a running space requires.
-///
-/// The template's `max_postponement` limits the sum of all postponements.
-#[utoipa::path(
-    post, path = "/spaces/{space}/postpone", tag = "spaces", request_body = Postpone,
-    responses((status = 200, body = Space)),
-    params(("space" = String, Path, description = "The space's name or id."))
-)]
-pub(crate) async fn postpone(
+handlers! {
+    /// Postpones the stop that the schedule or the maximum uptime of a running space requires.
+    ///
+    /// The template's `max_postponement` limits the sum of all postponements.
+    POSTPONE_STOP => postpone { request_body = Postpone, responses((status = 200, body = Space)) }
+
+    /// Counts the uncommitted and unpushed work in a space's checkout: as it is now, or as it was at the stop.
+    GET_WORK => work { responses((status = 200, body = Work)) }
+}
+
+async fn postpone(
     State(app): State<App>,
     caller: Caller,
     PathParam(key): PathParam,
@@ -39,12 +42,7 @@ pub(crate) async fn postpone(
     respond(&app, &caller, StatusCode::OK, &committed)
 }
 
-/// Counts the uncommitted and unpushed work in a space's checkout: as it is now, or as it was at the stop.
-#[utoipa::path(
-    get, path = "/spaces/{space}/work", tag = "spaces", responses((status = 200, body = Work)),
-    params(("space" = String, Path, description = "The space's name or id."))
-)]
-pub(crate) async fn work(
+async fn work(
     State(app): State<App>,
     caller: Caller,
     PathParam(key): PathParam,

@@ -7,12 +7,17 @@ use knot_server_http::http::{body::Body, causality::WithToken};
 use knot_server_rules::templates::check;
 use knot_server_state::{access::Caller, app::App, problem::Problem};
 
-/// Checks a template file without saving it. Requires the permission `templates`.
-#[utoipa::path(
-    post, path = "/template-checks", tag = "templates", request_body = CheckTemplate,
-    responses((status = 200, body = TemplateCheck))
-)]
-pub(in crate::api) async fn check(
+use crate::api::endpoint::handlers;
+
+handlers! {
+    /// Checks a template file without saving it. Requires the permission `templates`.
+    CHECK_TEMPLATE => check {
+        request_body = CheckTemplate,
+        responses((status = 200, body = TemplateCheck)),
+    }
+}
+
+async fn check(
     State(app): State<App>,
     caller: Caller,
     Body(request): Body<CheckTemplate>,

@@ -11,33 +11,39 @@ use knot_server_rules::templates::edit;
 use knot_server_state::{access::Caller, app::App, problem::Problem};
 
 use super::applied;
+use crate::api::endpoint::handlers;
+
+handlers! {
+    /// Creates a template from a file, unless its name is taken. Requires the permission `templates`.
+    CREATE_TEMPLATE => create {
+        request_body(content = Object, content_type = "application/yaml"),
+        responses((status = 200, body = AppliedTemplate)),
+    }
+
+    /// Saves what has changed in a template's file. Requires the permission `templates`.
+    ///
+    /// Changes since `heads` to other fields are kept, and so are those to other lines of a script, job or
+    /// read-me. Changes to the same fields or lines cause the error `clash`.
+    CHANGE_TEMPLATE => edit {
+        request_body = EditTemplate,
+        responses((status = 200, body = AppliedTemplate)),
+    }
+
+    /// Resolves the conflict of a field, with one of its values or another one. Requires the permission
+    /// `templates`.
+    RESOLVE_TEMPLATE => resolve {
+        request_body = Resolution,
+        responses((status = 200, body = AppliedTemplate)),
+    }
+}
 
 type Applied = Result<WithToken<Json<AppliedTemplate>>, Problem>;
 
-/// Creates a template from a file, unless its name is taken. Requires the permission `templates`.
-#[utoipa::path(
-    post, path = "/templates", tag = "templates",
-    request_body(content = Object, content_type = "application/yaml"),
-    responses((status = 200, body = AppliedTemplate))
-)]
-pub(in crate::api) async fn create(
-    State(app): State<App>,
-    caller: Caller,
-    Yaml(text): Yaml,
-) -> Applied {
+async fn create(State(app): State<App>, caller: Caller, Yaml(text): Yaml) -> Applied {
     applied(&app, &caller, edit::create(&app, &caller, &text).await?)
 }
 
-/// Saves what has changed in a template's file. Requires the permission `templates`.
-///
-/// Changes since `heads` to other fields are kept, and so are those to other lines of a script, job or
-/// read-me. Changes to the same fields or lines cause the error `clash`.
-#[utoipa::path(
-    patch, path = "/templates/{template}", tag = "templates", request_body = EditTemplate,
-    responses((status = 200, body = AppliedTemplate)),
-    params(("template" = String, Path, description = "The template's name or id."))
-)]
-pub(in crate::api) async fn edit(
+async fn edit(
     State(app): State<App>,
     caller: Caller,
     PathParam(key): PathParam,
@@ -46,14 +52,7 @@ pub(in crate::api) async fn edit(
     applied(&app, &caller, edit::edit(&app, &caller, &key, request).await?)
 }
 
-/// Resolves the conflict of a field, with one of its values or another one. Requires the permission
-/// `templates`.
-#[utoipa::path(
-    post, path = "/templates/{template}/resolve", tag = "templates", request_body = Resolution,
-    responses((status = 200, body = AppliedTemplate)),
-    params(("template" = String, Path, description = "The template's name or id."))
-)]
-pub(in crate::api) async fn resolve(
+async fn resolve(
     State(app): State<App>,
     caller: Caller,
     PathParam(key): PathParam,

@@ -7,17 +7,17 @@ use knot_server_rules::templates::outgoing;
 use knot_server_state::{access::Caller, app::App, problem::Problem};
 
 use super::applied;
+use crate::api::endpoint::handlers;
 
-/// Adds a host to a template's `outgoing`. It applies to running spaces at once.
-#[utoipa::path(
-    put, path = "/templates/{template}/outgoing/{host}", tag = "templates",
-    responses((status = 200, body = AppliedTemplate)),
-    params(
-        ("template" = String, Path, description = "The template's name or id."),
-        ("host" = String, Path, description = "An entry such as `git.example:443`.")
-    )
-)]
-pub(crate) async fn allow(
+handlers! {
+    /// Adds a host to a template's `outgoing`. It applies to running spaces at once.
+    ALLOW_OUTGOING => allow { responses((status = 200, body = AppliedTemplate)) }
+
+    /// Removes a host from a template's `outgoing`. Open connections to it end.
+    DENY_OUTGOING => deny { responses((status = 200, body = AppliedTemplate)) }
+}
+
+async fn allow(
     State(app): State<App>,
     caller: Caller,
     PathParam((key, host)): PathParam<(String, String)>,
@@ -25,16 +25,7 @@ pub(crate) async fn allow(
     applied(&app, &caller, outgoing::set(&app, &caller, &key, &host, true).await?)
 }
 
-/// Removes a host from a template's `outgoing`. Open connections to it end.
-#[utoipa::path(
-    delete, path = "/templates/{template}/outgoing/{host}", tag = "templates",
-    responses((status = 200, body = AppliedTemplate)),
-    params(
-        ("template" = String, Path, description = "The template's name or id."),
-        ("host" = String, Path, description = "The entry.")
-    )
-)]
-pub(crate) async fn deny(
+async fn deny(
     State(app): State<App>,
     caller: Caller,
     PathParam((key, host)): PathParam<(String, String)>,

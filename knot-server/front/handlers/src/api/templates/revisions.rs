@@ -26,6 +26,59 @@ use knot_server_views::templates::revisions::{compare, page, parents, show};
 use serde::Deserialize;
 
 use super::applied;
+use crate::api::endpoint::handlers;
+
+handlers! {
+    /// Lists the revisions of a template: who changed what, and when.
+    ///
+    /// A revision comes before those that it is based on.
+    LIST_REVISIONS => list {
+        responses((status = 200, body = TemplateRevisions)),
+        params(
+            (
+                "after" = Option<String>, Query,
+                description = "The last revision of the previous page."
+            ),
+            (
+                "limit" = Option<usize>, Query,
+                description = "Maximum number of revisions: 50 by default, up to 500."
+            )
+        ),
+    }
+
+    /// Compares two revisions of a template, field by field.
+    ///
+    /// `to` defaults to the current state, and `from` to the revisions that `to` is based on.
+    DIFF_TEMPLATE => difference {
+        responses((status = 200, body = TemplateDifference)),
+        params(
+            (
+                "from" = Option<String>, Query,
+                description = "The older revision, or its first digits."
+            ),
+            (
+                "to" = Option<String>, Query,
+                description = "The newer revision, or its first digits."
+            )
+        ),
+    }
+
+    /// Restores an earlier revision of a template, as a new revision. Requires admin rights.
+    ///
+    /// The template keeps its current name.
+    REVERT_TEMPLATE => revert {
+        request_body = RevertTemplate,
+        responses((status = 200, body = AppliedTemplate)),
+    }
+
+    /// Retires a template, or ends its retirement. Requires admin rights.
+    ///
+    /// A retired template allows no new spaces. Existing spaces are not affected.
+    RETIRE_TEMPLATE => retire {
+        request_body = RetireTemplate,
+        responses((status = 200, body = AppliedTemplate)),
+    }
+}
 
 /// The default and the maximum number of revisions in a response.
 const PAGE_LIMITS: (usize, usize) = (50, 500);
@@ -42,20 +95,7 @@ pub(crate) struct Between {
     to: Option<String>,
 }
 
-/// Lists the revisions of a template: who changed what, and when.
-///
-/// A revision comes before those that it is based on.
-#[utoipa::path(
-    get, path = "/templates/{template}/revisions", tag = "templates",
-    responses((status = 200, body = TemplateRevisions)),
-    params(
-        ("template" = String, Path, description = "The template's name or id."),
-        ("after" = Option<String>, Query, description = "The last revision of the previous page."),
-        ("limit" = Option<usize>, Query, description = "Maximum number of revisions: 50 by \
-                                                        default, up to 500."),
-    )
-)]
-pub(crate) async fn list(
+async fn list(
     State(app): State<App>,
     caller: Caller,
     PathParam(key): PathParam,
@@ -72,19 +112,7 @@ pub(crate) async fn list(
     Ok(caller.answer(Json(TemplateRevisions { revisions, next }), &document_token(&template)))
 }
 
-/// Compares two revisions of a template, field by field.
-///
-/// `to` defaults to the current state, and `from` to the revisions that `to` is based on.
-#[utoipa::path(
-    get, path = "/templates/{template}/diff", tag = "templates",
-    responses((status = 200, body = TemplateDifference)),
-    params(
-        ("template" = String, Path, description = "The template's name or id."),
-        ("from" = Option<String>, Query, description = "The older revision, or its first digits."),
-        ("to" = Option<String>, Query, description = "The newer revision, or its first digits."),
-    )
-)]
-pub(crate) async fn difference(
+async fn difference(
     State(app): State<App>,
     caller: Caller,
     PathParam(key): PathParam,
@@ -113,15 +141,7 @@ pub(crate) async fn difference(
     Ok(caller.answer(Json(difference), &document_token(&template)))
 }
 
-/// Restores an earlier revision of a template, as a new revision. Requires admin rights.
-///
-/// The template keeps its current name.
-#[utoipa::path(
-    post, path = "/templates/{template}/revert", tag = "templates", request_body = RevertTemplate,
-    responses((status = 200, body = AppliedTemplate)),
-    params(("template" = String, Path, description = "The template's name or id."))
-)]
-pub(crate) async fn revert(
+async fn revert(
     State(app): State<App>,
     caller: Caller,
     PathParam(key): PathParam,
@@ -130,16 +150,7 @@ pub(crate) async fn revert(
     applied(&app, &caller, revisions::revert(&app, &caller, &key, wanted).await?)
 }
 
-/// Retires a template, or ends its retirement. Requires admin rights.
-///
-/// A retired template allows no new spaces. Existing spaces are not affected.
-#[utoipa::path(
-    put, path = "/templates/{template}/retired", tag = "templates",
-    request_body = RetireTemplate,
-    responses((status = 200, body = AppliedTemplate)),
-    params(("template" = String, Path, description = "The template's name or id."))
-)]
-pub(crate) async fn retire(
+async fn retire(
     State(app): State<App>,
     caller: Caller,
     PathParam(key): PathParam,

@@ -19,16 +19,29 @@ use knot_server_state::{
 };
 use knot_server_views::users::credentials::show;
 
+use crate::api::endpoint::handlers;
 use crate::api::keys;
 
-/// Returns everything with which a user can sign in, except the password. Requires the permission
-/// `users`.
-#[utoipa::path(
-    get, path = "/users/{user}/credentials", tag = "users",
-    responses((status = 200, body = Credentials)),
-    params(("user" = String, Path, description = "The user's name or id."))
-)]
-pub(in crate::api) async fn list(
+handlers! {
+    /// Returns everything with which a user can sign in, except the password. Requires the permission
+    /// `users`.
+    LIST_USER_CREDENTIALS => list { responses((status = 200, body = Credentials)) }
+
+    /// Ends a session of a user. Requires the permission `users`, and all permissions of the user.
+    END_USER_SESSION => end_session { responses((status = 204)) }
+
+    /// Deletes an API token of a user. Requires the permission `users`, and all permissions of the user.
+    DELETE_USER_TOKEN => delete_token { responses((status = 204)) }
+
+    /// Removes an SSH key from a user, and closes the connections that were made with it. Requires the
+    /// permission `users`, and all permissions of the user.
+    REMOVE_USER_KEY => remove_key { responses((status = 204)) }
+
+    /// Removes a passkey from a user. Requires the permission `users`, and all permissions of the user.
+    REMOVE_USER_PASSKEY => remove_passkey { responses((status = 204)) }
+}
+
+async fn list(
     State(app): State<App>,
     caller: Caller,
     PathParam(key): PathParam,
@@ -38,15 +51,7 @@ pub(in crate::api) async fn list(
     Ok(answer(&app, &caller, &user))
 }
 
-/// Ends a session of a user. Requires the permission `users`, and all permissions of the user.
-#[utoipa::path(
-    delete, path = "/users/{user}/sessions/{id}", tag = "users", responses((status = 204)),
-    params(
-        ("user" = String, Path, description = "The user's name or id."),
-        ("id" = String, Path, description = "The session's id."),
-    )
-)]
-pub(in crate::api) async fn end_session(
+async fn end_session(
     State(app): State<App>,
     caller: Caller,
     PathParam((key, session)): PathParam<(String, String)>,
@@ -55,15 +60,7 @@ pub(in crate::api) async fn end_session(
     end_session_of(&app, &caller, &user, &session).await
 }
 
-/// Deletes an API token of a user. Requires the permission `users`, and all permissions of the user.
-#[utoipa::path(
-    delete, path = "/users/{user}/tokens/{id}", tag = "users", responses((status = 204)),
-    params(
-        ("user" = String, Path, description = "The user's name or id."),
-        ("id" = String, Path, description = "The token's id."),
-    )
-)]
-pub(in crate::api) async fn delete_token(
+async fn delete_token(
     State(app): State<App>,
     caller: Caller,
     PathParam((key, token)): PathParam<(String, String)>,
@@ -72,16 +69,7 @@ pub(in crate::api) async fn delete_token(
     delete_token_of(&app, &caller, &user, &token).await
 }
 
-/// Removes an SSH key from a user, and closes the connections that were made with it. Requires the
-/// permission `users`, and all permissions of the user.
-#[utoipa::path(
-    delete, path = "/users/{user}/keys/{fingerprint}", tag = "users", responses((status = 204)),
-    params(
-        ("user" = String, Path, description = "The user's name or id."),
-        ("fingerprint" = String, Path, description = "The key's fingerprint, or its label."),
-    )
-)]
-pub(in crate::api) async fn remove_key(
+async fn remove_key(
     State(app): State<App>,
     caller: Caller,
     PathParam((user, key)): PathParam<(String, String)>,
@@ -90,15 +78,7 @@ pub(in crate::api) async fn remove_key(
     keys::remove_from(&app, &caller, &user, &key).await
 }
 
-/// Removes a passkey from a user. Requires the permission `users`, and all permissions of the user.
-#[utoipa::path(
-    delete, path = "/users/{user}/passkeys/{id}", tag = "users", responses((status = 204)),
-    params(
-        ("user" = String, Path, description = "The user's name or id."),
-        ("id" = String, Path, description = "The passkey's id."),
-    )
-)]
-pub(in crate::api) async fn remove_passkey(
+async fn remove_passkey(
     State(app): State<App>,
     caller: Caller,
     PathParam((user, passkey)): PathParam<(String, String)>,

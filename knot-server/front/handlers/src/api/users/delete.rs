@@ -9,23 +9,33 @@ use knot_server_rules::{accounts::manage_users, undo::erase_user};
 use knot_server_state::{access::Caller, app::App, problem::Problem};
 use serde::Deserialize;
 
+use crate::api::endpoint::handlers;
+
+handlers! {
+    /// Deletes a user. Requires the permission `users`, and all permissions of the user.
+    ///
+    /// If the user owns spaces or volumes, the request must name a new owner for them.
+    DELETE_USER => delete {
+        responses((status = 204)),
+        params((
+            "spaces_to" = Option<String>, Query,
+            description = "The name or id of the user who gets the spaces and volumes."
+        )),
+    }
+
+    /// Erases a deleted user's account, secrets and API tokens, with their history, on every server. The user can no
+    /// longer be undeleted. Requires the permission `users`, and all permissions of the user.
+    ///
+    /// Backups and the activity log keep what they have.
+    ERASE_USER => erase { responses((status = 204)) }
+}
+
 #[derive(Deserialize)]
 pub(in crate::api) struct NewOwner {
     spaces_to: Option<String>,
 }
 
-/// Deletes a user. Requires the permission `users`, and all permissions of the user.
-///
-/// If the user owns spaces or volumes, the request must name a new owner for them.
-#[utoipa::path(
-    delete, path = "/users/{user}", tag = "users", responses((status = 204)),
-    params(
-        ("user" = String, Path, description = "The user's name or id."),
-        ("spaces_to" = Option<String>, Query,
-            description = "The name or id of the user who gets the spaces and volumes.")
-    )
-)]
-pub(in crate::api) async fn delete(
+async fn delete(
     State(app): State<App>,
     caller: Caller,
     PathParam(key): PathParam,
@@ -36,15 +46,7 @@ pub(in crate::api) async fn delete(
     Ok(caller.answer(StatusCode::NO_CONTENT, &token))
 }
 
-/// Erases a deleted user's account, secrets and API tokens, with their history, on every server. The user can no
-/// longer be undeleted. Requires the permission `users`, and all permissions of the user.
-///
-/// Backups and the activity log keep what they have.
-#[utoipa::path(
-    post, path = "/users/{user}/erase", tag = "users", responses((status = 204)),
-    params(("user" = String, Path, description = "The name or id of the deleted user."))
-)]
-pub(in crate::api) async fn erase(
+async fn erase(
     State(app): State<App>,
     caller: Caller,
     PathParam(key): PathParam,

@@ -18,6 +18,24 @@ use knot_server_state::{access::Caller, app::App, problem::Problem};
 use knot_server_views::users::to_api;
 
 use super::LinkResult;
+use crate::api::endpoint::handlers;
+
+handlers! {
+    /// Resets a user's credentials: ends the password, all sessions, API tokens and, unless the request
+    /// keeps them, SSH keys and the second factor. The user then chooses a password on the page of the
+    /// returned link.
+    ///
+    /// Requires the permission `users`, and all permissions of the user.
+    RESET_USER => reset {
+        request_body = ResetUser,
+        responses((status = 200, body = PasswordLink)),
+        params((
+            "idempotency-key" = Option<String>, Header,
+            description = "Makes the request safe to retry, through any server. For example a \
+                           UUID."
+        )),
+    }
+}
 
 /// Returns a link on which a user can choose a password, as long as the user has this basis.
 pub(super) fn password_link(
@@ -30,21 +48,7 @@ pub(super) fn password_link(
     Ok(PasswordLink { user: to_api(app, user), url, expires: expires.to_string() })
 }
 
-/// Resets a user's credentials: ends the password, all sessions, API tokens and, unless the request
-/// keeps them, SSH keys and the second factor. The user then chooses a password on the page of the
-/// returned link.
-///
-/// Requires the permission `users`, and all permissions of the user.
-#[utoipa::path(
-    post, path = "/users/{user}/reset", tag = "users", request_body = ResetUser,
-    responses((status = 200, body = PasswordLink)),
-    params(
-        ("user" = String, Path, description = "The user's name or id."),
-        ("idempotency-key" = Option<String>, Header,
-            description = "Makes the request safe to retry, through any server. For example a UUID.")
-    )
-)]
-pub(in crate::api) async fn reset(
+async fn reset(
     State(app): State<App>,
     caller: Caller,
     PathParam(key): PathParam,

@@ -7,16 +7,29 @@ use knot_server_rules::accounts::manage_users;
 use knot_server_state::{access::Caller, app::App};
 
 use super::{UserResult, respond};
+use crate::api::endpoint::handlers;
 
-/// Disables a user: ends all sessions and connections, on each server as soon as it learns of it.
-///
-/// Nothing is deleted. Requires the permission `users`, and all permissions of the user.
-#[utoipa::path(
-    post, path = "/users/{user}/disable", tag = "users", request_body = DisableUser,
-    responses((status = 200, body = User)),
-    params(("user" = String, Path, description = "The user's name or id."))
-)]
-pub(in crate::api) async fn disable(
+handlers! {
+    /// Disables a user: ends all sessions and connections, on each server as soon as it learns of it.
+    ///
+    /// Nothing is deleted. Requires the permission `users`, and all permissions of the user.
+    DISABLE_USER => disable { request_body = DisableUser, responses((status = 200, body = User)) }
+
+    /// Enables a user again, unless another server disables the user at the same time.
+    ///
+    /// Sessions, API tokens and SSH keys that are still valid work again. Requires the permission
+    /// `users`, and all permissions of the user. If SCIM has deactivated the user, only the identity provider
+    /// can undo that, as long as it has a token.
+    ENABLE_USER => enable { responses((status = 200, body = User)) }
+
+    /// Ends all sessions of a user in browsers, and what was opened with them. API tokens and SSH keys
+    /// stay valid.
+    ///
+    /// Requires the permission `users`, and all permissions of the user.
+    SIGN_OUT_USER => sign_out { responses((status = 200, body = User)) }
+}
+
+async fn disable(
     State(app): State<App>,
     caller: Caller,
     PathParam(key): PathParam,
@@ -26,39 +39,12 @@ pub(in crate::api) async fn disable(
     respond(&app, &caller, &committed)
 }
 
-/// Enables a user again, unless another server disables the user at the same time.
-///
-/// Sessions, API tokens and SSH keys that are still valid work again. Requires the permission
-/// `users`, and all permissions of the user. If SCIM has deactivated the user, only the identity provider
-/// can undo that, as long as it has a token.
-#[utoipa::path(
-    post, path = "/users/{user}/enable", tag = "users",
-    responses((status = 200, body = User)),
-    params(("user" = String, Path, description = "The user's name or id."))
-)]
-pub(in crate::api) async fn enable(
-    State(app): State<App>,
-    caller: Caller,
-    PathParam(key): PathParam,
-) -> UserResult {
+async fn enable(State(app): State<App>, caller: Caller, PathParam(key): PathParam) -> UserResult {
     let committed = manage_users::enable(&app, &caller, &key).await?;
     respond(&app, &caller, &committed)
 }
 
-/// Ends all sessions of a user in browsers, and what was opened with them. API tokens and SSH keys
-/// stay valid.
-///
-/// Requires the permission `users`, and all permissions of the user.
-#[utoipa::path(
-    post, path = "/users/{user}/sign-out", tag = "users",
-    responses((status = 200, body = User)),
-    params(("user" = String, Path, description = "The user's name or id."))
-)]
-pub(in crate::api) async fn sign_out(
-    State(app): State<App>,
-    caller: Caller,
-    PathParam(key): PathParam,
-) -> UserResult {
+async fn sign_out(State(app): State<App>, caller: Caller, PathParam(key): PathParam) -> UserResult {
     let committed = manage_users::sign_out(&app, &caller, &key).await?;
     respond(&app, &caller, &committed)
 }

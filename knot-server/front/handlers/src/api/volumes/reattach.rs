@@ -7,17 +7,19 @@ use knot_server_rules::spaces::volumes::reattach;
 use knot_server_state::{access::Caller, app::App, problem::Problem};
 
 use super::respond;
+use crate::api::endpoint::handlers;
 
-/// Gives a space an archived volume back, from its next start.
-///
-/// The volume that the space has now is archived instead.
-#[utoipa::path(
-    post, path = "/volumes/{volume}/reattach", tag = "volumes", request_body = ReattachVolume,
-    responses((status = 200, body = Volume)),
-    params(("volume" = String, Path,
-        description = "The volume's id, `SPACE:NAME`, or the archived volume's name on its engine."))
-)]
-pub(in crate::api) async fn reattach(
+handlers! {
+    /// Gives a space an archived volume back, from its next start.
+    ///
+    /// The volume that the space has now is archived instead.
+    REATTACH_VOLUME => reattach {
+        request_body = ReattachVolume,
+        responses((status = 200, body = Volume)),
+    }
+}
+
+async fn reattach(
     State(app): State<App>,
     caller: Caller,
     PathParam(key): PathParam,

@@ -10,7 +10,7 @@ use axum::{
 };
 use knot_api::{
     BEHIND_HEADER, BEHIND_REASON_HEADER, BEHIND_URL_HEADER, CAUSALITY_HEADER, PREFER_AVAILABLE,
-    UNKNOWN_HOLDER,
+    UNKNOWN_HOLDER, routes,
 };
 use knot_core::{
     clock::Timestamp,
@@ -31,8 +31,14 @@ use crate::{
 };
 
 /// The beginnings of the paths whose responses do not depend on what a client has seen.
-const UNTRACKED: [&str; 6] =
-    ["/static/", "/failover", "/health", "/agent/", "/scim/", "/api/v1/sign-out"];
+const UNTRACKED: [&str; 6] = [
+    "/static/",
+    routes::outside::FAILOVER.path,
+    "/health",
+    "/agent/",
+    "/scim/",
+    routes::SIGN_OUT.route.path,
+];
 
 /// The kind of a request's client, which decides how it learns of missing changes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -53,7 +59,8 @@ impl Client {
             && cookie(headers, session_cookie_name(https)).is_some();
         // Browsers cannot add a header to links, WebSockets and event streams.
         let is_link = has_session && accept.is_some_and(|accept| accept.contains("text/html"));
-        let is_stream = headers.contains_key(header::SEC_WEBSOCKET_KEY) || path == "/api/v1/events";
+        let is_stream = headers.contains_key(header::SEC_WEBSOCKET_KEY)
+            || path == routes::FOLLOW_EVENTS.route.path;
         let is_page = !path.starts_with("/api/");
         if prefers_available && !has_session && !is_page {
             Self::Available

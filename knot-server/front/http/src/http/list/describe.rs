@@ -4,34 +4,28 @@ use knot_api::ListParams;
 use utoipa::{
     IntoParams as _,
     openapi::{
-        OpenApi, RefOr,
+        RefOr,
         header::HeaderBuilder,
-        path::ParameterIn,
+        path::{Operation, ParameterIn},
         schema::{AnyOfBuilder, ObjectBuilder},
     },
 };
 
-use super::PATHS;
-
-/// Adds the parameters of lists to the description of the API, and what they change in responses.
-pub fn describe(openapi: &mut OpenApi) {
-    for path in PATHS {
-        let item = openapi.paths.paths.get_mut(*path);
-        let Some(operation) = item.and_then(|item| item.get.as_mut()) else { continue };
-        let parameters = ListParams::into_params(|| Some(ParameterIn::Query));
-        let known = operation.parameters.get_or_insert_default();
-        known.extend(parameters.into_iter().map(RefOr::T));
-        let response = operation.responses.responses.get_mut("200");
-        let Some(RefOr::T(response)) = response else { continue };
-        let link = HeaderBuilder::new().description(Some("The URL of the next page."));
-        response.headers.insert("link".to_owned(), RefOr::T(link.build()));
-        let Some(RefOr::T(content)) = response.content.get_mut("application/json") else {
-            continue;
-        };
-        if let Some(complete) = content.schema.take() {
-            let selected = ObjectBuilder::new()
-                .description(Some("With `fields`: the same list, whose items have only these."));
-            content.schema = Some(AnyOfBuilder::new().item(complete).item(selected).into());
-        }
+/// Adds the parameters of lists to the description of a route, and what they change in its response.
+pub fn describe(operation: &mut Operation) {
+    let parameters = ListParams::into_params(|| Some(ParameterIn::Query));
+    let known = operation.parameters.get_or_insert_default();
+    known.extend(parameters.into_iter().map(RefOr::T));
+    let response = operation.responses.responses.get_mut("200");
+    let Some(RefOr::T(response)) = response else { return };
+    let link = HeaderBuilder::new().description(Some("The URL of the next page."));
+    response.headers.insert("link".to_owned(), RefOr::T(link.build()));
+    let Some(RefOr::T(content)) = response.content.get_mut("application/json") else {
+        return;
+    };
+    if let Some(complete) = content.schema.take() {
+        let selected = ObjectBuilder::new()
+            .description(Some("With `fields`: the same list, whose items have only these."));
+        content.schema = Some(AnyOfBuilder::new().item(complete).item(selected).into());
     }
 }

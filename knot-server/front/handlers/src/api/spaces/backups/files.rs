@@ -18,16 +18,23 @@ use knot_server_state::{access::Caller, app::App, problem::Problem};
 use knot_server_views::spaces::backups::files::{FileQuery, directory, unescape};
 use percent_encoding::percent_encode_byte;
 
-/// Lists a directory in a backup.
-#[utoipa::path(
-    get, path = "/spaces/{space}/backups/{backup}/directory", tag = "spaces",
-    responses((status = 200, body = BackupDirectory)),
-    params(
-        ("space" = String, Path, description = "The space's name or id."),
-        ("backup" = String, Path, description = "The backup's id, its first digits, or `latest`."), FileQuery
-    )
-)]
-pub(in crate::api) async fn list(
+use crate::api::endpoint::handlers;
+
+handlers! {
+    /// Lists a directory in a backup.
+    LIST_BACKUP_FILES => list {
+        responses((status = 200, body = BackupDirectory)),
+        params(FileQuery),
+    }
+
+    /// Downloads a file from a backup.
+    DOWNLOAD_BACKUP_FILE => download {
+        responses((status = 200, body = String, content_type = "application/octet-stream")),
+        params(FileQuery),
+    }
+}
+
+async fn list(
     State(app): State<App>,
     caller: Caller,
     PathParam((key, backup)): PathParam<(String, String)>,
@@ -37,16 +44,7 @@ pub(in crate::api) async fn list(
     Ok(caller.answer(Json(directory), &document_token(&space)))
 }
 
-/// Downloads a file from a backup.
-#[utoipa::path(
-    get, path = "/spaces/{space}/backups/{backup}/file", tag = "spaces",
-    responses((status = 200, body = String, content_type = "application/octet-stream")),
-    params(
-        ("space" = String, Path, description = "The space's name or id."),
-        ("backup" = String, Path, description = "The backup's id, its first digits, or `latest`."), FileQuery
-    )
-)]
-pub(in crate::api) async fn download(
+async fn download(
     State(app): State<App>,
     caller: Caller,
     PathParam((key, backup)): PathParam<(String, String)>,

@@ -1,0 +1,29 @@
+//! The routes for volumes.
+
+use super::{entry::routes, route::Need};
+use crate::{Volume, Volumes};
+
+routes! {
+    "volumes" {
+        LIST_VOLUMES = Get "/volumes"
+            => Volumes { volumes: Volume } by ["space", "name", "id", "engine_id"];
+        CREATE_VOLUME = Post "/volumes", action("create-volume", "create volume {volume}");
+        CHANGE_VOLUME = Patch "/volumes/{volume}",
+            action("change-volume", "change volume {volume}"),
+            describe(&[("volume", "The volume's id or name, or `SPACE:NAME`.")]);
+        DELETE_VOLUME = Delete "/volumes/{volume}",
+            action("delete-volume", "delete volume {volume}");
+        DISCARD_VOLUME = Post "/volumes/{volume}/discard",
+            action("discard-volume", "discard volume {volume}"),
+            needs(Need::Removal),
+            describe(&[("volume", "The volume's id, or `SPACE:NAME`.")]);
+        ATTACH_VOLUME = Post "/volumes/{volume}/attach",
+            action("attach-volume", "attach volume {volume}");
+        DETACH_VOLUME = Post "/volumes/{volume}/detach",
+            action("detach-volume", "detach volume {volume}"),
+            needs(Need::Removal);
+        REATTACH_VOLUME = Post "/volumes/{volume}/reattach",
+            action("reattach-volume", "reattach volume {volume}"),
+            describe(&[("volume", "The volume's id, `SPACE:NAME`, or the archived volume's name on its engine.")]);
+    }
+}
