@@ -4,33 +4,30 @@
 //! driver creates the container, adds the agent and the directories of the image's user, and then
 //! starts it. If the server is killed in between, the next start of the same generation completes the
 //! container. A stop removes it, unless it is a `system`.
+//!
+//! `container` creates every container, `sweep` removes orphans, and `engine` sends all requests.
 
 mod agent;
 mod architecture;
-mod archive;
 mod binds;
-mod build;
-mod catalogue;
+mod blueprint;
 mod container;
 mod copies;
 mod editor;
-mod exec;
-mod failure;
+mod engine;
 mod find;
 mod firewall;
-mod flavour;
 mod gate;
 mod identity;
 mod image;
 mod images;
-mod lenient;
+mod labels;
 mod linked;
 mod loopback;
 mod names;
 mod network;
 mod ownership;
 mod pause;
-mod protocol;
 mod pull;
 mod pulled;
 mod scratch;
@@ -40,16 +37,15 @@ pub mod start;
 mod stop;
 mod supervision;
 mod survey;
+mod sweep;
 mod system;
-mod unused;
 mod user;
 mod volume;
 
-use std::{collections::VecDeque, sync::Arc, time::Duration};
+use std::time::Duration;
 
-use bollard::query_parameters::LogsOptionsBuilder;
-use futures_util::{StreamExt, future::BoxFuture};
-use knot_core::agent::system::START_LINE;
+use futures_util::future::BoxFuture;
+use knot_core::agent::{ADDRESSES_PATH, system::START_LINE};
 use knot_reconciler::drivers::{
     Driver, Engine, Error, FoundVolume, Gates, Images, Instance, InstanceSpec, Kept, Labels,
     LeftoversError, MAX_LOG, Owner, Platform, Progress, Services, StartError, StopError, Stopped,
@@ -62,22 +58,11 @@ use uuid::Uuid;
 
 use self::{
     agent::SharedAgent,
-    failure::{is_status, with_timeout},
-    flavour::{Client, Flavour},
-    protocol::{About, EngineResult},
+    engine::{Client, EngineResult, Entry, Failure, Flavour},
     survey::Remembered,
-    unused::Unused,
+    sweep::Unused,
 };
 use super::locks::Locks;
-
-/// How long an engine may take to answer a query.
-const RESPONSE_TIMEOUT: Duration = Duration::from_secs(30);
-/// How long an engine may take to change something. Creating and removing are slow on a busy disk.
-const OPERATION_TIMEOUT: Duration = Duration::from_secs(120);
-/// How often to check whether the engine has completed an operation.
-const POLL_INTERVAL: Duration = Duration::from_millis(100);
-/// Maximum grace period of a stop.
-const MAX_GRACE: Duration = Duration::from_secs(3600);
 
 /// The driver for a Docker or Podman engine.
 pub struct Docker {
@@ -171,16 +156,25 @@ impl Docker {
 
     /// Creates a client that speaks the engine's version of the API.
     async fn connect(&self) -> EngineResult<Client> {
-        let client = match &self.host {
-            Some(host) => bollard::Docker::connect_with_host(host)?,
-            None => self.flavour.connect()?,
-        };
-        let about = About::new(with_timeout(RESPONSE_TIMEOUT, client.version()).await?)?;
-        let version = about.api;
-        let api = client.with_request_modifier(move |request| protocol::correct(request, version));
-        let client = Client { api, flavour: self.flavour, about: Arc::new(about) };
+        let client = Client::connect(self.flavour, self.host.as_deref()).await?;
         *self.client.lock() = Some(client.clone());
         Ok(client)
+    }
+
+    /// Does something with the engine. `action` describes it in errors.
+    async fn ask<T, F: Future<Output = EngineResult<T>>>(
+        &self,
+        action: &'static str,
+        request: impl FnOnce(Client) -> F,
+    ) -> Result<T, Error> {
+        let done = async { request(self.client().await?).await };
+        done.await.map_err(self.failed(action))
+    }
+
+    /// Returns the conversion of a failure during `action`.
+    fn failed(&self, action: &'static str) -> impl Fn(Failure) -> Error + Copy {
+        let flavour = self.flavour;
+        move |failure| flavour.engine(action, failure)
     }
 
     async fn version(&self) -> EngineResult<Engine> {
@@ -193,7 +187,7 @@ impl Docker {
 
     async fn machine(&self, client: &Client) -> Machine {
         let ask = || async {
-            let info = with_timeout(RESPONSE_TIMEOUT, client.api.info()).await?;
+            let info = client.info().await?;
             let mut options = info.security_options.iter().flatten();
             EngineResult::Ok(Machine {
                 memory: info.mem_total.and_then(|bytes| u64::try_from(bytes).ok()),
@@ -204,22 +198,7 @@ impl Docker {
     }
 
     async fn read_log(&self, container: &str, bytes: usize) -> EngineResult<Vec<u8>> {
-        let bytes = bytes.min(MAX_LOG);
-        let client = self.client().await?;
-        // The last `bytes` bytes are always within the last `bytes` lines.
-        let options = LogsOptionsBuilder::new().stdout(true).stderr(true);
-        let options = options.tail(&bytes.to_string()).build();
-        let mut output = Box::pin(client.api.logs(container, Some(options)));
-        let mut last = VecDeque::new();
-        while let Some(chunk) =
-            with_timeout(RESPONSE_TIMEOUT, async { output.next().await.transpose() })
-                .await
-                .or_else(|failure| if is_status(&failure, 404) { Ok(None) } else { Err(failure) })?
-        {
-            last.extend(chunk.as_ref());
-            last.drain(..last.len().saturating_sub(bytes));
-        }
-        let mut last = Vec::from(last);
+        let mut last = self.client().await?.output(container, bytes.min(MAX_LOG)).await?;
         // A system also has the output of its earlier starts.
         if let Some(at) =
             last.windows(START_LINE.len()).rposition(|line| line == START_LINE.as_bytes())
@@ -262,11 +241,7 @@ impl Driver for Docker {
     }
 
     fn probe(&self) -> BoxFuture<'_, Result<Engine, Error>> {
-        Box::pin(async {
-            self.version()
-                .await
-                .map_err(|failure| self.flavour.engine("return its version", failure))
-        })
+        Box::pin(async { self.version().await.map_err(self.failed("return its version")) })
     }
 
     fn start<'a>(
@@ -312,10 +287,7 @@ impl Driver for Docker {
         volume: &'a VolumeSpec,
     ) -> BoxFuture<'a, Result<(), VolumeError>> {
         Box::pin(async move {
-            let client = self
-                .client()
-                .await
-                .map_err(|failure| self.flavour.engine("create a volume", failure))?;
+            let client = self.client().await.map_err(self.failed("create a volume"))?;
             match self.is_container(&client, volume).await? {
                 true => Ok(()),
                 false => volume::ensure(&client, self.owner, volume).await,
@@ -325,10 +297,7 @@ impl Driver for Docker {
 
     fn remove_volume(&self, volume: Uuid) -> BoxFuture<'_, Result<(), VolumeError>> {
         Box::pin(async move {
-            let client = self
-                .client()
-                .await
-                .map_err(|failure| self.flavour.engine("remove a volume", failure))?;
+            let client = self.client().await.map_err(self.failed("remove a volume"))?;
             self.remove_volume_or_system(&client, volume).await
         })
     }
@@ -336,7 +305,7 @@ impl Driver for Docker {
     fn list_volumes(&self) -> BoxFuture<'_, Result<Option<Vec<FoundVolume>>, Error>> {
         Box::pin(async {
             let found = async { self.list_volumes_and_systems(&self.client().await?).await };
-            found.await.map(Some).map_err(|failure| self.flavour.engine("list volumes", failure))
+            found.await.map(Some).map_err(self.failed("list volumes"))
         })
     }
 
@@ -355,7 +324,7 @@ impl Driver for Docker {
                 return Err(LeftoversError::InUse(Box::new(labels)));
             }
             // A removed container leaves nothing else behind.
-            self.remove_unused_for(self.keep).await;
+            self.sweep(self.keep).await;
             Ok(())
         })
     }
@@ -365,13 +334,10 @@ impl Driver for Docker {
         instance: &'a Instance,
         json: &'a [u8],
     ) -> BoxFuture<'a, Result<(), Error>> {
-        Box::pin(async move {
-            let written =
-                async { agent::write_addresses(&self.client().await?, &instance.id.0, json).await };
-            written
-                .await
-                .map_err(|failure| self.flavour.engine("copy addresses into a container", failure))
-        })
+        Box::pin(self.ask("copy addresses into a container", move |client| async move {
+            let file = Entry::file(ADDRESSES_PATH, 0o644, json);
+            client.unpack(&instance.id.0, "/", &[file]).await
+        }))
     }
 
     fn share_editor<'a>(
@@ -387,12 +353,12 @@ impl Driver for Docker {
                 return Ok(());
             }
             let filled = self.fill_editor(&client, checksum, archive).await;
-            filled.map_err(|failure| self.flavour.engine("unpack the editor", failure))
+            filled.map_err(self.failed("unpack the editor"))
         })
     }
 
     fn remove_unused(&self, which: Kept) -> BoxFuture<'_, ()> {
-        Box::pin(self.remove_unused_for(match which {
+        Box::pin(self.sweep(match which {
             Kept::Expired => self.keep,
             Kept::All => Duration::ZERO,
         }))
@@ -405,7 +371,7 @@ impl Driver for Docker {
     ) -> BoxFuture<'a, Result<Vec<u8>, Error>> {
         Box::pin(async move {
             let read = self.read_log(&instance.id.0, bytes).await;
-            read.map_err(|failure| self.flavour.engine("read a container's output", failure))
+            read.map_err(self.failed("read a container's output"))
         })
     }
 }

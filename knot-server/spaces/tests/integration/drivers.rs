@@ -19,6 +19,7 @@ mod isolation;
 mod nomad_jobs;
 mod nomad_sharing;
 mod nomad_volumes;
+mod sweep;
 
 use std::{sync::Arc, time::Duration};
 

@@ -5,16 +5,14 @@
 //! a new volume, so the agent never changes under a running space.
 
 use bollard::models::{ContainerInspectResponse, Mount, MountType, MountVolumeOptions};
-use knot_core::agent::{ADDRESSES_PATH, gate};
+use knot_core::agent::gate;
 use knot_reconciler::drivers::{InstanceSpec, Owner, instance::CLUSTER};
 use uuid::Uuid;
 
 use super::{
     Docker,
-    archive::{self, Access, Entry, Kind},
-    flavour::{Client, Flavour},
+    engine::{Access, Client, EngineResult, Entry, Flavour, Kind},
     ownership::Ownership,
-    protocol::EngineResult,
     scratch::Scratch,
 };
 
@@ -100,13 +98,16 @@ impl Default for SharedAgent {
 impl Docker {
     /// Chooses where the agent of a new container is stored.
     pub(super) fn agent_source(&self, spec: &InstanceSpec, ownership: &Ownership) -> Source {
-        if self.flavour == Flavour::Podman
-            || can_write_through_mounts(spec)
-            || ownership.has_spare_home()
-        {
-            return Source::Own;
+        let needs_own = can_write_through_mounts(spec) || ownership.has_spare_home();
+        if needs_own { Source::Own } else { self.usual_agent_source() }
+    }
+
+    /// Returns where the agent is stored for a container that cannot change it.
+    pub(super) fn usual_agent_source(&self) -> Source {
+        match self.flavour {
+            Flavour::Docker => Source::Shared(self.shared_agent.volume.clone()),
+            Flavour::Podman => Source::Own,
         }
-        Source::Shared(self.shared_agent.volume.clone())
     }
 
     /// Makes sure that a container of this image has the complete agent.
@@ -122,31 +123,20 @@ impl Docker {
         let Source::Shared(volume) = source else {
             let directory = Entry { path: ".knot", access: Access::ROOT, content: None };
             let entries = [directory, file(".knot/agent", agent)];
-            return archive::unpack(client, container, "/", &entries).await;
+            return client.unpack(container, "/", &entries).await;
         };
         let _filling = self.shared_agent.filling.lock().await;
         // Checked at each start, because an operator may have pruned the volume.
         let marker = format!("{DIRECTORY}/{MARKER}");
-        if archive::kind(client, container, &marker).await? != Kind::Missing {
+        if client.kind(container, &marker).await? != Kind::Missing {
             return Ok(());
         }
         let volumes = std::slice::from_ref(volume);
-        let scratch = Scratch::create(client, self.owner, &self.scratches, image, volumes).await?;
+        let scratch = self.scratch(client, image, volumes).await?;
         let entries = [file("agent", agent), file(MARKER, &[])];
         let path = Scratch::path_of(volume);
-        let unpacked = archive::unpack(client, &scratch.name, &path, &entries).await;
+        let unpacked = client.unpack(&scratch.name, &path, &entries).await;
         scratch.remove(client).await;
         unpacked
     }
-}
-
-/// Writes the file with the addresses of servers into a running container.
-pub(super) async fn write_addresses(
-    client: &Client,
-    container: &str,
-    json: &[u8],
-) -> EngineResult<()> {
-    let (path, access) =
-        (ADDRESSES_PATH.trim_start_matches('/'), Access { mode: 0o644, ..Access::ROOT });
-    archive::unpack(client, container, "/", &[Entry { path, access, content: Some(json) }]).await
 }

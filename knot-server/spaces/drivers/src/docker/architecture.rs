@@ -8,7 +8,10 @@ use std::time::Duration;
 use knot_agent_binary::Architecture;
 use knot_reconciler::drivers::{Instance, Progress, StartError, State};
 
-use super::{Docker, POLL_INTERVAL, find::state, flavour::Client, lenient::inspect, stop::remove};
+use super::{
+    Docker,
+    engine::{Client, POLL_INTERVAL},
+};
 
 /// How long a container may take to fail. Engines report a start before they execute its program.
 const TRIAL: Duration = Duration::from_secs(3);
@@ -85,18 +88,14 @@ impl Docker {
             return Ok(instance);
         }
         // If this fails, the next stop removes the container.
-        remove(client, &instance.id.0).await.ok();
+        client.remove(&instance.id.0).await.ok();
         Err(mismatch.error())
     }
 }
 
 /// Waits until a container has exited.
 async fn exited(client: &Client, id: &str) {
-    loop {
-        let found = inspect(client, id).await.ok().flatten().and_then(|details| details.state);
-        if let Some(State::Ended(_)) = found.map(state) {
-            return;
-        }
+    while !matches!(client.state(id).await, Ok(Some(State::Ended(_)))) {
         tokio::time::sleep(POLL_INTERVAL).await;
     }
 }

@@ -6,19 +6,16 @@
 
 use std::path::Path;
 
-use bollard::models::{Mount, MountType, MountVolumeOptions};
+use bollard::models::Mount;
 use knot_reconciler::drivers::{Progress, ServiceSpec};
 use uuid::Uuid;
 
 use super::{
-    Docker, OPERATION_TIMEOUT,
-    archive::{self, Kind},
+    Docker,
     copies::Copy,
-    failure::with_timeout,
-    flavour::{Client, Flavour},
+    engine::{Client, EngineResult, Flavour, Kind},
     image::Image,
-    protocol::EngineResult,
-    scratch::{Scratch, bare},
+    scratch::{bare, mount_as_is},
     volume,
 };
 
@@ -48,8 +45,8 @@ impl Docker {
     ) -> EngineResult<Binds> {
         let (mut binds, checkout) = (Binds::default(), spec.container.checkout.as_ref());
         for (target, source) in spec.copies.clone() {
-            let (source, kind) = match archive::kind(client, from, &source).await? {
-                Kind::Link(real) => (real.clone(), archive::kind(client, from, &real).await?),
+            let (source, kind) = match client.kind(from, &source).await? {
+                Kind::Link(real) => (real.clone(), client.kind(from, &real).await?),
                 kind => (source, kind),
             };
             if kind == Kind::Missing {
@@ -117,15 +114,13 @@ impl Docker {
         for mount in mounts {
             let target = mount.target.clone().unwrap_or_default();
             let Ok(rest) = Path::new(&target).strip_prefix(link) else { continue };
-            let mut body = bare(&image.id, &[&format!("/.knot-{}", Uuid::new_v4())], Vec::new());
-            body.host_config.get_or_insert_default().mounts = Some(vec![mount.clone()]);
-            let scratch = Scratch::of(client, self.owner, &self.scratches, body).await?;
+            let program = format!("/.knot-{}", Uuid::new_v4());
+            let container = bare(&image.id, &[&program], vec![mount.clone()]);
+            let scratch = self.create_scratch(client, &container).await?;
             // Docker fills a volume when it creates the container. Podman does so at a start, also at this one,
             // which fails because no image has that program.
             if client.flavour == Flavour::Podman {
-                with_timeout(OPERATION_TIMEOUT, client.api.start_container(&scratch.name, None))
-                    .await
-                    .ok();
+                client.start(&scratch.name).await.ok();
             }
             scratch.remove(client).await;
             mount.target = Some(format!("{destination}/{}", rest.display()));
@@ -147,21 +142,12 @@ impl Binds {
         }
         let links: Vec<_> =
             self.links.iter().map(|(link, to)| (link.as_str(), to.as_str())).collect();
-        if links.is_empty() { Ok(()) } else { archive::link(client, to, &links).await }
+        if links.is_empty() { Ok(()) } else { client.link(to, &links).await }
     }
 }
 
 fn mount(volume: String, part: Option<String>, target: &str, is_read_only: bool) -> Mount {
-    Mount {
-        typ: Some(MountType::VOLUME),
-        source: Some(volume),
-        target: Some(target.to_owned()),
-        read_only: Some(is_read_only),
-        volume_options: Some(MountVolumeOptions {
-            no_copy: Some(true),
-            subpath: part,
-            ..Default::default()
-        }),
-        ..Mount::default()
-    }
+    let mut mount = Mount { read_only: Some(is_read_only), ..mount_as_is(volume, target) };
+    mount.volume_options.get_or_insert_default().subpath = part;
+    mount
 }

@@ -1,201 +1,268 @@
-//! The configuration of a container.
+//! The one place in which the driver creates containers. Each gets the labels, limits and rights of its [`Role`].
+//!
+//! A system stores a hash of its request. If the request of an instance or a service changes, even from `None` to an
+//! empty list, each system moves into a new container at its next start.
 
-use std::collections::HashMap;
+#[cfg(test)]
+mod tests;
 
-use bollard::{
-    models::{
-        ContainerCreateBody, DeviceMapping, HealthConfig, HostConfig, HostConfigLogConfig, Mount,
-        MountType, PortBinding, RestartPolicy, RestartPolicyNameEnum,
-    },
-    query_parameters::CreateContainerOptionsBuilder,
+use std::{collections::HashMap, net::IpAddr};
+
+use bollard::models::{
+    ContainerCreateBody, DeviceMapping, HealthConfig, HostConfig, HostConfigLogConfig, Mount,
+    PortBinding, RestartPolicy, RestartPolicyNameEnum,
 };
-use knot_core::model::{Port, Protocol};
+use knot_core::{
+    agent::workspace::Restart,
+    model::{Port, Protocol},
+};
 use knot_reconciler::drivers::{
-    InstanceId, InstanceSpec, Labels, MilliCpus, StartError, instance::USER,
+    Instance, InstanceSpec, MilliCpus, Owner, ServiceSpec,
+    instance::{CLUSTER, USER},
 };
+use uuid::Uuid;
 
 use super::{
-    OPERATION_TIMEOUT,
-    agent::{AGENT_PATH, Source, gate_mount},
-    editor,
-    failure::{self, is_name_taken, is_status, with_timeout},
-    flavour::{Client, Flavour},
-    image::{self, Image},
-    loopback::Ipv6Loopback,
-    names::name,
-    network::Network,
-    ownership::Ownership,
-    settings::Settings,
-    volume,
+    engine::{Client, EngineResult},
+    labels,
 };
 
-/// The inputs for creating a container.
-pub(super) struct Blueprint<'a> {
-    pub(super) spec: &'a InstanceSpec,
-    pub(super) labels: &'a Labels,
-    pub(super) image: &'a Image,
-    pub(super) network: &'a Network,
-    pub(super) loopback: &'a Ipv6Loopback,
-    pub(super) agent: &'a Source,
-    pub(super) ownership: &'a Ownership,
-    /// The memory of the engine's machine in bytes, if it is known.
-    pub(super) machine_memory: Option<u64>,
-    /// The container whose system a helper reads.
-    pub(super) visited: Option<&'a str>,
-}
-
-/// Label with the description of a container that will be saved, and so of its image.
-pub(super) const DESCRIPTION: &str = "knot.description";
-
+/// Maximum number of processes and threads in a container that runs only the agent's program.
+const OWN_PROCESSES: u64 = 1_024;
+/// The memory limit of a gate, in bytes. It includes the kernel's buffers.
+const GATE_MEMORY: u64 = 256 << 20;
+/// How often the engine starts a gate again that has failed.
+const GATE_RESTARTS: i64 = 100;
+/// The labels that differ between the starts of one system. Its name has the current values.
+const PER_START: [&str; 3] = ["knot.generation", "knot.config-hash", labels::DESCRIPTION];
 /// The capabilities that an engine inside a container needs: for mounts and namespaces, for networks, and for
 /// `docker exec` in a container of another user.
 const ENGINE_CAPABILITIES: [&str; 3] = ["SYS_ADMIN", "NET_ADMIN", "SYS_PTRACE"];
 /// The default profiles forbid an engine `keyctl` and `pivot_root`, and all mounts.
 const ENGINE_OPTIONS: [&str; 3] = ["seccomp=unconfined", "apparmor=unconfined", "label=disable"];
 
-/// The outcome of creating a container.
-pub(super) enum Created {
-    /// The container was created.
-    New(InstanceId),
-    /// Something else has its name.
-    NameTaken(String),
+/// A container to create.
+pub(super) struct Container<'a> {
+    pub(super) role: Role<'a>,
+    pub(super) image: String,
+    pub(super) program: Program,
+    /// The network mode, in the notation of engines.
+    pub(super) network: String,
+    /// Further host names, each `NAME:ADDRESS`.
+    pub(super) hosts: Option<Vec<String>>,
+    pub(super) sysctls: Option<HashMap<String, String>>,
+    pub(super) mounts: Vec<Mount>,
+    /// The system that the container will keep.
+    pub(super) system: Option<SystemLabels>,
 }
 
-pub(super) async fn create(
-    client: &Client,
-    blueprint: &Blueprint<'_>,
-    body: ContainerCreateBody,
-) -> Result<Created, StartError> {
-    let Blueprint { spec, labels, .. } = blueprint;
-    let name = name(spec, labels);
-    let options = CreateContainerOptionsBuilder::new().name(&name).build();
-    match with_timeout(OPERATION_TIMEOUT, client.api.create_container(Some(options), body)).await {
-        Ok(created) => Ok(Created::New(InstanceId(created.id))),
-        Err(failure) if is_name_taken(&failure) => Ok(Created::NameTaken(name)),
-        // The image existed a moment ago, and was removed since. So can the network.
-        Err(failure)
-            if is_status(&failure, 404)
-                && !failure::engine_message(&failure).starts_with("network ") =>
-        {
-            Err(StartError::Image {
-                image: image::full_name(&spec.image),
-                cause: failure::engine_message(&failure),
-            })
+/// The purpose of a container.
+#[derive(Clone, Copy)]
+pub(super) enum Role<'a> {
+    /// A space, a builder or a helper. A helper reads the system in the `visited` container.
+    Instance { spec: &'a InstanceSpec, machine_memory: Option<u64>, visited: Option<&'a str> },
+    /// A service of an instance.
+    Service { spec: &'a ServiceSpec, instance: &'a Instance },
+    /// The gate of the `served` container. It reaches the engine's machine at `host`.
+    Gate { spec: &'a InstanceSpec, served: &'a str, host: Option<IpAddr> },
+    /// Gives access to files, packs or unpacks a system, or only holds one.
+    Scratch,
+}
+
+/// The first process of a container. `None` leaves a setting to the image.
+#[derive(Clone, Default)]
+pub(super) struct Program {
+    pub(super) entrypoint: Option<Vec<String>>,
+    pub(super) cmd: Option<Vec<String>>,
+    pub(super) user: Option<String>,
+    pub(super) working_dir: Option<String>,
+    pub(super) env: Option<Vec<String>>,
+}
+
+/// The values of a system's [labels].
+pub(super) struct SystemLabels {
+    pub(super) id: Uuid,
+    pub(super) origin: String,
+    pub(super) settings: String,
+}
+
+impl Program {
+    pub(super) fn as_root(command: &[&str]) -> Self {
+        Self {
+            entrypoint: Some(command.iter().map(|word| (*word).to_owned()).collect()),
+            user: Some("0:0".to_owned()),
+            working_dir: Some("/".to_owned()),
+            ..Self::default()
         }
-        Err(failure) => Err(client.flavour.create(failure)),
     }
 }
 
-pub(super) fn body(
-    flavour: Flavour,
-    blueprint: &Blueprint<'_>,
-) -> Result<ContainerCreateBody, StartError> {
-    let Blueprint { spec, labels, image, network, ownership, .. } = *blueprint;
-    let environment =
-        Settings::new(flavour, spec, labels, image, network.host, ownership)?.variables();
-    let mut all_labels = labels.to_map();
-    all_labels.insert(USER.to_owned(), spec.user.unwrap_or_default().to_string());
-    all_labels.extend(spec.description.clone().map(|text| (DESCRIPTION.to_owned(), text)));
-    Ok(ContainerCreateBody {
-        image: Some(image::full_name(&spec.image)),
-        hostname: Some(spec.slug(63)),
-        entrypoint: Some(vec![AGENT_PATH.to_owned()]),
-        cmd: Some(Vec::new()),
-        // Such an agent must read and set every owner.
-        user: spec.runs_as_root().then(|| "0:0".to_owned()),
+impl<'a> Container<'a> {
+    /// Returns a container without a network.
+    pub(super) fn new(role: Role<'a>, image: &str, program: Program, mounts: Vec<Mount>) -> Self {
+        let (image, network) = (image.to_owned(), "none".to_owned());
+        Self { role, image, program, network, hosts: None, sysctls: None, mounts, system: None }
+    }
+
+    /// Creates the container, and returns its id. The caller adds files, and then starts it.
+    pub(super) async fn create(
+        &self,
+        client: &Client,
+        owner: Owner,
+        name: &str,
+    ) -> EngineResult<String> {
+        Box::pin(client.create(name, self.request(owner))).await
+    }
+
+    /// Returns the settings that a system can change only with a new container.
+    pub(super) fn fixed_settings(&self, owner: Owner) -> ContainerCreateBody {
+        let mut labels = self.role.labels(owner);
+        labels.retain(|name, _| !PER_START.contains(&name.as_str()));
+        ContainerCreateBody { image: None, labels: Some(labels), ..self.request(owner) }
+    }
+
+    fn request(&self, owner: Owner) -> ContainerCreateBody {
+        let mut labels = self.role.labels(owner);
+        if let Some(SystemLabels { id, origin, settings }) = &self.system {
+            labels.extend(Role::Scratch.labels(owner));
+            labels.insert(labels::SYSTEM.to_owned(), id.to_string());
+            labels.insert(labels::SYSTEM_ORIGIN.to_owned(), origin.clone());
+            labels.insert(labels::SYSTEM_SETTINGS.to_owned(), settings.clone());
+        }
+        let (processes, memory, cpus) = self.role.limits();
+        let log = [("max-size", "2m"), ("max-file", "2")];
+        let (mut body, mut host) = self.role.settings();
+        host.pids_limit = Some(signed(processes));
+        // Without the second, engines allow the same amount again in swap.
+        (host.memory, host.memory_swap) = (memory.map(signed), memory.map(signed));
+        host.nano_cpus = cpus.map(|MilliCpus(milli)| i64::from(milli).saturating_mul(1_000_000));
+        host.log_config = Some(HostConfigLogConfig {
+            typ: Some("json-file".to_owned()),
+            config: Some(log.map(|(key, value)| (key.to_owned(), value.to_owned())).into()),
+        });
+        (host.network_mode, host.mounts) = (Some(self.network.clone()), Some(self.mounts.clone()));
+        (host.extra_hosts, host.sysctls) = (self.hosts.clone(), self.sysctls.clone());
         // Nothing reads the result of the image's check, and its runs would count as use.
-        healthcheck: Some(no_health_check()),
-        env: Some(environment),
-        labels: Some(all_labels),
-        exposed_ports: Some(spec.published.iter().map(port_key).collect()),
-        stop_signal: Some("SIGTERM".to_owned()),
-        // An engine that shuts down waits this long for the agent.
-        stop_timeout: Some(i64::try_from(spec.launch.stop_limit().as_secs()).unwrap_or(i64::MAX)),
-        host_config: Some(host_config(blueprint)),
-        ..ContainerCreateBody::default()
-    })
+        body.healthcheck =
+            Some(HealthConfig { test: Some(vec!["NONE".to_owned()]), ..HealthConfig::default() });
+        (body.image, body.labels) = (Some(self.image.clone()), Some(labels));
+        body.host_config = Some(host);
+        let Program { entrypoint, cmd, user, working_dir, env } = self.program.clone();
+        ContainerCreateBody { entrypoint, cmd, user, working_dir, env, ..body }
+    }
 }
 
-fn host_config(blueprint: &Blueprint<'_>) -> HostConfig {
-    let Blueprint { spec, labels, network, agent, ownership, machine_memory, visited, .. } =
-        *blueprint;
-    let signed = |bytes| i64::try_from(bytes).unwrap_or(i64::MAX);
-    let memory = spec.memory.map(signed);
-    let volumes = spec.mounts.iter().map(|mount| Mount {
-        typ: Some(MountType::VOLUME),
-        source: Some(volume::name(labels.owner, mount.volume.id)),
-        target: Some(ownership.mount_point(&mount.path).to_owned()),
-        ..Mount::default()
-    });
-    let bind_mounts = spec.bind_mounts.iter().map(|bind_mount| Mount {
-        typ: Some(MountType::BIND),
-        source: Some(bind_mount.source.clone()),
-        target: Some(bind_mount.path.clone()),
-        read_only: Some(bind_mount.read_only),
-        ..Mount::default()
-    });
-    let (dropped, mut added): (Vec<_>, Vec<_>) =
-        spec.capabilities.iter().cloned().partition(|capability| capability.starts_with('-'));
-    // With it, the helper can open the root of any process. Without it, none of them can look into the helper.
-    added.extend(visited.map(|_| "SYS_PTRACE".to_owned()));
-    let mut options = Vec::from_iter((!spec.allow_sudo).then(|| "no-new-privileges".to_owned()));
-    if spec.launch.runs_engine {
-        added.extend(ENGINE_CAPABILITIES.map(str::to_owned));
-        options.extend(ENGINE_OPTIONS.map(str::to_owned));
+impl Role<'_> {
+    fn labels(self, owner: Owner) -> HashMap<String, String> {
+        let mut all = HashMap::from([(CLUSTER.to_owned(), owner.cluster.to_string())]);
+        let mut add = |key: &str, value: &dyn ToString| {
+            all.insert(key.to_owned(), value.to_string());
+        };
+        match self {
+            Self::Instance { spec, .. } => {
+                add(USER, &spec.user.unwrap_or_default());
+                spec.description.iter().for_each(|text| add(labels::DESCRIPTION, text));
+                all.extend(spec.labels(owner).to_map());
+            }
+            Self::Service { spec, instance } => {
+                add(labels::SERVICE, &spec.name);
+                add(labels::SERVICE_HOME, &owner.home);
+                add(labels::SERVICE_SPACE, &instance.labels.space);
+                add(labels::SERVICE_CONTAINER, &instance.id);
+                if spec.container.restart != Restart::Never {
+                    add(labels::SUPERVISED, &"");
+                }
+            }
+            Self::Gate { spec, served, host } => {
+                add(USER, &spec.user.unwrap_or_default());
+                add(labels::GATE_HOME, &owner.home);
+                add(labels::GATE_SPACE, &spec.launch.space);
+                add(labels::GATE_CONTAINER, &served);
+                add(labels::GATE_HOST, &host.map(|ip| ip.to_string()).unwrap_or_default());
+            }
+            Self::Scratch => add(labels::SCRATCH, &owner.home),
+        }
+        all
     }
-    let dropped = dropped.iter().map(|capability| capability.trim_start_matches('-').to_owned());
-    // Without a network, an engine does not list it.
-    let own_name = spec.outgoing.as_ref().map(|_| format!("{}:127.0.1.1", spec.slug(63)));
+
+    /// Returns the limits of processes, of memory in bytes, and of CPU.
+    fn limits(self) -> (u64, Option<u64>, Option<MilliCpus>) {
+        match self {
+            Self::Instance { spec, .. }
+            | Self::Service { spec: ServiceSpec { container: spec, .. }, .. } => {
+                (spec.process_limit(), spec.memory, spec.cpus)
+            }
+            Self::Gate { .. } => (OWN_PROCESSES, Some(GATE_MEMORY), None),
+            // A memory limit could keep owners from their files: a system can have any number of them, and
+            // an engine may lack the controller. Every space needs the one for processes anyway.
+            Self::Scratch => (OWN_PROCESSES, None, None),
+        }
+    }
+
+    /// Returns the rights, and the settings that only this role has.
+    fn settings(self) -> (ContainerCreateBody, HostConfig) {
+        let (mut body, mut host) = (ContainerCreateBody::default(), HostConfig::default());
+        let restart =
+            |name, maximum_retry_count| RestartPolicy { name: Some(name), maximum_retry_count };
+        match self {
+            Self::Instance { spec, machine_memory, visited } => {
+                host = instance_rights(spec, visited);
+                host.shm_size = spec.shared_memory(machine_memory).map(signed);
+                host.port_bindings = Some(spec.published.iter().map(binding).collect());
+                // The home decides when a space starts, not the engine.
+                host.restart_policy = Some(restart(RestartPolicyNameEnum::NO, None));
+                body.hostname = Some(spec.slug(63));
+                body.exposed_ports = Some(spec.published.iter().map(port_key).collect());
+                body.stop_signal = Some("SIGTERM".to_owned());
+                // An engine that shuts down waits this long for the agent.
+                body.stop_timeout = Some(signed(spec.launch.stop_limit().as_secs()));
+            }
+            Self::Service { spec, .. } => host = restrictions(&spec.container),
+            Self::Gate { .. } => {
+                host.cap_drop = Some(vec!["ALL".to_owned()]);
+                host.security_opt = Some(vec!["no-new-privileges".to_owned()]);
+                // Without its gate, the agent reaches no server. The home may be down then.
+                host.restart_policy =
+                    Some(restart(RestartPolicyNameEnum::ON_FAILURE, Some(GATE_RESTARTS)));
+                body.stop_signal = Some("SIGKILL".to_owned());
+            }
+            Self::Scratch => {}
+        }
+        (body, host)
+    }
+}
+
+/// Returns the settings of a template that confine both an instance and its services.
+fn restrictions(spec: &InstanceSpec) -> HostConfig {
+    let dropped = spec.capabilities.iter().filter(|name| name.starts_with('-'));
     HostConfig {
-        network_mode: Some(network.mode.clone()),
-        sysctls: blueprint.loopback.settings(&network.mode),
-        pid_mode: visited.map(|container| format!("container:{container}")),
-        pids_limit: Some(i64::try_from(spec.process_limit()).unwrap_or(i64::MAX)),
-        security_opt: Some(options).filter(|options| !options.is_empty()),
-        memory,
-        // Without this, engines allow the same amount again in swap.
-        memory_swap: memory,
-        shm_size: spec.shared_memory(machine_memory).map(signed),
-        nano_cpus: spec.cpus.map(|MilliCpus(milli)| i64::from(milli).saturating_mul(1_000_000)),
-        mounts: Some(
-            volumes
-                .chain(bind_mounts)
-                .chain(agent.mount(labels.owner))
-                .chain(editor::mount(labels.owner, spec))
-                .chain(gate_mount(labels.owner, spec))
-                .collect(),
-        ),
-        port_bindings: Some(spec.published.iter().map(binding).collect()),
-        cap_add: Some(added),
-        cap_drop: Some(dropped.collect()),
-        devices: Some(spec.devices.iter().map(|device| device_mapping(device)).collect()),
-        // The home decides when a space starts, not the engine.
-        restart_policy: Some(RestartPolicy {
-            name: Some(RestartPolicyNameEnum::NO),
-            maximum_retry_count: None,
-        }),
-        log_config: Some(bounded_log()),
-        extra_hosts: Some(
-            spec.hosts.iter().map(|(name, ip)| format!("{name}:{ip}")).chain(own_name).collect(),
-        ),
+        cap_drop: Some(dropped.map(|name| name.trim_start_matches('-').to_owned()).collect()),
+        security_opt: (!spec.allow_sudo).then(|| vec!["no-new-privileges".to_owned()]),
         runtime: spec.runtime.clone(),
-        privileged: Some(spec.privileged),
         ..HostConfig::default()
     }
 }
 
-pub(super) fn no_health_check() -> HealthConfig {
-    HealthConfig { test: Some(vec!["NONE".to_owned()]), ..HealthConfig::default() }
+fn instance_rights(spec: &InstanceSpec, visited: Option<&str>) -> HostConfig {
+    let (mut host, mut added) = (restrictions(spec), spec.capabilities.clone());
+    added.retain(|name| !name.starts_with('-'));
+    // With it, the helper can open the root of any process. Without it, none of them can look into the helper.
+    added.extend(visited.map(|_| "SYS_PTRACE".to_owned()));
+    if spec.launch.runs_engine {
+        added.extend(ENGINE_CAPABILITIES.map(str::to_owned));
+        host.security_opt.get_or_insert_default().extend(ENGINE_OPTIONS.map(str::to_owned));
+    }
+    HostConfig {
+        cap_add: Some(added),
+        pid_mode: visited.map(|container| format!("container:{container}")),
+        devices: Some(spec.devices.iter().map(|device| device_mapping(device)).collect()),
+        privileged: Some(spec.privileged),
+        ..host
+    }
 }
 
-pub(super) fn bounded_log() -> HostConfigLogConfig {
-    HostConfigLogConfig {
-        typ: Some("json-file".to_owned()),
-        config: Some(HashMap::from([
-            ("max-size".to_owned(), "2m".to_owned()),
-            ("max-file".to_owned(), "2".to_owned()),
-        ])),
-    }
+fn signed(number: u64) -> i64 {
+    i64::try_from(number).unwrap_or(i64::MAX)
 }
 
 /// Returns a container's port in the notation of engines.

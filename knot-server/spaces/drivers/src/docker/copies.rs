@@ -5,11 +5,7 @@ use std::{io, path::Path};
 use bollard::models::{Mount, MountType, MountVolumeOptions};
 use knot_reconciler::drivers::Progress;
 
-use super::{
-    archive::{self, Kind},
-    flavour::Client,
-    protocol::EngineResult,
-};
+use super::engine::{Client, EngineResult, Kind};
 
 /// Maximum size of the archive of a file or directory, in bytes.
 const MAX_COPY: usize = 32 << 20;
@@ -44,7 +40,7 @@ impl Copy {
         progress: &Progress,
     ) -> EngineResult<()> {
         let Self { source, target, .. } = self;
-        let Some(original) = archive::download(client, from, source, MAX_COPY).await? else {
+        let Some(original) = client.download(from, source, MAX_COPY).await? else {
             let limit = MAX_COPY >> 20;
             progress.shortfall(&format!(
                 "{target} lacks the files of {source}: this engine can only copy them, and at most {limit} MiB; \
@@ -59,16 +55,15 @@ impl Copy {
         let aside = format!("{target}{ASIDE}");
         if self.is_in_volume
             && !self.is_directory
-            && archive::kind(client, to, target).await? != Kind::Missing
-            && archive::kind(client, to, &aside).await? == Kind::Missing
+            && client.kind(to, target).await? != Kind::Missing
+            && client.kind(to, &aside).await? == Kind::Missing
         {
             let too_large =
                 || io::Error::other(format!("{target} is in a volume, and too large to keep"));
-            let replaced =
-                archive::download(client, to, target, MAX_COPY).await?.ok_or_else(too_large)?;
-            archive::upload(client, to, "/", rename(&replaced, &aside)?).await?;
+            let replaced = client.download(to, target, MAX_COPY).await?.ok_or_else(too_large)?;
+            client.upload(to, "/", rename(&replaced, &aside)?).await?;
         }
-        archive::upload(client, to, "/", rename(&original, target)?).await
+        client.upload(to, "/", rename(&original, target)?).await
     }
 }
 

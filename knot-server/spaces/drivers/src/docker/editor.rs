@@ -3,29 +3,19 @@
 //! Every space mounts the volume, also while it is empty. So an editor reaches running spaces, and their systems keep
 //! their containers. A new release takes the place of the one before the last, which editors may still run.
 
-use std::{collections::HashMap, path::Path, time::Duration};
+use std::path::Path;
 
-use bollard::{
-    models::Mount,
-    query_parameters::{ListContainersOptionsBuilder, UploadToContainerOptionsBuilder},
-};
-use futures_util::StreamExt as _;
+use bollard::models::Mount;
 use knot_core::agent::query::{EDITOR_PATH, EDITOR_SLOTS};
 use knot_reconciler::drivers::{InstanceSpec, Owner};
-use tokio_util::io::ReaderStream;
 
 use super::{
-    Docker, RESPONSE_TIMEOUT,
+    Docker,
     agent::{Source, can_write_through_mounts},
-    archive::{self, Access, Entry, Kind},
-    failure::with_timeout,
-    flavour::Client,
-    protocol::EngineResult,
+    engine::{Access, Client, EngineResult, Entry, Kind},
     scratch::Scratch,
 };
 
-/// How long the engine may take to unpack the editor.
-const UNPACK_TIMEOUT: Duration = Duration::from_secs(600);
 /// The file in the volume with the name of the slot that was filled last.
 const LAST: &str = "last";
 
@@ -48,31 +38,18 @@ impl Docker {
         archive: &Path,
     ) -> EngineResult<()> {
         let volume = volume_name(self.owner);
-        let filters = HashMap::from([
-            ("volume", vec![volume.clone()]),
-            ("status", vec!["running".to_owned()]),
-        ]);
-        let options = ListContainersOptionsBuilder::new().limit(1).filters(&filters).build();
-        let users =
-            with_timeout(RESPONSE_TIMEOUT, client.api.list_containers(Some(options))).await?;
-        let Some((user, image)) = users.into_iter().find_map(|one| one.id.zip(one.image_id)) else {
+        let user = client.user_of(&volume).await?;
+        let Some((user, image)) = user.and_then(|one| one.id.zip(one.image_id)) else {
             return Ok(());
         };
         for slot in EDITOR_SLOTS {
-            if archive::kind(client, &user, &format!("{EDITOR_PATH}/{slot}/{checksum}")).await?
+            if client.kind(&user, &format!("{EDITOR_PATH}/{slot}/{checksum}")).await?
                 != Kind::Missing
             {
                 return Ok(());
             }
         }
-        let scratch = Scratch::create(
-            client,
-            self.owner,
-            &self.scratches,
-            &image,
-            std::slice::from_ref(&volume),
-        )
-        .await?;
+        let scratch = self.scratch(client, &image, std::slice::from_ref(&volume)).await?;
         let filled =
             fill(client, &scratch.name, &Scratch::path_of(&volume), checksum, archive).await;
         scratch.remove(client).await;
@@ -87,26 +64,15 @@ async fn fill(
     checksum: &str,
     archive: &Path,
 ) -> EngineResult<()> {
-    let last = archive::text(client, container, &format!("{top}/{LAST}")).await?;
+    let last = client.text(container, &format!("{top}/{LAST}")).await?;
     let [first, second] = EDITOR_SLOTS;
     let slot = if last == first { second } else { first };
     let (entry, place) =
         (|path, content| Entry { path, access: Access::ROOT, content }, format!("{top}/{slot}"));
     // An engine removes a directory only to make room for a file, and the reverse.
-    archive::replace(client, container, top, &[entry(slot, Some(&[][..])), entry(slot, None)])
-        .await?;
-    let chunks = ReaderStream::with_capacity(tokio::fs::File::open(archive).await?, 256 << 10);
-    // After a failure to read, the archive ends early, and the engine refuses it.
-    let body = bollard::body_stream(chunks.filter_map(|chunk| std::future::ready(chunk.ok())));
-    let options = UploadToContainerOptionsBuilder::new().path(&place).copy_uidgid("false").build();
-    with_timeout(UNPACK_TIMEOUT, client.api.upload_to_container(container, Some(options), body))
-        .await?;
+    client.overwrite(container, top, &[entry(slot, Some(&[][..])), entry(slot, None)]).await?;
+    client.upload_file(container, &place, archive).await?;
     let marker = format!("{slot}/{checksum}");
-    archive::unpack(
-        client,
-        container,
-        top,
-        &[entry(LAST, Some(slot.as_bytes())), entry(&marker, Some(&[][..]))],
-    )
-    .await
+    let marks = [entry(LAST, Some(slot.as_bytes())), entry(&marker, Some(&[][..]))];
+    client.unpack(container, top, &marks).await
 }

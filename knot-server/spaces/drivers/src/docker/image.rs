@@ -2,26 +2,22 @@
 
 use std::time::Duration;
 
-use bollard::{
-    auth::DockerCredentials, errors::Error as Failure, models::ImageInspect,
-    query_parameters::CreateImageOptionsBuilder,
-};
-use futures_util::StreamExt;
+use bollard::models::ImageInspect;
 use knot_core::model::PullPolicy;
-use knot_reconciler::drivers::{Error, InstanceSpec, Progress, ServiceSpec, StartError};
-use tokio::time::{Instant, timeout_at};
+use knot_reconciler::drivers::{
+    Error, InstanceSpec, Progress, RegistryAuth, ServiceSpec, StartError,
+};
+use tokio::time::Instant;
 
 use super::{
-    catalogue,
-    failure::{engine_message, is_status, with_timeout},
-    flavour::{Client, Flavour},
-    protocol::EngineResult,
+    engine::{
+        Client, EngineResult, STALL_TIMEOUT,
+        failure::{engine_message, is_invalid, is_missing, is_timeout, needs_login},
+    },
     pull::Pull,
     pulled,
 };
 
-/// How long an engine may report no progress while it fetches an image.
-pub(super) const STALL_TIMEOUT: Duration = Duration::from_secs(120);
 /// How long a registry may send nothing if the engine has an earlier version of the image.
 const REGISTRY_TIMEOUT: Duration = Duration::from_secs(4);
 
@@ -85,7 +81,7 @@ impl Image {
 
 /// Returns an image that the engine has, by its name or id.
 pub(super) async fn inspect(client: &Client, name: &str) -> EngineResult<Image> {
-    catalogue::image(client, name).await.map(Image::new)
+    client.image(name).await.map(Image::new)
 }
 
 /// Returns the image of an instance, after fetching it if its policy says so.
@@ -95,8 +91,9 @@ pub(super) async fn ensure(
     progress: &Progress,
 ) -> Result<Image, StartError> {
     let (name, policy) = (full_name(&spec.image), spec.pull.unwrap_or_default());
+    let login = spec.registry.as_ref();
     let unavailable = |cause| StartError::Image { image: name.clone(), cause };
-    let failed = |failure| match is_status(&failure, 400) || is_status(&failure, 404) {
+    let failed = |failure| match is_invalid(&failure) || is_missing(&failure) {
         true => unavailable(engine_message(&failure)),
         false => client.flavour.engine("look for the image", failure).into(),
     };
@@ -108,12 +105,12 @@ pub(super) async fn ensure(
             }
             image
         }
-        Err(failure) if is_status(&failure, 404) => {
+        Err(failure) if is_missing(&failure) => {
             if policy == PullPolicy::Never {
                 return Err(unavailable("the template has `pull: never`".to_owned()));
             }
             progress.line(format!("fetching the image {name}"));
-            fetch(client, spec, STALL_TIMEOUT, progress).await.map_err(|failure| {
+            fetch(client, &name, login, STALL_TIMEOUT, progress).await.map_err(|failure| {
                 match client.flavour.engine("fetch the image", failure) {
                     Error::Unknown { cause, .. } => unavailable(explain_refusal(cause, spec)),
                     other => other.into(),
@@ -125,14 +122,14 @@ pub(super) async fn ensure(
         found => return found.map_err(failed),
     };
     progress.line(format!("looking for a newer version of the image {name}"));
-    let fetched = fetch(client, spec, REGISTRY_TIMEOUT, progress).await;
+    let fetched = fetch(client, &name, login, REGISTRY_TIMEOUT, progress).await;
     let image = inspect(client, &name).await.map_err(failed)?;
     progress.line(match fetched {
         _ if image.id != present.id => format!("fetched a newer version of the image {name}"),
         Ok(()) => "the image is up to date".to_owned(),
         Err(failure) => {
             let cause = match failure {
-                Failure::RequestTimeoutError => {
+                _ if is_timeout(&failure) => {
                     format!("the registry sent nothing for {} s", REGISTRY_TIMEOUT.as_secs())
                 }
                 other => explain_refusal(engine_message(&other), spec),
@@ -145,7 +142,7 @@ pub(super) async fn ensure(
 
 /// Adds where credentials come from, if the registry has asked for them.
 fn explain_refusal(cause: String, spec: &InstanceSpec) -> String {
-    if !is_refusal(&cause) {
+    if !needs_login(&cause) {
         return cause;
     }
     match spec.registry {
@@ -156,14 +153,6 @@ fn explain_refusal(cause: String, spec: &InstanceSpec) -> String {
             format!("{cause}; set `registry` in the template: knot does not use `docker login`")
         }
     }
-}
-
-/// Returns whether a registry has asked for credentials.
-pub(super) fn is_refusal(cause: &str) -> bool {
-    const REFUSALS: [&str; 4] =
-        ["unauthorized", "authentication required", "no basic auth", "denied"];
-    let lower_case = cause.to_ascii_lowercase();
-    REFUSALS.iter().any(|words| lower_case.contains(words))
 }
 
 /// Returns an image's name with its tag. If the name has none, engines would fetch all tags, but
@@ -192,18 +181,17 @@ fn can_move(name: &str, origins: &[String]) -> bool {
 /// Fetches an image. Gives up once the registry has sent nothing for the time `patience`.
 pub(super) async fn fetch(
     client: &Client,
-    spec: &InstanceSpec,
+    name: &str,
+    login: Option<&RegistryAuth>,
     patience: Duration,
     progress: &Progress,
 ) -> EngineResult<()> {
-    let options = CreateImageOptionsBuilder::new().from_image(&full_name(&spec.image)).build();
-    let mut steps = Box::pin(client.api.create_image(Some(options), None, credentials(spec)));
+    let name = full_name(name);
+    let mut steps = client.fetch(&name, login);
     let mut pull = Pull::new(client.flavour);
     let mut deadline = Instant::now() + patience;
-    while let Some(step) =
-        timeout_at(deadline, steps.next()).await.or(Err(Failure::RequestTimeoutError))?
-    {
-        let (step, now) = (step?, Instant::now());
+    while let Some(step) = steps.next(deadline).await? {
+        let now = Instant::now();
         // Docker counts down the seconds to each retry.
         let is_retry = step.status.as_ref().is_some_and(|status| status.starts_with("Retrying"));
         if let Some(line) = pull.step(step, now) {
@@ -218,26 +206,8 @@ pub(super) async fn fetch(
     if let Some(line) = pull.end() {
         progress.line(line);
     }
-    pulled::note(client, &full_name(&spec.image)).await;
+    pulled::note(client, &name).await;
     Ok(())
-}
-
-/// Asks the registry whether a login may read an image that is named by its digest. If Docker has such an
-/// image, it reports a successful pull without asking.
-pub(super) async fn check_right(client: &Client, spec: &InstanceSpec) -> EngineResult<()> {
-    if client.flavour != Flavour::Docker || !spec.image.contains('@') {
-        return Ok(());
-    }
-    let asked = client.api.inspect_registry_image(&spec.image, credentials(spec));
-    with_timeout(STALL_TIMEOUT, asked).await.map(drop)
-}
-
-fn credentials(spec: &InstanceSpec) -> Option<DockerCredentials> {
-    spec.registry.as_ref().map(|registry| DockerCredentials {
-        username: Some(registry.user.clone()),
-        password: Some(registry.password.clone()),
-        ..DockerCredentials::default()
-    })
 }
 
 #[cfg(test)]

@@ -1,12 +1,8 @@
 //! The images that this server fetches, builds and saves for repositories.
 
-use std::{io, time::Duration};
+use std::io;
 
-use bollard::{
-    errors::Error as Failure,
-    models::{ContainerConfig, ImageInspect},
-    query_parameters::{CommitContainerOptionsBuilder, RemoveImageOptions, TagImageOptionsBuilder},
-};
+use bollard::models::ImageInspect;
 use bytes::Bytes;
 use futures_util::{future::BoxFuture, stream::BoxStream};
 use knot_core::clock::Timestamp;
@@ -17,35 +13,22 @@ use knot_reconciler::drivers::{
 use uuid::Uuid;
 
 use super::{
-    Docker, OPERATION_TIMEOUT,
-    build::{self, remove_unnamed},
-    catalogue,
-    container::DESCRIPTION,
-    failure::{engine_message, is_status, refusal, with_timeout},
+    Docker,
+    engine::{
+        Client, EngineResult, STALL_TIMEOUT,
+        failure::{engine_message, is_conflict, is_timeout, needs_login, refusal},
+    },
     find::find,
-    flavour::Client,
-    image::{self, STALL_TIMEOUT},
-    lenient, network,
-    protocol::EngineResult,
+    image,
+    labels::DESCRIPTION,
+    network,
     survey::Survey,
 };
 
 /// The variable that engines add if an image lacks it.
 const DEFAULT_PATH: &str = "PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin";
-/// How long an engine may take to save a container.
-pub(super) const SAVE_TIMEOUT: Duration = Duration::from_secs(30 * 60);
 
 impl Docker {
-    /// Does something with the engine. `action` describes it in errors.
-    pub(super) async fn ask<T, F: Future<Output = EngineResult<T>>>(
-        &self,
-        action: &'static str,
-        request: impl FnOnce(Client) -> F,
-    ) -> Result<T, Error> {
-        let done = async { request(self.client().await?).await };
-        done.await.map_err(|failure| self.flavour.engine(action, failure))
-    }
-
     /// Splits the full name for a short one into repository and tag.
     fn repository_and_tag(&self, short: &str) -> (String, String) {
         let (repository, tag) = short.split_once(':').unwrap_or((short, "latest"));
@@ -58,18 +41,12 @@ impl Docker {
         let running =
             found.find(|one| one.labels.owner == self.owner && one.state == State::Running);
         let id = running.ok_or_else(|| refusal("the container no longer runs"))?.id.0;
-        let base = lenient::inspect(client, &id).await?.and_then(|container| container.image);
-        let before = inspect(client, &self.own_name(short)).await?;
+        let base = client.inspect(&id).await?.and_then(|container| container.image);
         let (repository, tag) = self.repository_and_tag(short);
-        let options = CommitContainerOptionsBuilder::new().container(&id).pause(false);
-        let options = options.repo(&repository).tag(&tag).build();
-        let patient = client.api.clone().with_timeout(SAVE_TIMEOUT);
-        let saved = patient.commit_container(options, ContainerConfig::default());
-        let saved = with_timeout(SAVE_TIMEOUT, saved).await?;
-        remove_replaced(client, before).await;
+        let saved = client.save(&id, &repository, &tag).await?;
         let size = |image: Option<ImageInspect>| image.and_then(|image| image.size).unwrap_or(0);
-        let base = size(inspect(client, &base.unwrap_or_default()).await?);
-        Ok(u64::try_from(size(inspect(client, &saved.id).await?) - base).unwrap_or(0))
+        let base = size(client.find_image(&base.unwrap_or_default()).await?);
+        Ok(u64::try_from(size(client.find_image(&saved).await?) - base).unwrap_or(0))
     }
 }
 
@@ -81,7 +58,7 @@ impl Images for Docker {
 
     fn inspect<'a>(&'a self, name: &'a str) -> BoxFuture<'a, Result<Option<ImageDetails>, Error>> {
         Box::pin(self.ask("look for an image", move |client| async move {
-            Ok(inspect(&client, name).await?.map(details))
+            Ok(client.find_image(name).await?.map(details))
         }))
     }
 
@@ -91,11 +68,9 @@ impl Images for Docker {
         progress: &'a Progress,
     ) -> BoxFuture<'a, Result<ImageDetails, StartError>> {
         Box::pin(async move {
-            let client = self.ask("look for an image", |client| async { Ok(client) }).await?;
+            let client = self.client().await.map_err(self.failed("look for an image"))?;
             let id = image::ensure(&client, spec, progress).await?.id;
-            Ok(self
-                .ask("look for an image", |client| async move { require(&client, &id).await })
-                .await?)
+            Ok(require(&client, &id).await.map_err(self.failed("look for an image"))?)
         })
     }
 
@@ -106,21 +81,16 @@ impl Images for Docker {
         progress: &'a Progress,
     ) -> BoxFuture<'a, Result<ImageDetails, Error>> {
         Box::pin(self.ask("fetch the image", move |client| async move {
-            let spec = InstanceSpec {
-                image: name.to_owned(),
-                registry: login.cloned(),
-                ..Default::default()
-            };
             progress.line(format!("fetching the image {name}"));
             let fetched = async {
-                image::check_right(&client, &spec).await?;
-                image::fetch(&client, &spec, STALL_TIMEOUT, progress).await
+                client.check_right(name, login).await?;
+                image::fetch(&client, name, login, STALL_TIMEOUT, progress).await
             };
             let Err(failure) = fetched.await else {
                 return require(&client, name).await;
             };
             let (cause, remedy) = match failure {
-                Failure::RequestTimeoutError => {
+                _ if is_timeout(&failure) => {
                     ("its registry sent nothing".to_owned(), "try again later")
                 }
                 _ if is_rate_limit(&engine_message(&failure)) => (
@@ -128,7 +98,7 @@ impl Images for Docker {
                     "its registry limits requests: try again later, or add a login with \
                      `knot secret add HOST --kind registry --user NAME --scope '*'`",
                 ),
-                _ if image::is_refusal(&engine_message(&failure)) => {
+                _ if needs_login(&engine_message(&failure)) => {
                     (engine_message(&failure), "check its name, and your login in `knot secret ls`")
                 }
                 _ => (engine_message(&failure), "check its name, and that its registry runs"),
@@ -162,14 +132,14 @@ impl Images for Docker {
         progress: &'a Progress,
     ) -> BoxFuture<'a, Result<ImageDetails, StartError>> {
         Box::pin(async move {
-            let client = self.ask("build the image", |client| async { Ok(client) }).await?;
+            let client = self.client().await.map_err(self.failed("build the image"))?;
             let network = network::ensure(&client, self.owner, spec.like).await?;
             let name = self.own_name(spec.short);
             let built = async {
-                build::run(&client, spec, &name, &network.mode, context, progress).await?;
+                client.build(spec, &name, &network.mode, context, progress).await?;
                 require(&client, &name).await
             };
-            Ok(built.await.map_err(|failure| self.flavour.engine("build the image", failure))?)
+            Ok(built.await.map_err(self.failed("build the image"))?)
         })
     }
 
@@ -181,11 +151,12 @@ impl Images for Docker {
 
     fn keep<'a>(&'a self, image: &'a str, short: &'a str) -> BoxFuture<'a, Result<(), Error>> {
         Box::pin(self.ask("name an image", move |client| async move {
-            let before = inspect(&client, &self.own_name(short)).await?;
+            let before = client.find_image(&self.own_name(short)).await?;
             let (repository, tag) = self.repository_and_tag(short);
-            let options = TagImageOptionsBuilder::new().repo(&repository).tag(&tag).build();
-            with_timeout(OPERATION_TIMEOUT, client.api.tag_image(image, Some(options))).await?;
-            remove_replaced(&client, before).await;
+            client.tag(image, &repository, &tag).await?;
+            if let Some(replaced) = before.and_then(|image| image.id) {
+                client.remove_unnamed(&replaced).await;
+            }
             Ok(())
         }))
     }
@@ -193,7 +164,7 @@ impl Images for Docker {
     fn list_own(&self) -> BoxFuture<'_, Result<Vec<OwnImage>, Error>> {
         Box::pin(self.ask("list images", move |client| async move {
             let (prefix, mut own) = (self.own_name(""), Vec::new());
-            for image in catalogue::images(&client).await? {
+            for image in client.images().await? {
                 let created = Timestamp(image.created.saturating_mul(1_000));
                 let names = image.repo_tags.iter().filter_map(|name| name.strip_prefix(&prefix));
                 own.extend(names.map(|short| OwnImage { short: short.to_owned(), created }));
@@ -204,34 +175,16 @@ impl Images for Docker {
 
     fn remove_own<'a>(&'a self, short: &'a str) -> BoxFuture<'a, Result<(), Error>> {
         Box::pin(self.ask("remove an image", move |client| async move {
-            let name = self.own_name(short);
-            let removed = client.api.remove_image(&name, None::<RemoveImageOptions>, None);
-            match with_timeout(OPERATION_TIMEOUT, removed).await {
-                Err(failure) if !is_status(&failure, 404) && !is_status(&failure, 409) => {
-                    Err(failure)
-                }
-                _ => Ok(()),
+            match client.remove_image(&self.own_name(short)).await {
+                Err(failure) if is_conflict(&failure) => Ok(()),
+                removed => removed,
             }
         }))
     }
 }
 
-pub(super) async fn inspect(client: &Client, name: &str) -> EngineResult<Option<ImageInspect>> {
-    match catalogue::image(client, name).await {
-        Err(failure) if is_status(&failure, 404) => Ok(None),
-        found => found.map(Some),
-    }
-}
-
 async fn require(client: &Client, name: &str) -> EngineResult<ImageDetails> {
-    catalogue::image(client, name).await.map(details)
-}
-
-/// Removes an image whose name another one has taken.
-async fn remove_replaced(client: &Client, image: Option<ImageInspect>) {
-    if let Some(id) = image.and_then(|image| image.id) {
-        remove_unnamed(client, &id).await;
-    }
+    client.image(name).await.map(details)
 }
 
 /// Returns the TCP ports among those that an image declares.

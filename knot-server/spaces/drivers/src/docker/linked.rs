@@ -1,15 +1,12 @@
 //! Mount points below the links that most images have. Some versions of Docker 28 and 29 give no access to the files of
 //! a container whose mount is behind an absolute link.
 
-use bollard::models::ContainerCreateBody;
+use bollard::models::Mount;
 
 use super::{
     Docker,
-    archive::{self, Kind},
-    flavour::{Client, Flavour},
+    engine::{Client, EngineResult, Flavour, Kind},
     image::Image,
-    protocol::EngineResult,
-    scratch::Scratch,
 };
 
 /// The directories that are such links in Debian and its relatives, each with a slash.
@@ -21,11 +18,10 @@ impl Docker {
         &self,
         client: &Client,
         image: &Image,
-        body: &mut ContainerCreateBody,
+        mounts: &mut [Mount],
     ) -> EngineResult<()> {
-        let mounts = body.host_config.iter_mut().flat_map(|host| host.mounts.iter_mut().flatten());
         // The engine would cover a moved `VOLUME` with another one.
-        let targets = mounts.filter_map(|mount| mount.target.as_mut());
+        let targets = mounts.iter_mut().filter_map(|mount| mount.target.as_mut());
         for target in targets
             .filter(|target| self.flavour == Flavour::Docker && !image.volumes.contains(target))
         {
@@ -34,9 +30,8 @@ impl Docker {
             else {
                 continue;
             };
-            let scratch =
-                Scratch::create(client, self.owner, &self.scratches, &image.id, &[]).await?;
-            let found = archive::kind(client, &scratch.name, link.trim_end_matches('/')).await;
+            let scratch = self.scratch(client, &image.id, &[]).await?;
+            let found = client.kind(&scratch.name, link.trim_end_matches('/')).await;
             scratch.remove(client).await;
             // An image with such a `VOLUME` fails here too, and its start then names the cause.
             if let Ok(Kind::Link(destination)) = found {

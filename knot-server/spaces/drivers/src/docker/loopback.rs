@@ -8,7 +8,7 @@ use std::{
 
 use knot_reconciler::drivers::StartError;
 
-use super::flavour::Flavour;
+use super::engine::Flavour;
 
 /// Turns IPv6 on for loopback alone. The other interfaces stay as the engine has set them.
 const SETTING: &str = "net.ipv6.conf.lo.disable_ipv6";

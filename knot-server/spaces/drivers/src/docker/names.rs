@@ -1,7 +1,8 @@
-//! The names of containers.
+//! The names of containers. Engines store them, so none may change.
 
 use std::fmt;
 
+use bollard::models::ContainerSummary;
 use knot_core::generation::Generation;
 use knot_reconciler::drivers::{InstanceSpec, Labels};
 use uuid::Uuid;
@@ -9,8 +10,43 @@ use uuid::Uuid;
 /// Stands before the id in the name of a system.
 const SYSTEM: &str = ".system.";
 
-/// The beginning of a gate's name. An image can bring labels, but no name.
-pub(super) const GATE_PREFIX: &str = "knot_gate_";
+const GATE_PREFIX: &str = "knot_gate_";
+const SERVICE_PREFIX: &str = "knot_service_";
+const SCRATCH_PREFIX: &str = "knot-scratch-";
+
+/// The use of a container, according to its name. An image can bring labels, but no name.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Named {
+    Service,
+    Gate,
+    Scratch,
+    /// A system without an instance or a service.
+    Unclaimed,
+    /// An instance, or a container that is not knot's.
+    Other,
+}
+
+impl Named {
+    pub(super) fn parse(name: &str) -> Self {
+        let name = name.trim_start_matches('/');
+        // The containers of a space `scratch-pad` have the same prefix.
+        let is_id = |rest: &str| rest.len() == 32 && Uuid::try_parse(rest).is_ok();
+        match SystemName::parse(name).map(|name| name.claim) {
+            Some(Claim::Nobody) => Self::Unclaimed,
+            Some(Claim::Service) => Self::Service,
+            None if name.starts_with(SERVICE_PREFIX) => Self::Service,
+            None if name.starts_with(GATE_PREFIX) => Self::Gate,
+            None if name.strip_prefix(SCRATCH_PREFIX).is_some_and(is_id) => Self::Scratch,
+            Some(Claim::Instance(..)) | None => Self::Other,
+        }
+    }
+}
+
+/// Returns the name of a listed container. Docker also lists its links, as `/other/alias`.
+pub(super) fn listed_name(container: &ContainerSummary) -> &str {
+    let mut names = container.names.iter().flatten().map(|name| name.trim_start_matches('/'));
+    names.find(|name| !name.contains('/')).unwrap_or_default()
+}
 
 /// The name of a system's container. Unlike labels, a name can change, so it says who uses the system.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -82,13 +118,22 @@ pub(super) fn current_labels(labels: Labels, name: &str) -> Option<Labels> {
     }
 }
 
-pub(super) fn name(spec: &InstanceSpec, labels: &Labels) -> String {
+pub(super) fn instance_name(spec: &InstanceSpec, labels: &Labels) -> String {
     format!("knot-{}{}", spec.slug(40), end_of_name(labels))
 }
 
 /// Returns the name of the gate of the container with this id.
 pub(super) fn gate_name(container: &str) -> String {
     format!("{GATE_PREFIX}{}", container.get(..12).unwrap_or(container))
+}
+
+/// Returns the name of a service of the container with this id.
+pub(super) fn service_name(service: &str, container: &str) -> String {
+    format!("{SERVICE_PREFIX}{service}_{}", container.get(..12).unwrap_or(container))
+}
+
+pub(super) fn scratch_name() -> String {
+    format!("{SCRATCH_PREFIX}{}", Uuid::new_v4().simple())
 }
 
 /// Returns whether knot can have given this name to the container of an instance.

@@ -12,11 +12,9 @@ use knot_reconciler::drivers::{
 };
 use uuid::Uuid;
 
-use super::{
-    OPERATION_TIMEOUT, RESPONSE_TIMEOUT,
-    failure::{engine_message, is_status, with_timeout},
-    flavour::{Client, Flavour},
-    protocol::EngineResult,
+use super::engine::{
+    Client, Flavour,
+    failure::{is_network_taken, lost_an_interface},
 };
 
 /// Number of subnets, and so of users whose spaces an engine can run at the same time.
@@ -95,18 +93,17 @@ pub(super) async fn of_user(
     let failed = |failure| client.flavour.engine("create the user's network", failure);
     for gateway in network.gateways() {
         // It exists if the user has another space here, or if another start was faster.
-        if let Some(found) = inspect(client, &name).await.map_err(failed)? {
+        if let Some(found) = client.network(&name).await.map_err(failed)? {
             return Ok(Network { mode: name, host: gateway_of(found) });
         }
         if is_address_of_this_machine(gateway) {
             continue;
         }
         // An engine applies its setting for the MTU only to its default network.
-        let mtu = inspect(client, DEFAULT_NETWORK).await.map_err(failed)?.and_then(mtu_of);
-        let request = network.request(gateway, mtu);
-        match with_timeout(OPERATION_TIMEOUT, client.api.create_network(request)).await {
-            Ok(_) => return Ok(Network { mode: name, host: Some(gateway.into()) }),
-            Err(failure) if is_taken(&failure) || lost_an_interface(&failure) => {}
+        let mtu = client.network(DEFAULT_NETWORK).await.map_err(failed)?.and_then(mtu_of);
+        match client.create_network(network.request(gateway, mtu)).await {
+            Ok(()) => return Ok(Network { mode: name, host: Some(gateway.into()) }),
+            Err(failure) if is_network_taken(&failure) || lost_an_interface(&failure) => {}
             Err(failure) => return Err(failed(failure).into()),
         }
     }
@@ -182,14 +179,6 @@ impl UserNetwork {
     }
 }
 
-pub(super) async fn inspect(client: &Client, name: &str) -> EngineResult<Option<NetworkInspect>> {
-    match with_timeout(RESPONSE_TIMEOUT, client.api.inspect_network(name, None)).await {
-        Ok(network) => Ok(Some(network)),
-        Err(failure) if is_status(&failure, 404) => Ok(None),
-        Err(failure) => Err(failure),
-    }
-}
-
 fn gateway_of(network: NetworkInspect) -> Option<IpAddr> {
     let config = network.ipam?.config?.into_iter().next()?;
     config.gateway?.parse().ok()
@@ -207,18 +196,6 @@ fn is_address_of_this_machine(address: Ipv4Addr) -> bool {
     let source = UdpSocket::bind((Ipv4Addr::UNSPECIFIED, 0))
         .and_then(|socket| socket.connect((address, 1)).and_then(|()| socket.local_addr()));
     source.is_ok_and(|source| source.ip() == address)
-}
-
-/// Returns whether another network has the name, the interface or the subnet.
-fn is_taken(failure: &bollard::errors::Error) -> bool {
-    let message = engine_message(failure);
-    ["overlaps", "already", "same bridge name"].iter().any(|part| message.contains(part))
-}
-
-/// Returns whether an interface of the machine vanished while Podman was listing their subnets, as
-/// when another container stops. The next attempt lists them again.
-fn lost_an_interface(failure: &bollard::errors::Error) -> bool {
-    engine_message(failure).contains("no such network interface")
 }
 
 #[cfg(test)]
@@ -276,27 +253,5 @@ mod tests {
         ];
         assert_eq!(interfaces.iter().collect::<HashSet<_>>().len(), interfaces.len());
         assert!(interfaces.iter().all(|name| name.starts_with("knot") && name.len() == 15));
-    }
-
-    #[test]
-    fn a_taken_subnet_is_told_apart_from_other_failures() {
-        let is_taken = |message: &str| {
-            let message = message.to_owned();
-            is_taken(&bollard::errors::Error::DockerResponseServerError {
-                status_code: 500,
-                message,
-            })
-        };
-        for message in [
-            "Pool overlaps with other one on this address space",
-            "cannot create network 1 (knotd1): conflicts with network 2 (knotd1): networks have same \
-             bridge name",
-            "subnet 198.18.0.0/26 is already used on the host or by another config",
-            "bridge name knotp1 already in use",
-            "network name knot-1 already used: network already exists",
-        ] {
-            assert!(is_taken(message), "{message}");
-        }
-        assert!(!is_taken("permission denied"));
     }
 }

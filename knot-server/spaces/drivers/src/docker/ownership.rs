@@ -11,11 +11,8 @@ use knot_reconciler::drivers::InstanceSpec;
 
 use super::{
     Docker,
-    archive::{self, Access, Entry, Kind, Skeleton},
-    failure::is_status,
-    flavour::{Client, Flavour},
+    engine::{Access, Client, EngineResult, Entry, Flavour, Kind, Skeleton, failure::is_internal},
     image::Image,
-    protocol::EngineResult,
     survey::{Place, Survey},
     user::{User, UserSpec},
     volume,
@@ -112,24 +109,21 @@ impl Ownership {
             }
         }
         if self.needs_profile {
-            archives.entry("/").or_default().push(Entry {
-                path: profile::FILE.trim_start_matches('/'),
-                access: Access { mode: 0o644, ..Access::ROOT },
-                content: Some(profile::SCRIPT.as_bytes()),
-            });
+            let file = Entry::file(profile::FILE, 0o644, profile::SCRIPT.as_bytes());
+            archives.entry("/").or_default().push(file);
         }
         // The content of one volume must not spoil the others.
         let mut result = Ok(());
         for (base, entries) in archives {
             // Podman 4 copies at the start, but Podman 5.8 has done so at the first upload.
             if awaiting_copy.contains(base) {
-                let found = archive::skeleton(client, container, base).await?;
+                let found = client.skeleton(container, base).await?;
                 if found.is_some_and(|found| found.directories.is_empty()) {
                     continue;
                 }
             }
-            match archive::unpack(client, container, base, &entries).await {
-                Err(failure) if is_status(&failure, 500) => result = Err(failure),
+            match client.unpack(container, base, &entries).await {
+                Err(failure) if is_internal(&failure) => result = Err(failure),
                 other => other?,
             }
         }

@@ -9,12 +9,9 @@ use tokio_util::sync::CancellationToken;
 use uuid::Uuid;
 
 use super::{
-    Docker, OPERATION_TIMEOUT,
-    failure::{refusal, with_timeout},
+    Docker,
+    engine::{Client, EngineResult, failure::refusal},
     find::find,
-    flavour::Client,
-    lenient,
-    protocol::EngineResult,
     services,
 };
 
@@ -35,11 +32,11 @@ impl Paused {
         let (client, all, thaw) = (client.clone(), self.clone(), thaw.clone());
         // A task of its own resumes the container, also if this call is dropped.
         tokio::spawn(async move {
-            let _ = with_timeout(OPERATION_TIMEOUT, client.api.pause_container(&id)).await;
+            let _ = client.pause(&id).await;
             let _ = paused.send(());
             let _ = timeout(MAX_PAUSE, thaw.cancelled()).await;
             if all.release(&id) {
-                let _ = with_timeout(OPERATION_TIMEOUT, client.api.unpause_container(&id)).await;
+                let _ = client.resume(&id).await;
             }
         });
         let _ = is_paused.await;
@@ -68,7 +65,7 @@ impl Docker {
             services::of_space(client, space).await?.into_iter().filter_map(|one| one.id);
         for id in instances.chain(services) {
             self.paused.hold(client, id.clone(), thaw).await;
-            let state = lenient::inspect(client, &id).await?.and_then(|container| container.state);
+            let state = client.inspect(&id).await?.and_then(|container| container.state);
             let runs = state
                 .is_some_and(|state| state.running == Some(true) && state.paused == Some(false));
             if runs && !thaw.is_cancelled() {

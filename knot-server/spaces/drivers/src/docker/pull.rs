@@ -5,7 +5,7 @@ use std::{collections::BTreeMap, time::Duration};
 use bollard::models::CreateImageInfo;
 use tokio::time::Instant;
 
-use super::flavour::Flavour;
+use super::engine::Flavour;
 
 /// Minimum time between two lines about layers.
 const MIN_LINE_INTERVAL: Duration = Duration::from_secs(1);

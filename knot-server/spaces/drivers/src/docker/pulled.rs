@@ -3,14 +3,9 @@
 //! Podman and Docker's containerd image store give a digest to every tagged image, also to one that was built on
 //! the machine. So a pull leaves a second tag there, which names the first.
 
-use bollard::query_parameters::TagImageOptionsBuilder;
 use sha2::{Digest as _, Sha256};
 
-use super::{
-    OPERATION_TIMEOUT, RESPONSE_TIMEOUT, catalogue,
-    failure::with_timeout,
-    flavour::{Client, Flavour},
-};
+use super::engine::{Client, Flavour};
 
 const REPOSITORY: &str = "localhost/knot/pulled";
 
@@ -20,7 +15,7 @@ pub(super) async fn is_from_registry(client: &Client, name: &str, id: &str) -> b
         return true;
     }
     let mark = format!("{REPOSITORY}:{}", tag(name));
-    let marked = catalogue::image(client, &mark).await;
+    let marked = client.image(&mark).await;
     marked.is_ok_and(|image| image.id.as_deref() == Some(id))
 }
 
@@ -29,10 +24,7 @@ pub(super) async fn note(client: &Client, name: &str) {
     if name.contains('@') || !digests_prove_nothing(client).await {
         return;
     }
-    let options = TagImageOptionsBuilder::new().repo(REPOSITORY).tag(&tag(name)).build();
-    if let Err(failure) =
-        with_timeout(OPERATION_TIMEOUT, client.api.tag_image(name, Some(options))).await
-    {
+    if let Err(failure) = client.tag(name, REPOSITORY, &tag(name)).await {
         tracing::warn!(image = name, %failure, "marking an image as pulled failed");
     }
 }
@@ -41,7 +33,7 @@ async fn digests_prove_nothing(client: &Client) -> bool {
     if client.flavour != Flavour::Docker {
         return true;
     }
-    let Ok(engine) = with_timeout(RESPONSE_TIMEOUT, client.api.info()).await else { return true };
+    let Ok(engine) = client.info().await else { return true };
     let mut words = engine.driver_status.iter().flatten().flatten();
     words.any(|word| word.starts_with("io.containerd.snapshotter"))
 }

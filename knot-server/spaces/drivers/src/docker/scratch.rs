@@ -3,23 +3,16 @@
 
 use std::{collections::HashSet, sync::Arc};
 
-use bollard::{
-    models::{ContainerCreateBody, HostConfig, Mount, MountType, MountVolumeOptions},
-    query_parameters::CreateContainerOptionsBuilder,
-};
-use knot_reconciler::drivers::{Owner, instance::CLUSTER};
+use bollard::models::{Mount, MountType, MountVolumeOptions};
 use parking_lot::Mutex;
 use tracing::warn;
-use uuid::Uuid;
 
 use super::{
-    OPERATION_TIMEOUT, failure::with_timeout, flavour::Client, protocol::EngineResult, stop::remove,
+    Docker,
+    container::{Container, Program, Role},
+    engine::{Client, EngineResult},
+    names::scratch_name,
 };
-
-/// Label of a scratch container, with the id of the server that created it.
-pub(super) const SCRATCH: &str = "knot.scratch";
-/// The beginning of its name.
-pub(super) const PREFIX: &str = "knot-scratch-";
 
 /// The names of the scratch containers that a driver is using. Its others are left over from a dropped
 /// start or a killed server.
@@ -32,51 +25,45 @@ impl InUse {
     }
 }
 
-/// A scratch container. If it is dropped without [`Scratch::remove`], the driver removes it later.
+/// A scratch container. If it is dropped without [`Scratch::remove`], the sweep removes it.
 pub(super) struct Scratch {
     pub(super) name: String,
     in_use: InUse,
 }
 
-impl Scratch {
+impl Docker {
     /// Creates a container of an image. Each volume is mounted at [`Scratch::path_of`] its name.
-    pub(super) async fn create(
+    pub(super) async fn scratch(
+        &self,
         client: &Client,
-        owner: Owner,
-        in_use: &InUse,
         image: &str,
         volumes: &[String],
-    ) -> EngineResult<Self> {
-        let mounts = volumes.iter().map(|volume| (volume.clone(), Self::path_of(volume)));
-        Self::of(client, owner, in_use, bare(image, &["/.knot/nothing"], mounts.collect())).await
+    ) -> EngineResult<Scratch> {
+        let mounts = volumes.iter().map(|name| mount_as_is(name.clone(), &Scratch::path_of(name)));
+        self.create_scratch(client, &bare(image, &["/.knot/nothing"], mounts.collect())).await
     }
 
-    /// Creates a container with any settings.
-    pub(super) async fn of(
+    /// Creates a container that has [`Role::Scratch`], or that becomes a system once it is complete.
+    pub(super) async fn create_scratch(
+        &self,
         client: &Client,
-        owner: Owner,
-        in_use: &InUse,
-        mut body: ContainerCreateBody,
-    ) -> EngineResult<Self> {
-        let name = format!("{PREFIX}{}", Uuid::new_v4().simple());
-        in_use.0.lock().insert(name.clone());
-        let scratch = Self { name, in_use: in_use.clone() };
-        let labels = [(CLUSTER, owner.cluster), (SCRATCH, owner.home)];
-        body.labels
-            .get_or_insert_default()
-            .extend(labels.map(|(key, id)| (key.to_owned(), id.to_string())));
-        let options = CreateContainerOptionsBuilder::new().name(&scratch.name).build();
-        with_timeout(OPERATION_TIMEOUT, client.api.create_container(Some(options), body)).await?;
+        container: &Container<'_>,
+    ) -> EngineResult<Scratch> {
+        let scratch = Scratch { name: scratch_name(), in_use: self.scratches.clone() };
+        self.scratches.0.lock().insert(scratch.name.clone());
+        container.create(client, self.owner, &scratch.name).await?;
         Ok(scratch)
     }
+}
 
+impl Scratch {
     /// Returns where a volume is mounted. It hides nothing of the image there.
     pub(super) fn path_of(volume: &str) -> String {
         format!("/.knot/{volume}")
     }
 
     pub(super) async fn remove(self, client: &Client) {
-        if let Err(failure) = remove(client, &self.name).await {
+        if let Err(failure) = client.remove(&self.name).await {
             warn!(container = self.name, %failure, "removing a scratch container failed");
         }
     }
@@ -88,30 +75,18 @@ impl Drop for Scratch {
     }
 }
 
-/// Returns the settings of a container without a network, which runs a command as root. Each of its volumes has a
-/// name and a mount point.
-pub(super) fn bare(
-    image: &str,
-    command: &[&str],
-    volumes: Vec<(String, String)>,
-) -> ContainerCreateBody {
-    let mount = |(volume, path)| Mount {
+/// Returns a scratch container that runs a command as root.
+pub(super) fn bare(image: &str, command: &[&str], mounts: Vec<Mount>) -> Container<'static> {
+    Container::new(Role::Scratch, image, Program::as_root(command), mounts)
+}
+
+/// Returns a mount of a volume that gets no files from the image.
+pub(super) fn mount_as_is(volume: String, path: &str) -> Mount {
+    Mount {
         typ: Some(MountType::VOLUME),
         source: Some(volume),
-        target: Some(path),
+        target: Some(path.to_owned()),
         volume_options: Some(MountVolumeOptions { no_copy: Some(true), ..Default::default() }),
         ..Mount::default()
-    };
-    ContainerCreateBody {
-        image: Some(image.to_owned()),
-        entrypoint: Some(command.iter().map(|word| (*word).to_owned()).collect()),
-        user: Some("0:0".to_owned()),
-        working_dir: Some("/".to_owned()),
-        host_config: Some(HostConfig {
-            network_mode: Some("none".to_owned()),
-            mounts: Some(volumes.into_iter().map(mount).collect()),
-            ..HostConfig::default()
-        }),
-        ..ContainerCreateBody::default()
     }
 }

@@ -2,17 +2,12 @@
 //!
 //! A user's spaces share a network, so aliases on it could not tell two services `db` apart.
 
-mod container;
-
 use std::{
     net::{IpAddr, Ipv4Addr},
     time::Duration,
 };
 
-use bollard::{
-    models::{ContainerSummary, ContainerSummaryStateEnum},
-    query_parameters::CreateContainerOptionsBuilder,
-};
+use bollard::models::{ContainerSummary, ContainerSummaryStateEnum};
 use futures_util::future::{BoxFuture, try_join_all};
 use knot_core::agent::{
     system::MEASURE,
@@ -22,38 +17,22 @@ use knot_reconciler::drivers::{
     Check, Ended, Error, FailedCheck, FailedService, Instance, Progress, Readiness, Service,
     ServiceSpec, Services, StartError, State,
 };
-use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
-use tracing::warn;
 use uuid::Uuid;
 
 use super::{
-    Docker, OPERATION_TIMEOUT, RESPONSE_TIMEOUT,
+    Docker,
     agent::AGENT_PATH,
-    archive::{self, Access, Entry},
-    exec::{as_root, run, run_for_status},
-    failure::with_timeout,
-    find::state,
-    flavour::Client,
-    image, images, lenient,
-    names::{Claim, SystemName},
+    engine::{Client, EngineResult, Entry, exec, failure::is_timeout},
+    image, images,
+    labels::{SERVICE, SERVICE_CONTAINER, SERVICE_SPACE, SUPERVISED, label},
+    names::{Named, SystemName, listed_name, service_name},
     ownership::Ownership,
-    protocol::EngineResult,
-    stop,
-    supervision::{self, SUPERVISED},
-    volume,
+    stop, supervision, volume,
 };
 
-/// Label of a service, with its name.
-const NAME: &str = "knot.service";
-/// Label of a service, with the id of its space.
-const SPACE: &str = "knot.service.space";
-/// Label of a service, with the id of the container whose network it shares.
-pub(super) const CONTAINER: &str = "knot.service.container";
-/// Label of a service, with the id of the server that created it.
-const HOME: &str = "knot.service.home";
-/// The beginning of a service's name. An image can bring labels, but no name.
-const PREFIX: &str = "knot_service_";
+/// How long changing a container's host names may take.
+const HOSTS_TIMEOUT: Duration = Duration::from_secs(30);
 /// How long one health check may take.
 const CHECK_TIMEOUT: Duration = Duration::from_secs(30);
 /// How long measuring the system of a service may take.
@@ -81,36 +60,13 @@ impl Docker {
         instance: &Instance,
         grace: Duration,
     ) -> EngineResult<()> {
-        let services = list(client, format!("{CONTAINER}={}", instance.id)).await?;
+        let services = of_instance(client, instance).await?;
         let stops =
             services.iter().filter_map(|service| service.id.as_deref()).map(|id| async move {
-                stop::stop(client, id, grace).await?;
+                client.stop(id, grace).await?;
                 stop::dismiss(client, id).await
             });
         try_join_all(stops).await.map(drop)
-    }
-
-    /// Among all containers of the cluster, removes the services whose instance is gone, and resumes
-    /// those that were left paused.
-    pub(super) async fn clean_up_services(&self, client: &Client, all: &[ContainerSummary]) {
-        let home = self.owner.home.to_string();
-        for service in all.iter().filter(|one| is_service(one) && label(one, HOME) == Some(&home)) {
-            let Some(id) = &service.id else { continue };
-            let is_paused = service
-                .status
-                .as_ref()
-                .is_some_and(|status| status.to_lowercase().contains("paused"));
-            let cleaned = if !all.iter().any(|one| one.id.as_ref() == label(service, CONTAINER)) {
-                stop::dismiss(client, id).await
-            } else if is_paused && !self.paused.contains(id) {
-                with_timeout(OPERATION_TIMEOUT, client.api.unpause_container(id)).await
-            } else {
-                Ok(())
-            };
-            if let Err(failure) = cleaned {
-                warn!(container = id, %failure, "cleaning up a service failed");
-            }
-        }
     }
 
     async fn bring_up_service(
@@ -121,12 +77,12 @@ impl Docker {
         progress: &Progress,
     ) -> Result<Service, StartError> {
         spec.container.check()?;
-        let failed = |failure| self.flavour.engine("prepare the service", failure);
+        let failed = self.failed("prepare the service");
         let client = self.client().await.map_err(failed)?;
         // The service of a container that has vanished may still use the volumes.
         for old in of_space(&client, instance.labels.space).await.map_err(failed)? {
             if let Some(id) =
-                old.id.as_ref().filter(|_| label(&old, CONTAINER) != Some(&instance.id.0))
+                old.id.as_ref().filter(|_| label(&old, SERVICE_CONTAINER) != Some(&instance.id.0))
             {
                 stop::dismiss(&client, id).await.map_err(failed)?;
             }
@@ -139,12 +95,9 @@ impl Docker {
             None => None,
         };
         let image = system.as_ref().map_or(image, |system| system.base.clone());
-        let config = images::inspect(&client, &image.id).await.map_err(failed)?;
+        let config = client.find_image(&image.id).await.map_err(failed)?;
         let config = config.and_then(|image| image.config).unwrap_or_default();
-        let short = instance.id.0.get(..12).unwrap_or(&instance.id.0);
-        let options =
-            CreateContainerOptionsBuilder::new().name(&format!("{PREFIX}{}_{short}", spec.name));
-        let mut body = self.body(instance, spec, image.id.clone());
+        let mut container = self.service_container(instance, spec, &image.id);
         // A system has the agent anyway, and gets its command at each start.
         let is_supervised = supervision::is_wanted(spec) && system.is_none();
         // In a network of its own, the agent changes the service's host names.
@@ -152,11 +105,10 @@ impl Docker {
         let agent = (is_supervised || (needs_agent && system.is_none()))
             .then(|| self.agent_source(&spec.container, &Ownership::default()));
         if is_supervised {
-            (body.entrypoint, body.cmd) =
-                (Some(supervision::command(spec, &image)), Some(Vec::new()));
+            container.program.entrypoint = Some(supervision::command(spec, &image));
+            container.program.cmd = Some(Vec::new());
         }
-        let host = body.host_config.get_or_insert_default();
-        let mounts = host.mounts.get_or_insert_default();
+        let mounts = &mut container.mounts;
         let binds = self.prepare_binds(&client, &instance.id.0, spec, &image, mounts, progress);
         let binds = binds.await.map_err(failed)?;
         mounts.extend(agent.as_ref().and_then(|source| source.mount(self.owner)));
@@ -165,18 +117,20 @@ impl Docker {
                 format!("{name}:{}", if address.is_loopback() { ip } else { *address })
             };
             let own = format!("{}:127.0.0.1", spec.name);
-            host.extra_hosts = Some(spec.container.hosts.iter().map(line).chain([own]).collect());
-            host.network_mode = Some(network);
+            container.hosts = Some(spec.container.hosts.iter().map(line).chain([own]).collect());
+            container.network = network;
         }
         let id = match system {
             Some(system) => {
-                self.prepare_service_system(&client, system, spec, body, progress).await?
+                self.prepare_service_system(&client, system, spec, container, progress).await?
             }
             None => {
-                self.resolve_mount_points(&client, &image, &mut body).await.map_err(failed)?;
-                let created = client.api.create_container(Some(options.build()), body);
-                let created = with_timeout(OPERATION_TIMEOUT, created).await;
-                created.map_err(|failure| self.flavour.create(failure))?.id
+                self.resolve_mount_points(&client, &image, &mut container.mounts)
+                    .await
+                    .map_err(failed)?;
+                let name = service_name(&spec.name, &instance.id.0);
+                let created = container.create(&client, self.owner, &name).await;
+                created.map_err(|failure| self.flavour.create(failure))?
             }
         };
         let started = async {
@@ -184,9 +138,7 @@ impl Docker {
                 self.install_agent(&client, &id, &image.id, source).await.map_err(failed)?;
             }
             binds.complete(&client, &instance.id.0, &id, progress).await.map_err(failed)?;
-            let started =
-                with_timeout(OPERATION_TIMEOUT, client.api.start_container(&id, None)).await;
-            started.map_err(|failure| self.flavour.engine("start the service", failure))
+            client.start(&id).await.map_err(self.failed("start the service"))
         };
         if let Err(error) = started.await {
             if spec.container.system.is_some() {
@@ -206,26 +158,22 @@ impl Docker {
 
     async fn run_check(&self, client: &Client, service: &Service) -> Result<(), FailedCheck> {
         let like = self.systems.like_service(&service.id);
-        let ran = timeout(CHECK_TIMEOUT, run_for_status(client, &service.id, &service.check, like));
-        Err(match ran.await {
-            Ok(Ok((0, _))) => return Ok(()),
-            Ok(Ok((status, output))) if is_not_found(status, &output) => {
-                FailedCheck::NotFound(output)
-            }
-            Ok(Ok((_, output))) => FailedCheck::Output(output),
-            // Most likely the service has just ended. The next check shows that.
-            Ok(Err(failure)) => FailedCheck::Output(failure.to_string()),
-            Err(_) => {
+        Err(match exec::run(client, &service.id, &service.check, like, CHECK_TIMEOUT).await {
+            Ok((0, _)) => return Ok(()),
+            Ok((status, output)) if is_not_found(status, &output) => FailedCheck::NotFound(output),
+            Ok((_, output)) => FailedCheck::Output(output),
+            Err(failure) if is_timeout(&failure) => {
                 FailedCheck::Output(format!("no result within {} s", CHECK_TIMEOUT.as_secs()))
             }
+            // Most likely the service has just ended. The next check shows that.
+            Err(failure) => FailedCheck::Output(failure.to_string()),
         })
     }
 
     /// Returns the address of a running container, unless it uses the host's network.
     async fn address_of(&self, id: &str) -> Result<Option<Address>, Error> {
-        let found = self.ask("read a container's address", |client| async move {
-            lenient::inspect(&client, id).await
-        });
+        let found = self
+            .ask("read a container's address", |client| async move { client.inspect(id).await });
         let networks = found.await?.and_then(|container| container.network_settings?.networks);
         Ok(networks.into_iter().flatten().find_map(|(network, settings)| {
             Some(Address { network, ip: settings.ip_address?.parse().ok()? })
@@ -269,8 +217,8 @@ impl Services for Docker {
         Box::pin(self.ask("change the names of a service", move |client| async move {
             let words = [AGENT_PATH.to_owned(), SET_HOSTS.to_owned(), address.to_string()];
             let command = [&words[..], names].concat();
-            let set = |id| with_timeout(RESPONSE_TIMEOUT, run(&client, id, &command, as_root()));
-            let services = list(&client, format!("{CONTAINER}={}", instance.id)).await?;
+            let set = |id| exec::as_root(&client, id, &command, HOSTS_TIMEOUT);
+            let services = of_instance(&client, instance).await?;
             // The others share the file of the instance. One that has ended needs no names.
             for id in
                 services.iter().filter(|one| may_be_apart(one)).filter_map(|one| one.id.as_ref())
@@ -293,8 +241,7 @@ impl Services for Docker {
         service: &'a Service,
     ) -> BoxFuture<'a, Result<(Readiness, Option<FailedCheck>), Error>> {
         Box::pin(self.ask("check a service", move |client| async move {
-            let found = lenient::inspect(&client, &service.id).await?;
-            Ok(match found.and_then(|container| container.state).map(state) {
+            Ok(match client.state(&service.id).await? {
                 Some(State::Ended(ended)) => (Readiness::Ended(ended.status.unwrap_or(1)), None),
                 None => (Readiness::Ended(1), None),
                 Some(_) if service.check.is_empty() => (Readiness::Ready, None),
@@ -312,16 +259,14 @@ impl Services for Docker {
     ) -> BoxFuture<'a, Result<Vec<FailedService>, Error>> {
         Box::pin(self.ask("list services", move |client| async move {
             let mut failed = Vec::new();
-            for service in list(&client, format!("{CONTAINER}={}", instance.id)).await? {
+            for service in of_instance(&client, instance).await? {
                 let is_running = service.state == Some(ContainerSummaryStateEnum::RUNNING);
                 let (Some(id), Some(name), false) =
-                    (&service.id, label(&service, NAME), is_running)
+                    (&service.id, label(&service, SERVICE), is_running)
                 else {
                     continue;
                 };
-                let found =
-                    lenient::inspect(&client, id).await?.and_then(|container| container.state);
-                if let Some(State::Ended(ended)) = found.map(state)
+                if let Some(State::Ended(ended)) = client.state(id).await?
                     && ended.status != Some(0)
                 {
                     failed.push(FailedService { name: name.clone(), id: id.clone(), ended });
@@ -339,7 +284,7 @@ impl Services for Docker {
             let mut restarting = Vec::new();
             for service in running(&client, instance).await? {
                 if let (Some(id), Some(name), Some(_)) =
-                    (&service.id, label(&service, NAME), label(&service, SUPERVISED))
+                    (&service.id, label(&service, SERVICE), label(&service, SUPERVISED))
                     && supervision::keeps_ending(&self.read_log(id, MAX_OUTPUT).await?)
                 {
                     restarting.push(FailedService {
@@ -361,8 +306,7 @@ impl Services for Docker {
                 else {
                     continue;
                 };
-                let output =
-                    with_timeout(MEASURE_TIMEOUT, run(&client, id, &command, as_root())).await?;
+                let output = exec::as_root(&client, id, &command, MEASURE_TIMEOUT).await?;
                 let bytes = output.ok().and_then(|output| output.trim().parse().ok());
                 sum = sum.saturating_add(bytes.unwrap_or(0));
             }
@@ -415,11 +359,15 @@ impl Services for Docker {
 }
 
 pub(super) async fn of_space(client: &Client, space: Uuid) -> EngineResult<Vec<ContainerSummary>> {
-    list(client, format!("{SPACE}={space}")).await
+    list(client, format!("{SERVICE_SPACE}={space}")).await
+}
+
+async fn of_instance(client: &Client, instance: &Instance) -> EngineResult<Vec<ContainerSummary>> {
+    list(client, format!("{SERVICE_CONTAINER}={}", instance.id)).await
 }
 
 async fn running(client: &Client, instance: &Instance) -> EngineResult<Vec<ContainerSummary>> {
-    let mut all = list(client, format!("{CONTAINER}={}", instance.id)).await?;
+    let mut all = of_instance(client, instance).await?;
     let states = [ContainerSummaryStateEnum::RUNNING, ContainerSummaryStateEnum::PAUSED];
     all.retain(|service| service.state.is_some_and(|state| states.contains(&state)));
     Ok(all)
@@ -432,9 +380,7 @@ async fn tell(
     path: &str,
     content: &[u8],
 ) -> EngineResult<()> {
-    let access = Access { mode: 0o644, ..Access::ROOT };
-    let entry = Entry { path: path.trim_start_matches('/'), access, content: Some(content) };
-    match archive::unpack(client, &instance.id.0, "/", &[entry]).await {
+    match client.unpack(&instance.id.0, "/", &[Entry::file(path, 0o644, content)]).await {
         // The agent has read and removed the file before the engine could set its attributes.
         Err(failure) if failure.to_string().contains(&format!("{path}: no such file")) => Ok(()),
         written => written,
@@ -442,19 +388,9 @@ async fn tell(
 }
 
 async fn list(client: &Client, filter: String) -> EngineResult<Vec<ContainerSummary>> {
-    let mut found = lenient::list(client, &[filter]).await?;
-    found.retain(is_service);
+    let mut found = client.list(&[filter]).await?;
+    found.retain(|one| Named::parse(listed_name(one)) == Named::Service);
     Ok(found)
-}
-
-fn is_service(container: &ContainerSummary) -> bool {
-    container.names.iter().flatten().any(|name| name.trim_start_matches('/').starts_with(PREFIX))
-        || SystemName::among(container.names.as_ref())
-            .is_some_and(|name| name.claim == Claim::Service)
-}
-
-fn label<'a>(container: &'a ContainerSummary, name: &str) -> Option<&'a String> {
-    container.labels.as_ref()?.get(name)
 }
 
 /// Returns whether a shell or the engine has not found a program. Older versions of Docker report that with 126, as

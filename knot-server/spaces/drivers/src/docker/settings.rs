@@ -9,11 +9,9 @@ use knot_core::agent::{LAUNCH_VARIABLE, workspace::SETTINGS_PATH};
 use knot_reconciler::drivers::{Error, InstanceSpec, Labels};
 
 use super::{
-    archive::{self, Access, Entry},
-    flavour::{Client, Flavour},
+    engine::{Client, EngineResult, Entry, Flavour},
     image::Image,
     ownership::{Ownership, SPARE_HOME},
-    protocol::EngineResult,
 };
 
 /// The variable with the directory in which the agent runs the main command.
@@ -72,9 +70,6 @@ impl Settings {
             return Ok(());
         }
         let json = serde_json::to_vec(&self.variables)?;
-        let (path, access) =
-            (SETTINGS_PATH.trim_start_matches('/'), Access { mode: 0o600, ..Access::ROOT });
-        archive::unpack(client, container, "/", &[Entry { path, access, content: Some(&json) }])
-            .await
+        client.unpack(container, "/", &[Entry::file(SETTINGS_PATH, 0o600, &json)]).await
     }
 }

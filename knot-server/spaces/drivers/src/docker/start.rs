@@ -8,21 +8,21 @@ use knot_reconciler::drivers::{
 use tracing::warn;
 
 use super::{
-    Docker, OPERATION_TIMEOUT, POLL_INTERVAL,
+    Docker,
     agent::Source,
     architecture::Mismatch,
-    container::{self, Blueprint, Created},
-    failure::{engine_message, with_timeout},
-    find::{find, instance, state},
+    engine::{
+        Client, EngineResult, POLL_INTERVAL,
+        failure::{engine_message, is_name_taken, lacks_image},
+    },
+    find::{find, instance},
     firewall,
-    flavour::Client,
     image::{self, Image},
-    lenient::inspect,
+    names::instance_name,
     network,
     ownership::Ownership,
-    protocol::EngineResult,
     settings::Settings,
-    stop::{dismiss, remove},
+    stop::dismiss,
     volume,
 };
 use crate::fence::{check, check_rivals};
@@ -51,8 +51,8 @@ impl Docker {
         spec.check()?;
         network::check(spec)?;
         let labels = spec.labels(self.owner);
-        let _guard = self.locks.lock(labels.space).await;
-        let failed = |failure| self.flavour.engine("look for the space", failure);
+        let guard = self.locks.lock(labels.space).await;
+        let failed = self.failed("look for the space");
         let client = self.client().await.map_err(failed)?;
         let mut attempts = 0;
         let started = loop {
@@ -68,10 +68,10 @@ impl Docker {
                 started => break started,
             }
         };
-        if let Err(error) = &started
-            && !matches!(error, StartError::Engine(Error::Unreachable { .. }))
-        {
-            self.remove_unused_for(self.keep).await;
+        // The sweep leaves the gate of a locked space alone.
+        drop(guard);
+        if needs_clean_up(&started) {
+            self.sweep(self.keep).await;
         }
         started
     }
@@ -83,7 +83,7 @@ impl Docker {
         labels: &Labels,
         progress: &Progress,
     ) -> Result<Instance, StartError> {
-        let failed = |failure| self.flavour.engine("look for the space", failure);
+        let failed = self.failed("look for the space");
         let mismatch = Mismatch::of(self.agent_for(client), client);
         mismatch.as_ref().map(Mismatch::check_system).transpose()?;
         let filters = Labels::filters_by_space(labels.owner.cluster, labels.space);
@@ -108,18 +108,28 @@ impl Docker {
                     visit = Some(self.wake(client, system.volume.id).await?);
                 }
                 let visited = visit.as_ref().map(|visit| visit.container.as_str());
-                self.create(client, spec, labels, visited, progress).await?
+                self.create(client, spec, visited, progress).await?
             }
         };
+        let Unstarted { id: InstanceId(id), image, agent, ownership, settings } = &unstarted;
         progress.line("the container was created");
-        let mut started = self.finish(client, spec, &unstarted, progress).await;
+        let complete = async {
+            let installed = self.install_agent(client, id, image, agent).await;
+            installed.map_err(self.failed("copy the agent into the container"))?;
+            let uploaded = settings.upload(client, id).await;
+            uploaded.map_err(self.failed("copy the agent's settings into the container"))?;
+            self.tolerate(ownership.apply(client, id).await, progress)
+        };
+        let mut started = self.start_after(client, spec, id, complete, progress).await;
         if let Some(mismatch) = &mismatch {
             started = self.try_emulation(client, mismatch, started, progress).await;
         }
-        if let Err(error) = &started
-            && !matches!(error, StartError::Engine(Error::Unreachable { .. }))
+        // If this fails, the next stop removes the container.
+        if needs_clean_up(&started)
+            && matches!(client.state(id).await, Ok(Some(State::Created)))
+            && let Err(failure) = client.remove(id).await
         {
-            remove_unstarted(client, &unstarted.id.0).await;
+            warn!(container = id, %failure, "removing a container that never started failed");
         }
         started
     }
@@ -129,7 +139,6 @@ impl Docker {
         &self,
         client: &Client,
         spec: &InstanceSpec,
-        labels: &Labels,
         visited: Option<&str>,
         progress: &Progress,
     ) -> Result<Unstarted, StartError> {
@@ -149,31 +158,31 @@ impl Docker {
                  `chcon -R -t container_file_t` on it",
             );
         }
-        let agent = self.agent_source(spec, &ownership);
-        let blueprint = Blueprint {
+        let (agent, labels) = (self.agent_source(spec, &ownership), &spec.labels(self.owner));
+        let settings = Settings::new(self.flavour, spec, labels, &image, network.host, &ownership)?;
+        let mut container = self.instance_container(
             spec,
-            labels,
-            image: &image,
-            network: &network,
-            loopback: &self.loopback,
-            agent: &agent,
-            ownership: &ownership,
-            machine_memory: machine.memory,
+            &network.mode,
+            &agent,
+            &ownership,
+            machine.memory,
             visited,
-        };
-        let mut body = container::body(self.flavour, &blueprint)?;
-        let resolved = self.resolve_mount_points(client, &image, &mut body).await;
-        resolved.map_err(|failure| self.flavour.engine("read the image", failure))?;
-        match container::create(client, &blueprint, body).await? {
-            Created::New(id) => {
-                let settings =
-                    Settings::new(self.flavour, spec, labels, &image, network.host, &ownership)?;
-                Ok(Unstarted { id, image: image.id, agent, ownership, settings })
-            }
-            Created::NameTaken(name) => {
+        );
+        container.program.env = Some(settings.variables());
+        let resolved = self.resolve_mount_points(client, &image, &mut container.mounts).await;
+        resolved.map_err(self.failed("read the image"))?;
+        let name = instance_name(spec, labels);
+        match container.create(client, self.owner, &name).await.map(InstanceId) {
+            Ok(id) => Ok(Unstarted { id, image: image.id, agent, ownership, settings }),
+            Err(failure) if is_name_taken(&failure) => {
                 let id = self.find_by_name(client, labels, name).await?;
                 self.adopt(client, spec, id, progress).await
             }
+            // The image existed a moment ago, and was removed since.
+            Err(failure) if lacks_image(&failure) => {
+                Err(StartError::Image { image: container.image, cause: engine_message(&failure) })
+            }
+            Err(failure) => Err(self.flavour.create(failure)),
         }
     }
 
@@ -185,9 +194,8 @@ impl Docker {
         id: InstanceId,
         progress: &Progress,
     ) -> Result<Unstarted, StartError> {
-        let failed = |failure| self.flavour.engine("inspect the container", failure);
-        let details =
-            inspect(client, &id.0).await.map_err(failed)?.ok_or_else(|| self.removed())?;
+        let failed = self.failed("inspect the container");
+        let details = client.inspect(&id.0).await.map_err(failed)?.ok_or_else(|| self.removed())?;
         let image = details.image.as_deref().unwrap_or_default();
         let image = image::inspect(client, image).await.map_err(failed)?;
         let ownership = self.ownership_or_none(client, spec, &image, progress).await?;
@@ -251,10 +259,10 @@ impl Docker {
         labels: &Labels,
         name: String,
     ) -> Result<InstanceId, StartError> {
-        let failed = |failure| self.flavour.engine("look for the space", failure);
+        let failed = self.failed("look for the space");
         let shown = async {
             loop {
-                if let Some(details) = inspect(client, &name).await.map_err(failed)? {
+                if let Some(details) = client.inspect(&name).await.map_err(failed)? {
                     let found = instance(&name, details);
                     let present = found.filter(|found| found.labels == *labels);
                     return Ok(check(labels, present.into_iter().collect())?.map(|found| found.id));
@@ -265,26 +273,6 @@ impl Docker {
         let found: Result<_, StartError> =
             tokio::time::timeout(NAME_TIMEOUT, shown).await.unwrap_or(Ok(None));
         found?.ok_or(StartError::NameTaken { name })
-    }
-
-    /// Completes a container, and starts it.
-    async fn finish(
-        &self,
-        client: &Client,
-        spec: &InstanceSpec,
-        Unstarted { id: InstanceId(id), image, agent, ownership, settings }: &Unstarted,
-        progress: &Progress,
-    ) -> Result<Instance, StartError> {
-        let complete = async {
-            self.install_agent(client, id, image, agent).await.map_err(|failure| {
-                self.flavour.engine("copy the agent into the container", failure)
-            })?;
-            settings.upload(client, id).await.map_err(|failure| {
-                self.flavour.engine("copy the agent's settings into the container", failure)
-            })?;
-            self.tolerate(ownership.apply(client, id).await, progress)
-        };
-        self.start_after(client, spec, id, complete, progress).await
     }
 
     /// Starts the container of an instance once it is complete, unless another server is faster.
@@ -305,37 +293,25 @@ impl Docker {
         let labels = spec.labels(self.owner);
         let present = find(client, Labels::filters_by_space(labels.owner.cluster, labels.space));
         let (completed, present, ()) = tokio::join!(complete, present, separate);
-        let present =
-            present.map_err(|failure| self.flavour.engine("look for the space", failure))?;
+        let present = present.map_err(self.failed("look for the space"))?;
         check_rivals(&labels, present)?;
         completed?;
         progress.line("the agent is in the container");
         // The agent waits for its gate.
-        let started = with_timeout(OPERATION_TIMEOUT, client.api.start_container(id, None));
-        let (started, opened) = tokio::join!(started, self.open_gate(client, spec, id));
+        let (started, opened) = tokio::join!(client.start(id), self.open_gate(client, spec, id));
         started.map_err(|failure| self.flavour.start(failure))?;
         if let Err(error) = opened {
             dismiss(client, id).await.ok();
             return Err(error);
         }
         progress.line("the container was started");
-        inspect(client, id)
-            .await
-            .map_err(|failure| self.flavour.engine("inspect the started container", failure))?
-            .and_then(|details| instance(id, details))
-            .ok_or_else(|| self.removed().into())
+        let found = client.inspect(id).await;
+        let found = found.map_err(self.failed("inspect the started container"))?;
+        found.and_then(|details| instance(id, details)).ok_or_else(|| self.removed().into())
     }
 }
 
-/// Removes the container of a start that the engine refused. If this fails, the next stop removes
-/// it.
-async fn remove_unstarted(client: &Client, id: &str) {
-    let never_started = match inspect(client, id).await {
-        Ok(Some(details)) => details.state.map(state) == Some(State::Created),
-        Ok(None) => false,
-        Err(_) => false,
-    };
-    if never_started && let Err(failure) = remove(client, id).await {
-        warn!(container = id, %failure, "removing a container that never started failed");
-    }
+/// Returns whether a start has failed on an engine that still responds.
+pub(super) fn needs_clean_up(started: &Result<Instance, StartError>) -> bool {
+    !matches!(started, Ok(_) | Err(StartError::Engine(Error::Unreachable { .. })))
 }

@@ -5,9 +5,6 @@ use knot_reconciler::drivers::ServiceSpec;
 
 use super::{agent::AGENT_PATH, image::Image};
 
-/// Label of such a service.
-pub(super) const SUPERVISED: &str = "knot.service.supervised";
-
 pub(super) fn is_wanted(spec: &ServiceSpec) -> bool {
     spec.container.restart != Restart::Never
 }

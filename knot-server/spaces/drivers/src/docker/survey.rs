@@ -7,10 +7,8 @@ use parking_lot::Mutex;
 
 use super::{
     Docker,
-    archive::{self, Kind, Skeleton},
-    flavour::Client,
+    engine::{Client, EngineResult, Kind, Skeleton},
     image::Image,
-    protocol::EngineResult,
     scratch::Scratch,
     user::{User, UserSpec},
 };
@@ -85,9 +83,9 @@ impl<'a> Survey<'a> {
             return Ok(user);
         }
         let (spec, container) = (UserSpec::new(&image.user), self.container().await?);
-        let passwd = archive::text(self.client, &container, "/etc/passwd").await?;
+        let passwd = self.client.text(&container, "/etc/passwd").await?;
         let groups = match spec.names_group() {
-            true => archive::text(self.client, &container, "/etc/group").await?,
+            true => self.client.text(&container, "/etc/group").await?,
             false => String::new(),
         };
         Ok(known.insert(image, &image.user, spec.resolve(&passwd, &groups)))
@@ -99,7 +97,7 @@ impl<'a> Survey<'a> {
             return Ok(kind);
         }
         let container = self.container().await?;
-        let kind = archive::kind(self.client, &container, &place.path()).await?;
+        let kind = self.client.kind(&container, &place.path()).await?;
         Ok(self.remember(known, place, kind))
     }
 
@@ -109,7 +107,7 @@ impl<'a> Survey<'a> {
             return Ok(skeleton);
         }
         let container = self.container().await?;
-        let skeleton = archive::skeleton(self.client, &container, &place.path()).await?;
+        let skeleton = self.client.skeleton(&container, &place.path()).await?;
         Ok(self.remember(known, place, skeleton))
     }
 
@@ -134,10 +132,7 @@ impl<'a> Survey<'a> {
         if let Some(scratch) = &self.scratch {
             return Ok(scratch.name.clone());
         }
-        let Docker { owner, scratches, .. } = self.driver;
-        let created =
-            Scratch::create(self.client, *owner, scratches, &self.image.id, &self.volumes);
-        let scratch = created.await?;
+        let scratch = self.driver.scratch(self.client, &self.image.id, &self.volumes).await?;
         Ok(self.scratch.insert(scratch).name.clone())
     }
 }

@@ -27,7 +27,13 @@ use tokio::sync::OwnedMutexGuard;
 use uuid::Uuid;
 
 use self::kept::Kept;
-use super::{Docker, flavour::Client, image, names::Claim, protocol::EngineResult, stop, volume};
+use super::{
+    Docker,
+    engine::{Client, EngineResult},
+    image,
+    names::Claim,
+    stop, volume,
+};
 
 /// Maximum number of containers that each part of [`Memory`] knows.
 const MAX_REMEMBERED: usize = 4_096;
@@ -67,11 +73,6 @@ impl Memory {
 }
 
 impl Docker {
-    fn failed(&self, action: &'static str) -> impl Fn(bollard::errors::Error) -> Error + Copy {
-        let flavour = self.flavour;
-        move |failure| flavour.engine(action, failure)
-    }
-
     /// Returns whether a volume stands for a system that is a container.
     pub(super) async fn is_container(
         &self,

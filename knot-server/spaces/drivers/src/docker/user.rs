@@ -1,6 +1,6 @@
 //! Resolves the `USER` of an image as container runtimes do.
 
-use super::archive::Access;
+use super::engine::Access;
 
 /// The user that a container runs as.
 #[derive(Clone, Debug, PartialEq, Eq)]

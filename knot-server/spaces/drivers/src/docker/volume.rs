@@ -1,19 +1,12 @@
 //! Volumes of the engine, identified by their labels.
 
-use std::collections::HashMap;
-
-use bollard::{
-    models::{Volume, VolumeCreateRequest},
-    query_parameters::{ListVolumesOptionsBuilder, RemoveVolumeOptions},
-};
+use bollard::models::Volume;
 use knot_reconciler::drivers::{FoundVolume, Owner, VolumeError, VolumeSpec, volumes};
 use uuid::Uuid;
 
-use super::{
-    OPERATION_TIMEOUT, RESPONSE_TIMEOUT,
-    failure::{engine_message, is_status, with_timeout},
-    flavour::Client,
-    protocol::EngineResult,
+use super::engine::{
+    Client, EngineResult,
+    failure::{engine_message, is_conflict},
 };
 
 /// Returns the engine's name for a volume.
@@ -31,13 +24,8 @@ pub(super) async fn ensure(
 ) -> Result<(), VolumeError> {
     let volume = spec.id;
     spec.require_default_kind(client.flavour.platform())?;
-    let request = VolumeCreateRequest {
-        name: Some(name(owner, volume)),
-        labels: Some(owner.volume_labels(volume)),
-        ..VolumeCreateRequest::default()
-    };
-    // Creating a volume that exists changes nothing, and returns the existing one.
-    let found = with_timeout(OPERATION_TIMEOUT, client.api.create_volume(request))
+    let found = client
+        .create_volume(name(owner, volume), owner.volume_labels(volume))
         .await
         .map_err(|failure| client.flavour.engine("create a volume", failure))?;
     owner.check_cluster(volume, Owner::of_volume(volume, &found.labels))
@@ -47,17 +35,11 @@ pub(super) async fn ensure(
 pub(super) async fn remove(client: &Client, owner: Owner, volume: Uuid) -> Result<(), VolumeError> {
     let name = name(owner, volume);
     let failed = |failure| client.flavour.engine("remove a volume", failure);
-    let Some(found) = inspect(client, &name).await.map_err(failed)? else { return Ok(()) };
+    let Some(found) = client.volume(&name).await.map_err(failed)? else { return Ok(()) };
     owner.check_cluster(volume, Owner::of_volume(volume, &found.labels))?;
-    match with_timeout(
-        OPERATION_TIMEOUT,
-        client.api.remove_volume(&name, None::<RemoveVolumeOptions>),
-    )
-    .await
-    {
+    match client.remove_volume(&name).await {
         Ok(()) => Ok(()),
-        Err(failure) if is_status(&failure, 404) => Ok(()),
-        Err(failure) if is_status(&failure, 409) => {
+        Err(failure) if is_conflict(&failure) => {
             Err(VolumeError::InUse { volume, by: engine_message(&failure) })
         }
         Err(failure) => Err(failed(failure).into()),
@@ -66,18 +48,7 @@ pub(super) async fn remove(client: &Client, owner: Owner, volume: Uuid) -> Resul
 
 /// Returns every volume of the cluster.
 pub(super) async fn list(client: &Client, cluster: Uuid) -> EngineResult<Vec<FoundVolume>> {
-    let filters = HashMap::from([("label", volumes::filters(cluster).to_vec())]);
-    let options = ListVolumesOptionsBuilder::new().filters(&filters).build();
-    let found = with_timeout(RESPONSE_TIMEOUT, client.api.list_volumes(Some(options))).await?;
+    let found = client.volumes(&volumes::filters(cluster)).await?;
     let read = |found: Volume| FoundVolume::from_labels(cluster, found.name, &found.labels);
-    Ok(found.volumes.unwrap_or_default().into_iter().filter_map(read).collect())
-}
-
-/// Returns the volume with this name, if it exists.
-pub(super) async fn inspect(client: &Client, name: &str) -> EngineResult<Option<Volume>> {
-    match with_timeout(RESPONSE_TIMEOUT, client.api.inspect_volume(name)).await {
-        Ok(volume) => Ok(Some(volume)),
-        Err(failure) if is_status(&failure, 404) => Ok(None),
-        Err(failure) => Err(failure),
-    }
+    Ok(found.into_iter().filter_map(read).collect())
 }

@@ -9,12 +9,9 @@ use uuid::Uuid;
 
 use super::kept::Kept;
 use crate::docker::{
-    Docker, archive,
-    failure::engine_message,
-    flavour::Client,
-    image::{self, Image, STALL_TIMEOUT},
-    images,
-    protocol::EngineResult,
+    Docker,
+    engine::{Client, EngineResult, STALL_TIMEOUT, failure::engine_message},
+    image::{self, Image},
     scratch::Scratch,
     volume,
 };
@@ -69,19 +66,17 @@ impl Docker {
         image: &str,
     ) -> EngineResult<Option<Origin>> {
         let name = volume::name(self.owner, system);
-        if volume::inspect(client, &name).await?.is_none() {
+        if client.volume(&name).await?.is_none() {
             return Ok(None);
         }
         let (top, volumes) = (Scratch::path_of(&name), [name]);
-        let scratch = Scratch::create(client, self.owner, &self.scratches, image, &volumes).await?;
+        let scratch = self.scratch(client, image, &volumes).await?;
         let read = async {
-            if archive::skeleton(client, &scratch.name, &top)
-                .await?
-                .is_some_and(|top| top.directories.is_empty())
-            {
+            let found = client.skeleton(&scratch.name, &top).await?;
+            if found.is_some_and(|top| top.directories.is_empty()) {
                 return Ok(None);
             }
-            let json = archive::text(client, &scratch.name, &format!("{top}{ORIGIN_PATH}")).await?;
+            let json = client.text(&scratch.name, &format!("{top}{ORIGIN_PATH}")).await?;
             Ok(Some(serde_json::from_str(&json).unwrap_or_default()))
         };
         let origin = read.await;
@@ -141,7 +136,8 @@ impl Docker {
         progress: &Progress,
     ) -> Result<Result<Image, String>, Error> {
         let find = |name: String| async move {
-            let found = images::inspect(client, &name)
+            let found = client
+                .find_image(&name)
                 .await
                 .map_err(self.failed("look for the system's image"))?;
             Ok::<_, Error>(found.map(Image::new).filter(|image| layers(image) == origin.layers))
@@ -161,12 +157,9 @@ impl Docker {
                 return Ok(Err("the template has `pull: never`".to_owned()));
             }
             progress.line(format!("fetching the system's image {name}"));
-            let earlier = InstanceSpec {
-                image: name.clone(),
-                registry: spec.registry.clone(),
-                ..InstanceSpec::default()
-            };
-            if let Err(failure) = image::fetch(client, &earlier, STALL_TIMEOUT, progress).await {
+            let login = spec.registry.as_ref();
+            if let Err(failure) = image::fetch(client, &name, login, STALL_TIMEOUT, progress).await
+            {
                 cause = engine_message(&failure);
                 // A full disk is no reason for a reset.
                 if let error @ Error::DiskFull { .. } =

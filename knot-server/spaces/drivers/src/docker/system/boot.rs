@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use bollard::models::{ContainerCreateBody, ExecConfig};
+use bollard::models::ExecConfig;
 use knot_core::agent::{
     ADDRESSES_PATH,
     system::{BOOT_PATH, Boot, ORIGIN_PATH, Origin},
@@ -17,20 +17,16 @@ use uuid::Uuid;
 
 use super::{MAX_REMEMBERED, kept::Kept, provide::Opened};
 use crate::docker::{
-    Docker, OPERATION_TIMEOUT,
+    Docker,
     agent::{AGENT_PATH, Source},
-    archive::{self, Access, Entry},
-    container::{self, Blueprint},
-    failure::{refusal, with_timeout},
-    find::state,
-    flavour::Client,
+    container::Container,
+    engine::{Access, Client, EngineResult, Entry, failure::refusal, state},
     image::{self, Image},
-    lenient,
     names::{Claim, SystemName},
     network,
     ownership::Ownership,
-    protocol::EngineResult,
     settings::Settings,
+    start::needs_clean_up,
     stop, supervision,
 };
 
@@ -55,14 +51,6 @@ fn run(
     Boot::Run { command, user: user.to_owned(), directory: directory.to_owned(), environment }
 }
 
-fn file<'a>(path: &'a str, mode: u32, content: &'a [u8]) -> Entry<'a> {
-    Entry {
-        path: path.trim_start_matches('/'),
-        access: Access { mode, ..Access::ROOT },
-        content: Some(content),
-    }
-}
-
 impl Docker {
     /// Starts an instance in its system.
     pub(in crate::docker) async fn start_in_system(
@@ -82,45 +70,27 @@ impl Docker {
             self.machine(client),
         );
         let (system, (), network, none) = (system?, volumes?, network?, Ownership::default());
-        let blueprint = Blueprint {
-            spec,
-            labels,
-            image: &system.base,
-            network: &network,
-            loopback: &self.loopback,
-            agent: &Source::Own,
-            ownership: &none,
-            machine_memory: machine.memory,
-            visited: None,
-        };
-        let (body, head) =
-            (container::body(self.flavour, &blueprint)?, format!("knot-{}", spec.slug(40)));
-        let kept = self.provide(client, &system, body, &head, Some(spec), progress).await?;
+        let container =
+            self.instance_container(spec, &network.mode, &Source::Own, &none, machine.memory, None);
+        let head = format!("knot-{}", spec.slug(40));
+        let kept = self.provide(client, &system, container, &head, progress).await?;
         progress.line("the container is ready");
         let settings =
             Settings::new(self.flavour, spec, labels, &system.base, network.host, &none)?;
-        let user = if spec.runs_as_root() { "" } else { &system.base.user };
-        let boot = run(
-            vec![AGENT_PATH.to_owned()],
-            user,
-            &system.base.directory,
-            &settings.variables(),
-            &system.base,
-        );
+        let base = &system.base;
+        let user = if spec.runs_as_root() { "" } else { &base.user };
+        let boot =
+            run(vec![AGENT_PATH.to_owned()], user, &base.directory, &settings.variables(), base);
         let claim = Claim::Instance(labels.generation, labels.config_hash.clone());
         let id = &kept.container;
-        stop::rename(client, id, &SystemName { claim, ..kept.name.clone() })
-            .await
-            .map_err(failed)?;
+        let name = SystemName { claim, ..kept.name.clone() };
+        client.rename(id, &name.to_string()).await.map_err(failed)?;
         let complete = async {
             self.write_boot(client, id, &boot, &system.origin).await.map_err(failed)?;
             settings.upload(client, id).await.map_err(failed)
         };
         let started = self.start_after(client, spec, id, complete, progress).await;
-        if started
-            .as_ref()
-            .is_err_and(|error| !matches!(error, StartError::Engine(Error::Unreachable { .. })))
-        {
+        if needs_clean_up(&started) {
             self.take_back_boot(client, id).await;
         }
         started
@@ -132,7 +102,7 @@ impl Docker {
         client: &Client,
         system: Opened,
         spec: &ServiceSpec,
-        body: ContainerCreateBody,
+        container: Container<'_>,
         progress: &Progress,
     ) -> Result<String, StartError> {
         let (failed, base) = (self.failed("prepare the system"), &system.base);
@@ -140,14 +110,13 @@ impl Docker {
         let or =
             |own: &String, of_image: &String| if own.is_empty() { of_image } else { own }.clone();
         let (user, directory) = (or(&spec.user, &base.user), or(&spec.directory, &base.directory));
-        let variables = body.env.clone().unwrap_or_default();
+        let variables = container.program.env.clone().unwrap_or_default();
         let boot = run(command, &user, &directory, &variables, base);
         let head = format!("knot-service-{}", spec.name.replace('.', "-"));
         let Kept { container, name, .. } =
-            self.provide(client, &system, body, &head, None, progress).await?;
-        stop::rename(client, &container, &SystemName { claim: Claim::Service, ..name })
-            .await
-            .map_err(failed)?;
+            self.provide(client, &system, container, &head, progress).await?;
+        let name = SystemName { claim: Claim::Service, ..name };
+        client.rename(&container, &name.to_string()).await.map_err(failed)?;
         self.write_boot(client, &container, &boot, &system.origin).await.map_err(failed)?;
         let like = ExecConfig {
             user: Some(user),
@@ -174,17 +143,18 @@ impl Docker {
         let (boot, origin) = (serde_json::to_vec(boot)?, serde_json::to_vec(origin)?);
         let has_agent = self.systems.have_agent.lock().contains(container);
         let mut entries = vec![Entry { path: ".knot", access: Access::ROOT, content: None }];
-        entries.extend((!has_agent).then(|| file(AGENT_PATH, 0o755, self.agent_for(client))));
+        entries
+            .extend((!has_agent).then(|| Entry::file(AGENT_PATH, 0o755, self.agent_for(client))));
         entries.extend([
-            file(ORIGIN_PATH, 0o644, &origin),
+            Entry::file(ORIGIN_PATH, 0o644, &origin),
             // An agent that is not root cannot remove those of the previous start.
-            file(SERVICES_PATH, 0o644, b""),
-            file(DEPENDENCIES_PATH, 0o644, b""),
-            file(ADDRESSES_PATH, 0o644, b"{}"),
-            file(SETTINGS_PATH, 0o600, b""),
-            file(BOOT_PATH, 0o600, &boot),
+            Entry::file(SERVICES_PATH, 0o644, b""),
+            Entry::file(DEPENDENCIES_PATH, 0o644, b""),
+            Entry::file(ADDRESSES_PATH, 0o644, b"{}"),
+            Entry::file(SETTINGS_PATH, 0o600, b""),
+            Entry::file(BOOT_PATH, 0o600, &boot),
         ]);
-        archive::unpack(client, container, "/", &entries).await?;
+        client.unpack(container, "/", &entries).await?;
         let mut have_agent = self.systems.have_agent.lock();
         if have_agent.len() >= MAX_REMEMBERED {
             have_agent.clear();
@@ -196,8 +166,8 @@ impl Docker {
     /// Removes the secrets and the claim of a start that has failed. If this fails, the next start replaces both.
     pub(in crate::docker) async fn take_back_boot(&self, client: &Client, container: &str) {
         self.systems.distrust_agent(container);
-        let empty = [file(BOOT_PATH, 0o600, b""), file(SETTINGS_PATH, 0o600, b"")];
-        let emptied = archive::unpack(client, container, "/", &empty).await;
+        let empty = [Entry::file(BOOT_PATH, 0o600, b""), Entry::file(SETTINGS_PATH, 0o600, b"")];
+        let emptied = client.unpack(container, "/", &empty).await;
         if let Err(failure) = emptied.and(stop::dismiss(client, container).await) {
             warn!(container, %failure, "taking back the start of a system failed");
         }
@@ -231,9 +201,8 @@ impl Docker {
         if kept.is_running && kept.name.claim != Claim::Nobody {
             return Ok(());
         }
-        let details = lenient::inspect(client, id)
-            .await?
-            .ok_or_else(|| refusal("its container was removed"))?;
+        let details =
+            client.inspect(id).await?.ok_or_else(|| refusal("its container was removed"))?;
         let runtime = details.host_config.and_then(|host| host.runtime).unwrap_or_default();
         if !["", "runc", "crun", "oci", "io.containerd.runc.v2"].contains(&runtime.as_str()) {
             return Err(refusal("no helper can share the processes of its runtime"));
@@ -247,19 +216,14 @@ impl Docker {
         };
         let boot = Boot::Wait { status };
         if kept.is_running {
-            archive::unpack(
-                client,
-                id,
-                "/",
-                &[file(BOOT_PATH, 0o600, &serde_json::to_vec(&boot)?)],
-            )
-            .await?;
+            let json = serde_json::to_vec(&boot)?;
+            client.unpack(id, "/", &[Entry::file(BOOT_PATH, 0o600, &json)]).await?;
         } else {
             // Nothing that the space has written may run now.
             self.systems.distrust_agent(id);
             self.write_boot(client, id, &boot, &kept.origin()).await?;
         }
         // An engine accepts this for a container that runs.
-        with_timeout(OPERATION_TIMEOUT, client.api.start_container(id, None)).await
+        client.start(id).await
     }
 }

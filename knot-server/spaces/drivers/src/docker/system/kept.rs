@@ -2,12 +2,7 @@
 
 use std::collections::HashMap;
 
-use bollard::{
-    models::{
-        ContainerConfig, ContainerCreateBody, ContainerSummary, ContainerSummaryStateEnum as State,
-    },
-    query_parameters::{CommitContainerOptionsBuilder, RemoveImageOptions, TagImageOptionsBuilder},
-};
+use bollard::models::{ContainerSummary, ContainerSummaryStateEnum as State};
 use futures_util::future::BoxFuture;
 use knot_core::agent::system::{ENTER, Origin};
 use knot_reconciler::drivers::instance::CLUSTER;
@@ -15,28 +10,17 @@ use tracing::warn;
 use uuid::Uuid;
 
 use crate::docker::{
-    Docker, OPERATION_TIMEOUT,
+    Docker,
     agent::AGENT_PATH,
-    build::remove_unnamed,
-    container::{bounded_log, no_health_check},
-    failure::{is_status, refusal, with_timeout},
-    flavour::Client,
-    images::{self, SAVE_TIMEOUT},
-    lenient,
+    container::SystemLabels,
+    engine::{Client, EngineResult, failure::refusal},
+    labels::{SCRATCH, SERVICE_CONTAINER, SYSTEM, SYSTEM_ORIGIN, SYSTEM_SETTINGS},
     names::{Claim, SystemName},
-    protocol::EngineResult,
-    scratch::{SCRATCH, Scratch, bare},
-    services::CONTAINER,
+    scratch::{Scratch, bare},
     stop,
 };
 
-/// Label with the id of the system.
-const SYSTEM: &str = "knot.system";
-/// Label with its [`Origin`], as JSON.
-const ORIGIN: &str = "knot.system.origin";
-/// Label with a hash of the container's settings.
-const SETTINGS: &str = "knot.system.settings";
-/// Stands in place of that hash if the container only holds the system. No program changes files in it.
+/// Stands in place of the hash of the settings if the container only holds the system. No program changes files in it.
 const DETACHED: &str = "detached";
 /// The repository of the images that hold systems.
 const REPOSITORY: &str = "localhost/knot/system";
@@ -59,7 +43,7 @@ impl Kept {
     /// Returns the containers of systems that match all label filters, in the order of their serial numbers.
     pub(super) async fn all(client: &Client, filters: &[String]) -> EngineResult<Vec<Self>> {
         let mut all: Vec<_> =
-            lenient::list(client, filters).await?.into_iter().filter_map(Self::of).collect();
+            client.list(filters).await?.into_iter().filter_map(Self::of).collect();
         all.sort_by_key(|one| one.name.serial);
         Ok(all)
     }
@@ -85,33 +69,17 @@ impl Kept {
     }
 
     pub(super) fn origin(&self) -> Origin {
-        serde_json::from_str(self.label(ORIGIN)).unwrap_or_default()
+        serde_json::from_str(self.label(SYSTEM_ORIGIN)).unwrap_or_default()
     }
 
     pub(super) fn settings(&self) -> &str {
-        self.label(SETTINGS)
+        self.label(SYSTEM_SETTINGS)
     }
 
     /// Returns the server that has created the container.
     pub(super) fn creator(&self) -> Uuid {
         self.label(SCRATCH).parse().unwrap_or_default()
     }
-}
-
-/// Adds the labels of a system to the settings of a container.
-pub(super) fn label(
-    body: &mut ContainerCreateBody,
-    system: Uuid,
-    origin: &Origin,
-    settings: &str,
-) -> EngineResult<()> {
-    let labels = [
-        (SYSTEM, system.to_string()),
-        (ORIGIN, serde_json::to_string(origin)?),
-        (SETTINGS, settings.to_owned()),
-    ];
-    body.labels.get_or_insert_default().extend(labels.map(|(key, value)| (key.to_owned(), value)));
-    Ok(())
 }
 
 impl Docker {
@@ -146,7 +114,7 @@ impl Docker {
         let old = self.containers_of(client, system).await?;
         let serial = old.last().map_or(1, |last| last.name.serial + 1);
         let name = SystemName { head: head.to_owned(), id: system, serial, claim: Claim::Nobody };
-        stop::rename(client, &new.name, &name).await?;
+        client.rename(&new.name, &name.to_string()).await?;
         self.remove_containers(client, &old).await?;
         self.kept(client, system)
             .await?
@@ -157,13 +125,13 @@ impl Docker {
     async fn remove_containers(&self, client: &Client, all: &[Kept]) -> EngineResult<()> {
         for one in all.iter().rev() {
             // Podman keeps a container as long as a stopped one shares its network.
-            let filter = [format!("{CONTAINER}={}", one.container)];
+            let filter = [format!("{SERVICE_CONTAINER}={}", one.container)];
             for service in Kept::all(client, &filter).await? {
                 if service.name.id != one.name.id && service.settings() != DETACHED {
                     self.detach_service(client, service.name.id).await?;
                 }
             }
-            stop::remove(client, &one.container).await?;
+            client.remove(&one.container).await?;
         }
         Ok(())
     }
@@ -204,12 +172,11 @@ impl Docker {
     /// Moves a system into a container that needs no volume, network or device.
     pub(super) async fn detach(&self, client: &Client, kept: &Kept) -> EngineResult<Kept> {
         stop::dismiss(client, &kept.container).await?;
-        let mut body =
-            bare(&self.save_system(client, kept).await?, &[AGENT_PATH, ENTER], Vec::new());
-        body.healthcheck = Some(no_health_check());
-        body.host_config.get_or_insert_default().log_config = Some(bounded_log());
-        label(&mut body, kept.name.id, &kept.origin(), DETACHED)?;
-        let new = Scratch::of(client, self.owner, &self.scratches, body).await?;
+        let image = self.save_system(client, kept).await?;
+        let mut container = bare(&image, &[AGENT_PATH, ENTER], Vec::new());
+        let (origin, settings) = (serde_json::to_string(&kept.origin())?, DETACHED.to_owned());
+        container.system = Some(SystemLabels { id: kept.name.id, origin, settings });
+        let new = self.create_scratch(client, &container).await?;
         self.replace(client, new, &kept.name.head, kept.name.id).await
     }
 
@@ -218,10 +185,7 @@ impl Docker {
         self.remove_containers(client, &self.containers_of(client, system).await?).await?;
         for tag in tags(system) {
             let name = format!("{REPOSITORY}:{tag}");
-            let removed = client.api.remove_image(&name, None::<RemoveImageOptions>, None);
-            if let Err(failure) = with_timeout(OPERATION_TIMEOUT, removed).await
-                && !is_status(&failure, 404)
-            {
+            if let Err(failure) = client.remove_image(&name).await {
                 warn!(image = name, %failure, "removing the image of a system failed");
             }
         }
@@ -243,16 +207,6 @@ pub(super) async fn commit_system(
 ) -> EngineResult<String> {
     let [own, of_origin] = tags(system);
     // Each start reads the settings of that image, and from now on no container keeps it.
-    let options = TagImageOptionsBuilder::new().repo(REPOSITORY).tag(&of_origin).build();
-    with_timeout(OPERATION_TIMEOUT, client.api.tag_image(&origin.image, Some(options))).await?;
-    let before = images::inspect(client, &format!("{REPOSITORY}:{own}")).await?;
-    let options = CommitContainerOptionsBuilder::new().container(container).pause(false);
-    let patient = client.api.clone().with_timeout(SAVE_TIMEOUT);
-    let saved = patient
-        .commit_container(options.repo(REPOSITORY).tag(&own).build(), ContainerConfig::default());
-    let saved = with_timeout(SAVE_TIMEOUT, saved).await?;
-    if let Some(id) = before.and_then(|image| image.id) {
-        remove_unnamed(client, &id).await;
-    }
-    Ok(saved.id)
+    client.tag(&origin.image, REPOSITORY, &of_origin).await?;
+    client.save(container, REPOSITORY, &own).await
 }

@@ -10,25 +10,21 @@ use tokio::sync::OwnedMutexGuard;
 
 use super::{
     base::{self, Comparison, Form},
-    kept::{self, Kept, commit_system},
+    kept::{Kept, commit_system},
 };
 use crate::docker::{
     Docker,
     agent::AGENT_PATH,
-    archive::{self, Access, Entry},
-    container::DESCRIPTION,
-    flavour::Client,
+    container::{Container, Program, Role, SystemLabels},
+    engine::{Client, Entry},
     image::{self, Image},
-    network,
+    labels::DESCRIPTION,
     ownership::Ownership,
-    scratch::Scratch,
     stop, volume,
 };
 
 /// The number of layers from which a system is packed and unpacked again. Engines allow about 125.
 const MAX_LAYERS: usize = 110;
-/// The labels that differ between the starts of one container. Its name has the current values.
-const PER_START: [&str; 3] = ["knot.generation", "knot.config-hash", DESCRIPTION];
 
 /// A system that a start has locked, and that does not run.
 pub(in crate::docker) struct Opened {
@@ -66,32 +62,31 @@ impl Docker {
         Ok(Opened { base, origin, volume: system.volume.clone(), form, _guard: guard })
     }
 
-    /// Returns the container of a system, with the settings in `body`. `head` begins its name. The user of an
-    /// `instance` gets the directories that come into being with a new container.
+    /// Returns the container of a system, with these settings. `head` begins its name. The user of an
+    /// instance gets the directories that come into being with a new container.
     pub(super) async fn provide(
         &self,
         client: &Client,
         system: &Opened,
-        mut body: ContainerCreateBody,
+        mut container: Container<'_>,
         head: &str,
-        instance: Option<&InstanceSpec>,
         progress: &Progress,
     ) -> Result<Kept, StartError> {
         let (failed, id) = (self.failed("prepare the system"), system.volume.id);
-        (body.image, body.env, body.cmd) = (None, None, None);
-        body.entrypoint = Some(vec![AGENT_PATH.to_owned(), ENTER.to_owned()]);
-        (body.user, body.working_dir) = (Some("0:0".to_owned()), Some("/".to_owned()));
-        // A stopped container cannot start in a network that was created again.
-        let network = body.host_config.as_ref().and_then(|host| host.network_mode.as_deref());
-        let network = match network.filter(|mode| !mode.starts_with("container:")) {
-            Some(name) => {
-                network::inspect(client, name).await.ok().flatten().and_then(|network| network.id)
-            }
-            None => None,
+        let instance = match container.role {
+            Role::Instance { spec, .. } => Some(spec),
+            Role::Service { .. } | Role::Gate { .. } | Role::Scratch => None,
         };
-        let settings = hash(&body, network.as_deref(), &system.origin.key)
-            .map_err(|error| failed(error.into()))?;
-        let description = body.labels.as_ref().and_then(|labels| labels.get(DESCRIPTION));
+        container.program = Program::as_root(&[AGENT_PATH, ENTER]);
+        // A stopped container cannot start in a network that was created again.
+        let network = match container.network.as_str() {
+            mode if mode.starts_with("container:") => None,
+            name => client.network(name).await.ok().flatten().and_then(|network| network.id),
+        };
+        let settings =
+            hash(&container.fixed_settings(self.owner), network.as_deref(), &system.origin.key)
+                .map_err(|error| failed(error.into()))?;
+        let description = instance.and_then(|spec| spec.description.as_ref());
         let image = match &system.form {
             Form::Container(kept)
                 if kept.settings() == settings
@@ -116,23 +111,21 @@ impl Docker {
             Some(spec) => self.ownership_or_none(client, spec, &files, progress).await?,
             None => Ownership::default(),
         };
-        for mount in body.host_config.iter_mut().flat_map(|host| host.mounts.iter_mut().flatten()) {
+        for mount in &mut container.mounts {
             mount.target =
                 mount.target.as_deref().map(|path| ownership.mount_point(path).to_owned());
         }
-        self.resolve_mount_points(client, &system.base, &mut body).await.map_err(failed)?;
-        body.image = Some(image);
-        kept::label(&mut body, id, &system.origin, &settings).map_err(failed)?;
-        let new = Scratch::of(client, self.owner, &self.scratches, body).await;
+        self.resolve_mount_points(client, &system.base, &mut container.mounts)
+            .await
+            .map_err(failed)?;
+        let origin = serde_json::to_string(&system.origin).map_err(|error| failed(error.into()))?;
+        (container.image, container.system) = (image, Some(SystemLabels { id, origin, settings }));
+        let new = self.create_scratch(client, &container).await;
         let new = new.map_err(|failure| self.flavour.create(failure))?;
         self.tolerate(ownership.apply(client, &new.name).await, progress)?;
         if matches!(system.form, Form::New) {
-            let mark = Entry {
-                path: NEW_PATH.trim_start_matches('/'),
-                access: Access::ROOT,
-                content: Some(&[]),
-            };
-            archive::unpack(client, &new.name, "/", &[mark]).await.map_err(failed)?;
+            let mark = Entry::file(NEW_PATH, 0o755, &[]);
+            client.unpack(&new.name, "/", &[mark]).await.map_err(failed)?;
         }
         let kept = self.replace(client, new, head, id).await.map_err(failed)?;
         volume::remove(client, self.owner, id).await?;
@@ -178,10 +171,6 @@ fn hash(
     network: Option<&str>,
     key: &str,
 ) -> serde_json::Result<String> {
-    let mut body = body.clone();
-    body.labels
-        .iter_mut()
-        .for_each(|labels| labels.retain(|name, _| !PER_START.contains(&name.as_str())));
     let mut all = serde_json::to_value((body, network, key))?;
     all.sort_all_objects();
     Ok(digest(all.to_string().as_bytes()))

@@ -2,27 +2,27 @@
 
 use std::fmt;
 
-use bollard::{
-    API_DEFAULT_VERSION, BollardRequest, errors::Error as Failure, models::SystemVersion,
-};
+use bollard::{API_DEFAULT_VERSION, BollardRequest, models::SystemVersion};
+
+use super::{EngineResult, Failure};
 
 /// What an engine says about itself.
-pub(super) struct About {
-    pub(super) version: String,
+pub(crate) struct About {
+    pub(crate) version: String,
     /// The version of the API to speak with it.
-    pub(super) api: ApiVersion,
+    pub(crate) api: ApiVersion,
     /// Its platform as Go names it, such as `linux/arm64`; `None` if it does not say.
-    pub(super) platform: Option<String>,
+    pub(crate) platform: Option<String>,
     /// Whether it is Podman, which can also serve Docker's socket.
-    pub(super) is_podman: bool,
+    pub(crate) is_podman: bool,
 }
 
 /// The major and minor number of a version of Docker's API.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) struct ApiVersion(usize, usize);
+pub(crate) struct ApiVersion(usize, usize);
 
 impl About {
-    pub(super) fn new(engine: SystemVersion) -> EngineResult<Self> {
+    pub(crate) fn new(engine: SystemVersion) -> EngineResult<Self> {
         let newest =
             ApiVersion::parse(engine.api_version).ok_or(Failure::APIVersionParseError {})?;
         let known =
@@ -43,7 +43,7 @@ impl About {
     }
 
     /// Returns whether the engine can mount a part of a volume, as Docker can since version 26.
-    pub(super) fn mounts_parts(&self) -> bool {
+    pub(crate) fn mounts_parts(&self) -> bool {
         !self.is_podman && self.api >= ApiVersion(1, 45)
     }
 }
@@ -80,6 +80,3 @@ pub(super) fn correct(mut request: BollardRequest, version: ApiVersion) -> Bolla
     }
     request
 }
-
-/// The result of a request to the engine.
-pub(super) type EngineResult<T> = Result<T, Failure>;

@@ -1,34 +1,26 @@
 //! The engines that speak Docker's protocol, and how to connect to them.
 
-use std::{path::PathBuf, sync::Arc};
+use std::path::PathBuf;
 
 use knot_reconciler::drivers::Platform;
 
-use super::protocol::{About, EngineResult};
+use super::EngineResult;
 
 /// Podman's socket if root runs the service.
 const PODMAN_SOCKET: &str = "/run/podman/podman.sock";
 
 /// An engine that speaks Docker's protocol.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Flavour {
+pub(crate) enum Flavour {
     /// Docker itself.
     Docker,
     /// Podman, which also has an API of its own.
     Podman,
 }
 
-/// A connection to an engine of a known flavour.
-#[derive(Clone)]
-pub(super) struct Client {
-    pub(super) api: bollard::Docker,
-    pub(super) flavour: Flavour,
-    pub(super) about: Arc<About>,
-}
-
 impl Flavour {
     /// Returns the platform of the engine.
-    pub(super) fn platform(self) -> Platform {
+    pub(crate) fn platform(self) -> Platform {
         match self {
             Self::Docker => Platform::Docker,
             Self::Podman => Platform::Podman,
@@ -36,7 +28,7 @@ impl Flavour {
     }
 
     /// Returns the engine's name, for users.
-    pub(super) fn name(self) -> &'static str {
+    pub(crate) fn name(self) -> &'static str {
         match self {
             Self::Docker => "Docker",
             Self::Podman => "Podman",

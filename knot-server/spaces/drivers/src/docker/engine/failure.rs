@@ -1,39 +1,78 @@
 //! Interprets the engine's errors. Engines distinguish causes only in their messages, so these are
 //! matched here.
 
-use std::time::Duration;
-
-use bollard::errors::Error as Failure;
 use knot_core::with_causes;
 use knot_reconciler::drivers::{Error, StartError, error::EngineErrorExt as _};
 
-use super::{flavour::Flavour, protocol::EngineResult};
+use super::{Failure, flavour::Flavour};
 
-/// Waits for a complete response, headers and body, but no longer than `timeout`.
-pub(super) async fn with_timeout<T>(
-    timeout: Duration,
-    request: impl Future<Output = EngineResult<T>>,
-) -> EngineResult<T> {
-    tokio::time::timeout(timeout, request).await.unwrap_or(Err(Failure::RequestTimeoutError))
+/// Returns whether the engine has responded with an error.
+pub(crate) fn is_answer(failure: &Failure) -> bool {
+    matches!(failure, Failure::DockerResponseServerError { .. })
 }
 
-/// Returns whether the engine responded with this HTTP status.
-pub(super) fn is_status(failure: &Failure, status: u16) -> bool {
-    matches!(failure, Failure::DockerResponseServerError { status_code, .. } if *status_code == status)
+/// Returns whether a request is invalid.
+pub(crate) fn is_invalid(failure: &Failure) -> bool {
+    matches!(failure, Failure::DockerResponseServerError { status_code: 400, .. })
+}
+
+/// Returns whether the object of a request does not exist.
+pub(crate) fn is_missing(failure: &Failure) -> bool {
+    matches!(failure, Failure::DockerResponseServerError { status_code: 404, .. })
+}
+
+/// Returns whether the object is in use, or its name is taken.
+pub(crate) fn is_conflict(failure: &Failure) -> bool {
+    matches!(failure, Failure::DockerResponseServerError { status_code: 409, .. })
+}
+
+/// Returns whether the engine has accepted a request, but could not carry it out.
+pub(crate) fn is_internal(failure: &Failure) -> bool {
+    matches!(failure, Failure::DockerResponseServerError { status_code: 500, .. })
+}
+
+/// Returns whether a request has exceeded its time limit.
+pub(crate) fn is_timeout(failure: &Failure) -> bool {
+    matches!(failure, Failure::RequestTimeoutError)
+}
+
+/// Returns whether a new container's image is missing, and not its network.
+pub(crate) fn lacks_image(failure: &Failure) -> bool {
+    is_missing(failure) && !engine_message(failure).starts_with("network ")
+}
+
+/// Returns whether another network has the name, the interface or the subnet.
+pub(crate) fn is_network_taken(failure: &Failure) -> bool {
+    let message = engine_message(failure);
+    ["overlaps", "already", "same bridge name"].iter().any(|part| message.contains(part))
+}
+
+/// Returns whether an interface of the machine vanished while Podman was listing their subnets, as
+/// when another container stops. The next attempt lists them again.
+pub(crate) fn lost_an_interface(failure: &Failure) -> bool {
+    engine_message(failure).contains("no such network interface")
+}
+
+/// Returns whether a registry has asked for credentials.
+pub(crate) fn needs_login(cause: &str) -> bool {
+    const REFUSALS: [&str; 4] =
+        ["unauthorized", "authentication required", "no basic auth", "denied"];
+    let lower_case = cause.to_ascii_lowercase();
+    REFUSALS.iter().any(|words| lower_case.contains(words))
 }
 
 /// Returns a failure of an engine that responds.
-pub(super) fn refusal(message: &str) -> Failure {
+pub(crate) fn refusal(message: &str) -> Failure {
     Failure::DockerStreamError { error: message.to_owned() }
 }
 
 /// Returns whether a new container's name is taken. Podman may say so only in the message.
-pub(super) fn is_name_taken(failure: &Failure) -> bool {
-    is_status(failure, 409) || engine_message(failure).contains("that name is already in use")
+pub(crate) fn is_name_taken(failure: &Failure) -> bool {
+    is_conflict(failure) || engine_message(failure).contains("that name is already in use")
 }
 
 /// Returns the engine's message, without the text that the client adds.
-pub(super) fn engine_message(failure: &Failure) -> String {
+pub(crate) fn engine_message(failure: &Failure) -> String {
     match failure {
         Failure::DockerResponseServerError { message, .. } => message.trim().to_owned(),
         Failure::DockerStreamError { error } => error.trim().to_owned(),
@@ -43,7 +82,7 @@ pub(super) fn engine_message(failure: &Failure) -> String {
 
 impl Flavour {
     /// Converts a failure that any operation can have.
-    pub(super) fn engine(self, action: &'static str, failure: Failure) -> Error {
+    pub(crate) fn engine(self, action: &'static str, failure: Failure) -> Error {
         let cause = engine_message(&failure);
         match failure {
             Failure::DockerResponseServerError { .. } | Failure::DockerStreamError { .. } => {
@@ -66,17 +105,17 @@ impl Flavour {
         }
     }
 
-    pub(super) fn unknown(self, action: &'static str, cause: String) -> Error {
+    pub(crate) fn unknown(self, action: &'static str, cause: String) -> Error {
         self.platform().unknown(action, cause)
     }
 
     /// Converts a failure to create a container, except for a taken name or a missing image.
-    pub(super) fn create(self, failure: Failure) -> StartError {
+    pub(crate) fn create(self, failure: Failure) -> StartError {
         self.by_message(failure, "create the container")
     }
 
     /// Converts a failure to start a container.
-    pub(super) fn start(self, failure: Failure) -> StartError {
+    pub(crate) fn start(self, failure: Failure) -> StartError {
         self.by_message(failure, "start the container")
     }
 
@@ -86,8 +125,7 @@ impl Flavour {
             let cause = cause.to_ascii_lowercase();
             words.iter().any(|word| cause.contains(word))
         };
-        let answered = matches!(failure, Failure::DockerResponseServerError { .. });
-        if !answered || has(&["no space left on device"]) {
+        if !is_answer(&failure) || has(&["no space left on device"]) {
             self.engine(action, failure).into()
         } else if has(&["port is already allocated", "address already in use"]) {
             StartError::PortTaken { cause }
@@ -128,6 +166,25 @@ mod tests {
         let message = message.to_owned();
         let failure = Failure::DockerResponseServerError { status_code: 500, message };
         Flavour::Docker.start(failure).code()
+    }
+
+    #[test]
+    fn a_taken_subnet_is_told_apart_from_other_failures() {
+        let is_taken = |message: &str| {
+            let message = message.to_owned();
+            is_network_taken(&Failure::DockerResponseServerError { status_code: 500, message })
+        };
+        for message in [
+            "Pool overlaps with other one on this address space",
+            "cannot create network 1 (knotd1): conflicts with network 2 (knotd1): networks have same \
+             bridge name",
+            "subnet 198.18.0.0/26 is already used on the host or by another config",
+            "bridge name knotp1 already in use",
+            "network name knot-1 already used: network already exists",
+        ] {
+            assert!(is_taken(message), "{message}");
+        }
+        assert!(!is_taken("permission denied"));
     }
 
     #[test]
