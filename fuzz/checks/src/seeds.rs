@@ -291,6 +291,7 @@ fn agent_frames() -> Vec<Vec<u8>> {
         size,
         viewers: 2,
         since: Default::default(),
+        creator: Default::default(),
     };
     items.extend([
         encoded(&Open::Terminals),

@@ -122,7 +122,8 @@ impl Shared {
         if let Some(terminal) = all.get(&attach.terminal) {
             return Ok(Arc::clone(terminal));
         }
-        let NewTerminal { run: spec, name } = attach.create.clone().ok_or_else(not_found)?;
+        let NewTerminal { run: spec, name, creator } =
+            attach.create.clone().ok_or_else(not_found)?;
         if self.stopping.is_cancelled() {
             let why = "the space is stopping".to_owned();
             return Err(Refused { refusal: Refusal::Failed, why });
@@ -150,7 +151,8 @@ impl Shared {
             &self.children,
         )
         .map_err(|error| Refused { refusal: Refusal::Failed, why: error.to_string() })?;
-        let (terminal, task) = Terminal::new(attach.terminal, name, command, size, process);
+        let (terminal, task) =
+            Terminal::new(attach.terminal, name, creator, command, size, process);
         let terminal = Arc::new(terminal);
         tracing::debug!(terminal = %attach.terminal, "terminal created");
         let (running, activity) = (Arc::clone(&terminal), self.activity.clone());

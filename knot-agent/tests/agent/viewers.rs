@@ -4,7 +4,7 @@ use bytes::Bytes;
 use knot_protocol::{
     agent::{
         Answer, Attach, Attached, Command, Exit, FromTerminal, NewTerminal, Open, Refusal,
-        TerminalInfo, TerminalSize, ToTerminal,
+        TerminalCreator, TerminalInfo, TerminalSize, ToTerminal,
     },
     wire::{MAX_AGENT_FRAME, read_frame, write_frame},
 };
@@ -47,7 +47,11 @@ impl Viewer {
         script: Option<&str>,
         from: Option<u64>,
     ) -> Result<Self, (Refusal, String)> {
-        let run = |script| NewTerminal { run: shell(script), name: "proof".to_owned() };
+        let run = |script| NewTerminal {
+            run: shell(script),
+            name: "proof".to_owned(),
+            creator: TerminalCreator::ConfinedToken,
+        };
         let attach = Attach {
             terminal: TERMINAL,
             create: script.map(run),
@@ -150,6 +154,7 @@ async fn a_terminal_can_be_renamed_and_ended_without_a_viewer() {
     let rename = Open::Rename { terminal: TERMINAL, name: "a\u{7}b".to_owned() };
     assert_eq!(request(&link, rename).await.0, Answer::Ready);
     assert_eq!(list(&link).await[0].name, "ab");
+    assert_eq!(list(&link).await[0].creator, TerminalCreator::ConfinedToken);
     assert_eq!(request(&link, Open::End(TERMINAL)).await.0, Answer::Ready);
     until("its processes to end", || !runs(process)).await;
 }
@@ -174,7 +179,7 @@ async fn an_invalid_command_creates_no_terminal() {
     };
     let attach = Attach {
         terminal: TERMINAL,
-        create: Some(NewTerminal { run, name: String::new() }),
+        create: Some(NewTerminal { run, ..NewTerminal::default() }),
         viewer: TERMINAL,
         size: SIZE,
         resume_at: None,

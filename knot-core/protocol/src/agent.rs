@@ -48,7 +48,7 @@ pub use self::{
     },
     terminals::{
         Attach, Attached, FromTerminal, MAX_TERMINAL_NAME, MAX_TERMINALS, MAX_VIEWERS, NewTerminal,
-        TerminalInfo, ToTerminal,
+        TerminalCreator, TerminalInfo, ToTerminal,
     },
 };
 #[doc(hidden)]

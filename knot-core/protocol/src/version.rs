@@ -20,7 +20,7 @@ impl Protocols {
     /// The numbers that this version supports between servers.
     pub const PEER: Self = Self { oldest: 1, newest: 2 };
     /// The numbers that this version supports between a server and an agent.
-    pub const AGENT: Self = Self { oldest: 1, newest: 3 };
+    pub const AGENT: Self = Self { oldest: 1, newest: 4 };
 
     /// The first number of [`Self::AGENT`] with lanes, and with datagrams that ask for an acknowledgement.
     pub const AGENT_WITH_LANES: u32 = 3;

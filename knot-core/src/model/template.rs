@@ -1,5 +1,6 @@
 //! Templates, from which spaces are created.
 
+mod overwrite;
 mod parameters;
 mod parts;
 mod services;
@@ -8,6 +9,7 @@ use std::collections::BTreeSet;
 
 use sha2::{Digest, Sha256};
 
+use self::overwrite::entity_with_overwrite;
 pub use self::{
     parameters::{Parameter, ParameterKind},
     parts::{ParsePartError, Persist, Port, Protocol, PullPolicy, TimeRange},
@@ -19,7 +21,7 @@ use crate::{agent::Probe, id::Id, sealing::Sealed};
 /// The keys of a template's `backup_keep`.
 pub const BACKUP_RULES: [&str; 4] = ["last", "days", "weeks", "months"];
 
-crate::entity! {
+entity_with_overwrite! {
     /// The configuration from which spaces are created. Each setting is a field of its own, so that
     /// concurrent edits merge.
     pub struct Template("template", 13) {
@@ -206,17 +208,36 @@ impl Template {
     /// Returns the elements of [`Template::FEATURES`] that belong into `needs`, given the other
     /// fields.
     pub fn needed_features(&self) -> BTreeSet<String> {
+        #[rustfmt::skip]
+        let Self {
+            pull, entrypoint, repositories, devcontainer, services, runtime, privileged, persist,
+            allow_docker,
+            // A method below reads these.
+            outgoing_limited: _, outgoing: _,
+            // Every home knows these, or can safely ignore them.
+            name: _, description: _, retired: _, platform: _, image: _, registry_user: _,
+            registry_password: _, command: _, environment: _, ports: _, any_port: _, mounts: _,
+            volumes: _, volume_sizes: _, volume_kinds: _, volume_keeps: _, network: _,
+            allow_sudo: _, memory: _, millicpus: _, max_processes: _, capabilities: _, devices: _,
+            parameters: _, job: _, startup_script: _, shutdown_script: _, groups: _, everybody: _,
+            zones: _, disabled_features: _, health: _, health_interval: _, health_timeout: _,
+            health_failures: _, health_restarts: _, idle_timeout: _, schedule: _,
+            schedule_starts: _, max_uptime: _, agent_links: _, start_on_connect: _,
+            start_on_visit: _, needs: _, backup_disabled: _, backup_interval: _, backup_keep: _,
+            backup_before: _, backup_after: _, icon: _, readme: _, comments: _, startup_timeout: _,
+            shm_size: _, known_hosts: _, max_postponement: _, max_ttl: _, delete_after: _,
+        } = self;
         let all = [
-            ("allow_docker", self.allow_docker),
-            ("devcontainer", self.devcontainer),
-            ("entrypoint", self.entrypoint),
+            ("allow_docker", *allow_docker),
+            ("devcontainer", *devcontainer),
+            ("entrypoint", *entrypoint),
             ("outgoing", self.limits_outgoing()),
-            ("persist", self.persist == Persist::All),
-            ("privileged", self.privileged),
-            ("pull", self.pull == Some(PullPolicy::Never)),
-            ("repositories", !self.repositories.is_empty()),
-            ("runtime", !self.runtime.is_empty()),
-            ("services", !self.services.is_empty()),
+            ("persist", *persist == Persist::All),
+            ("privileged", *privileged),
+            ("pull", *pull == Some(PullPolicy::Never)),
+            ("repositories", !repositories.is_empty()),
+            ("runtime", !runtime.is_empty()),
+            ("services", !services.is_empty()),
         ];
         all.into_iter().filter(|(_, needed)| *needed).map(|(name, _)| name.to_owned()).collect()
     }
@@ -246,40 +267,58 @@ impl Template {
     /// Returns a hash of the fields that a start uses, as 16 hexadecimal digits. If it differs from
     /// the hash in a space's status, an update is available for the space.
     pub fn config_hash(&self) -> String {
+        #[rustfmt::skip]
+        let Self {
+            platform, image, registry_user, registry_password, command, environment, ports, mounts,
+            volumes, volume_sizes, volume_kinds, network, allow_sudo, memory, millicpus,
+            max_processes, capabilities, devices, job, startup_script, shutdown_script,
+            startup_timeout, pull, shm_size, entrypoint, repositories, devcontainer, known_hosts,
+            services, runtime, privileged, persist, allow_docker,
+            // Methods below read these.
+            health: _, parameters: _, outgoing_limited: _, outgoing: _,
+            // A change of these needs no restart.
+            name: _, description: _, retired: _, any_port: _, volume_keeps: _, groups: _,
+            everybody: _, zones: _, disabled_features: _, health_interval: _, health_timeout: _,
+            health_failures: _, health_restarts: _, idle_timeout: _, schedule: _,
+            schedule_starts: _, max_uptime: _, agent_links: _, start_on_connect: _,
+            start_on_visit: _, needs: _, backup_disabled: _, backup_interval: _, backup_keep: _,
+            backup_before: _, backup_after: _, icon: _, readme: _, comments: _, max_postponement: _,
+            max_ttl: _, delete_after: _,
+        } = self;
         let mut hash = ConfigHasher(Sha256::new());
         let texts = [
-            ("platform", &self.platform),
-            ("image", &self.image),
-            ("registry_user", &self.registry_user),
-            ("network", &self.network),
-            ("job", &self.job),
-            ("startup_script", &self.startup_script),
-            ("shutdown_script", &self.shutdown_script),
-            ("known_hosts", &self.known_hosts),
-            ("runtime", &self.runtime),
+            ("platform", platform),
+            ("image", image),
+            ("registry_user", registry_user),
+            ("network", network),
+            ("job", job),
+            ("startup_script", startup_script),
+            ("shutdown_script", shutdown_script),
+            ("known_hosts", known_hosts),
+            ("runtime", runtime),
         ];
         for (name, text) in texts.into_iter().filter(|(_, text)| !text.is_empty()) {
             hash.put(name, text);
         }
-        if let Some(password) = &self.registry_password {
+        if let Some(password) = registry_password {
             hash.put("registry_password", &password.to_string());
         }
-        self.command.iter().for_each(|part| hash.put("command", part));
+        command.iter().for_each(|part| hash.put("command", part));
         // Other health checks need no restart: servers send them to running agents.
         if let Some(command) = self.health_command() {
             hash.put("health", &command);
         }
-        hash.map("environment", &self.environment);
-        hash.map("services", &self.services);
-        hash.map("mounts", &self.mounts);
-        hash.map("volumes", &self.volumes);
-        hash.map("volume_sizes", &self.volume_sizes);
-        hash.map("volume_kinds", &self.volume_kinds);
+        hash.map("environment", environment);
+        hash.map("services", services);
+        hash.map("mounts", mounts);
+        hash.map("volumes", volumes);
+        hash.map("volume_sizes", volume_sizes);
+        hash.map("volume_kinds", volume_kinds);
         // Unpublished ports need no restart: the server reads them when they are used.
-        let published = self.ports.iter().filter(|(_, port)| port.published.is_some());
+        let published = ports.iter().filter(|(_, port)| port.published.is_some());
         published.for_each(|(name, port)| hash.put(name, &format!("port {port}")));
-        self.capabilities.iter().for_each(|capability| hash.put("capabilities", capability));
-        self.devices.iter().for_each(|device| hash.put("devices", device));
+        capabilities.iter().for_each(|capability| hash.put("capabilities", capability));
+        devices.iter().for_each(|device| hash.put("devices", device));
         // Only defaults belong to the template. Values that a space sets are part of the space.
         for (name, parameter) in self.declared() {
             if let Some(default) = parameter.default {
@@ -288,26 +327,26 @@ impl Template {
             }
         }
         let switches = [
-            ("allow_sudo", self.allow_sudo),
-            ("entrypoint", self.entrypoint),
-            ("repositories", !self.repositories.is_empty()),
-            ("devcontainer", self.devcontainer),
-            ("privileged", self.privileged),
-            ("persist", self.persist == Persist::All),
-            ("allow_docker", self.allow_docker),
+            ("allow_sudo", *allow_sudo),
+            ("entrypoint", *entrypoint),
+            ("repositories", !repositories.is_empty()),
+            ("devcontainer", *devcontainer),
+            ("privileged", *privileged),
+            ("persist", *persist == Persist::All),
+            ("allow_docker", *allow_docker),
             // The list itself needs no restart.
             ("outgoing", self.limits_outgoing()),
         ];
         switches.iter().filter(|(_, is_on)| *is_on).for_each(|(name, _)| hash.put(name, "true"));
-        if let Some(pull) = self.pull {
+        if let Some(pull) = *pull {
             hash.put("pull", pull.as_str());
         }
         let limits = [
-            ("memory", self.memory),
-            ("millicpus", self.millicpus),
-            ("max_processes", self.max_processes),
-            ("shm_size", self.shm_size),
-            ("startup_timeout", self.startup_timeout),
+            ("memory", *memory),
+            ("millicpus", *millicpus),
+            ("max_processes", *max_processes),
+            ("shm_size", *shm_size),
+            ("startup_timeout", *startup_timeout),
         ];
         for (name, limit) in limits {
             if let Some(limit) = limit {

@@ -23,6 +23,7 @@ mod pages;
 mod parameters;
 mod partitions;
 mod ports;
+mod powers;
 pub(crate) mod repositories;
 mod revisions;
 mod secrets;

@@ -4,7 +4,7 @@ use std::time::{Duration, Instant};
 
 use bytes::{Bytes, BytesMut};
 use knot_protocol::{
-    agent::{Exit, MAX_CHUNK, TerminalInfo, TerminalSize},
+    agent::{Exit, MAX_CHUNK, TerminalCreator, TerminalInfo, TerminalSize},
     clock::Timestamp,
 };
 use parking_lot::{Mutex, MutexGuard};
@@ -37,6 +37,7 @@ const HANGUP_TIMEOUT: Duration = Duration::from_secs(1);
 /// One terminal.
 pub(super) struct Terminal {
     id: Uuid,
+    creator: TerminalCreator,
     command: String,
     since: Timestamp,
     name: Mutex<String>,
@@ -68,6 +69,7 @@ impl Terminal {
     pub(super) fn new(
         id: Uuid,
         name: String,
+        creator: TerminalCreator,
         command: String,
         size: TerminalSize,
         process: Process,
@@ -76,6 +78,7 @@ impl Terminal {
         let (sender, queued_input) = mpsc::channel(INPUT_QUEUE_CAPACITY);
         let terminal = Self {
             id,
+            creator,
             command,
             since: Timestamp::now(),
             name: name.into(),
@@ -99,6 +102,7 @@ impl Terminal {
             size: state.size(),
             viewers: u32::try_from(state.viewers()).unwrap_or(u32::MAX),
             since: self.since,
+            creator: self.creator,
         }
     }
 

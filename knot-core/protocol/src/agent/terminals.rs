@@ -46,6 +46,23 @@ pub struct NewTerminal {
     /// Name of the terminal; if empty, that of the command. The agent changes a name that is
     /// already in use.
     pub name: String,
+    /// Who creates the terminal. The agent only repeats it in [`TerminalInfo`].
+    #[serde(default)]
+    pub creator: TerminalCreator,
+}
+
+/// The kind of caller that has created a terminal.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub enum TerminalCreator {
+    /// A user, with a session or an ordinary API token.
+    User,
+    /// The token that the space is confined to. The terminal ends when the token is deleted.
+    ConfinedToken,
+    /// The server or the agent is too old to say, or names a kind that this version does not know.
+    #[default]
+    #[serde(other)]
+    Unknown,
 }
 
 /// Reply to [`Attach`], after [`super::Answer::Ready`].
@@ -123,4 +140,7 @@ pub struct TerminalInfo {
     pub viewers: u32,
     /// Time of creation.
     pub since: Timestamp,
+    /// Who has created the terminal.
+    #[serde(default)]
+    pub creator: TerminalCreator,
 }

@@ -50,7 +50,7 @@ pub async fn request_agent(
 }
 
 fn to_api(info: TerminalInfo) -> Terminal {
-    let TerminalInfo { id, name, command, size, viewers, since } = info;
+    let TerminalInfo { id, name, command, size, viewers, since, creator: _ } = info;
     let size = TerminalSize { columns: size.columns, rows: size.rows };
     Terminal { id, name, command, size, viewers, since: since.to_string() }
 }

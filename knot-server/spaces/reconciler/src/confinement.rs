@@ -5,7 +5,10 @@ use knot_core::{
     model::{Space, Template, Token},
     replica::{Doc, Replica},
 };
-use knot_templates::rules::Violation;
+use knot_templates::{
+    powers::{self, Power, Request},
+    rules::Violation,
+};
 
 use crate::drivers::Platform;
 
@@ -20,21 +23,33 @@ pub(crate) fn token_of(replica: &Replica, space: &Space) -> Option<Doc<Token>> {
 /// Returns the field with which the spaces of a template could reach other spaces of their owner.
 pub(crate) fn violation(template: &Template) -> Option<Violation> {
     let (field, what) = match template.platform.parse() {
-        Ok(Platform::Docker | Platform::Podman | Platform::Local) => match template {
-            Template { network, .. } if !network.is_empty() => ("network", "`network`".to_owned()),
-            Template { privileged: true, .. } => ("privileged", "`privileged`".to_owned()),
-            Template { allow_docker: true, runtime, .. } if runtime.is_empty() => {
-                ("allow_docker", "`allow_docker` without a `runtime`".to_owned())
-            }
-            _ => return None,
-        },
-        _ => ("platform", format!("platform {}", template.platform)),
+        Ok(Platform::Docker | Platform::Podman | Platform::Local) => way_out(template)?,
+        Ok(Platform::Nomad | Platform::Manual) | Err(_) => {
+            ("platform".to_owned(), format!("platform {}", template.platform))
+        }
     };
     let message = format!(
         "the template {} has {what}, so a confined space could reach other spaces: use another template",
         template.name
     );
-    Some(Violation { field: field.to_owned(), message })
+    Some(Violation { field, message })
+}
+
+/// Returns the field and the description of the first power that leads out of a space's own network.
+fn way_out(template: &Template) -> Option<(String, String)> {
+    let requests = powers::requests(template);
+    let has_runtime = requests.iter().any(|request| request.power == Power::Runtime);
+    requests.into_iter().find_map(|Request { power, field, .. }| {
+        let what = match power {
+            Power::Network | Power::Privileged | Power::Job => format!("`{field}`"),
+            Power::Docker if has_runtime => return None,
+            Power::Docker => format!("`{field}` without a `runtime`"),
+            // The host policy allows these one by one, and their effect depends on the value.
+            Power::Mount | Power::Device | Power::Capability | Power::Runtime => return None,
+            Power::Sudo | Power::PublishedPort | Power::PrivateImage => return None,
+        };
+        Some((field, what))
+    })
 }
 
 /// Returns why a template cannot confine its spaces.

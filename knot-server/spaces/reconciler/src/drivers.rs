@@ -14,6 +14,7 @@ pub mod error;
 mod gates;
 mod images;
 pub mod instance;
+pub mod powers;
 pub mod run;
 mod services;
 mod shared;

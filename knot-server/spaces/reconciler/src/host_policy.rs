@@ -4,12 +4,27 @@ use knot_core::{
     model::{EngineAccess, HostAccess, HostPolicy, Template},
     replica::Replica,
 };
-use knot_templates::rules::Violation;
+use knot_templates::{
+    powers::{self, Power, Request},
+    rules::Violation,
+};
 
 use crate::drivers::Platform;
 
-/// The words before the command that allows something.
-const ASK_ADMIN: &str = "ask an admin to run";
+/// An element of the policy.
+enum Element {
+    Host(HostAccess),
+    Engine(EngineAccess),
+}
+
+/// The reader of a message, who determines its remedy.
+#[derive(Clone, Copy)]
+enum Reader {
+    /// A user who starts a space.
+    User,
+    /// The author of a template, who is often an admin.
+    Author,
+}
 
 /// Returns the current policy, which allows nothing until an admin has changed it.
 pub fn current(replica: &Replica) -> HostPolicy {
@@ -22,83 +37,95 @@ pub fn current(replica: &Replica) -> HostPolicy {
 /// Each start must pass the template with its expressions filled in: users choose the parameters,
 /// and with them perhaps the directory of a mount.
 pub fn violations(policy: &HostPolicy, template: &Template) -> Vec<Violation> {
-    let denied = requests(template).into_iter().filter_map(|(field, wanted)| {
-        denial(policy, &wanted).map(|message| Violation { field, message })
-    });
-    let runtime = EngineAccess::Runtime(template.runtime.clone());
-    let runtime = (!template.runtime.is_empty() && !policy.grants(&runtime)).then(|| Violation {
-        field: "runtime".to_owned(),
-        message: not_allowed(&runtime.to_string()),
-    });
-    let docker = (template.allow_docker && !policy.grants(&EngineAccess::Docker)).then(|| Violation {
-        field: "allow_docker".to_owned(),
-        message: format!(
-            "the host policy does not allow Docker inside a space, with which root there can take over \
-             the machine: {ASK_ADMIN} `knot host-policy allow docker`"
-        ),
-    });
-    denied.chain(runtime).chain(docker).collect()
+    denials(policy, needed(template), Reader::User)
 }
 
 /// Like [`violations`], for a template that is saved: leaves out values with expressions, which are
 /// only known at a start.
 pub fn violations_when_saved(policy: &HostPolicy, template: &Template) -> Vec<Violation> {
-    let mut plain = template.clone();
-    plain.mounts.retain(|_, source| !source.contains("${{"));
-    if plain.network.contains("${{") {
-        plain.network.clear();
-    }
-    // The reader is an author, and often an admin.
-    let for_author = |Violation { field, message }| {
-        let message = match message.split_once(ASK_ADMIN) {
-            Some((why, command)) => {
-                format!("{why}run{command}, which needs the permission `host-policy`")
-            }
-            None => message,
-        };
-        Violation { field, message }
-    };
-    violations(policy, &plain).into_iter().map(for_author).collect()
+    let mut known = needed(template);
+    known.retain(|(request, _)| match request.power {
+        Power::Mount | Power::Network => !request.value.contains("${{"),
+        Power::Device
+        | Power::Capability
+        | Power::Sudo
+        | Power::Job
+        | Power::Privileged
+        | Power::Runtime
+        | Power::Docker
+        | Power::PublishedPort
+        | Power::PrivateImage => true,
+    });
+    denials(policy, known, Reader::Author)
 }
 
-/// Returns whether a template asks anything of the host.
+/// Returns whether a template needs any element of the policy.
 pub(super) fn is_needed(template: &Template) -> bool {
-    !requests(template).is_empty() || !template.runtime.is_empty() || template.allow_docker
+    !needed(template).is_empty()
 }
 
-/// Returns everything that a template asks of the host, each with the field that asks for it.
-fn requests(template: &Template) -> Vec<(String, HostAccess)> {
+/// Returns whether the helpers of a template's spaces use anything that the policy limits.
+pub(super) fn limits_helpers(template: &Template) -> bool {
+    powers::requests(template).iter().any(|request| match request.power {
+        Power::Network | Power::Job => true,
+        Power::Mount
+        | Power::Device
+        | Power::Capability
+        | Power::Sudo
+        | Power::Privileged
+        | Power::Runtime
+        | Power::Docker
+        | Power::PublishedPort
+        | Power::PrivateImage => false,
+    })
+}
+
+/// Returns the requests of a template that the policy must allow, each with its element.
+fn needed(template: &Template) -> Vec<(Request<'_>, Element)> {
     if template.platform.parse::<Platform>().is_ok_and(|platform| !platform.runs_containers()) {
         return Vec::new();
     }
-    let mounts = template
-        .mounts
-        .iter()
-        .map(|(path, source)| (format!("mounts/{path}"), HostAccess::mount(source)));
-    let devices = template.devices.iter().map(|device| {
-        let path = device.split(':').next().unwrap_or(device);
-        (format!("devices/{device}"), HostAccess::Device(path.to_owned()))
+    let requests = powers::requests(template).into_iter();
+    requests.filter_map(|request| element(&request).map(|element| (request, element))).collect()
+}
+
+fn element(&Request { power, value, .. }: &Request<'_>) -> Option<Element> {
+    Some(match power {
+        Power::Mount => Element::Host(HostAccess::mount(value)),
+        Power::Device => Element::Host(HostAccess::Device(value.to_owned())),
+        Power::Capability => Element::Host(HostAccess::capability(value)),
+        Power::Network => Element::Host(HostAccess::Network(value.to_owned())),
+        Power::Sudo => Element::Host(HostAccess::Sudo),
+        Power::Job => Element::Host(HostAccess::Job),
+        Power::Privileged => Element::Host(HostAccess::Any),
+        Power::Runtime => Element::Engine(EngineAccess::Runtime(value.to_owned())),
+        Power::Docker => Element::Engine(EngineAccess::Docker),
+        // Every author may ask for these.
+        Power::PublishedPort | Power::PrivateImage => return None,
+    })
+}
+
+fn denials(
+    policy: &HostPolicy,
+    needed: Vec<(Request<'_>, Element)>,
+    reader: Reader,
+) -> Vec<Violation> {
+    let denied = needed.into_iter().filter_map(|(Request { field, .. }, wanted)| {
+        denial(policy, &wanted, reader).map(|message| Violation { field, message })
     });
-    let added = template.capabilities.iter().filter(|name| !name.starts_with('-'));
-    let capabilities =
-        added.map(|name| (format!("capabilities/{name}"), HostAccess::capability(name)));
-    let others = [
-        (!template.network.is_empty(), "network", HostAccess::Network(template.network.clone())),
-        (template.allow_sudo, "allow_sudo", HostAccess::Sudo),
-        (!template.job.is_empty(), "job", HostAccess::Job),
-        (template.privileged, "privileged", HostAccess::Any),
-    ];
-    let others = others.into_iter().filter(|(is_set, ..)| *is_set);
-    let others = others.map(|(_, field, wanted)| (field.to_owned(), wanted));
-    mounts.chain(devices).chain(capabilities).chain(others).collect()
+    denied.collect()
 }
 
 /// Returns why the policy does not allow something, and what to do; `None` if it allows it.
-fn denial(policy: &HostPolicy, wanted: &HostAccess) -> Option<String> {
-    if policy.allows(wanted) {
+fn denial(policy: &HostPolicy, wanted: &Element, reader: Reader) -> Option<String> {
+    let (is_allowed, element) = match wanted {
+        Element::Host(access) => (policy.allows(access), access.to_string()),
+        Element::Engine(access) => (policy.grants(access), access.to_string()),
+    };
+    if is_allowed {
         return None;
     }
-    if let HostAccess::Mount { directory, .. } = wanted
+    if let Element::Host(HostAccess::Mount { directory, .. }) = wanted
         && let Some(parent) = policy.writable_parent(directory)
     {
         return Some(format!(
@@ -106,22 +133,23 @@ fn denial(policy: &HostPolicy, wanted: &HostAccess) -> Option<String> {
              {directory} by a link to any other directory of the host; mount {parent} instead"
         ));
     }
-    if *wanted == HostAccess::Any {
-        return Some(format!(
-            "the host policy does not allow `privileged`, with which a space can take over its \
-             machine: {ASK_ADMIN} `knot host-policy allow any`"
-        ));
-    }
-    Some(not_allowed(&wanted.to_string()))
-}
-
-/// Returns the message for an element that the policy lacks.
-pub(crate) fn not_allowed(element: &str) -> String {
+    let what = match wanted {
+        Element::Host(HostAccess::Any) => {
+            "`privileged`, with which a space can take over its machine"
+        }
+        Element::Engine(EngineAccess::Docker) => {
+            "Docker inside a space, with which root there can take over the machine"
+        }
+        Element::Host(_) | Element::Engine(_) => element.as_str(),
+    };
     // Users may have chosen a part of it, and admins paste the command into their shell.
-    let quoted = shlex::try_quote(element).unwrap_or_default();
-    format!(
-        "the host policy does not allow {element}: {ASK_ADMIN} `knot host-policy allow {quoted}`"
-    )
+    let quoted = shlex::try_quote(&element).unwrap_or_default();
+    let command = format!("`knot host-policy allow {quoted}`");
+    let remedy = match reader {
+        Reader::User => format!("ask an admin to run {command}"),
+        Reader::Author => format!("run {command}, which needs the permission `host-policy`"),
+    };
+    Some(format!("the host policy does not allow {what}: {remedy}"))
 }
 
 #[cfg(test)]
@@ -218,6 +246,18 @@ mod tests {
     fn a_command_in_a_message_is_safe_to_paste() {
         let [denied] = violations(&policy(&[]), &mounting("/srv/$(reboot)")).try_into().unwrap();
         assert!(denied.message.contains("allow 'mount:/srv/$(reboot)'"), "{denied}");
+    }
+
+    #[test]
+    fn the_remedy_depends_on_the_reader_and_not_on_words_in_a_value() {
+        let template = mounting("/ask an admin to run");
+        let why = "the host policy does not allow mount:/ask an admin to run";
+        let command = "`knot host-policy allow 'mount:/ask an admin to run'`";
+        let [for_user] = violations(&policy(&[]), &template).try_into().unwrap();
+        assert_eq!(for_user.message, format!("{why}: ask an admin to run {command}"));
+        let [for_author] = violations_when_saved(&policy(&[]), &template).try_into().unwrap();
+        let expected = format!("{why}: run {command}, which needs the permission `host-policy`");
+        assert_eq!(for_author.message, expected);
     }
 
     #[test]

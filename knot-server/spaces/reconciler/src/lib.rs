@@ -34,6 +34,7 @@ pub mod policy;
 pub mod port_variables;
 pub mod record;
 pub mod rendezvous;
+pub mod reserved;
 pub mod resolved_template;
 pub mod restart;
 pub mod rights;

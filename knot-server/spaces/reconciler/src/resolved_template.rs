@@ -24,6 +24,7 @@ use super::{
     drivers::{Platform, RegistryAuth},
     host_policy,
     indexes::volumes_of,
+    reserved,
     rights::may_use_template,
 };
 
@@ -187,13 +188,8 @@ fn fill(
     };
     let has_right =
         purpose == Purpose::Helper || may_use_template(replica, space.owner(), template);
-    if !has_right && template.registry_password.is_some() {
-        let message = "the image is private, and the space's owner may not use the template: ask an \
-                       admin for one of its groups, or get the files with `knot backup get`";
-        return Err(Violation {
-            field: "registry_password".to_owned(),
-            message: message.to_owned(),
-        });
+    if !has_right && let Some(violation) = reserved::violation(template) {
+        return Err(violation);
     }
     let password = password(keyring, chosen)?;
     let mut used = render::variables(template);

@@ -32,6 +32,7 @@ use knot_core::{
 };
 use knot_devcontainer::Place;
 use knot_input::repository::{Prefix, Url};
+use knot_templates::powers::{self, Power};
 use parking_lot::Mutex;
 use tokio::time::timeout;
 
@@ -239,7 +240,17 @@ impl<'a> Setup<'a> {
 
     /// Returns whether the template lets Docker run inside a space.
     fn can_run_engine(&self) -> bool {
-        self.template.allow_docker || self.template.privileged || !self.template.runtime.is_empty()
+        powers::requests(self.template).iter().any(|request| match request.power {
+            Power::Docker | Power::Privileged | Power::Runtime => true,
+            Power::Mount
+            | Power::Device
+            | Power::Capability
+            | Power::Network
+            | Power::Sudo
+            | Power::Job
+            | Power::PublishedPort
+            | Power::PrivateImage => false,
+        })
     }
 
     /// Returns whether the engine's builder stays within the template: it knows no runtime, has all

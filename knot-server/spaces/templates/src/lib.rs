@@ -5,6 +5,7 @@
 #![forbid(unsafe_code)]
 
 mod platform;
+pub mod powers;
 pub mod render;
 pub mod rules;
 pub mod template_file;

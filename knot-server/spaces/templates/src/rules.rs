@@ -63,6 +63,7 @@ pub(crate) fn violations(template: &Template) -> Vec<Violation> {
     let mut validator = Validator { template, violations: Vec::new() };
     validator.names();
     validator.image();
+    validator.powers();
     validator.container();
     validator.engine();
     validator.outgoing();
@@ -190,9 +191,6 @@ impl Validator<'_> {
             );
         }
         if !template.job.is_empty() {
-            if !runs_jobs {
-                self.report("job", format!("platform {platform} does not run jobs: remove `job`"));
-            }
             self.text("job", &template.job, job);
         }
         if !template.network.is_empty() {
@@ -254,22 +252,11 @@ impl Validator<'_> {
         self.ports();
         for name in &template.capabilities {
             self.check(format!("capabilities/{name}"), capability(name));
+            // Dropping one is not a power, but needs a container too.
+            self.needs_containers(format!("capabilities/{name}"));
         }
         for name in &template.devices {
             self.check(format!("devices/{name}"), device(name));
-        }
-        if !self.containers() {
-            let platform = &template.platform;
-            let why = format!("platform {platform} does not run containers: remove this entry");
-            for name in &template.capabilities {
-                self.report(format!("capabilities/{name}"), why.clone());
-            }
-            for name in &template.devices {
-                self.report(format!("devices/{name}"), why.clone());
-            }
-            if template.allow_sudo {
-                self.report("allow_sudo", why);
-            }
         }
     }
 
@@ -318,13 +305,6 @@ impl Validator<'_> {
         }
         for (at, source) in &template.mounts {
             let field = format!("mounts/{at}");
-            if !self.containers() {
-                let platform = &template.platform;
-                let why = format!(
-                    "platform {platform} does not support bind mounts: use a volume, or another platform"
-                );
-                self.report(field.clone(), why);
-            }
             self.text(field.clone(), at, |at| path("a mount", at));
             self.text(field.clone(), source, |source| bind_source(at, source));
             if let Some(other) = taken.insert(at, "a mount") {

@@ -4,7 +4,8 @@ use bytes::Bytes;
 use futures_util::{SinkExt as _, StreamExt as _};
 use knot_core::{
     agent::{
-        self, Answer, Attach, Attached, Exit, FromTerminal, Open, Refusal, TerminalInfo, ToTerminal,
+        self, Answer, Attach, Attached, Exit, FromTerminal, Open, Refusal, TerminalCreator,
+        TerminalInfo, ToTerminal,
     },
     clock::Timestamp,
     wire::{self, MAX_AGENT_FRAME},
@@ -235,6 +236,7 @@ async fn terminals_can_be_listed_renamed_and_ended() {
         size: SIZE,
         viewers: 2,
         since: Timestamp(0),
+        creator: TerminalCreator::User,
     };
     let agent = async |reply: Answer| {
         let (_, mut agent) = server.agents.next_session().await;
@@ -298,4 +300,76 @@ async fn a_viewer_with_the_deprecated_names_gets_them_back() {
     let disabled = "name: rust\nplatform: docker\nimage: busybox\nfeatures: {terminal: false}\n";
     root.apply(disabled).await.ok();
     assert_eq!(next_json(&mut open().await).await["over"]["reason"], "turned_off");
+}
+
+/// Returns a server with the space `web` of a confined token, the token's owner, its client and its path.
+async fn server_with_confined_space() -> (Server, Client, Client, String) {
+    let server = start_server().await;
+    let root = server.root().await;
+    root.apply("name: box\nplatform: docker\nimage: x\nmax_ttl: 1d\n").await.ok();
+    let wanted = json!({"name": "bot", "confined": {"templates": ["box"]}});
+    let token = root.post("/me/tokens", wanted).await.ok();
+    let bot = Client { token: token["secret"].as_str().map(str::to_owned), ..root.clone() };
+    bot.create_space("web", "box").await;
+    (server, root, bot, format!("/me/tokens/{}", token["id"].as_str().unwrap()))
+}
+
+#[tokio::test]
+async fn a_new_terminal_states_its_creator_also_for_older_versions() {
+    let (server, root, bot, _) = server_with_confined_space().await;
+    let mut open = Vec::new();
+    for (client, expected) in [
+        (&root, (TerminalCreator::User, "job")),
+        (&bot, (TerminalCreator::ConfinedToken, "token: job")),
+    ] {
+        let socket = view(&server, client, None, json!({"name": "job"})).await;
+        let (agent, attach) = attached(&server, None, 0).await;
+        let new = attach.create.unwrap();
+        assert_eq!((new.creator, new.name.as_str()), expected);
+        // The server would open a dropped stream again.
+        open.push((socket, agent));
+    }
+}
+
+#[tokio::test]
+async fn a_deleted_token_ends_the_terminals_that_it_created_whatever_their_names() {
+    /// An entry of an agent's list, in any version.
+    #[derive(serde::Serialize)]
+    struct Entry {
+        id: Uuid,
+        name: &'static str,
+        command: &'static str,
+        size: agent::TerminalSize,
+        viewers: u32,
+        since: Timestamp,
+        #[serde(skip_serializing_if = "Option::is_none")]
+        creator: Option<&'static str>,
+    }
+    let list = [
+        (1, "token: of the owner", Some("User")),
+        (2, "shell", None),
+        (3, "newer", Some("Future")),
+        (4, "renamed", Some("ConfinedToken")),
+        (5, "token: older", None),
+    ];
+    let list = Vec::from(list.map(|(id, name, creator)| {
+        let (id, since) = (Uuid::from_u128(id), Timestamp(0));
+        Entry { id, name, command: "sh", size: SIZE, viewers: 0, since, creator }
+    }));
+    let (server, root, _, token) = server_with_confined_space().await;
+    let agent = async {
+        let end = |id| Open::End(Uuid::from_u128(id));
+        for expected in [Open::Terminals, end(4), end(5)] {
+            let (_, mut agent) = server.agents.next_session().await;
+            let open: Open =
+                within(wire::read_frame(&mut agent, MAX_AGENT_FRAME)).await.unwrap().unwrap();
+            assert_eq!(open, expected);
+            send(&mut agent, &Answer::Ready).await;
+            if open == Open::Terminals {
+                send(&mut agent, &list).await;
+            }
+        }
+    };
+    let (deleted, ()) = tokio::join!(root.delete(&token), agent);
+    deleted.ok();
 }

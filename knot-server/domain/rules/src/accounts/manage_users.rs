@@ -210,7 +210,7 @@ pub async fn delete(
     let belongings = Belongings::of(app, user.id());
     let mut batch = Batch::new(caller.author());
     match &spaces_to {
-        Some(owner) => belongings.give_to(app, &user, &find_user(app, owner)?, &mut batch)?,
+        Some(owner) => belongings.give_to(app, &user, &find_user(app, owner)?, &mut batch).await?,
         None if belongings.is_empty() => {}
         None => {
             let detail = format!(

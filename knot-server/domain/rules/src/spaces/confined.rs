@@ -1,11 +1,13 @@
 //! The spaces of confined tokens: what such a token may create, and how the owner takes a space over.
 
+mod compat;
+
 use std::time::Duration;
 
 use futures_util::future::join_all;
 use knot_api::counted;
 use knot_core::{
-    agent::{MAX_TERMINAL_NAME, Open, TerminalInfo},
+    agent::{NewTerminal, Open, TerminalCreator, TerminalInfo},
     id::Id,
     model::{Space, Template, Token},
     replica::{Committed, Doc},
@@ -22,8 +24,6 @@ use tokio::time::timeout;
 
 use super::{change, lifetime};
 
-/// The beginning of the name of a confined token's terminal.
-const TERMINAL_MARK: &str = "token: ";
 /// How long the deletion of a token may take to end its terminals.
 const END_TIMEOUT: Duration = Duration::from_secs(3);
 
@@ -79,9 +79,10 @@ pub async fn take_over(app: &App, caller: &Caller, key: &str) -> Result<Committe
     Ok(committed)
 }
 
-/// Returns the name of a terminal that a confined token creates. It tells the owner, and `end_terminals`, whose it is.
-pub fn terminal_name(wanted: &str) -> String {
-    format!("{TERMINAL_MARK}{wanted}").trim_end().chars().take(MAX_TERMINAL_NAME).collect()
+/// Makes a new terminal one of a confined token, so that it ends with the token.
+pub fn claim_terminal(new: &mut NewTerminal) {
+    new.creator = TerminalCreator::ConfinedToken;
+    new.name = compat::marked(&new.name);
 }
 
 /// Ends the terminals that a deleted token has created, as far as their spaces can be reached now.
@@ -92,7 +93,7 @@ pub(crate) async fn end_terminals(app: &App, token: &Doc<Token>) {
         let mut list = open_ready(&*app.reach, space, &Open::Terminals).await.ok()?.reader;
         let terminals: Vec<TerminalInfo> = read_frame(&mut list, MAX_AGENT_FRAME).await.ok()??;
         for terminal in
-            terminals.iter().filter(|one| one.name.starts_with(TERMINAL_MARK.trim_end()))
+            terminals.iter().filter(|one| compat::creator(one) == TerminalCreator::ConfinedToken)
         {
             open_ready(&*app.reach, space, &Open::End(terminal.id)).await.ok();
         }

@@ -11,7 +11,8 @@ use knot_core::{
 };
 use knot_reconciler::{
     indexes::{Among, volumes_naming},
-    rights::{grants_hold, may_use_template},
+    reserved::{self, Obstacle},
+    rights::grants_hold,
 };
 use knot_server_state::{
     access::{
@@ -86,7 +87,7 @@ pub async fn accept(app: &App, caller: &Caller, key: &str) -> Result<Doc<Space>,
     if space.is_offered_to(caller.user) {
         let user = app.replica.get(caller.user).ok_or_else(Problem::internal)?;
         check_names(&Lookup::new(app), &space, &user)?;
-        check_template(app, caller, &space)?;
+        check_template(app, &space, caller.user, "you").await?;
         let change = Change::Accept(&space);
         let _quota = quota::admit(app, Some(caller), caller.user, change).await?;
         let (to, takeovers) = (caller.user, user.takeover_count());
@@ -164,19 +165,23 @@ fn check_names(lookup: &Lookup<'_>, space: &Doc<Space>, owner: &Doc<User>) -> Re
     }
 }
 
-/// Returns an error if a space has a login or rights that only the users of its template may have.
-fn check_template(app: &App, caller: &Caller, space: &Space) -> Result<(), Problem> {
-    let Some(template) = app.replica.get(space.template) else { return Ok(()) };
-    let need = match (template.registry_password.is_some(), template.allow_docker) {
-        _ if may_use_template(&app.replica, caller.user, &template) => return Ok(()),
-        (true, _) => "needs a private image",
-        (false, true) => "may run Docker",
-        (false, false) => return Ok(()),
+/// Returns an error if a space has a power that is reserved for the users of its template, and the new owner is
+/// not among them. `who` names that owner in the message.
+async fn check_template(
+    app: &App,
+    space: &Doc<Space>,
+    owner: Id<User>,
+    who: &str,
+) -> Result<(), Problem> {
+    let (what, remedy) = match reserved::obstacle(&app.replica, space, owner).await {
+        None => return Ok(()),
+        Some(Obstacle::Power(what)) => (what, "ask an admin for one of the template's groups"),
+        Some(Obstacle::EarlierRevision) => (
+            "may still have access to its host from an earlier revision",
+            "try again once the space has been stopped or restarted",
+        ),
     };
-    let detail = format!(
-        "{} {need}, and you may not use its template: ask an admin for one of the template's groups",
-        space.name
-    );
+    let detail = format!("{} {what}, and {who} may not use its template: {remedy}", space.name);
     Err(Problem::new(Code::Forbidden, detail))
 }
 
@@ -208,7 +213,7 @@ impl Belongings {
     }
 
     /// Lets a batch make another user the owner of everything.
-    pub(crate) fn give_to(
+    pub(crate) async fn give_to(
         self,
         app: &App,
         from: &Doc<User>,
@@ -218,6 +223,9 @@ impl Belongings {
         if from.id() == to.id() {
             let detail = format!("{} is being deleted: choose another new owner", to.name);
             return Err(Problem::new(Code::InvalidValue, detail));
+        }
+        for space in &self.spaces {
+            check_template(app, space, to.id(), &to.name).await?;
         }
         let lookup = Lookup::new(app);
         self.spaces.iter().try_for_each(|space| check_names(&lookup, space, to))?;

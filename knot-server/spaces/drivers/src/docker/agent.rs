@@ -6,7 +6,11 @@
 
 use bollard::models::{ContainerInspectResponse, Mount, MountType, MountVolumeOptions};
 use knot_core::agent::gate;
-use knot_reconciler::drivers::{InstanceSpec, Owner, instance::CLUSTER};
+use knot_reconciler::drivers::{
+    InstanceSpec, Owner,
+    instance::CLUSTER,
+    powers::{self, Power},
+};
 use uuid::Uuid;
 
 use super::{
@@ -74,11 +78,17 @@ pub(super) fn gate_mount(owner: Owner, spec: &InstanceSpec) -> Option<Mount> {
 
 /// Returns whether a program in a container has rights with which it may write through a read-only mount.
 pub(super) fn can_write_through_mounts(spec: &InstanceSpec) -> bool {
-    spec.capabilities.iter().any(|name| !name.starts_with('-'))
-        || !spec.devices.is_empty()
-        || spec.privileged
-        || spec.launch.runs_engine
-        || spec.runtime.is_some()
+    powers::of(spec).any(|power| match power {
+        Power::Capability | Power::Device | Power::Privileged | Power::Docker | Power::Runtime => {
+            true
+        }
+        Power::Mount
+        | Power::Network
+        | Power::Sudo
+        | Power::Job
+        | Power::PublishedPort
+        | Power::PrivateImage => false,
+    })
 }
 
 /// The volume with the agent that a driver gives to new containers.

@@ -9,6 +9,7 @@ use bollard::models::{Ipam, IpamConfig, NetworkCreateRequest, NetworkInspect};
 use knot_reconciler::drivers::{
     InstanceSpec, Owner, StartError,
     instance::{CLUSTER, USER},
+    powers::{self, Power},
 };
 use uuid::Uuid;
 
@@ -47,7 +48,7 @@ struct UserNetwork {
 /// Checks that an agent on the network that the template names can reach the servers.
 pub(super) fn check(spec: &InstanceSpec) -> Result<(), StartError> {
     let reject = |cause: &str| Err(StartError::Network { cause: cause.to_owned() });
-    let has_way_out = spec.network.is_some() || spec.privileged || spec.launch.runs_engine;
+    let has_way_out = powers::of(spec).any(Power::gets_around_outgoing);
     match spec.network.as_deref() {
         _ if spec.outgoing.is_some() && has_way_out => reject(
             "with `network`, `privileged` or `allow_docker`, a space could get around `outgoing`; correct \

@@ -256,8 +256,7 @@ impl<'a> Storage<'a> {
         let Self { context, space, .. } = self;
         let template = resolve_for_helper(context.net.keyring(), space, &self.template)?;
         let policy = host_policy::current(&context.replica);
-        // Of all that the policy limits, a helper uses only the network and the job.
-        if !(template.network.is_empty() && template.job.is_empty())
+        if host_policy::limits_helpers(&template)
             && let Some(denied) = host_policy::violations(&policy, &template).into_iter().next()
         {
             return Err(denied.into());

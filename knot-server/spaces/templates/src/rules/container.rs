@@ -3,30 +3,70 @@
 use knot_core::model::{EngineAccess, Persist, PullPolicy};
 
 use super::Validator;
-use crate::Platform;
+use crate::{
+    Platform,
+    powers::{self, Power, Request},
+};
 
 /// Minimum size of `/dev/shm`, in bytes. A smaller number most likely lacks its unit.
 const MIN_SHM_SIZE: u64 = 1 << 20;
 
 impl Validator<'_> {
+    /// Checks that the platform can grant each power.
+    pub(super) fn powers(&mut self) {
+        let template = self.template;
+        let platform = &template.platform;
+        for Request { power, field, .. } in powers::requests(template) {
+            match power {
+                Power::Runtime | Power::Privileged | Power::Docker => self.needs_engine(&field),
+                Power::Capability | Power::Device | Power::Sudo => self.needs_containers(field),
+                Power::Mount if !self.containers() => {
+                    let why = format!(
+                        "platform {platform} does not support bind mounts: use a volume, or another platform"
+                    );
+                    self.report(field, why);
+                }
+                Power::Job if !platform.parse().is_ok_and(Platform::runs_jobs) => {
+                    self.report(
+                        field,
+                        format!("platform {platform} does not run jobs: remove `job`"),
+                    );
+                }
+                Power::Mount | Power::Job => {}
+                // Platforms without containers ignore these.
+                Power::Network | Power::PublishedPort | Power::PrivateImage => {}
+            }
+        }
+    }
+
+    /// Reports a field unless the platform runs containers.
+    pub(super) fn needs_containers(&mut self, field: String) {
+        if !self.containers() {
+            let platform = &self.template.platform;
+            let why = format!("platform {platform} does not run containers: remove this entry");
+            self.report(field, why);
+        }
+    }
+
+    /// Reports a field unless the platform is Docker or Podman.
+    fn needs_engine(&mut self, field: &str) {
+        if !self.is_docker_or_podman() {
+            let why = format!(
+                "platform {} does not support `{field}`: remove it, or use docker or podman",
+                self.template.platform
+            );
+            self.report(field, why);
+        }
+    }
+
     /// Checks the fields that only Docker and Podman support.
     pub(super) fn engine(&mut self) {
         let template = self.template;
-        let fields = [
-            ("runtime", !template.runtime.is_empty()),
-            ("privileged", template.privileged),
-            ("allow_docker", template.allow_docker),
-            ("persist", template.persist == Persist::All),
-            ("services", !template.declared_services().is_empty()),
-        ];
-        for (field, is_set) in fields {
-            if is_set && !self.is_docker_or_podman() {
-                let why = format!(
-                    "platform {} does not support `{field}`: remove it, or use docker or podman",
-                    template.platform
-                );
-                self.report(field, why);
-            }
+        if template.persist == Persist::All {
+            self.needs_engine("persist");
+        }
+        if !template.declared_services().is_empty() {
+            self.needs_engine("services");
         }
         if template.allow_docker && template.network == "host" {
             let why =

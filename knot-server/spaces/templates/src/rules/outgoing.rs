@@ -5,7 +5,10 @@ use std::net::IpAddr;
 use knot_input::outgoing::{Entry, destination};
 
 use super::{MAX_ENTRIES, Validator};
-use crate::Platform;
+use crate::{
+    Platform,
+    powers::{self, Power, Request},
+};
 
 impl Validator<'_> {
     pub(super) fn outgoing(&mut self) {
@@ -35,21 +38,16 @@ impl Validator<'_> {
             };
             self.check(format!("outgoing/{entry}"), checked);
         }
-        let published = template.ports.iter().find(|(_, port)| port.published.is_some());
-        let conflicts = [
-            ("network", !template.network.is_empty()),
-            ("privileged", template.privileged),
-            ("allow_docker", template.allow_docker),
-        ];
-        for (field, _) in conflicts.into_iter().filter(|(_, is_set)| *is_set) {
-            self.report(
-                field,
-                format!("with `{field}`, a space could get around `outgoing`: remove one of them"),
-            );
-        }
-        if let Some((name, _)) = published {
-            let why = "a space with `outgoing` has no network to publish a port on: remove the port of the host";
-            self.report(format!("ports/{name}"), why);
+        for Request { power, field, .. } in powers::requests(template) {
+            if power.gets_around_outgoing() {
+                let why = format!(
+                    "with `{field}`, a space could get around `outgoing`: remove one of them"
+                );
+                self.report(field, why);
+            } else if power == Power::PublishedPort {
+                let why = "a space with `outgoing` has no network to publish a port on: remove the port of the host";
+                self.report(field, why);
+            }
         }
     }
 }

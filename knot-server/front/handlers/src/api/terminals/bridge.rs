@@ -135,7 +135,7 @@ impl Bridge {
         let end = match attach {
             Ok(mut attach) => {
                 if let Some(new) = attach.create.as_mut().filter(|_| self.caller.is_confined()) {
-                    new.name = confined::terminal_name(&new.name);
+                    confined::claim_terminal(new);
                 }
                 let client = Client {
                     dialect,
@@ -479,6 +479,7 @@ fn parse_attach(
     })?;
     let create = view.create.map(|new| agent::NewTerminal {
         name: new.name.chars().take(MAX_TERMINAL_NAME).collect(),
+        creator: agent::TerminalCreator::User,
         run: agent::CommandSpec {
             command: match new.command.is_empty() {
                 true => agent::Command::Login,

@@ -1,0 +1,86 @@
+//! The powers that are reserved for the users of a template.
+//!
+//! No other user can become the owner of a space that has one. A template can gain a power later, and an owner
+//! can lose a group, so each start checks it again.
+
+use knot_core::{
+    id::Id,
+    model::{DesiredState, Space, SpaceStatus, Template, User},
+    replica::{Doc, Replica},
+};
+use knot_templates::{
+    Platform,
+    powers::{self, Power, Request},
+    rules::Violation,
+};
+
+use crate::{current::last_valid, rights::may_use_template};
+
+/// Why a user who may not use a space's template cannot become its owner.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Obstacle {
+    /// The template has a reserved power. The text completes "the space …".
+    Power(&'static str),
+    /// The space runs with an earlier revision, which may have had a reserved power.
+    EarlierRevision,
+}
+
+/// Returns a template's first request for a reserved power, and a text that completes "the space …".
+fn first(template: &Template) -> Option<(Request<'_>, &'static str)> {
+    let has_containers = template.platform.parse().ok().is_none_or(Platform::runs_containers);
+    powers::requests(template).into_iter().find_map(|request| {
+        let what = match request.power {
+            // It stays inside the container, where many images run as root anyway.
+            Power::Sudo => return None,
+            // Platforms without containers ignore these.
+            Power::Network | Power::PublishedPort if !has_containers => return None,
+            Power::Network => "joins a network of its host",
+            Power::PublishedPort => "publishes a port on its host",
+            Power::Mount => "mounts a directory of its host",
+            Power::Device => "uses a device of its host",
+            Power::Capability => "has an added capability",
+            Power::Job => "runs a Nomad job of its own",
+            Power::Privileged => "is privileged",
+            Power::Runtime => "uses another runtime",
+            Power::Docker => "may run Docker",
+            Power::PrivateImage => "needs a private image",
+        };
+        Some((request, what))
+    })
+}
+
+/// Returns why a space cannot start from a template, given that its owner may not use the template.
+pub(crate) fn violation(template: &Template) -> Option<Violation> {
+    let (Request { power, field, .. }, what) = first(template)?;
+    let why = match power == Power::PrivateImage {
+        true => "the image is private, and the space's owner".to_owned(),
+        false => format!("the space {what}, and its owner"),
+    };
+    let message = format!(
+        "{why} may not use the template: ask an admin for one of its groups, or get the files with \
+         `knot backup get`"
+    );
+    Some(Violation { field, message })
+}
+
+/// Returns why a user cannot become the owner of a space.
+pub async fn obstacle(replica: &Replica, space: &Doc<Space>, user: Id<User>) -> Option<Obstacle> {
+    // A space keeps running if its template is deleted on another server.
+    let template = replica.get(space.template).or_else(|| replica.deleted(space.template))?;
+    if may_use_template(replica, user, &template) {
+        return None;
+    }
+    if let Some((_, what)) = first(&template) {
+        return Some(Obstacle::Power(what));
+    }
+    let status: SpaceStatus = replica.record(space.id(), space.placement.server)?;
+    let runs = status.is_usable() || space.desired == DesiredState::Running;
+    if !runs || status.config_hash == template.config_hash() {
+        return None;
+    }
+    // The space may have started from a merge, whose hash no single revision has.
+    match last_valid(replica, &template, |earlier| first(earlier).is_some()).await {
+        Ok(None) => None,
+        Ok(Some(_)) | Err(_) => Some(Obstacle::EarlierRevision),
+    }
+}
