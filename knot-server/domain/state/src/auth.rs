@@ -41,7 +41,7 @@ pub(crate) use claims::Claims;
 pub use client_address::{Network, ParseNetworkError, client_address};
 pub use factors::Factors;
 pub use keys::{Keys, NoKey};
-pub use knot_reconciler::roles;
+pub use knot_rights::roles;
 pub use limit::Attempt;
 pub(crate) use limit::Limiter;
 pub use link::{Invitation, invitation, read_invitation, read_link, sign_in_link};

@@ -37,8 +37,6 @@ pub mod rendezvous;
 pub mod reserved;
 pub mod resolved_template;
 pub mod restart;
-pub mod rights;
-pub mod roles;
 pub mod schedule;
 pub mod secrets;
 mod service;

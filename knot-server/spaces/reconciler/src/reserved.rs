@@ -8,13 +8,14 @@ use knot_core::{
     model::{DesiredState, Space, SpaceStatus, Template, User},
     replica::{Doc, Replica},
 };
+use knot_rights::may_use_template;
 use knot_templates::{
     Platform,
     powers::{self, Power, Request},
     rules::Violation,
 };
 
-use crate::{current::last_valid, rights::may_use_template};
+use crate::current::last_valid;
 
 /// Why a user who may not use a space's template cannot become its owner.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -13,6 +13,7 @@ use knot_core::{
     replica::{CausalityToken, Doc, Replica},
     secrets::{Keyring, Sealed, SecretLocation},
 };
+use knot_rights::may_use_template;
 use knot_templates::{
     render::{self, Named, Names},
     rules::Violation,
@@ -25,7 +26,6 @@ use super::{
     host_policy,
     indexes::volumes_of,
     reserved,
-    rights::may_use_template,
 };
 
 /// Maximum number of variables that a start waits for.

@@ -12,8 +12,8 @@ use knot_core::{
 use knot_reconciler::{
     indexes::{Among, volumes_naming},
     reserved::{self, Obstacle},
-    rights::grants_hold,
 };
+use knot_rights::grants_hold;
 use knot_server_state::{
     access::{
         Caller, Lookup,

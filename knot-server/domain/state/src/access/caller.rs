@@ -10,7 +10,7 @@ use knot_core::{
     replica::{Absence, Replica},
     schema::Entity as _,
 };
-use knot_reconciler::rights::Rights;
+use knot_rights::Rights;
 use knot_server_monitoring::activity::notes::note_user;
 use tokio::time::timeout;
 

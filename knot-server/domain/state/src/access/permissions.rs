@@ -8,7 +8,7 @@ use knot_core::{
     model::{Space, Template, User},
     replica::Doc,
 };
-use knot_reconciler::rights::{admits, grants_hold, rights};
+use knot_rights::{admits, grants_hold, rights};
 
 use super::{
     caller::Caller,

@@ -7,7 +7,7 @@ use knot_core::{
     names::Purpose,
     replica::{Doc, Replica},
 };
-use knot_reconciler::rights::grants_hold;
+use knot_rights::grants_hold;
 use knot_server_state::{
     access::{self, Caller, Feature, Lookup, TurnedOff, may_enter},
     app::{

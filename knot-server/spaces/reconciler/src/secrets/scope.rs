@@ -8,11 +8,9 @@ use knot_core::{
     replica::{Doc, Replica},
 };
 use knot_input::repository::{self, Prefix, Url};
+use knot_rights::{grants_hold, may_use_template};
 
-use crate::{
-    confinement,
-    rights::{grants_hold, may_use_template},
-};
+use crate::confinement;
 
 /// The user or the template that a secret belongs to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]

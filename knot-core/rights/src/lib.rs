@@ -1,5 +1,7 @@
 //! What a user's roles and groups grant now. Requests check it, and so does each use of a secret.
 
+pub mod roles;
+
 use std::collections::BTreeSet;
 
 use knot_core::{
@@ -11,7 +13,7 @@ use knot_core::{
 use crate::roles::{Permission, Permissions, of_role, requires_second_factor};
 
 /// Returns whether the shares, offers, public ports and consent of a space count. They end with a reset of its
-/// owner, before any server has [written that](crate::secrets::remove_ended_consents).
+/// owner, before any server has written that.
 pub fn grants_hold(replica: &Replica, space: &Space) -> bool {
     replica.get(space.owner()).is_none_or(|owner| !space.predates(owner.takeover_count()))
 }
