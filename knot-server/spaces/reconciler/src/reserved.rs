@@ -1,7 +1,9 @@
 //! The powers that are reserved for the users of a template.
 //!
-//! No other user can become the owner of a space that has one. A template can gain a power later, and an owner
-//! can lose a group, so each start checks it again.
+//! No other user can become the owner of a space that has one. An owner who has lost the right to the template can still
+//! start the space, and so reach its files.
+
+use std::collections::BTreeSet;
 
 use knot_core::{
     id::Id,
@@ -26,10 +28,10 @@ pub enum Obstacle {
     EarlierRevision,
 }
 
-/// Returns a template's first request for a reserved power, and a text that completes "the space …".
-fn first(template: &Template) -> Option<(Request<'_>, &'static str)> {
+/// Returns the reserved powers of a template, each as a text that completes "the space …".
+pub fn of(template: &Template) -> BTreeSet<&'static str> {
     let has_containers = template.platform.parse().ok().is_none_or(Platform::runs_containers);
-    powers::requests(template).into_iter().find_map(|request| {
+    let reserved = powers::requests(template).into_iter().filter_map(|request| {
         let what = match request.power {
             // It stays inside the container, where many images run as root anyway.
             Power::Sudo => return None,
@@ -46,22 +48,30 @@ fn first(template: &Template) -> Option<(Request<'_>, &'static str)> {
             Power::Docker => "may run Docker",
             Power::PrivateImage => "needs a private image",
         };
-        Some((request, what))
-    })
+        Some(what)
+    });
+    reserved.collect()
 }
 
 /// Returns why a space cannot start from a template, given that its owner may not use the template.
 pub(crate) fn violation(template: &Template) -> Option<Violation> {
-    let (Request { power, field, .. }, what) = first(template)?;
-    let why = match power == Power::PrivateImage {
-        true => "the image is private, and the space's owner".to_owned(),
-        false => format!("the space {what}, and its owner"),
+    let needs_secret = |request: &Request<'_>| match request.power {
+        Power::PrivateImage => true,
+        Power::Mount
+        | Power::Device
+        | Power::Capability
+        | Power::Network
+        | Power::Sudo
+        | Power::Job
+        | Power::Privileged
+        | Power::Runtime
+        | Power::Docker
+        | Power::PublishedPort => false,
     };
-    let message = format!(
-        "{why} may not use the template: ask an admin for one of its groups, or get the files with \
-         `knot backup get`"
-    );
-    Some(Violation { field, message })
+    let Request { field, .. } = powers::requests(template).into_iter().find(needs_secret)?;
+    let message = "the image is private, and the space's owner may not use the template: ask an \
+                   admin for one of its groups, or get the files with `knot backup get`";
+    Some(Violation { field, message: message.to_owned() })
 }
 
 /// Returns why a user cannot become the owner of a space.
@@ -71,7 +81,7 @@ pub async fn obstacle(replica: &Replica, space: &Doc<Space>, user: Id<User>) -> 
     if may_use_template(replica, user, &template) {
         return None;
     }
-    if let Some((_, what)) = first(&template) {
+    if let Some(what) = of(&template).first() {
         return Some(Obstacle::Power(what));
     }
     let status: SpaceStatus = replica.record(space.id(), space.placement.server)?;
@@ -80,7 +90,7 @@ pub async fn obstacle(replica: &Replica, space: &Doc<Space>, user: Id<User>) -> 
         return None;
     }
     // The space may have started from a merge, whose hash no single revision has.
-    match last_valid(replica, &template, |earlier| first(earlier).is_some()).await {
+    match last_valid(replica, &template, |earlier| !of(earlier).is_empty()).await {
         Ok(None) => None,
         Ok(Some(_)) | Err(_) => Some(Obstacle::EarlierRevision),
     }

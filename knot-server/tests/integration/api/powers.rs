@@ -112,13 +112,6 @@ async fn only_users_of_a_template_get_a_space_with_a_reserved_power() {
         copy.problem("not_found");
         bert.delete(&format!("/spaces/{space}")).await.ok();
         act(bert, &space, "undelete").await.problem("forbidden");
-
-        // An admin can bring the files back, but not the power.
-        act(root, &space, "undelete").await.ok();
-        let back = bert.get(&format!("/spaces/{name}")).await.ok();
-        let back = back["id"].as_str().unwrap();
-        lab.run(back).await;
-        assert_refused(act(bert, back, "restart").await, "invalid_template", words);
     }
     lab.offered("last", DOCKER, "privileged: true").await;
     lab.join("bert").await;
@@ -126,7 +119,7 @@ async fn only_users_of_a_template_get_a_space_with_a_reserved_power() {
 }
 
 #[tokio::test]
-async fn a_power_that_a_template_gains_reaches_only_its_users() {
+async fn an_author_learns_that_a_new_power_reaches_other_owners() {
     let lab = Lab::start().await;
     for (n, (platform, line, words)) in RESERVED.into_iter().enumerate() {
         let name = format!("dev{n}");
@@ -135,12 +128,13 @@ async fn a_power_that_a_template_gains_reaches_only_its_users() {
         lab.run(&space).await;
         let changed = file(&name, platform, line);
         let warned = warnings(&lab.root, changed.clone()).await.join("\n");
-        assert!(warned.contains("can no longer start") && warned.contains(words), "{warned}");
+        assert!([words, "may not use", &name].iter().all(|part| warned.contains(part)), "{warned}");
         lab.root.apply(&changed).await.ok();
-        assert_refused(act(&lab.bert, &space, "restart").await, "invalid_template", words);
-        lab.join("bert").await;
-        act(&lab.bert, &space, "restart").await.ok();
-        lab.leave("bert").await;
+        let restart = act(&lab.bert, &space, "restart").await;
+        match words {
+            "private" => assert_refused(restart, "invalid_template", words),
+            _ => drop(restart.ok()),
+        }
     }
 }
 
@@ -169,7 +163,7 @@ async fn the_powers_of_a_deleted_template_stay_reserved() {
 }
 
 #[tokio::test]
-async fn taking_a_space_over_saves_its_files_but_not_its_powers() {
+async fn an_owner_who_leaves_the_group_still_reaches_the_files() {
     let lab = Lab::start().await;
     lab.root.apply(&file("box", DOCKER, "devices: [/dev/kvm]\nmax_ttl: 1d")).await.ok();
     let wanted = json!({"name": "bot", "confined": {"templates": ["box"]}});
@@ -179,7 +173,7 @@ async fn taking_a_space_over_saves_its_files_but_not_its_powers() {
     lab.run(&space).await;
     lab.leave("anna").await;
     act(&lab.anna, &space, "take-over").await.ok();
-    assert_refused(act(&lab.anna, &space, "restart").await, "invalid_template", "uses a device");
+    act(&lab.anna, &space, "restart").await.ok();
 }
 
 #[tokio::test]

@@ -10,9 +10,10 @@ use knot_core::{
 use knot_input::duration;
 use knot_reconciler::{
     indexes::{Among, volumes_of},
-    resets,
+    reserved, resets,
     resolved_template::obstacle,
 };
+use knot_rights::may_use_template;
 use knot_server_state::app::App;
 
 /// Maximum number of spaces that are examined.
@@ -21,7 +22,7 @@ const MAX_EXAMINED: usize = 2_000;
 const MAX_NAMED: usize = 5;
 
 /// Returns a sentence for each reason why spaces could no longer start, for each volume that they lose, and
-/// for each system that is reset. New limits have one too.
+/// for each system that is reset. New limits have one too, and so do powers that reach other owners than its users.
 pub(super) async fn on_spaces(app: &App, before: &Doc<Template>, after: &Template) -> Vec<String> {
     let mut effects = on_starts(app, before, after).await;
     let all = Among::Template(before.id()).by_name(&app.replica);
@@ -57,12 +58,19 @@ async fn on_starts(app: &App, before: &Doc<Template>, after: &Template) -> Vec<S
     }
     let all = Among::Template(before.id()).by_name(&app.replica);
     let (mut blocked, mut dropped, mut reset) = (Named::new(), Named::new(), Named::new());
+    let (mut outside, powers) = (Vec::new(), reserved::of(after));
     let gone: BTreeSet<_> =
         volume_names(before).difference(&volume_names(after)).cloned().collect();
     for space in all.take(MAX_EXAMINED).iter() {
         let mut volumes = volumes_of(&app.replica, space.id());
         volumes.retain(|one| one.is_declared(one.id()) && !one.dropped && !one.cache);
         let why = new_obstacle(app, space, before, after);
+        if why.is_none()
+            && !powers.is_empty()
+            && !may_use_template(&app.replica, space.owner(), after)
+        {
+            outside.push(space.name.clone());
+        }
         why.into_iter().for_each(|why| blocked.entry(why).or_default().push(space.name.clone()));
         for volume in volumes.iter().filter(|one| gone.contains(&one.name)) {
             dropped.entry(volume.name.clone()).or_default().push(space.name.clone());
@@ -86,9 +94,16 @@ async fn on_starts(app: &App, before: &Doc<Template>, after: &Template) -> Vec<S
     let reset = reset.iter().map(|(system, spaces)| {
         format!("The next start of {} resets {system}. Its changes stay readable in the space for 30 days.", some_of(spaces))
     });
+    let outside = (!outside.is_empty()).then(|| {
+        format!(
+            "A space of this template {}, even if its owner may not use the template. That concerns {}.",
+            Vec::from_iter(powers).join(" and "),
+            some_of(&outside)
+        )
+    });
     let rest = (all.count() > MAX_EXAMINED)
         .then(|| format!("Only the first {MAX_EXAMINED} spaces were examined."));
-    blocked.chain(dropped).chain(reset).chain(rest).collect()
+    blocked.chain(dropped).chain(reset).chain(outside).chain(rest).collect()
 }
 
 /// The names of spaces, by what happens to them.

@@ -9,7 +9,6 @@ async fn a_space_starts_only_if_the_host_policy_allows_what_its_template_asks() 
     let home = start_home(|template| {
         template.set(Template::platform, "docker".to_owned());
         template.set(Template::image, "debian".to_owned());
-        template.set(Template::everybody, Some(true));
         let source = "/srv/${{ .space.name }}".to_owned();
         template.put(Template::mounts, &"/data".to_owned(), source);
     })
@@ -26,19 +25,5 @@ async fn a_space_starts_only_if_the_host_policy_allows_what_its_template_asks() 
     let allowed = home.space("data", DesiredState::Running, &[]).await;
     let cause = home.wait_for_state(allowed, ObservedState::Failed).await.cause.unwrap();
     assert!(cause.contains("no engine for platform `docker`"), "{cause}");
-    home.stop().await;
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn a_home_gives_no_reserved_power_to_an_owner_who_may_not_use_the_template() {
-    let home = start_home(|template| {
-        template.set(Template::platform, "docker".to_owned());
-        template.set(Template::image, "debian".to_owned());
-        template.set(Template::privileged, true);
-    })
-    .await;
-    let space = home.space("dev", DesiredState::Running, &[]).await;
-    let cause = home.wait_for_state(space, ObservedState::Failed).await.cause.unwrap();
-    assert!(cause.contains("is privileged, and its owner may not use the template"), "{cause}");
     home.stop().await;
 }
