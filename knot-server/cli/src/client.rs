@@ -158,7 +158,8 @@ impl Client {
 
     /// Requests the addresses of the cluster's servers, for failover. Ignores errors.
     pub(crate) async fn discover_servers(&self) {
-        let request = self.get::<Servers>(&routes::LIST_SERVERS.at([]));
+        let target = routes::LIST_SERVERS.at([]);
+        let request = self.get::<Servers>(&target);
         if let Ok(Ok(response)) = tokio::time::timeout(DISCOVERY_TIMEOUT, request).await {
             self.store_servers(&response.value);
         }

@@ -4,7 +4,7 @@
 use clap::Subcommand;
 use serde_json::json;
 
-use super::client::{ApiResponse, Body, Client, EMPTY};
+use super::client::{ApiResponse, Body, EMPTY};
 use super::context::Context;
 use super::failure::Failure;
 use super::limits;

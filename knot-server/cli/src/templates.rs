@@ -17,7 +17,7 @@ use super::output::print;
 use super::text::{Cell, Colour, bytes, clean, conflicts, details, table};
 use super::time::age;
 use super::update;
-use knot_api::routes::{self, Entry};
+use knot_api::routes;
 use knot_api::{
     AppliedTemplate, ApplyOutcome, CheckTemplate, FieldDifference, RetireTemplate, RevertTemplate,
     Starter, Template, TemplateDifference, TemplateRevisions, Templates, short,
@@ -243,7 +243,7 @@ async fn retire(context: &Context, name: &str, retired: bool) -> Result<(), Fail
 
 async fn change_outgoing(
     context: &Context,
-    entry: Entry<2>,
+    entry: routes::Entry<2>,
     Hosts { name, hosts }: Hosts,
 ) -> Result<(), Failure> {
     let (client, mut last) = (context.client()?, None::<ApiResponse<AppliedTemplate>>);

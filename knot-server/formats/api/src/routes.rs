@@ -29,12 +29,12 @@ pub use self::{
     volumes::*,
 };
 
-const AREAS: &[&[&Route]] =
+const ALL: &[&[&Route]] =
     &[account::ALL, cluster::ALL, spaces::ALL, templates::ALL, users::ALL, volumes::ALL];
 
 /// Returns the routes of the API.
 pub fn api() -> impl Iterator<Item = &'static Route> {
-    AREAS.iter().copied().flatten().copied()
+    ALL.iter().copied().flatten().copied()
 }
 
 fn all() -> impl Iterator<Item = &'static Route> {

@@ -109,7 +109,7 @@ mod tests {
             let handlers = all.iter().filter(|endpoint| endpoint.route == route).count();
             assert_eq!(handlers, 1, "name {route} in one `handlers!`");
         }
-        assert_eq!(all.len(), routes::api().count(), "add the new area to `routes::AREAS`");
+        assert_eq!(all.len(), routes::api().count(), "add the new area to `routes::ALL`");
     }
 
     #[test]

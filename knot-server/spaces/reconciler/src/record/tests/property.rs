@@ -91,7 +91,7 @@ fn other_events() -> Vec<Event> {
 }
 
 fn case() -> impl Strategy<Value = Case> {
-    let plain = |events: Vec<Event>| select(events).prop_map(|event| (event, None));
+    let plain = |events: Vec<Event>| select(events).prop_map(|event| -> Case { (event, None) });
     prop_oneof![select(warnings()), plain(changes_of_state()), plain(other_events())]
 }
 
