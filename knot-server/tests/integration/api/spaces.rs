@@ -4,7 +4,7 @@ use knot_core::{
     clock::Timestamp,
     generation::Generation,
     id::Id,
-    model::{DesiredState, ObservedState, Server, ServerStatus, Space, SpaceStatus},
+    model::{DesiredState, ObservedState, Server, ServerStatus, Space, SpaceNotice, SpaceStatus},
     net::AgentRoute,
 };
 use reqwest::{Method, StatusCode};
@@ -129,6 +129,27 @@ async fn a_space_is_placed_where_its_platform_is_available() {
     let mut homes = [&first, &second].map(|space| space["home"].as_str().unwrap());
     homes.sort_unstable();
     assert_eq!(homes, ["beta", "gamma"], "the second space goes to the emptier server");
+}
+
+#[tokio::test]
+async fn neither_a_failure_nor_a_missing_volume_hides_a_warning() {
+    let server = start_server().await;
+    let root = server.root().await;
+    root.create_template("rust").await;
+    let id = root.create_space("web", "rust").await;
+    let mut warning = SpaceNotice::default();
+    warning.message = "its files are old".to_owned();
+    let mut status = SpaceStatus { notices: vec![warning], ..running("") };
+    status.files.missing = vec!["data".to_owned()];
+    for (state, cause, first) in [
+        (ObservedState::Failed, Some("it crashed".to_owned()), "it crashed"),
+        (ObservedState::Stopped, None, "these volumes have disappeared"),
+    ] {
+        server.publish_status(&id, SpaceStatus { state, cause, ..status.clone() }).await;
+        let space = root.get("/spaces/web").await.ok();
+        let shown = space["cause"].as_str().unwrap();
+        assert!(shown.starts_with(first) && shown.ends_with("; its files are old"), "{shown}");
+    }
 }
 
 #[tokio::test]

@@ -8,7 +8,9 @@ use knot_core::{
     clock::Timestamp,
     generation::Generation,
     id::{ChangeHash, Id, ServerId},
-    model::{self, NodeTrouble, ServerStatus, SpaceStatus, StandInStatus, Template},
+    model::{
+        self, NodeTrouble, NoticeLifetime, ServerStatus, SpaceStatus, StandInStatus, Template,
+    },
 };
 use knot_reconciler::{drivers::Platform, expiry};
 use knot_server_rules::spaces::postpone::next_stop;
@@ -85,6 +87,12 @@ fn missing_volumes(status: &SpaceStatus) -> Option<String> {
     ))
 }
 
+/// Adds the lasting notices to a more urgent message, which must not hide them.
+fn with_warnings(message: String, status: &SpaceStatus) -> String {
+    let lasting = status.notices.iter().filter(|one| one.lifetime != NoticeLifetime::Transient);
+    lasting.fold(message, |text, notice| format!("{text}; {}", notice.message))
+}
+
 /// Returns a space in the API's form.
 pub(super) fn show(context: SpaceContext<'_>) -> Space {
     let SpaceContext {
@@ -121,6 +129,7 @@ pub(super) fn show(context: SpaceContext<'_>) -> Space {
                 .clone()
                 .or(context.progress)
                 .or_else(|| missing_volumes(status))
+                .map(|message| with_warnings(message, status))
                 .or_else(|| status.notice.as_ref().map(|notice| notice.message.clone()));
             let message = with_remarks(message, status, context.route.is_some());
             // A space that has only received files has not changed its state yet.
