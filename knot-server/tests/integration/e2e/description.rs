@@ -38,6 +38,11 @@ const CONFIG: &str = r#"
 "path.id" = "0"
 "query.follow" = false
 "#;
+/// Lets it send the editor's archive, as arbitrary bytes.
+const HOOKS: &str = r#"
+import schemathesis
+schemathesis.serializer.alias("application/gzip", "application/octet-stream")
+"#;
 
 #[test]
 #[ignore = "slow"]
@@ -49,6 +54,7 @@ fn generated_requests_get_responses_that_the_description_allows() {
         cluster.knot(1, &command.split(' ').collect::<Vec<_>>());
     }
     fs::write(cluster.directory.path().join("schemathesis.toml"), CONFIG).unwrap();
+    fs::write(cluster.directory.path().join("hooks.py"), HOOKS).unwrap();
     let signed_in = format!("--header=Authorization: Bearer {}", cluster.token());
     // Deletions come last, so that the other requests find their objects.
     let runs: [&[&str]; 4] = [
@@ -65,6 +71,7 @@ fn generated_requests_get_responses_that_the_description_allows() {
             // This response never ends.
             .arg("--exclude-path=/api/v1/events")
             .args(arguments)
+            .env("SCHEMATHESIS_HOOKS", "hooks.py")
             .current_dir(cluster.directory.path())
             .stdout(Stdio::piped())
             .stderr(Stdio::piped())
