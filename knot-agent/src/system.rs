@@ -6,46 +6,36 @@
 mod baseline;
 mod changes;
 mod enter;
+mod job;
+mod lay;
+mod mounts;
+mod names;
 mod stream;
 #[cfg(test)]
 mod tests;
-mod unpack;
 
 use std::{
-    env,
-    ffi::OsString,
-    fs::{self, File},
+    fs::File,
     io::{self, Read as _, Write as _},
     path::Path,
     process::ExitCode,
-    sync::mpsc,
-    thread,
 };
 
 pub use knot_protocol::agent::system::{ENTER, JOB, MEASURE};
-use knot_protocol::{
-    agent::{
-        files::{Item, Written},
-        system::{ASIDE_PATH, Job, ORIGIN_PATH, Origin, PACKED_PATH, VISITED_ROOT},
-    },
-    clock::Timestamp,
-};
+use knot_protocol::agent::system::{MOUNTED_ROOT, ORIGIN_PATH, Origin, VISITED_ROOT};
 use rustix::{
     fs::{AtFlags, OFlags, unlinkat},
     io::Errno,
 };
 
-use self::baseline::Baseline;
-pub use self::enter::enter;
-pub(crate) use self::{changes::size, stream::read};
-use crate::tree::{self, directory};
+pub(crate) use self::{changes::size, enter::find_user, stream::read};
+pub use self::{enter::enter, job::carry_out};
+use crate::tree::directory;
 
 /// File that marks a system in which the creation commands have succeeded.
 pub(crate) const CREATED_PATH: &str = "/.knot/created";
 /// The directories that each start empties.
 const TEMPORARY: [&[u8]; 2] = [b"run", b"tmp"];
-/// Maximum number of items between the reader and the writer of a job.
-const QUEUE_CAPACITY: usize = 64;
 /// Maximum size of an [`Origin`], in bytes.
 const MAX_ORIGIN: u64 = 64 << 10;
 
@@ -54,11 +44,65 @@ pub(crate) fn is_root(path: &Path) -> bool {
     path == Path::new("/") || path == Path::new(VISITED_ROOT)
 }
 
+/// Returns the path at which a helper finds the system that it visits.
+pub(crate) fn visited_root() -> &'static Path {
+    Path::new(if Path::new(MOUNTED_ROOT).exists() { MOUNTED_ROOT } else { VISITED_ROOT })
+}
+
+/// Opens the root of a tree.
+pub(crate) fn open(path: &Path) -> io::Result<File> {
+    match path == Path::new(VISITED_ROOT) {
+        true => open_container(visited_root()),
+        false => directory::open_root(path),
+    }
+}
+
+/// Opens the root of another container. A bare mount point must not pass for a system without files.
+fn open_container(path: &Path) -> io::Result<File> {
+    let root = directory::open_root(path)?;
+    match directory::names(&root)?.is_empty() {
+        true => Err(io::Error::other("the engine has not mounted the system's files")),
+        false => Ok(root),
+    }
+}
+
 /// Returns whether a path belongs to the engine, the kernel or knot, and so is never a change.
 fn is_foreign(path: &[u8]) -> bool {
-    const NAMES: [&[u8]; 6] =
-        [b".dockerenv", b".knot/agent", baseline::PATH, b"dev", b"proc", b"sys"];
+    const NAMES: [&[u8]; 9] = [
+        b".dockerenv",
+        b".knot/agent",
+        baseline::PATH,
+        b"dev",
+        b"etc/hostname",
+        b"etc/hosts",
+        b"etc/resolv.conf",
+        b"proc",
+        b"sys",
+    ];
     path.starts_with(b".knot-") || NAMES.contains(&path) || TEMPORARY.contains(&path)
+}
+
+/// Returns an absolute path as one below the root.
+fn below_root(path: &str) -> &[u8] {
+    path.trim_start_matches('/').as_bytes()
+}
+
+/// Splits a path into that of its directory, and its name.
+fn split(path: &[u8]) -> (&[u8], &[u8]) {
+    let mut parts = path.rsplitn(2, |byte| *byte == b'/');
+    let name = parts.next().unwrap_or_default();
+    (parts.next().unwrap_or_default(), name)
+}
+
+/// Returns the names in a path.
+fn parts(path: &[u8]) -> impl DoubleEndedIterator<Item = &[u8]> {
+    path.split(|byte| *byte == b'/').filter(|name| !name.is_empty())
+}
+
+/// Opens a directory below a root. The path may be longer than Linux takes at once.
+fn descend(root: &File, path: &[u8]) -> io::Result<File> {
+    let open = |at: File, name| directory::open(&at, name, OFlags::DIRECTORY);
+    Ok(parts(path).try_fold(root.try_clone()?, open)?)
 }
 
 /// Reads at most `limit` bytes of a regular file below a root. It is empty after an error.
@@ -71,10 +115,18 @@ fn read_file(root: &File, path: &[u8], limit: u64) -> Vec<u8> {
         .unwrap_or_default()
 }
 
-/// Returns whether the tree of a system has all its files.
-fn is_whole(root: &File) -> bool {
-    let json = read_file(root, ORIGIN_PATH.trim_start_matches('/').as_bytes(), MAX_ORIGIN);
-    serde_json::from_slice(&json).is_ok_and(|origin: Origin| origin.is_whole)
+/// Replaces an entry below a root by a file.
+fn write_file(root: &File, path: &[u8], content: &[u8]) -> io::Result<()> {
+    let (parent, name) = split(path);
+    let parent = descend(root, parent)?;
+    remove(&parent, name)?;
+    directory::open(&parent, name, OFlags::WRONLY | OFlags::CREATE | OFlags::EXCL)?
+        .write_all(content)
+}
+
+fn origin(root: &File) -> Origin {
+    serde_json::from_slice(&read_file(root, below_root(ORIGIN_PATH), MAX_ORIGIN))
+        .unwrap_or_default()
 }
 
 /// Removes an entry with everything in it, except for mounts and the way to them.
@@ -97,60 +149,4 @@ fn remove(parent: &File, name: &[u8]) -> io::Result<()> {
 pub fn measure() -> ExitCode {
     let (bytes, _) = size(Path::new("/"), None);
     writeln!(io::stdout(), "{bytes}").map_or(ExitCode::FAILURE, |()| ExitCode::SUCCESS)
-}
-
-/// Carries out the [`Job`] in the first argument.
-pub fn carry_out(mut arguments: impl Iterator<Item = OsString>) -> ExitCode {
-    let job = serde_json::from_slice(arguments.next().unwrap_or_default().as_encoded_bytes());
-    match job.map_err(io::Error::from).and_then(run) {
-        Ok(()) => ExitCode::SUCCESS,
-        Err(error) => {
-            eprintln!("{error}");
-            ExitCode::FAILURE
-        }
-    }
-}
-
-fn run(job: Job) -> io::Result<()> {
-    // The container may become an image.
-    fs::remove_file(env::current_exe()?)?;
-    let open = |path: &str| directory::open_root(Path::new(path));
-    let root = open("/")?;
-    match job {
-        Job::Unpack => {
-            Baseline::write(&root)?;
-            unpack::unpack(&open(PACKED_PATH)?, &root)
-        }
-        Job::Pack => copy(open(PACKED_PATH)?, |emit| read(&root, Vec::new(), emit)),
-        Job::SetAside => copy(open(ASIDE_PATH)?, |emit| {
-            stream::differences(&root, &Baseline::read(&root), Vec::new(), emit)
-        }),
-        Job::SetPackedAside => copy(open(ASIDE_PATH)?, |emit| {
-            tree::read::read(&open(PACKED_PATH)?, Vec::new(), Timestamp::now, emit)
-        }),
-        _ => Err(io::ErrorKind::Unsupported.into()),
-    }
-}
-
-/// Makes a tree equal to the stream that `read` emits. Fails if anything is missing from it.
-fn copy(
-    to: File,
-    read: impl FnOnce(&mut dyn FnMut(Item) -> io::Result<()>) -> io::Result<()>,
-) -> io::Result<()> {
-    let (sender, items) = mpsc::sync_channel(QUEUE_CAPACITY);
-    let writer = thread::spawn(move || tree::write::write(to, items.into_iter()));
-    let mut unreadable = None;
-    let sent = read(&mut |item| {
-        if let Item::Problem(problem) = &item {
-            unreadable.get_or_insert_with(|| format!("cannot read {problem}"));
-        }
-        sender.send(item).map_err(|_| io::ErrorKind::BrokenPipe.into())
-    });
-    drop(sender);
-    let written = writer.join().map_err(|_| io::Error::other("the writer has crashed"))?;
-    match (sent, written) {
-        (Err(error), _) if error.kind() != io::ErrorKind::BrokenPipe => Err(error),
-        (_, Written::Failed(problem)) => Err(io::Error::other(format!("cannot write {problem}"))),
-        (_, Written::Done { .. }) => unreadable.map_or(Ok(()), |why| Err(io::Error::other(why))),
-    }
 }

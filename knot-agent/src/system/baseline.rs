@@ -10,10 +10,10 @@ use std::{
 };
 
 use bytes::Bytes;
-use knot_protocol::agent::files::MAX_DEPTH;
-use rustix::fs::{AtFlags, FileType, Mode, OFlags, Stat, fchmod, mkdirat, statat};
+use knot_protocol::agent::{files::MAX_DEPTH, system::NEW_PATH};
+use rustix::fs::{AtFlags, FileType, Mode, OFlags, Stat, fchmod, mkdirat, statat, unlinkat};
 
-use super::{TEMPORARY, is_foreign, read_file, remove};
+use super::{TEMPORARY, below_root, is_foreign, parts, read_file, remove};
 use crate::tree::{directory, read::join};
 
 /// The path of the file below the root.
@@ -54,6 +54,28 @@ impl Baseline {
         let mut file = BufWriter::new(file);
         write_records(root, b"", 0, &mut file)?;
         file.into_inner()?.sync_all()
+    }
+
+    /// Notes the entries of a system that has never started.
+    pub(super) fn begin(root: &File) {
+        // The mark goes first: a later baseline would hide changes.
+        if unlinkat(root, below_root(NEW_PATH), AtFlags::empty()).is_ok()
+            && let Err(error) = Self::write(root)
+        {
+            eprintln!("knot-agent: files of the image will count as changes: {error}");
+        }
+    }
+
+    /// Returns whether it can tell the changes in a directory from the image. It cannot if a mount was there.
+    pub(super) fn has_seen(&self, directory: &[u8]) -> bool {
+        let mut path = Bytes::new();
+        for name in parts(directory) {
+            if !self.listing(&path).contains_key(name) {
+                break;
+            }
+            path = join(&path, name);
+        }
+        self.0.contains_key(&path)
     }
 
     /// Reads the complete records of a system.

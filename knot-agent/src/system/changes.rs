@@ -1,6 +1,6 @@
 //! Compares a system with its baseline, while programs may change it.
 
-use std::{fs::File, io, path::Path};
+use std::{collections::BTreeSet, fs::File, io, path::Path};
 
 use bytes::Bytes;
 use knot_protocol::agent::{
@@ -8,57 +8,117 @@ use knot_protocol::agent::{
     system::DELETED,
 };
 use rustix::{
-    fs::{AtFlags, FileType, OFlags, Stat, statat},
+    fs::{AtFlags, FileType, Mode, OFlags, ResolveFlags, Stat, openat2, statat},
     io::Errno,
 };
 
 use super::{
     baseline::{Baseline, fingerprint},
-    is_foreign,
+    descend, is_foreign, names, read_file, split,
 };
 use crate::tree::{directory, read::join};
 
-/// Receives the changes in the order of a stream.
+/// Maximum size of a file [`DELETED`], in bytes.
+const MAX_DELETED: u64 = 64 << 20;
+
+/// Receives the changes in the order of a stream. Each `path` is that in the system, and each `name` that on the disk.
 pub(super) trait Visitor {
     /// Begins a directory, whether it has changed or not.
     fn enter(&mut self, directory: &File, path: &Bytes, is_changed: bool) -> io::Result<()>;
     /// Ends the directory that began last.
-    fn leave(&mut self) {}
+    fn leave(&mut self, _directory: &File, _path: &Bytes) -> io::Result<()> {
+        Ok(())
+    }
     /// Receives a changed entry that is not a directory.
     fn change(&mut self, parent: &File, name: &[u8], path: &Bytes, found: &Stat) -> io::Result<()>;
-    /// Receives the content of a directory's file [`DELETED`].
-    fn deletions(&mut self, _parent: &File, _path: &Bytes, _names: &[u8]) -> io::Result<()> {
+    /// Receives the names that a directory has lost, as in a file [`DELETED`].
+    fn deletions(&mut self, _directory: &File, _path: &Bytes, _names: &[u8]) -> io::Result<()> {
         Ok(())
     }
     /// Receives the failure to read or to pass on an entry. An error ends the walk.
     fn problem(&mut self, path: Bytes, error: io::Error) -> io::Result<()>;
 }
 
-/// Passes all changes below a root to a visitor.
-pub(super) fn walk(root: &File, baseline: &Baseline, visitor: &mut dyn Visitor) -> io::Result<()> {
-    visitor.enter(root, &Bytes::new(), true)?;
-    Walk { baseline, visitor }.entries(root, b"", 1)
+/// The changes of a system.
+#[derive(Clone, Copy)]
+pub(super) struct Changes<'a> {
+    pub(super) root: &'a File,
+    pub(super) baseline: &'a Baseline,
+    /// Paths to leave out with all that is below them.
+    pub(super) covered: &'a BTreeSet<Bytes>,
+    /// Whether the root is that of a tree, and not of a container.
+    pub(super) is_packed: bool,
 }
 
-struct Walk<'a> {
-    baseline: &'a Baseline,
-    visitor: &'a mut dyn Visitor,
+impl Changes<'_> {
+    /// Passes the changes at and below a path to a visitor, even if that path is covered. The root's path is empty.
+    pub(super) fn walk(self, path: &Bytes, visitor: &mut dyn Visitor) -> io::Result<()> {
+        let (mut walk, (parent, name)) = (Walk { changes: self, visitor }, split(path));
+        if path.is_empty() {
+            return walk.directory(self.root, path, true, 0);
+        }
+        let before = self.baseline.listing(parent).get(name).copied();
+        walk.entry(&descend(self.root, parent)?, name, path, before, 0)
+    }
+
+    /// Returns whether a path is not part of the system.
+    pub(super) fn skips(self, path: &[u8]) -> bool {
+        is_foreign(path) || self.covered.contains(path)
+    }
+
+    /// Adds up the changes at and below a path, which may be missing.
+    pub(super) fn sum(self, path: &Bytes) -> Sum {
+        let mut sum = Sum { left: usize::MAX, ..Sum::default() };
+        self.walk(path, &mut sum).ok();
+        sum
+    }
 }
 
-impl Walk<'_> {
-    fn entries(&mut self, directory: &File, path: &[u8], depth: usize) -> io::Result<()> {
-        let (before, mut names) = (self.baseline.listing(path), directory::names(directory)?);
-        let lost = before.keys().filter(|name| !names.contains(**name));
-        let lost: Vec<u8> = lost.flat_map(|name| name.iter().copied().chain([0])).collect();
-        // A real file of this name is left over from previous changes.
-        names.insert(DELETED.into());
-        for name in names {
-            let path = join(path, &name);
-            let visited = match name == DELETED.as_bytes() {
-                true if lost.is_empty() => continue,
-                true => self.visitor.deletions(directory, &path, &lost),
-                false if is_foreign(&path) => continue,
-                false => self.entry(directory, &name, &path, before.get(&*name).copied(), depth),
+struct Walk<'a, 'b> {
+    changes: Changes<'a>,
+    visitor: &'b mut dyn Visitor,
+}
+
+impl Walk<'_, '_> {
+    fn directory(
+        &mut self,
+        at: &File,
+        path: &Bytes,
+        is_changed: bool,
+        depth: usize,
+    ) -> io::Result<()> {
+        self.visitor.enter(at, path, is_changed)?;
+        let walked = self.entries(at, path, is_changed, depth + 1);
+        walked.and(self.visitor.leave(at, path))
+    }
+
+    fn entries(
+        &mut self,
+        directory: &File,
+        own: &Bytes,
+        is_changed: bool,
+        depth: usize,
+    ) -> io::Result<()> {
+        let Changes { baseline, is_packed, .. } = self.changes;
+        let (before, mut in_tree) = (baseline.listing(own), directory::names(directory)?);
+        let lost = if is_packed {
+            read_file(directory, DELETED.as_bytes(), MAX_DELETED)
+        } else {
+            let lost = before.iter().filter(|(name, print)| {
+                !in_tree.contains(**name) || (is_changed && is_replaced(directory, name, **print))
+            });
+            let lost = lost.flat_map(|(name, _)| name.iter().copied().chain([0])).collect();
+            in_tree = in_tree.into_iter().map(names::escape).collect();
+            lost
+        };
+        in_tree.extend((!lost.is_empty()).then(|| DELETED.into()));
+        for escaped in in_tree {
+            let name = names::unescape(&escaped);
+            let (path, on_disk) = (join(own, name), if is_packed { &escaped } else { name });
+            let visited = match escaped == DELETED.as_bytes() {
+                true => self.visitor.deletions(directory, own, &lost),
+                false if self.changes.skips(&path) => continue,
+                false => self.entry(directory, on_disk, &path, before.get(name).copied(), depth),
             };
             // Skips mounts, and entries that were removed just now.
             if let Err(error) = visited
@@ -90,25 +150,49 @@ impl Walk<'_> {
                 Ok(())
             };
         }
-        let directory = directory::open(parent, name, OFlags::DIRECTORY)?;
-        self.visitor.enter(&directory, path, is_changed)?;
-        let walked = self.entries(&directory, path, depth + 1);
-        self.visitor.leave();
-        walked
+        self.directory(&directory::open(parent, name, OFlags::DIRECTORY)?, path, is_changed, depth)
     }
+}
+
+/// Returns whether a socket or a device stands in place of an entry of the image. A tree has neither.
+fn is_replaced(directory: &File, name: &[u8], before: u64) -> bool {
+    use FileType::{BlockDevice, CharacterDevice, Socket};
+    let is_mount = || {
+        openat2(
+            directory,
+            name,
+            OFlags::PATH | OFlags::CLOEXEC,
+            Mode::empty(),
+            ResolveFlags::NO_XDEV,
+        )
+        .is_err()
+    };
+    statat(directory, name, AtFlags::SYMLINK_NOFOLLOW).is_ok_and(|found| {
+        matches!(FileType::from_raw_mode(found.st_mode), Socket | BlockDevice | CharacterDevice)
+            && fingerprint(&found) != before
+            && !is_mount()
+    })
 }
 
 /// Measures the changed files of a system, as far as this user can see them. Gives up after `most` directories
 /// and changes. Returns the bytes, and whether it has seen all files.
 pub(crate) fn size(root: &Path, most: Option<usize>) -> (u64, bool) {
-    let mut sum = Sum { bytes: 0, left: most.unwrap_or(usize::MAX) };
-    let walked =
-        directory::open_root(root).and_then(|root| walk(&root, &Baseline::read(&root), &mut sum));
+    let mut sum = Sum { left: most.unwrap_or(usize::MAX), ..Sum::default() };
+    let walked = directory::open_root(root).and_then(|root| {
+        let (baseline, covered) = (&Baseline::read(&root), &BTreeSet::new());
+        Changes { root: &root, baseline, covered, is_packed: false }.walk(&Bytes::new(), &mut sum)
+    });
     (sum.bytes, walked.is_ok())
 }
 
-struct Sum {
-    bytes: u64,
+#[derive(Default)]
+pub(super) struct Sum {
+    /// The disk that the changed files take.
+    pub(super) bytes: u64,
+    /// The number of changed directories.
+    pub(super) directories: u64,
+    /// The number of other changed entries.
+    pub(super) files: u64,
     left: usize,
 }
 
@@ -120,11 +204,13 @@ impl Sum {
 }
 
 impl Visitor for Sum {
-    fn enter(&mut self, _: &File, _: &Bytes, _: bool) -> io::Result<()> {
+    fn enter(&mut self, _: &File, _: &Bytes, is_changed: bool) -> io::Result<()> {
+        self.directories += u64::from(is_changed);
         self.count()
     }
 
     fn change(&mut self, _: &File, _: &[u8], _: &Bytes, found: &Stat) -> io::Result<()> {
+        self.files += 1;
         // Each name of a file counts for its share.
         let share = i128::from(found.st_blocks) * 512 / i128::from(found.st_nlink).max(1);
         self.bytes = self.bytes.saturating_add(share.try_into().unwrap_or(0));

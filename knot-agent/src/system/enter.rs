@@ -10,16 +10,15 @@ use std::{
     path::Path,
     process::{Command, ExitCode},
     thread,
-    time::{Duration, Instant},
 };
 
-use knot_protocol::agent::system::{BOOT_PATH, Boot, NEW_PATH, START_LINE};
+use knot_protocol::agent::system::{BOOT_PATH, Boot, START_LINE};
 use rustix::{
     fs::OFlags,
     stdio::{stderr, stdout},
 };
 
-use super::{TEMPORARY, baseline::Baseline, read_file, remove};
+use super::{TEMPORARY, baseline::Baseline, mounts, read_file, remove, write_file};
 use crate::{
     account::Account,
     tree::{directory, read::join},
@@ -30,17 +29,15 @@ use crate::{
 const SPARE_HOME: &str = "/.knot/home";
 /// File with one byte that counts starts.
 const STARTS_PATH: &str = ".knot/starts";
-/// How long a waiting system stays for a helper that it has been told of.
-const ARRIVAL_TIMEOUT: Duration = Duration::from_secs(120);
-/// How long it stays after the last helper.
-const LINGER: Duration = Duration::from_millis(500);
-/// How often it looks for helpers.
-const POLL_INTERVAL: Duration = Duration::from_millis(20);
+/// File with the ids that users had when they were last looked up, as JSON.
+const USERS_PATH: &[u8] = b".knot/users";
+/// Maximum size of that file, in bytes.
+const MAX_USERS_SIZE: u64 = 64 << 10;
 
 /// Carries out the [`Boot`] of this container.
 pub fn enter() -> ExitCode {
     let entered = match take_boot() {
-        Some(Boot::Wait { status }) => prepare().map(|_| wait(status)),
+        Some(Boot::Wait { status }) => Ok(ExitCode::from(status)),
         Some(Boot::Run { command, user, directory, environment }) => {
             eprint!("{START_LINE}");
             run(&command, &user, &directory, &environment).map(|never| match never {})
@@ -59,39 +56,23 @@ fn take_boot() -> Option<Boot> {
     serde_json::from_slice(&json).ok()
 }
 
-/// Writes the baseline of a new system, and returns its root.
-fn prepare() -> io::Result<File> {
-    let root = directory::open_root(Path::new("/"))?;
-    // The mark goes first: a later baseline would hide changes.
-    if fs::remove_file(NEW_PATH).is_ok()
-        && let Err(error) = Baseline::write(&root)
-    {
-        eprintln!("knot-agent: files of the image will count as changes: {error}");
-    }
-    Ok(root)
-}
-
-/// Waits until helpers have come and gone. The driver announces each further one with a new file.
-fn wait(status: u8) -> ExitCode {
-    let is_other = |entry: fs::DirEntry| {
-        entry.file_name().to_str().and_then(|name| name.parse().ok()).is_some_and(|id: u32| id > 1)
+/// Like [`User::find`]. If the system's tables no longer have the user, it keeps the ids that it had.
+pub(crate) fn find_user(name: &str) -> Option<User> {
+    let root = directory::open_root(Path::new("/")).ok()?;
+    let mut known: BTreeMap<String, (u32, u32)> =
+        serde_json::from_slice(&read_file(&root, USERS_PATH, MAX_USERS_SIZE)).unwrap_or_default();
+    let Some(User { uid, gid }) = User::find(name) else {
+        let &(uid, gid) = known.get(name)?;
+        eprintln!(
+            "knot-agent: the system no longer has the user `{name}`; using its ids {uid}:{gid}"
+        );
+        return Some(User { uid, gid });
     };
-    let (mut end, mut had_helper) = (Instant::now() + ARRIVAL_TIMEOUT, false);
-    loop {
-        let has_helper = fs::read_dir("/proc").into_iter().flatten().flatten().any(is_other);
-        let now = Instant::now();
-        if take_boot().is_some() {
-            end = now + ARRIVAL_TIMEOUT;
-        } else if has_helper && !had_helper {
-            end = now;
-        } else if had_helper && !has_helper {
-            end = end.max(now + LINGER);
-        } else if !has_helper && now >= end {
-            return ExitCode::from(status);
-        }
-        had_helper = has_helper;
-        thread::park_timeout(POLL_INTERVAL);
+    if uid != 0 && known.insert(name.to_owned(), (uid, gid)) != Some((uid, gid)) {
+        // Outside a system, the directory is missing or read-only.
+        write_file(&root, USERS_PATH, &serde_json::to_vec(&known).ok()?).ok();
     }
+    Some(User { uid, gid })
 }
 
 fn run(
@@ -107,7 +88,9 @@ fn run(
             ))
         }
     };
-    let root = prepare()?;
+    let root = directory::open_root(Path::new("/"))?;
+    Baseline::begin(&root);
+    mounts::forget_take_overs(&root)?;
     let baseline = Baseline::read(&root);
     for path in TEMPORARY {
         if let Err(error) = empty(&root, path, path, &baseline) {
@@ -116,7 +99,7 @@ fn run(
     }
     skip_process_ids(&root);
     let become_user = || {
-        let user = User::find(name).ok_or_else(|| io::Error::other("/etc/passwd lacks it"))?;
+        let user = find_user(name).ok_or_else(|| io::Error::other("/etc/passwd lacks it"))?;
         if user != (User { uid: 0, gid: 0 }) {
             // Programs open them again, as `/dev/stdout`. Some engines refuse this, and allow that.
             fchown(stdout(), Some(user.uid), None).and(fchown(stderr(), Some(user.uid), None)).ok();
@@ -125,7 +108,9 @@ fn run(
         Ok(user)
     };
     let entered = fs::create_dir_all(directory).and_then(|()| env::set_current_dir(directory));
-    entered.map_err(failed(format!("enter {directory}")))?;
+    if let Err(error) = entered {
+        eprintln!("knot-agent: cannot enter {directory}: {error}; starting in /");
+    }
     let user = become_user().map_err(failed(format!("become the user `{name}`")))?;
     let has_spare_home = !Account::is_listed(user.uid) || user.account().home == "/";
     let home = match has_spare_home && Path::new(SPARE_HOME).is_dir() {

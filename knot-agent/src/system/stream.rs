@@ -1,23 +1,31 @@
 //! Turns a system into the stream of its tree.
 
-use std::{fs::File, io};
+use std::{env, fs::File, io, sync::mpsc, thread};
 
 use bytes::Bytes;
 use knot_protocol::{
-    agent::files::{Entry, Item, Kind, MAX_DATA, Problem, Stamp},
+    agent::{
+        files::{Entry, Item, Kind, MAX_DATA, Problem, Stamp, Written},
+        system::{COVERED_VARIABLE, DELETED, MOUNTED_ROOT},
+    },
     clock::Timestamp,
 };
 use rustix::fs::{FileType, OFlags, Stat};
 
 use super::{
     baseline::Baseline,
-    changes::{Visitor, walk},
-    is_whole,
+    changes::{Changes, Visitor},
+    mounts,
+    names::in_tree,
+    origin, visited_root,
 };
 use crate::tree::{
-    directory,
-    read::{Walk, describe},
+    self, directory,
+    read::{Walk, describe, join},
 };
+
+/// Maximum number of items between the reader and the writer of a copy.
+const QUEUE_CAPACITY: usize = 64;
 
 /// Passes the stream of a system to `emit`, without the content of the files that have a `known` stamp.
 pub(crate) fn read(
@@ -25,24 +33,25 @@ pub(crate) fn read(
     known: Vec<Stamp>,
     emit: &mut dyn FnMut(Item) -> io::Result<()>,
 ) -> io::Result<()> {
-    let baseline = if is_whole(root) { Baseline::default() } else { Baseline::read(root) };
-    differences(root, &baseline, known, emit)
+    let mut points: Vec<String> = Vec::new();
+    if visited_root() == MOUNTED_ROOT {
+        Baseline::begin(root);
+        points = serde_json::from_str(&env::var(COVERED_VARIABLE).unwrap_or_default())
+            .unwrap_or_default();
+    }
+    let baseline = &if origin(root).is_whole { Baseline::default() } else { Baseline::read(root) };
+    let covered = &mounts::resolve_all(&[root], &points);
+    differences(Changes { root, baseline, covered, is_packed: false }, known, emit)
 }
 
-/// Like [`read`], with only the entries that differ from a baseline.
+/// Like [`read`], for these changes.
 pub(super) fn differences(
-    root: &File,
-    baseline: &Baseline,
+    changes: Changes<'_>,
     known: Vec<Stamp>,
     emit: &mut dyn FnMut(Item) -> io::Result<()>,
 ) -> io::Result<()> {
-    // Packages leave device files in a system. They hold no data, so a stream without them is complete.
-    let emit = &mut |item| match item {
-        Item::Problem(problem) if problem.cause == crate::tree::read::DEVICE => Ok(()),
-        item => emit(item),
-    };
     let mut stream = Stream { files: Walk::new(known, Timestamp::now, emit), withheld: Vec::new() };
-    walk(root, baseline, &mut stream)?;
+    changes.walk(&Bytes::new(), &mut stream)?;
     (stream.files.emit)(Item::End)
 }
 
@@ -64,15 +73,17 @@ impl Stream<'_> {
 
 impl Visitor for Stream<'_> {
     fn enter(&mut self, directory: &File, path: &Bytes, is_changed: bool) -> io::Result<()> {
-        self.withheld.push((directory.try_clone()?, path.clone()));
+        self.withheld.push((directory.try_clone()?, in_tree(path)?));
         if is_changed { self.flush() } else { Ok(()) }
     }
 
-    fn leave(&mut self) {
+    fn leave(&mut self, _: &File, _: &Bytes) -> io::Result<()> {
         self.withheld.pop();
+        Ok(())
     }
 
     fn change(&mut self, parent: &File, name: &[u8], path: &Bytes, found: &Stat) -> io::Result<()> {
+        let path = &in_tree(path)?;
         if !FileType::from_raw_mode(found.st_mode).is_file() {
             self.flush()?;
             return self.files.visit(parent, name, path, 0);
@@ -91,7 +102,7 @@ impl Visitor for Stream<'_> {
             mode: 0o644,
             links: 1,
             attributes: Vec::new(),
-            ..describe(parent, path, Timestamp::now)?
+            ..describe(parent, &join(&in_tree(path)?, DELETED.as_bytes()), Timestamp::now)?
         };
         if self.files.is_known(&entry) {
             return (self.files.emit)(Item::Unchanged(entry));
@@ -101,6 +112,33 @@ impl Visitor for Stream<'_> {
     }
 
     fn problem(&mut self, path: Bytes, error: io::Error) -> io::Result<()> {
-        (self.files.emit)(Item::Problem(Problem { path, cause: error.to_string() }))
+        (self.files.emit)(Item::Problem(Problem {
+            path: in_tree(&path).unwrap_or(path),
+            cause: error.to_string(),
+        }))
+    }
+}
+
+/// Makes a tree equal to the stream that `read` emits. Fails if anything is missing from it.
+pub(super) fn copy(
+    to: &File,
+    read: impl FnOnce(&mut dyn FnMut(Item) -> io::Result<()>) -> io::Result<()>,
+) -> io::Result<()> {
+    let (sender, items) = mpsc::sync_channel(QUEUE_CAPACITY);
+    let to = to.try_clone()?;
+    let writer = thread::spawn(move || tree::write::write(to, items.into_iter()));
+    let mut unreadable = None;
+    let sent = read(&mut |item| {
+        if let Item::Problem(problem) = &item {
+            unreadable.get_or_insert_with(|| format!("cannot read {problem}"));
+        }
+        sender.send(item).map_err(|_| io::ErrorKind::BrokenPipe.into())
+    });
+    drop(sender);
+    let written = writer.join().map_err(|_| io::Error::other("the writer has crashed"))?;
+    match (sent, written) {
+        (Err(error), _) if error.kind() != io::ErrorKind::BrokenPipe => Err(error),
+        (_, Written::Failed(problem)) => Err(io::Error::other(format!("cannot write {problem}"))),
+        (_, Written::Done { .. }) => unreadable.map_or(Ok(()), |why| Err(io::Error::other(why))),
     }
 }

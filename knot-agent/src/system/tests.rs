@@ -2,14 +2,16 @@
 
 use std::{
     collections::BTreeMap,
+    fs,
     os::unix::fs::{MetadataExt as _, PermissionsExt as _, symlink},
     path::PathBuf,
 };
 
+use knot_protocol::agent::{files::Item, system::Layout};
 use proptest::prelude::*;
 use tempfile::TempDir;
 
-use super::*;
+use super::{baseline::Baseline, job::System, stream::copy, *};
 
 fn open(path: &Path) -> File {
     directory::open_root(path).unwrap()
@@ -30,7 +32,7 @@ fn image() -> TempDir {
 
 fn packed(system: &Path) -> TempDir {
     let tree = tempfile::tempdir().unwrap();
-    copy(open(tree.path()), |emit| read(&open(system), Vec::new(), emit)).unwrap();
+    copy(&open(tree.path()), |emit| read(&open(system), Vec::new(), emit)).unwrap();
     tree
 }
 
@@ -77,8 +79,9 @@ proptest! {
 
     #[test]
     fn a_tree_turns_the_image_into_the_system(
-        edits in prop::collection::vec((0..7_u8, "[a-d](/[a-c]){0,2}"), 0..12),
+        edits in prop::collection::vec((0..7_u8, r"[a-d](/([a-c]|\.knot-deleted(\.escaped)?)){0,2}"), 0..12),
         is_whole: bool,
+        is_packed: bool,
     ) {
         let (system, other) = (image(), image());
         for (way, path) in edits {
@@ -88,7 +91,10 @@ proptest! {
             fs::write(system.path().join(".knot/origin"), r#"{"is_whole": true}"#).unwrap();
             fs::write(other.path().join("a/of-another-build"), "").unwrap();
         }
-        unpack::unpack(&open(packed(system.path()).path()), &open(other.path())).unwrap();
+        let (tree, mut layout) = (packed(system.path()), Layout::default());
+        layout.is_whole = is_whole && !is_packed;
+        let from = open(if is_packed { tree.path() } else { system.path() });
+        System::new(&from, is_packed, &layout).unpack(&open(other.path())).unwrap();
         prop_assert_eq!(entries(other.path()), entries(system.path()));
     }
 }
@@ -154,4 +160,74 @@ fn a_copy_of_the_editor_is_not_a_change() {
     fs::create_dir(system.path().join(".knot-editor-own")).unwrap();
     fs::write(system.path().join(".knot-editor-own/node"), "large").unwrap();
     assert!(!packed(system.path()).path().join(".knot-editor-own").exists());
+}
+
+fn mounted_at(point: &str) -> Layout {
+    let mut layout = Layout::default();
+    layout.after.push(point.to_owned());
+    layout.volumes.insert(point.to_owned(), "new".to_owned());
+    layout
+}
+
+/// Returns the next container of a system.
+fn carried(system: &Path, layout: &Layout, volume: &Path) -> TempDir {
+    let (root, next) = (open(system), image());
+    let system = System::new(&root, false, layout);
+    system.take_over(&open(image().path()), |_| Ok(open(volume))).unwrap();
+    system.unpack(&open(next.path())).unwrap();
+    next
+}
+
+#[test]
+fn an_empty_volume_takes_the_files_away_also_behind_a_link_and_after_an_interruption() {
+    let (system, volume) = (image(), tempfile::tempdir().unwrap());
+    fs::write(system.path().join("a/key"), "secret").unwrap();
+    fs::remove_file(system.path().join("a/b/a")).unwrap();
+    for _ in 0..2 {
+        let next = carried(system.path(), &mounted_at("/b/b"), volume.path());
+        assert_eq!(entries(volume.path()), entries(&system.path().join("a")));
+        assert_eq!(entries(next.path()), entries(image().path()));
+        fs::remove_file(volume.path().join("key")).unwrap();
+        fs::write(system.path().join(".knot-taken-new"), "").unwrap();
+    }
+}
+
+#[test]
+fn a_volume_with_files_hides_no_change() {
+    let (system, volume) = (image(), tempfile::tempdir().unwrap());
+    fs::write(system.path().join("a/notes"), "mine").unwrap();
+    fs::create_dir(system.path().join(".covered")).unwrap();
+    fs::write(volume.path().join("other"), "").unwrap();
+    let next = carried(system.path(), &mounted_at("/a"), volume.path());
+    assert_eq!(names(volume.path()), ["other"]);
+    assert_eq!(fs::read(next.path().join(".covered-2/a/notes")).unwrap(), b"mine");
+    assert!(!next.path().join("a/notes").exists());
+}
+
+#[test]
+fn files_that_release_0_2_has_hidden_reach_only_their_owner() {
+    let (system, aside, mut layout) = (image(), tempfile::tempdir().unwrap(), Layout::default());
+    fs::write(system.path().join("a/key"), "secret").unwrap();
+    layout.before.push("/a".to_owned());
+    assert_eq!(names(carried(system.path(), &layout, aside.path()).path()), names(image().path()));
+    System::new(&open(system.path()), false, &layout).pack(&open(aside.path())).unwrap();
+    assert_eq!(names(aside.path()), [""; 0]);
+    layout.uncovers = true;
+    assert!(carried(system.path(), &layout, aside.path()).path().join(".covered/a/key").exists());
+}
+
+#[test]
+fn the_previous_changes_of_a_whole_system_do_not_empty_the_image() {
+    let (system, aside, layout) = (image(), tempfile::tempdir().unwrap(), Layout::default());
+    fs::write(system.path().join(".knot/origin"), r#"{"is_whole": true}"#).unwrap();
+    fs::write(system.path().join("a/notes"), "mine").unwrap();
+    System::new(&open(system.path()), false, &layout).pack(&open(aside.path())).unwrap();
+    let next = image();
+    System::new(&open(aside.path()), true, &layout).unpack(&open(next.path())).unwrap();
+    assert_eq!(entries(next.path()), entries(system.path()));
+}
+
+#[test]
+fn a_root_that_is_not_mounted_is_no_empty_system() {
+    assert!(open_container(tempfile::tempdir().unwrap().path()).is_err());
 }

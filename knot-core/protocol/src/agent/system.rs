@@ -13,7 +13,8 @@ use serde::{Deserialize, Serialize};
 
 /// The argument with which a system starts.
 pub const ENTER: &str = "--enter";
-/// The argument with which the agent's program carries out the [`Job`] that follows, as JSON.
+/// The argument with which the agent's program carries out the [`Job`] that follows, with a [`Layout`]. Both are
+/// JSON, like the [`Report`] that it prints.
 pub const JOB: &str = "--system-job";
 /// The argument with which the agent's program prints the size of the changes, in bytes.
 pub const MEASURE: &str = "--measure-system";
@@ -29,6 +30,12 @@ pub const PACKED_PATH: &str = "/.knot-packed";
 pub const ASIDE_PATH: &str = "/.knot-aside";
 /// The path of a system for a helper that shares its processes.
 pub const VISITED_ROOT: &str = "/proc/1/root";
+/// Mount point of the root of a system, in a [`Job`] or in a helper of a system that does not run.
+pub const MOUNTED_ROOT: &str = "/.knot-system";
+/// Variable of such a helper with the system's mount points, as JSON.
+pub const COVERED_VARIABLE: &str = "KNOT_COVERED";
+/// Mount point of the root of a system's next container, during a [`Job`].
+pub const NEXT_ROOT: &str = "/.knot-next";
 /// The name of the file with the names that a directory has lost. Each ends in a zero byte.
 pub const DELETED: &str = ".knot-deleted";
 /// The first output of each start. Engines keep the output of earlier ones.
@@ -49,25 +56,67 @@ pub enum Boot {
         /// Variables in addition to those of the image. They are secret.
         environment: BTreeMap<String, String>,
     },
-    /// Run nothing, so that helpers can read the files. Exit after the last one.
+    /// Run nothing, and exit. Deprecated: helpers read a stopped system at [`MOUNTED_ROOT`].
     Wait {
         /// The exit status.
         status: u8,
     },
 }
 
-/// Work on a system in a container that runs nothing else.
+/// Work on a system in a container that runs nothing else. The system is at [`MOUNTED_ROOT`], or at [`PACKED_PATH`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub enum Job {
     /// Write the system to [`PACKED_PATH`].
     Pack,
-    /// Lay [`PACKED_PATH`] over the image.
+    /// Lay the system over the image at [`NEXT_ROOT`].
     Unpack,
     /// Write the system's changes to [`ASIDE_PATH`].
     SetAside,
     /// Write [`PACKED_PATH`] to [`ASIDE_PATH`].
     SetPackedAside,
+    /// Give each empty volume the files at its mount point. The job's own container has the system's image.
+    TakeOver,
+    /// Only report the room.
+    Measure,
+}
+
+/// The mounts of a system before and after a [`Job`].
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+#[non_exhaustive]
+pub struct Layout {
+    /// The mount points of its container. Files below them are not part of the system.
+    pub before: Vec<String>,
+    /// The mount points of its next container.
+    pub after: Vec<String>,
+    /// The names of the new volumes among those, by mount point. [`Job::TakeOver`] has them at [`volume_path`].
+    pub volumes: BTreeMap<String, String>,
+    /// Whether the next container has another image, and so needs all files.
+    pub is_whole: bool,
+    /// Whether to bring out the changes that release 0.2 has left below mounts.
+    pub uncovers: bool,
+}
+
+/// Returns the mount point of one of [`Layout::volumes`] during a job.
+#[must_use]
+pub fn volume_path(name: &str) -> String {
+    format!("/.knot-volume-{name}")
+}
+
+/// The result of a [`Job`].
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+#[non_exhaustive]
+pub struct Report {
+    /// The bytes that a second copy of the changes needs.
+    pub needed: u64,
+    /// The free bytes on the engine's disk.
+    pub free: u64,
+    /// The new path of the changes that a mount would hide, by mount point.
+    pub displaced: BTreeMap<String, String>,
+    /// The first entry that did not get all its metadata, with the cause.
+    pub inexact: Option<String>,
 }
 
 /// The image below a system. In a tree, the space may have forged it.
@@ -79,6 +128,8 @@ pub struct Origin {
     pub key: String,
     /// Whether no other engine can get the image. The tree then has all files of the system.
     pub is_whole: bool,
+    /// Whether the tree has only the changes all the same, because a reset has set them aside.
+    pub is_partial: bool,
     /// The engine's id of the image.
     pub image: String,
     /// A hash of the image's layers, which is the same on all engines.

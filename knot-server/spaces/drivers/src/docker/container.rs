@@ -9,8 +9,8 @@ mod tests;
 use std::{collections::HashMap, net::IpAddr};
 
 use bollard::models::{
-    ContainerCreateBody, DeviceMapping, HealthConfig, HostConfig, HostConfigLogConfig, Mount,
-    PortBinding, RestartPolicy, RestartPolicyNameEnum,
+    ContainerCreateBody, ContainerUpdateBody, DeviceMapping, HealthConfig, HostConfig,
+    HostConfigLogConfig, Mount, PortBinding, RestartPolicy, RestartPolicyNameEnum,
 };
 use knot_core::{
     agent::workspace::Restart,
@@ -54,6 +54,10 @@ pub(super) struct Container<'a> {
     pub(super) mounts: Vec<Mount>,
     /// The system that the container will keep.
     pub(super) system: Option<SystemLabels>,
+    /// Whether its limits may change later. Its shared memory cannot, so that does not follow them.
+    pub(super) is_adjustable: bool,
+    /// The container whose root is among its mounts.
+    pub(super) visited_root: Option<String>,
 }
 
 /// The purpose of a container.
@@ -101,7 +105,18 @@ impl<'a> Container<'a> {
     /// Returns a container without a network.
     pub(super) fn new(role: Role<'a>, image: &str, program: Program, mounts: Vec<Mount>) -> Self {
         let (image, network) = (image.to_owned(), "none".to_owned());
-        Self { role, image, program, network, hosts: None, sysctls: None, mounts, system: None }
+        Self {
+            role,
+            image,
+            program,
+            network,
+            hosts: None,
+            sysctls: None,
+            mounts,
+            system: None,
+            is_adjustable: false,
+            visited_root: None,
+        }
     }
 
     /// Creates the container, and returns its id. The caller adds files, and then starts it.
@@ -118,7 +133,25 @@ impl<'a> Container<'a> {
     pub(super) fn fixed_settings(&self, owner: Owner) -> ContainerCreateBody {
         let mut labels = self.role.labels(owner);
         labels.retain(|name, _| !PER_START.contains(&name.as_str()));
-        ContainerCreateBody { image: None, labels: Some(labels), ..self.request(owner) }
+        let mut body =
+            ContainerCreateBody { image: None, labels: Some(labels), ..self.request(owner) };
+        if let Some(host) = body.host_config.as_mut().filter(|_| self.is_adjustable) {
+            (host.pids_limit, host.memory, host.memory_swap, host.nano_cpus) = Default::default();
+        }
+        body
+    }
+
+    /// Returns the settings that an adjustable container can change.
+    pub(super) fn limits(&self) -> ContainerUpdateBody {
+        let (processes, memory, cpus) = self.role.limits();
+        ContainerUpdateBody {
+            pids_limit: Some(signed(processes)),
+            memory: memory.map(signed),
+            // Without this, engines allow the same amount again in swap.
+            memory_swap: memory.map(signed),
+            nano_cpus: cpus.map(|MilliCpus(milli)| i64::from(milli).saturating_mul(1_000_000)),
+            ..ContainerUpdateBody::default()
+        }
     }
 
     fn request(&self, owner: Owner) -> ContainerCreateBody {
@@ -129,13 +162,17 @@ impl<'a> Container<'a> {
             labels.insert(labels::SYSTEM_ORIGIN.to_owned(), origin.clone());
             labels.insert(labels::SYSTEM_SETTINGS.to_owned(), settings.clone());
         }
-        let (processes, memory, cpus) = self.role.limits();
         let log = [("max-size", "2m"), ("max-file", "2")];
-        let (mut body, mut host) = self.role.settings();
-        host.pids_limit = Some(signed(processes));
-        // Without the second, engines allow the same amount again in swap.
-        (host.memory, host.memory_swap) = (memory.map(signed), memory.map(signed));
-        host.nano_cpus = cpus.map(|MilliCpus(milli)| i64::from(milli).saturating_mul(1_000_000));
+        let ((mut body, mut host), limits) =
+            (self.role.settings(self.is_adjustable), self.limits());
+        (host.pids_limit, host.nano_cpus) = (limits.pids_limit, limits.nano_cpus);
+        (host.memory, host.memory_swap) = (limits.memory, limits.memory_swap);
+        if let Some(visited) = &self.visited_root {
+            labels.insert(labels::VISITED.to_owned(), visited.clone());
+            // SELinux keeps containers from each other's files, and Podman from creating devices.
+            host.security_opt.get_or_insert_default().push("label=disable".to_owned());
+            host.cap_add.get_or_insert_default().push("MKNOD".to_owned());
+        }
         host.log_config = Some(HostConfigLogConfig {
             typ: Some("json-file".to_owned()),
             config: Some(log.map(|(key, value)| (key.to_owned(), value.to_owned())).into()),
@@ -200,14 +237,16 @@ impl Role<'_> {
     }
 
     /// Returns the rights, and the settings that only this role has.
-    fn settings(self) -> (ContainerCreateBody, HostConfig) {
+    fn settings(self, is_adjustable: bool) -> (ContainerCreateBody, HostConfig) {
         let (mut body, mut host) = (ContainerCreateBody::default(), HostConfig::default());
         let restart =
             |name, maximum_retry_count| RestartPolicy { name: Some(name), maximum_retry_count };
         match self {
             Self::Instance { spec, machine_memory, visited } => {
                 host = instance_rights(spec, visited);
-                host.shm_size = spec.shared_memory(machine_memory).map(signed);
+                let unlimited = InstanceSpec { shm_size: spec.shm_size, ..InstanceSpec::default() };
+                let sized = if is_adjustable { &unlimited } else { spec };
+                host.shm_size = sized.shared_memory(machine_memory).map(signed);
                 host.port_bindings = Some(spec.published.iter().map(binding).collect());
                 // The home decides when a space starts, not the engine.
                 host.restart_policy = Some(restart(RestartPolicyNameEnum::NO, None));

@@ -33,6 +33,8 @@ pub(super) const SYSTEM: &str = "knot.system";
 pub(super) const SYSTEM_ORIGIN: &str = "knot.system.origin";
 /// A hash of the settings of a system's container.
 pub(super) const SYSTEM_SETTINGS: &str = "knot.system.settings";
+/// The id of the container whose root a helper has mounted.
+pub(super) const VISITED: &str = "knot.visited";
 
 pub(super) fn label<'a>(container: &'a ContainerSummary, name: &str) -> Option<&'a String> {
     container.labels.as_ref()?.get(name)

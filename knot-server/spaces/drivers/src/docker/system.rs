@@ -1,14 +1,21 @@
 //! Systems: containers that outlast a stop.
 //!
-//! An engine cannot change most settings of a container. If a start needs other ones, the driver saves the container
-//! as an image, and creates another one from that. At every moment one of these has all files: the container with
-//! the lowest serial number, or else the volume.
+//! An engine cannot change most settings of a container. If a start needs other ones, the driver creates another
+//! container from the system's image, and a job carries the changes over. At every moment one of these has all files:
+//! the container with the lowest serial number, or else the volume.
 
+mod adjust;
+mod aside;
 mod base;
 mod boot;
+mod earlier;
+pub(super) mod hold;
 mod job;
 mod kept;
 mod provide;
+mod root;
+mod ship;
+mod visit;
 
 use std::{
     collections::{HashMap, HashSet},
@@ -17,22 +24,23 @@ use std::{
 
 use bollard::models::ExecConfig;
 use futures_util::future::BoxFuture;
-use knot_core::{agent::system::Job, model::SystemVolume};
+use knot_core::model::SystemVolume;
 use knot_reconciler::drivers::{
-    Error, Fit, FoundVolume, InstanceSpec, Progress, StartError, Systems, VolumeError, VolumeSpec,
-    instance::CLUSTER,
+    Error, Fit, FoundVolume, InstanceSpec, Progress, Room, StartError, Systems, VolumeError,
+    VolumeSpec, instance::CLUSTER,
 };
 use parking_lot::Mutex;
 use tokio::sync::OwnedMutexGuard;
 use uuid::Uuid;
 
 use self::kept::Kept;
+pub(super) use self::visit::Visit;
 use super::{
     Docker,
-    engine::{Client, EngineResult},
+    engine::{Client, EngineResult, Flavour},
     image,
     names::Claim,
-    stop, volume,
+    volume,
 };
 
 /// Maximum number of containers that each part of [`Memory`] knows.
@@ -59,6 +67,14 @@ impl Memory {
             lock
         };
         lock.lock_owned().await
+    }
+
+    fn trust_agent(&self, container: &str) {
+        let mut have_agent = self.have_agent.lock();
+        if have_agent.len() >= MAX_REMEMBERED {
+            have_agent.clear();
+        }
+        have_agent.insert(container.to_owned());
     }
 
     /// Makes the next start of a container copy the agent again. Programs in it may have damaged that.
@@ -110,12 +126,13 @@ impl Docker {
     ) -> Result<(), VolumeError> {
         let failed = self.failed("remove a volume");
         let guard = self.systems.lock(id).await;
-        if let Some(kept) = self.kept(client, id).await.map_err(failed)? {
-            if kept.name.claim != Claim::Nobody {
-                return Err(VolumeError::InUse { volume: id, by: kept.name.to_string() });
-            }
-            self.remove_system(client, id).await.map_err(failed)?;
+        if let Some(kept) = self.kept(client, id).await.map_err(failed)?
+            && kept.name.claim != Claim::Nobody
+        {
+            return Err(VolumeError::InUse { volume: id, by: kept.name.to_string() });
         }
+        // A packed system and previous changes hold an image too.
+        self.remove_system(client, id).await.map_err(failed)?;
         drop(guard);
         let removed = volume::remove(client, self.owner, id).await;
         if !matches!(removed, Err(VolumeError::InUse { .. })) {
@@ -130,45 +147,6 @@ impl Docker {
             }
         }
         volume::remove(client, self.owner, id).await
-    }
-
-    async fn write_aside(
-        &self,
-        client: &Client,
-        system: Uuid,
-        into: &VolumeSpec,
-        image: &str,
-    ) -> Result<bool, StartError> {
-        let (failed, _guard) =
-            (self.failed("set the system's changes aside"), self.systems.lock(system).await);
-        let (job, image) = match self.kept(client, system).await.map_err(failed)? {
-            Some(kept) => {
-                stop::dismiss(client, &kept.container).await.map_err(failed)?;
-                (Job::SetAside, self.save_system(client, &kept).await.map_err(failed)?)
-            }
-            None => {
-                let image =
-                    image::inspect(client, &image::full_name(image)).await.map_err(failed)?.id;
-                if self.packed_origin(client, system, &image).await.map_err(failed)?.is_none() {
-                    return Ok(false);
-                }
-                (Job::SetPackedAside, image)
-            }
-        };
-        volume::ensure(client, self.owner, into).await?;
-        let done =
-            self.run_job(client, job, &image, system, Some(into.id)).await.map_err(failed)?;
-        done.remove(client).await;
-        Ok(true)
-    }
-
-    async fn renew(&self, client: &Client, system: &VolumeSpec) -> Result<(), StartError> {
-        let (failed, _guard) =
-            (self.failed("reset the system"), self.systems.lock(system.id).await);
-        volume::remove(client, self.owner, system.id).await?;
-        // First, so that the system never counts as lost.
-        volume::ensure(client, self.owner, system).await?;
-        Ok(self.remove_system(client, system.id).await.map_err(failed)?)
     }
 }
 
@@ -196,11 +174,50 @@ impl Systems for Docker {
         &'a self,
         system: Uuid,
         into: &'a VolumeSpec,
-        image: &'a str,
+        _image: &'a str,
     ) -> BoxFuture<'a, Result<bool, StartError>> {
         Box::pin(async move {
             let client = self.client().await.map_err(self.failed("look for a system"))?;
-            self.write_aside(&client, system, into, image).await
+            self.write_aside(&client, system, into).await
+        })
+    }
+
+    fn room(&self, system: Uuid) -> BoxFuture<'_, Result<Room, Error>> {
+        Box::pin(async move {
+            let failed = self.failed("measure the system");
+            let (client, _guard) =
+                (self.client().await.map_err(failed)?, self.systems.lock(system).await);
+            let (form, _) = self.form_of(&client, system).await.map_err(failed)?;
+            let Some(source) = form.source(system) else { return Ok(Room::default()) };
+            self.measure(&client, source).await.map_err(failed)
+        })
+    }
+
+    fn changes_limits_in_place(&self) -> bool {
+        self.flavour == Flavour::Docker
+    }
+
+    fn examine_previous<'a>(
+        &'a self,
+        spec: &'a InstanceSpec,
+        previous: Uuid,
+        progress: &'a Progress,
+    ) -> BoxFuture<'a, Result<Fit, StartError>> {
+        Box::pin(async move {
+            let client = self.client().await.map_err(self.failed("look for a system"))?;
+            self.compare_previous(&client, spec, previous, progress).await
+        })
+    }
+
+    fn bring_back<'a>(
+        &'a self,
+        previous: Uuid,
+        system: &'a VolumeSpec,
+    ) -> BoxFuture<'a, Result<(), StartError>> {
+        Box::pin(async move {
+            let client = self.client().await.map_err(self.failed("look for a system"))?;
+            self.renew(&client, system).await?;
+            self.write_aside(&client, previous, system).await.map(drop)
         })
     }
 

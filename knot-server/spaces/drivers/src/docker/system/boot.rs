@@ -1,4 +1,4 @@
-//! Starts the container of a system: for an instance, for a service, or for a helper to read it.
+//! Starts the container of a system: for an instance, or for a service.
 
 use std::collections::BTreeMap;
 
@@ -8,19 +8,15 @@ use knot_core::agent::{
     system::{BOOT_PATH, Boot, ORIGIN_PATH, Origin},
     workspace::{DEPENDENCIES_PATH, SERVICES_PATH, SETTINGS_PATH},
 };
-use knot_reconciler::drivers::{
-    Error, Instance, InstanceSpec, Labels, Progress, ServiceSpec, StartError, State,
-};
-use tokio::sync::OwnedMutexGuard;
+use knot_reconciler::drivers::{Instance, InstanceSpec, Labels, Progress, ServiceSpec, StartError};
 use tracing::warn;
-use uuid::Uuid;
 
 use super::{MAX_REMEMBERED, kept::Kept, provide::Opened};
 use crate::docker::{
     Docker,
     agent::{AGENT_PATH, Source},
     container::Container,
-    engine::{Access, Client, EngineResult, Entry, failure::refusal, state},
+    engine::{Access, Client, EngineResult, Entry},
     image::{self, Image},
     names::{Claim, SystemName},
     network,
@@ -29,12 +25,6 @@ use crate::docker::{
     start::needs_clean_up,
     stop, supervision,
 };
-
-/// A system that runs, so that a helper can read it. It stays so while this exists.
-pub(in crate::docker) struct Visit {
-    pub(in crate::docker) container: String,
-    _guard: OwnedMutexGuard<()>,
-}
 
 /// Returns the boot of a program with these variables, each `NAME=value`.
 fn run(
@@ -69,11 +59,11 @@ impl Docker {
             network::ensure(client, self.owner, spec),
             self.machine(client),
         );
-        let (system, (), network, none) = (system?, volumes?, network?, Ownership::default());
+        let (mut system, (), network, none) = (system?, volumes?, network?, Ownership::default());
         let container =
             self.instance_container(spec, &network.mode, &Source::Own, &none, machine.memory, None);
         let head = format!("knot-{}", spec.slug(40));
-        let kept = self.provide(client, &system, container, &head, progress).await?;
+        let kept = self.provide(client, &mut system, container, &head, progress).await?;
         progress.line("the container is ready");
         let settings =
             Settings::new(self.flavour, spec, labels, &system.base, network.host, &none)?;
@@ -100,7 +90,7 @@ impl Docker {
     pub(in crate::docker) async fn prepare_service_system(
         &self,
         client: &Client,
-        system: Opened,
+        mut system: Opened,
         spec: &ServiceSpec,
         container: Container<'_>,
         progress: &Progress,
@@ -114,7 +104,7 @@ impl Docker {
         let boot = run(command, &user, &directory, &variables, base);
         let head = format!("knot-service-{}", spec.name.replace('.', "-"));
         let Kept { container, name, .. } =
-            self.provide(client, &system, container, &head, progress).await?;
+            self.provide(client, &mut system, container, &head, progress).await?;
         let name = SystemName { claim: Claim::Service, ..name };
         client.rename(&container, &name.to_string()).await.map_err(failed)?;
         self.write_boot(client, &container, &boot, &system.origin).await.map_err(failed)?;
@@ -155,11 +145,7 @@ impl Docker {
             Entry::file(BOOT_PATH, 0o600, &boot),
         ]);
         client.unpack(container, "/", &entries).await?;
-        let mut have_agent = self.systems.have_agent.lock();
-        if have_agent.len() >= MAX_REMEMBERED {
-            have_agent.clear();
-        }
-        have_agent.insert(container.to_owned());
+        self.systems.trust_agent(container);
         Ok(())
     }
 
@@ -171,59 +157,5 @@ impl Docker {
         if let Err(failure) = emptied.and(stop::dismiss(client, container).await) {
             warn!(container, %failure, "taking back the start of a system failed");
         }
-    }
-
-    /// Makes sure that a system runs. One that is stopped runs none of its programs, and stops after its helpers.
-    pub(in crate::docker) async fn wake(
-        &self,
-        client: &Client,
-        system: Uuid,
-    ) -> Result<Visit, Error> {
-        let guard = self.systems.lock(system).await;
-        let woken = async {
-            let kept =
-                self.settle(client, system).await?.ok_or_else(|| refusal("it has no container"))?;
-            match self.let_wait(client, &kept).await {
-                Ok(()) => Ok(kept.container),
-                // Its network or a directory of the host may be gone.
-                Err(_) if kept.name.claim == Claim::Nobody && !kept.is_running => {
-                    let kept = self.detach(client, &kept).await?;
-                    self.let_wait(client, &kept).await.map(|()| kept.container)
-                }
-                Err(failure) => Err(failure),
-            }
-        };
-        Ok(Visit { container: woken.await.map_err(self.failed("open the system"))?, _guard: guard })
-    }
-
-    async fn let_wait(&self, client: &Client, kept: &Kept) -> EngineResult<()> {
-        let id = &kept.container;
-        if kept.is_running && kept.name.claim != Claim::Nobody {
-            return Ok(());
-        }
-        let details =
-            client.inspect(id).await?.ok_or_else(|| refusal("its container was removed"))?;
-        let runtime = details.host_config.and_then(|host| host.runtime).unwrap_or_default();
-        if !["", "runc", "crun", "oci", "io.containerd.runc.v2"].contains(&runtime.as_str()) {
-            return Err(refusal("no helper can share the processes of its runtime"));
-        }
-        // A service that has failed must still show that afterwards.
-        let status = match details.state.map(state) {
-            Some(State::Ended(ended)) => {
-                ended.status.and_then(|status| status.try_into().ok()).unwrap_or(1)
-            }
-            _ => 0,
-        };
-        let boot = Boot::Wait { status };
-        if kept.is_running {
-            let json = serde_json::to_vec(&boot)?;
-            client.unpack(id, "/", &[Entry::file(BOOT_PATH, 0o600, &json)]).await?;
-        } else {
-            // Nothing that the space has written may run now.
-            self.systems.distrust_agent(id);
-            self.write_boot(client, id, &boot, &kept.origin()).await?;
-        }
-        // An engine accepts this for a container that runs.
-        client.start(id).await
     }
 }

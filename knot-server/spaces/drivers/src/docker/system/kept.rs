@@ -1,29 +1,28 @@
-//! The containers of systems: finds, saves, replaces and removes them. Callers that change one hold its lock.
+//! The containers of systems: finds, replaces and removes them. Callers that change one hold its lock.
 
 use std::collections::HashMap;
 
 use bollard::models::{ContainerSummary, ContainerSummaryStateEnum as State};
 use futures_util::future::BoxFuture;
-use knot_core::agent::system::{ENTER, Origin};
+use knot_core::agent::system::{ENTER, Layout, Origin};
 use knot_reconciler::drivers::instance::CLUSTER;
-use tracing::warn;
 use uuid::Uuid;
 
+use super::{earlier, hold, job::Source};
 use crate::docker::{
     Docker,
     agent::AGENT_PATH,
     container::SystemLabels,
+    empty,
     engine::{Client, EngineResult, failure::refusal},
-    labels::{SCRATCH, SERVICE_CONTAINER, SYSTEM, SYSTEM_ORIGIN, SYSTEM_SETTINGS},
+    labels::{SCRATCH, SERVICE_CONTAINER, SYSTEM, SYSTEM_ORIGIN, SYSTEM_SETTINGS, VISITED},
     names::{Claim, SystemName},
     scratch::{Scratch, bare},
     stop,
 };
 
-/// Stands in place of the hash of the settings if the container only holds the system. No program changes files in it.
+/// Stands in place of the hash of the settings if the container only holds the system.
 const DETACHED: &str = "detached";
-/// The repository of the images that hold systems.
-const REPOSITORY: &str = "localhost/knot/system";
 
 /// The container of a system.
 #[derive(Clone)]
@@ -34,8 +33,6 @@ pub(super) struct Kept {
     pub(super) is_running: bool,
     /// The names of its volumes.
     pub(super) volumes: Vec<String>,
-    /// The id of the image that it was created from.
-    image: String,
     labels: HashMap<String, String>,
 }
 
@@ -59,7 +56,6 @@ impl Kept {
                 .flatten()
                 .filter_map(|mount| mount.name)
                 .collect(),
-            image: container.image_id.unwrap_or_default(),
             labels: container.labels.unwrap_or_default(),
         })
     }
@@ -95,14 +91,6 @@ impl Docker {
         Ok(self.containers_of(client, system).await?.into_iter().next())
     }
 
-    /// Returns the id of an image with all files of a system that does not run.
-    pub(super) async fn save_system(&self, client: &Client, kept: &Kept) -> EngineResult<String> {
-        match kept.settings() {
-            DETACHED => Ok(kept.image.clone()),
-            _ => commit_system(client, &kept.container, kept.name.id, &kept.origin()).await,
-        }
-    }
-
     /// Makes a complete scratch container the one of a system, and removes the earlier one.
     pub(super) async fn replace(
         &self,
@@ -116,6 +104,9 @@ impl Docker {
         let name = SystemName { head: head.to_owned(), id: system, serial, claim: Claim::Nobody };
         client.rename(&new.name, &name.to_string()).await?;
         self.remove_containers(client, &old).await?;
+        if !old.is_empty() {
+            hold::remove_layers(client, system).await;
+        }
         self.kept(client, system)
             .await?
             .ok_or_else(|| refusal("the system's container was removed at once"))
@@ -127,10 +118,14 @@ impl Docker {
             // Podman keeps a container as long as a stopped one shares its network.
             let filter = [format!("{SERVICE_CONTAINER}={}", one.container)];
             for service in Kept::all(client, &filter).await? {
-                if service.name.id != one.name.id && service.settings() != DETACHED {
+                if client.about.is_podman
+                    && service.name.id != one.name.id
+                    && service.settings() != DETACHED
+                {
                     self.detach_service(client, service.name.id).await?;
                 }
             }
+            remove_visitors(client, one).await?;
             client.remove(&one.container).await?;
         }
         Ok(())
@@ -170,43 +165,42 @@ impl Docker {
     }
 
     /// Moves a system into a container that needs no volume, network or device.
-    pub(super) async fn detach(&self, client: &Client, kept: &Kept) -> EngineResult<Kept> {
-        stop::dismiss(client, &kept.container).await?;
-        let image = self.save_system(client, kept).await?;
+    async fn detach(&self, client: &Client, kept: &Kept) -> EngineResult<Kept> {
+        halt(client, kept).await?;
+        let (id, origin, mut layout) = (kept.name.id, kept.origin(), Layout::default());
+        let image = match earlier::present(client, id, &origin).await? {
+            Some(image) => hold::hold(client, &image.id, id).await?,
+            None => {
+                layout.is_whole = true;
+                empty::ensure(client).await?
+            }
+        };
         let mut container = bare(&image, &[AGENT_PATH, ENTER], Vec::new());
-        let (origin, settings) = (serde_json::to_string(&kept.origin())?, DETACHED.to_owned());
-        container.system = Some(SystemLabels { id: kept.name.id, origin, settings });
+        let (origin, settings) = (serde_json::to_string(&origin)?, DETACHED.to_owned());
+        container.system = Some(SystemLabels { id, origin, settings });
         let new = self.create_scratch(client, &container).await?;
-        self.replace(client, new, &kept.name.head, kept.name.id).await
+        let (new, _) = self.carry(client, Source::Container(&kept.container), new, layout).await?;
+        self.replace(client, new, &kept.name.head, id).await
     }
 
     /// Removes the containers of a system, and then its images.
     pub(super) async fn remove_system(&self, client: &Client, system: Uuid) -> EngineResult<()> {
         self.remove_containers(client, &self.containers_of(client, system).await?).await?;
-        for tag in tags(system) {
-            let name = format!("{REPOSITORY}:{tag}");
-            if let Err(failure) = client.remove_image(&name).await {
-                warn!(image = name, %failure, "removing the image of a system failed");
-            }
-        }
+        hold::remove_layers(client, system).await;
+        hold::release(client, system).await;
         Ok(())
     }
 }
 
-/// Returns the tags of the image with a system's files, and of the image that it began with.
-fn tags(system: Uuid) -> [String; 2] {
-    [system.simple().to_string(), format!("{}-origin", system.simple())]
+/// Ends all programs that use the files of a system: its own, and those of helpers and jobs.
+pub(super) async fn halt(client: &Client, kept: &Kept) -> EngineResult<()> {
+    tokio::try_join!(stop::dismiss(client, &kept.container), remove_visitors(client, kept))
+        .map(drop)
 }
 
-/// Saves a container as the image of a system, and returns the image's id.
-pub(super) async fn commit_system(
-    client: &Client,
-    container: &str,
-    system: Uuid,
-    origin: &Origin,
-) -> EngineResult<String> {
-    let [own, of_origin] = tags(system);
-    // Each start reads the settings of that image, and from now on no container keeps it.
-    client.tag(&origin.image, REPOSITORY, &of_origin).await?;
-    client.save(container, REPOSITORY, &own).await
+async fn remove_visitors(client: &Client, kept: &Kept) -> EngineResult<()> {
+    for visitor in client.list(&[format!("{VISITED}={}", kept.container)]).await? {
+        stop::dismiss(client, &visitor.id.unwrap_or_default()).await?;
+    }
+    Ok(())
 }

@@ -1,0 +1,132 @@
+//! Keeps a system's changes out from under its mounts, where their owner could neither see nor delete them.
+
+use std::{collections::BTreeSet, fs::File, io};
+
+use bytes::Bytes;
+use knot_protocol::agent::files::Problem;
+use rustix::{
+    fs::{AtFlags, OFlags, readlinkat, statat, syncfs},
+    io::Errno,
+};
+
+use super::{
+    baseline::Baseline,
+    changes::Changes,
+    descend, is_foreign,
+    lay::{lay, make_directory},
+    parts, read_file, remove, split, write_file,
+};
+use crate::tree::{directory, read::join};
+
+/// The directory for changes that a mount would hide. If it exists, it gets a number.
+const COVERED: &str = ".covered";
+/// With the name of a volume, a file that marks a system from which that volume is filled. It is empty until the end.
+const TAKEN: &str = ".knot-taken-";
+/// Maximum number of links in a path, as in Linux.
+const MAX_LINKS: usize = 40;
+
+/// Returns the path at which an engine mounts: without links, and below the root. Of the `layers`, the first one
+/// that has an entry counts. Returns `None` if no change can be there.
+pub(super) fn resolve(layers: &[&File], point: &str) -> Option<Bytes> {
+    let mut rest: Vec<_> = parts(point.as_bytes()).rev().map(<[u8]>::to_vec).collect();
+    let (mut path, mut links) = (Bytes::new(), 0..MAX_LINKS);
+    while let Some(name) = rest.pop() {
+        let found = layers.iter().find_map(|root| {
+            let read = readlinkat(descend(root, &path).ok()?, &*name, Vec::new());
+            (read != Err(Errno::NOENT)).then_some(read)
+        });
+        match (&*name, found) {
+            (b".", _) => {}
+            (b"..", _) => path = Bytes::copy_from_slice(split(&path).0),
+            (_, Some(Ok(target))) => {
+                links.next()?;
+                if target.as_bytes().starts_with(b"/") {
+                    path.clear();
+                }
+                rest.extend(parts(target.as_bytes()).rev().map(<[u8]>::to_vec));
+            }
+            _ => path = Some(join(&path, &name)).filter(|path| !is_foreign(path))?,
+        }
+    }
+    Some(path).filter(|path| !path.is_empty())
+}
+
+pub(super) fn resolve_all(layers: &[&File], points: &[String]) -> BTreeSet<Bytes> {
+    points.iter().filter_map(|point| resolve(layers, point)).collect()
+}
+
+/// Returns whether a path is one of these, or below one.
+pub(super) fn is_within(path: &[u8], all: &BTreeSet<Bytes>) -> bool {
+    all.iter().any(|top| matches!(path.strip_prefix(&**top), Some([] | [b'/', ..])))
+}
+
+/// Gives a volume the image's directory at `path` with the `changes` on top, unless it has files of its own.
+/// The system keeps them, so this can be repeated.
+pub(super) fn take_over(
+    changes: Changes<'_>,
+    image: &File,
+    path: &Bytes,
+    (name, volume): (&str, &File),
+    is_whole: bool,
+) -> io::Result<Option<Problem>> {
+    let mark = format!("{TAKEN}{name}").into_bytes();
+    let is_half_full = is_taken(changes.root, name) && read_file(changes.root, &mark, 1).is_empty();
+    if !is_half_full && !directory::names(volume)?.is_empty() {
+        return Ok(None);
+    }
+    let has_changes = descend(changes.root, path).is_ok();
+    if has_changes {
+        write_file(changes.root, &mark, b"")?;
+        changes.root.sync_all()?;
+    }
+    if descend(image, path).is_ok() {
+        let all =
+            Changes { root: image, baseline: &Baseline::default(), is_packed: false, ..changes };
+        lay(all, path, volume, false)?;
+    }
+    if !has_changes {
+        return Ok(None);
+    }
+    let inexact = lay(changes, path, volume, is_whole)?;
+    syncfs(volume)?;
+    directory::open(changes.root, &mark, OFlags::WRONLY)?.set_len(1)?;
+    Ok(inexact)
+}
+
+/// Returns whether a volume has taken over files of this system.
+pub(super) fn is_taken(root: &File, volume: &str) -> bool {
+    statat(root, format!("{TAKEN}{volume}"), AtFlags::SYMLINK_NOFOLLOW).is_ok()
+}
+
+/// Once a system runs again, its files differ from those that a volume has got.
+pub(super) fn forget_take_overs(root: &File) -> io::Result<()> {
+    let mut marks =
+        directory::names(root)?.into_iter().filter(|name| name.starts_with(TAKEN.as_bytes()));
+    marks.try_for_each(|name| remove(root, &name))
+}
+
+/// Returns whether release 0.2 may have left changes below the mount at a path.
+pub(super) fn may_hide_changes(root: &File, baseline: &Baseline, path: &[u8]) -> bool {
+    baseline.has_seen(path) && descend(root, path).is_ok()
+}
+
+/// Returns an unused name for the directory of displaced changes.
+pub(super) fn free_name(root: &File) -> io::Result<String> {
+    let taken = directory::names(root)?;
+    let numbered = (2..).map(|number: u64| format!("{COVERED}-{number}"));
+    let mut names = [COVERED.to_owned()].into_iter().chain(numbered);
+    Ok(names.find(|name| !taken.contains(name.as_bytes())).unwrap_or_default())
+}
+
+/// Writes the changes at `path` to another path below the root `to`.
+pub(super) fn displace(
+    changes: Changes<'_>,
+    path: &Bytes,
+    to: &File,
+    other: &[u8],
+) -> io::Result<Option<Problem>> {
+    let directory = if descend(changes.root, path).is_ok() { other } else { split(other).0 };
+    let target =
+        parts(directory).try_fold(to.try_clone()?, |at, name| make_directory(&at, name))?;
+    lay(changes, path, &target, false)
+}

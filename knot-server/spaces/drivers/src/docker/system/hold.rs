@@ -1,0 +1,47 @@
+//! Holds the image of a system, or of previous changes, under a name of its own. An engine may drop an image whose
+//! last name a build or a pull has taken, even while containers use it.
+
+use tracing::warn;
+use uuid::Uuid;
+
+use crate::docker::engine::{Client, EngineResult};
+
+const REPOSITORY: &str = "localhost/knot/system";
+
+fn tag(holder: Uuid) -> String {
+    format!("{}-origin", holder.simple())
+}
+
+/// Returns the name of the image in which release 0.2 kept the changes of a system.
+pub(in crate::docker) fn name_of_layers(system: Uuid) -> String {
+    format!("{REPOSITORY}:{}", system.simple())
+}
+
+pub(in crate::docker) fn name(holder: Uuid) -> String {
+    format!("{REPOSITORY}:{}", tag(holder))
+}
+
+/// Holds the image with this id, and returns its new name.
+pub(super) async fn hold(client: &Client, image: &str, holder: Uuid) -> EngineResult<String> {
+    // A name that exists needs no room on the disk.
+    if client.find_image(&name(holder)).await?.is_none_or(|held| held.id.as_deref() != Some(image))
+    {
+        client.tag(image, REPOSITORY, &tag(holder)).await?;
+    }
+    Ok(name(holder))
+}
+
+pub(super) async fn release(client: &Client, holder: Uuid) {
+    remove(client, &name(holder)).await;
+}
+
+/// Removes the layers in which release 0.2 kept the changes of a system.
+pub(super) async fn remove_layers(client: &Client, system: Uuid) {
+    remove(client, &name_of_layers(system)).await;
+}
+
+async fn remove(client: &Client, image: &str) {
+    if let Err(failure) = client.remove_image(image).await {
+        warn!(image, %failure, "removing the image of a system failed");
+    }
+}

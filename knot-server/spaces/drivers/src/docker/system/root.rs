@@ -1,0 +1,111 @@
+//! Gives jobs and helpers the files of a container that need not be able to start.
+
+use bollard::models::{ContainerInspectResponse, Mount, MountType};
+
+use crate::docker::{
+    Docker,
+    agent::Source,
+    empty,
+    engine::{Client, EngineResult, RootHold, failure::refusal},
+    scratch::bare,
+};
+
+/// The size from which an export does not fit into the buffers between the engine and the server, in bytes.
+const MIN_EXPORT: usize = 2 << 20;
+
+/// The root of a container, which is mounted on the engine's machine while this exists. It has none of the
+/// container's own mounts.
+pub(super) struct Root {
+    /// The engine's id.
+    pub(super) container: String,
+    pub(super) mount_points: Vec<String>,
+    path: String,
+    _hold: RootHold,
+}
+
+impl Root {
+    /// Returns the mount that shows it in another container.
+    pub(super) fn at(&self, target: &str) -> Mount {
+        bind(&self.path, target)
+    }
+}
+
+fn bind(source: &str, target: &str) -> Mount {
+    let (source, target) = (Some(source.to_owned()), Some(target.to_owned()));
+    Mount { typ: Some(MountType::BIND), source, target, ..Mount::default() }
+}
+
+impl Docker {
+    pub(super) async fn mount_root(&self, client: &Client, container: &str) -> EngineResult<Root> {
+        let details =
+            client.inspect(container).await?.ok_or_else(|| refusal("its container was removed"))?;
+        let id = details.id.clone().unwrap_or_default();
+        let (hold, path) = match client.about.is_podman {
+            true => client.mount_on_podman(&id).await?,
+            false => tokio::try_join!(
+                self.hold_on_docker(client, &id),
+                self.path_on_docker(client, &id, &details)
+            )?,
+        };
+        let mount_points =
+            details.mounts.into_iter().flatten().filter_map(|mount| mount.destination).collect();
+        Ok(Root { container: id, mount_points, path, _hold: hold })
+    }
+
+    async fn hold_on_docker(&self, client: &Client, id: &str) -> EngineResult<RootHold> {
+        let (sample, mut hold) =
+            tokio::try_join!(client.stall_export(id, MIN_EXPORT), client.stall_export(id, 1))?;
+        // Its programs have deleted almost everything. The agent makes it large enough.
+        if sample.is_none() {
+            self.install_agent(client, id, "", &Source::Own).await?;
+            hold = client.stall_export(id, 1).await?;
+        }
+        hold.ok_or_else(|| refusal("the engine cannot read the system's files"))
+    }
+
+    /// Returns where Docker mounts a root. Only some storage drivers say so.
+    async fn path_on_docker(
+        &self,
+        client: &Client,
+        id: &str,
+        details: &ContainerInspectResponse,
+    ) -> EngineResult<String> {
+        let data = details.graph_driver.as_ref().map(|driver| &driver.data);
+        if let Some(path) = data.and_then(|data| data.get("MergedDir").or(data.get("Mountpoint"))) {
+            return Ok(path.clone());
+        }
+        let info = client.info().await?;
+        let (top, driver) =
+            (info.docker_root_dir.unwrap_or_default(), info.driver.unwrap_or_default());
+        if info
+            .driver_status
+            .iter()
+            .flatten()
+            .flatten()
+            .any(|value| value == "io.containerd.snapshotter.v1")
+        {
+            return Ok(format!("{top}/rootfs/{driver}/{id}"));
+        }
+        let (before, after) = match driver.as_str() {
+            "vfs" => ("dir", ""),
+            "btrfs" => ("subvolumes", ""),
+            "aufs" => ("mnt", ""),
+            "devicemapper" => ("mnt", "/rootfs"),
+            _ => {
+                return Err(refusal(&format!(
+                    "knot cannot find files in Docker's storage driver `{driver}`; use overlay2"
+                )));
+            }
+        };
+        let record = bind(&format!("{top}/image/{driver}/layerdb/mounts/{id}"), "/layer");
+        let container = bare(&empty::ensure(client).await?, &["/nothing"], vec![record]);
+        let scratch = self.create_scratch(client, &container).await?;
+        let layer = client.text(&scratch.name, "/layer/mount-id").await;
+        scratch.remove(client).await;
+        match layer?.trim() {
+            // Without it, the path would lead to the files of all containers.
+            "" => Err(refusal("the engine has no record of the system's files")),
+            layer => Ok(format!("{top}/{driver}/{before}/{layer}{after}")),
+        }
+    }
+}

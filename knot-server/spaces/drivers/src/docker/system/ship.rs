@@ -1,0 +1,116 @@
+//! Passes images from one holder to another, on this engine and between engines.
+
+use futures_util::future::BoxFuture;
+use knot_core::agent::system::Origin;
+use knot_reconciler::drivers::{
+    Cargo, Error, ImageArchive, InstanceSpec, Progress, Shipping, SystemSpec,
+};
+use uuid::Uuid;
+
+use super::{base, earlier::with_layers, hold};
+use crate::docker::{
+    Docker,
+    engine::{Client, EngineResult, failure::refusal},
+    image::{self, Image},
+    shipped,
+};
+
+impl Docker {
+    async fn find_cargo(&self, client: &Client, image: &Cargo) -> EngineResult<Option<Image>> {
+        let (holder, layers) = match image {
+            Cargo::Named(name) => return named(client, name).await,
+            Cargo::Held { holder, layers } => (*holder, layers),
+        };
+        if let Some(held) = with_layers(client, &hold::name(holder), layers).await? {
+            return Ok(Some(held));
+        }
+        // Release 0.2 has held no image. Unlike the origin in a tree, that of a container is beyond the space's reach.
+        match self.kept(client, holder).await? {
+            Some(kept) => with_layers(client, &kept.origin().image, layers).await,
+            None => Ok(None),
+        }
+    }
+}
+
+async fn named(client: &Client, name: &str) -> EngineResult<Option<Image>> {
+    let name = image::full_name(name);
+    match client.find_image(&name).await? {
+        Some(image) => Ok(Some(Image::new(image))),
+        None => shipped::find(client, &name).await,
+    }
+}
+
+impl Shipping for Docker {
+    fn architecture(&self) -> BoxFuture<'_, Result<Option<String>, Error>> {
+        Box::pin(
+            self.ask("describe itself", |client| async move { Ok(client.about.platform.clone()) }),
+        )
+    }
+
+    fn origin(&self, holder: Uuid) -> BoxFuture<'_, Result<Option<Origin>, Error>> {
+        Box::pin(self.ask("examine the system", move |client| async move {
+            self.origin_of(&client, holder).await
+        }))
+    }
+
+    fn has<'a>(&'a self, image: &'a Cargo) -> BoxFuture<'a, Result<bool, Error>> {
+        Box::pin(self.ask("look for an image", move |client| async move {
+            Ok(self.find_cargo(&client, image).await?.is_some())
+        }))
+    }
+
+    fn share<'a>(&'a self, image: &'a Cargo, holder: Uuid) -> BoxFuture<'a, Result<bool, Error>> {
+        Box::pin(self.ask("keep the system's image", move |client| async move {
+            let Some(image) = self.find_cargo(&client, image).await? else { return Ok(false) };
+            hold::hold(&client, &image.id, holder).await.map(|_| true)
+        }))
+    }
+
+    fn fetch_base<'a>(
+        &'a self,
+        spec: &'a InstanceSpec,
+        system: &'a SystemSpec,
+        origin: &'a Origin,
+        progress: &'a Progress,
+    ) -> BoxFuture<'a, Result<bool, Error>> {
+        Box::pin(async move {
+            let failed = self.failed("keep the system's image");
+            let client = self.client().await.map_err(failed)?;
+            let found = match named(&client, &spec.image).await.map_err(failed)? {
+                Some(current) if base::layers(&current) == origin.layers => Some(current),
+                _ => self.earlier_image(&client, spec, system, origin, progress).await?.ok(),
+            };
+            let Some(image) = found else { return Ok(false) };
+            hold::hold(&client, &image.id, system.volume.id).await.map(|_| true).map_err(failed)
+        })
+    }
+
+    fn export<'a>(
+        &'a self,
+        image: &'a Cargo,
+    ) -> BoxFuture<'a, Result<Option<ImageArchive>, Error>> {
+        Box::pin(self.ask("look for an image", move |client| async move {
+            Ok(self.find_cargo(&client, image).await?.map(|image| client.export_image(&image.id)))
+        }))
+    }
+
+    fn import<'a>(
+        &'a self,
+        image: &'a Cargo,
+        archive: ImageArchive,
+    ) -> BoxFuture<'a, Result<(), Error>> {
+        Box::pin(self.ask("load an image", move |client| async move {
+            let id = client.load_image(archive).await?;
+            match image {
+                Cargo::Named(name) => shipped::note(&client, &image::full_name(name), &id).await,
+                Cargo::Held { holder, layers } => match with_layers(&client, &id, layers).await? {
+                    Some(image) => hold::hold(&client, &image.id, *holder).await.map(drop),
+                    None => {
+                        client.remove_unnamed(&id).await;
+                        Err(refusal("it has other layers than the system's image"))
+                    }
+                },
+            }
+        }))
+    }
+}
