@@ -46,6 +46,8 @@ mod volumes;
 
 use std::{env, error::Error};
 
+use self::systems::Rows;
+
 /// The result of any step of a benchmark.
 type BenchResult<T> = Result<T, Box<dyn Error + Send + Sync>>;
 
@@ -137,7 +139,13 @@ async fn main() -> BenchResult<()> {
         [part] if part == "restores" => return restores::measure(restores::FILES),
         [part, files] if part == "restores" => return restores::measure(files.parse()?),
         [part, size, files] if part == "systems" => {
-            return systems::measure((size.parse()?, files.parse()?)).await;
+            return systems::measure((size.parse()?, files.parse()?), Rows::All).await;
+        }
+        [part] if part == "carried" => {
+            return systems::measure(systems::DEFAULT, Rows::Carried).await;
+        }
+        [part, size, files] if part == "carried" => {
+            return systems::measure((size.parse()?, files.parse()?), Rows::Carried).await;
         }
         [part] if part == "volumes" => return volumes::measure(volumes::DEFAULT).await,
         [part, size, files] if part == "volumes" => {
@@ -184,7 +192,7 @@ async fn run(parts: &[&str]) -> BenchResult<()> {
                 api::writes::measure(switch, api::Sizes::FULL).await
             })?,
             "starts" => drop(spaces::starts()?),
-            "systems" => systems::measure(systems::DEFAULT).await?,
+            "systems" => systems::measure(systems::DEFAULT, Rows::All).await?,
             "growth" => api::growth::measure(api::Sizes::FULL).await?,
             "routes" => api::routes::measure(api::Sizes::FULL).await?,
             "running" => running::measure(running::FULL).await?,

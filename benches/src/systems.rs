@@ -15,7 +15,7 @@ use crate::{
     dev::{Cluster, program, run},
     figures::{Times, format_ms},
     spaces::Image,
-    table::{self, Aim},
+    table::{self, Aim, Figure},
     volumes::{Files, SETTLE_TIME},
 };
 
@@ -23,6 +23,7 @@ use crate::{
 pub(crate) const DEFAULT: (usize, usize) = (1_000, 50_000);
 const ROUNDS: usize = 7;
 const BUSYBOX: &str = "/bin/busybox";
+const HAS_FILES: &str = "test -s /changes/0/0";
 
 /// A container of Docker alone, which is removed on drop.
 struct Peer(String);
@@ -50,7 +51,15 @@ fn compare(label: &str, ours: &Times, peer: &str, theirs: &Times, aim: f64) {
     table::times(label, ours.median(), (peer, theirs.median()), Aim::AtMost(aim));
 }
 
-pub(crate) async fn measure((total, count): (usize, usize)) -> BenchResult<()> {
+/// Which rows to measure.
+#[derive(Clone, Copy, PartialEq)]
+pub(crate) enum Rows {
+    All,
+    /// Only those in which the changes may have to reach another container.
+    Carried,
+}
+
+pub(crate) async fn measure((total, count): (usize, usize), rows: Rows) -> BenchResult<()> {
     println!("A system with {total} MB of changes in {count} files");
     let Some(image) = Image::build()? else { return Ok(()) };
     let size = (total * 1_000_000).checked_div(count).ok_or("expected at least one file")?;
@@ -61,27 +70,28 @@ pub(crate) async fn measure((total, count): (usize, usize)) -> BenchResult<()> {
     cluster.start_space("bench", "kept")?;
     let files = Files { root: scratch.path().join("changes"), count, size };
     files.write(1).await?;
-    let idle = format!("trap exit TERM; {BUSYBOX} sleep 1d & wait");
-    let peer = Peer(docker(&["run", "--detach", &image.0, BUSYBOX, "sh", "-c", &idle])?);
     let id = cluster
         .get(0, "/spaces/bench")
         .await?
         .get("id")
         .and_then(|id| id.as_str())
         .map(str::to_owned);
-    let own = docker(&[
-        "ps",
-        "--quiet",
-        &format!("--filter=label=knot.space={}", id.unwrap_or_default()),
-    ])?;
-    for container in [&peer.0, &own] {
-        docker(&["cp", &files.root.to_string_lossy(), &format!("{container}:/changes")])?;
-    }
-    run(&mut Command::new("sync"))?;
+    let filter = format!("--filter=label=knot.space={}", id.unwrap_or_default());
+    let container = || docker(&["ps", "--quiet", &filter]);
     let measured = async {
-        stop_and_start(&cluster, &peer)?;
-        copy(&cluster, &files.root, &own)?;
-        back_up(&cluster, &files.root, scratch.path()).await
+        let empty = engine_disk()?;
+        fill(&container()?, &files.root)?;
+        if rows == Rows::All {
+            stop_and_start(&cluster, &image, &files.root)?;
+        }
+        new_memory(&cluster, &template)?;
+        changed_templates(&cluster, &template, &files.root, empty)?;
+        // The engine keeps the files of a deleted copy for a while, so this follows the row of the disk.
+        copy(&cluster, &files.root, &container()?)?;
+        if rows == Rows::All {
+            back_up(&cluster, &files.root, scratch.path()).await?;
+        }
+        BenchResult::Ok(())
     };
     let measured = measured.await;
     for space in ["bench", "twin"] {
@@ -90,7 +100,79 @@ pub(crate) async fn measure((total, count): (usize, usize)) -> BenchResult<()> {
     measured
 }
 
-fn stop_and_start(cluster: &Cluster, Peer(peer): &Peer) -> BenchResult<()> {
+fn fill(container: &str, files: &Path) -> BenchResult<()> {
+    docker(&["cp", &files.to_string_lossy(), &format!("{container}:/changes")])?;
+    run(&mut Command::new("sync"))
+}
+
+fn shell(cluster: &Cluster, space: &str, script: &str) -> BenchResult<()> {
+    run(cluster.knot(0).args(["space", "exec", space, "--", BUSYBOX, "sh", "-ec", script]))
+}
+
+/// Returns the time until a command has run in the restarted space.
+fn restart(cluster: &Cluster) -> BenchResult<Duration> {
+    timed(|| {
+        run(cluster.knot(0).args(["space", "restart", "bench", "--timeout", "2h"]))?;
+        shell(cluster, "bench", HAS_FILES)
+    })
+}
+
+/// Returns the megabytes that a directory uses, without the mounts in it.
+fn disk(directory: &Path) -> BenchResult<f64> {
+    let output = Command::new("du").args(["-sx", "--block-size=1"]).arg(directory).output()?;
+    if !output.status.success() {
+        return Err(String::from_utf8_lossy(&output.stderr).into());
+    }
+    let text = String::from_utf8(output.stdout)?;
+    Ok(text.split_whitespace().next().unwrap_or_default().parse::<f64>()? / 1e6)
+}
+
+fn engine_disk() -> BenchResult<f64> {
+    disk(Path::new(&docker(&["info", "--format={{.DockerRootDir}}"])?))
+}
+
+fn new_memory(cluster: &Cluster, template: &str) -> BenchResult<()> {
+    let [mut changed, mut plain] = <[Times; 2]>::default();
+    for round in 0..ROUNDS {
+        plain.push(restart(cluster)?);
+        cluster.apply("kept", &format!("{template}memory: {}m\n", 4_000 + round))?;
+        changed.push(restart(cluster)?);
+    }
+    compare("Restart it with a new `memory`", &changed, "A plain restart", &plain, 1.3);
+    Ok(())
+}
+
+/// Measures how much the engine has grown since it used `empty` megabytes. Each template needs a new container.
+fn changed_templates(
+    cluster: &Cluster,
+    template: &str,
+    files: &Path,
+    empty: f64,
+) -> BenchResult<()> {
+    let mut restarts = Times::default();
+    for digit in 0..10 {
+        // An engine that kept layers would now hold a tenth of the files once more.
+        let touch =
+            format!("{BUSYBOX} find /changes -name '*{digit}' | {BUSYBOX} xargs {BUSYBOX} touch");
+        shell(cluster, "bench", &touch)?;
+        cluster.apply("kept", &format!("{template}shm_size: 10{digit}m\n"))?;
+        restarts.push(restart(cluster)?);
+    }
+    restarts.print("  a restart with a new container");
+    table::row(
+        "Its disk after ten changed templates",
+        Figure::Amount(engine_disk()? - empty, "MB"),
+        ("The files", Figure::Amount(disk(files)?, "MB")),
+        Aim::AtMost(1.2),
+    );
+    Ok(())
+}
+
+fn stop_and_start(cluster: &Cluster, image: &Image, files: &Path) -> BenchResult<()> {
+    let idle = format!("trap exit TERM; {BUSYBOX} sleep 1d & wait");
+    let container = Peer(docker(&["run", "--detach", &image.0, BUSYBOX, "sh", "-c", &idle])?);
+    let peer = &container.0;
+    fill(peer, files)?;
     let [mut stops, mut starts, mut peer_stops, mut peer_starts] = <[Times; 4]>::default();
     let knot = |arguments: &[&str]| run(cluster.knot(0).arg("space").args(arguments));
     for _ in 0..ROUNDS {
@@ -117,14 +199,19 @@ fn stop_and_start(cluster: &Cluster, Peer(peer): &Peer) -> BenchResult<()> {
 }
 
 fn copy(cluster: &Cluster, files: &Path, container: &str) -> BenchResult<()> {
+    run(&mut Command::new("sync"))?;
     let theirs = timed(|| {
         run(Command::new("cp").arg("-a").arg(files).arg(files.with_extension("copy")))?;
         run(&mut Command::new("sync"))
     })?;
     let seconds = || Timestamp::now().0 / 1_000;
     let since = format!("--since={}", seconds());
-    let ours =
-        timed(|| run(cluster.knot(0).args(["space", "copy", "bench", "twin", "--no-start"])))?;
+    let knot = |arguments: &[&str]| {
+        run(cluster.knot(0).arg("space").args(arguments).args(["--timeout", "2h"]))
+    };
+    let transfer = timed(|| knot(&["copy", "bench", "twin", "--no-start"]))?;
+    let first_start =
+        timed(|| knot(&["start", "twin"]).and_then(|()| shell(cluster, "twin", HAS_FILES)))?;
     let (until, of) =
         (format!("--until={}", seconds() + 1), format!("--filter=container={container}"));
     let events = docker(&[
@@ -138,7 +225,6 @@ fn copy(cluster: &Cluster, files: &Path, container: &str) -> BenchResult<()> {
     ])?;
     let times: Vec<u64> = events.lines().map(str::parse).collect::<Result<_, _>>()?;
     let pause = times.chunks(2).filter_map(|pair| pair.last()?.checked_sub(*pair.first()?)).max();
-    let first_start = timed(|| run(cluster.knot(0).args(["space", "start", "twin"])))?;
     run(cluster.knot(0).args(["space", "delete", "twin"]))?;
     for (label, time) in [
         (
@@ -149,7 +235,8 @@ fn copy(cluster: &Cluster, files: &Path, container: &str) -> BenchResult<()> {
     ] {
         println!("{label:58} {}", format_ms(time));
     }
-    table::times("Copy it", ours, ("`cp -a` and `sync`", theirs), Aim::AtMost(2.0));
+    let (label, ours) = ("Copy it, and run a command in the copy", transfer + first_start);
+    table::times(label, ours, ("`cp -a` and `sync`", theirs), Aim::AtMost(3.0));
     Ok(())
 }
 
@@ -172,8 +259,7 @@ async fn back_up(cluster: &Cluster, files: &Path, scratch: &Path) -> BenchResult
     let [mut ours, mut theirs] = <[Times; 2]>::default();
     for round in 0..=ROUNDS {
         fs::write(files.join("0/0"), round.to_string())?;
-        let write = format!("echo {round} > /changes/0/0");
-        run(cluster.knot(0).args(["space", "exec", "bench", "--", BUSYBOX, "sh", "-c", &write]))?;
+        shell(cluster, "bench", &format!("echo {round} > /changes/0/0"))?;
         sleep(SETTLE_TIME).await;
         let own =
             timed(|| run(cluster.knot(0).args(["backup", "now", "bench", "--timeout", "2h"])))?;
