@@ -2,6 +2,7 @@
 
 use std::{collections::BTreeMap, fs::File, io, path::PathBuf};
 
+use bytes::Bytes;
 use knot_protocol::net::lanes::{Receiver, Sender};
 use knot_protocol::{
     agent::{
@@ -9,7 +10,7 @@ use knot_protocol::{
         files::{Item, Request, Written, read_stamps},
     },
     clock::Timestamp,
-    wire::{self, MAX_AGENT_FRAME, read_frame, write_frame},
+    wire::{self, MAX_AGENT_FRAME, read_frame, write_data_frame, write_frame},
 };
 use rustix::process::geteuid;
 use tokio::{
@@ -21,7 +22,7 @@ use uuid::Uuid;
 
 use crate::{
     system,
-    tree::{directory, read, write},
+    tree::{read, write},
 };
 
 /// Size of the buffer of a stream, in bytes. Many small files share one write.
@@ -43,6 +44,15 @@ impl Trees {
     /// Returns the paths of all trees except for a system.
     pub(crate) fn paths(&self) -> Vec<PathBuf> {
         self.paths.values().filter(|path| !system::is_root(path)).cloned().collect()
+    }
+
+    /// Returns the directory in which a helper has each tree.
+    pub(crate) fn directories(&self) -> io::Result<BTreeMap<Uuid, PathBuf>> {
+        let directory = |path: &PathBuf| match system::is_root(path) {
+            true => system::open(path).map(|_| system::visited_root().to_owned()),
+            false => Ok(path.clone()),
+        };
+        self.paths.iter().map(|(tree, path)| Ok((*tree, directory(path)?))).collect()
     }
 
     /// Answers one request.
@@ -82,7 +92,7 @@ impl Trees {
     }
 
     fn open(&self, tree: Uuid) -> io::Result<File> {
-        directory::open_root(self.paths.get(&tree).ok_or(io::ErrorKind::NotFound)?)
+        system::open(self.paths.get(&tree).ok_or(io::ErrorKind::NotFound)?)
     }
 }
 
@@ -96,10 +106,15 @@ async fn send_tree(
     let known = read_stamps(&mut receive).await?;
     let (runtime, mut send) = (Handle::current(), BufWriter::with_capacity(BUFFER, send));
     let sent = spawn_blocking(move || {
+        let empty = Item::Data(Bytes::new());
         let mut emit = |item: Item| {
-            runtime
-                .block_on(write_frame(&mut send, &item, MAX_AGENT_FRAME))
-                .map_err(io::Error::other)
+            let sent = match &item {
+                Item::Data(data) => {
+                    runtime.block_on(write_data_frame(&mut send, &empty, data, MAX_AGENT_FRAME))
+                }
+                item => runtime.block_on(write_frame(&mut send, item, MAX_AGENT_FRAME)),
+            };
+            sent.map_err(io::Error::other)
         };
         match is_system {
             true => system::read(&root, known, &mut emit)?,

@@ -4,6 +4,7 @@
 //! directory, without following a link or entering another mount.
 
 pub(crate) mod directory;
+mod mapped;
 pub(crate) mod metadata;
 pub(crate) mod read;
 #[cfg(test)]

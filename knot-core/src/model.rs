@@ -31,15 +31,15 @@ pub use notifications::Notifications;
 pub use provider::{Provider, ProviderTrust};
 pub use secret::{Secret, SecretKind};
 pub use snapshot::{
-    BackupFailure, BackupProgress, BackupReason, Snapshot, SnapshotRef, SpaceBackups,
+    BackupFailure, BackupProgress, BackupReason, Snapshot, SnapshotGaps, SnapshotRef, SpaceBackups,
 };
 pub use space::{
-    CauseKind, Consent, Countdowns, DesiredState, FilesStatus, Fill, Forward, Incoming, Move,
-    MovedVolumes, Notice, NoticeKind, NoticeLifetime, NoticeTopic, ObservedState, Omission,
-    Ownership, Placement, PortAccess, PortGrant, Reattach, Repository, RestoredCopy,
+    CauseKind, Consent, Countdowns, DesiredState, DormantSystem, FilesStatus, Fill, Forward,
+    Incoming, Move, MovedVolumes, Notice, NoticeKind, NoticeLifetime, NoticeTopic, ObservedState,
+    Omission, Ownership, Placement, PortAccess, PortGrant, Reattach, Repository, RestoredCopy,
     ScheduleCursor, SetupProblem, SetupProblemKind, Source, Space, SpaceHealth, SpaceNotice,
-    SpaceStatus, Stage, StandInStatus, SystemVolume, SystemsStatus, Tree, Volume, VolumeStatus,
-    WorkspaceStatus,
+    SpaceStatus, Stage, StandInStatus, StartBasis, SystemVolume, SystemsStatus, Tree, Volume,
+    VolumeStatus, WorkspaceStatus,
 };
 pub use template::{
     BACKUP_RULES, Parameter, ParameterKind, ParsePartError, Persist, Port, Protocol, PullPolicy,

@@ -4,7 +4,10 @@ use std::{collections::BTreeSet, fs::File, io, path::Path};
 
 use knot_protocol::agent::files::{InvalidStream, MAX_ENTRIES};
 use rustix::{
-    fs::{AtFlags, Dir, FileType, Mode, OFlags, ResolveFlags, chmodat, openat2, statat, unlinkat},
+    fs::{
+        AtFlags, Dir, FileType, Mode, OFlags, ResolveFlags, chmodat, linkat, openat2, statat,
+        unlinkat,
+    },
     io::Errno,
 };
 
@@ -46,6 +49,16 @@ pub(crate) fn unlock(directory: &File, name: &[u8]) -> io::Result<Option<File>> 
     }
     chmodat(directory, name, Mode::RWXU, AtFlags::empty())?;
     Ok(Some(open(directory, name, OFlags::DIRECTORY)?))
+}
+
+/// Gives the entry at a path below `root` a further name. The path may be too long for one call.
+pub(crate) fn link(root: &File, path: &[u8], directory: &File, name: &[u8]) -> io::Result<()> {
+    let mut names = path.split(|byte| *byte == b'/');
+    let (last, mut parent) = (names.next_back().unwrap_or_default(), root.try_clone()?);
+    for name in names {
+        parent = open(&parent, name, OFlags::DIRECTORY)?;
+    }
+    Ok(linkat(&parent, last, directory, name, AtFlags::empty())?)
 }
 
 /// Removes an entry with everything in it.

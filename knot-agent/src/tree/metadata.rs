@@ -1,14 +1,13 @@
 //! Owners, permissions, times and extended attributes of files.
 
-use std::{fs::File, io};
+use std::{fs::File, io, os::fd::AsRawFd as _};
 
 use bytes::Bytes;
 use knot_protocol::agent::files::{Entry, FileTime};
 use rustix::{
-    buffer::spare_capacity,
     fs::{
         AtFlags, Gid, Mode, Timespec, Timestamps, Uid, XattrFlags, chownat, fchmod, fgetxattr,
-        flistxattr, fremovexattr, fsetxattr, futimens, utimensat,
+        flistxattr, fremovexattr, fsetxattr, futimens, getxattr, listxattr, utimensat,
     },
     io::Errno,
     process::geteuid,
@@ -19,26 +18,57 @@ const MAX_ATTRIBUTES: usize = 64 << 10;
 /// The label that the host gives to files. It is wrong on other hosts.
 const HOST_LABEL: &[u8] = b"security.selinux";
 
-fn attribute_names(file: &File) -> io::Result<Vec<Bytes>> {
-    let mut list = Vec::with_capacity(MAX_ATTRIBUTES);
-    match flistxattr(file, spare_capacity(&mut list)) {
-        Ok(_) | Err(Errno::NOTSUP) => {}
-        Err(error) => return Err(error.into()),
+/// Returns what a call writes into a buffer. Nearly all files need only a small one.
+fn fetch(call: impl Fn(&mut [u8]) -> Result<usize, Errno>) -> Result<Bytes, Errno> {
+    let with = |buffer: &mut [u8]| {
+        let length = call(buffer)?;
+        Ok(Bytes::copy_from_slice(buffer.get(..length).unwrap_or_default()))
+    };
+    match with(&mut [0; 256]) {
+        Err(Errno::RANGE) => with(&mut vec![0; MAX_ATTRIBUTES]),
+        result => result,
     }
+}
+
+fn attribute_names(list: impl Fn(&mut [u8]) -> Result<usize, Errno>) -> io::Result<Vec<Bytes>> {
+    let list = match fetch(list) {
+        // The file system has no attributes, or `/proc` is not mounted.
+        Err(Errno::NOTSUP | Errno::NOENT) => Bytes::new(),
+        list => list?,
+    };
     let names = list.split(|byte| *byte == 0).filter(|name| !matches!(*name, b"" | HOST_LABEL));
     Ok(names.map(Bytes::copy_from_slice).collect())
 }
 
 /// Returns the extended attributes of a file or directory, sorted by name.
 pub(crate) fn attributes(file: &File) -> io::Result<Vec<(Bytes, Bytes)>> {
+    let names = attribute_names(|list| flistxattr(file, list))?;
+    with_values(names, |name, value| fgetxattr(file, name, value))
+}
+
+/// Like [`attributes`], for a handle that was opened with `O_PATH`.
+pub(crate) fn attributes_behind(handle: &File) -> io::Result<Vec<(Bytes, Bytes)>> {
+    let path = &*format!("/proc/self/fd/{}", handle.as_raw_fd());
+    let names = attribute_names(|list| listxattr(path, list))?;
+    with_values(names, |name, value| getxattr(path, name, value))
+}
+
+fn with_values(
+    names: Vec<Bytes>,
+    get: impl Fn(&[u8], &mut [u8]) -> Result<usize, Errno>,
+) -> io::Result<Vec<(Bytes, Bytes)>> {
     let (mut attributes, mut size) = (Vec::new(), 0);
-    for name in attribute_names(file)? {
-        let mut value = Vec::with_capacity(MAX_ATTRIBUTES);
-        size += name.len() + fgetxattr(file, &*name, spare_capacity(&mut value))?;
+    for name in names {
+        let value = match fetch(|value| get(&name, value)) {
+            // It was removed just now.
+            Err(Errno::NODATA) => continue,
+            value => value?,
+        };
+        size += name.len() + value.len();
         if size > MAX_ATTRIBUTES {
             return Err(io::Error::other("the extended attributes exceed 64 KiB"));
         }
-        attributes.push((name, Bytes::copy_from_slice(&value)));
+        attributes.push((name, value));
     }
     attributes.sort();
     Ok(attributes)
@@ -46,7 +76,7 @@ pub(crate) fn attributes(file: &File) -> io::Result<Vec<(Bytes, Bytes)>> {
 
 /// Removes the extended attributes of a directory. New files would inherit its access control list.
 pub(crate) fn clear_attributes(directory: &File) -> io::Result<()> {
-    for name in attribute_names(directory)? {
+    for name in attribute_names(|list| flistxattr(directory, list))? {
         // The attributes that the agent cannot remove are the host's own.
         fremovexattr(directory, &*name).ok();
     }

@@ -2,6 +2,7 @@
 
 use std::{
     fs::{File, Metadata},
+    hash::{DefaultHasher, Hash as _, Hasher as _},
     io,
     os::unix::fs::{FileExt as _, FileTypeExt as _, MetadataExt as _},
 };
@@ -12,20 +13,20 @@ use knot_protocol::{
     clock::Timestamp,
 };
 use rustix::{
-    fs::{Mode, OFlags, SeekFrom, openat, readlinkat, seek},
+    fs::{AtFlags, FileType, Mode, OFlags, SeekFrom, openat, readlinkat, seek, statat},
     io::Errno,
 };
 
-use super::{directory, metadata};
+use super::{
+    directory,
+    mapped::{FileSystem, is_settled},
+    metadata,
+};
 
-/// The number of seconds for which a change counts as recent. Some file systems round times.
-const RECENT_SECONDS: i64 = 2;
 /// Files up to this size are read into memory, so that they can be read again if they change.
 const MAX_BUFFERED: u64 = 1 << 20;
 /// How often such a file is read.
 const MAX_READINGS: usize = 3;
-/// The cause of the problem for a device file.
-pub(crate) const DEVICE: &str = "device files are not copied";
 
 /// Passes the stream of a tree to `emit`. Fails if `emit` does, or if the root cannot be read.
 pub(crate) fn read(
@@ -43,6 +44,7 @@ pub(crate) fn read(
 pub(crate) struct Walk<'a> {
     known: Vec<Stamp>,
     now: fn() -> Timestamp,
+    file_system: FileSystem,
     /// Once this has failed, it fails for all further items. That ends the walk.
     pub(crate) emit: &'a mut dyn FnMut(Item) -> io::Result<()>,
 }
@@ -67,7 +69,7 @@ impl<'a> Walk<'a> {
         emit: &'a mut dyn FnMut(Item) -> io::Result<()>,
     ) -> Self {
         known.sort_unstable();
-        Self { known, now, emit }
+        Self { known, now, file_system: FileSystem::default(), emit }
     }
 
     /// Returns whether the receiver has the content of a file.
@@ -103,47 +105,50 @@ impl<'a> Walk<'a> {
         if depth > MAX_DEPTH || path.len() > MAX_PATH {
             return Err(io::Error::other("the path is too long"));
         }
-        let flags = OFlags::PATH | OFlags::NOFOLLOW | OFlags::CLOEXEC;
-        let found = File::from(openat(parent, name, flags, Mode::empty())?).metadata()?;
-        let kind = match found.file_type() {
-            kind if kind.is_dir() => {
-                return self.directory(
-                    &directory::open(parent, name, OFlags::DIRECTORY)?,
-                    path,
-                    depth,
-                );
+        match FileType::from_raw_mode(statat(parent, name, AtFlags::SYMLINK_NOFOLLOW)?.st_mode) {
+            FileType::Directory => {
+                self.directory(&directory::open(parent, name, OFlags::DIRECTORY)?, path, depth)
             }
-            kind if kind.is_file() => {
-                return self.file(&directory::open(parent, name, OFlags::RDONLY)?, path);
+            FileType::RegularFile => {
+                self.file(&directory::open(parent, name, OFlags::RDONLY)?, path)
             }
-            kind if kind.is_symlink() => {
-                Kind::Symlink { target: readlinkat(parent, name, Vec::new())?.into_bytes().into() }
+            FileType::Symlink | FileType::Fifo => {
+                (self.emit)(Item::Entry(describe_special(parent, name, path, self.now)?))
             }
-            kind if kind.is_fifo() => Kind::Fifo,
-            kind if kind.is_socket() => return Ok(()),
-            _ => return Err(io::Error::other(DEVICE)),
-        };
-        (self.emit)(Item::Entry(entry(path, kind, &found, self.now)))
+            // Sockets and devices hold no data.
+            _ => Ok(()),
+        }
     }
 
     pub(crate) fn file(&mut self, file: &File, path: &Bytes) -> io::Result<()> {
         for reading in 1..=MAX_READINGS {
             let before = file.metadata()?;
-            let entry = entry(path, Kind::File { size: before.len() }, &before, self.now);
-            let entry = Entry { attributes: metadata::attributes(file)?, ..entry };
+            let mut entry = entry(path, Kind::File { size: before.len() }, &before, self.now);
+            entry.attributes = metadata::attributes(file)?;
+            let is_small = before.len() <= MAX_BUFFERED;
+            // A small file that gets no stamp is cheaper to read twice than to write to disk.
+            let compares_content =
+                self.file_system.is_in_memory(file) || (is_small && entry.changed.is_none());
+            let expected = compares_content.then(|| hash_content(file, &before, &mut |_| Ok(())).0);
+            if let Some(hash) = expected {
+                entry.changed = entry.changed.map(|time| mix(time, hash));
+            }
             if self.is_known(&entry) {
                 return (self.emit)(Item::Unchanged(entry));
             }
-            if before.len() > MAX_BUFFERED || reading == MAX_READINGS {
+            if !compares_content && self.file_system.clean(file, &before, (self.now)()).is_err() {
+                entry.changed = None;
+            }
+            if !is_small || reading == MAX_READINGS {
                 (self.emit)(Item::Entry(entry))?;
-                return content(file, &before, self.emit);
+                return checked_content(file, &before, expected, self.emit);
             }
             let mut items = vec![Item::Entry(entry)];
             let mut buffer = |item| {
                 items.push(item);
                 Ok(())
             };
-            if content(file, &before, &mut buffer).is_ok() {
+            if checked_content(file, &before, expected, &mut buffer).is_ok() {
                 return items.into_iter().try_for_each(&mut self.emit);
             }
         }
@@ -151,9 +156,29 @@ impl<'a> Walk<'a> {
     }
 }
 
+/// Returns the entry of a symbolic link or a named pipe. It does not wake a program that waits at the pipe.
+pub(crate) fn describe_special(
+    parent: &File,
+    name: &[u8],
+    path: &Bytes,
+    now: fn() -> Timestamp,
+) -> io::Result<Entry> {
+    let flags = OFlags::PATH | OFlags::NOFOLLOW | OFlags::CLOEXEC;
+    let handle = File::from(openat(parent, name, flags, Mode::empty())?);
+    let found = handle.metadata()?;
+    if found.file_type().is_fifo() {
+        let attributes = metadata::attributes_behind(&handle)?;
+        return Ok(Entry { attributes, ..entry(path, Kind::Fifo, &found, now) });
+    }
+    let target = readlinkat(parent, name, Vec::new())?.into_bytes().into();
+    Ok(entry(path, Kind::Symlink { target }, &found, now))
+}
+
 pub(crate) fn entry(path: &Bytes, kind: Kind, found: &Metadata, now: fn() -> Timestamp) -> Entry {
     let time = |seconds, nanoseconds: i64| FileTime(seconds, nanoseconds.try_into().unwrap_or(0));
-    let is_settled = found.ctime() < now().0 / 1_000 - RECENT_SECONDS;
+    // Older agents send the exact time, and miss writes through maps. With another last bit, neither a
+    // backup nor a move takes their content for current.
+    let changed = time(found.ctime(), found.ctime_nsec() ^ 1);
     Entry {
         path: path.clone(),
         kind,
@@ -161,11 +186,51 @@ pub(crate) fn entry(path: &Bytes, kind: Kind, found: &Metadata, now: fn() -> Tim
         user: found.uid(),
         group: found.gid(),
         modified: time(found.mtime(), found.mtime_nsec()),
-        changed: is_settled.then(|| time(found.ctime(), found.ctime_nsec())),
+        changed: is_settled(found, now()).then_some(changed),
         inode: found.ino(),
         links: found.nlink(),
         attributes: Vec::new(),
     }
+}
+
+/// Returns a time that also stands for the hash of a content, and that a backup can store.
+fn mix(time: FileTime, content: u64) -> FileTime {
+    let mut hasher = DefaultHasher::new();
+    (time, content).hash(&mut hasher);
+    let hash = hasher.finish();
+    FileTime((hash >> 32) as i64, hash as u32 % 1_000_000_000)
+}
+
+/// Like [`content`], but also fails if the content does not have the `expected` hash.
+fn checked_content(
+    file: &File,
+    before: &Metadata,
+    expected: Option<u64>,
+    emit: &mut dyn FnMut(Item) -> io::Result<()>,
+) -> io::Result<()> {
+    let Some(expected) = expected else { return content(file, before, emit) };
+    match hash_content(file, before, emit) {
+        (hash, Ok(())) if hash != expected => Err(io::Error::other(Problem::CHANGED)),
+        (_, result) => result,
+    }
+}
+
+/// Like [`content`], with a hash of the items. A space that forges a collision only harms its own copies.
+fn hash_content(
+    file: &File,
+    before: &Metadata,
+    emit: &mut dyn FnMut(Item) -> io::Result<()>,
+) -> (u64, io::Result<()>) {
+    let mut hasher = DefaultHasher::new();
+    let result = content(file, before, &mut |item| {
+        match &item {
+            Item::Data(data) => (true, data).hash(&mut hasher),
+            Item::Hole(length) => (false, length).hash(&mut hasher),
+            _ => {}
+        }
+        emit(item)
+    });
+    (hasher.finish(), result)
 }
 
 /// Emits as many bytes as the file had `before`, even if it then fails because the file has changed
@@ -175,10 +240,13 @@ pub(crate) fn content(
     before: &Metadata,
     emit: &mut dyn FnMut(Item) -> io::Result<()>,
 ) -> io::Result<()> {
-    let (mut offset, mut result) = (0, Ok(()));
+    let (mut offset, mut next_hole, mut result) = (0, 0, Ok(()));
     while offset < before.len() {
         let rest = before.len() - offset;
-        let (item, length) = piece(file, offset, rest).unwrap_or_else(|error| {
+        if next_hole <= offset {
+            next_hole = seek(file, SeekFrom::Hole(offset)).unwrap_or(u64::MAX);
+        }
+        let (item, length) = piece(file, offset, rest, next_hole).unwrap_or_else(|error| {
             result = Err(error);
             (Item::Hole(rest), rest)
         });
@@ -187,20 +255,24 @@ pub(crate) fn content(
     }
     let version = |found: &Metadata| (found.len(), found.ctime(), found.ctime_nsec());
     if !before.is_file() || version(&file.metadata()?) != version(before) {
-        return Err(io::Error::other("the file changed while it was read"));
+        return Err(io::Error::other(Problem::CHANGED));
     }
     result
 }
 
 /// Returns the data or the hole at an offset, and its length, which is at most `rest`.
-fn piece(file: &File, offset: u64, rest: u64) -> io::Result<(Item, u64)> {
-    let hole = match seek(file, SeekFrom::Data(offset)) {
-        Ok(data) => data.saturating_sub(offset).min(rest),
-        Err(Errno::NXIO) => rest,
-        Err(_) => 0,
-    };
-    if hole > 0 {
-        return Ok((Item::Hole(hole), hole));
+fn piece(file: &File, offset: u64, mut rest: u64, next_hole: u64) -> io::Result<(Item, u64)> {
+    if next_hole > offset {
+        rest = rest.min(next_hole - offset);
+    } else {
+        let hole = match seek(file, SeekFrom::Data(offset)) {
+            Ok(data) => data.saturating_sub(offset).min(rest),
+            Err(Errno::NXIO) => rest,
+            Err(_) => 0,
+        };
+        if hole > 0 {
+            return Ok((Item::Hole(hole), hole));
+        }
     }
     let length = rest.min(MAX_DATA as u64);
     let mut data = vec![0; length as usize];

@@ -1,11 +1,13 @@
 //! Tests of reading and writing trees, without a connection.
 
+mod mapped;
+
 use std::{
     ffi::OsStr,
     fs::{self, File},
     os::unix::{
         ffi::OsStrExt as _,
-        fs::{MetadataExt as _, symlink},
+        fs::{FileExt as _, MetadataExt as _, symlink},
         net::UnixListener,
     },
     path::Path,
@@ -15,10 +17,10 @@ use knot_protocol::{
     agent::files::{Entry, Item, Kind, Sequence, Written},
     clock::Timestamp,
 };
-use rustix::fs::{CWD, FileType, Mode, mknodat};
+use rustix::fs::{CWD, FileType, Mode, OFlags, XattrFlags, getxattr, mkdirat, mknodat, setxattr};
 use tempfile::tempdir;
 
-use super::{read::read, write::write};
+use super::{directory, read::read, write::write};
 
 /// Returns a time so late that no change is recent.
 fn later() -> Timestamp {
@@ -143,4 +145,64 @@ fn zeros_become_holes() {
     assert!(apply(root.path(), &[Item::Entry(directory), Item::Entry(file), zeros, Item::End]));
     let written = fs::metadata(root.path().join("file")).unwrap();
     assert_eq!((written.len(), written.blocks()), (8_192, 0));
+}
+
+#[test]
+fn small_holes_stay_also_if_a_stream_has_zeros_for_them() {
+    let [from, to] = [(); 2].map(|()| tempdir().unwrap());
+    let file = File::create(from.path().join("file")).unwrap();
+    file.write_all_at(b"a", 0).unwrap();
+    file.write_all_at(b"b", 20_000).unwrap();
+    file.set_len(50_000).unwrap();
+    let (content, sparse) = (fs::read(from.path().join("file")).unwrap(), contents(from.path()));
+    assert!(sparse.iter().any(|item| matches!(item, Item::Hole(_))));
+    let chunks = content.chunks(9_999).map(|chunk| Item::Data(chunk.to_vec().into()));
+    let dense = sparse[..2].iter().cloned().chain(chunks).chain([Item::End]).collect();
+    for items in [sparse, dense] {
+        assert!(apply(to.path(), &items));
+        let copy = to.path().join("file");
+        assert_eq!(fs::read(&copy).unwrap(), content);
+        assert_eq!(fs::metadata(copy).unwrap().blocks(), file.metadata().unwrap().blocks());
+    }
+}
+
+#[test]
+fn entries_of_all_types_keep_their_hard_links_and_access_control_lists() {
+    let [from, to] = [(); 2].map(|()| tempdir().unwrap());
+    let at = |path: &str| from.path().join(path);
+    mknodat(CWD, at("fifo"), FileType::Fifo, Mode::RUSR, 0).unwrap();
+    symlink("nowhere", at("link")).unwrap();
+    for name in ["fifo", "link"] {
+        fs::hard_link(at(name), at(&format!("{name}2"))).unwrap();
+    }
+    // The version, and then the rights of the owner, 40 users, the group, the mask and all others.
+    let users = (1..=40).flat_map(|user| [0x6_0002, user]);
+    let list = [2, 0x6_0001, !0].into_iter().chain(users).chain([0x4, !0, 0x6_0010, !0, 0x20, !0]);
+    let (name, list) = ("system.posix_acl_access", Vec::from_iter(list.flat_map(u32::to_le_bytes)));
+    setxattr(at("fifo"), name, &list, XattrFlags::empty()).unwrap();
+    let root = File::open(from.path()).unwrap();
+    let deep = (0..20).fold(root.try_clone().unwrap(), |parent, _| {
+        mkdirat(&parent, &[b'd'; 255][..], Mode::RWXU).unwrap();
+        directory::open(&parent, &[b'd'; 255], OFlags::DIRECTORY).unwrap()
+    });
+    fs::write(at("file"), "content").unwrap();
+    directory::link(&root, b"file", &deep, b"far").unwrap();
+
+    assert!(apply(to.path(), &stream(from.path(), &[], later)));
+    assert_eq!(contents(to.path()), contents(from.path()));
+    let mut copied = vec![0; list.len()];
+    getxattr(to.path().join("fifo"), name, &mut copied[..]).unwrap();
+    assert_eq!(copied, list);
+}
+
+#[test]
+fn a_device_is_left_out_without_a_problem() {
+    let (mut items, devices) = (Vec::new(), File::open("/dev").unwrap());
+    let mut emit = |item| {
+        items.push(item);
+        Ok(())
+    };
+    let mut walk = super::read::Walk::new(Vec::new(), later, &mut emit);
+    walk.visit(&devices, b"null", &"null".into(), 1).unwrap();
+    assert_eq!(items, []);
 }

@@ -8,19 +8,19 @@ use std::{
 };
 
 use bytes::Bytes;
-use knot_protocol::agent::files::{
-    Entry, FileTime, Item, Kind, MAX_DATA, Problem, Sequence, Written,
-};
+use knot_protocol::agent::files::{Entry, FileTime, Item, Kind, Problem, Sequence, Written};
 use rustix::fs::{
-    AtFlags, FileType, Mode, OFlags, fchmod, linkat, mkdirat, mknodat, statat, symlinkat, syncfs,
+    AtFlags, FileType, Mode, OFlags, fchmod, mkdirat, mknodat, statat, symlinkat, syncfs,
 };
 
 use super::{directory, metadata};
 
 /// Maximum number of entries to report whose metadata could not be set. They must fit in one frame.
 const MAX_INEXACT: usize = 5;
+/// The size of the smallest hole on common file systems, in bytes.
+const BLOCK: usize = 4_096;
 
-static ZEROS: [u8; MAX_DATA] = [0; MAX_DATA];
+static ZEROS: [u8; BLOCK] = [0; BLOCK];
 
 /// Writes a stream below `root`, which nothing else may use, and waits until it is on disk.
 pub(crate) fn write(root: File, items: impl Iterator<Item = Item>) -> Written {
@@ -38,9 +38,9 @@ struct Writer {
     directories: Vec<OpenDirectory>,
     /// The file that receives content; `None` if the content is that of a further hard link.
     file: Option<OpenFile>,
-    /// The first path of each file with several links, by inode, size and modification time. The
-    /// inode alone is not enough: a running space can reuse it.
-    links: HashMap<(u64, u64, FileTime), Bytes>,
+    /// The type and the first path of each entry with several links, by inode and modification time.
+    /// The inode alone is not enough: a running space can reuse it.
+    links: HashMap<(u64, FileTime), (Kind, Bytes)>,
     /// The path of the current entry.
     path: Bytes,
     inexact: Vec<Problem>,
@@ -57,6 +57,27 @@ struct OpenFile {
     handle: File,
     entry: Entry,
     offset: u64,
+    /// The end of the last write.
+    length: u64,
+}
+
+impl OpenFile {
+    /// Writes the next bytes, except for blocks of zeros: a backup does not know where holes were.
+    fn append(&mut self, mut data: &[u8]) -> io::Result<()> {
+        while !data.is_empty() {
+            let (first, rest) = data.split_at(data.len().min(BLOCK - self.offset as usize % BLOCK));
+            let is_hole = ZEROS.starts_with(first);
+            let alike = rest.chunks(BLOCK).take_while(|block| ZEROS.starts_with(block) == is_hole);
+            let (run, rest) = data.split_at(first.len() + alike.map(<[u8]>::len).sum::<usize>());
+            let end = self.offset + run.len() as u64;
+            if !is_hole {
+                self.handle.write_all_at(run, self.offset)?;
+                self.length = end;
+            }
+            (self.offset, data) = (end, rest);
+        }
+        Ok(())
+    }
 }
 
 impl Writer {
@@ -71,12 +92,7 @@ impl Writer {
                 }
                 (Item::Entry(entry), _) => self.add(entry, false)?,
                 (Item::Unchanged(entry), _) => self.add(entry, true)?,
-                (Item::Data(data), Some(file)) => {
-                    if !ZEROS.starts_with(&data) {
-                        file.handle.write_all_at(&data, file.offset)?;
-                    }
-                    file.offset += data.len() as u64;
-                }
+                (Item::Data(data), Some(file)) => file.append(&data)?,
                 (Item::Hole(length), Some(file)) => file.offset += length,
                 (Item::Data(_) | Item::Hole(_) | Item::Problem(_), _) => {}
                 (Item::End, _) => {
@@ -105,8 +121,7 @@ impl Writer {
             }
         }
         match first_link {
-            // This stream has made each name on that path a directory.
-            Some(first) => Ok(linkat(&self.root, &*first, parent, name, AtFlags::empty())?),
+            Some(first) => directory::link(&self.root, &first, parent, name),
             None => self.create(name, entry),
         }
     }
@@ -116,13 +131,13 @@ impl Writer {
         match &entry.kind {
             Kind::Directory => {
                 mkdirat(parent, name, Mode::RWXU)?;
-                self.enter(directory::open(parent, name, OFlags::DIRECTORY)?, entry)?;
+                let handle = directory::open(parent, name, OFlags::DIRECTORY)?;
+                self.directories.push(OpenDirectory { handle, entry, unlisted: BTreeSet::new() });
             }
-            Kind::File { size } => {
+            Kind::File { .. } => {
                 let handle =
                     directory::open(parent, name, OFlags::WRONLY | OFlags::CREATE | OFlags::EXCL)?;
-                handle.set_len(*size)?;
-                self.file = Some(OpenFile { handle, entry, offset: 0 });
+                self.file = Some(OpenFile { handle, entry, offset: 0, length: 0 });
             }
             Kind::Symlink { target } => {
                 symlinkat(&**target, parent, name)?;
@@ -137,13 +152,20 @@ impl Writer {
         Ok(())
     }
 
-    /// Returns the earlier path of a file that has several links.
+    /// Returns the earlier path of an entry that has several links.
     fn first_link(&mut self, entry: &Entry) -> Option<Bytes> {
-        let (Kind::File { size }, 2..) = (&entry.kind, entry.links) else { return None };
-        let first = self.links.entry((entry.inode, *size, entry.modified));
-        Some(first.or_insert_with(|| entry.path.clone()).clone()).filter(|path| *path != entry.path)
+        if entry.links < 2 || entry.kind == Kind::Directory {
+            return None;
+        }
+        let key = (entry.inode, entry.modified);
+        if let Some((_, first)) = self.links.get(&key).filter(|(kind, _)| *kind == entry.kind) {
+            return Some(first.clone());
+        }
+        self.links.insert(key, (entry.kind.clone(), entry.path.clone()));
+        None
     }
 
+    /// Begins a directory that exists already.
     fn enter(&mut self, handle: File, entry: Entry) -> io::Result<()> {
         metadata::clear_attributes(&handle)?;
         let unlisted = directory::names(&handle)?;
@@ -153,7 +175,10 @@ impl Writer {
 
     /// Completes the current file, and all directories except for the first `depth`.
     fn close(&mut self, depth: usize) -> io::Result<()> {
-        if let Some(OpenFile { handle, entry, .. }) = self.file.take() {
+        if let Some(OpenFile { handle, entry, offset, length }) = self.file.take() {
+            if length < offset {
+                handle.set_len(offset)?;
+            }
             self.note(metadata::apply(&handle, &entry), entry);
         }
         while self.directories.len() > depth

@@ -1,7 +1,12 @@
 //! Backups of the files of spaces, as the servers that wrote them record them.
 
-use std::{collections::BTreeMap, fmt, str::FromStr};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    fmt,
+    str::FromStr,
+};
 
+use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use super::{Placement, Space, string_enum};
@@ -83,10 +88,30 @@ pub struct Snapshot {
     pub added: u64,
     /// The reasons why the snapshot is incomplete, such as the names of unreadable files.
     pub problems: Vec<String>,
-    /// Whether this is the last complete snapshot before the files were replaced or halved.
+    /// Whether this is the last good snapshot before the files were replaced or halved.
     pub protected: bool,
     /// When retention marked the snapshot for removal.
     pub marked: Option<Timestamp>,
+    /// What an incomplete snapshot lacks. Older versions do not record it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub gaps: Option<Box<SnapshotGaps>>,
+}
+
+/// What a [`Snapshot`] lacks. Paths begin with that of a tree, and need not be UTF-8.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+#[non_exhaustive]
+pub struct SnapshotGaps {
+    /// The files, directories and trees that could not be read to their end.
+    pub missing: BTreeSet<Bytes>,
+    /// The directories below which further entries are missing, too many to list.
+    pub partial: BTreeSet<Bytes>,
+    /// Whether trees of the space had disappeared from the engine.
+    pub lost_trees: bool,
+    /// Whether files changed while they were read.
+    pub changing_files: bool,
+    /// The snapshot from which the space got these files. The snapshots in between have other files.
+    pub restored_from: Option<SnapshotRef>,
 }
 
 impl Snapshot {

@@ -79,7 +79,7 @@ pub(crate) enum Command {
 pub(crate) struct Backup {
     /// Name or id of the space
     space: String,
-    /// Id of the backup, or latest for the newest complete one; that is an incomplete one only if there is no other
+    /// Id of the backup, or latest for the newest one; earlier ones supply the files that it could not read
     #[arg(long, short, value_name = "ID", default_value = "latest")]
     backup: String,
 }

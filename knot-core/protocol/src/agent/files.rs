@@ -76,7 +76,7 @@ pub enum Item {
     End,
 }
 
-/// A file, directory, symbolic link or named pipe. Streams omit sockets, which hold no data.
+/// A file, directory, symbolic link or named pipe. Streams omit sockets and devices, which hold no data.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Entry {
     /// The names below the root, joined by `/`; empty for the root. They need not be UTF-8.
@@ -91,8 +91,8 @@ pub struct Entry {
     pub group: u32,
     /// The time of the last modification, which programs can set.
     pub modified: FileTime,
-    /// The time of the inode's last change. `None` if that was so recent that another change could
-    /// get the same time.
+    /// A value that each change of the entry changes, derived from the time of the inode's last change.
+    /// `None` if the next change could go unnoticed, for example because the last one was so recent.
     pub changed: Option<FileTime>,
     /// The inode number. Hard links in a tree share it.
     pub inode: u64,
@@ -133,6 +133,13 @@ pub struct Problem {
     pub path: Bytes,
     /// The cause, for users.
     pub cause: String,
+}
+
+impl Problem {
+    /// The cause for a file whose content is there, but not from one moment. Fixed by the protocol.
+    pub const CHANGED: &str = "the file changed while it was read";
+    /// The cause with which older agents report a device. Receivers ignore such a problem.
+    pub const DEVICE: &str = "device files are not copied";
 }
 
 /// Escapes control characters, because the space has chosen the text.

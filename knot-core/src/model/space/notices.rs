@@ -33,7 +33,7 @@ pub enum NoticeTopic {
     ManagedElsewhere,
     /// The home has given up a move.
     MoveEnded,
-    /// The space does not get the secret variables of its template.
+    /// The space does not get the secret variables of its template, or the secret parameters of an earlier owner.
     SecretsWithheld,
     /// A restored home has restarted an instance that its backup did not know.
     Adopted,
@@ -41,6 +41,8 @@ pub enum NoticeTopic {
     Recovered,
     /// The files are from another backup than the chosen one.
     OtherBackup,
+    /// The files are from an incomplete backup.
+    IncompleteBackup,
     /// Some files could not be read from an archive.
     FilesUnreadable,
     /// Some files have lost their owner or attributes.
@@ -53,8 +55,12 @@ pub enum NoticeTopic {
     VolumeHidden,
     /// The image has more volumes than a space keeps.
     TooManyVolumes,
+    /// A new container has some files of the system at another path, or with other metadata.
+    SystemAltered,
     /// The home has reset a system, and set its changes aside.
     SystemReset,
+    /// The home has refused a restart or a rebuild, because the space could not start again.
+    RestartRefused,
     /// A topic from another version.
     #[default]
     #[serde(other)]
@@ -124,6 +130,10 @@ pub enum SetupProblemKind {
 pub enum CauseKind {
     /// The spaces that this one depends on did not start.
     Dependencies,
+    /// The template, its parameters or the host policy did not allow a start.
+    Template,
+    /// A start could not bring the space's files into place.
+    Files,
     /// The instance did not start.
     Start,
     /// The startup script has failed, or did not finish in time.
@@ -132,7 +142,7 @@ pub enum CauseKind {
     Crash,
     /// Something outside the space has ended the instance.
     Interruption,
-    /// The engine did not respond.
+    /// The engine did not respond, or has failed.
     Engine,
     /// The instance could not be stopped.
     Stop,

@@ -6,8 +6,11 @@
 mod backend;
 mod batch;
 pub mod catalogue;
+mod compat;
 mod error;
 mod feed;
+pub mod gaps;
+mod layers;
 pub mod lineage;
 mod node;
 mod pipe;
@@ -21,7 +24,11 @@ mod write;
 
 use std::{path::PathBuf, sync::Arc, time::Duration};
 
-use knot_core::{model::SnapshotRef, net::identity::Identity, secrets::Keyring};
+use knot_core::{
+    model::{Snapshot, SnapshotRef},
+    net::identity::Identity,
+    secrets::Keyring,
+};
 use tokio::sync::{Mutex, OwnedRwLockReadGuard, RwLock};
 use uuid::Uuid;
 
@@ -29,6 +36,7 @@ use self::repository::Repository;
 pub use self::{
     error::Error,
     feed::Source,
+    layers::Layers,
     read::Reader,
     verify::{Verified, verify},
     write::Draft,
@@ -101,6 +109,26 @@ impl Repositories {
         let cache = Some(self.cache.clone());
         let repository = Repository::new(&destination, &snapshot.repository, cache)?;
         Reader::open(&repository, &snapshot.id).await
+    }
+
+    /// Opens a snapshot with the [sources](gaps::sources) of its missing files.
+    ///
+    /// # Errors
+    /// As for [`Self::open`], for any of them.
+    pub async fn open_with(
+        &self,
+        snapshot: &Snapshot,
+        sources: &[&Snapshot],
+    ) -> Result<Layers, Error> {
+        let mut layers = Layers::new(self.open(&snapshot.reference).await?, snapshot);
+        for source in sources {
+            let reader = match layers.in_repository(&source.reference.repository) {
+                Some(newer) => newer.open_earlier(&source.reference.id).await?,
+                None => self.open(&source.reference).await?,
+            };
+            layers.add(reader, source);
+        }
+        Ok(layers)
     }
 
     /// Returns whether the store still has a snapshot.

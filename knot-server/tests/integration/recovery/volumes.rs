@@ -83,7 +83,7 @@ fn changing_files() {
         assert!(refused.contains(problem), "{refused}");
     }
     assert!(!site.shell("dev", "ls").contains("frozen"));
-    assert_eq!(site.knot("backup get dev home/dump -"), "1,2,3\n", "not the complete backup");
+    assert_eq!(site.knot("backup get dev home/dump -"), "4\n", "not the newest backup");
 }
 
 #[test]

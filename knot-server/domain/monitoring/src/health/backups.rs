@@ -199,7 +199,8 @@ impl BackupHealth {
             ),
             format!("One is {name}: {why}."),
             format!(
-                "Run `knot backup now {name}`. For a deleted space, its home tries again by itself."
+                "Remove the cause; `knot backup ls {name}` shows its owner the details. Then run \
+                 `knot backup now {name}`. For a deleted space, its home tries again by itself."
             ),
         ))
     }

@@ -22,6 +22,8 @@ use super::{
     to_change,
 };
 
+/// The name for the newest backup.
+const LATEST: &str = "latest";
 /// Maximum number of backups that are open at once. Each has its repository's index in memory.
 const MAX_OPEN: usize = 12;
 /// Maximum number of those for one user.
@@ -85,19 +87,21 @@ pub async fn restore_as(
 ) -> Result<Created, Problem> {
     let space = Lookup::new(app).find_to_enter(caller, key)?;
     let snapshot = find(app, &space, backup)?.reference;
-    let new = duplicate::request_like(app, caller, &space, name);
+    let new = duplicate::request_like(app, caller, &space, name).await?;
     lifecycle::create(app, caller, idempotency_key, new, Some(snapshot)).await
 }
 
-/// Finds a backup, if the caller could also copy files out of the running space.
+/// Finds a backup in which to read a path, if the caller could also copy files out of the running space.
 pub async fn find_readable(
     app: &App,
     caller: &Caller,
     key: &str,
     backup: &str,
+    path: &[u8],
 ) -> Result<(Doc<Space>, SnapshotRef), Problem> {
     let space = find_with_feature(app, caller, key, Feature::Exec).await?;
-    let snapshot = find(app, &space, backup)?;
+    let latest = (backup == LATEST).then(|| catalogue::latest_at(&app.replica, space.id(), path));
+    let snapshot = latest.flatten().map_or_else(|| find(app, &space, backup), Ok)?;
     Ok((space, snapshot.reference))
 }
 
@@ -138,7 +142,7 @@ pub fn problem(error: volumes::Error) -> Problem {
 fn find(app: &App, space: &Doc<Space>, key: &str) -> Result<Snapshot, Problem> {
     let mut found = catalogue::of_space(&app.replica, space.id());
     found.retain(|snapshot| snapshot.reference.id.starts_with(key));
-    if key == "latest" {
+    if key == LATEST {
         found.extend(catalogue::latest(&app.replica, space.id()));
     }
     if found.len() > 1 {

@@ -2,6 +2,7 @@
 
 use std::fmt;
 
+use knot_backups::volumes::{catalogue, gaps};
 use knot_core::{
     id::ServerId,
     model::{
@@ -38,6 +39,7 @@ impl Files {
             replica.record(space.id(), space.placement.server).unwrap_or_default();
         let is_final = |snapshot: &Snapshot| {
             snapshot.space == space.id()
+                && snapshot.is_complete()
                 && snapshot.generation >= status.generation
                 && matches!(snapshot.reason, BackupReason::Stopped | BackupReason::Deleted)
         };
@@ -57,6 +59,13 @@ impl Files {
         plan.notes.push(format!("The space is stopped. Files: {self}."));
         match self {
             Self::Backup(snapshot) => {
+                if !snapshot.is_complete() {
+                    let all = catalogue::of_space(replica, snapshot.space);
+                    plan.notes.push(format!(
+                        "The backup is incomplete: {}.",
+                        gaps::describe(&snapshot, &all)
+                    ));
+                }
                 let (placement, source) =
                     (plan.old.placement, Source::Snapshot(snapshot.reference));
                 set(&mut plan.fields, Space::volumes_reset_at, placement);

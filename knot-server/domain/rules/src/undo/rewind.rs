@@ -4,7 +4,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use knot_backups::volumes::catalogue;
+use knot_backups::volumes::{catalogue, gaps};
 use knot_core::{
     clock::Timestamp,
     id::{Author, ChangeHash, DocId, Id},
@@ -165,7 +165,7 @@ impl Rewind<'_> {
         old: &Doc<E>,
         fields: Fields,
     ) -> Result<Vec<String>, UndeleteError> {
-        let plan = Plan::new(self.keyring, old, fields)?;
+        let plan = Plan::new(self.keyring, old, fields).await?;
         if !self.options.dry_run {
             let mut batch = Batch::new(self.author);
             plan.write(&mut batch);
@@ -267,7 +267,8 @@ impl Rewind<'_> {
     fn list_backups(&mut self) {
         for space in self.replica.list::<Space>() {
             let mut snapshots = catalogue::of_space(self.replica, space.id()).into_iter();
-            if let Some(last) = snapshots.find(|one| one.time <= self.time && one.is_complete()) {
+            if let Some(last) = snapshots.find(|one| one.time <= self.time && gaps::is_useful(one))
+            {
                 self.note(
                     Outcome::Files,
                     space.id(),

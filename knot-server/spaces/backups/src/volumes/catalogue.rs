@@ -9,7 +9,11 @@ use knot_core::{
     schema::Entity as _,
 };
 
-use super::{lineage, retention::share_hour};
+use super::{
+    gaps::{self, Extent},
+    lineage,
+    retention::share_hour,
+};
 
 /// Returns the records of all servers about the backups of a space.
 fn records(replica: &Replica, space: Id<Space>) -> impl Iterator<Item = SpaceBackups> + use<> {
@@ -35,16 +39,23 @@ pub fn of_id(replica: &Replica, space: Id<Space>) -> Vec<Snapshot> {
     snapshots
 }
 
-/// Returns the snapshot that is closest to a space's current files: the newest complete one, or the
-/// one that the space was restored from since. It is incomplete only if there is no other.
+/// Returns the snapshot that is closest to a space's current files: as a rule the newest, or the one that
+/// the space was restored from since. Earlier ones [fill its gaps](gaps::sources).
 pub fn latest(replica: &Replica, space: Id<Space>) -> Option<Snapshot> {
     lineage::ids(replica, space).find_map(|id| latest_of_id(replica, id))
 }
 
+/// Like [`latest`], but passes over the snapshots that could not read a path.
+pub fn latest_at(replica: &Replica, space: Id<Space>, path: &[u8]) -> Option<Snapshot> {
+    let (latest, all) = (latest(replica, space)?, of_space(replica, space));
+    let path = path.strip_prefix(b"/").unwrap_or(path);
+    let mut states = [&latest].into_iter().chain(gaps::earlier(&latest, &all));
+    Some(states.find(|one| !Extent::of(one).lacks(path)).unwrap_or(&latest).clone())
+}
+
 fn latest_of_id(replica: &Replica, id: Id<Space>) -> Option<Snapshot> {
     let snapshots = of_id(replica, id);
-    let mut own = snapshots.iter().filter(|one| one.reason != BackupReason::Archived);
-    let newest = own.clone().find(|one| one.is_complete()).or_else(|| own.next());
+    let newest = gaps::best(&snapshots);
     let space = replica.get(id).or_else(|| replica.deleted(id));
     let restored = space.and_then(|space| match &space.fill.source {
         Source::Snapshot(source)
@@ -64,13 +75,13 @@ pub fn lasting(replica: &Replica, space: Id<Space>) -> Option<Snapshot> {
 }
 
 /// Returns the snapshots that can stand in for a backup of changes, newest first: the earlier
-/// complete ones of its space. Retention may have removed it since this server got the list.
+/// ones of its space. Retention may have removed it since this server got the list.
 pub fn substitutes(replica: &Replica, snapshot: &SnapshotRef) -> Vec<Snapshot> {
     let mut rest = all(replica).into_iter();
     let found = rest.find(|one| one.reference == *snapshot && one.reason == BackupReason::Changed);
     let Some(Snapshot { space, .. }) = found else { return Vec::new() };
     rest.filter(|one| {
-        one.space == space && one.is_complete() && one.reason != BackupReason::Archived
+        one.space == space && gaps::is_useful(one) && one.reason != BackupReason::Archived
     })
     .collect()
 }

@@ -9,10 +9,10 @@ use bytes::Bytes;
 use futures_util::{TryStreamExt as _, stream::BoxStream};
 use knot_core::{
     agent::files::{Entry, Item, Kind, MAX_DATA, Problem, Stamp},
-    model::Tree,
+    model::{SnapshotGaps, Tree},
 };
 
-use super::{node, pipe::Inlet};
+use super::{gaps, node, pipe::Inlet};
 
 /// Maximum size of the files of one tree in bytes, including their holes.
 const MAX_TREE_SIZE: u64 = 4 << 40;
@@ -49,6 +49,7 @@ pub(super) struct Reading {
     pub(super) unreliable: BTreeSet<u64>,
     /// Whether a stream ended early.
     pub(super) interrupted: bool,
+    pub(super) gaps: SnapshotGaps,
     named: Vec<String>,
     unnamed: u64,
 }
@@ -82,12 +83,14 @@ pub(super) struct Feed {
     missing: u64,
     /// The memory that rustic holds for the entries at each depth.
     listings: Vec<usize>,
+    /// The depth of a directory with too many entries, while the rest of them is skipped.
+    overfull: Option<usize>,
 }
 
 impl Feed {
     pub(super) fn new(inlet: Inlet, distrusted: BTreeSet<u64>) -> Self {
         let (reading, root, last, listings) = Default::default();
-        Self { inlet, reading, distrusted, root, last, missing: 0, listings }
+        Self { inlet, reading, distrusted, root, last, missing: 0, listings, overfull: None }
     }
 
     /// Feeds a tree. Trees must come in the order of their paths.
@@ -95,6 +98,8 @@ impl Feed {
         (self.root, self.last) = (tree.to_string(), Entry::default());
         if let Err(cause) = self.items(items).await {
             self.reading.interrupted = true;
+            // The whole tree, because the cut can run through the files of a database.
+            gaps::note(&mut self.reading.gaps, &self.root, b"");
             self.report(format!("this and all later files are missing: {cause}"));
             self.reading.files -= u64::from(std::mem::take(&mut self.missing) > 0);
         }
@@ -113,9 +118,9 @@ impl Feed {
             match item {
                 Item::Entry(mut entry) => {
                     entry.changed.take_if(|_| self.distrusted.contains(&entry.inode));
-                    self.missing = self.entry(entry).await?;
+                    self.missing = self.entry(entry).await;
                 }
-                Item::Unchanged(entry) => drop(self.entry(entry).await?),
+                Item::Unchanged(entry) => drop(self.entry(entry).await),
                 Item::Data(data) => drop(self.content(data).await),
                 Item::Hole(length) => self.hole(length).await,
                 Item::Problem(problem) => self.problem(&problem),
@@ -126,15 +131,18 @@ impl Feed {
     }
 
     /// Feeds an entry, and returns how many bytes of it the snapshot will have.
-    async fn entry(&mut self, entry: Entry) -> Result<u64, String> {
+    async fn entry(&mut self, entry: Entry) -> u64 {
         self.last = entry;
         self.inlet.end_file();
-        self.reserve_memory()?;
+        if !self.reserve_memory() {
+            return 0;
+        }
         let size = if let Kind::File { size } = self.last.kind { size } else { 0 };
         let total = self.reading.roots.entry(self.root.clone()).or_default();
         if size > MAX_TREE_SIZE - *total {
             self.report(format!("a backup takes at most {} TiB of a volume", MAX_TREE_SIZE >> 40));
-            return Ok(0);
+            gaps::note(&mut self.reading.gaps, &self.root, &self.last.path);
+            return 0;
         }
         *total += size;
         self.reading.files += u64::from(self.last.kind != Kind::Directory);
@@ -142,23 +150,30 @@ impl Feed {
         let device = self.reading.roots.len() as u64;
         let node = node::from_entry(path.file_name().unwrap_or_default(), &self.last, device);
         self.inlet.entry(path, node).await;
-        Ok(size)
+        size
     }
 
-    fn reserve_memory(&mut self) -> Result<(), String> {
-        let entry = &self.last;
+    /// Returns whether the directory of the last entry has room for it.
+    fn reserve_memory(&mut self) -> bool {
+        let (entry, depth) = (&self.last, self.last.names().count());
+        self.overfull.take_if(|directory| depth <= *directory);
+        if self.overfull.is_some() {
+            return false;
+        }
         let name = entry.names().last().map_or(0, <[u8]>::len);
         let target = if let Kind::Symlink { target } = &entry.kind { target.len() } else { 0 };
         let attributes = entry.attributes.iter();
         let attributes = attributes.map(|one| size_of_val(one) + one.0.len() + one.1.len());
-        self.listings.resize(entry.names().count() + 1, 0);
+        self.listings.resize(depth + 1, 0);
         if let Some(listing) = self.listings.last_mut() {
             *listing += ENTRY_MEMORY + name + target + attributes.sum::<usize>();
         }
         if self.listings.iter().sum::<usize>() > MAX_LISTING_MEMORY {
-            return Err("the directory has too many entries".to_owned());
+            let path = entry.path.slice(..entry.path.len().saturating_sub(name + 1));
+            self.overfull = Some(depth.saturating_sub(1));
+            self.problem(&Problem { path, cause: "the directory has too many entries".to_owned() });
         }
-        Ok(())
+        self.overfull.is_none()
     }
 
     async fn content(&mut self, piece: Bytes) -> bool {
@@ -183,6 +198,10 @@ impl Feed {
             problem.path == self.last.path && matches!(self.last.kind, Kind::File { .. });
         if is_stored && self.reading.unreliable.len() < MAX_UNRELIABLE {
             self.reading.unreliable.insert(self.last.inode);
+        }
+        match is_stored && problem.cause == Problem::CHANGED {
+            true => self.reading.gaps.changing_files = true,
+            false => gaps::note(&mut self.reading.gaps, &self.root, &problem.path),
         }
         self.reading.report(&format!("{}{problem}", self.root));
     }

@@ -26,6 +26,10 @@ pub(super) fn path(bytes: &[u8]) -> &Path {
     Path::new(OsStr::from_bytes(bytes))
 }
 
+pub(super) fn name(node: &Node) -> Bytes {
+    Bytes::copy_from_slice(node.name().as_bytes())
+}
+
 /// Returns the node of an entry. `device` keeps the hard links of different trees apart.
 pub(super) fn from_entry(name: &OsStr, entry: &Entry, device: u64) -> Node {
     let (kind, type_bit, size) = match &entry.kind {

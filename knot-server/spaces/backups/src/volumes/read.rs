@@ -1,9 +1,9 @@
 //! Reads a snapshot: a directory, a file, or a complete tree as a stream.
 
-use std::{mem, os::unix::ffi::OsStrExt as _, sync::Arc};
+use std::{os::unix::ffi::OsStrExt as _, sync::Arc};
 
 use bytes::Bytes;
-use futures_util::{Stream, StreamExt as _, TryStreamExt as _, stream};
+use futures_util::{Stream, StreamExt as _, stream};
 use knot_core::{
     agent::files::{Entry, Item},
     model::Tree,
@@ -13,29 +13,24 @@ use rustic_core::{
     repofile::{Node, NodeType, SnapshotFile},
 };
 use tokio::sync::mpsc;
-use tokio_util::task::AbortOnDropHandle;
 
 use super::{
-    batch::{Batch, Fetched, Part, read_chunk},
+    batch::read_chunk,
     error::{Error, blocking},
+    layers::Layers,
     node,
     repository::{Indexed, Repository},
 };
 
-/// How many batches are fetched ahead for a restore.
-const BATCHES_AHEAD: usize = 3;
 /// How many chunks are fetched ahead for a single file. A chunk has at most 8 MiB.
 const FILE_AHEAD: usize = 2;
-
-/// A batch that is being fetched. As a task, it continues while the receiver of the stream is slow.
-type Fetching = AbortOnDropHandle<Result<Fetched, Error>>;
 
 /// An open snapshot. Paths in it begin with that of a [`Tree`]. Clones share it.
 #[derive(Clone)]
 pub struct Reader {
     pub(super) snapshot: Arc<SnapshotFile>,
     pub(super) indexed: Indexed,
-    repository: Repository,
+    pub(super) repository: Repository,
 }
 
 impl Reader {
@@ -45,6 +40,13 @@ impl Reader {
         let (snapshot, indexed): (SnapshotFile, _) = opened.await?;
         let snapshot = Arc::new(SnapshotFile { id, ..snapshot });
         Ok(Self { snapshot, indexed: Arc::new(indexed), repository: repository.clone() })
+    }
+
+    /// Opens an earlier snapshot of the same repository, which shares the index.
+    pub(super) async fn open_earlier(&self, id: &str) -> Result<Self, Error> {
+        let id = id.parse::<Id>()?.into();
+        let snapshot: SnapshotFile = self.repository.with(move |open| open.get_file(&id)).await?;
+        Ok(Self { snapshot: Arc::new(SnapshotFile { id, ..snapshot }), ..self.clone() })
     }
 
     /// Returns the trees in the snapshot.
@@ -58,7 +60,7 @@ impl Reader {
     /// [`Error::NotFound`], or the repository cannot be read.
     pub async fn list(&self, path: &[u8]) -> Result<Vec<Entry>, Error> {
         let directory = self.find(path, NodeType::Dir).await?;
-        let entry = |node: Node| node::to_entry(join(b"", &node), &node);
+        let entry = |node: Node| node::to_entry(node::name(&node), &node);
         Ok(self.children(directory.subtree).await?.into_iter().filter_map(entry).collect())
     }
 
@@ -80,71 +82,11 @@ impl Reader {
     /// # Errors
     /// The snapshot lacks the tree, or a part of it is missing or damaged.
     pub async fn send(&self, tree: &Tree, to: mpsc::Sender<Item>) -> Result<(), Error> {
-        let (batches, mut fetching) = mpsc::channel::<Fetching>(BATCHES_AHEAD);
-        let deliver = async move {
-            while let Some(batch) = fetching.recv().await {
-                let fetched = batch.await.map_err(|error| Error::Repository(error.to_string()))?;
-                for item in fetched?.into_items() {
-                    if to.send(item).await.is_err() {
-                        return Ok(());
-                    }
-                }
-            }
-            Ok(())
-        };
-        tokio::try_join!(self.fetch_all(tree, batches), deliver).map(drop)
-    }
-
-    /// Cuts the stream of a tree into batches, and begins to fetch each once the queue has room.
-    async fn fetch_all(&self, tree: &Tree, queue: mpsc::Sender<Fetching>) -> Result<(), Error> {
-        let (mut entries, mut batch) = (self.walk(tree).await?, Batch::default());
-        while let Some((entry, chunks)) = entries.try_next().await? {
-            batch.add(Part::Item(Item::Entry(entry)), &self.indexed)?;
-            let mut chunks = chunks.into_iter();
-            loop {
-                if batch.is_full() && !self.fetch(mem::take(&mut batch), &queue).await {
-                    return Ok(());
-                }
-                let Some(id) = chunks.next() else { break };
-                batch.add(Part::Chunk(id), &self.indexed)?;
-            }
-        }
-        batch.add(Part::Item(Item::End), &self.indexed)?;
-        self.fetch(batch, &queue).await;
-        Ok(())
-    }
-
-    /// Returns `false` if the stream is no longer wanted.
-    async fn fetch(&self, batch: Batch, queue: &mpsc::Sender<Fetching>) -> bool {
-        let Ok(place) = queue.reserve().await else { return false };
-        let fetch = batch.fetch(self.repository.clone(), Arc::clone(&self.indexed));
-        place.send(AbortOnDropHandle::new(tokio::spawn(fetch)));
-        true
-    }
-
-    /// Returns the entries of a tree in the order of a stream, each with its chunks.
-    pub(super) async fn walk(
-        &self,
-        tree: &Tree,
-    ) -> Result<stream::BoxStream<'_, Result<(Entry, Vec<DataId>), Error>>, Error> {
-        let root = self.find(tree.to_string().as_bytes(), NodeType::Dir).await?;
-        // Each pending node has the path of its directory, which the root lacks.
-        let next = move |mut pending: Vec<(Option<Bytes>, Node)>| async move {
-            while let Some((directory, node)) = pending.pop() {
-                let path = directory.map(|directory| join(&directory, &node)).unwrap_or_default();
-                let children = self.children(node.subtree).await?.into_iter().rev();
-                pending.extend(children.map(|child| (Some(path.clone()), child)));
-                if let Some(entry) = node::to_entry(path, &node) {
-                    return Ok(Some(((entry, node.content.unwrap_or_default()), pending)));
-                }
-            }
-            Ok(None)
-        };
-        Ok(stream::try_unfold(vec![(None, root)], next).boxed())
+        Layers::from(self.clone()).send(tree, to).await
     }
 
     /// Returns the node at a path, without following symbolic links.
-    async fn find(&self, path: &[u8], expected: NodeType) -> Result<Node, Error> {
+    pub(super) async fn find(&self, path: &[u8], expected: NodeType) -> Result<Node, Error> {
         let what = if expected == NodeType::Dir { "directory" } else { "file" };
         let missing = || Error::NotFound(what, String::from_utf8_lossy(path).into_owned());
         let subtree = Some(self.snapshot.tree);
@@ -159,7 +101,7 @@ impl Reader {
         if node.node_type == expected { Ok(node) } else { Err(missing()) }
     }
 
-    async fn children(&self, directory: Option<TreeId>) -> Result<Vec<Node>, Error> {
+    pub(super) async fn children(&self, directory: Option<TreeId>) -> Result<Vec<Node>, Error> {
         let Some(directory) = directory else { return Ok(Vec::new()) };
         let indexed = Arc::clone(&self.indexed);
         blocking(move || Ok(indexed.get_tree(&directory)?.nodes)).await
@@ -169,9 +111,4 @@ impl Reader {
         let indexed = Arc::clone(&self.indexed);
         blocking(move || read_chunk(&indexed, id)).await
     }
-}
-
-fn join(directory: &[u8], node: &Node) -> Bytes {
-    let separator: &[u8] = if directory.is_empty() { b"" } else { b"/" };
-    [directory, separator, node.name().as_bytes()].concat().into()
 }

@@ -13,6 +13,8 @@ use knot_core::{
     model::{BACKUP_RULES, BackupReason, Snapshot, SnapshotRef},
 };
 
+use super::gaps;
+
 /// The time between marking a snapshot and removing it.
 const GRACE: Duration = Duration::from_secs(24 * 60 * 60);
 /// Maximum number of marked snapshots. If backups are so frequent, further ones are removed at once.
@@ -78,16 +80,19 @@ impl Rule {
 }
 
 /// Appends a snapshot. If the files were replaced, or a tree has lost half of its size, this
-/// protects the last complete snapshot from before.
+/// protects the last snapshot with all trees from before, and the last complete one.
 pub fn add(snapshots: &mut Vec<Snapshot>, new: Snapshot) {
-    let comparable = |one: &Snapshot| one.is_complete() && one.reason != BackupReason::Archived;
-    if comparable(&new)
-        && let Some(before) = snapshots.iter_mut().rfind(|one| comparable(one))
-    {
-        let is_halved = |(root, size): (_, &u64)| {
-            *size > 0 && new.roots.get(root).is_none_or(|now| *now <= size / 2)
-        };
-        before.protected = before.files_of != new.files_of || before.roots.iter().any(is_halved);
+    for is_good in [Snapshot::is_complete, gaps::has_all_trees] {
+        let comparable = |one: &Snapshot| is_good(one) && one.reason != BackupReason::Archived;
+        if comparable(&new)
+            && let Some(before) = snapshots.iter_mut().rfind(|one| comparable(one))
+        {
+            let is_halved = |(root, size): (_, &u64)| {
+                *size > 0 && new.roots.get(root).is_none_or(|now| *now <= size / 2)
+            };
+            before.protected |=
+                before.files_of != new.files_of || before.roots.iter().any(is_halved);
+        }
     }
     snapshots.push(new);
 }
@@ -104,8 +109,9 @@ pub fn kept(snapshots: &[Snapshot], counts: &BTreeMap<String, u64>) -> BTreeSet<
     for list in [archived, protected, largest] {
         kept.extend(list.into_iter().take(MAX_PROTECTED));
     }
-    // Incomplete snapshots never take the place of complete ones.
-    for all in [own, complete] {
+    // Worse snapshots never take the place of better ones.
+    let with_trees: Vec<_> = own.iter().copied().filter(|one| gaps::has_all_trees(one)).collect();
+    for all in [own, with_trees, complete] {
         let (changes, others): (Vec<_>, Vec<_>) =
             all.iter().copied().partition(|one| one.reason == BackupReason::Changed);
         for rule in Rule::ALL {
@@ -119,6 +125,12 @@ pub fn kept(snapshots: &[Snapshot], counts: &BTreeMap<String, u64>) -> BTreeSet<
         }
     }
     kept.into_iter().map(|one| one.reference.clone()).collect()
+}
+
+/// Returns the snapshots that restores of the `kept` ones need. `all` are those of a space, newest first.
+pub fn needed(all: &[Snapshot], kept: impl Fn(&SnapshotRef) -> bool) -> BTreeSet<SnapshotRef> {
+    let incomplete = all.iter().filter(|one| !one.is_complete() && kept(&one.reference));
+    incomplete.flat_map(|one| gaps::sources(one, all)).map(|one| one.reference.clone()).collect()
 }
 
 /// Returns whether two backups of changes compete for the place of one hour, which the earlier keeps.
@@ -194,7 +206,9 @@ mod tests {
         for new in written {
             let now = new.time;
             add(&mut snapshots, new);
-            let kept = kept(&snapshots, &BTreeMap::new());
+            let mut kept = kept(&snapshots, &BTreeMap::new());
+            let all = Vec::from_iter(snapshots.iter().rev().cloned());
+            kept.extend(needed(&all, |one| kept.contains(one)));
             let due = mark(&mut snapshots, |one| kept.contains(one), now);
             snapshots.retain(|one| !due.contains(&one.reference));
         }
@@ -238,6 +252,20 @@ mod tests {
     fn incomplete_snapshots_do_not_displace_complete_ones() {
         let failing = (3..500).map(|day| Snapshot { problems: vec![String::new()], ..on(day, 9) });
         assert_eq!(remaining((0..3).map(|day| on(day, 9)).chain(failing))[..3], [0, 1, 2]);
+    }
+
+    #[test]
+    fn without_complete_snapshots_the_last_one_with_a_file_remains() {
+        let failing = |day| {
+            let mut gaps = knot_core::model::SnapshotGaps::default();
+            if day > 5 {
+                gaps::note(&mut gaps, "home", b"unreadable");
+            }
+            let bytes = if day > 8 { 10 } else { 100 };
+            Snapshot { problems: vec![String::new()], gaps: Some(gaps.into()), ..on(day, bytes) }
+        };
+        let remaining = remaining((0..200).map(failing));
+        assert!(remaining[..2] == [5, 8] && remaining[2] > 100, "{remaining:?}");
     }
 
     #[test]

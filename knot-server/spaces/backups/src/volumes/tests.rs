@@ -54,13 +54,17 @@ struct Store {
 
 impl Store {
     async fn create() -> Self {
+        Self::named("server-key").await
+    }
+
+    async fn named(name: &str) -> Self {
         let directory = tempfile::tempdir().unwrap();
         let location =
             Location { url: directory.path().display().to_string(), ..Location::default() };
         let bucket = Bucket::open(&location, Uuid::nil()).unwrap();
         let volume_keys = [("key".to_owned(), "secret".to_owned())].into();
         let destination = Destination { location, bucket, volume_keys };
-        let repository = Repository::new(&destination, "server-key", None).unwrap();
+        let repository = Repository::new(&destination, name, None).unwrap();
         repository.create().await.unwrap();
         Self { directory, destination, repository }
     }
@@ -201,4 +205,92 @@ async fn missing_files_are_named_and_a_test_finds_damage() {
         assert!(matches!(damaged, Err(Error::Repository(_))), "{damaged:?}");
         fs::write(&path, intact).unwrap();
     }
+}
+
+/// Returns the items for words such as `directory/`, `file=content`, `unreadable!` and `changing~`.
+fn items(words: &'static str) -> Vec<Item> {
+    let problem = |path: &'static str, cause: &str| {
+        vec![Item::Problem(Problem { path: path.into(), cause: cause.to_owned() })]
+    };
+    let items = words.split(' ').flat_map(|word| {
+        match (word.split_once('='), word.split_at(word.len() - 1)) {
+            (Some((path, content)), _) => {
+                let kind = Kind::File { size: content.len() as u64 };
+                vec![Item::Entry(entry(path.as_bytes(), kind)), Item::Data(content.into())]
+            }
+            (_, (path, "/")) => vec![Item::Entry(entry(path.as_bytes(), Kind::Directory))],
+            (_, (path, "!")) => problem(path, "denied"),
+            (_, (path, _)) => problem(path, Problem::CHANGED),
+        }
+    });
+    items.chain([Item::End]).collect()
+}
+
+/// Restores the first snapshot, and returns the items after the root.
+async fn restored(stores: &[&Store], all: &[Snapshot]) -> Vec<Item> {
+    let open = |one: &Snapshot| {
+        let store = stores.iter().find(|store| store.repository.name == one.reference.repository);
+        let (repository, id) = (store.unwrap().repository.clone(), one.reference.id.clone());
+        async move { Reader::open(&repository, &id).await.unwrap() }
+    };
+    let mut layers = Layers::new(open(&all[0]).await, &all[0]);
+    for source in gaps::sources(&all[0], all) {
+        let reader = match layers.in_repository(&source.reference.repository) {
+            Some(newer) => newer.open_earlier(&source.reference.id).await.unwrap(),
+            None => open(source).await,
+        };
+        layers.add(reader, source);
+    }
+    assert_eq!(layers.trees(), [Tree::Home]);
+    let (sender, mut items) = tokio::sync::mpsc::channel(1_000);
+    layers.send(&Tree::Home, sender).await.unwrap();
+    std::iter::from_fn(|| items.try_recv().ok()).skip(1).collect()
+}
+
+#[tokio::test]
+async fn only_missing_files_come_from_earlier_snapshots() {
+    let (store, other) = tokio::join!(Store::create(), Store::named("other-key"));
+    let first = items("a=1 d/ d/deleted=1 d/x=1 d/y=1 db=1 db-wal=1 e/ e/z=1");
+    let second = items("a=2 d/ d/x=2 d/y! db=2 db-wal=2 e/ e/z=2");
+    let third = items("a! d/ d! db=3 db~ e/ never! thesis=3");
+    let mut interrupted = items("a=4 b=4");
+    interrupted.pop();
+    let mut all = [
+        store.write(&[interrupted], None).await.unwrap(),
+        store.write(&[third.clone(), third.clone(), third], None).await.unwrap(),
+        store.write(&[second], None).await.unwrap(),
+        other.write(&[first], None).await.unwrap(),
+    ];
+    let check = async |all: &[Snapshot], expected| {
+        let mut found = restored(&[&store, &other], all).await;
+        for item in &mut found {
+            if let Item::Entry(entry) = item {
+                entry.changed = Some(FileTime(7, 1));
+            }
+        }
+        assert_eq!(found, items(expected));
+    };
+    assert!(gaps::of(&all[1]).changing_files);
+    check(&all[1..], "a=2 d/ d/x=2 d/y=1 db=3 e/ thesis=3").await;
+    check(&all, "a=2 d/ d/x=2 d/y=1 db=3 e/ thesis=3").await;
+    check(&all[..1], "a=4 b=4").await;
+    all[1].gaps.as_mut().unwrap().partial.insert("home/e".into());
+    check(&all, "a=2 d/ d/x=2 d/y=1 db=3 e/ e/z=2 thesis=3").await;
+}
+
+#[tokio::test]
+async fn every_byte_in_a_name_and_far_times_return_unchanged() {
+    let store = Store::create().await;
+    let entries = (1..=u8::MAX).filter(|byte| *byte != b'/').map(|byte| Entry {
+        path: vec![byte, b'x', b'4', b'1', byte].into(),
+        modified: FileTime((i64::from(byte) - 50) * 1_000_000_007, 999_999_999),
+        attributes: vec![("user.empty".into(), Bytes::new())],
+        ..entry(b"", Kind::File { size: 1 })
+    });
+    let items = entries.clone().flat_map(|one| [Item::Entry(one), Item::Data("1".into())]);
+    let items = [Vec::from_iter(items.chain([Item::End]))];
+    let first = store.write(&items, None).await.unwrap();
+    let unchanged = entries.map(Item::Unchanged).chain([Item::End]).collect();
+    let second = store.write(&[unchanged], Some(&first)).await.unwrap();
+    assert_eq!(store.read(&second).await, items[0]);
 }

@@ -13,6 +13,7 @@ use super::{
     Writer,
     error::{Error, blocking},
     feed::{Feed, MAX_UNRELIABLE, Reading, Source},
+    layers::{Found, Layers},
     pipe::pipe,
     read::Reader,
     repository::Repository,
@@ -82,7 +83,7 @@ impl Draft {
         Ok(Self { added: self.added + growth(&file), file, reading, ..self })
     }
 
-    /// Saves the snapshot, and returns `snapshot` with its address, sizes and further problems.
+    /// Saves the snapshot, and returns `snapshot` with its address, sizes, and further problems and gaps.
     /// `restic` shows `host` and the space's id.
     ///
     /// # Errors
@@ -90,6 +91,11 @@ impl Draft {
     pub async fn commit(self, host: String, mut snapshot: Snapshot) -> Result<Snapshot, Error> {
         let Self { writer, mut file, reading, added } = self;
         snapshot.problems.extend(reading.problems());
+        let mut gaps = snapshot.gaps.take().unwrap_or_default();
+        gaps.missing.extend(reading.gaps.missing);
+        gaps.partial.extend(reading.gaps.partial);
+        gaps.changing_files |= reading.gaps.changing_files;
+        snapshot.gaps = (!snapshot.is_complete()).then_some(gaps);
         let state = if snapshot.is_complete() { "complete" } else { "incomplete" };
         for tag in [&snapshot.space.to_string(), snapshot.reason.as_str(), state] {
             file.tags.add(tag.to_owned());
@@ -122,8 +128,9 @@ impl Parent {
     /// Returns the stamps of the files of a tree that the repository has completely.
     async fn stamps(&self, tree: &Tree) -> Vec<Stamp> {
         let mut stamps = Vec::new();
-        let Ok(mut entries) = self.reader.walk(tree).await else { return stamps };
-        while let Ok(Some((entry, chunks))) = entries.try_next().await {
+        let layers = Layers::from(self.reader.clone());
+        let Ok(mut entries) = layers.walk(tree).await else { return stamps };
+        while let Ok(Some(Found { entry, chunks, .. })) = entries.try_next().await {
             let is_stored = chunks.iter().all(|id| self.reader.indexed.get_index_entry(id).is_ok());
             if is_stored && !self.unreliable.contains(&entry.inode) {
                 stamps.extend(entry.stamp());

@@ -2,10 +2,14 @@
 
 use std::time::Duration;
 
-use knot_backups::volumes::{Draft, Writer, retention::add};
+use bytes::Bytes;
+use knot_backups::volumes::{Draft, Writer, gaps::has_all_trees, retention::add};
 use knot_core::{
     clock::Timestamp,
-    model::{BackupFailure, BackupProgress, BackupReason, Placement, Snapshot, SpaceBackups},
+    model::{
+        BackupFailure, BackupProgress, BackupReason, Placement, Snapshot, SnapshotGaps, Source,
+        SpaceBackups,
+    },
 };
 use parking_lot::Mutex;
 use tokio::time::{sleep, timeout};
@@ -87,6 +91,13 @@ async fn is_unchanged(context: &Context, facts: &Facts, listings: &Listings) -> 
     are_current == Ok(true)
 }
 
+/// What is wrong with a backup, apart from what its streams say.
+#[derive(Default)]
+struct Faults {
+    problems: Vec<String>,
+    gaps: SnapshotGaps,
+}
+
 struct Backup<'a> {
     context: &'a Context,
     facts: &'a Facts,
@@ -98,13 +109,13 @@ struct Backup<'a> {
 
 impl Backup<'_> {
     async fn run(&self) -> Result<Outcome, Failure> {
-        let mut problems = Vec::new();
-        let draft = self.read_between_commands(&mut problems).await;
+        let mut faults = Faults::default();
+        let draft = self.read_between_commands(&mut faults).await;
         let is_interrupted = matches!(&draft, Ok(Some(draft)) if draft.is_interrupted());
         if (is_interrupted || draft.is_err()) && self.is_overtaken() {
             return Ok(Outcome::default());
         }
-        let (snapshot, cause) = match self.commit(draft, problems).await {
+        let (snapshot, cause) = match self.commit(draft, faults).await {
             Ok(snapshot) => {
                 let cause = "reading the files was interrupted, so the backup is incomplete";
                 (snapshot, is_interrupted.then(|| cause.to_owned()))
@@ -147,28 +158,21 @@ impl Backup<'_> {
         now.is_none_or(|now| phase(&now) != phase(self.facts))
     }
 
-    async fn read_between_commands(
-        &self,
-        problems: &mut Vec<String>,
-    ) -> Result<Option<Draft>, Failure> {
+    async fn read_between_commands(&self, faults: &mut Faults) -> Result<Option<Draft>, Failure> {
         // First, so that no paused database waits for the store or for pruning.
         let writer = self.context.backups.writer().await?;
         if !self.is_live() {
-            return self.read(writer, problems).await;
+            return self.read(writer, faults).await;
         }
-        problems.extend(commands::before(self.context, self.facts).await?);
-        let draft = self.read(writer, problems).await;
+        faults.problems.extend(commands::before(self.context, self.facts).await?);
+        let draft = self.read(writer, faults).await;
         let after = commands::after(self.context, self.facts).await;
-        problems.extend(after.unwrap_or_else(|Failure(why)| Some(why)));
+        faults.problems.extend(after.unwrap_or_else(|Failure(why)| Some(why)));
         draft
     }
 
     /// Stores the files in the repository. Returns `None` if the space has no tree.
-    async fn read(
-        &self,
-        writer: Writer,
-        problems: &mut Vec<String>,
-    ) -> Result<Option<Draft>, Failure> {
+    async fn read(&self, writer: Writer, faults: &mut Faults) -> Result<Option<Draft>, Failure> {
         let Self { context, facts, progress, listings, .. } = self;
         let (files, lost) =
             match facts.record.queued.first().filter(|_| self.reason == BackupReason::Archived) {
@@ -180,7 +184,8 @@ impl Backup<'_> {
             let problem = lost.into_iter().next().filter(|_| self.reason != BackupReason::Deleted);
             return problem.map_or(Ok(None), |problem| Err(Failure(problem)));
         }
-        problems.extend(lost);
+        faults.gaps.lost_trees = !lost.is_empty();
+        faults.problems.extend(lost);
         // If the clock was set back, a changed file can have the times of the previous snapshot.
         let previous = facts.record.snapshots.last().filter(|one| one.time <= self.began);
         let source = Counted { files: &files, progress, listings };
@@ -233,7 +238,7 @@ impl Backup<'_> {
     async fn commit(
         &self,
         draft: Result<Option<Draft>, Failure>,
-        mut problems: Vec<String>,
+        Faults { mut problems, mut gaps }: Faults,
     ) -> Result<Option<Snapshot>, Failure> {
         let Some(draft) = draft? else { return Ok(None) };
         let Self { facts, reason, began: time, .. } = *self;
@@ -247,10 +252,17 @@ impl Backup<'_> {
             .record
             .snapshots
             .iter()
-            .rfind(|one| one.is_complete() && one.files_of == files_of);
+            .rfind(|one| has_all_trees(one) && one.files_of == files_of);
         if let Some(good) = good.filter(|good| good.files > 0 && self.progress.lock().files == 0) {
             problems
                 .push(format!("the space has no files, but had {} at {}", good.files, good.time));
+            gaps.missing
+                .extend(self.listings.lock().keys().map(|tree| Bytes::from(tree.to_string())));
+        }
+        if let Source::Snapshot(source) = &facts.space.fill.source
+            && facts.space.fill.placement == files_of
+        {
+            gaps.restored_from = Some(source.clone());
         }
         let snapshot = Snapshot {
             space: facts.id,
@@ -259,6 +271,7 @@ impl Backup<'_> {
             generation,
             files_of,
             problems,
+            gaps: Some(gaps.into()),
             ..Snapshot::default()
         };
         Ok(Some(draft.commit(facts.space.name.clone(), snapshot).await?))

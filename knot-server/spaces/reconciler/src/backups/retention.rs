@@ -69,7 +69,10 @@ pub(super) async fn apply(
     named: &BTreeSet<SnapshotRef>,
 ) -> Result<(), Failure> {
     let due = record::change(context, space, |record| {
-        let kept = kept(&context.replica, space, &record.snapshots, named);
+        let mut kept = kept(&context.replica, space, &record.snapshots, named);
+        if let Some(kept) = kept.as_mut().filter(|_| !record.snapshots.is_empty()) {
+            kept.extend(needed(&context.replica, space, &record.snapshots, kept, named));
+        }
         let is_kept =
             |one: &_| named.contains(one) || kept.as_ref().is_none_or(|all| all.contains(one));
         let has_passed = |since, age| context.replica.has_passed(since, age);
@@ -115,6 +118,22 @@ fn kept(
     let later = later.into_iter().rev().filter_map(record).flat_map(|record| record.snapshots);
     let all: Vec<_> = snapshots.iter().cloned().chain(later).collect();
     Some(retention::kept(&all, &template.backup_keep))
+}
+
+/// Returns the snapshots that fill the gaps of those that remain, also on other servers.
+fn needed(
+    replica: &Replica,
+    space: Id<Space>,
+    own: &[Snapshot],
+    kept: &BTreeSet<SnapshotRef>,
+    named: &BTreeSet<SnapshotRef>,
+) -> BTreeSet<SnapshotRef> {
+    let last = lineage::last_id(replica, space);
+    let is_deleted = replica.tombstone(last).is_some();
+    retention::needed(&catalogue::of_space(replica, last), |snapshot| {
+        let remains = kept.contains(snapshot) || own.iter().all(|one| one.reference != *snapshot);
+        named.contains(snapshot) || (remains && !is_deleted)
+    })
 }
 
 fn is_recently_deleted(replica: &Replica, space: Id<Space>) -> bool {

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use knot_backups::volumes::catalogue;
+use knot_backups::volumes::{catalogue, gaps};
 use knot_core::{
     clock::Timestamp,
     id::Id,
@@ -88,8 +88,30 @@ fn why(replica: &Replica, facts: &Facts, now: Timestamp) -> Option<String> {
             return Some(format!("a backup has been due since {due}"));
         }
     }
-    (stays_incomplete(&facts.record.snapshots, now) && !facts.is_deleted)
-        .then(|| "the last backup is incomplete".to_owned())
+    let snapshots = &facts.record.snapshots;
+    let last = snapshots.iter().rfind(|one| one.reason != BackupReason::Archived)?;
+    (stays_incomplete(snapshots, now) && !facts.is_deleted)
+        .then(|| format!("the last backup is incomplete, because {}", advice(last)))
+}
+
+/// Returns the main fault of an incomplete snapshot, and what ends it.
+fn advice(snapshot: &Snapshot) -> &'static str {
+    let gaps = gaps::of(snapshot);
+    if gaps.lost_trees {
+        "a volume has disappeared; the next start of the space restores it"
+    } else if !gaps::has_all_trees(snapshot) {
+        "a volume could not be read to its end, or all files are gone; check the files of the space"
+    } else if !gaps.missing.is_empty() || !gaps.partial.is_empty() {
+        "some files cannot be read; their owner must make them readable, or remove them"
+    } else if gaps.changing_files {
+        "files change while they are read; pause their program in the template's `backup.before`, \
+         or stop the space"
+    } else if snapshot.gaps.is_some() {
+        "the template's command `backup.before` or `backup.after` fails; correct it"
+    } else {
+        "a command of the template fails, or an older server met a device file; correct the command, \
+         or upgrade the home"
+    }
 }
 
 /// Backups of changes often meet a file that is being written, so they count only after a while.
@@ -102,6 +124,15 @@ fn stays_incomplete(snapshots: &[Snapshot], now: Timestamp) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_advice_fits_the_fault() {
+        let mut snapshot = Snapshot { gaps: Some(Box::default()), ..Snapshot::default() };
+        assert!(advice(&snapshot).contains("`backup.after` fails"));
+        snapshot.roots.insert("home".to_owned(), 1);
+        snapshot.gaps.as_mut().unwrap().missing.insert("home/secret".into());
+        assert!(advice(&snapshot).contains("make them readable"));
+    }
 
     #[test]
     fn incomplete_backups_of_changes_count_after_an_hour() {

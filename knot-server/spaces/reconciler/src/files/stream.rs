@@ -2,13 +2,14 @@
 
 use std::time::Duration;
 
+use bytes::Bytes;
 use knot_core::{
     agent::{
         Answer, Open,
         files::{Item, Problem, Request, Sequence, Stamp, Written, write_stamps},
     },
     net::liveness::PATIENCE,
-    wire::{self, MAX_AGENT_FRAME, read_frame, write_frame},
+    wire::{self, MAX_AGENT_FRAME, read_frame, write_data_frame, write_frame},
 };
 use quinn::{RecvStream, SendStream};
 use serde::de::DeserializeOwned;
@@ -98,9 +99,15 @@ impl<R: AsyncRead + Unpin> Reader<R> {
 
     /// Returns the next item, or `None` in place of [`Item::End`].
     pub(crate) async fn next(&mut self) -> Result<Option<Item>, Failure> {
-        let item = receive(&mut self.from).await?;
-        self.sequence.accept(&item)?;
-        Ok(Some(item).filter(|item| *item != Item::End))
+        loop {
+            let item = receive(&mut self.from).await?;
+            self.sequence.accept(&item)?;
+            match item {
+                Item::Problem(problem) if problem.cause == Problem::DEVICE => {}
+                Item::End => return Ok(None),
+                item => return Ok(Some(item)),
+            }
+        }
     }
 }
 
@@ -131,7 +138,14 @@ impl Writer {
 
     /// Sends any item except for [`Item::End`].
     pub(crate) async fn send(&mut self, item: &Item) -> Result<(), WriteError> {
-        let sent = within(STALL_TIMEOUT, write_frame(&mut self.to, item, MAX_AGENT_FRAME)).await?;
+        let (to, empty) = (&mut self.to, Item::Data(Bytes::new()));
+        let sent = within(STALL_TIMEOUT, async {
+            match item {
+                Item::Data(data) => write_data_frame(to, &empty, data, MAX_AGENT_FRAME).await,
+                item => write_frame(to, item, MAX_AGENT_FRAME).await,
+            }
+        });
+        let sent = sent.await?;
         if matches!(sent, Err(wire::Error::Stream(_))) {
             // A helper that fails stops the stream, and replies with the cause.
             self.outcome().await?;
@@ -153,6 +167,27 @@ impl Writer {
             Written::Failed(problem) => {
                 Err(WriteError::Failed(shorten(&format!("cannot write {problem}"))))
             }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use knot_core::agent::files::Entry;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn a_device_from_an_older_agent_is_not_a_problem() {
+        let problem =
+            |cause: &str| Item::Problem(Problem { path: "a".into(), cause: cause.into() });
+        let root = Item::Entry(Entry::default());
+        let items =
+            [root.clone(), problem("device files are not copied"), problem("no"), Item::End];
+        let frames = items.map(|item| wire::encode_frame(&item, MAX_AGENT_FRAME).unwrap()).concat();
+        let mut reader = Reader { from: frames.as_slice(), sequence: Sequence::default() };
+        for expected in [Some(root), Some(problem("no")), None] {
+            assert_eq!(reader.next().await.ok(), Some(expected));
         }
     }
 }

@@ -5,6 +5,20 @@ use knot_core::{
     model::{NoticeLifetime, NoticeTopic, Snapshot, SpaceNotice, SpaceStatus, SystemVolume, Tree},
 };
 
+/// The text between two messages. Releases up to 0.2 split at it.
+pub(super) const SEPARATOR: &str = "; ";
+
+/// Joins messages, and leaves out repeated ones.
+pub(super) fn join<'a>(messages: impl Iterator<Item = &'a str>) -> String {
+    let mut distinct = Vec::new();
+    for message in messages {
+        if !distinct.contains(&message) {
+            distinct.push(message);
+        }
+    }
+    distinct.join(SEPARATOR)
+}
+
 /// Returns the first notice with this topic.
 pub(crate) fn find(status: &SpaceStatus, topic: NoticeTopic) -> Option<&SpaceNotice> {
     status.notices.iter().find(|notice| notice.topic == topic)
@@ -55,12 +69,27 @@ pub(crate) fn move_ended(cause: &str) -> SpaceNotice {
     new(NoticeTopic::MoveEnded, "", format!("the move ended: {cause}"))
 }
 
+pub(crate) fn restart_refused(is_rebuild: bool, why: &str) -> SpaceNotice {
+    let request = if is_rebuild { "rebuild" } else { "restart" };
+    let message = format!("the {request} was refused, and the space keeps running: {why}");
+    new(NoticeTopic::RestartRefused, "", message)
+}
+
 pub(crate) fn secrets_withheld(names: &[String]) -> SpaceNotice {
     let message = format!(
         "its owner may not use its template, so these secret variables are empty: {}",
         names.join(", ")
     );
     new(NoticeTopic::SecretsWithheld, "", message)
+}
+
+pub(crate) fn parameters_cleared(names: &[String]) -> SpaceNotice {
+    let message = format!(
+        "a change of owner or a reset of the account has cleared these secret parameters: {}; set them \
+         with `knot space parameters`, and restart the space",
+        names.join(", ")
+    );
+    new(NoticeTopic::SecretsWithheld, "parameters", message)
 }
 
 pub(super) fn adopted() -> SpaceNotice {
@@ -81,6 +110,17 @@ pub(crate) fn recovered(backup: Option<&Snapshot>) -> SpaceNotice {
 pub(crate) fn other_backup(time: Timestamp) -> SpaceNotice {
     let message = format!("its files are from {time}: the chosen backup no longer exists");
     new(NoticeTopic::OtherBackup, "", message)
+}
+
+pub(crate) fn older_backup(time: Timestamp, why: &str) -> SpaceNotice {
+    new(NoticeTopic::OtherBackup, "", format!("it has files from {time}: {why}"))
+}
+
+pub(crate) fn incomplete_backup(time: Timestamp, effect: &str) -> SpaceNotice {
+    let message = format!(
+        "it has files from the incomplete backup of {time}: {effect} (see `knot backup ls`)"
+    );
+    new(NoticeTopic::IncompleteBackup, "", message)
 }
 
 pub(crate) fn files_unreadable(first: &str) -> SpaceNotice {
@@ -111,6 +151,10 @@ pub(crate) fn volume_hidden(space: &str, name: &str) -> SpaceNotice {
     new(NoticeTopic::VolumeHidden, &Tree::Volume(name.to_owned()).to_string(), message)
 }
 
+pub(crate) fn system_altered(message: &str) -> SpaceNotice {
+    new(NoticeTopic::SystemAltered, message, message.to_owned())
+}
+
 pub(crate) fn too_many_volumes(maximum: usize) -> SpaceNotice {
     let message =
         format!("its image has more than {maximum} volumes, so a stop empties some of them");
@@ -128,4 +172,13 @@ pub(crate) fn system_reset(
     let (system, why) = (system.describe(), why.replace("; ", ", "));
     let message = format!("{system} was reset, because {why}: its changes are in {path}");
     new(NoticeTopic::SystemReset, &Tree::Volume(previous.to_string()).to_string(), message)
+}
+
+/// Replaces the notice about the reset that has filled the volume `previous`.
+pub(crate) fn system_returned(system: SystemVolume<'_>, previous: &str) -> SpaceNotice {
+    let message = format!(
+        "{} has the changes of {previous} again, because their image is back",
+        system.describe()
+    );
+    new(NoticeTopic::SystemReset, &Tree::Volume(previous.to_owned()).to_string(), message)
 }

@@ -1,6 +1,6 @@
 //! Restores single volumes that have disappeared from the engine, before their space starts.
 
-use knot_backups::volumes::catalogue;
+use knot_backups::volumes::{catalogue, gaps};
 use knot_core::{
     id::{Id, ServerId},
     model::{BackupReason, Placement, Snapshot, Space, Tree},
@@ -8,7 +8,11 @@ use knot_core::{
 };
 use uuid::Uuid;
 
-use super::{discard, progress::Transfer, restore::write_patiently};
+use super::{
+    discard,
+    progress::Transfer,
+    restore::{open_filled, write_patiently},
+};
 use crate::{
     context::Context,
     drivers::Driver,
@@ -52,13 +56,13 @@ pub(crate) async fn restore_missing(
     Ok(())
 }
 
-/// Returns the newest backup that has a tree. One in which it may be incomplete comes last.
+/// Returns the newest backup that has a tree. One that could not read it to its end comes last.
 fn newest_with(context: &Context, space: Id<Space>, tree: &Tree) -> Option<Snapshot> {
     let (replica, root) = (&context.replica, tree.to_string());
     let mut all = catalogue::of_space(replica, space);
     all.retain(|one| one.reason != BackupReason::Archived);
-    all.sort_by_key(|one| !one.is_complete());
-    let mut all = catalogue::latest(replica, space).into_iter().chain(all);
+    all.sort_by_key(|one| gaps::of(one).missing.contains(root.as_bytes()));
+    let mut all = catalogue::latest_at(replica, space, root.as_bytes()).into_iter().chain(all);
     all.find(|one| one.roots.contains_key(&root))
 }
 
@@ -73,7 +77,7 @@ async fn restore(
     let id = space.id();
     // No move has this placement. The plan discards its volume if the restore is interrupted.
     let placement = Placement { term: 0, server: ServerId(Uuid::new_v4()) };
-    let reader = context.backups.patient().open(&snapshot.reference).await?;
+    let reader = open_filled(context, id, snapshot).await?;
     write_patiently(&Transfer::new(context, id, placement), &reader, std::slice::from_ref(tree))
         .await?;
     context.helpers.interrupt(id).await;

@@ -153,9 +153,9 @@ impl Rounds<'_> {
         let mut previous = Duration::MAX;
         for _ in 0..MAX_ROUNDS {
             let began = Instant::now();
-            self.round(false, None).await?;
+            let (has_news, _) = self.round(false, None).await?;
             let took = began.elapsed();
-            if took < SHORT_ROUND || took > previous / 2 {
+            if !has_news || took < SHORT_ROUND || took > previous / 2 {
                 break;
             }
             previous = took;

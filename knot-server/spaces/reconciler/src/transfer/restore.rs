@@ -1,10 +1,10 @@
 //! Restores the files of a snapshot before a space starts.
 
-use knot_backups::volumes::{Reader, catalogue};
+use knot_backups::volumes::{Layers, Repositories, catalogue, gaps};
 use knot_core::{
     agent::files::Item,
     id::Id,
-    model::{SnapshotRef, Source, Space, Stage, Tree},
+    model::{Snapshot, SnapshotRef, Source, Space, Stage, Tree},
     replica::Doc,
     with_causes,
 };
@@ -74,7 +74,7 @@ async fn restore_snapshot(transfer: &Transfer<'_>, snapshot: &SnapshotRef) -> Re
 /// Fills the new volumes of these trees, and starts again if the connection to the helper fails.
 pub(super) async fn write_patiently(
     transfer: &Transfer<'_>,
-    reader: &Reader,
+    reader: &Layers,
     trees: &[Tree],
 ) -> Result<(), Failure> {
     let space = transfer.space;
@@ -97,22 +97,63 @@ async fn open(
     context: &Context,
     space: Id<Space>,
     snapshot: &SnapshotRef,
-) -> Result<Reader, Failure> {
+) -> Result<Layers, Failure> {
     let (backups, replica) = (context.backups.patient(), &context.replica);
     if !backups.has(snapshot).await? {
         for earlier in catalogue::substitutes(replica, snapshot) {
             if backups.has(&earlier.reference).await? {
                 record::warn(context, space, notices::other_backup(earlier.time)).await?;
-                return Ok(backups.open(&earlier.reference).await?);
+                return open_filled(context, space, &earlier).await;
             }
         }
     }
-    Ok(backups.open(snapshot).await?)
+    let among = |all: Vec<Snapshot>| all.into_iter().find(|one| one.reference == *snapshot);
+    match among(catalogue::of_space(replica, space)).or_else(|| among(catalogue::all(replica))) {
+        Some(listed) => open_filled(context, space, &listed).await,
+        None => Ok(backups.open(snapshot).await?.into()),
+    }
+}
+
+/// Opens a snapshot with the earlier ones that fill its gaps. If it is incomplete, a notice tells the users.
+pub(super) async fn open_filled(
+    context: &Context,
+    space: Id<Space>,
+    snapshot: &Snapshot,
+) -> Result<Layers, Failure> {
+    let backups = context.backups.patient();
+    let mut all = catalogue::of_space(&context.replica, snapshot.space);
+    if let Some(why) = gaps::passed_over(snapshot, &all) {
+        record::warn(context, space, notices::older_backup(snapshot.time, &why)).await?;
+    }
+    if snapshot.is_complete() {
+        return Ok(backups.open(&snapshot.reference).await?.into());
+    }
+    // Retention may have removed some since this server got the list.
+    while let Some(gone) = first_gone(&backups, gaps::sources(snapshot, &all)).await? {
+        all.retain(|one| one.reference != gone);
+    }
+    let sources = gaps::sources(snapshot, &all);
+    let layers = backups.open_with(snapshot, &sources).await?;
+    let notice = notices::incomplete_backup(snapshot.time, &gaps::describe(snapshot, &all));
+    record::warn(context, space, notice).await?;
+    Ok(layers)
+}
+
+async fn first_gone(
+    backups: &Repositories,
+    snapshots: Vec<&Snapshot>,
+) -> Result<Option<SnapshotRef>, Failure> {
+    for Snapshot { reference, .. } in snapshots {
+        if !backups.has(reference).await? {
+            return Ok(Some(reference.clone()));
+        }
+    }
+    Ok(None)
 }
 
 async fn write_all(
     transfer: &Transfer<'_>,
-    reader: &Reader,
+    reader: &Layers,
     trees: &[Tree],
 ) -> Result<(), WriteError> {
     let files = transfer.open(trees).await?;
@@ -124,7 +165,7 @@ async fn write_all(
 
 async fn write(
     transfer: &Transfer<'_>,
-    reader: &Reader,
+    reader: &Layers,
     files: &Files,
     tree: &Tree,
 ) -> Result<(), WriteError> {

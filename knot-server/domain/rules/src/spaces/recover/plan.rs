@@ -3,7 +3,7 @@
 use std::collections::HashMap;
 
 use knot_api::{RecoverSpace, Recovery, size};
-use knot_backups::volumes::catalogue;
+use knot_backups::volumes::{catalogue, gaps};
 use knot_core::{
     clock::Timestamp,
     id::{Id, ServerId},
@@ -252,9 +252,12 @@ pub(crate) fn describe(app: &App, space: &Doc<Space>, plan: Result<&Plan, &Probl
         Ok(Files::Backup(snapshot)) => {
             let mut message =
                 format!("gets a backup of {}; later changes are lost", size(snapshot.bytes()));
+            let all = catalogue::of_space(&app.replica, snapshot.space);
             if let Some(problem) = snapshot.problems.first() {
-                message.push_str(&format!(", and the backup is incomplete: {problem}"));
+                let effect = gaps::describe(snapshot, &all);
+                message.push_str(&format!(", and the backup is incomplete: {problem}; {effect}"));
             }
+            message.extend(gaps::passed_over(snapshot, &all).map(|why| format!("; {why}")));
             (Some(snapshot.reference.id.clone()), Some(snapshot.time), message)
         }
     };

@@ -35,9 +35,10 @@ pub async fn directory(
     backup: &str,
     query: &FileQuery,
 ) -> Result<(Doc<Space>, BackupDirectory), Problem> {
-    let (space, snapshot) = find_readable(app, caller, key, backup).await?;
+    let path = unescape(&query.path);
+    let (space, snapshot) = find_readable(app, caller, key, backup, &path).await?;
     let (reader, _slot) = open(app, caller, &snapshot).await?;
-    let all = reader.list(&unescape(&query.path)).await.map_err(problem)?;
+    let all = reader.list(&path).await.map_err(problem)?;
     let next = Some(query.offset.saturating_add(PAGE_SIZE)).filter(|next| *next < all.len());
     let entries = all.iter().skip(query.offset).take(PAGE_SIZE).map(show).collect();
     Ok((space, BackupDirectory { backup: snapshot.id, entries, next }))

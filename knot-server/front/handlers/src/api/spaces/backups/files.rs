@@ -50,7 +50,7 @@ async fn download(
     PathParam((key, backup)): PathParam<(String, String)>,
     QueryParams(FileQuery { path, .. }): QueryParams<FileQuery>,
 ) -> Result<Response, Problem> {
-    let (space, snapshot) = find_readable(&app, &caller, &key, &backup).await?;
+    let (space, snapshot) = find_readable(&app, &caller, &key, &backup, &unescape(&path)).await?;
     let (reader, slot) = open(&app, &caller, &snapshot).await?;
     let (size, content) = reader.file(&unescape(&path)).await.map_err(problem)?;
     let name = path.rsplit('/').next().unwrap_or_default();

@@ -1,0 +1,37 @@
+//! Releases up to 0.2 record the gaps of a snapshot only as sentences.
+
+use bytes::Bytes;
+use knot_core::{
+    agent::files::Problem,
+    model::{Snapshot, SnapshotGaps},
+};
+
+/// Returns the gaps that the problems from a release describe.
+pub(super) fn gaps_in(snapshot: &Snapshot) -> SnapshotGaps {
+    let mut gaps = SnapshotGaps::default();
+    let bytes = |path: &str| Bytes::from(path.to_owned());
+    let roots = || snapshot.roots.keys().map(String::as_str);
+    for problem in &snapshot.problems {
+        let root = roots().find(|root| problem.starts_with(&format!("{root}/")));
+        match (root, problem.split(": ").collect::<Vec<_>>().as_slice()) {
+            (Some(_), [.., Problem::DEVICE]) => {}
+            (Some(_), [.., Problem::CHANGED]) => gaps.changing_files = true,
+            (Some(root), parts) if parts.contains(&"this and all later files are missing") => {
+                gaps.missing.insert(bytes(root));
+            }
+            (Some(_), [path, _]) if !path.contains(['\\', '\u{fffd}']) => {
+                gaps.missing.insert(bytes(path));
+            }
+            // The path is escaped, ambiguous or cut off.
+            (Some(root), _) => gaps.partial.extend([bytes(root)]),
+            _ if problem.starts_with("the command `") => {}
+            _ if problem.starts_with("the space has no files") => {
+                gaps.missing.extend(roots().map(bytes));
+            }
+            // "and 3 more" can stand for any file.
+            _ if problem.starts_with("and ") => gaps.partial.extend(roots().map(bytes)),
+            _ => gaps.lost_trees = true,
+        }
+    }
+    gaps
+}

@@ -1,0 +1,13 @@
+//! Every copy of a user's files is exact, and nothing locks their owner out. These tests use real engines.
+
+mod archives;
+mod carried;
+mod checks;
+mod disk;
+mod generated;
+mod images;
+mod newest;
+mod pair;
+mod rescue;
+mod small_engine;
+mod writers;
