@@ -1,5 +1,6 @@
 //! The document of a space: the state that users ask for, and where it runs.
 
+mod basis;
 mod consent;
 mod copies;
 mod files;
@@ -16,6 +17,7 @@ use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
 pub use self::{
+    basis::StartBasis,
     consent::Consent,
     copies::RestoredCopy,
     files::{FilesStatus, Fill, Incoming, Source, Stage, Tree},
@@ -25,7 +27,7 @@ pub use self::{
     status::{
         Countdowns, Notice, NoticeKind, ScheduleCursor, SpaceHealth, SpaceStatus, StandInStatus,
     },
-    systems::{SystemVolume, SystemsStatus},
+    systems::{DormantSystem, SystemVolume, SystemsStatus},
     volume::{Reattach, Volume, VolumeStatus},
     workspace::{Omission, Repository, WorkspaceStatus},
 };
@@ -305,7 +307,7 @@ crate::entity! {
         /// then the heads of these changes. The home resolves a conflict of `desired` with it.
         desired_after: Field<Vec<String>>,
         /// The newest generation to restart. If two servers accept the same request, both name the
-        /// same generation, and the space restarts once.
+        /// same generation, and the space restarts once. The home lowers it to refuse a request.
         restart: Field<Generation> [LargestWins],
         /// Heads of the template, in hexadecimal, as held by the server that accepted the last
         /// start or restart. The home waits for them before it starts the space.
@@ -325,6 +327,7 @@ crate::entity! {
         /// The repository that the space is a checkout of.
         repository: Field<Option<Repository>>,
         /// The newest generation whose image must not be used again. A request also sets `restart`.
+        /// The home sets it back to `rebuilt` if it refuses the request, or if the reset does not happen.
         rebuild: Field<Generation> [LargestWins],
         /// The owner's consent that the space may use the owner's secrets. See [`Space::valid_consent`].
         consent: Field<Option<Consent>> [RemovalWins],

@@ -55,10 +55,15 @@ pub(crate) async fn run(context: &Context, command: Command) -> Result<(), Failu
                     [] => String::new(),
                     zones => format!(" for {}", zones.join(", ")),
                 };
-                clean(&format!(
+                let done = format!(
                     "Set {}{scope}; spaces use the new value from their next start",
                     response.value.name
-                )) + "\n"
+                );
+                [&done]
+                    .into_iter()
+                    .chain(&response.value.effects)
+                    .map(|line| clean(line) + "\n")
+                    .collect::<String>()
             })
         }
         Command::Ls => list(context).await,

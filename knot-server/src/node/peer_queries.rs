@@ -12,7 +12,7 @@ use futures_util::{
 use knot_core::{
     agent::query::is_checksum,
     id::{ChangeHash, Id, ServerId},
-    model::{Server, Space},
+    model::{Server, Space, User},
     net::{AppStream, Net, OpenStreamError, PeerStatus, RoutedStream, lanes::Lane},
     replica::{CausalityToken, Replica},
     schema::Entity as _,
@@ -25,7 +25,7 @@ use knot_server_monitoring::{
     health::Vitals,
     telemetry::query_span,
 };
-use knot_server_state::app::AgentReader;
+use knot_server_state::app::{AgentReader, AgentWriter};
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 use tokio::{
     io::{AsyncBufReadExt as _, BufReader},
@@ -67,6 +67,10 @@ enum PeerQuery {
     SpaceHeads { space: Id<Space> },
     /// Answered with the bytes of the editor's archive, if the server has it. `knot_reconciler` sends this variant itself.
     Editor { checksum: String },
+    /// Answered with an image of a space, if the engine has it. `knot_reconciler` sends this variant itself.
+    Image { request: knot_reconciler::ImageRequest },
+    /// Asks for the files of a space that does not run. Continues like an SFTP session with an agent.
+    Rescue { space: Id<Space>, user: Id<User> },
 }
 
 /// Answers queries from other servers, until the future is dropped.
@@ -102,6 +106,9 @@ async fn answer(stream: AppStream, node: Node, spaces: HomeQueryServer) {
     // These may leave their stream for others.
     match query {
         PeerQuery::Copy { request } => return spaces.send_files(request, (send, receive)).await,
+        PeerQuery::Rescue { space, user } => {
+            return spaces.rescue(space, user, tokio::io::join(receive, send)).await;
+        }
         PeerQuery::Lane(lane) => return spaces.add_lane(lane, (send, receive)).await,
         _ => {}
     }
@@ -109,6 +116,7 @@ async fn answer(stream: AppStream, node: Node, spaces: HomeQueryServer) {
     let reply = async {
         let frame = match query {
             PeerQuery::Home(query) => return spaces.answer(&query, &mut send).await,
+            PeerQuery::Image { request } => return spaces.send_image(&request, &mut send).await,
             PeerQuery::Editor { checksum } if is_checksum(&checksum) => {
                 let archive =
                     tokio::fs::File::open(spaces.editor_archives().path(&checksum)).await?;
@@ -119,7 +127,10 @@ async fn answer(stream: AppStream, node: Node, spaces: HomeQueryServer) {
                 .await
                 .map(drop);
             }
-            PeerQuery::Editor { .. } | PeerQuery::Copy { .. } | PeerQuery::Lane(_) => return Ok(()),
+            PeerQuery::Editor { .. }
+            | PeerQuery::Copy { .. }
+            | PeerQuery::Rescue { .. }
+            | PeerQuery::Lane(_) => return Ok(()),
             PeerQuery::Log(query) => frame_of(node.activity.answer(peer, query).await),
             PeerQuery::Holds { token } => {
                 let token = CausalityToken::from_text(&token).map_err(io::Error::other)?;
@@ -157,6 +168,21 @@ pub(super) async fn ask_home(
     query: HomeQuery,
 ) -> Result<AgentReader, OpenStreamError> {
     ask(net, home, &PeerQuery::Home(query)).await
+}
+
+/// Asks the home of a space that does not run for its files.
+pub(super) async fn ask_for_files(
+    net: &Net,
+    home: ServerId,
+    space: Id<Space>,
+    user: Id<User>,
+) -> Result<(AgentReader, AgentWriter), OpenStreamError> {
+    let RoutedStream { mut send, receive, .. } = net.open_routed_app_stream(home).await?;
+    let query = PeerQuery::Rescue { space, user };
+    wire::write_frame(&mut send, &query, MAX_UNAUTHENTICATED_FRAME)
+        .await
+        .map_err(io::Error::other)?;
+    Ok((Box::new(receive), Box::new(send)))
 }
 
 /// Sends a query, and waits until its reply begins. Repeats it once if its route falls silent first.

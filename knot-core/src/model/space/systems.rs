@@ -6,8 +6,9 @@
 use std::{collections::BTreeMap, fmt};
 
 use serde::{Deserialize, Serialize};
+use uuid::Uuid;
 
-use crate::clock::Timestamp;
+use crate::{clock::Timestamp, generation::Generation};
 
 /// The meaning of such a name. An empty name of a service stands for the space itself.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -67,6 +68,25 @@ pub struct SystemsStatus {
     pub service_changes: u64,
     /// Whether the last start found that the tag of an image has moved.
     pub has_newer_image: bool,
+    /// The previous changes that become a system again if their image returns, by the name of their volume.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub dormant: BTreeMap<String, DormantSystem>,
+    /// The start that has written `dormant`. A new home takes that from the record with the latest one.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub dormant_at: Option<Generation>,
+}
+
+/// A system that was reset without a request from its users.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+#[non_exhaustive]
+pub struct DormantSystem {
+    /// The [key](crate::agent::system::Origin::key) of its image.
+    pub key: String,
+    /// When another system with the same key took its place, because the version of its image was gone.
+    pub displaced: Option<Timestamp>,
+    /// The engine's id of the system that it is being copied into. That system has no files of its own.
+    pub returning_to: Option<Uuid>,
 }
 
 impl SystemsStatus {

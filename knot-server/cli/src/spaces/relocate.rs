@@ -15,7 +15,7 @@ use tokio::time::sleep;
 
 use super::{
     arguments::{Consent, Move, Recover},
-    wait_and_print,
+    reset_warning, wait_and_print,
 };
 use crate::{
     client::{ApiResponse, Body, Client, EMPTY},
@@ -45,9 +45,13 @@ pub(super) async fn move_to(context: &Context, options: Move) -> Result<(), Fail
         (_, true) => format!(
             "{name} loses all files, unless {to} uses the same engine. {home} archives its {kept}."
         ),
-        _ if before.system.is_some() => {
-            format!("{name} moves to {to} with all its files. Its programs stop.")
+        _ if let Some(warning) = reset_warning(&before) => {
+            format!("{name} moves to {to}, and its programs stop. As on {home}, {warning}.")
         }
+        _ if before.system.is_some() => format!(
+            "{name} moves to {to} with all its files. Its programs stop. If {to} cannot get the \
+             template's images, the move fails before the stop."
+        ),
         _ => format!(
             "{name} moves to {to} with its {kept}. Its programs stop, and any other files are lost."
         ),
@@ -256,7 +260,7 @@ fn describe(recoveries: &[Recovery], now: Option<i64>) -> String {
 }
 
 /// Prints the consequences, and asks for confirmation on a terminal. Returns `false` for a dry run.
-async fn agrees(
+pub(super) async fn agrees(
     context: &Context,
     consent: &Consent,
     raw: &Value,

@@ -317,6 +317,9 @@ pub struct Variable {
     pub value: Option<String>,
     /// Fields with concurrent values.
     pub conflicts: Vec<Conflict>,
+    /// A sentence for each system that the next start resets. Only the response to a new value has them.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub effects: Vec<String>,
 }
 
 /// All variables.

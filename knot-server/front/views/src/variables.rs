@@ -31,5 +31,6 @@ pub fn show(app: &App, doc: &Doc<model::Variable>) -> Variable {
         secret,
         value: (!secret).then(|| doc.value.clone()),
         conflicts,
+        effects: Vec::new(),
     }
 }

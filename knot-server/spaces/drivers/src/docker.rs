@@ -13,7 +13,9 @@ mod binds;
 mod blueprint;
 mod container;
 mod copies;
+mod disk;
 mod editor;
+mod empty;
 mod engine;
 mod find;
 mod firewall;
@@ -30,9 +32,11 @@ mod ownership;
 mod pause;
 mod pull;
 mod pulled;
+mod rescue;
 mod scratch;
 mod services;
 mod settings;
+mod shipped;
 pub mod start;
 mod stop;
 mod supervision;
@@ -47,7 +51,7 @@ use std::time::Duration;
 use futures_util::future::BoxFuture;
 use knot_core::agent::{ADDRESSES_PATH, system::START_LINE};
 use knot_reconciler::drivers::{
-    Driver, Engine, Error, FoundVolume, Gates, Images, Instance, InstanceSpec, Kept, Labels,
+    Disk, Driver, Engine, Error, FoundVolume, Gates, Images, Instance, InstanceSpec, Kept, Labels,
     LeftoversError, MAX_LOG, Owner, Platform, Progress, Services, StartError, StopError, Stopped,
     Systems, VolumeError, VolumeSpec,
 };
@@ -79,6 +83,7 @@ pub struct Docker {
     scratches: scratch::InUse,
     remembered: Remembered,
     paused: pause::Paused,
+    gauge: disk::LastGauge,
     systems: system::Memory,
     machine: OnceCell<Machine>,
     loopback: loopback::Ipv6Loopback,
@@ -125,6 +130,7 @@ impl Docker {
             scratches: scratch::InUse::default(),
             remembered: Remembered::default(),
             paused: pause::Paused::default(),
+            gauge: disk::LastGauge::default(),
             systems: system::Memory::default(),
             machine: OnceCell::new(),
             loopback: loopback::Ipv6Loopback::new(flavour),
@@ -222,7 +228,15 @@ impl Driver for Docker {
         Some(self)
     }
 
+    fn disk(&self) -> Option<&dyn Disk> {
+        Some(self)
+    }
+
     fn gates(&self) -> Option<&dyn Gates> {
+        Some(self)
+    }
+
+    fn rescue(&self) -> Option<&dyn knot_reconciler::drivers::rescue::Rescue> {
         Some(self)
     }
 

@@ -10,14 +10,17 @@
 //! labels match those that the caller names.
 
 mod checks;
+mod disk;
 pub mod error;
 mod gates;
 mod images;
 pub mod instance;
 pub mod powers;
+pub mod rescue;
 pub mod run;
 mod services;
 mod shared;
+mod shipping;
 mod systems;
 pub mod volumes;
 
@@ -29,6 +32,7 @@ use tokio_util::sync::CancellationToken;
 use uuid::Uuid;
 
 pub use self::{
+    disk::{Capacity, Disk},
     error::{Error, LeftoversError, StartError, StopError, VolumeError},
     gates::Gates,
     images::{BuildSpec, ImageDetails, Images, OwnImage},
@@ -39,7 +43,8 @@ pub use self::{
     },
     services::{Check, FailedCheck, FailedService, Readiness, Service, ServiceSpec, Services},
     shared::{DesiredChanges, Inventory, Job},
-    systems::{Fit, Systems},
+    shipping::{Cargo, ImageArchive, Shipping},
+    systems::{Fit, Room, Systems},
     volumes::FoundVolume,
 };
 pub use knot_templates::{ParsePlatformError, Platform};
@@ -78,6 +83,18 @@ pub trait Driver: Send + Sync {
 
     /// Returns the operations on systems, if the engine can keep them.
     fn systems(&self) -> Option<&dyn Systems> {
+        None
+    }
+
+    /// Returns the means to reach the files of a space that cannot start, if the driver has any.
+    #[doc(hidden)]
+    fn rescue(&self) -> Option<&dyn rescue::Rescue> {
+        None
+    }
+
+    /// Returns the operations on the engine's disk, if the driver can measure it.
+    #[doc(hidden)]
+    fn disk(&self) -> Option<&dyn Disk> {
         None
     }
 

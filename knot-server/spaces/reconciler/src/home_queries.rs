@@ -7,22 +7,23 @@ use knot_core::{
     clock::Timestamp,
     generation::Generation,
     id::Id,
-    model::{ObservedState, Server, Space, SpaceStatus},
+    model::{ObservedState, Server, Space, SpaceStatus, User},
     net::lanes::{self, Lane, Streams},
     schema::Entity as _,
     wire::{self, MAX_PEER_FRAME},
 };
 use quinn::{RecvStream, SendStream};
 use serde::{Deserialize, Serialize};
-use tokio::io::{AsyncWrite, AsyncWriteExt as _};
+use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt as _};
 use uuid::Uuid;
 
 use super::{
     context::Context,
     editor::Archives,
+    files::rescue,
     logs::Kind,
     masks,
-    transfer::{self, CopyRequest},
+    transfer::{self, CopyRequest, ImageRequest},
     usage::{Sample, usage_now},
 };
 
@@ -149,6 +150,31 @@ impl HomeQueryServer {
         if is_sent && send.finish().is_ok() {
             send.stopped().await.ok();
         }
+    }
+
+    /// Serves the files of a space that does not run to its owner, as its agent would after [`agent::Open::Sftp`].
+    #[doc(hidden)]
+    pub async fn rescue(
+        &self,
+        space: Id<Space>,
+        user: Id<User>,
+        client: impl AsyncRead + AsyncWrite + Unpin,
+    ) {
+        if let Err(error) = rescue::serve(&self.0, space, user, client).await {
+            tracing::debug!(%space, %error, "a session with the files of a stopped space broke");
+        }
+    }
+
+    /// Sends an image to the new home of a space.
+    ///
+    /// # Errors
+    /// The image cannot be read, or the other server is gone.
+    pub async fn send_image(
+        &self,
+        request: &ImageRequest,
+        send: &mut SendStream,
+    ) -> io::Result<()> {
+        transfer::images::serve(&self.0, request, send).await
     }
 
     /// Adds a lane to the stream of [`Self::send_files`].

@@ -6,6 +6,7 @@
 
 mod affected;
 pub mod backups;
+mod basis;
 mod builds;
 pub mod confinement;
 mod context;
@@ -42,6 +43,7 @@ pub mod secrets;
 mod service;
 pub mod stale;
 pub mod stand_in;
+pub mod stored;
 mod survey;
 mod systems;
 pub mod tally;
@@ -58,7 +60,7 @@ pub use persistence::persistent_paths;
 pub use service::Service;
 pub use survey::last_backup;
 pub use systems::resets;
-pub use transfer::CopyRequest;
+pub use transfer::{CopyRequest, ImageRequest};
 pub use volumes::engine_id;
 
 /// Settings for running spaces.

@@ -26,6 +26,7 @@ use super::{
     host_policy,
     indexes::volumes_of,
     reserved,
+    secrets::parameters::CLEARED,
 };
 
 /// Maximum number of variables that a start waits for.
@@ -308,6 +309,16 @@ pub(crate) fn public_values(replica: &Replica, space: &Doc<Space>, template: &Te
     names
 }
 
+/// Returns the values that the next start on a space's home would fill in. Some are secret.
+pub(crate) fn next_values(keyring: &Keyring, space: &Doc<Space>, template: &Template) -> Names {
+    let replica = keyring.replica();
+    let (mut names, zone) =
+        (public_values(replica, space, template), zone(replica, space.placement.server));
+    variables(keyring, &render::variables(template), &zone, &mut names);
+    parameters(keyring, space, template, Purpose::Helper, &mut names).ok();
+    names
+}
+
 /// Returns the values of the space, template, user and server.
 fn context_values(
     replica: &Replica,
@@ -396,7 +407,8 @@ fn parameters(
         let violation = |why: String| Violation { field: field.clone(), message: why };
         let given = space.parameters.get(&name);
         let secret = parameter.kind == ParameterKind::Secret;
-        let value = match given {
+        let is_cleared = secret && given.is_some_and(|given| given == CLEARED);
+        let value = match given.filter(|_| !is_cleared) {
             Some(given) => match given.parse::<Sealed>() {
                 Ok(sealed) => {
                     let location = SecretLocation { doc: space.id().into(), field: &field };
@@ -414,7 +426,7 @@ fn parameters(
         let stand_in = || parameter.default.clone().or_else(|| parameter.choices.first().cloned());
         let value = if is_strict { value } else { value.filter(is_harmless).or_else(stand_in) };
         let Some(value) = value else {
-            if parameter.required && is_strict {
+            if parameter.required && is_strict && !is_cleared {
                 return Err(violation(format!(
                     "parameter {name} has no value: set one with `knot space parameters`"
                 )));

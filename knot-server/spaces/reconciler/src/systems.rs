@@ -1,13 +1,16 @@
 //! Tells which systems of a space a start would reset, as far as documents and records show that.
 
+use std::cell::LazyCell;
+
 use knot_core::{
     agent::workspace::digest,
     model::{Persist, Space, SpaceStatus, SystemVolume, Template},
-    replica::{Doc, Replica},
+    replica::Doc,
+    secrets::Keyring,
 };
 use knot_templates::render;
 
-use crate::resolved_template::public_values;
+use crate::resolved_template::next_values;
 
 /// The beginning of the keys of images that a repository describes.
 const REPOSITORY: &str = "repository";
@@ -23,9 +26,9 @@ pub(crate) fn key_of_repository(template_image: Option<&str>) -> String {
 }
 
 /// Returns the systems that a start from this template resets, in words such as `the system of service db`.
-/// An image whose name needs a variable counts as unchanged.
+/// An image whose name cannot be filled in counts as unchanged.
 pub fn resets(
-    replica: &Replica,
+    keyring: &Keyring,
     space: &Doc<Space>,
     status: &SpaceStatus,
     template: &Template,
@@ -34,7 +37,8 @@ pub fn resets(
     if keys.is_empty() {
         return Vec::new();
     }
-    let (names, services) = (public_values(replica, space, template), template.declared_services());
+    let (names, services) =
+        (LazyCell::new(|| next_values(keyring, space, template)), template.declared_services());
     let stays = |service: &str, key: &str| {
         let image = match service {
             "" => Some(&template.image),
@@ -42,7 +46,10 @@ pub fn resets(
         };
         let is_key_of = |key: &str| {
             image.is_some_and(|image| {
-                render::text("image", image, &names).ok().is_none_or(|image| key_of(&image) == key)
+                key_of(image) == key
+                    || render::text("image", image, &names)
+                        .ok()
+                        .is_none_or(|image| key_of(&image) == key)
             })
         };
         match key.strip_prefix(REPOSITORY) {

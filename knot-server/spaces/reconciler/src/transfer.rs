@@ -6,6 +6,7 @@
 
 mod compat;
 mod copy;
+pub(crate) mod images;
 mod missing;
 mod original;
 mod other_copy;
@@ -19,7 +20,7 @@ use knot_core::{
     replica::EditError,
 };
 
-pub use self::copy::CopyRequest;
+pub use self::{copy::CopyRequest, images::ImageRequest};
 pub(crate) use self::{
     copy::{receive, serve},
     missing::restore_missing,
@@ -57,8 +58,13 @@ pub(crate) async fn install(
         // From now on, the worker does not archive the home directory as an older one.
         record::write(context, id, FilesEvent::Installed(incoming.clone()).into()).await?;
     }
+    // A copy may start long after its original has gone.
+    let supply = space.awaited_original().and(images::Supply::new(context, &space, &*driver));
     for tree in &incoming.trees {
         let spec = volumes::incoming(context, id, &template, tree, placement);
+        if let Some(supply) = &supply {
+            supply.inherit(&spec).await?;
+        }
         match tree {
             Tree::Home => {
                 driver.install_home(id.uuid(), spec.id, placement.term.saturating_sub(1)).await?

@@ -4,6 +4,7 @@
 //! space still starts, from an earlier image or the template's, and its record names the cause.
 
 mod builder;
+mod check;
 mod construct;
 mod dockerfile;
 mod image_files;
@@ -40,6 +41,7 @@ use self::{builder::Builder, journal::Journal, saved::Saved};
 pub(crate) use self::{
     images::{remove_images, save, sweep},
     layout::Layout,
+    services::registry_of,
     starter::{ServiceNews, report_services},
 };
 use crate::{
@@ -192,9 +194,9 @@ impl<'a> Setup<'a> {
         };
         let instead =
             if previous.is_some() { "its previous image" } else { "the template's image" };
-        let name = &self.space.name;
+        let (name, retry) = (&self.space.name, self.retry_command());
         self.lacks_image(format!(
-            "{why}. The space runs {instead}; run `knot space rebuild {name}` to try again"
+            "{why}. The space runs {instead}; run `knot space {retry} {name}` to try again"
         ));
         match previous {
             Some((saved, image)) => Origin::Repository { saved, image, is_new: false },

@@ -18,14 +18,14 @@ const CHANGE: &str =
     echo staff:x:50: >> /etc/group; rm /bin/yes; touch /tmp/scratch";
 
 /// Returns a scene whose template keeps all files, and has an image whose user is root.
-pub(super) fn as_root(site: Option<Arc<Site>>, lines: &str) -> Option<Scene> {
+pub(crate) fn as_root(site: Option<Arc<Site>>, lines: &str) -> Option<Scene> {
     let mut scene = Scene::new(site, "")?;
     scene.template_image = scene.image.clone();
     scene.apply(&format!("{ALL}{lines}")).unwrap();
     Some(scene)
 }
 
-pub(super) fn running(scene: &Scene) -> String {
+pub(crate) fn running(scene: &Scene) -> String {
     let space = scene.create_with("");
     scene.wait_until_running(&space);
     space
@@ -152,7 +152,7 @@ fn killed_in_between() {
     let steps =
         ["", "the settings have changed", "the container is ready", "the container was started"];
     for (n, step) in steps.into_iter().enumerate() {
-        scene.apply(&format!("{ALL}memory: {}m\n", 300 + n)).unwrap();
+        scene.apply(&format!("{ALL}shm_size: {}m\n", 300 + n)).unwrap();
         let (log, before) =
             (scene.site.cluster.servers[0].data.with_extension("log"), scene.space(&space));
         let count = || std::fs::read_to_string(&log).unwrap().matches(step).count();
@@ -196,7 +196,7 @@ fn new_image() {
     scene.knot(&format!("volume delete {space}:.previous-1"));
     let printed = scene.knot(&format!("space restart {space}"));
     assert!(!printed.contains("hidden") && !printed.contains("reset"), "{printed}");
-    assert_eq!(scene.shell(&space, "ls -A /.previous"), "");
+    scene.shell(&space, "test ! -e /.previous");
 }
 
 #[test]
@@ -211,10 +211,7 @@ fn merged_images() {
         scene.apply(ALL).unwrap();
         scene.knot(&format!("space restart {space}"));
     }
-    assert_eq!(
-        scene.shell(&space, "cat /.previous-1/etc/mark /.previous/etc/mark; test ! -e /etc/mark"),
-        "0\n1\n"
-    );
+    assert_eq!(scene.shell(&space, "cat /etc/mark /.previous/etc/mark"), "0\n1\n");
 }
 
 #[test]
@@ -338,7 +335,7 @@ fn services_keep_their_systems(scene: &Scene) {
     );
     scene.knot(&format!("space restart {space}"));
     assert_eq!(scene.shell(&space, read), format!("dev\nwork\n{}", word.repeat(2)));
-    apply("memory: 400m\n");
+    apply("shm_size: 400m\n");
     scene.knot(&format!("space restart {space}"));
     assert_eq!(scene.shell(&space, read), format!("dev\nwork\n{}", word.repeat(3)));
     scene.knot(&format!("space stop {space}"));

@@ -1,4 +1,4 @@
-//! Says what a change of a template does to the spaces that exist.
+//! Says what a change of a template or of a variable does to the spaces that exist.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -15,6 +15,7 @@ use knot_reconciler::{
 };
 use knot_rights::may_use_template;
 use knot_server_state::app::App;
+use knot_templates::render;
 
 /// Maximum number of spaces that are examined.
 const MAX_EXAMINED: usize = 2_000;
@@ -76,7 +77,7 @@ async fn on_starts(app: &App, before: &Doc<Template>, after: &Template) -> Vec<S
             dropped.entry(volume.name.clone()).or_default().push(space.name.clone());
         }
         let status = app.replica.record(space.id(), space.placement.server).unwrap_or_default();
-        for system in resets(&app.replica, space, &status, after) {
+        for system in resets(app.keys.keyring(), space, &status, after) {
             reset.entry(system).or_default().push(space.name.clone());
         }
         tokio::task::consume_budget().await;
@@ -91,9 +92,7 @@ async fn on_starts(app: &App, before: &Doc<Template>, after: &Template) -> Vec<S
             some_of(spaces)
         )
     });
-    let reset = reset.iter().map(|(system, spaces)| {
-        format!("The next start of {} resets {system}. Its changes stay readable in the space for 30 days.", some_of(spaces))
-    });
+    let reset = reset.iter().map(|(system, spaces)| reset_sentence(system, spaces));
     let outside = (!outside.is_empty()).then(|| {
         format!(
             "A space of this template {}, even if its owner may not use the template. That concerns {}.",
@@ -104,6 +103,35 @@ async fn on_starts(app: &App, before: &Doc<Template>, after: &Template) -> Vec<S
     let rest = (all.count() > MAX_EXAMINED)
         .then(|| format!("Only the first {MAX_EXAMINED} spaces were examined."));
     blocked.chain(dropped).chain(reset).chain(outside).chain(rest).collect()
+}
+
+/// Returns a sentence for each system that the next start resets, among the spaces with a variable in an image's name.
+pub async fn of_variable(app: &App, variable: &str) -> Vec<String> {
+    let (name, mut reset) = (format!("var.{variable}"), Named::new());
+    for template in app.replica.list::<Template>() {
+        let has_it = |image: &str| render::names_in(image).contains(&name);
+        if !has_it(&template.image)
+            && !template.declared_services().values().any(|one| has_it(&one.image))
+        {
+            continue;
+        }
+        let all = Among::Template(template.id()).by_name(&app.replica);
+        for space in all.take(MAX_EXAMINED).iter() {
+            let status = app.replica.record(space.id(), space.placement.server).unwrap_or_default();
+            for system in resets(app.keys.keyring(), space, &status, &template) {
+                reset.entry(system).or_default().push(space.name.clone());
+            }
+            tokio::task::consume_budget().await;
+        }
+    }
+    reset.iter().map(|(system, spaces)| reset_sentence(system, spaces)).collect()
+}
+
+fn reset_sentence(system: &str, spaces: &[String]) -> String {
+    format!(
+        "The next start of {} resets {system}. Its changes stay readable in the space for 30 days.",
+        some_of(spaces)
+    )
 }
 
 /// The names of spaces, by what happens to them.

@@ -56,7 +56,9 @@ async fn set(
 ) -> Result<WithToken<Json<Variable>>, Problem> {
     let committed = variables::set(&app, &caller, name, wanted).await?;
     let variable = app.replica.get(committed.id).ok_or_else(Problem::internal)?;
-    Ok(caller.answer(Json(show(&app, &variable)), &document_token(&variable)))
+    let effects = variables::effects(&app, &variable.name).await;
+    Ok(caller
+        .answer(Json(Variable { effects, ..show(&app, &variable) }), &document_token(&variable)))
 }
 
 async fn delete(

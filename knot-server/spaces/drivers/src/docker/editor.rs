@@ -12,6 +12,7 @@ use knot_reconciler::drivers::{InstanceSpec, Owner};
 use super::{
     Docker,
     agent::{Source, can_write_through_mounts},
+    empty,
     engine::{Access, Client, EngineResult, Entry, Kind},
     scratch::Scratch,
 };
@@ -39,7 +40,7 @@ impl Docker {
     ) -> EngineResult<()> {
         let volume = volume_name(self.owner);
         let user = client.user_of(&volume).await?;
-        let Some((user, image)) = user.and_then(|one| one.id.zip(one.image_id)) else {
+        let Some(user) = user.and_then(|one| one.id) else {
             return Ok(());
         };
         for slot in EDITOR_SLOTS {
@@ -49,6 +50,7 @@ impl Docker {
                 return Ok(());
             }
         }
+        let image = empty::ensure(client).await?;
         let scratch = self.scratch(client, &image, std::slice::from_ref(&volume)).await?;
         let filled =
             fill(client, &scratch.name, &Scratch::path_of(&volume), checksum, archive).await;

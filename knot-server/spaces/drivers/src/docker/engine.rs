@@ -10,14 +10,17 @@ pub(super) mod failure;
 mod flavour;
 mod images;
 mod lenient;
+mod load;
 mod protocol;
+mod root;
 
 use std::{collections::HashMap, sync::Arc, time::Duration};
 
 pub(super) use bollard::errors::Error as Failure;
 use bollard::{
     models::{
-        Network, NetworkCreateRequest, NetworkInspect, SystemInfo, Volume, VolumeCreateRequest,
+        Network, NetworkConnectRequest, NetworkCreateRequest, NetworkDisconnectRequest,
+        NetworkInspect, SystemInfo, Volume, VolumeCreateRequest,
     },
     query_parameters::{
         ListNetworksOptionsBuilder, ListVolumesOptionsBuilder, RemoveVolumeOptions,
@@ -28,6 +31,7 @@ pub(super) use self::{
     archive::{Access, Entry, Kind, Skeleton},
     containers::state,
     flavour::Flavour,
+    root::RootHold,
 };
 use self::{failure::is_missing, protocol::About};
 
@@ -108,6 +112,15 @@ impl Client {
 
     pub(super) async fn create_network(&self, request: NetworkCreateRequest) -> EngineResult<()> {
         change(self.api.create_network(request)).await.map(drop)
+    }
+
+    /// Gives a stopped container the network that has this name now.
+    pub(super) async fn reconnect(&self, id: &str, network: &str) -> EngineResult<()> {
+        let request = NetworkDisconnectRequest { container: id.to_owned(), force: Some(true) };
+        // An interrupted start may have done that.
+        change(self.api.disconnect_network(network, request)).await.ok();
+        let request = NetworkConnectRequest { container: id.to_owned(), endpoint_config: None };
+        change(self.api.connect_network(network, request)).await
     }
 
     /// Removes a network if it exists.

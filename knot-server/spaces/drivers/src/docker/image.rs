@@ -10,12 +10,13 @@ use knot_reconciler::drivers::{
 use tokio::time::Instant;
 
 use super::{
+    empty,
     engine::{
         Client, EngineResult, STALL_TIMEOUT,
         failure::{engine_message, is_invalid, is_missing, is_timeout, needs_login},
     },
     pull::Pull,
-    pulled,
+    pulled, shipped,
 };
 
 /// How long a registry may send nothing if the engine has an earlier version of the image.
@@ -97,6 +98,10 @@ pub(super) async fn ensure(
         true => unavailable(engine_message(&failure)),
         false => client.flavour.engine("look for the image", failure).into(),
     };
+    if spec.image == empty::NAME {
+        let id = empty::ensure(client).await.map_err(failed)?;
+        return inspect(client, &id).await.map_err(failed);
+    }
     let present = match inspect(client, &name).await {
         Ok(image) if policy == PullPolicy::Always && can_move(&name, &image.origins) => {
             if !pulled::is_from_registry(client, &name, &image.id).await {
@@ -106,6 +111,14 @@ pub(super) async fn ensure(
             image
         }
         Err(failure) if is_missing(&failure) => {
+            if let Some(image) = shipped::find(client, &name).await.map_err(failed)? {
+                if policy == PullPolicy::Always
+                    && fetch(client, &name, login, REGISTRY_TIMEOUT, progress).await.is_ok()
+                {
+                    return inspect(client, &name).await.map_err(failed);
+                }
+                return Ok(image);
+            }
             if policy == PullPolicy::Never {
                 return Err(unavailable("the template has `pull: never`".to_owned()));
             }

@@ -8,7 +8,7 @@ use futures_util::{future::BoxFuture, stream::BoxStream};
 use knot_core::clock::Timestamp;
 use knot_reconciler::drivers::{
     BuildSpec, Error, ImageDetails, Images, InstanceSpec, Labels, OwnImage, Progress, RegistryAuth,
-    StartError, State, error::is_rate_limit,
+    Shipping, StartError, State, error::is_rate_limit,
 };
 use uuid::Uuid;
 
@@ -23,6 +23,7 @@ use super::{
     labels::DESCRIPTION,
     network,
     survey::Survey,
+    user::UserSpec,
 };
 
 /// The variable that engines add if an image lacks it.
@@ -125,6 +126,20 @@ impl Images for Docker {
         }))
     }
 
+    fn has_user<'a>(&'a self, image: &'a str, user: &'a str) -> BoxFuture<'a, Result<bool, Error>> {
+        Box::pin(self.ask("read the users of an image", move |client| async move {
+            if UserSpec::new(user).is_root() {
+                return Ok(true);
+            }
+            let mut image = image::inspect(&client, image).await?;
+            user.clone_into(&mut image.user);
+            let mut survey = Survey::new(self, &client, &image, Vec::new());
+            let found = survey.user().await;
+            survey.end().await;
+            Ok(found?.is_some())
+        }))
+    }
+
     fn build<'a>(
         &'a self,
         spec: BuildSpec<'a>,
@@ -159,6 +174,10 @@ impl Images for Docker {
             }
             Ok(())
         }))
+    }
+
+    fn shipping(&self) -> Option<&dyn Shipping> {
+        Some(self)
     }
 
     fn list_own(&self) -> BoxFuture<'_, Result<Vec<OwnImage>, Error>> {

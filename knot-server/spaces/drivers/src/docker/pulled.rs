@@ -38,6 +38,7 @@ async fn digests_prove_nothing(client: &Client) -> bool {
     words.any(|word| word.starts_with("io.containerd.snapshotter"))
 }
 
-fn tag(name: &str) -> String {
+/// Returns a tag that stands for a full name.
+pub(super) fn tag(name: &str) -> String {
     Sha256::digest(name).iter().take(16).map(|byte| format!("{byte:02x}")).collect()
 }

@@ -7,7 +7,7 @@ use futures_util::{future::BoxFuture, stream::BoxStream};
 use knot_core::clock::Timestamp;
 use uuid::Uuid;
 
-use super::{Error, InstanceSpec, Progress, RegistryAuth, StartError};
+use super::{Error, InstanceSpec, Progress, RegistryAuth, Shipping, StartError};
 
 /// Fetches, builds and saves images. Like [`Driver`](super::Driver), it may be dropped in any call.
 ///
@@ -53,6 +53,19 @@ pub trait Images: Send + Sync {
         user: &'a str,
     ) -> BoxFuture<'a, Result<Option<String>, Error>>;
 
+    /// Returns whether a container of an image can run as a user, which has the notation of `USER`. A driver
+    /// that cannot tell returns `true`.
+    ///
+    /// # Errors
+    /// The engine fails.
+    fn has_user<'a>(
+        &'a self,
+        _image: &'a str,
+        _user: &'a str,
+    ) -> BoxFuture<'a, Result<bool, Error>> {
+        Box::pin(async { Ok(true) })
+    }
+
     /// Builds an image from a tar archive, without layers of earlier builds. A dropped call ends the
     /// build, and removes its layers.
     ///
@@ -77,6 +90,11 @@ pub trait Images: Send + Sync {
     /// # Errors
     /// The engine fails.
     fn keep<'a>(&'a self, image: &'a str, short: &'a str) -> BoxFuture<'a, Result<(), Error>>;
+
+    /// Returns the operations that carry images to other engines, if the engine has them.
+    fn shipping(&self) -> Option<&dyn Shipping> {
+        None
+    }
 
     /// Returns all short names.
     ///

@@ -25,12 +25,13 @@ use tokio::{
 };
 use uuid::Uuid;
 
-use super::{progress::Transfer, reply::Reply};
+use super::{images::Arrival, progress::Transfer, reply::Reply};
 use crate::{
     context::Context,
     failure::Failure,
-    files::{self, BUFFER, Files, OpenError, Reader, WriteError, buffered, shorten},
+    files::{self, BUFFER, Files, OpenError, Reader, Storage, WriteError, buffered, shorten},
     plan::{MOVE_DEADLINE, STOP_DEADLINE, copying_move},
+    record::{self, FilesEvent},
 };
 
 /// After a round that is this short, the home may stop the space.
@@ -155,7 +156,7 @@ impl Receiver<'_> {
         let _permit = self.transfer.context.moves.acquire().await?;
         let late =
             |_| Failure("copying took too long; remove files, and move the space again".to_owned());
-        timeout(ROUNDS_DEADLINE, self.catch_up()).await.map_err(late)??;
+        timeout(ROUNDS_DEADLINE, self.prepare()).await.map_err(late)??;
         self.transfer.set_stage(Stage::CaughtUp).await?;
         let mut changes = self.transfer.context.replica.watch(&[Space::KIND]);
         let stopped = timeout(STOP_DEADLINE, async {
@@ -164,7 +165,28 @@ impl Receiver<'_> {
             }
         });
         stopped.await.map_err(|_| Failure("the home did not stop the space in time".to_owned()))?;
-        self.complete_round(true).await.map(drop)
+        self.complete_round(true).await?;
+        // With these, the new home announces a reset even before its first start.
+        let Transfer { context, space, .. } = *self.transfer;
+        let home: SpaceStatus = context.replica.record(space, self.home()).unwrap_or_default();
+        Ok(record::write(context, space, FilesEvent::Systems(home.files.systems).into()).await?)
+    }
+
+    /// Gets the images and most files, while the space runs.
+    async fn prepare(&mut self) -> Result<(), Failure> {
+        let Transfer { context, space, placement, .. } = *self.transfer;
+        let storage = Storage::of(context, space).await?;
+        let Some(arrival) = Arrival::new(context, &storage, placement)? else {
+            return self.catch_up().await;
+        };
+        arrival.provide_named().await?;
+        self.catch_up().await?;
+        // Only its files tell which image a system has.
+        let trees = Vec::from_iter(self.known.keys().cloned());
+        if arrival.provide_bases(&trees).await? {
+            self.catch_up().await?;
+        }
+        arrival.check_room(&trees).await
     }
 
     async fn catch_up(&mut self) -> Result<(), Failure> {

@@ -140,7 +140,7 @@ impl Construction<'_> {
                 images.provide(&setup.plain, &Progress::ignored()).await?,
             ),
         };
-        let services = self.service_images(&project, &path, &mut omissions).await;
+        let services = self.service_images(&project, &path, &mut omissions).await?;
         project.services.retain(|name, _| services.contains_key(name));
         for path in project.writable_sources() {
             project.note_source(&path, self.builder.look_at(&path).await);
@@ -241,18 +241,22 @@ impl Construction<'_> {
         Ok(content)
     }
 
-    /// Returns the ids of the services' images. The space starts without a service whose image fails.
+    /// Returns the ids of the services' images. The space starts without a service whose image fails, unless
+    /// that would reset the service's system.
     async fn service_images(
         &self,
         project: &Project,
         path: &str,
         omissions: &mut Vec<Omission>,
-    ) -> BTreeMap<String, String> {
+    ) -> Result<BTreeMap<String, String>, Failure> {
         let mut ids = BTreeMap::new();
         for (name, base) in &project.services {
             match self.image(project, base, name, path, omissions).await {
                 Ok(image) => ids.extend(image.map(|(_, image)| (name.clone(), image.id))),
                 Err(Failure(why)) => {
+                    if self.setup.needs_described_image(name).await? {
+                        return Err(Failure(format!("service {name} has no image: {why}")));
+                    }
                     let why = format!("{why}; then rebuild the space");
                     let message = format!("service {name} has no image: {why}");
                     self.setup.journal.problem(SetupProblemKind::NoImage, name, message);
@@ -264,7 +268,7 @@ impl Construction<'_> {
                 }
             }
         }
-        ids
+        Ok(ids)
     }
 
     /// Fetches or builds the image of the space, or of the `service` with this name. Returns it with its
@@ -286,7 +290,13 @@ impl Construction<'_> {
         let beyond = "the template drops capabilities, chooses a runtime or limits `outgoing`, and a build would \
                       ignore that; name an image, or use another template";
         let beyond = (is_build && !self.setup.allows_builds()).then(|| beyond.to_owned());
-        if let Some(why) = beyond.or_else(|| self.denial(wanted)) {
+        let is_needed = self.setup.needs_described_image(service).await?;
+        if let Some(why) =
+            beyond.or_else(|| self.denial(wanted, if is_needed { "restart" } else { "rebuild" }))
+        {
+            if is_needed {
+                return Err(Failure(format!("{name}: {why}")));
+            }
             let what = match service {
                 "" => format!("{name}, in whose place the space runs the template's image"),
                 _ => format!("service {service}, from {name}"),
@@ -339,13 +349,18 @@ impl Construction<'_> {
         hosts.find(|host| !entries.iter().any(|entry| entry.covers(host)))
     }
 
-    /// Returns what an admin must do, if the template or the host policy does not grant all of this.
-    pub(super) fn denial(&self, wanted: impl IntoIterator<Item = EngineAccess>) -> Option<String> {
+    /// Returns what an admin must do, if the template or the host policy does not grant all of this. `command`
+    /// applies the change to the space.
+    pub(super) fn denial(
+        &self,
+        wanted: impl IntoIterator<Item = EngineAccess>,
+        command: &str,
+    ) -> Option<String> {
         let wanted = Vec::from_iter(wanted);
         if let Some(host) = self.unlisted(&wanted) {
             return Some(format!(
                 "the space may not connect to {host}: ask an admin to add it to `outgoing` of the template, \
-                 and rebuild the space"
+                 and {command} the space"
             ));
         }
         let policy = host_policy::current(&self.setup.context.replica);
@@ -362,7 +377,7 @@ impl Construction<'_> {
         (!elements.is_empty()).then(|| {
             format!(
                 "the host policy does not allow it: ask an admin to run `knot host-policy allow {}`, and \
-                 rebuild the space",
+                 {command} the space",
                 elements.join(" ")
             )
         })

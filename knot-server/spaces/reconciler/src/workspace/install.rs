@@ -89,7 +89,9 @@ impl Construction<'_> {
         while let Some(wanted) = resolver.wanted() {
             let package = match &wanted.source {
                 Source::Oci { host, .. } | Source::Tarball { host, .. } => {
-                    if let Some(why) = self.denial([EngineAccess::Registry(host.clone())]) {
+                    if let Some(why) =
+                        self.denial([EngineAccess::Registry(host.clone())], "rebuild")
+                    {
                         resolver.omit(&why);
                         continue;
                     }

@@ -264,7 +264,7 @@ pub(super) fn restart(policy: knot_devcontainer::Restart) -> Restart {
 }
 
 /// Returns the host in the name of an image; `None` for the default registry.
-fn registry_of(image: &str) -> Option<&str> {
+pub(crate) fn registry_of(image: &str) -> Option<&str> {
     image
         .split_once('/')
         .map(|(host, _)| host)

@@ -2,9 +2,12 @@
 //!
 //! A reset destroys nothing: it first writes the changes into a volume, which the space then mounts.
 
+mod dormant;
+
 use std::{collections::BTreeMap, time::Duration};
 
 use knot_core::{
+    agent::system,
     id::Author,
     model::{
         Persist, PullPolicy, SetupProblemKind, Space, SystemVolume, SystemsStatus, Tree, Volume,
@@ -15,17 +18,16 @@ use knot_core::{
 use super::{Origin, Setup, services::Wanted};
 use crate::{
     drivers::{Fit, InstanceSpec, Progress, StartError, SystemSpec, Systems, VolumeSpec},
-    failure::Failure,
+    failure::{Failure, StartFailure},
     indexes::volumes_of,
-    record::{self, FilesEvent, notices},
+    record::{self, notices},
     systems::{key_of, key_of_repository},
-    volumes,
+    transfer::images::Supply,
+    volumes::{self, PREVIOUS_PATH},
 };
 
-/// The mount point of the space's newest previous changes.
-const PREVIOUS_PATH: &str = "/.previous";
 /// How long previous changes stay. The first start after that removes them.
-const RETENTION: Duration = Duration::from_secs(30 * 24 * 3_600);
+pub(super) const RETENTION: Duration = Duration::from_secs(30 * 24 * 3_600);
 
 /// The volumes and notices that systems add to a layout.
 #[derive(Default)]
@@ -44,7 +46,7 @@ impl Setup<'_> {
         spec: &mut InstanceSpec,
         services: &mut [Wanted],
         progress: &Progress,
-    ) -> Result<Additions, Failure> {
+    ) -> Result<Additions, StartFailure> {
         let Some(engine) = self.driver.systems() else { return Ok(Additions::default()) };
         self.name_systems(origin, spec, services);
         let known = self.system_volumes();
@@ -55,8 +57,13 @@ impl Setup<'_> {
         let is_makeshift =
             self.journal.problems().iter().any(|one| may_change_images(one.kind, has_config));
         let is_rebuild = self.space.rebuild > self.space.rebuilt && !is_makeshift;
-        let (mut record, mut additions) =
-            (record::read(self.context, self.space.id()).files.systems, Additions::default());
+        let (mut record, mut additions) = (self.systems_record(), Additions::default());
+        if is_rebuild {
+            record.dormant.clear();
+            self.write_systems(&record).await?;
+        }
+        self.resume_returns(engine, &mut record).await?;
+        let candidates = record.dormant.clone();
         record.has_newer_image = false;
         let helper_image = spec.image.clone();
         for volume in &known {
@@ -74,11 +81,13 @@ impl Setup<'_> {
             };
             let mut user = user.filter(|container| container.system.is_some());
             let fit = match user.as_deref() {
-                Some(container) => match engine.examine(container, progress).await {
-                    // The start of this service reports that.
-                    Err(StartError::Image { .. }) if !service.is_empty() => continue,
-                    fit => Some(fit?),
-                },
+                Some(container) => {
+                    match self.examine_system(engine, container, is_rebuild, progress).await? {
+                        // The start of this service reports that.
+                        Err(StartError::Image { .. }) if !service.is_empty() => continue,
+                        fit => Some(fit?),
+                    }
+                }
                 None => None,
             };
             let why = match &fit {
@@ -103,7 +112,15 @@ impl Setup<'_> {
                 }
                 continue;
             }
-            self.reset(engine, volume, &why, &helper_image, progress).await?;
+            let next = user.as_deref().and_then(|one| Some(one.system.as_ref()?.key.as_str()));
+            let dormant = if is_rebuild { None } else { self.as_dormant(service, next).await? };
+            if let Some(name) =
+                self.set_aside(engine, service, &why, &helper_image, progress).await?
+            {
+                record.dormant.extend(dormant.map(|dormant| (name, dormant)));
+                self.write_systems(&record).await?;
+                engine.reset(&self.system_of(service)).await?;
+            }
             record.keys.remove(service);
             // The other services are measured again after their start.
             *if service.is_empty() { &mut record.changes } else { &mut record.service_changes } = 0;
@@ -121,15 +138,74 @@ impl Setup<'_> {
         }
         spec.launch.keeps_system = spec.system.is_some();
         let of_services = services.iter().map(|one| (one.spec.name.as_str(), &one.spec.container));
-        for (service, container) in [("", &*spec)].into_iter().chain(of_services) {
+        let containers = Vec::from_iter(of_services.chain([("", &*spec)]));
+        for (service, container) in containers {
+            if !is_makeshift {
+                self.wake(engine, (service, container), &candidates, &mut record, progress).await?;
+            }
             if let Some(SystemSpec { volume, key, .. }) = &container.system {
                 record.keys.insert(service.to_owned(), key.clone());
                 additions.volumes.insert(volume.name.clone(), format!("/{}", volume.name));
             }
         }
         self.add_previous(&mut record, &mut additions).await?;
-        record::write(self.context, self.space.id(), FilesEvent::Systems(record).into()).await?;
+        self.write_systems(&record).await?;
         Ok(additions)
+    }
+
+    /// Returns whether a system would be reset unasked if its container did not get the image that the repository describes.
+    pub(super) async fn needs_described_image(&self, service: &str) -> Result<bool, Failure> {
+        Ok(self.keeps_systems()
+            && self
+                .origin_of(service)
+                .await?
+                .is_some_and(|origin| origin.key == key_of_repository(None)))
+    }
+
+    /// Returns the subcommand of `knot space` that repeats a failed build, and resets nothing unasked.
+    pub(super) fn retry_command(&self) -> &'static str {
+        let keys = record::read(self.context, self.space.id()).files.systems.keys;
+        // On a new home, the record has no keys yet.
+        let is_built = keys.get("").is_none_or(|key| *key != key_of(&self.template.image));
+        if self.keeps_systems() && is_built { "restart" } else { "rebuild" }
+    }
+
+    fn keeps_systems(&self) -> bool {
+        self.template.persist == Persist::All
+            && self.space.rebuild <= self.space.rebuilt
+            && !self.system_volumes().is_empty()
+    }
+
+    /// Gets the image of a system, and compares it with that of its container. A rebuild asks nobody for the old image.
+    async fn examine_system(
+        &self,
+        engine: &dyn Systems,
+        container: &InstanceSpec,
+        is_rebuild: bool,
+        progress: &Progress,
+    ) -> Result<Result<Fit, StartError>, Failure> {
+        let mut container = container.clone();
+        if let Some(system) = container.system.as_mut().filter(|_| is_rebuild) {
+            system.may_fetch = false;
+        } else if let Some(supply) = self.supply() {
+            Box::pin(supply.provide_base(&container, progress)).await?;
+        }
+        Ok(engine.examine(&container, progress).await)
+    }
+
+    fn supply(&self) -> Option<Supply<'_>> {
+        Supply::new(self.context, self.space, &**self.driver)
+    }
+
+    fn system_of(&self, service: &str) -> VolumeSpec {
+        self.volume_named(&SystemVolume::Current(service).to_string())
+    }
+
+    async fn origin_of(&self, service: &str) -> Result<Option<system::Origin>, Failure> {
+        let Some(shipping) = self.driver.images().and_then(|images| images.shipping()) else {
+            return Ok(None);
+        };
+        Ok(shipping.origin(self.system_of(service).id).await?)
     }
 
     fn name_systems(&self, origin: &Origin, spec: &mut InstanceSpec, services: &mut [Wanted]) {
@@ -137,7 +213,7 @@ impl Setup<'_> {
             return;
         }
         let system = |service: &str, key: String, is_whole: bool| SystemSpec {
-            volume: self.volume_named(&SystemVolume::Current(service).to_string()),
+            volume: self.system_of(service),
             key,
             is_whole,
             may_fetch: self.template.pull != Some(PullPolicy::Never) && !is_whole,
@@ -163,7 +239,7 @@ impl Setup<'_> {
         self.template.persist == Persist::All && self.template.runtime.is_empty()
     }
 
-    fn volume_named(&self, name: &str) -> VolumeSpec {
+    pub(super) fn volume_named(&self, name: &str) -> VolumeSpec {
         let (space, id) = (self.space.id(), Volume::id_of(self.space.id(), name));
         let known = self.context.replica.get(id).as_deref().cloned().unwrap_or_default();
         let engine = known.engine_id_since(id, self.space.volumes_reset_at);
@@ -171,7 +247,7 @@ impl Setup<'_> {
     }
 
     /// Returns the systems and previous changes that have held files since the space got its volumes.
-    fn system_volumes(&self) -> Vec<Doc<Volume>> {
+    pub(super) fn system_volumes(&self) -> Vec<Doc<Volume>> {
         let mut all = volumes_of(&self.context.replica, self.space.id());
         all.retain(|volume| {
             SystemVolume::parse(&volume.name).is_some()
@@ -184,33 +260,30 @@ impl Setup<'_> {
         all
     }
 
-    async fn reset(
+    /// Writes the changes of a system into a new volume, and returns its name; `None` if the system is new.
+    async fn set_aside(
         &self,
         engine: &dyn Systems,
-        volume: &Volume,
+        service: &str,
         why: &str,
         image: &str,
         progress: &Progress,
-    ) -> Result<(), Failure> {
-        let Some(system @ SystemVolume::Current(service)) = SystemVolume::parse(&volume.name)
-        else {
-            return Ok(());
-        };
+    ) -> Result<Option<String>, StartFailure> {
+        let system = SystemVolume::Current(service);
         let all = volumes_of(&self.context.replica, self.space.id());
         let last = all.iter().filter_map(|one| number_of(&one.name)).max().unwrap_or(0);
         let previous = SystemVolume::Previous(last.saturating_add(1), service);
-        let (current, aside) =
-            (self.volume_named(&volume.name), self.volume_named(&previous.to_string()));
+        let (current, aside) = (self.system_of(service), self.volume_named(&previous.to_string()));
         progress.line(format!("resetting {}, because {why}", system.describe()));
         if !engine.set_aside(current.id, &aside, image).await? {
-            return Ok(());
+            return Ok(None);
         }
         volumes::declare(self.context, self.space, self.template, &aside).await?;
         let path =
             if service.is_empty() { PREVIOUS_PATH.to_owned() } else { format!("/{previous}") };
         let notice = notices::system_reset(system, why, previous, &path);
         record::warn(self.context, self.space.id(), notice).await?;
-        Ok(engine.reset(&current).await?)
+        Ok(Some(aside.name))
     }
 
     async fn mark_rebuilt(&self) -> Result<(), Failure> {

@@ -2,7 +2,10 @@
 //! matched here.
 
 use knot_core::with_causes;
-use knot_reconciler::drivers::{Error, StartError, error::EngineErrorExt as _};
+use knot_reconciler::drivers::{
+    Error, StartError,
+    error::{EngineErrorExt as _, agent_failed, mount_failed},
+};
 
 use super::{Failure, flavour::Flavour};
 
@@ -61,6 +64,13 @@ pub(crate) fn needs_login(cause: &str) -> bool {
     REFUSALS.iter().any(|words| lower_case.contains(words))
 }
 
+/// Returns whether a registry has answered that it lacks an image. Docker has the same status for a refused login,
+/// and Podman passes on only the registry's error code.
+pub(crate) fn registry_lacks_image(failure: &Failure) -> bool {
+    let message = engine_message(failure);
+    (is_missing(failure) || message.contains(": manifest unknown")) && !needs_login(&message)
+}
+
 /// Returns a failure of an engine that responds.
 pub(crate) fn refusal(message: &str) -> Failure {
     Failure::DockerStreamError { error: message.to_owned() }
@@ -86,7 +96,7 @@ impl Flavour {
         let cause = engine_message(&failure);
         match failure {
             Failure::DockerResponseServerError { .. } | Failure::DockerStreamError { .. } => {
-                if cause.contains("no space left on device") {
+                if cause.to_ascii_lowercase().contains("no space left on device") {
                     Error::DiskFull { platform: self.platform(), cause }
                 } else if cause.contains("aardvark") {
                     self.unknown(action, format!("{cause}; check that aardvark-dns is installed"))
@@ -145,13 +155,13 @@ impl Flavour {
             "mounting \"",
             "statfs ",
         ]) {
-            StartError::Mount { cause }
+            mount_failed(&cause)
         } else if has(&["network", "hostname"]) {
             StartError::Network {
                 cause: format!("{cause}; name another one in the template, or create it"),
             }
         } else if has(&["exec format error", "/.knot/agent", "permission denied"]) {
-            StartError::Agent { cause }
+            agent_failed(&cause)
         } else {
             self.unknown(action, cause).into()
         }

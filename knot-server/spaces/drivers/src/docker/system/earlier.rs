@@ -2,16 +2,15 @@
 
 use knot_core::agent::system::Origin;
 use knot_reconciler::drivers::{Error, InstanceSpec, Progress, SystemSpec};
-use uuid::Uuid;
 
 use super::{
-    base::{self, MAX_DIGESTS},
-    hold,
+    base::MAX_DIGESTS,
+    hold::{self, is_hash, with_layers},
 };
 use crate::docker::{
     Docker,
     engine::{
-        Client, EngineResult, STALL_TIMEOUT,
+        Client, STALL_TIMEOUT,
         failure::{is_timeout, registry_lacks_image},
     },
     image::{self, Image},
@@ -67,21 +66,6 @@ impl Docker {
             None => Ok(Err("its registry does not have it".to_owned())),
         }
     }
-}
-
-/// Returns an image of the engine by its name or id, if it has these layers.
-pub(super) async fn with_layers(
-    client: &Client,
-    name: &str,
-    layers: &str,
-) -> EngineResult<Option<Image>> {
-    Ok(client.find_image(name).await?.map(Image::new).filter(|image| base::layers(image) == layers))
-}
-
-/// Returns whether a text is a complete hash. Anything else could be the name of another user's image.
-pub(super) fn is_hash(text: &str) -> bool {
-    let digits = text.strip_prefix("sha256:").unwrap_or(text);
-    digits.len() == 64 && digits.bytes().all(|digit| digit.is_ascii_hexdigit())
 }
 
 /// Returns a full name without its tag and its digest.

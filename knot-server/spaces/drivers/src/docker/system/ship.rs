@@ -7,7 +7,7 @@ use knot_reconciler::drivers::{
 };
 use uuid::Uuid;
 
-use super::{base, earlier::with_layers, hold};
+use super::hold::{self, with_layers};
 use crate::docker::{
     Docker,
     engine::{Client, EngineResult, failure::refusal},
@@ -77,7 +77,7 @@ impl Shipping for Docker {
             let failed = self.failed("keep the system's image");
             let client = self.client().await.map_err(failed)?;
             let found = match named(&client, &spec.image).await.map_err(failed)? {
-                Some(current) if base::layers(&current) == origin.layers => Some(current),
+                Some(current) if hold::layers(&current) == origin.layers => Some(current),
                 _ => self.earlier_image(&client, spec, system, origin, progress).await?.ok(),
             };
             let Some(image) = found else { return Ok(false) };

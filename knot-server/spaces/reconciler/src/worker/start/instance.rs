@@ -1,15 +1,21 @@
 //! Starts the instance of a generation and its services on the engine.
 
-use knot_core::clock::Timestamp;
-use tokio::time::timeout;
+use knot_core::{clock::Timestamp, model::Space, replica::Doc};
+use tokio::{sync::mpsc, time::timeout};
 
 use crate::{
     drivers::{Driver, Error, Instance, InstanceSpec, Platform, Progress, StartError},
-    failure::Failure,
+    failure::{Failure, StartFailure},
     logs::Kind,
+    record::{self, notices},
+    resolved_template::ResolvedTemplate,
+    transfer::images::Supply,
     worker::Worker,
     workspace::{Layout, Origin, Setup},
 };
+
+/// Maximum number of a start's shortfalls that become notices. The log has all.
+const MAX_SHORTFALLS: usize = 16;
 
 impl Worker {
     /// Starts the instance and its services, from the template's image if the repository's does not start.
@@ -18,7 +24,7 @@ impl Worker {
         setup: &Setup<'_>,
         driver: &dyn Driver,
         crash: Option<String>,
-    ) -> Result<Instance, Failure> {
+    ) -> Result<Instance, StartFailure> {
         let origin = setup.choose(crash).await;
         let (layout, instance) = match (self.start_in_time(setup, driver, &origin).await?, origin) {
             (Err(error), Origin::Repository { .. }) if may_be_caused_by_repository(&error) => {
@@ -31,7 +37,7 @@ impl Worker {
         if let Err(failure) = setup.start_services(&instance, &layout.services).await {
             // The plan removes no instance of a generation that has failed to start.
             driver.stop(&instance, layout.spec.launch.stop_limit()).await.ok();
-            return Err(failure);
+            return Err(failure.into());
         }
         Ok(instance)
     }
@@ -42,18 +48,24 @@ impl Worker {
         setup: &Setup<'_>,
         driver: &dyn Driver,
         origin: &Origin,
-    ) -> Result<Result<(Layout, Instance), StartError>, Failure> {
-        let (_permit, limit) =
-            (self.context.starts.acquire().await?, self.context.options.start_deadline);
+    ) -> Result<Result<(Layout, Instance), StartError>, StartFailure> {
+        let (_permit, limit) = (
+            self.context.starts.acquire().await.map_err(Failure::from)?,
+            self.context.options.start_deadline,
+        );
         let started = async {
-            let (id, generation) = (self.space, self.status().generation);
-            let log = self.context.logs.open(id.uuid(), generation, Kind::Provision);
-            let progress = Progress::new(move |line| {
-                tracing::info!(space = %id, %generation, line);
-                log.line(&format!("{}  INFO {line}", Timestamp::now()));
-            });
+            let progress = self.provision_log();
             let layout = setup.lay_out(origin, &progress).await?;
+            let (sender, mut shortfalls) = mpsc::channel(MAX_SHORTFALLS);
+            let lines = progress.clone();
+            let progress = progress.with_shortfalls(move |text| {
+                lines.line(text);
+                sender.try_send(notices::system_altered(text)).ok();
+            });
             let instance = self.launch(driver, &layout.spec, &progress).await;
+            while let Ok(notice) = shortfalls.try_recv() {
+                record::warn(&self.context, self.space, notice).await?;
+            }
             Ok(instance.map(|instance| (layout, instance)))
         };
         timeout(limit, started).await.unwrap_or_else(|_| {
@@ -61,7 +73,29 @@ impl Worker {
             Err(Failure(format!(
                 "the container did not start within {} s: check the engine, and try again",
                 limit.as_secs()
-            )))
+            ))
+            .into())
+        })
+    }
+
+    /// Gets the template's images from the space's former homes, if nothing else has them.
+    pub(super) async fn gather_images(
+        &self,
+        space: &Doc<Space>,
+        template: &ResolvedTemplate,
+        driver: &dyn Driver,
+    ) {
+        let Some(supply) = Supply::new(&self.context, space, driver) else { return };
+        let (limit, progress) = (self.context.options.start_deadline, self.provision_log());
+        timeout(limit, Box::pin(supply.gather(template, &progress))).await.ok();
+    }
+
+    fn provision_log(&self) -> Progress {
+        let (id, generation) = (self.space, self.status().generation);
+        let log = self.context.logs.open(id.uuid(), generation, Kind::Provision);
+        Progress::new(move |line| {
+            tracing::info!(space = %id, %generation, line);
+            log.line(&format!("{}  INFO {line}", Timestamp::now()));
         })
     }
 
